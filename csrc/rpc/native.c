@@ -364,7 +364,8 @@ static void linger(connection *c) {
     c->native->memory -= c->memory;
     c->memory = 0;
     dkv_buf_free(&c->socket.in);
-    c->socket.is_readable = true; /* the client may have closed already */
+    c->is_delayed = c->paused = false; /* no frames are left */
+    c->socket.is_readable = true;      /* the client may have closed already */
     dkv_native_activate(c);
 }
 

@@ -388,13 +388,39 @@ static void a_call_may_fail_at_once(void) {
     dkv_native_loop_del(loop);
 }
 
+/* Answers a call, and uses up the time of this run. */
+static void answer_slowly(void *user, dkv_rpc_call *call, dkv_slice request, uint32_t timeout_ms) {
+    dkv_native *native = user;
+    (void)timeout_ms;
+    native->turn_ends_ns = 0;
+    dkv_rpc_call_reply(call, DKV_OK, "", request);
+}
+
+/* Bytes that follow the request of a slow call do not keep the node busy after its answer. */
+static void an_answered_call_needs_no_more_runs(void) {
+    static const dkv_rpc_method method = {.path = "/slow", .unary = answer_slowly};
+    dkv_native native = {.epoll = epoll_create1(0), .memory_max = LARGE, .user = &native};
+    int ends[2];
+    CHECK(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends) == 0);
+    CHECK(epoll_ctl(native.epoll, EPOLL_CTL_ADD, ends[1], &(struct epoll_event){0}) == 0);
+    dkv_native_client client = {.socket = {.fd = ends[1]}, .method = &method};
+    put_frame(&client.socket.in, dkv_slice_of("request"));
+    put_frame(&client.socket.in, dkv_slice_of("one too many"));
+    CHECK(dkv_native_accept(&native, &client) == DKV_OK);
+    for (int runs = 0; dkv_native_run(&native); runs++) CHECK(runs < 10);
+    CHECK(native.n_connections == 1); /* it waits until the client closes */
+    dkv_native_close(&native);
+    close(ends[0]);
+    close(native.epoll);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(both_ports_serve_it),         CHECK_TEST(another_cluster_is_refused),
     CHECK_TEST(garbage_ends_its_connection), CHECK_TEST(a_client_that_does_not_read_waits),
     CHECK_TEST(memory_is_limited),           CHECK_TEST(the_last_requests_are_answered),
     CHECK_TEST(clients_may_leave_early),     CHECK_TEST(a_stop_ends_the_sessions),
     CHECK_TEST(the_client_uses_it),          CHECK_TEST(a_name_is_looked_up_once),
-    CHECK_TEST(a_call_may_fail_at_once),
+    CHECK_TEST(a_call_may_fail_at_once),     CHECK_TEST(an_answered_call_needs_no_more_runs),
 };
 
 CHECK_MAIN(tests)

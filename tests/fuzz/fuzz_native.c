@@ -9,8 +9,15 @@
 #include "wire/wire.h"
 
 #define OUTPUT_MAX (1u << 20)
+#define RUNS_MAX 1000u /* for one piece of the input */
 
 static unsigned n_open; /* streams */
+static bool is_slow;    /* each message uses up the time of a run */
+
+/* The input decides when a run is over. With the real clock, failures could not be repeated. */
+static void spend_time(dkv_native *native) {
+    native->turn_ends_ns = is_slow ? 0 : INT64_MAX;
+}
 
 static void answer(void *user, uint64_t id, const dkv_request *request) {
     dkv_rpc_stream *stream = user;
@@ -23,7 +30,7 @@ static void answer(void *user, uint64_t id, const dkv_request *request) {
 }
 
 static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
-    (void)user;
+    spend_time(user);
     int err = dkv_wire_each_request(bytes, answer, stream);
     if (err) dkv_rpc_stream_fail(stream, err, "malformed");
     dkv_rpc_stream_flush(stream);
@@ -44,13 +51,14 @@ static const dkv_rpc_stream_events events = {
     .message = on_message, .closed = on_closed, .finished = on_finished};
 
 static void *on_accept(void *user, dkv_rpc_stream *stream) {
-    (void)user, (void)stream;
+    (void)stream;
     n_open++;
-    return NULL;
+    return user;
 }
 
 static void on_call(void *user, dkv_rpc_call *call, dkv_slice request, uint32_t timeout_ms) {
-    (void)user, (void)timeout_ms;
+    (void)timeout_ms;
+    spend_time(user);
     dkv_rpc_call_reply(call, request.len % 2 ? DKV_ERR_BUSY : DKV_OK, "odd", request);
 }
 
@@ -67,8 +75,7 @@ static void turn(dkv_native *native) {
     struct epoll_event found[2];
     int n = epoll_wait(native->epoll, found, 2, 0);
     for (int i = 0; i < n; i++) FUZZ_CHECK(dkv_native_note(&found[i]));
-    while (dkv_native_run(native)) {
-    }
+    for (unsigned runs = 0; dkv_native_run(native); runs++) FUZZ_CHECK(runs < RUNS_MAX);
     dkv_native_bury(native);
 }
 
@@ -115,7 +122,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     dkv_slice in = {data, size};
     size_t step = 1 + fuzz_below(&in, 40), len = 0;
     int ends[2];
-    dkv_native native = {.epoll = epoll_create1(0), .memory_max = 1u << 20};
+    dkv_native native = {.epoll = epoll_create1(0), .memory_max = 1u << 20, .user = &native};
+    is_slow = step % 2;
     struct epoll_event event = {.events = 0};
     FUZZ_CHECK(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends) == 0);
     FUZZ_CHECK(epoll_ctl(native.epoll, EPOLL_CTL_ADD, ends[1], &event) == 0);

@@ -34,7 +34,7 @@ def test_a_short_run_finds_no_failure(target: str, tmp_path: Path) -> None:
     done = subprocess.run(
         [
             *(program, "-seed=1", f"-runs={RUNS[target]}", "-max_len=1000", "-verbosity=0"),
-            *(f"-artifact_prefix={tmp_path}/", seeds),
+            *("-timeout=120", f"-artifact_prefix={tmp_path}/", seeds),
         ],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
