@@ -162,9 +162,11 @@ static void seeds(void) {
         memcpy(bytes + len + 4, batch.data, batch.len);
         len += 4 + batch.len;
     }
-    fuzz_seed((dkv_slice){bytes, len});
-    bytes[14] = 'u';
-    fuzz_seed((dkv_slice){bytes, len});
+    for (int i = 0; i < 4; i++) {
+        bytes[0] = i < 2 ? 5 : 38; /* pieces of 6 bytes, or of 39 bytes with slow messages */
+        bytes[14] = i % 2 ? 'u' : 's';
+        fuzz_seed((dkv_slice){bytes, len});
+    }
     dkv_buf_free(&batch);
 }
 
