@@ -32,7 +32,7 @@ _Version = tuple[int, int]
 _Result = tuple[
     str | None, int, _Version | None, bytes, tuple[int, ...], tuple[int, ...], str | None
 ]
-_Operation = tuple[int, int, int, bytes, bytes, int, int, int, int, int, int, _Result]
+_Operation = tuple[int, int, int, bytes, bytes, int, int, int, int, int, int, int, _Result]
 
 def fault_names() -> tuple[str, ...]: ...
 def plant(name: str | None, /) -> None: ...

@@ -36,6 +36,7 @@
     X(RETURN_DAMAGED)      /* a record that was given up returns from its catalog */              \
     X(IGNORE_ACCEPTED)     /* a proposal ignores the maps that voters have accepted */            \
     X(SKIP_BARRIER)        /* a move goes on while members still work under an earlier map */     \
+    X(SKIP_FENCE)          /* a member that was declared lost still writes under its old map */   \
     X(READ_TOO_EARLY)      /* reads ask a new replica before it has the records */                \
     X(FORGET_TOO_EARLY)    /* former replicas forget records that new ones lack */                \
     X(JOIN_TOO_EARLY)      /* a new replica compares its records with one former replica only */  \

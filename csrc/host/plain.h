@@ -69,11 +69,12 @@ typedef enum dkv_plain_kind {
     DKV_PLAIN_END,    /* when it expires, in seconds since 1970; otherwise as for TTL */
     DKV_PLAIN_PEND,   /* the same in milliseconds */
     /* Conditional writes: */
-    DKV_PLAIN_IF,       /* "OK", or nil if the condition does not hold */
-    DKV_PLAIN_DONE,     /* 1, or 0 if the condition does not hold */
-    DKV_PLAIN_HAD_END,  /* 1 if the key had an end before, or 0 */
-    DKV_PLAIN_PREVIOUS, /* the value before the write, or nil */
-    DKV_PLAIN_SUM,      /* the value after INCR */
+    DKV_PLAIN_IF,         /* "OK", or nil if the condition does not hold */
+    DKV_PLAIN_DONE,       /* 1, or 0 if the condition does not hold */
+    DKV_PLAIN_HAD_END,    /* 1 if the key had an end before, or 0 */
+    DKV_PLAIN_PREVIOUS,   /* the value before the write, or nil */
+    DKV_PLAIN_SUM,        /* the value after INCR */
+    DKV_PLAIN_NEW_LENGTH, /* of the value after APPEND */
 } dkv_plain_kind;
 
 /* A command that is unanswered, or whose answer waits for earlier ones. */

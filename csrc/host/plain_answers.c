@@ -197,6 +197,7 @@ static int put_reply(const dkv_plain_connection *c, dkv_plain_kind kind, const d
     case DKV_PLAIN_PREVIOUS:
         return reply->was_present ? dkv_resp_put_string(to, reply->value)
                                   : dkv_resp_put_null(to, c->protocol);
+    case DKV_PLAIN_NEW_LENGTH:
     case DKV_PLAIN_SUM: return dkv_resp_put_number(to, ':', reply->number);
     }
     return DKV_ERR_INTERNAL;

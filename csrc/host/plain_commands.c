@@ -143,6 +143,16 @@ static bool run_getdel(connection *c) {
                                             .key = arg(c, 1)});
 }
 
+static bool run_append(connection *c) {
+    return dkv_plain_request(c, DKV_PLAIN_NEW_LENGTH,
+                             &(dkv_request){.op = DKV_OP_PUT,
+                                            .condition = DKV_IF_ANY,
+                                            .appends = true,
+                                            .keeps_end = true,
+                                            .key = arg(c, 1),
+                                            .value = arg(c, 2)});
+}
+
 /* ---- INCR and its relatives ---- */
 
 /* If the node finds the request invalid, the reason is the value. So the key is checked here. */
@@ -474,6 +484,7 @@ static const command commands[] = {
     {"GETSET", run_getset, 3, 3, 1, 1, 1, true, false},
     {"GETDEL", run_getdel, 2, 2, 1, 1, 1, true, false},
     {"GETEX", run_getex, 2, 0, 1, 1, 1, true, false},
+    {"APPEND", run_append, 3, 3, 1, 1, 1, true, false},
     {"INCR", run_incr, 2, 2, 1, 1, 1, true, false},
     {"DECR", run_decr, 2, 2, 1, 1, 1, true, false},
     {"INCRBY", run_incrby, 3, 3, 1, 1, 1, true, false},
@@ -536,8 +547,8 @@ static const struct {
     {" XADD XREAD XREADGROUP XRANGE XREVRANGE XLEN XACK XDEL XGROUP XTRIM XINFO XPENDING XCLAIM "
      "XAUTOCLAIM ",
      "dkv has no streams: use a message broker, such as Redis or NATS"},
-    {" INCRBYFLOAT APPEND SETRANGE SETBIT ",
-     "dkv changes no parts of a value: use GET and SET if only one client writes the key"},
+    {" INCRBYFLOAT SETRANGE SETBIT ",
+     "dkv cannot change a value in this way: use GET and SET if only one client writes the key"},
     {" MSETNX RENAME RENAMENX COPY ",
      "a conditional write of dkv concerns one key: use SET with NX for each key"},
 };

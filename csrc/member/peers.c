@@ -60,7 +60,8 @@ int dkv_peers_adopt(dkv_peers *peers, const dkv_moment *at, const dkv_cluster_ma
             dkv_peers_send_hello(peers, at, i); /* with the new epoch */
         }
     }
-    dkv_peers_close_gone(peers, at);
+    /* The fence: a change does not wait for these members, which may still write. */
+    if (!DKV_PLANTED(SKIP_FENCE)) dkv_peers_close_gone(peers, at);
     dkv_peers_wake_at(peers, at, at->now_ns);
     return DKV_OK;
 }

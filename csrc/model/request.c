@@ -20,7 +20,8 @@ static int check_condition(const dkv_request *request, char *why) {
                 has_version == (request->condition >= DKV_IF_VERSION) &&
                 !(request->condition && request->op == DKV_OP_INCREMENT) &&
                 (!request->keeps_value || request->condition == DKV_IF_PRESENT) &&
-                (!request->keeps_end || request->condition);
+                (!request->keeps_end || request->condition) &&
+                (!request->appends || (request->condition && !request->keeps_value));
     if (fits) return DKV_OK;
     if (why) snprintf(why, DKV_DETAIL_MAX, "the condition does not fit the request");
     return DKV_ERR_INVALID;

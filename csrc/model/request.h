@@ -65,6 +65,7 @@ typedef struct dkv_request {
     bool wants_previous;     /* with a condition: the answer contains the value before the write */
     bool keeps_value;        /* PUT with DKV_IF_PRESENT: only the end of the key changes */
     bool keeps_end;          /* PUT with a condition: only the value changes */
+    bool appends;            /* PUT with a condition: adds `value` to the end of the key's value */
     int64_t by;              /* INCREMENT: to add to the value */
     dkv_slice key;
     dkv_slice value; /* PUT only */
@@ -114,7 +115,7 @@ typedef struct dkv_reply {
     bool is_decided;  /* a write: a majority has decided, so the next two fields count. With err
                          CONDITION, `version` is that of the key */
     bool was_present; /* the key had a value before; `value` contains it if the client wants it */
-    int64_t number;   /* after INCREMENT: the value */
+    int64_t number;   /* after INCREMENT: the value; after a put that appends: its length */
     dkv_version lent; /* the first of the versions that the client may choose; none: it did not
                          ask, or the node has lent too many */
     const dkv_page *page; /* only in the answer to a dkv_keys_request with err 0 */

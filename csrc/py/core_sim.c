@@ -217,17 +217,17 @@ static PyObject *result_new(const dkv_sim_result *result) {
                          nodes_new(&result->missing), result->detail);
 }
 
-/* (client, via, op, key, value, level, condition, by, total, invoked, answered, result) */
+/* (client, via, op, key, value, level, condition, appends, by, total, invoked, answered, result) */
 static PyObject *world_op(PyObject *object, PyObject *number) {
     uint64_t n;
     if (get_op(object, number, &n)) return NULL;
     const dkv_sim_op *op = dkv_world_op(((world_object *)object)->world, n);
     const dkv_request *request = &op->request;
-    return Py_BuildValue("(Iiiy#y#iiLLLLN)", (unsigned)op->client, op->via, (int)request->op,
+    return Py_BuildValue("(Iiiy#y#iiiLLLLN)", (unsigned)op->client, op->via, (int)request->op,
                          (const char *)request->key.data, (Py_ssize_t)request->key.len,
                          request->value.data ? (const char *)request->value.data : "",
                          (Py_ssize_t)request->value.len, (int)request->level,
-                         (int)request->condition, (long long)request->by,
+                         (int)request->condition, (int)request->appends, (long long)request->by,
                          (long long)op->result.number, (long long)op->invoked_ns,
                          (long long)op->answered_ns, result_new(&op->result));
 }

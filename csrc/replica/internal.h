@@ -156,11 +156,12 @@ typedef struct request {
 
 /* What only writes have on which a majority decides (update.c), and reads that go the same way. */
 typedef struct dkv_update {
-    dkv_condition condition; /* as in dkv_request, like the next five */
+    dkv_condition condition; /* as in dkv_request, like the next six */
     dkv_version if_version;
     bool wants_previous;
     bool keeps_value;
     bool keeps_end;
+    bool appends;
     int64_t by;
     struct dkv_round *round; /* NULL: not in a round yet */
     struct write_request *next;

@@ -401,8 +401,9 @@ typedef struct value_now {
     dkv_slice value;
     dkv_version version; /* none: an update of this round has written it */
     uint64_t expires_ms;
-    uint32_t changes; /* so far in this round */
-    char number[NUMBER_TEXT];
+    uint32_t changes;         /* so far in this round */
+    char number[NUMBER_TEXT]; /* the value after an increment */
+    dkv_buf joined;           /* the value after an update that appends */
 } value_now;
 
 static void fail(dkv_update *u, int err, const char *why) {
@@ -422,6 +423,34 @@ static void increment(dkv_update *u, value_now *now) {
         if (!now->is_present) now->expires_ms = 0;
         now->is_present = u->has_changed = true;
     }
+}
+
+/* Returns false if the update has failed. Several updates in a row copy the value only once. */
+static bool append(dkv_update *u, value_now *now, dkv_slice tail) {
+    dkv_slice head = now->is_present ? now->value : (dkv_slice){0};
+    if (head.len + tail.len > DKV_VALUE_MAX) {
+        fail(u, DKV_ERR_INVALID,
+             "the value would have more than 1,048,576 bytes; nothing was written");
+        return false;
+    }
+    bool is_joined = head.len && head.data == now->joined.data;
+    if (!is_joined) now->joined.len = 0;
+    if ((!is_joined && dkv_buf_append(&now->joined, head)) || dkv_buf_append(&now->joined, tail)) {
+        fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
+        return false;
+    }
+    now->value = dkv_buf_slice(&now->joined);
+    u->number = (int64_t)now->value.len;
+    return true;
+}
+
+static void put(write_request *w, value_now *now) {
+    dkv_update *u = w->update;
+    if (u->appends && !append(u, now, w->value)) return;
+    if (!u->appends && !u->keeps_value) now->value = w->value;
+    if (!now->is_present) now->expires_ms = 0;
+    if (!u->keeps_end) now->expires_ms = w->expires_ms;
+    now->is_present = u->has_changed = true;
 }
 
 static bool holds(const dkv_update *u, const value_now *now) {
@@ -460,10 +489,7 @@ static void run_one(dkv_replica *replica, write_request *w, dkv_version newest, 
     } else if (w->r.op == DKV_OP_INCREMENT) {
         increment(u, now);
     } else if (w->r.op == DKV_OP_PUT) {
-        if (!now->is_present) now->expires_ms = 0;
-        if (!u->keeps_value) now->value = w->value;
-        if (!u->keeps_end) now->expires_ms = w->expires_ms;
-        now->is_present = u->has_changed = true;
+        put(w, now);
     } else if (w->r.op == DKV_OP_DELETE) {
         u->has_changed = true;
         now->is_present = false;
@@ -591,9 +617,10 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (now.changes || !is_chosen(round)) {
         if (!now.changes && has_expired) now.is_present = true; /* keeps the record as it is */
         write_record(replica, at, round, &now);
-        return;
+    } else {
+        end_unchanged(replica, at, round);
     }
-    end_unchanged(replica, at, round);
+    dkv_buf_free(&now.joined);
 }
 
 /* ---- round 2: votes ---- */

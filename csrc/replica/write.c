@@ -294,6 +294,7 @@ static void forward_to(dkv_replica *replica, const dkv_moment *at, write_request
         message.forward.wants_previous = w->update->wants_previous;
         message.forward.keeps_value = w->update->keeps_value;
         message.forward.keeps_end = w->update->keeps_end;
+        message.forward.appends = w->update->appends;
         message.forward.by = w->update->by;
     }
     w->r.phase = WRITE_FORWARDED;

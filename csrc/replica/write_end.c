@@ -21,6 +21,7 @@ bool dkv_write_let_decide(write_request *w, const dkv_request *asked) {
     w->update->wants_previous = asked->wants_previous;
     w->update->keeps_value = asked->keeps_value;
     w->update->keeps_end = asked->keeps_end;
+    w->update->appends = asked->appends;
     w->update->by = asked->by;
     w->chosen = (dkv_version){0};
     w->r.level = dkv_op_level(w->r.op, w->r.level); /* other nodes may know another default */

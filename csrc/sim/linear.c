@@ -32,6 +32,10 @@ static bool holds(const dkv_linear_op *op, int64_t value) {
     }
 }
 
+static int64_t count_digits(int64_t number) {
+    return number < 10 ? 1 : 1 + count_digits(number / 10);
+}
+
 /* Whether the operation can take effect while the key has this value, which it may change. */
 static bool apply(const dkv_linear_op *op, int64_t *value) {
     bool has_value = *value != DKV_LINEAR_ABSENT;
@@ -39,6 +43,10 @@ static bool apply(const dkv_linear_op *op, int64_t *value) {
     /* The version of a key can change although its value does not, see replica/update.c. */
     if (op->has_failed) return op->condition == DKV_IF_VERSION || !holds(op, *value);
     if (!holds(op, *value)) return false;
+    if (op->appends) {
+        *value = (has_value ? *value * 10 : 0) + op->value;
+        return op->is_optional || count_digits(*value) == op->result;
+    }
     switch (op->op) {
     case DKV_OP_PUT: *value = op->value; return true;
     case DKV_OP_DELETE: *value = DKV_LINEAR_ABSENT; return true;

@@ -22,6 +22,7 @@ typedef struct dkv_linear_op {
                          from_ns, or never */
     dkv_op op;
     dkv_condition condition;
+    bool appends;    /* PUT: `value` is a digit to append, and `result` the number of digits then */
     bool has_failed; /* the condition did not hold */
     int64_t value;   /* GET: the answer; PUT: the new value; INCREMENT: to add */
     int64_t result;  /* INCREMENT: the answer */

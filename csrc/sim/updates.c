@@ -11,6 +11,7 @@
 #define FIRST_CLIENT 1000000u /* the other clients of a campaign have lower numbers */
 #define OPS_MAX 50u           /* for each key, so that the search is short */
 #define NUMBER_UNIT 1000000   /* values differ by at least this if different puts wrote them */
+#define APPENDS_MAX 4u        /* for each key, so that its value stays a number of 64 bits */
 #define ATTEMPTS_MAX 20u      /* of an operation that must succeed */
 
 static uint64_t below(dkv_updates *u, uint64_t bound) {
@@ -30,6 +31,16 @@ static int64_t new_number(const dkv_updates *u) {
     return (int64_t)(dkv_world_ops(u->world) + 1) * NUMBER_UNIT;
 }
 
+/* Appends a digit instead of adding a number. */
+static dkv_request appending(dkv_request increment) {
+    return (dkv_request){.op = DKV_OP_PUT,
+                         .condition = DKV_IF_ANY,
+                         .appends = true,
+                         .value = dkv_slice_of("9"),
+                         .level = increment.level,
+                         .timeout_ms = increment.timeout_ms};
+}
+
 static dkv_request choose(dkv_updates *u, unsigned client, unsigned key) {
     dkv_request request = {.timeout_ms = 500 + (uint32_t)below(u, 3000)};
     request.level = below(u, 4) ? DKV_LEVEL_QUORUM : DKV_LEVEL_ALL;
@@ -42,7 +53,7 @@ static dkv_request choose(dkv_updates *u, unsigned client, unsigned key) {
     case 5:
         request.op = DKV_OP_INCREMENT;
         request.by = 1 + (int64_t)below(u, 9);
-        return request;
+        return request.by < 9 || u->n_appends[key]++ >= APPENDS_MAX ? request : appending(request);
     case 6: request.op = DKV_OP_DELETE; break;
     default: request.op = DKV_OP_PUT; break;
     }
@@ -63,7 +74,7 @@ static int submit(dkv_updates *u, unsigned client, unsigned key, dkv_request req
     snprintf(name, sizeof name, DKV_UPDATES_PREFIX "%u", key);
     snprintf(value, sizeof value, "%lld", (long long)new_number(u));
     request.key = dkv_slice_of(name);
-    if (request.op == DKV_OP_PUT) request.value = dkv_slice_of(value);
+    if (request.op == DKV_OP_PUT && !request.appends) request.value = dkv_slice_of(value);
     int via = below(u, 4) ? DKV_SIM_ANY : (int)below(u, dkv_world_machines(u->world)->n_numbers);
     return dkv_world_submit(u->world, FIRST_CLIENT + client, via, &request, out);
 }
@@ -74,8 +85,9 @@ int dkv_updates_step(dkv_updates *u) {
         if (u->clients[i].op != DKV_CHECK_NO_OP) {
             const dkv_sim_op *op = dkv_world_op(u->world, u->clients[i].op);
             if (op->answered_ns < 0) continue;
-            bool has_version = !op->result.err && op->request.op != DKV_OP_DELETE;
-            if (has_version) u->clients[i].read[u->clients[i].key] = op->result.version;
+            bool knows_value = op->request.op != DKV_OP_DELETE && !op->request.appends;
+            if (knows_value && !op->result.err)
+                u->clients[i].read[u->clients[i].key] = op->result.version;
             u->clients[i].op = DKV_CHECK_NO_OP;
             bool is_hasty = below(u, 3);
             uint64_t most_ns = is_hasty ? 4 * MS : 6 * (uint64_t)u->pause_ns;
@@ -128,6 +140,7 @@ static int64_t value_of_version(const dkv_world *world, const uint64_t *ops, siz
     for (size_t i = 0; i < n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, ops[i]);
         if (op->result.err || dkv_version_cmp(op->result.version, version)) continue;
+        if (op->request.appends) continue; /* its answer has only the length */
         if (op->request.op == DKV_OP_GET) return number_of(op->result.value);
         if (op->request.op == DKV_OP_PUT) return number_of(op->request.value);
         if (op->request.op == DKV_OP_INCREMENT) return op->result.number;
@@ -146,6 +159,7 @@ static bool convert(const dkv_world *world, const uint64_t *ops, size_t n, const
                           .is_optional = result->outcome == DKV_OUTCOME_UNKNOWN,
                           .op = request->op,
                           .condition = request->condition,
+                          .appends = request->appends,
                           .has_failed = result->err == DKV_ERR_CONDITION,
                           .value = request->by,
                           .result = result->number};

@@ -24,6 +24,7 @@ typedef struct dkv_updates {
         dkv_version read[DKV_UPDATE_KEYS]; /* the latest version that the client has met */
     } clients[DKV_UPDATE_CLIENTS];
     unsigned n_ops[DKV_UPDATE_KEYS];
+    unsigned n_appends[DKV_UPDATE_KEYS];
 } dkv_updates;
 
 /* `length_ns`: how long clients will work. */

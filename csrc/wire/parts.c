@@ -75,6 +75,7 @@ static void fill_put(const dkv_request *from, dkv_wire_request *to) {
     to->put.wants_previous = from->wants_previous;
     to->put.keeps_value = from->keeps_value;
     to->put.keeps_end = from->keeps_end;
+    to->put.appends = from->appends;
     to->request.body_case = DKV__V1__REQUEST__BODY_PUT;
     to->request.put = &to->put;
 }
@@ -147,6 +148,7 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
         out->wants_previous = put->wants_previous != 0;
         out->keeps_value = put->keeps_value != 0;
         out->keeps_end = put->keeps_end != 0;
+        out->appends = put->appends != 0;
         out->key = dkv_wire_read_bytes(put->key);
         out->value = dkv_wire_read_bytes(put->value);
         break;

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple, overload
 from dkv.version import Version
 
 Outcome = Literal["applied", "not applied", "unknown"]
-Kind = Literal["get", "put", "delete", "increment"]
+Kind = Literal["get", "put", "delete", "increment", "append"]
 
 
 class LogNormal(NamedTuple):
@@ -119,7 +119,7 @@ class Operation:
     kind: Kind
     key: bytes
     value: bytes
-    """The value of a put."""
+    """The value of a put, or what an append adds."""
 
     condition: str
     """The condition of a write; empty: none."""
@@ -128,7 +128,7 @@ class Operation:
     """What an increment adds."""
 
     total: int
-    """The value after an increment."""
+    """The value after an increment, or its length after an append."""
 
     level: str
     via: str | None
@@ -171,6 +171,8 @@ class Operation:
         details = f" {self.condition}" if self.condition else ""
         if self.kind == "increment":
             details = f" by {self.by} to {self.total}"
+        elif self.kind == "append":
+            details = f" {self.value!r} to length {self.total}"
         return (
             f"{self.invoked:.6f}-{answered} op {self.number} client {self.client}: "
             f"{self.kind} {self.key.decode(errors='backslashreplace')}{details} "

@@ -536,15 +536,15 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
             )
 
     def _operation(self, number: int) -> Operation:
-        client, via, kind, key, value, level, condition, by, total, invoked, answered, result = (
-            self._native.op(number)
-        )
+        fields = self._native.op(number)
+        client, via, kind, key, value, level, condition, appends = fields[:8]
+        by, total, invoked, answered, result = fields[8:]
         error, outcome, version, read, holding, missing, detail = result
         names = self.nodes
         return Operation(
             number=number,
             client=client,
-            kind=_KIND_NAMES[kind],
+            kind="append" if appends else _KIND_NAMES[kind],
             key=key,
             value=value,
             condition=_CONDITIONS[condition],

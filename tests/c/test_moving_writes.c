@@ -10,23 +10,28 @@
 #define MS 1000000LL
 #define KEYS 40u
 
-static const dkv_sim_result *put(dkv_world *world, unsigned key) {
+static const dkv_sim_result *put(dkv_world *world, int via, dkv_level level, unsigned key) {
     char name[16];
     uint64_t number;
     snprintf(name, sizeof name, "key%u", key);
     dkv_request request = {
-        .op = DKV_OP_PUT, .level = DKV_LEVEL_ALL, .key = dkv_slice_of(name), .timeout_ms = 300};
-    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
+        .op = DKV_OP_PUT, .level = level, .key = dkv_slice_of(name), .timeout_ms = 300};
+    CHECK(dkv_world_submit(world, 0, via, &request, &number) == DKV_OK);
     CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
     return &dkv_world_op(world, number)->result;
 }
 
-static dkv_world *new_world(void) {
+/* The last of the machines is not a member yet. */
+static dkv_world *new_world(unsigned machines, uint8_t replication) {
     dkv_cluster_map *map;
     dkv_world *world;
-    CHECK(dkv_cluster_map_new("test", 1, &map) == DKV_OK);
-    CHECK(dkv_cluster_map_add(map, &(dkv_member){.id = "n1"}) == DKV_OK);
-    CHECK(dkv_cluster_map_add(map, &(dkv_member){.id = "n2"}) == DKV_OK);
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    CHECK(dkv_cluster_map_new("test", replication, &map) == DKV_OK);
+    for (unsigned i = 1; i <= machines; i++) {
+        char id[16];
+        snprintf(id, sizeof id, "n%u", i);
+        CHECK(dkv_cluster_map_add(map, &(dkv_member){.id = id}) == DKV_OK);
+    }
     dkv_world_options options = {.seed = check_seed, .map = map, .spares = 1, .in_sync = true};
     CHECK(dkv_world_new(&options, &world) == DKV_OK);
     dkv_cluster_map_del(map);
@@ -36,8 +41,7 @@ static dkv_world *new_world(void) {
 
 /* The new node could miss a write that does not wait for it, and then serve an older value. */
 static void they_wait_for_the_new_node(void) {
-    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
-    dkv_world *world = new_world();
+    dkv_world *world = new_world(2, 1);
     dkv_cluster_map *map;
     char why[DKV_DETAIL_MAX];
     CHECK(dkv_cluster_map_clone(dkv_world_map(world), &map) == DKV_OK);
@@ -50,15 +54,44 @@ static void they_wait_for_the_new_node(void) {
     }
     dkv_world_pause(world, 1);
     unsigned n_applied = 0;
-    for (unsigned key = 0; key < KEYS; key++) n_applied += !put(world, key)->err;
+    for (unsigned key = 0; key < KEYS; key++)
+        n_applied += !put(world, DKV_SIM_ANY, DKV_LEVEL_ALL, key)->err;
     CHECK(dkv_world_map(world)->move == DKV_MOVE_FILLS);
     CHECK(n_applied > 0 && n_applied < KEYS);
     dkv_cluster_map_del(map);
     dkv_world_del(world);
 }
 
+/* Only the node that an operator asks must have lost contact with a member to declare it lost. The
+ * change does not wait for this member, so it may go on writing under the former map, and the new
+ * replica would miss these writes. */
+static void a_member_that_was_declared_lost_cannot_write(void) {
+    enum { ASKED = 0, LOST = 2 };
+    dkv_world *world = new_world(4, 3);
+    dkv_cluster_map *map;
+    char why[DKV_DETAIL_MAX];
+    CHECK(dkv_cluster_map_clone(dkv_world_map(world), &map) == DKV_OK);
+    map->epoch++;
+    map->members[LOST].leaves = map->members[LOST].lost = true;
+    CHECK(dkv_cluster_map_add(map, &(dkv_member){.id = "n4"}) == DKV_OK);
+    dkv_world_cut(world, ASKED, LOST);
+    dkv_world_cut(world, LOST, ASKED);
+    for (unsigned key = 0; key < KEYS; key++) { /* so that both notice the silence */
+        put(world, ASKED, DKV_LEVEL_QUORUM, key);
+        put(world, LOST, DKV_LEVEL_QUORUM, key);
+        CHECK(dkv_world_run_for(world, 100 * MS) == DKV_OK);
+    }
+    CHECK(put(world, LOST, DKV_LEVEL_QUORUM, 0)->outcome == DKV_OUTCOME_APPLIED);
+    CHECK(dkv_world_change(world, ASKED, map, why) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 50 * MS) == DKV_OK);
+    CHECK(put(world, LOST, DKV_LEVEL_QUORUM, 0)->outcome != DKV_OUTCOME_APPLIED);
+    dkv_cluster_map_del(map);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(they_wait_for_the_new_node),
+    CHECK_TEST(a_member_that_was_declared_lost_cannot_write),
 };
 
 CHECK_MAIN(tests)

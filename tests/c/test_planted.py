@@ -13,6 +13,8 @@ import support
     [
         # No campaign recovers a cluster.
         ("RECOVER_HALF", "test_change", "recoveries_work_at_any_moment_of_a_change"),
+        # In campaigns, only dead nodes are declared lost.
+        ("SKIP_FENCE", "test_moving_writes", "a_member_that_was_declared_lost_cannot_write"),
         # In campaigns, a record may be unreadable for a minute in any case.
         ("RETURN_DAMAGED", "test_catalogs", "a_damaged_record_does_not_return"),
         # Campaigns find these very rarely.
@@ -50,7 +52,6 @@ def run(target: str, plant: str | None, test: str) -> subprocess.CompletedProces
     ],
 )
 def test_a_log_that_brings_old_values_back_is_found(plant: str, test: str) -> None:
-    """The model of the campaigns has no horizon yet."""
     target = "build/plant/ctests/test_store_horizon"
     support.make("plant", target)
     assert run(target, None, test).returncode == 0

@@ -77,6 +77,41 @@ static void waiting_increments_share_a_round(void) {
     teardown();
 }
 
+static const answer *append(int i, dkv_slice tail) {
+    const answer *a = ask(i, &(dkv_request){.op = DKV_OP_PUT,
+                                            .condition = DKV_IF_ANY,
+                                            .appends = true,
+                                            .key = dkv_slice_of(KEY),
+                                            .value = tail});
+    settle();
+    return a;
+}
+
+/* Each update of a round sees the value of the one before it, whatever kind that was. One that
+ * would make the value too long fails alone. */
+static void appends_share_a_round_with_other_updates(void) {
+    static const uint8_t longest[DKV_VALUE_MAX];
+    setup_replicas();
+    nodes[second].slow_disk = nodes[third].slow_disk = true;
+    const answer *a[7];
+    a[0] = append(owner, dkv_slice_of("1"));
+    a[1] = append(owner, dkv_slice_of("2"));
+    a[2] = append(owner, dkv_slice_of("3"));
+    a[3] = increment(owner, 1);
+    a[4] = append(owner, dkv_slice_of("5"));
+    const answer *too_long = append(owner, (dkv_slice){longest, sizeof longest});
+    a[5] = append(owner, (dkv_slice){0});
+    a[6] = append(second, dkv_slice_of("6"));
+    nodes[second].slow_disk = nodes[third].slow_disk = false;
+    memset(delivered, 0, sizeof delivered);
+    settle();
+    for (int i = 0; i < 7; i++) CHECK(is_applied(a[i]));
+    CHECK(has_failed(too_long, DKV_ERR_INVALID));
+    CHECK(!strcmp(get(third, KEY, DKV_LEVEL_QUORUM)->value, "12456"));
+    CHECK(delivered[second][DKV_MSG_APPLY] <= 2);
+    teardown();
+}
+
 static dkv_key_hash hash_of(int i) {
     char key[16];
     snprintf(key, sizeof key, "other%d", i);
@@ -521,6 +556,7 @@ static const check_test tests[] = {
     CHECK_TEST(one_write_of_an_absent_key_succeeds),
     CHECK_TEST(version_fits_only_once),
     CHECK_TEST(waiting_increments_share_a_round),
+    CHECK_TEST(appends_share_a_round_with_other_updates),
     CHECK_TEST(rounds_of_many_keys_succeed),
     CHECK_TEST(forgotten_promises_still_hold),
     CHECK_TEST(copies_leave_the_promises_alone),

@@ -77,6 +77,7 @@ static inline dkv_request any_request(void) {
         request.condition = (dkv_condition)below(DKV_CONDITION_LAST + 1);
         if (request.condition >= DKV_IF_VERSION) request.if_version = any_version();
         request.wants_previous = request.condition && below(2);
+        request.appends = request.op == DKV_OP_PUT && request.condition && below(2);
     }
     if (request.op != DKV_OP_GET && below(2)) request.last_seen = any_version();
     if (request.op == DKV_OP_GET) request.failover = below(2) == 1;
@@ -288,8 +289,9 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            same_version(a->version, b->version) && a->resent == b->resent &&
            a->borrows == b->borrows && dkv_slice_eq(a->key, b->key) && a->by == b->by &&
            a->condition == b->condition && same_version(a->if_version, b->if_version) &&
-           a->wants_previous == b->wants_previous && dkv_slice_eq(a->value, b->value) &&
-           a->ttl_ms == b->ttl_ms && a->expires_ms == b->expires_ms;
+           a->wants_previous == b->wants_previous && a->appends == b->appends &&
+           dkv_slice_eq(a->value, b->value) && a->ttl_ms == b->ttl_ms &&
+           a->expires_ms == b->expires_ms;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {

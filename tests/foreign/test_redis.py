@@ -7,6 +7,7 @@ import shutil
 import socket
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import fastapi_cache
 import fastapi_cache.backends.redis
@@ -190,7 +191,7 @@ def test_a_large_value_and_one_that_is_too_large(client):
 @pytest.mark.parametrize(
     ("command", "advice"),
     [
-        (("APPEND", "k", "v"), "GET and SET"),
+        (("SETRANGE", "k", 0, "v"), "GET and SET"),
         (("RENAME", "k", "l"), "one key"),
         (("EXPIRE", "k", 3, "GT"), "the options NX"),
         (("EVAL", "return 1", 0), "no scripts"),
@@ -249,6 +250,29 @@ def test_wrong_expire_times_get_the_errors_of_redis(client, command, error):
     with pytest.raises(redis.ResponseError, match=f"^{error}$"):
         client.execute_command(*command.split())
     assert client.get("k") is None
+
+
+def test_append_returns_the_length_and_keeps_the_end_of_the_key(client):
+    assert [client.append("log", text) for text in ("", "ab", "c")] == [0, 2, 3]
+    assert client.get("log") == "abc" and client.ttl("log") == -1
+    assert client.expire("log", 3600) and client.append("log", "d") == 4 and client.ttl("log") > 0
+    with pytest.raises(redis.ResponseError, match="more than 1,048,576 bytes; nothing"):
+        client.append("log", "x" * ((1 << 20) - 3))
+    assert client.append("log", "x" * ((1 << 20) - 4)) == 1 << 20
+    assert client.set("log", "expired", exat=1) and client.append("log", "new") == 3
+    assert client.get("log") == "new" and client.ttl("log") == -1
+
+
+def test_appends_through_all_nodes_count_once_each(client, cluster3):
+    def append_all(node):
+        with redis.Redis(port=port_of(cluster3, node), socket_timeout=TIMEOUT_S) as own:
+            return [own.append("log", node[-1]) for _ in range(50)]
+
+    with ThreadPoolExecutor(3) as threads:
+        lengths = dict(zip("123", threads.map(append_all, cluster3.nodes), strict=True))
+    written = sorted((length, letter) for letter in lengths for length in lengths[letter])
+    assert [length for length, _ in written] == list(range(1, 151))
+    assert client.execute_command("GETEX", "log", "PERSIST") == "".join(c for _, c in written)
 
 
 def test_conditional_writes(client):
