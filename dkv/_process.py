@@ -42,21 +42,25 @@ os.register_at_fork(after_in_child=_close_pipes)
 class Process:
     """One node: its files, its ports, and its process if it is running.
 
-    Clients of the Redis protocol use the port of `reserved_plain`.
+    Clients of the Redis protocol use the port of `reserved_plain`, if there is one.
     """
 
     def __init__(
-        self, id: str, directory: Path, reserved_port: socket.socket, reserved_plain: socket.socket
+        self,
+        id: str,
+        directory: Path,
+        reserved_port: socket.socket,
+        reserved_plain: socket.socket | None,
     ) -> None:
         self.id = id
         self.configuration = directory / f"{id}.yaml"
         self.log = directory / f"{id}.log"
         self.data = directory / id
-        self._reserved = (reserved_port, reserved_plain)
+        self._reserved = [one for one in (reserved_port, reserved_plain) if one]
         self.port: int = reserved_port.getsockname()[1]
         self.address = f"{HOST}:{self.port}"
-        self.plain_port: int = reserved_plain.getsockname()[1]
-        self.plain = f"{HOST}:{self.plain_port}"
+        self.plain_port: int = reserved_plain.getsockname()[1] if reserved_plain else 0
+        self.plain = f"{HOST}:{self.plain_port}" if reserved_plain else ""
         self._process: subprocess.Popen[bytes] | None = None
         self._pipe = -1
 

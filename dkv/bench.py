@@ -12,7 +12,6 @@ checked.
 
 import contextlib
 import multiprocessing
-import os
 import resource
 import signal
 import socket
@@ -487,15 +486,11 @@ def cpu_seconds(pids: Sequence[int] | None) -> float | None:
     """The CPU time that these processes have used; None if one has ended or `pids` is None."""
     if pids is None:
         return None
-    ticks = 0
-    for pid in pids:
-        try:
-            stat = Path(f"/proc/{pid}/stat").read_text()
-        except OSError:
-            return None
-        user, system = stat.rpartition(")")[2].split()[11:13]
-        ticks += int(user) + int(system)
-    return ticks / os.sysconf("SC_CLK_TCK")
+    try:
+        # Linux's clock_getcpuclockid, which Python lacks. /proc has only hundredths of a second.
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+    except OSError:
+        return None
 
 
 def local_pids(addresses: Iterable[str]) -> list[int] | None:

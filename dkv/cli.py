@@ -731,10 +731,12 @@ def size_of(text: str) -> int:
     show_default=True,
     help="Seconds of load before the measurement.",
 )
+@click.option("--grpc", is_flag=True, help="Measure a new cluster whose clients must use gRPC.")
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @connection_options
 def bench(
     nodes: int | None,
+    grpc: bool,
     size: int,
     outstanding: int | None,
     threads: int,
@@ -764,9 +766,10 @@ def bench(
     """
     from dkv import bench as benchmark
 
-    if nodes and connect:
+    if (nodes or grpc) and connect:
+        option = "--nodes" if nodes else "--grpc"
         raise click.UsageError(
-            "--nodes starts a new cluster, --connect uses a running one: give only one"
+            f"{option} starts a new cluster, --connect uses a running one: give only one"
         )
     if workload and (read_share is not None or distribution):
         raise click.UsageError(
@@ -787,7 +790,7 @@ def bench(
         if connect is None:
             for name in ("DKV_TLS", "DKV_USER", "DKV_PASSWORD"):  # they are for another cluster
                 os.environ.pop(name, None)
-            cluster = stack.enter_context(Cluster(nodes or 3))
+            cluster = stack.enter_context(Cluster(nodes or 3, plain=not grpc))
             connect = ",".join(cluster.addresses.values())
         with progress("operations") as report:
             result = benchmark.run(connect, load, seconds=seconds, warmup=warmup, progress=report)

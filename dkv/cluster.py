@@ -29,6 +29,7 @@ import json
 import os
 import shutil
 import signal
+import socket
 import sys
 import tempfile
 import time
@@ -98,6 +99,8 @@ class Cluster(Closing, _display.Tabular):
       "etcd://10.0.0.9:2379". Default: the nodes vote on them.
     - `tls`: whether to encrypt all connections, with certificates in the subdirectory "tls", whose
       path is in the attribute `tls`. Other clients need it, see `dkv.connect`.
+    - `plain`: whether the nodes have a second address, for Redis clients, metrics and dkv's own
+      protocol. Without it, all clients use gRPC.
     - `limits`: how much a node may use, see `dkv.Limits`.
     - `timing`: how long nodes wait for each other, in milliseconds; `dkv-node --help` lists the
       names.
@@ -124,11 +127,13 @@ class Cluster(Closing, _display.Tabular):
         interval: float = 0.1,
         registry: str | None = None,
         tls: bool = False,
+        plain: bool = True,
         limits: Limits | None = None,
         timing: Mapping[str, int] | None = None,
     ) -> None:
         self._name = name
         self._registry = registry
+        self._has_plain = plain
         self._options = {
             "durability": _durability_field(durability, interval),
             "limits": settings.checked(limits),
@@ -204,12 +209,15 @@ class Cluster(Closing, _display.Tabular):
                 reserved = reserve_port(former_port, advice)
             else:
                 reserved = reserve_port(port + i) if port else reserve_former_port(former_port)
-            plain = reserve_former_port(plain_ports.get(id, 0))
-            self._processes[id] = Process(id, self.directory, reserved, plain)
+            self._processes[id] = self._new_process(id, reserved, plain_ports.get(id, 0))
         self._describe(members, replication)
         if self._was_changed:  # some nodes may belong to other programs
             replication = min(replication, len(members))
         self.ring = Ring([self._processes[m.id].described(m) for m in members], replication)
+
+    def _new_process(self, id: str, reserved: socket.socket, former_plain: int = 0) -> Process:
+        plain = reserve_former_port(former_plain) if self._has_plain else None
+        return Process(id, self.directory, reserved, plain)
 
     def _learn_ring(self) -> None:
         """Asks the nodes for their ring, which other programs can change, too, and records it."""
@@ -490,7 +498,7 @@ class Cluster(Closing, _display.Tabular):
         for node in nodes:
             named = node if isinstance(node, Member) else Member(node or self._free_id())
             if named.id not in self._processes:
-                process = Process(named.id, self.directory, reserve_port(0), reserve_port(0))
+                process = self._new_process(named.id, reserve_port(0))
                 self._processes[named.id] = process
                 self._joining.add(named.id)
             elif named.id not in self._joining:

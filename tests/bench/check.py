@@ -1,11 +1,12 @@
 """`make bench-check BASE=rev`: compares the speed of this tree with that of another commit.
 
-    python tests/bench/check.py --base REV [--rounds 5] [--seconds 1]
+    python tests/bench/check.py --base REV [--rounds 5] [--seconds 1] [--percent 10] [--grpc]
 
 Builds the other commit in a worktree below build/. Measures both in turn, each with its own `dkv
 bench`, so that other work on this machine affects both. The ratio of a workload is the median of
 its rounds. If a workload seems to be slower, the same number of rounds is added before it counts.
-The exit status is 1 if a workload needs over 10 % more CPU time per operation than before.
+The exit status is 1 if a workload needs over --percent more CPU time per operation than before.
+With --grpc, the clients use gRPC instead of dkv's own protocol.
 """
 
 import argparse
@@ -22,7 +23,6 @@ from rich.table import Table
 
 ROOT = Path(__file__).resolve().parents[2]
 TREE = ROOT / "build" / "bench-base"
-LIMIT = 1.10
 RUN_TIMEOUT_S = 300
 
 
@@ -37,10 +37,9 @@ class Row:
     p50: list[float] = field(default_factory=list)
     p99: list[float] = field(default_factory=list)
 
-    @property
-    def is_worse(self) -> bool:
-        """Whether this tree needs too much more CPU time."""
-        return statistics.median(self.cpu) > LIMIT
+    def is_worse(self, percent) -> bool:
+        """Whether this tree needs over so much more CPU time."""
+        return statistics.median(self.cpu) > 1 + percent / 100
 
 
 def rows():
@@ -80,10 +79,18 @@ def build_base(revision):
         raise SystemExit(f"{revision} does not build:\n{built.stderr}")
 
 
-def measure(tree, row, seconds):
+def grpc_options(tree):
+    """The options with which a tree's `dkv bench` uses gRPC. Early commits know nothing else."""
+    if not (tree / "csrc" / "rpc" / "native.h").exists():
+        return []
+    return ["--grpc"]
+
+
+def measure(tree, row, arguments):
     """Runs a tree's own `dkv bench` once; returns its results."""
     command = [sys.executable, "-m", "dkv", "bench", "--json", "--keys", "1000", *row.options]
-    command += ["--seconds", str(seconds), "--warmup", "0.3"]
+    command += ["--seconds", str(arguments.seconds), "--warmup", "0.3"]
+    command += grpc_options(tree) if arguments.grpc else []
     environment = {name: value for name, value in os.environ.items() if name != "DKV_NODE"}
     environment["PYTHONPATH"] = str(tree)
     done = subprocess.run(
@@ -100,11 +107,11 @@ def slower(new, old, quantile):
     return max(new[kind][quantile] / old[kind][quantile] for kind in kinds)
 
 
-def compare(row, rounds, seconds):
+def compare(row, arguments):
     """Adds rounds to a row. The two trees take turns in being measured first."""
-    for i in range(rounds):
+    for i in range(arguments.rounds):
         trees = (ROOT, TREE) if i % 2 == 0 else (TREE, ROOT)
-        found = {tree: measure(tree, row, seconds) for tree in trees}
+        found = {tree: measure(tree, row, arguments) for tree in trees}
         new, old = found[ROOT], found[TREE]
         cpu = [result["cpu_us_per_operation"]["total"] for result in (new, old)]
         row.cpu.append(cpu[0] / cpu[1])
@@ -119,6 +126,8 @@ def main():
     parser.add_argument("--base", default="HEAD")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1.0)
+    parser.add_argument("--percent", type=float, default=10.0)
+    parser.add_argument("--grpc", action="store_true")
     parser.add_argument("--only", default="", help="only rows whose name contains this text")
     arguments = parser.parse_args()
     console = Console()
@@ -131,14 +140,14 @@ def main():
         table.add_column(head, justify="right")
     for row in found:
         with console.status(row.name):
-            compare(row, arguments.rounds, arguments.seconds)
-            if row.is_worse:
-                compare(row, arguments.rounds, arguments.seconds)
+            compare(row, arguments)
+            if row.is_worse(arguments.percent):
+                compare(row, arguments)
         ratios = [f"{statistics.median(row.cpu):.2f}", f"{min(row.cpu):.2f} – {max(row.cpu):.2f}"]
         ratios += [f"{statistics.median(values):.2f}" for values in (row.rate, row.p50, row.p99)]
-        table.add_row(row.name, *ratios, "worse" if row.is_worse else "")
+        table.add_row(row.name, *ratios, "worse" if row.is_worse(arguments.percent) else "")
     console.print(table)
-    return int(any(row.is_worse for row in found))
+    return int(any(row.is_worse(arguments.percent) for row in found))
 
 
 if __name__ == "__main__":

@@ -51,6 +51,7 @@ When a put is confirmed, the value is
   dkv, in memory         the same, but in a memory file system, where fdatasync costs nothing
   dkv, Redis port        the same, through the Redis protocol
   dkv, with TLS          the same as dkv, synced; all connections are encrypted
+  dkv, gRPC              the same as dkv, synced; the client uses gRPC instead of dkv's own protocol
   Redis, synced          on disk on all 3 servers (appendfsync always; WAIT 2 0 for both replicas)
   Redis, in memory       in the memory of all 3 servers (WAIT 2 0), not in a file
   etcd, synced           on disk on 2 of 3 members (a Raft majority)
@@ -80,6 +81,7 @@ def stores(stack, disk, fast, nodes):
         peers.Dkv("dkv, synced", disk / "dkv", nodes),
         peers.DkvPlain("dkv, Redis port", disk / "plain", nodes),
         peers.Dkv("dkv, with TLS", disk / "tls", nodes, tls=True),
+        peers.Dkv("dkv, gRPC", disk / "grpc", nodes, plain=False),
         peers.Redis("Redis, synced", disk / "redis", synced=True),
         peers.Etcd("etcd, synced", disk / "etcd"),
         peers.Dkv("dkv, in memory", fast / "dkv", nodes),

@@ -58,14 +58,14 @@ class Measured:
 class Dkv:
     """A dkv cluster, measured by dkv's own client."""
 
-    def __init__(self, name, directory, nodes, tls=False):
+    def __init__(self, name, directory, nodes, tls=False, plain=True):
         self.name = name
         self._directory = directory
         self._nodes = nodes
-        self._tls = tls
+        self._options = {"tls": tls, "plain": plain}
 
     def __enter__(self):
-        self._cluster = Cluster(self._nodes, 3, directory=self._directory, tls=self._tls)
+        self._cluster = Cluster(self._nodes, 3, directory=self._directory, **self._options)
         return self
 
     def __exit__(self, *error):

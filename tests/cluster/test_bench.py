@@ -46,6 +46,17 @@ def test_the_json_report_is_consistent_and_has_no_errors(cluster3):
     assert result["workload"]["size"] == 1024 and result["workload"]["keys"] == 500
 
 
+def test_a_cluster_without_plain_addresses_serves_and_grows_through_grpc():
+    with dkv.Cluster(3, plain=False) as cluster:
+        cluster.add()
+        assert [member.plain for member in cluster.ring.members] == [""] * 4
+        assert cluster.plain_address("n4") == ""
+        result = bench.run(seeds(cluster), bench.Workload(keys=100), seconds=0.2, warmup=0)
+        assert result.writes.count > 0 and not result.errors
+        done = run("--grpc", "--connect", seeds(cluster))
+        assert done.returncode == 2 and b"--grpc starts a new cluster" in done.stderr
+
+
 def test_every_key_is_written_and_its_value_begins_with_the_key(cluster3):
     bench.run(cluster3.addresses.values(), bench.Workload(size=40, keys=300), seconds=0.1, warmup=0)
     with cluster3.client() as client:
