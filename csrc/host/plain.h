@@ -12,6 +12,7 @@
  *   plain_facts.c        what clients ask about the node and the cluster, such as CLUSTER SLOTS
  *   plain_http.c         GET /health and GET /metrics
  *   plain_answers.c      brings the answers into the order of the commands
+ *   plain_gather.c       lets the writes of many connections wait for each other
  *   plain_native.c       dkv's own protocol
  *
  * Two threads step the node, and hold host->lock meanwhile. The owner thread waits in gRPC, the
@@ -53,6 +54,9 @@
 
 /* Bytes of all connections. Beyond it, those that use more than their share are closed. */
 #define DKV_PLAIN_MEMORY_MAX 134217728u
+
+/* What epoll reports about a connection. */
+#define DKV_PLAIN_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
 
 /* Bytes of a command, and of unsent answers, before a login. */
 #define DKV_PLAIN_STRANGER_MAX 4096u
@@ -107,6 +111,14 @@ typedef struct dkv_plain_decided {
     int64_t until_ns;
 } dkv_plain_decided;
 
+/* The connections that only write, see plain_gather.c. */
+typedef struct dkv_plain_writers {
+    int epoll;           /* has their sockets */
+    bool is_watched;     /* the plain thread is woken when one of them has something to read */
+    int64_t due_ns;      /* otherwise: when to look at them at the latest */
+    unsigned unanswered; /* writes of single keys, from all connections */
+} dkv_plain_writers;
+
 typedef struct dkv_plain dkv_plain;
 typedef struct dkv_plain_list dkv_plain_list;
 
@@ -137,6 +149,9 @@ typedef struct dkv_plain_connection {
     struct dkv_plain_connection *next_arrived;
     dkv_plain_login_state login_state;
     dkv_login login;
+
+    unsigned n_writes; /* since its last read; stops growing when there are enough */
+    bool is_writer;    /* its socket is in plain->writers.epoll */
 
     bool has_begun;     /* it speaks the Redis protocol */
     dkv_resp_rest rest; /* of a command that is skipped */
@@ -194,6 +209,8 @@ struct dkv_plain {
     size_t memory;                                /* bytes of all connections */
     dkv_plain_connection *active;                 /* with something to do at the end of the round */
     dkv_plain_connection *dead;                   /* the plain thread frees them after its events */
+    bool is_flushing;                             /* a thread is in dkv_plain_flush */
+    dkv_plain_writers writers;
     dkv_resp_reader reader;
     dkv_buf spare;     /* buffer for the next connection that receives */
     dkv_native native; /* connections with dkv's own protocol */
@@ -224,6 +241,11 @@ void dkv_plain_finish(dkv_plain *plain);
 static inline bool dkv_host_is_owner(const dkv_host *host) {
     const dkv_plain *plain = host->plain;
     return !plain || !plain->is_running || !pthread_equal(pthread_self(), plain->thread);
+}
+
+/* Whether the request that this thread handles has come through gRPC. */
+static inline bool dkv_host_serves_grpc(const dkv_host *host) {
+    return dkv_host_is_owner(host) && !(host->plain && host->plain->is_flushing);
 }
 
 /* So long after a request through gRPC, others may follow. */
@@ -286,6 +308,22 @@ void dkv_plain_bury(dkv_plain *plain);
 
 /* Closes and frees all connections. No thread runs, and no request is unanswered. */
 void dkv_plain_close_all(dkv_plain *plain);
+
+/* ---- plain_gather.c ---- */
+
+/* Creates the epoll of the writers, and adds it to plain->epoll. NO_MEMORY. */
+int dkv_plain_writers_open(dkv_plain *plain);
+
+/* The epoll that has the socket of the connection. */
+static inline int dkv_plain_epoll_of(const dkv_plain_connection *c) {
+    return c->is_writer ? c->plain->writers.epoll : c->plain->epoll;
+}
+
+/* The connection reads or writes a key. */
+void dkv_plain_writers_note(dkv_plain_connection *c, bool writes);
+
+/* Activates the writers that have something to do, unless they should wait. */
+void dkv_plain_writers_poll(dkv_plain *plain);
 
 /* ---- plain_greeting.c ---- */
 

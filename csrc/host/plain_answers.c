@@ -207,6 +207,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     dkv_plain_connection *c = request->client;
     (void)host;
     c->requests--;
+    c->plain->writers.unanswered -= dkv_op_writes(request->op);
     dkv_plain_activate(c);
     if (c->socket.fd < 0) return;
     dkv_plain_answer *answer = answer_at(c, request->id);
@@ -266,6 +267,7 @@ static void pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t i
     request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
     request.last_seen = c->last_seen;
     request.failover = !writes; /* this node's own copy is the nearest one */
+    dkv_plain_writers_note(c, writes);
     c->requests++;
     c->plain->requests++;
     c->plain->round_bytes += request.value.len + DKV_PLAIN_REQUEST_BYTES;
@@ -291,6 +293,7 @@ bool dkv_plain_request(dkv_plain_connection *c, dkv_plain_kind kind, const dkv_r
     }
     answer->kind = kind;
     answer->writes = writes;
+    c->plain->writers.unanswered += writes;
     pass(c, &front_end, number, request);
     /* Most gets are answered already, and need no checksum. */
     bool is_answered = c->first_answer > number;

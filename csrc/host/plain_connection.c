@@ -32,7 +32,7 @@ static bool encrypt(dkv_plain_connection *c) {
 
 void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer) {
     dkv_plain_connection *c = calloc(1, sizeof *c);
-    struct epoll_event event = {.events = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, .data.ptr = c};
+    struct epoll_event event = {.events = DKV_PLAIN_EVENTS, .data.ptr = c};
     if (!c || epoll_ctl(plain->epoll, EPOLL_CTL_ADD, fd, &event)) {
         free(c);
         close(fd);
@@ -72,7 +72,7 @@ void dkv_plain_end(dkv_plain_connection *c) {
     if (c->socket.fd < 0) return;
     dkv_tls_socket_del(c->socket.tls);
     c->socket.tls = NULL;
-    dkv_socket_close(c->socket.fd, c->plain->epoll);
+    dkv_socket_close(c->socket.fd, dkv_plain_epoll_of(c));
     c->socket.fd = -1;
     c->plain->n_connections--;
     dkv_plain_set_known(c);
@@ -308,6 +308,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     dkv_plain_connection *next = plain->active;
     uint64_t before = plain->requests;
     bool has_run = plain->native.active;
+    plain->is_flushing = true;
     dkv_native_run(&plain->native);
     plain->active = NULL;
     plain->round_bytes = 0;
@@ -325,6 +326,8 @@ bool dkv_plain_flush(dkv_plain *plain) {
         last->next_active = plain->active;
         plain->active = next;
     }
+    plain->is_flushing = false;
+    dkv_plain_writers_poll(plain);
     return plain->active || plain->requests != before || has_run;
 }
 

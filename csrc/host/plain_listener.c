@@ -123,6 +123,10 @@ static void handle_event(dkv_plain *plain, const struct epoll_event *event) {
         plain->must_accept = true;
         return;
     }
+    if (event->data.ptr == &plain->writers) {
+        plain->writers.is_watched = false;
+        return;
+    }
     dkv_plain_connection *c = event->data.ptr;
     if (c->socket.fd < 0) return; /* it has ended since epoll returned */
     dkv_socket_note(&c->socket, event->events);
@@ -134,10 +138,13 @@ static void handle_event(dkv_plain *plain, const struct epoll_event *event) {
 }
 
 /* How long the thread may wait. The owner thread takes care of timers that were set before it began
- * to wait; this one of those that it has set since then. */
+ * to wait; this one of those that it has set since then, and of writers that wait. */
 static int timer_ms(const dkv_host *host) {
     int64_t next_ns = dkv_node_next_timer(host->node);
-    if (next_ns >= host->waits_until_ns) return -1;
+    const dkv_plain_writers *writers = &host->plain->writers;
+    if (next_ns >= host->waits_until_ns) next_ns = INT64_MAX;
+    if (!writers->is_watched && writers->due_ns < next_ns) next_ns = writers->due_ns;
+    if (next_ns == INT64_MAX) return -1;
     int64_t left_ns = next_ns - host->now_ns;
     return left_ns > 0 ? (int)((left_ns + 999999) / 1000000) : 0;
 }
@@ -198,6 +205,7 @@ static int open_all(dkv_plain *plain, const char *address) {
     plain->wakes = eventfd(0, EFD_CLOEXEC);
     if (plain->epoll < 0 || plain->wakes < 0) return DKV_ERR_NO_MEMORY;
     err = watch(plain, plain->wakes);
+    if (!err) err = dkv_plain_writers_open(plain);
     for (size_t i = 0; !err && i < plain->n_sockets; i++) {
         err = watch(plain, plain->sockets[i]);
     }
@@ -214,7 +222,7 @@ int dkv_plain_new(dkv_host *host, const char *address, dkv_level write_level, dk
         plain->write_level = write_level;
         plain->connections_max = connections_max();
         plain->last_arrived = &plain->arrived;
-        plain->epoll = plain->wakes = -1;
+        plain->epoll = plain->wakes = plain->writers.epoll = -1;
         err = open_all(plain, address);
         if (!err) {
             *out = plain;
@@ -254,6 +262,7 @@ void dkv_plain_del(dkv_plain *plain) {
     dkv_plain_finish(plain);
     dkv_plain_close_all(plain);
     if (plain->epoll >= 0) close(plain->epoll);
+    if (plain->writers.epoll >= 0) close(plain->writers.epoll);
     if (plain->wakes >= 0) close(plain->wakes);
     dkv_buf_free(&plain->spare);
     free(plain->reader.args);

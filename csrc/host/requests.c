@@ -119,7 +119,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
     running.began_ns = host->now_ns;
     uint64_t handle = admit(host, &running, caller, action_of(request), request->key);
     if (!handle) return;
-    if (dkv_host_is_owner(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
+    if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
 }
 

@@ -97,6 +97,56 @@ static void pieces_are_joined(void) {
     end_cluster(c);
 }
 
+static unsigned count_writers(cluster *c) {
+    dkv_host *host = c->nodes[0].host;
+    unsigned n = 0;
+    dkv_lock_take(&host->lock);
+    for (dkv_plain_connection *one = host->plain->connections; one; one = one->next) {
+        n += one->is_writer && one->socket.fd >= 0;
+    }
+    dkv_lock_release(&host->lock);
+    return n;
+}
+
+/* Each connection writes a key of its own, all of them at once. */
+static void write_together(const int *fds, unsigned n, unsigned value) {
+    char text[64];
+    for (unsigned i = 0; i < n; i++) {
+        snprintf(text, sizeof text, "SET key%u %05u\r\n", i, value);
+        send_text(fds[i], text);
+    }
+    for (unsigned i = 0; i < n; i++) CHECK(receives(fds[i], "+OK\r\n"));
+}
+
+/* Connections that only write are gathered, in larger numbers than one look at them finds. Each of
+ * them is still served alone, stops being a writer when it reads, and may leave at any time. */
+static void writers_are_gathered_until_they_read(void) {
+    enum { N = 200 };
+    cluster *c = start_ready();
+    int fds[N];
+    char text[64];
+    unsigned value = 0;
+    for (unsigned i = 0; i < N; i++) fds[i] = connect_to(c, 0);
+    while (count_writers(c) < N / 2 && value < 5000) write_together(fds, N, ++value);
+    CHECK(count_writers(c) >= N / 2);
+    for (unsigned i = 0; i < N; i++) write_together(&fds[i], 1, value);
+    for (unsigned i = N / 2; i < N; i++) {
+        if (i % 2) send_text(fds[i], "SET unread answer\r\n");
+        close(fds[i]);
+    }
+    for (unsigned i = 0; i < N / 2; i++) {
+        snprintf(text, sizeof text, "GET key%u\r\n", i);
+        send_text(fds[i], text);
+        snprintf(text, sizeof text, "$5\r\n%05u\r\n", value);
+        CHECK(receives(fds[i], text));
+    }
+    for (int tries = 0; count_writers(c) && tries < 60000; tries++) usleep(1000);
+    CHECK(count_writers(c) == 0);
+    while (!count_writers(c) && value < 10000) write_together(fds, N / 2, ++value);
+    end_cluster(c); /* with writers */
+    for (unsigned i = 0; i < N / 2; i++) close(fds[i]);
+}
+
 /* Garbage and absurd lengths end only their own connection, after an error. */
 static void garbage_ends_its_connection(void) {
     cluster *c = start_ready();
