@@ -136,6 +136,11 @@ static bool takes_blocker(const dkv_store *store, const dkv_guards *guards,
     return is_possible(blocker, to_copy_of(store, guards, blocker), room);
 }
 
+static bool has_many_expired(const dkv_store *store, const dkv_segment *segment) {
+    return segment->live_bytes > 0 &&
+           expired_bytes(store, segment) > segment->end / DKV_MERGE_EXPIRED_PART;
+}
+
 /* The segment with the most values that have expired and still have index entries, if merge should
  * remove these. Not while space is low, because guards need some. */
 static dkv_segment *choose_expired(const dkv_store *store) {
@@ -147,8 +152,7 @@ static dkv_segment *choose_expired(const dkv_store *store) {
         dkv_segment *segment = segments->by_slot[i];
         if (!segment || !is_settled(segment) || segment->unreadable) continue;
         uint64_t expired = expired_bytes(store, segment);
-        if (segment->live_bytes == 0 || expired <= segment->end / DKV_MERGE_EXPIRED_PART) continue;
-        if (expired <= most) continue;
+        if (expired <= most || !has_many_expired(store, segment)) continue;
         best = segment;
         most = expired;
     }
@@ -170,11 +174,17 @@ static bool may_read(dkv_store *store) {
 }
 
 /* Seals the active segment if space is low and an eighth of a segment is dead in it. On a small
- * disk this may be all that there is to free. Also seals it if it has lost guards. */
+ * disk this may be all that there is to free. Also seals it if it has lost guards, or if its
+ * expired values fill the index: then no new key may come that would fill the segment. */
 static void seal_active(dkv_store *store) {
     const dkv_segment *active = store->append.active;
     if (active && active->damaged && active->had_guards) dkv_append_open_next(&store->append);
-    if (!active || active->sealed || !dkv_store_space_is_low(store)) return;
+    if (!active || active->sealed) return;
+    if (!dkv_store_space_is_low(store)) {
+        bool frees_index = dkv_store_index_is_full(store) && has_many_expired(store, active);
+        if (frees_index) dkv_append_open_next(&store->append);
+        return;
+    }
     uint64_t dead = active->end - active->live_bytes;
     bool fits = active->live_bytes <= dkv_space_for_merge(&store->space, store->append.appended);
     if (fits && dead > store->append.segment_bytes / 8) dkv_append_open_next(&store->append);
@@ -542,11 +552,20 @@ static void drop_dead_victim(dkv_store *store) {
     if (merge->victim && !has_more(merge) && !merge->read_in_flight) end_victim(store);
 }
 
+/* A full index stops the writes that would give merge credit to look for expired values. */
+static void watch_full_index(dkv_store *store) {
+    if (store->merge.due_ns < INT64_MAX || !store->last_end_ms || store->append.full) return;
+    if (!dkv_store_index_is_full(store)) return;
+    store->merge.due_ns = store->append.now_ns + DKV_MERGE_RETRY_MS * NS_PER_MS;
+}
+
 dkv_disk_job *dkv_merge_next_job(dkv_store *store) {
     drop_dead_victim(store);
     add_timed_credit(store);
     dkv_disk_job *job = next_remove(store);
-    return job ? job : next_read(store);
+    if (!job) job = next_read(store);
+    watch_full_index(store);
+    return job;
 }
 
 void dkv_merge_job_done(dkv_store *store, dkv_disk_job *job) {

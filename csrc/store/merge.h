@@ -33,7 +33,7 @@
 #define DKV_MERGE_PIECE_BYTES 65536u /* about 400 small records: half a millisecond of work */
 #define DKV_MERGE_PACE 4u
 #define DKV_MERGE_REST_MS 8u
-#define DKV_MERGE_RETRY_MS 1000u /* after a REMOVE has failed for a reason that may pass */
+#define DKV_MERGE_RETRY_MS 1000u /* after a REMOVE has failed, and while the index is full */
 /* After a search without success, merge searches again when this many bytes for each segment were
  * applied. So the search costs little even with many segments. */
 #define DKV_MERGE_SEARCH_BYTES 256u

@@ -99,10 +99,6 @@ void dkv_store_limit_index(dkv_store *store, uint64_t max_bytes) {
     store->index_max_bytes = max_bytes;
 }
 
-bool dkv_store_index_is_full(const dkv_store *store) {
-    return store->index_max_bytes && dkv_index_bytes(&store->index) >= store->index_max_bytes;
-}
-
 int dkv_store_admits_key(const dkv_store *store, dkv_key_hash hash) {
     dkv_index_entry entry;
     if (!dkv_store_index_is_full(store)) return DKV_OK;

@@ -152,3 +152,7 @@ void dkv_store_retry(dkv_store *store) {
 dkv_disk_job *dkv_store_next_log_job(dkv_store *store) {
     return store->catalogs.n_false > 0 ? NULL : dkv_append_next_job(&store->append);
 }
+
+bool dkv_store_index_is_full(const dkv_store *store) {
+    return store->index_max_bytes && dkv_index_bytes(&store->index) >= store->index_max_bytes;
+}

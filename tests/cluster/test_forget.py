@@ -44,6 +44,20 @@ def test_deletions_are_forgotten_by_all_nodes(cluster):
         assert client.get_many(KEYS) == [b"value"] * 100 + [None] * 1900
 
 
+def test_expired_keys_leave_a_full_index():
+    """They are all in the segment that takes new records, which only new keys would fill."""
+    options = {"timing": {"forget_ms": FORGET_MS}, "limits": dkv.Limits(index_memory=1 << 20)}
+    with dkv.Cluster(3, 3, **options) as cluster, cluster.client() as client:
+
+        def refuses(prefix: str, **ttl: float) -> bool:
+            values = {f"{prefix} {key}": b"" for key in KEYS}
+            results = client.put_many(values, errors="return", **ttl)
+            return any(isinstance(one, dkv.Error) for one in results)
+
+        assert any(refuses(str(i), ttl=8) for i in range(50))
+        wait_until(lambda: not refuses("later"), lambda: str(client.status()))
+
+
 def test_a_node_that_was_away_brings_no_deleted_key_back(cluster):
     """The others keep the deletions until it has heard of them."""
     with cluster.client() as client:
