@@ -132,12 +132,12 @@ static int refuse_store(dkv_disk *disk, const dkv_host_options *options, int err
                       "version that wrote them, or use another directory",
                       options->data_dir);
     case DKV_ERR_EPOCH:
-        return refuse(
-            why, err,
-            "was written with another cluster map: members, hosts, zones, weights, tokens, the "
-            "replication or the registry have changed, but a cluster with data cannot change them "
-            "yet",
-            options->data_dir);
+        return refuse(why, err,
+                      "was written with another cluster map: restore the former nodes, replication "
+                      "and registry in "
+                      "the configuration, and change them with `dkv plan`; a node that joins needs "
+                      "an empty directory",
+                      options->data_dir);
     case DKV_ERR_IO:
     case DKV_ERR_PERMISSION:
         snprintf(what, sizeof what, "a file in it cannot be read or written: %s",
