@@ -536,9 +536,10 @@ def explanations(
                 f"dkv declare-lost {missing_nodes[0]}"
             )
     if any(answer.clock_off for answer in answering.values()):
-        yield "\nclock off: the node coordinates no writes until its clock is correct."
+        yield "\nclock off: the node uses the time of the others instead. Check NTP there."
     if any(answer.full for answer in answering.values()):
         yield "\ndisk full: the node refuses new values. Deleting keys frees space."
+        yield "A change that moves keys to this node waits for space, or for `dkv cancel`."
     for answer in answering.values():
         if answer.deletions_wait_for:
             waiting = max(one.tombstones for one in answering.values())

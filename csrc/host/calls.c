@@ -82,7 +82,8 @@ void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t time
     dkv_host_refresh_clock(host);
     host->scratch.len = 0;
     int err = dkv_wire_put_map(&host->scratch, dkv_node_map(host->node));
-    if (!err) err = dkv_wire_put_map_time(&host->scratch, host->wall_ms);
+    uint64_t time_ms = dkv_node_time(host->node, host->now_ns, host->wall_ms);
+    if (!err) err = dkv_wire_put_map_time(&host->scratch, time_ms);
     if (!err) err = dkv_wire_put_map_users(&host->scratch, host->users_sum);
     dkv_call_reply_scratch(host, call, err);
 }

@@ -21,7 +21,7 @@ const dkv_metric dkv_metrics[] = {
     {"in_sync", DKV_METRIC_STATE, "", "the store has lost nothing that it confirmed",
      OF(node.in_sync)},
     {"clock_off", DKV_METRIC_STATE, "",
-     "the clock differs too much from those of the other nodes, so the node coordinates no writes",
+     "the clock differs too much from those of the other nodes, so the node uses their time",
      OF(node.clock_off)},
     {"full", DKV_METRIC_STATE, "", "the disk is full, and writes are refused", OF(node.store.full)},
     {"ready", DKV_METRIC_STATE, "", "ready for the next step of a change of the cluster",

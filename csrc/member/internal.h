@@ -1,13 +1,13 @@
 /* Shared by the files of csrc/member:
  *
- * - time.c: what time it is, by the clocks of all members
+ * - time.c: asks other members for the time
  * - peers.c: creation, requests for links, and events
  * - timers.c: what is done with each peer when time passes
  * - inbound.c: the links that peers open
  * - opening.c: which links this node opens when
  * - handshake.c: HELLO and HELLO_REPLY
  * - links.c: the links that this node opens, and whether peers are UP or DOWN
- * - clocks.c: whether this node's clock or a peer's is off
+ * - clocks.c: which clock is right
  * - due.c: how long peers have been silent, and when they need attention
  *
  * Each file calls only those after it. trust.c does not use this header. */
@@ -53,8 +53,9 @@ typedef struct peer {
     int write_err;        /* what it said that it would answer to a write */
     bool sampled;         /* offset_ms is valid: the peer has sent its time on this `link` */
     int64_t sampled_ns;   /* when it last sent its time, in a HELLO_REPLY or PONG */
-    int64_t offset_ms;    /* its wall clock minus ours, within OFFSET_MAX_MS */
+    int64_t offset_ms;    /* its wall clock minus ours */
     bool clock_known;     /* it has sent its time since this node was started */
+    bool clock_proved;    /* then: see rule 2 of clocks.c */
     int64_t clock_ms;     /* then: its wall clock minus our monotonic clock */
     int64_t own_clock_ms; /* the same for our wall clock, when the peer last sent its time */
     uint64_t sent_requests, sent_comparisons; /* see dkv_peer_activity */
@@ -86,9 +87,11 @@ struct dkv_peers {
     int64_t next_ns;     /* no timer is due earlier */
     int64_t ticked_ns;   /* the last tick */
     int64_t listened_ns; /* the listening time at the last tick */
-    unsigned n_sampled;  /* peers whose clocks are compared with ours */
-    unsigned n_off;      /* those among them whose clocks differ too much */
-    bool clock_off;
+    bool was_proved;     /* our wall clock has agreed with another one ... */
+    int64_t proved_ms;   /* ... when dkv_peers_own_clock was this */
+    bool is_corrected;   /* this node works with another time ... */
+    int64_t correct_ms;  /* ... which is so far ahead of our monotonic clock */
+    bool clock_off;      /* our wall clock is known to be wrong */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };
 
@@ -235,19 +238,39 @@ int64_t dkv_peers_expire_inbound(dkv_peers *peers, const dkv_moment *at);
 /* Our wall clock minus our monotonic clock. It stays the same until the wall clock is set, or the
  * machine is suspended, during which the monotonic clock stands still. */
 static inline int64_t dkv_peers_own_clock(const dkv_moment *at) {
-    return (int64_t)at->wall_ms - at->now_ns / 1000000;
+    return (int64_t)dkv_moment_machine_ms(at) - at->now_ns / 1000000;
 }
 
 /* True if the peer's clock differed too much from ours at the last comparison. */
 bool dkv_peers_is_off(const peer *p);
 
-/* The peer's link is closed: its clock may change without our notice from now on. */
-void dkv_peers_forget_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index);
+/* The clock of a peer that cannot be asked still counts as it was: time passes for all. */
+static inline bool dkv_peers_has_clock(const peer *p) {
+    return p->sampled || (p->clock_known && p->reach == DKV_REACH_DOWN);
+}
+
+/* True if our wall clock has jumped since the peer sent its time. This machine may have been
+ * suspended, so the peer must be asked again. */
+bool dkv_peers_is_outdated(const peer *p, const dkv_moment *at);
+
+/* See rule 2 of clocks.c. */
+bool dkv_peers_clock_is_proved(const dkv_peers *peers, const dkv_moment *at);
+
+/* What the clocks say that this node knows. */
+typedef struct dkv_clocks {
+    unsigned n;                     /* with its own one */
+    int64_t earliest_ms, latest_ms; /* as in dkv_time, minus our monotonic clock */
+} dkv_clocks;
+
+dkv_clocks dkv_peers_clocks(const dkv_peers *peers, const dkv_moment *at);
+
+/* Notices that our wall clock was set right. */
+void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at);
 
 /* Compares clocks: the peer has sent `wall_ms` in answer to a message that we sent at `asked_ns`. A
  * late answer is ignored, because either side may have been stopped in between. */
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
-                            uint64_t wall_ms, int64_t asked_ns);
+                            uint64_t wall_ms, bool is_proved, int64_t asked_ns);
 
 /* ---- opening.c ---- */
 

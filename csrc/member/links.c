@@ -48,7 +48,7 @@ void dkv_peers_open_link(dkv_peers *peers, const dkv_moment *at, uint16_t index)
     p->outstanding = 0;
     p->pinged = false;
     if (p->reach == DKV_REACH_UNKNOWN) p->reach = DKV_REACH_CONNECTING;
-    dkv_peers_forget_clock(peers, at, index);
+    p->sampled = false;
     dkv_peers_wake_at(peers, at, at->now_ns + dkv_peers_tick_ns(peers));
     at->effects->connect(at->effects->user, index, p->link);
 }
@@ -57,7 +57,7 @@ static void drop_link(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     if (p->link) at->effects->close(at->effects->user, p->link);
     p->link = 0;
-    dkv_peers_forget_clock(peers, at, index);
+    p->sampled = false;
 }
 
 void dkv_peers_close_unneeded(dkv_peers *peers, const dkv_moment *at, uint16_t index) {

@@ -117,18 +117,23 @@ bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t peer,
 /* The random id of the latest run of `peer` that this node has met; 0: none. */
 uint64_t dkv_peers_run(const dkv_peers *peers, uint16_t peer);
 
-/* True if this node's wall clock differs by more than DKV_DRIFT_MAX_MS from more than half of the
- * peers that it was compared with. */
+/* True if this node's wall clock differs by more than DKV_DRIFT_MAX_MS from the time of the
+ * cluster, which is known (clocks.c). */
 bool dkv_peers_clock_off(const dkv_peers *peers);
 
-/* True if the peer's wall clock differs from this node's by more than DKV_DRIFT_MAX_MS. */
-bool dkv_peers_differs(const dkv_peers *peers, uint16_t peer);
+/* The same moment, with the time of the cluster if this node's wall clock differs from it. */
+dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at);
 
-/* The time by the median clock of the members, in ms since 1970: a clock that is wrong does not
- * matter while most others are right. If two clocks differ and no third one is known, this is the
- * earlier time. Returns false if links are being opened to members whose clocks are needed; then
- * the time may soon be known better. */
-bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, uint64_t *wall_ms);
+/* The time of the cluster, in ms since 1970. The two times are the same, unless two clocks differ
+ * and nothing tells which one is right. */
+typedef struct dkv_time {
+    uint64_t earliest_ms; /* decides whether a key has ended */
+    uint64_t latest_ms;   /* the time to live of a new key begins then */
+} dkv_time;
+
+/* Returns false if links are being opened to members whose clocks are needed; then the time may
+ * soon be known better. */
+bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out);
 
 /* For people who watch the cluster. */
 typedef struct dkv_peer_activity {

@@ -66,7 +66,13 @@ typedef struct dkv_moment {
     int64_t now_ns;   /* monotonic */
     uint64_t wall_ms; /* since 1970; may jump */
     const dkv_effects *effects;
+    int64_t correction_ms; /* added to the machine's clock if that is wrong (member/clocks.c) */
 } dkv_moment;
+
+/* What the machine's own wall clock says. */
+static inline uint64_t dkv_moment_machine_ms(const dkv_moment *at) {
+    return at->wall_ms - (uint64_t)at->correction_ms;
+}
 
 #define DKV_FORGET_NEVER UINT32_MAX
 

@@ -111,7 +111,8 @@ typedef struct dkv_hello {
     uint64_t lost_acked_ms; /* the latest lost_ms that the sender's store has durably processed */
     dkv_horizons horizons;  /* the latest ones that the sender knows */
     bool in_sync;           /* the sender's store has lost nothing that it confirmed */
-    uint64_t wall_ms;       /* the sender's wall clock */
+    uint64_t wall_ms;       /* the sender's wall clock ... */
+    bool clock_proved;      /* ... has agreed with another one, and has not jumped since */
     int write_err;          /* the error that a put of a new key would get from the sender now; 0:
                                none. See dkv_peers_write_err */
     int err;                /* HELLO_REPLY: 0, or why the link is refused */
@@ -184,8 +185,9 @@ typedef struct dkv_message {
         } ping;
         struct {
             uint64_t wall_ms;
-            int write_err; /* as in HELLO */
-        } pong;
+            bool clock_proved;
+            int write_err;
+        } pong; /* as in HELLO */
         dkv_record apply;
         struct {
             int err;

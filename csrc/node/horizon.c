@@ -145,8 +145,15 @@ static bool choose_time(dkv_node *node, const dkv_moment *at) {
     uint64_t age_ms = node->horizon.forget_ms;
     node->horizon.proposed = node->trust.closed;
     if (node->trust.closed > node->trust.horizons.latest) return true;
-    uint64_t now_ms; /* not by the own clock: it may have been set a moment ago */
-    if (!dkv_peers_time(node->peers, at, &now_ms) || now_ms <= age_ms) return false;
+    dkv_time now; /* not by the own clock: it may have been set a moment ago */
+    if (!dkv_peers_time(node->peers, at, &now)) {
+        /* By the next regular attempt, the links that are opened now may be closed again. */
+        node->horizon.is_wanted = true;
+        wake_at(node, at->now_ns + pause_of(node));
+        return false;
+    }
+    uint64_t now_ms = now.earliest_ms;
+    if (now_ms <= age_ms) return false;
     dkv_hlc time = dkv_hlc_of_ms(now_ms - age_ms), horizon = node->trust.horizons.latest;
     if (now_ms < dkv_hlc_ms(horizon)) time = later_than_now(node, now_ms);
     if (time <= horizon) return false;
@@ -322,8 +329,9 @@ void dkv_horizon_message(dkv_node *node, const dkv_moment *at, dkv_link link, ui
     const dkv_closing *told = &message->close;
     bool is_same = told->epoch == dkv_map_of(node)->epoch;
     if (horizon->forget_ms == DKV_FORGET_NEVER) return;
-    uint64_t now_ms; /* this node's own clock may be wrong */
-    bool is_known = dkv_peers_time(node->peers, at, &now_ms);
+    dkv_time now; /* this node's own clock may be wrong */
+    bool is_known = dkv_peers_time(node->peers, at, &now);
+    uint64_t now_ms = now.earliest_ms;
     bool has_passed = is_known && told->closed <= dkv_hlc_bounded(told->closed, now_ms);
     follow_map(node);
     if (told->horizons.n) dkv_trust_learn_horizons(&node->trust, &told->horizons);

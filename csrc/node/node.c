@@ -26,9 +26,10 @@ static void check_ready(dkv_node *node, const dkv_moment *at) {
 
 static void peer_changed(void *user, const dkv_moment *at, uint16_t peer) {
     dkv_node *node = user;
-    dkv_replica_peer_changed(node->replica, at, peer);
-    dkv_change_peer_changed(node, at, peer);
-    check_ready(node, at);
+    dkv_moment now = dkv_peers_correct(node->peers, at); /* the peer may have told the time */
+    dkv_replica_peer_changed(node->replica, &now, peer);
+    dkv_change_peer_changed(node, &now, peer);
+    check_ready(node, &now);
 }
 
 static int own_write_err(void *user) {
@@ -462,7 +463,8 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
 }
 
 void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *effects) {
-    dkv_moment at = {event->now_ns, event->wall_ms, effects};
+    dkv_moment at =
+        dkv_peers_correct(node->peers, &(dkv_moment){event->now_ns, event->wall_ms, effects, 0});
     if (node->failed) return;
     node->at = &at;
     switch (event->kind) {
@@ -520,6 +522,11 @@ int64_t dkv_node_next_timer(const dkv_node *node) {
 
 const dkv_cluster_map *dkv_node_map(const dkv_node *node) {
     return node->placement->map;
+}
+
+uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms) {
+    return dkv_peers_correct(node->peers, &(dkv_moment){.now_ns = now_ns, .wall_ms = wall_ms})
+        .wall_ms;
 }
 
 bool dkv_node_is_replica(const dkv_node *node, uint64_t token) {

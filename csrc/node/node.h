@@ -120,6 +120,9 @@ const dkv_placement *dkv_node_placement(const dkv_node *node);
 /* Whether its store has all votes that this node has given on the next map. */
 bool dkv_node_remembers_votes(const dkv_node *node);
 
+/* The time with which the node works if the machine's wall clock shows `wall_ms`. */
+uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms);
+
 /* Whether this node has to keep the records of keys with this token. */
 bool dkv_node_is_replica(const dkv_node *node, uint64_t token);
 
@@ -145,11 +148,10 @@ typedef enum dkv_registry_state {
 } dkv_registry_state;
 
 typedef struct dkv_node_status {
-    uint16_t self; /* index in the map */
-    bool in_sync;  /* this store has lost nothing that it confirmed */
-    bool
-        clock_off; /* more than DKV_DRIFT_MAX_MS off the majority of peers: coordinates no writes */
-    uint32_t requests;            /* client requests in flight */
+    uint16_t self;     /* index in the map */
+    bool in_sync;      /* this store has lost nothing that it confirmed */
+    bool clock_off;    /* more than DKV_DRIFT_MAX_MS off most peers, whose time it uses instead */
+    uint32_t requests; /* client requests in flight */
     uint64_t gets, puts, deletes; /* client requests answered since the start */
     uint64_t failed;              /* of these, answered with an error other than NOT_FOUND */
     uint64_t scrub_ms; /* end of the last scrub pass, since 1970; 0: none since the start */

@@ -11,17 +11,23 @@
 #include "base/plant.h"
 #include "replica/internal.h"
 
-bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
-                      uint64_t *wall_ms) {
-    bool is_known = dkv_peers_time(replica->options.peers, at, wall_ms);
-    if (DKV_PLANTED(EXPIRE_ALONE)) *wall_ms = at->wall_ms;
+bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_time *out) {
+    bool is_known = dkv_peers_time(replica->options.peers, at, out);
+    if (DKV_PLANTED(EXPIRE_ALONE)) out->earliest_ms = out->latest_ms = dkv_moment_machine_ms(at);
     return is_known || at->now_ns >= until_ns;
 }
 
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
                       uint64_t expires_ms) {
-    uint64_t now_ms;
+    dkv_time now;
     if (!expires_ms) return LIVES;
-    if (!dkv_replica_time(replica, at, until_ns, &now_ms)) return UNDECIDED;
-    return now_ms < expires_ms ? LIVES : EXPIRED;
+    if (!dkv_replica_time(replica, at, until_ns, &now)) return UNDECIDED;
+    return now.earliest_ms < expires_ms ? LIVES : EXPIRED;
+}
+
+uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms) {
+    dkv_time now;
+    if (!expires_ms) return 0;
+    dkv_replica_time(replica, at, at->now_ns, &now);
+    return expires_ms > now.earliest_ms ? expires_ms - now.earliest_ms : 1;
 }

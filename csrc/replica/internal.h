@@ -321,10 +321,12 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 
 typedef enum life { LIVES, EXPIRED, UNDECIDED } life;
 
-/* The time by which keys expire, in ms since 1970. Returns false if it may soon be known better,
+/* The time by which keys expire. Returns false if it may soon be known better,
  * but not after `until_ns`. */
-bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
-                      uint64_t *wall_ms);
+bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_time *out);
+
+/* The time to live of a key that was found alive, in ms: at least 1, or 0 if it never ends. */
+uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms);
 
 /* Whether a record with this end has expired. UNDECIDED only before `until_ns`. */
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,

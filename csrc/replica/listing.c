@@ -109,14 +109,14 @@ static bool may_be_incomplete(const dkv_replica *replica, const listing *l) {
 
 static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     if (!l->err && may_be_incomplete(replica, l)) l->err = DKV_ERR_UNAVAILABLE;
-    uint64_t now_ms = 0;
+    dkv_time now = {0};
     int64_t until_ns = l->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
-    if (!l->err && l->any_expires && !dkv_replica_time(replica, at, until_ns, &now_ms)) {
+    if (!l->err && l->any_expires && !dkv_replica_time(replica, at, until_ns, &now)) {
         int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
         l->err = dkv_timers_set(&replica->timers, &l->timed.timer, next_ns);
         if (!l->err) return;
     }
-    int err = l->err ? l->err : reply_page(at, l, now_ms);
+    int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);
     if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
     dkv_map_remove(&replica->tasks, l->timed.task.id);
     replica->counts.requests--;

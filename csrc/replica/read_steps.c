@@ -58,11 +58,7 @@ void dkv_read_abandon(dkv_replica *replica, const dkv_moment *at, read_request *
 }
 
 void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_reply *reply) {
-    uint64_t now_ms;
-    if (reply->expires_ms) {
-        dkv_replica_time(replica, at, at->now_ns, &now_ms);
-        reply->ttl_ms = reply->expires_ms > now_ms ? reply->expires_ms - now_ms : 1;
-    }
+    reply->ttl_ms = dkv_replica_time_left(replica, at, reply->expires_ms);
     dkv_replica_reply(replica, at, to, DKV_OP_GET, reply);
 }
 

@@ -158,12 +158,21 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
     reply_fetch(replica, at, link, message_id, hash, answer);
 }
 
+/* Whether one of the two clocks is wrong. If this node has no links, it does not know whether its
+ * own one is, and finds that out before the coordinator asks again. */
+static bool is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_version ballot) {
+    dkv_time now;
+    if (ballot.hlc & DKV_HLC_FAR) return false;
+    if (!dkv_hlc_is_ahead(ballot.hlc, at->wall_ms + DKV_DRIFT_MAX_MS)) return false;
+    dkv_peers_time(replica->options.peers, at, &now);
+    return dkv_hlc_is_ahead(ballot.hlc, now.earliest_ms + DKV_DRIFT_MAX_MS);
+}
+
 /* Prepares the store for the promise if necessary. */
 static void serve_promise(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                           const dkv_message *message, dkv_key_hash hash) {
     dkv_version ballot = message->fetch.ballot;
-    bool is_early = dkv_hlc_is_ahead(ballot.hlc, at->wall_ms + DKV_DRIFT_MAX_MS);
-    if (is_early && !(ballot.hlc & DKV_HLC_FAR)) { /* one of the two clocks is wrong */
+    if (is_from_future(replica, at, ballot)) {
         reply_fetch_error(replica, at, link, message->id, hash, DKV_ERR_CLOCK);
         return;
     }

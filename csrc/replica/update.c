@@ -177,9 +177,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
         reply.value = dkv_buf_slice(&u->value);
         reply.number = u->number;
         reply.expires_ms = u->expires_ms;
-        uint64_t now_ms = 0;
-        if (u->expires_ms) dkv_replica_time(replica, at, at->now_ns, &now_ms);
-        if (u->expires_ms) reply.ttl_ms = u->expires_ms > now_ms ? u->expires_ms - now_ms : 1;
+        reply.ttl_ms = dkv_replica_time_left(replica, at, u->expires_ms);
     }
     if (round) {
         request seen = round->r;

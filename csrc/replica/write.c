@@ -399,12 +399,12 @@ static dkv_record record_of(const write_request *w) {
  * keep this end. Returns false if the write has to wait for the clocks. */
 static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w,
                     int64_t until_ns) {
-    uint64_t now_ms;
+    dkv_time now;
     bool renews = DKV_PLANTED(RENEW_END) && w->resent && is_chosen(w) && w->expires_ms;
     if (renews) w->ttl_ms = w->expires_ms - dkv_hlc_ms(w->chosen.hlc);
     if (!w->ttl_ms || (w->expires_ms && !renews)) return true;
-    if (!dkv_replica_time(replica, at, until_ns, &now_ms)) return false;
-    w->expires_ms = now_ms + w->ttl_ms;
+    if (!dkv_replica_time(replica, at, until_ns, &now)) return false;
+    w->expires_ms = now.latest_ms + w->ttl_ms;
     return true;
 }
 
@@ -677,11 +677,6 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
         dkv_write_refuse(replica, at, w, DKV_ERR_CLOCK, "the client has seen a later time");
         return;
     }
-    if (dkv_peers_clock_off(replica->options.peers)) {
-        dkv_write_refuse(replica, at, w, DKV_ERR_CLOCK,
-                         "this node's clock differs by more than 500 ms from most of its peers");
-        return;
-    }
     w->replica_err = DKV_OK;
     for (unsigned i = 0; i < w->r.n; i++) {
         w->r.progress[i] = (uint8_t)check_replica(replica, at, w, i);
@@ -721,34 +716,23 @@ static bool may_relay_origin(dkv_replica *replica, const write_request *w) {
 static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (!is_chosen(w) || w->resent || w->copies) return false;
     if (w->r.quotas[0].needs < w->r.quotas[0].n) return false;
-    if (!replica->ready || dkv_peers_clock_off(replica->options.peers)) return false;
+    if (!replica->ready) return false;
     for (unsigned i = 0; i < w->r.n; i++) {
         if (check_replica(replica, at, w, i) != NOT_ASKED) return false;
     }
     return may_relay_origin(replica, w);
 }
 
-/* Whether replica `i` refuses to coordinate writes because its clock is wrong, as far as this node
- * knows. */
-static bool has_wrong_clock(const dkv_replica *replica, const write_request *w, unsigned i) {
-    const dkv_peers *peers = replica->options.peers;
-    if (dkv_replica_is_own(&w->r, i)) return dkv_peers_clock_off(peers);
-    return !dkv_peers_clock_off(peers) && dkv_peers_differs(peers, w->r.list[i]);
-}
-
 /* Updates of a key should meet at one coordinator, so that they do not disturb each other: at the
- * first replica in ring order that can be reached, and whose clock is right if possible. */
+ * first replica in ring order that can be reached. */
 static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     bool scatters = replica->options.scatters_updates;
     if ((w->r.to.link || scatters) && w->r.own_place >= 0) {
         coordinate(replica, at, w);
         return;
     }
-    for (unsigned k = 0; k < 2u * w->r.n; k++) {
-        unsigned i = k % w->r.n;
-        bool is_last_resort = k >= w->r.n;
+    for (unsigned i = 0; i < w->r.n; i++) {
         if (!(w->r.quotas[0].places >> i & 1)) continue;
-        if (!is_last_resort && has_wrong_clock(replica, w, i)) continue;
         if (dkv_replica_is_own(&w->r, i)) {
             coordinate(replica, at, w);
             return;

@@ -374,7 +374,7 @@ static void finish_without_answer(dkv_world *world, uint64_t number, int err, dk
                .err = err, .outcome = outcome, .detail = copy_text(world, dkv_slice_of(why))});
 }
 
-/* A node whose clock is wrong coordinates no writes. Another replica can. */
+/* A node whose clock is wrong may refuse a write that another replica takes. */
 static bool is_clock_refusal(const dkv_sim_attempt *attempt) {
     return attempt->result.err == DKV_ERR_CLOCK &&
            attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;

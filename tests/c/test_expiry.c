@@ -1,4 +1,7 @@
 /* Keys that expire (csrc/replica/expiry.c). The test controls every message and every clock. */
+#include <stdlib.h>
+
+#include "base/plant.h"
 #include "replica_world.h"
 
 enum { HOUR_MS = 3600000, TTL_MS = 60000 };
@@ -120,6 +123,103 @@ static void a_dead_member_still_tells_the_time(void) {
     teardown();
 }
 
+/* Waits for the answer, which may need links or a second round. */
+static const answer *increment(int i, const char *key) {
+    const answer *a = ask(i, &(dkv_request){.op = DKV_OP_INCREMENT, .key = dkv_slice_of(key)});
+    ADVANCE_UNTIL(a->times);
+    return a;
+}
+
+static bool counts_all_keys(int i) {
+    static const char *const keys[] = {"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"};
+    for (size_t k = 0; k < sizeof keys / sizeof *keys; k++) {
+        if (increment(i, keys[k])->err) return false;
+    }
+    return true;
+}
+
+static void start_with_clock(int i, int skew_ms) {
+    kill(i);
+    nodes[i].skew_ms = skew_ms;
+    start(i);
+    advance(2000);
+}
+
+/* Conditional writes work through all nodes if one of them starts with a wrong clock, also while
+ * another one is down, so that the wrong one has to vote. */
+static void a_wrong_clock_locks_nobody_out(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    for (int n_dead = 0; n_dead < 2; n_dead++) {
+        for (int sign = -1; sign <= 1; sign += 2) {
+            for (int count = 3; count <= 5; count += 2) {
+                setup(count, 3);
+                if (n_dead) kill(count - 1);
+                start_with_clock(0, sign * 3 * HOUR_MS);
+                for (int i = 0; i < count - n_dead; i++) CHECK(counts_all_keys(i));
+                teardown();
+            }
+        }
+    }
+}
+
+/* A node starts with a wrong clock while the third one is down. It believes the other node, whose
+ * clock has agreed with a third one. */
+static void the_proved_clock_of_two_counts(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int sign = -1; sign <= 1; sign += 2) {
+        setup_replicas();
+        CHECK(put_ttl(owner, "old", 1, DKV_LEVEL_ALL)->err == DKV_OK);
+        kill(third);
+        start_with_clock(owner, sign * 3 * HOUR_MS);
+        CHECK(get_own(owner, "old")->err == DKV_ERR_NOT_FOUND);
+        uint64_t end_ms = wall_ms(second) + TTL_MS;
+        CHECK(put_ttl(owner, KEY, TTL_MS, DKV_LEVEL_QUORUM)->err == DKV_OK);
+        CHECK(get_own(owner, KEY)->expires_ms == end_ms);
+        teardown();
+    }
+}
+
+/* Both nodes have started anew, so nobody knows which clock is right. A key that is written then
+ * does not end early when the third node returns. */
+static void no_key_ends_early_by_one_of_two_clocks(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int via = 0; via < 2; via++) {
+        for (int sign = -1; sign <= 1; sign += 2) {
+            setup_replicas();
+            kill(2);
+            kill(1);
+            start_with_clock(0, sign * 3 * HOUR_MS);
+            start(1);
+            advance(2000);
+            const answer *a = put_ttl(via, KEY, TTL_MS, DKV_LEVEL_QUORUM);
+            ADVANCE_UNTIL(a->times);
+            CHECK(a->err == DKV_OK && counts_all_keys(via));
+            for (int i = 0; i < 2; i++) CHECK(get_own(i, KEY)->err == DKV_OK);
+            start(2);
+            advance(3000);
+            for (int i = 0; i < 3; i++) CHECK(get_own(i, KEY)->err == DKV_OK);
+            teardown();
+        }
+    }
+}
+
+/* As before, but the slow clock is earlier than the horizon, so it must be the wrong one. */
+static void a_clock_before_the_horizon_is_wrong(void) {
+    setup_replicas();
+    CHECK(put_ttl(0, "later", 2 * HOUR_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+    skip(10 * TTL_MS);
+    advance(10000);
+    CHECK(dkv_node_trust(nodes[0].node)->closed && dkv_node_trust(nodes[1].node)->closed);
+    CHECK(put_ttl(0, KEY, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    kill(2);
+    kill(1);
+    start_with_clock(0, -3 * HOUR_MS);
+    start(1);
+    advance(2000);
+    for (int i = 0; i < 2; i++) CHECK(get_own(i, KEY)->err == DKV_ERR_NOT_FOUND);
+    teardown();
+}
+
 /* When a machine was suspended, its monotonic clock has stood still, and so has what the node knows
  * of other clocks. */
 static void a_suspended_node_asks_again(void) {
@@ -229,6 +329,10 @@ static const check_test tests[] = {
     CHECK_TEST(a_wrong_clock_does_not_matter),
     CHECK_TEST(an_idle_node_asks_for_clocks),
     CHECK_TEST(a_dead_member_still_tells_the_time),
+    CHECK_TEST(a_wrong_clock_locks_nobody_out),
+    CHECK_TEST(the_proved_clock_of_two_counts),
+    CHECK_TEST(no_key_ends_early_by_one_of_two_clocks),
+    CHECK_TEST(a_clock_before_the_horizon_is_wrong),
     CHECK_TEST(a_suspended_node_asks_again),
     CHECK_TEST(a_newer_record_is_found_behind_an_expired_one),
     CHECK_TEST(an_expired_record_is_repaired_as_it_is),

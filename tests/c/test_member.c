@@ -45,7 +45,7 @@ static dkv_effects effects[NODES_MAX];
 
 static dkv_moment moment(int i) {
     return (dkv_moment){now_ns, (uint64_t)(1000000000 + now_ns / 1000000 + nodes[i].skew_ms),
-                        &effects[i]};
+                        &effects[i], 0};
 }
 
 static void push(item it) {
@@ -645,8 +645,8 @@ static void links_without_hello_make_room(void) {
     teardown();
 }
 
-/* The clocks of DOWN peers do not count: they may have been corrected. */
-static void clock_of_a_dead_peer_does_not_count(void) {
+/* A node goes on with the time of peers that have died, until its own clock agrees with it. */
+static void time_of_dead_peers_goes_on(void) {
     setup(3);
     nodes[1].skew_ms = nodes[2].skew_ms = 5000;
     meet();
@@ -656,6 +656,11 @@ static void clock_of_a_dead_peer_does_not_count(void) {
     ask(0, 2);
     advance(2500);
     CHECK(dkv_peers_reach(nodes[0].peers, 1) == DKV_REACH_DOWN);
+    dkv_moment at = moment(0);
+    CHECK(dkv_peers_clock_off(nodes[0].peers));
+    CHECK(dkv_peers_correct(nodes[0].peers, &at).wall_ms == moment(1).wall_ms);
+    nodes[0].skew_ms = 5000;
+    advance(100);
     CHECK(!dkv_peers_clock_off(nodes[0].peers));
     teardown();
 }
@@ -703,7 +708,7 @@ static const check_test tests[] = {
     CHECK_TEST(link_without_hello_is_closed),
     CHECK_TEST(new_link_replaces_the_older_one),
     CHECK_TEST(links_without_hello_make_room),
-    CHECK_TEST(clock_of_a_dead_peer_does_not_count),
+    CHECK_TEST(time_of_dead_peers_goes_on),
     CHECK_TEST(unneeded_dead_peer_is_forgotten),
 };
 

@@ -105,6 +105,20 @@ static uint64_t count_tombstones(void) {
     return n;
 }
 
+/* Nobody uses the cluster after a deletion, so the nodes close their links between two attempts to
+ * move the horizon, and do not know each other's clocks. */
+static void an_idle_cluster_forgets_deletions(void) {
+    for (uint16_t nodes = 3; nodes <= 7; nodes++) {
+        for (uint64_t item = 0; item < 4; item++) {
+            setup(nodes, 64u << 10);
+            submit(DKV_OP_DELETE, item);
+            CHECK(dkv_world_run_for(world, MINUTE) == DKV_OK && count_tombstones() == 3);
+            CHECK(dkv_world_run_for(world, 5 * MINUTE) == DKV_OK && count_tombstones() == 0);
+            dkv_world_del(world);
+        }
+    }
+}
+
 /* All clocks are a year ahead for a while, and then right. Deletions are forgotten all the same. */
 static void deletions_are_forgotten_after_wrong_clocks(void) {
     setup(3, 64u << 10);
@@ -224,6 +238,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_wrong_clock_delays_no_deletions),
     CHECK_TEST(deletions_are_forgotten_after_wrong_clocks),
     CHECK_TEST(keys_do_not_end_early_after_wrong_clocks),
+    CHECK_TEST(an_idle_cluster_forgets_deletions),
     CHECK_TEST(queue_needs_constant_space),
 };
 CHECK_MAIN(tests)

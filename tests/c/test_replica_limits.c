@@ -159,26 +159,25 @@ static bool is_clock_off(int i) {
     return status.clock_off;
 }
 
-/* A node whose clock is off refuses to coordinate writes until the clock is right again. This also
- * works under constant reads, and after a minute without requests. */
-static void node_with_a_wrong_clock_refuses_writes(void) {
-    for (int idle = 0; idle < 2; idle++) {
+static bool writes_with_right_time(int i, const char *key) {
+    const answer *a = put(i, key, "v", DKV_LEVEL_ALL);
+    int64_t off_ms = (int64_t)(dkv_hlc_ms(a->version.hlc) - wall_ms(second));
+    return a->outcome == DKV_OUTCOME_APPLIED && llabs(off_ms) <= DKV_DRIFT_MAX_MS;
+}
+
+/* A node whose clock is off works with the time of the others, also when its links have been
+ * closed. It notices at once when its clock is set right. */
+static void node_with_a_wrong_clock_uses_the_time_of_others(void) {
+    for (int sign = -1; sign <= 1; sign += 2) {
         setup_replicas();
-        plant(second, "seen", "v", 1);
-        nodes[owner].skew_ms = 5000;
-        put(owner, KEY, "v", DKV_LEVEL_ALL);
+        nodes[owner].skew_ms = sign * 50000;
+        get(owner, KEY, DKV_LEVEL_ALL);
         advance(2000);
-        const answer *a = put(owner, KEY, "v", DKV_LEVEL_ALL);
-        CHECK(a->err == DKV_ERR_CLOCK && a->outcome == DKV_OUTCOME_NOT_APPLIED);
-        CHECK(put(second, KEY, "v", DKV_LEVEL_ALL)->outcome == DKV_OUTCOME_APPLIED);
-        if (idle) advance(70000);
+        CHECK(is_clock_off(owner) && writes_with_right_time(owner, "a"));
+        advance(70000);
+        CHECK(is_clock_off(owner) && writes_with_right_time(owner, "b"));
         nodes[owner].skew_ms = 0;
-        for (int i = 0; i < 40; i++) {
-            if (!idle) get(owner, "seen", DKV_LEVEL_ALL);
-            if (idle) put(owner, KEY, "v", DKV_LEVEL_ALL);
-            advance(50);
-        }
-        CHECK(put(owner, KEY, "v", DKV_LEVEL_ALL)->outcome == DKV_OUTCOME_APPLIED);
+        CHECK(writes_with_right_time(owner, "c") && !is_clock_off(owner));
         teardown();
     }
 }
@@ -371,7 +370,7 @@ static const check_test tests[] = {
     CHECK_TEST(full_index_refuses_new_keys_only),
     CHECK_TEST(write_that_has_started_ignores_a_full_index),
     CHECK_TEST(bad_requests_change_nothing),
-    CHECK_TEST(node_with_a_wrong_clock_refuses_writes),
+    CHECK_TEST(node_with_a_wrong_clock_uses_the_time_of_others),
     CHECK_TEST(clock_is_compared_under_load),
     CHECK_TEST(extreme_clocks_of_peers_count_as_different),
     CHECK_TEST(later_write_has_later_version),

@@ -59,7 +59,7 @@ CHECKS: dict[str, list[Callable[[World], bool]]] = {
         lambda w: last(w)[1] is None and abs(stamp(w, b"early") - 3600) < 5,
         lambda w: last(w)[1] is None and holders(w, "price", b"late") >= {"n2"},
         lambda w: last(w)[3] == b"late" and stamp(w, b"late") > 3590,
-        lambda w: last(w)[:3] == ("put", "CLOCK", "not applied"),
+        lambda w: last(w)[1] is None and abs(stamp(w, b"again")) < 5,
         lambda w: not Facts(w).clocks and bool(w.put("price", b"x", write="quorum", via="n3")),
     ],
 }

@@ -447,22 +447,16 @@ def test_a_later_write_wins_whatever_the_clocks_say() -> None:
     assert world.get(KEY) == b"third"
 
 
-def test_a_node_with_a_wrong_clock_does_not_coordinate_writes() -> None:
+def test_a_node_with_a_wrong_clock_uses_the_time_of_the_others() -> None:
     world = World(3)
     world.put(KEY, b"value")
-    world.skew("n1", 2000)
-    for _ in range(8):  # clocks are compared while nodes talk
-        world.get(KEY, read="all", via="n1")
-        world.run(seconds=0.5)
-    with pytest.raises(errors.ClockError) as caught:
-        world.put(KEY, b"new", via="n1")
-    assert caught.value.outcome == "not applied"
-    world.put(KEY, b"new", via="n2")
-    world.skew("n1", 0)
-    for _ in range(8):
-        world.get(KEY, read="all", via="n1")
-        world.run(seconds=0.5)
-    world.put(KEY, b"newer", via="n1")
+    for skew_ms in (3_600_000, -3_600_000, 0):
+        world.skew("n1", skew_ms)
+        for _ in range(8):  # clocks are compared while nodes talk
+            world.get(KEY, read="all", via="n1")
+            world.run(seconds=0.5)
+        own, other = (world.put(f"{via}{skew_ms}", b"", via=via).version for via in ("n1", "n2"))
+        assert abs((own.time - other.time).total_seconds()) < 1
 
 
 # ---- disks ----

@@ -104,7 +104,7 @@ export const STORIES = [
       [3, 'put,price,early,quorum,3'],
       [5, 'put,price,late,quorum,2'],
       [7, 'get,price,quorum'],
-      [9, 'put,price,again,quorum,3'],
+      [9, 'put,stock,again,quorum,3'],
       [10.5, 'clock,3,0'],
     ),
     chapters: [
@@ -127,7 +127,7 @@ export const STORIES = [
       },
       {
         until: 10,
-        text: 'n3 has compared its clock with the others. It refuses to order writes now; other nodes do that.',
+        text: 'n3 has compared its clock with the others. It trusts them more than itself, and uses their time for new stamps.',
       },
       { until: 15, text: 'The clock is right again, and n3 works as before.' },
     ],
