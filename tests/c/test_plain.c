@@ -362,12 +362,19 @@ static void a_stop_answers_and_closes(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(both_protocols_share_the_keys),   CHECK_TEST(pieces_are_joined),
-    CHECK_TEST(garbage_ends_its_connection),     CHECK_TEST(a_client_that_does_not_read_waits),
-    CHECK_TEST(clients_may_leave_early),         CHECK_TEST(the_last_commands_are_answered),
-    CHECK_TEST(connections_are_limited),         CHECK_TEST(a_stop_answers_and_closes),
-    CHECK_TEST(a_value_cannot_contain_commands), CHECK_TEST(a_long_command_aborts_its_batch),
-    CHECK_TEST(an_answer_has_a_limit),           CHECK_TEST(quick_commands_end_a_round),
+    CHECK_TEST(both_protocols_share_the_keys),
+    CHECK_TEST(pieces_are_joined),
+    CHECK_TEST(writers_are_gathered_until_they_read),
+    CHECK_TEST(garbage_ends_its_connection),
+    CHECK_TEST(a_client_that_does_not_read_waits),
+    CHECK_TEST(clients_may_leave_early),
+    CHECK_TEST(the_last_commands_are_answered),
+    CHECK_TEST(connections_are_limited),
+    CHECK_TEST(a_stop_answers_and_closes),
+    CHECK_TEST(a_value_cannot_contain_commands),
+    CHECK_TEST(a_long_command_aborts_its_batch),
+    CHECK_TEST(an_answer_has_a_limit),
+    CHECK_TEST(quick_commands_end_a_round),
 };
 
 CHECK_MAIN(tests)
