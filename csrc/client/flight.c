@@ -316,7 +316,7 @@ static void attempt_failed(dkv_client *client, attempt *a, int err, const char *
     } else {
         char text[DKV_DETAIL_MAX + 32];
         snprintf(text, sizeof text, "it was sent, but not answered (%s)", why);
-        f->resent = true;
+        f->resent = f->was_lost = true;
         note_failure(f, t, err, text, false);
     }
     go_on(client, f);

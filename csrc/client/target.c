@@ -307,7 +307,7 @@ static void choose_version(dkv_client *client, flight *f, dkv_request *request, 
         f->version = dkv_loan_choose(&client->loan, request->last_seen.hlc, now_ns);
     }
     request->borrows = dkv_loan_asks(&client->loan, now_ns);
-    request->resent = f->resent;
+    request->resent = f->was_lost;
     request->version = f->version;
     if (request->ttl_ms && !f->expires_ms && !dkv_version_is_none(f->version)) {
         f->expires_ms = dkv_loan_time(&client->loan, now_ns) + request->ttl_ms;

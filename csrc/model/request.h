@@ -48,7 +48,7 @@ typedef struct dkv_request {
                               the coordinator issues one */
     uint64_t begin_by_ms; /* writes without a version: they must begin before this time, in ms since
                              1970; 0: at any time. Otherwise the reply is `stale` */
-    bool resent;          /* writes with a chosen version: the client has sent this one before */
+    bool resent;          /* writes: the client has sent this one before, and got no answer */
     bool copies;          /* PUT: `version` belongs to an earlier write, which this one copies. The
                              copy keeps it, and changes nothing if the key has a newer one */
     bool borrows;         /* writes: asks for versions to choose from, see dkv_reply.lent */

@@ -158,7 +158,7 @@ static void choose_version(dkv_world *world, dkv_sim_op *op, dkv_sim_attempt *at
     if (dkv_version_is_none(op->version) && !op->late) {
         attempt->begin_by_ms = dkv_sim_true_ms(world->now) + DKV_BEGIN_MS;
     }
-    attempt->resent = op->resent;
+    attempt->resent = op->was_lost;
     attempt->borrows = dkv_loan_asks(loan, world->now);
 }
 
@@ -385,7 +385,7 @@ static bool is_clock_refusal(const dkv_sim_attempt *attempt) {
 static void try_another(dkv_world *world, uint64_t number, const dkv_sim_attempt *attempt) {
     dkv_sim_op *op = dkv_sim_op_at(world, number);
     bool is_read = !dkv_op_writes(op->request.op);
-    if (!is_read && attempt->cut_off) op->resent = true;
+    if (!is_read && attempt->cut_off) op->resent = op->was_lost = true;
     /* What may have reached a replica already can only be sent with the same version. */
     bool may_send_again = is_read || !op->resent || !dkv_version_is_none(op->version);
     if (may_send_again && op->n_asked < op->n_targets) {

@@ -82,11 +82,15 @@ static bool is_forgotten(const dkv_check *check, uint64_t token, dkv_kind kind,
 }
 
 /* Whether this is a put whose value had expired by the horizon. */
-static bool has_ended(const dkv_check *check, const dkv_sim_op *op, uint64_t token) {
+static bool has_ended(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op,
+                      uint64_t token) {
     uint64_t end_ms;
     if (op->request.op != DKV_OP_PUT || !op->request.ttl_ms) return false;
     if (!dkv_check_end(check, dkv_check_content_of(op, token), &end_ms)) { /* nobody sent it */
-        end_ms = dkv_sim_true_ms(op->invoked_ns) + op->request.ttl_ms - CLOCK_SLACK_MS;
+        bool has_one_clock = dkv_world_map(world)->n_members == 1;         /* which may be wrong */
+        uint64_t begin_ms = dkv_sim_true_ms(op->invoked_ns);
+        if (has_one_clock && op->expires_ms) begin_ms = op->expires_ms - op->request.ttl_ms;
+        end_ms = begin_ms + op->request.ttl_ms - CLOCK_SLACK_MS;
     }
     return end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token));
 }
@@ -100,7 +104,7 @@ static bool may_be_forgotten(const dkv_check *check, const dkv_world *world, con
     if (dkv_check_is_deletion(check, version)) return true;
     for (size_t i = 0; i < key->n_ops; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops[i]);
-        if (op->request.op != DKV_OP_DELETE && !has_ended(check, op, token)) continue;
+        if (op->request.op != DKV_OP_DELETE && !has_ended(check, world, op, token)) continue;
         dkv_version deleted = dkv_check_version(world, key->ops[i]);
         if (dkv_version_is_none(deleted) || dkv_version_cmp(deleted, version) >= 0) return true;
     }
@@ -811,7 +815,7 @@ static bool ended_before(const first_difference *d, uint64_t token, dkv_version 
     for (uint64_t i = 0; i < dkv_world_ops(d->world); i++) {
         const dkv_sim_op *op = dkv_world_op(d->world, i);
         if (dkv_version_cmp(op->result.version, version)) continue;
-        if (has_ended(d->check, op, token)) return true;
+        if (has_ended(d->check, d->world, op, token)) return true;
     }
     return false;
 }

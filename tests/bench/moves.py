@@ -52,13 +52,14 @@ def load(addresses, keys, rate):
 
     def run(client, number):
         chosen = random.Random(number)
-        due = time.monotonic() + chosen.random() * THREADS / rate
+        due = time.monotonic() + number / rate
         while not stop.wait(max(0.0, due - time.monotonic())):
             began = time.monotonic()
             writes, error = request(client, keys, chosen)
             ended = time.monotonic()
             rows.append((began, ended - began, writes, error))
-            due = max(due + THREADS / rate, ended)
+            # Not from `ended`: after one stall, all threads would send at once for ever.
+            due += THREADS / rate
 
     with dkv.connect(addresses) as client:
         threads = [threading.Thread(target=run, args=(client, i)) for i in range(THREADS)]

@@ -604,6 +604,7 @@ static void a_refused_version_is_replaced_by_the_same_node(void) {
         dkv_client_op written = put("a");
         CHECK(is_from(&written, first) && writes() == before + 2);
         CHECK(fakes[first].chosen == 0 && fakes[first].last_seen > 0);
+        CHECK(!fakes[first].resent); /* or it could not join conditional writes of the key */
     }
     end();
 }

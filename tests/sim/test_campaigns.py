@@ -128,6 +128,13 @@ def test_each_kind_of_fault_alone(fault: str) -> None:
     assert run_all(range(1, 41), [fault], "--fault", fault).faults[fault]
 
 
+@pytest.mark.parametrize("first", [281, 945])
+def test_wrong_clocks_with_dead_and_unreachable_nodes(first: int) -> None:
+    """Among all kinds of faults, these rarely meet. The first seeds have found bugs."""
+    faults = ["skew", "kill", "partition"]
+    run_all(range(first, first + 20), faults, *(f"--fault={fault}" for fault in faults))
+
+
 def test_operations_succeed_without_faults() -> None:
     """Only operations with too short a timeout may fail."""
     done = operations = 0
