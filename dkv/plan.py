@@ -396,16 +396,19 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
     def ask(node: str) -> None:
         client._native.change(node, epoch, ring.replication, fields, lost, timeout_ms)
 
-    deadline = 0.0
+    deadline, pause = 0.0, POLL_S
     while True:
         try:
             _ask_any(client, ask, "the change begins", lost)
             return
-        except BusyError:  # it takes some seconds until the others know that a node is dead
+        except (
+            BusyError
+        ):  # a refused connection shows at once that a node is dead; silence takes long
             deadline = deadline or time.monotonic() + SILENCE_S
             if time.monotonic() > deadline:
                 raise
-            time.sleep(POLL_MAX_S)
+            time.sleep(pause)
+            pause = min(2 * pause, POLL_MAX_S)
         except PreconditionError:
             if not _has_begun(client, ring, timeout_ms):
                 raise

@@ -9,9 +9,10 @@ killed and has lost its disk:
 2. with a constant rate of puts and gets, and without a limit for the speed of the change
 3. with the same requests, and the default limit
 
-For (2) and (3) the script also prints the 99th percentile of the latency during the change, divided
-by that of the same number of nodes without a change. A node more on the same machine costs time by
-itself, so a join is compared with the time after it, everything else with the time before.
+The script prints the times, and how many records were moved: the minimum is what the node that
+joins or leaves holds. For (2) and (3) it also prints the 99th percentile of the latency without a
+change and during it. A node more on the same machine costs time by itself, so a join is compared
+with the time after it, everything else with the time before.
 """
 
 import argparse
@@ -28,6 +29,7 @@ import dkv
 THREADS = 8
 VALUE = b"x" * 1000
 QUIET_S = 12.0
+DECLARED_S = 0.5  # from the kill until all nodes know that the dead one is lost
 FULL_SPEED = 1 << 30
 
 
@@ -111,31 +113,60 @@ def change(cluster, kind):
     return time.monotonic() - began
 
 
+def excess(before, client):
+    """The records that nodes have transferred since the status `before`, divided by those of n4."""
+    after = client.status()
+    old, new = (
+        sum(one.heal_fetched + one.heal_sent for one in x.values()) for x in (before, after)
+    )
+    return (new - old) / (before.get("n4") or after["n4"]).records
+
+
+def check_failures(rows, kind, began):
+    """Only a dead node fails requests: puts, until the change has begun and declared it lost."""
+    for start, _, writes, error in rows:
+        is_excused = kind == "replacement" and writes and start < began + DECLARED_S
+        assert not error or is_excused, f"{error}, {start - began:.2f} s after the change began"
+
+
 def measure(kind, keys, rate, limits):
-    """Returns the seconds that a change takes, and the ratios of the 99th percentiles."""
-    with dkv.Cluster(4 if kind == "removal" else 3, 3, limits=limits) as cluster:
-        with cluster.client() as client:
-            items = ((f"key{i}", VALUE) for i in range(keys))
-            while batch := dict(itertools.islice(items, 5000)):
-                client.put_many(batch)
+    """Returns seconds, moved records / minimum, and for gets and puts the p99 without and with."""
+    nodes = 4 if kind == "removal" else 3
+    with dkv.Cluster(nodes, 3, limits=limits) as cluster, cluster.client() as client:
+        items = ((f"key{i}", VALUE) for i in range(keys))
+        while batch := dict(itertools.islice(items, 5000)):
+            client.put_many(batch)
         time.sleep(3)
+        before = client.status()
         if not rate:
-            return change(cluster, kind), []
+            return change(cluster, kind), excess(before, client), []
         requests = Load(cluster, keys, rate)
         time.sleep(2 + QUIET_S)
         began = time.monotonic()
         took = change(cluster, kind)
         ended = time.monotonic()
-        time.sleep(1 + QUIET_S)
+        time.sleep(1 + QUIET_S * (kind == "join"))
         rows = requests.end()
-    if kind != "replacement":  # a dead node fails some requests until it is declared lost
-        assert not any(row[3] for row in rows), "a request has failed"
+        moved = excess(before, client)
+    check_failures(rows, kind, began)
     start = ended + 1 if kind == "join" else began - QUIET_S
-    ratios = [
-        p99(rows, writes, began, ended) / p99(rows, writes, start, start + QUIET_S)
+    times = [
+        (p99(rows, writes, start, start + QUIET_S), p99(rows, writes, began, ended))
         for writes in (False, True)
     ]
-    return took, ratios
+    return took, moved, times
+
+
+def describe(found):
+    """The results of some rounds in words."""
+    text = ", ".join(f"{took:.2f}" for took, _, _ in found) + " s"
+    text += f"; moved {max(moved for _, moved, _ in found):.2f} × the minimum"
+    for i, name in enumerate(("gets", "puts") if found[0][2] else ()):
+        pairs = [times[i] for _, _, times in found]
+        ratio = statistics.median(during / usual for usual, during in pairs)
+        rounds = ", ".join(f"{usual:.1f} → {during:.1f}" for usual, during in pairs)
+        text += f"; p99 of {name} × {ratio:.2f} ({rounds} ms)"
+    return text
 
 
 def main():
@@ -160,11 +191,7 @@ def main():
             if arguments.only not in f"{kind}, {way}":
                 continue
             found = [measure(kind, arguments.keys, rate, limits) for _ in range(arguments.rounds)]
-            line = f"{kind}, {way}: " + ", ".join(f"{took:.2f}" for took, _ in found) + " s"
-            if rate:
-                gets, puts = (statistics.median(ratios[i] for _, ratios in found) for i in (0, 1))
-                line += f"; p99 of gets × {gets:.2f}, of puts × {puts:.2f}"
-            print(line, flush=True)
+            print(f"{kind}, {way}: {describe(found)}", flush=True)
 
 
 if __name__ == "__main__":
