@@ -469,11 +469,12 @@ def wait(client: "Client", *, progress: bool, timeout: float | None) -> None:
     """Waits until no change is running."""
     deadline = None if timeout is None else time.monotonic() + timeout
     with _bar(progress) as report:
-        began = asked = time.monotonic()
+        began, cpu_s = time.monotonic(), time.thread_time()
         while change := _running_change(client):
-            took = time.monotonic() - asked
-            # So that asking costs little, and the end of a short change is noticed soon.
-            pause = min(max(POLL_S, 20 * took, (asked - began) / 10), POLL_MAX_S)
+            # So that asking costs little, and the end of a short change is noticed soon. Waiting
+            # for a dead node costs nothing.
+            cost = time.thread_time() - cpu_s
+            pause = min(max(POLL_S, 20 * cost, (time.monotonic() - began) / 10), POLL_MAX_S)
             report(change)
             if deadline is not None and time.monotonic() > deadline:
                 raise TimeoutError(
@@ -482,7 +483,7 @@ def wait(client: "Client", *, progress: bool, timeout: float | None) -> None:
                     nodes=tuple(change.waits_for),
                 )
             time.sleep(pause)
-            asked = time.monotonic()
+            cpu_s = time.thread_time()
 
 
 def _running_change(client: "Client") -> Change | None:
