@@ -1,16 +1,21 @@
 """`make bench-check BASE=rev`: compares the speed of this tree with that of another commit.
 
-    python tests/bench/check.py --base REV [--rounds 5] [--seconds 1] [--percent 10] [--grpc]
+    python tests/bench/check.py --base REV [--rounds 4] [--percent 10] [--grpc] [--only TEXT]
 
-Builds the other commit in a worktree below build/. Measures both in turn, each with its own `dkv
-bench`, so that other work on this machine affects both. The ratio of a workload is the median of
-its rounds. If a workload seems to be slower, the same number of rounds is added before it counts.
+Builds the other commit in a worktree below build/. On a shared machine the speed changes from one
+second to the next. So both trees keep a cluster running, and take turns in slices of a fraction of
+a second. Each pair of slices gives a ratio, and each round has new processes. The table shows the
+median of the ratios, and the interval that contains it with a probability of 95 %.
+
 The exit status is 1 if a workload needs over --percent more CPU time per operation than before.
-With --grpc, the clients use gRPC instead of dkv's own protocol.
+Such a workload is measured twice as long before it counts. With --grpc, the clients use gRPC
+instead of dkv's own protocol.
 """
 
 import argparse
+import contextlib
 import json
+import math
 import os
 import statistics
 import subprocess
@@ -23,15 +28,15 @@ from rich.table import Table
 
 ROOT = Path(__file__).resolve().parents[2]
 TREE = ROOT / "build" / "bench-base"
-RUN_TIMEOUT_S = 300
+PAIRS = 10  # of slices in each round
 
 
 @dataclass
 class Row:
-    """One workload, and the ratio of this tree's result to the other commit's for each round."""
+    """One workload, and the ratios of this tree's results to the other commit's."""
 
     name: str
-    options: tuple[str, ...]
+    workload: dict[str, object]
     cpu: list[float] = field(default_factory=list)
     rate: list[float] = field(default_factory=list)
     p50: list[float] = field(default_factory=list)
@@ -45,12 +50,12 @@ class Row:
 def rows():
     """Returns all workloads."""
     made = []
-    for op, share in (("put", "0"), ("get", "1")):
-        for size, outstanding in (("1KB", 1), ("1KB", 64), ("1KB", 1024), ("100KB", 8)):
-            options = ("--size", size, "--outstanding", str(outstanding), "--read-share", share)
-            made.append(Row(f"{op} {size}, {outstanding} outstanding", options))
-    for name in ("ycsb-a", "ycsb-b", "ycsb-c"):
-        made.append(Row(name, ("--size", "1KB", "--outstanding", "64", "--workload", name)))
+    for op, share in (("put", 0.0), ("get", 1.0)):
+        for kb, outstanding in ((1, 1), (1, 64), (1, 1024), (100, 8)):
+            workload = {"size": 1000 * kb, "outstanding": outstanding, "read_share": share}
+            made.append(Row(f"{op} {kb} KB × {outstanding}", workload))
+    for name, share in (("ycsb-a", 0.5), ("ycsb-b", 0.95), ("ycsb-c", 1.0)):
+        made.append(Row(name, {"read_share": share, "distribution": "zipfian"}))
     return made
 
 
@@ -79,26 +84,27 @@ def build_base(revision):
         raise SystemExit(f"{revision} does not build:\n{built.stderr}")
 
 
-def grpc_options(tree):
-    """The options with which a tree's `dkv bench` uses gRPC. Early commits know nothing else."""
-    if not (tree / "csrc" / "rpc" / "native.h").exists():
-        return []
-    return ["--grpc"]
-
-
-def measure(tree, row, arguments):
-    """Runs a tree's own `dkv bench` once; returns its results."""
-    command = [sys.executable, "-m", "dkv", "bench", "--json", "--keys", "1000", *row.options]
-    command += ["--seconds", str(arguments.seconds), "--warmup", "0.3"]
-    command += grpc_options(tree) if arguments.grpc else []
+@contextlib.contextmanager
+def slices_of(tree, row, grpc):
+    """Runs slices.py with the package of `tree`; yields a function that measures one slice."""
+    has_choice = (tree / "csrc" / "rpc" / "native.h").exists()  # early commits have only gRPC
+    cluster = {"plain": False} if grpc and has_choice else {}
+    command = [sys.executable, Path(__file__).with_name("slices.py")]
+    command += [json.dumps(cluster), json.dumps({"keys": 1000, **row.workload})]
     environment = {name: value for name, value in os.environ.items() if name != "DKV_NODE"}
     environment["PYTHONPATH"] = str(tree)
-    done = subprocess.run(
-        command, cwd=tree, env=environment, capture_output=True, text=True, timeout=RUN_TIMEOUT_S
-    )
-    if done.returncode != 0:
-        raise SystemExit(f"{tree}: {row.name}: {done.stderr}")
-    return json.loads(done.stdout)
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, env=environment, text=True, **pipes) as process:
+
+        def measure():
+            print(file=process.stdin, flush=True)
+            line = process.stdout.readline()
+            if not line:
+                raise SystemExit(f"{tree}: {row.name} has failed")
+            return json.loads(line)
+
+        measure()  # writes the keys
+        yield measure
 
 
 def slower(new, old, quantile):
@@ -107,43 +113,58 @@ def slower(new, old, quantile):
     return max(new[kind][quantile] / old[kind][quantile] for kind in kinds)
 
 
+def add_pair(row, new, old):
+    """Adds the results of two slices, unless the machine has stood still during one of them."""
+    if not new["operations"] or not old["operations"]:
+        return
+    row.cpu.append(new["cpu_us_per_operation"]["total"] / old["cpu_us_per_operation"]["total"])
+    row.rate.append(new["operations_per_s"] / old["operations_per_s"])
+    row.p50.append(slower(new, old, "p50_us"))
+    row.p99.append(slower(new, old, "p99_us"))
+
+
 def compare(row, arguments):
-    """Adds rounds to a row. The two trees take turns in being measured first."""
-    for i in range(arguments.rounds):
-        trees = (ROOT, TREE) if i % 2 == 0 else (TREE, ROOT)
-        found = {tree: measure(tree, row, arguments) for tree in trees}
-        new, old = found[ROOT], found[TREE]
-        cpu = [result["cpu_us_per_operation"]["total"] for result in (new, old)]
-        row.cpu.append(cpu[0] / cpu[1])
-        row.rate.append(new["operations_per_s"] / old["operations_per_s"])
-        row.p50.append(slower(new, old, "p50_us"))
-        row.p99.append(slower(new, old, "p99_us"))
+    """Adds rounds to a row. The two trees take turns in being started and measured first."""
+    for number in range(arguments.rounds):
+        with contextlib.ExitStack() as stack:
+            trees = [ROOT, TREE] if number % 2 else [TREE, ROOT]
+            sides = {one: stack.enter_context(slices_of(one, row, arguments.grpc)) for one in trees}
+            for _ in range(PAIRS):
+                found = {tree: sides[tree]() for tree in trees}
+                add_pair(row, found[ROOT], found[TREE])
+                trees.reverse()
+
+
+def interval(values):
+    """The 95 % confidence interval of the median, from the ranks of the values."""
+    ordered = sorted(values)
+    low = max(0, int(len(ordered) / 2 - 0.98 * math.sqrt(len(ordered))))
+    return f"{ordered[low]:.2f} – {ordered[-1 - low]:.2f}"
 
 
 def main():
     """Measures, prints the table and returns the exit status."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--base", default="HEAD")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=1.0)
+    parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--percent", type=float, default=10.0)
     parser.add_argument("--grpc", action="store_true")
     parser.add_argument("--only", default="", help="only rows whose name contains this text")
     arguments = parser.parse_args()
-    console = Console()
+    console = Console() if Console().is_terminal else Console(width=120)
     with console.status(f"building {arguments.base}"):
         build_base(arguments.base)
     found = [row for row in rows() if arguments.only in row.name]
     table = Table(box=None, padding=(0, 2, 0, 0))
     table.add_column(f"this tree / {git('describe', '--always', directory=TREE)}")
-    for head in ("CPU time/op", "min – max", "ops/s", "median latency", "p99", ""):
+    for head in ("CPU time/op", "95 %", "ops/s", "median latency", "p99", ""):
         table.add_column(head, justify="right")
     for row in found:
         with console.status(row.name):
             compare(row, arguments)
             if row.is_worse(arguments.percent):
                 compare(row, arguments)
-        ratios = [f"{statistics.median(row.cpu):.2f}", f"{min(row.cpu):.2f} – {max(row.cpu):.2f}"]
+        ratios = [f"{statistics.median(row.cpu):.2f}", interval(row.cpu)]
         ratios += [f"{statistics.median(values):.2f}" for values in (row.rate, row.p50, row.p99)]
         table.add_row(row.name, *ratios, "worse" if row.is_worse(arguments.percent) else "")
     console.print(table)
