@@ -21,7 +21,14 @@ static void log_assertion(gpr_log_func_args *args) {
     if (strstr(args->message, "assertion failed")) fprintf(stderr, "gRPC: %s\n", args->message);
 }
 
-static void set_up_log(void) {
+/* Debian's abseil searches a graph of all mutexes for deadlocks whenever gRPC locks one, which
+ * costs about 2 % of a single put. This is absl::SetMutexDeadlockDetectionMode; 0 is kIgnore. Other
+ * builds of abseil have no function with this name. */
+extern void dkv_absl_set_deadlock_mode(int mode) __asm__(
+    "_ZN4absl7debian329SetMutexDeadlockDetectionModeENS0_15OnDeadlockCycleE") __attribute__((weak));
+
+static void set_up_grpc(void) {
+    if (dkv_absl_set_deadlock_mode) dkv_absl_set_deadlock_mode(0);
     const char *wanted = getenv("DKV_GRPC_LOG");
     if (!wanted || strcmp(wanted, "1") != 0) gpr_set_log_function(log_assertion);
 }
@@ -40,7 +47,7 @@ int dkv_rpc_loop_new(dkv_rpc_loop **out) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     dkv_rpc_loop *loop = calloc(1, sizeof *loop);
     if (!loop) return DKV_ERR_NO_MEMORY;
-    pthread_once(&once, set_up_log);
+    pthread_once(&once, set_up_grpc);
     init_with_signals_blocked();
     dkv_rpc_list_init(&loop->to_receive);
     dkv_rpc_list_init(&loop->listeners);

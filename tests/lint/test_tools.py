@@ -1,8 +1,10 @@
 """Formatters, linters, type checkers and both compilers find nothing to complain about."""
 
+import os
 import subprocess
 import sys
 import sysconfig
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -33,14 +35,9 @@ def test_clang_tidy_finds_no_likely_bugs():
     flags = ["-std=c11", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", "-Icsrc", f"-I{gen}"]
     flags += ["-isystem", sysconfig.get_path("include")]
     files = support.project_files("csrc/*.c", "node/*.c")
-    check(
-        "clang-tidy",
-        "--quiet",
-        "--checks=-clang-analyzer-*",  # in addition to .clang-tidy
-        *files,
-        "--",
-        *flags,
-    )
+    command = ["clang-tidy", "--quiet", "--checks=-clang-analyzer-*"]  # in addition to .clang-tidy
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as threads:
+        list(threads.map(lambda file: check(*command, file, "--", *flags), files))
 
 
 def test_python_code_is_formatted_by_ruff():
