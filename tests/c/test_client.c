@@ -603,8 +603,7 @@ static void a_refused_version_is_replaced_by_the_same_node(void) {
         atomic_store(&fakes[first].outcome, outcome);
         dkv_client_op written = put("a");
         CHECK(is_from(&written, first) && writes() == before + 2);
-        CHECK(fakes[first].chosen == 0 && fakes[first].last_seen > 0);
-        CHECK(!fakes[first].resent); /* or it could not join conditional writes of the key */
+        CHECK(fakes[first].chosen == 0 && fakes[first].last_seen > 0 && !fakes[first].resent);
     }
     end();
 }
