@@ -4,9 +4,9 @@
  * themselves. The rules assume that at most one of the known clocks is wrong:
  *
  * 1. Of three or more clocks, the median is right.
- * 2. Of two clocks that differ, the one is right that is *proved*: it has agreed with another one,
- *    and has not jumped since. This is the usual case if a machine has started with a wrong clock
- *    while another one is down.
+ * 2. Each node remembers the *verdict* on its own clock until that jumps, and tells its peers. Of
+ * two clocks that differ, the one with the better verdict is right. This decides the usual cases: a
+ *    node starts while the third one is down, and its own clock or that of the second one is wrong.
  * 3. Otherwise a clock is wrong if it is earlier than a time that the members have closed
  *    (node/horizon.c), for which most of their clocks had reached that time.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
@@ -36,8 +36,8 @@ bool dkv_peers_is_outdated(const peer *p, const dkv_moment *at) {
            differ(dkv_peers_own_clock(at), p->own_clock_ms);
 }
 
-bool dkv_peers_clock_is_proved(const dkv_peers *peers, const dkv_moment *at) {
-    return peers->was_proved && !differ(dkv_peers_own_clock(at), peers->proved_ms);
+dkv_clock_verdict dkv_peers_verdict(const dkv_peers *peers, const dkv_moment *at) {
+    return differ(dkv_peers_own_clock(at), peers->judged_ms) ? DKV_CLOCK_UNKNOWN : peers->verdict;
 }
 
 /* ---- the time of the cluster ---- */
@@ -58,9 +58,9 @@ static dkv_clocks choose(const dkv_peers *peers, const dkv_moment *at, const pee
     int64_t own_ms = dkv_peers_own_clock(at);
     dkv_clocks both = {.n = 2, .earliest_ms = own_ms, .latest_ms = other->clock_ms};
     if (own_ms > other->clock_ms) both = (dkv_clocks){2, other->clock_ms, own_ms};
-    bool is_proved = dkv_peers_clock_is_proved(peers, at);
-    if (is_proved != other->clock_proved && !DKV_PLANTED(IGNORE_PROOF)) {
-        both.earliest_ms = both.latest_ms = is_proved ? own_ms : other->clock_ms;
+    dkv_clock_verdict verdict = dkv_peers_verdict(peers, at);
+    if (verdict != other->verdict && !DKV_PLANTED(IGNORE_VERDICT)) {
+        both.earliest_ms = both.latest_ms = verdict > other->verdict ? own_ms : other->clock_ms;
     } else if (is_before_closed(peers, at, both.earliest_ms) &&
                !is_before_closed(peers, at, both.latest_ms)) {
         both.earliest_ms = both.latest_ms;
@@ -102,18 +102,26 @@ static void set_off(dkv_peers *peers, const dkv_moment *at, bool clock_off) {
     }
 }
 
-/* The peer has just sent its time. */
-static void compare_clocks(dkv_peers *peers, const dkv_moment *at, const peer *p) {
+static void log_undecided(const dkv_moment *at) {
+    dkv_notice_log(at, DKV_LOG_WARN, "clocks_differ",
+                   "this node's clock differs by more than 500 ms from that of the only other node "
+                   "that it knows, and it cannot tell which one is right: keys may live too long; "
+                   "check that time synchronisation (NTP) is running on both machines");
+}
+
+/* A peer has just sent its time. */
+static void compare_clocks(dkv_peers *peers, const dkv_moment *at) {
     int64_t own_ms = dkv_peers_own_clock(at);
-    if (!dkv_peers_is_off(p)) {
-        peers->was_proved = true;
-        peers->proved_ms = own_ms;
-    }
     dkv_clocks clocks = dkv_peers_clocks(peers, at);
+    bool is_undecided = clocks.earliest_ms != clocks.latest_ms;
+    /* At first the other members may not have answered yet. */
+    peers->n_undecided = is_undecided ? peers->n_undecided + 1 : 0;
+    if (peers->n_undecided == 2) log_undecided(at);
     peers->is_corrected = differ(own_ms, clocks.earliest_ms);
     peers->correct_ms = clocks.earliest_ms;
-    if (clocks.earliest_ms != clocks.latest_ms) return; /* rule 4 */
-    if (peers->is_corrected) peers->was_proved = false;
+    if (is_undecided) return;
+    peers->verdict = peers->is_corrected ? DKV_CLOCK_WRONG : DKV_CLOCK_RIGHT;
+    peers->judged_ms = own_ms;
     set_off(peers, at, peers->is_corrected);
 }
 
@@ -124,7 +132,7 @@ void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at) {
 }
 
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
-                            uint64_t wall_ms, bool is_proved, int64_t asked_ns) {
+                            uint64_t wall_ms, dkv_clock_verdict verdict, int64_t asked_ns) {
     peer *p = &peers->all[index];
     int64_t round_trip_ms = (at->now_ns - asked_ns) / 1000000;
     p->sampled_ns = at->now_ns;
@@ -134,9 +142,9 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
     p->sampled = true;
     p->offset_ms = (int64_t)(wall_ms - dkv_moment_machine_ms(at)) + round_trip_ms / 2;
     p->clock_known = true;
-    p->clock_proved = is_proved;
+    p->verdict = verdict;
     p->clock_ms = p->own_clock_ms + p->offset_ms;
-    compare_clocks(peers, at, p);
+    compare_clocks(peers, at);
 }
 
 dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at) {

@@ -55,9 +55,9 @@ typedef struct peer {
     int64_t sampled_ns;   /* when it last sent its time, in a HELLO_REPLY or PONG */
     int64_t offset_ms;    /* its wall clock minus ours */
     bool clock_known;     /* it has sent its time since this node was started */
-    bool clock_proved;    /* then: see rule 2 of clocks.c */
-    int64_t clock_ms;     /* then: its wall clock minus our monotonic clock */
-    int64_t own_clock_ms; /* the same for our wall clock, when the peer last sent its time */
+    dkv_clock_verdict verdict; /* then: see rule 2 of clocks.c */
+    int64_t clock_ms;          /* then: its wall clock minus our monotonic clock */
+    int64_t own_clock_ms;      /* the same for our wall clock, when the peer last sent its time */
     uint64_t sent_requests, sent_comparisons; /* see dkv_peer_activity */
     struct inbound *inbound; /* the link that it has opened to us, after its HELLO; NULL: none */
 } peer;
@@ -84,14 +84,15 @@ struct dkv_peers {
     uint64_t map_digest; /* of options.map; kept because computing it for a large map takes long */
     uint64_t links_opened;
     uint64_t durable_changes;
-    int64_t next_ns;     /* no timer is due earlier */
-    int64_t ticked_ns;   /* the last tick */
-    int64_t listened_ns; /* the listening time at the last tick */
-    bool was_proved;     /* our wall clock has agreed with another one ... */
-    int64_t proved_ms;   /* ... when dkv_peers_own_clock was this */
-    bool is_corrected;   /* this node works with another time ... */
-    int64_t correct_ms;  /* ... which is so far ahead of our monotonic clock */
-    bool clock_off;      /* our wall clock is known to be wrong */
+    int64_t next_ns;           /* no timer is due earlier */
+    int64_t ticked_ns;         /* the last tick */
+    int64_t listened_ns;       /* the listening time at the last tick */
+    dkv_clock_verdict verdict; /* on our wall clock ... */
+    int64_t judged_ms;         /* ... when dkv_peers_own_clock was this */
+    uint64_t n_undecided;      /* comparisons in a row that ended with rule 4 of clocks.c */
+    bool is_corrected;         /* this node works with another time ... */
+    int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
+    bool clock_off;            /* our wall clock is known to be wrong */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };
 
@@ -254,7 +255,7 @@ static inline bool dkv_peers_has_clock(const peer *p) {
 bool dkv_peers_is_outdated(const peer *p, const dkv_moment *at);
 
 /* See rule 2 of clocks.c. */
-bool dkv_peers_clock_is_proved(const dkv_peers *peers, const dkv_moment *at);
+dkv_clock_verdict dkv_peers_verdict(const dkv_peers *peers, const dkv_moment *at);
 
 /* What the clocks say that this node knows. */
 typedef struct dkv_clocks {
@@ -270,7 +271,7 @@ void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at);
 /* Compares clocks: the peer has sent `wall_ms` in answer to a message that we sent at `asked_ns`. A
  * late answer is ignored, because either side may have been stopped in between. */
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
-                            uint64_t wall_ms, bool is_proved, int64_t asked_ns);
+                            uint64_t wall_ms, dkv_clock_verdict verdict, int64_t asked_ns);
 
 /* ---- opening.c ---- */
 

@@ -93,6 +93,13 @@ typedef struct dkv_list {
 bool dkv_range_part(uint64_t first, uint64_t last, uint32_t parts, uint32_t i, uint64_t *from,
                     uint64_t *upto);
 
+/* What a node has found out about its own clock by comparing it with others. Higher is better. */
+typedef enum dkv_clock_verdict {
+    DKV_CLOCK_WRONG = -1,
+    DKV_CLOCK_UNKNOWN = 0,
+    DKV_CLOCK_RIGHT = 1,
+} dkv_clock_verdict;
+
 /* The handshake: identifies a node and says what it knows about the node it talks to. */
 typedef struct dkv_hello {
     dkv_slice cluster;
@@ -112,10 +119,10 @@ typedef struct dkv_hello {
     dkv_horizons horizons;  /* the latest ones that the sender knows */
     bool in_sync;           /* the sender's store has lost nothing that it confirmed */
     uint64_t wall_ms;       /* the sender's wall clock ... */
-    bool clock_proved;      /* ... has agreed with another one, and has not jumped since */
-    int write_err;          /* the error that a put of a new key would get from the sender now; 0:
-                               none. See dkv_peers_write_err */
-    int err;                /* HELLO_REPLY: 0, or why the link is refused */
+    dkv_clock_verdict clock_verdict; /* ... and what the sender knows about it */
+    int write_err; /* the error that a put of a new key would get from the sender now; 0:
+                      none. See dkv_peers_write_err */
+    int err;       /* HELLO_REPLY: 0, or why the link is refused */
 } dkv_hello;
 
 /* A step of a vote on the cluster map with this epoch. In the reply: what the voter has promised
@@ -185,7 +192,7 @@ typedef struct dkv_message {
         } ping;
         struct {
             uint64_t wall_ms;
-            bool clock_proved;
+            dkv_clock_verdict clock_verdict;
             int write_err;
         } pong; /* as in HELLO */
         dkv_record apply;

@@ -92,7 +92,7 @@ static void fill_hello(const dkv_hello *from, parts *to) {
     to->hello.horizons = fill_horizons(&from->horizons, &to->horizons);
     to->hello.in_sync = from->in_sync;
     to->hello.wall_ms = from->wall_ms;
-    to->hello.clock_proved = from->clock_proved;
+    to->hello.clock_verdict = from->clock_verdict;
     to->hello.err = from->err;
     to->hello.write_err = from->write_err;
     to->message.hello = &to->hello;
@@ -257,7 +257,7 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_PONG:
         dkv__v1__pong__init(&to->pong);
         to->pong.wall_ms = from->pong.wall_ms;
-        to->pong.clock_proved = from->pong.clock_proved;
+        to->pong.clock_verdict = from->pong.clock_verdict;
         to->pong.write_err = from->pong.write_err;
         to->message.pong = &to->pong;
         break;
@@ -311,6 +311,10 @@ static int read_horizons(const Dkv__V1__Horizons *from, dkv_horizons *out) {
     return dkv_horizons_borrow(from->ends, from->times, from->n_ends, out);
 }
 
+static dkv_clock_verdict read_verdict(int32_t number) {
+    return number < 0 ? DKV_CLOCK_WRONG : number > 0 ? DKV_CLOCK_RIGHT : DKV_CLOCK_UNKNOWN;
+}
+
 static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
     *out = (dkv_hello){
         .cluster_id = from->cluster_id,
@@ -327,7 +331,7 @@ static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
         .horizons = {.least = from->horizon, .latest = from->horizon},
         .in_sync = from->in_sync,
         .wall_ms = from->wall_ms,
-        .clock_proved = from->clock_proved,
+        .clock_verdict = read_verdict(from->clock_verdict),
     };
     if (read_horizons(from->horizons, &out->horizons)) return DKV_ERR_PROTOCOL;
     if (dkv_wire_read_name(from->cluster, &out->cluster)) return DKV_ERR_PROTOCOL;
@@ -481,7 +485,7 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     case DKV__V1__MESSAGE__BODY_PING: out->ping.remembers = from->ping->remembers; return DKV_OK;
     case DKV__V1__MESSAGE__BODY_PONG:
         out->pong.wall_ms = from->pong->wall_ms;
-        out->pong.clock_proved = from->pong->clock_proved;
+        out->pong.clock_verdict = read_verdict(from->pong->clock_verdict);
         return dkv_wire_read_err(from->pong->write_err, &out->pong.write_err);
     case DKV__V1__MESSAGE__BODY_APPLY:
         err = read_record(from->apply, &out->apply);

@@ -164,7 +164,7 @@ static void a_wrong_clock_locks_nobody_out(void) {
 
 /* A node starts with a wrong clock while the third one is down. It believes the other node, whose
  * clock has agreed with a third one. */
-static void the_proved_clock_of_two_counts(void) {
+static void the_known_clock_of_two_counts(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
     for (int sign = -1; sign <= 1; sign += 2) {
         setup_replicas();
@@ -175,6 +175,22 @@ static void the_proved_clock_of_two_counts(void) {
         uint64_t end_ms = wall_ms(second) + TTL_MS;
         CHECK(put_ttl(owner, KEY, TTL_MS, DKV_LEVEL_QUORUM)->err == DKV_OK);
         CHECK(get_own(owner, KEY)->expires_ms == end_ms);
+        teardown();
+    }
+}
+
+/* A node with a right clock starts while the third one is down. The other node tells it that its
+ * own clock is wrong, so both work with the same time. */
+static void a_clock_that_is_known_to_be_wrong_does_not_count(void) {
+    for (int sign = -1; sign <= 1; sign += 2) {
+        setup_replicas();
+        start_with_clock(0, sign * 3 * HOUR_MS);
+        kill(2);
+        start_with_clock(1, 0);
+        uint64_t end_ms = wall_ms(1) + TTL_MS;
+        CHECK(put_ttl(1, KEY, TTL_MS, DKV_LEVEL_QUORUM)->err == DKV_OK);
+        CHECK(get_own(1, KEY)->expires_ms == end_ms);
+        CHECK(counts_all_keys(0) && counts_all_keys(1));
         teardown();
     }
 }
@@ -330,7 +346,8 @@ static const check_test tests[] = {
     CHECK_TEST(an_idle_node_asks_for_clocks),
     CHECK_TEST(a_dead_member_still_tells_the_time),
     CHECK_TEST(a_wrong_clock_locks_nobody_out),
-    CHECK_TEST(the_proved_clock_of_two_counts),
+    CHECK_TEST(the_known_clock_of_two_counts),
+    CHECK_TEST(a_clock_that_is_known_to_be_wrong_does_not_count),
     CHECK_TEST(no_key_ends_early_by_one_of_two_clocks),
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
     CHECK_TEST(a_suspended_node_asks_again),
