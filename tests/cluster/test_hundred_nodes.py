@@ -13,7 +13,7 @@ import dkv
 
 NODES, KEYS = (100, 10_000) if os.environ.get("DKV_HUNDRED") else (24, 1_000)
 PSS_MAX_KB = 30 * 1024
-OWN_FILES_MAX = 24  # of a node without connections: log, data, spares, listening socket, gRPC's
+OWN_FILES_MAX = 25  # of a node without connections: log, data, spares, listening sockets, epolls
 
 
 def test_many_nodes_serve_with_little_memory_and_few_connections() -> None:
