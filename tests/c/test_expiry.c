@@ -195,7 +195,7 @@ static void a_clock_that_is_known_to_be_wrong_does_not_count(void) {
     }
 }
 
-/* Both nodes have started anew, so nobody knows which clock is right. A key that is written then
+/* Both nodes have started again, so nobody knows which clock is right. A key that is written then
  * does not end early when the third node returns. */
 static void no_key_ends_early_by_one_of_two_clocks(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);

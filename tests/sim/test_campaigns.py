@@ -47,17 +47,17 @@ PLANTS = {
     "TRUST_OLD_COPY": Plant(
         {"FALSE_IN_SYNC"}, 200, ("--fault", "roll_back", "--fault", "partition"), first=6030
     ),
-    "REFUSE_FUTURE": Plant({"UNAVAILABLE"}, 100, ("--fault", "skew")),
+    "REFUSE_FUTURE": Plant({"UNAVAILABLE"}, 100, ("--fault", "skew"), first=101),
     "USE_ANY_DISK": Plant({"LOST_WRITE", "INVENTED_VALUE"}, 100, ("--fault", "foreign"), 26),
     "MEET_ANY_CLUSTER": Plant({"LOST_WRITE", "INVENTED_VALUE"}, 100, ("--fault", "foreign")),
     "SHARE_LAST_SPACE": Plant({"STAYS_FULL"}, 50, ("--fault", "capacity")),
-    "BEGIN_LATE": Plant({"LATE_WRITE"}, 20, ("--fault", "pause"), first=601),
+    "BEGIN_LATE": Plant({"LATE_WRITE"}, 20, ("--fault", "pause"), first=861),
     "RENEW_COPY": Plant({"REPEATED_WRITE"}, 400),
     "SKIP_LISTED": Plant({"WRONG_LIST"}, 400),
     "DROP_WANTED": Plant({"FALSE_ALARM", "WRONG_LIST"}, 20),
     "REFUSE_STARTED": Plant({"REFUSES_HALFWAY"}, 100, ("--fault", "capacity")),
     "RENEW_RESENT": Plant({"REPEATED_WRITE"}, 100),
-    "EXPIRE_ALONE": Plant({"FALSE_NOT_FOUND", "WRONG_END"}, 20, ("--fault", "skew"), first=1351),
+    "EXPIRE_ALONE": Plant({"FALSE_NOT_FOUND", "WRONG_END"}, 20, ("--fault", "skew"), first=1547),
     "RENEW_END": Plant(
         {"WRONG_END"}, 20, ("--fault", "kill", "--fault", "power_cut"), first=100060
     ),

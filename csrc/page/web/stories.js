@@ -100,8 +100,8 @@ export const STORIES = [
     link: link(
       [0, 'load,6,quorum,one'],
       [0.5, 'put,price,10,all'],
-      [2, 'clock,3,3600000'],
-      [3, 'put,price,early,quorum,3'],
+      [2.7, 'clock,3,3600000'],
+      [2.85, 'put,price,early,quorum,3'],
       [5, 'put,price,late,quorum,2'],
       [7, 'get,price,quorum'],
       [9, 'put,stock,again,quorum,3'],
