@@ -134,9 +134,8 @@ static int refuse_store(dkv_disk *disk, const dkv_host_options *options, int err
     case DKV_ERR_EPOCH:
         return refuse(why, err,
                       "was written with another cluster map: restore the former nodes, replication "
-                      "and registry in "
-                      "the configuration, and change them with `dkv plan`; a node that joins needs "
-                      "an empty directory",
+                      "and registry in the configuration, and change them with `dkv plan`; a node "
+                      "that joins needs an empty directory",
                       options->data_dir);
     case DKV_ERR_IO:
     case DKV_ERR_PERMISSION:

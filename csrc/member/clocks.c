@@ -4,9 +4,9 @@
  * themselves. The rules assume that at most one of the known clocks is wrong:
  *
  * 1. Of three or more clocks, the median is right.
- * 2. Each node remembers the *verdict* on its own clock until that jumps, and tells its peers. Of
- * two clocks that differ, the one with the better verdict is right. This decides the usual cases: a
- *    node starts while the third one is down, and its own clock or that of the second one is wrong.
+ * 2. Each node remembers the *verdict* on its own clock until the clock jumps, and tells its peers.
+ *    Of two clocks that differ, the one with the better verdict is right. This decides the usual
+ *    cases: a node starts while the third one is down, and one of the two clocks is wrong.
  * 3. Otherwise a clock is wrong if it is earlier than a time that the members have closed
  *    (node/horizon.c), for which most of their clocks had reached that time.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
