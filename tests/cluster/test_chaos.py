@@ -10,6 +10,7 @@ nodes. This file checks the cluster afterwards.
 """
 
 import contextlib
+import dataclasses
 import os
 import random
 import time
@@ -34,6 +35,9 @@ PLAN = faults.Plan(
     duration_max_s=20.0 if IS_LONG else 3.0,
     wipe_every_s=60.0 if IS_LONG else 15.0,
 )
+# Each step of a change waits for all members. With long faults, some member is almost always away,
+# and ten minutes are enough for only three changes.
+PLAN_FOR_CHANGES = dataclasses.replace(PLAN, gap_s=2.5 if IS_LONG else 1.5, duration_max_s=3.0)
 
 
 def check_key(client, state, key, value):
@@ -163,9 +167,10 @@ def test_changes_of_the_cluster_lose_no_confirmed_write(tmp_path):
             updates.working(clients) as conditional,
             changes.working(cluster, control, rand) as operator,
         ):
-            injector.run(faults.processes(rand, PLAN))
+            injector.run(faults.processes(rand, PLAN_FOR_CHANGES))
         print(f"changes: {dict(operator.counts)}")
         assert operator.error is None and operator.counts.total() > 0, repr(operator.error)
+        assert SECONDS < 600 or operator.counts.keys() >= {"add", "remove", "replace", "weight"}
         took_s = seconds_to_converge(control)
         conditional.check(control, state)
         verify(cluster)
