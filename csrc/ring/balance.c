@@ -279,14 +279,20 @@ static uint64_t position_of(const dkv_member *member, uint32_t index) {
     return dkv_member_token(&one, 0);
 }
 
-/* Finds tokens that the member does not have. */
-static void find_candidates(const balance *b, uint16_t member, token *out) {
-    uint32_t index = 0;
-    for (size_t n = 0; n < DKV_CANDIDATES; index++) {
+/* The first token from `index` on that the member does not have. */
+static token find_candidate(const balance *b, uint16_t member, uint32_t index) {
+    for (;; index++) {
         uint64_t position = position_of(&b->map->members[member], index);
         size_t at = place_of(b, position);
-        if (at < b->n && b->tokens[at].position == position) continue;
-        out[n++] = (token){position, index, member};
+        if (at == b->n || b->tokens[at].position != position) {
+            return (token){position, index, member};
+        }
+    }
+}
+
+static void find_candidates(const balance *b, uint16_t member, token *out) {
+    for (size_t i = 0; i < DKV_CANDIDATES; i++) {
+        out[i] = find_candidate(b, member, i ? out[i - 1].index + 1 : 0);
     }
 }
 
@@ -329,7 +335,6 @@ static double find_worst_token(balance *b, uint16_t member, size_t *worst) {
  * parts would leave nothing for the last tokens, which even out the shares of the others. Each
  * token that is taken makes room for another candidate. */
 static int grow(balance *b, uint16_t member, unsigned n, token *candidates) {
-    const dkv_member *m = &b->map->members[member];
     find_candidates(b, member, candidates);
     uint32_t next = candidates[DKV_CANDIDATES - 1].index + 1;
     for (unsigned has = count_tokens(b, member); has < n; has++) {
@@ -337,8 +342,8 @@ static int grow(balance *b, uint16_t member, unsigned n, token *candidates) {
         b->goal[member] = b->fair[member] * (has + 1) / n;
         if (b->n) find_best(b, candidates, &best);
         if (insert(b, candidates[best])) return DKV_ERR_NO_MEMORY;
-        candidates[best] = (token){position_of(m, next), next, member};
-        next++;
+        candidates[best] = find_candidate(b, member, next);
+        next = candidates[best].index + 1;
         measure(b);
     }
     return DKV_OK;

@@ -341,6 +341,14 @@ def test_a_node_with_more_weight_loses_no_keys() -> None:
         assert heavier.replica_shares()[node] > 0.9 * fair[node]
 
 
+def test_the_weight_of_a_node_can_change_many_times() -> None:
+    """It then has tokens with high indices, which must not be chosen a second time."""
+    ring, _ = changed_ring(dkv.Ring([dkv.Member(f"n{i}") for i in range(1, 6)], 3), add="n9")
+    for weight in (3, 1, 3, 2, 3, 1, 2, 3):
+        ring, fair = changed_ring(ring, weights={"n9": weight})
+        assert all(share < 1.1 * fair[node] for node, share in ring.replica_shares().items())
+
+
 def test_a_node_that_is_added_and_weighted_at_once_gets_its_share() -> None:
     ring = dkv.Ring([dkv.Member(f"n{i}") for i in range(1, 6)], 3)
     at_once, _ = changed_ring(ring, add=dkv.Member("n6"), weights={"n6": 2})
