@@ -401,9 +401,8 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
         try:
             _ask_any(client, ask, "the change begins", lost)
             return
-        except (
-            BusyError
-        ):  # a refused connection shows at once that a node is dead; silence takes long
+        except BusyError:
+            # Nodes notice a dead peer at once if it refuses connections, and late if it is silent.
             deadline = deadline or time.monotonic() + SILENCE_S
             if time.monotonic() > deadline:
                 raise

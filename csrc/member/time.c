@@ -19,7 +19,7 @@ static bool ask_others(dkv_peers *peers, const dkv_moment *at, unsigned missing)
     return is_coming;
 }
 
-/* Returns false if no peer has to be asked again. */
+/* Pings the peers whose times are outdated. Returns false if there are none. */
 static bool ask_again(dkv_peers *peers, const dkv_moment *at) {
     bool is_coming = false;
     DKV_EACH_ACTIVE(i, peers) {

@@ -158,8 +158,8 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
     reply_fetch(replica, at, link, message_id, hash, answer);
 }
 
-/* Whether one of the two clocks is wrong. If this node has no links, it does not know whether its
- * own one is, and finds that out before the coordinator asks again. */
+/* Whether the ballot is ahead of the cluster's time. A node without links does not know this time
+ * yet, and asks its peers for it before the coordinator tries again. */
 static bool is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_version ballot) {
     dkv_time now;
     if (ballot.hlc & DKV_HLC_FAR) return false;

@@ -60,7 +60,7 @@ def load(addresses, keys, rate):
             writes, error = request(client, keys, chosen)
             ended = time.monotonic()
             rows.append((began, ended - began, writes, error))
-            # Not from `ended`: after one stall, all threads would send at once for ever.
+            # The schedule ignores `ended`, or one stall would align all threads for ever.
             due += THREADS / rate
 
     with dkv.connect(addresses) as client:

@@ -342,7 +342,7 @@ def test_a_node_with_more_weight_loses_no_keys() -> None:
 
 
 def test_the_weight_of_a_node_can_change_many_times() -> None:
-    """It then has tokens with high indices, which must not be chosen a second time."""
+    """The node then has tokens with high indices, which the planner must not choose again."""
     ring, _ = changed_ring(dkv.Ring([dkv.Member(f"n{i}") for i in range(1, 6)], 3), add="n9")
     for weight in (3, 1, 3, 2, 3, 1, 2, 3):
         ring, fair = changed_ring(ring, weights={"n9": weight})

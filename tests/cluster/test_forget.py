@@ -45,7 +45,7 @@ def test_deletions_are_forgotten_by_all_nodes(cluster):
 
 
 def test_expired_keys_leave_a_full_index():
-    """They are all in the segment that takes new records, which only new keys would fill."""
+    """The expired keys are all in the active segment, which only new keys would fill."""
     options = {"timing": {"forget_ms": FORGET_MS}, "limits": dkv.Limits(index_memory=1 << 20)}
     with dkv.Cluster(3, 3, **options) as cluster, cluster.client() as client:
 
