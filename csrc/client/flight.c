@@ -103,7 +103,7 @@ static void finish(dkv_client *client, flight *f) {
 /* A write that was sent may have been applied; any other write was not. */
 static dkv_outcome outcome_of(const flight *f) {
     if (is_read(f)) return DKV_OUTCOME_NONE;
-    if (f->resent) return DKV_OUTCOME_UNKNOWN;
+    if (f->is_in_doubt) return DKV_OUTCOME_UNKNOWN;
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         if (f->attempts[i].target && f->attempts[i].sent) return DKV_OUTCOME_UNKNOWN;
     }
@@ -242,7 +242,7 @@ static void use_new_map(dkv_client *client, flight *f) {
 
 /* No replica is left to ask. The key may have moved while this client was idle. */
 static bool look_for_map(dkv_client *client, flight *f, int64_t now_ns) {
-    if (f->resent || f->refused || f->has_looked) return false;
+    if (f->is_in_doubt || f->refused || f->has_looked) return false;
     f->has_looked = true;
     f->looks = dkv_client_view_look(client, now_ns);
     if (f->looks) set_timer(client, f, now_ns + LOOK_NS);
@@ -275,7 +275,7 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
         end_absent(client, f);
         return;
     }
-    if (!f->resent && client->epoch > f->epoch) {
+    if (!f->is_in_doubt && client->epoch > f->epoch) {
         use_new_map(client, f);
         try_next(client, f, now_ns);
         return;
@@ -300,7 +300,7 @@ static void end_look(dkv_client *client, flight *f, int64_t now_ns) {
 /* An attempt has failed: sends the operation to the next replica, unless it is a write that may
  * have reached some replicas and has no version of its own. */
 static void go_on(dkv_client *client, flight *f) {
-    if (f->resent && dkv_version_is_none(f->version)) {
+    if (f->is_in_doubt && dkv_version_is_none(f->version)) {
         fail_with(client, f, f->err, DKV_OUTCOME_UNKNOWN);
     } else {
         try_next(client, f, dkv_monotonic_ns());
@@ -316,7 +316,7 @@ static void attempt_failed(dkv_client *client, attempt *a, int err, const char *
     } else {
         char text[DKV_DETAIL_MAX + 32];
         snprintf(text, sizeof text, "it was sent, but not answered (%s)", why);
-        f->resent = f->was_lost = true;
+        f->is_in_doubt = f->was_lost = true;
         note_failure(f, t, err, text, false);
     }
     go_on(client, f);
@@ -423,7 +423,7 @@ static void note_absence(flight *f, const dkv_reply *reply) {
 /* Another replica may apply a write that this one has refused. If an earlier attempt may have
  * reached some replicas, such a refusal does not settle the outcome. */
 static bool is_unsettled(const flight *f, const dkv_reply *reply) {
-    return f->resent && reply->outcome == DKV_OUTCOME_NOT_APPLIED;
+    return f->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED;
 }
 
 /* The version that the client has chosen cannot be used, or the write had none and came too late:
@@ -433,13 +433,13 @@ static bool is_unsettled(const flight *f, const dkv_reply *reply) {
 static void send_again(dkv_client *client, flight *f, attempt *a, const dkv_reply *reply) {
     target *t = a->target;
     dkv_client_target_forget(t, a);
-    f->resent |= reply->outcome == DKV_OUTCOME_UNKNOWN;
+    f->is_in_doubt |= reply->outcome == DKV_OUTCOME_UNKNOWN;
     if (dkv_version_is_none(f->version)) {
         f->late = true;
     } else {
         f->stale = true;
         f->version = (dkv_version){0};
-        if (!f->resent) f->expires_ms = 0;
+        if (!f->is_in_doubt) f->expires_ms = 0;
     }
     a->sent = false;
     int err = dkv_client_target_enqueue(t, a, dkv_monotonic_ns());
@@ -453,7 +453,7 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     snprintf(why, sizeof why, "%.*s", (int)reply->detail.len, (const char *)reply->detail.data);
     dkv_client_target_forget(a->target, a);
     f->n_in_flight--;
-    if (names_missing(reply) && !f->resent && !f->refused) {
+    if (names_missing(reply) && !f->is_in_doubt && !f->refused) {
         copy_reply(reply, f->op);
         f->refused = true;
     } else {

@@ -116,7 +116,7 @@ struct flight {
     uint8_t n_in_flight; /* attempts in flight */
     dkv_version version; /* a write: the version that the client has chosen; none: not yet */
     uint64_t expires_ms; /* a put with a time to live: the end, set with the first such version */
-    bool resent;         /* a write: an earlier attempt may have reached some replicas ... */
+    bool is_in_doubt;    /* a write: an earlier attempt may have reached some replicas ... */
     bool was_lost;       /* ... and its answer was lost, so anything may have become of it */
     bool late;           /* a write: it came too late, so it may now begin at any time */
     uint64_t epoch;      /* of the map from which `replicas` come */

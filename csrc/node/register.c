@@ -8,6 +8,15 @@
 
 #define BALLOT_SHIFT 16 /* the lower bits are the number of the member */
 
+/* Messages and disks have the ballot of a map as one number. */
+static dkv_version version_of(uint64_t ballot) {
+    return (dkv_version){ballot >> BALLOT_SHIFT, ballot & ((1u << BALLOT_SHIFT) - 1)};
+}
+
+static uint64_t number_of(dkv_version ballot) {
+    return ballot.hlc << BALLOT_SHIFT | ballot.origin;
+}
+
 static int set_value(dkv_buf *to, dkv_slice value) {
     to->len = 0;
     return dkv_buf_append(to, value);
@@ -16,7 +25,8 @@ static int set_value(dkv_buf *to, dkv_slice value) {
 /* ---- voters ---- */
 
 int dkv_voter_answer(dkv_voter *voter, const dkv_vote *asked, dkv_vote *reply) {
-    bool grants = asked->ballot >= voter->promised;
+    bool grants = dkv_version_is_none(dkv_paxos_obstacle(
+        version_of(voter->promised), version_of(voter->accepted), version_of(asked->ballot)));
     if (grants && asked->map.len) {
         int err = set_value(&voter->value, asked->map);
         if (err) return err;
@@ -40,7 +50,8 @@ void dkv_voter_reset(dkv_voter *voter) {
 
 int dkv_proposal_begin(dkv_proposal *proposal, uint16_t self, uint16_t n_numbers, unsigned voters,
                        dkv_slice value) {
-    uint64_t last = proposal->highest > proposal->ballot ? proposal->highest : proposal->ballot;
+    const dkv_proposer *before = &proposal->proposer;
+    dkv_version last = dkv_proposer_is_refused(before) ? before->highest : before->ballot;
     uint8_t *has_said = calloc(n_numbers + 1u, sizeof *has_said);
     dkv_buf own = {0};
     if (!has_said || dkv_buf_append(&own, value)) {
@@ -49,59 +60,78 @@ int dkv_proposal_begin(dkv_proposal *proposal, uint16_t self, uint16_t n_numbers
     }
     dkv_proposal_end(proposal);
     *proposal = (dkv_proposal){.state = DKV_PROPOSAL_ASKS,
-                               .ballot = ((last >> BALLOT_SHIFT) + 1) << BALLOT_SHIFT | self,
+                               .tally = {.voters = voters, .needs = voters / 2 + 1},
                                .value = own,
-                               .voters = voters,
                                .n_numbers = n_numbers,
                                .has_said = has_said};
+    dkv_proposer_begin(&proposal->proposer, (dkv_version){last.hlc + 1, self});
     return DKV_OK;
 }
 
+void dkv_proposal_only_ask(dkv_proposal *proposal) {
+    unsigned all = proposal->tally.voters;
+    proposal->only_asks = true;
+    proposal->tally = (dkv_tally){.voters = all - 1, .needs = all - all / 2};
+}
+
+void dkv_proposal_outbid(dkv_proposal *proposal, const dkv_voter *voter) {
+    dkv_proposer_note_obstacle(&proposal->proposer, version_of(voter->promised));
+}
+
 dkv_vote dkv_proposal_question(const dkv_proposal *proposal, uint64_t epoch) {
-    dkv_vote question = {.epoch = epoch, .ballot = proposal->ballot};
+    dkv_vote question = {.epoch = epoch, .ballot = number_of(proposal->proposer.ballot)};
     if (proposal->state == DKV_PROPOSAL_PROPOSES) question.map = dkv_buf_slice(&proposal->value);
     return question;
 }
 
-/* A promise: takes over the value that the voter has accepted, if it is the latest one so far. */
-static bool note_accepted(dkv_proposal *proposal, const dkv_vote *reply) {
-    if (reply->accepted <= proposal->accepted || DKV_PLANTED(IGNORE_ACCEPTED)) return true;
-    if (set_value(&proposal->value, reply->map)) return false;
-    proposal->accepted = reply->accepted;
+/* Returns false if there is no memory for the value in the promise. Then it does not count. */
+static bool note_promise(dkv_proposal *proposal, const dkv_vote *reply) {
+    if (DKV_PLANTED(IGNORE_ACCEPTED)) return true;
+    dkv_proposer after = proposal->proposer;
+    dkv_reported reported = dkv_proposer_note_promise(&after, version_of(reply->accepted));
+    if (reported == DKV_REPORTED_LATER && set_value(&proposal->value, reply->map)) return false;
+    proposal->proposer = after;
     return true;
 }
 
 bool dkv_proposal_answered(dkv_proposal *proposal, uint16_t voter, const dkv_vote *reply) {
+    uint64_t ballot = number_of(proposal->proposer.ballot);
     bool asks = proposal->state == DKV_PROPOSAL_ASKS;
     if (!asks && proposal->state != DKV_PROPOSAL_PROPOSES) return false;
     if (!reply->granted) {
-        if (reply->ballot <= proposal->ballot) return false;
-        proposal->highest = reply->ballot;
+        if (reply->ballot <= ballot) return false; /* it has refused an earlier proposal */
+        dkv_proposer_note_obstacle(&proposal->proposer, version_of(reply->ballot));
         proposal->state = DKV_PROPOSAL_REFUSED;
         return true;
     }
-    if (reply->ballot != proposal->ballot || proposal->has_said[voter]) return false;
-    if (!asks && reply->accepted != proposal->ballot) return false; /* the late promise */
-    if (asks && !note_accepted(proposal, reply)) return false;
+    if (reply->ballot != ballot || proposal->has_said[voter]) return false;
+    if (!asks && reply->accepted != ballot) return false; /* the late promise */
+    if (asks && !note_promise(proposal, reply)) return false;
     proposal->has_said[voter] = true;
-    proposal->n_yes++;
-    if (proposal->only_asks) {
-        proposal->n_forgot += reply->forgot;
-        unsigned n_remember = proposal->n_yes - proposal->n_forgot;
-        bool have_all_said = proposal->n_yes == proposal->voters - 1;
-        if (n_remember < proposal->voters - proposal->voters / 2 && !have_all_said) return false;
-        proposal->state = DKV_PROPOSAL_DECIDED;
-        return true;
-    }
-    if (proposal->n_yes <= proposal->voters / 2) return false;
-    if (asks) {
+    proposal->tally.yes++;
+    proposal->tally.forgot += proposal->only_asks && reply->forgot;
+    if (!dkv_tally_is_enough(&proposal->tally)) return false;
+    if (asks && !proposal->only_asks) {
         proposal->state = DKV_PROPOSAL_PROPOSES;
-        proposal->n_yes = 0;
+        proposal->tally.yes = 0;
         memset(proposal->has_said, 0, proposal->n_numbers * sizeof *proposal->has_said);
     } else {
         proposal->state = DKV_PROPOSAL_DECIDED;
     }
     return true;
+}
+
+void dkv_voter_regain(dkv_voter *voter, dkv_proposal *proposal) {
+    uint64_t ballot = number_of(proposal->proposer.ballot);
+    uint64_t accepted = number_of(proposal->proposer.accepted);
+    if (voter->promised < ballot) voter->promised = ballot;
+    if (voter->accepted < accepted) {
+        dkv_buf_free(&voter->value);
+        voter->accepted = accepted;
+        voter->value = proposal->value;
+        proposal->value = (dkv_buf){0};
+    }
+    dkv_proposal_end(proposal);
 }
 
 void dkv_proposal_end(dkv_proposal *proposal) {

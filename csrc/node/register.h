@@ -1,24 +1,13 @@
-/* Decides on one value among the members of a cluster, even if some of them are dead: single-decree
- * Paxos (Lamport, "Paxos made simple", 2001). dkv uses it for the cluster map of the next epoch.
- * There is neither a leader nor a log, because maps change rarely.
+/* Decides on the cluster map of the next epoch, even if some members are dead. The rules are those
+ * of model/paxos.h. There is neither a leader nor a log, because maps change rarely.
  *
- * Each member is a *voter*. A *proposal* has a ballot, a number that no other proposal has, and
- * takes two rounds:
- *
- * 1. It asks all voters for a promise to ignore lower ballots. They also say which value they have
- *    accepted.
- * 2. When a majority has promised, it proposes the accepted value with the highest ballot, or its
- *    own value if there is none. When a majority has accepted this value, it is decided.
- *
- * Two majorities have a voter in common. So if a value is decided, every later proposal learns of
- * it and proposes the same one.
+ * Each member is a voter. A *proposal* offers its own map only if no promise reports another one.
+ * So when a map is decided, every later proposal offers the same one.
  *
  * A voter answers only when what it has promised or accepted is on disk. If its disk was replaced,
  * it has forgotten its promises. Before it votes again, it asks the others for a promise itself. If
  * so many promise it that each majority of the former voters contains one of them, nothing can be
- * decided with a forgotten vote any more, and the answers contain what was decided before. Voters
- * that have forgotten their votes too do not count for this; but it is enough if all others answer,
- * because then nobody knows more. */
+ * decided with a forgotten vote any more, and the answers contain what was decided before. */
 #ifndef DKV_NODE_REGISTER_H
 #define DKV_NODE_REGISTER_H
 
@@ -27,6 +16,7 @@
 #include "base/bytes.h"
 #include "base/rand.h"
 #include "model/message.h"
+#include "model/paxos.h"
 
 /* The durable state of a voter. All zero: it has not voted. */
 typedef struct dkv_voter {
@@ -53,14 +43,10 @@ typedef enum dkv_proposal_state {
 /* A proposal of one member. All zero: none. */
 typedef struct dkv_proposal {
     dkv_proposal_state state;
-    uint64_t ballot;
-    uint64_t highest; /* the highest ballot in an answer */
-    uint64_t accepted;
+    dkv_proposer proposer;
+    dkv_tally tally; /* of this round */
     dkv_buf value;   /* proposed, or found in an answer; DECIDED: the decision */
-    unsigned voters; /* number of all voters */
     bool only_asks;  /* the member has forgotten its votes: it proposes nothing */
-    unsigned n_yes;
-    unsigned n_forgot; /* of these, voters that have forgotten their votes */
     uint16_t n_numbers;
     uint8_t *has_said; /* by member number: it has answered in this round */
 } dkv_proposal;
@@ -70,11 +56,21 @@ typedef struct dkv_proposal {
 int dkv_proposal_begin(dkv_proposal *proposal, uint16_t self, uint16_t n_numbers, unsigned voters,
                        dkv_slice value);
 
+/* The proposal that has just begun only asks the other voters for promises. */
+void dkv_proposal_only_ask(dkv_proposal *proposal);
+
+/* The next proposal gets a higher ballot than the one that this voter has promised. */
+void dkv_proposal_outbid(dkv_proposal *proposal, const dkv_voter *voter);
+
 /* What to send to all voters in this round. The value borrows. */
 dkv_vote dkv_proposal_question(const dkv_proposal *proposal, uint64_t epoch);
 
 /* A voter has answered. Returns true if the state has changed. */
 bool dkv_proposal_answered(dkv_proposal *proposal, uint16_t voter, const dkv_vote *reply);
+
+/* A proposal that only asks is DECIDED: the voter takes over what the others have promised and
+ * accepted. Ends the proposal. */
+void dkv_voter_regain(dkv_voter *voter, dkv_proposal *proposal);
 
 void dkv_proposal_end(dkv_proposal *proposal);
 

@@ -55,13 +55,18 @@ bool dkv_votes_cast(dkv_node *node, const dkv_moment *at, dkv_link link, uint64_
 
 /* ---- proposing ---- */
 
+static void begin_proposal(dkv_node *node, dkv_slice value, bool only_asks) {
+    const dkv_cluster_map *map = dkv_map_of(node);
+    dkv_proposal *proposal = &node->change.proposal;
+    int err = dkv_proposal_begin(proposal, node->placement->self, map->n_numbers, count_voters(map),
+                                 value);
+    if (!err && only_asks) dkv_proposal_only_ask(proposal);
+}
+
 void dkv_votes_propose(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *next) {
     dkv_change *change = &node->change;
-    const dkv_cluster_map *map = dkv_map_of(node);
     dkv_buf encoded = {0};
-    if (change->proposal.highest < change->voter.promised) {
-        change->proposal.highest = change->voter.promised;
-    }
+    dkv_proposal_outbid(&change->proposal, &change->voter);
     int err = dkv_wire_put_map(&encoded, next);
     if (!err && dkv_registry_decides(node)) {
         dkv_buf_free(&node->registry.proposed);
@@ -69,10 +74,7 @@ void dkv_votes_propose(dkv_node *node, const dkv_moment *at, const dkv_cluster_m
         node->registry.next_ns = at->now_ns;
         return;
     }
-    if (!err) {
-        dkv_proposal_begin(&change->proposal, node->placement->self, map->n_numbers,
-                           count_voters(map), dkv_buf_slice(&encoded));
-    }
+    if (!err) begin_proposal(node, dkv_buf_slice(&encoded), false);
     dkv_buf_free(&encoded);
     dkv_change_forget_questions(change);
     dkv_change_wake_at(change, at->now_ns);
@@ -106,15 +108,7 @@ static void ask_voters(dkv_node *node, const dkv_moment *at) {
 /* The other voters have said what they have accepted, and ignore earlier proposals now. */
 static void regain_memory(dkv_node *node) {
     dkv_change *change = &node->change;
-    dkv_proposal *proposal = &change->proposal;
-    if (change->voter.promised < proposal->ballot) change->voter.promised = proposal->ballot;
-    if (change->voter.accepted < proposal->accepted) {
-        dkv_buf_free(&change->voter.value);
-        change->voter.accepted = proposal->accepted;
-        change->voter.value = proposal->value;
-        proposal->value = (dkv_buf){0};
-    }
-    dkv_proposal_end(proposal);
+    dkv_voter_regain(&change->voter, &change->proposal);
     change->memory = DKV_MEMORY_REGAINED;
     node->trust.changes++;
     node->facts_due_ns = 0;
@@ -195,19 +189,14 @@ bool dkv_votes_tick(dkv_node *node, const dkv_moment *at) {
         /* Tries again with a higher ballot, after a pause of random length. */
         dkv_buf value = proposal->value;
         proposal->value = (dkv_buf){0};
-        bool only_asks = proposal->only_asks;
-        dkv_proposal_begin(proposal, node->placement->self, dkv_map_of(node)->n_numbers,
-                           count_voters(dkv_map_of(node)), dkv_buf_slice(&value));
-        proposal->only_asks = only_asks;
+        begin_proposal(node, dkv_buf_slice(&value), proposal->only_asks);
         dkv_buf_free(&value);
         dkv_change_wake_at(
             change, at->now_ns + (int64_t)dkv_rand_below(&change->rand, DKV_AGAIN_MS) * 1000000);
     } else if (proposal->state == DKV_PROPOSAL_ASKS || proposal->state == DKV_PROPOSAL_PROPOSES) {
         ask_voters(node, at);
     } else if (is_voter(node) && has_forgotten(node)) {
-        dkv_proposal_begin(proposal, node->placement->self, dkv_map_of(node)->n_numbers,
-                           count_voters(dkv_map_of(node)), (dkv_slice){0});
-        proposal->only_asks = true;
+        begin_proposal(node, (dkv_slice){0}, true);
         dkv_change_wake_at(change, at->now_ns);
     } else {
         return false;

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "model/paxos.h"
 #include "model/request.h"
 
 #define STEP_MS 256u /* how far the store's time moves at least, a power of two */
@@ -82,12 +83,12 @@ bool dkv_promises_is_vote(const dkv_promises *promises, uint64_t token, dkv_vers
     return dkv_version_cmp(find(promises, token)->unvoted, version) != 0;
 }
 
-dkv_version dkv_promises_obstacle(const dkv_promises *promises, uint64_t token,
+dkv_version dkv_promises_obstacle(const dkv_promises *promises, uint64_t token, dkv_version stored,
                                   dkv_version ballot) {
-    dkv_version promised = dkv_promises_find(promises, token);
+    dkv_version obstacle = dkv_paxos_obstacle(dkv_promises_find(promises, token), stored, ballot);
     dkv_hlc before = promises->before[is_far(ballot)];
-    if (dkv_version_cmp(promised, ballot) > 0) return promised;
-    return ballot.hlc < before ? (dkv_version){before, DKV_BALLOT_ORIGIN} : (dkv_version){0};
+    bool is_forgotten = dkv_version_is_none(obstacle) && ballot.hlc < before;
+    return is_forgotten ? (dkv_version){before, DKV_BALLOT_ORIGIN} : obstacle;
 }
 
 /* Takes the entry of this key out of the table. Returns a copy, or an empty entry. */
@@ -166,7 +167,7 @@ void dkv_promises_check(dkv_promises *promises, dkv_version version, dkv_store_a
     if (is_present && version.hlc < before && promised.hlc < before) {
         promised = (dkv_version){before, DKV_BALLOT_ORIGIN};
     }
-    if (dkv_version_cmp(version, promised) >= 0) return;
+    if (dkv_version_is_none(dkv_paxos_obstacle(promised, (dkv_version){0}, version))) return;
     if (DKV_PLANTED(BREAK_PROMISE) && !dkv_version_is_ballot(version)) return;
     if (applied->is_stored) note_unvoted(promises, applied->hash, version);
     bool is_vote = applied->held == DKV_HELD || applied->held == DKV_HELD_UNKNOWN;

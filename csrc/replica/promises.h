@@ -62,8 +62,10 @@ void dkv_promises_covered(dkv_promises *promises, dkv_version ballot);
 /* The ballot that was promised for this key; none: there is no promise. */
 dkv_version dkv_promises_find(const dkv_promises *promises, uint64_t token);
 
-/* Why `ballot` cannot be promised: a later version that was promised already; none: it can. */
-dkv_version dkv_promises_obstacle(const dkv_promises *promises, uint64_t token, dkv_version ballot);
+/* Why `ballot` cannot be promised: a later version that was promised or is `stored`; none: it
+ * can. */
+dkv_version dkv_promises_obstacle(const dkv_promises *promises, uint64_t token, dkv_version stored,
+                                  dkv_version ballot);
 
 /* Promises `ballot`, which is not earlier than the one before. */
 void dkv_promises_give(dkv_promises *promises, dkv_key_hash hash, dkv_version ballot);

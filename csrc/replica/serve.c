@@ -133,8 +133,7 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
     dkv_store_entry entry = {0};
     dkv_fetched answer = {.err = DKV_ERR_NOT_FOUND};
     bool is_absent = dkv_store_peek(replica->options.store, s->hash, &entry);
-    dkv_version later = dkv_promises_obstacle(promises, s->hash.token, s->ballot);
-    if (dkv_version_cmp(entry.version, s->ballot) > 0) later = entry.version;
+    dkv_version later = dkv_promises_obstacle(promises, s->hash.token, entry.version, s->ballot);
     if (!dkv_version_is_none(later)) {
         answer = (dkv_fetched){.err = DKV_ERR_PRECONDITION, .promised = later};
     } else {

@@ -3,8 +3,8 @@
  * fails (CASPaxos: Rystsov, "CASPaxos: Replicated state machines without logs", 2018). There is
  * neither a leader nor a log, and nothing that a dead client could leave locked.
  *
- * A coordinator decides in *rounds*. A round has a ballot, which is a version that no other write
- * has, and which is later than all versions of the key that the coordinator knows:
+ * A coordinator decides in *rounds*, by the same rules as cluster maps (model/paxos.h). The ballot
+ * of a round is later than all versions of the key that the coordinator knows:
  *
  * 1. It asks all replicas for their record, and for a promise to vote for no earlier version
  *    (promises.h).
@@ -54,6 +54,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "model/paxos.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
 #include "replica/internal.h"
@@ -69,15 +70,15 @@ typedef struct dkv_round {
     request r;                     /* `next` and `link` belong to the list dkv_replica.rounds */
     write_request *first, *last;   /* updates that take part, in order */
     write_request *later, *latest; /* updates that came after the record was sent */
-    dkv_version ballot;
-    dkv_version highest; /* the latest version that is in the way of a promise */
-    int64_t asked_ns;    /* when the replicas were last asked for promises */
+    dkv_proposer proposer;         /* `accepted`: the version of the newest record of all answers */
+    int64_t asked_ns;              /* when the replicas were last asked for promises */
     unsigned tries;
     bool fetches_all;                /* asks all replicas for the value, not only this node's */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
     uint16_t votes; /* mask of places: the replica has voted for the newest record, or has none */
-    dkv_record newest; /* of all answers; without a version: none. Its value is in `value` ... */
-    dkv_buf value;
+    dkv_kind kind;  /* of the newest record */
+    uint64_t expires_ms;
+    dkv_buf value;     /* its value ... */
     bool has_value;    /* ... if a replica has sent it */
     bool is_doubtful;  /* the newest record may have been deleted, see rule 4 of horizon.h */
     bool has_sure;     /* a replica in sync has answered */
@@ -218,13 +219,14 @@ static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
  * only if nobody else could know more: all others have answered, or have the key too (c, d). */
 static bool has_majority_of(const dkv_round *round, const quota *q, unsigned set) {
     const request *r = &round->r;
-    unsigned all = 0, others = set | DKV_SET(NOT_IN_SYNC);
+    dkv_tally tally = {.needs = q->needs,
+                       .yes = dkv_replica_count_in(r, q, set | DKV_SET(NOT_IN_SYNC))};
     for (unsigned i = 0; i < r->n; i++) {
-        all += q->places >> i & 1 && !r->placement->map->members[r->list[i]].lost;
+        tally.voters += q->places >> i & 1 && !r->placement->map->members[r->list[i]].lost;
     }
-    bool is_enough = dkv_replica_count_in(r, q, set) >= q->needs;
     bool has_others = q != r->quotas || DKV_PLANTED(VOTE_TOO_EARLY);
-    return is_enough || dkv_replica_count_in(r, q, others) >= (has_others ? q->needs : all);
+    if (!has_others) tally.forgot = tally.yes - dkv_replica_count_in(r, q, set);
+    return dkv_tally_is_enough(&tally);
 }
 
 static bool has_majority(const dkv_round *round, unsigned set) {
@@ -236,12 +238,12 @@ static bool has_majority(const dkv_round *round, unsigned set) {
 static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     dkv_store_entry stored = {0};
     dkv_store_peek(replica->options.store, round->r.hash, &stored);
-    dkv_hlc after = round->highest.hlc;
+    dkv_hlc after = round->proposer.highest.hlc;
     if (stored.version.hlc > after) after = stored.version.hlc;
     if (after < replica->options.trust->closed) after = replica->options.trust->closed;
     dkv_hlc hlc = dkv_clock_issue(&replica->clock, at->wall_ms, after);
     uint64_t run = dkv_store_position(replica->options.store).run;
-    round->ballot = (dkv_version){hlc, DKV_BALLOT_ORIGIN | run};
+    dkv_proposer_begin(&round->proposer, (dkv_version){hlc, DKV_BALLOT_ORIGIN | run});
     return hlc != 0;
 }
 
@@ -250,7 +252,7 @@ static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     dkv_message ask = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
     ask.fetch.key = round->r.key;
     ask.fetch.version_only = !round->fetches_all;
-    ask.fetch.ballot = round->ballot;
+    ask.fetch.ballot = round->proposer.ballot;
     dkv_reach reach = dkv_peers_want(replica->options.peers, at, peer);
     round->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
     if (reach != DKV_REACH_UP) return;
@@ -260,7 +262,8 @@ static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round
 }
 
 static void forget_newest(dkv_round *round) {
-    round->newest = (dkv_record){0};
+    round->proposer.accepted = (dkv_version){0};
+    round->expires_ms = 0;
     round->has_value = round->is_doubtful = false;
     round->votes = 0;
 }
@@ -284,7 +287,7 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     }
     dkv_message own = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
     own.fetch.key = round->r.key;
-    own.fetch.ballot = round->ballot;
+    own.fetch.ballot = round->proposer.ballot;
     round->r.progress[round->r.own_place] = ASKED;
     dkv_serve_fetch(replica, at, 0, &own); /* last, because its answer may end the round */
 }
@@ -311,44 +314,55 @@ static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, 
     dkv_replica_set_timer(replica, &round->r, at->now_ns + pause_ns);
 }
 
+/* Notes the record in the promise of replica `i`. */
+static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
+                        const dkv_fetched *answer) {
+    const dkv_record *record = &answer->record;
+    bool doubts = dkv_horizon_is_doubtful(replica, round->r.hash.token, answer);
+    if (doubts && round->has_sure) return;
+    dkv_reported reported = dkv_proposer_note_promise(&round->proposer, record->version);
+    if (reported == DKV_REPORTED_EARLIER) return;
+    if (reported == DKV_REPORTED_LATER) {
+        round->is_doubtful = doubts;
+        round->kind = record->kind;
+        round->expires_ms = record->expires_ms;
+        round->has_value = record->kind == DKV_KIND_TOMBSTONE;
+        round->votes = 0;
+    } else if (record->kind != round->kind) {
+        /* It is a value that has expired, and one of the stores has a tombstone instead. */
+        round->kind = DKV_KIND_TOMBSTONE;
+        round->expires_ms = 0;
+        round->has_value = true;
+    }
+    if (answer->durable) round->votes |= (uint16_t)(1u << i);
+    if (answer->version_only || round->has_value) return;
+    round->expires_ms = record->expires_ms;
+    round->has_value = !dkv_replica_keep(replica, &round->value, record->value);
+    round->lacks_memory |= !round->has_value;
+}
+
+static bool has_record(const dkv_round *round) {
+    return !dkv_version_is_none(round->proposer.accepted);
+}
+
 /* Notes the answer of replica `i` in round 1. */
 static void note_promise(dkv_replica *replica, dkv_round *round, unsigned i,
                          const dkv_fetched *answer) {
-    const dkv_record *record = &answer->record;
-    dkv_version later = answer->promised;
-    if (!answer->err && dkv_version_cmp(record->version, round->ballot) > 0)
-        later = record->version;
-    if (dkv_version_cmp(later, round->highest) > 0) round->highest = later;
-    bool has_promised = dkv_version_is_none(later);
-    if (!has_promised || (answer->err && answer->err != DKV_ERR_NOT_FOUND)) {
+    dkv_version stored = answer->err ? (dkv_version){0} : answer->record.version;
+    dkv_version obstacle = dkv_paxos_obstacle(answer->promised, stored, round->proposer.ballot);
+    dkv_proposer_note_obstacle(&round->proposer, obstacle);
+    if (!dkv_version_is_none(obstacle) || (answer->err && answer->err != DKV_ERR_NOT_FOUND)) {
         round->r.progress[i] = FAILED;
         return;
     }
     round->r.progress[i] = answer->in_sync ? HAS : NOT_IN_SYNC;
     round->has_sure |= answer->in_sync;
     if (round->has_sure && round->is_doubtful) forget_newest(round);
-    bool doubts = !answer->err && dkv_horizon_is_doubtful(replica, round->r.hash.token, answer);
-    bool has_none = answer->err || (doubts && round->has_sure);
-    int newer = has_none ? -1 : dkv_version_cmp(record->version, round->newest.version);
-    if (newer > 0) {
-        round->is_doubtful = doubts;
-        round->newest = *record;
-        round->newest.key = round->newest.value = (dkv_slice){0};
-        round->has_value = record->kind == DKV_KIND_TOMBSTONE;
-        round->votes = 0;
+    if (!answer->err) {
+        note_record(replica, round, i, answer);
+    } else if (!has_record(round)) {
+        round->votes |= (uint16_t)(1u << i);
     }
-    if (newer == 0 && record->kind != round->newest.kind) {
-        /* It is a value that has expired, and one of the stores has a tombstone instead. */
-        round->newest.kind = DKV_KIND_TOMBSTONE;
-        round->newest.expires_ms = 0;
-        round->has_value = true;
-    }
-    bool is_absent = answer->err && dkv_version_is_none(round->newest.version);
-    if (is_absent || (newer >= 0 && answer->durable)) round->votes |= (uint16_t)(1u << i);
-    if (newer < 0 || answer->version_only || round->has_value) return;
-    round->newest.expires_ms = record->expires_ms;
-    round->has_value = !dkv_replica_keep(replica, &round->value, record->value);
-    round->lacks_memory |= !round->has_value;
 }
 
 /* A replica that was started again may have forgotten its promise (rule c). */
@@ -366,7 +380,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
 /* Whether it may soon be known better if the newest record has expired. */
 static bool awaits_clocks(dkv_replica *replica, const dkv_moment *at, const dkv_round *round) {
     int64_t until_ns = round->first->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
-    return dkv_replica_life(replica, at, until_ns, round->newest.expires_ms) == UNDECIDED;
+    return dkv_replica_life(replica, at, until_ns, round->expires_ms) == UNDECIDED;
 }
 
 static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -378,9 +392,8 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     drop_void_promises(replica, round);
     if (!has_majority(round, DKV_SET(HAS))) {
         if (has_majority(round, DKV_SET(HAS) | PENDING)) return;
-        bool is_refused = dkv_version_cmp(round->highest, round->ballot) > 0;
-        pause(replica, at, round, !is_refused);
-    } else if (!dkv_version_is_none(round->newest.version) && !round->has_value) {
+        pause(replica, at, round, !dkv_proposer_is_refused(&round->proposer));
+    } else if (has_record(round) && !round->has_value) {
         if (round->r.progress[round->r.own_place] == ASKED) return; /* it may have the value */
         round->fetches_all = true; /* this node's own record is not the newest */
         ask_all(replica, at, round);
@@ -506,7 +519,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
                          const value_now *now) {
     dkv_message apply = {.kind = DKV_MSG_APPLY};
     apply.apply = (dkv_record){.key = round->r.key,
-                               .version = round->ballot,
+                               .version = round->proposer.ballot,
                                .kind = now->is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE};
     if (now->is_present) {
         apply.apply.value = now->value;
@@ -523,7 +536,8 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     for (write_request *w = round->first; !now->changes && w; w = w->update->next) {
         dkv_update *u = w->update;
         bool is_replaced = u->err && u->condition == DKV_IF_WRITTEN;
-        if (u->was_present && !is_replaced) u->version = round->ballot; /* which the key has now */
+        if (u->was_present && !is_replaced)
+            u->version = round->proposer.ballot; /* which the key has now */
     }
     round->r.phase = ROUND_WRITES;
     dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
@@ -595,21 +609,21 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
 
 /* Runs all updates of the round on the newest record. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
-    const dkv_record *newest = &round->newest;
-    bool has_expired = dkv_replica_life(replica, at, at->now_ns, newest->expires_ms) == EXPIRED;
-    value_now now = {.value = dkv_buf_slice(&round->value), .version = newest->version};
-    now.is_present = !dkv_version_is_none(newest->version) && newest->kind == DKV_KIND_VALUE;
-    now.expires_ms = newest->expires_ms;
+    dkv_version newest = round->proposer.accepted;
+    bool has_expired = dkv_replica_life(replica, at, at->now_ns, round->expires_ms) == EXPIRED;
+    value_now now = {.value = dkv_buf_slice(&round->value), .version = newest};
+    now.is_present = has_record(round) && round->kind == DKV_KIND_VALUE;
+    now.expires_ms = round->expires_ms;
     if (has_expired) now.is_present = false;
     for (write_request *w = round->first; w; w = w->update->next) {
-        run_one(replica, w, newest->version, &now);
+        run_one(replica, w, newest, &now);
     }
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
-        u->version = u->was_present ? newest->version : (dkv_version){0};
+        u->version = u->was_present ? newest : (dkv_version){0};
         if (u->condition == DKV_IF_WRITTEN) u->version = u->if_version;
         if (!u->change || u->condition == DKV_IF_WRITTEN) continue;
-        u->version = round->ballot;
+        u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
     }
     if (now.changes || !is_chosen(round)) {
@@ -703,7 +717,7 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     *(*last ? &(*last)->update->next : first) = w;
     *last = w;
     dkv_hlc seen = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms); /* only a hint */
-    if (is_new && seen > round->highest.hlc) round->highest.hlc = seen;
+    if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
     if (is_new) ask_all(replica, at, round);
 }
 

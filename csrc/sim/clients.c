@@ -385,12 +385,12 @@ static bool is_clock_refusal(const dkv_sim_attempt *attempt) {
 static void try_another(dkv_world *world, uint64_t number, const dkv_sim_attempt *attempt) {
     dkv_sim_op *op = dkv_sim_op_at(world, number);
     bool is_read = !dkv_op_writes(op->request.op);
-    if (!is_read && attempt->cut_off) op->resent = op->was_lost = true;
+    if (!is_read && attempt->cut_off) op->is_in_doubt = op->was_lost = true;
     /* What may have reached a replica already can only be sent with the same version. */
-    bool may_send_again = is_read || !op->resent || !dkv_version_is_none(op->version);
+    bool may_send_again = is_read || !op->is_in_doubt || !dkv_version_is_none(op->version);
     if (may_send_again && op->n_asked < op->n_targets) {
         ask_next(world, number);
-    } else if (attempt->cut_off || op->resent) {
+    } else if (attempt->cut_off || op->is_in_doubt) {
         if (is_read && op->n_waiting) return;
         finish_without_answer(world, number, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
                               "the connection to the node broke");
@@ -403,7 +403,7 @@ static void try_another(dkv_world *world, uint64_t number, const dkv_sim_attempt
 static bool is_final(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
     if (attempt->replies == 0) return false;
     if (dkv_op_writes(op->request.op)) {
-        if (op->resent && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED) return false;
+        if (op->is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED) return false;
         return !is_clock_refusal(attempt) || op->n_asked == op->n_targets;
     }
     int err = attempt->result.err;
@@ -416,7 +416,7 @@ static bool is_final(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
  * sends it to the same node again. */
 static void ask_again(dkv_world *world, const dkv_sim_attempt *attempt) {
     dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
-    op->resent |= attempt->result.outcome == DKV_OUTCOME_UNKNOWN;
+    op->is_in_doubt |= attempt->result.outcome == DKV_OUTCOME_UNKNOWN;
     if (dkv_version_is_none(op->version)) {
         op->late = true;
     } else {
@@ -436,7 +436,7 @@ void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
         dkv_loan_begin(&client_of(world, op->client)->loan, attempt->result.lent, world->now);
     }
     if (op->answered_ns >= 0) return;
-    bool is_unsettled = op->resent && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
+    bool is_unsettled = op->is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
     bool is_new = dkv_version_is_none(op->version) ? !op->late : !op->stale;
     if (attempt->result.stale && is_new && !is_unsettled) {
         ask_again(world, attempt);

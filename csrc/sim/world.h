@@ -149,7 +149,7 @@ typedef struct dkv_sim_op {
     uint64_t last_attempt; /* 0: none */
     dkv_version version;   /* a write: the version that the client has chosen; none: not yet */
     uint64_t expires_ms;   /* the end that it has chosen with its first version; 0: none */
-    bool resent;           /* a write: an earlier attempt may have reached some replicas ... */
+    bool is_in_doubt;      /* a write: an earlier attempt may have reached some replicas ... */
     bool was_lost;         /* ... and its answer was lost */
     bool late;             /* a write: it came too late, so it may now begin at any time */
     bool stale; /* a write: its chosen version was refused, so the coordinator issues one */

@@ -126,18 +126,22 @@ static void forgotten_promises_still_hold(void) {
     CHECK(dkv_promises_new(dkv_node_store(nodes[owner].node), &promises) == DKV_OK);
     dkv_version earlier = {dkv_hlc_of_ms(wall_ms(owner)), 5}, ballot = {earlier.hlc, 9};
     dkv_promises_give(promises, hash_of(0), ballot);
-    CHECK(dkv_version_is_none(dkv_promises_obstacle(promises, hash_of(1).token, earlier)));
+    CHECK(dkv_version_is_none(
+        dkv_promises_obstacle(promises, hash_of(1).token, (dkv_version){0}, earlier)));
     for (int i = 1; i <= (int)DKV_PROMISES_MAX; i++) {
-        CHECK(!dkv_version_is_none(dkv_promises_obstacle(promises, hash_of(0).token, earlier)));
+        CHECK(!dkv_version_is_none(
+            dkv_promises_obstacle(promises, hash_of(0).token, (dkv_version){0}, earlier)));
         dkv_promises_give(promises, hash_of(i), (dkv_version){ballot.hlc + 4u * (unsigned)i, 9});
     }
     CHECK(dkv_version_is_none(dkv_promises_find(promises, hash_of(0).token)));
-    CHECK(!dkv_version_is_none(dkv_promises_obstacle(promises, hash_of(0).token, earlier)));
+    CHECK(!dkv_version_is_none(
+        dkv_promises_obstacle(promises, hash_of(0).token, (dkv_version){0}, earlier)));
     dkv_store_applied applied = {.hash = hash_of(0), .is_stored = true, .held = DKV_HELD};
     dkv_promises_check(promises, earlier, &applied);
     CHECK(applied.held == DKV_PROMISED);
     dkv_version next = {ballot.hlc + 8, 9}; /* the next promise is not affected */
-    CHECK(dkv_version_is_none(dkv_promises_obstacle(promises, hash_of(0).token, next)));
+    CHECK(dkv_version_is_none(
+        dkv_promises_obstacle(promises, hash_of(0).token, (dkv_version){0}, next)));
     free(promises);
     teardown();
 }
