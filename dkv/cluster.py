@@ -58,12 +58,12 @@ from dkv.errors import (
     TimeoutError,
     UnavailableError,
 )
+from dkv.plan import Plan, pause_after
 from dkv.ring import Member, Nodes, Ring, _members_of, _usual_replication
 from dkv.settings import Durability, Limits
 
 if TYPE_CHECKING:
     from dkv.client import Client, Level
-    from dkv.plan import Plan
     from dkv.results import ClusterStatus, NodeStatus
 
 NODES = 5
@@ -73,7 +73,7 @@ SEEDS_MAX = 16  # addresses that a client or a new node gets
 POLL_MAX_S = 0.3
 OPTIONS = "# options"  # the line before the options in a configuration file
 STATUS_TIMEOUT_S = 2.0
-WATCH_S = 0.5  # between two looks at the new nodes during a change
+WATCH_S = 0.5  # a change that takes longer may wait for a new node that has ended
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
 
 
@@ -535,12 +535,17 @@ class Cluster(Closing, _display.Tabular):
         self._write_configurations()
         self._describe(self.ring.members, self.ring.replication)
 
-    def _apply(self, plan: "Plan", new: Collection[str]) -> None:
+    def _apply(self, plan: Plan, new: Collection[str]) -> None:
         """Carries out the plan. Gives up if a new node has ended, and nobody starts it again."""
+        began = time.monotonic()
         with contextlib.suppress(TimeoutError):
             return plan.apply(timeout=WATCH_S)
         ended_at: dict[str, float] = {}
         while True:
+            cpu_s = time.thread_time()
+            with contextlib.suppress(TimeoutError):
+                return plan.wait(timeout=0)
+            time.sleep(pause_after(time.monotonic() - began, time.thread_time() - cpu_s))
             now = time.monotonic()
             ended_at = {id: ended_at.get(id, now) for id in new if not self.alive(id)}
             for id, since in ended_at.items():
@@ -552,8 +557,6 @@ class Cluster(Closing, _display.Tabular):
                         outcome="unknown",
                         nodes=(id,),
                     )
-            with contextlib.suppress(TimeoutError):
-                return plan.wait(timeout=WATCH_S)
 
     def _discard(self, node: str, *, keep: bool = False) -> None:
         """Ends `node`, and removes its data unless `keep` is true."""

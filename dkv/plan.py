@@ -464,16 +464,21 @@ def _ask_any(client: "Client", ask: Callable[[str], None], effect: str, lost: st
         raise failure
 
 
+def pause_after(waited_s: float, cost_s: float = 0.0) -> float:
+    """The time until the next question about a change, if the last one has cost so much CPU time.
+
+    Asking should cost little, but the end of a short change should be noticed soon.
+    """
+    return min(max(POLL_S, 20 * cost_s, waited_s / 10), POLL_MAX_S)
+
+
 def wait(client: "Client", *, progress: bool, timeout: float | None) -> None:
     """Waits until no change is running."""
     deadline = None if timeout is None else time.monotonic() + timeout
     with _bar(progress) as report:
         began, cpu_s = time.monotonic(), time.thread_time()
         while change := _running_change(client):
-            # So that asking costs little, and the end of a short change is noticed soon. Waiting
-            # for a dead node costs nothing.
-            cost = time.thread_time() - cpu_s
-            pause = min(max(POLL_S, 20 * cost, (time.monotonic() - began) / 10), POLL_MAX_S)
+            pause = pause_after(time.monotonic() - began, time.thread_time() - cpu_s)
             report(change)
             if deadline is not None and time.monotonic() > deadline:
                 raise TimeoutError(

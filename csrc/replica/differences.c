@@ -31,10 +31,10 @@ void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share) {
     }
     bool was_dirty = p->dirty[share] != IS_CLEAN;
     p->dirty[share] = IS_DIRTY;
-    if (was_dirty) return;
-    p->n_dirty++;
-    heal->n_dirty++;
-    dkv_heal_wake_at(heal, p->not_before_ns);
+    /* A share that was left to a new replica may be due now. */
+    if (!was_dirty || heal->map->move == DKV_MOVE_FILLS) dkv_heal_wake_at(heal, p->not_before_ns);
+    p->n_dirty += !was_dirty;
+    heal->n_dirty += !was_dirty;
 }
 
 void dkv_heal_mark_unsent(dkv_heal *heal, uint16_t peer, uint32_t share) {
@@ -98,6 +98,15 @@ bool dkv_heal_yields(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) 
 bool dkv_heal_waits(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     return dkv_heal_yields(heal, at, peer) && dkv_trust_in_sync(heal->replica->options.trust) &&
            !heal->peers[peer].awaited;
+}
+
+bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share) {
+    const uint8_t *dirty = heal->peers[peer].dirty;
+    if (!dirty || dirty[share] == IS_CLEAN) return false;
+    const dkv_share *with = &heal->shares->all[share];
+    if (heal->map->move != DKV_MOVE_FILLS || with->joins) return true;
+    return dkv_share_place(heal->shares, share, peer) < with->n_former ||
+           heal->replica->options.trust->states[share] != DKV_SHARE_IN_SYNC;
 }
 
 void dkv_heal_peer_asked(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {

@@ -100,24 +100,30 @@ void dkv_heal_del(dkv_heal *heal) {
 
 /* ---- repairs ---- */
 
-static bool has_work(const heal_peer *p) {
-    return p->n_dirty > 0 || p->hints.len > 0;
+static bool has_work(const dkv_heal *heal, uint16_t peer) {
+    const heal_peer *p = &heal->peers[peer];
+    for (uint32_t i = 0; p->n_dirty && i < heal->shares->n; i++) {
+        if (dkv_heal_is_due(heal, peer, i)) return true;
+    }
+    return p->hints.len > 0;
 }
 
 /* Whether the peer may have records that this node lacks. */
-static bool may_lack(const dkv_heal *heal, const heal_peer *p) {
+static bool may_lack(const dkv_heal *heal, uint16_t peer) {
+    const heal_peer *p = &heal->peers[peer];
     for (uint32_t i = 0; p->n_dirty && i < heal->shares->n; i++) {
-        if (p->dirty[i] == IS_DIRTY) return true;
+        if (p->dirty[i] == IS_DIRTY && dkv_heal_is_due(heal, peer, i)) return true;
     }
     return false;
 }
 
-static void end_repair(dkv_heal *heal, const dkv_moment *at, heal_peer *p, bool failed) {
+static void end_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer, bool failed) {
+    heal_peer *p = &heal->peers[peer];
     dkv_repair_del(p->repair);
     p->repair = NULL;
     heal->n_repairs--;
     p->not_before_ns = 0;
-    if (p->awaited) p->awaited = may_lack(heal, p);
+    if (p->awaited) p->awaited = may_lack(heal, peer);
     if (!failed) {
         p->failures = 0;
         if (p->round && p->n_dirty == 0) { /* otherwise the repair had started before the round */
@@ -139,7 +145,7 @@ static void continue_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer)
     bool failed;
     dkv_repair_pump(p->repair, at);
     if (dkv_repair_ended(p->repair, &failed)) {
-        end_repair(heal, at, p, failed);
+        end_repair(heal, at, peer, failed);
     } else {
         dkv_heal_wake_at(heal, dkv_repair_due_ns(p->repair));
     }
@@ -188,7 +194,7 @@ void dkv_heal_peer_changed(dkv_heal *heal, const dkv_moment *at, uint16_t peer) 
         p->not_before_ns = 0;
         return;
     }
-    if (p->repair) end_repair(heal, at, p, true);
+    if (p->repair) end_repair(heal, at, peer, true);
     peer_went_down(heal, peer);
 }
 
@@ -256,13 +262,13 @@ void dkv_heal_begin_rounds(dkv_heal *heal, const dkv_moment *at) {
 
 bool dkv_heal_round_ended(const dkv_heal *heal, uint16_t peer) {
     const heal_peer *p = &heal->peers[peer];
-    return !p->owes_round && !p->repair && !has_work(p);
+    return !p->owes_round && !p->repair && p->n_dirty == 0 && p->hints.len == 0;
 }
 
 static void check_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     heal_peer *p = &heal->peers[peer];
     if (dkv_repair_stalled(p->repair, at)) {
-        end_repair(heal, at, p, true);
+        end_repair(heal, at, peer, true);
     } else if (dkv_repair_due_ns(p->repair) <= at->now_ns) {
         continue_repair(heal, at, peer);
     } else {
@@ -275,7 +281,7 @@ static void check_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
 static void try_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     dkv_peers *peers = heal->replica->options.peers;
     heal_peer *p = &heal->peers[peer];
-    if (!has_work(p)) {
+    if (!has_work(heal, peer)) {
         if (p->keeps_link) return;
         if (p->held) dkv_peers_release(peers, at, peer);
         p->held = false;

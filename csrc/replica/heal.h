@@ -27,7 +27,8 @@
  * 3. If both nodes would transfer a record, the node that lacks it fetches it. While the peer runs
  *    its own repair with this node, this node does not send what the peer lacks. It looks again
  *    when the peer has stopped asking, or after DKV_HEAL_YIELD_MAX_MS. Records of hints are sent in
- *    any case.
+ *    any case. A new replica may need hours to fill, so a former one that is in sync does not
+ *    compare their share at all meanwhile. The share stays dirty until the next step of the change.
  * 4. The records in flight are limited in number and bytes. While clients are served, by this node
  *    or by a peer with which it compares, the limit is low, and so is the speed.
  * 5. No value is transferred to a node whose disk is full, because that would use up the space that

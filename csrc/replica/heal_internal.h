@@ -91,6 +91,9 @@ bool dkv_heal_yields(const dkv_heal *heal, const dkv_moment *at, uint16_t peer);
  * itself, or if a change of the cluster waits for its comparison. */
 bool dkv_heal_waits(const dkv_heal *heal, const dkv_moment *at, uint16_t peer);
 
+/* True if the share is dirty, and this node does not leave it to the peer as its new replica. */
+bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share);
+
 /* True while clients are served: transfers give way to them. */
 bool dkv_heal_gives_way(const dkv_heal *heal, const dkv_moment *at);
 

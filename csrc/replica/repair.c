@@ -178,7 +178,7 @@ static void take_hints(repair *rep) {
 static void take_dirty(repair *rep) {
     heal_peer *peer = &rep->heal->peers[rep->peer];
     for (uint32_t i = rep->heal->shares->n; i-- > 0 && peer->n_dirty > 0;) {
-        if (!peer->dirty[i]) continue;
+        if (!dkv_heal_is_due(rep->heal, rep->peer, i)) continue;
         const dkv_share *share = &rep->heal->shares->all[i];
         peer->dirty[i] = 0;
         peer->n_dirty--;

@@ -12,10 +12,13 @@ killed and has lost its disk:
 The script prints the times, and how many records were moved: the minimum is what the node that
 joins or leaves holds. For (2) and (3) it also prints the 99th percentile of the latency without a
 change and during it. A node more on the same machine costs time by itself, so a join is compared
-with the time after it, everything else with the time before.
+with the time after it, everything else with the time before. A virtual machine may lose its
+processors to other machines, which changes the percentile far more than dkv does. So only requests
+count that began while this did not happen; the script prints their part.
 """
 
 import argparse
+import bisect
 import itertools
 import random
 import statistics
@@ -23,6 +26,8 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
+from typing import NamedTuple
 
 import dkv
 
@@ -30,6 +35,7 @@ THREADS = 8
 VALUE = b"x" * 1000
 QUIET_S = 12.0
 DECLARED_S = 0.5  # from the kill until all nodes know that the dead one is lost
+SLICE_S = 0.25  # how often the stolen time is read
 FULL_SPEED = 1 << 30
 
 
@@ -47,10 +53,19 @@ def request(client, keys, chosen):
     return writes, ""
 
 
+def stolen():
+    """The time for which this virtual machine has waited for a processor, in ticks."""
+    return int(Path("/proc/stat").read_text().split()[8])
+
+
 def load(addresses, keys, rate):
     """Sends requests at a constant rate until the input ends, then prints a line for each."""
-    rows = []
+    rows, slices = [], [(time.monotonic(), stolen())]
     stop = threading.Event()
+
+    def watch():
+        while not stop.wait(SLICE_S):
+            slices.append((time.monotonic(), stolen()))
 
     def run(client, number):
         chosen = random.Random(number)
@@ -65,6 +80,7 @@ def load(addresses, keys, rate):
 
     with dkv.connect(addresses) as client:
         threads = [threading.Thread(target=run, args=(client, i)) for i in range(THREADS)]
+        threads.append(threading.Thread(target=watch))
         for thread in threads:
             thread.start()
         sys.stdin.read()
@@ -72,7 +88,19 @@ def load(addresses, keys, rate):
         for thread in threads:
             thread.join()
     for began, took, writes, error in rows:
-        print(f"{began}\t{took}\t{int(writes)}\t{error}")
+        i = bisect.bisect(slices, (began,))
+        is_calm = i < len(slices) and slices[i][1] - slices[i - 1][1] <= 1
+        print(f"{began}\t{took}\t{int(writes)}\t{int(is_calm)}\t{error}")
+
+
+class Request(NamedTuple):
+    """A request of the load."""
+
+    began: float
+    took: float
+    writes: bool
+    is_calm: bool
+    error: str
 
 
 class Load:
@@ -86,15 +114,16 @@ class Load:
         )
 
     def end(self):
-        """Stops the requests; returns for each one its start, duration, kind and error."""
+        """Stops the requests; returns them."""
         lines = self.process.communicate()[0].splitlines()
         rows = [line.split("\t") for line in lines]
-        return [(float(row[0]), float(row[1]), row[2] == "1", row[3]) for row in rows]
+        return [Request(float(r[0]), float(r[1]), r[2] == "1", r[3] == "1", r[4]) for r in rows]
 
 
 def p99(rows, writes, since, until):
     """The 99th percentile of the latencies of puts or gets that began in this time, in ms."""
-    found = sorted(row[1] for row in rows if row[2] == writes and since <= row[0] < until)
+    rows = [row for row in rows if row.writes == writes and since <= row.began < until]
+    found = sorted(row.took for row in [row for row in rows if row.is_calm] or rows)
     return 1000 * found[len(found) * 99 // 100]
 
 
@@ -124,13 +153,14 @@ def excess(before, client):
 
 def check_failures(rows, kind, began):
     """Only a dead node fails requests: puts, until the change has begun and declared it lost."""
-    for start, _, writes, error in rows:
+    for start, _, writes, _, error in rows:
         is_excused = kind == "replacement" and writes and start < began + DECLARED_S
         assert not error or is_excused, f"{error}, {start - began:.2f} s after the change began"
 
 
 def measure(kind, keys, rate, limits):
-    """Returns seconds, moved records / minimum, and for gets and puts the p99 without and with."""
+    """Returns seconds, moved records / minimum, the part of the requests that count, and for gets
+    and puts the p99 without and with the change."""
     nodes = 4 if kind == "removal" else 3
     with dkv.Cluster(nodes, 3, limits=limits) as cluster, cluster.client() as client:
         items = ((f"key{i}", VALUE) for i in range(keys))
@@ -139,7 +169,7 @@ def measure(kind, keys, rate, limits):
         time.sleep(3)
         before = client.status()
         if not rate:
-            return change(cluster, kind), excess(before, client), []
+            return change(cluster, kind), excess(before, client), 1.0, []
         requests = Load(cluster, keys, rate)
         time.sleep(2 + QUIET_S)
         began = time.monotonic()
@@ -154,15 +184,18 @@ def measure(kind, keys, rate, limits):
         (p99(rows, writes, start, start + QUIET_S), p99(rows, writes, began, ended))
         for writes in (False, True)
     ]
-    return took, moved, times
+    return took, moved, statistics.mean(row.is_calm for row in rows), times
 
 
 def describe(found):
     """The results of some rounds in words."""
-    text = ", ".join(f"{took:.2f}" for took, _, _ in found) + " s"
-    text += f"; moved {max(moved for _, moved, _ in found):.2f} × the minimum"
-    for i, name in enumerate(("gets", "puts") if found[0][2] else ()):
-        pairs = [times[i] for _, _, times in found]
+    text = ", ".join(f"{took:.2f}" for took, *_ in found) + " s"
+    text += f"; moved {max(moved for _, moved, *_ in found):.2f} × the minimum"
+    if not found[0][3]:
+        return text
+    text += f"; {statistics.mean(calm for _, _, calm, _ in found):.0%} of the requests count"
+    for i, name in enumerate(("gets", "puts")):
+        pairs = [times[i] for *_, times in found]
         ratio = statistics.median(during / usual for usual, during in pairs)
         rounds = ", ".join(f"{usual:.1f} → {during:.1f}" for usual, during in pairs)
         text += f"; p99 of {name} × {ratio:.2f} ({rounds} ms)"
