@@ -1,4 +1,5 @@
 /* The time of the cluster (clocks.c), for which this node may have to ask other members. */
+#include "base/plant.h"
 #include "member/internal.h"
 
 #define CLOCKS_MIN 3u /* with so many clocks, the median ignores a wrong one */
@@ -30,6 +31,19 @@ static bool ask_again(dkv_peers *peers, const dkv_moment *at) {
     return is_coming;
 }
 
+/* Whether this node, which knows only its own clock, has to wait for another one. It does not if it
+ * is the only member, or if its links are too slow for comparing clocks. */
+static bool is_unconfirmed(const dkv_peers *peers, const dkv_moment *at) {
+    if (dkv_peers_verdict(peers, at) != DKV_CLOCK_UNKNOWN || peers->is_corrected) return false;
+    bool has_others = false;
+    DKV_EACH_MEMBER(m, peers->options.map) {
+        if (m == peers->options.self || dkv_peers_is_gone(peers, m)) continue;
+        if (peers->all[m].reach == DKV_REACH_UP && !peers->all[m].sampled) return false;
+        has_others = true;
+    }
+    return has_others && !DKV_PLANTED(TRUST_OWN_CLOCK);
+}
+
 bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out) {
     dkv_clocks clocks = dkv_peers_clocks(peers, at);
     bool is_coming = ask_again(peers, at);
@@ -37,5 +51,6 @@ bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out) {
         is_coming = ask_others(peers, at, CLOCKS_MIN - clocks.n);
     out->earliest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.earliest_ms);
     out->latest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.latest_ms);
+    out->is_guess = clocks.n == 1 && is_unconfirmed(peers, at);
     return clocks.n >= CLOCKS_MIN || !is_coming;
 }

@@ -7,7 +7,8 @@
  * a key early nor keeps it alive, not even for the clients of its own node.
  *
  * A node that has no links does not know the other clocks. It then opens some, and requests that
- * concern such records wait for a moment. */
+ * concern such records wait for a moment. If it has reached no other node since its start, it
+ * refuses requests that could end a key early. */
 #include "base/plant.h"
 #include "replica/internal.h"
 
@@ -22,7 +23,8 @@ life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_
     dkv_time now;
     if (!expires_ms) return LIVES;
     if (!dkv_replica_time(replica, at, until_ns, &now)) return UNDECIDED;
-    return now.earliest_ms < expires_ms ? LIVES : EXPIRED;
+    if (now.earliest_ms < expires_ms) return LIVES;
+    return now.is_guess ? SEEMS_EXPIRED : EXPIRED;
 }
 
 uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms) {

@@ -68,7 +68,7 @@ struct dkv_heal {
     int64_t next_ns;        /* no timer is due earlier */
     int64_t compared_ns;    /* the last call of dkv_heal_compare that had an effect */
     uint64_t fetched, sent;
-    int64_t peer_served_ns; /* when a peer has last said that it serves clients */
+    int64_t peer_served_ns; /* a peer is known to serve clients until then */
     int64_t budget; /* bytes that may still be transferred until `window_end_ns` while clients are
                        served; negative after a large record */
     int64_t window_end_ns;

@@ -319,7 +319,17 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 /* How often a request that waits for clocks checks whether they are known. */
 #define CLOCKS_MS 5u
 
-typedef enum life { LIVES, EXPIRED, UNDECIDED } life;
+/* Why a request is refused if the time is a guess (dkv_time). */
+#define TIME_IS_UNKNOWN                                                                       \
+    "the key has an end, and this node cannot be sure what time it is before it has reached " \
+    "another node"
+
+typedef enum life {
+    LIVES,
+    EXPIRED,
+    UNDECIDED,     /* more clocks may soon be known */
+    SEEMS_EXPIRED, /* by a time that is a guess */
+} life;
 
 /* The time by which keys expire. Returns false if it may soon be known better,
  * but not after `until_ns`. */

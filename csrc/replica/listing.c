@@ -47,8 +47,8 @@ typedef struct listing {
     uint64_t read_bytes;
     listed *all;
     size_t n, cap;
-    bool any_expires; /* one of them has an end */
-    dkv_buf text;     /* keys and values */
+    uint64_t first_end_ms; /* the earliest end of one of them; 0: none has an end */
+    dkv_buf text;          /* keys and values */
     bool with_values;
     size_t prefix_len;
     uint8_t prefix[];
@@ -111,13 +111,17 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     if (!l->err && may_be_incomplete(replica, l)) l->err = DKV_ERR_UNAVAILABLE;
     dkv_time now = {0};
     int64_t until_ns = l->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
-    if (!l->err && l->any_expires && !dkv_replica_time(replica, at, until_ns, &now)) {
+    if (!l->err && l->first_end_ms && !dkv_replica_time(replica, at, until_ns, &now)) {
         int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
         l->err = dkv_timers_set(&replica->timers, &l->timed.timer, next_ns);
         if (!l->err) return;
     }
-    int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);
-    if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
+    if (now.is_guess && l->first_end_ms <= now.earliest_ms) {
+        refuse(at, l->handle, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
+    } else {
+        int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);
+        if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
+    }
     dkv_map_remove(&replica->tasks, l->timed.task.id);
     replica->counts.requests--;
     dkv_listing_del(&l->timed.task);
@@ -178,7 +182,8 @@ static int add(listing *l, const dkv_record *record) {
                             .value_len = (uint32_t)value.len,
                             .version = record->version,
                             .expires_ms = record->expires_ms};
-    l->any_expires |= record->expires_ms != 0;
+    bool ends_first = !l->first_end_ms || record->expires_ms < l->first_end_ms;
+    if (record->expires_ms && ends_first) l->first_end_ms = record->expires_ms;
     int err = dkv_buf_append(&l->text, record->key);
     if (!err) err = dkv_buf_append(&l->text, value);
     if (!err) l->n++;

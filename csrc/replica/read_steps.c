@@ -85,7 +85,7 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
     if (err == DKV_ERR_NOT_FOUND) stuck = DKV_SET_ALL & ~(ANSWERED | DKV_SET(NOT_IN_SYNC));
     dkv_node_names missing = dkv_replica_names(&q->r, stuck);
     dkv_replica_list(names, sizeof names, missing);
-    if (err == DKV_ERR_NOT_FOUND) {
+    if (err == DKV_ERR_NOT_FOUND || missing.n == 0) {
         snprintf(detail, sizeof detail, "%s", why);
     } else {
         snprintf(detail, sizeof detail, "%s; no usable answer from: %s", why, names);
@@ -100,10 +100,15 @@ static life life_of(dkv_replica *replica, const dkv_moment *at, const read_reque
     return dkv_replica_life(replica, at, until_ns, q->expires_ms);
 }
 
-/* Finds out whether the value has expired. Returns false if the read has to wait for that. */
+/* Finds out whether the value has expired. Returns false if the read has to wait for that, or has
+ * failed. */
 static bool decide_life(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     if (!dkv_read_has_found_value(q)) return true;
     life found = life_of(replica, at, q);
+    if (found == SEEMS_EXPIRED) {
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
+        return false;
+    }
     q->has_expired = found == EXPIRED;
     q->awaits_clocks = found == UNDECIDED;
     int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);

@@ -619,7 +619,9 @@ static bool transfer_begin(repair *rep, const dkv_moment *at) {
     rep->transfers_in_flight++;
     rep->bytes_in_flight += w->transfer.len_bytes;
     bool is_small = w->transfer.len_bytes < DKV_HEAL_RECORD_MIN;
-    rep->heal->budget -= is_small ? DKV_HEAL_RECORD_MIN : w->transfer.len_bytes;
+    if (dkv_heal_gives_way(rep->heal, at)) {
+        rep->heal->budget -= is_small ? DKV_HEAL_RECORD_MIN : w->transfer.len_bytes;
+    }
     if (w->transfer.fetch) {
         dkv_message message = {.kind = DKV_MSG_FETCH, .id = w->task.id};
         message.fetch.hash = w->transfer.hash;
@@ -654,6 +656,14 @@ void dkv_repair_pump(repair *rep, const dkv_moment *at) {
 
 /* ---- answers ---- */
 
+/* The peer serves clients. After a large record the next transfer may have to wait for long, and no
+ * answer says so meanwhile. */
+static void note_peer_serves(dkv_heal *heal, const dkv_moment *at) {
+    uint64_t debt = heal->budget < 0 ? (uint64_t)-heal->budget : 0;
+    uint64_t wait_ms = debt * 1000 / heal->replica->options.repair_bytes_per_s;
+    heal->peer_served_ns = at->now_ns + dkv_ns_of_ms(wait_ms);
+}
+
 /* Stores the record that was fetched. */
 static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
     repair *rep = w->repair;
@@ -661,7 +671,7 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
     dkv_verdict verdict = DKV_TAKE;
     dkv_store_applied applied;
     int err = message->fetch_reply.err;
-    if (message->fetch_reply.serves) rep->heal->peer_served_ns = at->now_ns;
+    if (message->fetch_reply.serves) note_peer_serves(rep->heal, at);
     if (!err && dkv_key_hash_cmp(dkv_hash_key(record->key), w->transfer.hash)) {
         err = DKV_ERR_PROTOCOL;
     }
@@ -731,7 +741,7 @@ static bool is_within(const dkv_list *list, const range *r) {
 static void listed(work *w, const dkv_moment *at, const dkv_list *list) {
     repair *rep = w->repair;
     range r = w->ranges[0];
-    if (list->serves) rep->heal->peer_served_ns = at->now_ns;
+    if (list->serves) note_peer_serves(rep->heal, at);
     learn_horizon(rep, &r, list->horizon);
     if (is_within(list, &r)) {
         compare_list(rep, at, &r, list);

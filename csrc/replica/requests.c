@@ -197,8 +197,8 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at) {
     dkv_time time;
-    bool is_known =
-        dkv_peers_time(replica->options.peers, at, &time) && time.earliest_ms == time.latest_ms;
+    bool is_known = dkv_peers_time(replica->options.peers, at, &time) && !time.is_guess &&
+                    time.earliest_ms == time.latest_ms;
     int64_t off_ms = (int64_t)(at->wall_ms - time.earliest_ms);
     if (!is_known || llabs(off_ms) > DKV_DRIFT_MAX_MS) return (dkv_version){0};
     dkv_hlc now = dkv_hlc_bounded(dkv_clock_issue(&replica->clock, at->wall_ms, 0), at->wall_ms);

@@ -375,12 +375,21 @@ static void drop_void_promises(const dkv_replica *replica, dkv_round *round) {
     }
 }
 
-static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
+static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired);
 
-/* Whether it may soon be known better if the newest record has expired. */
-static bool awaits_clocks(dkv_replica *replica, const dkv_moment *at, const dkv_round *round) {
+/* Runs the updates as soon as it is known whether the newest record has expired. */
+static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     int64_t until_ns = round->first->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
-    return dkv_replica_life(replica, at, until_ns, round->expires_ms) == UNDECIDED;
+    life found = dkv_replica_life(replica, at, until_ns, round->expires_ms);
+    if (found == UNDECIDED) {
+        pause(replica, at, round, false);
+    } else if (found == SEEMS_EXPIRED) {
+        refuse_all(replica, at, round, DKV_ERR_UNAVAILABLE,
+                   TIME_IS_UNKNOWN "; nothing was written");
+        round_free(replica, round);
+    } else {
+        run(replica, at, round, found == EXPIRED);
+    }
 }
 
 static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -397,10 +406,8 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
         if (round->r.progress[round->r.own_place] == ASKED) return; /* it may have the value */
         round->fetches_all = true; /* this node's own record is not the newest */
         ask_all(replica, at, round);
-    } else if (awaits_clocks(replica, at, round)) {
-        pause(replica, at, round, false);
     } else {
-        run(replica, at, round);
+        consider_life(replica, at, round);
     }
 }
 
@@ -608,9 +615,8 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
 }
 
 /* Runs all updates of the round on the newest record. */
-static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
     dkv_version newest = round->proposer.accepted;
-    bool has_expired = dkv_replica_life(replica, at, at->now_ns, round->expires_ms) == EXPIRED;
     value_now now = {.value = dkv_buf_slice(&round->value), .version = newest};
     now.is_present = has_record(round) && round->kind == DKV_KIND_VALUE;
     now.expires_ms = round->expires_ms;

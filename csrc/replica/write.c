@@ -396,14 +396,21 @@ static dkv_record record_of(const write_request *w) {
 }
 
 /* Sets the end of the key, if the client has named only a time to live. Later versions of the write
- * keep this end. Returns false if the write has to wait for the clocks. */
+ * keep this end. Returns false if the write has to wait for the clocks, or was refused. */
 static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w,
                     int64_t until_ns) {
     dkv_time now;
     bool renews = DKV_PLANTED(RENEW_END) && w->resent && is_chosen(w) && w->expires_ms;
     if (renews) w->ttl_ms = w->expires_ms - dkv_hlc_ms(w->chosen.hlc);
     if (!w->ttl_ms || (w->expires_ms && !renews)) return true;
-    if (!dkv_replica_time(replica, at, until_ns, &now)) return false;
+    if (!dkv_replica_time(replica, at, until_ns, &now)) {
+        wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
+        return false;
+    }
+    if (now.is_guess) {
+        dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
+        return false;
+    }
     w->expires_ms = now.latest_ms + w->ttl_ms;
     return true;
 }
@@ -695,7 +702,7 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
             replica, at, w, DKV_ERR_UNAVAILABLE,
             "this node is still starting: no other member has recognised its store yet");
     } else if (!set_end(replica, at, w, ready_by_ns)) {
-        wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
+        return;
     } else if (w->update) {
         let_majority_decide(replica, at, w);
     } else {

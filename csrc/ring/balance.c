@@ -8,7 +8,7 @@
 
 #define OWNERS 0.25       /* how much the shares of owners count, compared with those of replicas */
 #define GOOD_ENOUGH 1.045 /* no member holds more than this, relative to its fair share */
-#define ADJUSTMENTS_MAX 64u /* tokens that others may get or lose, plus one for each member */
+#define ADJUSTMENTS_MAX 2048u /* tokens that are added or taken away to even out the shares */
 #define NO_EDIT SIZE_MAX
 #define NOBODY UINT16_MAX
 
@@ -31,6 +31,7 @@ typedef struct balance {
     uint16_t *touched;           /* members with an effect */
     size_t n_touched;
     bool *is_touched;
+    unsigned adjustments; /* that may still be made */
 } balance;
 
 /* ---- fair shares ---- */
@@ -358,38 +359,52 @@ static void shrink(balance *b, uint16_t member, unsigned n) {
     }
 }
 
-/* Gives a token to the member that has too little, or takes one from the member that has too much.
- * *goes_on: false if all shares are good, or nothing helps. */
-static int adjust(balance *b, token *candidates, bool *goes_on) {
-    int rich = -1, poor = -1;
+/* Finds the members that hold most and least, relative to their fair shares. Returns false if none
+ * holds too much. */
+static bool find_extremes(const balance *b, uint16_t *rich, uint16_t *poor) {
     double most = GOOD_ENOUGH, least = 1;
-    *goes_on = false;
+    *rich = *poor = NOBODY;
     DKV_EACH_MEMBER(m, b->map) {
         if (b->map->members[m].leaves) continue;
         double part = b->held[m] / b->fair[m];
         if (part > most) {
             most = part;
-            rich = m;
+            *rich = m;
         }
         if (part < least) {
             least = part;
-            poor = m;
+            *poor = m;
         }
     }
-    if (rich < 0 || poor < 0) return DKV_OK;
+    return *rich != NOBODY && *poor != NOBODY;
+}
+
+/* Gives a token to `gets`, or takes one from `loses`, whichever helps more. *helps: false if
+ * neither does. */
+static int improve(balance *b, uint16_t gets, uint16_t loses, token *candidates, bool *helps) {
     size_t best = 0, worst = 0;
-    find_candidates(b, (uint16_t)poor, candidates);
+    find_candidates(b, gets, candidates);
     double gives = find_best(b, candidates, &best);
-    double takes = find_worst_token(b, (uint16_t)rich, &worst);
-    if (gives <= 0 && takes <= 0) return DKV_OK;
-    if (gives >= takes) {
-        if (insert(b, candidates[best])) return DKV_ERR_NO_MEMORY;
-    } else {
-        take_out(b, worst);
-    }
+    double takes = find_worst_token(b, loses, &worst);
+    *helps = gives > 0 || takes > 0;
+    if (!*helps) return DKV_OK;
+    if (gives < takes) take_out(b, worst);
+    if (gives >= takes && insert(b, candidates[best])) return DKV_ERR_NO_MEMORY;
     measure(b);
-    *goes_on = true;
     return DKV_OK;
+}
+
+/* Changes tokens until no member holds too much, or nothing helps. `only`: the member whose tokens
+ * change; NOBODY: any. */
+static int adjust(balance *b, uint16_t only, token *candidates) {
+    uint16_t rich, poor;
+    bool helps = true;
+    int err = DKV_OK;
+    for (; !err && helps && b->adjustments && find_extremes(b, &rich, &poor); b->adjustments--) {
+        if (only != NOBODY) rich = poor = only;
+        err = improve(b, poor, rich, candidates, &helps);
+    }
+    return err;
 }
 
 /* ---- maps ---- */
@@ -474,10 +489,13 @@ int dkv_balance(dkv_cluster_map *map, const uint32_t *n_tokens) {
         err = grow(&b, m, n, candidates);
         shrink(&b, m, n);
     }
-    bool goes_on = true;
-    for (unsigned i = 0; !err && goes_on && i < ADJUSTMENTS_MAX + map->n_members; i++) {
-        err = adjust(&b, candidates, &goes_on);
+    /* First the tokens of new members, because changing these moves no keys in vain. */
+    b.adjustments = ADJUSTMENTS_MAX / 2;
+    DKV_EACH_MEMBER(m, map) {
+        if (!err && n_tokens[m] && !map->members[m].token_indices) err = adjust(&b, m, candidates);
     }
+    b.adjustments += ADJUSTMENTS_MAX / 2;
+    if (!err) err = adjust(&b, NOBODY, candidates);
     if (!err) err = store_tokens(&b, map);
     balance_free(&b);
     free(candidates);

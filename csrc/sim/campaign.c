@@ -806,6 +806,8 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     dkv_campaign_report result = {0};
     int err = dkv_check_new(&c->check);
     if (!err && !(c->faults & ~(1u << DKV_FAULT_SKEW))) dkv_check_trust_clocks(c->check);
+    unsigned hard = 1u << DKV_FAULT_SKEW | 1u << DKV_FAULT_KILL | 1u << DKV_FAULT_PARTITION;
+    if (!err && !(c->faults & ~hard)) dkv_check_forbid_early_ends(c->check);
     if (!err) err = make_world(c, dkv_rand_next(&c->rand), options->keep_trace);
     if (!err) err = dkv_chaos_init(&c->chaos, c->world, c->faults, dkv_rand_next(&c->rand));
     if (!err && has_updates(c)) {

@@ -134,6 +134,10 @@ bool dkv_check_see_end(dkv_check *check, uint64_t content, uint64_t expires_ms,
                           (unsigned long long)known_ms, (unsigned long long)expires_ms);
 }
 
+void dkv_check_forbid_early_ends(dkv_check *check) {
+    check->forbids_early_ends = true;
+}
+
 void dkv_check_trust_clocks(dkv_check *check) {
     check->clocks_known = true;
 }

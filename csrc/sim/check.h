@@ -111,6 +111,10 @@ bool dkv_check_reach(dkv_check *check, const dkv_world *world, uint32_t silence_
  * clock is wrong. Otherwise this is checked only if all clocks agreed. */
 void dkv_check_trust_clocks(dkv_check *check);
 
+/* Nodes may be dead or unreachable, but they are not slow. So one wrong clock may let keys live too
+ * long, but must not end any early. */
+void dkv_check_forbid_early_ends(dkv_check *check);
+
 /* Whether the put with this version had ended by now, according to its record. */
 bool dkv_check_has_ended(const dkv_check *check, const dkv_world *world, dkv_version version);
 

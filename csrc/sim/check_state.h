@@ -54,6 +54,7 @@ struct dkv_check {
     dkv_map versions;  /* hash of the version -> seen_version */
     dkv_map ends;      /* content hash of a put -> the end of its record + 1 */
     bool clocks_known; /* see dkv_check_trust_clocks */
+    bool forbids_early_ends;
     seen_version *seen_versions;
     uint64_t ops_known;      /* operations already in `keys` and `contents` */
     uint64_t attempts_known; /* attempts already considered for `open` */

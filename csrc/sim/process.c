@@ -185,6 +185,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
     options.rings = &world->rings;
     options.timing = world->options.timing;
     options.hints_max = world->options.hints_max;
+    options.repair_bytes_per_s = world->options.repair_bytes_per_s;
     options.scatters_updates = world->options.scatters_updates;
     err = dkv_node_new(&options, &sn->node);
     if (err) {

@@ -494,6 +494,13 @@ static bool knows_time(const dkv_check *check, const dkv_world *world) {
            dkv_world_map(world)->n_members >= 3;
 }
 
+/* Whether a wrong clock is an excuse for a key that ends early. */
+static bool may_end_early(const dkv_check *check, const dkv_world *world) {
+    bool has_right_clock =
+        dkv_world_most_clocks_off(world) <= 1 && dkv_world_map(world)->n_members >= 2;
+    return !knows_time(check, world) && !(check->forbids_early_ends && has_right_clock);
+}
+
 /* Checks that a value with this end was not read too late. */
 static bool check_end_of_read(const dkv_check *check, const dkv_world *world, uint64_t number,
                               dkv_violation *out) {
@@ -513,8 +520,9 @@ static bool check_end_of_write(const dkv_check *check, const dkv_world *world, u
     if (!ttl_ms && !end_ms) return true;
     uint64_t first_ms = dkv_sim_true_ms(write->invoked_ns) + ttl_ms;
     uint64_t last_ms = dkv_sim_true_ms(write->answered_ns + GIVEN_UP_NS) + ttl_ms;
-    bool fits = end_ms + CLOCK_SLACK_MS >= first_ms && end_ms <= last_ms + CLOCK_SLACK_MS;
-    if (ttl_ms && (fits || !knows_time(check, world))) return true;
+    bool is_early = end_ms + CLOCK_SLACK_MS < first_ms && !may_end_early(check, world);
+    bool is_late = end_ms > last_ms + CLOCK_SLACK_MS && knows_time(check, world);
+    if (ttl_ms && !is_early && !is_late) return true;
     return dkv_check_fail(out, DKV_RULE_WRONG_END, number, NONE,
                           "written with %" PRIu64 " ms to live, it ends %" PRId64 " ms later",
                           ttl_ms, (int64_t)(end_ms + ttl_ms - first_ms));
@@ -525,7 +533,7 @@ static bool may_have_ended(const dkv_check *check, const dkv_world *world, const
                            uint64_t token, int64_t at_ns) {
     uint64_t end_ms;
     if (!put->request.ttl_ms) return false;
-    if (!knows_time(check, world)) return true;
+    if (may_end_early(check, world)) return true;
     if (!dkv_check_end(check, dkv_check_content_of(put, token), &end_ms)) {
         end_ms = dkv_sim_true_ms(put->invoked_ns) + put->request.ttl_ms;
     }

@@ -67,6 +67,7 @@ typedef struct dkv_world_options {
     uint32_t interval_ms;  /* 0 = 100 */
     uint32_t hints_max;    /* of a node, see dkv_node_options */
     bool scatters_updates; /* likewise */
+    uint64_t repair_bytes_per_s;
     uint64_t scrub_bytes_per_s;
     uint32_t scrub_interval_ms;
     bool in_sync; /* all stores start in sync, as in a cluster that has run for a while; otherwise

@@ -10,33 +10,35 @@ killed and has lost its disk:
 3. with the same requests, and the default limit
 
 The script prints the times, and how many records were moved: the minimum is what the node that
-joins or leaves holds. For (2) and (3) it also prints the 99th percentile of the latency without a
-change and during it. A node more on the same machine costs time by itself, so a join is compared
-with the time after it, everything else with the time before. A virtual machine may lose its
-processors to other machines, which changes the percentile far more than dkv does. So only requests
-count that began while this did not happen; the script prints their part.
+joins or leaves holds. For (3) it also prints the 99th percentile of the latency with and without
+the change. On a shared machine this percentile varies tenfold within a minute. So a second cluster
+with as many nodes and the same requests does not change, and the two take turns: while one runs for
+half a second, the processes of the other one are stopped.
 """
 
 import argparse
 import bisect
+import contextlib
 import itertools
+import os
 import random
+import signal
 import statistics
 import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
-from typing import NamedTuple
+from concurrent.futures import ThreadPoolExecutor
 
 import dkv
 
 THREADS = 8
 VALUE = b"x" * 1000
-QUIET_S = 12.0
+WARM_S = 3.0
+TURN_S = 0.5
+EDGE_S = 0.05  # requests so close to the start or the end of a turn do not count
 DECLARED_S = 0.5  # from the kill until all nodes know that the dead one is lost
-SLICE_S = 0.25  # how often the stolen time is read
-FULL_SPEED = 1 << 30
+FULL_SPEED = {"repair": 1 << 30}
 
 
 def request(client, keys, chosen):
@@ -53,19 +55,10 @@ def request(client, keys, chosen):
     return writes, ""
 
 
-def stolen():
-    """The time for which this virtual machine has waited for a processor, in ticks."""
-    return int(Path("/proc/stat").read_text().split()[8])
-
-
 def load(addresses, keys, rate):
     """Sends requests at a constant rate until the input ends, then prints a line for each."""
-    rows, slices = [], [(time.monotonic(), stolen())]
+    rows = []
     stop = threading.Event()
-
-    def watch():
-        while not stop.wait(SLICE_S):
-            slices.append((time.monotonic(), stolen()))
 
     def run(client, number):
         chosen = random.Random(number)
@@ -77,10 +70,11 @@ def load(addresses, keys, rate):
             rows.append((began, ended - began, writes, error))
             # The schedule ignores `ended`, or one stall would align all threads for ever.
             due += THREADS / rate
+            if ended - due > TURN_S / 2:  # the process was stopped
+                due += (ended - due) // (THREADS / rate) * (THREADS / rate)
 
     with dkv.connect(addresses) as client:
         threads = [threading.Thread(target=run, args=(client, i)) for i in range(THREADS)]
-        threads.append(threading.Thread(target=watch))
         for thread in threads:
             thread.start()
         sys.stdin.read()
@@ -88,43 +82,44 @@ def load(addresses, keys, rate):
         for thread in threads:
             thread.join()
     for began, took, writes, error in rows:
-        i = bisect.bisect(slices, (began,))
-        is_calm = i < len(slices) and slices[i][1] - slices[i - 1][1] <= 1
-        print(f"{began}\t{took}\t{int(writes)}\t{int(is_calm)}\t{error}")
-
-
-class Request(NamedTuple):
-    """A request of the load."""
-
-    began: float
-    took: float
-    writes: bool
-    is_calm: bool
-    error: str
+        print(f"{began}\t{took}\t{int(writes)}\t{error}")
 
 
 class Load:
     """A process that sends requests to a cluster."""
 
     def __init__(self, cluster, keys, rate):
+        self.cluster = cluster
         command = [sys.executable, __file__, "--load", ",".join(cluster.addresses.values())]
         command += ["--keys", str(keys), "--rate", str(rate)]
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
 
+    def send_signal(self, number):
+        """Sends a signal to this process and to the nodes, also to one that is joining."""
+        self.process.send_signal(number)
+        for node in ("n1", "n2", "n3", "n4"):
+            with contextlib.suppress(dkv.Error, ProcessLookupError):
+                if pid := self.cluster.pid(node):
+                    os.kill(pid, number)
+
     def end(self):
-        """Stops the requests; returns them."""
+        """Stops the requests; returns for each one its start, duration, kind and error."""
         lines = self.process.communicate()[0].splitlines()
         rows = [line.split("\t") for line in lines]
-        return [Request(float(r[0]), float(r[1]), r[2] == "1", r[3] == "1", r[4]) for r in rows]
+        return [(float(row[0]), float(row[1]), row[2] == "1", row[3]) for row in rows]
 
 
-def p99(rows, writes, since, until):
-    """The 99th percentile of the latencies of puts or gets that began in this time, in ms."""
-    rows = [row for row in rows if row.writes == writes and since <= row.began < until]
-    found = sorted(row.took for row in [row for row in rows if row.is_calm] or rows)
-    return 1000 * found[len(found) * 99 // 100]
+def p99(rows, writes, turns):
+    """The 99th percentile of the latencies of puts or gets in these turns, in ms."""
+    starts = [since for since, _ in turns]
+    found = []
+    for began, took, is_put, _ in rows:
+        since, until = turns[bisect.bisect(starts, began) - 1]
+        if is_put == writes and since + EDGE_S <= began < until - EDGE_S:
+            found.append(took)
+    return 1000 * sorted(found)[len(found) * 99 // 100]
 
 
 def change(cluster, kind):
@@ -153,49 +148,78 @@ def excess(before, client):
 
 def check_failures(rows, kind, began):
     """Only a dead node fails requests: puts, until the change has begun and declared it lost."""
-    for start, _, writes, _, error in rows:
+    for start, _, writes, error in rows:
         is_excused = kind == "replacement" and writes and start < began + DECLARED_S
         assert not error or is_excused, f"{error}, {start - began:.2f} s after the change began"
 
 
-def measure(kind, keys, rate, limits):
-    """Returns seconds, moved records / minimum, the part of the requests that count, and for gets
-    and puts the p99 without and with the change."""
-    nodes = 4 if kind == "removal" else 3
+@contextlib.contextmanager
+def filled(nodes, keys, limits):
+    """Yields a cluster that holds the keys, and its client."""
     with dkv.Cluster(nodes, 3, limits=limits) as cluster, cluster.client() as client:
         items = ((f"key{i}", VALUE) for i in range(keys))
         while batch := dict(itertools.islice(items, 5000)):
             client.put_many(batch)
         time.sleep(3)
+        yield cluster, client
+
+
+def take_turns(changing, quiet, kind):
+    """Performs the change; returns the turns of both loads, each as its start and end."""
+    turns = {changing: [], quiet: []}
+    with ThreadPoolExecutor(1) as pool:
+        done = pool.submit(change, changing.cluster, kind)
+        try:
+            while not done.done():
+                for runs, waits in ((changing, quiet), (quiet, changing)):
+                    waits.send_signal(signal.SIGSTOP)
+                    runs.send_signal(signal.SIGCONT)
+                    since = time.monotonic()
+                    time.sleep(TURN_S if turns[changing] else 2 * DECLARED_S)
+                    turns[runs].append((since, time.monotonic()))
+        finally:
+            changing.send_signal(signal.SIGCONT)
+            quiet.send_signal(signal.SIGCONT)
+        done.result()
+    return turns[changing], turns[quiet]
+
+
+def compare(requests, kind, keys, rate, limits):
+    """Returns the seconds of the change, and for gets and puts the p99 without and with it."""
+    with filled(3 if kind == "replacement" else 4, keys, limits) as (cluster, _):
+        others = Load(cluster, keys, rate)
+        time.sleep(WARM_S)
+        turns, other_turns = take_turns(requests, others, kind)
+        usual = others.end()
+    rows = requests.end()
+    check_failures(rows, kind, turns[0][0])
+    times = [(p99(usual, put, other_turns), p99(rows, put, turns)) for put in (False, True)]
+    return sum(until - since for since, until in turns), times
+
+
+def measure(kind, keys, rate, limits):
+    """Returns seconds, moved records / minimum, and the percentiles unless it runs at full speed."""
+    with filled(4 if kind == "removal" else 3, keys, limits) as (cluster, client):
         before = client.status()
         if not rate:
-            return change(cluster, kind), excess(before, client), 1.0, []
+            return change(cluster, kind), excess(before, client), []
         requests = Load(cluster, keys, rate)
-        time.sleep(2 + QUIET_S)
-        began = time.monotonic()
-        took = change(cluster, kind)
-        ended = time.monotonic()
-        time.sleep(1 + QUIET_S * (kind == "join"))
-        rows = requests.end()
-        moved = excess(before, client)
-    check_failures(rows, kind, began)
-    start = ended + 1 if kind == "join" else began - QUIET_S
-    times = [
-        (p99(rows, writes, start, start + QUIET_S), p99(rows, writes, began, ended))
-        for writes in (False, True)
-    ]
-    return took, moved, statistics.mean(row.is_calm for row in rows), times
+        if limits == FULL_SPEED:
+            time.sleep(WARM_S)
+            began = time.monotonic()
+            took, times = change(cluster, kind), []
+            check_failures(requests.end(), kind, began)
+        else:
+            took, times = compare(requests, kind, keys, rate, limits)
+        return took, excess(before, client), times
 
 
 def describe(found):
     """The results of some rounds in words."""
-    text = ", ".join(f"{took:.2f}" for took, *_ in found) + " s"
-    text += f"; moved {max(moved for _, moved, *_ in found):.2f} × the minimum"
-    if not found[0][3]:
-        return text
-    text += f"; {statistics.mean(calm for _, _, calm, _ in found):.0%} of the requests count"
-    for i, name in enumerate(("gets", "puts")):
-        pairs = [times[i] for *_, times in found]
+    text = ", ".join(f"{took:.2f}" for took, _, _ in found) + " s"
+    text += f"; moved {max(moved for _, moved, _ in found):.2f} × the minimum"
+    for i, name in enumerate(("gets", "puts") if found[0][2] else ()):
+        pairs = [times[i] for _, _, times in found]
         ratio = statistics.median(during / usual for usual, during in pairs)
         rounds = ", ".join(f"{usual:.1f} → {during:.1f}" for usual, during in pairs)
         text += f"; p99 of {name} × {ratio:.2f} ({rounds} ms)"
@@ -216,7 +240,7 @@ def main():
         return
     ways = {
         "idle": (0, None),
-        "with requests, full speed": (arguments.rate, {"repair": FULL_SPEED}),
+        "with requests, full speed": (arguments.rate, FULL_SPEED),
         "with requests, default speed": (arguments.rate, None),
     }
     for way, (rate, limits) in ways.items():

@@ -15,7 +15,8 @@ static dkv_rand dice;
 static uint64_t written[KEYS]; /* the newest confirmed value of each key; 0: none */
 static uint64_t last_value;
 static bool is_expected[KEYS]; /* after a recovery: a replica with this value was left */
-static const char *registry;   /* decides on the maps; NULL: the members vote */
+static uint64_t repair_bytes_per_s;
+static const char *registry; /* decides on the maps; NULL: the members vote */
 
 static void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
     dkv_cluster_map *map;
@@ -29,6 +30,7 @@ static void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
     }
     CHECK(dkv_cluster_map_set_registry(map, registry) == DKV_OK);
     dkv_world_options options = {.seed = check_seed, .map = map, .spares = spares, .in_sync = true};
+    options.repair_bytes_per_s = repair_bytes_per_s;
     dice = (dkv_rand){check_seed};
     memset(written, 0, sizeof written);
     last_value = 0;
@@ -182,6 +184,37 @@ static void replace_dead_node(void) {
 /* A dead node is replaced. Its copies come from the other replicas. */
 static void dead_node_is_replaced(void) {
     replace_dead_node();
+    dkv_world_del(world);
+}
+
+/* A join takes a long time, and a former replica starts again meanwhile, so that it wants to
+ * compare all its shares. Still each record moves only once. */
+static void slow_join_moves_each_record_once(void) {
+    repair_bytes_per_s = DKV_HEAL_RECORD_MIN / 2;
+    setup(4, 1, 3);
+    repair_bytes_per_s = 0;
+    work(400);
+    dkv_cluster_map *map = copy_map();
+    add(map, 3);
+    change(0, map);
+    CHECK(dkv_world_start(world, 3) == DKV_OK);
+    int64_t begin = dkv_world_now(world);
+    for (unsigned key = 0; dkv_world_map(world)->move != DKV_MOVE_NONE; key++) {
+        CHECK(dkv_world_now(world) < begin + 120000 * MS && !dkv_world_run_for(world, 20 * MS));
+        check_key(key % KEYS, DKV_LEVEL_ONE);
+        if (key != 100) continue;
+        dkv_world_kill(world, 1);
+        CHECK(dkv_world_start(world, 1) == DKV_OK);
+    }
+    CHECK(dkv_world_now(world) > begin + DKV_HEAL_YIELD_MAX_MS * MS);
+    dkv_node_status status;
+    uint64_t moved = 0;
+    for (uint16_t i = 0; i < 4; i++) {
+        dkv_node_status_get(dkv_world_node(world, i), &status);
+        moved += status.heal.fetched + status.heal.sent;
+    }
+    CHECK(moved == status.store.records);
+    dkv_cluster_map_del(map);
     dkv_world_del(world);
 }
 
@@ -984,6 +1017,7 @@ static const check_test tests[] = {
     CHECK_TEST(full_node_does_not_stop_a_cancellation),
     CHECK_TEST(cancelled_replacement_does_not_wait_for_the_dead_node),
     CHECK_TEST(node_joins),
+    CHECK_TEST(slow_join_moves_each_record_once),
     CHECK_TEST(node_leaves),
     CHECK_TEST(dead_node_is_replaced),
     CHECK_TEST(running_node_is_not_declared_lost),

@@ -236,6 +236,32 @@ static void a_clock_before_the_horizon_is_wrong(void) {
     teardown();
 }
 
+/* A node starts with a wrong clock while all others are down. It refuses what could end a key
+ * early, and nothing else. */
+static void a_node_that_is_alone_ends_no_key(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int sign = -1; sign <= 1; sign += 2) {
+        setup_replicas();
+        CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+        kill(2);
+        kill(1);
+        start_with_clock(0, sign * 3 * HOUR_MS);
+        const answer *a = get_own(0, KEY);
+        ADVANCE_UNTIL(a->times);
+        CHECK(a->err == (sign > 0 ? DKV_ERR_UNAVAILABLE : DKV_OK));
+        a = put_ttl(0, "new", TTL_MS, DKV_LEVEL_ONE);
+        ADVANCE_UNTIL(a->times);
+        CHECK(a->err == DKV_ERR_UNAVAILABLE && a->outcome == DKV_OUTCOME_NOT_APPLIED);
+        a = put_ttl(0, "for ever", 0, DKV_LEVEL_ONE);
+        ADVANCE_UNTIL(a->times);
+        CHECK(a->err == DKV_OK);
+        start(1);
+        advance(3000);
+        CHECK(get_own(0, KEY)->err == DKV_OK);
+        teardown();
+    }
+}
+
 /* When a machine was suspended, its monotonic clock has stood still, and so has what the node knows
  * of other clocks. */
 static void a_suspended_node_asks_again(void) {
@@ -350,6 +376,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_clock_that_is_known_to_be_wrong_does_not_count),
     CHECK_TEST(no_key_ends_early_by_one_of_two_clocks),
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
+    CHECK_TEST(a_node_that_is_alone_ends_no_key),
     CHECK_TEST(a_suspended_node_asks_again),
     CHECK_TEST(a_newer_record_is_found_behind_an_expired_one),
     CHECK_TEST(an_expired_record_is_repaired_as_it_is),
