@@ -9,6 +9,8 @@
 #define OWNERS 0.25       /* how much the shares of owners count, compared with those of replicas */
 #define GOOD_ENOUGH 1.045 /* no member holds more than this, relative to its fair share */
 #define ADJUSTMENTS_MAX 2048u /* tokens that are added or taken away to even out the shares */
+#define CANDIDATE_SETS \
+    16u /* which adjustments use in turn: the good tokens of one are soon taken */
 #define NO_EDIT SIZE_MAX
 #define NOBODY UINT16_MAX
 
@@ -291,9 +293,9 @@ static token find_candidate(const balance *b, uint16_t member, uint32_t index) {
     }
 }
 
-static void find_candidates(const balance *b, uint16_t member, token *out) {
+static void find_candidates(const balance *b, uint16_t member, uint32_t first, token *out) {
     for (size_t i = 0; i < DKV_CANDIDATES; i++) {
-        out[i] = find_candidate(b, member, i ? out[i - 1].index + 1 : 0);
+        out[i] = find_candidate(b, member, i ? out[i - 1].index + 1 : first);
     }
 }
 
@@ -336,7 +338,7 @@ static double find_worst_token(balance *b, uint16_t member, size_t *worst) {
  * parts would leave nothing for the last tokens, which even out the shares of the others. Each
  * token that is taken makes room for another candidate. */
 static int grow(balance *b, uint16_t member, unsigned n, token *candidates) {
-    find_candidates(b, member, candidates);
+    find_candidates(b, member, 0, candidates);
     uint32_t next = candidates[DKV_CANDIDATES - 1].index + 1;
     for (unsigned has = count_tokens(b, member); has < n; has++) {
         size_t best = 0;
@@ -383,7 +385,7 @@ static bool find_extremes(const balance *b, uint16_t *rich, uint16_t *poor) {
  * neither does. */
 static int improve(balance *b, uint16_t gets, uint16_t loses, token *candidates, bool *helps) {
     size_t best = 0, worst = 0;
-    find_candidates(b, gets, candidates);
+    find_candidates(b, gets, b->adjustments % CANDIDATE_SETS * DKV_CANDIDATES, candidates);
     double gives = find_best(b, candidates, &best);
     double takes = find_worst_token(b, loses, &worst);
     *helps = gives > 0 || takes > 0;
@@ -398,13 +400,14 @@ static int improve(balance *b, uint16_t gets, uint16_t loses, token *candidates,
  * change; NOBODY: any. */
 static int adjust(balance *b, uint16_t only, token *candidates) {
     uint16_t rich, poor;
-    bool helps = true;
-    int err = DKV_OK;
-    for (; !err && helps && b->adjustments && find_extremes(b, &rich, &poor); b->adjustments--) {
+    for (unsigned failures = 0; failures < CANDIDATE_SETS && b->adjustments; b->adjustments--) {
+        bool helps;
+        if (!find_extremes(b, &rich, &poor)) break;
         if (only != NOBODY) rich = poor = only;
-        err = improve(b, poor, rich, candidates, &helps);
+        if (improve(b, poor, rich, candidates, &helps)) return DKV_ERR_NO_MEMORY;
+        failures = helps ? 0 : failures + 1;
     }
-    return err;
+    return DKV_OK;
 }
 
 /* ---- maps ---- */

@@ -519,6 +519,27 @@ static void repairs_give_way_to_clients(void) {
     teardown();
 }
 
+/* What a node has sent at full speed does not count towards the speed that is permitted later. */
+static void fast_repair_does_not_delay_the_next_one(void) {
+    setup(2, 2);
+    ADVANCE_UNTIL(is_healed());
+    plant_large(0);
+    kill(0);
+    start(0);
+    ADVANCE_UNTIL(status_of(0).heal.sent == N_LARGE && is_healed());
+    park(0, 1, DKV_MSG_APPLY, true);
+    CHECK(put(0, KEY, "v", DKV_LEVEL_ONE)->err == DKV_OK);
+    drop_parked();
+    park(0, 1, DKV_MSG_APPLY, false);
+    break_links(1);
+    for (unsigned ms = 0; !holds(1, KEY); ms += 50) {
+        CHECK(ms < 600);
+        get(0, KEY, DKV_LEVEL_ONE);
+        advance(50);
+    }
+    teardown();
+}
+
 /* At most DKV_HEAL_BYTES_MAX bytes of records are in flight, in either direction. */
 static void large_records_respect_the_byte_limit(void) {
     for (int fetches = 0; fetches < 2; fetches++) {
@@ -623,6 +644,7 @@ static const check_test tests[] = {
     CHECK_TEST(full_node_gets_only_deletions),
     CHECK_TEST(repair_without_answers_is_abandoned),
     CHECK_TEST(repairs_give_way_to_clients),
+    CHECK_TEST(fast_repair_does_not_delay_the_next_one),
     CHECK_TEST(large_records_respect_the_byte_limit),
     CHECK_TEST(healing_costs_few_bytes_per_differing_key),
     CHECK_TEST(each_missing_record_is_transferred_once),

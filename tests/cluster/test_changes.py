@@ -329,11 +329,13 @@ def test_a_node_that_answers_again_is_not_given_up(cluster: dkv.Cluster) -> None
 
 
 def test_a_node_with_more_weight_loses_no_keys() -> None:
-    """Even if its tokens were adjusted before, when another node joined."""
-    ring = dkv.Ring([dkv.Member(f"n{i}") for i in range(1, 6)], 3)
-    ring, _ = changed_ring(ring, add=dkv.Member("n6"))
+    """Even if its tokens were adjusted before, when other nodes joined or left."""
+    ring = dkv.Ring([dkv.Member(f"n{i}") for i in range(1, 9)], 3)
+    ring, _ = changed_ring(ring, remove="n2")
+    ring, _ = changed_ring(ring, add=dkv.Member("n9"))
     adjusted = [member.id for member in ring.members if member.token_indices]
-    assert adjusted == ["n1", "n6"]
+    assert "n9" in adjusted
+    assert len(adjusted) > 1
     for node in adjusted:
         heavier, fair = changed_ring(ring, weights={node: 2})
         moves = ring.diff(heavier)
@@ -346,7 +348,20 @@ def test_the_weight_of_a_node_can_change_many_times() -> None:
     ring, _ = changed_ring(dkv.Ring([dkv.Member(f"n{i}") for i in range(1, 6)], 3), add="n9")
     for weight in (3, 1, 3, 2, 3, 1, 2, 3):
         ring, fair = changed_ring(ring, weights={"n9": weight})
-        assert all(share < 1.1 * fair[node] for node, share in ring.replica_shares().items())
+        assert all(share < 1.05 * fair[node] for node, share in ring.replica_shares().items())
+
+
+@pytest.mark.parametrize(("nodes", "zones"), [(5, 0), (8, 0), (8, 4), (14, 2), (25, 4), (99, 3)])
+@pytest.mark.parametrize("weight", [1, 3])
+def test_a_join_is_balanced_and_moves_little(nodes: int, zones: int, weight: int) -> None:
+    def member(i: int, weight: int = 1) -> dkv.Member:
+        return dkv.Member(f"n{i}", zone=f"z{i % zones}" if zones else "", weight=weight)
+
+    before = dkv.Ring([member(i) for i in range(nodes)], 3)
+    ring, fair = changed_ring(before, add=member(nodes, weight))
+    assert all(share < 1.05 * fair[node] for node, share in ring.replica_shares().items())
+    change = before._change_to(ring)
+    assert change.moved < 1.05 * change.minimum
 
 
 def test_a_node_that_is_added_and_weighted_at_once_gets_its_share() -> None:
