@@ -386,6 +386,7 @@ bool dkv_trust_in_sync_without(const dkv_trust *trust, const uint32_t *members, 
 }
 
 bool dkv_trust_proves_absence(const dkv_trust *trust, uint64_t token) {
+    if (trust->shares->is_whole && dkv_trust_in_sync(trust) && !trust->n_unconsulted) return true;
     int64_t share = dkv_shares_find(trust->shares, token);
     return share >= 0 && is_sure(trust, (uint32_t)share);
 }

@@ -67,24 +67,25 @@ void dkv_heal_share_changed(dkv_heal *heal, uint16_t peer, uint32_t share) {
     }
 }
 
+bool dkv_heal_mark_sender(dkv_heal *heal, uint16_t peer, uint32_t share) {
+    if (dkv_heal_has_sent(heal, peer, share)) return true;
+    if (dkv_share_place(heal->shares, share, peer) < 0) return false;
+    heal_peer *p = &heal->peers[peer];
+    if (!p->sent) p->sent = calloc(heal->shares->n, sizeof *p->sent);
+    if (p->sent) p->sent[share] = true;
+    return p->sent != NULL;
+}
+
 void dkv_heal_note_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer, uint64_t token) {
     int64_t share = dkv_shares_find(heal->shares, token);
     if (share < 0) return;
-    int place = dkv_share_place(heal->shares, (uint32_t)share, peer);
-    if (place >= 0) heal->senders[share] |= (uint16_t)(1u << place);
+    bool is_marked = dkv_heal_mark_sender(heal, peer, (uint32_t)share);
     /* Without an own link, this node would not notice that the peer dies. */
-    if (place >= 0 && dkv_peers_reach(heal->replica->options.peers, peer) == DKV_REACH_UP) return;
+    if (is_marked && dkv_peers_reach(heal->replica->options.peers, peer) == DKV_REACH_UP) return;
     heal->relayed[share] = 1;
     if (heal->relayed_ns) return;
     heal->relayed_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_RELAYED_MS);
     dkv_heal_wake_at(heal, heal->relayed_ns);
-}
-
-bool dkv_heal_take_sender(dkv_heal *heal, uint32_t share, uint16_t peer) {
-    int place = dkv_share_place(heal->shares, share, peer);
-    if (place < 0 || !(heal->senders[share] >> place & 1)) return false;
-    heal->senders[share] &= (uint16_t) ~(1u << place);
-    return true;
 }
 
 /* ---- the peer's own repair ---- */

@@ -62,11 +62,9 @@ int dkv_heal_new(dkv_replica *replica, uint64_t seed, uint32_t hints_max, dkv_he
     heal->peers = calloc(heal->map->n_numbers, sizeof *heal->peers);
     heal->compared = calloc(heal->shares->n + 1u, sizeof *heal->compared);
     heal->claims = calloc(heal->shares->n + 1u, sizeof *heal->claims);
-    heal->senders = calloc(heal->shares->n + 1u, sizeof *heal->senders);
     heal->relayed = calloc(heal->shares->n + 1u, sizeof *heal->relayed);
     heal->doubted = calloc(heal->shares->n + 1u, sizeof *heal->doubted);
-    if (!heal->peers || !heal->compared || !heal->claims || !heal->senders || !heal->relayed ||
-        !heal->doubted) {
+    if (!heal->peers || !heal->compared || !heal->claims || !heal->relayed || !heal->doubted) {
         dkv_heal_del(heal);
         return DKV_ERR_NO_MEMORY;
     }
@@ -88,11 +86,11 @@ void dkv_heal_del(dkv_heal *heal) {
     for (uint16_t i = 0; heal->peers && i < heal->map->n_numbers; i++) {
         dkv_map_free(&heal->peers[i].hints);
         free(heal->peers[i].dirty);
+        free(heal->peers[i].sent);
     }
     free(heal->peers);
     free(heal->compared);
     free(heal->claims);
-    free(heal->senders);
     free(heal->relayed);
     free(heal->doubted);
     free(heal);
@@ -181,7 +179,9 @@ static void check_relayed(dkv_heal *heal, const dkv_moment *at) {
  * these compare the shares among themselves. */
 static void peer_went_down(dkv_heal *heal, uint16_t peer) {
     for (uint32_t i = 0; i < heal->shares->n; i++) {
-        if (dkv_heal_take_sender(heal, i, peer)) dkv_heal_share_changed(heal, peer, i);
+        if (!dkv_heal_has_sent(heal, peer, i)) continue;
+        heal->peers[peer].sent[i] = false;
+        dkv_heal_share_changed(heal, peer, i);
     }
 }
 

@@ -25,6 +25,7 @@ typedef struct heal_peer {
     uint32_t n_shared; /* number of shares that both nodes hold */
     uint8_t *dirty;    /* by share: a dirty_state; allocated when first needed */
     uint32_t n_dirty;
+    uint8_t *sent; /* by share: it is a replica, and has sent a record; allocated when needed */
     dkv_map hints; /* by token */
     repair *repair;
     bool held;             /* its link is kept open with dkv_peers_hold */
@@ -50,9 +51,8 @@ struct dkv_heal {
                           compared since it was lost */
     uint16_t *claims; /* by share: 1 + the peer whose repair has claimed it to transfer its records;
                          0: none */
-    uint16_t *senders;  /* by share: mask of places of replicas that have sent a record */
-    uint8_t *relayed;   /* by share: one came from a node that is not a replica, or to which this
-                           node has no link */
+    uint8_t *relayed; /* by share: a record came from a node that is not a replica, or to which
+                         this node has no link */
     int64_t relayed_ns; /* when to compare these shares; 0: there are none */
     uint8_t *doubted;   /* by share: see dkv_heal_doubt; it must not be in sync before that */
     bool has_doubts;
@@ -106,8 +106,12 @@ void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share);
 /* The peer has no room for some records of the share, which was compared otherwise. */
 void dkv_heal_mark_unsent(dkv_heal *heal, uint16_t peer, uint32_t share);
 
-/* Whether `peer`, a replica of the share, has sent a record of it since the last call. */
-bool dkv_heal_take_sender(dkv_heal *heal, uint32_t share, uint16_t peer);
+/* `peer` has sent a record of the share. Returns false if it is no replica, or memory is short. */
+bool dkv_heal_mark_sender(dkv_heal *heal, uint16_t peer, uint32_t share);
+
+static inline bool dkv_heal_has_sent(const dkv_heal *heal, uint16_t peer, uint32_t share) {
+    return heal->peers[peer].sent && heal->peers[peer].sent[share];
+}
 
 /* A repair with `peer` has changed records of the share, so it must be compared with the other
  * replicas again. Example: a coordinator whose disk was full has sent a record to one replica only,

@@ -12,19 +12,13 @@
 
 /* ---- another map ---- */
 
-static bool has_sent(const dkv_heal *heal, uint32_t share, uint16_t peer) {
-    int place = dkv_share_place(heal->shares, share, peer);
-    return place >= 0 && (heal->senders[share] >> place & 1);
-}
-
 /* True if a replica that the map declares lost has sent records of the share. Perhaps no other
  * replica has them. */
 static bool has_lost_sender(const dkv_heal *heal, const dkv_heal *from, uint32_t share) {
     const dkv_share *former = &from->shares->all[share];
     for (unsigned k = 0; k < former->n; k++) {
-        if (heal->map->members[former->list[k]].lost && has_sent(from, share, former->list[k])) {
-            return true;
-        }
+        uint16_t member = former->list[k];
+        if (heal->map->members[member].lost && dkv_heal_has_sent(from, member, share)) return true;
     }
     return false;
 }
@@ -57,9 +51,9 @@ static void inherit_share(dkv_heal *heal, uint32_t i, const dkv_heal *from) {
             uint16_t peer = share->list[k];
             if (!dkv_heal_is_other(heal, peer)) continue;
             if (may_differ(heal, i, from, j, peer)) dkv_heal_mark_dirty(heal, peer, i);
-            if (!heal->map->members[peer].lost) {
-                heal->senders[i] |= (uint16_t)(has_sent(from, j, peer) << k);
-            }
+            bool has_sent = !heal->map->members[peer].lost && peer < from->map->n_numbers &&
+                            dkv_heal_has_sent(from, peer, j);
+            if (has_sent) all |= !dkv_heal_mark_sender(heal, peer, i);
         }
         if (former->last >= share->last) break;
         token = former->last + 1;

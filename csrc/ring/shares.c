@@ -98,13 +98,18 @@ int dkv_shares_init(dkv_shares *shares, const dkv_ring *ring, const dkv_ring *fo
         return DKV_ERR_NO_MEMORY;
     }
     visit(&made, ring, former, self, &n_lists);
-    for (uint32_t i = 0; i < made.n; i++) made.ends[i] = made.all[i].last;
+    made.is_whole = made.n && made.all[made.n - 1].last == UINT64_MAX;
+    for (uint32_t i = 0; i < made.n; i++) {
+        made.ends[i] = made.all[i].last;
+        made.is_whole &= made.all[i].first == (i ? made.ends[i - 1] + 1 : 0);
+    }
     *shares = made;
     return DKV_OK;
 }
 
 int64_t dkv_shares_find(const dkv_shares *shares, uint64_t token) {
     uint32_t found = dkv_count_below(shares->ends, shares->n, token);
+    if (shares->is_whole) return found; /* reading the share would miss the processor's cache */
     return found < shares->n && shares->all[found].first <= token ? (int64_t)found : -1;
 }
 

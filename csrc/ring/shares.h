@@ -23,6 +23,7 @@ typedef struct dkv_shares {
     uint32_t n;
     dkv_share *all;  /* ascending and disjoint */
     uint64_t *ends;  /* the `last` of each share, for searches */
+    bool is_whole;   /* they cover all tokens, as in a cluster with as many nodes as copies */
     uint16_t *lists; /* those that are in neither ring */
 } dkv_shares;
 

@@ -39,6 +39,9 @@ void dkv_replaced_add(dkv_replaced *replaced, dkv_key_hash hash, dkv_version ver
     note_forgotten(list_of(table, entry->tag), entry->version);
     *entry = (dkv_replaced_entry){version, hash.tag, list->newest};
     list->newest = table->last;
+    /* The table is too large for the processor's nearest caches. */
+    __builtin_prefetch(&table->entries[(table->last + 8) % DKV_REPLACED_MAX]);
+    __builtin_prefetch(list_of(table, table->entries[(table->last + 1) % DKV_REPLACED_MAX].tag));
 }
 
 void dkv_replaced_forget(dkv_replaced *replaced, dkv_key_hash hash, dkv_version version) {

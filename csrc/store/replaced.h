@@ -44,6 +44,11 @@ typedef struct dkv_replaced {
     bool is_blind;             /* there was no memory for `table` when it was needed */
 } dkv_replaced;
 
+/* Lets the processor load what dkv_replaced_add will need for this key. */
+static inline void dkv_replaced_prefetch(const dkv_replaced *replaced, dkv_key_hash hash) {
+    if (replaced->table) __builtin_prefetch(&replaced->table->lists[hash.tag % DKV_REPLACED_LISTS]);
+}
+
 /* Notes that the key with this hash had `version`, which is being replaced. */
 void dkv_replaced_add(dkv_replaced *replaced, dkv_key_hash hash, dkv_version version);
 

@@ -138,6 +138,7 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     err = dkv_append_reserve_waiter(&store->append);
     if (err) return err;
     dkv_key_hash hash = dkv_hash_key(record->key);
+    dkv_replaced_prefetch(&store->replaced, hash);
     dkv_index_entry old = {0};
     bool known = dkv_index_get(&store->index, hash, &old);
     int order = known ? dkv_version_cmp(record->version, old.version) : 1;
