@@ -40,8 +40,10 @@ static void note(dkv_plain_pages *pages, int err, dkv_slice why) {
     c->requests--;
     pages->is_asking = false;
     if (err) {
-        pages->tried++;
-        snprintf(pages->why, sizeof pages->why, "%.*s", (int)why.len, (const char *)why.data);
+        /* The first reason says most: it usually comes from this node. */
+        if (pages->tried++ == 0) {
+            snprintf(pages->why, sizeof pages->why, "%.*s", (int)why.len, (const char *)why.data);
+        }
     } else {
         pages->tried = 0;
         pages->has_page = true;

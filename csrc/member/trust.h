@@ -154,7 +154,8 @@ bool dkv_trust_in_sync(const dkv_trust *trust);
 /* True if the store proves absence in all shares that have no replica on these members. */
 bool dkv_trust_in_sync_without(const dkv_trust *trust, const uint32_t *members, uint32_t n);
 
-/* True if the store is in sync on all the shares that it joins. */
+/* True if the store is in sync on all the shares that it joins. If the number of copies goes down,
+ * the same for those that it keeps: reads may soon have no other replica. */
 bool dkv_trust_has_joined(const dkv_trust *trust);
 
 /* True if the store is in sync at `token`: if it has no record there, no such record exists. */

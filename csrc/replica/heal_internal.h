@@ -68,7 +68,7 @@ struct dkv_heal {
     int64_t next_ns;        /* no timer is due earlier */
     int64_t compared_ns;    /* the last call of dkv_heal_compare that had an effect */
     uint64_t fetched, sent;
-    int64_t peer_served_ns; /* a peer is known to serve clients until then */
+    int64_t peer_served_ns; /* when a peer has last said that it serves clients */
     int64_t budget; /* bytes that may still be transferred until `window_end_ns` while clients are
                        served; negative after a large record */
     int64_t window_end_ns;
@@ -146,8 +146,8 @@ bool dkv_repair_stalled(const repair *rep, const dkv_moment *at);
 /* True if nothing is left to do. *failed tells whether some share could not be finished. */
 bool dkv_repair_ended(const repair *rep, bool *failed);
 
-/* The share must be compared again after this repair, because something in it was lost
- * meanwhile. */
+/* A running comparison of the share has begun too early, for example before something in it was
+ * lost. It does not count, and another one follows. */
 void dkv_repair_recheck(repair *rep, uint32_t share);
 
 /* An answer or a store event for a task of a repair. */

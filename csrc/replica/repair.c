@@ -78,6 +78,7 @@ struct repair {
     uint32_t left_out;        /* transfers that were not necessary or not possible */
     int64_t resume_ns; /* the repair pauses until then because a store was busy; 0: no pause */
     int64_t heard_ns;  /* when the repair started, or the last answer arrived */
+    bool peer_serves;  /* clients, by its last answer, however long ago that was */
     bool failed;       /* some share could not be finished */
 };
 
@@ -88,6 +89,7 @@ enum {
     MARK_CHANGED = 8, /* a transfer has ended */
     MARK_UNSENT = 16, /* the peer has no room for a record */
     MARK_LACKS = 32,  /* this node has left out a record that the peer has */
+    MARK_AGAIN = 64,  /* this repair compares it once more */
 };
 
 static dkv_replica *replica_of(const repair *rep) {
@@ -118,6 +120,8 @@ static void release_claim(repair *rep, uint32_t share) {
     if (rep->heal->claims[share] == rep->peer + 1u) rep->heal->claims[share] = 0;
 }
 
+static void push_share(repair *rep, uint32_t share);
+
 static void remove_open(repair *rep, const dkv_moment *at, uint32_t share) {
     assert(rep->open[share] > 0);
     if (--rep->open[share] > 0) return;
@@ -128,6 +132,10 @@ static void remove_open(repair *rep, const dkv_moment *at, uint32_t share) {
     if (marks & MARK_CHANGED) dkv_heal_share_changed(rep->heal, rep->peer, share);
     if (marks & (MARK_FAILED | MARK_RECHECK)) {
         dkv_heal_mark_dirty(rep->heal, rep->peer, share);
+        return;
+    }
+    if (marks & MARK_AGAIN) {
+        push_share(rep, share);
         return;
     }
     if (marks & MARK_UNSENT) dkv_heal_mark_unsent(rep->heal, rep->peer, share);
@@ -146,6 +154,12 @@ static void push_range(repair *rep, range r) {
     rep->stack = stack;
     rep->stack[rep->stack_len++] = r;
     add_open(rep, r.share);
+}
+
+static void push_share(repair *rep, uint32_t share) {
+    const dkv_share *whole = &rep->heal->shares->all[share];
+    rep->marks[share] |= MARK_WHOLE;
+    push_range(rep, (range){{whole->first, 0}, whole->last, share, SUM_WHOLE});
 }
 
 static void push_transfer(repair *rep, transfer t) {
@@ -179,12 +193,10 @@ static void take_dirty(repair *rep) {
     heal_peer *peer = &rep->heal->peers[rep->peer];
     for (uint32_t i = rep->heal->shares->n; i-- > 0 && peer->n_dirty > 0;) {
         if (!dkv_heal_is_due(rep->heal, rep->peer, i)) continue;
-        const dkv_share *share = &rep->heal->shares->all[i];
         peer->dirty[i] = 0;
         peer->n_dirty--;
         rep->heal->n_dirty--;
-        rep->marks[i] |= MARK_WHOLE;
-        push_range(rep, (range){{share->first, 0}, share->last, i, SUM_WHOLE});
+        push_share(rep, i);
     }
 }
 
@@ -265,7 +277,7 @@ bool dkv_repair_ended(const repair *rep, bool *failed) {
 }
 
 void dkv_repair_recheck(repair *rep, uint32_t share) {
-    if (rep->open[share]) rep->marks[share] |= MARK_RECHECK;
+    if (rep->open[share]) rep->marks[share] |= MARK_AGAIN;
 }
 
 uint16_t dkv_repair_task_peer(const task *t) {
@@ -514,21 +526,28 @@ static bool ask_next(repair *rep, const dkv_moment *at) {
 
 /* ---- transferring records ---- */
 
+static bool gives_way(const repair *rep, const dkv_moment *at) {
+    return rep->peer_serves || dkv_heal_gives_way(rep->heal, at);
+}
+
 /* Whether the permitted speed leaves room for a transfer. Records go in groups, because one at a
  * time would cost several times as much CPU time. */
 static bool has_budget(dkv_heal *heal, const dkv_moment *at) {
     if (at->now_ns >= heal->window_end_ns) {
+        /* Timers are late, so a short time since the end of the last window counts too. */
+        uint64_t late_us = (uint64_t)(at->now_ns - heal->window_end_ns) / 1000;
+        uint64_t us = WINDOW_MS * 1000 + (late_us < WINDOW_MS * 1000 ? late_us : 0);
         if (heal->budget > 0) heal->budget = 0;
-        heal->budget += (int64_t)(heal->replica->options.repair_bytes_per_s * WINDOW_MS / 1000);
+        heal->budget += (int64_t)(heal->replica->options.repair_bytes_per_s * us / 1000000);
         heal->window_end_ns = at->now_ns + dkv_ns_of_ms(WINDOW_MS);
     }
     return heal->budget > 0;
 }
 
 static bool may_transfer(const repair *rep, const dkv_moment *at) {
-    bool gives_way = dkv_heal_gives_way(rep->heal, at);
-    if (gives_way && !has_budget(rep->heal, at)) return false;
-    uint32_t most = gives_way ? DKV_HEAL_TRANSFERS_BUSY : DKV_HEAL_TRANSFERS_MAX;
+    bool is_limited = gives_way(rep, at);
+    if (is_limited && !has_budget(rep->heal, at)) return false;
+    uint32_t most = is_limited ? DKV_HEAL_TRANSFERS_BUSY : DKV_HEAL_TRANSFERS_MAX;
     if (rep->transfers_in_flight >= most) return false;
     const transfer *t = &rep->transfers[rep->transfers_len - 1];
     return rep->transfers_in_flight == 0 ||
@@ -619,7 +638,7 @@ static bool transfer_begin(repair *rep, const dkv_moment *at) {
     rep->transfers_in_flight++;
     rep->bytes_in_flight += w->transfer.len_bytes;
     bool is_small = w->transfer.len_bytes < DKV_HEAL_RECORD_MIN;
-    if (dkv_heal_gives_way(rep->heal, at)) {
+    if (gives_way(rep, at)) {
         rep->heal->budget -= is_small ? DKV_HEAL_RECORD_MIN : w->transfer.len_bytes;
     }
     if (w->transfer.fetch) {
@@ -647,21 +666,21 @@ void dkv_repair_pump(repair *rep, const dkv_moment *at) {
             break;
         }
     }
-    /* The end of what is in flight calls this again. */
-    if (rep->works || (rep->transfers_len == 0 && rep->stack_len == 0)) return;
+    /* The end of what is in flight calls this again, but may come later than the next group. */
+    bool lacks_budget = rep->transfers_len > 0 && gives_way(rep, at) && rep->heal->budget <= 0;
+    if (rep->works && !lacks_budget) return;
+    if (rep->transfers_len == 0 && rep->stack_len == 0) return;
     rep->resume_ns = at->now_ns + dkv_ns_of_ms(WINDOW_MS);
     if (rep->heal->window_end_ns > at->now_ns) rep->resume_ns = rep->heal->window_end_ns;
-    rep->heard_ns = at->now_ns; /* not waiting for the peer: not stalled */
+    if (!rep->works) rep->heard_ns = at->now_ns; /* not waiting for the peer: not stalled */
 }
 
 /* ---- answers ---- */
 
-/* The peer serves clients. After a large record the next transfer may have to wait for long, and no
- * answer says so meanwhile. */
-static void note_peer_serves(dkv_heal *heal, const dkv_moment *at) {
-    uint64_t debt = heal->budget < 0 ? (uint64_t)-heal->budget : 0;
-    uint64_t wait_ms = debt * 1000 / heal->replica->options.repair_bytes_per_s;
-    heal->peer_served_ns = at->now_ns + dkv_ns_of_ms(wait_ms);
+/* An answer tells whether the peer serves clients. */
+static void note_serves(repair *rep, const dkv_moment *at, bool serves) {
+    rep->peer_serves = serves;
+    if (serves) rep->heal->peer_served_ns = at->now_ns;
 }
 
 /* Stores the record that was fetched. */
@@ -671,7 +690,7 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
     dkv_verdict verdict = DKV_TAKE;
     dkv_store_applied applied;
     int err = message->fetch_reply.err;
-    if (message->fetch_reply.serves) note_peer_serves(rep->heal, at);
+    note_serves(rep, at, message->fetch_reply.serves);
     if (!err && dkv_key_hash_cmp(dkv_hash_key(record->key), w->transfer.hash)) {
         err = DKV_ERR_PROTOCOL;
     }
@@ -681,7 +700,7 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
         if (message->fetch_reply.in_sync && message->horizon >= trust_of(rep)->horizons.least) {
             late = DKV_LATE_CONFIRMED;
         }
-        dkv_store_let_wait(store_of(rep), dkv_heal_gives_way(rep->heal, at));
+        dkv_store_let_wait(store_of(rep), gives_way(rep, at));
         err = dkv_horizon_apply(replica_of(rep), record, late, w->task.id, &verdict, &applied);
         dkv_store_let_wait(store_of(rep), false);
     }
@@ -741,7 +760,7 @@ static bool is_within(const dkv_list *list, const range *r) {
 static void listed(work *w, const dkv_moment *at, const dkv_list *list) {
     repair *rep = w->repair;
     range r = w->ranges[0];
-    if (list->serves) note_peer_serves(rep->heal, at);
+    note_serves(rep, at, list->serves);
     learn_horizon(rep, &r, list->horizon);
     if (is_within(list, &r)) {
         compare_list(rep, at, &r, list);
@@ -788,6 +807,7 @@ void dkv_repair_answered(task *t, const dkv_moment *at, const dkv_message *messa
     } else if (!w->transfer.fetch && message->kind == DKV_MSG_APPLY_REPLY) {
         int err = message->apply_reply.err;
         bool is_gone = !err && message->apply_reply.held == DKV_FORGOTTEN;
+        rep->peer_serves = false; /* such answers do not tell */
         rep->heal->sent += !err && !is_gone;
         if (err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY) {
             leave_out(rep, &w->transfer);

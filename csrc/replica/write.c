@@ -356,6 +356,10 @@ static bool issue_version(dkv_replica *replica, const dkv_moment *at, write_requ
                           dkv_version stored, dkv_hlc after) {
     if (stored.hlc > after) after = stored.hlc;
     if (after < replica->options.trust->closed) after = replica->options.trust->closed;
+    /* This node may have promised earlier versions before it was started with a slow clock. */
+    if (replica->promises && after < replica->promises->before[0]) {
+        after = replica->promises->before[0];
+    }
     dkv_hlc hlc = dkv_clock_issue(&replica->clock, at->wall_ms, after);
     if (!hlc) return false;
     if (is_weak(w)) hlc |= DKV_HLC_WEAK;

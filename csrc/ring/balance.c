@@ -8,9 +8,13 @@
 
 #define OWNERS 0.25       /* how much the shares of owners count, compared with those of replicas */
 #define GOOD_ENOUGH 1.045 /* no member holds more than this, relative to its fair share */
-#define ADJUSTMENTS_MAX 2048u /* tokens that are added or taken away to even out the shares */
 #define CANDIDATE_SETS \
-    16u /* which adjustments use in turn: the good tokens of one are soon taken */
+    16u                 /* which adjustments use in turn: the good tokens of one are soon taken */
+#define SMALL_RING 512u /* tokens; it is measured after each edit */
+#define HASH_STEPS 40u  /* the work for a candidate's position */
+/* Limits of the work, in steps along the ring. Together they take some seconds. */
+#define GROW_STEPS UINT64_C(300000000)
+#define ADJUST_STEPS UINT64_C(200000000)
 #define NO_EDIT SIZE_MAX
 #define NOBODY UINT16_MAX
 
@@ -33,7 +37,10 @@ typedef struct balance {
     uint16_t *touched;           /* members with an effect */
     size_t n_touched;
     bool *is_touched;
-    unsigned adjustments; /* that may still be made */
+    uint64_t steps;     /* of all searches so far */
+    uint64_t steps_max; /* searches end early then */
+    uint64_t to_grow;   /* tokens that members are still to get */
+    unsigned turn;      /* changes with each search, so that short ones try different candidates */
 } balance;
 
 /* ---- fair shares ---- */
@@ -157,13 +164,13 @@ static bool holds(const uint16_t *groups, const uint16_t *list, unsigned len, ui
 
 /* The preference list at the i-th token, by the rule in ring.h. While members have no tokens yet,
  * it may be too short; NOBODY fills it up. */
-static void find_list(const balance *b, const edit *e, size_t i, uint16_t *list) {
+static void find_list(balance *b, const edit *e, size_t i, uint16_t *list) {
     const uint16_t *groups[] = {b->domain, b->host, NULL};
     const unsigned n_groups[] = {b->n_domains, b->n_hosts, UINT16_MAX};
     unsigned len = 0;
     for (int k = 0; k < 3 && len < b->replication; k++) {
         unsigned most = n_groups[k] < b->replication ? n_groups[k] : b->replication;
-        for (size_t step = 0; len < most && step <= b->n; step++) {
+        for (size_t step = 0; len < most && step <= b->n; step++, b->steps++) {
             uint16_t member = member_at(b, e, i + step);
             if (!holds(groups[k], list, len, member)) list[len++] = member;
         }
@@ -211,8 +218,8 @@ static double badness(const balance *b, uint16_t m, double held, double owned) {
     return (square(held - goal) + OWNERS * square(n * owned - goal)) / b->fair[m];
 }
 
-/* How much the edit improves the balance. */
-static double gain_of(balance *b, const edit *e) {
+/* Fills in `more` and `more_owned`. */
+static void note_effect(balance *b, const edit *e) {
     size_t i = e->at == b->n ? 0 : e->at;
     uint64_t upto = e->adds ? e->position : b->tokens[i].position;
     uint16_t before[DKV_REPLICATION_MAX], after[DKV_REPLICATION_MAX];
@@ -229,15 +236,26 @@ static double gain_of(balance *b, const edit *e) {
         upto = b->tokens[i].position;
         if (i > e->at) break; /* around the ring; rare, and the rest does not matter */
     }
+}
+
+static void forget_effect(balance *b) {
+    while (b->n_touched) {
+        uint16_t m = b->touched[--b->n_touched];
+        b->more[m] = b->more_owned[m] = 0;
+        b->is_touched[m] = false;
+    }
+}
+
+/* How much the edit improves the balance. */
+static double gain_of(balance *b, const edit *e) {
     double gain = 0;
+    note_effect(b, e);
     for (size_t k = 0; k < b->n_touched; k++) {
         uint16_t m = b->touched[k];
         gain += badness(b, m, b->held[m], b->owned[m]) -
                 badness(b, m, b->held[m] + b->more[m], b->owned[m] + b->more_owned[m]);
-        b->more[m] = b->more_owned[m] = 0;
-        b->is_touched[m] = false;
     }
-    b->n_touched = 0;
+    forget_effect(b);
     return gain;
 }
 
@@ -269,9 +287,35 @@ static int insert(balance *b, token added) {
     return DKV_OK;
 }
 
+static edit adding(const balance *b, token added) {
+    return (edit){place_of(b, added.position), true, added.member, added.position};
+}
+
+/* Changes the shares as the edit will. Near the beginning of the ring this is not exact. */
+static void count_effect(balance *b, const edit *e) {
+    note_effect(b, e);
+    for (size_t k = 0; k < b->n_touched; k++) {
+        b->held[b->touched[k]] += b->more[b->touched[k]];
+        b->owned[b->touched[k]] += b->more_owned[b->touched[k]];
+    }
+    forget_effect(b);
+}
+
+static int give(balance *b, token added) {
+    edit e = adding(b, added);
+    bool is_small = b->n < SMALL_RING;
+    if (!is_small) count_effect(b, &e);
+    int err = insert(b, added);
+    if (is_small) measure(b);
+    return err;
+}
+
 static void take_out(balance *b, size_t at) {
+    bool is_small = b->n < SMALL_RING;
+    if (!is_small) count_effect(b, &(edit){.at = at});
     b->n--;
     memmove(&b->tokens[at], &b->tokens[at + 1], (b->n - at) * sizeof *b->tokens);
+    if (is_small) measure(b);
 }
 
 /* ---- choosing ---- */
@@ -299,11 +343,13 @@ static void find_candidates(const balance *b, uint16_t member, uint32_t first, t
     }
 }
 
-static double find_best(balance *b, const token *candidates, size_t *best) {
+/* Tries candidates until about so many steps are done. Returns the gain of the best one. */
+static double find_best(balance *b, const token *candidates, uint64_t steps, size_t *best) {
     double most = -INFINITY;
-    for (size_t i = 0; i < DKV_CANDIDATES; i++) {
-        edit e = {place_of(b, candidates[i].position), true, candidates[i].member,
-                  candidates[i].position};
+    uint64_t until = b->steps + steps;
+    for (size_t k = 0; k < DKV_CANDIDATES && b->steps <= until; k++) {
+        size_t i = b->turn++ % DKV_CANDIDATES;
+        edit e = adding(b, candidates[i]);
         double gain = gain_of(b, &e);
         if (gain > most) {
             most = gain;
@@ -311,6 +357,10 @@ static double find_best(balance *b, const token *candidates, size_t *best) {
         }
     }
     return most;
+}
+
+static uint64_t steps_left(const balance *b) {
+    return b->steps < b->steps_max ? b->steps_max - b->steps : 0;
 }
 
 static unsigned count_tokens(const balance *b, uint16_t member) {
@@ -343,11 +393,11 @@ static int grow(balance *b, uint16_t member, unsigned n, token *candidates) {
     for (unsigned has = count_tokens(b, member); has < n; has++) {
         size_t best = 0;
         b->goal[member] = b->fair[member] * (has + 1) / n;
-        if (b->n) find_best(b, candidates, &best);
-        if (insert(b, candidates[best])) return DKV_ERR_NO_MEMORY;
+        if (b->n) find_best(b, candidates, steps_left(b) / b->to_grow, &best);
+        b->to_grow--;
+        if (give(b, candidates[best])) return DKV_ERR_NO_MEMORY;
         candidates[best] = find_candidate(b, member, next);
         next = candidates[best].index + 1;
-        measure(b);
     }
     return DKV_OK;
 }
@@ -357,7 +407,6 @@ static void shrink(balance *b, uint16_t member, unsigned n) {
     for (unsigned has = count_tokens(b, member); has > n; has--) {
         find_worst_token(b, member, &worst);
         take_out(b, worst);
-        measure(b);
     }
 }
 
@@ -383,16 +432,17 @@ static bool find_extremes(const balance *b, uint16_t *rich, uint16_t *poor) {
 
 /* Gives a token to `gets`, or takes one from `loses`, whichever helps more. *helps: false if
  * neither does. */
-static int improve(balance *b, uint16_t gets, uint16_t loses, token *candidates, bool *helps) {
+static int improve(balance *b, uint16_t gets, uint16_t loses, unsigned set, token *candidates,
+                   bool *helps) {
     size_t best = 0, worst = 0;
-    find_candidates(b, gets, b->adjustments % CANDIDATE_SETS * DKV_CANDIDATES, candidates);
-    double gives = find_best(b, candidates, &best);
+    find_candidates(b, gets, set * DKV_CANDIDATES, candidates);
+    b->steps += DKV_CANDIDATES * HASH_STEPS + b->n;
+    double gives = find_best(b, candidates, steps_left(b), &best);
     double takes = find_worst_token(b, loses, &worst);
     *helps = gives > 0 || takes > 0;
     if (!*helps) return DKV_OK;
-    if (gives < takes) take_out(b, worst);
-    if (gives >= takes && insert(b, candidates[best])) return DKV_ERR_NO_MEMORY;
-    measure(b);
+    if (gives >= takes) return give(b, candidates[best]);
+    take_out(b, worst);
     return DKV_OK;
 }
 
@@ -400,11 +450,13 @@ static int improve(balance *b, uint16_t gets, uint16_t loses, token *candidates,
  * change; NOBODY: any. */
 static int adjust(balance *b, uint16_t only, token *candidates) {
     uint16_t rich, poor;
-    for (unsigned failures = 0; failures < CANDIDATE_SETS && b->adjustments; b->adjustments--) {
+    for (unsigned i = 0, failures = 0; failures < CANDIDATE_SETS && steps_left(b); i++) {
         bool helps;
+        if (!find_extremes(b, &rich, &poor)) measure(b); /* to be sure */
         if (!find_extremes(b, &rich, &poor)) break;
         if (only != NOBODY) rich = poor = only;
-        if (improve(b, poor, rich, candidates, &helps)) return DKV_ERR_NO_MEMORY;
+        if (improve(b, poor, rich, i % CANDIDATE_SETS, candidates, &helps))
+            return DKV_ERR_NO_MEMORY;
         failures = helps ? 0 : failures + 1;
     }
     return DKV_OK;
@@ -480,24 +532,39 @@ static int balance_init(balance *b, const dkv_cluster_map *map, const uint32_t *
     return err;
 }
 
+static unsigned limited(uint32_t n_tokens) {
+    return n_tokens < DKV_MEMBER_TOKENS_MAX ? n_tokens : DKV_MEMBER_TOKENS_MAX;
+}
+
+/* Gives each member the number of tokens that it wants. */
+static int resize_all(balance *b, const uint32_t *n_tokens, token *candidates) {
+    DKV_EACH_MEMBER(m, b->map) {
+        unsigned has = n_tokens[m] ? count_tokens(b, m) : 0;
+        if (limited(n_tokens[m]) > has) b->to_grow += limited(n_tokens[m]) - has;
+    }
+    measure(b);
+    b->steps_max = b->steps + GROW_STEPS;
+    DKV_EACH_MEMBER(m, b->map) {
+        if (n_tokens[m] == 0) continue;
+        if (grow(b, m, limited(n_tokens[m]), candidates)) return DKV_ERR_NO_MEMORY;
+        shrink(b, m, limited(n_tokens[m]));
+        measure(b);
+    }
+    return DKV_OK;
+}
+
 int dkv_balance(dkv_cluster_map *map, const uint32_t *n_tokens) {
     balance b;
     token *candidates = calloc(DKV_CANDIDATES, sizeof *candidates);
     int err = balance_init(&b, map, n_tokens);
     if (!candidates) err = DKV_ERR_NO_MEMORY;
-    if (!err) measure(&b);
-    DKV_EACH_MEMBER(m, map) {
-        unsigned n = n_tokens[m] < DKV_MEMBER_TOKENS_MAX ? n_tokens[m] : DKV_MEMBER_TOKENS_MAX;
-        if (err || n == 0) continue;
-        err = grow(&b, m, n, candidates);
-        shrink(&b, m, n);
-    }
-    /* First the tokens of new members, because changing these moves no keys in vain. */
-    b.adjustments = ADJUSTMENTS_MAX / 2;
+    if (!err) err = resize_all(&b, n_tokens, candidates);
+    /* First the tokens of new members, because changing these moves no keys between the others. */
+    b.steps_max = b.steps + ADJUST_STEPS / 2;
     DKV_EACH_MEMBER(m, map) {
         if (!err && n_tokens[m] && !map->members[m].token_indices) err = adjust(&b, m, candidates);
     }
-    b.adjustments += ADJUSTMENTS_MAX / 2;
+    b.steps_max += ADJUST_STEPS;
     if (!err) err = adjust(&b, NOBODY, candidates);
     if (!err) err = store_tokens(&b, map);
     balance_free(&b);

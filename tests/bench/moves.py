@@ -198,7 +198,7 @@ def compare(requests, kind, keys, rate, limits):
 
 
 def measure(kind, keys, rate, limits):
-    """Returns seconds, moved records / minimum, and the percentiles unless it runs at full speed."""
+    """Returns seconds, moved records / minimum, and at the default speed the percentiles."""
     with filled(4 if kind == "removal" else 3, keys, limits) as (cluster, client):
         before = client.status()
         if not rate:

@@ -1,133 +1,9 @@
 /* Changes of the cluster map in a simulated cluster (csrc/node/change.c). */
-#include "base/err.h"
 #include "base/plant.h"
-#include "base/rand.h"
-#include "check.h"
-#include "ring/map_change.h"
-#include "sim/world.h"
+#include "change_world.h"
 #include "wire/wire.h"
 
-#define MS 1000000LL
-#define KEYS 40u
-
-static dkv_world *world;
-static dkv_rand dice;
-static uint64_t written[KEYS]; /* the newest confirmed value of each key; 0: none */
-static uint64_t last_value;
 static bool is_expected[KEYS]; /* after a recovery: a replica with this value was left */
-static uint64_t repair_bytes_per_s;
-static const char *registry; /* decides on the maps; NULL: the members vote */
-
-static void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
-    dkv_cluster_map *map;
-    CHECK(dkv_cluster_map_new("test", replication, &map) == DKV_OK);
-    for (unsigned i = 0; i < machines; i++) {
-        uint32_t indices[] = {0, 1, 2, 3, 4, 5, 6, 7};
-        char id[8];
-        snprintf(id, sizeof id, "n%u", i + 1);
-        dkv_member member = {.id = id, .token_indices = indices, .n_token_indices = 8};
-        CHECK(dkv_cluster_map_add(map, &member) == DKV_OK);
-    }
-    CHECK(dkv_cluster_map_set_registry(map, registry) == DKV_OK);
-    dkv_world_options options = {.seed = check_seed, .map = map, .spares = spares, .in_sync = true};
-    options.repair_bytes_per_s = repair_bytes_per_s;
-    dice = (dkv_rand){check_seed};
-    memset(written, 0, sizeof written);
-    last_value = 0;
-    CHECK(dkv_world_new(&options, &world) == DKV_OK);
-    dkv_cluster_map_del(map);
-    CHECK(dkv_world_run_for(world, 1000 * MS) == DKV_OK);
-}
-
-static const dkv_sim_result *run_op(dkv_op op, unsigned key, uint64_t value, dkv_level level) {
-    char name[16], text[24];
-    uint64_t number;
-    snprintf(name, sizeof name, "key%u", key);
-    snprintf(text, sizeof text, "%" PRIu64, value);
-    dkv_request request = {.op = op, .level = level, .key = dkv_slice_of(name)};
-    if (op == DKV_OP_PUT) request.value = dkv_slice_of(text);
-    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
-    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
-    return &dkv_world_op(world, number)->result;
-}
-
-static void check_key(unsigned key, dkv_level level) {
-    const dkv_sim_result *result = run_op(DKV_OP_GET, key, 0, level);
-    if (!written[key]) {
-        CHECK(result->err == DKV_ERR_NOT_FOUND);
-        return;
-    }
-    char text[24];
-    snprintf(text, sizeof text, "%" PRIu64, written[key]);
-    if (result->err) printf("key%u: %s\n", key, result->detail);
-    CHECK(result->err == DKV_OK && dkv_slice_eq(result->value, dkv_slice_of(text)));
-}
-
-/* Writes and reads random keys. All operations must succeed. */
-static void work(unsigned n) {
-    for (unsigned i = 0; i < n; i++) {
-        unsigned key = (unsigned)dkv_rand_below(&dice, KEYS);
-        dkv_level level = dkv_rand_below(&dice, 2) ? DKV_LEVEL_ALL : DKV_LEVEL_QUORUM;
-        if (dkv_rand_below(&dice, 2)) {
-            const dkv_sim_result *result = run_op(DKV_OP_PUT, key, ++last_value, level);
-            if (result->err) printf("put key%u: %s\n", key, result->detail);
-            CHECK(result->err == DKV_OK);
-            written[key] = last_value;
-        } else {
-            check_key(key, DKV_LEVEL_QUORUM);
-        }
-    }
-}
-
-static uint64_t epoch(void) {
-    return dkv_world_map(world)->epoch;
-}
-
-/* Works until the change is over. */
-static void finish_change(void) {
-    int64_t begin = dkv_world_now(world);
-    while (dkv_world_map(world)->move != DKV_MOVE_NONE) {
-        CHECK(dkv_world_now(world) < begin + 60000 * MS);
-        work(2);
-    }
-    work(20);
-    for (unsigned key = 0; key < KEYS; key++) check_key(key, DKV_LEVEL_ONE);
-    for (unsigned key = 0; key < KEYS; key++) check_key(key, DKV_LEVEL_ALL);
-}
-
-/* Like a client, repeats the request until the node knows that a lost one is dead. */
-static void change(uint16_t via, const dkv_cluster_map *map) {
-    char why[DKV_DETAIL_MAX] = "";
-    int err = dkv_world_change(world, via, map, why);
-    for (int i = 0; err == DKV_ERR_BUSY && i < 10; i++) {
-        CHECK(dkv_world_run_for(world, 200 * MS) == DKV_OK);
-        err = dkv_world_change(world, via, map, why);
-    }
-    if (err) printf("%s: %s\n", dkv_err_name(err), why);
-    CHECK(err == DKV_OK);
-}
-
-static dkv_cluster_map *copy_map(void) {
-    dkv_cluster_map *map;
-    CHECK(dkv_cluster_map_clone(dkv_world_map(world), &map) == DKV_OK);
-    map->epoch++; /* now the numbers stay */
-    return map;
-}
-
-/* Adds machine `index` to the map, with the tokens of node `heir_of`; NULL: with its own. */
-static void add_heir(dkv_cluster_map *map, uint16_t index, char *heir_of) {
-    uint32_t indices[] = {0, 1, 2, 3, 4, 5, 6, 7};
-    char id[8];
-    snprintf(id, sizeof id, "n%u", index + 1u);
-    dkv_member member = {
-        .id = id, .token_name = heir_of, .token_indices = indices, .n_token_indices = 8};
-    if (map->n_numbers <= index) CHECK(dkv_cluster_map_extend(map, index + 1u) == DKV_OK);
-    CHECK(dkv_cluster_map_put(map, index, &member) == DKV_OK);
-}
-
-static void add(dkv_cluster_map *map, uint16_t index) {
-    add_heir(map, index, NULL);
-}
 
 /* A node joins while clients work. Nothing moves before it has started. */
 static void node_joins(void) {
@@ -198,22 +74,47 @@ static void slow_join_moves_each_record_once(void) {
     add(map, 3);
     change(0, map);
     CHECK(dkv_world_start(world, 3) == DKV_OK);
+    dkv_node_status status;
+    bool shows_progress = false;
     int64_t begin = dkv_world_now(world);
     for (unsigned key = 0; dkv_world_map(world)->move != DKV_MOVE_NONE; key++) {
         CHECK(dkv_world_now(world) < begin + 120000 * MS && !dkv_world_run_for(world, 20 * MS));
         check_key(key % KEYS, DKV_LEVEL_ONE);
+        dkv_node_status_get(dkv_world_node(world, 3), &status);
+        shows_progress |= status.shares_in_sync > 0 && status.store.records < KEYS / 2;
         if (key != 100) continue;
         dkv_world_kill(world, 1);
         CHECK(dkv_world_start(world, 1) == DKV_OK);
     }
     CHECK(dkv_world_now(world) > begin + DKV_HEAL_YIELD_MAX_MS * MS);
-    dkv_node_status status;
+    CHECK(shows_progress);
     uint64_t moved = 0;
     for (uint16_t i = 0; i < 4; i++) {
         dkv_node_status_get(dkv_world_node(world, i), &status);
         moved += status.heal.fetched + status.heal.sent;
     }
     CHECK(moved == status.store.records);
+    dkv_cluster_map_del(map);
+    dkv_world_del(world);
+}
+
+/* A node that fills an empty disk will be the only replica of some keys. */
+static void fewer_copies_wait_for_a_node_that_fills(void) {
+    repair_bytes_per_s = DKV_HEAL_RECORD_MIN * 4;
+    setup(3, 0, 3);
+    repair_bytes_per_s = 0;
+    work(400);
+    dkv_world_kill(world, 0);
+    dkv_world_wipe(world, 0);
+    CHECK(dkv_world_start(world, 0) == DKV_OK);
+    dkv_cluster_map *map = copy_map();
+    map->replication = 1;
+    change(1, map);
+    int64_t begin = dkv_world_now(world);
+    for (unsigned key = 0; dkv_world_map(world)->move != DKV_MOVE_NONE; key++) {
+        CHECK(dkv_world_now(world) < begin + 120000 * MS && !dkv_world_run_for(world, 20 * MS));
+        check_key(key % KEYS, DKV_LEVEL_ONE);
+    }
     dkv_cluster_map_del(map);
     dkv_world_del(world);
 }
@@ -1018,6 +919,7 @@ static const check_test tests[] = {
     CHECK_TEST(cancelled_replacement_does_not_wait_for_the_dead_node),
     CHECK_TEST(node_joins),
     CHECK_TEST(slow_join_moves_each_record_once),
+    CHECK_TEST(fewer_copies_wait_for_a_node_that_fills),
     CHECK_TEST(node_leaves),
     CHECK_TEST(dead_node_is_replaced),
     CHECK_TEST(running_node_is_not_declared_lost),

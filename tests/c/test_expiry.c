@@ -242,7 +242,7 @@ static void a_node_that_is_alone_ends_no_key(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
     for (int sign = -1; sign <= 1; sign += 2) {
         setup_replicas();
-        CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+        CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK && counts_all_keys(0));
         kill(2);
         kill(1);
         start_with_clock(0, sign * 3 * HOUR_MS);
