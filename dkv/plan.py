@@ -464,7 +464,7 @@ def _ask_any(client: "Client", ask: Callable[[str], None], effect: str, lost: st
         raise failure
 
 
-def pause_after(waited_s: float, cost_s: float = 0.0) -> float:
+def pause_after(waited_s: float, cost_s: float) -> float:
     """The time until the next question about a change, if the last one has cost so much CPU time.
 
     Asking should cost little, but the end of a short change should be noticed soon.

@@ -76,10 +76,11 @@ struct repair {
     uint32_t asks_in_flight, transfers_in_flight;
     uint64_t bytes_in_flight; /* of transfers */
     uint32_t left_out;        /* transfers that were not necessary or not possible */
-    int64_t resume_ns; /* the repair pauses until then because a store was busy; 0: no pause */
-    int64_t heard_ns;  /* when the repair started, or the last answer arrived */
-    bool peer_serves;  /* clients, by its last answer, however long ago that was */
-    bool failed;       /* some share could not be finished */
+    int64_t
+        resume_ns; /* the repair pauses until then, to keep its speed or after BUSY; 0: no pause */
+    int64_t heard_ns; /* when the repair started, or the last answer arrived */
+    bool peer_serves; /* the peer's last answer said that it serves clients */
+    bool failed;      /* some share could not be finished */
 };
 
 enum {
@@ -807,7 +808,7 @@ void dkv_repair_answered(task *t, const dkv_moment *at, const dkv_message *messa
     } else if (!w->transfer.fetch && message->kind == DKV_MSG_APPLY_REPLY) {
         int err = message->apply_reply.err;
         bool is_gone = !err && message->apply_reply.held == DKV_FORGOTTEN;
-        rep->peer_serves = false; /* such answers do not tell */
+        rep->peer_serves = false; /* this kind of answer has no such field */
         rep->heal->sent += !err && !is_gone;
         if (err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY) {
             leave_out(rep, &w->transfer);

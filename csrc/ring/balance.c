@@ -8,10 +8,9 @@
 
 #define OWNERS 0.25       /* how much the shares of owners count, compared with those of replicas */
 #define GOOD_ENOUGH 1.045 /* no member holds more than this, relative to its fair share */
-#define CANDIDATE_SETS \
-    16u                 /* which adjustments use in turn: the good tokens of one are soon taken */
-#define SMALL_RING 512u /* tokens; it is measured after each edit */
-#define HASH_STEPS 40u  /* the work for a candidate's position */
+#define CANDIDATE_SETS 16u /* adjustments use them in turn, because good tokens are soon taken */
+#define SMALL_RING 512u    /* a ring with fewer tokens is measured after each edit */
+#define HASH_STEPS 40u     /* computing a candidate's position costs as much as so many steps */
 /* Limits of the work, in steps along the ring. Together they take some seconds. */
 #define GROW_STEPS UINT64_C(300000000)
 #define ADJUST_STEPS UINT64_C(200000000)
@@ -437,7 +436,8 @@ static int improve(balance *b, uint16_t gets, uint16_t loses, unsigned set, toke
     size_t best = 0, worst = 0;
     find_candidates(b, gets, set * DKV_CANDIDATES, candidates);
     b->steps += DKV_CANDIDATES * HASH_STEPS + b->n;
-    double gives = find_best(b, candidates, steps_left(b), &best);
+    bool has_room = count_tokens(b, gets) < DKV_MEMBER_TOKENS_MAX;
+    double gives = has_room ? find_best(b, candidates, steps_left(b), &best) : -INFINITY;
     double takes = find_worst_token(b, loses, &worst);
     *helps = gives > 0 || takes > 0;
     if (!*helps) return DKV_OK;
@@ -452,11 +452,11 @@ static int adjust(balance *b, uint16_t only, token *candidates) {
     uint16_t rich, poor;
     for (unsigned i = 0, failures = 0; failures < CANDIDATE_SETS && steps_left(b); i++) {
         bool helps;
-        if (!find_extremes(b, &rich, &poor)) measure(b); /* to be sure */
+        if (!find_extremes(b, &rich, &poor)) measure(b); /* count_effect is not exact */
         if (!find_extremes(b, &rich, &poor)) break;
         if (only != NOBODY) rich = poor = only;
-        if (improve(b, poor, rich, i % CANDIDATE_SETS, candidates, &helps))
-            return DKV_ERR_NO_MEMORY;
+        int err = improve(b, poor, rich, i % CANDIDATE_SETS, candidates, &helps);
+        if (err) return err;
         failures = helps ? 0 : failures + 1;
     }
     return DKV_OK;

@@ -3,7 +3,8 @@
  * Hashed tokens are spread at random, so some nodes hold 10 to 20 % more than others. A node that
  * joins can do better: it considers DKV_CANDIDATES tokens and takes one after the other, each time
  * the one that brings all shares closest to the fair ones. It takes keys only from nodes that have
- * too many. */
+ * too many. The work is limited: if many tokens are needed, each is chosen from fewer candidates.
+ */
 #ifndef DKV_RING_BALANCE_H
 #define DKV_RING_BALANCE_H
 
