@@ -58,7 +58,7 @@ from dkv.errors import (
     TimeoutError,
     UnavailableError,
 )
-from dkv.plan import Plan, pause_after
+from dkv.plan import Change, Plan
 from dkv.ring import Member, Nodes, Ring, _members_of, _usual_replication
 from dkv.settings import Durability, Limits
 
@@ -73,7 +73,6 @@ SEEDS_MAX = 16  # addresses that a client or a new node gets
 POLL_MAX_S = 0.3
 OPTIONS = "# options"  # the line before the options in a configuration file
 STATUS_TIMEOUT_S = 2.0
-WATCH_S = 0.5  # a change that takes longer may wait for a new node that has ended
 ENDED_S = 10.0  # after a new node has been down for this long, the cluster stops waiting for it
 
 
@@ -537,15 +536,10 @@ class Cluster(Closing, _display.Tabular):
 
     def _apply(self, plan: Plan, new: Collection[str]) -> None:
         """Carries out the plan. Gives up if a new node has ended, and nobody starts it again."""
-        began = time.monotonic()
-        with contextlib.suppress(TimeoutError):
-            return plan.apply(timeout=WATCH_S)
         ended_at: dict[str, float] = {}
-        while True:
-            cpu_s = time.thread_time()
-            with contextlib.suppress(TimeoutError):
-                return plan.wait(timeout=0)
-            time.sleep(pause_after(time.monotonic() - began, time.thread_time() - cpu_s))
+
+        def check_new_nodes(_: Change) -> None:
+            nonlocal ended_at
             now = time.monotonic()
             ended_at = {id: ended_at.get(id, now) for id in new if not self.alive(id)}
             for id, since in ended_at.items():
@@ -557,6 +551,8 @@ class Cluster(Closing, _display.Tabular):
                         outcome="unknown",
                         nodes=(id,),
                     )
+
+        plan.apply(progress=check_new_nodes)
 
     def _discard(self, node: str, *, keep: bool = False) -> None:
         """Ends `node`, and removes its data unless `keep` is true."""

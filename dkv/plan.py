@@ -113,11 +113,12 @@ class Plan(_display.Tabular):
         shares = self.ring.replica_shares()
         return max(share / self.fair[node] for node, share in shares.items())
 
-    def apply(self, *, progress: bool = False, timeout: float | None = None) -> None:
+    def apply(self, *, progress: "Progress" = False, timeout: float | None = None) -> None:
         """Begins the change, and waits until all keys are on their new nodes.
 
-        With `progress=True` it shows a progress bar. Ctrl-C and `timeout` (in seconds) end the
-        waiting, not the change.
+        With `progress=True` it shows a progress bar. If `progress` is a function, it is called from
+        time to time with the running `Change`. Ctrl-C, `timeout` (in seconds) and an exception from
+        this function end the waiting, not the change.
 
         Raises `PreconditionError` if the cluster has changed since the change was planned, or is
         changing, if the node that would be `lost` answers again, or if somebody cancels the change;
@@ -126,7 +127,7 @@ class Plan(_display.Tabular):
         begin(self.client, self.epoch, self.ring, self.lost, self.client._ms(None))
         self.wait(progress=progress, timeout=timeout)
 
-    def wait(self, *, progress: bool = False, timeout: float | None = None) -> None:
+    def wait(self, *, progress: "Progress" = False, timeout: float | None = None) -> None:
         """Waits again, for example after a `TimeoutError` of `apply`."""
         wait(self.client, progress=progress, timeout=timeout)
         check_not_cancelled(self.client, self.before, self.ring)
@@ -464,7 +465,11 @@ def _ask_any(client: "Client", ask: Callable[[str], None], effect: str, lost: st
         raise failure
 
 
-def pause_after(waited_s: float, cost_s: float) -> float:
+Progress = bool | Callable[[Change], None]
+"""Whether to show a progress bar, or a function that gets the state of the change instead."""
+
+
+def _pause_after(waited_s: float, cost_s: float) -> float:
     """The time until the next question about a change, if the last one has cost so much CPU time.
 
     Asking should cost little, but the end of a short change should be noticed soon.
@@ -472,13 +477,13 @@ def pause_after(waited_s: float, cost_s: float) -> float:
     return min(max(POLL_S, 20 * cost_s, waited_s / 10), POLL_MAX_S)
 
 
-def wait(client: "Client", *, progress: bool, timeout: float | None) -> None:
+def wait(client: "Client", *, progress: Progress, timeout: float | None) -> None:
     """Waits until no change is running."""
     deadline = None if timeout is None else time.monotonic() + timeout
-    with _bar(progress) as report:
+    with contextlib.nullcontext(progress) if callable(progress) else _bar(progress) as report:
         began, cpu_s = time.monotonic(), time.thread_time()
         while change := _running_change(client):
-            pause = pause_after(time.monotonic() - began, time.thread_time() - cpu_s)
+            pause = _pause_after(time.monotonic() - began, time.thread_time() - cpu_s)
             report(change)
             if deadline is not None and time.monotonic() > deadline:
                 raise TimeoutError(
@@ -509,14 +514,15 @@ def _bar(visible: bool) -> Iterator[Callable[[Change], None]]:
     if not visible:
         yield lambda change: None
         return
-    from rich.progress import BarColumn, Progress, TextColumn
+    from rich.progress import BarColumn, TextColumn
+    from rich.progress import Progress as Bar
 
     columns = (
         TextColumn("step {task.fields[step]} of 4"),
         BarColumn(),
         TextColumn("{task.description}"),
     )
-    with Progress(*columns, transient=True) as bar:
+    with Bar(*columns, transient=True) as bar:
         task = bar.add_task("", total=1.0, step=1)
 
         def report(change: Change) -> None:

@@ -350,18 +350,19 @@ bool dkv_trust_in_sync(const dkv_trust *trust) {
     return trust->n_in_sync == trust->shares->n;
 }
 
-/* Whether the store will be one of fewer replicas of the share than before. */
-static bool remains_of_more(const dkv_trust *trust, uint32_t share) {
+/* Whether reads will depend on this store more than before: it joins the share, or keeps it while
+ * the number of copies goes down. */
+static bool gains_duty(const dkv_trust *trust, uint32_t share) {
     const dkv_cluster_map *map = trust->map;
+    if (trust->shares->all[share].joins) return true;
     if (!map->former || map->replication >= map->former->replication) return false;
     int place = dkv_share_place(trust->shares, share, trust->self);
     return !(trust->shares->all[share].leave >> place & 1);
 }
 
-bool dkv_trust_has_joined(const dkv_trust *trust) {
+bool dkv_trust_is_filled(const dkv_trust *trust) {
     for (uint32_t i = 0; i < trust->shares->n; i++) {
-        if (trust->states[i] == DKV_SHARE_IN_SYNC) continue;
-        if (trust->shares->all[i].joins || remains_of_more(trust, i)) return false;
+        if (trust->states[i] != DKV_SHARE_IN_SYNC && gains_duty(trust, i)) return false;
     }
     return true;
 }

@@ -156,7 +156,7 @@ bool dkv_trust_in_sync_without(const dkv_trust *trust, const uint32_t *members, 
 
 /* True if the store is in sync on all the shares that it joins. If the number of copies goes down,
  * the same for those that it keeps: reads may soon have no other replica. */
-bool dkv_trust_has_joined(const dkv_trust *trust);
+bool dkv_trust_is_filled(const dkv_trust *trust);
 
 /* True if the store is in sync at `token`: if it has no record there, no such record exists. */
 bool dkv_trust_proves_absence(const dkv_trust *trust, uint64_t token);

@@ -11,6 +11,10 @@ dkv_version dkv_paxos_obstacle(dkv_version promised, dkv_version accepted, dkv_v
 
 void dkv_proposer_begin(dkv_proposer *proposer, dkv_version ballot) {
     proposer->ballot = ballot;
+    dkv_proposer_forget_value(proposer);
+}
+
+void dkv_proposer_forget_value(dkv_proposer *proposer) {
     proposer->accepted = (dkv_version){0};
 }
 

@@ -22,15 +22,18 @@
 /* Rule 1: the later ballot for which a voter refuses `ballot`; none: it agrees. */
 dkv_version dkv_paxos_obstacle(dkv_version promised, dkv_version accepted, dkv_version ballot);
 
-/* All zero: it has not made an attempt. */
+/* What a proposer knows. All fields are zero before its first attempt. */
 typedef struct dkv_proposer {
     dkv_version ballot;   /* of the current attempt */
     dkv_version highest;  /* the latest obstacle so far; the next ballot must be later */
-    dkv_version accepted; /* the ballot of the value on which it builds; none: there is no value */
+    dkv_version accepted; /* the ballot of the value to build on; none: there is no value */
 } dkv_proposer;
 
 /* Begins another attempt. Promises for the one before do not count any more. */
 void dkv_proposer_begin(dkv_proposer *proposer, dkv_version ballot);
+
+/* Disregards the values that voters have reported so far. */
+void dkv_proposer_forget_value(dkv_proposer *proposer);
 
 /* A voter has refused because of this later ballot. */
 void dkv_proposer_note_obstacle(dkv_proposer *proposer, dkv_version obstacle);

@@ -99,7 +99,7 @@ bool dkv_proposal_answered(dkv_proposal *proposal, uint16_t voter, const dkv_vot
     bool asks = proposal->state == DKV_PROPOSAL_ASKS;
     if (!asks && proposal->state != DKV_PROPOSAL_PROPOSES) return false;
     if (!reply->granted) {
-        if (reply->ballot <= ballot) return false; /* it has refused an earlier proposal */
+        if (reply->ballot <= ballot) return false; /* the refusal of an earlier proposal */
         dkv_proposer_note_obstacle(&proposal->proposer, version_of(reply->ballot));
         proposal->state = DKV_PROPOSAL_REFUSED;
         return true;

@@ -39,9 +39,8 @@ static bool copies(const dkv_cluster_map *map) {
 /* While it fills, a new replica must get what the former ones have. Before these forget the keys,
  * they compare them once more: a write that ended halfway may have reached only them. */
 static bool has_all_records(const dkv_node *node) {
-    bool has_joined =
-        dkv_map_of(node)->move != DKV_MOVE_FILLS || dkv_trust_has_joined(&node->trust);
-    return has_joined && dkv_replica_has_compared(node->replica);
+    bool is_filled = dkv_map_of(node)->move != DKV_MOVE_FILLS || dkv_trust_is_filled(&node->trust);
+    return is_filled && dkv_replica_has_compared(node->replica);
 }
 
 static dkv_progress own_progress(const dkv_node *node) {
@@ -63,7 +62,7 @@ static arrival arrival_of(const dkv_cluster_map *map, const dkv_progress *progre
 /* Until the step has settled, only new replicas have something to do. */
 bool dkv_change_is_ready(const dkv_node *node) {
     dkv_progress own = own_progress(node);
-    if (!node->change.has_settled) own.complete = dkv_trust_has_joined(&node->trust);
+    if (!node->change.has_settled) own.complete = dkv_trust_is_filled(&node->trust);
     return arrival_of(dkv_map_of(node), &own) == READY;
 }
 

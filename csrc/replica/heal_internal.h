@@ -25,7 +25,7 @@ typedef struct heal_peer {
     uint32_t n_shared; /* number of shares that both nodes hold */
     uint8_t *dirty;    /* by share: a dirty_state; allocated when first needed */
     uint32_t n_dirty;
-    uint8_t *sent; /* by share: it is a replica, and has sent a record; allocated when needed */
+    uint8_t *sent; /* by share: the peer has sent a record as a replica; allocated when needed */
     dkv_map hints; /* by token */
     repair *repair;
     bool held;             /* its link is kept open with dkv_peers_hold */
@@ -68,7 +68,7 @@ struct dkv_heal {
     int64_t next_ns;        /* no timer is due earlier */
     int64_t compared_ns;    /* the last call of dkv_heal_compare that had an effect */
     uint64_t fetched, sent;
-    int64_t peer_served_ns; /* when a peer has last said that it serves clients */
+    int64_t peer_served_ns; /* when any peer has last reported clients; all repairs give way then */
     int64_t budget; /* bytes that may still be transferred until `window_end_ns` while clients are
                        served; negative after a large record */
     int64_t window_end_ns;

@@ -342,6 +342,10 @@ uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint6
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
                       uint64_t expires_ms);
 
+/* The time of a new version or ballot: later than `after`, and late enough that this node's own
+ * store accepts it. 0: there is none. */
+dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after);
+
 /* The versions that this node lends to a client; none if it has lent too many. The client also
  * computes from them when its keys expire, so none are lent by a clock that may be wrong. */
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at);

@@ -195,6 +195,15 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
     return err;
 }
 
+dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after) {
+    if (after < replica->options.trust->closed) after = replica->options.trust->closed;
+    /* This node may have promised earlier versions before it was started with a slow clock. */
+    if (replica->promises && after < replica->promises->before[0]) {
+        after = replica->promises->before[0];
+    }
+    return dkv_clock_issue(&replica->clock, at->wall_ms, after);
+}
+
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at) {
     dkv_time time;
     bool is_known = dkv_peers_time(replica->options.peers, at, &time) && !time.is_guess &&

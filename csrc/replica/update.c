@@ -240,8 +240,7 @@ static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *
     dkv_store_peek(replica->options.store, round->r.hash, &stored);
     dkv_hlc after = round->proposer.highest.hlc;
     if (stored.version.hlc > after) after = stored.version.hlc;
-    if (after < replica->options.trust->closed) after = replica->options.trust->closed;
-    dkv_hlc hlc = dkv_clock_issue(&replica->clock, at->wall_ms, after);
+    dkv_hlc hlc = dkv_replica_issue(replica, at, after);
     uint64_t run = dkv_store_position(replica->options.store).run;
     dkv_proposer_begin(&round->proposer, (dkv_version){hlc, DKV_BALLOT_ORIGIN | run});
     return hlc != 0;
@@ -262,7 +261,7 @@ static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round
 }
 
 static void forget_newest(dkv_round *round) {
-    round->proposer.accepted = (dkv_version){0};
+    dkv_proposer_forget_value(&round->proposer);
     round->expires_ms = 0;
     round->has_value = round->is_doubtful = false;
     round->votes = 0;

@@ -355,12 +355,7 @@ static dkv_version stored_version(const dkv_replica *replica, const write_reques
 static bool issue_version(dkv_replica *replica, const dkv_moment *at, write_request *w,
                           dkv_version stored, dkv_hlc after) {
     if (stored.hlc > after) after = stored.hlc;
-    if (after < replica->options.trust->closed) after = replica->options.trust->closed;
-    /* This node may have promised earlier versions before it was started with a slow clock. */
-    if (replica->promises && after < replica->promises->before[0]) {
-        after = replica->promises->before[0];
-    }
-    dkv_hlc hlc = dkv_clock_issue(&replica->clock, at->wall_ms, after);
+    dkv_hlc hlc = dkv_replica_issue(replica, at, after);
     if (!hlc) return false;
     if (is_weak(w)) hlc |= DKV_HLC_WEAK;
     w->version = (dkv_version){hlc, dkv_store_position(replica->options.store).run};

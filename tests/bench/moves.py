@@ -1,13 +1,13 @@
 """Measures changes of a running cluster: how long they take, and what other requests notice.
 
-    python tests/bench/moves.py [--keys 100000] [--rate 800] [--rounds 3]
+    python tests/bench/moves.py [--keys 100000] [--rate 800] [--rounds 3] [--repair BYTES]
 
 Three copies of each key, with values of 1,000 bytes. Nodes join, leave, and replace a node that was
 killed and has lost its disk:
 
 1. without other requests
 2. with a constant rate of puts and gets, and without a limit for the speed of the change
-3. with the same requests, and the default limit
+3. with the same requests, and the default limit or the one of --repair
 
 The script prints the times, and how many records were moved: the minimum is what the node that
 joins or leaves holds. For (3) it also prints the 99th percentile of the latency with and without
@@ -198,7 +198,7 @@ def compare(requests, kind, keys, rate, limits):
 
 
 def measure(kind, keys, rate, limits):
-    """Returns seconds, moved records / minimum, and at the default speed the percentiles."""
+    """Returns seconds, moved records / minimum, and at a limited speed the percentiles."""
     with filled(4 if kind == "removal" else 3, keys, limits) as (cluster, client):
         before = client.status()
         if not rate:
@@ -233,15 +233,17 @@ def main():
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--rate", type=float, default=800, help="requests per second")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--repair", type=int, help="another limit for (3), in bytes per second")
     parser.add_argument("--only", default="", help="only lines that contain this text")
     arguments = parser.parse_args()
     if arguments.load:
         load(arguments.load, arguments.keys, arguments.rate)
         return
+    slow = {"repair": arguments.repair} if arguments.repair else None
     ways = {
         "idle": (0, None),
         "with requests, full speed": (arguments.rate, FULL_SPEED),
-        "with requests, default speed": (arguments.rate, None),
+        "with requests, limited speed": (arguments.rate, slow),
     }
     for way, (rate, limits) in ways.items():
         for kind in ("join", "removal", "replacement"):

@@ -334,8 +334,7 @@ def test_a_node_with_more_weight_loses_no_keys() -> None:
     ring, _ = changed_ring(ring, remove="n2")
     ring, _ = changed_ring(ring, add=dkv.Member("n9"))
     adjusted = [member.id for member in ring.members if member.token_indices]
-    assert "n9" in adjusted
-    assert len(adjusted) > 1
+    assert adjusted == ["n1", "n3", "n9"]
     for node in adjusted:
         heavier, fair = changed_ring(ring, weights={node: 2})
         moves = ring.diff(heavier)
