@@ -193,7 +193,7 @@ def apply_command(connect: str | None, timeout: float) -> None:
         wait(client, progress=True, timeout=None)
         plan_file().unlink(missing_ok=True)
         check_not_cancelled(client, _ring(kept["before"]), ring)
-    click.echo(f"done: {', '.join(ring.nodes)}")
+        click.echo(f"done: {', '.join(client.nodes)}")
 
 
 @click.command("recover")

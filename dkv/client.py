@@ -128,6 +128,9 @@ class ClusterMap:
     ring: Ring
     """The ring with which keys are read."""
 
+    target: Ring
+    """The ring after the running change."""
+
     step: int
     """The step of the running change; 0: no change is running."""
 
@@ -580,11 +583,12 @@ class Client(Closing, _display.Tabular):
 
     def _map(self) -> ClusterMap:
         if self._known is None or self._known.epoch < self._native.epoch():
-            _, epoch, replication, members, step, adds, removes, *_ = self._native.map()
+            _, epoch, replication, members, step, adds, removes, after, _ = self._native.map()
             ring = Ring([Member(*fields) for fields in members], replication)
             self._known = ClusterMap(
                 epoch,
                 ring,
+                Ring([Member(*fields) for fields in after[1]], after[0]) if step else ring,
                 step,
                 tuple(Member(*fields) for fields in adds),
                 tuple(Member(*fields) for fields in removes),
@@ -785,8 +789,7 @@ class Client(Closing, _display.Tabular):
         is_over = all(one is None or one.epoch == known.epoch for one in status.values())
         if not known.step and is_over:
             return None, status
-        change = make_change(known.step, known.adds, known.removes, known.epoch, status)
-        return change, status
+        return make_change(known, status), status
 
     def cancel_change(self, *, timeout: float | None = None) -> None:
         """Cancels the running change: the cluster returns to its former nodes and loses nothing.

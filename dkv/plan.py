@@ -9,8 +9,10 @@ the death of any node and of this program. `Client.change` shows how far it is.
 """
 
 import contextlib
+import functools
 import itertools
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -27,7 +29,7 @@ from dkv.errors import (
 from dkv.ring import Member, Nodes, Ring, WhatIf, _fields_of, _members_of
 
 if TYPE_CHECKING:
-    from dkv.client import Client
+    from dkv.client import Client, ClusterMap
     from dkv.results import NodeStatus
 
 STEPS = {
@@ -64,8 +66,8 @@ class Change:
     """The nodes that are not ready for the next step, with the reasons."""
 
     done: float
-    """Which fraction of the keys that move are on their new nodes. If no node joins, the keys that
-    stay are counted too."""
+    """Which fraction of the keys that move are on their new nodes. Those of a node that does not
+    answer count as missing."""
 
     def __str__(self) -> str:
         parts = [f"{', '.join(self.adds)} joining" if self.adds else ""]
@@ -124,6 +126,8 @@ class Plan(_display.Tabular):
         changing, if the node that would be `lost` answers again, or if somebody cancels the change;
         `UnavailableError` if half of its nodes or more cannot be reached; `TimeoutError`.
         """
+        if timeout is not None and not timeout >= 0:
+            raise InvalidArgumentError(f"timeout must be 0 or more seconds, not {timeout}")
         begin(self.client, self.epoch, self.ring, self.lost, self.client._ms(None))
         self.wait(progress=progress, timeout=timeout)
 
@@ -347,31 +351,36 @@ def _seconds(effect: WhatIf, bytes: float, answers: Sequence["NodeStatus"]) -> f
 # ---- progress ----
 
 
-def make_change(
-    step: int,
-    adds: Iterable[Member],
-    removes: Iterable[Member],
-    epoch: int,
-    status: Mapping[str, "NodeStatus | None"],
-) -> Change:
+def make_change(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) -> Change:
     """Describes a running change."""
-    step = step or len(STEPS)
-    reasons = {node: _reason(epoch, step, answer) for node, answer in status.items()}
-    new = [member.id for member in adds]
-    # The others have most of their shares already, but if only nodes leave, they get the keys.
-    answers = [
-        answer
-        for node, answer in status.items()
-        if answer and answer.epoch == epoch and (node in new or not new)
-    ]
-    shares = sum(answer.shares for answer in answers)
-    in_sync = sum(answer.shares_in_sync for answer in answers)
+    step = known.step or len(STEPS)
+    reasons = {node: _reason(known.epoch, step, answer) for node, answer in status.items()}
     return Change(
         step=step,
-        adds=tuple(new),
-        removes=tuple(member.id for member in removes),
+        adds=tuple(member.id for member in known.adds),
+        removes=tuple(member.id for member in known.removes),
         waits_for={node: reason for node, reason in reasons.items() if reason},
-        done=0.0 if step < 2 else 1.0 if step > 2 else in_sync / shares if shares else 0.0,
+        done=_copied(known, status) if step == 2 else float(step > 2),
+    )
+
+
+def _copied(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) -> float:
+    """Which fraction of the token ranges that move are complete on their new nodes."""
+    arriving = _arriving(known.ring, known.target)
+    complete = sum(
+        max(0, n - (answer.shares - answer.shares_in_sync))
+        for node, n in arriving.items()
+        if (answer := status.get(node)) and answer.epoch == known.epoch
+    )
+    return complete / arriving.total() if arriving else 1.0
+
+
+@functools.lru_cache(maxsize=1)
+def _arriving(before: Ring, after: Ring) -> Counter[str]:
+    """For each node, the number of token ranges that it gets. Each token of both rings ends one."""
+    ends = {token for ring in (before, after) for node in ring.nodes for token in ring.tokens(node)}
+    return Counter(
+        node for end in ends for node in set(after.list_at(end)).difference(before.list_at(end))
     )
 
 
@@ -410,24 +419,31 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
             time.sleep(pause)
             pause = min(2 * pause, POLL_MAX_S)
         except PreconditionError:
-            if not _has_begun(client, ring, timeout_ms):
+            # The change may have begun, although the answer was lost.
+            if client._latest(timeout_ms)[0].target != ring:
                 raise
             return
 
 
-def _has_begun(client: "Client", ring: Ring, timeout_ms: int) -> bool:
-    """Whether the cluster has this ring or is changing to it: an answer may have been lost."""
-    client._latest(timeout_ms)
-    *_, (replication, members), _ = client._native.map()
-    return Ring([Member(*fields) for fields in members], replication) == ring
-
-
 def check_not_cancelled(client: "Client", before: Ring, after: Ring) -> None:
-    """Raises an error if a change from `before` to `after` has ended where it began."""
-    if client.ring == before != after:
+    """Raises an error if a change from `before` to `after` has ended without its effect.
+
+    Other changes may have followed, so the cluster need not have the ring `after`.
+    """
+    now = client.ring
+    remains = (_settings(before) - _settings(after)) & _settings(now)
+    missing = set(after.nodes).difference(before.nodes, now.nodes)
+    if remains or missing or now == before != after:
         raise PreconditionError(
-            "somebody has cancelled the change: the cluster has its former nodes and weights again"
+            "somebody has cancelled the change, or has undone it with another one: `dkv status` "
+            "shows the nodes that the cluster has now"
         )
+
+
+def _settings(ring: Ring) -> set[object]:
+    """What an operator can change: the number of copies, the nodes, their weights and addresses."""
+    nodes = ((one.id, (one.id, one.weight), (one.id, one.address)) for one in ring.members)
+    return {ring.replication, *itertools.chain.from_iterable(nodes)}
 
 
 def cancel(client: "Client", timeout_ms: int) -> None:

@@ -25,7 +25,7 @@ from processes import (
 import dkv
 import support
 from dkv import errors
-from dkv.plan import Plan, changed_ring
+from dkv.plan import Change, Plan, changed_ring
 
 KEYS = {f"key {i}": b"value %d" % i for i in range(500)}
 
@@ -246,7 +246,7 @@ def test_the_driver_of_a_change_may_die(cluster: dkv.Cluster) -> None:
 
 
 def test_a_change_waits_for_a_paused_node_and_can_be_cancelled(cluster: dkv.Cluster) -> None:
-    with cluster.client() as client:
+    with cluster.client(timeout=3) as client:
         cluster.pause("n3")
         plan = client.plan(replication=2)
         with pytest.raises(errors.TimeoutError, match="n3"):
@@ -278,6 +278,21 @@ def test_a_change_that_has_begun_can_be_applied_again(cluster: dkv.Cluster) -> N
         plans[0].apply()
         with pytest.raises(errors.PreconditionError, match="plan it again"):
             plans[1].apply()
+        assert client.ring.members[0].weight == 2
+
+
+def test_a_function_can_watch_a_change_and_end_the_waiting(cluster: dkv.Cluster) -> None:
+    def give_up(change: Change) -> None:
+        if "n3" in change.waits_for:
+            raise InterruptedError
+
+    cluster.stop("n3")
+    with cluster.client() as client:
+        plan = client.plan(weights={"n1": 2})
+        with pytest.raises(InterruptedError):
+            plan.apply(progress=give_up)
+        cluster.start("n3", wait=False)
+        plan.wait()
         assert client.ring.members[0].weight == 2
 
 
@@ -483,6 +498,42 @@ def test_a_node_of_another_cluster_is_no_member(cluster: dkv.Cluster, tmp_path: 
             with pytest.raises(errors.PreconditionError, match="no change"):
                 client.cancel_change()
             assert [*other.keys()] == [b"whose"]
+
+
+def test_a_cancelled_change_is_reported_although_another_one_followed(cluster: dkv.Cluster) -> None:
+    with cluster.client() as client:
+        cluster.stop("n3")  # so that the change does not end before it is cancelled
+        cancelled = client.plan(weights={"n1": 2})
+        with pytest.raises(errors.TimeoutError):
+            cancelled.apply(timeout=0)
+        client.cancel_change()
+        cluster.start("n3", wait=False)
+        wait_until(lambda: client.change() is None, lambda: str(client.change()))
+        applied = client.plan(weights={"n2": 2})
+        applied.apply()
+        client.plan(weights={"n3": 2}).apply()
+        applied.wait()
+        with pytest.raises(errors.PreconditionError, match="cancelled the change"):
+            cancelled.wait()
+
+
+def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
+    slow = dkv.Cluster(5, 3, directory=tmp_path, limits={"repair": 1 << 20})
+    with slow as cluster, cluster.client() as client:
+        client.put_many({f"key {i}": b"value" for i in range(20_000)})
+        with pytest.raises(errors.TimeoutError):
+            client.plan(weights={"n1": 2}).apply(timeout=0)
+
+        def has_copied_some() -> bool:
+            client.get_many(list(KEYS))  # keeps the change slow
+            change = client.change()
+            assert change and change.done < 0.5
+            return change.done > 0
+
+        wait_until(has_copied_some, lambda: str(client.change()))
+        cluster.kill("n1")
+        change = client.change()
+        assert change and change.done < 0.5
 
 
 def test_two_operators_cancel_a_change(cluster: dkv.Cluster) -> None:

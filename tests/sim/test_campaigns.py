@@ -75,9 +75,9 @@ PLANTS = {
     "READ_TOO_EARLY": Plant(
         {"FALSE_NOT_FOUND", "READ_ORDER"}, 20, ("--fault", "change", "--fault", "kill"), first=400
     ),
-    "FORGET_TOO_EARLY": Plant({"UNAVAILABLE"}, 5000, ("--fault", "change")),
+    "FORGET_TOO_EARLY": Plant({"UNAVAILABLE"}, 20, ("--fault", "change"), first=370),
     "JOIN_TOO_EARLY": Plant(
-        {"JOINS_EARLY"}, 5000, ("--fault", "change", "--fault", "one_way"), first=1
+        {"JOINS_EARLY"}, 10, ("--fault", "change", "--fault", "one_way"), first=1200
     ),
     "KEEP_SURPLUS": Plant({"NOT_CONVERGED"}, 200, ("--fault", "change", "--fault", "power_cut")),
     "VOTE_TOO_EARLY": Plant({"NOT_LINEAR"}, 20, ("--fault", "wipe"), first=900),
