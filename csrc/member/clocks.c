@@ -11,7 +11,8 @@
  *    (node/horizon.c), for which most of their clocks had reached that time.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
  *    keys from the later one. So keys may live too long, but none ends early.
- * 5. A single clock without a verdict is only a guess. No key ends or gets an end by it.
+ * 5. A single clock without a verdict is only a guess. No key ends or gets an end by it, and no
+ *    write at level ONE gets its version from it.
  *
  * If this node's own clock differs from the result, the node works with the result instead. It does
  * so until its clock agrees again, also while it has no links. But it always tells its peers its

@@ -327,8 +327,8 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 typedef enum life {
     LIVES,
     EXPIRED,
-    UNDECIDED,     /* more clocks may soon be known */
-    SEEMS_EXPIRED, /* by a time that is a guess */
+    UNDECIDED,        /* more clocks may soon be known */
+    MAY_HAVE_EXPIRED, /* see dkv_replica_doubts_life */
 } life;
 
 /* The time by which keys expire. Returns false if it may soon be known better,
@@ -338,12 +338,17 @@ bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_
 /* The time to live of a key that was found alive, in ms: at least 1, or 0 if it never ends. */
 uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms);
 
-/* Whether a record with this end has expired. UNDECIDED only before `until_ns`. */
-life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
+/* True if `now` is a guess by which a record has expired, or which is earlier than a time that has
+ * passed for certain. `written` is the time of the record's version. */
+bool dkv_replica_doubts_life(const dkv_replica *replica, const dkv_time *now, dkv_hlc written,
+                             uint64_t expires_ms);
+
+/* Whether such a record has expired. UNDECIDED only before `until_ns`. */
+life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_hlc written,
                       uint64_t expires_ms);
 
 /* The time of a new version or ballot: later than `after`, and late enough that this node's own
- * store accepts it. 0: there is none. */
+ * store accepts it. Returns 0 if no later time exists. */
 dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after);
 
 /* The versions that this node lends to a client; none if it has lent too many. The client also

@@ -47,8 +47,8 @@ typedef struct listing {
     uint64_t read_bytes;
     listed *all;
     size_t n, cap;
-    uint64_t first_end_ms; /* the earliest end of one of them; 0: none has an end */
-    dkv_buf text;          /* keys and values */
+    bool has_ends; /* at least one of them expires */
+    dkv_buf text;  /* keys and values */
     bool with_values;
     size_t prefix_len;
     uint8_t prefix[];
@@ -107,16 +107,24 @@ static bool may_be_incomplete(const dkv_replica *replica, const listing *l) {
     return damaged_records(replica) != l->damaged || replica->options.trust->map->epoch != l->epoch;
 }
 
+static bool doubts_lives(const dkv_replica *replica, const listing *l, const dkv_time *now) {
+    for (size_t i = 0; i < l->n; i++) {
+        const listed *one = &l->all[i];
+        if (dkv_replica_doubts_life(replica, now, one->version.hlc, one->expires_ms)) return true;
+    }
+    return false;
+}
+
 static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     if (!l->err && may_be_incomplete(replica, l)) l->err = DKV_ERR_UNAVAILABLE;
     dkv_time now = {0};
     int64_t until_ns = l->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
-    if (!l->err && l->first_end_ms && !dkv_replica_time(replica, at, until_ns, &now)) {
+    if (!l->err && l->has_ends && !dkv_replica_time(replica, at, until_ns, &now)) {
         int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
         l->err = dkv_timers_set(&replica->timers, &l->timed.timer, next_ns);
         if (!l->err) return;
     }
-    if (now.is_guess && l->first_end_ms <= now.earliest_ms) {
+    if (doubts_lives(replica, l, &now)) {
         refuse(at, l->handle, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
     } else {
         int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);
@@ -182,8 +190,7 @@ static int add(listing *l, const dkv_record *record) {
                             .value_len = (uint32_t)value.len,
                             .version = record->version,
                             .expires_ms = record->expires_ms};
-    bool ends_first = !l->first_end_ms || record->expires_ms < l->first_end_ms;
-    if (record->expires_ms && ends_first) l->first_end_ms = record->expires_ms;
+    l->has_ends |= record->expires_ms != 0;
     int err = dkv_buf_append(&l->text, record->key);
     if (!err) err = dkv_buf_append(&l->text, value);
     if (!err) l->n++;

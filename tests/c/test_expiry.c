@@ -236,28 +236,72 @@ static void a_clock_before_the_horizon_is_wrong(void) {
     teardown();
 }
 
-/* A node starts with a wrong clock while all others are down. It refuses what could end a key
- * early, and nothing else. */
+/* A node starts with a wrong clock while all others are down. It neither ends a key early nor
+ * keeps it alive, and still serves keys without an end. */
 static void a_node_that_is_alone_ends_no_key(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
     for (int sign = -1; sign <= 1; sign += 2) {
         setup_replicas();
         CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK && counts_all_keys(0));
+        CHECK(put_ttl(0, "for ever", 0, DKV_LEVEL_ALL)->err == DKV_OK);
         kill(2);
         kill(1);
         start_with_clock(0, sign * 3 * HOUR_MS);
         const answer *a = get_own(0, KEY);
         ADVANCE_UNTIL(a->times);
-        CHECK(a->err == (sign > 0 ? DKV_ERR_UNAVAILABLE : DKV_OK));
+        CHECK(a->err == DKV_ERR_UNAVAILABLE);
         a = put_ttl(0, "new", TTL_MS, DKV_LEVEL_ONE);
         ADVANCE_UNTIL(a->times);
         CHECK(a->err == DKV_ERR_UNAVAILABLE && a->outcome == DKV_OUTCOME_NOT_APPLIED);
-        a = put_ttl(0, "for ever", 0, DKV_LEVEL_ONE);
+        a = get_own(0, "for ever");
         ADVANCE_UNTIL(a->times);
         CHECK(a->err == DKV_OK);
         start(1);
         advance(3000);
         CHECK(get_own(0, KEY)->err == DKV_OK);
+        teardown();
+    }
+}
+
+/* One replica is enough for a read, also of a key with an end. */
+static void a_node_that_is_alone_serves_living_keys(void) {
+    setup_replicas();
+    CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+    kill(2);
+    kill(1);
+    start_with_clock(0, 0);
+    const answer *a = get_own(0, KEY);
+    ADVANCE_UNTIL(a->times);
+    CHECK(a->err == DKV_OK);
+    teardown();
+}
+
+/* A node is alone, and its clock is ahead. It refuses a write if it has just been started, and
+ * otherwise goes by the clocks that it has known. Either way a later deletion wins. */
+static void a_node_that_is_alone_outranks_no_later_write(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int restarts = 0; restarts < 2; restarts++) {
+        setup_replicas();
+        CHECK(put(0, KEY, "first", DKV_LEVEL_ALL)->err == DKV_OK);
+        kill(2);
+        kill(1);
+        if (restarts) start_with_clock(0, 2 * HOUR_MS);
+        nodes[0].skew_ms = 2 * HOUR_MS;
+        advance(2000);
+        const answer *a = put(0, KEY, "alone", DKV_LEVEL_ONE);
+        ADVANCE_UNTIL(a->times);
+        CHECK(a->outcome == (restarts ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED));
+        kill(0);
+        start(1);
+        start(2);
+        advance(2000);
+        dkv_request deletion = {
+            .op = DKV_OP_DELETE, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of(KEY)};
+        a = ask(1, &deletion);
+        ADVANCE_UNTIL(a->times);
+        CHECK(a->err == DKV_OK);
+        start_with_clock(0, 0);
+        CHECK(get(0, KEY, DKV_LEVEL_ALL)->err == DKV_ERR_NOT_FOUND);
         teardown();
     }
 }
@@ -377,6 +421,8 @@ static const check_test tests[] = {
     CHECK_TEST(no_key_ends_early_by_one_of_two_clocks),
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
     CHECK_TEST(a_node_that_is_alone_ends_no_key),
+    CHECK_TEST(a_node_that_is_alone_serves_living_keys),
+    CHECK_TEST(a_node_that_is_alone_outranks_no_later_write),
     CHECK_TEST(a_suspended_node_asks_again),
     CHECK_TEST(a_newer_record_is_found_behind_an_expired_one),
     CHECK_TEST(an_expired_record_is_repaired_as_it_is),

@@ -19,6 +19,8 @@ import support
         ("KEEP_WRONG_CLOCK", "test_expiry", "a_wrong_clock_locks_nobody_out"),
         ("IGNORE_VERDICT", "test_expiry", "the_known_clock_of_two_counts"),
         ("TRUST_OWN_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
+        ("TRUST_SLOW_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
+        ("WRITE_BY_OWN_CLOCK", "test_expiry", "a_node_that_is_alone_outranks_no_later_write"),
         ("END_BY_EARLIER", "test_expiry", "no_key_ends_early_by_one_of_two_clocks"),
         # In campaigns, a record may be unreadable for a minute in any case.
         ("RETURN_DAMAGED", "test_catalogs", "a_damaged_record_does_not_return"),
