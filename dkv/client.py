@@ -11,6 +11,7 @@ coordinates each write; if the write fails, the error says whether it took effec
 
 import atexit
 import contextlib
+import functools
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -120,7 +121,7 @@ def connect(
     )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ClusterMap:
     """What a client knows about the nodes."""
 
@@ -128,14 +129,19 @@ class ClusterMap:
     ring: Ring
     """The ring with which keys are read."""
 
-    target: Ring
-    """The ring after the running change."""
-
     step: int
     """The step of the running change; 0: no change is running."""
 
     adds: tuple[Member, ...]
     removes: tuple[Member, ...]
+
+    after: tuple[Sequence[Member], int] | None = None
+    """The members and the number of copies after the running change."""
+
+    @functools.cached_property
+    def target(self) -> Ring:
+        """The ring after the running change. Most clients never need it."""
+        return Ring(*self.after) if self.after else self.ring
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -588,10 +594,10 @@ class Client(Closing, _display.Tabular):
             self._known = ClusterMap(
                 epoch,
                 ring,
-                Ring([Member(*fields) for fields in after[1]], after[0]) if step else ring,
                 step,
                 tuple(Member(*fields) for fields in adds),
                 tuple(Member(*fields) for fields in removes),
+                ([Member(*fields) for fields in after[1]], after[0]) if step else None,
             )
         return self._known
 

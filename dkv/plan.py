@@ -126,8 +126,7 @@ class Plan(_display.Tabular):
         changing, if the node that would be `lost` answers again, or if somebody cancels the change;
         `UnavailableError` if half of its nodes or more cannot be reached; `TimeoutError`.
         """
-        if timeout is not None and not timeout >= 0:
-            raise InvalidArgumentError(f"timeout must be 0 or more seconds, not {timeout}")
+        _check_timeout(timeout)  # before the change begins
         begin(self.client, self.epoch, self.ring, self.lost, self.client._ms(None))
         self.wait(progress=progress, timeout=timeout)
 
@@ -377,7 +376,7 @@ def _copied(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) -> f
 
 @functools.lru_cache(maxsize=1)
 def _arriving(before: Ring, after: Ring) -> Counter[str]:
-    """For each node, the number of token ranges that it gets. Each token of both rings ends one."""
+    """For each node, the number of token ranges that it gets from other nodes."""
     ends = {token for ring in (before, after) for node in ring.nodes for token in ring.tokens(node)}
     return Counter(
         node for end in ends for node in set(after.list_at(end)).difference(before.list_at(end))
@@ -493,10 +492,16 @@ def _pause_after(waited_s: float, cost_s: float) -> float:
     return min(max(POLL_S, 20 * cost_s, waited_s / 10), POLL_MAX_S)
 
 
+def _check_timeout(timeout: float | None) -> None:
+    if timeout is not None and not timeout >= 0:
+        raise InvalidArgumentError(f"timeout must be 0 or more seconds, not {timeout}")
+
+
 def wait(client: "Client", *, progress: Progress, timeout: float | None) -> None:
     """Waits until no change is running."""
+    _check_timeout(timeout)
     deadline = None if timeout is None else time.monotonic() + timeout
-    with contextlib.nullcontext(progress) if callable(progress) else _bar(progress) as report:
+    with _reporter(progress) as report:
         began, cpu_s = time.monotonic(), time.thread_time()
         while change := _running_change(client):
             pause = _pause_after(time.monotonic() - began, time.thread_time() - cpu_s)
@@ -526,8 +531,11 @@ def _running_change(client: "Client") -> Change | None:
 
 
 @contextlib.contextmanager
-def _bar(visible: bool) -> Iterator[Callable[[Change], None]]:
-    if not visible:
+def _reporter(progress: Progress) -> Iterator[Callable[[Change], None]]:
+    if callable(progress):
+        yield progress
+        return
+    if not progress:
         yield lambda change: None
         return
     from rich.progress import BarColumn, TextColumn

@@ -37,6 +37,7 @@
 #include "rpc/address.h"
 #include "rpc/native.h"
 #include "rpc/socket.h"
+#include "rpc/spin.h"
 #include "wire/resp.h"
 
 #define DKV_PLAIN_CONNECTIONS_MAX 8192u
@@ -211,6 +212,7 @@ struct dkv_plain {
     dkv_plain_connection *dead;                   /* the plain thread frees them after its events */
     bool is_flushing;                             /* a thread is in dkv_plain_flush */
     dkv_plain_writers writers;
+    dkv_spin spin; /* only for the plain thread */
     dkv_resp_reader reader;
     dkv_buf spare;     /* buffer for the next connection that receives */
     dkv_native native; /* connections with dkv's own protocol */

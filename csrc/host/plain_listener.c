@@ -154,12 +154,15 @@ static void *run(void *user) {
     dkv_host *host = plain->host;
     struct epoll_event events[EVENTS_MAX];
     int wait_ms = -1;
+    const void *latest = NULL; /* the source of the latest single event */
+    bool is_soon = false;      /* one client of Redis sends one get after the other */
     for (;;) {
-        int n = epoll_wait(plain->epoll, events, EVENTS_MAX, wait_ms);
+        int n = dkv_spin_wait(&plain->spin, is_soon, plain->epoll, events, EVENTS_MAX, wait_ms);
         dkv_plain_greet(plain);
         dkv_lock_take(&host->lock);
         if (!plain->is_running) break;
         dkv_host_refresh_clock(host);
+        uint64_t before = plain->requests;
         dkv_plain_welcome(plain);
         for (int i = 0; i < n; i++) handle_event(plain, &events[i]);
         int pause_ms = accept_some(plain);
@@ -167,6 +170,9 @@ static void *run(void *user) {
         bool more = dkv_host_end_round(host);
         dkv_plain_bury(plain);
         dkv_native_bury(&plain->native);
+        bool has_one_read = plain->requests == before + 1 && !plain->writers.unanswered;
+        is_soon = has_one_read && n == 1 && events->data.ptr == latest;
+        if (n == 1) latest = events->data.ptr;
         wait_ms = more || plain->arrived ? 0 : timer_ms(host);
         if (pause_ms >= 0 && (wait_ms < 0 || pause_ms < wait_ms)) wait_ms = pause_ms;
         /* The owner thread may wait in gRPC, but must check now whether it can stop. */

@@ -76,8 +76,18 @@ static void proceed(dkv_replica *replica, const dkv_moment *at, read_request *q)
     }
 }
 
-/* Level ONE asks the owner first, and its answer is enough if it has the value. While keys
- * move, another node may be the one to ask. */
+/* Whether level ONE asks this node first, as next_to_ask decides. */
+static bool comes_first(const dkv_placement *placement, uint64_t token, bool failover) {
+    const uint16_t *list = dkv_ring_replicas(placement->ring, token);
+    unsigned n = failover ? dkv_ring_replication(placement->ring) : 1;
+    for (unsigned i = 0; i < n; i++) {
+        if (list[i] == placement->self) return true;
+    }
+    return false;
+}
+
+/* At level ONE, the answer of the first replica is enough if it has the value. While keys move,
+ * another node may be the one to ask. */
 bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked, dkv_key_hash hash) {
     const dkv_placement *placement = replica->options.placement;
@@ -86,7 +96,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_record record;
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
     if (!asks_one || placement->former) return false;
-    if (dkv_ring_replicas(placement->ring, hash.token)[0] != self) return false;
+    if (!comes_first(placement, hash.token, asked->failover)) return false;
     if (!dkv_store_find(replica->options.store, asked->key, hash, &record)) return false;
     if (record.kind != DKV_KIND_VALUE) return false;
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);

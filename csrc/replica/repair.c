@@ -79,7 +79,7 @@ struct repair {
     int64_t
         resume_ns; /* the repair pauses until then, to keep its speed or after BUSY; 0: no pause */
     int64_t heard_ns; /* when the repair started, or the last answer arrived */
-    bool peer_serves; /* the last answer reported clients; counts however long the repair pauses */
+    bool peer_serves; /* the peer's last answer, however old, has reported clients */
     bool failed;      /* some share could not be finished */
 };
 

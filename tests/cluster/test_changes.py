@@ -536,6 +536,17 @@ def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
         assert change and change.done < 0.5
 
 
+@pytest.mark.parametrize("timeout", [-1, float("nan")])
+def test_an_unusable_timeout_begins_no_change(cluster: dkv.Cluster, timeout: float) -> None:
+    with cluster.client() as client:
+        plan = client.plan(weights={"n1": 2})
+        for call in (plan.apply, plan.wait):
+            with pytest.raises(errors.InvalidArgumentError, match="timeout must be"):
+                call(timeout=timeout)
+        assert client.change() is None
+        assert client.ring == plan.before
+
+
 def test_two_operators_cancel_a_change(cluster: dkv.Cluster) -> None:
     """The second one does not turn the change around again, and `apply` reports the end."""
     cluster.pause("n3")  # so that the change does not end before it is cancelled

@@ -80,7 +80,7 @@ def test_nodes_that_were_leaving_stay_if_they_are_needed(cluster3: dkv.Cluster) 
     status = {"n1": None, "n2": None, "n3": answer, "n4": answer, "n5": answer}
     for replication, remaining in ((3, ("n3", "n4", "n5")), (1, ("n3",))):
         ring = dkv.Ring(nodes[:3], replication)
-        known = ClusterMap(4, ring, target=ring, step=3, adds=(), removes=tuple(nodes[3:]))
+        known = ClusterMap(4, ring, step=3, adds=(), removes=tuple(nodes[3:]))
         recovery = make_recovery(known, status)
         assert recovery.lost == ("n1", "n2") and recovery.nodes == remaining
         assert recovery.replication == replication
