@@ -9,6 +9,7 @@
 #define OWNERS 0.25       /* how much the shares of owners count, compared with those of replicas */
 #define GOOD_ENOUGH 1.045 /* no member holds more than this, relative to its fair share */
 #define CANDIDATE_SETS 16u /* adjustments use them in turn, because good tokens are soon taken */
+#define OWNERS_FAILURES 2u /* after so many failed adjustments in a row, owners count no more */
 #define SMALL_RING 512u    /* a ring with fewer tokens is measured after each edit */
 #define HASH_STEPS 40u     /* computing a candidate's position costs as much as so many steps */
 /* Limits of the work, in steps along the ring. Together they take some seconds. */
@@ -39,6 +40,7 @@ typedef struct balance {
     uint64_t steps;     /* of all searches so far */
     uint64_t steps_max; /* searches end early then */
     uint64_t to_grow;   /* tokens that members are still to get */
+    double owners;      /* OWNERS, or 0 */
     unsigned turn;      /* changes with each search, so that short ones try different candidates */
 } balance;
 
@@ -214,7 +216,7 @@ static double square(double x) {
 
 static double badness(const balance *b, uint16_t m, double held, double owned) {
     double goal = b->goal[m], n = b->replication;
-    return (square(held - goal) + OWNERS * square(n * owned - goal)) / b->fair[m];
+    return (square(held - goal) + b->owners * square(n * owned - goal)) / b->fair[m];
 }
 
 /* Fills in `more` and `more_owned`. */
@@ -458,6 +460,7 @@ static int adjust(balance *b, uint16_t only, token *candidates) {
         int err = improve(b, poor, rich, i % CANDIDATE_SETS, candidates, &helps);
         if (err) return err;
         failures = helps ? 0 : failures + 1;
+        if (failures == OWNERS_FAILURES) b->owners = 0;
     }
     return DKV_OK;
 }
@@ -504,7 +507,7 @@ static void balance_free(balance *b) {
 
 static int balance_init(balance *b, const dkv_cluster_map *map, const uint32_t *n_wanted) {
     size_t n = map->n_numbers;
-    *b = (balance){.map = map, .replication = map->replication};
+    *b = (balance){.map = map, .replication = map->replication, .owners = OWNERS};
     b->domain = calloc(2 * n, sizeof *b->domain);
     b->fair = calloc(6 * n, sizeof *b->fair);
     b->touched = calloc(n, sizeof *b->touched);

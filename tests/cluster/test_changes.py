@@ -365,6 +365,13 @@ def test_the_weight_of_a_node_can_change_many_times() -> None:
         assert all(share < 1.05 * fair[node] for node, share in ring.replica_shares().items())
 
 
+def test_balanced_copies_count_more_than_balanced_owners() -> None:
+    """With more copies than zones, both cannot always be reached."""
+    ring = dkv.Ring([dkv.Member(f"n{i}", zone=f"z{i % 4}") for i in range(10)], 5)
+    ring, fair = changed_ring(changed_ring(ring, remove="n2")[0], weights={"n9": 4})
+    assert all(share < 1.05 * fair[node] for node, share in ring.replica_shares().items())
+
+
 @pytest.mark.parametrize(("nodes", "zones"), [(5, 0), (8, 0), (8, 4), (14, 2), (25, 4), (99, 3)])
 @pytest.mark.parametrize("weight", [1, 3])
 def test_a_join_is_balanced_and_moves_little(nodes: int, zones: int, weight: int) -> None:
