@@ -167,7 +167,7 @@ int dkv_serve(const dkv_serve_options *options) {
     stopper self = {.options = options};
     pthread_t signals;
     if (pthread_create(&signals, NULL, wait_for_signals, &self)) return DKV_EXIT_FAILURE;
-    dkv_host *host;
+    dkv_host *host = NULL;
     int err = start_host(options, &self.stop_requested, &host);
     if (!err) {
         atomic_store(&self.host, host);

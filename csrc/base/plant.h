@@ -55,7 +55,7 @@
     X(IGNORE_VERDICT)      /* of two clocks, the one that has just jumped counts as much */       \
     X(TRUST_OWN_CLOCK)     /* a node that is alone since its start ends keys by its own clock */  \
     X(WRITE_BY_OWN_CLOCK)  /* a node that is alone issues versions by its own clock */            \
-    X(TRUST_SLOW_CLOCK)    /* a node that is alone serves keys by a clock that has gone back */   \
+    X(TRUST_SLOW_CLOCK)    /* a node that is alone serves keys that live by its own clock */      \
     X(END_BY_EARLIER)      /* the end of a key is computed from a clock that may be slow */       \
     X(RENEW_END)           /* a write that a client sends again lives longer */                   \
     X(FORGET_ALONE)        /* nodes forget deletions that a node which is away does not know */   \

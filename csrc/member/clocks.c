@@ -11,8 +11,8 @@
  *    (node/horizon.c), for which most of their clocks had reached that time.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
  *    keys from the later one. So keys may live too long, but none ends early.
- * 5. A single clock without a verdict is only a guess. No key ends or gets an end by it, and no
- *    write at level ONE gets its version from it.
+ * 5. A single clock without a verdict is only a guess. It decides nothing about keys with an
+ *    end, and gives no version to a write that fewer than a quorum of replicas confirm.
  *
  * If this node's own clock differs from the result, the node works with the result instead. It does
  * so until its clock agrees again, also while it has no links. But it always tells its peers its
@@ -107,7 +107,8 @@ static void set_off(dkv_peers *peers, const dkv_moment *at, bool clock_off) {
 static void log_undecided(const dkv_moment *at) {
     dkv_notice_log(at, DKV_LOG_WARN, "clocks_differ",
                    "this node's clock differs by more than 500 ms from that of the only other node "
-                   "that it knows, and it cannot tell which one is right: keys may live too long; "
+                   "that it knows, and it cannot tell which one is right: keys may live too long, "
+                   "and earlier writes at level one may replace new ones; "
                    "check that time synchronisation (NTP) is running on both machines");
 }
 

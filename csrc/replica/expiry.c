@@ -8,10 +8,9 @@
  *
  * A node that has no links does not know the other clocks. It then opens some, and requests that
  * concern such records wait for a moment. If it has reached no other node since its start, it
- * refuses requests that could end a key early. It serves keys that live by its own clock, as it
- * serves keys whose deletion it has missed; but not if this clock has evidently gone back. */
+ * refuses them: its clock may be fast and end a key early, or slow and bring an expired one back.
+ */
 #include "base/plant.h"
-#include "model/hlc.h"
 #include "replica/internal.h"
 
 bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_time *out) {
@@ -20,21 +19,14 @@ bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_
     return is_known || at->now_ns >= until_ns;
 }
 
-bool dkv_replica_doubts_life(const dkv_replica *replica, const dkv_time *now, dkv_hlc written,
-                             uint64_t expires_ms) {
-    if (!now->is_guess || !expires_ms) return false;
-    bool has_gone_back = dkv_hlc_is_ahead(written, now->earliest_ms) ||
-                         dkv_hlc_is_ahead(replica->options.trust->closed, now->earliest_ms);
-    return expires_ms <= now->earliest_ms || (has_gone_back && !DKV_PLANTED(TRUST_SLOW_CLOCK));
-}
-
-life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_hlc written,
+life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
                       uint64_t expires_ms) {
     dkv_time now;
     if (!expires_ms) return LIVES;
     if (!dkv_replica_time(replica, at, until_ns, &now)) return UNDECIDED;
-    if (dkv_replica_doubts_life(replica, &now, written, expires_ms)) return MAY_HAVE_EXPIRED;
-    return now.earliest_ms < expires_ms ? LIVES : EXPIRED;
+    bool lives = now.earliest_ms < expires_ms;
+    if (now.is_guess && !(lives && DKV_PLANTED(TRUST_SLOW_CLOCK))) return MAY_HAVE_EXPIRED;
+    return lives ? LIVES : EXPIRED;
 }
 
 uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms) {

@@ -328,7 +328,7 @@ typedef enum life {
     LIVES,
     EXPIRED,
     UNDECIDED,        /* more clocks may soon be known */
-    MAY_HAVE_EXPIRED, /* see dkv_replica_doubts_life */
+    MAY_HAVE_EXPIRED, /* the time is a guess */
 } life;
 
 /* The time by which keys expire. Returns false if it may soon be known better,
@@ -338,13 +338,8 @@ bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_
 /* The time to live of a key that was found alive, in ms: at least 1, or 0 if it never ends. */
 uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms);
 
-/* True if `now` is a guess by which a record has expired, or which is earlier than a time that has
- * passed for certain. `written` is the time of the record's version. */
-bool dkv_replica_doubts_life(const dkv_replica *replica, const dkv_time *now, dkv_hlc written,
-                             uint64_t expires_ms);
-
-/* Whether such a record has expired. UNDECIDED only before `until_ns`. */
-life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_hlc written,
+/* Whether a record with this end has expired. UNDECIDED only before `until_ns`. */
+life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
                       uint64_t expires_ms);
 
 /* The time of a new version or ballot: later than `after`, and late enough that this node's own

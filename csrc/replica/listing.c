@@ -107,14 +107,6 @@ static bool may_be_incomplete(const dkv_replica *replica, const listing *l) {
     return damaged_records(replica) != l->damaged || replica->options.trust->map->epoch != l->epoch;
 }
 
-static bool doubts_lives(const dkv_replica *replica, const listing *l, const dkv_time *now) {
-    for (size_t i = 0; i < l->n; i++) {
-        const listed *one = &l->all[i];
-        if (dkv_replica_doubts_life(replica, now, one->version.hlc, one->expires_ms)) return true;
-    }
-    return false;
-}
-
 static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     if (!l->err && may_be_incomplete(replica, l)) l->err = DKV_ERR_UNAVAILABLE;
     dkv_time now = {0};
@@ -124,7 +116,7 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
         l->err = dkv_timers_set(&replica->timers, &l->timed.timer, next_ns);
         if (!l->err) return;
     }
-    if (doubts_lives(replica, l, &now)) {
+    if (now.is_guess) {
         refuse(at, l->handle, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
     } else {
         int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);

@@ -101,8 +101,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     if (record.kind != DKV_KIND_VALUE) return false;
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);
     if (may_be_gone && !dkv_trust_proves_absence(trust, hash.token)) return false;
-    life found = dkv_replica_life(replica, at, INT64_MAX, record.version.hlc, record.expires_ms);
-    if (found != LIVES) return false;
+    if (dkv_replica_life(replica, at, INT64_MAX, record.expires_ms) != LIVES) return false;
     dkv_clock_observe(&replica->clock, at->wall_ms, record.version.hlc);
     dkv_reply reply = {
         .version = record.version,

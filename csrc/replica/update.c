@@ -379,8 +379,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
 /* Runs the updates as soon as it is known whether the newest record has expired. */
 static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     int64_t until_ns = round->first->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
-    dkv_hlc written = round->proposer.accepted.hlc;
-    life found = dkv_replica_life(replica, at, until_ns, written, round->expires_ms);
+    life found = dkv_replica_life(replica, at, until_ns, round->expires_ms);
     if (found == UNDECIDED) {
         pause(replica, at, round, false);
     } else if (found == MAY_HAVE_EXPIRED) {

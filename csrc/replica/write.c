@@ -485,8 +485,8 @@ static bool check_clock(dkv_replica *replica, const dkv_moment *at, write_reques
     if (is_final) {
         dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE,
                          "this node cannot be sure what time it is before it has reached another "
-                         "node; nothing was written; start another node, or declare the others "
-                         "lost");
+                         "node; nothing was written; start another node; if all others are gone "
+                         "for good, see `dkv recover`");
     } else {
         wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
     }

@@ -263,19 +263,6 @@ static void a_node_that_is_alone_ends_no_key(void) {
     }
 }
 
-/* One replica is enough for a read, also of a key with an end. */
-static void a_node_that_is_alone_serves_living_keys(void) {
-    setup_replicas();
-    CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
-    kill(2);
-    kill(1);
-    start_with_clock(0, 0);
-    const answer *a = get_own(0, KEY);
-    ADVANCE_UNTIL(a->times);
-    CHECK(a->err == DKV_OK);
-    teardown();
-}
-
 /* A node is alone, and its clock is ahead. It refuses a write if it has just been started, and
  * otherwise goes by the clocks that it has known. Either way a later deletion wins. */
 static void a_node_that_is_alone_outranks_no_later_write(void) {
@@ -421,7 +408,6 @@ static const check_test tests[] = {
     CHECK_TEST(no_key_ends_early_by_one_of_two_clocks),
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
     CHECK_TEST(a_node_that_is_alone_ends_no_key),
-    CHECK_TEST(a_node_that_is_alone_serves_living_keys),
     CHECK_TEST(a_node_that_is_alone_outranks_no_later_write),
     CHECK_TEST(a_suspended_node_asks_again),
     CHECK_TEST(a_newer_record_is_found_behind_an_expired_one),
