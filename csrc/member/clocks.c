@@ -151,10 +151,11 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
 }
 
 dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at) {
-    int64_t by_ms = peers->is_corrected ? peers->correct_ms - dkv_peers_own_clock(at) : 0;
-    if (DKV_PLANTED(KEEP_WRONG_CLOCK)) by_ms = 0;
-    return (dkv_moment){at->now_ns, dkv_moment_machine_ms(at) + (uint64_t)by_ms, at->effects,
-                        by_ms};
+    dkv_moment own = {at->now_ns, dkv_moment_machine_ms(at), at->effects, 0};
+    if (own.wall_ms > TIME_MAX_MS) own.wall_ms = TIME_MAX_MS;
+    if (!peers->is_corrected || DKV_PLANTED(KEEP_WRONG_CLOCK)) return own;
+    int64_t by_ms = peers->correct_ms - dkv_peers_own_clock(&own);
+    return (dkv_moment){at->now_ns, own.wall_ms + (uint64_t)by_ms, at->effects, by_ms};
 }
 
 bool dkv_peers_clock_off(const dkv_peers *peers) {

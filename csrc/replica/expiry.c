@@ -8,8 +8,7 @@
  *
  * A node that has no links does not know the other clocks. It then opens some, and requests that
  * concern such records wait for a moment. If it has reached no other node since its start, it
- * refuses them: its clock may be fast and end a key early, or slow and bring an expired one back.
- */
+ * refuses them: a fast clock would end a key early, and a slow one would bring it back. */
 #include "base/plant.h"
 #include "replica/internal.h"
 
