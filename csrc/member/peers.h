@@ -129,6 +129,7 @@ dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at);
 typedef struct dkv_time {
     uint64_t earliest_ms; /* decides whether a key has ended */
     uint64_t latest_ms;   /* the time to live of a new key begins then */
+    uint64_t passed_ms;   /* this time has come, even if the others are guesses; 0: unknown */
     bool is_guess;        /* no other member can be reached, and none has confirmed this clock */
 } dkv_time;
 

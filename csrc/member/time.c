@@ -52,5 +52,10 @@ bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out) {
     out->earliest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.earliest_ms);
     out->latest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.latest_ms);
     out->is_guess = clocks.n == 1 && is_unconfirmed(peers, at);
+    out->passed_ms = out->earliest_ms;
+    if (out->is_guess) {
+        bool has_compared = peers->verdict != DKV_CLOCK_UNKNOWN; /* before its clock has jumped */
+        out->passed_ms = has_compared ? (uint64_t)(at->now_ns / 1000000 + peers->correct_ms) : 0;
+    }
     return clocks.n >= CLOCKS_MIN || !is_coming;
 }

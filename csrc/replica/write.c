@@ -478,8 +478,8 @@ static bool check_clock(dkv_replica *replica, const dkv_moment *at, write_reques
     dkv_time now;
     if (!is_weak(w) || DKV_PLANTED(WRITE_BY_OWN_CLOCK)) return true;
     bool is_final = dkv_replica_time(replica, at, ready_by_ns(replica, w), &now);
-    if (!now.is_guess) {
-        if (at->wall_ms > now.earliest_ms + DKV_DRIFT_MAX_MS) issued->wall_ms = now.earliest_ms;
+    if (now.passed_ms) {
+        if (at->wall_ms > now.passed_ms + DKV_DRIFT_MAX_MS) issued->wall_ms = now.passed_ms;
         return true;
     }
     if (is_final) {

@@ -56,11 +56,10 @@ CHECKS: dict[str, list[Callable[[World], bool]]] = {
     "Clocks lie": [
         lambda w: w.get("price") == b"10",
         lambda w: Facts(w).clocks == {"n3": 3_600_000} and len(Facts(w).unreachable("n3")) == 4,
+        lambda w: last(w)[1] is None and abs(stamp(w, b"alone")) < 5,
         lambda w: last(w)[1] is None and abs(stamp(w, b"early") - 3600) < 5,
-        lambda w: last(w)[1] is None and holders(w, "price", b"late") >= {"n2"},
+        lambda w: last(w)[1] is None and not Facts(w).clocks and bool(holders(w, "price", b"late")),
         lambda w: last(w)[3] == b"late" and stamp(w, b"late") > 3590,
-        lambda w: last(w)[1] is None and abs(stamp(w, b"again")) < 5,
-        lambda w: not Facts(w).clocks and bool(w.put("price", b"x", write="quorum", via="n3")),
     ],
 }
 

@@ -102,12 +102,13 @@ export const STORIES = [
       [0.5, 'put,price,10,all,3'],
       [2, 'clock,3,3600000'],
       [2, 'split,aabaa'],
-      [3, 'put,price,early,one,3'],
+      [3, 'put,price,alone,one,3'],
       [4.6, 'heal'],
-      [6.5, 'put,price,late,all,2'],
-      [8.5, 'get,price,quorum'],
-      [10, 'put,stock,again,quorum,3'],
-      [11.5, 'clock,3,0'],
+      ...[1, 2, 4, 5].map((node) => [6, `clock,${node},3600000`]),
+      [8, 'put,price,early,all,3'],
+      ...[1, 2, 3, 4, 5].map((node) => [9.5, `clock,${node},0`]),
+      [11.5, 'put,price,late,all,2'],
+      [13.5, 'get,price,quorum'],
     ),
     chapters: [
       {
@@ -116,25 +117,24 @@ export const STORIES = [
       },
       {
         until: 2.8,
-        text: 'The clock of n3 jumps: it is an hour fast now. n3 is cut off, so it cannot find that out.',
+        text: 'The clock of n3 jumps: it is an hour fast now. n3 is cut off, so it cannot ask the others.',
       },
       {
         until: 4.5,
-        text: 'You write “early” through n3. It gets a time stamp that is an hour ahead.',
+        text: 'You write “alone” through n3. It remembers the clocks of the others and trusts them more than its own, so the stamp is right.',
       },
       {
-        until: 8,
-        text: 'The network is back. You write “late” through n2, whose clock is right. A store that trusts clocks would keep “early”: its stamp is newer.',
+        until: 9.3,
+        text: 'The network is back, but now all clocks are an hour fast, and no node can notice. You write “early”. Its stamp is an hour ahead.',
       },
       {
-        until: 9.5,
+        until: 13,
+        text: 'The clocks are right again. You write “late”. A store that trusts clocks would keep “early”: its stamp is newer.',
+      },
+      {
+        until: 15,
         text: 'You read “late”. dkv gave it a stamp after that of “early”: the later write wins, whatever the clocks do.',
       },
-      {
-        until: 11,
-        text: 'n3 has compared its clock with the others. It trusts them more than itself, and uses their time for new stamps.',
-      },
-      { until: 15, text: 'The clock is right again, and n3 works as before.' },
     ],
   },
 ];
