@@ -33,7 +33,8 @@ def test_a_truncated_log_is_noticed(tmp_path):
     """The last megabyte of confirmed records is cut off after a kill."""
     with dkv.Cluster(3, directory=tmp_path) as cluster, cluster.client(write="quorum") as client:
         client.put_many({f"key {i}": bytes(1000) for i in range(500)})
-        client.verify(timeout=30)
+        assert client.verify(timeout=30).converged
+        time.sleep(2)  # by now the others know how far n2 has come
         cluster.kill("n2")
         segment = max((tmp_path / "n2").glob("*.seg"), key=lambda path: path.name)
         with segment.open("r+b") as file:
