@@ -38,6 +38,7 @@ STEPS = {
     3: "the new nodes serve the keys, and the former ones still get all writes",
     4: "the former nodes stop",
 }
+FIRST_PAUSE_S = 0.005
 POLL_S = 0.05
 POLL_MAX_S = 1.0
 RECORD_MIN = 4096
@@ -405,7 +406,7 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
     def ask(node: str) -> None:
         client._native.change(node, epoch, ring.replication, fields, lost, timeout_ms)
 
-    deadline, pause = 0.0, POLL_S
+    deadline, pause = 0.0, FIRST_PAUSE_S
     while True:
         try:
             _ask_any(client, ask, "the change begins", lost)

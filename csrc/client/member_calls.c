@@ -111,15 +111,15 @@ static void ask_those(dkv_client *client, const char *method, int64_t deadline_n
     free(asks);
 }
 
-/* Makes gRPC reconnect at once to the members that could not be reached. False if there are
- * none. */
+/* Makes gRPC reconnect at once to the members that could not be reached with it. False if there
+ * are none: dkv's own protocol connects again for each call. */
 static bool reconnect(const dkv_client *client, const dkv_member_call *questions, size_t n) {
     bool any = false;
     for (size_t i = 0; i < n; i++) {
         if (questions[i].err != DKV_ERR_UNAVAILABLE) continue;
         int member = dkv_cluster_map_find(dkv_client_view(client)->map, questions[i].node);
         target *t = member < 0 ? NULL : dkv_client_view(client)->targets[member];
-        if (!t) continue;
+        if (!t || !t->endpoint.uses_grpc) continue;
         dkv_endpoint_retry_now(&t->endpoint);
         any = true;
     }

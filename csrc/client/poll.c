@@ -73,7 +73,7 @@ static void wake_now(dkv_client *client) {
 
 static void poll_once(dkv_client *client, int64_t until_ns) {
     client->poll_until_ns = min_i64(until_ns, dkv_client_due(client));
-    bool awaits_one_read = client->attempts.len == 1 && client->only_reads;
+    bool awaits_one_read = client->attempts.len == 1 && client->began_lone_get;
     dkv_transport_poll(&client->transport, client->poll_until_ns, awaits_one_read);
     client->polled_ns = dkv_monotonic_ns();
     client->poll_until_ns = 0; /* awake: other threads need not wake it */

@@ -241,7 +241,7 @@ int dkv_client_target_enqueue(target *t, attempt *a, int64_t now_ns) {
         snprintf(t->why, sizeof t->why, "%s", dkv_err_sentence(err));
         return err;
     }
-    client->only_reads = client->attempts.len == 1 && a->flight->op->request.op == DKV_OP_GET;
+    client->began_lone_get = client->attempts.len == 1 && a->flight->op->request.op == DKV_OP_GET;
     a->target = t;
     a->sent = false;
     a->since_ns = now_ns;

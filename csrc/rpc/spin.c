@@ -10,7 +10,9 @@
 static int look(dkv_spin *spin, int epoll, struct epoll_event *events, int most) {
     int64_t until_ns = dkv_monotonic_ns() + DKV_SPIN_NS;
     int n = epoll_wait(epoll, events, most, 0);
-    if (n) return n; /* this is no hit: the other side may have run on the same core */
+    /* An event that is there at once leaves the pause as it is: its sender may use the same core.
+     */
+    if (n) return n;
     do {
         sched_yield(); /* threads that need the core get it, which usually causes a miss */
         n = epoll_wait(epoll, events, most, 0);
