@@ -11,6 +11,7 @@
 #include "host/plain.h"
 
 #define COMPLETIONS_MAX 16u /* gRPC completions in one round: their answers wait for its end */
+#define WAIT_MS 1000u       /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
 #define STOP_MS 2000u       /* how long a stop waits for requests in flight */
 #define STOP_JOBS_MS 3000u  /* ... and then for disk jobs */
 
@@ -41,7 +42,9 @@ static int64_t min(int64_t a, int64_t b) {
 static bool run_until(dkv_host *host, bool (*done)(const dkv_host *), int64_t until_ns) {
     bool more = true;
     while (!host->failure && !done(host) && host->now_ns < until_ns) {
-        more = run_round(host, more ? 0 : min(until_ns, dkv_node_next_timer(host->node)));
+        int64_t next_ns =
+            min(dkv_node_next_timer(host->node), host->now_ns + dkv_ns_of_ms(WAIT_MS));
+        more = run_round(host, more ? 0 : min(until_ns, next_ns));
     }
     return !host->failure && done(host);
 }
@@ -107,6 +110,7 @@ static void start_plain(dkv_host *host) {
 int dkv_host_run(dkv_host *host) {
     dkv_lock_take(&host->lock);
     dkv_host_refresh_clock(host);
+    host->was_stopped = false; /* opening the store may have taken long */
     start_plain(host);
     run_until(host, is_stop_requested, INT64_MAX);
     if (!host->failure) shut_down(host);

@@ -268,7 +268,8 @@ struct dkv_host {
 
     dkv_activity activity;
 
-    bool is_behind; /* more completions of gRPC are probably waiting */
+    bool was_stopped; /* for the next event, see dkv_event */
+    bool is_behind;   /* more completions of gRPC are probably waiting */
     atomic_bool stop_requested;
     bool stopping; /* refuses new requests */
     bool closing;  /* opens no more links */

@@ -15,7 +15,9 @@ static int64_t ns_of(clockid_t clock) {
 }
 
 void dkv_host_refresh_clock(dkv_host *host) {
+    int64_t before_ns = host->now_ns;
     host->now_ns = ns_of(CLOCK_MONOTONIC);
+    host->was_stopped |= host->now_ns - before_ns >= dkv_ns_of_ms(DKV_STOPPED_MS);
     host->wall_ms = (uint64_t)ns_of(CLOCK_REALTIME) / 1000000;
 }
 
@@ -23,6 +25,8 @@ void dkv_host_step(dkv_host *host, dkv_event event) {
     if (host->halted || host->failure) return;
     event.now_ns = host->now_ns;
     event.wall_ms = host->wall_ms;
+    event.was_stopped = host->was_stopped;
+    host->was_stopped = false;
     dkv_node_step(host->node, &event, &host->effects);
 }
 

@@ -11,12 +11,13 @@
  *    (node/horizon.c), for which most of their clocks had reached that time.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
  *    keys from the later one. So keys may live too long, but none ends early.
- * 5. A single clock without a verdict is only a guess. It decides nothing about keys with an
- *    end, and gives no version to a write that fewer than a quorum of replicas confirm.
+ * 5. A single clock that never had a verdict is only a guess. It decides nothing about keys with an
+ *    end, and gives no versions.
  *
- * If this node's own clock differs from the result, the node works with the result instead. It does
- * so until its clock agrees again, also while it has no links. But it always tells its peers its
- * own clock, so that nodes cannot confirm each other's errors. */
+ * Whenever this node's own clock differs from the latest result, the node works with the result
+ * instead, also while it has no links. So a jump of its clock has no effect before the peers have
+ * confirmed it. But the node always tells its peers its own clock, so that nodes cannot confirm
+ * each other's errors. */
 #include <stdlib.h>
 
 #include "base/plant.h"
@@ -40,6 +41,16 @@ bool dkv_peers_is_outdated(const peer *p, const dkv_moment *at) {
 
 dkv_clock_verdict dkv_peers_verdict(const dkv_peers *peers, const dkv_moment *at) {
     return differ(dkv_peers_own_clock(at), peers->judged_ms) ? DKV_CLOCK_UNKNOWN : peers->verdict;
+}
+
+bool dkv_peers_has_verdict(const dkv_peers *peers, const dkv_moment *at) {
+    return dkv_peers_verdict(peers, at) != DKV_CLOCK_UNKNOWN;
+}
+
+/* Whether this node works with `correct_ms` instead of its own clock. */
+static bool is_corrected(const dkv_peers *peers, const dkv_moment *at) {
+    if (DKV_PLANTED(FOLLOW_JUMP) && !dkv_peers_has_verdict(peers, at)) return false;
+    return peers->has_compared && differ(dkv_peers_own_clock(at), peers->correct_ms);
 }
 
 /* ---- the time of the cluster ---- */
@@ -84,7 +95,7 @@ dkv_clocks dkv_peers_clocks(const dkv_peers *peers, const dkv_moment *at) {
         other = p;
     }
     if (n == 2 && differ(clocks[0], clocks[1])) return choose(peers, at, other);
-    int64_t median_ms = n == 1 && peers->is_corrected ? peers->correct_ms : clocks[(n - 1) / 2];
+    int64_t median_ms = n == 1 && is_corrected(peers, at) ? peers->correct_ms : clocks[(n - 1) / 2];
     return (dkv_clocks){n, median_ms, median_ms};
 }
 
@@ -107,8 +118,7 @@ static void set_off(dkv_peers *peers, const dkv_moment *at, bool clock_off) {
 static void log_undecided(const dkv_moment *at) {
     dkv_notice_log(at, DKV_LOG_WARN, "clocks_differ",
                    "this node's clock differs by more than 500 ms from that of the only other node "
-                   "that it knows, and it cannot tell which one is right: keys may live too long, "
-                   "and earlier writes at level one may replace new ones; "
+                   "that it knows, and it cannot tell which one is right: keys may live too long; "
                    "check that time synchronisation (NTP) is running on both machines");
 }
 
@@ -120,24 +130,28 @@ static void compare_clocks(dkv_peers *peers, const dkv_moment *at) {
     /* At first the other members may not have answered yet. */
     peers->n_undecided = is_undecided ? peers->n_undecided + 1 : 0;
     if (peers->n_undecided == 2) log_undecided(at);
-    peers->is_corrected = differ(own_ms, clocks.earliest_ms);
+    peers->has_compared = true;
     peers->correct_ms = clocks.earliest_ms;
     if (is_undecided) return;
-    peers->verdict = peers->is_corrected ? DKV_CLOCK_WRONG : DKV_CLOCK_RIGHT;
+    bool is_wrong = differ(own_ms, clocks.earliest_ms);
+    peers->verdict = is_wrong ? DKV_CLOCK_WRONG : DKV_CLOCK_RIGHT;
     peers->judged_ms = own_ms;
-    set_off(peers, at, peers->is_corrected);
+    set_off(peers, at, is_wrong);
 }
 
 void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at) {
-    if (!peers->is_corrected || differ(dkv_peers_own_clock(at), peers->correct_ms)) return;
-    peers->is_corrected = false;
-    set_off(peers, at, false);
+    if (peers->clock_off && !is_corrected(peers, at)) set_off(peers, at, false);
+}
+
+void dkv_peers_forget_time(dkv_peers *peers, const dkv_moment *at) {
+    if (!is_corrected(peers, at)) peers->has_compared = false;
 }
 
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
                             uint64_t wall_ms, dkv_clock_verdict verdict, int64_t asked_ns) {
     peer *p = &peers->all[index];
     int64_t round_trip_ms = (at->now_ns - asked_ns) / 1000000;
+    if (asked_ns >= peers->woken_ns) peers->woken_ns = 0;
     p->sampled_ns = at->now_ns;
     p->own_clock_ms = dkv_peers_own_clock(at);
     if (round_trip_ms > DKV_DRIFT_MAX_MS / 2) return;
@@ -153,7 +167,7 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
 dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at) {
     dkv_moment own = {at->now_ns, dkv_moment_machine_ms(at), at->effects, 0};
     if (own.wall_ms > TIME_MAX_MS) own.wall_ms = TIME_MAX_MS;
-    if (!peers->is_corrected || DKV_PLANTED(KEEP_WRONG_CLOCK)) return own;
+    if (!is_corrected(peers, &own) || DKV_PLANTED(KEEP_WRONG_CLOCK)) return own;
     int64_t by_ms = peers->correct_ms - dkv_peers_own_clock(&own);
     return (dkv_moment){at->now_ns, own.wall_ms + (uint64_t)by_ms, at->effects, by_ms};
 }

@@ -90,9 +90,10 @@ struct dkv_peers {
     dkv_clock_verdict verdict; /* on our wall clock ... */
     int64_t judged_ms;         /* ... when dkv_peers_own_clock was this */
     uint64_t n_undecided;      /* comparisons in a row that ended with rule 4 of clocks.c */
-    bool is_corrected;         /* this node works with another time ... */
+    bool has_compared;         /* this node knows a time of the cluster ... */
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
-    bool clock_off;            /* our wall clock is known to be wrong */
+    int64_t woken_ns;    /* when this node went on after a stop; 0: a peer has answered since */
+    bool clock_off;      /* our wall clock is known to be wrong */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };
 
@@ -264,6 +265,10 @@ typedef struct dkv_clocks {
 } dkv_clocks;
 
 dkv_clocks dkv_peers_clocks(const dkv_peers *peers, const dkv_moment *at);
+
+/* This node is the only member now, so nobody could confirm a jump of its clock. From now on it
+ * follows its clock, unless that is known to be wrong. */
+void dkv_peers_forget_time(dkv_peers *peers, const dkv_moment *at);
 
 /* Notices that our wall clock was set right. */
 void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at);

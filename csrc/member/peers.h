@@ -121,6 +121,10 @@ uint64_t dkv_peers_run(const dkv_peers *peers, uint16_t peer);
  * cluster, which is known (clocks.c). */
 bool dkv_peers_clock_off(const dkv_peers *peers);
 
+/* True if other clocks have shown whether this node's wall clock is right, and it has not jumped
+ * since then. */
+bool dkv_peers_has_verdict(const dkv_peers *peers, const dkv_moment *at);
+
 /* The same moment, with the time of the cluster if this node's wall clock differs from it. */
 dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at);
 
@@ -129,13 +133,16 @@ dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at);
 typedef struct dkv_time {
     uint64_t earliest_ms; /* decides whether a key has ended */
     uint64_t latest_ms;   /* the time to live of a new key begins then */
-    uint64_t passed_ms;   /* this time has come, even if the others are guesses; 0: unknown */
     bool is_guess;        /* no other member can be reached, and none has confirmed this clock */
 } dkv_time;
 
 /* Returns false if links are being opened to members whose clocks are needed; then the time may
  * soon be known better. */
 bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out);
+
+/* True for up to `connect_ms` after dkv_peers_wake, until a peer has shown that it still counts
+ * this node as a member. */
+bool dkv_peers_is_waking(const dkv_peers *peers, const dkv_moment *at);
 
 /* For people who watch the cluster. */
 typedef struct dkv_peer_activity {
@@ -161,6 +168,9 @@ int dkv_peers_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
 
 /* Everything that the trust module had recorded up to `changes` is durable now. */
 void dkv_peers_durable(dkv_peers *peers, const dkv_moment *at, uint64_t changes);
+
+/* The process was stopped for so long that the cluster may have gone on without it. Asks peers. */
+void dkv_peers_wake(dkv_peers *peers, const dkv_moment *at);
 
 /* Fires due timers. Cheap if none is due. `is_behind`: events that this node has received wait to
  * be handled. */

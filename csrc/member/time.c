@@ -33,8 +33,8 @@ static bool ask_again(dkv_peers *peers, const dkv_moment *at) {
 
 /* Whether this node, which knows only its own clock, has to wait for another one. It does not if it
  * is the only member, or if its links are too slow for comparing clocks. */
-static bool is_unconfirmed(const dkv_peers *peers, const dkv_moment *at) {
-    if (dkv_peers_verdict(peers, at) != DKV_CLOCK_UNKNOWN || peers->is_corrected) return false;
+static bool is_unconfirmed(const dkv_peers *peers) {
+    if (peers->verdict != DKV_CLOCK_UNKNOWN) return false;
     bool has_others = false;
     DKV_EACH_MEMBER(m, peers->options.map) {
         if (m == peers->options.self || dkv_peers_is_gone(peers, m)) continue;
@@ -51,11 +51,6 @@ bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out) {
         is_coming = ask_others(peers, at, CLOCKS_MIN - clocks.n);
     out->earliest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.earliest_ms);
     out->latest_ms = (uint64_t)(at->now_ns / 1000000 + clocks.latest_ms);
-    out->is_guess = clocks.n == 1 && is_unconfirmed(peers, at);
-    out->passed_ms = out->earliest_ms;
-    if (out->is_guess) {
-        bool has_compared = peers->verdict != DKV_CLOCK_UNKNOWN; /* before its clock has jumped */
-        out->passed_ms = has_compared ? (uint64_t)(at->now_ns / 1000000 + peers->correct_ms) : 0;
-    }
+    out->is_guess = clocks.n == 1 && is_unconfirmed(peers);
     return clocks.n >= CLOCKS_MIN || !is_coming;
 }

@@ -91,9 +91,11 @@ static bool is_declared_lost(const dkv_node *node, const dkv_cluster_map *map) {
 static void leave(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *map) {
     if (node->has_left) return;
     node->has_left = true;
+    bool is_lost = is_declared_lost(node, map);
+    if (is_lost) dkv_replica_give_up(node->replica);
     at->effects->fatal(
         at->effects->user, DKV_OK,
-        is_declared_lost(node, map)
+        is_lost
             ? "this node was declared lost, and the cluster goes on without it: what only this "
               "node had is still in its data directory; to use the machine again, start it with an "
               "empty directory and --join"

@@ -21,6 +21,9 @@
 
 typedef struct dkv_node dkv_node;
 
+/* Shorter than `silence_ms`, after which an operator can give up a node. */
+#define DKV_STOPPED_MS 1250u
+
 typedef enum dkv_event_kind {
     /* Time has passed, or a batch of other events has ended: fires due timers and hands out disk
      * jobs. The host sends a TICK after each batch, and at the latest at dkv_node_next_timer. */
@@ -53,6 +56,7 @@ typedef struct dkv_event {
     dkv_event_kind kind;
     int64_t now_ns;   /* monotonic */
     uint64_t wall_ms; /* since 1970; may jump */
+    bool was_stopped; /* the process has not run for DKV_STOPPED_MS before this event */
     union {
         struct {
             uint64_t handle;            /* chosen by the host to identify the request */

@@ -17,6 +17,7 @@
 #define DKV_REPLICA_INTERNAL_H
 
 #include "base/map.h"
+#include "base/plant.h"
 #include "base/rand.h"
 #include "base/text.h"
 #include "base/timers.h"
@@ -45,6 +46,7 @@ struct dkv_replica {
     size_t kept_bytes;      /* values that reads and updates keep, see dkv_replica_keep */
     uint32_t lingering;     /* answered writes that still wait for some replicas */
     bool ready;
+    bool is_given_up; /* see dkv_replica_give_up */
     dkv_lender lender;
     dkv_origins relayed; /* unknown to the own store, see can_relay in write.c */
     dkv_hlc renewed;     /* time of the last version by dkv_horizon_renew */
@@ -221,7 +223,7 @@ typedef struct read_request {
     dkv_kind kind;
     uint64_t expires_ms; /* of this record, once its value is known */
     bool has_expired;    /* this record has expired, so it counts as a deletion */
-    bool awaits_clocks;  /* the timer is set to decide that, when more clocks are known */
+    bool waits;          /* the timer is set to conclude again, when more peers have answered */
     uint32_t len_bytes;  /* size of the whole record in the log */
     dkv_buf value;
     uint16_t repaired; /* mask of places: replicas to which this read has sent a record */
@@ -323,6 +325,17 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 #define TIME_IS_UNKNOWN                                                                       \
     "the key has an end, and this node cannot be sure what time it is before it has reached " \
     "another node"
+
+/* Until when a request waits for a node that is starting, or for the clocks of other nodes. */
+static inline int64_t dkv_replica_patient_until(const dkv_replica *replica, int64_t begun_ns) {
+    return begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
+}
+
+/* Whether the cluster may have gone on without this node, and deleted keys that it still has. */
+static inline bool dkv_replica_may_be_lost(const dkv_replica *replica, const dkv_moment *at) {
+    if (DKV_PLANTED(READ_WHEN_WOKEN)) return false;
+    return replica->is_given_up || dkv_peers_is_waking(replica->options.peers, at);
+}
 
 typedef enum life {
     LIVES,

@@ -110,7 +110,7 @@ static bool may_be_incomplete(const dkv_replica *replica, const listing *l) {
 static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     if (!l->err && may_be_incomplete(replica, l)) l->err = DKV_ERR_UNAVAILABLE;
     dkv_time now = {0};
-    int64_t until_ns = l->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
+    int64_t until_ns = dkv_replica_patient_until(replica, l->begun_ns);
     if (!l->err && l->has_ends && !dkv_replica_time(replica, at, until_ns, &now)) {
         int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
         l->err = dkv_timers_set(&replica->timers, &l->timed.timer, next_ns);

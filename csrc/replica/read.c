@@ -19,6 +19,9 @@
  * A value that has expired (expiry.c) counts as a deletion: at level ONE, another replica may have
  * a newer record. But QUORUM and ALL write the record back as it is.
  *
+ * A node that was stopped for a while may have been declared lost meanwhile. Its reads wait until a
+ * peer has answered (dkv_peers_is_waking), and fail if it was.
+ *
  * A replica that is not in sync may supply a record. But its answer neither counts towards QUORUM
  * or ALL nor proves absence, because the replica may have lost a newer record. */
 #include "base/err.h"
@@ -95,7 +98,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     uint16_t self = placement->self;
     dkv_record record;
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
-    if (!asks_one || placement->former) return false;
+    if (!asks_one || placement->former || dkv_replica_may_be_lost(replica, at)) return false;
     if (!comes_first(placement, hash.token, asked->failover)) return false;
     if (!dkv_store_find(replica->options.store, asked->key, hash, &record)) return false;
     if (record.kind != DKV_KIND_VALUE) return false;
@@ -115,7 +118,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
 
 void dkv_read_begin(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     q->r.phase = dkv_read_asks_many(q) ? READ_COLLECTING : READ_SEARCHING;
-    q->asks_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
+    q->asks_until_ns = dkv_replica_patient_until(replica, at->now_ns);
     if (dkv_read_asks_many(q)) {
         if (q->r.own_place >= 0) ask(replica, at, q, (unsigned)q->r.own_place);
         ask_all(replica, at, q);
@@ -200,8 +203,8 @@ void dkv_read_timer(dkv_replica *replica, const dkv_moment *at, read_request *q)
         }
         return;
     }
-    if (q->awaits_clocks) {
-        q->awaits_clocks = false;
+    if (q->waits) {
+        q->waits = false;
         proceed(replica, at, q);
         return;
     }

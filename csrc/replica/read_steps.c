@@ -100,6 +100,25 @@ static life life_of(dkv_replica *replica, const dkv_moment *at, const read_reque
     return dkv_replica_life(replica, at, until_ns, q->expires_ms);
 }
 
+static void conclude_later(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    q->waits = true;
+    dkv_replica_set_timer(replica, &q->r, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
+}
+
+/* Returns false if the read has to wait until this node knows that it is a member, or has failed.
+ */
+static bool check_membership(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    if (!dkv_replica_may_be_lost(replica, at)) return true;
+    if (replica->is_given_up) {
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
+                      "this node was declared lost and is stopping: ask another one");
+        return false;
+    }
+    if (at->now_ns >= q->r.deadline_ns) return true;
+    conclude_later(replica, at, q);
+    return false;
+}
+
 /* Finds out whether the value has expired. Returns false if the read has to wait for that, or has
  * failed. */
 static bool decide_life(dkv_replica *replica, const dkv_moment *at, read_request *q) {
@@ -110,14 +129,13 @@ static bool decide_life(dkv_replica *replica, const dkv_moment *at, read_request
         return false;
     }
     q->has_expired = found == EXPIRED;
-    q->awaits_clocks = found == UNDECIDED;
-    int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
-    if (q->awaits_clocks) dkv_replica_set_timer(replica, &q->r, next_ns);
-    return !q->awaits_clocks;
+    q->waits = false;
+    if (found == UNDECIDED) conclude_later(replica, at, q);
+    return !q->waits;
 }
 
 void dkv_read_conclude(dkv_replica *replica, const dkv_moment *at, read_request *q, int err) {
-    if (!decide_life(replica, at, q)) return;
+    if (!check_membership(replica, at, q) || !decide_life(replica, at, q)) return;
     if (dkv_read_has_found_value(q)) {
         reply_value(replica, at, q, dkv_buf_slice(&q->value));
     } else if (q->damaged && !dkv_read_has_found(q)) {
@@ -220,7 +238,7 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     if (newer > 0 && !dkv_read_asks_many(q) && q->kind == DKV_KIND_VALUE && !doubts) {
         life found = life_of(replica, at, q);
         q->has_expired = found == EXPIRED;
-        if (found == LIVES) {
+        if (found == LIVES && !dkv_replica_may_be_lost(replica, at)) {
             q->r.progress[i] = HAS;
             reply_value(replica, at, q, answer->record.value); /* the common case needs no copy */
             return true;

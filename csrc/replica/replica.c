@@ -333,6 +333,10 @@ bool dkv_replica_is_drained(const dkv_replica *replica) {
     return are_current(replica, replica->requests) && are_current(replica, replica->rounds);
 }
 
+void dkv_replica_give_up(dkv_replica *replica) {
+    replica->is_given_up = true;
+}
+
 void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at) {
     dkv_heal_stop(replica->heal);
     for (request *r = replica->requests, *next; r; r = next) {

@@ -195,12 +195,36 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
     return err;
 }
 
+/* Issues a time although this node's clock has no verdict. The newest record of the store shows a
+ * time that has certainly come:
+ *
+ * - While the time is a guess, versions go on from there, so none comes from a fast clock. This
+ *   loses nothing, because only keys without other replicas are written then.
+ * - Of two clocks, one that has not reached that time is slow. Its versions could be replaced by
+ *   earlier writes that only a third node has, so the other clock counts. Whether keys have ended
+ *   is not decided like this: a record from a wrong clock must not end other keys early. */
+static dkv_hlc issue_in_doubt(dkv_replica *replica, const dkv_moment *at, dkv_hlc after) {
+    dkv_time now;
+    dkv_peers_time(replica->options.peers, at, &now);
+    dkv_hlc newest = dkv_store_newest(replica->options.store);
+    uint64_t wall_ms = at->wall_ms;
+    if (now.is_guess && !DKV_PLANTED(WRITE_BY_OWN_CLOCK)) {
+        uint64_t known_ms = dkv_hlc_ms(newest > after ? newest : after);
+        if (known_ms < wall_ms) wall_ms = known_ms;
+    } else if (dkv_hlc_is_ahead(newest, now.earliest_ms) && !DKV_PLANTED(WRITE_BY_SLOW_CLOCK)) {
+        if (after < dkv_hlc_of_ms(now.latest_ms)) after = dkv_hlc_of_ms(now.latest_ms);
+    }
+    return dkv_clock_issue(&replica->clock, wall_ms, after);
+}
+
 dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after) {
     if (after < replica->options.trust->closed) after = replica->options.trust->closed;
     /* This node may have promised earlier versions before it was started with a slow clock. */
     if (replica->promises && after < replica->promises->before[0]) {
         after = replica->promises->before[0];
     }
+    if (!dkv_peers_has_verdict(replica->options.peers, at))
+        return issue_in_doubt(replica, at, after);
     return dkv_clock_issue(&replica->clock, at->wall_ms, after);
 }
 

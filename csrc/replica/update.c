@@ -30,9 +30,11 @@
  * d. While the key moves, a round needs majorities of both lists of replicas. Replicas that reads
  *    do not ask yet need not be in sync: the others have everything.
  * e. Updates that change nothing, like a get or one whose condition does not hold, also need a
- *    majority that has voted for the record on which they depend. Usually it has. Otherwise the
- *    round sends the same record again with its own ballot. So the version of a key can change
- *    although its value does not. This is rare, and then a write with DKV_IF_VERSION fails.
+ *    majority that has voted for the record on which they depend. The round waits for the other
+ *    replicas if the first answers do not show such a majority. If there is none, or a replica
+ *    stays silent, the round sends the same record again with its own ballot. So after a failure
+ *    the version of a key can change although its value does not, and then a write with
+ *    DKV_IF_VERSION fails.
  *
  * All updates of a key meet at one coordinator if possible (`meet` in write.c), and those that wait
  * there share the next round. Only the last change in a round has the ballot as its version. The
@@ -73,7 +75,8 @@ typedef struct dkv_round {
     dkv_proposer proposer;         /* `accepted`: the version of the newest record of all answers */
     int64_t asked_ns;              /* when the replicas were last asked for promises */
     unsigned tries;
-    bool fetches_all;                /* asks all replicas for the value, not only this node's */
+    bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
+    bool fetches_all;  /* asks all replicas for the value, not only this node's */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
     uint16_t votes; /* mask of places: the replica has voted for the newest record, or has none */
     dkv_kind kind;  /* of the newest record */
@@ -294,10 +297,9 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
 /* Tries again later. Refuses updates that have waited for too long because too few replicas can
  * vote. */
 static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool lacks_votes) {
-    int64_t patience_ns = dkv_ns_of_ms(replica->options.timing.connect_ms);
     for (write_request *w = round->first, *next; lacks_votes && w; w = next) {
         next = w->update->next;
-        if (at->now_ns < w->begun_ns + patience_ns) continue;
+        if (at->now_ns < dkv_replica_patient_until(replica, w->begun_ns)) continue;
         take_out(w);
         answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
                "too few replicas that are in sync can be reached; nothing was written");
@@ -378,7 +380,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
 
 /* Runs the updates as soon as it is known whether the newest record has expired. */
 static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
-    int64_t until_ns = round->first->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
+    int64_t until_ns = dkv_replica_patient_until(replica, round->first->begun_ns);
     life found = dkv_replica_life(replica, at, until_ns, round->expires_ms);
     if (found == UNDECIDED) {
         pause(replica, at, round, false);
@@ -561,11 +563,16 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
 
 static bool reaches_level(const dkv_round *round, const write_request *w, unsigned set);
 
-/* Whether enough replicas for each update have voted for the newest record, or have none. */
-static bool is_chosen(const dkv_round *round) {
+/* Whether enough replicas for each update have voted for the newest record, or have none. The
+ * replicas with a progress in `assumed` count as if they had. */
+static bool is_chosen(const dkv_round *round, unsigned assumed) {
     dkv_round voters = *round;
     for (unsigned i = 0; i < round->r.n; i++) {
-        if (!(round->votes >> i & 1)) voters.r.progress[i] = FAILED;
+        if (DKV_SET(round->r.progress[i]) & assumed) {
+            voters.r.progress[i] = HAS;
+        } else if (!(round->votes >> i & 1)) {
+            voters.r.progress[i] = FAILED;
+        }
     }
     bool is_enough = has_majority(&voters, DKV_SET(HAS));
     for (const write_request *w = round->first; is_enough && w; w = w->update->next) {
@@ -613,7 +620,8 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
     round_free(replica, round);
 }
 
-/* Runs all updates of the round on the newest record. */
+/* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
+ * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
     dkv_version newest = round->proposer.accepted;
     value_now now = {.value = dkv_buf_slice(&round->value), .version = newest};
@@ -631,11 +639,13 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
     }
-    if (now.changes || !is_chosen(round)) {
-        if (!now.changes && has_expired) now.is_present = true; /* keeps the record as it is */
+    if (now.changes) {
         write_record(replica, at, round, &now);
-    } else {
+    } else if (is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
+    } else if (round->is_impatient || !is_chosen(round, PENDING)) {
+        now.is_present |= has_expired; /* keeps the record as it is */
+        write_record(replica, at, round, &now);
     }
     dkv_buf_free(&now.joined);
 }
@@ -765,6 +775,7 @@ void dkv_round_stored(dkv_replica *replica, const dkv_moment *at, task *t, int e
 
 void dkv_round_timer(dkv_replica *replica, const dkv_moment *at, request *r) {
     if (r->phase != ROUND_WRITES) {
+        ((dkv_round *)r)->is_impatient |= r->phase == ROUND_ASKS;
         ask_all(replica, at, (dkv_round *)r);
         return;
     }

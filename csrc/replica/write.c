@@ -394,11 +394,6 @@ static dkv_record record_of(const write_request *w) {
     };
 }
 
-/* Until when the write waits for a node that is starting, or for the clocks of other nodes. */
-static int64_t ready_by_ns(const dkv_replica *replica, const write_request *w) {
-    return w->begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
-}
-
 /* Sets the end of the key, if the client has named only a time to live. Later versions of the write
  * keep this end. Returns false if the write has to wait for the clocks, or was refused. */
 static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w) {
@@ -406,7 +401,7 @@ static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w
     bool renews = DKV_PLANTED(RENEW_END) && w->resent && is_chosen(w) && w->expires_ms;
     if (renews) w->ttl_ms = w->expires_ms - dkv_hlc_ms(w->chosen.hlc);
     if (!w->ttl_ms || (w->expires_ms && !renews)) return true;
-    if (!dkv_replica_time(replica, at, ready_by_ns(replica, w), &now)) {
+    if (!dkv_replica_time(replica, at, dkv_replica_patient_until(replica, w->begun_ns), &now)) {
         wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
         return false;
     }
@@ -416,6 +411,28 @@ static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w
     }
     w->expires_ms = now.latest_ms + w->ttl_ms;
     return true;
+}
+
+/* A write that needs a version waits for other clocks while this node's own one has no verdict. A
+ * weak write may stay unknown to the other replicas for long, and a version from a fast clock would
+ * then replace their later writes. So a weak write is refused while the time is a guess; any other
+ * time has certainly come, and is good enough. Returns false if the write waits or was refused. */
+static bool check_clock(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    dkv_time now;
+    if (is_chosen(w) && !w->update) return true;
+    if (dkv_peers_has_verdict(replica->options.peers, at)) return true;
+    int64_t until_ns = dkv_replica_patient_until(replica, w->begun_ns);
+    bool is_final = dkv_replica_time(replica, at, until_ns, &now);
+    if (is_weak(w) ? !now.is_guess || DKV_PLANTED(WRITE_BY_OWN_CLOCK) : is_final) return true;
+    if (is_final) {
+        dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE,
+                         "this node cannot be sure what time it is before it has reached another "
+                         "node; nothing was written; start another node; if all others are gone "
+                         "for good, see `dkv recover`");
+    } else {
+        wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
+    }
+    return false;
 }
 
 static void apply_to_own_store(dkv_replica *replica, const dkv_moment *at, write_request *w) {
@@ -469,30 +486,6 @@ static bool renew_copy(dkv_replica *replica, write_request *w) {
     return true;
 }
 
-/* A weak write may stay unknown to the other replicas for long. With a version from a fast clock it
- * would then replace their later writes and deletions. So it needs the time of the cluster, and
- * `*issued` is set back to this time if necessary. Returns false if the write has to wait for the
- * clocks, or was refused. */
-static bool check_clock(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                        dkv_moment *issued) {
-    dkv_time now;
-    if (!is_weak(w) || DKV_PLANTED(WRITE_BY_OWN_CLOCK)) return true;
-    bool is_final = dkv_replica_time(replica, at, ready_by_ns(replica, w), &now);
-    if (now.passed_ms) {
-        if (at->wall_ms > now.passed_ms + DKV_DRIFT_MAX_MS) issued->wall_ms = now.passed_ms;
-        return true;
-    }
-    if (is_final) {
-        dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE,
-                         "this node cannot be sure what time it is before it has reached another "
-                         "node; nothing was written; start another node; if all others are gone "
-                         "for good, see `dkv recover`");
-    } else {
-        wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
-    }
-    return false;
-}
-
 /* Issues a version, and gives the record to all replicas that can take it. */
 static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (!renew_copy(replica, w)) {
@@ -530,11 +523,9 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
             "the write reached its coordinator too late: nothing was written, try again");
         return;
     }
-    dkv_moment issued = *at;
-    if (!takes && !check_clock(replica, at, w, &issued)) return;
     /* What a client has seen may come from a clock that is far ahead. It is only a hint. */
-    dkv_hlc after = dkv_hlc_bounded(w->last_seen.hlc, issued.wall_ms);
-    if (!takes && !issue_version(replica, &issued, w, stored, after)) {
+    dkv_hlc after = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms);
+    if (!takes && !issue_version(replica, at, w, stored, after)) {
         dkv_write_refuse(replica, at, w, DKV_ERR_CLOCK,
                          "the stored version of the key is the highest possible one");
         return;
@@ -719,17 +710,18 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     }
     unsigned connecting = dkv_replica_count(&w->r, DKV_SET(CONNECTING));
     bool is_able = dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED));
+    int64_t ready_by_ns = dkv_replica_patient_until(replica, w->begun_ns);
     if (connecting && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED) | DKV_SET(CONNECTING))) {
         wait_until(replica, at, w, w->r.deadline_ns);
     } else if (!is_able) {
         refuse_for_obstacles(replica, at, w);
-    } else if (!replica->ready && at->now_ns < ready_by_ns(replica, w)) {
-        wait_until(replica, at, w, ready_by_ns(replica, w));
+    } else if (!replica->ready && at->now_ns < ready_by_ns) {
+        wait_until(replica, at, w, ready_by_ns);
     } else if (!replica->ready) {
         dkv_write_refuse(
             replica, at, w, DKV_ERR_UNAVAILABLE,
             "this node is still starting: no other member has recognised its store yet");
-    } else if (!set_end(replica, at, w)) {
+    } else if (!set_end(replica, at, w) || !check_clock(replica, at, w)) {
         return;
     } else if (w->update) {
         let_majority_decide(replica, at, w);

@@ -297,6 +297,7 @@ void dkv_world_resume(dkv_world *world, uint16_t node) {
     dkv_sim_note(sn, DKV_TRACE_RESUME, sn->incarnation, "the process is resumed");
     sn->paused = false;
     sn->paused_ns += world->now - sn->paused_since;
+    sn->was_stopped |= world->now - sn->paused_since >= dkv_ns_of_ms(DKV_STOPPED_MS);
     sn->tick_at = INT64_MAX; /* its TICK may have been dropped during the pause */
     dkv_sim_wake(sn, world->now);
     /* Its timers are due at once, but what has arrived is handled one by one. */

@@ -105,6 +105,7 @@ typedef struct dkv_sim_node {
     size_t n_losses, losses_cap;
     int declare_err;                 /* result of the last dkv_world_declare_lost */
     char *declare_why;               /* where its sentence goes; NULL after the call */
+    bool was_stopped;                /* for the next event, see dkv_event */
     int64_t paused_since, paused_ns; /* the latter with the time of blocking syncs */
     uint32_t disk_max_us;            /* 0: the world's */
     uint64_t disk_bytes_per_s;       /* 0: no limit */

@@ -147,6 +147,8 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
                                  .fatal = on_fatal};
     event->now_ns = sn->world->now + sn->origin_ns;
     event->wall_ms = dkv_sim_wall_ms(sn);
+    event->was_stopped = sn->was_stopped;
+    sn->was_stopped = false;
     dkv_node_step(sn->node, event, &effects);
 }
 

@@ -209,8 +209,8 @@ static int make_room(dkv_index *index, const tree_path *path) {
 }
 
 int dkv_index_put(dkv_index *index, const dkv_index_entry *entry) {
-    dkv_row row = {.hash = entry->hash, .hlc = entry->version.hlc, .location = entry->location};
-    int err = dkv_origins_intern(&index->origins, entry->version.origin, &row.origin);
+    dkv_row row;
+    int err = dkv_row_of(index, entry, &row);
     if (err) return err;
     if (!index->root) {
         index->root = dkv_leaf_new(index);

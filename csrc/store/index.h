@@ -44,6 +44,7 @@ typedef struct dkv_index {
     void *root;      /* NULL: empty */
     unsigned height; /* number of inner levels above the leaves */
     dkv_index_sum total;
+    dkv_hlc newest;    /* of all entries so far, except those with DKV_HLC_FAR */
     size_t node_bytes; /* memory of all nodes */
     dkv_origins origins;
 } dkv_index;

@@ -35,8 +35,8 @@ int dkv_index_load_add(dkv_index_load *load, const dkv_index_entry *entry) {
         dkv_row last = dkv_leaf_row(leaf, leaf->len - 1);
         if (dkv_key_hash_cmp(last.hash, entry->hash) >= 0) return DKV_ERR_INVALID;
     }
-    dkv_row row = {.hash = entry->hash, .hlc = entry->version.hlc, .location = entry->location};
-    int err = dkv_origins_intern(&load->index->origins, entry->version.origin, &row.origin);
+    dkv_row row;
+    int err = dkv_row_of(load->index, entry, &row);
     if (err) return err;
     if (!leaf || leaf->len == LEAF_FILL) {
         err = add_leaf(load, entry->hash);

@@ -38,6 +38,14 @@ typedef struct dkv_row {
     uint32_t origin; /* its number in the table of origins */
 } dkv_row;
 
+/* The row for an entry that the index is about to get. Errors as for dkv_index_put. */
+static inline int dkv_row_of(dkv_index *index, const dkv_index_entry *entry, dkv_row *row) {
+    dkv_hlc hlc = entry->version.hlc;
+    if (hlc > index->newest && !(hlc & DKV_HLC_FAR)) index->newest = hlc;
+    *row = (dkv_row){.hash = entry->hash, .hlc = hlc, .location = entry->location};
+    return dkv_origins_intern(&index->origins, entry->version.origin, &row->origin);
+}
+
 /* NULL: out of memory. The nodes count in index->node_bytes. */
 dkv_leaf *dkv_leaf_new(dkv_index *index);
 dkv_inner *dkv_inner_new(dkv_index *index);

@@ -168,6 +168,10 @@ dkv_slice dkv_store_facts(const dkv_store *store) {
     return dkv_buf_slice(&store->meta.facts);
 }
 
+dkv_hlc dkv_store_newest(const dkv_store *store) {
+    return store->index.newest;
+}
+
 dkv_hlc dkv_store_promised(const dkv_store *store, bool is_far) {
     return store->meta.promised[is_far];
 }

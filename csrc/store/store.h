@@ -177,6 +177,10 @@ int dkv_store_set_promised(dkv_store *store, bool is_far, dkv_hlc upto, uint64_t
 
 /* ---- reading ---- */
 
+/* The latest time of the records that the store has had since it was opened, except those with
+ * DKV_HLC_FAR; 0: there was none. */
+dkv_hlc dkv_store_newest(const dkv_store *store);
+
 /* The index entry of a key. */
 typedef struct dkv_store_entry {
     dkv_version version;

@@ -63,6 +63,33 @@ static void dead_node_is_replaced(void) {
     dkv_world_del(world);
 }
 
+/* A node is replaced while it is paused, and then a key is deleted. A get that waits for the node
+ * must not find the old value. */
+static void a_lost_node_that_was_paused_answers_no_read(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup(4, 1, 3);
+    dkv_slice key = dkv_slice_of("key5");
+    CHECK(dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(key).token)[0] == 0);
+    CHECK(run_op(DKV_OP_PUT, 5, ++last_value, DKV_LEVEL_ALL)->err == DKV_OK);
+    written[5] = last_value;
+    dkv_world_pause(world, 0);
+    for (uint16_t i = 1; i < 4; i++) dkv_world_cut(world, i, 0); /* so the get arrives first */
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    replace_lost(0, 3);
+    CHECK(dkv_world_start(world, 3) == DKV_OK);
+    finish_change();
+    CHECK(run_op(DKV_OP_DELETE, 5, 0, DKV_LEVEL_ALL)->err == DKV_OK);
+    uint64_t number;
+    dkv_request get = {.op = DKV_OP_GET, .key = key};
+    CHECK(dkv_world_submit(world, 0, 0, &get, &number) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 10 * MS) == DKV_OK);
+    dkv_world_heal(world);
+    dkv_world_resume(world, 0);
+    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+    CHECK(dkv_world_op(world, number)->result.err == DKV_ERR_UNAVAILABLE);
+    dkv_world_del(world);
+}
+
 /* A join takes a long time, and a former replica starts again meanwhile, so that it wants to
  * compare all its shares. Still each record moves only once. */
 static void slow_join_moves_each_record_once(void) {
@@ -922,6 +949,7 @@ static const check_test tests[] = {
     CHECK_TEST(fewer_copies_wait_for_a_node_that_fills),
     CHECK_TEST(node_leaves),
     CHECK_TEST(dead_node_is_replaced),
+    CHECK_TEST(a_lost_node_that_was_paused_answers_no_read),
     CHECK_TEST(running_node_is_not_declared_lost),
     CHECK_TEST(idle_node_is_not_declared_lost),
     CHECK_TEST(replaced_node_hears_that_it_was_declared_lost),

@@ -263,6 +263,15 @@ static void a_node_that_is_alone_ends_no_key(void) {
     }
 }
 
+static dkv_version delete_at_quorum(int i) {
+    const answer *a = ask(
+        i,
+        &(dkv_request){.op = DKV_OP_DELETE, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of(KEY)});
+    ADVANCE_UNTIL(a->times);
+    CHECK(a->err == DKV_OK);
+    return a->version;
+}
+
 /* A node is alone, and its clock is ahead. It refuses a write if it has just been started, and
  * otherwise goes by the clocks that it has known. Either way a later deletion wins. */
 static void a_node_that_is_alone_outranks_no_later_write(void) {
@@ -282,13 +291,73 @@ static void a_node_that_is_alone_outranks_no_later_write(void) {
         start(1);
         start(2);
         advance(2000);
-        dkv_request deletion = {
-            .op = DKV_OP_DELETE, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of(KEY)};
-        a = ask(1, &deletion);
-        ADVANCE_UNTIL(a->times);
-        CHECK(a->err == DKV_OK);
+        delete_at_quorum(1);
         start_with_clock(0, 0);
         CHECK(get(0, KEY, DKV_LEVEL_ALL)->err == DKV_ERR_NOT_FOUND);
+        teardown();
+    }
+}
+
+/* Only the third node has a write. The other two start with different clocks and delete the key.
+ * The deletion wins, and has a version from the right clock whichever one is wrong. */
+static void two_clocks_lose_against_no_earlier_write(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int via = 0; via < 2; via++) {
+        for (int sign = -1; sign <= 1; sign += 2) {
+            setup_replicas();
+            CHECK(put(0, KEY, "first", DKV_LEVEL_ALL)->err == DKV_OK);
+            kill(0);
+            kill(1);
+            advance(2000);
+            const answer *a = put(2, KEY, "alone", DKV_LEVEL_ONE);
+            ADVANCE_UNTIL(a->times);
+            CHECK(a->err == DKV_OK);
+            kill(2);
+            start_with_clock(0, sign * 3 * HOUR_MS);
+            start_with_clock(1, 0);
+            CHECK(dkv_hlc_ms(delete_at_quorum(via).hlc) <= wall_ms(1));
+            start_with_clock(2, 0);
+            CHECK(get(2, KEY, DKV_LEVEL_ALL)->err == DKV_ERR_NOT_FOUND);
+            teardown();
+        }
+    }
+}
+
+/* With one copy of each key, a node that starts alone takes writes, but not by its fast clock. */
+static void an_only_replica_issues_no_version_by_a_guess(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    setup(2, 1);
+    int alone = place(KEY, 0);
+    const answer *first = put(alone, KEY, "first", DKV_LEVEL_ALL);
+    kill(!alone);
+    start_with_clock(alone, 3 * HOUR_MS);
+    const answer *a = put(alone, KEY, "second", DKV_LEVEL_ALL);
+    ADVANCE_UNTIL(a->times);
+    CHECK(first->err == DKV_OK && a->err == DKV_OK);
+    CHECK(dkv_version_cmp(a->version, first->version) > 0);
+    CHECK(dkv_hlc_ms(a->version.hlc) <= wall_ms(!alone));
+    teardown();
+}
+
+/* A clock jumps while its node hears nothing from the others, which do not count as down yet. Keys
+ * neither end nor come back, and versions and ends come from the time before the jump. */
+static void a_jump_counts_only_when_peers_confirm_it(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int sign = -1; sign <= 1; sign += 2) {
+        setup_replicas();
+        CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+        CHECK(put_ttl(0, "old", 1, DKV_LEVEL_ALL)->err == DKV_OK);
+        advance(5);
+        park_all_to(0, DKV_MSG_PONG, true);
+        nodes[0].skew_ms = sign * 3 * HOUR_MS;
+        const answer *lives = get_own(0, KEY), *ended = get_own(0, "old");
+        const answer *written = put_ttl(0, "new", TTL_MS, DKV_LEVEL_ONE);
+        advance(600);
+        CHECK(dkv_node_reach(nodes[0].node, 1) == DKV_REACH_UP);
+        CHECK(lives->times && lives->err == DKV_OK && ended->err == DKV_ERR_NOT_FOUND);
+        CHECK(written->outcome == DKV_OUTCOME_APPLIED);
+        CHECK(wall_ms(1) - dkv_hlc_ms(written->version.hlc) < 600);
+        CHECK(wall_ms(1) + TTL_MS - get_own(1, "new")->expires_ms < 600);
         teardown();
     }
 }
@@ -409,6 +478,9 @@ static const check_test tests[] = {
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
     CHECK_TEST(a_node_that_is_alone_ends_no_key),
     CHECK_TEST(a_node_that_is_alone_outranks_no_later_write),
+    CHECK_TEST(two_clocks_lose_against_no_earlier_write),
+    CHECK_TEST(an_only_replica_issues_no_version_by_a_guess),
+    CHECK_TEST(a_jump_counts_only_when_peers_confirm_it),
     CHECK_TEST(a_suspended_node_asks_again),
     CHECK_TEST(a_newer_record_is_found_behind_an_expired_one),
     CHECK_TEST(an_expired_record_is_repaired_as_it_is),

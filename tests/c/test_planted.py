@@ -21,6 +21,10 @@ import support
         ("TRUST_OWN_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
         ("TRUST_SLOW_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
         ("WRITE_BY_OWN_CLOCK", "test_expiry", "a_node_that_is_alone_outranks_no_later_write"),
+        ("WRITE_BY_OWN_CLOCK", "test_expiry", "an_only_replica_issues_no_version_by_a_guess"),
+        ("WRITE_BY_SLOW_CLOCK", "test_expiry", "two_clocks_lose_against_no_earlier_write"),
+        ("FOLLOW_JUMP", "test_expiry", "a_jump_counts_only_when_peers_confirm_it"),
+        ("READ_WHEN_WOKEN", "test_change", "a_lost_node_that_was_paused_answers_no_read"),
         ("END_BY_EARLIER", "test_expiry", "no_key_ends_early_by_one_of_two_clocks"),
         # In campaigns, a record may be unreadable for a minute in any case.
         ("RETURN_DAMAGED", "test_catalogs", "a_damaged_record_does_not_return"),

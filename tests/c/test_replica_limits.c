@@ -161,6 +161,7 @@ static bool is_clock_off(int i) {
 
 static bool writes_with_right_time(int i, const char *key) {
     const answer *a = put(i, key, "v", DKV_LEVEL_ALL);
+    ADVANCE_UNTIL(a->times);
     int64_t off_ms = (int64_t)(dkv_hlc_ms(a->version.hlc) - wall_ms(second));
     return a->outcome == DKV_OUTCOME_APPLIED && llabs(off_ms) <= DKV_DRIFT_MAX_MS;
 }

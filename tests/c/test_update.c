@@ -510,6 +510,27 @@ static void late_update_sees_confirmed_writes(void) {
     teardown();
 }
 
+/* The first replica that answers has missed the latest write. A condition that fails leaves the
+ * version alone, unless the replica that could show a majority for it stays silent. */
+static void failed_condition_keeps_the_version(void) {
+    for (int is_silent = 0; is_silent < 2; is_silent++) {
+        setup_replicas();
+        park_all_to(second, DKV_MSG_APPLY, true);
+        const answer *first = put_if_absent(owner, "a");
+        CHECK(is_applied(first));
+        park(third, owner, DKV_MSG_FETCH_REPLY, true);
+        const answer *refused = put_if_absent(owner, "b");
+        advance(20);
+        CHECK(refused->times == 0);
+        park_all_to(second, DKV_MSG_APPLY, false);
+        if (!is_silent) release_parked();
+        ADVANCE_UNTIL(refused->times);
+        CHECK(has_failed(refused, DKV_ERR_CONDITION));
+        CHECK((dkv_version_cmp(refused->version, first->version) != 0) == is_silent);
+        teardown();
+    }
+}
+
 /* After a restart, a store may have a tombstone instead of an expired value (store.h). If another
  * replica still has the value, the key is absent all the same. */
 static void tombstone_of_an_expired_value_counts(void) {
@@ -576,6 +597,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_wrong_clock_prevents_no_updates),
     CHECK_TEST(clock_that_was_ahead_prevents_no_updates),
     CHECK_TEST(late_update_sees_confirmed_writes),
+    CHECK_TEST(failed_condition_keeps_the_version),
     CHECK_TEST(tombstone_of_an_expired_value_counts),
     CHECK_TEST(slow_write_is_not_sent_again),
     CHECK_TEST(write_that_was_given_up_does_not_join),

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -116,6 +117,22 @@ def test_a_dead_node_is_replaced(cluster: dkv.Cluster) -> None:
     with load(cluster):
         pass  # every write reaches three nodes again
     check_everything(cluster)
+
+
+def test_a_node_that_was_removed_while_paused_serves_no_old_value(cluster: dkv.Cluster) -> None:
+    """A client of the Redis protocol knows no other node, and keeps its connection."""
+    host, port = cluster.plain_address("n2").rsplit(":", 1)
+    redis = socket.create_connection((host, int(port)), PATIENCE_S)
+    with redis, cluster.client(timeout=2) as client:
+        client.put("secret", "old")
+        redis.sendall(b"GET secret\r\n")
+        assert b"old" in redis.recv(1000)
+        cluster.pause("n2")
+        client.plan(remove="n2", replication=2).apply()
+        client.delete("secret")
+        redis.sendall(b"GET secret\r\n")
+        cluster.resume("n2")
+        assert b"declared lost" in redis.recv(1000)
 
 
 def test_a_cluster_that_has_changed_survives_a_restart(cluster: dkv.Cluster) -> None:

@@ -75,7 +75,7 @@ PLANTS = {
     "READ_TOO_EARLY": Plant(
         {"FALSE_NOT_FOUND", "READ_ORDER"}, 20, ("--fault", "change", "--fault", "kill"), first=400
     ),
-    "FORGET_TOO_EARLY": Plant({"UNAVAILABLE"}, 20, ("--fault", "change"), first=370),
+    "FORGET_TOO_EARLY": Plant({"UNAVAILABLE"}, 20, ("--fault", "change"), first=405),
     "JOIN_TOO_EARLY": Plant(
         {"JOINS_EARLY"}, 10, ("--fault", "change", "--fault", "one_way"), first=1200
     ),
@@ -95,7 +95,10 @@ PLANTS = {
     ),
     "RUN_AGAIN": Plant({"NOT_LINEAR"}, 10, first=190),
     "BREAK_PROMISE": Plant(
-        {"NOT_LINEAR"}, 10, ("--fault", "slow_link", "--fault", "skew"), first=1221
+        {"NOT_LINEAR"},
+        10,
+        tuple(f"--fault={name}" for name in ("slow_disk", "slow_cpu", "slow_link", "datagram")),
+        first=41,
     ),
 }
 
