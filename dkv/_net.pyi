@@ -62,6 +62,7 @@ class Client:
         list[_Member],
         list[_Member],
         tuple[int, list[_Member]],
+        list[str],
         int,
     ]: ...
     def epoch(self) -> int: ...

@@ -138,6 +138,9 @@ class ClusterMap:
     after: tuple[Sequence[Member], int] | None = None
     """The members and the number of copies after the running change."""
 
+    lost: tuple[str, ...] = ()
+    """The nodes that the running change has declared lost."""
+
     @functools.cached_property
     def target(self) -> Ring:
         """The ring after the running change. Most clients never need it."""
@@ -589,7 +592,7 @@ class Client(Closing, _display.Tabular):
 
     def _map(self) -> ClusterMap:
         if self._known is None or self._known.epoch < self._native.epoch():
-            _, epoch, replication, members, step, adds, removes, after, _ = self._native.map()
+            _, epoch, replication, members, step, adds, removes, after, lost, _ = self._native.map()
             ring = Ring([Member(*fields) for fields in members], replication)
             self._known = ClusterMap(
                 epoch,
@@ -598,6 +601,7 @@ class Client(Closing, _display.Tabular):
                 tuple(Member(*fields) for fields in adds),
                 tuple(Member(*fields) for fields in removes),
                 ([Member(*fields) for fields in after[1]], after[0]) if step else None,
+                tuple(lost),
             )
         return self._known
 
@@ -832,14 +836,20 @@ class Client(Closing, _display.Tabular):
         return make_recovery(*self._latest(self._ms(None)))
 
     def _latest(self, timeout_ms: int) -> tuple[ClusterMap, ClusterStatus]:
-        """The latest map that a node has, and the status of all nodes in it."""
+        """The latest map that a node has, and the status of all nodes in it; None if lost."""
+
+        def ask(known: ClusterMap) -> dict[str, NodeStatus | None]:
+            # A lost node that is silent would take the whole timeout.
+            others = tuple(node for node in known.nodes if node not in known.lost)
+            return dict.fromkeys(known.nodes) | self._status(others, timeout_ms)
+
         known = self._map()
-        status = self._status(known.nodes, timeout_ms)
+        status = ask(known)
         epochs = {one.epoch: node for node, one in status.items() if one}
         if epochs and max(epochs) > known.epoch:
             self._native.update(epochs[max(epochs)], timeout_ms)
             known = self._map()
-            status = self._status(known.nodes, timeout_ms)
+            status = ask(known)
         return known, ClusterStatus(status)
 
     # ---- closing ----

@@ -354,7 +354,8 @@ def _seconds(effect: WhatIf, bytes: float, answers: Sequence["NodeStatus"]) -> f
 def make_change(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) -> Change:
     """Describes a running change."""
     step = known.step or len(STEPS)
-    reasons = {node: _reason(known.epoch, step, answer) for node, answer in status.items()}
+    awaited = (node for node in status if node not in known.lost)
+    reasons = {node: _reason(known.epoch, step, status[node]) for node in awaited}
     return Change(
         step=step,
         adds=tuple(member.id for member in known.adds),
@@ -405,6 +406,8 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
 
     def ask(node: str) -> None:
         client._native.change(node, epoch, ring.replication, fields, lost, timeout_ms)
+        with contextlib.suppress(Error):  # the client gets the new map later otherwise
+            client._native.update(node, timeout_ms)
 
     deadline, pause = 0.0, FIRST_PAUSE_S
     while True:

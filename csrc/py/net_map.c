@@ -26,24 +26,38 @@ static PyObject *members_new(const dkv_cluster_map *map, const dkv_cluster_map *
     return members;
 }
 
+/* The ids of the members that were declared lost. */
+static PyObject *lost_new(const dkv_cluster_map *map) {
+    PyObject *ids = PyList_New(0);
+    DKV_EACH_MEMBER(m, map) {
+        if (!ids || !map->members[m].lost) continue;
+        PyObject *id = PyUnicode_FromString(map->members[m].id);
+        if (!id || PyList_Append(ids, id)) Py_CLEAR(ids);
+        Py_XDECREF(id);
+    }
+    return ids;
+}
+
 /* The members and the N with which keys are read now; then the step of the change that is running,
- * with the members that come and go; then the N and the members after the change; then the cluster
- * id. */
+ * with the members that come and go; then the N and the members after the change; then the ids of
+ * lost members; then the cluster id. */
 static PyObject *map_new(const dkv_cluster_map *map) {
     const dkv_cluster_map *now = dkv_map_for_reads(map);
     PyObject *members = members_new(now, NULL);
     PyObject *come = members_new(map, map->former ? map->former : map);
     PyObject *go = members_new(map->former ? map->former : map, map);
     PyObject *wanted = members_new(map, NULL);
-    if (members && come && go && wanted) {
-        return Py_BuildValue("(sKiNiNN(iN)K)", map->cluster, (unsigned long long)map->epoch,
+    PyObject *lost = lost_new(map);
+    if (members && come && go && wanted && lost) {
+        return Py_BuildValue("(sKiNiNN(iN)NK)", map->cluster, (unsigned long long)map->epoch,
                              now->replication, members, (int)map->move, come, go, map->replication,
-                             wanted, (unsigned long long)map->cluster_id);
+                             wanted, lost, (unsigned long long)map->cluster_id);
     }
     Py_XDECREF(members);
     Py_XDECREF(come);
     Py_XDECREF(go);
     Py_XDECREF(wanted);
+    Py_XDECREF(lost);
     return NULL;
 }
 
