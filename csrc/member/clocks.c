@@ -151,7 +151,7 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
                             uint64_t wall_ms, dkv_clock_verdict verdict, int64_t asked_ns) {
     peer *p = &peers->all[index];
     int64_t round_trip_ms = (at->now_ns - asked_ns) / 1000000;
-    if (asked_ns >= peers->woken_ns) peers->woken_ns = 0;
+    if (asked_ns >= peers->resume.since_ns) peers->resume.asks = 0;
     p->sampled_ns = at->now_ns;
     p->own_clock_ms = dkv_peers_own_clock(at);
     if (round_trip_ms > DKV_DRIFT_MAX_MS / 2) return;

@@ -7,6 +7,7 @@
  * - opening.c: which links this node opens when
  * - handshake.c: HELLO and HELLO_REPLY
  * - links.c: the links that this node opens, and whether peers are UP or DOWN
+ * - resume.c: whether this node is still a member after a stop
  * - clocks.c: which clock is right
  * - due.c: how long peers have been silent, and when they need attention
  *
@@ -73,6 +74,13 @@ typedef struct inbound {
     uint64_t await_changes; /* HELLO_REPLY is sent when these are durable */
 } inbound;
 
+/* See resume.c. */
+typedef struct resumption {
+    unsigned asks;    /* so many members are asked; 0: this node is not resuming */
+    int64_t since_ns; /* only answers to later questions count */
+    int64_t due_ns;   /* of the next round */
+} resumption;
+
 struct dkv_peers {
     dkv_peers_options options;
     dkv_rand rand;
@@ -92,7 +100,7 @@ struct dkv_peers {
     uint64_t n_undecided;      /* comparisons in a row that ended with rule 4 of clocks.c */
     bool has_compared;         /* this node knows a time of the cluster ... */
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
-    int64_t woken_ns;    /* when this node went on after a stop; 0: a peer has answered since */
+    resumption resume;
     bool clock_off;      /* our wall clock is known to be wrong */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };
@@ -234,6 +242,11 @@ void dkv_peers_answer_hellos(dkv_peers *peers, const dkv_moment *at);
 
 /* Closes links on which no HELLO has arrived in time. Returns when to check again. */
 int64_t dkv_peers_expire_inbound(dkv_peers *peers, const dkv_moment *at);
+
+/* ---- resume.c ---- */
+
+/* Begins the next round if it is due, and sets the timer for the one after it. */
+void dkv_peers_go_on_resuming(dkv_peers *peers, const dkv_moment *at);
 
 /* ---- clocks.c ---- */
 

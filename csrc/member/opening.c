@@ -1,7 +1,8 @@
 /* Decides which links are opened, OPENING_MAX at a time. If a hundred processes on one machine all
  * connected to each other at once, most connections would take longer than the time limit. Needed
  * peers that were not tried yet come first, then needed peers that are DOWN, then members that a
- * new store must hear from, the nearest in the map first. */
+ * new store must hear from, the nearest in the map first. Only a node that is resuming opens a few
+ * more, because its reads wait for the first answer. */
 #include "member/internal.h"
 
 #define OPENING_MAX 2u
@@ -32,7 +33,8 @@ static unsigned open_some(dkv_peers *peers, const dkv_moment *at, need reason, u
                           uint32_t end, unsigned opening) {
     bool all = reason == NEED_VOUCHING; /* these peers are not needed otherwise */
     uint32_t i = all ? first : dkv_peers_next_active(peers, first, end);
-    while (i < end && opening < OPENING_MAX) {
+    unsigned most = peers->resume.asks > OPENING_MAX ? peers->resume.asks : OPENING_MAX;
+    while (i < end && opening < most) {
         uint16_t index = (uint16_t)i;
         const peer *p = &peers->all[index];
         if (need_of(peers, index) != reason) {

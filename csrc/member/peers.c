@@ -7,8 +7,6 @@
 #include "base/plant.h"
 #include "member/internal.h"
 
-#define WAKE_ASKS 2u /* members that a node asks after a stop, because one may be down */
-
 static size_t active_words(const dkv_cluster_map *map) {
     return map->n_numbers / 64u + 1;
 }
@@ -148,25 +146,7 @@ dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {
                                .clock_ahead_ms = p->sampled ? p->offset_ms : 0};
 }
 
-bool dkv_peers_is_waking(const dkv_peers *peers, const dkv_moment *at) {
-    return peers->woken_ns &&
-           at->now_ns < peers->woken_ns + dkv_ns_of_ms(peers->options.timing.connect_ms);
-}
-
 /* ---- events ---- */
-
-/* A peer that has removed this node has closed its links, and answers HELLO with the new map. */
-void dkv_peers_wake(dkv_peers *peers, const dkv_moment *at) {
-    uint32_t n = peers->options.map->n_numbers;
-    for (uint32_t i = 1, asked = 0; i < n && asked < WAKE_ASKS; i++) {
-        uint16_t index = (uint16_t)((peers->options.self + i) % n);
-        if (dkv_peers_is_gone(peers, index)) continue;
-        bool is_up = dkv_peers_want(peers, at, index) == DKV_REACH_UP;
-        if (is_up && !peers->all[index].pinged) dkv_peers_ping(peers, at, index);
-        peers->woken_ns = at->now_ns;
-        asked++;
-    }
-}
 
 void dkv_peers_link_opened(dkv_peers *peers, const dkv_moment *at, dkv_link link) {
     uint16_t index;

@@ -140,9 +140,9 @@ typedef struct dkv_time {
  * soon be known better. */
 bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out);
 
-/* True for up to `connect_ms` after dkv_peers_wake, until a peer has shown that it still counts
+/* True for up to `connect_ms` after dkv_peers_resume, until a peer has shown that it still counts
  * this node as a member. */
-bool dkv_peers_is_waking(const dkv_peers *peers, const dkv_moment *at);
+bool dkv_peers_is_resuming(const dkv_peers *peers);
 
 /* For people who watch the cluster. */
 typedef struct dkv_peer_activity {
@@ -170,7 +170,7 @@ int dkv_peers_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
 void dkv_peers_durable(dkv_peers *peers, const dkv_moment *at, uint64_t changes);
 
 /* The process was stopped for so long that the cluster may have gone on without it. Asks peers. */
-void dkv_peers_wake(dkv_peers *peers, const dkv_moment *at);
+void dkv_peers_resume(dkv_peers *peers, const dkv_moment *at);
 
 /* Fires due timers. Cheap if none is due. `is_behind`: events that this node has received wait to
  * be handled. */

@@ -467,7 +467,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         dkv_peers_correct(node->peers, &(dkv_moment){event->now_ns, event->wall_ms, effects, 0});
     if (node->failed) return;
     node->at = &at;
-    if (event->was_stopped) dkv_peers_wake(node->peers, &at);
+    if (event->was_stopped) dkv_peers_resume(node->peers, &at);
     switch (event->kind) {
     case DKV_EVENT_TICK: tick(node, &at, event->is_behind); break;
     case DKV_EVENT_REQUEST:

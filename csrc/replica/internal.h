@@ -331,10 +331,12 @@ static inline int64_t dkv_replica_patient_until(const dkv_replica *replica, int6
     return begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
 }
 
+#define IS_GIVEN_UP "this node was declared lost and is stopping: ask another one"
+
 /* Whether the cluster may have gone on without this node, and deleted keys that it still has. */
-static inline bool dkv_replica_may_be_lost(const dkv_replica *replica, const dkv_moment *at) {
+static inline bool dkv_replica_may_be_lost(const dkv_replica *replica) {
     if (DKV_PLANTED(READ_WHEN_WOKEN)) return false;
-    return replica->is_given_up || dkv_peers_is_waking(replica->options.peers, at);
+    return replica->is_given_up || dkv_peers_is_resuming(replica->options.peers);
 }
 
 typedef enum life {

@@ -111,12 +111,16 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     if (!l->err && may_be_incomplete(replica, l)) l->err = DKV_ERR_UNAVAILABLE;
     dkv_time now = {0};
     int64_t until_ns = dkv_replica_patient_until(replica, l->begun_ns);
-    if (!l->err && l->has_ends && !dkv_replica_time(replica, at, until_ns, &now)) {
+    bool awaits_clocks = !l->err && l->has_ends && !dkv_replica_time(replica, at, until_ns, &now);
+    bool awaits_peers = !l->err && dkv_replica_may_be_lost(replica) && !replica->is_given_up;
+    if (awaits_clocks || awaits_peers) {
         int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
         l->err = dkv_timers_set(&replica->timers, &l->timed.timer, next_ns);
         if (!l->err) return;
     }
-    if (now.is_guess) {
+    if (replica->is_given_up) {
+        refuse(at, l->handle, DKV_ERR_UNAVAILABLE, IS_GIVEN_UP);
+    } else if (now.is_guess) {
         refuse(at, l->handle, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
     } else {
         int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);

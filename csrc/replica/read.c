@@ -20,7 +20,7 @@
  * a newer record. But QUORUM and ALL write the record back as it is.
  *
  * A node that was stopped for a while may have been declared lost meanwhile. Its reads wait until a
- * peer has answered (dkv_peers_is_waking), and fail if it was.
+ * peer has answered (dkv_peers_is_resuming), and fail if it was.
  *
  * A replica that is not in sync may supply a record. But its answer neither counts towards QUORUM
  * or ALL nor proves absence, because the replica may have lost a newer record. */
@@ -98,7 +98,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     uint16_t self = placement->self;
     dkv_record record;
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
-    if (!asks_one || placement->former || dkv_replica_may_be_lost(replica, at)) return false;
+    if (!asks_one || placement->former || dkv_replica_may_be_lost(replica)) return false;
     if (!comes_first(placement, hash.token, asked->failover)) return false;
     if (!dkv_store_find(replica->options.store, asked->key, hash, &record)) return false;
     if (record.kind != DKV_KIND_VALUE) return false;

@@ -108,14 +108,15 @@ static void conclude_later(dkv_replica *replica, const dkv_moment *at, read_requ
 /* Returns false if the read has to wait until this node knows that it is a member, or has failed.
  */
 static bool check_membership(dkv_replica *replica, const dkv_moment *at, read_request *q) {
-    if (!dkv_replica_may_be_lost(replica, at)) return true;
+    if (!dkv_replica_may_be_lost(replica)) return true;
     if (replica->is_given_up) {
-        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
-                      "this node was declared lost and is stopping: ask another one");
-        return false;
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE, IS_GIVEN_UP);
+    } else if (at->now_ns >= q->r.deadline_ns) {
+        dkv_read_fail(replica, at, q, DKV_ERR_DEADLINE,
+                      "this node was stopped, and has not reached another one since: try again");
+    } else {
+        conclude_later(replica, at, q);
     }
-    if (at->now_ns >= q->r.deadline_ns) return true;
-    conclude_later(replica, at, q);
     return false;
 }
 
@@ -238,7 +239,7 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     if (newer > 0 && !dkv_read_asks_many(q) && q->kind == DKV_KIND_VALUE && !doubts) {
         life found = life_of(replica, at, q);
         q->has_expired = found == EXPIRED;
-        if (found == LIVES && !dkv_replica_may_be_lost(replica, at)) {
+        if (found == LIVES && !dkv_replica_may_be_lost(replica)) {
             q->r.progress[i] = HAS;
             reply_value(replica, at, q, answer->record.value); /* the common case needs no copy */
             return true;

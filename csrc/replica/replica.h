@@ -77,7 +77,7 @@ bool dkv_replica_round_ended(const dkv_replica *replica, uint16_t peer);
 /* True if all requests in flight have begun with the current placement. */
 bool dkv_replica_is_drained(const dkv_replica *replica);
 
-/* This node was declared lost, so its records may be outdated: reads fail from now on. */
+/* This node was declared lost, so its records may be outdated: reads and lists fail from now on. */
 void dkv_replica_give_up(dkv_replica *replica);
 
 /* The node is stopping: writes that have not begun are refused, and healing ends. */

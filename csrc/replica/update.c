@@ -42,12 +42,10 @@
  *
  * The phases of a round, and the functions that change them:
  *
- *   ASKS -> PAUSES    pause: a later promise is in the way, or too few replicas can answer
- *   PAUSES -> ASKS    dkv_round_timer; it also asks again if replicas do not answer
- *   ASKS -> end       end_unchanged: nothing changes
- *   ASKS -> WRITES    run: the record was sent
- *   WRITES -> end     settle: all replicas have answered or failed, or dkv_round_timer has given
- *                     them up
+ *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, or rule
+ * (e) PAUSES -> ASKS    dkv_round_timer; it also asks again if replicas do not answer ASKS -> end
+ * end_unchanged: nothing changes ASKS -> WRITES    run: the record was sent WRITES -> end settle:
+ * all replicas have answered or failed, or dkv_round_timer has given them up
  *
  * When a majority has voted, other updates of the key can begin the next round. */
 #include <stdio.h>
@@ -620,6 +618,19 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
     round_free(replica, round);
 }
 
+/* Waits for more votes for the newest record (rule e): for replicas that have not answered, and for
+ * a moment for those whose disks may be about to get it. Returns false if that is of no use. */
+static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->is_impatient) return false;
+    if (is_chosen(round, PENDING)) return true;
+    const write_request *w = round->first;
+    bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+    if (!is_early || w->update->condition == DKV_IF_WRITTEN) return false;
+    if (!is_chosen(round, PENDING | DKV_SET(HAS))) return false;
+    pause(replica, at, round, false);
+    return true;
+}
+
 /* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
  * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
@@ -643,7 +654,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         write_record(replica, at, round, &now);
     } else if (is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
-    } else if (round->is_impatient || !is_chosen(round, PENDING)) {
+    } else if (!await_votes(replica, at, round)) {
         now.is_present |= has_expired; /* keeps the record as it is */
         write_record(replica, at, round, &now);
     }

@@ -63,30 +63,43 @@ static void dead_node_is_replaced(void) {
     dkv_world_del(world);
 }
 
-/* A node is replaced while it is paused, and then a key is deleted. A get that waits for the node
- * must not find the old value. */
-static void a_lost_node_that_was_paused_answers_no_read(void) {
-    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
-    setup(4, 1, 3);
-    dkv_slice key = dkv_slice_of("key5");
-    CHECK(dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(key).token)[0] == 0);
-    CHECK(run_op(DKV_OP_PUT, 5, ++last_value, DKV_LEVEL_ALL)->err == DKV_OK);
-    written[5] = last_value;
+/* Node 0, which owns the key, is replaced while it is paused, and then the key is deleted. Returns
+ * a get that waits for that node. */
+static uint64_t ask_paused_lost_node(unsigned key) {
+    char name[16];
+    snprintf(name, sizeof name, "key%u", key);
+    dkv_request get = {.op = DKV_OP_GET, .key = dkv_slice_of(name)};
+    CHECK(dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(get.key).token)[0] == 0);
+    CHECK(run_op(DKV_OP_PUT, key, 1, DKV_LEVEL_ALL)->err == DKV_OK);
     dkv_world_pause(world, 0);
-    for (uint16_t i = 1; i < 4; i++) dkv_world_cut(world, i, 0); /* so the get arrives first */
-    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
-    replace_lost(0, 3);
-    CHECK(dkv_world_start(world, 3) == DKV_OK);
-    finish_change();
-    CHECK(run_op(DKV_OP_DELETE, 5, 0, DKV_LEVEL_ALL)->err == DKV_OK);
+    for (uint16_t i = 1; i < 6; i++) dkv_world_cut(world, i, 0); /* so the get arrives first */
+    CHECK(dkv_world_run_for(world, 70000 * MS) == DKV_OK);
+    replace_lost(0, 5);
+    CHECK(dkv_world_start(world, 5) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 10000 * MS) == DKV_OK);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE);
+    CHECK(run_op(DKV_OP_DELETE, key, 0, DKV_LEVEL_ALL)->err == DKV_OK);
     uint64_t number;
-    dkv_request get = {.op = DKV_OP_GET, .key = key};
     CHECK(dkv_world_submit(world, 0, 0, &get, &number) == DKV_OK);
     CHECK(dkv_world_run_for(world, 10 * MS) == DKV_OK);
-    dkv_world_heal(world);
+    return number;
+}
+
+/* The get must not find the old value, even if the node can reach only the last member that it
+ * asks, and is stopped again before the answer. */
+static void a_lost_node_that_was_paused_answers_no_read(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup(6, 1, 3);
+    CHECK(dkv_world_run_for(world, 70000 * MS) == DKV_OK); /* closes all links */
+    uint64_t get = ask_paused_lost_node(6);
     dkv_world_resume(world, 0);
-    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
-    CHECK(dkv_world_op(world, number)->result.err == DKV_ERR_UNAVAILABLE);
+    CHECK(dkv_world_run_for(world, 10 * MS) == DKV_OK);
+    dkv_world_pause(world, 0);
+    CHECK(dkv_world_run_for(world, 1000 * MS) == DKV_OK);
+    dkv_world_uncut(world, 4, 0);
+    dkv_world_resume(world, 0);
+    CHECK(dkv_world_run_until_done(world, get) == DKV_OK);
+    CHECK(dkv_world_op(world, get)->result.err == DKV_ERR_UNAVAILABLE);
     dkv_world_del(world);
 }
 

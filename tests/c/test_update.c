@@ -531,6 +531,24 @@ static void failed_condition_keeps_the_version(void) {
     }
 }
 
+/* A get at level ALL meets a write that one replica does not have on its disk yet. */
+static void get_at_all_keeps_the_version(void) {
+    setup_replicas();
+    CHECK(is_applied(increment(owner, 1)));
+    nodes[third].slow_disk = true;
+    const answer *written = increment(owner, 1);
+    const answer *a = ask(owner, &(dkv_request){.op = DKV_OP_GET,
+                                                .level = DKV_LEVEL_ALL,
+                                                .condition = DKV_IF_ANY,
+                                                .key = dkv_slice_of(KEY)});
+    advance(10);
+    CHECK(is_applied(written) && a->times == 0);
+    nodes[third].slow_disk = false;
+    ADVANCE_UNTIL(a->times);
+    CHECK(a->err == DKV_OK && dkv_version_cmp(a->version, written->version) == 0);
+    teardown();
+}
+
 /* After a restart, a store may have a tombstone instead of an expired value (store.h). If another
  * replica still has the value, the key is absent all the same. */
 static void tombstone_of_an_expired_value_counts(void) {
@@ -598,6 +616,7 @@ static const check_test tests[] = {
     CHECK_TEST(clock_that_was_ahead_prevents_no_updates),
     CHECK_TEST(late_update_sees_confirmed_writes),
     CHECK_TEST(failed_condition_keeps_the_version),
+    CHECK_TEST(get_at_all_keeps_the_version),
     CHECK_TEST(tombstone_of_an_expired_value_counts),
     CHECK_TEST(slow_write_is_not_sent_again),
     CHECK_TEST(write_that_was_given_up_does_not_join),

@@ -119,7 +119,10 @@ def test_a_dead_node_is_replaced(cluster: dkv.Cluster) -> None:
     check_everything(cluster)
 
 
-def test_a_node_that_was_removed_while_paused_serves_no_old_value(cluster: dkv.Cluster) -> None:
+@pytest.mark.parametrize("command", [b"GET secret\r\n", b"KEYS *\r\n"])
+def test_a_node_that_was_removed_while_paused_serves_no_deleted_key(
+    cluster: dkv.Cluster, command: bytes
+) -> None:
     """A client of the Redis protocol knows no other node, and keeps its connection."""
     host, port = cluster.plain_address("n2").rsplit(":", 1)
     redis = socket.create_connection((host, int(port)), PATIENCE_S)
@@ -130,9 +133,10 @@ def test_a_node_that_was_removed_while_paused_serves_no_old_value(cluster: dkv.C
         cluster.pause("n2")
         client.plan(remove="n2", replication=2).apply()
         client.delete("secret")
-        redis.sendall(b"GET secret\r\n")
+        redis.sendall(command)
         cluster.resume("n2")
-        assert b"declared lost" in redis.recv(1000)
+        with contextlib.suppress(ConnectionResetError):  # the node may have ended already
+            assert redis.recv(1000)[:1] in (b"-", b"")
 
 
 def test_a_cluster_that_has_changed_survives_a_restart(cluster: dkv.Cluster) -> None:

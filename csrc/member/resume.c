@@ -1,0 +1,39 @@
+/* A node whose process was stopped may have been declared lost meanwhile, so it asks its peers. One
+ * that has removed the node has closed its links, and answers HELLO with the new map.
+ *
+ * The node asks in rounds, with one more member each time, because some may be down. It gives up
+ * after `connect_ms`. It counts rounds and not the time, because it may be stopped again. */
+#include "member/internal.h"
+
+#define ROUNDS 8u
+
+/* Asks the first `count` members after this node. Returns false if there are none. */
+static bool ask(dkv_peers *peers, const dkv_moment *at, unsigned count) {
+    uint32_t n = peers->options.map->n_numbers, asked = 0;
+    for (uint32_t i = 1; i < n && asked < count; i++) {
+        uint16_t index = (uint16_t)((peers->options.self + i) % n);
+        if (dkv_peers_is_gone(peers, index)) continue;
+        bool is_up = dkv_peers_want(peers, at, index) == DKV_REACH_UP;
+        if (is_up && !peers->all[index].pinged) dkv_peers_ping(peers, at, index);
+        asked++;
+    }
+    return asked > 0;
+}
+
+void dkv_peers_resume(dkv_peers *peers, const dkv_moment *at) {
+    peers->resume = (resumption){.asks = 1, .since_ns = at->now_ns, .due_ns = at->now_ns};
+    dkv_peers_wake_at(peers, at, at->now_ns);
+}
+
+bool dkv_peers_is_resuming(const dkv_peers *peers) {
+    return peers->resume.asks > 0;
+}
+
+void dkv_peers_go_on_resuming(dkv_peers *peers, const dkv_moment *at) {
+    resumption *resume = &peers->resume;
+    if (resume->asks && at->now_ns >= resume->due_ns) {
+        resume->due_ns = at->now_ns + dkv_ns_of_ms(peers->options.timing.connect_ms) / ROUNDS;
+        if (resume->asks++ > ROUNDS || !ask(peers, at, resume->asks)) resume->asks = 0;
+    }
+    if (resume->asks) dkv_peers_wake_at(peers, at, resume->due_ns);
+}
