@@ -467,7 +467,7 @@ def _ask_any(client: "Client", ask: Callable[[str], None], effect: str, lost: st
             f"{lost} did not answer when this change was planned, but answers again, and its data "
             "would be given up: plan the change again"
         )
-    for node in client.nodes:
+    for node in filter(status.get, client.nodes):
         try:
             ask(node)
             return

@@ -57,13 +57,13 @@
     X(WRITE_BY_OWN_CLOCK)  /* a node that is alone issues versions by its own clock */            \
     X(WRITE_BY_SLOW_CLOCK) /* of two clocks, one that is behind the store gives the versions */   \
     X(FOLLOW_JUMP)         /* a node works with its own clock right after this has jumped */      \
-    X(READ_WHEN_WOKEN)  /* a node that was stopped answers before it knows that it is a member */ \
-    X(TRUST_SLOW_CLOCK) /* a node that is alone serves keys that live by its own clock */         \
-    X(END_BY_EARLIER)   /* the end of a key is computed from a clock that may be slow */          \
-    X(RENEW_END)        /* a write that a client sends again lives longer */                      \
-    X(FORGET_ALONE)     /* nodes forget deletions that a node which is away does not know */      \
-    X(TAKE_FORGOTTEN)   /* a node takes a late record of a key whose deletion it forgot */        \
-    X(COUNT_FORGOTTEN)  /* a comparison fails if only one node has forgotten a deletion */
+    X(READ_WHEN_WOKEN)     /* a node that was stopped answers reads without asking a peer */      \
+    X(TRUST_SLOW_CLOCK)    /* a node that is alone serves keys that live by its own clock */      \
+    X(END_BY_EARLIER)      /* the end of a key is computed from a clock that may be slow */       \
+    X(RENEW_END)           /* a write that a client sends again lives longer */                   \
+    X(FORGET_ALONE)        /* nodes forget deletions that a node which is away does not know */   \
+    X(TAKE_FORGOTTEN)      /* a node takes a late record of a key whose deletion it forgot */     \
+    X(COUNT_FORGOTTEN)     /* a comparison fails if only one node has forgotten a deletion */
 
 typedef enum dkv_plant {
     DKV_PLANT_NONE,

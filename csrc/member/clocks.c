@@ -118,7 +118,8 @@ static void set_off(dkv_peers *peers, const dkv_moment *at, bool clock_off) {
 static void log_undecided(const dkv_moment *at) {
     dkv_notice_log(at, DKV_LOG_WARN, "clocks_differ",
                    "this node's clock differs by more than 500 ms from that of the only other node "
-                   "that it knows, and it cannot tell which one is right: keys may live too long; "
+                   "that it knows, and it cannot tell which one is right: keys may live too long, "
+                   "and earlier writes at level one may replace new ones; "
                    "check that time synchronisation (NTP) is running on both machines");
 }
 

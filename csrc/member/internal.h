@@ -100,8 +100,8 @@ struct dkv_peers {
     uint64_t n_undecided;      /* comparisons in a row that ended with rule 4 of clocks.c */
     bool has_compared;         /* this node knows a time of the cluster ... */
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
+    bool clock_off;            /* our wall clock is known to be wrong */
     resumption resume;
-    bool clock_off;      /* our wall clock is known to be wrong */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };
 

@@ -105,8 +105,7 @@ static void conclude_later(dkv_replica *replica, const dkv_moment *at, read_requ
     dkv_replica_set_timer(replica, &q->r, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
 }
 
-/* Returns false if the read has to wait until this node knows that it is a member, or has failed.
- */
+/* Returns false if the read waits until this node knows that it is a member, or has failed. */
 static bool check_membership(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     if (!dkv_replica_may_be_lost(replica)) return true;
     if (replica->is_given_up) {

@@ -196,13 +196,13 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
 }
 
 /* Issues a time although this node's clock has no verdict. The newest record of the store shows a
- * time that has certainly come:
+ * time that has come, unless a clock was wrong when the record was written:
  *
  * - While the time is a guess, versions go on from there, so none comes from a fast clock. This
  *   loses nothing, because only keys without other replicas are written then.
  * - Of two clocks, one that has not reached that time is slow. Its versions could be replaced by
- *   earlier writes that only a third node has, so the other clock counts. Whether keys have ended
- *   is not decided like this: a record from a wrong clock must not end other keys early. */
+ *   earlier writes that only a third node has, so the other clock counts. Keys do not expire by
+ *   this rule, because a record from a wrong clock must not end other keys early. */
 static dkv_hlc issue_in_doubt(dkv_replica *replica, const dkv_moment *at, dkv_hlc after) {
     dkv_time now;
     dkv_peers_time(replica->options.peers, at, &now);
@@ -223,8 +223,9 @@ dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc af
     if (replica->promises && after < replica->promises->before[0]) {
         after = replica->promises->before[0];
     }
-    if (!dkv_peers_has_verdict(replica->options.peers, at))
+    if (!dkv_peers_has_verdict(replica->options.peers, at)) {
         return issue_in_doubt(replica, at, after);
+    }
     return dkv_clock_issue(&replica->clock, at->wall_ms, after);
 }
 

@@ -42,10 +42,13 @@
  *
  * The phases of a round, and the functions that change them:
  *
- *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, or rule
- * (e) PAUSES -> ASKS    dkv_round_timer; it also asks again if replicas do not answer ASKS -> end
- * end_unchanged: nothing changes ASKS -> WRITES    run: the record was sent WRITES -> end settle:
- * all replicas have answered or failed, or dkv_round_timer has given them up
+ *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, or votes
+ *                     may be on their way (rule e)
+ *   PAUSES -> ASKS    dkv_round_timer; it also asks again if replicas do not answer
+ *   ASKS -> end       end_unchanged: nothing changes
+ *   ASKS -> WRITES    run: the record was sent
+ *   WRITES -> end     settle: all replicas have answered or failed, or dkv_round_timer has given
+ *                     them up
  *
  * When a majority has voted, other updates of the key can begin the next round. */
 #include <stdio.h>

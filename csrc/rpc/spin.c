@@ -10,8 +10,7 @@
 static int look(dkv_spin *spin, int epoll, struct epoll_event *events, int most) {
     int64_t until_ns = dkv_monotonic_ns() + DKV_SPIN_NS;
     int n = epoll_wait(epoll, events, most, 0);
-    /* An event that is there at once leaves the pause as it is: its sender may use the same core.
-     */
+    /* An event that is there at once does not shorten the pause: its sender may share the core. */
     if (n) return n;
     do {
         sched_yield(); /* threads that need the core get it, which usually causes a miss */
