@@ -68,15 +68,35 @@ static dkv_request choose(dkv_updates *u, unsigned client, unsigned key) {
     return request;
 }
 
-static int submit(dkv_updates *u, unsigned client, unsigned key, dkv_request request,
-                  uint64_t *out) {
+static int any_machine(dkv_updates *u) {
+    return (int)below(u, dkv_world_machines(u->world)->n_numbers);
+}
+
+static int submit_via(dkv_updates *u, unsigned client, unsigned key, int via, dkv_request request,
+                      uint64_t *out) {
     char name[16], value[24];
     snprintf(name, sizeof name, DKV_UPDATES_PREFIX "%u", key);
     snprintf(value, sizeof value, "%lld", (long long)new_number(u));
     request.key = dkv_slice_of(name);
     if (request.op == DKV_OP_PUT && !request.appends) request.value = dkv_slice_of(value);
-    int via = below(u, 4) ? DKV_SIM_ANY : (int)below(u, dkv_world_machines(u->world)->n_numbers);
     return dkv_world_submit(u->world, FIRST_CLIENT + client, via, &request, out);
+}
+
+static int submit(dkv_updates *u, unsigned client, unsigned key, dkv_request request,
+                  uint64_t *out) {
+    return submit_via(u, client, key, below(u, 4) ? DKV_SIM_ANY : any_machine(u), request, out);
+}
+
+/* An ordinary write joins the conditional ones as soon as its coordinator has a record of theirs.
+ * So both kinds can hardly meet halfway, except when a key is new. Therefore each key begins with
+ * a put and an increment at the same moment, through any two machines. */
+static int begin_key(dkv_updates *u, unsigned client, unsigned key) {
+    uint64_t put;
+    dkv_request plain = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
+    dkv_request increment = {.op = DKV_OP_INCREMENT, .by = 1};
+    int err = submit_via(u, DKV_UPDATE_CLIENTS + key, key, any_machine(u), plain, &put);
+    return err ? err
+               : submit_via(u, client, key, any_machine(u), increment, &u->clients[client].op);
 }
 
 int dkv_updates_step(dkv_updates *u) {
@@ -97,7 +117,8 @@ int dkv_updates_step(dkv_updates *u) {
         if (now < u->clients[i].next_ns || u->n_ops[key] >= OPS_MAX) continue;
         u->n_ops[key]++;
         u->clients[i].key = key;
-        int err = submit(u, i, key, choose(u, i, key), &u->clients[i].op);
+        int err = u->n_ops[key] == 1 ? begin_key(u, i, key)
+                                     : submit(u, i, key, choose(u, i, key), &u->clients[i].op);
         if (err) return err;
     }
     return DKV_OK;

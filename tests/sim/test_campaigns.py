@@ -75,7 +75,7 @@ PLANTS = {
     "READ_TOO_EARLY": Plant(
         {"FALSE_NOT_FOUND", "READ_ORDER"}, 20, ("--fault", "change", "--fault", "kill"), first=400
     ),
-    "FORGET_TOO_EARLY": Plant({"UNAVAILABLE"}, 20, ("--fault", "change"), first=405),
+    "FORGET_TOO_EARLY": Plant({"UNAVAILABLE", "WRONG_LIST"}, 20, ("--fault", "change"), first=405),
     "JOIN_TOO_EARLY": Plant(
         {"JOINS_EARLY"}, 10, ("--fault", "change", "--fault", "one_way"), first=1200
     ),
@@ -93,13 +93,8 @@ PLANTS = {
     "IGNORE_REGISTRY": Plant(
         {"TWO_MAPS"}, 10, ("--fault", "change", "--fault", "registry"), first=2262
     ),
-    "RUN_AGAIN": Plant({"NOT_LINEAR"}, 10, first=190),
-    "BREAK_PROMISE": Plant(
-        {"NOT_LINEAR"},
-        10,
-        tuple(f"--fault={name}" for name in ("slow_disk", "slow_cpu", "slow_link", "datagram")),
-        first=41,
-    ),
+    "RUN_AGAIN": Plant({"NOT_LINEAR"}, 10, first=200),
+    "BREAK_PROMISE": Plant({"NOT_LINEAR"}, 200, ("--no-faults",)),
 }
 
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
@@ -229,7 +224,7 @@ def test_a_planted_bug_is_found(name: str, planted: Path) -> None:
     assert rule in plant.rules, done.stdout
     for part in ("seed ", "last events:"):
         assert part in done.stdout
-    if rule != "FALSE_DOWN" and name not in CONCERN_NO_KEY:
+    if rule not in ("FALSE_DOWN", "WRONG_LIST") and name not in CONCERN_NO_KEY:
         assert "history of the key:" in done.stdout
     replay = done.stdout.rstrip().rsplit("replay: python -m dkv.sim ", 1)[1]
     again = run_program(planted, *shlex.split(replay))
