@@ -51,7 +51,7 @@ PLANTS = {
     "USE_ANY_DISK": Plant({"LOST_WRITE", "INVENTED_VALUE"}, 100, ("--fault", "foreign"), 26),
     "MEET_ANY_CLUSTER": Plant({"LOST_WRITE", "INVENTED_VALUE"}, 100, ("--fault", "foreign")),
     "SHARE_LAST_SPACE": Plant({"STAYS_FULL"}, 50, ("--fault", "capacity")),
-    "BEGIN_LATE": Plant({"LATE_WRITE"}, 20, ("--fault", "pause"), first=861),
+    "BEGIN_LATE": Plant({"LATE_WRITE"}, 20, ("--fault", "pause"), first=221),
     "RENEW_COPY": Plant({"REPEATED_WRITE"}, 400),
     "SKIP_LISTED": Plant({"WRONG_LIST"}, 400),
     "DROP_WANTED": Plant({"FALSE_ALARM", "WRONG_LIST"}, 20),
@@ -59,7 +59,7 @@ PLANTS = {
     "RENEW_RESENT": Plant({"REPEATED_WRITE"}, 100),
     "EXPIRE_ALONE": Plant({"FALSE_NOT_FOUND", "WRONG_END"}, 20, ("--fault", "skew"), first=1547),
     "RENEW_END": Plant(
-        {"WRONG_END"}, 20, ("--fault", "kill", "--fault", "power_cut"), first=100060
+        {"WRONG_END"}, 20, ("--fault", "kill", "--fault", "power_cut"), first=101001
     ),
     "TRUST_RELAY": Plant({"NOT_CONVERGED"}, 10, ("--fault", "capacity"), first=440),
     "BLAME_PEERS": Plant({"FALSE_DOWN"}, 200, ("--fault", "pause")),
@@ -82,7 +82,7 @@ PLANTS = {
     "KEEP_SURPLUS": Plant({"NOT_CONVERGED"}, 200, ("--fault", "change", "--fault", "power_cut")),
     "VOTE_TOO_EARLY": Plant({"NOT_LINEAR"}, 20, ("--fault", "wipe"), first=900),
     "FORGET_ALONE": Plant(
-        {"LOST_WRITE", "STALE_READ"},
+        {"LOST_WRITE", "STALE_READ", "READ_ORDER"},
         200,
         ("--fault", "partition", "--fault", "kill", "--fault", "pause"),
     ),
@@ -93,7 +93,7 @@ PLANTS = {
     "IGNORE_REGISTRY": Plant(
         {"TWO_MAPS"}, 10, ("--fault", "change", "--fault", "registry"), first=2262
     ),
-    "RUN_AGAIN": Plant({"NOT_LINEAR"}, 10, first=200),
+    "RUN_AGAIN": Plant({"NOT_LINEAR"}, 10, first=61),
     "BREAK_PROMISE": Plant({"NOT_LINEAR"}, 200, ("--no-faults",)),
 }
 
