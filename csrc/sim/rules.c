@@ -615,6 +615,9 @@ static bool is_before(const dkv_sim_op *first, const dkv_sim_op *second) {
  * put or a later one may have ended by then. */
 static bool was_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
                         dkv_version version, const dkv_sim_op *read) {
+    /* A round may have written the value of a put again, with its ballot and the same end. */
+    uint64_t by_ms = dkv_sim_true_ms(read->answered_ns) + CLOCK_SLACK_MS;
+    if (dkv_version_is_ballot(version) && dkv_check_ends_by(check, version, by_ms)) return true;
     for (size_t i = 0; i < key->n_ops; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops[i]);
         bool ends = op->request.op == DKV_OP_PUT &&

@@ -133,6 +133,17 @@ def test_wrong_clocks_with_dead_and_unreachable_nodes(first: int) -> None:
     run_all(range(first, first + 20), faults, *(f"--fault={fault}" for fault in faults))
 
 
+@pytest.mark.parametrize(
+    ("seed", "faults"),
+    [
+        (43, ["slow_disk", "slow_cpu", "slow_link", "datagram"]),  # a slow node opens links
+        (53, ["partition", "kill", "pause"]),  # a round writes a value with an end again
+    ],
+)
+def test_rare_cases(seed: int, faults: list[str]) -> None:
+    run_all(range(seed, seed + 1), faults, *(f"--fault={fault}" for fault in faults))
+
+
 def test_operations_succeed_without_faults() -> None:
     """Only operations with too short a timeout may fail."""
     done = operations = 0
