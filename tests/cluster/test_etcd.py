@@ -155,7 +155,7 @@ def test_a_change_is_cancelled_when_etcd_is_back(cluster: dkv.Cluster, etcd: Etc
         assert etcd.process
         etcd.process.send_signal(signal.SIGSTOP)
         with pytest.raises(errors.UnavailableError, match="is cancelled as soon as they answer"):
-            client.cancel_change(timeout=2)
+            client.cancel_change(timeout=0.7)  # the node waits twice as long for etcd
         etcd.process.send_signal(signal.SIGCONT)
         cluster.start("n3", wait=False)
         wait_until(lambda: client.change() is None, lambda: str(client.change()))
