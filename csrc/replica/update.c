@@ -43,7 +43,7 @@
  * The phases of a round, and the functions that change them:
  *
  *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, or votes
- *                     may be on their way (rule e)
+ *                     may be in flight (rule e)
  *   PAUSES -> ASKS    dkv_round_timer; it also asks again if replicas do not answer
  *   ASKS -> end       end_unchanged: nothing changes
  *   ASKS -> WRITES    run: the record was sent
