@@ -82,7 +82,7 @@ PLANTS = {
     "KEEP_SURPLUS": Plant({"NOT_CONVERGED"}, 200, ("--fault", "change", "--fault", "power_cut")),
     "VOTE_TOO_EARLY": Plant({"NOT_LINEAR"}, 20, ("--fault", "wipe"), first=900),
     "FORGET_ALONE": Plant(
-        {"LOST_WRITE", "STALE_READ", "READ_ORDER"},
+        {"LOST_WRITE", "STALE_READ"},
         200,
         ("--fault", "partition", "--fault", "kill", "--fault", "pause"),
     ),
@@ -98,6 +98,7 @@ PLANTS = {
 }
 
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
+CONCERN_NO_KEY |= {"FORGET_TOO_EARLY"}  # its first seed finds it through a list
 
 
 def failing(run: sim.Campaign, *options: str) -> str:
@@ -235,7 +236,7 @@ def test_a_planted_bug_is_found(name: str, planted: Path) -> None:
     assert rule in plant.rules, done.stdout
     for part in ("seed ", "last events:"):
         assert part in done.stdout
-    if rule not in ("FALSE_DOWN", "WRONG_LIST") and name not in CONCERN_NO_KEY:
+    if rule != "FALSE_DOWN" and name not in CONCERN_NO_KEY:
         assert "history of the key:" in done.stdout
     replay = done.stdout.rstrip().rsplit("replay: python -m dkv.sim ", 1)[1]
     again = run_program(planted, *shlex.split(replay))
