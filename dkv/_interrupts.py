@@ -7,7 +7,8 @@ removes temporary directories, and then ends the process by the same signal: not
 these signals itself, that does not change.
 
 Python runs the handler in the main thread, between any two instructions. So the callbacks must not
-wait for a lock that the interrupted code may hold.
+wait for a lock that the interrupted code may hold. As with Ctrl-C, a signal that comes in the
+instant before `time.sleep` or a similar call begins is handled only after this call.
 """
 
 import contextlib

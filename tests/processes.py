@@ -44,13 +44,26 @@ def run_python(code, *arguments):
     return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S)
 
 
+def _state(pid):
+    """The letter for the state of the main thread, as in `ps`; "Z" if the process has ended."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    except (FileNotFoundError, ProcessLookupError):
+        return "Z"
+
+
 def is_running(pid):
     """Whether the process exists and is not a zombie."""
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except FileNotFoundError:
-        return False
-    return state != "Z"
+    return _state(pid) != "Z"
+
+
+def signal_when_asleep(process, number):
+    """Sends a signal to a Python program as soon as it waits.
+
+    If a signal comes in the instant before a wait begins, Python runs its handler only after it.
+    """
+    wait_until(lambda: _state(process.pid) == "S", "the program waits")
+    process.send_signal(number)
 
 
 def wait_until(condition, description, timeout_s=PATIENCE_S):

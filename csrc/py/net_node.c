@@ -11,6 +11,7 @@
 #include "host/host.h"
 #include "py/args.h"
 #include "py/net_module.h"
+#include "rpc/thread.h"
 
 #define SIGNAL_CHECK_MS 200 /* between two checks for signals */
 #define LOG_LINES 256u
@@ -243,7 +244,7 @@ static PyObject *node_stop(PyObject *object, PyObject *unused) {
 static int start(node_object *self) {
     embedded *e = self->node;
     e->refs++;
-    if (pthread_create(&e->thread, NULL, run, e)) {
+    if (!dkv_thread_start(&e->thread, run, e)) {
         e->refs--;
         dkv_py_raise(&dkv_net_state_of((PyObject *)self)->errors, DKV_ERR_NO_MEMORY, NULL);
         return -1;

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from processes import is_running, wait_until
+from processes import is_running, signal_when_asleep, wait_until
 
 import dkv
 
@@ -120,7 +120,7 @@ def test_sigterm_ends_a_program_that(name: str, temporary: Path) -> None:
 def test_sighup_ends_a_program(temporary: Path) -> None:
     process = start(PROGRAMS["sleeps"], temporary)
     assert process.stdout and process.stdout.readline()
-    process.send_signal(signal.SIGHUP)
+    signal_when_asleep(process, signal.SIGHUP)
     assert process.communicate(timeout=30) == ("", "")
     assert process.returncode == -signal.SIGHUP
 
@@ -171,7 +171,7 @@ def test_a_signal_handler_of_the_program_stays_in_place(temporary: Path, before:
     code = "\n".join([*(lines if before else reversed(lines)), "ready(c)", "time.sleep(60)"])
     process = start(code, temporary)
     assert process.stdout and process.stdout.readline()
-    process.send_signal(signal.SIGTERM)
+    signal_when_asleep(process, signal.SIGTERM)
     assert process.communicate(timeout=30) == ("", "")
     assert process.returncode == 7
 
@@ -218,7 +218,7 @@ time.sleep(60)
 """
     process = start(code, tmp_path)
     assert process.stdout and process.stdout.readline()
-    process.send_signal(signal.SIGTERM)
+    signal_when_asleep(process, signal.SIGTERM)
     assert process.communicate(timeout=30) == ("", "")
     assert process.returncode == -signal.SIGTERM
     assert any((tmp_path / "n1" / "meta").read_bytes()[32:40])
