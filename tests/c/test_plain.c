@@ -35,7 +35,10 @@ static bool receives(int fd, const char *expected) {
         if (n <= 0) return false;
         at += (size_t)n;
     }
-    return memcmp(text, expected, len) == 0;
+    if (memcmp(text, expected, len) == 0) return true;
+    ssize_t more = recv(fd, text + len, sizeof text - len, MSG_DONTWAIT);
+    fprintf(stderr, "received: %.*s\n", (int)len + (more > 0 ? (int)more : 0), text);
+    return false;
 }
 
 static void skip_line(int fd) {
@@ -277,7 +280,19 @@ static void an_answer_has_a_limit(void) {
     end_cluster(c);
 }
 
-/* A client may leave while the node works for it. */
+static bool has_connections(cluster *c) {
+    bool has_some = false;
+    for (unsigned i = 0; i < NODES_MAX; i++) {
+        dkv_host *host = c->nodes[i].host;
+        dkv_lock_take(&host->lock);
+        has_some |= host->plain->connections != NULL;
+        dkv_lock_release(&host->lock);
+    }
+    return has_some;
+}
+
+/* A client may leave while the node works for it. With a sanitizer, this work can take longer than
+ * a command may wait, so the last client comes when it is done. */
 static void clients_may_leave_early(void) {
     cluster *c = start_ready();
     put_large(c);
@@ -288,6 +303,13 @@ static void clients_may_leave_early(void) {
         if (i % 4 < 2) shutdown(fd, SHUT_WR);
         close(fd);
     }
+    for (unsigned i = 0; i < NODES_MAX; i++) { /* shows that the node has accepted all of them */
+        int fd = connect_to(c, i);
+        send_text(fd, "PING\r\n");
+        CHECK(receives(fd, "+PONG\r\n"));
+        close(fd);
+    }
+    AWAIT(c, !has_connections(c));
     int fd = connect_to(c, 0);
     send_text(fd, "GET first\r\nMGET first first\r\n");
     CHECK(receives(fd, "$1\r\nx\r\n*2\r\n$1\r\nx\r\n$1\r\nx\r\n"));
