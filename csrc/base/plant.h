@@ -55,10 +55,12 @@
     X(IGNORE_VERDICT)      /* of two clocks, the one that has just jumped counts as much */       \
     X(TRUST_OWN_CLOCK)     /* a node that is alone since its start ends keys by its own clock */  \
     X(WRITE_BY_OWN_CLOCK)  /* a node that is alone issues versions by its own clock */            \
-    X(WRITE_BY_SLOW_CLOCK) /* of two clocks, one that is behind the store gives the versions */   \
+    X(IGNORE_RECORDS)      /* of two clocks, one that is behind the stored records may count */   \
     X(FOLLOW_JUMP)         /* a node works with its own clock right after this has jumped */      \
     X(READ_WHEN_WOKEN)     /* a node that was stopped answers reads without asking a peer */      \
     X(TRUST_SLOW_CLOCK)    /* a node that is alone serves keys that live by its own clock */      \
+    X(NO_COUNTDOWN)        /* a key lives until an end that may come from a fast clock */         \
+    X(DELETE_ANY_END)      /* a countdown deletes a key that has got another end */               \
     X(END_BY_EARLIER)      /* the end of a key is computed from a clock that may be slow */       \
     X(RENEW_END)           /* a write that a client sends again lives longer */                   \
     X(FORGET_ALONE)        /* nodes forget deletions that a node which is away does not know */   \

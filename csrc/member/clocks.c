@@ -7,10 +7,11 @@
  * 2. Each node remembers the *verdict* on its own clock until the clock jumps, and tells its peers.
  *    Of two clocks that differ, the one with the better verdict is right. This decides the usual
  *    cases: a node starts while the third one is down, and one of the two clocks is wrong.
- * 3. Otherwise a clock is wrong if it is earlier than a time that the members have closed
- *    (node/horizon.c), for which most of their clocks had reached that time.
+ * 3. Otherwise a clock is wrong if it is earlier than a time that has come: one that the members
+ *    have closed (node/horizon.c), or that of a record which the store had at the start. By these
+ *    rules, no version comes from a fast clock.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
- *    keys from the later one. So keys may live too long, but none ends early.
+ *    keys from the later one. So no key ends early; replica/countdown.h ends them on time.
  * 5. A single clock that never had a verdict is only a guess. It decides nothing about keys with an
  *    end, and gives no versions.
  *
@@ -62,8 +63,12 @@ static void add_clock(int64_t *clocks, unsigned *n, int64_t clock_ms) {
     clocks[i] = clock_ms;
 }
 
-static bool is_before_closed(const dkv_peers *peers, const dkv_moment *at, int64_t clock_ms) {
-    return at->now_ns / 1000000 + clock_ms < (int64_t)dkv_hlc_ms(peers->options.trust->closed);
+/* Rule 3. The clock that issued the record and this one may each be off by the allowed drift. */
+static bool is_slow(const dkv_peers *peers, const dkv_moment *at, int64_t clock_ms) {
+    int64_t now_ms = at->now_ns / 1000000 + clock_ms;
+    if (now_ms < (int64_t)dkv_hlc_ms(peers->options.trust->closed)) return true;
+    return now_ms + 2 * DKV_DRIFT_MAX_MS < (int64_t)dkv_hlc_ms(peers->options.newest) &&
+           !DKV_PLANTED(IGNORE_RECORDS);
 }
 
 /* Rules 2 to 4: the only other clock that this node knows differs from its own. */
@@ -74,8 +79,7 @@ static dkv_clocks choose(const dkv_peers *peers, const dkv_moment *at, const pee
     dkv_clock_verdict verdict = dkv_peers_verdict(peers, at);
     if (verdict != other->verdict && !DKV_PLANTED(IGNORE_VERDICT)) {
         both.earliest_ms = both.latest_ms = verdict > other->verdict ? own_ms : other->clock_ms;
-    } else if (is_before_closed(peers, at, both.earliest_ms) &&
-               !is_before_closed(peers, at, both.latest_ms)) {
+    } else if (is_slow(peers, at, both.earliest_ms) && !is_slow(peers, at, both.latest_ms)) {
         both.earliest_ms = both.latest_ms;
     }
     if (DKV_PLANTED(END_BY_EARLIER)) both.latest_ms = both.earliest_ms;

@@ -62,6 +62,7 @@ typedef struct dkv_peers_options {
     dkv_timing timing; /* without zeros */
     uint64_t seed;
     dkv_trust *trust; /* borrows */
+    dkv_hlc newest;   /* the latest time of the records in this node's store, see clocks.c */
     dkv_peers_changed changed;
     /* What this node would answer to a put of a new key now: 0, BUSY, NO_SPACE or NO_MEMORY. */
     int (*write_err)(void *user);

@@ -97,9 +97,27 @@ typedef struct dkv_record {
     dkv_slice value;
     dkv_version version;
     dkv_kind kind;
-    uint64_t expires_ms; /* VALUE: the key counts as absent from this time on, in ms since 1970;
-                            0: never */
+    uint64_t expires_ms; /* VALUE: the end of the key, see below; 0: never */
 } dkv_record;
+
+/* The time from which a key with this end counts as absent, in ms since 1970. */
+static inline uint64_t dkv_end_ms(uint64_t end) {
+    return end & DKV_EXPIRES_MAX_MS;
+}
+
+/* An end whose time may be too late (replica/countdown.h). Its upper 16 bits contain the time to
+ * live, rounded up by at most a thousandth: an exponent of 5 bits, and a mantissa of 11. Clients
+ * see only the time. */
+static inline uint64_t dkv_end_in_doubt(uint64_t end_ms, uint64_t ttl_ms) {
+    uint64_t exponent = 0;
+    for (; ttl_ms >> 11; exponent++) ttl_ms = (ttl_ms + 1) / 2;
+    return exponent << 59 | ttl_ms << 48 | end_ms;
+}
+
+/* The time to live in such an end; 0 for all other ends. */
+static inline uint64_t dkv_end_ttl_ms(uint64_t end) {
+    return (end >> 48 & 0x7FF) << (end >> 59);
+}
 
 /* The version of the tombstone that erases the record with this version, because other nodes have
  * forgotten its key (replica/horizon.h). All nodes make the same one. */

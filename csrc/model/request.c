@@ -51,7 +51,9 @@ int dkv_request_check(const dkv_request *request, char *why) {
     if (request->ttl_ms > DKV_TTL_MAX_MS) {
         return refuse(why, "the time to live is", request->ttl_ms, DKV_TTL_MAX_MS, " milliseconds");
     }
-    if (request->expires_ms > DKV_EXPIRES_MAX_MS) {
+    /* A node may forward a write after it has set the end. */
+    uint64_t in_doubt = dkv_end_in_doubt(dkv_end_ms(request->expires_ms), request->ttl_ms);
+    if (request->expires_ms > DKV_EXPIRES_MAX_MS && request->expires_ms != in_doubt) {
         return refuse(why, "the end of the key is", request->expires_ms, DKV_EXPIRES_MAX_MS,
                       " milliseconds after 1970");
     }

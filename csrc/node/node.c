@@ -56,6 +56,7 @@ static int make_peers(dkv_node *node, const dkv_node_options *options, dkv_timin
             .timing = timing,
             .seed = options->seed,
             .trust = &node->trust,
+            .newest = dkv_store_newest(node->store),
             .changed = peer_changed,
             .write_err = own_write_err,
             .position = own_position,

@@ -8,9 +8,14 @@
  *
  * A node that has no links does not know the other clocks. It then opens some, and requests that
  * concern such records wait for a moment. If it has reached no other node since its start, it
- * refuses them: a fast clock would end a key early, and a slow one would bring it back. */
+ * refuses them: a fast clock would end a key early, and a slow one would bring it back.
+ *
+ * If the only two clocks differ, an end may be too late: see countdown.h. */
 #include "base/plant.h"
 #include "replica/internal.h"
+
+/* The replicas end their countdowns in ring order, so that their rounds do not compete. */
+#define TURN_MS 100u
 
 bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_time *out) {
     bool is_known = dkv_peers_time(replica->options.peers, at, out);
@@ -23,14 +28,26 @@ life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_
     dkv_time now;
     if (!expires_ms) return LIVES;
     if (!dkv_replica_time(replica, at, until_ns, &now)) return UNDECIDED;
-    bool lives = now.earliest_ms < expires_ms;
+    bool lives = now.earliest_ms < dkv_end_ms(expires_ms);
     if (now.is_guess && !(lives && DKV_PLANTED(TRUST_SLOW_CLOCK))) return MAY_HAVE_EXPIRED;
     return lives ? LIVES : EXPIRED;
 }
 
-uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms) {
+void dkv_replica_tell_end(dkv_replica *replica, const dkv_moment *at, uint64_t end,
+                          dkv_reply *reply) {
     dkv_time now;
-    if (!expires_ms) return 0;
+    if (!end) return;
     dkv_replica_time(replica, at, at->now_ns, &now);
-    return expires_ms > now.earliest_ms ? expires_ms - now.earliest_ms : 1;
+    reply->expires_ms = dkv_end_ms(end);
+    reply->ttl_ms = reply->expires_ms > now.earliest_ms ? reply->expires_ms - now.earliest_ms : 1;
+    uint64_t whole_ms = dkv_end_ttl_ms(end);
+    if (whole_ms && whole_ms < reply->ttl_ms) reply->ttl_ms = whole_ms;
+}
+
+void dkv_replica_count_down(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
+    const dkv_placement *placement = replica->options.placement;
+    const uint16_t *list = dkv_ring_replicas(placement->ring, dkv_hash_key(record->key).token);
+    uint32_t place = 0;
+    while (place < dkv_ring_replication(placement->ring) && list[place] != placement->self) place++;
+    dkv_countdowns_note(&replica->countdowns, at->now_ns, record, place * TURN_MS);
 }

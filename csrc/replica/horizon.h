@@ -103,7 +103,7 @@ static inline bool dkv_horizon_is_doubtful(const dkv_replica *replica, uint64_t 
 /* Whether a value had expired by the horizon (rule 8). */
 static inline bool dkv_horizon_has_ended(const dkv_replica *replica, uint64_t token,
                                          dkv_version version, uint64_t expires_ms) {
-    return expires_ms && expires_ms <= dkv_hlc_ms(dkv_horizon_at(replica, token)) &&
+    return expires_ms && dkv_end_ms(expires_ms) <= dkv_hlc_ms(dkv_horizon_at(replica, token)) &&
            dkv_horizon_is_old(replica, token, version);
 }
 

@@ -8,7 +8,7 @@
  * - update.c: conditional writes, which a majority of the replicas decides on; promises.c: what the
  *   replicas need for them
  * - listing.c: one client's request for a list of keys
- * - expiry.c: whether a record has expired
+ * - expiry.c: whether a record has expired; countdown.h: for records whose end may be too late
  * - serve.c: peers' requests
  * - horizon.h: what they do with records of keys whose deletion was forgotten
  * - heal.h: healing, which has its own internal header
@@ -22,6 +22,7 @@
 #include "base/text.h"
 #include "base/timers.h"
 #include "model/hlc.h"
+#include "replica/countdown.h"
 #include "replica/lender.h"
 #include "replica/promises.h"
 #include "replica/replica.h"
@@ -34,6 +35,9 @@ typedef struct reply_to {
     dkv_link link;
     uint64_t id;
 } reply_to;
+
+/* In place of a link: this node has made the request, and needs no answer. */
+#define NOBODY UINT64_MAX
 
 struct dkv_replica {
     dkv_replica_options options;
@@ -63,6 +67,8 @@ struct dkv_replica {
     struct request *rounds; /* all rounds of update.c, as a list */
     size_t n_rounds;
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
+    dkv_countdowns countdowns;
+    int64_t deletes_ns; /* no key whose countdown is over is deleted before this time */
     dkv_rand rand;
     int64_t served_ns; /* when a client last asked this node, as far as it can tell */
 };
@@ -165,6 +171,7 @@ typedef struct dkv_update {
     bool keeps_end;
     bool appends;
     int64_t by;
+    uint64_t if_end;         /* with DKV_IF_PRESENT: the key must have this end; 0: any */
     struct dkv_round *round; /* NULL: not in a round yet */
     struct write_request *next;
     int64_t joined_ns; /* when it joined the round */
@@ -350,8 +357,19 @@ typedef enum life {
  * but not after `until_ns`. */
 bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_time *out);
 
-/* The time to live of a key that was found alive, in ms: at least 1, or 0 if it never ends. */
-uint64_t dkv_replica_time_left(dkv_replica *replica, const dkv_moment *at, uint64_t expires_ms);
+/* Sets `expires_ms` and `ttl_ms` in the reply about a key that was found alive, if it has an end.
+ */
+void dkv_replica_tell_end(dkv_replica *replica, const dkv_moment *at, uint64_t end,
+                          dkv_reply *reply);
+
+/* Use dkv_replica_note_end. */
+void dkv_replica_count_down(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
+
+/* The own store has got or read this record. Begins a countdown if its end was set in doubt. */
+static inline void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at,
+                                        const dkv_record *record) {
+    if (record->expires_ms > DKV_EXPIRES_MAX_MS) dkv_replica_count_down(replica, at, record);
+}
 
 /* Whether a record with this end has expired. UNDECIDED only before `until_ns`. */
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,

@@ -185,7 +185,7 @@ static int add(listing *l, const dkv_record *record) {
                             .key_len = (uint32_t)record->key.len,
                             .value_len = (uint32_t)value.len,
                             .version = record->version,
-                            .expires_ms = record->expires_ms};
+                            .expires_ms = dkv_end_ms(record->expires_ms)};
     l->has_ends |= record->expires_ms != 0;
     int err = dkv_buf_append(&l->text, record->key);
     if (!err) err = dkv_buf_append(&l->text, value);

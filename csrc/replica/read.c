@@ -102,6 +102,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     if (!comes_first(placement, hash.token, asked->failover)) return false;
     if (!dkv_store_find(replica->options.store, asked->key, hash, &record)) return false;
     if (record.kind != DKV_KIND_VALUE) return false;
+    dkv_replica_note_end(replica, at, &record);
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);
     if (may_be_gone && !dkv_trust_proves_absence(trust, hash.token)) return false;
     if (dkv_replica_life(replica, at, INT64_MAX, record.expires_ms) != LIVES) return false;

@@ -58,7 +58,7 @@ void dkv_read_abandon(dkv_replica *replica, const dkv_moment *at, read_request *
 }
 
 void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_reply *reply) {
-    reply->ttl_ms = dkv_replica_time_left(replica, at, reply->expires_ms);
+    dkv_replica_tell_end(replica, at, reply->expires_ms, reply);
     dkv_replica_reply(replica, at, to, DKV_OP_GET, reply);
 }
 
@@ -187,7 +187,7 @@ static bool contradicts(const read_request *q, const dkv_fetched *answer) {
     if (record->kind != q->kind) return !record->expires_ms && !q->expires_ms;
     if (answer->len_bytes != q->len_bytes) return true;
     if (answer->version_only || !q->has_value) return false;
-    return record->expires_ms != q->expires_ms ||
+    return dkv_end_ms(record->expires_ms) != dkv_end_ms(q->expires_ms) ||
            !dkv_slice_eq(record->value, dkv_buf_slice(&q->value));
 }
 

@@ -10,6 +10,10 @@
 #include "replica/internal.h"
 #include "store/log.h"
 
+/* At most so many keys whose countdown is over are deleted in so many milliseconds. */
+#define DELETES_MAX 32u
+#define DELETES_MS 2u
+
 static void answer_self(dkv_replica *replica, const dkv_moment *at, const dkv_message *reply);
 
 int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
@@ -42,6 +46,7 @@ void dkv_replica_del(dkv_replica *replica) {
     if (!replica) return;
     dkv_heal_del(replica->heal);
     dkv_rounds_free(replica);
+    dkv_countdowns_free(&replica->countdowns);
     free(replica->promises);
     while (replica->requests) {
         request *r = replica->requests;
@@ -168,6 +173,36 @@ void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t 
     dkv_listing_begin(replica, at, handle, asked);
 }
 
+/* Lets a majority delete the key, if it still has the end of this record. Other nodes do not know
+ * this condition, so only a replica can ask for it. If it fails, the countdown asks again. */
+static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
+    dkv_request asked = {.op = DKV_OP_DELETE, .condition = DKV_IF_PRESENT, .key = record->key};
+    request *r = request_new(replica, at, (reply_to){NOBODY, 0}, &asked, dkv_hash_key(asked.key));
+    write_request *w = (write_request *)r;
+    if (!r) return;
+    if (r->own_place < 0 || !dkv_write_let_decide(w, &asked)) {
+        dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE, "");
+        return;
+    }
+    if (!DKV_PLANTED(DELETE_ANY_END)) w->update->if_end = record->expires_ms;
+    dkv_write_begin(replica, at, w);
+}
+
+/* Leaves half of the room for requests to clients. */
+static void end_countdowns(dkv_replica *replica, const dkv_moment *at) {
+    dkv_record record;
+    replica->deletes_ns = at->now_ns + dkv_ns_of_ms(DELETES_MS);
+    for (unsigned i = 0; i < DELETES_MAX && replica->counts.requests < DKV_REQUESTS_MAX / 2; i++) {
+        if (!dkv_countdowns_next(&replica->countdowns, at, replica->options.store, &record)) return;
+        delete_ended(replica, at, &record);
+    }
+}
+
+static int64_t countdowns_due(const dkv_replica *replica) {
+    int64_t due_ns = dkv_timers_next(&replica->countdowns.timers);
+    return due_ns > replica->deletes_ns ? due_ns : replica->deletes_ns;
+}
+
 /* ---- events ---- */
 
 /* A replica has promised not to vote for the newest record that this read has found: lets a
@@ -240,6 +275,9 @@ bool dkv_replica_wants(const dkv_replica *replica, const dkv_moment *at, uint64_
 }
 
 void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_store_event *event) {
+    if (event->kind == DKV_STORE_READ && !event->err) {
+        dkv_replica_note_end(replica, at, &event->record);
+    }
     task *t = dkv_map_get(&replica->tasks, event->cookie);
     if (!t) return; /* the request has ended: others were enough, or its deadline passed */
     switch (t->kind) {
@@ -339,6 +377,7 @@ void dkv_replica_give_up(dkv_replica *replica) {
 
 void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at) {
     dkv_heal_stop(replica->heal);
+    replica->deletes_ns = INT64_MAX;
     for (request *r = replica->requests, *next; r; r = next) {
         next = r->next;
         if (r->task.kind == TASK_WRITE) dkv_write_stop(replica, at, (write_request *)r);
@@ -365,12 +404,15 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
             dkv_read_timer(replica, at, (read_request *)r);
         }
     }
+    if (at->now_ns >= countdowns_due(replica)) end_countdowns(replica, at);
     dkv_heal_tick(replica->heal, at);
 }
 
 int64_t dkv_replica_next_timer(const dkv_replica *replica) {
     int64_t request_ns = dkv_timers_next(&replica->timers);
     int64_t heal_ns = dkv_heal_next_timer(replica->heal);
+    int64_t countdown_ns = countdowns_due(replica);
+    if (countdown_ns < request_ns) request_ns = countdown_ns;
     return request_ns < heal_ns ? request_ns : heal_ns;
 }
 

@@ -192,29 +192,21 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
     bool was_before = record->version.hlc <= replica->forgotten;
     if (!err && out->held == DKV_NOT_HELD && was_before) out->held = DKV_NOT_HELD_SINCE_START;
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
+    if (!err) dkv_replica_note_end(replica, at, record);
     return err;
 }
 
-/* Issues a time although this node's clock has no verdict. The newest record of the store shows a
- * time that has come, unless a clock was wrong when the record was written:
- *
- * - While the time is a guess, versions go on from there, so none comes from a fast clock. This
- *   loses nothing, because only keys without other replicas are written then.
- * - Of two clocks, one that has not reached that time is slow. Its versions could be replaced by
- *   earlier writes that only a third node has, so the other clock counts. Keys do not expire by
- *   this rule, because a record from a wrong clock must not end other keys early. */
-static dkv_hlc issue_in_doubt(dkv_replica *replica, const dkv_moment *at, dkv_hlc after) {
+/* The wall clock for a new version. While the time is a guess, versions go on from the newest
+ * record of the store, so none comes from a fast clock. This loses nothing, because only keys
+ * without other replicas are written then. */
+static uint64_t time_to_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after) {
     dkv_time now;
+    if (dkv_peers_has_verdict(replica->options.peers, at)) return at->wall_ms;
     dkv_peers_time(replica->options.peers, at, &now);
+    if (!now.is_guess || DKV_PLANTED(WRITE_BY_OWN_CLOCK)) return at->wall_ms;
     dkv_hlc newest = dkv_store_newest(replica->options.store);
-    uint64_t wall_ms = at->wall_ms;
-    if (now.is_guess && !DKV_PLANTED(WRITE_BY_OWN_CLOCK)) {
-        uint64_t known_ms = dkv_hlc_ms(newest > after ? newest : after);
-        if (known_ms < wall_ms) wall_ms = known_ms;
-    } else if (dkv_hlc_is_ahead(newest, now.earliest_ms) && !DKV_PLANTED(WRITE_BY_SLOW_CLOCK)) {
-        if (after < dkv_hlc_of_ms(now.latest_ms)) after = dkv_hlc_of_ms(now.latest_ms);
-    }
-    return dkv_clock_issue(&replica->clock, wall_ms, after);
+    uint64_t known_ms = dkv_hlc_ms(newest > after ? newest : after);
+    return known_ms < at->wall_ms ? known_ms : at->wall_ms;
 }
 
 dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after) {
@@ -223,10 +215,7 @@ dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc af
     if (replica->promises && after < replica->promises->before[0]) {
         after = replica->promises->before[0];
     }
-    if (!dkv_peers_has_verdict(replica->options.peers, at)) {
-        return issue_in_doubt(replica, at, after);
-    }
-    return dkv_clock_issue(&replica->clock, at->wall_ms, after);
+    return dkv_clock_issue(&replica->clock, time_to_issue(replica, at, after), after);
 }
 
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at) {
@@ -250,6 +239,7 @@ static void count_reply(dkv_replica *replica, dkv_op op, int err) {
 
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
+    if (to.link == NOBODY) return;
     if (to.link) {
         dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
         at->effects->send(at->effects->user, to.link, &message);

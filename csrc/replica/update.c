@@ -181,8 +181,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
         reply.was_present = u->was_present;
         reply.value = dkv_buf_slice(&u->value);
         reply.number = u->number;
-        reply.expires_ms = u->expires_ms;
-        reply.ttl_ms = dkv_replica_time_left(replica, at, u->expires_ms);
+        dkv_replica_tell_end(replica, at, u->expires_ms, &reply);
     }
     if (round) {
         request seen = round->r;
@@ -476,7 +475,7 @@ static void put(write_request *w, value_now *now) {
 static bool holds(const dkv_update *u, const value_now *now) {
     switch (u->condition) {
     case DKV_IF_ABSENT: return !now->is_present;
-    case DKV_IF_PRESENT: return now->is_present;
+    case DKV_IF_PRESENT: return now->is_present && (!u->if_end || u->if_end == now->expires_ms);
     case DKV_IF_VERSION:
         return now->is_present && dkv_version_cmp(now->version, u->if_version) == 0;
     default: return true;

@@ -410,6 +410,9 @@ static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w
         return false;
     }
     w->expires_ms = now.latest_ms + w->ttl_ms;
+    if (now.earliest_ms != now.latest_ms && !DKV_PLANTED(NO_COUNTDOWN)) {
+        w->expires_ms = dkv_end_in_doubt(w->expires_ms, w->ttl_ms);
+    }
     return true;
 }
 

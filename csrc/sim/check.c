@@ -190,7 +190,8 @@ void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_mess
     check->reused = !dkv_check_see(check, record->version, token, record->kind, content,
                                    DKV_CHECK_NO_OP, &check->reuse);
     if (!check->reused && record->kind == DKV_KIND_VALUE) {
-        check->reused = !dkv_check_see_end(check, content, record->expires_ms, &check->reuse);
+        check->reused =
+            !dkv_check_see_end(check, content, dkv_end_ms(record->expires_ms), &check->reuse);
     }
 }
 

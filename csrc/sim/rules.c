@@ -323,7 +323,7 @@ static bool check_record(record_check *d, const key_facts *key, const dkv_record
         return false;
     }
     if (record->kind == DKV_KIND_TOMBSTONE || key->has_updates) return true;
-    if (!dkv_check_see_end(d->check, content, record->expires_ms, d->out)) return false;
+    if (!dkv_check_see_end(d->check, content, dkv_end_ms(record->expires_ms), d->out)) return false;
     uint64_t last_op = key->ops[key->n_ops - 1];
     return check_content(d->check, d->world, content, last_op, node_id(d->world, d->node), d->out);
 }

@@ -4,8 +4,9 @@
 
 uint64_t dkv_ends_of(const dkv_record *record) {
     uint64_t after_ms = dkv_hlc_ms(record->version.hlc) + 1;
-    if (!record->expires_ms) return 0;
-    return record->expires_ms > after_ms ? record->expires_ms : after_ms;
+    uint64_t end_ms = dkv_end_ms(record->expires_ms);
+    if (!end_ms) return 0;
+    return end_ms > after_ms ? end_ms : after_ms;
 }
 
 /* Joins the two neighbours where this matters least. */

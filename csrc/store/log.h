@@ -33,7 +33,7 @@
  *     40  key, extras, value
  *
  * Extras:
- *     flag 1: expires_ms         8   see dkv_record
+ *     flag 1: expires_ms         8   see dkv_end_ms and dkv_end_in_doubt
  *
  * The value of a tombstone is empty, except in guards that merge has copied (guards.h): 4 bytes,
  * the number of the last segment that may have an older value of the key.

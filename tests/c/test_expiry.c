@@ -2,6 +2,7 @@
 #include <stdlib.h>
 
 #include "base/plant.h"
+#include "replica/countdown.h"
 #include "replica_world.h"
 
 enum { HOUR_MS = 3600000, TTL_MS = 60000 };
@@ -235,6 +236,159 @@ static void a_clock_before_the_horizon_is_wrong(void) {
     for (int i = 0; i < 2; i++) CHECK(get_own(i, KEY)->err == DKV_ERR_NOT_FOUND);
     teardown();
 }
+
+/* As before, but there is no horizon yet. Only one node has a record that is later than the slow
+ * clock. Keys that have expired stay so, and new ones get the right end. */
+static void a_clock_before_a_record_is_wrong(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int slow = 0; slow < 2; slow++) {
+        setup_replicas();
+        kill(0);
+        advance(2000);
+        CHECK(put_ttl(1, KEY, 1, DKV_LEVEL_QUORUM)->err == DKV_OK);
+        kill(2);
+        kill(1);
+        nodes[slow].skew_ms = -3 * HOUR_MS;
+        start(0);
+        start(1);
+        advance(2000);
+        for (int i = 0; i < 2; i++) {
+            CHECK(get_own(i, KEY)->err == DKV_ERR_NOT_FOUND);
+            CHECK(put_ttl(i, "new", TTL_MS, DKV_LEVEL_QUORUM)->err == DKV_OK);
+            CHECK(get_own(i, "new")->expires_ms == wall_ms(!slow) + TTL_MS);
+        }
+        teardown();
+    }
+}
+
+/* ---- two clocks, of which nobody knows which one is right (csrc/replica/countdown.h) ---- */
+
+/* The cluster is down for longer than the clock of node 0 is wrong. Then two nodes start. */
+static void start_in_doubt(int sign) {
+    setup_replicas();
+    CHECK(put(0, "other", "v", DKV_LEVEL_ALL)->err == DKV_OK);
+    for (int i = 0; i < 3; i++) kill(i);
+    now_ns += dkv_ns_of_ms(4 * HOUR_MS);
+    nodes[0].skew_ms = sign * 3 * HOUR_MS;
+    start(0);
+    start(1);
+    advance(2000);
+}
+
+static int take_lock(int i) {
+    const answer *a = ask(i, &(dkv_request){.op = DKV_OP_PUT,
+                                            .condition = DKV_IF_ABSENT,
+                                            .ttl_ms = TTL_MS,
+                                            .key = dkv_slice_of(KEY)});
+    ADVANCE_UNTIL(a->times);
+    return a->err;
+}
+
+/* The lock is held for `ms` more, and for less than a second longer. */
+static void check_lock_lasts(int i, unsigned ms) {
+    int64_t end_ns = now_ns + dkv_ns_of_ms(ms);
+    CHECK(take_lock(i) == DKV_ERR_CONDITION);
+    while (now_ns < end_ns - dkv_ns_of_ms(100)) advance(50);
+    CHECK(take_lock(i) == DKV_ERR_CONDITION);
+    advance(900);
+    CHECK(get_own(i, KEY)->err == DKV_ERR_NOT_FOUND);
+    CHECK(take_lock(i) == DKV_OK);
+}
+
+/* It does not matter whether the third node returns, and whether it replaces the coordinator. */
+static void a_lock_by_one_of_two_clocks_ends_on_time(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int story = 0; story < 3; story++) {
+        for (int sign = -1; sign <= 1; sign += 2) {
+            start_in_doubt(sign);
+            int coordinator = owner == 2 ? second : owner;
+            CHECK(take_lock(coordinator) == DKV_OK);
+            CHECK(get_own(0, KEY)->expires_ms > wall_ms(1) + (sign > 0 ? 3 * HOUR_MS : 0));
+            CHECK(get_own(0, KEY)->expires_ms <= wall_ms(1) + 3 * HOUR_MS + TTL_MS);
+            if (story > 0) start(2);
+            advance(5000);
+            if (story > 1) kill(coordinator);
+            advance(5000);
+            check_lock_lasts(!coordinator, TTL_MS - 10000);
+            teardown();
+        }
+    }
+}
+
+/* All replicas have forgotten the countdown. The next attempt to take the lock begins a new one. */
+static void a_countdown_begins_again_after_a_restart(void) {
+    for (int count = 2; count <= 3; count++) {
+        start_in_doubt(1);
+        CHECK(take_lock(0) == DKV_OK);
+        for (int i = 0; i < 2; i++) kill(i);
+        for (int i = 0; i < count; i++) start(i);
+        ADVANCE_UNTIL(take_lock(1) == DKV_ERR_CONDITION);
+        advance(TTL_MS - 1000);
+        CHECK(take_lock(1) == DKV_ERR_CONDITION);
+        advance(3000);
+        CHECK(take_lock(1) == DKV_OK);
+        teardown();
+    }
+}
+
+/* Increments keep the end of a key, and so its countdown. */
+static void a_counter_by_one_of_two_clocks_ends_on_time(void) {
+    start_in_doubt(1);
+    const answer *a = ask(0, &(dkv_request){.op = DKV_OP_PUT,
+                                            .level = DKV_LEVEL_QUORUM,
+                                            .ttl_ms = 3000,
+                                            .key = dkv_slice_of(KEY),
+                                            .value = dkv_slice_of("7")});
+    ADVANCE_UNTIL(a->times);
+    for (int i = 0; i < 5; i++) {
+        advance(500);
+        CHECK(increment(i % 2, KEY)->err == DKV_OK); /* by 0 */
+        CHECK(strcmp(get_own(0, KEY)->value, "7") == 0);
+    }
+    advance(1000);
+    for (int i = 0; i < 2; i++) CHECK(get_own(i, KEY)->err == DKV_ERR_NOT_FOUND);
+    teardown();
+}
+
+/* One replica has missed a later write of the key, so its countdown goes on. */
+static void a_countdown_spares_a_key_with_another_end(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    start_in_doubt(1);
+    CHECK(put_ttl(0, KEY, 3000, DKV_LEVEL_QUORUM)->err == DKV_OK);
+    plant_ending(1, "later", dkv_hlc_of_ms(wall_ms(1) + 1), 0);
+    advance(5000);
+    const answer *a = get(0, KEY, DKV_LEVEL_QUORUM);
+    CHECK(a->err == DKV_OK && strcmp(a->value, "later") == 0);
+    teardown();
+}
+
+/* An end in doubt keeps its time, and its time to live becomes at most a thousandth longer. */
+static void an_end_in_doubt_has_its_time_to_live(void) {
+    for (uint64_t ttl_ms = 1; ttl_ms <= DKV_TTL_MAX_MS; ttl_ms += ttl_ms / 3 + 1) {
+        uint64_t end = dkv_end_in_doubt(DKV_EXPIRES_MAX_MS, ttl_ms);
+        CHECK(dkv_end_ms(end) == DKV_EXPIRES_MAX_MS && dkv_end_ttl_ms(dkv_end_ms(end)) == 0);
+        CHECK(dkv_end_ttl_ms(end) >= ttl_ms && dkv_end_ttl_ms(end) <= ttl_ms + ttl_ms / 1000);
+        dkv_request forwarded = {
+            .op = DKV_OP_PUT, .key = dkv_slice_of(KEY), .ttl_ms = ttl_ms, .expires_ms = end};
+        CHECK(dkv_request_check(&forwarded, NULL) == DKV_OK);
+    }
+}
+
+/* Keys with a long time to live do not keep a lock from getting a countdown. */
+static void countdowns_are_bounded(void) {
+    dkv_countdowns all = {0};
+    for (uint32_t i = 0; i <= DKV_COUNTDOWNS_MAX + 10; i++) {
+        uint64_t ttl_ms = i < DKV_COUNTDOWNS_MAX + 10 ? HOUR_MS : 1000;
+        dkv_record record = {.key = {(const uint8_t *)&i, sizeof i},
+                             .expires_ms = dkv_end_in_doubt(1, ttl_ms)};
+        dkv_countdowns_note(&all, 0, &record, 0);
+    }
+    CHECK(all.by_token.len == DKV_COUNTDOWNS_MAX);
+    CHECK(dkv_timers_next(&all.timers) == dkv_ns_of_ms(1000));
+    dkv_countdowns_free(&all);
+}
+
+/* ---- other cases ---- */
 
 /* A node starts with a wrong clock while all others are down. It neither ends a key early nor
  * keeps it alive, and still serves keys without an end. */
@@ -476,6 +630,13 @@ static const check_test tests[] = {
     CHECK_TEST(a_clock_that_is_known_to_be_wrong_does_not_count),
     CHECK_TEST(no_key_ends_early_by_one_of_two_clocks),
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
+    CHECK_TEST(a_clock_before_a_record_is_wrong),
+    CHECK_TEST(a_lock_by_one_of_two_clocks_ends_on_time),
+    CHECK_TEST(a_countdown_begins_again_after_a_restart),
+    CHECK_TEST(a_counter_by_one_of_two_clocks_ends_on_time),
+    CHECK_TEST(a_countdown_spares_a_key_with_another_end),
+    CHECK_TEST(an_end_in_doubt_has_its_time_to_live),
+    CHECK_TEST(countdowns_are_bounded),
     CHECK_TEST(a_node_that_is_alone_ends_no_key),
     CHECK_TEST(a_node_that_is_alone_outranks_no_later_write),
     CHECK_TEST(two_clocks_lose_against_no_earlier_write),
