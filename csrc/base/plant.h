@@ -59,6 +59,8 @@
     X(FOLLOW_JUMP)         /* a node works with its own clock right after this has jumped */      \
     X(READ_WHEN_WOKEN)     /* a node that was stopped answers reads without asking a peer */      \
     X(TRUST_SLOW_CLOCK)    /* a node that is alone serves keys that live by its own clock */      \
+    X(TRUST_FAR_CLOCK)     /* a clock that is a little slow makes a very fast one count */        \
+    X(WAIT_FOR_SLOW_CLOCK) /* an old key lives until a slow clock has reached its end */          \
     X(NO_COUNTDOWN)        /* a key lives until an end that may come from a fast clock */         \
     X(DELETE_ANY_END)      /* a countdown deletes a key that has got another end */               \
     X(END_BY_EARLIER)      /* the end of a key is computed from a clock that may be slow */       \

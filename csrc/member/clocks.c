@@ -8,8 +8,8 @@
  *    Of two clocks that differ, the one with the better verdict is right. This decides the usual
  *    cases: a node starts while the third one is down, and one of the two clocks is wrong.
  * 3. Otherwise a clock is wrong if it is earlier than a time that has come: one that the members
- *    have closed (node/horizon.c), or that of a record which the store had at the start. By these
- *    rules, no version comes from a fast clock.
+ *    have closed (node/horizon.c), or that of a record which the store had at the start. The other
+ *    clock must be nearer to this time: being seconds slow does not justify being hours fast.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
  *    keys from the later one. So no key ends early; replica/countdown.h ends them on time.
  * 5. A single clock that never had a verdict is only a guess. It decides nothing about keys with an
@@ -63,12 +63,15 @@ static void add_clock(int64_t *clocks, unsigned *n, int64_t clock_ms) {
     clocks[i] = clock_ms;
 }
 
-/* Rule 3. The clock that issued the record and this one may each be off by the allowed drift. */
-static bool is_slow(const dkv_peers *peers, const dkv_moment *at, int64_t clock_ms) {
-    int64_t now_ms = at->now_ns / 1000000 + clock_ms;
-    if (now_ms < (int64_t)dkv_hlc_ms(peers->options.trust->closed)) return true;
-    return now_ms + 2 * DKV_DRIFT_MAX_MS < (int64_t)dkv_hlc_ms(peers->options.newest) &&
-           !DKV_PLANTED(IGNORE_RECORDS);
+/* Rule 3. The clock that issued a record and one that is right may each be off by the drift. */
+static bool is_later_right(const dkv_peers *peers, const dkv_moment *at, dkv_clocks both) {
+    dkv_hlc come = peers->options.trust->closed;
+    if (come < peers->options.newest && !DKV_PLANTED(IGNORE_RECORDS)) come = peers->options.newest;
+    int64_t come_ms = (int64_t)dkv_hlc_ms(come) - at->now_ns / 1000000;
+    int64_t behind_ms = come_ms - both.earliest_ms, ahead_ms = both.latest_ms - come_ms;
+    int64_t slack_ms = 2 * DKV_DRIFT_MAX_MS;
+    if (behind_ms <= slack_ms || ahead_ms < -slack_ms) return false;
+    return ahead_ms < behind_ms || DKV_PLANTED(TRUST_FAR_CLOCK);
 }
 
 /* Rules 2 to 4: the only other clock that this node knows differs from its own. */
@@ -79,7 +82,7 @@ static dkv_clocks choose(const dkv_peers *peers, const dkv_moment *at, const pee
     dkv_clock_verdict verdict = dkv_peers_verdict(peers, at);
     if (verdict != other->verdict && !DKV_PLANTED(IGNORE_VERDICT)) {
         both.earliest_ms = both.latest_ms = verdict > other->verdict ? own_ms : other->clock_ms;
-    } else if (is_slow(peers, at, both.earliest_ms) && !is_slow(peers, at, both.latest_ms)) {
+    } else if (is_later_right(peers, at, both)) {
         both.earliest_ms = both.latest_ms;
     }
     if (DKV_PLANTED(END_BY_EARLIER)) both.latest_ms = both.earliest_ms;

@@ -49,17 +49,16 @@ static void begin(dkv_countdowns *all, dkv_key_hash hash, const dkv_record *reco
     }
 }
 
-void dkv_countdowns_note(dkv_countdowns *all, int64_t now_ns, const dkv_record *record,
-                         uint32_t delay_ms) {
+void dkv_countdowns_note(dkv_countdowns *all, const dkv_record *record, int64_t due_ns) {
     dkv_key_hash hash = dkv_hash_key(record->key);
     countdown *c = dkv_map_get(&all->by_token, hash.token);
     if (c && dkv_slice_eq(c->record.key, record->key)) {
         if (dkv_version_cmp(record->version, c->record.version) <= 0) return;
         c->record.version = record->version;
-        if (record->expires_ms == c->record.expires_ms) return;
+        if (dkv_end_ms(record->expires_ms) == dkv_end_ms(c->record.expires_ms)) return;
     }
     if (c) drop(all, c);
-    begin(all, hash, record, now_ns + dkv_ns_of_ms(dkv_end_ttl_ms(record->expires_ms) + delay_ms));
+    begin(all, hash, record, due_ns);
 }
 
 static bool is_needed(const countdown *c, const dkv_moment *at, const dkv_store *store) {

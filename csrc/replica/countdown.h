@@ -1,7 +1,13 @@
-/* Ends keys on time that were written while nobody knew which of two clocks was right.
+/* Ends keys on time although nobody knows which of two clocks is right (member/clocks.c, rule 4).
  *
- * Such a key gets its end from the later clock, so that it cannot end early. If that clock is hours
- * fast, a lock would last for hours. So the end also contains the time to live (dkv_end_in_doubt).
+ * Keys then expire by the earlier clock, so that none ends early. If the clocks differ by hours,
+ * two kinds of locks would last for hours:
+ *
+ * - New ones, whose end comes from the later clock. So such an end also contains the time to live
+ *   (dkv_end_in_doubt).
+ * - Those that were written at a time which the earlier clock has not reached. They have at most
+ *   the time from their version to their end left.
+ *
  * A replica that meets such a record counts this time down on its monotonic clock. Then it lets a
  * majority delete the key, unless the key has got another end.
  *
@@ -27,10 +33,9 @@ typedef struct dkv_countdowns {
 
 void dkv_countdowns_free(dkv_countdowns *all);
 
-/* The store has got or read this record, whose end was set in doubt. Begins a countdown, unless one
- * is running for this end. It lasts `delay_ms` longer than the time to live. */
-void dkv_countdowns_note(dkv_countdowns *all, int64_t now_ns, const dkv_record *record,
-                         uint32_t delay_ms);
+/* The store has got or read this record. Begins a countdown to `due_ns`, unless one is running for
+ * the same end. */
+void dkv_countdowns_note(dkv_countdowns *all, const dkv_record *record, int64_t due_ns);
 
 /* Finds a record of the store whose time is over, and returns it without its value. The key is
  * valid until the next call of any of these functions. The record is found again every second, for

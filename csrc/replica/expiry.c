@@ -10,7 +10,7 @@
  * concern such records wait for a moment. If it has reached no other node since its start, it
  * refuses them: a fast clock would end a key early, and a slow one would bring it back.
  *
- * If the only two clocks differ, an end may be too late: see countdown.h. */
+ * If the only two clocks differ, this would end some keys too late: see countdown.h. */
 #include "base/plant.h"
 #include "replica/internal.h"
 
@@ -44,10 +44,23 @@ void dkv_replica_tell_end(dkv_replica *replica, const dkv_moment *at, uint64_t e
     if (whole_ms && whole_ms < reply->ttl_ms) reply->ttl_ms = whole_ms;
 }
 
-void dkv_replica_count_down(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
+uint64_t dkv_replica_end_to_keep(const dkv_replica *replica, const dkv_moment *at,
+                                 dkv_version version, uint64_t end) {
+    if (!end || dkv_end_ttl_ms(end) || DKV_PLANTED(WAIT_FOR_SLOW_CLOCK)) return end;
+    bool is_ahead = dkv_hlc_is_ahead(version.hlc, at->wall_ms) && !(version.hlc & DKV_HLC_FAR);
+    if (!is_ahead || dkv_peers_has_verdict(replica->options.peers, at)) return end;
+    uint64_t written_ms = dkv_hlc_ms(version.hlc);
+    uint64_t left_ms = (end > written_ms ? end - written_ms : 0) + 2 * DKV_DRIFT_MAX_MS;
+    return left_ms > DKV_TTL_MAX_MS ? end : dkv_end_in_doubt(end, left_ms);
+}
+
+void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
+    uint64_t ms =
+        dkv_end_ttl_ms(dkv_replica_end_to_keep(replica, at, record->version, record->expires_ms));
+    if (!ms) return;
     const dkv_placement *placement = replica->options.placement;
     const uint16_t *list = dkv_ring_replicas(placement->ring, dkv_hash_key(record->key).token);
-    uint32_t place = 0;
-    while (place < dkv_ring_replication(placement->ring) && list[place] != placement->self) place++;
-    dkv_countdowns_note(&replica->countdowns, at->now_ns, record, place * TURN_MS);
+    unsigned n = dkv_ring_replication(placement->ring);
+    for (unsigned i = 0; i < n && list[i] != placement->self; i++) ms += TURN_MS;
+    dkv_countdowns_note(&replica->countdowns, record, at->now_ns + dkv_ns_of_ms(ms));
 }

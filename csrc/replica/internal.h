@@ -171,7 +171,7 @@ typedef struct dkv_update {
     bool keeps_end;
     bool appends;
     int64_t by;
-    uint64_t if_end;         /* with DKV_IF_PRESENT: the key must have this end; 0: any */
+    uint64_t if_end_ms;      /* with DKV_IF_PRESENT: the key must have this end; 0: any */
     struct dkv_round *round; /* NULL: not in a round yet */
     struct write_request *next;
     int64_t joined_ns; /* when it joined the round */
@@ -362,14 +362,13 @@ bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_
 void dkv_replica_tell_end(dkv_replica *replica, const dkv_moment *at, uint64_t end,
                           dkv_reply *reply);
 
-/* Use dkv_replica_note_end. */
-void dkv_replica_count_down(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
+/* The end for a record that replaces one with this version and end, and keeps its time. If a
+ * countdown depends on the former version, the result contains its length. */
+uint64_t dkv_replica_end_to_keep(const dkv_replica *replica, const dkv_moment *at,
+                                 dkv_version version, uint64_t end);
 
-/* The own store has got or read this record. Begins a countdown if its end was set in doubt. */
-static inline void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at,
-                                        const dkv_record *record) {
-    if (record->expires_ms > DKV_EXPIRES_MAX_MS) dkv_replica_count_down(replica, at, record);
-}
+/* The own store has got or read this record. Begins a countdown if it needs one. */
+void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
 
 /* Whether a record with this end has expired. UNDECIDED only before `until_ns`. */
 life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,

@@ -184,7 +184,7 @@ static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_r
         dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE, "");
         return;
     }
-    if (!DKV_PLANTED(DELETE_ANY_END)) w->update->if_end = record->expires_ms;
+    if (!DKV_PLANTED(DELETE_ANY_END)) w->update->if_end_ms = dkv_end_ms(record->expires_ms);
     dkv_write_begin(replica, at, w);
 }
 

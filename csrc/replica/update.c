@@ -475,7 +475,8 @@ static void put(write_request *w, value_now *now) {
 static bool holds(const dkv_update *u, const value_now *now) {
     switch (u->condition) {
     case DKV_IF_ABSENT: return !now->is_present;
-    case DKV_IF_PRESENT: return now->is_present && (!u->if_end || u->if_end == now->expires_ms);
+    case DKV_IF_PRESENT:
+        return now->is_present && (!u->if_end_ms || u->if_end_ms == dkv_end_ms(now->expires_ms));
     case DKV_IF_VERSION:
         return now->is_present && dkv_version_cmp(now->version, u->if_version) == 0;
     default: return true;
@@ -639,7 +640,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     dkv_version newest = round->proposer.accepted;
     value_now now = {.value = dkv_buf_slice(&round->value), .version = newest};
     now.is_present = has_record(round) && round->kind == DKV_KIND_VALUE;
-    now.expires_ms = round->expires_ms;
+    now.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
     if (has_expired) now.is_present = false;
     for (write_request *w = round->first; w; w = w->update->next) {
         run_one(replica, w, newest, &now);

@@ -315,6 +315,50 @@ static void a_lock_by_one_of_two_clocks_ends_on_time(void) {
     }
 }
 
+/* A lock is taken, all nodes stop for `down_ms`, and two start with these clocks. */
+static void restart_with_lock(uint64_t down_ms, int first_ms, int second_ms) {
+    setup_replicas();
+    CHECK(take_lock(0) == DKV_OK);
+    for (int i = 0; i < 3; i++) kill(i);
+    now_ns += dkv_ns_of_ms(down_ms);
+    nodes[0].skew_ms = first_ms;
+    nodes[1].skew_ms = second_ms;
+    start(0);
+    start(1);
+}
+
+/* The earlier clock is behind the stored records too, but only by seconds. */
+static void a_clock_that_is_a_little_slow_justifies_no_fast_one(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    restart_with_lock(0, 3 * HOUR_MS, -5000);
+    advance(2000);
+    for (int i = 0; i < 2; i++) CHECK(take_lock(i) == DKV_ERR_CONDITION);
+    teardown();
+}
+
+/* The slow clock is an hour behind the lock, and the right one is two hours ahead of it. An update
+ * that keeps the end hides when the lock was taken, and then both nodes start once more. */
+static void an_old_lock_does_not_wait_for_a_slow_clock(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int story = 0; story < 3; story++) {
+        restart_with_lock(2 * HOUR_MS, -3 * HOUR_MS, 0);
+        advance(2000);
+        if (story > 0) {
+            const answer *a = ask(0, &(dkv_request){.op = DKV_OP_PUT,
+                                                    .condition = DKV_IF_PRESENT,
+                                                    .keeps_end = true,
+                                                    .key = dkv_slice_of(KEY)});
+            ADVANCE_UNTIL(a->times);
+            CHECK(a->err == DKV_OK);
+        }
+        for (int i = 0; story > 1 && i < 2; i++) start_with_clock(i, (int)nodes[i].skew_ms);
+        CHECK(take_lock(0) == DKV_ERR_CONDITION);
+        advance(TTL_MS + 2000);
+        CHECK(take_lock(0) == DKV_OK);
+        teardown();
+    }
+}
+
 /* All replicas have forgotten the countdown. The next attempt to take the lock begins a new one. */
 static void a_countdown_begins_again_after_a_restart(void) {
     for (int count = 2; count <= 3; count++) {
@@ -379,9 +423,8 @@ static void countdowns_are_bounded(void) {
     dkv_countdowns all = {0};
     for (uint32_t i = 0; i <= DKV_COUNTDOWNS_MAX + 10; i++) {
         uint64_t ttl_ms = i < DKV_COUNTDOWNS_MAX + 10 ? HOUR_MS : 1000;
-        dkv_record record = {.key = {(const uint8_t *)&i, sizeof i},
-                             .expires_ms = dkv_end_in_doubt(1, ttl_ms)};
-        dkv_countdowns_note(&all, 0, &record, 0);
+        dkv_record record = {.key = {(const uint8_t *)&i, sizeof i}, .expires_ms = 1};
+        dkv_countdowns_note(&all, &record, dkv_ns_of_ms(ttl_ms));
     }
     CHECK(all.by_token.len == DKV_COUNTDOWNS_MAX);
     CHECK(dkv_timers_next(&all.timers) == dkv_ns_of_ms(1000));
@@ -632,6 +675,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
     CHECK_TEST(a_clock_before_a_record_is_wrong),
     CHECK_TEST(a_lock_by_one_of_two_clocks_ends_on_time),
+    CHECK_TEST(a_clock_that_is_a_little_slow_justifies_no_fast_one),
+    CHECK_TEST(an_old_lock_does_not_wait_for_a_slow_clock),
     CHECK_TEST(a_countdown_begins_again_after_a_restart),
     CHECK_TEST(a_counter_by_one_of_two_clocks_ends_on_time),
     CHECK_TEST(a_countdown_spares_a_key_with_another_end),

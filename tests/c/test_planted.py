@@ -24,6 +24,8 @@ import support
         ("WRITE_BY_OWN_CLOCK", "test_expiry", "an_only_replica_issues_no_version_by_a_guess"),
         ("IGNORE_RECORDS", "test_expiry", "two_clocks_lose_against_no_earlier_write"),
         ("IGNORE_RECORDS", "test_expiry", "a_clock_before_a_record_is_wrong"),
+        ("TRUST_FAR_CLOCK", "test_expiry", "a_clock_that_is_a_little_slow_justifies_no_fast_one"),
+        ("WAIT_FOR_SLOW_CLOCK", "test_expiry", "an_old_lock_does_not_wait_for_a_slow_clock"),
         ("NO_COUNTDOWN", "test_expiry", "a_lock_by_one_of_two_clocks_ends_on_time"),
         ("DELETE_ANY_END", "test_expiry", "a_countdown_spares_a_key_with_another_end"),
         ("FOLLOW_JUMP", "test_expiry", "a_jump_counts_only_when_peers_confirm_it"),
