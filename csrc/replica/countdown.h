@@ -13,7 +13,7 @@
  *
  * A countdown begins after the write, so it never ends a key early. Countdowns are kept in memory
  * only. A replica that was restarted, or had no room, begins again when it next reads the record.
- * So whoever waits for a lock gets it. */
+ * So a client that waits for a lock gets it. */
 #ifndef DKV_REPLICA_COUNTDOWN_H
 #define DKV_REPLICA_COUNTDOWN_H
 

@@ -245,9 +245,10 @@ static void a_clock_before_a_record_is_wrong(void) {
         setup_replicas();
         kill(0);
         advance(2000);
-        CHECK(put_ttl(1, KEY, 1, DKV_LEVEL_QUORUM)->err == DKV_OK);
+        CHECK(put_ttl(1, KEY, TTL_MS, DKV_LEVEL_QUORUM)->err == DKV_OK);
         kill(2);
         kill(1);
+        now_ns += dkv_ns_of_ms(TTL_MS);
         nodes[slow].skew_ms = -3 * HOUR_MS;
         start(0);
         start(1);
