@@ -1,5 +1,5 @@
-/* A node whose process was stopped may have been declared lost meanwhile, so it asks its peers. One
- * that has removed the node has closed its links, and answers HELLO with the new map.
+/* A node whose process was stopped may have been declared lost meanwhile, so it asks its peers. A
+ * peer that has removed the node has closed its links, and answers HELLO with the new map.
  *
  * The node asks in rounds, with one more member each time, because some may be down. It gives up
  * after `connect_ms`. It counts rounds and not the time, because it may be stopped again. */

@@ -10,7 +10,7 @@
  * concern such records wait for a moment. If it has reached no other node since its start, it
  * refuses them: a fast clock would end a key early, and a slow one would bring it back.
  *
- * If the only two clocks differ, this would end some keys too late: see countdown.h. */
+ * If a node knows only two clocks and they differ, some keys need a countdown: see countdown.h. */
 #include "base/plant.h"
 #include "replica/internal.h"
 

@@ -357,8 +357,7 @@ typedef enum life {
  * but not after `until_ns`. */
 bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_ns, dkv_time *out);
 
-/* Sets `expires_ms` and `ttl_ms` in the reply about a key that was found alive, if it has an end.
- */
+/* Sets `expires_ms` and `ttl_ms` in the reply about a living key, if the key has an end. */
 void dkv_replica_tell_end(dkv_replica *replica, const dkv_moment *at, uint64_t end,
                           dkv_reply *reply);
 

@@ -622,7 +622,7 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
 }
 
 /* Waits for more votes for the newest record (rule e): for replicas that have not answered, and for
- * a moment for those whose disks may be about to get it. Returns false if that is of no use. */
+ * a moment for those whose disks may be about to get it. Returns false if no wait can help. */
 static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (round->is_impatient) return false;
     if (is_chosen(round, PENDING)) return true;
