@@ -170,7 +170,7 @@ static bool try_again(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     }
     if (p->reach == DKV_REACH_DOWN || !dkv_peers_was_slow(peers, at, p)) return false;
     /* A peer that has accepted the link and closed it has not been silent. Otherwise its silence
-     * goes on, so that this cannot be repeated for ever. */
+     * goes on, so that this node does not try again for ever. */
     bool was_open = p->opened_ns > p->begun_ns;
     int64_t silent_since_ns = p->silent_since_ns;
     dkv_peers_open_link(peers, at, index);
