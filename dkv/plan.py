@@ -406,8 +406,15 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
 
     def ask(node: str) -> None:
         client._native.change(node, epoch, ring.replication, fields, lost, timeout_ms)
-        with contextlib.suppress(Error):  # the client gets the new map later otherwise
+        try:
             client._native.update(node, timeout_ms)
+        except Error as error:
+            # The other nodes may not know the new map yet, so the change would seem to be over.
+            # If one of them is asked for the same change, it finds out.
+            raise UnavailableError(
+                f"{node} has begun the change, but does not answer any more: {error}",
+                outcome="unknown",
+            ) from None
 
     deadline, pause = 0.0, FIRST_PAUSE_S
     while True:

@@ -26,7 +26,7 @@ from processes import (
 import dkv
 import support
 from dkv import errors
-from dkv.plan import Change, Plan, changed_ring
+from dkv.plan import Change, Plan, begin, changed_ring
 
 KEYS = {f"key {i}": b"value %d" % i for i in range(500)}
 
@@ -562,6 +562,30 @@ def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
         cluster.kill("n1")
         change = client.change()
         assert change and change.done < 0.5
+
+
+def test_a_client_knows_its_change_although_the_asked_node_dies(
+    cluster: dkv.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise `apply` may return at once, if the other nodes do not know the change yet."""
+    with cluster.client() as client:
+        native, plan = client._native, client.plan(weights={"n2": 2})
+
+        class KillsAfterAnswer:
+            def __getattr__(self, name: str) -> object:
+                return getattr(native, name)
+
+            def update(self, node: str, timeout_ms: int) -> None:
+                if node == "n1" and cluster.alive(node):
+                    cluster.kill(node)
+                native.update(node, timeout_ms)
+
+        monkeypatch.setattr(client, "_native", KillsAfterAnswer())
+        begin(client, plan.epoch, plan.ring, "", 1000 * PATIENCE_S)
+        assert not cluster.alive("n1") and client._map().target == plan.ring
+        cluster.start("n1")
+        plan.wait()
+    check_everything(cluster)
 
 
 @pytest.mark.parametrize("timeout", [-1, float("nan")])
