@@ -410,7 +410,7 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
             client._native.update(node, timeout_ms)
         except Error as error:
             # The other nodes may not know the new map yet, so the change would seem to be over.
-            # If one of them is asked for the same change, it finds out.
+            # The next node that is asked for this change learns the map from the votes.
             raise UnavailableError(
                 f"{node} has begun the change, but does not answer any more: {error}",
                 outcome="unknown",

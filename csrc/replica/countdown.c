@@ -49,8 +49,8 @@ static void begin(dkv_countdowns *all, dkv_key_hash hash, const dkv_record *reco
     }
 }
 
-void dkv_countdowns_note(dkv_countdowns *all, const dkv_record *record, int64_t due_ns) {
-    dkv_key_hash hash = dkv_hash_key(record->key);
+void dkv_countdowns_note(dkv_countdowns *all, dkv_key_hash hash, const dkv_record *record,
+                         int64_t due_ns) {
     countdown *c = dkv_map_get(&all->by_token, hash.token);
     if (c && dkv_slice_eq(c->record.key, record->key)) {
         if (dkv_version_cmp(record->version, c->record.version) <= 0) return;

@@ -22,10 +22,10 @@
 #include "model/effects.h"
 #include "store/store.h"
 
-/* With more keys, those with a long time to live give way. */
+/* Beyond this number, short countdowns replace long ones. */
 #define DKV_COUNTDOWNS_MAX 65536u
 
-/* All zero is valid, and has none. */
+/* All zero is a valid empty set of countdowns. */
 typedef struct dkv_countdowns {
     dkv_map by_token;
     dkv_timers timers;
@@ -35,7 +35,8 @@ void dkv_countdowns_free(dkv_countdowns *all);
 
 /* The store has got or read this record. Begins a countdown to `due_ns`, unless one is running for
  * the same end. */
-void dkv_countdowns_note(dkv_countdowns *all, const dkv_record *record, int64_t due_ns);
+void dkv_countdowns_note(dkv_countdowns *all, dkv_key_hash hash, const dkv_record *record,
+                         int64_t due_ns);
 
 /* Finds a record of the store whose time is over, and returns it without its value. The key is
  * valid until the next call of any of these functions. The record is found again every second, for

@@ -59,8 +59,9 @@ void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_
         dkv_end_ttl_ms(dkv_replica_end_to_keep(replica, at, record->version, record->expires_ms));
     if (!ms) return;
     const dkv_placement *placement = replica->options.placement;
-    const uint16_t *list = dkv_ring_replicas(placement->ring, dkv_hash_key(record->key).token);
+    dkv_key_hash hash = dkv_hash_key(record->key);
+    const uint16_t *list = dkv_ring_replicas(placement->ring, hash.token);
     unsigned n = dkv_ring_replication(placement->ring);
     for (unsigned i = 0; i < n && list[i] != placement->self; i++) ms += TURN_MS;
-    dkv_countdowns_note(&replica->countdowns, record, at->now_ns + dkv_ns_of_ms(ms));
+    dkv_countdowns_note(&replica->countdowns, hash, record, at->now_ns + dkv_ns_of_ms(ms));
 }

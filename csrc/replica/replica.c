@@ -10,7 +10,7 @@
 #include "replica/internal.h"
 #include "store/log.h"
 
-/* At most so many keys whose countdown is over are deleted in so many milliseconds. */
+/* Countdowns delete at most DELETES_MAX keys every DELETES_MS milliseconds. */
 #define DELETES_MAX 32u
 #define DELETES_MS 2u
 
@@ -174,7 +174,7 @@ void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t 
 }
 
 /* Lets a majority delete the key, if it still has the end of this record. Other nodes do not know
- * this condition, so only a replica can ask for it. If it fails, the countdown asks again. */
+ * this condition, so the deletion is never forwarded. The countdown repeats a failed deletion. */
 static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
     dkv_request asked = {.op = DKV_OP_DELETE, .condition = DKV_IF_PRESENT, .key = record->key};
     request *r = request_new(replica, at, (reply_to){NOBODY, 0}, &asked, dkv_hash_key(asked.key));
@@ -188,7 +188,7 @@ static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_r
     dkv_write_begin(replica, at, w);
 }
 
-/* Leaves half of the room for requests to clients. */
+/* Deletes keys whose countdown is over. Half of DKV_REQUESTS_MAX stays free for clients. */
 static void end_countdowns(dkv_replica *replica, const dkv_moment *at) {
     dkv_record record;
     replica->deletes_ns = at->now_ns + dkv_ns_of_ms(DELETES_MS);

@@ -425,7 +425,7 @@ static void countdowns_are_bounded(void) {
     for (uint32_t i = 0; i <= DKV_COUNTDOWNS_MAX + 10; i++) {
         uint64_t ttl_ms = i < DKV_COUNTDOWNS_MAX + 10 ? HOUR_MS : 1000;
         dkv_record record = {.key = {(const uint8_t *)&i, sizeof i}, .expires_ms = 1};
-        dkv_countdowns_note(&all, &record, dkv_ns_of_ms(ttl_ms));
+        dkv_countdowns_note(&all, dkv_hash_key(record.key), &record, dkv_ns_of_ms(ttl_ms));
     }
     CHECK(all.by_token.len == DKV_COUNTDOWNS_MAX);
     CHECK(dkv_timers_next(&all.timers) == dkv_ns_of_ms(1000));
