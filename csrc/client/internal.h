@@ -218,7 +218,6 @@ struct dkv_client {
     uint64_t latest_epoch; /* that an answer has mentioned */
     uint64_t users_sum;    /* see dkv_client_users_sum */
     dkv_map attempts;      /* by request id */
-    bool began_lone_get;   /* the latest attempt is a get, and was the only one when it began */
     const dkv_attempt_events *events;
     uint32_t writes;      /* in flight that all replicas must confirm */
     uint32_t writes_mean; /* the mean of `writes`, times RELAY_SAMPLES */

@@ -73,8 +73,7 @@ static void wake_now(dkv_client *client) {
 
 static void poll_once(dkv_client *client, int64_t until_ns) {
     client->poll_until_ns = min_i64(until_ns, dkv_client_due(client));
-    bool awaits_one_read = client->attempts.len == 1 && client->began_lone_get;
-    dkv_transport_poll(&client->transport, client->poll_until_ns, awaits_one_read);
+    dkv_transport_poll(&client->transport, client->poll_until_ns);
     client->polled_ns = dkv_monotonic_ns();
     client->poll_until_ns = 0; /* awake: other threads need not wake it */
     list_node *node;
@@ -104,7 +103,7 @@ static void lead(dkv_client *client, const waiter *w, int64_t until_ns) {
         if (w->left == 0) break;
         poll_once(client, until_ns);
         wake_and_yield(client);
-    } while (w->left > 0 && dkv_monotonic_ns() < until_ns);
+    } while (w->left > 0 && client->polled_ns < until_ns);
     client->polling = false;
 }
 

@@ -241,7 +241,6 @@ int dkv_client_target_enqueue(target *t, attempt *a, int64_t now_ns) {
         snprintf(t->why, sizeof t->why, "%s", dkv_err_sentence(err));
         return err;
     }
-    client->began_lone_get = client->attempts.len == 1 && a->flight->op->request.op == DKV_OP_GET;
     a->target = t;
     a->sent = false;
     a->since_ns = now_ns;
@@ -354,7 +353,7 @@ static size_t encode_batch(dkv_client *client, lane *l, int64_t now_ns) {
 }
 
 static int send_batch(dkv_client *client, lane *l) {
-    notice_suspend(client);
+    if (l->nagle.waiting[DKV_RPC_WRITE]) notice_suspend(client);
     size_t n = encode_batch(client, l, dkv_monotonic_ns());
     if (n == 0) return DKV_ERR_NO_MEMORY;
     int err = client->scratch.len > DKV_RPC_BATCH_MAX
@@ -374,6 +373,7 @@ static int send_batch(dkv_client *client, lane *l) {
  * never wait. */
 static bool may_send(dkv_client *client, lane *l) {
     if (list_is_empty(&l->waiting) || l == &l->target->lanes[LARGE]) return true;
+    if (dkv_rpc_nagle_has_enough(&l->nagle)) return true;
     int64_t now_ns = dkv_monotonic_ns();
     if (dkv_rpc_nagle_may_send(&l->nagle, now_ns)) return true;
     dkv_rpc_nagle_hold(&l->nagle, now_ns);

@@ -51,14 +51,14 @@ void dkv_transport_abandon(dkv_transport *transport) {
  * rare, so the poll simply takes turns. */
 static void poll_both(dkv_transport *transport, int64_t until_ns) {
     int64_t turn_ns = dkv_monotonic_ns() + TURN_NS;
-    if (dkv_native_loop_poll(transport->native, 0, false)) until_ns = 0;
+    if (dkv_native_loop_poll(transport->native, 0)) until_ns = 0;
     if (turn_ns < until_ns) until_ns = turn_ns;
     transport->grpc->loop_poll(transport->grpc_loop, until_ns, EVENTS_MAX);
 }
 
-void dkv_transport_poll(dkv_transport *transport, int64_t until_ns, bool is_soon) {
+void dkv_transport_poll(dkv_transport *transport, int64_t until_ns) {
     if (!transport->grpc_loop) {
-        dkv_native_loop_poll(transport->native, until_ns, is_soon);
+        dkv_native_loop_poll(transport->native, until_ns);
     } else if (dkv_native_loop_is_used(transport->native)) {
         poll_both(transport, until_ns);
     } else {

@@ -33,8 +33,8 @@ int dkv_transport_encrypt(dkv_transport *transport, const dkv_client_options *op
  * not use gRPC. NO_MEMORY. */
 int dkv_transport_reopen(dkv_transport *transport);
 
-/* As dkv_rpc_loop_poll and so on. For `is_soon`, see rpc/spin.h. */
-void dkv_transport_poll(dkv_transport *transport, int64_t until_ns, bool is_soon);
+/* As dkv_rpc_loop_poll and so on. */
+void dkv_transport_poll(dkv_transport *transport, int64_t until_ns);
 void dkv_transport_wake(dkv_transport *transport);
 void dkv_transport_free(dkv_transport *transport);
 

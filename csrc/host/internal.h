@@ -181,7 +181,7 @@ typedef struct dkv_cancelled {
 #define DKV_DURATION_FIRST_US 10u
 #define DKV_DURATION_BUCKETS 21u
 
-#define DKV_ACTIVITY_LEVELS (DKV_OP_LAST * DKV_LEVEL_ALL) /* pairs of operation and level */
+#define DKV_ACTIVITY_LEVELS ((int)DKV_OP_LAST * DKV_LEVEL_ALL) /* pairs of operation and level */
 
 /* Requests for one operation and level. */
 typedef struct dkv_level_activity {
@@ -210,6 +210,13 @@ void dkv_activity_noticed(dkv_host *host, const dkv_notice *notice);
 /* ---- the host ---- */
 
 typedef struct dkv_watch dkv_watch;
+
+/* What the node has done in a round. */
+typedef enum dkv_round_work {
+    DKV_ROUND_NOTHING,
+    DKV_ROUND_GETS, /* it has only answered gets, each at once and with a value */
+    DKV_ROUND_MORE,
+} dkv_round_work;
 
 struct dkv_host {
     dkv_node *node;
@@ -267,6 +274,10 @@ struct dkv_host {
     dkv_cancelled cancelled[DKV_CANCELLED_MAX];
 
     dkv_activity activity;
+
+    dkv_round_work work; /* since the latest TICK or the end of the latest round */
+    int64_t ticked_ns;   /* the time of the latest TICK */
+    uint64_t n_values;   /* gets that were answered with a value */
 
     bool was_stopped; /* for the next event, see dkv_event */
     bool is_behind;   /* more completions of gRPC are probably waiting */

@@ -31,11 +31,15 @@ static inline bool dkv_rpc_nagle_is_enough(const dkv_rpc_nagle *nagle, dkv_rpc_k
     return waiting > 0 && waiting >= DKV_RPC_NAGLE_FACTOR * nagle->sent[kind];
 }
 
+/* Whether the waiting requests may be sent at any time. */
+static inline bool dkv_rpc_nagle_has_enough(const dkv_rpc_nagle *nagle) {
+    return dkv_rpc_nagle_is_enough(nagle, DKV_RPC_READ) ||
+           dkv_rpc_nagle_is_enough(nagle, DKV_RPC_WRITE);
+}
+
 /* Whether the waiting requests may be sent at `now_ns`. */
 static inline bool dkv_rpc_nagle_may_send(const dkv_rpc_nagle *nagle, int64_t now_ns) {
-    if (dkv_rpc_nagle_is_enough(nagle, DKV_RPC_READ)) return true;
-    if (dkv_rpc_nagle_is_enough(nagle, DKV_RPC_WRITE)) return true;
-    return nagle->due_ns != 0 && now_ns >= nagle->due_ns;
+    return dkv_rpc_nagle_has_enough(nagle) || (nagle->due_ns != 0 && now_ns >= nagle->due_ns);
 }
 
 /* Call it when waiting requests may not be sent yet: starts the time limit. */

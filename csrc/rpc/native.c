@@ -17,6 +17,7 @@
 #define KEEP_BYTES 262144u   /* larger buffers are not kept for the next connection */
 #define FRAMES_AT_ONCE 8
 #define ENCRYPTED_AT_ONCE 16384u /* the most that TLS sends in one record */
+#define COPIED_MAX 2048u         /* copying so many bytes costs less than sending them in parts */
 #define TURN_NS 300000           /* after this time, a run begins with no further message */
 #define TAG 1u /* added to a pointer, which is even: this event belongs to a connection */
 
@@ -217,7 +218,7 @@ static void fail_sending(connection *c, int error) {
     }
 }
 
-static ssize_t send_plain(connection *c) {
+static ssize_t send_parts(connection *c) {
     struct iovec parts[2 * FRAMES_AT_ONCE];
     struct msghdr message = {.msg_iov = parts};
     frame *f = c->first;
@@ -227,14 +228,14 @@ static ssize_t send_plain(connection *c) {
     return sendmsg(c->socket.fd, &message, MSG_NOSIGNAL);
 }
 
-/* Puts as many frames into one record as possible. */
-static ssize_t send_encrypted(connection *c) {
+/* Copies as many frames into one piece as possible, which TLS sends in one record. */
+static ssize_t send_copy(connection *c) {
     uint8_t bytes[ENCRYPTED_AT_ONCE];
     size_t len = 0;
     for (frame *f = c->first; f && len < sizeof bytes; f = f->next) {
         struct iovec parts[2];
         int n = parts_of(f, parts);
-        f->is_begun = true;
+        f->is_begun = c->socket.tls != NULL;
         for (int i = 0; i < n; i++) {
             size_t left = sizeof bytes - len;
             size_t used = parts[i].iov_len < left ? parts[i].iov_len : left;
@@ -242,12 +243,13 @@ static ssize_t send_encrypted(connection *c) {
             len += used;
         }
     }
-    return c->native->tls->send(c->socket.tls, bytes, len);
+    if (c->socket.tls) return c->native->tls->send(c->socket.tls, bytes, len);
+    return send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
 }
 
 void dkv_native_send(connection *c) {
     while (c->first && !c->socket.is_blocked && !c->is_securing && c->socket.fd >= 0) {
-        ssize_t n = c->socket.tls ? send_encrypted(c) : send_plain(c);
+        ssize_t n = c->socket.tls || c->backlog <= COPIED_MAX ? send_copy(c) : send_parts(c);
         if (n >= 0) {
             take_sent(c, (size_t)n);
         } else if (errno == EAGAIN) {

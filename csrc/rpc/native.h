@@ -103,9 +103,9 @@ int dkv_native_put_refusal(dkv_buf *to, int err, const char *why);
 typedef struct dkv_native_loop dkv_native_loop;
 
 /* The next four functions do what rpc.h says about dkv_rpc_loop_new, _set_lock, _poll, _wake and
- * _del. For `is_soon`, see spin.h. */
+ * _del. */
 int dkv_native_loop_new(dkv_lock *lock, dkv_native_loop **out);
-unsigned dkv_native_loop_poll(dkv_native_loop *loop, int64_t until_ns, bool is_soon);
+unsigned dkv_native_loop_poll(dkv_native_loop *loop, int64_t until_ns);
 void dkv_native_loop_wake(dkv_native_loop *loop);
 void dkv_native_loop_del(dkv_native_loop *loop);
 

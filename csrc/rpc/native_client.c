@@ -18,7 +18,6 @@
 #include "rpc/address.h"
 #include "rpc/clock.h"
 #include "rpc/native_internal.h"
-#include "rpc/spin.h"
 #include "rpc/thread.h"
 
 #define EVENTS_MAX 64
@@ -40,7 +39,6 @@ struct dkv_native_loop {
     const char *password;
     size_t n_dialing; /* connections in the phase CONNECTING */
     int64_t due_ns;   /* when to look for connections whose deadline has passed, at the latest */
-    dkv_spin spin;
 };
 
 /* ---- host names ----------------------------------------------------------------------------- */
@@ -416,13 +414,13 @@ static int ms_until(int64_t until_ns) {
     return left_ns < INT_MAX * NS_PER_MS ? (int)((left_ns + NS_PER_MS - 1) / NS_PER_MS) : INT_MAX;
 }
 
-unsigned dkv_native_loop_poll(dkv_native_loop *loop, int64_t until_ns, bool is_soon) {
+unsigned dkv_native_loop_poll(dkv_native_loop *loop, int64_t until_ns) {
     struct epoll_event events[EVENTS_MAX];
     if (loop->native.active) until_ns = 0;
     if (loop->due_ns < until_ns) until_ns = loop->due_ns;
     int wait_ms = ms_until(until_ns);
     if (loop->lock) dkv_lock_release(loop->lock);
-    int n = dkv_spin_wait(&loop->spin, is_soon, loop->native.epoll, events, EVENTS_MAX, wait_ms);
+    int n = epoll_wait(loop->native.epoll, events, EVENTS_MAX, wait_ms);
     if (loop->lock) dkv_lock_take(loop->lock);
     for (int i = 0; i < n; i++) {
         if (!dkv_native_note(&events[i])) atomic_store(&loop->waking, false);
