@@ -62,6 +62,7 @@
     X(TRUST_FAR_CLOCK)     /* a clock that is a little slow makes a very fast one count */        \
     X(WAIT_FOR_SLOW_CLOCK) /* an old key lives until a slow clock has reached its end */          \
     X(NO_COUNTDOWN)        /* a key lives until an end that may come from a fast clock */         \
+    X(SHORT_COUNTDOWN)     /* a countdown ends after at most a second */                          \
     X(DELETE_ANY_END)      /* a countdown deletes a key that has got another end */               \
     X(END_BY_EARLIER)      /* the end of a key is computed from a clock that may be slow */       \
     X(RENEW_END)           /* a write that a client sends again lives longer */                   \

@@ -275,9 +275,9 @@ struct dkv_host {
 
     dkv_activity activity;
 
-    dkv_round_work work; /* since the latest TICK or the end of the latest round */
+    dkv_round_work work; /* in this round, see round.c */
     int64_t ticked_ns;   /* the time of the latest TICK */
-    uint64_t n_values;   /* gets that were answered with a value */
+    uint64_t got_value;  /* the handle of the get that was last answered with a value */
 
     bool was_stopped; /* for the next event, see dkv_event */
     bool is_behind;   /* more completions of gRPC are probably waiting */

@@ -52,7 +52,7 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     if (host->failure) return;
     dkv_running request = take(host, handle);
     dkv_activity_answered(host, &request, reply->err);
-    host->n_values += request.op == DKV_OP_GET && !reply->err;
+    if (request.op == DKV_OP_GET && !reply->err) host->got_value = handle;
     request.front_end->reply(host, &request, reply);
 }
 
@@ -121,10 +121,10 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
     uint64_t handle = admit(host, &running, caller, action_of(request), request->key);
     if (!handle) return;
     if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
-    bool has_only_gets = host->work <= DKV_ROUND_GETS && request->op == DKV_OP_GET;
-    uint64_t n_values = host->n_values;
+    bool had_only_gets = host->work != DKV_ROUND_MORE;
+    host->got_value = 0;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
-    if (has_only_gets && host->n_values > n_values) host->work = DKV_ROUND_GETS;
+    if (had_only_gets && host->got_value == handle) host->work = DKV_ROUND_GETS;
 }
 
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,

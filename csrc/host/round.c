@@ -11,8 +11,8 @@
 #define DISK_MAX_NS 2000000 /* in one round: merges and large reads must not delay other events */
 #define TICK_NS 1000000     /* from one TICK to the next, while the node only answers gets */
 
-/* A get that was answered at once leaves nothing for a TICK to do. Timers are not forgotten: the
- * thread does not wait if one is due, and a round without events always has a TICK. */
+/* A get that was answered at once leaves nothing for a TICK to do. A timer that is due is not
+ * forgotten: the thread then begins further rounds at once, until one of them has a TICK. */
 static bool needs_tick(const dkv_host *host) {
     return host->work != DKV_ROUND_GETS || host->now_ns - host->ticked_ns >= TICK_NS;
 }

@@ -58,10 +58,8 @@ void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_
     uint64_t ms =
         dkv_end_ttl_ms(dkv_replica_end_to_keep(replica, at, record->version, record->expires_ms));
     if (!ms) return;
-    const dkv_placement *placement = replica->options.placement;
+    if (DKV_PLANTED(SHORT_COUNTDOWN) && ms > 1000) ms = 1000;
     dkv_key_hash hash = dkv_hash_key(record->key);
-    const uint16_t *list = dkv_ring_replicas(placement->ring, hash.token);
-    unsigned n = dkv_ring_replication(placement->ring);
-    for (unsigned i = 0; i < n && list[i] != placement->self; i++) ms += TURN_MS;
+    ms += TURN_MS * dkv_placement_own_place(replica->options.placement, hash.token);
     dkv_countdowns_note(&replica->countdowns, hash, record, at->now_ns + dkv_ns_of_ms(ms));
 }

@@ -81,12 +81,8 @@ static void proceed(dkv_replica *replica, const dkv_moment *at, read_request *q)
 
 /* Whether level ONE asks this node first, as next_to_ask decides. */
 static bool comes_first(const dkv_placement *placement, uint64_t token, bool failover) {
-    const uint16_t *list = dkv_ring_replicas(placement->ring, token);
     unsigned n = failover ? dkv_ring_replication(placement->ring) : 1;
-    for (unsigned i = 0; i < n; i++) {
-        if (list[i] == placement->self) return true;
-    }
-    return false;
+    return dkv_placement_own_place(placement, token) < n;
 }
 
 /* At level ONE, the answer of the first replica is enough if it has the value. While keys move,

@@ -55,6 +55,13 @@ static uint16_t set_of(const uint16_t *list, unsigned n, const dkv_replicas *rep
     return (uint16_t)set;
 }
 
+unsigned dkv_placement_own_place(const dkv_placement *placement, uint64_t token) {
+    const uint16_t *list = dkv_ring_replicas(placement->ring, token);
+    unsigned place = 0, n = dkv_ring_replication(placement->ring);
+    while (place < n && list[place] != placement->self) place++;
+    return place;
+}
+
 void dkv_placement_find(const dkv_placement *placement, uint64_t token, dkv_replicas *out) {
     const uint16_t *list = dkv_ring_replicas(placement->ring, token);
     unsigned n = dkv_ring_replication(placement->ring);

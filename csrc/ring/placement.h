@@ -42,6 +42,9 @@ int dkv_placement_of_ring(const dkv_ring *ring, uint16_t self, dkv_placement **o
 /* The replicas of a token. */
 void dkv_placement_find(const dkv_placement *placement, uint64_t token, dkv_replicas *out);
 
+/* The place of `self` in the list that `ring` has for a token, from 0 on; N if it is not in it. */
+unsigned dkv_placement_own_place(const dkv_placement *placement, uint64_t token);
+
 /* Adds a reference, and returns the placement. */
 dkv_placement *dkv_placement_hold(dkv_placement *placement);
 

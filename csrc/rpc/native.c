@@ -228,7 +228,8 @@ static ssize_t send_parts(connection *c) {
     return sendmsg(c->socket.fd, &message, MSG_NOSIGNAL);
 }
 
-/* Copies as many frames into one piece as possible, which TLS sends in one record. */
+/* Copies as many frames as possible into one piece, and sends that. TLS must be given the same
+ * bytes again if it cannot send them now, so their frames count as begun. */
 static ssize_t send_copy(connection *c) {
     uint8_t bytes[ENCRYPTED_AT_ONCE];
     size_t len = 0;

@@ -27,6 +27,7 @@
 #define FULL_NS (60000 * MS)   /* until each deletion succeeds, and then until values do */
 #define NEW_KEYS 100000u       /* key numbers from here on are written to a full index */
 #define UPDATES_EACH 4u        /* each fourth campaign has conditional writes */
+#define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
 #define NO_OP DKV_CHECK_NO_OP
 
@@ -66,6 +67,8 @@ typedef struct campaign {
     unsigned write_percent;
     bool uses_ttl;       /* some puts have a time to live */
     dkv_rand ttl_rand;   /* chooses them, so that other campaigns stay the same */
+    int64_t wrong_ms;    /* the first node's clock is off by this much from the start, or 0 */
+    bool has_two_nodes;  /* at the start; otherwise their number is random */
     uint32_t silence_ms; /* after this time a silent peer counts as dead; 0: a peer may also be
                             silent because of the network or a disk */
     uint32_t forget_ms;  /* the nodes forget deletions that are older; DKV_FORGET_NEVER: never */
@@ -122,6 +125,7 @@ static uint16_t spares_of(const campaign *c) {
 
 static int make_map(campaign *c, dkv_cluster_map **out) {
     unsigned nodes = 1 + (unsigned)below(c, NODES_MAX);
+    if (c->has_two_nodes) nodes = 2;
     unsigned most = nodes < DKV_REPLICATION_MAX ? nodes : DKV_REPLICATION_MAX;
     uint8_t replication = (uint8_t)(1 + below(c, most));
     if (nodes >= 3 && below(c, 2)) replication = 3;
@@ -223,6 +227,16 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
     if (!err) dkv_world_observe(c->world, &observer);
     dkv_cluster_map_del(map);
     return err;
+}
+
+/* In some campaigns with keys that expire, a clock is hours wrong before the nodes first meet. Two
+ * nodes that are alone then cannot tell which clock is right (member/clocks.c, rule 4). */
+static void choose_wrong_clock(campaign *c) {
+    dkv_rand other = {c->seed ^ CLOCK_SALT}; /* so that other campaigns stay the same */
+    bool may = c->uses_ttl && c->faults >> DKV_FAULT_SKEW & 1;
+    if (!may || dkv_rand_below(&other, 2)) return;
+    c->wrong_ms = dkv_rand_below(&other, 2) ? 3 * 3600000 : -3 * 3600000;
+    c->has_two_nodes = dkv_rand_below(&other, 2);
 }
 
 static void choose_work(campaign *c) {
@@ -803,13 +817,16 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     c->ttl_rand.state = seed ^ TTL_SALT;
     c->faults = dkv_chaos_choose(&c->rand, options->faults);
     choose_work(c);
+    choose_wrong_clock(c);
     dkv_campaign_report result = {0};
     int err = dkv_check_new(&c->check);
     if (!err && !(c->faults & ~(1u << DKV_FAULT_SKEW))) dkv_check_trust_clocks(c->check);
     unsigned hard = 1u << DKV_FAULT_SKEW | 1u << DKV_FAULT_KILL | 1u << DKV_FAULT_PARTITION;
     if (!err && !(c->faults & ~hard)) dkv_check_forbid_early_ends(c->check);
     if (!err) err = make_world(c, dkv_rand_next(&c->rand), options->keep_trace);
-    if (!err) err = dkv_chaos_init(&c->chaos, c->world, c->faults, dkv_rand_next(&c->rand));
+    uint32_t injected = c->wrong_ms ? c->faults & ~(1u << DKV_FAULT_SKEW) : c->faults;
+    if (!err) err = dkv_chaos_init(&c->chaos, c->world, injected, dkv_rand_next(&c->rand));
+    if (!err && c->wrong_ms) dkv_chaos_skew_first(&c->chaos, c->wrong_ms, c->length_ns);
     if (!err && has_updates(c)) {
         dkv_updates_init(&c->updates, c->world, seed, c->length_ns);
     }

@@ -215,6 +215,12 @@ static void skew(dkv_chaos *chaos, uint16_t node) {
     end_later(chaos, DKV_FAULT_SKEW, node, 0);
 }
 
+void dkv_chaos_skew_first(dkv_chaos *chaos, int64_t ms, int64_t ns) {
+    dkv_world_skew(chaos->world, 0, ms);
+    end_in(chaos, ns, DKV_FAULT_SKEW, 0, 0);
+    chaos->n_faults[DKV_FAULT_SKEW]++;
+}
+
 /* Removes a disk; the node gets a new one after a while. Often another node loses its disk just
  * before: only a node that lost data has to wait for the others. */
 static void lose_disk(dkv_chaos *chaos, uint16_t node) {

@@ -32,6 +32,9 @@ typedef struct dkv_chaos {
 /* Prepares the injection of the `chosen` kinds of faults. NO_MEMORY. */
 int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, uint64_t seed);
 
+/* Lets the clock of the first node be off by `ms` from now on, for `ns`. */
+void dkv_chaos_skew_first(dkv_chaos *chaos, int64_t ms, int64_t ns);
+
 /* Chooses some of the `allowed` kinds of faults at random. */
 uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed);
 

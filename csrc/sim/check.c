@@ -152,6 +152,20 @@ bool dkv_check_has_ended(const dkv_check *check, const dkv_world *world, dkv_ver
     return dkv_check_ends_by(check, version, dkv_sim_true_ms(dkv_world_now(world)));
 }
 
+bool dkv_check_may_count_down(const dkv_world *world, const dkv_sim_op *put, int64_t by_ns) {
+    uint64_t ttl_ms = put->request.ttl_ms;
+    if (!ttl_ms || dkv_world_clocks_agreed(world)) return false;
+    return dkv_sim_true_ms(put->invoked_ns) + ttl_ms <= dkv_sim_true_ms(by_ns);
+}
+
+bool dkv_check_version_may_count_down(const dkv_check *check, const dkv_world *world,
+                                      dkv_version version, int64_t by_ns) {
+    const seen_version *s = dkv_map_get(&check->versions, mix(version));
+    uint64_t writer = s ? dkv_check_writer(check, s->content) : DKV_CHECK_NO_OP;
+    return writer != DKV_CHECK_NO_OP &&
+           dkv_check_may_count_down(world, dkv_world_op(world, writer), by_ns);
+}
+
 bool dkv_check_see(dkv_check *check, dkv_version version, uint64_t token, dkv_kind kind,
                    uint64_t content, uint64_t op, dkv_violation *out) {
     seen_version *s = dkv_map_get(&check->versions, mix(version));

@@ -92,6 +92,14 @@ bool dkv_check_end(const dkv_check *check, uint64_t content, uint64_t *expires_m
 /* Whether the put with this version has an end, and this is not later than `by_ms`. */
 bool dkv_check_ends_by(const dkv_check *check, dkv_version version, uint64_t by_ms);
 
+/* Whether a countdown may have deleted this put by that time: clocks have differed, and its time to
+ * live is over (replica/countdown.h). Then its end does not matter. */
+bool dkv_check_may_count_down(const dkv_world *world, const dkv_sim_op *put, int64_t by_ns);
+
+/* The same for the put whose value has this version. */
+bool dkv_check_version_may_count_down(const dkv_check *check, const dkv_world *world,
+                                      dkv_version version, int64_t by_ns);
+
 bool dkv_check_was_seen(const dkv_check *check, dkv_version version);
 
 /* Whether this is the version of a tombstone. A majority that decides on a key writes the tombstone

@@ -81,11 +81,12 @@ static bool is_forgotten(const dkv_check *check, uint64_t token, dkv_kind kind,
     return kind == DKV_KIND_TOMBSTONE && version.hlc <= dkv_check_horizon(check, token);
 }
 
-/* Whether this is a put whose value had expired by the horizon. */
+/* Whether this is a put whose value had expired by the horizon, or that a countdown has deleted. */
 static bool has_ended(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op,
                       uint64_t token) {
     uint64_t end_ms;
     if (op->request.op != DKV_OP_PUT || !op->request.ttl_ms) return false;
+    if (dkv_check_may_count_down(world, op, dkv_world_now(world))) return true;
     if (!dkv_check_end(check, dkv_check_content_of(op, token), &end_ms)) { /* nobody sent it */
         bool has_one_clock = dkv_world_map(world)->n_members == 1;         /* which may be wrong */
         uint64_t begin_ms = dkv_sim_true_ms(op->invoked_ns);
@@ -102,6 +103,7 @@ static bool may_be_forgotten(const dkv_check *check, const dkv_world *world, con
     uint64_t token = key->hash.token;
     if (version.hlc > dkv_check_horizon(check, token)) return false;
     if (dkv_check_is_deletion(check, version)) return true;
+    if (dkv_check_version_may_count_down(check, world, version, dkv_world_now(world))) return true;
     for (size_t i = 0; i < key->n_ops; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops[i]);
         if (op->request.op != DKV_OP_DELETE && !has_ended(check, world, op, token)) continue;
@@ -533,7 +535,7 @@ static bool may_have_ended(const dkv_check *check, const dkv_world *world, const
                            uint64_t token, int64_t at_ns) {
     uint64_t end_ms;
     if (!put->request.ttl_ms) return false;
-    if (may_end_early(check, world)) return true;
+    if (may_end_early(check, world) || dkv_check_may_count_down(world, put, at_ns)) return true;
     if (!dkv_check_end(check, dkv_check_content_of(put, token), &end_ms)) {
         end_ms = dkv_sim_true_ms(put->invoked_ns) + put->request.ttl_ms;
     }
@@ -618,6 +620,7 @@ static bool was_deleted(const dkv_check *check, const dkv_world *world, const ke
     /* A round may have written the value of a put again, with its ballot and the same end. */
     uint64_t by_ms = dkv_sim_true_ms(read->answered_ns) + CLOCK_SLACK_MS;
     if (dkv_version_is_ballot(version) && dkv_check_ends_by(check, version, by_ms)) return true;
+    if (dkv_check_version_may_count_down(check, world, version, read->answered_ns)) return true;
     for (size_t i = 0; i < key->n_ops; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops[i]);
         bool ends = op->request.op == DKV_OP_PUT &&

@@ -4,6 +4,7 @@
 
 Every store runs with three copies of all data. Each round measures all stores in turn, so that
 other work on this machine affects all of them. The table shows the round with the median CPU time.
+Its last two columns compare each run with Redis's in the same round, and show the median ratio.
 """
 
 import argparse
@@ -24,6 +25,7 @@ from rich.table import Table
 ROOT = Path(__file__).resolve().parents[2]
 FAST = Path("/dev/shm")
 
+REDIS = "Redis, synced"  # the store that all others are compared with
 ANY_KEY = 100_000_000  # so many that hardly any key is chosen twice
 
 CASES = [
@@ -72,7 +74,7 @@ Clients
                          puts); its latencies are those of whole batches
 
 "CPU µs/op" is the CPU time per operation of the client and all servers together. They all run on
-this machine."""
+this machine. "CPU / Redis" and "p50 / Redis" compare with the first row of "Redis, synced"."""
 
 
 def stores(stack, disk, fast, nodes):
@@ -82,7 +84,7 @@ def stores(stack, disk, fast, nodes):
         peers.DkvPlain("dkv, Redis port", disk / "plain", nodes),
         peers.Dkv("dkv, with TLS", disk / "tls", nodes, tls=True),
         peers.Dkv("dkv, gRPC", disk / "grpc", nodes, plain=False),
-        peers.Redis("Redis, synced", disk / "redis", synced=True),
+        peers.Redis(REDIS, disk / "redis", synced=True),
         peers.Etcd("etcd, synced", disk / "etcd"),
         peers.Dkv("dkv, in memory", fast / "dkv", nodes),
         peers.Redis("Redis, in memory", fast / "redis", synced=False),
@@ -107,7 +109,7 @@ def title(case):
 
 
 def measure(case, running, arguments, console):
-    """Measures one case; returns its rows: (store, layout, median run)."""
+    """Measures one case; returns its rows: (store, layout, the run of each round)."""
     runs = {}
     for round in range(arguments.rounds):
         for store in running:
@@ -115,14 +117,22 @@ def measure(case, running, arguments, console):
                 with console.status(f"{title(case)}: {store.name}, round {round + 1}"):
                     run = store.run(case, layout, arguments.warmup, arguments.seconds)
                 runs.setdefault((store.name, name), []).append(run)
-    return [(store, layout, median(found)) for (store, layout), found in runs.items()]
+    return [(store, layout, found) for (store, layout), found in runs.items()]
+
+
+def ratio(runs, others, name):
+    """Formats the median ratio of a result to that of another store in the same round."""
+    pairs = zip(runs, others, strict=False)
+    ratios = [getattr(run, name) / getattr(other, name) for run, other in pairs]
+    return f"{statistics.median(ratios):.2f}" if ratios else ""
 
 
 def add_rows(table, case, rows):
     """Adds one case to the table."""
-    base = next(run for store, _, run in rows if store == "dkv, synced")
+    redis = next((runs for store, _, runs in rows if store == REDIS), [])
     table.add_row(f"[bold]{title(case)}")
-    for store, layout, run in rows:
+    for store, layout, runs in rows:
+        run = median(runs)
         table.add_row(
             f"  {store}",
             layout,
@@ -132,14 +142,15 @@ def add_rows(table, case, rows):
             f"{run.cpu_us:,.1f}",
             f"{run.client_us:,.1f}",
             f"{run.servers_us:,.1f}",
-            f"{run.cpu_us / base.cpu_us:.2f}",
+            ratio(runs, redis, "cpu_us"),
+            ratio(runs, redis, "p50_us"),
         )
     table.add_section()
 
 
 def ms(us):
     """Formats microseconds as milliseconds."""
-    return f"{us / 1000:.2f}" if us < 100_000 else f"{us / 1000:.0f}"
+    return f"{us / 1000:.3f}" if us < 100_000 else f"{us / 1000:.0f}"
 
 
 def new_table():
@@ -147,7 +158,8 @@ def new_table():
     table = Table(box=None, padding=(0, 2, 0, 0))
     table.add_column("")
     table.add_column("")
-    for head in ("ops/s", "p50 ms", "p99 ms", "CPU µs/op", "client", "servers", "CPU / dkv synced"):
+    results = ("ops/s", "p50 ms", "p99 ms", "CPU µs/op", "client", "servers")
+    for head in (*results, "CPU / Redis", "p50 / Redis"):
         table.add_column(head, justify="right")
     return table
 
@@ -168,7 +180,7 @@ def main():
     """Measures all cases and prints the table."""
     arguments = parse()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    console = Console() if Console().is_terminal else Console(width=150)
+    console = Console() if Console().is_terminal else Console(width=160)
     cases = [case for case in CASES if arguments.only in title(case)]
     found = []
     (ROOT / "build").mkdir(exist_ok=True)
@@ -194,9 +206,9 @@ def main():
     print(f"\nMedian of {arguments.rounds} runs of {arguments.seconds:g} s.\n{NOTES}")
     if arguments.json:
         rows = [
-            {"case": asdict(case), "store": store, "layout": layout, **asdict(run)}
+            {"case": asdict(case), "store": store, "layout": layout, **asdict(median(runs))}
             for case, group in found
-            for store, layout, run in group
+            for store, layout, runs in group
         ]
         arguments.json.write_text(json.dumps(rows, indent=1) + "\n")
 

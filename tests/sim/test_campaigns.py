@@ -58,6 +58,7 @@ PLANTS = {
     "REFUSE_STARTED": Plant({"REFUSES_HALFWAY"}, 100, ("--fault", "capacity")),
     "RENEW_RESENT": Plant({"REPEATED_WRITE"}, 100),
     "EXPIRE_ALONE": Plant({"FALSE_NOT_FOUND", "WRONG_END"}, 20, ("--fault", "skew"), first=1547),
+    "SHORT_COUNTDOWN": Plant({"FALSE_NOT_FOUND", "LOST_WRITE"}, 40, ("--fault", "skew")),
     "RENEW_END": Plant(
         {"WRONG_END"}, 20, ("--fault", "kill", "--fault", "power_cut"), first=101001
     ),
