@@ -3,10 +3,12 @@
  * Clocks are kept as their difference from this node's monotonic clock, so they go on by
  * themselves. The rules assume that at most one of the known clocks is wrong:
  *
- * 1. Of three or more clocks, the median is right.
+ * 1. Of three or more clocks, the median is right. Clocks of peers that are down count only if no
+ *    other peer answers: nodes may remember them differently, but must agree on the time.
  * 2. Each node remembers the *verdict* on its own clock until the clock jumps, and tells its peers.
- *    Of two clocks that differ, the one with the better verdict is right. This decides the usual
- *    cases: a node starts while the third one is down, and one of the two clocks is wrong.
+ *    Of two clocks that differ, one that was found right is right. Otherwise a node that has found
+ *    its clock wrong knows the time, and tells that too. This decides the usual cases: a clock
+ *    jumps, or a node starts, while the third node is down.
  * 3. Otherwise a clock is wrong if it is earlier than a time that has come: one that the members
  *    have closed (node/horizon.c), or that of a record which the store had at the start. The other
  *    clock must be nearer to this time: being seconds slow does not justify being hours fast.
@@ -17,8 +19,8 @@
  *
  * Whenever this node's own clock differs from the latest result, the node works with the result
  * instead, also while it has no links. So a jump of its clock has no effect before the peers have
- * confirmed it. But the node always tells its peers its own clock, so that nodes cannot confirm
- * each other's errors. */
+ * confirmed it. But only the nodes' own clocks count in rule 1, so that nodes cannot confirm each
+ * other's errors. */
 #include <stdlib.h>
 
 #include "base/plant.h"
@@ -40,12 +42,12 @@ bool dkv_peers_is_outdated(const peer *p, const dkv_moment *at) {
            differ(dkv_peers_own_clock(at), p->own_clock_ms);
 }
 
-dkv_clock_verdict dkv_peers_verdict(const dkv_peers *peers, const dkv_moment *at) {
+static dkv_clock_verdict own_verdict(const dkv_peers *peers, const dkv_moment *at) {
     return differ(dkv_peers_own_clock(at), peers->judged_ms) ? DKV_CLOCK_UNKNOWN : peers->verdict;
 }
 
 bool dkv_peers_has_verdict(const dkv_peers *peers, const dkv_moment *at) {
-    return dkv_peers_verdict(peers, at) != DKV_CLOCK_UNKNOWN;
+    return own_verdict(peers, at) != DKV_CLOCK_UNKNOWN;
 }
 
 /* Whether this node works with `correct_ms` instead of its own clock. */
@@ -74,33 +76,62 @@ static bool is_later_right(const dkv_peers *peers, const dkv_moment *at, dkv_clo
     return ahead_ms < behind_ms || DKV_PLANTED(TRUST_FAR_CLOCK);
 }
 
+static dkv_clocks two_clocks(int64_t a_ms, int64_t b_ms) {
+    return a_ms < b_ms ? (dkv_clocks){2, a_ms, b_ms} : (dkv_clocks){2, b_ms, a_ms};
+}
+
+/* How much the time counts that a node with this verdict uses. */
+static int weight(dkv_clock_verdict verdict) {
+    if (verdict == DKV_CLOCK_WRONG) return DKV_PLANTED(TRUST_NEW_CLOCK) ? -1 : 1;
+    return verdict == DKV_CLOCK_RIGHT ? 2 : 0;
+}
+
+/* Rule 2. Returns false if the verdicts decide nothing. */
+static bool judge(const dkv_peers *peers, const dkv_moment *at, const peer *other,
+                  dkv_clocks *out) {
+    dkv_clock_verdict own = own_verdict(peers, at);
+    int64_t own_ms = own == DKV_CLOCK_WRONG ? peers->correct_ms : dkv_peers_own_clock(at);
+    int64_t other_ms = other->corrected_ms;
+    if (own != other->verdict) {
+        own_ms = other_ms = weight(own) > weight(other->verdict) ? own_ms : other_ms;
+    } else if (own != DKV_CLOCK_WRONG) {
+        return false;
+    }
+    *out = two_clocks(own_ms, differ(own_ms, other_ms) ? other_ms : own_ms);
+    return true;
+}
+
 /* Rules 2 to 4: the only other clock that this node knows differs from its own. */
 static dkv_clocks choose(const dkv_peers *peers, const dkv_moment *at, const peer *other) {
-    int64_t own_ms = dkv_peers_own_clock(at);
-    dkv_clocks both = {.n = 2, .earliest_ms = own_ms, .latest_ms = other->clock_ms};
-    if (own_ms > other->clock_ms) both = (dkv_clocks){2, other->clock_ms, own_ms};
-    dkv_clock_verdict verdict = dkv_peers_verdict(peers, at);
-    if (verdict != other->verdict && !DKV_PLANTED(IGNORE_VERDICT)) {
-        both.earliest_ms = both.latest_ms = verdict > other->verdict ? own_ms : other->clock_ms;
-    } else if (is_later_right(peers, at, both)) {
-        both.earliest_ms = both.latest_ms;
-    }
+    dkv_clocks both = two_clocks(dkv_peers_own_clock(at), other->clock_ms);
+    bool is_judged = !DKV_PLANTED(IGNORE_VERDICT) && judge(peers, at, other, &both);
+    if (!is_judged && is_later_right(peers, at, both)) both.earliest_ms = both.latest_ms;
     if (DKV_PLANTED(END_BY_EARLIER)) both.latest_ms = both.earliest_ms;
     return both;
 }
 
-dkv_clocks dkv_peers_clocks(const dkv_peers *peers, const dkv_moment *at) {
-    int64_t clocks[CLOCKS_MAX];
-    const peer *other = NULL;
+/* Sorts this node's clock and those of its peers into `clocks`, and returns their number. *other
+ * becomes one of these peers. */
+static unsigned collect(const dkv_peers *peers, const dkv_moment *at, bool with_dead,
+                        int64_t clocks[CLOCKS_MAX], const peer **other) {
     unsigned n = 0;
     add_clock(clocks, &n, dkv_peers_own_clock(at));
     DKV_EACH_ACTIVE(i, peers) {
         const peer *p = &peers->all[i];
         if (n == CLOCKS_MAX) break;
-        if (!dkv_peers_has_clock(p) || dkv_peers_is_outdated(p, at)) continue;
+        bool counts = with_dead ? dkv_peers_has_clock(p) : p->sampled;
+        if (!counts || dkv_peers_is_outdated(p, at)) continue;
         add_clock(clocks, &n, p->clock_ms);
-        other = p;
+        *other = p;
     }
+    return n;
+}
+
+dkv_clocks dkv_peers_clocks(const dkv_peers *peers, const dkv_moment *at) {
+    int64_t clocks[CLOCKS_MAX];
+    const peer *other = NULL;
+    unsigned n = collect(peers, at, DKV_PLANTED(COUNT_DEAD_CLOCKS), clocks, &other);
+    if (n == 1) n = collect(peers, at, true, clocks, &other);
     if (n == 2 && differ(clocks[0], clocks[1])) return choose(peers, at, other);
     int64_t median_ms = n == 1 && is_corrected(peers, at) ? peers->correct_ms : clocks[(n - 1) / 2];
     return (dkv_clocks){n, median_ms, median_ms};
@@ -155,20 +186,33 @@ void dkv_peers_forget_time(dkv_peers *peers, const dkv_moment *at) {
     if (!is_corrected(peers, at)) peers->has_compared = false;
 }
 
+dkv_told_time dkv_peers_tell_time(const dkv_peers *peers, const dkv_moment *at) {
+    dkv_told_time told = {dkv_moment_machine_ms(at), own_verdict(peers, at), 0};
+    if (told.verdict == DKV_CLOCK_WRONG) {
+        told.corrected_ms = (uint64_t)(at->now_ns / 1000000 + peers->correct_ms);
+    }
+    return told;
+}
+
+static int64_t limited(uint64_t time_ms) {
+    return (int64_t)(time_ms < TIME_MAX_MS ? time_ms : TIME_MAX_MS);
+}
+
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
-                            uint64_t wall_ms, dkv_clock_verdict verdict, int64_t asked_ns) {
+                            dkv_told_time told, int64_t asked_ns) {
     peer *p = &peers->all[index];
     int64_t round_trip_ms = (at->now_ns - asked_ns) / 1000000;
     if (asked_ns >= peers->resume.since_ns) peers->resume.asks = 0;
     p->sampled_ns = at->now_ns;
     p->own_clock_ms = dkv_peers_own_clock(at);
     if (round_trip_ms > DKV_DRIFT_MAX_MS / 2) return;
-    if (wall_ms > TIME_MAX_MS) wall_ms = TIME_MAX_MS;
+    int64_t wall_ms = limited(told.wall_ms);
     p->sampled = true;
-    p->offset_ms = (int64_t)(wall_ms - dkv_moment_machine_ms(at)) + round_trip_ms / 2;
+    p->offset_ms = wall_ms - (int64_t)dkv_moment_machine_ms(at) + round_trip_ms / 2;
     p->clock_known = true;
-    p->verdict = verdict;
-    p->clock_ms = p->own_clock_ms + p->offset_ms;
+    p->verdict = told.verdict;
+    p->clock_ms = p->corrected_ms = p->own_clock_ms + p->offset_ms;
+    if (told.corrected_ms) p->corrected_ms += limited(told.corrected_ms) - wall_ms;
     compare_clocks(peers, at);
 }
 

@@ -29,8 +29,7 @@ dkv_hello dkv_peers_hello_to(const dkv_peers *peers, const dkv_moment *at, uint1
         .lost_acked_ms = is_durable ? trust->lost_ms[peers->options.self] : 0,
         .horizons = trust->horizons,
         .in_sync = dkv_trust_in_sync(trust),
-        .wall_ms = dkv_moment_machine_ms(at),
-        .clock_verdict = dkv_peers_verdict(peers, at),
+        .time = dkv_peers_tell_time(peers, at),
         .write_err = peers->options.write_err(peers->options.user),
     };
 }
@@ -227,7 +226,7 @@ void dkv_peers_handle_hello_reply(dkv_peers *peers, const dkv_moment *at, uint16
     dkv_peers_handle_hello(peers, at, index, hello, true);
     dkv_peers_peer_remembers(peers, at, index, hello->remembers);
     if (confirm_store(peers, at, index, hello)) return;
-    dkv_peers_sample_clock(peers, at, index, hello->wall_ms, hello->clock_verdict, p->opened_ns);
+    dkv_peers_sample_clock(peers, at, index, hello->time, p->opened_ns);
     p->write_err = hello->write_err;
     p->run = hello->position.run;
     dkv_trust_note_position(peers->options.trust, index, hello->position);

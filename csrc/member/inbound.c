@@ -173,8 +173,7 @@ static void on_ping(dkv_peers *peers, const dkv_moment *at, const inbound *in,
                     const dkv_message *ping) {
     dkv_message pong = {.kind = DKV_MSG_PONG, .id = ping->id};
     pong.log_end = peers->options.position(peers->options.user).end;
-    pong.pong.wall_ms = dkv_moment_machine_ms(at);
-    pong.pong.clock_verdict = dkv_peers_verdict(peers, at);
+    pong.pong.time = dkv_peers_tell_time(peers, at);
     pong.pong.write_err = peers->options.write_err(peers->options.user);
     at->effects->send(at->effects->user, in->link, &pong);
     if (ping->ping.remembers) {

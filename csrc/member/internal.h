@@ -58,6 +58,7 @@ typedef struct peer {
     bool clock_known;     /* it has sent its time since this node was started */
     dkv_clock_verdict verdict; /* then: see rule 2 of clocks.c */
     int64_t clock_ms;          /* then: its wall clock minus our monotonic clock */
+    int64_t corrected_ms;      /* the same for the time that it used */
     int64_t own_clock_ms;      /* the same for our wall clock, when the peer last sent its time */
     uint64_t sent_requests, sent_comparisons; /* see dkv_peer_activity */
     struct inbound *inbound; /* the link that it has opened to us, after its HELLO; NULL: none */
@@ -259,7 +260,7 @@ static inline int64_t dkv_peers_own_clock(const dkv_moment *at) {
 /* True if the peer's clock differed too much from ours at the last comparison. */
 bool dkv_peers_is_off(const peer *p);
 
-/* The clock of a peer that cannot be asked still counts as it was: time passes for all. */
+/* The clock of a peer that cannot be asked is still known: time passes for all. */
 static inline bool dkv_peers_has_clock(const peer *p) {
     return p->sampled || (p->clock_known && p->reach == DKV_REACH_DOWN);
 }
@@ -268,8 +269,8 @@ static inline bool dkv_peers_has_clock(const peer *p) {
  * suspended, so the peer must be asked again. */
 bool dkv_peers_is_outdated(const peer *p, const dkv_moment *at);
 
-/* See rule 2 of clocks.c. */
-dkv_clock_verdict dkv_peers_verdict(const dkv_peers *peers, const dkv_moment *at);
+/* For HELLO and PONG. */
+dkv_told_time dkv_peers_tell_time(const dkv_peers *peers, const dkv_moment *at);
 
 /* What the clocks say that this node knows. */
 typedef struct dkv_clocks {
@@ -289,7 +290,7 @@ void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at);
 /* Compares clocks: the peer has sent `wall_ms` in answer to a message that we sent at `asked_ns`. A
  * late answer is ignored, because either side may have been stopped in between. */
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
-                            uint64_t wall_ms, dkv_clock_verdict verdict, int64_t asked_ns);
+                            dkv_told_time told, int64_t asked_ns);
 
 /* ---- opening.c ---- */
 

@@ -207,8 +207,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     case DKV_MSG_PONG:
         p->pinged = false;
         p->write_err = message->pong.write_err;
-        dkv_peers_sample_clock(peers, at, index, message->pong.wall_ms, message->pong.clock_verdict,
-                               p->pinged_ns);
+        dkv_peers_sample_clock(peers, at, index, message->pong.time, p->pinged_ns);
         dkv_peers_wake_at(peers, at, dkv_peers_due_up(peers, p));
         return -1;
     case DKV_MSG_APPLY_REPLY:

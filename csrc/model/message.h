@@ -93,12 +93,19 @@ typedef struct dkv_list {
 bool dkv_range_part(uint64_t first, uint64_t last, uint32_t parts, uint32_t i, uint64_t *from,
                     uint64_t *upto);
 
-/* What a node has found out about its own clock by comparing it with others. Higher is better. */
+/* What a node has found out about its own clock by comparing it with others. */
 typedef enum dkv_clock_verdict {
     DKV_CLOCK_WRONG = -1,
     DKV_CLOCK_UNKNOWN = 0,
     DKV_CLOCK_RIGHT = 1,
 } dkv_clock_verdict;
+
+/* What a node tells its peers about the time (member/clocks.c). */
+typedef struct dkv_told_time {
+    uint64_t wall_ms; /* its own clock */
+    dkv_clock_verdict verdict;
+    uint64_t corrected_ms; /* WRONG: the time that it uses instead; otherwise 0 */
+} dkv_told_time;
 
 /* The handshake: identifies a node and says what it knows about the node it talks to. */
 typedef struct dkv_hello {
@@ -118,8 +125,7 @@ typedef struct dkv_hello {
     uint64_t lost_acked_ms; /* the latest lost_ms that the sender's store has durably processed */
     dkv_horizons horizons;  /* the latest ones that the sender knows */
     bool in_sync;           /* the sender's store has lost nothing that it confirmed */
-    uint64_t wall_ms;       /* the sender's wall clock ... */
-    dkv_clock_verdict clock_verdict; /* ... and what the sender knows about it */
+    dkv_told_time time;
     int write_err; /* the error that a put of a new key would get from the sender now; 0:
                       none. See dkv_peers_write_err */
     int err;       /* HELLO_REPLY: 0, or why the link is refused */
@@ -191,8 +197,7 @@ typedef struct dkv_message {
             uint64_t remembers; /* as in HELLO, durably; 0: not stated */
         } ping;
         struct {
-            uint64_t wall_ms;
-            dkv_clock_verdict clock_verdict;
+            dkv_told_time time;
             int write_err;
         } pong; /* as in HELLO */
         dkv_record apply;

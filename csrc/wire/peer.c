@@ -91,8 +91,9 @@ static void fill_hello(const dkv_hello *from, parts *to) {
     to->hello.horizon = from->horizons.least;
     to->hello.horizons = fill_horizons(&from->horizons, &to->horizons);
     to->hello.in_sync = from->in_sync;
-    to->hello.wall_ms = from->wall_ms;
-    to->hello.clock_verdict = from->clock_verdict;
+    to->hello.wall_ms = from->time.wall_ms;
+    to->hello.clock_verdict = from->time.verdict;
+    to->hello.corrected_ms = from->time.corrected_ms;
     to->hello.err = from->err;
     to->hello.write_err = from->write_err;
     to->message.hello = &to->hello;
@@ -256,8 +257,9 @@ static void fill_message(const dkv_message *from, parts *to) {
         break;
     case DKV_MSG_PONG:
         dkv__v1__pong__init(&to->pong);
-        to->pong.wall_ms = from->pong.wall_ms;
-        to->pong.clock_verdict = from->pong.clock_verdict;
+        to->pong.wall_ms = from->pong.time.wall_ms;
+        to->pong.clock_verdict = from->pong.time.verdict;
+        to->pong.corrected_ms = from->pong.time.corrected_ms;
         to->pong.write_err = from->pong.write_err;
         to->message.pong = &to->pong;
         break;
@@ -330,8 +332,7 @@ static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
         .lost_acked_ms = from->lost_acked_ms,
         .horizons = {.least = from->horizon, .latest = from->horizon},
         .in_sync = from->in_sync,
-        .wall_ms = from->wall_ms,
-        .clock_verdict = read_verdict(from->clock_verdict),
+        .time = {from->wall_ms, read_verdict(from->clock_verdict), from->corrected_ms},
     };
     if (read_horizons(from->horizons, &out->horizons)) return DKV_ERR_PROTOCOL;
     if (dkv_wire_read_name(from->cluster, &out->cluster)) return DKV_ERR_PROTOCOL;
@@ -484,8 +485,8 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     case DKV__V1__MESSAGE__BODY_HELLO_REPLY: return read_hello(from->hello_reply, &out->hello);
     case DKV__V1__MESSAGE__BODY_PING: out->ping.remembers = from->ping->remembers; return DKV_OK;
     case DKV__V1__MESSAGE__BODY_PONG:
-        out->pong.wall_ms = from->pong->wall_ms;
-        out->pong.clock_verdict = read_verdict(from->pong->clock_verdict);
+        out->pong.time = (dkv_told_time){
+            from->pong->wall_ms, read_verdict(from->pong->clock_verdict), from->pong->corrected_ms};
         return dkv_wire_read_err(from->pong->write_err, &out->pong.write_err);
     case DKV__V1__MESSAGE__BODY_APPLY:
         err = read_record(from->apply, &out->apply);

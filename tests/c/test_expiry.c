@@ -111,8 +111,8 @@ static void an_idle_node_asks_for_clocks(void) {
     }
 }
 
-/* The clock of a member that has died still counts: two others may not agree. */
-static void a_dead_member_still_tells_the_time(void) {
+/* Of the two nodes that are left, the one whose clock has not jumped is believed. */
+static void a_jump_does_not_count_after_a_member_has_died(void) {
     setup_replicas();
     CHECK(put_ttl(owner, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
     kill(third);
@@ -192,6 +192,51 @@ static void a_clock_that_is_known_to_be_wrong_does_not_count(void) {
         CHECK(put_ttl(1, KEY, TTL_MS, DKV_LEVEL_QUORUM)->err == DKV_OK);
         CHECK(get_own(1, KEY)->expires_ms == end_ms);
         CHECK(counts_all_keys(0) && counts_all_keys(1));
+        teardown();
+    }
+}
+
+/* Both nodes use the time of `right_ms`, and KEY has not ended. */
+static void check_two_agree(uint64_t right_ms) {
+    for (int i = 0; i < 2; i++) {
+        CHECK(get_own(i, KEY)->err == DKV_OK);
+        CHECK(put_ttl(i, "new", TTL_MS, DKV_LEVEL_QUORUM)->err == DKV_OK);
+        CHECK(get_own(i, "new")->expires_ms == right_ms + TTL_MS);
+    }
+    CHECK(counts_all_keys(0) && counts_all_keys(1));
+}
+
+/* One clock is known to be some seconds wrong. Then the only other one jumps by hours, or its node
+ * starts with such a clock. */
+static void a_corrected_time_outweighs_a_new_clock(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int restarts = 0; restarts < 2; restarts++) {
+        for (int sign = -1; sign <= 1; sign += 2) {
+            setup_replicas();
+            CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+            kill(2);
+            nodes[0].skew_ms = 2000;
+            advance(2000);
+            nodes[1].skew_ms = sign * 3 * HOUR_MS;
+            if (restarts) start_with_clock(1, sign * 3 * HOUR_MS);
+            advance(2000);
+            check_two_agree(wall_ms(2));
+            teardown();
+        }
+    }
+}
+
+/* Only one of two nodes remembers the clock of the third, which was some seconds wrong. */
+static void a_dead_clock_does_not_divide_two_nodes(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    for (int sign = -1; sign <= 1; sign += 2) {
+        setup_replicas();
+        CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+        nodes[2].skew_ms = sign * 2000;
+        advance(2000);
+        kill(2);
+        start_with_clock(1, sign * 3 * HOUR_MS);
+        check_two_agree(wall_ms(0));
         teardown();
     }
 }
@@ -668,7 +713,9 @@ static const check_test tests[] = {
     CHECK_TEST(a_key_ends_at_its_time),
     CHECK_TEST(a_wrong_clock_does_not_matter),
     CHECK_TEST(an_idle_node_asks_for_clocks),
-    CHECK_TEST(a_dead_member_still_tells_the_time),
+    CHECK_TEST(a_jump_does_not_count_after_a_member_has_died),
+    CHECK_TEST(a_corrected_time_outweighs_a_new_clock),
+    CHECK_TEST(a_dead_clock_does_not_divide_two_nodes),
     CHECK_TEST(a_wrong_clock_locks_nobody_out),
     CHECK_TEST(the_known_clock_of_two_counts),
     CHECK_TEST(a_clock_that_is_known_to_be_wrong_does_not_count),

@@ -18,6 +18,8 @@ import support
         # Campaigns check the ends of keys by wrong clocks only while no node fails.
         ("KEEP_WRONG_CLOCK", "test_expiry", "a_wrong_clock_locks_nobody_out"),
         ("IGNORE_VERDICT", "test_expiry", "the_known_clock_of_two_counts"),
+        ("TRUST_NEW_CLOCK", "test_expiry", "a_corrected_time_outweighs_a_new_clock"),
+        ("COUNT_DEAD_CLOCKS", "test_expiry", "a_dead_clock_does_not_divide_two_nodes"),
         ("TRUST_OWN_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
         ("TRUST_SLOW_CLOCK", "test_expiry", "a_node_that_is_alone_ends_no_key"),
         ("WRITE_BY_OWN_CLOCK", "test_expiry", "a_node_that_is_alone_outranks_no_later_write"),

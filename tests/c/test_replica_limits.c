@@ -209,7 +209,7 @@ static void extreme_clocks_of_peers_count_as_different(void) {
         put(owner, KEY, "v", DKV_LEVEL_ALL);
         ADVANCE_UNTIL(n_parked == 2);
         dkv_message pong = {.kind = DKV_MSG_PONG};
-        pong.pong.wall_ms = wall_ms(owner) + offsets[i];
+        pong.pong.time.wall_ms = wall_ms(owner) + offsets[i];
         send_reply_as(second, owner, &pong);
         send_reply_as(third, owner, &pong);
         CHECK(is_clock_off(owner));

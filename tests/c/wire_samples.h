@@ -128,6 +128,17 @@ static inline dkv_horizons any_horizons(void) {
     return horizons;
 }
 
+static inline dkv_told_time any_time(void) {
+    dkv_told_time time = {.wall_ms = dkv_rand_next(&dice)};
+    time.verdict = (dkv_clock_verdict)((int)below(3) - 1);
+    time.corrected_ms = dkv_rand_next(&dice);
+    return time;
+}
+
+static inline bool same_time(dkv_told_time a, dkv_told_time b) {
+    return a.wall_ms == b.wall_ms && a.verdict == b.verdict && a.corrected_ms == b.corrected_ms;
+}
+
 static inline dkv_hello any_hello(void) {
     return (dkv_hello){
         .horizons = any_horizons(),
@@ -141,8 +152,7 @@ static inline dkv_hello any_hello(void) {
         .lost_ms = dkv_rand_next(&dice),
         .lost_acked_ms = dkv_rand_next(&dice),
         .in_sync = below(2),
-        .wall_ms = dkv_rand_next(&dice),
-        .clock_verdict = (dkv_clock_verdict)((int)below(3) - 1),
+        .time = any_time(),
         .write_err = below(2) ? DKV_ERR_BUSY : 0,
         .err = below(2) ? any_err() : 0,
     };
@@ -201,8 +211,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_HELLO_REPLY: m.hello = any_hello(); break;
     case DKV_MSG_PING: m.ping.remembers = dkv_rand_next(&dice); break;
     case DKV_MSG_PONG:
-        m.pong.wall_ms = dkv_rand_next(&dice);
-        m.pong.clock_verdict = (dkv_clock_verdict)((int)below(3) - 1);
+        m.pong.time = any_time();
         m.pong.write_err = below(2) ? DKV_ERR_BUSY : 0;
         break;
     case DKV_MSG_APPLY:
@@ -328,8 +337,7 @@ static inline bool same_hello(const dkv_hello *a, const dkv_hello *b) {
            a->epoch == b->epoch && a->map_digest == b->map_digest && a->store_id == b->store_id &&
            a->remembers == b->remembers && a->lost_ms == b->lost_ms &&
            a->lost_acked_ms == b->lost_acked_ms && a->in_sync == b->in_sync &&
-           a->wall_ms == b->wall_ms && a->clock_verdict == b->clock_verdict &&
-           a->write_err == b->write_err && a->err == b->err;
+           same_time(a->time, b->time) && a->write_err == b->write_err && a->err == b->err;
 }
 
 static inline bool same_list(const dkv_list *a, const dkv_list *b) {
@@ -348,9 +356,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_HELLO_REPLY: return same_hello(&a->hello, &b->hello);
     case DKV_MSG_PING: return a->ping.remembers == b->ping.remembers;
     case DKV_MSG_PONG:
-        return a->pong.wall_ms == b->pong.wall_ms &&
-               a->pong.clock_verdict == b->pong.clock_verdict &&
-               a->pong.write_err == b->pong.write_err;
+        return same_time(a->pong.time, b->pong.time) && a->pong.write_err == b->pong.write_err;
     case DKV_MSG_APPLY: return same_record(&a->apply, &b->apply);
     case DKV_MSG_APPLY_REPLY:
         return a->apply_reply.err == b->apply_reply.err &&

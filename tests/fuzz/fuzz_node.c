@@ -324,6 +324,14 @@ static void send_to_node(link *l, const dkv_message *message) {
     dkv_buf_free(&bytes);
 }
 
+/* A clock that is up to 2.5 s fast, with any verdict. */
+static dkv_told_time time_of(dkv_slice *in) {
+    dkv_told_time time = {.wall_ms = wall_ms + fuzz_byte(in) * 10u};
+    time.verdict = (dkv_clock_verdict)(fuzz_byte(in) % 3 - 1);
+    if (time.verdict == DKV_CLOCK_WRONG) time.corrected_ms = fuzz_number(in, 8);
+    return time;
+}
+
 static dkv_hello hello_of(uint16_t peer, dkv_slice *in) {
     unsigned shape = in ? fuzz_byte(in) : 0;
     dkv_hello hello = {
@@ -337,7 +345,7 @@ static dkv_hello hello_of(uint16_t peer, dkv_slice *in) {
         .store_id = 1000u + peer + (shape & 64),
         .remembers = shape & 32 ? fuzz_byte(in) : dkv_store_id(dkv_node_store(node)),
         .in_sync = !(shape & 16),
-        .wall_ms = wall_ms + (shape & 8 ? fuzz_number(in, 8) : 0),
+        .time.wall_ms = wall_ms + (shape & 8 ? fuzz_number(in, 8) : 0),
         .write_err = shape == 6   ? DKV_ERR_BUSY
                      : shape == 7 ? DKV_ERR_NO_SPACE
                                   : 0,
@@ -424,7 +432,7 @@ static void answer(unsigned at, dkv_slice *in) {
         break;
     case DKV_MSG_PING:
         message.kind = DKV_MSG_PONG;
-        message.pong.wall_ms = wall_ms + (in ? fuzz_byte(in) * 10u : 0);
+        message.pong.time = in ? time_of(in) : (dkv_told_time){.wall_ms = wall_ms};
         message.pong.write_err = error_of(in);
         break;
     case DKV_MSG_APPLY:

@@ -231,7 +231,7 @@ static void seed_messages(void) {
         .store_id = 3,
         .remembers = 4,
         .in_sync = true,
-        .wall_ms = 5,
+        .time = {5, DKV_CLOCK_WRONG, 7},
     };
     dkv_request put = {.op = DKV_OP_PUT, .key = record.key, .value = record.value};
     dkv_reply reply = {
@@ -243,7 +243,9 @@ static void seed_messages(void) {
         {.kind = DKV_MSG_HELLO, .hello = hello},
         {.kind = DKV_MSG_HELLO_REPLY, .hello = hello},
         {.kind = DKV_MSG_PING, .id = 1},
-        {.kind = DKV_MSG_PONG, .id = 1, .pong = {.wall_ms = 123456, .write_err = DKV_ERR_BUSY}},
+        {.kind = DKV_MSG_PONG,
+         .id = 1,
+         .pong = {.time.wall_ms = 123456, .write_err = DKV_ERR_BUSY}},
         {.kind = DKV_MSG_APPLY, .id = 2, .apply = record},
         {.kind = DKV_MSG_APPLY_REPLY, .id = 2, .apply_reply.err = DKV_ERR_NO_SPACE},
         {.kind = DKV_MSG_FETCH, .id = 3, .fetch.key = record.key},
