@@ -140,9 +140,10 @@ def test_wrong_clocks_with_dead_and_unreachable_nodes(first: int) -> None:
     [
         (43, ["slow_disk", "slow_cpu", "slow_link", "datagram"]),  # a slow node opens links
         (53, ["partition", "kill", "pause"]),  # a round writes a value with an end again
+        (3166, sim.FAULTS),  # the only member writes a key by a slow clock; then another one joins
     ],
 )
-def test_rare_cases(seed: int, faults: list[str]) -> None:
+def test_rare_cases(seed: int, faults: Collection[str]) -> None:
     run_all(range(seed, seed + 1), faults, *(f"--fault={fault}" for fault in faults))
 
 
