@@ -54,7 +54,8 @@
     X(KEEP_WRONG_CLOCK)    /* a node works with its own clock although it knows better */         \
     X(IGNORE_VERDICT)      /* of two clocks, the one that has just jumped counts as much */       \
     X(TRUST_NEW_CLOCK)     /* a clock that has just jumped outweighs a corrected one */           \
-    X(COUNT_DEAD_CLOCKS)   /* clocks of dead peers count although another peer answers */         \
+    X(COUNT_DEAD_CLOCKS)   /* the last clocks of dead peers count like all others */              \
+    X(KEEP_REMOVED_CLOCK)  /* the only member goes on with the slow time of a removed one */      \
     X(TRUST_OWN_CLOCK)     /* a node that is alone since its start ends keys by its own clock */  \
     X(WRITE_BY_OWN_CLOCK)  /* a node that is alone issues versions by its own clock */            \
     X(IGNORE_RECORDS)      /* of two clocks, one that is behind the stored records may count */   \

@@ -3,15 +3,17 @@
  * Clocks are kept as their difference from this node's monotonic clock, so they go on by
  * themselves. The rules assume that at most one of the known clocks is wrong:
  *
- * 1. Of three or more clocks, the median is right. Clocks of peers that are down count only if no
- *    other peer answers: nodes may remember them differently, but must agree on the time.
+ * 1. Of three or more clocks, the median is right. Clocks of peers that are down do not count: they
+ *    may have been set since, and nodes remember them differently. But a node that is alone and
+ *    has never had a verdict has nothing better.
  * 2. Each node remembers the *verdict* on its own clock until the clock jumps, and tells its peers.
  *    Of two clocks that differ, one that was found right is right. Otherwise a node that has found
  *    its clock wrong knows the time, and tells that too. This decides the usual cases: a clock
  *    jumps, or a node starts, while the third node is down.
  * 3. Otherwise a clock is wrong if it is earlier than a time that has come: one that the members
- *    have closed (node/horizon.c), or that of a record which the store had at the start. The other
- *    clock must be nearer to this time: being seconds slow does not justify being hours fast.
+ *    have closed (node/horizon.c), that of a record which the store had at the start, or one at
+ *    which this node was the only member. The other clock must be nearer to this time: being
+ *    seconds slow does not justify being hours fast.
  * 4. Otherwise nobody can know. The nodes work with the earlier time, but compute the ends of new
  *    keys from the later one. So no key ends early; replica/countdown.h ends them on time.
  * 5. A single clock that never had a verdict is only a guess. It decides nothing about keys with an
@@ -131,7 +133,7 @@ dkv_clocks dkv_peers_clocks(const dkv_peers *peers, const dkv_moment *at) {
     int64_t clocks[CLOCKS_MAX];
     const peer *other = NULL;
     unsigned n = collect(peers, at, DKV_PLANTED(COUNT_DEAD_CLOCKS), clocks, &other);
-    if (n == 1) n = collect(peers, at, true, clocks, &other);
+    if (n == 1 && peers->verdict == DKV_CLOCK_UNKNOWN) n = collect(peers, at, true, clocks, &other);
     if (n == 2 && differ(clocks[0], clocks[1])) return choose(peers, at, other);
     int64_t median_ms = n == 1 && is_corrected(peers, at) ? peers->correct_ms : clocks[(n - 1) / 2];
     return (dkv_clocks){n, median_ms, median_ms};
@@ -183,7 +185,13 @@ void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at) {
 }
 
 void dkv_peers_forget_time(dkv_peers *peers, const dkv_moment *at) {
-    if (!is_corrected(peers, at)) peers->has_compared = false;
+    bool is_wrong = own_verdict(peers, at) == DKV_CLOCK_WRONG;
+    if (!is_wrong && !DKV_PLANTED(KEEP_REMOVED_CLOCK)) peers->has_compared = false;
+}
+
+void dkv_peers_keep_time(dkv_peers *peers, const dkv_moment *at) {
+    dkv_hlc now = dkv_hlc_of_ms(at->wall_ms);
+    if (peers->options.newest < now) peers->options.newest = now;
 }
 
 dkv_told_time dkv_peers_tell_time(const dkv_peers *peers, const dkv_moment *at) {

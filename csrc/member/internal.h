@@ -284,10 +284,13 @@ dkv_clocks dkv_peers_clocks(const dkv_peers *peers, const dkv_moment *at);
  * follows its clock, unless that is known to be wrong. */
 void dkv_peers_forget_time(dkv_peers *peers, const dkv_moment *at);
 
+/* This node was the only member until now, so its clock was the time of the cluster. */
+void dkv_peers_keep_time(dkv_peers *peers, const dkv_moment *at);
+
 /* Notices that our wall clock was set right. */
 void dkv_peers_check_own_clock(dkv_peers *peers, const dkv_moment *at);
 
-/* Compares clocks: the peer has sent `wall_ms` in answer to a message that we sent at `asked_ns`. A
+/* Compares clocks: the peer has sent `told` in answer to a message that we sent at `asked_ns`. A
  * late answer is ignored, because either side may have been stopped in between. */
 void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t index,
                             dkv_told_time told, int64_t asked_ns);

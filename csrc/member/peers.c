@@ -48,6 +48,7 @@ int dkv_peers_adopt(dkv_peers *peers, const dkv_moment *at, const dkv_cluster_ma
     if (!active) return DKV_ERR_NO_MEMORY;
     if (new_words > words) memset(active + words, 0, (new_words - words) * sizeof *active);
     peers->active = active;
+    if (peers->options.map->n_members == 1 && map->n_members > 1) dkv_peers_keep_time(peers, at);
     peers->options.map = map;
     peers->map_digest = dkv_cluster_map_digest(map);
     for (uint16_t i = 0; i < n; i++) {

@@ -88,12 +88,11 @@ static bool has_ended(const dkv_check *check, const dkv_world *world, const dkv_
     if (op->request.op != DKV_OP_PUT || !op->request.ttl_ms) return false;
     if (dkv_check_may_count_down(world, op, dkv_world_now(world))) return true;
     if (!dkv_check_end(check, dkv_check_content_of(op, token), &end_ms)) { /* nobody sent it */
-        /* The only member follows its clock, which may be wrong. Others may have joined since. */
-        bool has_one_clock = dkv_world_map(world)->n_members == 1 || dkv_world_has_changed(world);
+        /* Its node may have been the only member, which follows its clock even if that is slow. */
         uint64_t begin_ms = dkv_sim_true_ms(op->invoked_ns);
         uint64_t version_ms = dkv_hlc_ms(op->result.version.hlc);
-        if (has_one_clock && version_ms && version_ms < begin_ms) begin_ms = version_ms;
-        if (has_one_clock && op->expires_ms) begin_ms = op->expires_ms - op->request.ttl_ms;
+        if (version_ms && version_ms < begin_ms) begin_ms = version_ms;
+        if (op->expires_ms) begin_ms = op->expires_ms - op->request.ttl_ms;
         end_ms = begin_ms + op->request.ttl_ms - CLOCK_SLACK_MS;
     }
     return end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token));

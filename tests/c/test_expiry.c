@@ -241,6 +241,21 @@ static void a_dead_clock_does_not_divide_two_nodes(void) {
     }
 }
 
+/* Two nodes die one after the other, each with a clock that is hours fast. */
+static void dead_clocks_do_not_outvote_the_last_node(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    setup_replicas();
+    CHECK(put_ttl(0, KEY, TTL_MS, DKV_LEVEL_ALL)->err == DKV_OK);
+    for (int i = 2; i > 0; i--) {
+        start_with_clock(i, 3 * HOUR_MS);
+        meet();
+        kill(i);
+        advance(2000);
+    }
+    CHECK(get_own(0, KEY)->err == DKV_OK);
+    teardown();
+}
+
 /* Both nodes have started again, so nobody knows which clock is right. A key that is written then
  * does not end early when the third node returns. */
 static void no_key_ends_early_by_one_of_two_clocks(void) {
@@ -716,6 +731,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_jump_does_not_count_after_a_member_has_died),
     CHECK_TEST(a_corrected_time_outweighs_a_new_clock),
     CHECK_TEST(a_dead_clock_does_not_divide_two_nodes),
+    CHECK_TEST(dead_clocks_do_not_outvote_the_last_node),
     CHECK_TEST(a_wrong_clock_locks_nobody_out),
     CHECK_TEST(the_known_clock_of_two_counts),
     CHECK_TEST(a_clock_that_is_known_to_be_wrong_does_not_count),
