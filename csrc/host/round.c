@@ -19,7 +19,7 @@ static bool needs_tick(const dkv_host *host) {
 
 /* Returns true if disk jobs are left for the next round. */
 static bool run_disk(dkv_host *host) {
-    if (!needs_tick(host)) dkv_host_finish_jobs(host); /* may make one necessary */
+    if (!needs_tick(host)) dkv_host_finish_jobs(host); /* a finished job needs a TICK */
     if (!needs_tick(host)) return false;
     dkv_host_refresh_clock(host);
     int64_t until_ns = host->now_ns + DISK_MAX_NS;

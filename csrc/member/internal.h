@@ -58,7 +58,7 @@ typedef struct peer {
     bool clock_known;     /* it has sent its time since this node was started */
     dkv_clock_verdict verdict; /* then: see rule 2 of clocks.c */
     int64_t clock_ms;          /* then: its wall clock minus our monotonic clock */
-    int64_t corrected_ms;      /* the same for the time that it used */
+    int64_t corrected_ms;      /* as clock_ms, for the time that the peer used */
     int64_t own_clock_ms;      /* the same for our wall clock, when the peer last sent its time */
     uint64_t sent_requests, sent_comparisons; /* see dkv_peer_activity */
     struct inbound *inbound; /* the link that it has opened to us, after its HELLO; NULL: none */

@@ -42,7 +42,7 @@ int dkv_placement_of_ring(const dkv_ring *ring, uint16_t self, dkv_placement **o
 /* The replicas of a token. */
 void dkv_placement_find(const dkv_placement *placement, uint64_t token, dkv_replicas *out);
 
-/* The place of `self` in the list that `ring` has for a token, from 0 on; N if it is not in it. */
+/* This node's place among the replicas of a token in `ring`, from 0 on; N if it is no replica. */
 unsigned dkv_placement_own_place(const dkv_placement *placement, uint64_t token);
 
 /* Adds a reference, and returns the placement. */

@@ -3,7 +3,7 @@
  * When one get follows the other, client and node wake each other twice for each. On a virtual
  * machine these wake-ups take more than half of the time, and of the CPU time. So the node looks
  * for the next get of a single Redis client for up to DKV_SPIN_NS before it sleeps. dkv's own
- * client asks several nodes in turn, and does not spin either: that costs more than it saves.
+ * client does not spin: waiting like this for an answer costs more CPU time than it saves.
  *
  * Spinning is wasted if the other side is far away or busy, or if other threads need the core. So
  * each miss doubles the number of waits that sleep at once, and each hit halves it. If spinning

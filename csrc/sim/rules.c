@@ -88,7 +88,7 @@ static bool has_ended(const dkv_check *check, const dkv_world *world, const dkv_
     if (op->request.op != DKV_OP_PUT || !op->request.ttl_ms) return false;
     if (dkv_check_may_count_down(world, op, dkv_world_now(world))) return true;
     if (!dkv_check_end(check, dkv_check_content_of(op, token), &end_ms)) { /* nobody sent it */
-        /* Its node may have been the only member, which follows its clock even if that is slow. */
+        /* The coordinator may have been the only member, which follows even a slow clock. */
         uint64_t begin_ms = dkv_sim_true_ms(op->invoked_ns);
         uint64_t version_ms = dkv_hlc_ms(op->result.version.hlc);
         if (version_ms && version_ms < begin_ms) begin_ms = version_ms;

@@ -7,8 +7,8 @@ static void ignore_reply(dkv_host *host, const dkv_running *request, const dkv_r
     (void)reply;
 }
 
-/* Runs a round with these requests, `after_ns` after the latest TICK. Returns whether it has one.
- */
+/* Runs a round with these requests, `after_ns` after the latest TICK. Returns whether the round
+ * ends with a TICK. */
 static bool round_ticks(dkv_host *host, int64_t after_ns, const dkv_request *requests, size_t n) {
     static const dkv_front_end front_end = {.reply = ignore_reply};
     dkv_host_refresh_clock(host);
