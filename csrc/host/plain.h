@@ -128,6 +128,7 @@ typedef struct dkv_plain_connection {
     struct dkv_plain_connection *next; /* in plain->connections */
     struct dkv_plain_connection *prev;
     struct dkv_plain_connection *next_active; /* in plain->active, or in plain->dead */
+    struct dkv_plain_connection *next_unsent; /* only within dkv_plain_flush */
     dkv_socket socket;
     dkv_caller caller;
     uint64_t number;       /* from 1 on */

@@ -5,6 +5,10 @@
  * (rpc/socket.h). Each round reads at most RECEIVE_BYTES from a connection, so that the others have
  * their turn.
  *
+ * A round first reads from all connections, and then sends all short answers in a row. A client
+ * with many connections then finds several answers each time it wakes up, and the node wakes it
+ * less often.
+ *
  * A connection ends in three steps, so that the client gets the last answer: it sends everything
  * (`closes`), then the end of the stream (`is_shut`), and closes when the client does. */
 #include <errno.h>
@@ -19,6 +23,7 @@
 
 #define RECEIVE_BYTES 16384u /* at once, unless a command needs more */
 #define KEEP_BYTES 131072u   /* a larger buffer is freed as soon as it is empty */
+#define SHORT_BYTES 8192u    /* longer answers leave at once, while the processor has them cached */
 
 /* The connection begins with a handshake of TLS. Returns false if there is no memory. */
 static bool encrypt(dkv_plain_connection *c) {
@@ -275,7 +280,7 @@ static void send_answers(dkv_plain_connection *c) {
 
 /* ---- rounds ---- */
 
-static void handle(dkv_plain_connection *c) {
+static void run_commands(dkv_plain_connection *c) {
     c->is_delayed = false;
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
         receive(c);
@@ -292,9 +297,7 @@ static void handle(dkv_plain_connection *c) {
     }
     if (c->is_broken) dkv_plain_end(c);
     if (c->socket.is_finished && !c->waits && !c->is_delayed) c->closes = true;
-    if (c->socket.fd >= 0) send_answers(c);
     dkv_socket_release(&c->socket, KEEP_BYTES, &c->plain->spare);
-    account(c);
 }
 
 static bool has_more(const dkv_plain_connection *c) {
@@ -304,8 +307,17 @@ static bool has_more(const dkv_plain_connection *c) {
     return c->socket.is_readable && !c->waits && (!c->closes || c->is_shut);
 }
 
+/* The last step of a connection in a round. Another one may have activated it since its first. */
+static void end_turn(dkv_plain_connection *c) {
+    if (c->socket.fd >= 0) send_answers(c);
+    account(c);
+    if (has_more(c)) dkv_plain_activate(c);
+    if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
+}
+
 bool dkv_plain_flush(dkv_plain *plain) {
     dkv_plain_connection *next = plain->active;
+    dkv_plain_connection *unsent = NULL;
     uint64_t before = plain->requests;
     bool has_run = plain->native.active;
     plain->is_flushing = true;
@@ -315,11 +327,16 @@ bool dkv_plain_flush(dkv_plain *plain) {
     while (next && plain->round_bytes <= DKV_PLAIN_ROUND_BYTES) {
         dkv_plain_connection *c = next;
         next = c->next_active;
-        handle(c);
+        run_commands(c);
         c->is_active = false;
-        if (has_more(c)) dkv_plain_activate(c);
-        if (c->socket.fd < 0 && !c->requests) die(c);
+        if (c->out.len > SHORT_BYTES) {
+            end_turn(c);
+        } else {
+            c->next_unsent = unsent;
+            unsent = c;
+        }
     }
+    for (dkv_plain_connection *c = unsent; c; c = c->next_unsent) end_turn(c);
     if (next) { /* these come first in the next round */
         dkv_plain_connection *last = next;
         while (last->next_active) last = last->next_active;
