@@ -5,7 +5,6 @@
  * connection already. */
 #include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,6 +15,7 @@
 
 #include "base/err.h"
 #include "rpc/address.h"
+#include "rpc/alarm.h"
 #include "rpc/clock.h"
 #include "rpc/native_internal.h"
 #include "rpc/thread.h"
@@ -33,6 +33,7 @@ struct dkv_native_loop {
     dkv_lock *lock;    /* released while a poll waits */
     int wake;          /* an eventfd */
     atomic_bool waking;
+    dkv_alarm alarm;
     bool is_abandoned;
     dkv_tls *tls;     /* NULL: connections are not encrypted */
     const char *user; /* may be NULL, like `password` */
@@ -340,6 +341,7 @@ int dkv_native_loop_new(dkv_lock *lock, dkv_native_loop **out) {
     dkv_native_loop *loop = calloc(1, sizeof *loop);
     if (!loop) return DKV_ERR_NO_MEMORY;
     loop->lock = lock;
+    loop->alarm = DKV_ALARM_NONE;
     loop->due_ns = INT64_MAX;
     loop->native.memory_max = SIZE_MAX;
     loop->native.epoll = epoll_create1(EPOLL_CLOEXEC);
@@ -406,19 +408,12 @@ static void check_dials(dkv_native_loop *loop) {
     }
 }
 
-static int ms_until(int64_t until_ns) {
-    if (until_ns == INT64_MAX) return -1;
-    if (until_ns == 0) return 0;
-    int64_t left_ns = until_ns - dkv_monotonic_ns();
-    if (left_ns <= 0) return 0;
-    return left_ns < INT_MAX * NS_PER_MS ? (int)((left_ns + NS_PER_MS - 1) / NS_PER_MS) : INT_MAX;
-}
-
 unsigned dkv_native_loop_poll(dkv_native_loop *loop, int64_t until_ns) {
     struct epoll_event events[EVENTS_MAX];
     if (loop->native.active) until_ns = 0;
     if (loop->due_ns < until_ns) until_ns = loop->due_ns;
-    int wait_ms = ms_until(until_ns);
+    int64_t now_ns = until_ns == 0 ? 0 : dkv_monotonic_ns();
+    int wait_ms = dkv_alarm_timeout_ms(&loop->alarm, loop->native.epoll, now_ns, until_ns);
     if (loop->lock) dkv_lock_release(loop->lock);
     int n = epoll_wait(loop->native.epoll, events, EVENTS_MAX, wait_ms);
     if (loop->lock) dkv_lock_take(loop->lock);
@@ -441,6 +436,7 @@ void dkv_native_loop_abandon(dkv_native_loop *loop) {
     }
     close(loop->native.epoll);
     close(loop->wake);
+    dkv_alarm_close(&loop->alarm);
     loop->native.epoll = loop->wake = -1;
 }
 
@@ -458,5 +454,6 @@ void dkv_native_loop_del(dkv_native_loop *loop) {
     dkv_native_close(&loop->native);
     if (loop->native.epoll >= 0) close(loop->native.epoll);
     if (loop->wake >= 0) close(loop->wake);
+    dkv_alarm_close(&loop->alarm);
     free(loop);
 }
