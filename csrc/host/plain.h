@@ -325,8 +325,9 @@ static inline int dkv_plain_epoll_of(const dkv_plain_connection *c) {
 /* The connection reads or writes a key. */
 void dkv_plain_writers_note(dkv_plain_connection *c, bool writes);
 
-/* Activates the writers that have something to do, unless they should wait. */
-void dkv_plain_writers_poll(dkv_plain *plain);
+/* Activates the writers that have something to do, unless they should wait. Returns whether there
+ * are any. `looks`: the earlier calls in this round. */
+bool dkv_plain_writers_poll(dkv_plain *plain, unsigned looks);
 
 /* ---- plain_greeting.c ---- */
 

@@ -307,7 +307,7 @@ static bool has_more(const dkv_plain_connection *c) {
     return c->socket.is_readable && !c->waits && (!c->closes || c->is_shut);
 }
 
-/* The last step of a connection in a round. Another one may have activated it since its first. */
+/* The second half of a connection's turn. Another one may have activated it since the first. */
 static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd >= 0) send_answers(c);
     account(c);
@@ -315,15 +315,11 @@ static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
 }
 
-bool dkv_plain_flush(dkv_plain *plain) {
+/* Gives each active connection a turn, as far as the round has room. */
+static void take_turns(dkv_plain *plain) {
     dkv_plain_connection *next = plain->active;
     dkv_plain_connection *unsent = NULL;
-    uint64_t before = plain->requests;
-    bool has_run = plain->native.active;
-    plain->is_flushing = true;
-    dkv_native_run(&plain->native);
     plain->active = NULL;
-    plain->round_bytes = 0;
     while (next && plain->round_bytes <= DKV_PLAIN_ROUND_BYTES) {
         dkv_plain_connection *c = next;
         next = c->next_active;
@@ -343,9 +339,20 @@ bool dkv_plain_flush(dkv_plain *plain) {
         last->next_active = plain->active;
         plain->active = next;
     }
+}
+
+bool dkv_plain_flush(dkv_plain *plain) {
+    uint64_t before = plain->requests;
+    bool has_run = plain->native.active;
+    plain->is_flushing = true;
+    dkv_native_run(&plain->native);
+    plain->round_bytes = 0;
+    unsigned looks = 0;
+    do {
+        take_turns(plain);
+    } while (dkv_plain_writers_poll(plain, looks++));
     plain->is_flushing = false;
-    dkv_plain_writers_poll(plain);
-    return plain->active || plain->requests != before || has_run;
+    return plain->active || plain->requests != before || has_run || looks > 1;
 }
 
 bool dkv_plain_is_flushed(const dkv_plain *plain) {

@@ -3,7 +3,9 @@
  * Such writes arrive one by one. Each of them would wake the plain thread, and small groups would
  * pay for messages and syncs of their own. So the node lets them wait in their sockets while it has
  * several unanswered writes, for at most WAIT_NS. Then the thread that has sent the answers reads
- * them all at once. dkv's own client needs none of this, because it sends batches (rpc/nagle.h).
+ * them all at once. Meanwhile, the clients that it has just answered send their next writes. So it
+ * looks again until it finds no more; otherwise the clients would stay divided into two groups.
+ * dkv's own client needs none of this, because it sends batches (rpc/nagle.h).
  *
  * Reads must not wait. So this concerns only *writers*: connections that have written many times
  * without reading a key. The sockets of writers are in an epoll of their own, which both threads
@@ -17,9 +19,10 @@
 #include "base/err.h"
 #include "host/plain.h"
 
-#define WAIT_NS 2000000
+#define WAIT_NS 5000000
 #define UNANSWERED_MIN 4u /* with fewer unanswered writes, nothing waits */
 #define WRITER_MIN 16u    /* writes in a row that make a connection a writer */
+#define LOOKS_MAX 4u      /* in one round */
 #define EVENTS_MAX 64
 
 /* Lets the plain thread's epoll report once that a writer has something to read. */
@@ -54,12 +57,8 @@ void dkv_plain_writers_note(dkv_plain_connection *c, bool writes) {
     }
 }
 
-void dkv_plain_writers_poll(dkv_plain *plain) {
-    dkv_plain_writers *writers = &plain->writers;
-    int64_t now_ns = plain->host->now_ns;
-    if (writers->is_watched) return;
-    if (writers->unanswered >= UNANSWERED_MIN && now_ns < writers->due_ns) return;
-    writers->due_ns = now_ns + WAIT_NS;
+/* Activates the writers that have something to do. Returns whether there are any. */
+static bool look(dkv_plain_writers *writers) {
     struct epoll_event events[EVENTS_MAX];
     bool has_found = false;
     for (int n = EVENTS_MAX; n == EVENTS_MAX; has_found |= n > 0) {
@@ -70,5 +69,17 @@ void dkv_plain_writers_poll(dkv_plain *plain) {
             dkv_plain_activate(c);
         }
     }
-    if (!has_found) watch(plain, EPOLL_CTL_MOD);
+    return has_found;
+}
+
+bool dkv_plain_writers_poll(dkv_plain *plain, unsigned looks) {
+    dkv_plain_writers *writers = &plain->writers;
+    int64_t now_ns = plain->host->now_ns;
+    bool are_many = writers->unanswered >= UNANSWERED_MIN;
+    if (writers->is_watched || looks == LOOKS_MAX) return false;
+    if (looks == 0 && are_many && now_ns < writers->due_ns) return false;
+    writers->due_ns = now_ns + WAIT_NS;
+    if (look(writers)) return true;
+    if (looks == 0 || !are_many) watch(plain, EPOLL_CTL_MOD);
+    return false;
 }
