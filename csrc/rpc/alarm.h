@@ -11,8 +11,8 @@
 
 #include <stdint.h>
 
-#define DKV_ALARM_SOON_NS 500000     /* waits follow closely; the alarm is about to ring */
-#define DKV_ALARM_SHORT_NS 10000000  /* a longer timeout follows the kernel's tick, and is cheap */
+#define DKV_ALARM_SOON_NS 500000    /* waits follow closely; the alarm is about to ring */
+#define DKV_ALARM_SHORT_NS 10000000 /* a longer timeout follows the kernel's tick, and is cheap */
 
 typedef struct dkv_alarm {
     int fd;           /* −1 until the alarm is needed */
