@@ -69,6 +69,10 @@ int64_t dkv_timers_next(const dkv_timers *timers) {
     return timers->len ? timers->heap[0]->at_ns : INT64_MAX;
 }
 
+dkv_timer *dkv_timers_late(const dkv_timers *timers) {
+    return timers->len ? timers->heap[timers->len - 1] : NULL;
+}
+
 dkv_timer *dkv_timers_pop(dkv_timers *timers, int64_t now_ns) {
     if (timers->len == 0 || timers->heap[0]->at_ns > now_ns) return NULL;
     dkv_timer *timer = timers->heap[0];

@@ -28,6 +28,9 @@ void dkv_timers_cancel(dkv_timers *timers, dkv_timer *timer);
 /* The earliest time, INT64_MAX if none is set. */
 int64_t dkv_timers_next(const dkv_timers *timers);
 
+/* A timer that precedes no other one in the heap, so usually a late one; NULL if none is set. */
+dkv_timer *dkv_timers_late(const dkv_timers *timers);
+
 /* Removes and returns the earliest timer if it is due by `now_ns`, else NULL. */
 dkv_timer *dkv_timers_pop(dkv_timers *timers, int64_t now_ns);
 

@@ -70,7 +70,7 @@ static void add_clock(int64_t *clocks, unsigned *n, int64_t clock_ms) {
 /* Rule 3. The clock that issued a record and one that is right may each be off by the drift. */
 static bool is_later_right(const dkv_peers *peers, const dkv_moment *at, dkv_clocks both) {
     dkv_hlc come = peers->options.trust->closed;
-    if (come < peers->options.newest && !DKV_PLANTED(IGNORE_RECORDS)) come = peers->options.newest;
+    if (come < peers->reached && !DKV_PLANTED(IGNORE_RECORDS)) come = peers->reached;
     int64_t come_ms = (int64_t)dkv_hlc_ms(come) - at->now_ns / 1000000;
     int64_t behind_ms = come_ms - both.earliest_ms, ahead_ms = both.latest_ms - come_ms;
     int64_t slack_ms = 2 * DKV_DRIFT_MAX_MS;
@@ -191,7 +191,7 @@ void dkv_peers_forget_time(dkv_peers *peers, const dkv_moment *at) {
 
 void dkv_peers_keep_time(dkv_peers *peers, const dkv_moment *at) {
     dkv_hlc now = dkv_hlc_of_ms(at->wall_ms);
-    if (peers->options.newest < now) peers->options.newest = now;
+    if (peers->reached < now) peers->reached = now;
 }
 
 dkv_told_time dkv_peers_tell_time(const dkv_peers *peers, const dkv_moment *at) {
@@ -225,8 +225,7 @@ void dkv_peers_sample_clock(dkv_peers *peers, const dkv_moment *at, uint16_t ind
 }
 
 dkv_moment dkv_peers_correct(const dkv_peers *peers, const dkv_moment *at) {
-    dkv_moment own = {at->now_ns, dkv_moment_machine_ms(at), at->effects, 0};
-    if (own.wall_ms > TIME_MAX_MS) own.wall_ms = TIME_MAX_MS;
+    dkv_moment own = {at->now_ns, (uint64_t)limited(dkv_moment_machine_ms(at)), at->effects, 0};
     if (!is_corrected(peers, &own) || DKV_PLANTED(KEEP_WRONG_CLOCK)) return own;
     int64_t by_ms = peers->correct_ms - dkv_peers_own_clock(&own);
     return (dkv_moment){at->now_ns, own.wall_ms + (uint64_t)by_ms, at->effects, by_ms};

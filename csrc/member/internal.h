@@ -98,6 +98,7 @@ struct dkv_peers {
     int64_t listened_ns;       /* the listening time at the last tick */
     dkv_clock_verdict verdict; /* on our wall clock ... */
     int64_t judged_ms;         /* ... when dkv_peers_own_clock was this */
+    dkv_hlc reached;           /* a time that has come, for rule 3 of clocks.c */
     uint64_t n_undecided;      /* comparisons in a row that ended with rule 4 of clocks.c */
     bool has_compared;         /* this node knows a time of the cluster ... */
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */

@@ -22,6 +22,7 @@ int dkv_peers_new(const dkv_peers_options *options, dkv_peers **out) {
     }
     peers->options = *options;
     peers->rand.state = options->seed;
+    peers->reached = options->newest;
     peers->map_digest = dkv_cluster_map_digest(options->map);
     peers->all[options->self].reach = DKV_REACH_UP;
     *out = peers;

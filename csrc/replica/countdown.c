@@ -24,13 +24,12 @@ static void drop(dkv_countdowns *all, countdown *c) {
     free(c);
 }
 
-/* Makes room for a countdown that ends at `due_ns`, if a later one is found at once. The last timer
- * of a heap is one of the later ones. */
+/* Makes room for a countdown that ends at `due_ns`, if a later one is found at once. */
 static bool make_room(dkv_countdowns *all, int64_t due_ns) {
     if (all->timers.len < DKV_COUNTDOWNS_MAX) return true;
-    dkv_timer *last = all->timers.heap[all->timers.len - 1];
-    if (last->at_ns <= due_ns) return false;
-    drop(all, (countdown *)last);
+    dkv_timer *late = dkv_timers_late(&all->timers);
+    if (late->at_ns <= due_ns) return false;
+    drop(all, (countdown *)late);
     return true;
 }
 
