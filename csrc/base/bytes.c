@@ -43,6 +43,10 @@ int dkv_buf_reserve(dkv_buf *buf, size_t more) {
         if (cap > SIZE_MAX / 2) return DKV_ERR_NO_MEMORY;
         cap *= 2;
     }
+    return dkv_buf_enlarge(buf, cap);
+}
+
+int dkv_buf_enlarge(dkv_buf *buf, size_t cap) {
     uint8_t *data = realloc(buf->data, cap);
     if (!data) return DKV_ERR_NO_MEMORY;
     buf->data = data;

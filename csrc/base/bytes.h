@@ -36,6 +36,9 @@ typedef struct dkv_buf {
 /* Makes room for `more` bytes after `len`. NO_MEMORY leaves the buffer unchanged. */
 int dkv_buf_reserve(dkv_buf *buf, size_t more);
 
+/* The same for exactly `cap` bytes in all, which is more than the buffer has. */
+int dkv_buf_enlarge(dkv_buf *buf, size_t cap);
+
 /* Appends a copy of `bytes`. NO_MEMORY leaves the buffer unchanged. */
 int dkv_buf_append(dkv_buf *buf, dkv_slice bytes);
 

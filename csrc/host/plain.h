@@ -4,6 +4,7 @@
  *
  *   plain_listener.c     the sockets, and the thread that waits for them
  *   plain_connection.c   reads commands and sends answers, as far as there is room
+ *   plain_memory.c       keeps the buffers of all connections within a limit
  *   plain_greeting.c     TLS and certificates
  *   plain_login.c        passwords
  *   plain_commands.c     the table of commands, and those for one key
@@ -53,8 +54,9 @@
 #define DKV_PLAIN_ANSWERS_MAX 8388608u /* bytes of answers due on one connection */
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
 
-/* Bytes of all connections. Beyond it, those that use more than their share are closed. */
+/* Bytes of all connections, see plain_memory.c. */
 #define DKV_PLAIN_MEMORY_MAX 134217728u
+#define DKV_PLAIN_SCARCE_BYTES (DKV_PLAIN_MEMORY_MAX / 4)
 
 /* What epoll reports about a connection. */
 #define DKV_PLAIN_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
@@ -135,6 +137,8 @@ typedef struct dkv_plain_connection {
     dkv_buf name;          /* the client's, see CLIENT SETNAME */
     unsigned protocol;     /* of RESP: 2 or 3 */
     size_t memory;         /* bytes, counted in plain->memory */
+    size_t expected;       /* bytes, counted in plain->expected */
+    int64_t turn_ns;       /* when these were counted last */
     dkv_version last_seen; /* the newest version in an answer */
     bool is_active;        /* in plain->active, or being handled */
     unsigned requests;     /* unanswered by the node, and other uses of this connection */
@@ -155,8 +159,9 @@ typedef struct dkv_plain_connection {
     unsigned n_writes; /* since its last read; stops growing when there are enough */
     bool is_writer;    /* its socket is in plain->writers.epoll */
 
-    bool has_begun;     /* it speaks the Redis protocol */
-    dkv_resp_rest rest; /* of a command that is skipped */
+    bool has_begun;         /* it speaks the Redis protocol */
+    dkv_resp_rest rest;     /* of a command that is skipped */
+    const char *rest_error; /* its answer */
 
     dkv_plain_wait waits;
     dkv_plain_answer *answers; /* a ring buffer: answer i is at i modulo cap_answers */
@@ -209,9 +214,12 @@ struct dkv_plain {
     int64_t decided_until_ns;                     /* the latest of those in `decided` */
     dkv_plain_decided decided[DKV_PLAIN_DECIDED]; /* [key_sum % DKV_PLAIN_DECIDED] */
     size_t memory;                                /* bytes of all connections */
-    dkv_plain_connection *active;                 /* with something to do at the end of the round */
-    dkv_plain_connection *dead;                   /* the plain thread frees them after its events */
-    bool is_flushing;                             /* a thread is in dkv_plain_flush */
+    size_t expected;                              /* bytes that their unanswered requests may add */
+    int64_t searches_ns;          /* the earliest next search for stalled connections */
+    int64_t warns_ns;             /* the earliest next warning about them */
+    dkv_plain_connection *active; /* with something to do at the end of the round */
+    dkv_plain_connection *dead;   /* the plain thread frees them after its events */
+    bool is_flushing;             /* a thread is in dkv_plain_flush */
     dkv_plain_writers writers;
     dkv_spin spin; /* only for the plain thread */
     dkv_resp_reader reader;
@@ -311,6 +319,24 @@ void dkv_plain_bury(dkv_plain *plain);
 
 /* Closes and frees all connections. No thread runs, and no request is unanswered. */
 void dkv_plain_close_all(dkv_plain *plain);
+
+/* ---- plain_memory.c ---- */
+
+static inline bool dkv_plain_is_scarce(const dkv_plain *plain) {
+    return plain->memory > DKV_PLAIN_SCARCE_BYTES;
+}
+
+/* Whether `n` answers that are due may be so long that the connection must wait for them. */
+bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_t n);
+
+/* Whether there is memory for a command of `len` bytes. May end other connections. */
+bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len);
+
+/* Counts the buffers of the connection; call it between commands. May end any connection. */
+void dkv_plain_account(dkv_plain_connection *c);
+
+/* Frees the buffers of a connection that has ended, although requests may be unanswered. */
+void dkv_plain_release(dkv_plain_connection *c);
 
 /* ---- plain_gather.c ---- */
 
@@ -424,6 +450,9 @@ void dkv_plain_list_begin(dkv_plain_connection *c, dkv_plain_list_kind kind);
 void dkv_plain_list_continue(dkv_plain_connection *c);
 
 void dkv_plain_list_del(dkv_plain_list *list);
+
+/* The connection has ended: frees the keys and values. The list still takes the node's replies. */
+void dkv_plain_list_give_up(dkv_plain_list *list);
 
 /* The host closes: ends the calls to other nodes. Their callbacks follow. */
 void dkv_plain_list_hang_up(dkv_plain_list *list);

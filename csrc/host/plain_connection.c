@@ -62,16 +62,6 @@ void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer) {
 
 /* ---- the end ---- */
 
-static void free_buffers(dkv_plain_connection *c) {
-    for (uint32_t i = 0; i < c->cap_answers; i++) dkv_buf_free(&c->answers[i].bytes);
-    free(c->answers);
-    dkv_buf_free(&c->socket.in);
-    dkv_buf_free(&c->out);
-    dkv_buf_free(&c->queued);
-    dkv_buf_free(&c->name);
-    free(c->refusal);
-}
-
 /* Closes the socket. The connection is freed after the last reply of the node. */
 void dkv_plain_end(dkv_plain_connection *c) {
     if (c->socket.fd < 0) return;
@@ -91,9 +81,11 @@ static void die(dkv_plain_connection *c) {
     } else {
         plain->connections = c->next;
     }
-    plain->memory -= c->memory;
+    dkv_plain_release(c);
     dkv_plain_list_del(c->list);
-    free_buffers(c);
+    free(c->answers);
+    dkv_buf_free(&c->name);
+    free(c->refusal);
     c->is_dead = true;
     c->next_active = plain->dead;
     plain->dead = c;
@@ -105,19 +97,6 @@ void dkv_plain_bury(dkv_plain *plain) {
         plain->dead = c->next_active;
         free(c);
     }
-}
-
-/* ---- memory ---- */
-
-/* Keeps the sum of all connections' buffers up to date. When that is too much, a connection must
- * not have more than its share. */
-static void account(dkv_plain_connection *c) {
-    dkv_plain *plain = c->plain;
-    size_t memory = c->socket.in.cap + c->out.cap + c->queued.cap + c->held_bytes + c->list_bytes;
-    plain->memory += memory - c->memory;
-    c->memory = memory;
-    bool is_large = memory > DKV_PLAIN_MEMORY_MAX / (plain->n_connections + 1u);
-    if (plain->memory > DKV_PLAIN_MEMORY_MAX && is_large) dkv_plain_end(c);
 }
 
 /* ---- receiving ---- */
@@ -132,12 +111,13 @@ static void receive(dkv_plain_connection *c) {
 
 static dkv_plain_wait must_wait(const dkv_plain_connection *c) {
     const dkv_host *host = c->plain->host;
-    size_t unsent_max = c->is_stranger ? DKV_PLAIN_STRANGER_MAX : DKV_PLAIN_UNSENT_MAX;
+    size_t unsent_max = dkv_plain_is_scarce(c->plain) ? DKV_SOCKET_LARGE : DKV_PLAIN_UNSENT_MAX;
+    if (c->is_stranger) unsent_max = DKV_PLAIN_STRANGER_MAX;
     if (c->out.len - c->out_at > unsent_max) return DKV_PLAIN_AWAITS_CLIENT;
     uint64_t due = c->next_answer - c->first_answer;
     bool has_many =
         due >= DKV_PLAIN_UNANSWERED_MAX || host->request_bytes > host->request_bytes_max / 2;
-    if (c->list || (due && (has_many || due * c->expected_len > DKV_PLAIN_ANSWERS_MAX))) {
+    if (c->list || (due && (has_many || dkv_plain_expects_much(c, due)))) {
         return DKV_PLAIN_AWAITS_ANSWER;
     }
     return DKV_PLAIN_READY;
@@ -154,7 +134,14 @@ static void insert_queued(dkv_plain_connection *c) {
     c->queued = (dkv_buf){0};
 }
 
-/* Skips the rest of a command that is too long. Returns false if more bytes are needed. */
+/* Refuses the command that plain->reader has found, of which only a part was received. */
+static void begin_skip(dkv_plain_connection *c, const char *error) {
+    c->socket.in_at += c->plain->reader.rest_at;
+    c->rest = c->plain->reader.rest;
+    c->rest_error = error;
+}
+
+/* Skips the rest of that command. Returns false if more bytes are needed. */
 static bool skip(dkv_plain_connection *c, dkv_slice left) {
     size_t skipped = dkv_resp_skip(&c->rest, left);
     if (skipped == SIZE_MAX) {
@@ -164,9 +151,7 @@ static bool skip(dkv_plain_connection *c, dkv_slice left) {
     c->socket.in_at += skipped;
     if (c->rest.args || c->rest.bytes) return false;
     dkv_plain_begin(c);
-    dkv_plain_error(c,
-                    "ERR the command is too long: a value has at most 1,048,576 bytes, and a "
-                    "command 65,536 arguments and 16 MiB; nothing was changed");
+    dkv_plain_error(c, c->rest_error);
     return true;
 }
 
@@ -211,10 +196,17 @@ static bool run_next(dkv_plain_connection *c) {
         c->socket.in_at += reader->len;
         if (c->runs_queue) insert_queued(c);
         return true;
-    case DKV_RESP_INCOMPLETE: c->socket.needed = reader->len; return false;
+    case DKV_RESP_INCOMPLETE:
+        if (dkv_plain_may_receive(c, reader->len)) {
+            c->socket.needed = reader->len;
+            return false;
+        }
+        begin_skip(c, "TRYAGAIN this node is receiving too many large values; nothing was changed");
+        return true;
     case DKV_RESP_TOO_LONG:
-        c->socket.in_at += reader->len;
-        c->rest = reader->rest;
+        begin_skip(c,
+                   "ERR the command is too long: a value has at most 1,048,576 bytes, and a "
+                   "command 65,536 arguments and 16 MiB; nothing was changed");
         return true;
     case DKV_RESP_INVALID:
         end_with_error(c, "ERR Protocol error: this port speaks the Redis protocol");
@@ -273,7 +265,7 @@ static void send_answers(dkv_plain_connection *c) {
         return;
     }
     c->out.len = c->out_at = 0;
-    if (c->out.cap > KEEP_BYTES) dkv_buf_free(&c->out);
+    if (c->out.cap > KEEP_BYTES || dkv_plain_is_scarce(c->plain)) dkv_buf_free(&c->out);
     bool is_last = c->closes && !c->list && c->first_answer == c->next_answer;
     if (is_last && c->socket.fd >= 0) shut(c);
 }
@@ -310,7 +302,7 @@ static bool has_more(const dkv_plain_connection *c) {
 /* The second half of a connection's turn. Another one may have activated it since the first. */
 static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd >= 0) send_answers(c);
-    account(c);
+    dkv_plain_account(c);
     if (has_more(c)) dkv_plain_activate(c);
     if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
 }
@@ -328,6 +320,7 @@ static void take_turns(dkv_plain *plain) {
         if (c->out.len > SHORT_BYTES) {
             end_turn(c);
         } else {
+            dkv_plain_account(c);
             c->next_unsent = unsent;
             unsent = c;
         }

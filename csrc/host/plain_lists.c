@@ -54,10 +54,16 @@ struct dkv_plain_list {
     size_t n_matching;
 };
 
-void dkv_plain_list_del(dkv_plain_list *list) {
-    if (!list) return;
+void dkv_plain_list_give_up(dkv_plain_list *list) {
     for (size_t i = 0; list->values && i < list->n_args; i++) free((void *)list->values[i].data);
     free(list->values);
+    list->values = NULL;
+    if (!list->needs_page) dkv_buf_free(&list->text); /* pages borrow their prefix from it */
+}
+
+void dkv_plain_list_del(dkv_plain_list *list) {
+    if (!list) return;
+    dkv_plain_list_give_up(list);
     dkv_plain_pages_free(&list->pages);
     dkv_buf_free(&list->matching);
     dkv_buf_free(&list->text);
@@ -167,7 +173,7 @@ static bool has_many_in_flight(const connection *c) {
     bool reads = !dkv_op_writes(c->list->op);
     const dkv_host *host = c->plain->host;
     if (n && host->request_bytes > host->request_bytes_max / 2) return true;
-    return n >= IN_FLIGHT_MAX || (reads && n && n * c->expected_len > DKV_PLAIN_ANSWERS_MAX);
+    return n >= IN_FLIGHT_MAX || (reads && dkv_plain_expects_much(c, n));
 }
 
 static void begin_items(connection *c) {

@@ -56,18 +56,30 @@ bool dkv_native_note(const struct epoll_event *event) {
 
 /* ---- memory --------------------------------------------------------------------------------- */
 
-/* Keeps the sum of all connections' buffers up to date. When that is too much, a connection must
- * not have more than its share. */
+/* Ends the connection. Its memory counts no longer: the next dkv_native_run frees it. */
+static void evict(connection *c) {
+    dkv_native_end(c, DKV_ERR_BUSY, "the client is too slow, and this node needs the memory");
+    c->native->memory -= c->memory;
+    c->memory = 0;
+}
+
+/* Keeps the sum of all connections' buffers up to date. When that is too much, those that have
+ * stalled end. If that does not help, a connection must not have more than its share. */
 static void account(connection *c) {
     dkv_native *native = c->native;
     size_t memory = c->socket.in.cap + c->backlog + (c->paused ? c->held_len : 0);
     native->memory += memory - c->memory;
     c->memory = memory;
-    if (native->memory <= native->memory_max) return;
-    if (memory > native->memory_max / (native->n_connections + 1)) {
-        dkv_native_end(c, DKV_ERR_BUSY,
-                       "the client reads its replies too slowly, and this node needs the memory");
+    if (memory > DKV_SOCKET_LARGE) c->turn_ns = dkv_monotonic_ns();
+    bool is_large = native->memory > native->memory_max &&
+                    memory > native->memory_max / (native->n_connections + 1);
+    if (!is_large) return;
+    int64_t now_ns = dkv_monotonic_ns();
+    for (connection *other = native->connections; other; other = other->next) {
+        if (other->is_active || other->paused) continue; /* it waits for this node */
+        if (dkv_socket_has_stalled(other->memory, now_ns - other->turn_ns)) evict(other);
     }
+    if (native->memory > native->memory_max) evict(c);
 }
 
 /* ---- the end -------------------------------------------------------------------------------- */

@@ -40,9 +40,8 @@ typedef struct dkv_native_connection dkv_native_connection;
 typedef struct dkv_native {
     int epoll;                    /* borrows */
     const dkv_tls_functions *tls; /* NULL: no connection is encrypted */
-    size_t memory_max; /* bytes of all connections; beyond it, those that use more than their share
-                          end */
-    void *user;        /* a node: for the functions of methods */
+    size_t memory_max;            /* bytes of all connections; beyond it, some of them end */
+    void *user;                   /* a node: for the functions of methods */
 
     dkv_native_connection *connections;
     size_t n_connections;

@@ -25,6 +25,9 @@ static size_t make_room(dkv_socket *s, size_t least, dkv_buf *spare) {
     s->in_at = 0;
     size_t room = s->needed > s->in.len ? s->needed - s->in.len : 0;
     if (room < least) room = least;
+    /* Doubling would give a value of 1 MiB a buffer of 2 MiB. */
+    bool is_jump = s->needed > DKV_SOCKET_LARGE && s->needed > 2 * s->in.cap;
+    if (is_jump && dkv_buf_enlarge(&s->in, s->needed + least)) return 0;
     return dkv_buf_reserve(&s->in, room) ? 0 : room;
 }
 

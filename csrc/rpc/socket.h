@@ -11,6 +11,9 @@
 #include "base/bytes.h"
 #include "rpc/tls_socket.h"
 
+#define DKV_SOCKET_LARGE 65536u          /* bytes; buffers up to this size need no special care */
+#define DKV_SOCKET_STALL_NS 3000000000LL /* longer than a node usually needs for a request */
+
 typedef struct dkv_socket {
     int fd;              /* −1: none, or closed */
     dkv_tls_socket *tls; /* NULL: not encrypted */
@@ -47,5 +50,11 @@ void dkv_socket_close(int fd, int epoll);
 /* Leaves a buffer to the next connection, or frees it if there is a spare one already, or if it has
  * more than `max` bytes. */
 void dkv_socket_leave(dkv_buf *buf, size_t max, dkv_buf *spare);
+
+/* Whether a connection with buffers of so many bytes, on which nothing has happened for `idle_ns`,
+ * should end first when memory is needed. */
+static inline bool dkv_socket_has_stalled(size_t memory, int64_t idle_ns) {
+    return memory > DKV_SOCKET_LARGE && idle_ns >= DKV_SOCKET_STALL_NS;
+}
 
 #endif

@@ -37,15 +37,17 @@ static bool add_arg(dkv_resp_reader *reader, dkv_slice arg) {
 }
 
 static dkv_resp_result skip_rest(dkv_resp_reader *reader, size_t at, dkv_resp_rest rest) {
-    reader->len = at;
+    reader->len = reader->rest_at = at;
     reader->rest = rest;
     return DKV_RESP_TOO_LONG;
 }
 
-/* The next argument begins at `at`, and `n` are missing. Without these bytes it is useless to read
- * the command again. */
-static dkv_resp_result await_args(dkv_resp_reader *reader, dkv_slice in, size_t at, uint64_t n) {
-    size_t least = at + n * ARG_MIN;
+/* `rest` is missing from `at` on. Without its bytes it is useless to read the command again. */
+static dkv_resp_result await_rest(dkv_resp_reader *reader, dkv_slice in, size_t at,
+                                  dkv_resp_rest rest) {
+    size_t least = at + (size_t)rest.bytes + (size_t)rest.args * ARG_MIN;
+    reader->rest_at = at;
+    reader->rest = rest;
     reader->len = least > in.len ? least : in.len + 1;
     return DKV_RESP_INCOMPLETE;
 }
@@ -54,18 +56,21 @@ static dkv_resp_result read_array(dkv_resp_reader *reader, dkv_slice in) {
     size_t at = 0;
     uint64_t n, len;
     dkv_resp_result result = read_head(in, &at, '*', DKV_RESP_SKIP_ARGS_MAX, &n);
-    if (result == DKV_RESP_INCOMPLETE) return await_args(reader, in, 0, 0);
+    if (result == DKV_RESP_INCOMPLETE) return await_rest(reader, in, 0, (dkv_resp_rest){0});
     if (result != DKV_RESP_COMMAND) return result;
     if (n > DKV_RESP_ARGS_MAX) return skip_rest(reader, at, (dkv_resp_rest){(uint32_t)n, 0});
     for (uint64_t i = 0; i < n; i++) {
         size_t begin = at;
         result = read_head(in, &at, '$', DKV_RESP_SKIP_MAX, &len);
-        if (result == DKV_RESP_INCOMPLETE) return await_args(reader, in, begin, n - i);
-        if (result != DKV_RESP_COMMAND) return result;
-        if (len > DKV_RESP_STRING_MAX || at + len > DKV_RESP_COMMAND_MAX) {
-            return skip_rest(reader, at, (dkv_resp_rest){(uint32_t)(n - i - 1), len + 2});
+        if (result == DKV_RESP_INCOMPLETE) {
+            return await_rest(reader, in, begin, (dkv_resp_rest){(uint32_t)(n - i), 0});
         }
-        if (in.len - at < len + 2) return await_args(reader, in, at + len + 2, n - i - 1);
+        if (result != DKV_RESP_COMMAND) return result;
+        dkv_resp_rest rest = {(uint32_t)(n - i - 1), len + 2};
+        if (len > DKV_RESP_STRING_MAX || at + len > DKV_RESP_COMMAND_MAX) {
+            return skip_rest(reader, at, rest);
+        }
+        if (in.len - at < len + 2) return await_rest(reader, in, at, rest);
         if (in.data[at + len] != '\r' || in.data[at + len + 1] != '\n') return DKV_RESP_INVALID;
         if (!add_arg(reader, (dkv_slice){in.data + at, len})) return DKV_RESP_INVALID;
         at += len + 2;

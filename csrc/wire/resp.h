@@ -33,7 +33,7 @@ typedef enum dkv_resp_result {
     DKV_RESP_INVALID,
 } dkv_resp_result;
 
-/* What is left of a command that is too long. */
+/* What is left of a command that is skipped. */
 typedef struct dkv_resp_rest {
     uint32_t args;  /* that follow */
     uint64_t bytes; /* of the current one */
@@ -45,8 +45,11 @@ typedef struct dkv_resp_reader {
     size_t n;
     size_t cap;
     bool is_inline;
-    size_t len;         /* the bytes that were read, or are needed */
-    dkv_resp_rest rest; /* after TOO_LONG */
+    size_t len; /* the bytes that were read, or are needed */
+    /* After TOO_LONG, and after INCOMPLETE if the head of an array was read: dkv_resp_skip can skip
+     * the command from byte `rest_at` on. */
+    dkv_resp_rest rest;
+    size_t rest_at;
 } dkv_resp_reader;
 
 /* Looks for a command at the beginning of `in`. Without memory for the arguments the result is

@@ -265,6 +265,31 @@ static void memory_is_limited(void) {
     end_cluster(c);
 }
 
+/* Clients that stop in the middle of a large put lose their connections before others do. */
+static void stalled_clients_make_room(void) {
+    static uint8_t value[LARGE];
+    const dkv_request large = put_of("large", (dkv_slice){value, sizeof value});
+    cluster *c = start_ready();
+    dkv_host *host = c->nodes[0].host;
+    dkv_buf bytes = {0};
+    int stalled = open_raw(c, 0), good = open_raw(c, 0);
+    put_request(&bytes, 1, &large);
+    bytes.len = 100000;
+    send_all(stalled, &bytes);
+    AWAIT(c, memory_of(c) > LARGE);
+    usleep(DKV_SOCKET_STALL_NS / 1000 + 500000);
+    dkv_lock_take(&host->lock);
+    host->plain->native.memory_max = LARGE * 3 / 2; /* for one of the two */
+    dkv_lock_release(&host->lock);
+    put_request(&bytes, 1, &large);
+    send_all(good, &bytes);
+    CHECK(receive_replies(good, 1).n == 1);
+    CHECK(is_closed(stalled));
+    close(stalled);
+    close(good);
+    end_cluster(c);
+}
+
 /* What a client has sent before it closes its side is still answered. */
 static void the_last_requests_are_answered(void) {
     cluster *c = start_ready();
@@ -415,12 +440,19 @@ static void an_answered_call_needs_no_more_runs(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(both_ports_serve_it),         CHECK_TEST(another_cluster_is_refused),
-    CHECK_TEST(garbage_ends_its_connection), CHECK_TEST(a_client_that_does_not_read_waits),
-    CHECK_TEST(memory_is_limited),           CHECK_TEST(the_last_requests_are_answered),
-    CHECK_TEST(clients_may_leave_early),     CHECK_TEST(a_stop_ends_the_sessions),
-    CHECK_TEST(the_client_uses_it),          CHECK_TEST(a_name_is_looked_up_once),
-    CHECK_TEST(a_call_may_fail_at_once),     CHECK_TEST(an_answered_call_needs_no_more_runs),
+    CHECK_TEST(both_ports_serve_it),
+    CHECK_TEST(another_cluster_is_refused),
+    CHECK_TEST(garbage_ends_its_connection),
+    CHECK_TEST(a_client_that_does_not_read_waits),
+    CHECK_TEST(memory_is_limited),
+    CHECK_TEST(stalled_clients_make_room),
+    CHECK_TEST(the_last_requests_are_answered),
+    CHECK_TEST(clients_may_leave_early),
+    CHECK_TEST(a_stop_ends_the_sessions),
+    CHECK_TEST(the_client_uses_it),
+    CHECK_TEST(a_name_is_looked_up_once),
+    CHECK_TEST(a_call_may_fail_at_once),
+    CHECK_TEST(an_answered_call_needs_no_more_runs),
 };
 
 CHECK_MAIN(tests)

@@ -29,6 +29,19 @@ static void check_args(const dkv_resp_reader *reader, dkv_slice in) {
     }
 }
 
+/* A command that is skipped when its first `len` bytes have arrived ends where it would end. */
+static void check_skip(dkv_resp_reader *reader, dkv_slice in, size_t len) {
+    if (dkv_resp_read(reader, in) != DKV_RESP_COMMAND || reader->is_inline) return;
+    size_t end = reader->len;
+    if (len >= end) return;
+    FUZZ_CHECK(dkv_resp_read(reader, (dkv_slice){in.data, len}) == DKV_RESP_INCOMPLETE);
+    dkv_resp_rest rest = reader->rest;
+    if (!rest.args && !rest.bytes) return; /* its head has not arrived */
+    size_t at = reader->rest_at;
+    FUZZ_CHECK(at <= len &&
+               at + dkv_resp_skip(&rest, (dkv_slice){in.data + at, in.len - at}) == end);
+}
+
 /* Reads commands from `in`, of which `step` more bytes arrive at a time. */
 static void read_all(dkv_resp_reader *reader, dkv_slice in, size_t step, findings *found) {
     dkv_resp_rest rest = {0};
@@ -68,6 +81,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     FUZZ_CHECK(whole.n == pieces.n && whole.is_invalid == pieces.is_invalid);
     FUZZ_CHECK(memcmp(whole.ends, pieces.ends, sizeof whole.ends) == 0);
     FUZZ_CHECK(memcmp(whole.args, pieces.args, sizeof whole.args) == 0);
+    check_skip(&reader, in, step);
     free(reader.args);
     return 0;
 }

@@ -2,11 +2,12 @@
 
 import contextlib
 import re
+import socket
 from pathlib import Path
 
 import http2
 import pytest
-from processes import PATIENCE_S, wait_for_status
+from processes import PATIENCE_S, wait_for_status, wait_until
 
 import dkv
 import support
@@ -66,6 +67,62 @@ def test_open_calls_have_a_limit():
                 connection.call("/dkv.v1.KV/Get", None, more=b"x" * 8_000)
             assert client.get("key", timeout=PATIENCE_S) == b"value"
         assert resident_mib(cluster.pid("n1")) < MOST_MIB
+
+
+def connect_redis(stack: contextlib.ExitStack, cluster: dkv.Cluster) -> socket.socket:
+    host, _, port = cluster.plain_address("n1").rpartition(":")
+    return stack.enter_context(socket.create_connection((host, int(port)), PATIENCE_S))
+
+
+def peak_mib(pid: int) -> int:
+    found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
+    assert found
+    return int(found[1]) >> 10
+
+
+def test_answers_that_wait_for_a_slow_write_have_a_limit():
+    with dkv.Cluster(3) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
+        client.put("large", bytes(VALUE_BYTES))
+        connections = [connect_redis(stack, cluster) for _ in range(300)]
+        cluster.pause("n2")
+        for i, connection in enumerate(connections):
+            connection.sendall(b"SET key%d value\r\n" % i + b"GET large\r\n" * 30)
+        for connection in connections:
+            with contextlib.suppress(ConnectionResetError):
+                connection.recv(1)  # its write has failed, or the node has closed it
+        assert peak_mib(cluster.pid("n1")) < MOST_MIB
+        cluster.resume("n2")
+
+
+def test_stalled_uploads_make_room_for_others():
+    """Until then, further large values are refused with an answer. Idle clients stay."""
+    head = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % VALUE_BYTES
+    rest = bytes(VALUE_BYTES) + b"\r\n"
+    with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
+        client.put("medium", bytes(100_000))
+        idle, good = connect_redis(stack, cluster), connect_redis(stack, cluster)
+        idle_lines, lines = (stack.enter_context(one.makefile("rb")) for one in (idle, good))
+        idle.sendall(b"GET medium\r\n")
+        assert idle_lines.readline() + idle_lines.readline() == b"$100000\r\n%b\r\n" % bytes(100_000)
+        stalled: list[socket.socket] = []
+
+        def upload() -> bytes:
+            good.sendall(head + rest)
+            return lines.readline()
+
+        def is_refused() -> bool:
+            for _ in range(50):
+                stalled.append(connect_redis(stack, cluster))
+                stalled[-1].sendall(head + rest[:100_000])
+            return upload().startswith(b"-TRYAGAIN this node is receiving too many large values")
+
+        assert any(is_refused() for _ in range(10))
+        wait_until(lambda: upload() == b"+OK\r\n", "large values are still refused")
+        with contextlib.suppress(ConnectionResetError):
+            assert stalled[0].recv(1) == b""
+        idle.sendall(b"PING\r\n")
+        assert idle_lines.readline() == b"+PONG\r\n"
+        assert "send or read large values too slowly" in cluster.logs("n1")
 
 
 def stated_bytes(keys: int) -> float:

@@ -1,0 +1,89 @@
+/* The memory of all connections of Redis clients: commands that are not complete, and answers that
+ * are not sent. The more of DKV_PLAIN_MEMORY_MAX they use, the stricter are the rules:
+ *
+ * 1. Beyond a quarter, memory is *scarce*. A connection has only one long answer unsent at a time,
+ *    and keeps no empty buffer (plain_connection.c). It also asks for only one at a time, as soon
+ *    as the answers that are due may make memory scarce.
+ * 2. Beyond three quarters, connections end that have large buffers and have stalled.
+ * 3. If that does not help, long commands are refused with TRYAGAIN.
+ * 4. Beyond all of it, connections end that use more than their share. Then very many clients read
+ *    long answers slowly. */
+#include "host/plain.h"
+
+#define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
+#define SEARCH_MS 100 /* from one search for stalled connections to the next, at least */
+#define LOG_MS 10000  /* from one warning to the next, at least */
+
+static void count(dkv_plain_connection *c) {
+    size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
+    size_t memory = in + c->out.cap + c->queued.cap + c->held_bytes + c->list_bytes;
+    c->plain->memory += memory - c->memory;
+    c->memory = memory;
+    size_t expected = c->socket.fd < 0 ? 0 : c->requests * c->expected_len;
+    if (expected > DKV_PLAIN_ANSWERS_MAX) expected = DKV_PLAIN_ANSWERS_MAX;
+    c->plain->expected += expected - c->expected;
+    c->expected = expected;
+}
+
+bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_t n) {
+    bool may_be_scarce = c->plain->memory + c->plain->expected > DKV_PLAIN_SCARCE_BYTES;
+    return n * c->expected_len > (may_be_scarce ? DKV_SOCKET_LARGE : DKV_PLAIN_ANSWERS_MAX);
+}
+
+void dkv_plain_release(dkv_plain_connection *c) {
+    for (uint32_t i = 0; i < c->cap_answers; i++) dkv_buf_free(&c->answers[i].bytes);
+    dkv_buf_free(&c->socket.in);
+    dkv_buf_free(&c->out);
+    dkv_buf_free(&c->queued);
+    if (c->list) dkv_plain_list_give_up(c->list);
+    c->socket.in_at = c->socket.needed = c->out_at = c->held_bytes = c->list_bytes = 0;
+    count(c);
+}
+
+static void evict(dkv_plain_connection *c) {
+    dkv_plain *plain = c->plain;
+    dkv_plain_end(c);
+    dkv_plain_release(c);
+    dkv_plain_activate(c);
+    if (plain->host->now_ns < plain->warns_ns) return;
+    plain->warns_ns = plain->host->now_ns + dkv_ns_of_ms(LOG_MS);
+    dkv_host_log(plain->host, DKV_LOG_WARN, "clients_too_slow",
+                 "closing connections of Redis clients that send or read large values too slowly, "
+                 "because the node needs their memory; check these clients and their network");
+}
+
+/* A connection that is merely idle may have kept an empty buffer for its answers. */
+static bool has_stalled(const dkv_plain_connection *c) {
+    if (c->is_active) return false;
+    size_t used = c->memory - (c->out.len ? 0 : c->out.cap);
+    return dkv_socket_has_stalled(used, c->plain->host->now_ns - c->turn_ns);
+}
+
+/* Rule 2. Returns whether there is room for so many more bytes afterwards. */
+static bool find_room(dkv_plain *plain, size_t more) {
+    int64_t now_ns = plain->host->now_ns;
+    if (plain->memory + more <= CROWDED_BYTES) return true;
+    if (now_ns < plain->searches_ns) return false;
+    plain->searches_ns = now_ns + dkv_ns_of_ms(SEARCH_MS);
+    for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
+        if (has_stalled(c)) evict(c);
+    }
+    return plain->memory + more <= CROWDED_BYTES;
+}
+
+bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len) {
+    size_t cap = c->socket.in.cap;
+    return len <= DKV_SOCKET_LARGE || len <= cap || find_room(c->plain, len - cap);
+}
+
+void dkv_plain_account(dkv_plain_connection *c) {
+    dkv_plain *plain = c->plain;
+    if (c->socket.fd < 0) {
+        dkv_plain_release(c);
+        return;
+    }
+    c->turn_ns = plain->host->now_ns;
+    count(c);
+    if (find_room(plain, 0) || plain->memory <= DKV_PLAIN_MEMORY_MAX) return;
+    if (c->memory > DKV_PLAIN_MEMORY_MAX / (plain->n_connections + 1u)) evict(c);
+}
