@@ -4,7 +4,7 @@
  *
  *   plain_listener.c     the sockets, and the thread that waits for them
  *   plain_connection.c   reads commands and sends answers, as far as there is room
- *   plain_memory.c       keeps the buffers of all connections within a limit
+ *   plain_memory.c       keeps the buffers of all connections within a limit, and ends connections
  *   plain_greeting.c     TLS and certificates
  *   plain_login.c        passwords
  *   plain_commands.c     the table of commands, and those for one key
@@ -289,9 +289,6 @@ void dkv_plain_del(dkv_plain *plain);
 
 void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer);
 
-/* Closes the connection. The next dkv_plain_flush frees it, if it is active. */
-void dkv_plain_end(dkv_plain_connection *c);
-
 /* Whether a connection should leave the rest of its commands for the next round. */
 static inline bool dkv_plain_delays(dkv_plain_connection *c) {
     c->is_delayed |= c->plain->round_bytes > DKV_PLAIN_ROUND_BYTES;
@@ -327,13 +324,19 @@ static inline bool dkv_plain_is_scarce(const dkv_plain *plain) {
 }
 
 /* Whether `n` answers that are due may be so long that the connection must wait for them. */
-bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_t n);
+static inline bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_t n) {
+    bool may_be_scarce = c->plain->memory + c->plain->expected > DKV_PLAIN_SCARCE_BYTES;
+    return n * c->expected_len > (may_be_scarce ? DKV_SOCKET_LARGE : DKV_PLAIN_ANSWERS_MAX);
+}
 
 /* Whether there is memory for a command of `len` bytes. May end other connections. */
 bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len);
 
 /* Counts the buffers of the connection; call it between commands. May end any connection. */
 void dkv_plain_account(dkv_plain_connection *c);
+
+/* Closes the connection. The next dkv_plain_flush frees it, if it is active. */
+void dkv_plain_end(dkv_plain_connection *c);
 
 /* Frees the buffers of a connection that has ended, although requests may be unanswered. */
 void dkv_plain_release(dkv_plain_connection *c);

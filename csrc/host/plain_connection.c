@@ -62,17 +62,6 @@ void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer) {
 
 /* ---- the end ---- */
 
-/* Closes the socket. The connection is freed after the last reply of the node. */
-void dkv_plain_end(dkv_plain_connection *c) {
-    if (c->socket.fd < 0) return;
-    dkv_tls_socket_del(c->socket.tls);
-    c->socket.tls = NULL;
-    dkv_socket_close(c->socket.fd, dkv_plain_epoll_of(c));
-    c->socket.fd = -1;
-    c->plain->n_connections--;
-    dkv_plain_set_known(c);
-}
-
 static void die(dkv_plain_connection *c) {
     dkv_plain *plain = c->plain;
     if (c->next) c->next->prev = c->prev;

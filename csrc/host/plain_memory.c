@@ -25,9 +25,15 @@ static void count(dkv_plain_connection *c) {
     c->expected = expected;
 }
 
-bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_t n) {
-    bool may_be_scarce = c->plain->memory + c->plain->expected > DKV_PLAIN_SCARCE_BYTES;
-    return n * c->expected_len > (may_be_scarce ? DKV_SOCKET_LARGE : DKV_PLAIN_ANSWERS_MAX);
+/* Closes the socket. The connection is freed after the last reply of the node. */
+void dkv_plain_end(dkv_plain_connection *c) {
+    if (c->socket.fd < 0) return;
+    dkv_tls_socket_del(c->socket.tls);
+    c->socket.tls = NULL;
+    dkv_socket_close(c->socket.fd, dkv_plain_epoll_of(c));
+    c->socket.fd = -1;
+    c->plain->n_connections--;
+    dkv_plain_set_known(c);
 }
 
 void dkv_plain_release(dkv_plain_connection *c) {

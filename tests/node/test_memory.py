@@ -103,7 +103,8 @@ def test_stalled_uploads_make_room_for_others():
         idle, good = connect_redis(stack, cluster), connect_redis(stack, cluster)
         idle_lines, lines = (stack.enter_context(one.makefile("rb")) for one in (idle, good))
         idle.sendall(b"GET medium\r\n")
-        assert idle_lines.readline() + idle_lines.readline() == b"$100000\r\n%b\r\n" % bytes(100_000)
+        assert idle_lines.readline() == b"$100000\r\n"
+        assert idle_lines.readline() == bytes(100_000) + b"\r\n"
         stalled: list[socket.socket] = []
 
         def upload() -> bytes:
