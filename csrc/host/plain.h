@@ -207,6 +207,7 @@ struct dkv_plain {
     size_t cap_taken;
     uint64_t accepted; /* connections since the start */
     unsigned n_strangers;
+    unsigned n_listings;           /* commands such as SCAN that are running */
     dkv_plain_connection *arrived; /* handshakes that can go on; only for the plain thread */
     dkv_plain_connection **last_arrived;
     uint64_t requests;                            /* passed to the node since the start */

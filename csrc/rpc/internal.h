@@ -191,11 +191,17 @@ int dkv_rpc_listener_new(dkv_rpc_loop *loop, grpc_server *server, dkv_rpc_fd_han
 void dkv_rpc_listener_divert(dkv_rpc_listener *listener, uint8_t first,
                              void (*take)(void *user, int fd), void *user);
 
+#define DKV_RPC_HANDSHAKE_MS 10000 /* gRPC closes a connection whose handshake takes longer */
+
+/* The connection from this address has made a call, so its handshake has ended. */
+void dkv_rpc_listener_note_call(dkv_rpc_listener *listener, const char *address);
+
 /* The connection from this address has shown the certificate of a node. */
 void dkv_rpc_listener_trust(dkv_rpc_listener *listener, const char *address);
 
-/* Hands a few of the connections that wait to gRPC. Returns true if more are waiting. */
-bool dkv_rpc_listeners_open(dkv_rpc_link *listeners);
+/* Hands a few of the connections that wait to gRPC. Returns `until_ns`, or the earlier time at
+ * which there are more to hand over. */
+int64_t dkv_rpc_listeners_open(dkv_rpc_link *listeners, int64_t until_ns);
 
 /* Closes the connections whose peers have taken nothing for some tenths of a second, although bytes
  * are waiting for them. */

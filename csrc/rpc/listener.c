@@ -18,6 +18,10 @@
  * encrypted connections may be open before they have shown the certificate of a node. Each new one
  * closes the oldest of them.
  *
+ * A stranger's handshake of TLS can use a quarter of a megabyte. So only NEWCOMERS_MAX encrypted
+ * connections may be *newcomers*: they may still be in their handshake, because they have not made
+ * a call. A further one closes the oldest of them. A client waits until that one has had some time.
+ *
  * A server with TLS also opens connections that are not encrypted, to tell the client so in answer
  * to its first call. Strangers may never call, so each new one closes the oldest of a few.
  *
@@ -48,14 +52,16 @@
 #include "rpc/socket.h"
 #include "rpc/thread.h"
 
-#define OPENED_AT_ONCE 4u    /* connections in one poll */
-#define RESERVED_MAX 2048u   /* descriptors that clients leave for nodes and files */
-#define UNINVITED_MAX 16u    /* silent connections in a full server */
-#define CLAIMS_MAX 32u       /* connections that only claim to come from a node, in a full server */
-#define UNENCRYPTED_MAX 64u  /* unencrypted connections of a server with TLS */
-#define SILENCE_MS 10000     /* a client sends the beginning of HTTP/2 at once */
-#define PAUSE_MS 50          /* before accepting again without free descriptors */
-#define RECOUNT_NS 100000000 /* between two counts of the open connections */
+#define OPENED_AT_ONCE 4u  /* connections in one poll */
+#define RESERVED_MAX 2048u /* descriptors that clients leave for nodes and files */
+#define UNINVITED_MAX 16u  /* silent connections in a full server */
+#define CLAIMS_MAX 32u     /* connections that only claim to come from a node, in a full server */
+#define NEWCOMERS_MAX 1024u
+#define NEWCOMER_NS 2000000000LL /* so long, a newcomer is not closed for a client */
+#define UNENCRYPTED_MAX 64u      /* unencrypted connections of a server with TLS */
+#define SILENCE_MS 10000         /* a client sends the beginning of HTTP/2 at once */
+#define PAUSE_MS 50              /* before accepting again without free descriptors */
+#define RECOUNT_NS 100000000     /* between two counts of the open connections */
 
 typedef struct arrival {
     dkv_rpc_link link;
@@ -70,11 +76,19 @@ typedef struct opened {
     ino_t inode; /* tells whether the descriptor is still this connection */
 } opened;
 
-/* A connection that was opened in a full server, and has not shown the certificate of a node. */
+/* An encrypted connection that has not yet shown what is expected of it. */
 typedef struct claim {
     opened connection;
+    int64_t since_ns;
     char address[DKV_CALLER_MAX + 1]; /* of the peer */
 } claim;
+
+/* Only the polling thread uses them. */
+typedef struct claims {
+    claim *all; /* oldest first */
+    size_t n;
+    size_t max;
+} claims;
 
 struct dkv_rpc_listener {
     dkv_rpc_link link; /* in the loop's list */
@@ -93,9 +107,9 @@ struct dkv_rpc_listener {
     dkv_rpc_link uninvited;
     size_t n_silent;
     size_t n_uninvited;
-    claim claims[CLAIMS_MAX]; /* oldest first; only the polling thread uses them */
-    size_t n_claims;
-    opened unencrypted[UNENCRYPTED_MAX]; /* a ring buffer, also of the polling thread */
+    claims of_nodes;  /* opened in a full server; they must show the certificate of a node */
+    claims newcomers; /* the others; they must make a call */
+    opened unencrypted[UNENCRYPTED_MAX]; /* a ring buffer of the polling thread */
     size_t n_unencrypted;                /* all that were ever opened */
 
     pthread_mutex_t lock; /* guards the fields below */
@@ -368,11 +382,21 @@ static bool was_given_up(const arrival *a) {
     return poll(&ask, 1, 0) != 0;
 }
 
-/* Takes the connection that is next, or returns NULL. */
-static arrival *take_ready(dkv_rpc_listener *l) {
+/* When a client may become a newcomer. */
+static int64_t room_ns(const claims *newcomers) {
+    if (newcomers->n < newcomers->max || !is_open(&newcomers->all[0].connection)) return 0;
+    return newcomers->all[0].since_ns + NEWCOMER_NS;
+}
+
+/* Takes the connection that is next, or returns NULL and sets *due_ns to when there may be one. */
+static arrival *take_ready(dkv_rpc_listener *l, int64_t *due_ns) {
     pthread_mutex_lock(&l->lock);
     arrival *a = first_of(&l->nodes);
-    if (!a) a = first_of(&l->clients);
+    *due_ns = INT64_MAX;
+    if (!a && first_of(&l->clients)) {
+        *due_ns = room_ns(&l->newcomers);
+        if (*due_ns <= dkv_monotonic_ns()) a = first_of(&l->clients);
+    }
     if (a) {
         dkv_rpc_list_remove(&a->link);
         l->n_ready--;
@@ -389,9 +413,9 @@ static void count_open(dkv_rpc_listener *l, int fd) {
     pthread_mutex_unlock(&l->lock);
 }
 
-static void forget_claim(dkv_rpc_listener *l, size_t i) {
-    l->n_claims--;
-    memmove(&l->claims[i], &l->claims[i + 1], (l->n_claims - i) * sizeof *l->claims);
+static void forget_claim(claims *list, size_t i) {
+    list->n--;
+    memmove(&list->all[i], &list->all[i + 1], (list->n - i) * sizeof *list->all);
 }
 
 static void end_opened(const opened *connection) {
@@ -404,39 +428,59 @@ static void add_unencrypted(dkv_rpc_listener *l, int fd) {
     *place = opened_of(fd);
 }
 
-static void add_claim(dkv_rpc_listener *l, int fd) {
+static void add_claim(claims *list, int fd) {
     struct sockaddr_storage peer = {0};
     socklen_t len = sizeof peer;
-    if (l->n_claims == CLAIMS_MAX) {
-        end_opened(&l->claims[0].connection);
-        forget_claim(l, 0);
+    if (list->n == list->max) {
+        end_opened(&list->all[0].connection);
+        forget_claim(list, 0);
     }
-    claim *added = &l->claims[l->n_claims++];
+    claim *added = &list->all[list->n++];
     added->connection = opened_of(fd);
+    added->since_ns = dkv_monotonic_ns();
     getpeername(fd, (struct sockaddr *)&peer, &len);
     dkv_address_write(&peer, added->address, sizeof added->address);
 }
 
-void dkv_rpc_listener_trust(dkv_rpc_listener *l, const char *address) {
-    for (size_t i = 0; i < l->n_claims; i++) {
-        if (strcmp(l->claims[i].address, address) != 0) continue;
-        forget_claim(l, i);
+/* The newest one counts: an earlier connection from this address has ended. */
+static void accept_claim(claims *list, const char *address) {
+    for (size_t i = list->n; i-- > 0;) {
+        if (strcmp(list->all[i].address, address) != 0) continue;
+        forget_claim(list, i);
         return;
     }
 }
 
-/* Returns true if connections are left. */
-static bool open_some(dkv_rpc_listener *l) {
+void dkv_rpc_listener_trust(dkv_rpc_listener *l, const char *address) {
+    accept_claim(&l->of_nodes, address);
+}
+
+void dkv_rpc_listener_note_call(dkv_rpc_listener *l, const char *address) {
+    accept_claim(&l->newcomers, address);
+}
+
+/* gRPC has closed those whose handshake has not ended by now. */
+static void forget_old(claims *newcomers) {
+    const int64_t handshake_ns = DKV_RPC_HANDSHAKE_MS * 1000000LL;
+    while (newcomers->n && dkv_monotonic_ns() - newcomers->all[0].since_ns > handshake_ns) {
+        forget_claim(newcomers, 0);
+    }
+}
+
+/* Returns when further connections can be opened; INT64_MAX: none are left. */
+static int64_t open_some(dkv_rpc_listener *l) {
+    forget_old(&l->newcomers);
     for (unsigned n = 0; n < OPENED_AT_ONCE;) {
-        arrival *a = take_ready(l);
-        if (!a) return false;
+        int64_t due_ns;
+        arrival *a = take_ready(l, &due_ns);
+        if (!a) return due_ns;
         if (was_given_up(a)) {
             drop(l, a);
             continue;
         }
         count_open(l, a->fd);
         if (a->is_tls) {
-            if (a->uninvited) add_claim(l, a->fd);
+            add_claim(a->uninvited ? &l->of_nodes : &l->newcomers, a->fd);
             (*l->tls)->methods->handle(*l->tls, -1, a->fd, NULL);
         } else {
             if (l->loop->tls) add_unencrypted(l, a->fd);
@@ -445,15 +489,15 @@ static bool open_some(dkv_rpc_listener *l) {
         free(a);
         n++;
     }
-    return true;
+    return 0;
 }
 
-bool dkv_rpc_listeners_open(dkv_rpc_link *listeners) {
-    bool any_left = false;
+int64_t dkv_rpc_listeners_open(dkv_rpc_link *listeners, int64_t until_ns) {
     for (dkv_rpc_link *link = listeners->next; link != listeners; link = link->next) {
-        any_left |= open_some(DKV_RPC_OWNER(link, dkv_rpc_listener, link));
+        int64_t due_ns = open_some(DKV_RPC_OWNER(link, dkv_rpc_listener, link));
+        if (due_ns < until_ns) until_ns = due_ns;
     }
-    return any_left;
+    return until_ns;
 }
 
 /* The kernel has asked at least once whether the peer takes more bytes, and it does not. */
@@ -516,6 +560,8 @@ static void listener_free(dkv_rpc_listener *l) {
     grpc_server_credentials_release(l->credentials);
     pthread_mutex_destroy(&l->lock);
     free(l->open);
+    free(l->of_nodes.all);
+    free(l->newcomers.all);
     free(l);
 }
 
@@ -544,8 +590,10 @@ int dkv_rpc_listener_new(dkv_rpc_loop *loop, grpc_server *server, dkv_rpc_fd_han
     dkv_rpc_list_init(&l->clients);
     pthread_mutex_init(&l->lock, NULL);
     l->open = calloc(DKV_RPC_CONNECTIONS_MAX, sizeof *l->open);
-    int err = DKV_ERR_NO_MEMORY;
-    if (l->open) err = dkv_address_listen(address, l->sockets, &l->n_sockets, port);
+    l->of_nodes = (claims){calloc(CLAIMS_MAX, sizeof(claim)), 0, CLAIMS_MAX};
+    l->newcomers = (claims){calloc(NEWCOMERS_MAX, sizeof(claim)), 0, NEWCOMERS_MAX};
+    int err = l->open && l->of_nodes.all && l->newcomers.all ? DKV_OK : DKV_ERR_NO_MEMORY;
+    if (!err) err = dkv_address_listen(address, l->sockets, &l->n_sockets, port);
     if (!err) err = start(l);
     if (err) {
         listener_free(l);

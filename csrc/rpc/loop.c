@@ -96,7 +96,7 @@ static grpc_event wait_first(dkv_rpc_loop *loop, gpr_timespec deadline) {
 unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max) {
     unsigned handled = 0;
     dkv_rpc_streams_receive(&loop->to_receive);
-    if (dkv_rpc_listeners_open(&loop->listeners)) until_ns = 0;
+    until_ns = dkv_rpc_listeners_open(&loop->listeners, until_ns);
     gpr_timespec no_wait = gpr_inf_past(GPR_CLOCK_MONOTONIC);
     grpc_event event = wait_first(loop, deadline_of(until_ns));
     while (event.type == GRPC_OP_COMPLETE) {

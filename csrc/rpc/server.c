@@ -353,6 +353,7 @@ static void authenticate(dkv_rpc_call *call) {
     const dkv_rpc_server *server = call->server;
     char why[DKV_DETAIL_MAX], name[DKV_NAME_MAX + 1];
     dkv_tls_owner owner;
+    dkv_rpc_listener_note_call(server->listener, call->caller.address);
     bool has_login = server->logins && dkv_tls_is_encrypted(call->call) &&
                      copy_header(call, DKV_RPC_USER_HEADER, name, sizeof name);
     if (has_login) {

@@ -84,7 +84,7 @@ grpc_server *dkv_rpc_serve(size_t memory_max, dkv_rpc_fd_handler **tls) {
          * s. */
         INTEGER(GRPC_ARG_KEEPALIVE_TIME_MS, 30000),
         INTEGER(GRPC_ARG_KEEPALIVE_TIMEOUT_MS, 10000),
-        INTEGER(GRPC_ARG_SERVER_HANDSHAKE_TIMEOUT_MS, 10000),
+        INTEGER(GRPC_ARG_SERVER_HANDSHAKE_TIMEOUT_MS, DKV_RPC_HANDSHAKE_MS),
         {.type = GRPC_ARG_POINTER,
          .key = (char *)TLS_PORT,
          .value.pointer = {.p = tls, .vtable = &borrowed}},

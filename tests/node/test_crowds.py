@@ -48,6 +48,34 @@ def test_idle_sessions_make_room_for_new_clients():
             assert client.get("key") == b"value"
 
 
+def test_unfinished_handshakes_are_limited():
+    """The oldest ones end, but not a connection that has made a call. Others can still connect."""
+    n = 1200  # more than NEWCOMERS_MAX
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    hello = b"\x16\x03\x01\x3e\x80\x01\x01\xff\x00\x03\x03" + bytes(3000)  # only its beginning
+    with dkv.Cluster(1, tls=True, plain=False) as cluster, contextlib.ExitStack() as stack:
+        descriptors = Path(f"/proc/{cluster.pid('n1')}/fd")
+        before = list_sockets(descriptors)
+        stack.enter_context(cluster.client()).put("key", b"value")
+        of_client = list_sockets(descriptors) - before
+        host, _, port = cluster.address("n1").rpartition(":")
+        for _ in range(n):
+            stack.enter_context(socket.create_connection((host, int(port)))).sendall(hello)
+        wait_for_success(lambda: ask_once(cluster.address("n1"), cluster.tls))
+        after = list_sockets(descriptors)
+        assert len(after - before) < 1100
+        assert of_client & after
+
+
+def list_sockets(descriptors):
+    names = set()
+    for path in descriptors.iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            names.add(str(path.readlink()))
+    return {name for name in names if name.startswith("socket:")}
+
+
 def count_open_files(node):
     return len(list(Path(f"/proc/{node.pid}/fd").iterdir()))
 

@@ -126,6 +126,27 @@ def test_stalled_uploads_make_room_for_others():
         assert "send or read large values too slowly" in cluster.logs("n1")
 
 
+def test_only_some_clients_list_keys_at_once():
+    """Each listing may need a connection to another node. Here these nodes do not answer."""
+    with dkv.Cluster(5, 3) as cluster, contextlib.ExitStack() as stack:
+        others = cluster.nodes[1:]
+        connections = [connect_redis(stack, cluster) for _ in range(200)]
+        for node in others:
+            cluster.pause(node)
+        for connection in connections:
+            connection.sendall(b"KEYS *\r\n")
+        answers = [connection.recv(1000) for connection in connections]
+        assert b"-TRYAGAIN too many clients of this node are listing keys\r\n" in answers
+        for node in others:
+            cluster.resume(node)
+
+        def lists_again() -> bool:
+            connections[0].sendall(b"KEYS *\r\n")
+            return connections[0].recv(1000) == b"*0\r\n"
+
+        wait_until(lists_again, "KEYS still fails")
+
+
 def stated_bytes(keys: int) -> float:
     """The most memory that a node with so many keys uses, according to README.md."""
     text = (support.ROOT / "README.md").read_text()
