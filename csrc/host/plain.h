@@ -138,7 +138,7 @@ typedef struct dkv_plain_connection {
     unsigned protocol;     /* of RESP: 2 or 3 */
     size_t memory;         /* bytes, counted in plain->memory */
     size_t expected;       /* bytes, counted in plain->expected */
-    int64_t turn_ns;       /* when these were counted last */
+    int64_t turn_ns;       /* when `memory` was last counted */
     dkv_version last_seen; /* the newest version in an answer */
     bool is_active;        /* in plain->active, or being handled */
     unsigned requests;     /* unanswered by the node, and other uses of this connection */

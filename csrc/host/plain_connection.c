@@ -288,7 +288,7 @@ static bool has_more(const dkv_plain_connection *c) {
     return c->socket.is_readable && !c->waits && (!c->closes || c->is_shut);
 }
 
-/* The second half of a connection's turn. Another one may have activated it since the first. */
+/* The second half of a connection's turn. Another turn may have activated it meanwhile. */
 static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd >= 0) send_answers(c);
     dkv_plain_account(c);

@@ -16,7 +16,7 @@
 
 typedef struct dkv_alarm {
     int fd;           /* −1 until the alarm is needed */
-    int64_t rings_ns; /* when */
+    int64_t rings_ns; /* when the alarm rings */
     int64_t asked_ns; /* the beginning of the latest short wait */
 } dkv_alarm;
 

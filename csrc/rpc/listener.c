@@ -20,7 +20,7 @@
  *
  * A stranger's handshake of TLS can use a quarter of a megabyte. So only NEWCOMERS_MAX encrypted
  * connections may be *newcomers*: they may still be in their handshake, because they have not made
- * a call. A further one closes the oldest of them. A client waits until that one has had some time.
+ * a call. A new connection closes the oldest newcomer; for a client, only after NEWCOMER_NS.
  *
  * A server with TLS also opens connections that are not encrypted, to tell the client so in answer
  * to its first call. Strangers may never call, so each new one closes the oldest of a few.
@@ -57,7 +57,7 @@
 #define UNINVITED_MAX 16u  /* silent connections in a full server */
 #define CLAIMS_MAX 32u     /* connections that only claim to come from a node, in a full server */
 #define NEWCOMERS_MAX 1024u
-#define NEWCOMER_NS 2000000000LL /* so long, a newcomer is not closed for a client */
+#define NEWCOMER_NS 2000000000LL /* clients wait until the oldest newcomer is this old */
 #define UNENCRYPTED_MAX 64u      /* unencrypted connections of a server with TLS */
 #define SILENCE_MS 10000         /* a client sends the beginning of HTTP/2 at once */
 #define PAUSE_MS 50              /* before accepting again without free descriptors */
@@ -459,7 +459,7 @@ void dkv_rpc_listener_note_call(dkv_rpc_listener *l, const char *address) {
     accept_claim(&l->newcomers, address);
 }
 
-/* gRPC has closed those whose handshake has not ended by now. */
+/* An old newcomer has finished its handshake, or gRPC has closed it. */
 static void forget_old(claims *newcomers) {
     const int64_t handshake_ns = DKV_RPC_HANDSHAKE_MS * 1000000LL;
     while (newcomers->n && dkv_monotonic_ns() - newcomers->all[0].since_ns > handshake_ns) {

@@ -50,7 +50,7 @@ struct dkv_native_connection {
     bool is_securing;  /* client: the handshake of TLS is not over */
     dkv_caller caller; /* node: the client */
     size_t memory;     /* bytes, counted in native->memory */
-    int64_t turn_ns;   /* if these are many: when they were counted last */
+    int64_t turn_ns;   /* when `memory` was last counted and found large */
     const dkv_rpc_stream_events *events;
     void *user;
     /* Client: handles the welcome at the front of `bytes`. Returns its length. Returns 0 if the
