@@ -61,7 +61,7 @@ static int client_alloc(const dkv_client_options *options, dkv_client **out, cha
     client->events = &dkv_client_flight_events;
     client->timeout_ms = options->timeout_ms ? options->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     client->hedges = options->hedge_ms == 0;
-    client->hedge_ns = (client->hedges ? HEDGE_MAX_MS : options->hedge_ms) * NS_PER_MS;
+    client->hedge_ns = (client->hedges ? HEDGE_MAX_MS : options->hedge_ms) * DKV_NS_PER_MS;
     client->hedge_credit = HEDGES_SAVED_MAX * READS_PER_HEDGE;
     client->number = options->number ? options->number : dkv_boot_id();
     if (!client->number && getrandom(&client->number, sizeof client->number, 0) < 0) abort();
@@ -234,7 +234,7 @@ static size_t count_undone(const dkv_client_op *ops, size_t n) {
 static bool wait_locked(dkv_client *client, dkv_client_op *ops, size_t n, uint32_t wait_ms) {
     waiter w = {.ops = ops, .n = n, .left = count_undone(ops, n)};
     set_waiter(ops, n, &w);
-    if (dkv_client_await(client, &w, dkv_monotonic_ns() + wait_ms * NS_PER_MS)) return true;
+    if (dkv_client_await(client, &w, dkv_monotonic_ns() + wait_ms * DKV_NS_PER_MS)) return true;
     set_waiter(ops, n, NULL);
     dkv_client_unlock(client);
     return false;
@@ -351,7 +351,7 @@ int dkv_client_map(dkv_client *client, dkv_cluster_map **out) {
     dkv_client_lock(client);
     while (!err && client->asks_map && !client->closed) { /* until MAP_TIMEOUT_MS at most */
         waiter w = {.left = 1};
-        err = dkv_client_await_interruptible(client, &w, dkv_monotonic_ns() + NS_PER_MS);
+        err = dkv_client_await_interruptible(client, &w, dkv_monotonic_ns() + DKV_NS_PER_MS);
     }
     if (!err) err = dkv_cluster_map_clone(dkv_client_view(client)->map, out);
     dkv_client_unlock(client);

@@ -474,7 +474,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     bool is_prompt = t->heard_ns - a->since_ns < LOAN_AGE_MAX_NS; /* or its time is too old */
     if (!dkv_version_is_none(reply->lent) && is_prompt) {
         dkv_loan_begin(&client->loan, reply->lent, t->heard_ns);
-        client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / NS_PER_MS;
+        client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / DKV_NS_PER_MS;
     }
     if (!is_write) sample(a, t->heard_ns - a->since_ns);
     bool is_new = dkv_version_is_none(f->version) ? !f->late : !f->stale;
@@ -664,7 +664,7 @@ static void flight_start(dkv_client *client, flight *f) {
     } else {
         timeout_ms += WRITE_GRACE_MS;
     }
-    f->deadline_ns = now_ns + (int64_t)timeout_ms * NS_PER_MS;
+    f->deadline_ns = now_ns + (int64_t)timeout_ms * DKV_NS_PER_MS;
     f->started = true;
     f->batch->in_flight++;
     f->batch->bytes_in_flight += request->value.len;

@@ -44,6 +44,7 @@
 #include "base/p99.h"
 #include "base/text.h"
 #include "base/timers.h"
+#include "base/units.h"
 #include "client/client.h"
 #include "client/list.h"
 #include "client/transport.h"
@@ -51,22 +52,22 @@
 #include "rpc/clock.h"
 #include "rpc/nagle.h"
 
-#define NS_PER_MS ((int64_t)1000000)
 #define WRITE_GRACE_MS 100u /* a node's own answer to a failed write says more than a timeout */
-#define HEDGE_MIN_NS (2 * NS_PER_MS) /* a poll is accurate to about half of this */
-#define HEDGE_MAX_MS 40u             /* a target that is silent for longer is passed over */
-#define READS_PER_HEDGE 20u          /* reads that earn one hedge: at most 5 % are hedged, ... */
-#define HEDGES_SAVED_MAX 10u         /* ... plus this many saved up before */
-#define RELAY_MIN 4u                 /* from this many writes in flight, a relay saves CPU time */
-#define RELAY_SAMPLES 16u            /* number of writes over which they are averaged */
-#define SILENCE_MAX_NS (250 * NS_PER_MS) /* how long to wait for a silent node */
-#define PROBE_NS (250 * NS_PER_MS)       /* between two probes of a suspect */
-#define RECONNECT_NS (100 * NS_PER_MS)   /* between two attempts to connect */
-#define RECONNECT_DOUBLED_MAX 4u         /* how often that is doubled for a node that is too busy */
-#define CATCH_UP_NS (5 * NS_PER_MS) /* after this long without a poll, poll before an operation */
-#define INTERRUPT_CHECK_NS (200 * NS_PER_MS) /* between two calls of `interrupted` */
-#define WINDOW_BYTES (8u << 20)              /* values of one batch in flight */
-#define LANE_BACKLOG_MAX (256u << 10)        /* bytes queued in a stream */
+#define HEDGE_MIN_NS (2 * DKV_NS_PER_MS) /* a poll is accurate to about half of this */
+#define HEDGE_MAX_MS 40u                 /* a target that is silent for longer is passed over */
+#define READS_PER_HEDGE 20u  /* reads that earn one hedge: at most 5 % are hedged, ... */
+#define HEDGES_SAVED_MAX 10u /* ... plus this many saved up before */
+#define RELAY_MIN 4u         /* from this many writes in flight, a relay saves CPU time */
+#define RELAY_SAMPLES 16u    /* number of writes over which they are averaged */
+#define SILENCE_MAX_NS (250 * DKV_NS_PER_MS) /* how long to wait for a silent node */
+#define PROBE_NS (250 * DKV_NS_PER_MS)       /* between two probes of a suspect */
+#define RECONNECT_NS (100 * DKV_NS_PER_MS)   /* between two attempts to connect */
+#define RECONNECT_DOUBLED_MAX 4u /* how often that is doubled for a node that is too busy */
+#define CATCH_UP_NS \
+    (5 * DKV_NS_PER_MS) /* after this long without a poll, poll before an operation */
+#define INTERRUPT_CHECK_NS (200 * DKV_NS_PER_MS) /* between two calls of `interrupted` */
+#define WINDOW_BYTES (8u << 20)                  /* values of one batch in flight */
+#define LANE_BACKLOG_MAX (256u << 10)            /* bytes queued in a stream */
 #define CLOCK_JUMP_MAX_MS 1000 /* a larger jump of a clock ends what the client knows of time */
 #define FUTEXES 32u
 #define SLOTS_PER_FUTEX 32u /* the bits of a futex's wait set */

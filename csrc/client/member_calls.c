@@ -9,8 +9,8 @@
 #include "wire/wire.h"
 
 #define SEEDS_MAX 64u
-#define CROWDED_NS (1000 * NS_PER_MS)   /* a connection that is refused fails sooner */
-#define RETRY_PAUSE_NS (50 * NS_PER_MS) /* longer than connecting to a running node takes */
+#define CROWDED_NS (1000 * DKV_NS_PER_MS)   /* a connection that is refused fails sooner */
+#define RETRY_PAUSE_NS (50 * DKV_NS_PER_MS) /* longer than connecting to a running node takes */
 
 typedef struct ask {
     dkv_client *client;
@@ -94,7 +94,7 @@ static void take_answer(dkv_member_call *q, ask *a, int waited) {
 static void ask_those(dkv_client *client, const char *method, int64_t deadline_ns,
                       dkv_member_call *questions, size_t n, int which) {
     waiter w = {0};
-    int64_t left_ms = (deadline_ns - dkv_monotonic_ns()) / NS_PER_MS;
+    int64_t left_ms = (deadline_ns - dkv_monotonic_ns()) / DKV_NS_PER_MS;
     uint32_t timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1;
     ask **asks = calloc(n ? n : 1, sizeof *asks);
     for (size_t i = 0; i < n; i++) {
@@ -104,7 +104,7 @@ static void ask_those(dkv_client *client, const char *method, int64_t deadline_n
         if (!q->err) w.left++;
     }
     int waited =
-        dkv_client_await_interruptible(client, &w, deadline_ns + WRITE_GRACE_MS * NS_PER_MS);
+        dkv_client_await_interruptible(client, &w, deadline_ns + WRITE_GRACE_MS * DKV_NS_PER_MS);
     for (size_t i = 0; asks && i < n; i++) {
         if (asks[i]) take_answer(&questions[i], asks[i], waited);
     }
@@ -130,7 +130,7 @@ static bool reconnect(const dkv_client *client, const dkv_member_call *questions
  * call, even if the node is back. */
 void dkv_client_call_members(dkv_client *client, const char *method, uint32_t timeout_ms,
                              dkv_member_call *questions, size_t n) {
-    int64_t deadline_ns = dkv_monotonic_ns() + timeout_ms * NS_PER_MS;
+    int64_t deadline_ns = dkv_monotonic_ns() + timeout_ms * DKV_NS_PER_MS;
     for (size_t i = 0; i < n; i++) questions[i].err = DKV_OK;
     ask_those(client, method, deadline_ns, questions, n, DKV_OK);
     int64_t again_ns = dkv_monotonic_ns() + RETRY_PAUSE_NS;
@@ -234,7 +234,7 @@ static bool needs_grpc(const seed *one) {
 static int use_map(dkv_client *client, const seed *from, char *why) {
     dkv_cluster_map *map;
     int64_t now_ms = (int64_t)dkv_wire_get_map_time(dkv_buf_slice(&from->ask->reply));
-    if (now_ms) client->cluster_ms = now_ms - dkv_monotonic_ns() / NS_PER_MS;
+    if (now_ms) client->cluster_ms = now_ms - dkv_monotonic_ns() / DKV_NS_PER_MS;
     client->users_sum = dkv_wire_get_map_users(dkv_buf_slice(&from->ask->reply));
     int err = dkv_wire_get_map(dkv_buf_slice(&from->ask->reply), &map);
     if (!err) {
@@ -346,7 +346,7 @@ static int no_seed_answered(const seeds *s, char *why) {
 }
 
 static int ask_seeds(dkv_client *client, seeds *s, waiter *w, char *why) {
-    int64_t deadline_ns = dkv_monotonic_ns() + client->timeout_ms * NS_PER_MS;
+    int64_t deadline_ns = dkv_monotonic_ns() + client->timeout_ms * DKV_NS_PER_MS;
     int64_t next_ns = 0;
     while (dkv_monotonic_ns() < deadline_ns && s->failed < s->n) {
         bool all_failed = s->failed == s->asked;

@@ -22,7 +22,7 @@
 #include "base/err.h"
 #include "client/internal.h"
 
-#define MAP_WAIT_NS (250 * NS_PER_MS)
+#define MAP_WAIT_NS (250 * DKV_NS_PER_MS)
 
 static int64_t min_i64(int64_t a, int64_t b) {
     return a < b ? a : b;

@@ -292,7 +292,7 @@ void dkv_client_target_probe(target *t, dkv_slice key, int64_t now_ns) {
 /* ---- sending -------------------------------------------------------------------------------- */
 
 static uint32_t left_ms(const flight *f, int64_t now_ns) {
-    int64_t left = (f->deadline_ns - now_ns) / NS_PER_MS;
+    int64_t left = (f->deadline_ns - now_ns) / DKV_NS_PER_MS;
     if (dkv_op_writes(f->op->request.op)) left -= WRITE_GRACE_MS;
     return left > 1 ? (uint32_t)left : 1;
 }
@@ -317,7 +317,8 @@ static void choose_version(dkv_client *client, flight *f, dkv_request *request, 
     if (!dkv_version_is_none(f->version)) {
         request->last_seen = (dkv_version){0};
     } else if (client->cluster_ms && !f->late) {
-        request->begin_by_ms = (uint64_t)(client->cluster_ms + now_ns / NS_PER_MS) + DKV_BEGIN_MS;
+        request->begin_by_ms =
+            (uint64_t)(client->cluster_ms + now_ns / DKV_NS_PER_MS) + DKV_BEGIN_MS;
     }
 }
 

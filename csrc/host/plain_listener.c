@@ -144,9 +144,7 @@ static int timer_ms(const dkv_host *host) {
     const dkv_plain_writers *writers = &host->plain->writers;
     if (next_ns >= host->waits_until_ns) next_ns = INT64_MAX;
     if (!writers->is_watched && writers->due_ns < next_ns) next_ns = writers->due_ns;
-    if (next_ns == INT64_MAX) return -1;
-    int64_t left_ns = next_ns - host->now_ns;
-    return left_ns > 0 ? (int)((left_ns + 999999) / 1000000) : 0;
+    return next_ns == INT64_MAX ? -1 : dkv_timeout_ms(next_ns - host->now_ns);
 }
 
 static void *run(void *user) {

@@ -3,6 +3,7 @@
 #ifndef DKV_MODEL_EFFECTS_H
 #define DKV_MODEL_EFFECTS_H
 
+#include "base/units.h"
 #include "model/disk.h"
 #include "model/message.h"
 #include "model/request.h"
@@ -98,9 +99,5 @@ static inline void dkv_notice_log(const dkv_moment *at, dkv_log_level level, con
 
 /* Returns `timing` with each 0 replaced by its default. */
 dkv_timing dkv_timing_or_default(dkv_timing timing);
-
-static inline int64_t dkv_ns_of_ms(uint64_t ms) {
-    return (int64_t)ms * 1000000;
-}
 
 #endif

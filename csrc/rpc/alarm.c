@@ -1,16 +1,11 @@
 #include "rpc/alarm.h"
 
-#include <limits.h>
 #include <stdbool.h>
 #include <sys/epoll.h>
 #include <sys/timerfd.h>
 #include <unistd.h>
 
-#define NS_PER_MS ((int64_t)1000000)
-
-static int rounded_up_ms(int64_t left_ns) {
-    return left_ns < INT_MAX * NS_PER_MS ? (int)((left_ns + NS_PER_MS - 1) / NS_PER_MS) : INT_MAX;
-}
+#include "base/units.h"
 
 /* Each ring is an event, so nobody has to read the number. */
 static bool open_timer(dkv_alarm *alarm, int epoll) {
@@ -33,7 +28,7 @@ static bool set(dkv_alarm *alarm, int epoll, int64_t now_ns, int64_t until_ns) {
 int dkv_alarm_timeout_ms(dkv_alarm *alarm, int epoll, int64_t now_ns, int64_t until_ns) {
     if (until_ns == INT64_MAX) return -1;
     if (until_ns <= now_ns) return 0;
-    int own_ms = rounded_up_ms(until_ns - now_ns);
+    int own_ms = dkv_timeout_ms(until_ns - now_ns);
     if (until_ns - now_ns > DKV_ALARM_SHORT_NS) return own_ms;
     bool follows_closely = now_ns - alarm->asked_ns < DKV_ALARM_SOON_NS;
     alarm->asked_ns = now_ns;

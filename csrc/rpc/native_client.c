@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
+#include "base/units.h"
 #include "rpc/address.h"
 #include "rpc/alarm.h"
 #include "rpc/clock.h"
@@ -21,7 +22,6 @@
 #include "rpc/thread.h"
 
 #define EVENTS_MAX 64
-#define NS_PER_MS ((int64_t)1000000)
 #define CONNECT_MS 5000u /* until the welcome; a client may be one of thousands */
 #define IDLE_S 10        /* until a silent node is asked whether it is still there */
 #define HOST_MAX 256u
@@ -215,8 +215,8 @@ static void finish_dial(dkv_native_loop *loop, connection *c) {
 /* The welcome must come within CONNECT_MS. */
 static void set_deadlines(dkv_native_loop *loop, connection *c, uint32_t timeout_ms) {
     int64_t now_ns = dkv_monotonic_ns();
-    if (timeout_ms != DKV_RPC_NO_TIMEOUT) c->answer_by_ns = now_ns + timeout_ms * NS_PER_MS;
-    c->deadline_ns = now_ns + CONNECT_MS * NS_PER_MS;
+    if (timeout_ms != DKV_RPC_NO_TIMEOUT) c->answer_by_ns = now_ns + timeout_ms * DKV_NS_PER_MS;
+    c->deadline_ns = now_ns + CONNECT_MS * DKV_NS_PER_MS;
     if (timeout_ms < CONNECT_MS) c->deadline_ns = c->answer_by_ns;
     if (c->deadline_ns < loop->due_ns) loop->due_ns = c->deadline_ns;
 }

@@ -1,9 +1,8 @@
 #include "store/merge.h"
 
 #include "base/err.h"
+#include "base/units.h"
 #include "store/store_impl.h"
-
-#define NS_PER_MS 1000000LL
 
 void dkv_merge_free(dkv_merge *merge) {
     dkv_scan_free(&merge->scan);
@@ -20,7 +19,7 @@ static void add_timed_credit(dkv_store *store) {
     dkv_merge *merge = &store->merge;
     int64_t now_ns = store->append.now_ns;
     if (now_ns < merge->due_ns) return;
-    merge->due_ns = now_ns + DKV_MERGE_REST_MS * NS_PER_MS;
+    merge->due_ns = now_ns + DKV_MERGE_REST_MS * DKV_NS_PER_MS;
     merge->search_at = 0;
     if (store->append.full) merge->due_ns = INT64_MAX;
     if (merge->credit < DKV_MERGE_PIECE_BYTES) merge->credit = DKV_MERGE_PIECE_BYTES;
@@ -212,7 +211,7 @@ static void begin(dkv_store *store) {
         merge->credit = 0; /* searches again when there is credit for a piece */
         merge->search_at =
             store->append.appended + (uint64_t)store->segments.slots * DKV_MERGE_SEARCH_BYTES;
-        merge->search_ns = store->append.now_ns + DKV_MERGE_REST_MS * NS_PER_MS +
+        merge->search_ns = store->append.now_ns + DKV_MERGE_REST_MS * DKV_NS_PER_MS +
                            store->segments.slots * DKV_MERGE_SEARCH_NS;
         merge->due_ns = INT64_MAX;
         return;
@@ -514,7 +513,7 @@ static void remove_failed(dkv_store *store, dkv_segment *segment) {
     int err = merge->remove_job.err;
     segment->unremovable = err == DKV_ERR_IO || err == DKV_ERR_PERMISSION;
     if (segment->unremovable) return;
-    merge->retry_ns = store->append.now_ns + DKV_MERGE_RETRY_MS * NS_PER_MS;
+    merge->retry_ns = store->append.now_ns + DKV_MERGE_RETRY_MS * DKV_NS_PER_MS;
     merge->checked_at = UINT64_MAX;
 }
 
@@ -556,7 +555,7 @@ static void drop_dead_victim(dkv_store *store) {
 static void watch_full_index(dkv_store *store) {
     if (store->merge.due_ns < INT64_MAX || !store->last_end_ms || store->append.full) return;
     if (!dkv_store_index_is_full(store)) return;
-    store->merge.due_ns = store->append.now_ns + DKV_MERGE_RETRY_MS * NS_PER_MS;
+    store->merge.due_ns = store->append.now_ns + DKV_MERGE_RETRY_MS * DKV_NS_PER_MS;
 }
 
 dkv_disk_job *dkv_merge_next_job(dkv_store *store) {

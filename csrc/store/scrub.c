@@ -2,16 +2,16 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "base/units.h"
 #include "store/store_impl.h"
 
-#define NS_PER_MS 1000000LL
 #define NS_PER_S 1000000000ULL
 #define PAGE_ENTRIES 256u
 
 void dkv_scrub_init(dkv_scrub *scrub, uint64_t bytes_per_s, uint32_t interval_ms) {
     if (interval_ms == 0) interval_ms = DKV_SCRUB_INTERVAL_MS;
     *scrub = (dkv_scrub){.bytes_per_s = bytes_per_s ? bytes_per_s : DKV_SCRUB_BYTES_PER_S,
-                         .interval_ns = interval_ms * NS_PER_MS,
+                         .interval_ns = interval_ms * DKV_NS_PER_MS,
                          .due_ns = INT64_MAX};
     scrub->rest_ns = scrub->interval_ns / DKV_SCRUB_FIRST_DIVISOR;
 }
@@ -35,7 +35,7 @@ int64_t dkv_scrub_next_timer(const dkv_store *store) {
     const dkv_scrub *scrub = &store->scrub;
     bool serves = store->reads.jobs_in_flight > 0 || dkv_append_unconfirmed(&store->append) > 0;
     if (!scrub->in_pass || !serves || scrub->due_ns == INT64_MAX) return scrub->due_ns;
-    return scrub->due_ns + DKV_SCRUB_YIELD_MS * NS_PER_MS;
+    return scrub->due_ns + DKV_SCRUB_YIELD_MS * DKV_NS_PER_MS;
 }
 
 /* ---- passes and segments ---- */
@@ -71,7 +71,7 @@ bool dkv_scrub_next_too_many(dkv_scrub *scrub) {
 
 void dkv_scrub_suspect(dkv_store *store, dkv_segment *segment) {
     dkv_scrub *scrub = &store->scrub;
-    int64_t soon_ns = scrub->now_ns + DKV_SCRUB_RETRY_MS * NS_PER_MS;
+    int64_t soon_ns = scrub->now_ns + DKV_SCRUB_RETRY_MS * DKV_NS_PER_MS;
     if (dkv_bad_ranges_are_full(&store->bad_ranges)) return;
     segment->suspect = true;
     if (!scrub->in_pass && soon_ns < scrub->due_ns) scrub->due_ns = soon_ns;
@@ -177,7 +177,7 @@ static bool search_page(dkv_store *store) {
  * written there, and merge copies only valid records. */
 static void search(dkv_store *store) {
     dkv_scrub *scrub = &store->scrub;
-    scrub->due_ns = scrub->now_ns + DKV_SCRUB_SEARCH_REST_MS * NS_PER_MS;
+    scrub->due_ns = scrub->now_ns + DKV_SCRUB_SEARCH_REST_MS * DKV_NS_PER_MS;
     for (unsigned i = 0; i < DKV_SCRUB_SEARCH_ENTRIES / PAGE_ENTRIES; i++) {
         if (search_page(store)) continue;
         scrub->searching = false;
@@ -238,7 +238,7 @@ static dkv_disk_job *check_records(dkv_store *store, dkv_segment *segment) {
         int item = dkv_scan_next(&scrub->scan, &record);
         if (item == DKV_SCAN_NEED) {
             if (plan_read(store, segment)) { /* out of memory */
-                scrub->due_ns = scrub->now_ns + DKV_SCRUB_RETRY_MS * NS_PER_MS;
+                scrub->due_ns = scrub->now_ns + DKV_SCRUB_RETRY_MS * DKV_NS_PER_MS;
                 return NULL;
             }
             if (scrub->read_asked > 0) return hand_out_read(scrub, segment);
@@ -278,7 +278,7 @@ static void read_failed(dkv_store *store) {
     dkv_bad_range bad_range = {scrub->number, from, from + scrub->read_asked};
     bool is_last =
         dkv_probe_failed(&scrub->probe, scrub->read_job.err, bad_range.from, bad_range.to);
-    scrub->rest_ns = (DKV_SCRUB_RETRY_MS * NS_PER_MS) << scrub->probe.tries;
+    scrub->rest_ns = (DKV_SCRUB_RETRY_MS * DKV_NS_PER_MS) << scrub->probe.tries;
     if (!is_last) return;
     bool is_medium = !scrub->probe.other_error;
     if (is_medium && dkv_bad_ranges_add(&store->bad_ranges, bad_range)) return;

@@ -1,9 +1,9 @@
 #include "store/sweep.h"
 
 #include "base/err.h"
+#include "base/units.h"
 #include "store/store_impl.h"
 
-#define NS_PER_MS 1000000LL
 #define PAGE_ENTRIES 64u
 
 int dkv_store_set_horizons(dkv_store *store, const dkv_horizons *horizons) {
@@ -58,7 +58,7 @@ void dkv_sweep_step(dkv_store *store) {
     uint32_t rest_ms = sweep->searching ? DKV_SWEEP_REST_MS : DKV_SWEEP_RETRY_MS;
     if (!sweep->searching && sweep->removed > 0) dkv_merge_hurry(&store->merge);
     bool ends = !sweep->searching && !sweep->again;
-    sweep->due_ns = ends ? INT64_MAX : now_ns + rest_ms * NS_PER_MS;
+    sweep->due_ns = ends ? INT64_MAX : now_ns + rest_ms * DKV_NS_PER_MS;
 }
 
 uint64_t dkv_sweep_waiting(const dkv_store *store) {

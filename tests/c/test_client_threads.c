@@ -147,7 +147,7 @@ static void wait_with_sleepers_to_wake(race *r) {
     }
     r->w = (waiter){.ops = &r->op, .n = 1, .left = 1};
     ((flight *)r->op.internal)->batch->waiter = &r->w;
-    if (dkv_client_await(client, &r->w, dkv_monotonic_ns() + 20 * NS_PER_MS)) return;
+    if (dkv_client_await(client, &r->w, dkv_monotonic_ns() + 20 * DKV_NS_PER_MS)) return;
     dkv_client_unlock(client);
 }
 
@@ -218,7 +218,7 @@ typedef struct patient {
 static void *thread_with_patience(void *user) {
     patient *p = user;
     dkv_client_lock(client);
-    bool is_done = dkv_client_await(client, &p->w, dkv_monotonic_ns() + 100 * NS_PER_MS);
+    bool is_done = dkv_client_await(client, &p->w, dkv_monotonic_ns() + 100 * DKV_NS_PER_MS);
     if (!is_done) dkv_client_unlock(client);
     atomic_store(&p->ended, true);
     return NULL;
