@@ -37,7 +37,7 @@ static bool add_arg(dkv_resp_reader *reader, dkv_slice arg) {
 }
 
 static dkv_resp_result skip_rest(dkv_resp_reader *reader, size_t at, dkv_resp_rest rest) {
-    reader->len = reader->rest_at = at;
+    reader->rest_at = at;
     reader->rest = rest;
     return DKV_RESP_TOO_LONG;
 }

@@ -45,7 +45,7 @@ typedef struct dkv_resp_reader {
     size_t n;
     size_t cap;
     bool is_inline;
-    size_t len; /* the bytes that were read, or are needed */
+    size_t len; /* COMMAND: the bytes that were read; INCOMPLETE: those that are needed */
     /* After TOO_LONG, and after INCOMPLETE if the head of an array was read: dkv_resp_skip can skip
      * the command from byte `rest_at` on. */
     dkv_resp_rest rest;

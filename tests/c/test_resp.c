@@ -103,9 +103,9 @@ static void long_strings_are_skipped(void) {
     len += strlen(tail);
     for (size_t step = 1; step < 2000000; step *= 37) {
         CHECK(dkv_resp_read(&reader, (dkv_slice){bytes, head_len}) == DKV_RESP_TOO_LONG);
-        CHECK(reader.len == head_len);
+        CHECK(reader.rest_at == head_len);
         dkv_resp_rest rest = reader.rest;
-        size_t at = reader.len, end = at;
+        size_t at = reader.rest_at, end = at;
         while (rest.args || rest.bytes) {
             CHECK(end < len);
             end = end + step < len ? end + step : len;
@@ -122,7 +122,7 @@ static void long_strings_are_skipped(void) {
 /* So is a command with too many arguments. */
 static void many_arguments_are_skipped(void) {
     const uint32_t n = DKV_RESP_ARGS_MAX + 1;
-    CHECK(read_text("*65537\r\n$3\r\nDEL\r\n") == DKV_RESP_TOO_LONG && reader.len == 8);
+    CHECK(read_text("*65537\r\n$3\r\nDEL\r\n") == DKV_RESP_TOO_LONG && reader.rest_at == 8);
     dkv_resp_rest rest = reader.rest;
     CHECK(rest.args == n && !rest.bytes);
     for (uint32_t i = 0; i < n; i++) CHECK(dkv_resp_skip(&rest, dkv_slice_of("$1\r\nk\r\n")) == 7);

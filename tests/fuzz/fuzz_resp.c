@@ -64,7 +64,7 @@ static void read_all(dkv_resp_reader *reader, dkv_slice in, size_t step, finding
             found->is_invalid = result == DKV_RESP_INVALID;
             more = result == DKV_RESP_COMMAND || result == DKV_RESP_TOO_LONG;
             if (!more) continue;
-            at += reader->len;
+            at += result == DKV_RESP_COMMAND ? reader->len : reader->rest_at;
             note(found, at, result == DKV_RESP_COMMAND ? reader->n : SIZE_MAX);
             if (result == DKV_RESP_TOO_LONG) rest = reader->rest;
         }
