@@ -35,6 +35,8 @@ static bool run_disk(dkv_host *host) {
 }
 
 bool dkv_host_end_round(dkv_host *host) {
+    /* Nothing will join the answers to gets from memory, so they need not wait for the TICK. */
+    if (host->work == DKV_ROUND_GETS && !host->failure) dkv_connections_flush(host);
     bool jobs_left = run_disk(host);
     host->work = DKV_ROUND_NOTHING;
     if (host->failure) return false;
