@@ -16,6 +16,11 @@
 
 #define HANDSHAKE 22 /* the first byte of TLS */
 
+/* For the key exchange. Otherwise strangers could choose a group that costs many times as much. */
+#define GROUPS "X25519:P-256"
+/* For TLS 1.2: those of the kind that TLS 1.3 has kept. */
+#define CIPHERS "ECDHE+AESGCM:ECDHE+CHACHA20"
+
 struct dkv_tls_socket {
     SSL *ssl;
     dkv_identity *identity;
@@ -93,13 +98,16 @@ static SSL_CTX *context_new(const dkv_identity *identity, bool is_client) {
     SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET |
                                      SSL_OP_CIPHER_SERVER_PREFERENCE |
                                      SSL_OP_IGNORE_UNEXPECTED_EOF);
+    /* This fails if the system forbids one of the groups. Then its own list applies. */
+    (void)SSL_CTX_set1_groups_list(context, GROUPS);
     SSL_CTX_set_num_tickets(context, 0);
     SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
                                   SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_read_ahead(context, 1);
     SSL_CTX_set_verify(context, SSL_VERIFY_PEER, accept_any);
-    if (!identity->certificate || dkv_identity_show(identity, context)) return context;
+    bool ok = SSL_CTX_set_cipher_list(context, CIPHERS) == 1;
+    if (ok && (!identity->certificate || dkv_identity_show(identity, context))) return context;
     SSL_CTX_free(context);
     return NULL;
 }
