@@ -548,7 +548,7 @@ def test_a_cancelled_change_is_reported_although_another_one_followed(cluster: d
 def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
     slow = dkv.Cluster(5, 3, directory=tmp_path, limits={"repair": 1 << 20})
     with slow as cluster, cluster.client() as client:
-        client.put_many({f"key {i}": b"value" for i in range(20_000)})
+        client.put_many({f"key {i}": bytes(1000) for i in range(20_000)})
         with pytest.raises(errors.TimeoutError):
             client.plan(weights={"n1": 2}).apply(timeout=0)
 
