@@ -53,6 +53,7 @@
 #define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
 #define DKV_PLAIN_ANSWERS_MAX 8388608u /* bytes of answers due on one connection */
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
+#define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
 
 /* Bytes of all connections, see plain_memory.c. */
 #define DKV_PLAIN_MEMORY_MAX 134217728u
@@ -188,6 +189,13 @@ typedef struct dkv_plain_connection {
     dkv_buf queued;    /* their bytes */
 } dkv_plain_connection;
 
+/* Another node from which listings get pages (plain_pages.c). */
+typedef struct dkv_plain_source {
+    dkv_rpc_channel *channel; /* may be NULL */
+    unsigned calls;           /* that are running */
+    char address[DKV_ADDRESS_MAX + 1];
+} dkv_plain_source;
+
 struct dkv_plain {
     dkv_host *host;
     dkv_level write_level;
@@ -207,7 +215,8 @@ struct dkv_plain {
     size_t cap_taken;
     uint64_t accepted; /* connections since the start */
     unsigned n_strangers;
-    unsigned n_listings;           /* commands such as SCAN that are running */
+    unsigned n_listings; /* commands such as SCAN that are running */
+    dkv_plain_source sources[DKV_PLAIN_LISTINGS_MAX];
     dkv_plain_connection *arrived; /* handshakes that can go on; only for the plain thread */
     dkv_plain_connection **last_arrived;
     uint64_t requests;                            /* passed to the node since the start */
@@ -279,9 +288,6 @@ static inline void dkv_plain_wake(const dkv_plain *plain) {
 
 /* Ends the thread; releases the lock meanwhile. Harmless if none runs. */
 void dkv_plain_stop(dkv_plain *plain);
-
-/* Ends the calls to other nodes; dkv_rpc_loop_del calls their callbacks. */
-void dkv_plain_hang_up(dkv_plain *plain);
 
 /* Closes everything. All requests and calls have ended. Accepts NULL. */
 void dkv_plain_del(dkv_plain *plain);
@@ -458,9 +464,6 @@ void dkv_plain_list_del(dkv_plain_list *list);
 /* The connection has ended: frees the keys and values. The list still takes the node's replies. */
 void dkv_plain_list_give_up(dkv_plain_list *list);
 
-/* The host closes: ends the calls to other nodes. Their callbacks follow. */
-void dkv_plain_list_hang_up(dkv_plain_list *list);
-
 /* ---- plain_pages.c ---- */
 
 /* Lists the keys of the cluster. Each page comes from a node that holds that part of the ring, this
@@ -474,7 +477,7 @@ typedef struct dkv_plain_pages {
     int err;       /* no node that holds the next page can list it now */
     char why[DKV_DETAIL_MAX];
     unsigned tried;           /* nodes that could not list the next page */
-    dkv_rpc_channel *channel; /* to another node */
+    dkv_plain_source *source; /* the other node that is being asked */
     dkv_slice prefix;         /* borrows */
     dkv_buf text;             /* the keys of the page ... */
     uint32_t *lengths;        /* ... and their lengths */
@@ -482,10 +485,17 @@ typedef struct dkv_plain_pages {
     size_t cap;
 } dkv_plain_pages;
 
+/* Begins a listing. Returns false if too many are running. */
+bool dkv_plain_pages_begin(dkv_plain_pages *pages, dkv_plain_connection *c);
+
 /* Asks for the next page. When it has come, or has failed, the connection is active again. */
 void dkv_plain_pages_ask(dkv_plain_pages *pages);
 
+/* Ends the listing, if it has begun. */
 void dkv_plain_pages_free(dkv_plain_pages *pages);
+
+/* Closes the connections to other nodes. If calls are running, their callbacks follow. */
+void dkv_plain_hang_up(dkv_plain *plain);
 
 /* ---- plain_answers.c ---- */
 

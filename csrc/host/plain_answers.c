@@ -268,11 +268,13 @@ static void pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t i
     request.last_seen = c->last_seen;
     request.failover = !writes; /* this node's own copy is the nearest one */
     dkv_plain_writers_note(c, writes);
-    c->requests++;
+    unsigned earlier = c->requests++;
     c->plain->requests++;
     c->plain->round_bytes += request.value.len + DKV_PLAIN_REQUEST_BYTES;
     dkv_host_request(c->plain->host, (dkv_running){.front_end = front, .client = c, .id = id},
                      &c->caller, &request);
+    /* The node may read the value from its disk at the end of this round. */
+    if (!writes && c->requests > earlier) c->plain->round_bytes += c->expected_len;
 }
 
 void dkv_plain_pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t id, dkv_op op,

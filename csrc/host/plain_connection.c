@@ -243,6 +243,7 @@ static void send_answers(dkv_plain_connection *c) {
                                   : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
         if (n >= 0) {
             c->out_at += (size_t)n;
+            c->plain->round_bytes += (size_t)n;
         } else if (errno == EAGAIN) {
             c->socket.is_blocked = true;
         } else if (errno != EINTR) {
@@ -351,10 +352,4 @@ void dkv_plain_close_all(dkv_plain *plain) {
         die(plain->connections);
     }
     dkv_plain_bury(plain);
-}
-
-void dkv_plain_hang_up(dkv_plain *plain) {
-    for (const dkv_plain_connection *c = plain->connections; c; c = c->next) {
-        if (c->list) dkv_plain_list_hang_up(c->list);
-    }
 }

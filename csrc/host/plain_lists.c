@@ -23,7 +23,6 @@
 #define IN_FLIGHT_MAX 256u
 #define VALUES_MAX 33554432u /* bytes of values in the answer to MGET */
 #define KEYS_MAX 1000u       /* in the answer to KEYS */
-#define LISTINGS_MAX 64u     /* at once in a node; each may have a connection to another one */
 #define COMPARED_BYTES 4u    /* see keep_matching */
 #define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
 
@@ -65,17 +64,11 @@ void dkv_plain_list_give_up(dkv_plain_list *list) {
 void dkv_plain_list_del(dkv_plain_list *list) {
     if (!list) return;
     dkv_plain_list_give_up(list);
-    if (list->pages.c) list->c->plain->n_listings--;
     dkv_plain_pages_free(&list->pages);
     dkv_buf_free(&list->matching);
     dkv_buf_free(&list->text);
     free(list->args);
     free(list);
-}
-
-void dkv_plain_list_hang_up(dkv_plain_list *list) {
-    dkv_rpc_channel_del(list->pages.channel);
-    list->pages.channel = NULL;
 }
 
 /* ---- the end ---- */
@@ -415,12 +408,10 @@ static const char *read_scan(dkv_plain_list *list) {
 static const char *prepare_pages(dkv_plain_list *list, char *text) {
     const char *error = NULL;
     char why[DKV_DETAIL_MAX];
-    if (list->c->plain->n_listings == LISTINGS_MAX) {
+    if (!dkv_plain_pages_begin(&list->pages, list->c)) {
         return "TRYAGAIN too many clients of this node are listing keys";
     }
-    list->c->plain->n_listings++;
     list->needs_page = true;
-    list->pages.c = list->c;
     list->pattern = dkv_slice_of("*");
     if (list->kind == DKV_PLAIN_SCAN) error = read_scan(list);
     if (list->kind == DKV_PLAIN_KEYS) list->pattern = list->args[0];

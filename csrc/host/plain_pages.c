@@ -1,6 +1,10 @@
-/* The keys of the whole cluster, page by page, in the order of their hashes (replica/listing.c). */
+/* The keys of the whole cluster, page by page, in the order of their hashes (replica/listing.c).
+ *
+ * Pages of other nodes come through gRPC. All listings share these connections, and the last one
+ * closes them. */
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "base/grow.h"
@@ -25,8 +29,50 @@ static void clear(dkv_plain_pages *pages) {
     pages->n = 0;
 }
 
+/* ---- connections to other nodes ---- */
+
+static void close_source(dkv_plain_source *source) {
+    dkv_rpc_channel_del(source->channel);
+    source->channel = NULL;
+}
+
+void dkv_plain_hang_up(dkv_plain *plain) {
+    for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) close_source(&plain->sources[i]);
+}
+
+/* The source with this address, or else an empty one, or else one without calls. There is always
+ * one of these, because a listing asks one node at a time. */
+static dkv_plain_source *find_source(dkv_plain *plain, const char *address) {
+    dkv_plain_source *unused = NULL;
+    for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) {
+        dkv_plain_source *source = &plain->sources[i];
+        if (source->channel && strcmp(source->address, address) == 0) return source;
+        if (!source->calls && (!unused || !source->channel)) unused = source;
+    }
+    assert(unused);
+    return unused;
+}
+
+static int open_source(dkv_plain *plain, const char *address, dkv_plain_source **out) {
+    dkv_plain_source *source = *out = find_source(plain, address);
+    bool is_open = source->channel && strcmp(source->address, address) == 0;
+    if (is_open && !dkv_rpc_channel_is_outdated(source->channel)) return DKV_OK;
+    close_source(source);
+    snprintf(source->address, sizeof source->address, "%s", address);
+    return dkv_rpc_channel_new(plain->host->loop, address, &source->channel);
+}
+
+/* ---- listings ---- */
+
+bool dkv_plain_pages_begin(dkv_plain_pages *pages, dkv_plain_connection *c) {
+    if (c->plain->n_listings == DKV_PLAIN_LISTINGS_MAX) return false;
+    c->plain->n_listings++;
+    pages->c = c;
+    return true;
+}
+
 void dkv_plain_pages_free(dkv_plain_pages *pages) {
-    dkv_rpc_channel_del(pages->channel);
+    if (pages->c && --pages->c->plain->n_listings == 0) dkv_plain_hang_up(pages->c->plain);
     dkv_buf_free(&pages->text);
     free(pages->lengths);
 }
@@ -68,6 +114,7 @@ static void on_own_page(dkv_host *host, const dkv_running *request, const dkv_re
 static void on_other_page(void *user, int err, const char *detail, dkv_slice bytes) {
     dkv_plain_pages *pages = user;
     Dkv__V1__ListKeysReply *reply = NULL;
+    pages->source->calls--;
     if (!err) reply = dkv__v1__list_keys_reply__unpack(NULL, bytes.len, bytes.data);
     if (!err && !reply) err = DKV_ERR_PROTOCOL;
     for (size_t i = 0; !err && i < reply->n_keys; i++) {
@@ -87,13 +134,13 @@ static int ask_other(dkv_plain_pages *pages, const char *address) {
     dkv__v1__list_keys_request__init(&request);
     request.token = pages->token;
     request.prefix = (ProtobufCBinaryData){pages->prefix.len, (uint8_t *)pages->prefix.data};
-    dkv_rpc_channel_del(pages->channel);
-    pages->channel = NULL;
-    int err = dkv_rpc_channel_new(pages->c->plain->host->loop, address, &pages->channel);
+    int err = open_source(pages->c->plain, address, &pages->source);
     if (err) return err;
     size_t len = dkv__v1__list_keys_request__pack(&request, bytes);
-    return dkv_rpc_unary(pages->channel, LIST_KEYS, (dkv_slice){bytes, len}, DKV_PLAIN_TIMEOUT_MS,
-                         on_other_page, pages);
+    err = dkv_rpc_unary(pages->source->channel, LIST_KEYS, (dkv_slice){bytes, len},
+                        DKV_PLAIN_TIMEOUT_MS, on_other_page, pages);
+    if (!err) pages->source->calls++;
+    return err;
 }
 
 /* The i-th node to ask, of those that reads ask: this one first, if it is one of them, then the

@@ -94,6 +94,27 @@ def test_answers_that_wait_for_a_slow_write_have_a_limit():
         cluster.resume("n2")
 
 
+def test_a_crowd_gets_large_values_in_turn():
+    """A node that read all of them at once would not answer the other nodes meanwhile."""
+    n = 300
+    with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
+        client.put("large", bytes(VALUE_BYTES))
+        connections = [connect_redis(stack, cluster) for _ in range(n)]
+        for connection in connections:
+            connection.sendall(b"PING\r\n")
+            assert connection.recv(100) == b"+PONG\r\n"
+        before = peak_mib(cluster.pid("n1"))
+        cluster.pause("n1")
+        for connection in connections:
+            connection.sendall(b"GET large\r\n")
+        cluster.resume("n1")
+        answer = b"$%d\r\n%s\r\n" % (VALUE_BYTES, bytes(VALUE_BYTES))
+        for connection in connections:
+            with connection.makefile("rb") as lines:
+                assert lines.read(len(answer)) == answer
+        assert peak_mib(cluster.pid("n1")) - before < 80
+
+
 def test_stalled_uploads_make_room_for_others():
     """Until then, further large values are refused with an answer. Idle clients stay."""
     head = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % VALUE_BYTES
@@ -124,6 +145,26 @@ def test_stalled_uploads_make_room_for_others():
         idle.sendall(b"PING\r\n")
         assert idle_lines.readline() == b"+PONG\r\n"
         assert "send or read large values too slowly" in cluster.logs("n1")
+
+
+def list_connections_to(addresses: list[str]) -> set[tuple[str, str]]:
+    """Also those that were closed in the last minute."""
+    ports = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
+    tables = [Path("/proc/net", name) for name in ("tcp", "tcp6")]
+    text = "".join(table.read_text() for table in tables if table.exists())
+    rows = [line.split() for line in text.splitlines()]
+    return {(row[1][-5:], row[2][-5:]) for row in rows if row[2].endswith(ports)}
+
+
+def test_a_listing_needs_one_connection_for_each_node():
+    with dkv.Cluster(5, 1) as cluster, contextlib.ExitStack() as stack:
+        others = [cluster.address(node) for node in cluster.nodes[1:]]
+        connection = connect_redis(stack, cluster)
+        before = list_connections_to(others)
+        connection.sendall(b"KEYS *\r\n")
+        assert connection.recv(1000) == b"*0\r\n"
+        links = len(cluster.nodes) * len(others)  # which the nodes may open meanwhile
+        assert len(list_connections_to(others) - before) <= len(others) + links
 
 
 def test_only_some_clients_list_keys_at_once():
