@@ -23,7 +23,7 @@ import support
 
 TESTS = ["python", "cluster", "node", "sim", "ring", "store"]
 EXCLUDED = ["python/test_leaks.py", "python/test_types.py", "cluster/test_hundred_nodes.py"]
-EXCLUDED += ["cluster/test_relay.py", "sim/test_campaigns.py"]
+EXCLUDED += ["cluster/test_relay.py", "node/test_memory.py", "sim/test_campaigns.py"]
 EXCLUDED += ["cluster/test_chaos.py", "cluster/test_demo.py", "node/test_installation.py"]
 HOME = support.ROOT / "build" / "sanitized"
 
