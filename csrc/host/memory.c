@@ -1,4 +1,5 @@
 /* How much memory the indexes of this machine's nodes may use if the configuration does not say. */
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -34,5 +35,6 @@ uint64_t dkv_index_bytes_default(const dkv_cluster_map *map, const dkv_member *s
     DKV_EACH_MEMBER(i, map) {
         nodes += strcmp(map->members[i].host, self->host) == 0;
     }
+    assert(nodes > 0); /* `self` is one of them */
     return bytes / 2 / nodes;
 }

@@ -43,6 +43,7 @@
 
 #define DKV_PLAIN_CONNECTIONS_MAX 8192u
 #define DKV_PLAIN_UNANSWERED_MAX 256u /* commands of one connection */
+#define DKV_PLAIN_VALUES_MAX 32u      /* ... that wait for a value, which may be unusually long */
 #define DKV_PLAIN_UNSENT_MAX 4194304u /* bytes of answers on one connection */
 /* A round ends when its requests have so many bytes of values. Each request, and each command that
  * is answered at once, counts for some more, so that small ones do not keep the other thread
@@ -144,6 +145,8 @@ typedef struct dkv_plain_connection {
     bool is_active;        /* in plain->active, or being handled */
     unsigned requests;     /* unanswered by the node, and other uses of this connection */
     bool is_dead;          /* in plain->dead */
+    bool is_postponed;     /* in plain->postponed */
+    struct dkv_plain_connection *next_postponed;
 
     bool is_stranger; /* the node does not know the client yet, which may only log in */
     int64_t since_ns; /* a stranger: when it came */
@@ -170,6 +173,7 @@ typedef struct dkv_plain_connection {
     uint64_t first_answer;     /* the next one to send */
     size_t held_bytes;         /* of answers whose turn has not come */
     uint64_t next_answer;      /* that of the next command */
+    unsigned values_due;       /* requests that the node may answer with a value */
     size_t expected_len;       /* upper estimate of the next answer's size, from recent ones */
     dkv_plain_list *list;      /* a command for many keys that runs, or NULL */
     size_t list_bytes;         /* its memory */
@@ -193,6 +197,7 @@ typedef struct dkv_plain_connection {
 typedef struct dkv_plain_source {
     dkv_rpc_channel *channel; /* may be NULL */
     unsigned calls;           /* that are running */
+    int64_t doubted_until_ns; /* a call has failed: until then, other nodes are asked first */
     char address[DKV_ADDRESS_MAX + 1];
 } dkv_plain_source;
 
@@ -217,6 +222,7 @@ struct dkv_plain {
     unsigned n_strangers;
     unsigned n_listings; /* commands such as SCAN that are running */
     dkv_plain_source sources[DKV_PLAIN_LISTINGS_MAX];
+    unsigned next_source;
     dkv_plain_connection *arrived; /* handshakes that can go on; only for the plain thread */
     dkv_plain_connection **last_arrived;
     uint64_t requests;                            /* passed to the node since the start */
@@ -225,11 +231,13 @@ struct dkv_plain {
     dkv_plain_decided decided[DKV_PLAIN_DECIDED]; /* [key_sum % DKV_PLAIN_DECIDED] */
     size_t memory;                                /* bytes of all connections */
     size_t expected;                              /* bytes that their unanswered requests may add */
-    int64_t searches_ns;          /* the earliest next search for stalled connections */
-    int64_t warns_ns;             /* the earliest next warning about them */
-    dkv_plain_connection *active; /* with something to do at the end of the round */
-    dkv_plain_connection *dead;   /* the plain thread frees them after its events */
-    bool is_flushing;             /* a thread is in dkv_plain_flush */
+    int64_t searches_ns;             /* the earliest next search for stalled connections */
+    int64_t warns_ns;                /* the earliest next warning about them */
+    dkv_plain_connection *active;    /* with something to do at the end of the round */
+    dkv_plain_connection *postponed; /* their commands did not fit into a round; the oldest first */
+    dkv_plain_connection **last_postponed;
+    dkv_plain_connection *dead; /* the plain thread frees them after its events */
+    bool is_flushing;           /* a thread is in dkv_plain_flush */
     dkv_plain_writers writers;
     dkv_spin spin; /* only for the plain thread */
     dkv_resp_reader reader;
@@ -296,9 +304,13 @@ void dkv_plain_del(dkv_plain *plain);
 
 void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer);
 
+static inline bool dkv_plain_is_round_full(const dkv_plain *plain) {
+    return plain->round_bytes > DKV_PLAIN_ROUND_BYTES;
+}
+
 /* Whether a connection should leave the rest of its commands for the next round. */
 static inline bool dkv_plain_delays(dkv_plain_connection *c) {
-    c->is_delayed |= c->plain->round_bytes > DKV_PLAIN_ROUND_BYTES;
+    c->is_delayed |= dkv_plain_is_round_full(c->plain);
     return c->is_delayed;
 }
 
@@ -476,7 +488,7 @@ typedef struct dkv_plain_pages {
     bool has_page; /* the answer has come; the user sets this to false */
     int err;       /* no node that holds the next page can list it now */
     char why[DKV_DETAIL_MAX];
-    unsigned tried;           /* nodes that could not list the next page */
+    unsigned tried;           /* a bit for each replica that was asked for the next page */
     dkv_plain_source *source; /* the other node that is being asked */
     dkv_slice prefix;         /* borrows */
     dkv_buf text;             /* the keys of the page ... */

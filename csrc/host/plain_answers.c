@@ -203,6 +203,10 @@ static int put_reply(const dkv_plain_connection *c, dkv_plain_kind kind, const d
     return DKV_ERR_INTERNAL;
 }
 
+static bool has_value(dkv_plain_kind kind) {
+    return kind == DKV_PLAIN_VALUE || kind == DKV_PLAIN_PREVIOUS;
+}
+
 static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
     dkv_plain_connection *c = request->client;
     (void)host;
@@ -211,6 +215,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     dkv_plain_activate(c);
     if (c->socket.fd < 0) return;
     dkv_plain_answer *answer = answer_at(c, request->id);
+    c->values_due -= has_value(answer->kind);
     bool is_next = request->id == c->first_answer;
     dkv_buf *to = is_next ? &c->out : &answer->bytes;
     size_t before = to->len;
@@ -296,6 +301,7 @@ bool dkv_plain_request(dkv_plain_connection *c, dkv_plain_kind kind, const dkv_r
     answer->kind = kind;
     answer->writes = writes;
     c->plain->writers.unanswered += writes;
+    c->values_due += has_value(kind);
     pass(c, &front_end, number, request);
     /* Most gets are answered already, and need no checksum. */
     bool is_answered = c->first_answer > number;

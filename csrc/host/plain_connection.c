@@ -3,7 +3,8 @@
  *
  * Either thread can go on with a connection, because its socket remembers what epoll has reported
  * (rpc/socket.h). Each round reads at most RECEIVE_BYTES from a connection, so that the others have
- * their turn.
+ * their turn. When a round is full, the remaining connections wait in a queue, so that none of them
+ * starves. Their answers do not wait: that would need memory for all of them.
  *
  * A round first reads from all connections, and then sends all short answers in a row. A client
  * with many connections then finds several answers each time it wakes up, and the node wakes it
@@ -106,9 +107,9 @@ static dkv_plain_wait must_wait(const dkv_plain_connection *c) {
     uint64_t due = c->next_answer - c->first_answer;
     bool has_many =
         due >= DKV_PLAIN_UNANSWERED_MAX || host->request_bytes > host->request_bytes_max / 2;
-    if (c->list || (due && (has_many || dkv_plain_expects_much(c, due)))) {
-        return DKV_PLAIN_AWAITS_ANSWER;
-    }
+    bool may_be_long = c->values_due >= DKV_PLAIN_VALUES_MAX ||
+                       c->held_bytes > DKV_PLAIN_ANSWERS_MAX || dkv_plain_expects_much(c, due);
+    if (c->list || (due && (has_many || may_be_long))) return DKV_PLAIN_AWAITS_ANSWER;
     return DKV_PLAIN_READY;
 }
 
@@ -243,7 +244,6 @@ static void send_answers(dkv_plain_connection *c) {
                                   : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
         if (n >= 0) {
             c->out_at += (size_t)n;
-            c->plain->round_bytes += (size_t)n;
         } else if (errno == EAGAIN) {
             c->socket.is_blocked = true;
         } else if (errno != EINTR) {
@@ -293,19 +293,43 @@ static bool has_more(const dkv_plain_connection *c) {
 static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd >= 0) send_answers(c);
     dkv_plain_account(c);
+    if (c->is_postponed) return;
     if (has_more(c)) dkv_plain_activate(c);
     if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
 }
 
-/* Gives each active connection a turn, as far as the round has room. */
+static void postpone(dkv_plain_connection *c) {
+    if (c->is_postponed) return;
+    c->is_postponed = true;
+    c->next_postponed = NULL;
+    *c->plain->last_postponed = c;
+    c->plain->last_postponed = &c->next_postponed;
+}
+
+static void take_postponed_turns(dkv_plain *plain) {
+    while (plain->postponed && !dkv_plain_is_round_full(plain)) {
+        dkv_plain_connection *c = plain->postponed;
+        plain->postponed = c->next_postponed;
+        if (!plain->postponed) plain->last_postponed = &plain->postponed;
+        c->is_postponed = false;
+        run_commands(c);
+        end_turn(c);
+    }
+}
+
+/* Gives each active connection a turn. If the round is full, it only sends its answers. */
 static void take_turns(dkv_plain *plain) {
     dkv_plain_connection *next = plain->active;
     dkv_plain_connection *unsent = NULL;
     plain->active = NULL;
-    while (next && plain->round_bytes <= DKV_PLAIN_ROUND_BYTES) {
+    while (next) {
         dkv_plain_connection *c = next;
         next = c->next_active;
-        run_commands(c);
+        if (dkv_plain_is_round_full(plain)) {
+            postpone(c);
+        } else {
+            run_commands(c);
+        }
         c->is_active = false;
         if (c->out.len > SHORT_BYTES) {
             end_turn(c);
@@ -316,12 +340,6 @@ static void take_turns(dkv_plain *plain) {
         }
     }
     for (dkv_plain_connection *c = unsent; c; c = c->next_unsent) end_turn(c);
-    if (next) { /* these come first in the next round */
-        dkv_plain_connection *last = next;
-        while (last->next_active) last = last->next_active;
-        last->next_active = plain->active;
-        plain->active = next;
-    }
 }
 
 bool dkv_plain_flush(dkv_plain *plain) {
@@ -330,12 +348,14 @@ bool dkv_plain_flush(dkv_plain *plain) {
     plain->is_flushing = true;
     dkv_native_run(&plain->native);
     plain->round_bytes = 0;
+    take_postponed_turns(plain);
+    plain->round_bytes = 0; /* a crowd that waits must not keep all others waiting */
     unsigned looks = 0;
     do {
         take_turns(plain);
     } while (dkv_plain_writers_poll(plain, looks++));
     plain->is_flushing = false;
-    return plain->active || plain->requests != before || has_run || looks > 1;
+    return plain->active || plain->postponed || plain->requests != before || has_run || looks > 1;
 }
 
 bool dkv_plain_is_flushed(const dkv_plain *plain) {

@@ -167,15 +167,17 @@ static void set_id(server *s, const char *name) {
 
 /* This node's address as the client has reached it. */
 static void set_own_address(const connection *c, server *s) {
-    struct sockaddr_storage own = {0};
+    union {
+        struct sockaddr_in6 v6; /* the longest comes first, so that all bytes are zero */
+        struct sockaddr_in v4;
+        struct sockaddr any;
+    } own = {0};
     socklen_t len = sizeof own;
-    getsockname(c->socket.fd, (struct sockaddr *)&own, &len);
-    bool is_v6 = own.ss_family == AF_INET6;
-    const struct sockaddr_in *v4 = (const void *)&own;
-    const struct sockaddr_in6 *v6 = (const void *)&own;
-    inet_ntop(own.ss_family, is_v6 ? (const void *)&v6->sin6_addr : &v4->sin_addr, s->host,
-              sizeof s->host);
-    s->port = ntohs(is_v6 ? v6->sin6_port : v4->sin_port);
+    getsockname(c->socket.fd, &own.any, &len);
+    bool is_v6 = own.any.sa_family == AF_INET6;
+    inet_ntop(own.any.sa_family, is_v6 ? (const void *)&own.v6.sin6_addr : &own.v4.sin_addr,
+              s->host, sizeof s->host);
+    s->port = ntohs(is_v6 ? own.v6.sin6_port : own.v4.sin_port);
 }
 
 static void set_address(server *s, const char *address) {

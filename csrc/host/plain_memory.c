@@ -60,7 +60,7 @@ static void evict(dkv_plain_connection *c) {
 
 /* A connection that is merely idle may have kept an empty buffer for its answers. */
 static bool has_stalled(const dkv_plain_connection *c) {
-    if (c->is_active) return false;
+    if (c->is_active || c->is_postponed) return false;
     size_t used = c->memory - (c->out.len ? 0 : c->out.cap);
     return dkv_socket_has_stalled(used, c->plain->host->now_ns - c->turn_ns);
 }

@@ -2,6 +2,7 @@
  *
  * Pages of other nodes come through gRPC. All listings share these connections, and the last one
  * closes them. */
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,6 +13,7 @@
 #include "host/plain.h"
 
 #define LIST_KEYS "/dkv.v1.KV/ListKeys"
+#define DOUBT_MS 60000u
 
 /* ---- the page ---- */
 
@@ -40,25 +42,32 @@ void dkv_plain_hang_up(dkv_plain *plain) {
     for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) close_source(&plain->sources[i]);
 }
 
-/* The source with this address, or else an empty one, or else one without calls. There is always
- * one of these, because a listing asks one node at a time. */
+/* May return NULL. */
 static dkv_plain_source *find_source(dkv_plain *plain, const char *address) {
-    dkv_plain_source *unused = NULL;
     for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) {
-        dkv_plain_source *source = &plain->sources[i];
-        if (source->channel && strcmp(source->address, address) == 0) return source;
-        if (!source->calls && (!unused || !source->channel)) unused = source;
+        if (strcmp(plain->sources[i].address, address) == 0) return &plain->sources[i];
     }
-    assert(unused);
-    return unused;
+    return NULL;
+}
+
+/* Uses the sources in turn. One of them has no calls, because a listing asks one node at a time. */
+static dkv_plain_source *add_source(dkv_plain *plain, const char *address) {
+    dkv_plain_source *source;
+    do {
+        source = &plain->sources[plain->next_source++ % DKV_PLAIN_LISTINGS_MAX];
+    } while (source->calls);
+    close_source(source);
+    source->doubted_until_ns = 0;
+    snprintf(source->address, sizeof source->address, "%s", address);
+    return source;
 }
 
 static int open_source(dkv_plain *plain, const char *address, dkv_plain_source **out) {
-    dkv_plain_source *source = *out = find_source(plain, address);
-    bool is_open = source->channel && strcmp(source->address, address) == 0;
-    if (is_open && !dkv_rpc_channel_is_outdated(source->channel)) return DKV_OK;
+    dkv_plain_source *source = find_source(plain, address);
+    if (!source) source = add_source(plain, address);
+    *out = source;
+    if (source->channel && !dkv_rpc_channel_is_outdated(source->channel)) return DKV_OK;
     close_source(source);
-    snprintf(source->address, sizeof source->address, "%s", address);
     return dkv_rpc_channel_new(plain->host->loop, address, &source->channel);
 }
 
@@ -87,7 +96,7 @@ static void note(dkv_plain_pages *pages, int err, dkv_slice why) {
     pages->is_asking = false;
     if (err) {
         /* The first reason says most: it usually comes from this node. */
-        if (pages->tried++ == 0) {
+        if (__builtin_popcount(pages->tried) == 1) {
             snprintf(pages->why, sizeof pages->why, "%.*s", (int)why.len, (const char *)why.data);
         }
     } else {
@@ -114,7 +123,9 @@ static void on_own_page(dkv_host *host, const dkv_running *request, const dkv_re
 static void on_other_page(void *user, int err, const char *detail, dkv_slice bytes) {
     dkv_plain_pages *pages = user;
     Dkv__V1__ListKeysReply *reply = NULL;
+    int64_t now_ns = pages->c->plain->host->now_ns;
     pages->source->calls--;
+    pages->source->doubted_until_ns = err ? now_ns + dkv_ns_of_ms(DOUBT_MS) : 0;
     if (!err) reply = dkv__v1__list_keys_reply__unpack(NULL, bytes.len, bytes.data);
     if (!err && !reply) err = DKV_ERR_PROTOCOL;
     for (size_t i = 0; !err && i < reply->n_keys; i++) {
@@ -143,16 +154,30 @@ static int ask_other(dkv_plain_pages *pages, const char *address) {
     return err;
 }
 
-/* The i-th node to ask, of those that reads ask: this one first, if it is one of them, then the
- * others in ring order. Returns false if there are fewer. */
-static bool choose(const dkv_placement *placement, uint64_t token, unsigned i, uint16_t *node) {
+/* Lower is better: this node, then others, then those that probably do not answer. */
+static unsigned rank(dkv_plain *plain, uint16_t node) {
+    const dkv_host *host = plain->host;
+    const dkv_placement *placement = dkv_node_placement(host->node);
+    if (node == placement->self) return 0;
+    const dkv_plain_source *source = find_source(plain, placement->map->members[node].address);
+    bool has_failed = source && host->now_ns < source->doubted_until_ns;
+    return has_failed || dkv_node_reach(host->node, node) == DKV_REACH_DOWN ? 2 : 1;
+}
+
+/* The next node to ask, of those that reads ask. Returns false if all were asked. */
+static bool choose(dkv_plain_pages *pages, const dkv_placement *placement, uint16_t *node) {
     dkv_replicas replicas;
-    dkv_placement_find(placement, token, &replicas);
-    const uint16_t *list = replicas.list;
-    unsigned own = 0, n = (unsigned)__builtin_popcount(replicas.reads);
-    if (i >= n) return false;
-    while (own < n && list[own] != placement->self) own++;
-    *node = own == n ? list[i] : i == 0 ? placement->self : list[i <= own ? i - 1 : i];
+    dkv_placement_find(placement, pages->token, &replicas);
+    unsigned n = (unsigned)__builtin_popcount(replicas.reads), best = n, best_rank = UINT_MAX;
+    for (unsigned i = 0; i < n; i++) {
+        unsigned its = pages->tried & 1u << i ? UINT_MAX : rank(pages->c->plain, replicas.list[i]);
+        if (its >= best_rank) continue;
+        best = i;
+        best_rank = its;
+    }
+    if (best == n) return false;
+    pages->tried |= 1u << best;
+    *node = replicas.list[best];
     return true;
 }
 
@@ -162,7 +187,7 @@ void dkv_plain_pages_ask(dkv_plain_pages *pages) {
     dkv_host *host = c->plain->host;
     const dkv_placement *placement = dkv_node_placement(host->node);
     uint16_t node;
-    if (!choose(placement, pages->token, pages->tried, &node)) {
+    if (!choose(pages, placement, &node)) {
         pages->err = DKV_ERR_UNAVAILABLE;
         return;
     }

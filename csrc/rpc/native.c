@@ -40,9 +40,15 @@ uint64_t dkv_native_tag(const connection *c) {
 
 void dkv_native_activate(connection *c) {
     if (c->is_active || c->phase == DKV_NATIVE_DEAD) return;
+    dkv_native *native = c->native;
     c->is_active = true;
-    c->next_active = c->native->active;
-    c->native->active = c;
+    c->next_active = NULL;
+    if (native->active) {
+        native->last_active->next_active = c;
+    } else {
+        native->active = c;
+    }
+    native->last_active = c;
 }
 
 bool dkv_native_note(const struct epoll_event *event) {
@@ -446,15 +452,14 @@ static void leave(connection *c) {
 }
 
 /* Connections for which this run had no time come first in the next one. */
-static void postpone(dkv_native *native, connection *first) {
-    connection *last = first;
-    while (last->next_active) last = last->next_active;
+static void postpone(dkv_native *native, connection *first, connection *last) {
+    if (!native->active) native->last_active = last;
     last->next_active = native->active;
     native->active = first;
 }
 
 bool dkv_native_run(dkv_native *native) {
-    connection *next = native->active;
+    connection *next = native->active, *last = native->last_active;
     if (next) native->turn_ends_ns = dkv_monotonic_ns() + TURN_NS;
     native->active = NULL;
     while (next) {
@@ -471,7 +476,7 @@ bool dkv_native_run(dkv_native *native) {
             dkv_native_activate(c);
         }
         if (next && is_turn_over(native)) {
-            postpone(native, next);
+            postpone(native, next, last);
             break;
         }
     }

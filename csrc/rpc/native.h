@@ -45,11 +45,12 @@ typedef struct dkv_native {
 
     dkv_native_connection *connections;
     size_t n_connections;
-    size_t memory;                 /* bytes in buffers */
-    dkv_native_connection *active; /* with something to do in the next dkv_native_run */
-    dkv_native_connection *dead;   /* see dkv_native_bury */
-    int64_t turn_ends_ns;          /* then dkv_native_run leaves the rest for the next call */
-    dkv_buf spare_in;              /* buffers for the next connection that needs one */
+    size_t memory;                      /* bytes in buffers */
+    dkv_native_connection *active;      /* with something to do in the next dkv_native_run */
+    dkv_native_connection *last_active; /* they take turns in this order */
+    dkv_native_connection *dead;        /* see dkv_native_bury */
+    int64_t turn_ends_ns;               /* then dkv_native_run leaves the rest for the next call */
+    dkv_buf spare_in;                   /* buffers for the next connection that needs one */
     dkv_buf spare_out;
 } dkv_native;
 
