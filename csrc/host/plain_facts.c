@@ -3,9 +3,7 @@
  * Redis Cluster divides the keys into 16,384 slots, and clients send each key to the node that has
  * its slot. dkv places keys differently, but every node serves every key. So it distributes the
  * slots evenly over the nodes that can be reached, and any client finds a node that works. */
-#include <arpa/inet.h>
 #include <inttypes.h>
-#include <netinet/in.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -165,24 +163,19 @@ static void set_id(server *s, const char *name) {
              (uint32_t)(hash.token ^ hash.tag));
 }
 
-/* This node's address as the client has reached it. */
-static void set_own_address(const connection *c, server *s) {
-    union {
-        struct sockaddr_in6 v6; /* the longest comes first, so that all bytes are zero */
-        struct sockaddr_in v4;
-        struct sockaddr any;
-    } own = {0};
-    socklen_t len = sizeof own;
-    getsockname(c->socket.fd, &own.any, &len);
-    bool is_v6 = own.any.sa_family == AF_INET6;
-    inet_ntop(own.any.sa_family, is_v6 ? (const void *)&own.v6.sin6_addr : &own.v4.sin_addr,
-              s->host, sizeof s->host);
-    s->port = ntohs(is_v6 ? own.v6.sin6_port : own.v4.sin_port);
-}
-
 static void set_address(server *s, const char *address) {
     dkv_address_host(address, s->host, sizeof s->host);
     s->port = atoi(strrchr(address, ':') + 1);
+}
+
+/* This node's address as the client has reached it. */
+static void set_own_address(const connection *c, server *s) {
+    struct sockaddr_storage own = {0};
+    socklen_t len = sizeof own;
+    char address[DKV_ADDRESS_MAX + 1];
+    getsockname(c->socket.fd, (struct sockaddr *)&own, &len);
+    dkv_address_write(&own, address, sizeof address);
+    set_address(s, address);
 }
 
 /* Returns the nodes that clients can use, with their slots; *n is at least 1. The caller frees the

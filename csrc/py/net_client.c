@@ -457,12 +457,12 @@ static PyObject *client_activity(PyObject *object, PyObject *args) {
     dkv_member_call *questions = questions_new(nodes);
     uint8_t *bytes = questions ? PyMem_Calloc((size_t)n + 1, ACTIVITY_REQUEST_MAX) : NULL;
     if (questions && !bytes) PyErr_NoMemory();
-    for (Py_ssize_t i = 0; !PyErr_Occurred() && i < n; i++) {
+    for (Py_ssize_t i = 0; bytes && !PyErr_Occurred() && i < n; i++) {
         PyObject *last = PyTuple_GetItem(lasts, i); /* NULL with an exception set: too few */
         if (last)
             ask_activity(&questions[i], key.slice, last, bytes + (size_t)i * ACTIVITY_REQUEST_MAX);
     }
-    if (!PyErr_Occurred()) {
+    if (bytes && !PyErr_Occurred()) {
         answers = call_nodes(object, "/dkv.v1.Admin/Activity", questions, n, timeout_ms,
                              &dkv__v1__activity_reply__descriptor);
     }

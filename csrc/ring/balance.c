@@ -192,7 +192,7 @@ static void measure(balance *b) {
     memset(b->held, 0, b->map->n_numbers * sizeof *b->held);
     memset(b->owned, 0, b->map->n_numbers * sizeof *b->owned);
     for (size_t i = 0; i < b->n; i++) {
-        uint16_t list[DKV_REPLICATION_MAX];
+        uint16_t list[DKV_REPLICATION_MAX] = {0};
         double part = b->n == 1 ? 1 : width(position_before(b, i), b->tokens[i].position);
         find_list(b, &no_edit, i, list);
         for (unsigned k = 0; k < b->replication && list[k] != NOBODY; k++) b->held[list[k]] += part;

@@ -423,7 +423,7 @@ uint64_t dkv_cluster_map_digest(const dkv_cluster_map *map) {
 void dkv_cluster_map_del(dkv_cluster_map *map) {
     if (!map) return;
     dkv_cluster_map_del(map->former);
-    for (uint16_t m = 0; m < map->n_numbers; m++) member_free(&map->members[m]);
+    for (uint16_t m = 0; map->members && m < map->n_numbers; m++) member_free(&map->members[m]);
     free(map->members);
     free(map->cluster);
     free(map->registry);

@@ -78,11 +78,9 @@ static void set_port(struct sockaddr *address, uint16_t port) {
 }
 
 static uint16_t port_of(int fd) {
-    struct sockaddr_storage bound;
+    struct sockaddr_in6 bound = {0}; /* IPv4 has the port at the same place */
     socklen_t len = sizeof bound;
-    if (getsockname(fd, (struct sockaddr *)&bound, &len)) return 0;
-    return ntohs(bound.ss_family == AF_INET6 ? ((struct sockaddr_in6 *)(void *)&bound)->sin6_port
-                                             : ((struct sockaddr_in *)(void *)&bound)->sin_port);
+    return getsockname(fd, (struct sockaddr *)&bound, &len) ? 0 : ntohs(bound.sin6_port);
 }
 
 /* Returns the socket, or −1 with errno. Accepted connections inherit the options. */

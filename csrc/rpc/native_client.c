@@ -145,7 +145,7 @@ static int connect_to(const struct sockaddr *to, socklen_t len) {
 /* As connect_to, if there is a connection to the same host name; otherwise returns −1. */
 static int connect_like_another(const dkv_native_loop *loop, const char *address) {
     for (const connection *c = loop->native.connections; c; c = c->next) {
-        struct sockaddr_storage peer;
+        struct sockaddr_storage peer = {0};
         socklen_t len = sizeof peer;
         bool is_same = c->dial && c->phase == DKV_NATIVE_OPEN &&
                        strcmp(c->dial->address, address) == 0 &&

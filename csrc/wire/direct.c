@@ -259,6 +259,7 @@ static uint8_t *encode(const field *f, const uint8_t *from, const size_t **next,
         case PART:
         case BODY: {
             if (f->kind == BODY && !is_chosen(f, from)) break;
+            /* NOLINTNEXTLINE(clang-analyzer-core.uninitialized.Assign): encoded_len has set it */
             size_t part = *(*next)++;
             if (f->kind == PART && !part) break;
             to = dkv_wire_put_varint(dkv_wire_put_varint(to, f->key), part);

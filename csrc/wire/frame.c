@@ -195,7 +195,6 @@ int dkv_wire_each_item(dkv_slice batch, bool (*direct)(void *user, dkv_slice ite
     dkv_slice bytes;
     int err;
     while ((err = next_item(&batch, &bytes, epoch)) > 0) {
-        err = DKV_OK;
         if (direct(user, bytes)) continue;
         ProtobufCMessage *item;
         err = dkv_wire_unpack(&arena, type, bytes, &item);
