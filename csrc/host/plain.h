@@ -56,6 +56,10 @@
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
 #define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
 
+/* Bytes of long values that all connections wait for. More would only fill the links to other
+ * nodes, delay writes, and make every read so slow that it asks further replicas. */
+#define DKV_PLAIN_LONG_DUE_MAX 8388608u
+
 /* Bytes of all connections, see plain_memory.c. */
 #define DKV_PLAIN_MEMORY_MAX 134217728u
 #define DKV_PLAIN_SCARCE_BYTES (DKV_PLAIN_MEMORY_MAX / 4)
@@ -140,12 +144,14 @@ typedef struct dkv_plain_connection {
     unsigned protocol;     /* of RESP: 2 or 3 */
     size_t memory;         /* bytes, counted in plain->memory */
     size_t expected;       /* bytes, counted in plain->expected */
+    size_t long_due;       /* bytes, counted in plain->long_due */
     int64_t turn_ns;       /* when `memory` was last counted */
     dkv_version last_seen; /* the newest version in an answer */
     bool is_active;        /* in plain->active, or being handled */
     unsigned requests;     /* unanswered by the node, and other uses of this connection */
     bool is_dead;          /* in plain->dead */
-    bool is_postponed;     /* in plain->postponed */
+    bool is_postponed;     /* in plain->postponed or plain->long_readers */
+    bool has_waited;       /* this is its turn after plain->long_readers */
     struct dkv_plain_connection *next_postponed;
 
     bool is_stranger; /* the node does not know the client yet, which may only log in */
@@ -175,6 +181,7 @@ typedef struct dkv_plain_connection {
     uint64_t next_answer;      /* that of the next command */
     unsigned values_due;       /* requests that the node may answer with a value */
     size_t expected_len;       /* upper estimate of the next answer's size, from recent ones */
+    size_t recent_len;         /* the same, but 0 before the first answer */
     dkv_plain_list *list;      /* a command for many keys that runs, or NULL */
     size_t list_bytes;         /* its memory */
 
@@ -200,6 +207,12 @@ typedef struct dkv_plain_source {
     int64_t doubted_until_ns; /* a call has failed: until then, other nodes are asked first */
     char address[DKV_ADDRESS_MAX + 1];
 } dkv_plain_source;
+
+/* Connections that wait for their turn, the oldest first. All zero is valid. */
+typedef struct dkv_plain_queue {
+    dkv_plain_connection *first;
+    dkv_plain_connection *last;
+} dkv_plain_queue;
 
 struct dkv_plain {
     dkv_host *host;
@@ -231,13 +244,14 @@ struct dkv_plain {
     dkv_plain_decided decided[DKV_PLAIN_DECIDED]; /* [key_sum % DKV_PLAIN_DECIDED] */
     size_t memory;                                /* bytes of all connections */
     size_t expected;                              /* bytes that their unanswered requests may add */
-    int64_t searches_ns;             /* the earliest next search for stalled connections */
-    int64_t warns_ns;                /* the earliest next warning about them */
-    dkv_plain_connection *active;    /* with something to do at the end of the round */
-    dkv_plain_connection *postponed; /* their commands did not fit into a round; the oldest first */
-    dkv_plain_connection **last_postponed;
-    dkv_plain_connection *dead; /* the plain thread frees them after its events */
-    bool is_flushing;           /* a thread is in dkv_plain_flush */
+    int64_t searches_ns;          /* the earliest next search for stalled connections */
+    int64_t warns_ns;             /* the earliest next warning about them */
+    dkv_plain_connection *active; /* with something to do at the end of the round */
+    dkv_plain_queue postponed;    /* their commands did not fit into a round */
+    dkv_plain_queue long_readers; /* they wait until long_due is small enough */
+    size_t long_due;              /* bytes of long values that all connections probably wait for */
+    dkv_plain_connection *dead;   /* the plain thread frees them after its events */
+    bool is_flushing;             /* a thread is in dkv_plain_flush */
     dkv_plain_writers writers;
     dkv_spin spin; /* only for the plain thread */
     dkv_resp_reader reader;

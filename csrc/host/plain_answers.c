@@ -148,6 +148,8 @@ void dkv_plain_note_version(dkv_plain_connection *c, dkv_version version) {
 void dkv_plain_note_len(dkv_plain_connection *c, size_t len) {
     c->expected_len -= c->expected_len / 8;
     if (c->expected_len < len) c->expected_len = len;
+    c->recent_len -= c->recent_len / 8;
+    if (c->recent_len < len) c->recent_len = len;
 }
 
 /* TTL and its relatives. Redis rounds to seconds, too. */

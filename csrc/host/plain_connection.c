@@ -4,7 +4,8 @@
  * Either thread can go on with a connection, because its socket remembers what epoll has reported
  * (rpc/socket.h). Each round reads at most RECEIVE_BYTES from a connection, so that the others have
  * their turn. When a round is full, the remaining connections wait in a queue, so that none of them
- * starves. Their answers do not wait: that would need memory for all of them.
+ * starves. Their answers do not wait: that would need memory for all of them. Connections that read
+ * long values also wait in a queue, while many such values are due.
  *
  * A round first reads from all connections, and then sends all short answers in a row. A client
  * with many connections then finds several answers each time it wakes up, and the node wakes it
@@ -95,6 +96,40 @@ void dkv_plain_bury(dkv_plain *plain) {
 static void receive(dkv_plain_connection *c) {
     size_t least = c->is_stranger ? DKV_PLAIN_STRANGER_MAX : RECEIVE_BYTES;
     if (dkv_socket_receive(&c->socket, &dkv_tls_linked, least, &c->plain->spare)) dkv_plain_end(c);
+}
+
+/* ---- queues ---- */
+
+static void postpone(dkv_plain_queue *queue, dkv_plain_connection *c) {
+    if (c->is_postponed) return;
+    c->is_postponed = true;
+    c->next_postponed = NULL;
+    if (queue->first) {
+        queue->last->next_postponed = c;
+    } else {
+        queue->first = c;
+    }
+    queue->last = c;
+}
+
+static dkv_plain_connection *take_first(dkv_plain_queue *queue) {
+    dkv_plain_connection *c = queue->first;
+    queue->first = c->next_postponed;
+    c->is_postponed = false;
+    return c;
+}
+
+/* Whether the first connection in plain->long_readers may go on. */
+static bool may_read_long(const dkv_plain *plain) {
+    return plain->long_readers.first && plain->long_due < DKV_PLAIN_LONG_DUE_MAX;
+}
+
+/* Whether the connection's next command may ask for a long value, and others come first. */
+static bool must_queue(const dkv_plain_connection *c) {
+    const dkv_plain *plain = c->plain;
+    if (c->recent_len <= DKV_SOCKET_LARGE || c->has_waited) return false;
+    if (c->socket.in_at == c->socket.in.len) return false;
+    return plain->long_readers.first || plain->long_due >= DKV_PLAIN_LONG_DUE_MAX;
 }
 
 /* ---- commands ---- */
@@ -209,6 +244,11 @@ static void run(dkv_plain_connection *c) {
     while (c->socket.fd >= 0 && !c->closes && !c->is_broken) {
         c->waits = must_wait(c);
         if (c->waits || dkv_plain_delays(c)) return;
+        if (must_queue(c)) {
+            postpone(&c->plain->long_readers, c);
+            c->is_delayed = true;
+            return;
+        }
         bool may_continue = run_next(c);
         dkv_plain_hold_last(c);
         if (!may_continue) return;
@@ -298,21 +338,17 @@ static void end_turn(dkv_plain_connection *c) {
     if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
 }
 
-static void postpone(dkv_plain_connection *c) {
-    if (c->is_postponed) return;
-    c->is_postponed = true;
-    c->next_postponed = NULL;
-    *c->plain->last_postponed = c;
-    c->plain->last_postponed = &c->next_postponed;
-}
-
 static void take_postponed_turns(dkv_plain *plain) {
-    while (plain->postponed && !dkv_plain_is_round_full(plain)) {
-        dkv_plain_connection *c = plain->postponed;
-        plain->postponed = c->next_postponed;
-        if (!plain->postponed) plain->last_postponed = &plain->postponed;
-        c->is_postponed = false;
+    while (plain->postponed.first && !dkv_plain_is_round_full(plain)) {
+        dkv_plain_connection *c = take_first(&plain->postponed);
         run_commands(c);
+        end_turn(c);
+    }
+    while (may_read_long(plain) && !dkv_plain_is_round_full(plain)) {
+        dkv_plain_connection *c = take_first(&plain->long_readers);
+        c->has_waited = true;
+        run_commands(c);
+        c->has_waited = false;
         end_turn(c);
     }
 }
@@ -326,7 +362,7 @@ static void take_turns(dkv_plain *plain) {
         dkv_plain_connection *c = next;
         next = c->next_active;
         if (dkv_plain_is_round_full(plain)) {
-            postpone(c);
+            postpone(&plain->postponed, c);
         } else {
             run_commands(c);
         }
@@ -355,7 +391,8 @@ bool dkv_plain_flush(dkv_plain *plain) {
         take_turns(plain);
     } while (dkv_plain_writers_poll(plain, looks++));
     plain->is_flushing = false;
-    return plain->active || plain->postponed || plain->requests != before || has_run || looks > 1;
+    bool some_wait = plain->active || plain->postponed.first || may_read_long(plain);
+    return some_wait || plain->requests != before || has_run || looks > 1;
 }
 
 bool dkv_plain_is_flushed(const dkv_plain *plain) {

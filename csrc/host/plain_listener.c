@@ -226,7 +226,6 @@ int dkv_plain_new(dkv_host *host, const char *address, dkv_level write_level, dk
         plain->write_level = write_level;
         plain->connections_max = connections_max();
         plain->last_arrived = &plain->arrived;
-        plain->last_postponed = &plain->postponed;
         plain->epoll = plain->wakes = plain->writers.epoll = -1;
         err = open_all(plain, address);
         if (!err) {

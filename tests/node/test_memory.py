@@ -94,6 +94,15 @@ def test_answers_that_wait_for_a_slow_write_have_a_limit():
         cluster.resume("n2")
 
 
+def read_values(connection: socket.socket, n: int) -> None:
+    answer = b"$%d\r\n%s\r\n" % (VALUE_BYTES, bytes(VALUE_BYTES))
+    with connection.makefile("rb") as lines:
+        for _ in range(n):
+            head = lines.readline()
+            assert head.startswith(b"$"), head
+            assert head + lines.read(VALUE_BYTES + 2) == answer
+
+
 def test_a_crowd_gets_large_values_in_turn():
     """A node that read all of them at once would not answer the other nodes meanwhile."""
     n = 300
@@ -108,11 +117,44 @@ def test_a_crowd_gets_large_values_in_turn():
         for connection in connections:
             connection.sendall(b"GET large\r\n")
         cluster.resume("n1")
-        answer = b"$%d\r\n%s\r\n" % (VALUE_BYTES, bytes(VALUE_BYTES))
         for connection in connections:
-            with connection.makefile("rb") as lines:
-                assert lines.read(len(answer)) == answer
+            read_values(connection, 1)
         assert peak_mib(cluster.pid("n1")) - before < 80
+
+
+def put_elsewhere(cluster: dkv.Cluster) -> bytes:
+    """Puts a large value that n1 does not hold, and returns the command that gets it."""
+    key = next(key for key in map("key{}".format, range(100)) if cluster.ring.owner(key) != "n1")
+    with cluster.client() as client:
+        client.put(key, bytes(VALUE_BYTES))
+    return f"GET {key}\r\n".encode()
+
+
+def test_a_crowd_does_not_overfill_the_link_to_another_node():
+    with dkv.Cluster(2, 1) as cluster, contextlib.ExitStack() as stack:
+        get = put_elsewhere(cluster)
+        connections = [connect_redis(stack, cluster) for _ in range(200)]
+        for connection in connections:
+            connection.sendall(get)
+            read_values(connection, 1)
+        cluster.pause("n1")
+        for connection in connections:
+            connection.sendall(get)
+        cluster.resume("n1")
+        for connection in connections:
+            read_values(connection, 1)
+
+
+def test_a_pipeline_of_large_values_may_follow_small_ones():
+    """The node expects short answers then."""
+    with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
+        client.put("large", bytes(VALUE_BYTES))
+        connection = connect_redis(stack, cluster)
+        for _ in range(100):
+            connection.sendall(b"GET missing\r\n")
+            assert connection.recv(100) == b"$-1\r\n"
+        connection.sendall(b"GET large\r\n" * 250)
+        read_values(connection, 250)
 
 
 def test_stalled_uploads_make_room_for_others():
@@ -165,6 +207,19 @@ def test_a_listing_needs_one_connection_for_each_node():
         assert connection.recv(1000) == b"*0\r\n"
         links = len(cluster.nodes) * len(others)  # which the nodes may open meanwhile
         assert len(list_connections_to(others) - before) <= len(others) + links
+
+
+def test_listings_avoid_a_node_that_does_not_answer():
+    """Each attempt leaves a connection in the queue of the paused node."""
+    with dkv.Cluster(5, 3) as cluster, contextlib.ExitStack() as stack:
+        connection = connect_redis(stack, cluster)
+        cluster.pause("n2")
+        before = list_connections_to([cluster.address("n2")])
+        for _ in range(10):
+            connection.sendall(b"KEYS *\r\n")
+            assert connection.recv(1000) == b"*0\r\n"
+        assert len(list_connections_to([cluster.address("n2")]) - before) < 10
+        cluster.resume("n2")
 
 
 def test_only_some_clients_list_keys_at_once():
