@@ -230,6 +230,7 @@ struct dkv_host {
     dkv_logins *logins;    /* NULL: there are no users; every client may do everything */
     int64_t refused_ns;    /* when links.c last logged that a node refuses this one; 0: never */
     int64_t refusal_ns;    /* when rights.c last logged that a client was refused; 0: never */
+    int64_t slow_ns;       /* when step.c last logged that a client was too slow; 0: never */
     uint64_t n_refusals;   /* since then */
     uint16_t port;
     void (*log)(void *user, const dkv_notice *notice);
@@ -296,6 +297,9 @@ void dkv_host_refresh_clock(dkv_host *host);
 void dkv_host_step(dkv_host *host, dkv_event event);
 
 void dkv_host_log(const dkv_host *host, dkv_log_level level, const char *event, const char *text);
+
+/* A client has lost its connection because it was too slow. Logs this, but not every time. */
+void dkv_host_log_slow_client(dkv_host *host);
 
 /* Ends the node after an error that it cannot survive: logs `text` and stops stepping and
  * sending. */

@@ -245,7 +245,6 @@ struct dkv_plain {
     size_t memory;                                /* bytes of all connections */
     size_t expected;                              /* bytes that their unanswered requests may add */
     int64_t searches_ns;          /* the earliest next search for stalled connections */
-    int64_t warns_ns;             /* the earliest next warning about them */
     dkv_plain_connection *active; /* with something to do at the end of the round */
     dkv_plain_queue postponed;    /* their commands did not fit into a round */
     dkv_plain_queue long_readers; /* they wait until long_due is small enough */

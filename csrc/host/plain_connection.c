@@ -370,7 +370,7 @@ static void take_turns(dkv_plain *plain) {
         if (c->out.len > SHORT_BYTES) {
             end_turn(c);
         } else {
-            dkv_plain_account(c);
+            dkv_plain_account(c); /* the next connections must know what this one waits for */
             c->next_unsent = unsent;
             unsent = c;
         }

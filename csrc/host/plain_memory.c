@@ -12,7 +12,6 @@
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
 #define SEARCH_MS 100 /* from one search for stalled connections to the next, at least */
-#define LOG_MS 10000  /* from one warning to the next, at least */
 
 static void count(dkv_plain_connection *c) {
     size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
@@ -51,15 +50,10 @@ void dkv_plain_release(dkv_plain_connection *c) {
 }
 
 static void evict(dkv_plain_connection *c) {
-    dkv_plain *plain = c->plain;
     dkv_plain_end(c);
     dkv_plain_release(c);
     dkv_plain_activate(c);
-    if (plain->host->now_ns < plain->warns_ns) return;
-    plain->warns_ns = plain->host->now_ns + dkv_ns_of_ms(LOG_MS);
-    dkv_host_log(plain->host, DKV_LOG_WARN, "clients_too_slow",
-                 "closing connections of Redis clients that send or read large values too slowly, "
-                 "because the node needs their memory; check these clients and their network");
+    dkv_host_log_slow_client(c->plain->host);
 }
 
 /* A connection that is merely idle may have kept an empty buffer for its answers. */

@@ -120,9 +120,9 @@ static void caught_up(dkv_connection *conn) {
 
 static void on_closed(void *user, dkv_rpc_stream *stream, int err, const char *detail) {
     dkv_connection *conn = user;
-    (void)err;
     (void)detail;
     if (!conn) return;
+    if (err == DKV_ERR_BUSY) dkv_host_log_slow_client(conn->host);
     if (dkv_connection_lane_closed(conn, stream) && conn->lane) {
         dkv_map_remove(&conn->host->session_lanes, conn->lane);
     }

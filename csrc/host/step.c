@@ -8,6 +8,8 @@
 #include "base/err.h"
 #include "host/internal.h"
 
+#define SLOW_LOG_MS 10000 /* from one warning about slow clients to the next, at least */
+
 static int64_t ns_of(clockid_t clock) {
     struct timespec now;
     clock_gettime(clock, &now);
@@ -33,6 +35,14 @@ void dkv_host_step(dkv_host *host, dkv_event event) {
 
 void dkv_host_log(const dkv_host *host, dkv_log_level level, const char *event, const char *text) {
     host->log(host->log_user, &(dkv_notice){.level = level, .event = event, .text = text});
+}
+
+void dkv_host_log_slow_client(dkv_host *host) {
+    if (host->slow_ns && host->now_ns - host->slow_ns < dkv_ns_of_ms(SLOW_LOG_MS)) return;
+    host->slow_ns = host->now_ns;
+    dkv_host_log(host, DKV_LOG_WARN, "clients_too_slow",
+                 "closing connections of clients that send or read large values too slowly, "
+                 "because the node needs their memory; check these clients and their network");
 }
 
 void dkv_host_fatal(void *user, int err, const char *text) {

@@ -421,21 +421,49 @@ static void answer_slowly(void *user, dkv_rpc_call *call, dkv_slice request, uin
     dkv_rpc_call_reply(call, DKV_OK, "", request);
 }
 
-/* Bytes that follow the request of a slow call do not keep the node busy after its answer. */
-static void an_answered_call_needs_no_more_runs(void) {
+/* Adds a connection that has received so many requests. Returns the client's end. */
+static int call_slowly(dkv_native *native, unsigned requests) {
     static const dkv_rpc_method method = {.path = "/slow", .unary = answer_slowly};
-    dkv_native native = {.epoll = epoll_create1(0), .memory_max = LARGE, .user = &native};
     int ends[2];
     CHECK(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends) == 0);
-    CHECK(epoll_ctl(native.epoll, EPOLL_CTL_ADD, ends[1], &(struct epoll_event){0}) == 0);
+    CHECK(epoll_ctl(native->epoll, EPOLL_CTL_ADD, ends[1], &(struct epoll_event){0}) == 0);
     dkv_native_client client = {.socket = {.fd = ends[1]}, .method = &method};
-    put_frame(&client.socket.in, dkv_slice_of("request"));
-    put_frame(&client.socket.in, dkv_slice_of("one too many"));
-    CHECK(dkv_native_accept(&native, &client) == DKV_OK);
+    for (unsigned i = 0; i < requests; i++) put_frame(&client.socket.in, dkv_slice_of("request"));
+    CHECK(dkv_native_accept(native, &client) == DKV_OK);
+    return ends[0];
+}
+
+/* Bytes that follow the request of a slow call do not keep the node busy after its answer. */
+static void an_answered_call_needs_no_more_runs(void) {
+    dkv_native native = {.epoll = epoll_create1(0), .memory_max = LARGE, .user = &native};
+    int fd = call_slowly(&native, 2);
     for (int runs = 0; dkv_native_run(&native); runs++) CHECK(runs < 10);
     CHECK(native.n_connections == 1); /* it waits until the client closes */
     dkv_native_close(&native);
-    close(ends[0]);
+    close(fd);
+    close(native.epoll);
+}
+
+static bool is_answered(int fd) {
+    char bytes[256];
+    ssize_t n = recv(fd, bytes, sizeof bytes, MSG_PEEK);
+    return n > 0 && memmem(bytes, (size_t)n, "request", 7);
+}
+
+/* Each run has time for only one call. Later connections do not overtake those that wait. */
+static void connections_take_turns_in_order(void) {
+    dkv_native native = {.epoll = epoll_create1(0), .memory_max = LARGE, .user = &native};
+    int fds[6];
+    for (int i = 0; i < 6; i++) {
+        fds[i] = call_slowly(&native, 1);
+        if (i == 2) dkv_native_run(&native);
+    }
+    do {
+        for (int i = 1; i < 6; i++) CHECK(is_answered(fds[i - 1]) || !is_answered(fds[i]));
+    } while (dkv_native_run(&native));
+    for (int i = 0; i < 6; i++) CHECK(is_answered(fds[i]));
+    dkv_native_close(&native);
+    for (int i = 0; i < 6; i++) close(fds[i]);
     close(native.epoll);
 }
 
@@ -453,6 +481,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_name_is_looked_up_once),
     CHECK_TEST(a_call_may_fail_at_once),
     CHECK_TEST(an_answered_call_needs_no_more_runs),
+    CHECK_TEST(connections_take_turns_in_order),
 };
 
 CHECK_MAIN(tests)

@@ -40,6 +40,8 @@ def test_unread_replies_have_a_limit(path, connections, gets):
         wait_for_status(client, "n1", lambda status: status.gets >= connections * gets // 2)
         assert client.get("large", timeout=PATIENCE_S) == bytes(VALUE_BYTES)
         assert resident_mib(cluster.pid("n1")) < MOST_MIB
+        if path == "Session":
+            wait_until(lambda: "too slowly" in cluster.logs("n1"), "the log does not say why")
 
 
 def test_connections_that_nobody_reads_are_closed():
