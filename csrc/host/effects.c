@@ -39,6 +39,7 @@ static bool may_block(const dkv_host *host, const dkv_disk_job *job) {
 static void on_disk(void *user, dkv_disk_job *job) {
     dkv_host *host = user;
     host->jobs_in_flight++;
+    dkv_host_note_job_begun(host, job);
     job->blocking = may_block(host, job);
     if (dkv_disk_submit(host->disk, job)) keep_done(host, job);
 }
@@ -54,6 +55,7 @@ bool dkv_host_sync(dkv_host *host) {
 
 static void return_job(dkv_host *host, dkv_disk_job *job) {
     host->jobs_in_flight--;
+    dkv_host_note_job_done(host, job);
     bool has_stalled = job->blocking && job->took_us > DKV_SYNC_STALL_US;
     if (has_stalled) dkv_host_use_helper(host, job->took_us * 100000LL);
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_DISK_DONE, .job = job});

@@ -4,6 +4,7 @@
  *   round.c          the end of each round
  *   start.c          opening a node, and the checks before that
  *   effects.c        performs the node's effects
+ *   disk_state.c     notices that the disk is full or hangs
  *   connection.c     groups streams into connections
  *   flow_control.c   limits how fast connections are read
  *   links.c          streams to and from other nodes
@@ -218,6 +219,13 @@ typedef enum dkv_round_work {
     DKV_ROUND_MORE,
 } dkv_round_work;
 
+typedef struct dkv_disk_state {
+    int64_t checks_ns;      /* the earliest next check */
+    unsigned syncs;         /* in flight */
+    unsigned silent_checks; /* since one of them has ended */
+    bool is_full;           /* as last logged */
+} dkv_disk_state;
+
 struct dkv_host {
     dkv_node *node;
     dkv_effects effects;
@@ -248,6 +256,7 @@ struct dkv_host {
     size_t n_inline_done;
     size_t cap_inline_done;
     size_t jobs_in_flight;
+    dkv_disk_state disk_state;
     int64_t helper_until_ns; /* until then, the owner thread does not sync for several writes */
 
     dkv_connection *connections;
@@ -349,7 +358,20 @@ void dkv_links_end(dkv_host *host);
 void *dkv_session_accept(void *user, dkv_rpc_stream *stream);
 extern const dkv_rpc_stream_events dkv_session_events;
 
+/* ---- disk_state.c ---- */
+
+void dkv_host_note_job_begun(dkv_host *host, const dkv_disk_job *job);
+void dkv_host_note_job_done(dkv_host *host, const dkv_disk_job *job);
+
+/* Logs what has changed. Call it often; it looks at most once a second. */
+void dkv_host_check_disk(dkv_host *host);
+
+bool dkv_host_disk_hangs(const dkv_host *host);
+
 /* ---- requests.c ---- */
+
+/* Answers a request without passing it to the node. */
+void dkv_host_refuse(dkv_host *host, const dkv_running *request, int err, const char *detail);
 
 /* Passes a request to the node, or refuses it if the caller has no right to it, or the node is
  * stopping or has no room. `running` says where the answer goes. */

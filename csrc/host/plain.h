@@ -54,10 +54,11 @@
 #define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
 #define DKV_PLAIN_ANSWERS_MAX 8388608u /* bytes of answers due on one connection */
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
+#define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
 #define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
 
-/* Bytes of long values that all connections wait for. More would only fill the links to other
- * nodes, delay writes, and make every read so slow that it asks further replicas. */
+/* Bytes of long values on other nodes that all connections wait for. More would only fill the links
+ * to other nodes, delay writes, and make every read so slow that it asks further replicas. */
 #define DKV_PLAIN_LONG_DUE_MAX 8388608u
 
 /* Bytes of all connections, see plain_memory.c. */
@@ -95,6 +96,7 @@ typedef struct dkv_plain_answer {
     uint64_t key_sum; /* a checksum of the key */
     dkv_plain_kind kind;
     bool writes;
+    bool fetches; /* counted in fetches_due */
     bool done;
     dkv_buf bytes; /* the answer, if it is not the next one */
     size_t held;   /* memory of `bytes`, counted in held_bytes */
@@ -173,6 +175,9 @@ typedef struct dkv_plain_connection {
     dkv_resp_rest rest;     /* of a command that is skipped */
     const char *rest_error; /* its answer */
 
+    int64_t passed_ns; /* when its latest request was passed to the node */
+    bool is_late;      /* that request was older than DKV_PLAIN_LATE_MS, after a standstill */
+
     dkv_plain_wait waits;
     dkv_plain_answer *answers; /* a ring buffer: answer i is at i modulo cap_answers */
     uint32_t cap_answers;      /* 0 or a power of two */
@@ -180,6 +185,7 @@ typedef struct dkv_plain_connection {
     size_t held_bytes;         /* of answers whose turn has not come */
     uint64_t next_answer;      /* that of the next command */
     unsigned values_due;       /* requests that the node may answer with a value */
+    unsigned fetches_due;      /* of these: gets for long values on other nodes */
     size_t expected_len;       /* upper estimate of the next answer's size, from recent ones */
     size_t recent_len;         /* the same, but 0 before the first answer */
     dkv_plain_list *list;      /* a command for many keys that runs, or NULL */
@@ -325,6 +331,18 @@ static inline bool dkv_plain_is_round_full(const dkv_plain *plain) {
 static inline bool dkv_plain_delays(dkv_plain_connection *c) {
     c->is_delayed |= dkv_plain_is_round_full(c->plain);
     return c->is_delayed;
+}
+
+static inline void dkv_plain_postpone(dkv_plain_queue *queue, dkv_plain_connection *c) {
+    if (c->is_postponed) return;
+    c->is_postponed = true;
+    c->next_postponed = NULL;
+    if (queue->first) {
+        queue->last->next_postponed = c;
+    } else {
+        queue->first = c;
+    }
+    queue->last = c;
 }
 
 /* Makes the next dkv_plain_flush handle the connection. */
@@ -525,7 +543,8 @@ void dkv_plain_hang_up(dkv_plain *plain);
 /* ---- plain_answers.c ---- */
 
 /* Sends a request for one key to the node, and answers the client in its turn. Returns false if it
- * must wait for earlier commands. The fields that dkv_plain_pass sets are overwritten. */
+ * must wait for earlier commands, or for other connections. The fields that dkv_plain_pass sets are
+ * overwritten. */
 bool dkv_plain_request(dkv_plain_connection *c, dkv_plain_kind kind, const dkv_request *request);
 
 /* Passes a request with this listener's defaults to the node, and counts it in c->requests;

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "host/plain.h"
 
 #define ANSWERS_FIRST 8u
@@ -218,6 +219,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     if (c->socket.fd < 0) return;
     dkv_plain_answer *answer = answer_at(c, request->id);
     c->values_due -= has_value(answer->kind);
+    c->fetches_due -= answer->fetches;
     bool is_next = request->id == c->first_answer;
     dkv_buf *to = is_next ? &c->out : &answer->bytes;
     size_t before = to->len;
@@ -266,6 +268,19 @@ static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
     return found->key_sum == sum && now_ns < found->until_ns ? DKV_LEVEL_QUORUM : usual;
 }
 
+/* Whether the client has probably given the next request up: it has closed the connection while
+ * the request was held up, by an earlier one or because this node was paused. The client may have
+ * written the key again since, so a write must not begin now. A client that closes its side after
+ * a long pipeline gives nothing up, as long as the pipeline moves on. */
+static bool is_given_up(dkv_plain_connection *c) {
+    int64_t now_ns = c->plain->host->now_ns;
+    if (c->is_late || now_ns - c->passed_ns >= dkv_ns_of_ms(DKV_PLAIN_LATE_MS)) {
+        c->is_late = dkv_socket_silence_ms(&c->socket) >= DKV_PLAIN_LATE_MS;
+    }
+    c->passed_ns = now_ns;
+    return c->is_late && c->socket.has_hung_up;
+}
+
 static void pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t id,
                  const dkv_request *asked) {
     dkv_request request = *asked;
@@ -278,8 +293,14 @@ static void pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t i
     unsigned earlier = c->requests++;
     c->plain->requests++;
     c->plain->round_bytes += request.value.len + DKV_PLAIN_REQUEST_BYTES;
-    dkv_host_request(c->plain->host, (dkv_running){.front_end = front, .client = c, .id = id},
-                     &c->caller, &request);
+    dkv_running running = {.front_end = front, .client = c, .id = id, .op = request.op};
+    if (is_given_up(c) && writes) {
+        dkv_host_refuse(c->plain->host, &running, DKV_ERR_BUSY,
+                        "the client closed the connection while this write was held up; "
+                        "nothing was changed");
+        return;
+    }
+    dkv_host_request(c->plain->host, running, &c->caller, &request);
     /* The node may read the value from its disk at the end of this round. */
     if (!writes && c->requests > earlier) c->plain->round_bytes += c->expected_len;
 }
@@ -289,11 +310,31 @@ void dkv_plain_pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_
     pass(c, front, id, &(dkv_request){.op = op, .key = key, .value = value});
 }
 
+/* Whether the request probably gets a long value from another node. */
+static bool fetches_long(const dkv_plain_connection *c, const dkv_request *request) {
+    if (c->recent_len <= DKV_SOCKET_LARGE || dkv_op_writes(request->op)) return false;
+    const dkv_placement *placement = dkv_node_placement(c->plain->host->node);
+    unsigned place = dkv_placement_own_place(placement, dkv_hash_key(request->key).token);
+    return place >= dkv_ring_replication(placement->ring);
+}
+
+/* Lets the connection wait in plain->long_readers, unless it is its turn. */
+static bool joins_long_readers(dkv_plain_connection *c) {
+    dkv_plain *plain = c->plain;
+    bool others_come_first = plain->long_readers.first || plain->long_due >= DKV_PLAIN_LONG_DUE_MAX;
+    if (c->has_waited || !others_come_first) return false;
+    dkv_plain_postpone(&plain->long_readers, c);
+    c->is_delayed = true;
+    return true;
+}
+
 bool dkv_plain_request(dkv_plain_connection *c, dkv_plain_kind kind, const dkv_request *request) {
     dkv_slice key = request->key;
     bool writes = dkv_op_writes(request->op), is_first = c->first_answer == c->next_answer;
     uint64_t key_sum = is_first ? 0 : dkv_checksum(key, 0);
     if (!is_first && conflicts(c, key_sum, writes)) return false;
+    bool fetches = fetches_long(c, request);
+    if (fetches && joins_long_readers(c)) return false;
     uint64_t number = c->next_answer;
     dkv_plain_answer *answer = add(c);
     if (!answer) {
@@ -303,7 +344,9 @@ bool dkv_plain_request(dkv_plain_connection *c, dkv_plain_kind kind, const dkv_r
     answer->kind = kind;
     answer->writes = writes;
     c->plain->writers.unanswered += writes;
+    answer->fetches = fetches;
     c->values_due += has_value(kind);
+    c->fetches_due += fetches;
     pass(c, &front_end, number, request);
     /* Most gets are answered already, and need no checksum. */
     bool is_answered = c->first_answer > number;

@@ -4,8 +4,8 @@
  * Either thread can go on with a connection, because its socket remembers what epoll has reported
  * (rpc/socket.h). Each round reads at most RECEIVE_BYTES from a connection, so that the others have
  * their turn. When a round is full, the remaining connections wait in a queue, so that none of them
- * starves. Their answers do not wait: that would need memory for all of them. Connections that read
- * long values also wait in a queue, while many such values are due.
+ * starves. Their answers do not wait: that would need memory for all of them. Connections that get
+ * long values from other nodes also wait in a queue, while many such values are due.
  *
  * A round first reads from all connections, and then sends all short answers in a row. A client
  * with many connections then finds several answers each time it wakes up, and the node wakes it
@@ -100,18 +100,6 @@ static void receive(dkv_plain_connection *c) {
 
 /* ---- queues ---- */
 
-static void postpone(dkv_plain_queue *queue, dkv_plain_connection *c) {
-    if (c->is_postponed) return;
-    c->is_postponed = true;
-    c->next_postponed = NULL;
-    if (queue->first) {
-        queue->last->next_postponed = c;
-    } else {
-        queue->first = c;
-    }
-    queue->last = c;
-}
-
 static dkv_plain_connection *take_first(dkv_plain_queue *queue) {
     dkv_plain_connection *c = queue->first;
     queue->first = c->next_postponed;
@@ -122,14 +110,6 @@ static dkv_plain_connection *take_first(dkv_plain_queue *queue) {
 /* Whether the first connection in plain->long_readers may go on. */
 static bool may_read_long(const dkv_plain *plain) {
     return plain->long_readers.first && plain->long_due < DKV_PLAIN_LONG_DUE_MAX;
-}
-
-/* Whether the connection's next command may ask for a long value, and others come first. */
-static bool must_queue(const dkv_plain_connection *c) {
-    const dkv_plain *plain = c->plain;
-    if (c->recent_len <= DKV_SOCKET_LARGE || c->has_waited) return false;
-    if (c->socket.in_at == c->socket.in.len) return false;
-    return plain->long_readers.first || plain->long_due >= DKV_PLAIN_LONG_DUE_MAX;
 }
 
 /* ---- commands ---- */
@@ -215,7 +195,7 @@ static bool run_next(dkv_plain_connection *c) {
     switch (result) {
     case DKV_RESP_COMMAND:
         if (reader->n && !dkv_plain_command(c, (dkv_slice){left.data, reader->len})) {
-            if (!c->socket.needed) c->waits = DKV_PLAIN_AWAITS_ANSWER;
+            if (!c->socket.needed && !c->is_delayed) c->waits = DKV_PLAIN_AWAITS_ANSWER;
             return false;
         }
         c->socket.in_at += reader->len;
@@ -244,11 +224,6 @@ static void run(dkv_plain_connection *c) {
     while (c->socket.fd >= 0 && !c->closes && !c->is_broken) {
         c->waits = must_wait(c);
         if (c->waits || dkv_plain_delays(c)) return;
-        if (must_queue(c)) {
-            postpone(&c->plain->long_readers, c);
-            c->is_delayed = true;
-            return;
-        }
         bool may_continue = run_next(c);
         dkv_plain_hold_last(c);
         if (!may_continue) return;
@@ -362,7 +337,7 @@ static void take_turns(dkv_plain *plain) {
         dkv_plain_connection *c = next;
         next = c->next_active;
         if (dkv_plain_is_round_full(plain)) {
-            postpone(&plain->postponed, c);
+            dkv_plain_postpone(&plain->postponed, c);
         } else {
             run_commands(c);
         }

@@ -1,6 +1,6 @@
 /* HTTP on the plain port, one request for each connection:
  *
- *   GET /health    200 while the node serves requests, for load balancers
+ *   GET /health    200 while the node serves requests and its disk answers, for load balancers
  *   GET /metrics   the metrics, for Prometheus; with TLS, only for users
  *
  * Web pages can make a browser connect to loopback. So nothing after the head is read, and no
@@ -126,10 +126,12 @@ static bool answer_request(connection *c, const dkv_http_request *request) {
         }
     } else if (!dkv_slice_eq(request->path, dkv_slice_of("/health"))) {
         answer_text(c, "404 Not Found", "here are only /health and /metrics\n");
-    } else if (dkv_host_serves(c->plain->host)) {
-        answer_text(c, "200 OK", "serving\n");
-    } else {
+    } else if (!dkv_host_serves(c->plain->host)) {
         answer_text(c, "503 Service Unavailable", "stopping\n");
+    } else if (dkv_host_disk_hangs(c->plain->host)) {
+        answer_text(c, "503 Service Unavailable", "the disk hangs\n");
+    } else {
+        answer_text(c, "200 OK", "serving\n");
     }
     return true;
 }

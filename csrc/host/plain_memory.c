@@ -22,8 +22,7 @@ static void count(dkv_plain_connection *c) {
     if (expected > DKV_PLAIN_ANSWERS_MAX) expected = DKV_PLAIN_ANSWERS_MAX;
     c->plain->expected += expected - c->expected;
     c->expected = expected;
-    bool reads_long = c->socket.fd >= 0 && c->recent_len > DKV_SOCKET_LARGE;
-    size_t long_due = reads_long ? c->values_due * c->recent_len : 0;
+    size_t long_due = c->socket.fd < 0 ? 0 : c->fetches_due * c->recent_len;
     c->plain->long_due += long_due - c->long_due;
     c->long_due = long_due;
 }

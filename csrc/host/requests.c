@@ -62,7 +62,7 @@ bool dkv_host_is_awaited(void *user, uint64_t handle) {
     return !request->front_end->is_awaited || request->front_end->is_awaited(request);
 }
 
-static void refuse(dkv_host *host, const dkv_running *request, int err, const char *detail) {
+void dkv_host_refuse(dkv_host *host, const dkv_running *request, int err, const char *detail) {
     dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail)};
     if (dkv_op_writes(request->op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
     request->front_end->reply(host, request, &reply);
@@ -91,16 +91,17 @@ static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_call
                       dkv_action action, dkv_slice start) {
     char why[DKV_DETAIL_MAX];
     if (!dkv_host_may(host, caller, action, start, why)) {
-        refuse(host, request, DKV_ERR_PERMISSION, why);
+        dkv_host_refuse(host, request, DKV_ERR_PERMISSION, why);
         return 0;
     }
     if (host->stopping) {
-        refuse(host, request, DKV_ERR_UNAVAILABLE, "the node is stopping");
+        dkv_host_refuse(host, request, DKV_ERR_UNAVAILABLE, "the node is stopping");
         return 0;
     }
     bool is_full = host->request_bytes + request->len_bytes > host->request_bytes_max;
     uint64_t handle = is_full ? 0 : add(host, request);
-    if (!handle) refuse(host, request, DKV_ERR_BUSY, "too many requests in flight in this node");
+    if (!handle)
+        dkv_host_refuse(host, request, DKV_ERR_BUSY, "too many requests in flight in this node");
     return handle;
 }
 

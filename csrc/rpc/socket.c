@@ -1,6 +1,8 @@
 #include "rpc/socket.h"
 
 #include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -44,6 +46,12 @@ int dkv_socket_receive(dkv_socket *s, const dkv_tls_functions *functions, size_t
     bool is_over = s->has_hung_up || (s->tls && functions->is_over(s->tls));
     s->is_readable = (size_t)n == room || (n > 0 && is_over);
     return 0;
+}
+
+uint32_t dkv_socket_silence_ms(const dkv_socket *s) {
+    struct tcp_info info = {0};
+    socklen_t len = sizeof info;
+    return getsockopt(s->fd, IPPROTO_TCP, TCP_INFO, &info, &len) ? 0 : info.tcpi_last_data_recv;
 }
 
 void dkv_socket_close(int fd, int epoll) {

@@ -31,6 +31,7 @@ typedef struct test_node {
     int result; /* of dkv_host_run */
     atomic_bool ended;
     atomic_bool syncs_fail;
+    atomic_bool syncs_wait; /* syncs of the log do not end */
     atomic_bool reads_wait; /* reads of the log do not end */
     atomic_uint reads;      /* reads of the log that have begun */
 } test_node;
@@ -59,6 +60,7 @@ static inline int disk_fault(void *user, const dkv_disk_job *job) {
         atomic_fetch_add(&node->reads, 1);
         while (atomic_load(&node->reads_wait)) nanosleep(&pause, NULL);
     }
+    while (job->op == DKV_DISK_SYNC && atomic_load(&node->syncs_wait)) nanosleep(&pause, NULL);
     return job->op == DKV_DISK_SYNC && atomic_load(&node->syncs_fail) ? DKV_ERR_IO : DKV_OK;
 }
 

@@ -330,6 +330,50 @@ static void the_last_commands_are_answered(void) {
     end_cluster(c);
 }
 
+/* Each second write waits for the first one, which waits for the disk of another node. */
+static void a_write_that_was_given_up_does_not_begin(void) {
+    cluster *c = start_ready();
+    int gone = connect_to(c, 0), patient = connect_to(c, 0);
+    atomic_store(&c->nodes[1].syncs_wait, true);
+    send_text(gone, "SET a 1\r\nSET a 2\r\nMSET a 3\r\nGET first\r\n");
+    shutdown(gone, SHUT_WR);
+    send_text(patient, "SET b 1\r\nSET b 2\r\n");
+    skip_line(gone);
+    skip_line(patient);
+    atomic_store(&c->nodes[1].syncs_wait, false);
+    CHECK(receives(patient, "+OK\r\n"));
+    for (int i = 0; i < 2; i++) {
+        CHECK(receives(gone, "-TRYAGAIN the client closed the connection"));
+        skip_line(gone);
+    }
+    CHECK(receives(gone, "$1\r\nx\r\n") && is_closed(gone));
+    close(gone);
+    close(patient);
+    end_cluster(c);
+}
+
+static bool has_health(const cluster *c, unsigned i, const char *status) {
+    char head[sizeof "HTTP/1.1 200"] = "";
+    int fd = connect_to(c, i);
+    send_text(fd, "GET /health HTTP/1.1\r\n\r\n");
+    CHECK(recv(fd, head, sizeof head - 1, MSG_WAITALL) > 0);
+    close(fd);
+    return strstr(head, status);
+}
+
+static void a_disk_that_hangs_is_not_healthy(void) {
+    cluster *c = start_ready();
+    int fd = connect_to(c, 0);
+    atomic_store(&c->nodes[1].syncs_wait, true);
+    send_text(fd, "SET a 1\r\n");
+    AWAIT(c, has_health(c, 1, "503"));
+    CHECK(has_health(c, 0, "200"));
+    atomic_store(&c->nodes[1].syncs_wait, false);
+    AWAIT(c, has_health(c, 1, "200"));
+    close(fd);
+    end_cluster(c);
+}
+
 /* More connections than allowed are refused, until others close. */
 static void connections_are_limited(void) {
     cluster *c = start_ready();
@@ -391,6 +435,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_client_that_does_not_read_waits),
     CHECK_TEST(clients_may_leave_early),
     CHECK_TEST(the_last_commands_are_answered),
+    CHECK_TEST(a_write_that_was_given_up_does_not_begin),
+    CHECK_TEST(a_disk_that_hangs_is_not_healthy),
     CHECK_TEST(connections_are_limited),
     CHECK_TEST(a_stop_answers_and_closes),
     CHECK_TEST(a_value_cannot_contain_commands),

@@ -50,6 +50,7 @@ def test_deleted_keys_free_a_full_disk(small_disk: Path, tmp_path: Path) -> None
         with cluster.client(write="quorum") as client:
             n_keys = fill(client) + 200
             client.put_many({f"key {i}": VALUE for i in range(n_keys - 200, n_keys)})
+            wait_until(lambda: "disk is almost full" in cluster.logs("n2"), "n2 has not logged it")
             cluster.kill("n2")
             cluster.start("n2")
             keys = [f"key {i}" for i in range(n_keys)]

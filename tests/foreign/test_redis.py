@@ -473,6 +473,21 @@ def test_a_write_that_cannot_reach_all_replicas_is_refused_with_noreplicas():
         assert client.get("k") == b"old"
 
 
+def test_a_paused_node_does_not_begin_a_write_that_was_given_up():
+    with dkv.Cluster(2, 1) as cluster:
+        key = next(k for k in map("key{}".format, range(100)) if cluster.ring.owner(k) == "n2")
+        cluster.pause("n1")
+        with socket.create_connection(("127.0.0.1", port_of(cluster)), TIMEOUT_S) as impatient:
+            impatient.sendall(f"SET {key} first\r\n".encode())
+            time.sleep(1.1)
+            impatient.shutdown(socket.SHUT_WR)
+            with redis.Redis(port=port_of(cluster, "n2")) as client:
+                assert client.set(key, "second")
+                cluster.resume("n1")
+                assert impatient.recv(1000).startswith(b"-TRYAGAIN the client closed")
+                assert client.get(key) == b"second"
+
+
 # ---- other protocols ----
 
 

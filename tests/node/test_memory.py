@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import select
 import socket
 from pathlib import Path
 
@@ -145,6 +146,29 @@ def test_a_crowd_does_not_overfill_the_link_to_another_node():
         cluster.resume("n1")
         for connection in connections:
             read_values(connection, 1)
+
+
+def test_only_gets_from_other_nodes_queue_behind_a_crowd():
+    """The crowd waits for a node that is paused, so it ends only with its deadlines."""
+    with (
+        dkv.Cluster(2, 1, timing={"silence_ms": 60_000}) as cluster,
+        contextlib.ExitStack() as stack,
+    ):
+        get = put_elsewhere(cluster)
+        own = next(key for key in map("key{}".format, range(100)) if cluster.ring.owner(key) == "n1")
+        other, *crowd = (connect_redis(stack, cluster) for _ in range(100))
+        for connection in (other, *crowd):
+            connection.sendall(get)
+            read_values(connection, 1)
+        cluster.pause("n2")
+        for connection in crowd:
+            connection.sendall(get)
+        assert select.select(crowd, [], [], PATIENCE_S)[0]
+        other.sendall(f"SET {own} 1\r\nGET {own}\r\n".encode())
+        with other.makefile("rb") as answers:
+            assert answers.read(12) == b"+OK\r\n$1\r\n1\r\n"
+        assert len(select.select(crowd, [], [], 0)[0]) < len(crowd)
+        cluster.resume("n2")
 
 
 def test_a_pipeline_of_large_values_may_follow_small_ones():
