@@ -125,9 +125,13 @@ def test_a_crowd_gets_large_values_in_turn():
         assert peak_mib(cluster.pid("n1")) - before < 80
 
 
+def key_of(cluster: dkv.Cluster, owner: str) -> str:
+    return next(key for key in map("key{}".format, range(100)) if cluster.ring.owner(key) == owner)
+
+
 def put_elsewhere(cluster: dkv.Cluster) -> bytes:
     """Puts a large value that n1 does not hold, and returns the command that gets it."""
-    key = next(key for key in map("key{}".format, range(100)) if cluster.ring.owner(key) != "n1")
+    key = key_of(cluster, "n2")
     with cluster.client() as client:
         client.put(key, bytes(VALUE_BYTES))
     return f"GET {key}\r\n".encode()
@@ -155,7 +159,7 @@ def test_only_gets_from_other_nodes_queue_behind_a_crowd():
         contextlib.ExitStack() as stack,
     ):
         get = put_elsewhere(cluster)
-        own = next(key for key in map("key{}".format, range(100)) if cluster.ring.owner(key) == "n1")
+        own = key_of(cluster, "n1")
         other, *crowd = (connect_redis(stack, cluster) for _ in range(100))
         for connection in (other, *crowd):
             connection.sendall(get)
