@@ -238,8 +238,8 @@ struct dkv_host {
     dkv_logins *logins;    /* NULL: there are no users; every client may do everything */
     int64_t refused_ns;    /* when links.c last logged that a node refuses this one; 0: never */
     int64_t refusal_ns;    /* when rights.c last logged that a client was refused; 0: never */
-    int64_t slow_ns;       /* when step.c last logged that a client was too slow; 0: never */
     uint64_t n_refusals;   /* since then */
+    int64_t slow_ns;       /* when step.c last logged that a client was too slow; 0: never */
     uint16_t port;
     void (*log)(void *user, const dkv_notice *notice);
     void *log_user;

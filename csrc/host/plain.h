@@ -185,7 +185,7 @@ typedef struct dkv_plain_connection {
     size_t held_bytes;         /* of answers whose turn has not come */
     uint64_t next_answer;      /* that of the next command */
     unsigned values_due;       /* requests that the node may answer with a value */
-    unsigned fetches_due;      /* of these: gets for long values on other nodes */
+    unsigned fetches_due;      /* unanswered gets for long values on other nodes */
     size_t expected_len;       /* upper estimate of the next answer's size, from recent ones */
     size_t recent_len;         /* the same, but 0 before the first answer */
     dkv_plain_list *list;      /* a command for many keys that runs, or NULL */

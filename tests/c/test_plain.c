@@ -352,13 +352,18 @@ static void a_write_that_was_given_up_does_not_begin(void) {
     end_cluster(c);
 }
 
-static bool has_health(const cluster *c, unsigned i, const char *status) {
+/* As for a load balancer, no answer counts as a failure: the plain thread may itself be the one
+ * that waits for the disk. */
+static bool is_healthy(const cluster *c, unsigned i) {
+    const struct timeval limit = {.tv_sec = 10};
     char head[sizeof "HTTP/1.1 200"] = "";
     int fd = connect_to(c, i);
+    CHECK(setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof limit) == 0);
     send_text(fd, "GET /health HTTP/1.1\r\n\r\n");
-    CHECK(recv(fd, head, sizeof head - 1, MSG_WAITALL) > 0);
+    bool has_answer = recv(fd, head, sizeof head - 1, MSG_WAITALL) > 0;
     close(fd);
-    return strstr(head, status);
+    CHECK(!has_answer || strstr(head, "200") || strstr(head, "503"));
+    return strstr(head, "200");
 }
 
 static void a_disk_that_hangs_is_not_healthy(void) {
@@ -366,10 +371,10 @@ static void a_disk_that_hangs_is_not_healthy(void) {
     int fd = connect_to(c, 0);
     atomic_store(&c->nodes[1].syncs_wait, true);
     send_text(fd, "SET a 1\r\n");
-    AWAIT(c, has_health(c, 1, "503"));
-    CHECK(has_health(c, 0, "200"));
+    AWAIT(c, !is_healthy(c, 1));
+    AWAIT(c, is_healthy(c, 0));
     atomic_store(&c->nodes[1].syncs_wait, false);
-    AWAIT(c, has_health(c, 1, "200"));
+    AWAIT(c, is_healthy(c, 1));
     close(fd);
     end_cluster(c);
 }
