@@ -307,7 +307,11 @@ void dkv_host_step(dkv_host *host, dkv_event event);
 
 void dkv_host_log(const dkv_host *host, dkv_log_level level, const char *event, const char *text);
 
-/* A client has lost its connection because it was too slow. Logs this, but not every time. */
+/* Limits warnings of one kind to one in ten seconds. *latest_ns is the time of the latest one, or
+ * 0; the function sets it when it returns true. */
+bool dkv_host_may_warn(const dkv_host *host, int64_t *latest_ns);
+
+/* Warns that the node has closed the connection of a slow client, see dkv_host_may_warn. */
 void dkv_host_log_slow_client(dkv_host *host);
 
 /* Ends the node after an error that it cannot survive: logs `text` and stops stepping and

@@ -8,8 +8,7 @@
 #include "host/plain.h"
 
 #define EXCHANGE "/dkv.v1.Peer/Exchange"
-#define VALUES_MAX 16777216u     /* bytes queued on a link; beyond that, fetches are refused */
-#define REFUSED_NS 10000000000LL /* between two log lines about nodes that refuse this one */
+#define VALUES_MAX 16777216u /* bytes queued on a link; beyond that, fetches are refused */
 
 typedef struct peer_link {
     dkv_connection conn;      /* first: a connection is cast to its link */
@@ -98,8 +97,7 @@ static void log_refusal(const peer_link *link, int err, const char *detail) {
     dkv_host *host = link->conn.host;
     bool is_refusal = err == DKV_ERR_UNAUTHENTICATED || err == DKV_ERR_PERMISSION;
     if (!link->is_outgoing || !is_refusal || host->closing) return;
-    if (host->refused_ns && host->now_ns - host->refused_ns < REFUSED_NS) return;
-    host->refused_ns = host->now_ns;
+    if (!dkv_host_may_warn(host, &host->refused_ns)) return;
     const dkv_member *peer = &dkv_node_map(host->node)->members[link->peer];
     char text[2 * DKV_DETAIL_MAX];
     if (!peer->id) return;

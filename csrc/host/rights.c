@@ -5,8 +5,6 @@
 
 #include "host/internal.h"
 
-#define REFUSAL_NS 10000000000LL /* between two lines in the log about refused clients */
-
 typedef enum right {
     READ = 1,  /* ... the keys */
     WRITE = 2, /* ... the keys */
@@ -41,7 +39,7 @@ static void write_log(const dkv_host *host, dkv_log_level level, const char *eve
 void dkv_host_refused(void *user, const dkv_caller *caller, const char *why) {
     dkv_host *host = user;
     char text[2 * DKV_DETAIL_MAX], others[64] = "";
-    if (host->refusal_ns && host->now_ns - host->refusal_ns < REFUSAL_NS) {
+    if (!dkv_host_may_warn(host, &host->refusal_ns)) {
         host->n_refusals++;
         return;
     }
@@ -52,7 +50,6 @@ void dkv_host_refused(void *user, const dkv_caller *caller, const char *why) {
     snprintf(text, sizeof text, "refused %s at %s: %s%s",
              caller->name[0] ? caller->name : "a client", caller->address, why, others);
     write_log(host, DKV_LOG_WARN, "client_refused", caller, text);
-    host->refusal_ns = host->now_ns;
     host->n_refusals = 0;
 }
 

@@ -8,7 +8,7 @@
 #include "base/err.h"
 #include "host/internal.h"
 
-#define SLOW_LOG_MS 10000 /* from one warning about slow clients to the next, at least */
+#define REPEAT_MS 10000 /* from one warning to the next of the same kind, at least */
 
 static int64_t ns_of(clockid_t clock) {
     struct timespec now;
@@ -37,9 +37,14 @@ void dkv_host_log(const dkv_host *host, dkv_log_level level, const char *event, 
     host->log(host->log_user, &(dkv_notice){.level = level, .event = event, .text = text});
 }
 
+bool dkv_host_may_warn(const dkv_host *host, int64_t *latest_ns) {
+    if (*latest_ns && host->now_ns - *latest_ns < dkv_ns_of_ms(REPEAT_MS)) return false;
+    *latest_ns = host->now_ns;
+    return true;
+}
+
 void dkv_host_log_slow_client(dkv_host *host) {
-    if (host->slow_ns && host->now_ns - host->slow_ns < dkv_ns_of_ms(SLOW_LOG_MS)) return;
-    host->slow_ns = host->now_ns;
+    if (!dkv_host_may_warn(host, &host->slow_ns)) return;
     dkv_host_log(host, DKV_LOG_WARN, "clients_too_slow",
                  "closing connections of clients that send or read large values too slowly, "
                  "because the node needs their memory; check these clients and their network");
