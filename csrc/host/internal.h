@@ -222,7 +222,7 @@ typedef enum dkv_round_work {
 typedef struct dkv_disk_state {
     int64_t checks_ns;      /* the earliest next check */
     unsigned syncs;         /* in flight */
-    unsigned silent_checks; /* since one of them has ended */
+    unsigned silent_checks; /* since the latest sync has ended */
     bool is_full;           /* as last logged */
 } dkv_disk_state;
 
@@ -367,7 +367,7 @@ extern const dkv_rpc_stream_events dkv_session_events;
 void dkv_host_note_job_begun(dkv_host *host, const dkv_disk_job *job);
 void dkv_host_note_job_done(dkv_host *host, const dkv_disk_job *job);
 
-/* Logs what has changed. Call it often; it looks at most once a second. */
+/* Logs changes in the state of the disk. Every round calls it, but it checks once a second. */
 void dkv_host_check_disk(dkv_host *host);
 
 bool dkv_host_disk_hangs(const dkv_host *host);

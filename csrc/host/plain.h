@@ -57,8 +57,8 @@
 #define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
 #define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
 
-/* Bytes of long values on other nodes that all connections wait for. More would only fill the links
- * to other nodes, delay writes, and make every read so slow that it asks further replicas. */
+/* Bytes of long values on other nodes that all connections wait for. More bytes would fill the
+ * links to these nodes, delay writes, and make every read so slow that it asks further replicas. */
 #define DKV_PLAIN_LONG_DUE_MAX 8388608u
 
 /* Bytes of all connections, see plain_memory.c. */
@@ -153,7 +153,7 @@ typedef struct dkv_plain_connection {
     unsigned requests;     /* unanswered by the node, and other uses of this connection */
     bool is_dead;          /* in plain->dead */
     bool is_postponed;     /* in plain->postponed or plain->long_readers */
-    bool has_waited;       /* this is its turn after plain->long_readers */
+    bool has_waited;       /* the connection has just left plain->long_readers */
     struct dkv_plain_connection *next_postponed;
 
     bool is_stranger; /* the node does not know the client yet, which may only log in */

@@ -318,7 +318,7 @@ static bool fetches_long(const dkv_plain_connection *c, const dkv_request *reque
     return place >= dkv_ring_replication(placement->ring);
 }
 
-/* Lets the connection wait in plain->long_readers, unless it is its turn. */
+/* Puts the connection into plain->long_readers if others come first. Returns true if it did. */
 static bool joins_long_readers(dkv_plain_connection *c) {
     dkv_plain *plain = c->plain;
     bool others_come_first = plain->long_readers.first || plain->long_due >= DKV_PLAIN_LONG_DUE_MAX;

@@ -40,7 +40,7 @@ static inline dkv_slice dkv_socket_left(const dkv_socket *s) {
     return (dkv_slice){s->in.data + s->in_at, s->in.len - s->in_at};
 }
 
-/* For how long no byte has arrived, whether or not the earlier ones were read. 0: unknown. */
+/* The time since the kernel last received a byte on this socket. 0: the time is unknown. */
 uint32_t dkv_socket_silence_ms(const dkv_socket *s);
 
 /* Does without the buffer of `in` if all bytes are handled. */

@@ -330,7 +330,7 @@ static void the_last_commands_are_answered(void) {
     end_cluster(c);
 }
 
-/* Each second write waits for the first one, which waits for the disk of another node. */
+/* On both connections, the first write waits for the disk of another node and holds up the rest. */
 static void a_write_that_was_given_up_does_not_begin(void) {
     cluster *c = start_ready();
     int gone = connect_to(c, 0), patient = connect_to(c, 0);
