@@ -34,9 +34,12 @@ static bool run_disk(dkv_host *host) {
     return true;
 }
 
-bool dkv_host_end_round(dkv_host *host) {
-    /* Nothing will join the answers to gets from memory, so they need not wait for the TICK. */
+void dkv_host_send_gets(dkv_host *host) {
     if (host->work == DKV_ROUND_GETS && !host->failure) dkv_connections_flush(host);
+}
+
+bool dkv_host_end_round(dkv_host *host) {
+    dkv_host_send_gets(host);
     bool jobs_left = run_disk(host);
     host->work = DKV_ROUND_NOTHING;
     if (host->failure) return false;

@@ -150,10 +150,10 @@ void dkv_native_finish(connection *c, int err, const char *detail) {
 /* ---- sending -------------------------------------------------------------------------------- */
 
 static frame *add_frame(connection *c, uint8_t head_len, uint8_t kind) {
-    frame *added = calloc(1, sizeof *added);
+    frame *added = c->native->spare_frame ? c->native->spare_frame : malloc(sizeof *added);
     if (!added) return NULL;
-    added->head_len = head_len;
-    added->kind = kind;
+    c->native->spare_frame = NULL;
+    *added = (frame){.head_len = head_len, .kind = kind};
     c->backlog += head_len;
     if (c->last) {
         c->last->next = added;
@@ -207,7 +207,8 @@ static void take_sent(connection *c, size_t n) {
         c->first = f->next;
         if (!c->first) c->last = NULL;
         dkv_socket_leave(&f->bytes, KEEP_BYTES, &c->native->spare_out);
-        free(f);
+        free(c->native->spare_frame);
+        c->native->spare_frame = f;
     }
 }
 
@@ -503,6 +504,8 @@ void dkv_native_close(dkv_native *native) {
     dkv_native_bury(native);
     dkv_buf_free(&native->spare_in);
     dkv_buf_free(&native->spare_out);
+    free(native->spare_frame);
+    native->spare_frame = NULL;
 }
 
 /* ---- streams -------------------------------------------------------------------------------- */

@@ -52,6 +52,7 @@ typedef struct dkv_native {
     int64_t turn_ends_ns;               /* then dkv_native_run leaves the rest for the next call */
     dkv_buf spare_in;                   /* buffers for the next connection that needs one */
     dkv_buf spare_out;
+    struct dkv_native_frame *spare_frame;
 } dkv_native;
 
 /* Notes an event of `epoll`. Returns false if it does not belong to these connections. */

@@ -40,14 +40,17 @@ void dkv_cache_free(dkv_cache *cache) {
     *cache = (dkv_cache){0};
 }
 
-/* Fibonacci hashing (Knuth, TAOCP vol. 3, section 6.4). */
-static dkv_cache_set *set_of(const dkv_cache *cache, uint64_t id) {
-    return &cache->sets[(id * 0x9E3779B97F4A7C15u >> 32) & (cache->n_sets - 1)];
+static dkv_cache_set *set_of(const dkv_cache *cache, uint64_t hash) {
+    return &cache->sets[hash & (cache->n_sets - 1)];
+}
+
+void dkv_cache_prefetch(const dkv_cache *cache, uint64_t hash) {
+    if (cache->ring) __builtin_prefetch(set_of(cache, hash));
 }
 
 /* The slot for `id`: its old slot, or the oldest one of the set. */
-static dkv_cache_slot *slot_for(const dkv_cache *cache, uint64_t id) {
-    dkv_cache_set *set = set_of(cache, id);
+static dkv_cache_slot *slot_for(const dkv_cache *cache, uint64_t hash, uint64_t id) {
+    dkv_cache_set *set = set_of(cache, hash);
     dkv_cache_slot *oldest = set->slots;
     for (dkv_cache_slot *slot = set->slots; slot < set->slots + DKV_CACHE_WAYS; slot++) {
         if (slot->id == id) return slot;
@@ -56,18 +59,19 @@ static dkv_cache_slot *slot_for(const dkv_cache *cache, uint64_t id) {
     return oldest;
 }
 
-void dkv_cache_add(dkv_cache *cache, uint64_t id, const uint8_t *record, uint32_t len_bytes) {
+void dkv_cache_add(dkv_cache *cache, uint64_t hash, uint64_t id, const uint8_t *record,
+                   uint32_t len_bytes) {
     if (!cache->ring || len_bytes > DKV_CACHE_RECORD_MAX) return;
     size_t left = cache->ring_bytes - cache->end % cache->ring_bytes;
     if (left < len_bytes) cache->end += left; /* a record must not wrap around */
     memcpy(cache->ring + cache->end % cache->ring_bytes, record, len_bytes);
-    *slot_for(cache, id) = (dkv_cache_slot){id, cache->end};
+    *slot_for(cache, hash, id) = (dkv_cache_slot){id, cache->end};
     cache->end += len_bytes;
 }
 
-const uint8_t *dkv_cache_get(const dkv_cache *cache, uint64_t id) {
+const uint8_t *dkv_cache_get(const dkv_cache *cache, uint64_t hash, uint64_t id) {
     if (!cache->ring) return NULL;
-    const dkv_cache_set *set = set_of(cache, id);
+    const dkv_cache_set *set = set_of(cache, hash);
     for (const dkv_cache_slot *slot = set->slots; slot < set->slots + DKV_CACHE_WAYS; slot++) {
         if (slot->id != id) continue;
         bool is_whole = cache->end - slot->at <= cache->ring_bytes;

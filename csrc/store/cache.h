@@ -5,8 +5,9 @@
  * removed.
  *
  *     ring   | ... older records | newest record |  (overwritten next) older records ... |
- *     sets   id -> position in the ring. The hash of the id selects the set, which is one line of
- *            the processor's cache and has slots for the newest few ids
+ *     sets   id -> position in the ring. The hash of the record's key selects the set, so that it
+ *            can be loaded while the index is searched for the id. A set is one line of the
+ *            processor's cache and has slots for the newest few ids
  *
  * A new record overwrites the oldest ones in the ring. Positions in the ring increase without end.
  * So a slot shows whether its record was overwritten: this is the case if more bytes than the size
@@ -52,9 +53,13 @@ static inline uint64_t dkv_cache_id(uint32_t segment, uint32_t offset) {
 }
 
 /* Stores a copy of the record. */
-void dkv_cache_add(dkv_cache *cache, uint64_t id, const uint8_t *record, uint32_t len_bytes);
+void dkv_cache_add(dkv_cache *cache, uint64_t hash, uint64_t id, const uint8_t *record,
+                   uint32_t len_bytes);
+
+/* Lets the processor load the set, for a dkv_cache_get that follows soon. */
+void dkv_cache_prefetch(const dkv_cache *cache, uint64_t hash);
 
 /* The record, or NULL. Borrows until the next dkv_cache_add. */
-const uint8_t *dkv_cache_get(const dkv_cache *cache, uint64_t id);
+const uint8_t *dkv_cache_get(const dkv_cache *cache, uint64_t hash, uint64_t id);
 
 #endif

@@ -9,23 +9,27 @@
 #define WINDOW 3u       /* number of neighbouring leaves that balance their rows */
 #define WINDOW_SPARE 6u /* balance only if the window has at least this many free rows */
 
-/* The path from the root to a leaf: the inner node of each level and the child taken there. */
+/* The path from the root to a row: the inner node of each level and the child taken there. */
 typedef struct tree_path {
     dkv_inner *inner[HEIGHT_MAX];
     uint32_t at[HEIGHT_MAX];
     dkv_leaf *leaf;
+    uint32_t row; /* the first one at or after the hash; leaf->len if there is none */
 } tree_path;
 
-static tree_path descend(const dkv_index *index, dkv_key_hash hash) {
-    tree_path path = {.leaf = NULL};
+static void descend(const dkv_index *index, dkv_key_hash hash, tree_path *path) {
     void *node = index->root;
+    dkv_index_span span = dkv_root_span(index);
     for (unsigned level = 0; level < index->height; level++) {
-        path.inner[level] = node;
-        path.at[level] = dkv_inner_find(node, hash);
-        node = path.inner[level]->child[path.at[level]].node;
+        dkv_inner *inner = node;
+        uint32_t at = dkv_inner_find(inner, span, hash);
+        path->inner[level] = inner;
+        path->at[level] = at;
+        span = dkv_child_span(inner, span, at);
+        node = inner->child[at].node;
     }
-    path.leaf = node;
-    return path;
+    path->leaf = node;
+    path->row = dkv_leaf_find(node, span, hash);
 }
 
 /* Adds `more` to the sums of all nodes above the leaf and subtracts `less`. */
@@ -44,15 +48,10 @@ static void add_above(dkv_index *index, const tree_path *path, dkv_index_sum mor
 
 bool dkv_index_get(const dkv_index *index, dkv_key_hash hash, dkv_index_entry *out) {
     if (!index->root) return false;
-    const void *node = index->root;
-    for (unsigned level = 0; level < index->height; level++) {
-        const dkv_inner *inner = node;
-        node = inner->child[dkv_inner_find(inner, hash)].node;
-    }
-    const dkv_leaf *leaf = node;
-    uint32_t at = dkv_leaf_find(leaf, hash);
-    if (!dkv_leaf_holds(leaf, at, hash)) return false;
-    dkv_row row = dkv_leaf_row(leaf, at);
+    tree_path path;
+    descend(index, hash, &path);
+    if (!dkv_leaf_holds(path.leaf, path.row, hash)) return false;
+    dkv_row row = dkv_leaf_row(path.leaf, path.row);
     *out = dkv_row_entry(index, &row);
     return true;
 }
@@ -64,19 +63,22 @@ typedef struct page_query {
 } page_query;
 
 /* Copies entries from the first leaf below `node` that has one of the query. */
-static size_t page_below(const dkv_index *index, const void *node, unsigned levels,
-                         const page_query *query, dkv_index_entry *out, size_t max) {
+static size_t page_below(const dkv_index *index, const void *node, dkv_index_span span,
+                         unsigned levels, const page_query *query, dkv_index_entry *out,
+                         size_t max) {
     size_t found = 0;
     if (levels > 0) {
         const dkv_inner *inner = node;
-        for (uint32_t i = dkv_inner_find(inner, query->from); i < inner->len && found == 0; i++) {
+        uint32_t i = dkv_inner_find(inner, span, query->from);
+        for (; i < inner->len && found == 0; i++) {
             if (query->only_tombstones && inner->child[i].sum.tombstones == 0) continue;
-            found = page_below(index, inner->child[i].node, levels - 1, query, out, max);
+            found = page_below(index, inner->child[i].node, dkv_child_span(inner, span, i),
+                               levels - 1, query, out, max);
         }
         return found;
     }
     const dkv_leaf *leaf = node;
-    for (uint32_t i = dkv_leaf_find(leaf, query->from); i < leaf->len && found < max; i++) {
+    for (uint32_t i = dkv_leaf_find(leaf, span, query->from); i < leaf->len && found < max; i++) {
         if (query->only_tombstones && !(leaf->location[i] & 1)) continue;
         dkv_row row = dkv_leaf_row(leaf, i);
         out[found++] = dkv_row_entry(index, &row);
@@ -84,22 +86,24 @@ static size_t page_below(const dkv_index *index, const void *node, unsigned leve
     return found;
 }
 
+static size_t page(const dkv_index *index, page_query query, dkv_index_entry *out, size_t max) {
+    if (!index->root) return 0;
+    return page_below(index, index->root, dkv_root_span(index), index->height, &query, out, max);
+}
+
 size_t dkv_index_page(const dkv_index *index, dkv_key_hash from, dkv_index_entry *out, size_t max) {
-    page_query query = {from, false};
-    return index->root ? page_below(index, index->root, index->height, &query, out, max) : 0;
+    return page(index, (page_query){from, false}, out, max);
 }
 
 size_t dkv_index_tombstones(const dkv_index *index, dkv_key_hash from, dkv_index_entry *out,
                             size_t max) {
-    page_query query = {from, true};
-    return index->root ? page_below(index, index->root, index->height, &query, out, max) : 0;
+    return page(index, (page_query){from, true}, out, max);
 }
 
-/* The sum of the leaf's rows before `hash`, computed from the nearer end. `whole` is the sum of all
+/* The sum of the leaf's rows before `at`, computed from the nearer end. `whole` is the sum of all
  * its rows. */
 static dkv_index_sum leaf_sum_before(const dkv_index *index, const dkv_leaf *leaf,
-                                     dkv_index_sum whole, dkv_key_hash hash) {
-    uint32_t at = dkv_leaf_find(leaf, hash);
+                                     dkv_index_sum whole, uint32_t at) {
     if (at <= leaf->len / 2) return dkv_leaf_sum(index, leaf, 0, at);
     dkv_sum_sub(&whole, dkv_leaf_sum(index, leaf, at, leaf->len));
     return whole;
@@ -108,15 +112,13 @@ static dkv_index_sum leaf_sum_before(const dkv_index *index, const dkv_leaf *lea
 /* The sum of all entries before `hash`. */
 static dkv_index_sum sum_before(const dkv_index *index, dkv_key_hash hash) {
     dkv_index_sum sum = {0}, whole = index->total;
-    const void *node = index->root;
+    tree_path path;
+    descend(index, hash, &path);
     for (unsigned level = 0; level < index->height; level++) {
-        const dkv_inner *inner = node;
-        uint32_t at = dkv_inner_find(inner, hash);
-        dkv_sum_add(&sum, dkv_inner_sum(inner, 0, at));
-        whole = inner->child[at].sum;
-        node = inner->child[at].node;
+        dkv_sum_add(&sum, dkv_inner_sum(path.inner[level], 0, path.at[level]));
+        whole = path.inner[level]->child[path.at[level]].sum;
     }
-    dkv_sum_add(&sum, leaf_sum_before(index, node, whole, hash));
+    dkv_sum_add(&sum, leaf_sum_before(index, path.leaf, whole, path.row));
     return sum;
 }
 
@@ -217,8 +219,9 @@ int dkv_index_put(dkv_index *index, const dkv_index_entry *entry) {
         if (!index->root) return DKV_ERR_NO_MEMORY;
     }
     for (;;) {
-        tree_path path = descend(index, entry->hash);
-        uint32_t at = dkv_leaf_find(path.leaf, entry->hash);
+        tree_path path;
+        descend(index, entry->hash, &path);
+        uint32_t at = path.row;
         dkv_index_sum more = dkv_sum_of(entry);
         if (dkv_leaf_holds(path.leaf, at, entry->hash)) {
             dkv_index_sum less = dkv_leaf_sum(index, path.leaf, at, at + 1);
@@ -294,8 +297,9 @@ static void shrink(dkv_index *index, const tree_path *path) {
 
 bool dkv_index_remove(dkv_index *index, dkv_key_hash hash) {
     if (!index->root) return false;
-    tree_path path = descend(index, hash);
-    uint32_t at = dkv_leaf_find(path.leaf, hash);
+    tree_path path;
+    descend(index, hash, &path);
+    uint32_t at = path.row;
     if (!dkv_leaf_holds(path.leaf, at, hash)) return false;
     add_above(index, &path, (dkv_index_sum){0}, dkv_leaf_sum(index, path.leaf, at, at + 1));
     dkv_leaf_delete(path.leaf, at);

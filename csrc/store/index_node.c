@@ -68,38 +68,46 @@ void dkv_leaf_delete(dkv_leaf *leaf, uint32_t at) {
     leaf->len--;
 }
 
-uint32_t dkv_leaf_find(const dkv_leaf *leaf, dkv_key_hash hash) {
-    /* The search waits for memory. Prefetching all cache lines saves a fifth of a lookup. */
-    for (uint32_t i = 0; i < LEAF_CAP; i += 8) __builtin_prefetch(&leaf->token[i]);
-    uint32_t low = 0, high = leaf->len;
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-        uint64_t token = leaf->token[middle];
-        bool below = token < hash.token || (token == hash.token && leaf->tag[middle] < hash.tag);
-        if (below) {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
+/* The place of `token` among `n` tokens that are spread evenly over the span; below `n`, or 0. */
+static uint32_t guess(uint64_t token, dkv_index_span span, uint32_t n) {
+    if (n < 2 || token < span.first) return 0;
+    return (uint32_t)((token - span.first) / ((span.last - span.first) / n + 1));
+}
+
+static bool is_below(const dkv_leaf *leaf, uint32_t at, dkv_key_hash hash) {
+    uint64_t token = leaf->token[at];
+    return token < hash.token || (token == hash.token && leaf->tag[at] < hash.tag);
+}
+
+/* Lets the processor load the rows around `at`, so that it waits for all columns at once. */
+static void prefetch_rows(const dkv_leaf *leaf, uint32_t at) {
+    for (uint32_t i = at < 4 ? 0 : at - 4; i <= at + 4 && i < LEAF_CAP; i += 8) {
+        __builtin_prefetch(&leaf->token[i]);
+        __builtin_prefetch(&leaf->tag[i]);
+        __builtin_prefetch(&leaf->hlc[i]);
+        __builtin_prefetch(&leaf->location[i]);
     }
-    return low;
+    __builtin_prefetch(&leaf->origin[at]);
+    __builtin_prefetch(&leaf->origin_above[at]);
+}
+
+uint32_t dkv_leaf_find(const dkv_leaf *leaf, dkv_index_span span, dkv_key_hash hash) {
+    uint32_t at = guess(hash.token, span, (uint32_t)span.count); /* leaf->len is not loaded yet */
+    prefetch_rows(leaf, at);
+    while (at > 0 && !is_below(leaf, at - 1, hash)) at--;
+    while (at < leaf->len && is_below(leaf, at, hash)) at++;
+    return at;
 }
 
 bool dkv_leaf_holds(const dkv_leaf *leaf, uint32_t at, dkv_key_hash hash) {
     return at < leaf->len && leaf->token[at] == hash.token && leaf->tag[at] == hash.tag;
 }
 
-uint32_t dkv_inner_find(const dkv_inner *inner, dkv_key_hash hash) {
-    uint32_t low = 1, high = inner->len; /* finds the first child whose `low` is above `hash` */
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-        if (dkv_key_hash_cmp(inner->child[middle].low, hash) <= 0) {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    return low - 1;
+uint32_t dkv_inner_find(const dkv_inner *inner, dkv_index_span span, dkv_key_hash hash) {
+    uint32_t at = guess(hash.token, span, inner->len);
+    while (at + 1 < inner->len && dkv_key_hash_cmp(inner->child[at + 1].low, hash) <= 0) at++;
+    while (at > 0 && dkv_key_hash_cmp(inner->child[at].low, hash) > 0) at--;
+    return at;
 }
 
 void dkv_inner_insert(dkv_inner *inner, uint32_t at, const dkv_index_child *child) {

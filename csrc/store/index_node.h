@@ -30,6 +30,30 @@ typedef struct dkv_leaf {
     uint8_t origin_above[LEAF_CAP];
 } dkv_leaf;
 
+/* What the nodes above tell about a node: the bounds of its tokens, and the number of its entries.
+ *
+ * Tokens are hashes, so the bounds show roughly where in the node a token is. A search begins there
+ * and goes on step by step. It waits for memory about once per node; a binary search would wait
+ * several times. The searched token must not be above `last`. */
+typedef struct dkv_index_span {
+    uint64_t first;
+    uint64_t last;
+    uint64_t count;
+} dkv_index_span;
+
+static inline dkv_index_span dkv_root_span(const dkv_index *index) {
+    return (dkv_index_span){0, UINT64_MAX, index->total.count};
+}
+
+/* The span of child `at`. `span`: that of `inner`. */
+static inline dkv_index_span dkv_child_span(const dkv_inner *inner, dkv_index_span span,
+                                            uint32_t at) {
+    if (at > 0) span.first = inner->child[at].low.token;
+    if (at + 1 < inner->len) span.last = inner->child[at + 1].low.token;
+    span.count = inner->child[at].sum.count;
+    return span;
+}
+
 /* An entry as stored in a leaf. */
 typedef struct dkv_row {
     dkv_key_hash hash;
@@ -58,11 +82,11 @@ void dkv_leaf_set(dkv_leaf *leaf, uint32_t at, const dkv_row *row);
 void dkv_leaf_insert(dkv_leaf *leaf, uint32_t at, const dkv_row *row);
 void dkv_leaf_delete(dkv_leaf *leaf, uint32_t at);
 /* The first row at or after `hash`; `len` if there is none. */
-uint32_t dkv_leaf_find(const dkv_leaf *leaf, dkv_key_hash hash);
+uint32_t dkv_leaf_find(const dkv_leaf *leaf, dkv_index_span span, dkv_key_hash hash);
 bool dkv_leaf_holds(const dkv_leaf *leaf, uint32_t at, dkv_key_hash hash);
 
 /* The child that covers `hash`. */
-uint32_t dkv_inner_find(const dkv_inner *inner, dkv_key_hash hash);
+uint32_t dkv_inner_find(const dkv_inner *inner, dkv_index_span span, dkv_key_hash hash);
 void dkv_inner_insert(dkv_inner *inner, uint32_t at, const dkv_index_child *child);
 void dkv_inner_delete(dkv_inner *inner, uint32_t at);
 

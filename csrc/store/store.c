@@ -182,6 +182,8 @@ int dkv_store_set_promised(dkv_store *store, bool is_far, dkv_hlc upto, uint64_t
 
 /* ---- reading ---- */
 
+#define PREFETCHED_MAX 2048u /* bytes of a record; the processor foresees the rest by itself */
+
 static dkv_store_entry public_entry(const dkv_store *store, const dkv_index_entry *entry) {
     dkv_location location = dkv_location_unpack(entry->location);
     const dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
@@ -202,11 +204,11 @@ int dkv_store_peek(const dkv_store *store, dkv_key_hash hash, dkv_store_entry *o
 }
 
 /* The bytes of a record if they are in memory, or NULL. */
-static const uint8_t *find_bytes(const dkv_store *store, const dkv_segment *segment,
-                                 uint32_t offset) {
+static const uint8_t *find_bytes(const dkv_store *store, dkv_key_hash hash,
+                                 const dkv_segment *segment, uint32_t offset) {
     const uint8_t *unwritten = dkv_append_peek(&store->append, segment, offset);
     if (unwritten) return unwritten;
-    return dkv_cache_get(&store->cache, dkv_cache_id(segment->number, offset));
+    return dkv_cache_get(&store->cache, hash.tag, dkv_cache_id(segment->number, offset));
 }
 
 /* Decodes the record at this location. *out borrows from `bytes`. */
@@ -223,12 +225,16 @@ static int decode_at(const dkv_store *store, dkv_location location, const uint8_
 
 bool dkv_store_find(dkv_store *store, dkv_slice key, dkv_key_hash hash, dkv_record *out) {
     dkv_index_entry entry;
+    dkv_cache_prefetch(&store->cache, hash.tag);
     if (!dkv_index_get(&store->index, hash, &entry)) return false;
     dkv_location location = dkv_location_unpack(entry.location);
     const dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
-    const uint8_t *bytes = find_bytes(store, segment, location.offset);
-    if (!bytes || decode_at(store, location, bytes, out) || !dkv_slice_eq(out->key, key))
-        return false;
+    const uint8_t *bytes = find_bytes(store, hash, segment, location.offset);
+    if (!bytes) return false;
+    for (uint32_t i = 0; i < location.len_bytes && i < PREFETCHED_MAX; i += 64) {
+        __builtin_prefetch(bytes + i);
+    }
+    if (decode_at(store, location, bytes, out) || !dkv_slice_eq(out->key, key)) return false;
     dkv_sync_choice_request(&store->append.sync_choice);
     return true;
 }
@@ -242,7 +248,7 @@ int dkv_store_read(dkv_store *store, dkv_slice key, dkv_key_hash hash, uint64_t 
     dkv_read *read;
     int err = dkv_reads_new(&store->reads, segment, entry.location, key, hash, cookie, &read);
     if (err) return err;
-    const uint8_t *bytes = find_bytes(store, segment, location.offset);
+    const uint8_t *bytes = find_bytes(store, hash, segment, location.offset);
     if (bytes) {
         dkv_reads_copy(&store->reads, read, bytes, dkv_store_id(store));
     } else {
@@ -401,7 +407,7 @@ static void read_done(dkv_store *store, dkv_disk_job *job) {
     if (job->err || read->err || !read->key_len)
         return; /* replicas read by hash, and rarely twice: not worth caching */
     uint64_t id = dkv_cache_id(job->file.number, (uint32_t)job->offset);
-    dkv_cache_add(&store->cache, id, read->data, job->len_bytes);
+    dkv_cache_add(&store->cache, read->hash.tag, id, read->data, job->len_bytes);
 }
 
 void dkv_store_job_done(dkv_store *store, dkv_disk_job *job) {

@@ -19,7 +19,7 @@ static uint32_t len_of(uint32_t n) {
 
 static bool has(const dkv_cache *cache, uint32_t n) {
     static uint8_t expected[DKV_CACHE_RECORD_MAX];
-    const uint8_t *record = dkv_cache_get(cache, id_of(n));
+    const uint8_t *record = dkv_cache_get(cache, mix(n, 2), id_of(n));
     if (!record) return false;
     fill_value(n, expected, len_of(n));
     CHECK(memcmp(record, expected, len_of(n)) == 0);
@@ -29,7 +29,7 @@ static bool has(const dkv_cache *cache, uint32_t n) {
 static void add(dkv_cache *cache, uint32_t n) {
     static uint8_t record[DKV_CACHE_RECORD_MAX];
     fill_value(n, record, len_of(n));
-    dkv_cache_add(cache, id_of(n), record, len_of(n));
+    dkv_cache_add(cache, mix(n, 2), id_of(n), record, len_of(n));
 }
 
 /* The cache returns exactly the bytes that were added. It always has the newest record, and many
@@ -57,12 +57,12 @@ static void oldest_record_is_overwritten(void) {
     CHECK(dkv_cache_init(&cache, RING_BYTES) == DKV_OK);
     static uint8_t record[DKV_CACHE_RECORD_MAX];
     for (uint32_t i = 0; i < 4; i++) {
-        dkv_cache_add(&cache, dkv_cache_id(1, i), record, DKV_CACHE_RECORD_MAX);
+        dkv_cache_add(&cache, i, dkv_cache_id(1, i), record, DKV_CACHE_RECORD_MAX);
     }
-    for (uint32_t i = 0; i < 4; i++) CHECK(dkv_cache_get(&cache, dkv_cache_id(1, i)));
-    dkv_cache_add(&cache, dkv_cache_id(2, 0), record, 1);
-    CHECK(!dkv_cache_get(&cache, dkv_cache_id(1, 0)));
-    CHECK(dkv_cache_get(&cache, dkv_cache_id(1, 1)));
+    for (uint32_t i = 0; i < 4; i++) CHECK(dkv_cache_get(&cache, i, dkv_cache_id(1, i)));
+    dkv_cache_add(&cache, 0, dkv_cache_id(2, 0), record, 1);
+    CHECK(!dkv_cache_get(&cache, 0, dkv_cache_id(1, 0)));
+    CHECK(dkv_cache_get(&cache, 1, dkv_cache_id(1, 1)));
     dkv_cache_free(&cache);
 }
 
@@ -71,12 +71,12 @@ static void large_records_are_not_cached(void) {
     dkv_cache cache;
     static uint8_t record[DKV_CACHE_RECORD_MAX + 1];
     CHECK(dkv_cache_init(&cache, 2 * DKV_CACHE_RECORD_MAX - 1) == DKV_OK);
-    dkv_cache_add(&cache, dkv_cache_id(1, 8), record, 8);
-    CHECK(!dkv_cache_get(&cache, dkv_cache_id(1, 8)));
+    dkv_cache_add(&cache, 8, dkv_cache_id(1, 8), record, 8);
+    CHECK(!dkv_cache_get(&cache, 8, dkv_cache_id(1, 8)));
     dkv_cache_free(&cache);
     CHECK(dkv_cache_init(&cache, RING_BYTES) == DKV_OK);
-    dkv_cache_add(&cache, dkv_cache_id(1, 8), record, sizeof record);
-    CHECK(!dkv_cache_get(&cache, dkv_cache_id(1, 8)));
+    dkv_cache_add(&cache, 8, dkv_cache_id(1, 8), record, sizeof record);
+    CHECK(!dkv_cache_get(&cache, 8, dkv_cache_id(1, 8)));
     dkv_cache_free(&cache);
 }
 
