@@ -10,6 +10,7 @@
 #   make soak     campaigns of SEEDS=1000 seeds         make clean    removes what was built
 #   make wheels   dist/dkv-*.whl for x86-64 and ARM; make wheel: for this processor alone
 #   make test-wheels     tests the wheels on old systems, ARM and Python 3.10
+#   make hot-functions   measures which functions the wheels keep together (needs Linux's perf)
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
 #   make bench    dkv beside Redis, etcd and memcached, in one run (some minutes)
 #   make bench-micro     the cost of hash, index and codec alone
@@ -155,6 +156,14 @@ wheel wheels: build
 	        TARGET=$$target PYTHON=$(CURDIR)/$(PY) DIST=$(DIST) WITH=$(WITH) || exit; \
 	done
 	@ls -sh $(DIST)/dkv-*.whl
+
+# Measures which functions the wheels should keep together, and rewrites csrc/release/hot.txt.
+.PHONY: hot-functions
+hot-functions: build
+	@csrc/apt.sh install stages
+	@$(MAKE) -s --no-print-directory -f csrc/release/wheels.mk -j$$(nproc) symbols \
+	    TARGET=$(NATIVE) PYTHON=$(CURDIR)/$(PY) WITH=loads
+	@$(PY) tests/bench/hot.py build/wheels/$(NATIVE)/symbols
 
 test-wheels: wheels
 	@csrc/apt.sh install wheels

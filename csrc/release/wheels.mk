@@ -5,7 +5,8 @@
 #
 # TARGET is a target of Zig's clang: x86_64 or aarch64, linux, and gnu with the oldest glibc
 # version. `dkv` only compiles, into $(TOP)/$(TARGET)/dkv; `wheels` also packs, into
-# $(DIST). WITH names additional targets of csrc/build.mk.
+# $(DIST). WITH names additional targets of csrc/build.mk. `symbols` is `dkv` with the names of its
+# functions, for perf, in a directory of its own.
 
 TARGET ?= x86_64-linux-gnu.2.28
 TOP ?= build/wheels
@@ -31,7 +32,7 @@ ifneq ($(shell $(PYTHON) $(HERE)/fetch.py $(SRC) $(PACKAGES) ziglang >&2 && echo
 $(error the sources are not complete)
 endif
 
-.PHONY: wheels dkv page
+.PHONY: wheels dkv symbols page
 wheels: dkv page
 
 include $(HERE)/libraries.mk
@@ -43,17 +44,25 @@ INCLUDES := $(addprefix -I,$(OUT)/include $(SRC)/grpc/include $(SRC)/openssl/inc
 LIBS := $(addprefix $(OUT)/,processor.o libraries.a openssl/libssl.a openssl/libcrypto.a) -lc++ \
     -lpthread -lm
 
-# csrc/build.mk does not depend on the libraries: when they change, dkv is built from scratch.
-$(OUT)/dkv: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include
+# Tells the linker to put the functions of hot.txt next to each other.
+$(OUT)/hot.ld: $(HERE)/hot.txt
+	@mkdir -p $(@D)
+	@{ echo 'SECTIONS { .hot : {'; sed -n 's/^[^#].*/*(.text.&)/p' $<; \
+	    echo '} } INSERT BEFORE .text;'; } > $@
+
+# csrc/build.mk does not depend on these files: when they change, dkv is built from scratch.
+$(OUT)/dkv $(OUT)/symbols: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include $(OUT)/hot.ld
 	@rm -rf $@; mkdir -p $@
 
 # Zig defines NDEBUG, but dkv keeps its assertions. -O2 leaves out a library of Zig's debug mode.
 # Without -ffp-contract=off, ARM processors round otherwise than the page of `dkv play`, and could
 # choose other tokens for a new node.
-dkv: $(OUT)/dkv
-	@$(MAKE) -f csrc/build.mk all $(WITH) OUT=$(OUT)/dkv PYTHON=$(PYTHON) CC="$(CC)" AR="$(AR)" \
-	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off $(INCLUDES)" \
-	    LDFLAGS="-O2 -s -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
+dkv: STRIP := -s
+dkv symbols: %: $(OUT)/%
+	@$(MAKE) -f csrc/build.mk all $(WITH) OUT=$< PYTHON=$(PYTHON) CC="$(CC)" AR="$(AR)" \
+	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -ffunction-sections $(INCLUDES)" \
+	    LDFLAGS="-O2 $(STRIP) -Wl,-T,$(OUT)/hot.ld \
+	        -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
 	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
 
 page:

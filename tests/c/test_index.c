@@ -61,12 +61,16 @@ static dkv_index_sum model_range(const model *m, uint64_t first, uint64_t last) 
     return sum;
 }
 
-/* ---- random input: few tokens, so that some are equal, spread over the whole ring ---- */
+/* ---- random input: few tokens, so that some are equal ---- */
 
+/* An even number of tokens is spread over the whole ring. An odd number lies in dense groups, as in
+ * a node of a large cluster: then searches begin far from their goal. */
 static dkv_key_hash any_hash(dkv_rand *rand, uint64_t n_tokens) {
     uint64_t token = dkv_rand_below(rand, n_tokens);
     if (token + 1 == n_tokens)
         token = UINT64_MAX;
+    else if (n_tokens % 2)
+        token += (token - token % 100) * (UINT64_MAX / n_tokens - 1);
     else
         token *= UINT64_MAX / n_tokens;
     return (dkv_key_hash){token, dkv_rand_below(rand, 3)};

@@ -29,6 +29,7 @@ UNSHARE = ["unshare", "--user", "--map-root-user", "--mount"]
 # Everything that the wheel takes from the system: parts of the C library.
 GLIBC_2 = 28  # the minor version that its name promises
 WHEEL_BYTES_MAX = 8_000_000
+HOT_BYTES_MIN = 60_000  # two thirds of what a new csrc/release/hot.txt covers
 SYSTEM = re.compile(r"(ld-linux-[\w-]+|lib(c|m|dl|rt|pthread|resolv))\.so\.\d+")
 
 # Prints whether OpenSSL has found the instructions for SHA-256.
@@ -255,6 +256,13 @@ def test_the_extensions_show_no_symbol_but_their_start(environment: Path) -> Non
         name = file.name.partition(".")[0]
         start = "dkv_grpc_functions" if name == "_grpc" else f"PyInit_{name}"
         assert [line.split()[-1] for line in lines] == [start]
+
+
+def test_the_node_keeps_its_most_used_functions_together(environment: Path) -> None:
+    sections = run("size", "-A", elf_files(environment)[-1])
+    hot = re.search(r"^\.hot +(\d+)", sections, re.MULTILINE)
+    assert hot
+    assert int(hot[1]) > HOT_BYTES_MIN, "run `make hot-functions`"
 
 
 @pytest.mark.parametrize("fields", [1, 50_000])
