@@ -513,8 +513,8 @@ void dkv_plain_list_give_up(dkv_plain_list *list);
  * one if possible. */
 typedef struct dkv_plain_pages {
     dkv_plain_connection *c;
-    uint64_t token; /* where the next page begins */
-    bool is_last;   /* there is no next page */
+    dkv_key_hash next; /* where the next page begins */
+    bool is_last;      /* there is no next page */
     bool is_asking;
     bool has_page; /* the answer has come; the user sets this to false */
     int err;       /* no node that holds the next page can list it now */

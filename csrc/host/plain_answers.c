@@ -278,7 +278,13 @@ static bool is_given_up(dkv_plain_connection *c) {
         c->is_late = dkv_socket_silence_ms(&c->socket) >= DKV_PLAIN_LATE_MS;
     }
     c->passed_ns = now_ns;
-    return c->is_late && c->socket.has_hung_up;
+    return c->is_late && dkv_socket_has_hung_up(&c->socket);
+}
+
+/* The node may be paused after this, and the client may give up and write the key again. The write
+ * must not get a later version than that one then. */
+static uint64_t begin_by_ms(const dkv_host *host) {
+    return dkv_node_time(host->node, host->now_ns, host->wall_ms) + DKV_BEGIN_MS;
 }
 
 static void pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t id,
@@ -288,6 +294,7 @@ static void pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t i
     request.level = level_of(c->plain, &request);
     request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
     request.last_seen = c->last_seen;
+    if (writes) request.begin_by_ms = begin_by_ms(c->plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */
     dkv_plain_writers_note(c, writes);
     unsigned earlier = c->requests++;

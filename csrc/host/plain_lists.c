@@ -216,7 +216,7 @@ static void answer_keys(connection *c) {
     char cursor[24];
     dkv_plain_begin(c);
     if (list->kind == DKV_PLAIN_SCAN) {
-        uint64_t next = list->pages.is_last ? 0 : list->pages.token >> CURSOR_SHIFT;
+        uint64_t next = list->pages.is_last ? 0 : list->pages.next.token >> CURSOR_SHIFT;
         snprintf(cursor, sizeof cursor, "%" PRIu64, next);
         dkv_plain_array(c, 2);
         dkv_plain_text(c, cursor);
@@ -247,7 +247,7 @@ static int take_page(dkv_plain_list *list) {
 
 /* The next cursor must be larger than the last one, or the client would get the same page again. */
 static bool is_complete(const dkv_plain_list *list) {
-    bool is_ahead = list->pages.token >> CURSOR_SHIFT > list->cursor;
+    bool is_ahead = list->pages.next.token >> CURSOR_SHIFT > list->cursor;
     return list->pages.is_last || (list->kind == DKV_PLAIN_SCAN && is_ahead);
 }
 
@@ -389,7 +389,7 @@ static const char *read_scan(dkv_plain_list *list) {
     uint64_t ignored;
     bool is_number = read_number(list->args[0], &list->cursor);
     if (!is_number || list->cursor > UINT64_MAX >> CURSOR_SHIFT) return "ERR invalid cursor";
-    list->pages.token = list->cursor << CURSOR_SHIFT;
+    list->pages.next.token = list->cursor << CURSOR_SHIFT;
     for (size_t i = 1; i < list->n_args; i += 2) {
         dkv_slice value = i + 1 < list->n_args ? list->args[i + 1] : (dkv_slice){0};
         if (dkv_slice_is_word(list->args[i], "MATCH") && value.data) {

@@ -114,7 +114,7 @@ static void on_own_page(dkv_host *host, const dkv_running *request, const dkv_re
         err = add_key(pages, reply->page->records[i].key);
     }
     if (!err) {
-        pages->token = reply->page->next.token;
+        pages->next = reply->page->next;
         pages->is_last = reply->page->is_last;
     }
     note(pages, err, reply->detail);
@@ -132,7 +132,7 @@ static void on_other_page(void *user, int err, const char *detail, dkv_slice byt
         err = add_key(pages, (dkv_slice){reply->keys[i]->key.data, reply->keys[i]->key.len});
     }
     if (!err) {
-        pages->token = reply->token;
+        pages->next = (dkv_key_hash){reply->token, reply->tag};
         pages->is_last = reply->last;
     }
     if (reply) dkv__v1__list_keys_reply__free_unpacked(reply, NULL);
@@ -143,7 +143,8 @@ static int ask_other(dkv_plain_pages *pages, const char *address) {
     uint8_t bytes[DKV_KEY_MAX + 64];
     Dkv__V1__ListKeysRequest request;
     dkv__v1__list_keys_request__init(&request);
-    request.token = pages->token;
+    request.token = pages->next.token;
+    request.tag = pages->next.tag;
     request.prefix = (ProtobufCBinaryData){pages->prefix.len, (uint8_t *)pages->prefix.data};
     int err = open_source(pages->c->plain, address, &pages->source);
     if (err) return err;
@@ -167,7 +168,7 @@ static unsigned rank(dkv_plain *plain, uint16_t node) {
 /* The next node to ask, of those that reads ask. Returns false if all were asked. */
 static bool choose(dkv_plain_pages *pages, const dkv_placement *placement, uint16_t *node) {
     dkv_replicas replicas;
-    dkv_placement_find(placement, pages->token, &replicas);
+    dkv_placement_find(placement, pages->next.token, &replicas);
     unsigned n = (unsigned)__builtin_popcount(replicas.reads), best = n, best_rank = UINT_MAX;
     for (unsigned i = 0; i < n; i++) {
         unsigned its = pages->tried & 1u << i ? UINT_MAX : rank(pages->c->plain, replicas.list[i]);
@@ -198,7 +199,7 @@ void dkv_plain_pages_ask(dkv_plain_pages *pages) {
     if (node == placement->self) {
         /* The node may look at thousands of deleted keys, which takes as long as a round. */
         c->plain->round_bytes += DKV_PLAIN_ROUND_BYTES;
-        dkv_keys_request request = {.from = {pages->token, 0}, .prefix = pages->prefix};
+        dkv_keys_request request = {.from = pages->next, .prefix = pages->prefix};
         dkv_running running = {.front_end = &front_end, .client = pages};
         dkv_host_list_keys(host, running, &c->caller, &request);
         return;

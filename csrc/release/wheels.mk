@@ -48,7 +48,7 @@ LIBS := $(addprefix $(OUT)/,processor.o libraries.a openssl/libssl.a openssl/lib
 $(OUT)/hot.ld: $(HERE)/hot.txt
 	@mkdir -p $(@D)
 	@{ echo 'SECTIONS { .hot : {'; sed -n 's/^[^#].*/*(.text.&)/p' $<; \
-	    echo '} } INSERT BEFORE .text;'; } > $@
+	    echo '} } INSERT BEFORE .text;'; } > $@.new && mv $@.new $@
 
 # csrc/build.mk does not depend on these files: when they change, dkv is built from scratch.
 $(OUT)/dkv $(OUT)/symbols: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include $(OUT)/hot.ld

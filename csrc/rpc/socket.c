@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -52,6 +53,11 @@ uint32_t dkv_socket_silence_ms(const dkv_socket *s) {
     struct tcp_info info = {0};
     socklen_t len = sizeof info;
     return getsockopt(s->fd, IPPROTO_TCP, TCP_INFO, &info, &len) ? 0 : info.tcpi_last_data_recv;
+}
+
+bool dkv_socket_has_hung_up(const dkv_socket *s) {
+    struct pollfd ask = {.fd = s->fd, .events = POLLRDHUP};
+    return s->has_hung_up || poll(&ask, 1, 0) > 0;
 }
 
 void dkv_socket_close(int fd, int epoll) {

@@ -43,6 +43,9 @@ static inline dkv_slice dkv_socket_left(const dkv_socket *s) {
 /* The time since the kernel last received a byte on this socket. 0: the time is unknown. */
 uint32_t dkv_socket_silence_ms(const dkv_socket *s);
 
+/* Whether the peer has closed its side, even if epoll has not reported that yet. */
+bool dkv_socket_has_hung_up(const dkv_socket *s);
+
 /* Does without the buffer of `in` if all bytes are handled. */
 void dkv_socket_release(dkv_socket *s, size_t max, dkv_buf *spare);
 

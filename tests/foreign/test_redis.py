@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import hashlib
+import random
 import re
 import shutil
 import socket
@@ -486,6 +488,46 @@ def test_a_paused_node_does_not_begin_a_write_that_was_given_up():
                 cluster.resume("n1")
                 assert impatient.recv(1000).startswith(b"-TRYAGAIN the client closed")
                 assert client.get(key) == b"second"
+
+
+def test_a_write_that_a_pause_interrupts_does_not_replace_a_later_one():
+    """The pause must catch the node while it works, which many busy clients make likely."""
+
+    def write_until_paused(key):
+        with (
+            socket.create_connection(("127.0.0.1", port_of(cluster)), 1.5) as impatient,
+            contextlib.suppress(TimeoutError),
+        ):
+            while True:
+                for command in (f"GET {key}\r\n", f"SET {key} first\r\n"):
+                    impatient.sendall(command.encode())
+                    assert impatient.recv(1000)
+                time.sleep(random.random() / 250)
+
+    with dkv.Cluster(3) as cluster, cluster.client(write="quorum") as client:
+        for turn in range(5):
+            names = (f"key{turn}.{i}" for i in range(1000))
+            keys = [key for key in names if cluster.ring.owner(key) == "n2"][:24]
+            with ThreadPoolExecutor(len(keys)) as pool:
+                writers = pool.map(write_until_paused, keys)
+                time.sleep(0.5)
+                cluster.pause("n1")
+                list(writers)
+            client.put_many(dict.fromkeys(keys, "second"))
+            cluster.resume("n1")
+            time.sleep(1)
+            assert client.get_many(keys, read="quorum") == [b"second"] * len(keys)
+
+
+def test_a_page_of_keys_can_end_between_two_keys_with_one_token():
+    keys = [b"keelilgpbgmgcgma", b"lammnmneffenlkjg"]
+    assert len({hashlib.sha256(key).digest()[:8] for key in keys}) == 1
+    with dkv.Cluster(2, 1) as cluster:
+        for node in cluster.nodes:  # one of them must ask the other
+            with redis.Redis(port=port_of(cluster, node), socket_timeout=TIMEOUT_S) as client:
+                client.mset(dict.fromkeys(keys, bytes(600_000)))
+                assert sorted(client.keys()) == keys
+                assert set(client.scan_iter()) == set(keys)
 
 
 # ---- other protocols ----
