@@ -583,6 +583,7 @@ def test_a_client_knows_its_change_although_the_asked_node_dies(
         monkeypatch.setattr(client, "_native", KillsAfterAnswer())
         begin(client, plan.epoch, plan.ring, "", 1000 * PATIENCE_S)
         assert not cluster.alive("n1") and client._map().target == plan.ring
+        monkeypatch.setattr(client, "_native", native)  # or `wait` could kill the node again
         cluster.start("n1")
         plan.wait()
     check_everything(cluster)
