@@ -281,8 +281,8 @@ static bool is_given_up(dkv_plain_connection *c) {
     return c->is_late && dkv_socket_has_hung_up(&c->socket);
 }
 
-/* The node may be paused after this, and the client may give up and write the key again. The write
- * must not get a later version than that one then. */
+/* If the node is paused during a write, the client may give up and write the key again. The time
+ * limit keeps the first write from getting a later version than the second. */
 static uint64_t begin_by_ms(const dkv_host *host) {
     return dkv_node_time(host->node, host->now_ns, host->wall_ms) + DKV_BEGIN_MS;
 }

@@ -498,7 +498,7 @@ def test_a_write_that_a_pause_interrupts_does_not_replace_a_later_one():
             socket.create_connection(("127.0.0.1", port_of(cluster)), 1.5) as impatient,
             contextlib.suppress(TimeoutError),
         ):
-            while True:
+            for _ in range(10_000):
                 for command in (f"GET {key}\r\n", f"SET {key} first\r\n"):
                     impatient.sendall(command.encode())
                     assert impatient.recv(1000)
