@@ -52,7 +52,8 @@
  * replaced.
  *
  * A write without a chosen version may reach its coordinator when the client has given up and
- * written the key again. So it must begin in time, see DKV_BEGIN_MS.
+ * written the key again. So it must begin in time, see DKV_BEGIN_MS. The same limit holds for the
+ * later version of (b). If the client has named no time, it counts from the first version.
  *
  * If this node's own record has a ballot as its version, the application uses conditional writes
  * for this key. Then a majority decides on the write, as if it had a condition (update.c).
@@ -545,6 +546,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
         }
     }
     w->r.phase = w->copies ? WRITE_SENT_LATER : WRITE_SENT;
+    if (!takes && !w->begin_by_ms) w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     send_to_peers(replica, at, w);
     if (!is_chosen(w)) w->value_lost = keep_value(w) != DKV_OK; /* a later version may need it */
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);

@@ -175,6 +175,25 @@ static void unusable_versions_are_refused(void) {
     teardown();
 }
 
+/* A write that names no time to begin by, such as a unary call, is held up after it has got its
+ * version. Its client gives up and writes the key again. */
+static void a_write_that_was_held_up_gets_no_later_version(void) {
+    setup_replicas();
+    park(owner, second, DKV_MSG_APPLY, true);
+    park(owner, third, DKV_MSG_APPLY, true);
+    park(second, owner, DKV_MSG_APPLY, true);
+    const answer *first = put(owner, KEY, "first", DKV_LEVEL_QUORUM);
+    advance(DKV_BEGIN_MS + 100);
+    const answer *later = put(second, KEY, "later", DKV_LEVEL_QUORUM);
+    CHECK(first->times == 0 && later->outcome == DKV_OUTCOME_APPLIED);
+    park_all_to(second, DKV_MSG_APPLY, false);
+    park_all_to(third, DKV_MSG_APPLY, false);
+    release_parked();
+    CHECK(!strcmp(get(third, KEY, DKV_LEVEL_ALL)->value, "later"));
+    CHECK(first->outcome == DKV_OUTCOME_UNKNOWN);
+    teardown();
+}
+
 /* No version is lent twice, even if a clock is set back, and the number of origins is limited. */
 static void versions_are_lent_once(void) {
     dkv_lender *lender = calloc(1, sizeof *lender);
@@ -692,6 +711,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_write_survives_its_coordinator),
     CHECK_TEST(a_repeated_write_does_not_undo_a_deletion),
     CHECK_TEST(unusable_versions_are_refused),
+    CHECK_TEST(a_write_that_was_held_up_gets_no_later_version),
     CHECK_TEST(versions_are_lent_once),
     CHECK_TEST(clients_bring_a_limited_number_of_origins),
     CHECK_TEST(unrelated_replies_confirm_nothing),
