@@ -32,6 +32,8 @@ SEEDS ?= 1000
 CHAOS_SECONDS ?= 600
 FUZZ_SECONDS ?= 600
 FUZZ_TARGETS ?=
+# A test that takes longer fails. The longest one builds the wheel with all its libraries.
+TEST_SECONDS ?= 1500
 PYTEST_ARGS ?=
 BENCH_ARGS ?=
 BASE ?= HEAD
@@ -83,7 +85,7 @@ page: build
 
 test: test-packages build
 	@echo "running the tests"
-	@$(PY) -m pytest $(PYTEST_ARGS)
+	@$(PY) -m pytest --timeout $(TEST_SECONDS) $(PYTEST_ARGS)
 
 .PHONY: test-packages
 test-packages:
