@@ -88,6 +88,14 @@ static bool is_worth(const dkv_store *store, const dkv_segment *segment, uint64_
     return space_is_low && dead > own + segment->end / DKV_MERGE_LEAST_PART;
 }
 
+/* True if most records of the segment were replaced soon after they were written. See rule 3. */
+static bool is_dying(const dkv_store *store, const dkv_segment *segment) {
+    bool is_young = store->segments.last_number - segment->number <= DKV_MERGE_YOUNG_SEGMENTS;
+    bool has_few =
+        segment->live_bytes > 0 && segment->live_bytes < segment->end / DKV_MERGE_FEW_PART;
+    return is_young && has_few && !segment->damaged;
+}
+
 /* A segment that merge can choose. */
 typedef struct candidate {
     dkv_segment *segment;
@@ -111,6 +119,8 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
     const dkv_segments *segments = &store->segments;
     uint64_t room = dkv_space_for_merge(&store->space, store->append.appended);
     bool space_is_low = dkv_store_space_is_low(store);
+    bool is_hurried = store->merge.due_ns < INT64_MAX || dkv_merge_is_behind(store, 1);
+    bool may_wait = !is_hurried && !space_is_low && segments->guard_bytes == 0;
     candidate best = {0};
     for (uint32_t i = 0; i < segments->slots; i++) {
         dkv_segment *segment = segments->by_slot[i];
@@ -119,6 +129,7 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
         candidate other = {segment, bytes.least};
         if (!is_possible(segment, bytes, room)) continue;
         if (!is_worth(store, segment, bytes.least, space_is_low)) continue;
+        if (may_wait && is_dying(store, segment)) continue;
         if (is_better(other, best)) best = other;
     }
     return best.segment;

@@ -22,7 +22,11 @@
  *    merge falls behind nevertheless, it reads without a pause, and new writes fail with BUSY
  *    (dkv_merge_is_behind). It also reads without a pause while the disk has little space
  *    (space.h), and it waits while there is none at all. When the horizon has moved, merge may also
- *    read a piece every DKV_MERGE_REST_MS, until nothing more is worth reading. */
+ *    read a piece every DKV_MERGE_REST_MS, until nothing more is worth reading.
+ * 3. If clients write the same keys again and again, a segment soon has no live records, and is
+ *    removed without being read. So merge leaves one of the newest segments alone if only a small
+ *    part of it is still live. It does not wait if it is behind, if the disk has little space,
+ *    after dkv_merge_hurry, or while the log has guards, which dead values hold back. */
 #ifndef DKV_STORE_MERGE_H
 #define DKV_STORE_MERGE_H
 
@@ -48,6 +52,9 @@
 /* Segments smaller than this part of a new one are united while there are almost too many. The new
  * ones are fuller than that, so merge does not copy them again. */
 #define DKV_MERGE_SMALL_PART 4u
+/* Rule 3 concerns this many sealed segments, if less than 1 / DKV_MERGE_FEW_PART is live. */
+#define DKV_MERGE_YOUNG_SEGMENTS 2u
+#define DKV_MERGE_FEW_PART 4u
 /* Merge is behind when the log is larger than this many times the live bytes plus this many
  * segments. */
 #define DKV_MERGE_BEHIND_FACTOR 4u

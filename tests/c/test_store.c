@@ -4,6 +4,7 @@
 #include "store/log.h"
 #include "store/meta.h"
 #include "store/replaced.h"
+#include "store/store_impl.h"
 #include "store_world.h"
 
 static void write_some(world *w, uint64_t n) {
@@ -438,6 +439,26 @@ static void preallocated_zeros_are_removed(void) {
     world_read_all(w);
 }
 
+/* A segment holds ten writes of each key, so the next one replaces all of its records. */
+static void segments_of_busy_keys_are_removed_without_copies(void) {
+    world *w = world_new(check_seed);
+    w->max_value = 160;
+    CHECK(world_open(w) == DKV_OK);
+    for (int i = 0; i < 100; i++) {
+        write_and_settle(w, 100);
+        CHECK(world_stats(w).segments <= 2 + DKV_MERGE_YOUNG_SEGMENTS);
+    }
+    CHECK(w->store->segments.last_number > 8 && world_stats(w).merged_bytes == 0);
+    /* Merge does not wait for more writes if it is asked to hurry. */
+    while (w->store->append.active->end > 2000) write_and_settle(w, 1);
+    write_and_settle(w, 8);
+    CHECK(world_stats(w).segments == 2);
+    dkv_merge_hurry(&w->store->merge);
+    world_wait(w, w->now_ns + 1000000000);
+    CHECK(world_stats(w).segments == 1 && world_stats(w).merged_bytes > 0);
+    world_read_all(w);
+}
+
 /* The first record after a start begins another segment. Peers know the position of the log before
  * that, so it must not go back: world_events checks this. */
 static void position_does_not_go_back_in_a_new_segment(void) {
@@ -512,6 +533,7 @@ static const check_test tests[] = {
     CHECK_TEST(replaced_versions_are_remembered),
     CHECK_TEST(confirmed_writes_survive_any_crash),
     CHECK_TEST(preallocated_zeros_are_removed),
+    CHECK_TEST(segments_of_busy_keys_are_removed_without_copies),
     CHECK_TEST(confirmed_writes_survive_a_full_disk),
     CHECK_TEST(segments_stay_until_newer_records_are_durable),
     CHECK_TEST(survives_a_crash_after_every_job),

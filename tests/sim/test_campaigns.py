@@ -51,7 +51,7 @@ PLANTS = {
     "USE_ANY_DISK": Plant({"LOST_WRITE", "INVENTED_VALUE"}, 100, ("--fault", "foreign"), 26),
     "MEET_ANY_CLUSTER": Plant({"LOST_WRITE", "INVENTED_VALUE"}, 100, ("--fault", "foreign")),
     "SHARE_LAST_SPACE": Plant({"STAYS_FULL"}, 50, ("--fault", "capacity")),
-    "BEGIN_LATE": Plant({"LATE_WRITE"}, 20, ("--fault", "pause"), first=221),
+    "BEGIN_LATE": Plant({"LATE_WRITE"}, 20, ("--fault", "pause")),
     "RENEW_COPY": Plant({"REPEATED_WRITE"}, 400),
     "SKIP_LISTED": Plant({"WRONG_LIST"}, 400),
     "DROP_WANTED": Plant({"FALSE_ALARM", "WRONG_LIST"}, 20),
