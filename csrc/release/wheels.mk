@@ -44,10 +44,11 @@ INCLUDES := $(addprefix -I,$(OUT)/include $(SRC)/grpc/include $(SRC)/openssl/inc
 LIBS := $(addprefix $(OUT)/,processor.o libraries.a openssl/libssl.a openssl/libcrypto.a) -lc++ \
     -lpthread -lm
 
-# Tells the linker to put the functions of hot.txt next to each other.
+# Tells the linker to put the functions of hot.txt next to each other. Link-time optimisation adds
+# a number to the names of static functions that several files have.
 $(OUT)/hot.ld: $(HERE)/hot.txt
 	@mkdir -p $(@D)
-	@{ echo 'SECTIONS { .hot : {'; sed -n 's/^[^#].*/*(.text.&)/p' $<; \
+	@{ echo 'SECTIONS { .hot : {'; sed -n 's/^[^#].*/*(.text.& .text.&.[0-9]*)/p' $<; \
 	    echo '} } INSERT BEFORE .text;'; } > $@.new && mv $@.new $@
 
 # csrc/build.mk does not depend on these files: when they change, dkv is built from scratch.
@@ -60,8 +61,8 @@ $(OUT)/dkv $(OUT)/symbols: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include 
 dkv: STRIP := -s
 dkv symbols: %: $(OUT)/%
 	@$(MAKE) -f csrc/build.mk all $(WITH) OUT=$< PYTHON=$(PYTHON) CC="$(CC)" AR="$(AR)" \
-	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -ffunction-sections $(INCLUDES)" \
-	    LDFLAGS="-O2 $(STRIP) -Wl,-T,$(OUT)/hot.ld \
+	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -flto -ffunction-sections $(INCLUDES)" \
+	    LDFLAGS="-O2 -flto $(STRIP) -Wl,-T,$(OUT)/hot.ld \
 	        -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
 	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
 

@@ -67,7 +67,7 @@ def functions_of(built, name, site):
     subprocess.run(record, env=os.environ | {"PYTHONPATH": str(site)}, check=True)
     script = ["perf", "script", "-i", data, "-F", "ip,sym,dso", "--no-demangle"]
     samples = subprocess.run(script, stdout=subprocess.PIPE, text=True, check=True).stdout
-    found = re.findall(r" ([A-Za-z]\w*) \(.*/(.*)\)$", samples, re.MULTILINE)
+    found = re.findall(r" ([A-Za-z]\w*)(?:\.\d+)? \(.*/(.*)\)$", samples, re.MULTILINE)
     counts = Counter(function for function, file in found if file in OWN)
     return {function for function, count in counts.items() if count >= SAMPLES_MIN}
 
