@@ -119,8 +119,9 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
     const dkv_segments *segments = &store->segments;
     uint64_t room = dkv_space_for_merge(&store->space, store->append.appended);
     bool space_is_low = dkv_store_space_is_low(store);
-    bool is_hurried = store->merge.due_ns < INT64_MAX || dkv_merge_is_behind(store, 1);
-    bool may_wait = !is_hurried && !space_is_low && segments->guard_bytes == 0;
+    bool is_hurried = store->merge.at_once || store->merge.due_ns < INT64_MAX;
+    bool is_needed = dkv_merge_is_behind(store, 1) || space_is_low || segments->guard_bytes > 0;
+    bool may_wait = !is_hurried && !is_needed;
     candidate best = {0};
     for (uint32_t i = 0; i < segments->slots; i++) {
         dkv_segment *segment = segments->by_slot[i];

@@ -63,6 +63,7 @@
 struct dkv_store;
 
 typedef struct dkv_merge {
+    bool at_once;        /* see dkv_store_options */
     dkv_segment *victim; /* the segment being read; NULL: none */
     uint64_t expired_ms; /* not 0: merge only removes the index entries of the values in the victim
                             that have expired by this time */

@@ -103,6 +103,7 @@ static dkv_store *store_new(const dkv_store_options *options) {
     store->append.prealloc_bytes = options->durability == DKV_DURABILITY_ALWAYS ? ahead : 0;
     store->segments.most = options->segments_max;
     store->index.origins.secret = options->secret;
+    store->merge.at_once = options->merge_at_once;
     store->merge.checked_at = UINT64_MAX;
     store->sweep.due_ns = store->merge.due_ns = INT64_MAX;
     store->catalogs.append = &store->append;

@@ -49,6 +49,7 @@ typedef struct dkv_store_options {
     uint64_t secret;             /* random, and never told to anybody; see dkv_origins */
     uint32_t segment_bytes;      /* a segment is sealed at this size; 0 = 64 MiB; at least 64 KiB */
     uint32_t segments_max;       /* 0 = as many as possible; tests lower it */
+    bool merge_at_once;          /* no rule 3 of merge.h, so that tests with few keys see copies */
     uint64_t unsynced_max_bytes; /* limit of applied, unsynced bytes; 0 = 64 MiB */
     dkv_durability durability;
     uint32_t interval_ms;        /* 1 to DKV_INTERVAL_MAX_MS; only with INTERVAL */

@@ -120,7 +120,8 @@ static inline void world_init(world *w, uint64_t seed) {
                                      .node_id = "node",
                                      .run_id = dkv_rand_next(&w->rand) | 1,
                                      .new_store_id = dkv_rand_next(&w->rand) | 1,
-                                     .segment_bytes = 65536};
+                                     .segment_bytes = 65536,
+                                     .merge_at_once = true};
 }
 
 static inline void world_free(world *w) {

@@ -70,6 +70,7 @@ static void confirmed_writes_survive_any_crash(void) {
     for (uint64_t run = 0; run < check_runs; run++) {
         world *w = world_new(check_seed * 1000003 + run);
         w->options.cache_bytes = run % 2 ? 2 * DKV_CACHE_RECORD_MAX : 0;
+        w->options.merge_at_once = run % 5 > 0;
         CHECK(world_open(w) == DKV_OK && w->report.created);
         for (int lives = 0; lives < 12; lives++) {
             if (dkv_rand_below(&w->rand, 6) == 0) dkv_sim_disk_fail_syncs(w->disk, 1);
@@ -90,6 +91,7 @@ static void confirmed_writes_survive_a_full_disk(void) {
     for (uint64_t run = 0; run < check_runs / 2; run++) {
         world *w = world_new(check_seed * 1000033 + run);
         dkv_sim_disk_tell_space(w->disk, run % 2);
+        w->options.merge_at_once = run % 5 > 0;
         CHECK(world_open(w) == DKV_OK);
         for (int lives = 0; lives < 6; lives++) {
             live(w, dkv_rand_below(&w->rand, 600));
@@ -443,6 +445,7 @@ static void preallocated_zeros_are_removed(void) {
 static void segments_of_busy_keys_are_removed_without_copies(void) {
     world *w = world_new(check_seed);
     w->max_value = 160;
+    w->options.merge_at_once = false;
     CHECK(world_open(w) == DKV_OK);
     for (int i = 0; i < 100; i++) {
         write_and_settle(w, 100);

@@ -379,8 +379,7 @@ static void merge_leaves_unreadable_segments_to_scrub(void) {
     CHECK(w->damaged_events == 1 && world_stats(w).damaged_records == 1);
     CHECK(dkv_store_peek(w->store, hash_of(key), &entry) == DKV_ERR_NOT_FOUND);
     CHECK(world_apply(w, number) == DKV_OK);
-    /* The removal is durable when the next segment has begun. */
-    for (int i = 0; i < 600; i++) write_other_key(w, key);
+    for (int i = 0; i < 200; i++) write_other_key(w, key);
     CHECK(!dkv_sim_disk_is_spoiled(w->disk));
     w->may_lose = false;
     world_read_all(w);

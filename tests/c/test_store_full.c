@@ -355,7 +355,6 @@ static void dead_victim_is_removed_on_a_full_disk(void) {
     uint64_t number = 1;
     for (; !held; held = settle_without_merge(w, held)) {
         CHECK(churn(w, number, number) == DKV_OK);
-        dkv_merge_hurry(&w->store->merge); /* so that it takes the newest full segment */
         number++;
     }
     dkv_disk_file victim = held->file;

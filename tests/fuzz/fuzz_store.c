@@ -66,6 +66,7 @@ static const dkv_store_options options = {.cluster = "cluster",
                                           .run_id = 78,
                                           .new_store_id = STORE_ID,
                                           .segment_bytes = 65536,
+                                          .merge_at_once = true,
                                           .cache_bytes = 2 * DKV_CACHE_RECORD_MAX};
 static const dkv_store_identity identity = {STORE_ID, CLUSTER_ID, "cluster", "node"};
 
