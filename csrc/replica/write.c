@@ -223,7 +223,8 @@ static void refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, wri
     unsigned able = q->n - dkv_replica_count_in(&w->r, q, DKV_SET(FAILED));
     unsigned connecting = dkv_replica_count_in(&w->r, q, DKV_SET(CONNECTING));
     unsigned quorum = quorum_of(q);
-    const char *advice = "try again when more are back";
+    int err = why_short(w);
+    const char *advice = err == DKV_ERR_BUSY ? "try again later" : "try again when more are back";
     if (q->needs > quorum && able >= quorum) {
         advice = able - connecting >= quorum ? "at level quorum it would succeed"
                                              : "at level quorum it may succeed";
@@ -234,7 +235,7 @@ static void refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, wri
         detail, sizeof detail,
         "%s needs %u of %u replicas, %s %u can take it; unavailable: %s; nothing was written; %s",
         verb(w), q->needs, q->n, connecting ? "at most" : "only", able, obstacles, advice);
-    dkv_write_refuse(replica, at, w, why_short(w), detail);
+    dkv_write_refuse(replica, at, w, err, detail);
 }
 
 static void end_unknown(dkv_replica *replica, const dkv_moment *at, write_request *w, int err) {
