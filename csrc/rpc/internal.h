@@ -60,18 +60,48 @@ static inline void dkv_rpc_list_remove(dkv_rpc_link *link) {
     dkv_rpc_list_init(link);
 }
 
+/* ---- pause.c ---- */
+
+/* A call that writes. `go_on` is called when it need not wait any longer. */
+typedef struct dkv_rpc_waiter {
+    dkv_rpc_link link;
+    void (*go_on)(struct dkv_rpc_waiter *waiter);
+} dkv_rpc_waiter;
+
+typedef struct dkv_rpc_pause {
+    int64_t due_ns;  /* when the polling thread should run again */
+    int64_t ends_ns; /* writes wait until then; 0: there was no pause lately */
+    dkv_rpc_link waiting;
+} dkv_rpc_pause;
+
+void dkv_rpc_pause_init(dkv_rpc_pause *pause);
+
+/* Notes that the polling thread runs now, and whether it is late. */
+void dkv_rpc_pause_look(dkv_rpc_pause *pause);
+
+/* Makes the call wait if there has just been a pause. Returns false if it need not wait. */
+bool dkv_rpc_pause_holds(dkv_rpc_pause *pause, dkv_rpc_waiter *waiter);
+
+/* Lets all waiting calls go on. */
+void dkv_rpc_pause_release(dkv_rpc_pause *pause);
+
+/* Lets the calls go on if they have waited enough. Returns `until_ns`, or the earlier time at which
+ * they have. */
+int64_t dkv_rpc_pause_before_wait(dkv_rpc_pause *pause, int64_t until_ns);
+
 /* ---- loop ---- */
 
 struct dkv_rpc_loop {
     grpc_completion_queue *queue;
-    dkv_lock *lock;            /* released while a poll waits; NULL: none */
-    dkv_tls *tls;              /* NULL: connections are not encrypted */
-    grpc_metadata login[2];    /* name and password, which clients send with each call */
-    size_t n_login;            /* 2; 0: there are none */
-    size_t open;               /* channels and servers that their _del function has not closed */
-    size_t live;               /* streams, calls and servers that still expect completions */
-    dkv_rpc_link to_receive;   /* streams that start receiving at the next poll */
-    dkv_rpc_link listeners;    /* see listener.c */
+    dkv_lock *lock;          /* released while a poll waits; NULL: none */
+    dkv_tls *tls;            /* NULL: connections are not encrypted */
+    grpc_metadata login[2];  /* name and password, which clients send with each call */
+    size_t n_login;          /* 2; 0: there are none */
+    size_t open;             /* channels and servers that their _del function has not closed */
+    size_t live;             /* streams, calls and servers that still expect completions */
+    dkv_rpc_link to_receive; /* streams that start receiving at the next poll */
+    dkv_rpc_link listeners;  /* see listener.c */
+    dkv_rpc_pause pause;
     dkv_buf joined;            /* buffer that joins messages which arrive in pieces */
     grpc_channel *wake_target; /* a channel without a server; */
     grpc_call *wake_call;      /* an empty batch on this call completes at once and wakes a poll */

@@ -51,6 +51,7 @@ int dkv_rpc_loop_new(dkv_rpc_loop **out) {
     init_with_signals_blocked();
     dkv_rpc_list_init(&loop->to_receive);
     dkv_rpc_list_init(&loop->listeners);
+    dkv_rpc_pause_init(&loop->pause);
     loop->queue = grpc_completion_queue_create_for_next(NULL);
     loop->wake_target = grpc_lame_client_channel_create("wake", GRPC_STATUS_UNAVAILABLE, "wake");
     loop->wake_call = grpc_channel_create_call(loop->wake_target, NULL, GRPC_PROPAGATE_DEFAULTS,
@@ -97,8 +98,10 @@ unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max) {
     unsigned handled = 0;
     dkv_rpc_streams_receive(&loop->to_receive);
     until_ns = dkv_rpc_listeners_open(&loop->listeners, until_ns);
+    until_ns = dkv_rpc_pause_before_wait(&loop->pause, until_ns);
     gpr_timespec no_wait = gpr_inf_past(GPR_CLOCK_MONOTONIC);
     grpc_event event = wait_first(loop, deadline_of(until_ns));
+    dkv_rpc_pause_look(&loop->pause);
     while (event.type == GRPC_OP_COMPLETE) {
         dkv_rpc_tag *tag = event.tag;
         if (tag == &loop->wake) {

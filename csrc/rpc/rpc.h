@@ -195,6 +195,7 @@ typedef struct dkv_rpc_method {
      * time until the client's deadline (DKV_RPC_NO_TIMEOUT: none). The handler must answer exactly
      * once with dkv_rpc_call_reply, now or later. NULL for streams. */
     void (*unary)(void *user, dkv_rpc_call *call, dkv_slice request, uint32_t timeout_ms);
+    bool writes; /* unary methods: the handler should see no call that was given up, see pause.c */
     /* Stream methods: a client has opened a stream. Returns the `user` pointer for its
      * callbacks. */
     void *(*accept)(void *user, dkv_rpc_stream *stream);

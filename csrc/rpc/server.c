@@ -48,7 +48,7 @@ struct dkv_rpc_server {
     size_t n_streams;
     dkv_rpc_link calls;     /* unanswered unary calls whose request has arrived */
     dkv_rpc_link receiving; /* unary calls whose request has not arrived, oldest first */
-    size_t n_calls;         /* in both lists */
+    size_t n_calls;         /* in both lists, or waiting after a pause */
     size_t refs;
     bool closing;
     dkv_rpc_tag shut_down;
@@ -58,6 +58,7 @@ struct dkv_rpc_server {
 struct dkv_rpc_call {
     const dkv_rpc_call_kind *kind; /* first, see kinds.h */
     dkv_rpc_link link; /* in server->receiving, then in server->calls while unanswered */
+    dkv_rpc_waiter waiter;
     dkv_rpc_unread unread;
     dkv_rpc_tag tag;
     dkv_rpc_server *server;    /* NULL: detached */
@@ -72,6 +73,7 @@ struct dkv_rpc_call {
     grpc_byte_buffer *request;
     grpc_byte_buffer *reply;
     int cancelled;
+    bool sent_headers; /* the initial metadata; only after a pause is it sent before the reply */
 };
 
 static void post_slot(dkv_rpc_server *server, const method_entry *entry);
@@ -137,7 +139,8 @@ static void start_reply(dkv_rpc_call *call, int status, const char *detail, dkv_
     size_t reply_len = call->reply ? grpc_byte_buffer_length(call->reply) : 0;
     dkv_rpc_unread_set(&call->server->host.unread, &call->unread,
                        reply_len + call->headers_len + CALL_BYTES);
-    dkv_rpc_start(call->call, ops, call->reply ? 4 : 3, &call->tag);
+    size_t first = call->sent_headers ? 1 : 0, end = call->reply ? 4 : 3;
+    dkv_rpc_start(call->call, ops + first, end - first, &call->tag);
     grpc_slice_unref(error.value);
     grpc_slice_unref(text);
 }
@@ -185,11 +188,17 @@ static void serve_unary(dkv_rpc_call *call) {
         dkv_rpc_call_reply(call, err, why, (dkv_slice){0});
         return;
     }
+    uint32_t timeout_ms = ms_left(call->deadline);
+    if (timeout_ms == 0 && call->entry->method->writes) {
+        dkv_rpc_call_reply(call, DKV_ERR_DEADLINE, "the deadline has passed; nothing was written",
+                           (dkv_slice){0});
+        return;
+    }
     /* The handler may answer before it returns, which frees the call. The request must stay valid
      * until then. */
     grpc_byte_buffer *message = call->request;
     call->request = NULL;
-    call->entry->method->unary(server->user, call, request, ms_left(call->deadline));
+    call->entry->method->unary(server->user, call, request, timeout_ms);
     grpc_byte_buffer_destroy(message);
 }
 
@@ -203,12 +212,13 @@ static void cancel_at_end(dkv_rpc_call *call) {
 }
 
 static void on_request(dkv_rpc_tag *tag, bool ok) {
-    (void)ok;
     dkv_rpc_call *call = DKV_RPC_OWNER(tag, dkv_rpc_call, tag);
     dkv_rpc_list_remove(&call->link);
     if (call->server->closing) {
         call->server->n_calls--;
         cancel_at_end(call);
+    } else if (!ok && call->sent_headers) {
+        dkv_rpc_call_reply(call, DKV_ERR_CANCELLED, "the call was cancelled", (dkv_slice){0});
     } else {
         serve_unary(call);
     }
@@ -224,6 +234,23 @@ static bool cancel_oldest_without_request(dkv_rpc_server *server) {
     return true;
 }
 
+static void start_receiving(dkv_rpc_call *call) {
+    dkv_rpc_list_add(&call->server->receiving, &call->link);
+    call->tag.complete = on_request;
+    grpc_op ops[2] = {
+        {.op = GRPC_OP_RECV_MESSAGE, .data.recv_message.recv_message = &call->request},
+        {.op = GRPC_OP_SEND_INITIAL_METADATA},
+    };
+    dkv_rpc_start(call->call, ops, call->sent_headers ? 2 : 1, &call->tag);
+}
+
+/* gRPC delivers a complete request even if the client has cancelled the call. But sending fails. */
+static void receive_unless_cancelled(dkv_rpc_waiter *waiter) {
+    dkv_rpc_call *call = DKV_RPC_OWNER(waiter, dkv_rpc_call, waiter);
+    call->sent_headers = true;
+    start_receiving(call);
+}
+
 /* gRPC could receive the request before it reports the call. But then the number of calls without a
  * request would have no limit. */
 static void receive_request(dkv_rpc_call *call) {
@@ -233,10 +260,11 @@ static void receive_request(dkv_rpc_call *call) {
         return;
     }
     server->n_calls++;
-    dkv_rpc_list_add(&server->receiving, &call->link);
-    call->tag.complete = on_request;
-    grpc_op op = {.op = GRPC_OP_RECV_MESSAGE, .data.recv_message.recv_message = &call->request};
-    dkv_rpc_start(call->call, &op, 1, &call->tag);
+    call->waiter.go_on = receive_unless_cancelled;
+    if (call->entry->method->writes && dkv_rpc_pause_holds(&server->loop->pause, &call->waiter)) {
+        return;
+    }
+    start_receiving(call);
 }
 
 /* ---- incoming calls ---- */
@@ -523,6 +551,7 @@ void dkv_rpc_server_del(dkv_rpc_server *server) {
     server->closing = true;
     server->loop->open--;
     dkv_rpc_listener_del(server->listener);
+    dkv_rpc_pause_release(&server->loop->pause);
     dkv_rpc_streams_fail(&server->host.streams, DKV_ERR_UNAVAILABLE, closing_text);
     detach_calls(server);
     grpc_server_shutdown_and_notify(server->server, server->loop->queue, &server->shut_down);

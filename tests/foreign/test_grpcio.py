@@ -19,6 +19,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
     ProtoReflectionDescriptorDatabase,
 )
+from processes import wait_for_success
 
 import dkv
 import support
@@ -267,6 +268,30 @@ def test_the_deadline_of_the_grpc_call_is_respected_too(paused, d):
     with pytest.raises(grpc.RpcError) as caught:
         kv.Put(d.PutRequest(key=b"key", value=b"after", timeout_ms=60000), timeout=0.3)
     assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+
+
+@pytest.mark.parametrize(("calls", "size"), [(1, 60_000), (100, 1000), (500, 10)])
+def test_a_paused_node_does_not_begin_calls_that_were_given_up(stubs, d, tmp_path, calls, size):
+    """The cancellations reach the node behind the requests, so it reads them later."""
+    keys = [b"key %d" % i for i in range(calls)]
+    with (
+        dkv.Cluster(3, 3, directory=tmp_path) as cluster,
+        cluster.client() as other,
+        grpc.insecure_channel(cluster.address("n1")) as channel,
+    ):
+        kv = stubs.dkv_grpc.KVStub(channel)
+        kv.Map(d.MapRequest())
+        cluster.pause("n1")
+        given_up = [
+            kv.Put.future(d.PutRequest(key=key, value=bytes(size)), timeout=2) for key in keys
+        ]
+        awaited = kv.Put.future(d.PutRequest(key=b"awaited", value=b"kept", level=d.LEVEL_ONE))
+        assert {call.code() for call in given_up} == {grpc.StatusCode.DEADLINE_EXCEEDED}
+        wait_for_success(lambda: other.put_many(dict.fromkeys(keys, b"later"), write="quorum"))
+        cluster.resume("n1")
+        awaited.result(TIMEOUT_S)
+        assert other.verify(timeout=TIMEOUT_S).converged
+        assert other.get_many([*keys, b"awaited"], read="all") == [b"later"] * calls + [b"kept"]
 
 
 # ---- health ----
