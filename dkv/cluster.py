@@ -598,7 +598,10 @@ class Cluster(Closing, _display.Tabular):
         self._running(node).pause()
 
     def resume(self, node: str) -> None:
-        """Resumes a paused `node` (SIGCONT)."""
+        """Resumes a paused `node` (SIGCONT).
+
+        The other nodes may need a moment to notice. `wait_ready` waits for that.
+        """
         self._running(node).send(signal.SIGCONT)
 
     def wipe(self, node: str) -> None:

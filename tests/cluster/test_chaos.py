@@ -96,12 +96,17 @@ def verify(cluster):
     print(output)
 
 
-def seconds_to_converge(client):
-    """Waits until all replicas are identical and all nodes in sync; returns the time it took."""
+def seconds_to_converge(cluster, client):
+    """Waits until all replicas are identical, and all nodes are in sync and connected.
+
+    Returns the time it took. Replicas can be identical before a node has noticed that another one
+    is back.
+    """
     began = time.monotonic()
     while True:
         certificate = client.verify(timeout=10)
         if certificate.converged and not certificate.not_in_sync:
+            cluster.wait_ready()
             return time.monotonic() - began
         assert time.monotonic() < began + faults.HEAL_TIMEOUT_S, certificate
         time.sleep(0.1)
@@ -126,7 +131,7 @@ def test_faults_lose_no_confirmed_write_and_all_replicas_agree_in_the_end(tmp_pa
             updates.working(clients) as conditional,
         ):
             injector.run(faults.schedule(rand, PLAN))
-        took_s = seconds_to_converge(control)
+        took_s = seconds_to_converge(cluster, control)
         conditional.check(control, state)
         verify(cluster)
         check_everything(control, state)
@@ -171,7 +176,7 @@ def test_changes_of_the_cluster_lose_no_confirmed_write(tmp_path):
         print(f"changes: {dict(operator.counts)}")
         assert operator.error is None and operator.counts.total() > 0, repr(operator.error)
         assert SECONDS < 600 or operator.counts.keys() >= {"add", "remove", "replace", "weight"}
-        took_s = seconds_to_converge(control)
+        took_s = seconds_to_converge(cluster, control)
         conditional.check(control, state)
         verify(cluster)
         forget_moved_keys(control)

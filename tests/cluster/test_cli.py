@@ -201,6 +201,7 @@ def test_status_says_that_a_paused_node_does_not_answer(cluster3, run):
                 assert re.search(rb"^n2 +no answer", done.stdout, re.MULTILINE)
     finally:
         cluster3.resume("n2")
+        cluster3.wait_ready()
 
 
 def test_a_value_may_begin_with_a_dash(run):

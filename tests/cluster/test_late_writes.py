@@ -28,6 +28,7 @@ def test_a_paused_coordinator_applies_no_write_that_was_given_up(earlier):
         for key in keys:
             wait_for_success(lambda key=key: other.put(key, b"later", write="quorum"))
         cluster.resume(owner)
+        cluster.wait_ready()
         assert other.verify(timeout=30).converged
         assert other.get_many(keys, read="all") == [b"later"] * len(keys)
         for client in clients:

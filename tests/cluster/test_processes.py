@@ -286,6 +286,7 @@ def test_reads_succeed_while_the_owner_is_paused():
         cluster.pause(owner)
         assert client.get("key") == b"value"
         cluster.resume(owner)
+        cluster.wait_ready()
         assert client.get("key", read="all") == b"value"
 
 

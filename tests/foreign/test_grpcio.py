@@ -290,6 +290,7 @@ def test_a_paused_node_does_not_begin_calls_that_were_given_up(stubs, d, tmp_pat
         wait_for_success(lambda: other.put_many(dict.fromkeys(keys, b"later"), write="quorum"))
         cluster.resume("n1")
         awaited.result(TIMEOUT_S)
+        cluster.wait_ready()
         assert other.verify(timeout=TIMEOUT_S).converged
         assert other.get_many([*keys, b"awaited"], read="all") == [b"later"] * calls + [b"kept"]
 

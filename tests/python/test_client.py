@@ -276,6 +276,7 @@ def paused(cluster3: dkv.Cluster) -> Iterator[dkv.Client]:
         finally:
             for node in cluster3.nodes:
                 cluster3.resume(node)
+            cluster3.wait_ready()
 
 
 def test_reads_succeed_while_the_owner_is_paused(
@@ -288,6 +289,7 @@ def test_reads_succeed_while_the_owner_is_paused(
         found = client3.get_versioned("hedged")
     finally:
         cluster3.resume(owner)
+        cluster3.wait_ready()
     assert found.value == b"value"
     assert owner not in found.replicas
 

@@ -85,6 +85,7 @@ def test_every_call_uses_the_default_timeout_of_the_client(
         finally:
             for node in cluster3.nodes:
                 cluster3.resume(node)
+            cluster3.wait_ready()
 
 
 @pytest.mark.parametrize("option", [{"write": "most"}, {"read": None}, {"timeout": 0}])

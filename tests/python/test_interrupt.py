@@ -91,6 +91,7 @@ def test_ctrl_c_ends_all_calls_of_a_client(cluster3: dkv.Cluster) -> None:
         alarm.cancel()
         for node in cluster3.nodes:
             cluster3.resume(node)
+    cluster3.wait_ready()
     child.stdin.write("\n")
     assert child.stdout.readline() == "b'value'\n"
     assert child.wait(LIMIT_S) == 0
