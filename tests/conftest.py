@@ -1,5 +1,6 @@
 """Options and fixtures that all tests share."""
 
+import signal
 from collections.abc import Iterator
 
 import pytest
@@ -15,6 +16,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=("gcc", "asan", "tsan"),
         help="run the C tests in this build only (may be given several times)",
     )
+
+
+def pytest_configure() -> None:
+    """Makes Ctrl-C work in the programs that tests start.
+
+    Background jobs of a shell script ignore SIGINT, and their children would inherit that.
+    """
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(scope="module")
