@@ -19,11 +19,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure() -> None:
-    """Makes Ctrl-C work in the programs that tests start.
+    """Lets tests end the programs that they start with SIGINT and SIGHUP.
 
-    Background jobs of a shell script ignore SIGINT, and their children would inherit that.
+    A background job of a shell script ignores SIGINT, and `nohup` ignores SIGHUP. Children inherit
+    an ignored signal, but not a handler.
     """
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda number, frame: None)
 
 
 @pytest.fixture(scope="module")
