@@ -600,7 +600,7 @@ class Cluster(Closing, _display.Tabular):
     def resume(self, node: str) -> None:
         """Resumes a paused `node` (SIGCONT).
 
-        The other nodes may need a moment to notice. `wait_ready` waits for that.
+        The other nodes may need a moment to notice. `wait_ready` waits until they have.
         """
         self._running(node).send(signal.SIGCONT)
 

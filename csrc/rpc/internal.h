@@ -62,7 +62,7 @@ static inline void dkv_rpc_list_remove(dkv_rpc_link *link) {
 
 /* ---- pause.c ---- */
 
-/* A call that writes. `go_on` is called when it need not wait any longer. */
+/* A call that writes. `go_on` runs when the call need not wait any longer. */
 typedef struct dkv_rpc_waiter {
     dkv_rpc_link link;
     void (*go_on)(struct dkv_rpc_waiter *waiter);
@@ -85,8 +85,8 @@ bool dkv_rpc_pause_holds(dkv_rpc_pause *pause, dkv_rpc_waiter *waiter);
 /* Lets all waiting calls go on. */
 void dkv_rpc_pause_release(dkv_rpc_pause *pause);
 
-/* Lets the calls go on if they have waited enough. Returns `until_ns`, or the earlier time at which
- * they have. */
+/* Lets the calls go on if they have waited enough. Returns `until_ns`, or the end of their wait if
+ * that is earlier. */
 int64_t dkv_rpc_pause_before_wait(dkv_rpc_pause *pause, int64_t until_ns);
 
 /* ---- loop ---- */

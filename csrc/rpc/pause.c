@@ -2,8 +2,8 @@
  *
  * During the pause a client may have given up a write, and written the key again through another
  * node. The first write must not begin then. But a unary call does not say when it was sent, and
- * its cancellation comes behind it, and behind the other calls on the connection. So gRPC gets some
- * time to read all that, and then server.c finds out whether the call was cancelled. */
+ * its cancellation arrives after all earlier requests on the connection. So gRPC gets some time to
+ * read the connection, and then server.c finds out whether the call was cancelled. */
 #include "rpc/clock.h"
 #include "rpc/internal.h"
 

@@ -73,7 +73,7 @@ struct dkv_rpc_call {
     grpc_byte_buffer *request;
     grpc_byte_buffer *reply;
     int cancelled;
-    bool sent_headers; /* the initial metadata; only after a pause is it sent before the reply */
+    bool sent_headers; /* after a pause, the initial metadata is sent before the reply */
 };
 
 static void post_slot(dkv_rpc_server *server, const method_entry *entry);
@@ -244,7 +244,8 @@ static void start_receiving(dkv_rpc_call *call) {
     dkv_rpc_start(call->call, ops, call->sent_headers ? 2 : 1, &call->tag);
 }
 
-/* gRPC delivers a complete request even if the client has cancelled the call. But sending fails. */
+/* gRPC delivers a complete request even if the client has cancelled the call. But gRPC cannot send
+ * headers on a cancelled call, so that failure reveals the cancellation. */
 static void receive_unless_cancelled(dkv_rpc_waiter *waiter) {
     dkv_rpc_call *call = DKV_RPC_OWNER(waiter, dkv_rpc_call, waiter);
     call->sent_headers = true;
