@@ -1,10 +1,18 @@
-/* The internals of a check, shared by check.c (collects facts) and rules.c (applies the rules). */
+/* The internals of a check, shared by check.c (collects facts), rules.c (applies the rules for what
+ * nodes hold) and history.c (those for operations). */
 #ifndef DKV_SIM_CHECK_STATE_H
 #define DKV_SIM_CHECK_STATE_H
+
+#include <inttypes.h>
 
 #include "base/hash.h"
 #include "base/map.h"
 #include "sim/check.h"
+
+#define NONE DKV_CHECK_NO_OP
+
+/* An end may be wrong by this much, because clocks differ and a loan takes time to arrive. */
+#define CLOCK_SLACK_MS 2000u
 
 /* The newest write of a key that a node has confirmed. */
 typedef struct confirmation {
@@ -66,6 +74,29 @@ struct dkv_check {
     bool no_memory;
 };
 
+#define VERSION_FORMAT "%" PRIu64 ".%" PRIx64
+#define VERSION_ARGS(v) (v).hlc, (v).origin
+
+/* For "%.*s": the first bytes of a key, which may be long. */
+#define KEY_ARGS(key) (key).len < 32 ? (int)(key).len : 32, (const char *)(key).data
+
+static inline const char *node_id(const dkv_world *world, uint16_t node) {
+    return dkv_world_machines(world)->members[node].id;
+}
+
+/* When the node's disk last lost this version of the key or a newer one. */
+static inline int64_t lost_at(const dkv_world *world, const key_facts *key, uint16_t node,
+                              dkv_version version) {
+    return dkv_world_lost_at(world, node, key->hash.token, version);
+}
+
+static inline int64_t lost_silently_at(const dkv_world *world, const key_facts *key, uint16_t node,
+                                       dkv_version version) {
+    return dkv_world_lost_silently_at(world, node, key->hash.token, version);
+}
+
+/* ---- check.c ---- */
+
 /* Collects what happened in the world since the last call. Returns false for a reused version, and
  * also if memory is short, so that this is not overlooked. */
 bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out);
@@ -116,5 +147,21 @@ bool dkv_check_is_not_applied(const dkv_world *world, uint64_t op);
 /* The version that any answer to the write has; none if no answer has one. A stale version does not
  * count if the client has sent the write again. */
 dkv_version dkv_check_version(const dkv_world *world, uint64_t op);
+
+/* ---- rules.c ---- */
+
+/* Whether the key may have been deleted or have expired, with this version or a later one, and all
+ * nodes have forgotten it. */
+bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
+                                const key_facts *key, dkv_version version);
+
+/* Whether the disks of all replicas of the key were damaged. Then no node can tell that a forgotten
+ * deletion took place, and the key may return. If the members have changed, any disks count. */
+bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key);
+
+/* A value that appears anywhere must have been written, by a write not reported as not applied.
+ * `op` (may be NONE) is an operation on the same key: the report shows the key's history. */
+bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t content,
+                       uint64_t op, const char *where, dkv_violation *out);
 
 #endif

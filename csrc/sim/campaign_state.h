@@ -1,0 +1,115 @@
+/* The internals of a campaign, shared by:
+ *
+ * - campaign.c: chooses the cluster, the faults and the workload from the seed
+ * - workload.c: the clients
+ * - course.c: the steps that campaign.h lists
+ * - full.c: the steps with a full disk and a full index
+ *
+ * Functions with `err` and `out` return false if the campaign has to end. Then either *err is an
+ * error of the simulator, or *out describes a violation. */
+#ifndef DKV_SIM_CAMPAIGN_STATE_H
+#define DKV_SIM_CAMPAIGN_STATE_H
+
+#include "sim/chaos.h"
+#include "sim/updates.h"
+
+#define MS 1000000LL
+#define CLIENTS_MAX 8u
+#define MANY_KEYS_MAX 100u   /* most of them are not written again before the end */
+#define QUIET_NS (9000 * MS) /* longer than any deadline, and enough for nodes to reconnect */
+#define NO_OP DKV_CHECK_NO_OP
+
+typedef struct client {
+    uint64_t op;  /* in flight; NO_OP: none */
+    unsigned key; /* of the last operation */
+    int64_t next_ns;
+    uint64_t found;       /* an earlier read that returned a value; NO_OP: none */
+    bool sends_last_seen; /* its writes carry last_seen */
+    dkv_version seen;
+} client;
+
+typedef struct campaign {
+    dkv_rand rand;
+    dkv_world *world;
+    dkv_check *check;
+    dkv_chaos chaos;
+    uint64_t seed;
+    dkv_updates updates;
+    const dkv_campaign_options *options;
+    uint32_t faults;
+    client clients[CLIENTS_MAX];
+    unsigned n_clients;
+    unsigned n_keys;
+    int64_t think_ns;
+    int64_t length_ns;
+    unsigned delete_percent;
+    unsigned write_percent;
+    bool uses_ttl;       /* some puts have a time to live */
+    dkv_rand ttl_rand;   /* chooses them, so that other campaigns stay the same */
+    int64_t wrong_ms;    /* the first node's clock is off by this much from the start, or 0 */
+    bool has_two_nodes;  /* at the start; otherwise their number is random */
+    uint32_t silence_ms; /* after this time a silent peer counts as dead; 0: a peer may also be
+                            silent because of the network or a disk */
+    uint32_t forget_ms;  /* the nodes forget deletions that are older; DKV_FORGET_NEVER: never */
+    uint32_t segment_bytes;
+    size_t value_bytes;     /* length of all values; 0: random */
+    bool has_short_clients; /* each one performs a single operation, like the command line */
+    int rival_via; /* the next operation is a write of rival_key via this node, if it is one */
+    unsigned rival_key;
+    uint8_t value[DKV_VALUE_MAX];
+} campaign;
+
+static inline uint64_t below(campaign *c, uint64_t bound) {
+    return dkv_rand_below(&c->rand, bound);
+}
+
+static inline uint32_t pick(campaign *c, const uint32_t *of, size_t n) {
+    return of[below(c, n)];
+}
+
+#define PICK(c, ...)                           \
+    pick((c), (const uint32_t[]){__VA_ARGS__}, \
+         sizeof((const uint32_t[]){__VA_ARGS__}) / sizeof(uint32_t))
+
+static inline bool has_fault(const campaign *c, dkv_fault fault) {
+    return c->faults >> fault & 1;
+}
+
+/* ---- workload.c ---- */
+
+/* The key with this number, written to `text`. */
+dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_KEY_MAX + 1]);
+
+/* Submits `request` as client `number`, with the key of `key_number` and, for a put, a unique
+ * value. *out receives the number of the operation. NO_MEMORY. */
+int dkv_campaign_submit(campaign *c, unsigned number, dkv_request request, int via,
+                        unsigned key_number, uint64_t *out);
+
+/* Lets time pass, and checks the running nodes meanwhile. `busy`: clients submit operations. */
+bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out);
+
+/* Whether any disk has lost data. */
+bool dkv_campaign_any_damage(const campaign *c);
+
+/* Whether an operation that failed this way may succeed a moment later: a node is busy, or it has
+ * just found a damaged record and is fetching it from another node. */
+bool dkv_campaign_is_temporary(const campaign *c, int failure);
+
+/* Runs one operation that must succeed, after some attempts if the errors are temporary. */
+bool dkv_campaign_must_succeed(campaign *c, dkv_op op, dkv_level level, unsigned key, int *err,
+                               dkv_violation *out);
+
+/* ---- full.c ---- */
+
+/* Checks that a full disk is usable again when most of its keys were deleted. */
+bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out);
+
+/* Checks that a node with a full index refuses new keys, and still takes changes of the others. */
+bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out);
+
+/* ---- course.c ---- */
+
+/* Runs all steps of the campaign. */
+bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out);
+
+#endif

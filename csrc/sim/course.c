@@ -1,0 +1,237 @@
+/* The steps of a campaign, as campaign.h lists them. */
+#include <inttypes.h>
+
+#include "base/err.h"
+#include "ring/map_change.h"
+#include "sim/campaign_state.h"
+#include "sim/operator.h"
+
+#define SCRUB_NS (240000 * MS) /* to read all logs; damage delays a scrub by up to a minute */
+#define HEAL_NS (120000 * MS)  /* from the end of all faults until the replicas are identical */
+
+static bool check_disks(campaign *c, dkv_violation *out) {
+    for (uint16_t i = 0; i < c->chaos.n_nodes; i++) dkv_world_power_cut(c->world, i);
+    for (uint16_t i = 0; i < c->chaos.n_nodes; i++) {
+        if (!dkv_world_is_member(c->world, i)) continue;
+        if (!dkv_check_disk(c->check, c->world, i, out)) return false;
+    }
+    return true;
+}
+
+/* Whether every node must know which keys exist. A node that has lost data does not, until its
+ * peers have healed it; without peers it never does. A full disk can cause a loss too: a segment
+ * that was removed without a note counts as lost (store/merge.h). */
+static bool is_healed(const campaign *c) {
+    bool has_peers = dkv_ring_replication(dkv_world_ring(c->world)) > 1;
+    bool was_full = has_fault(c, DKV_FAULT_CAPACITY);
+    return has_peers || (!was_full && !dkv_campaign_any_damage(c));
+}
+
+/* Checks that writes succeed, and reads if they must. */
+static bool check_serving(campaign *c, int *err, dkv_violation *out) {
+    bool reads = is_healed(c);
+    for (unsigned key = 0; key < c->n_keys; key++) {
+        if (reads && !dkv_campaign_must_succeed(c, DKV_OP_GET, DKV_LEVEL_ALL, key, err, out))
+            return false;
+        if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, key, err, out)) return false;
+        if (!dkv_campaign_must_succeed(c, DKV_OP_GET, DKV_LEVEL_ONE, key, err, out)) return false;
+    }
+    return true;
+}
+
+/* ---- listing keys ---- */
+
+/* The last operation on the key at `token`, which makes the report show the key's history. */
+static uint64_t last_op_of(const campaign *c, uint64_t token) {
+    uint64_t number = dkv_world_ops(c->world);
+    while (number-- > 0) {
+        const dkv_sim_op *op = dkv_world_op(c->world, number);
+        if (dkv_hash_key(op->request.key).token == token) return number;
+    }
+    return NO_OP;
+}
+
+/* Compares a page with the index of the node that has listed it. */
+static bool check_page(const campaign *c, uint16_t node, dkv_key_hash from,
+                       const dkv_sim_page *page, dkv_violation *out) {
+    const dkv_store *store = dkv_node_store(dkv_world_node(c->world, node));
+    dkv_key_hash hash;
+    dkv_store_entry entry;
+    size_t n = 0;
+    while (dkv_store_next(store, from, &hash, &entry) == DKV_OK) {
+        if (!page->is_last && dkv_key_hash_cmp(hash, page->next) >= 0) break;
+        if (entry.kind == DKV_KIND_VALUE &&
+            !dkv_check_has_ended(c->check, c->world, entry.version)) {
+            bool is_listed =
+                n < page->n && dkv_key_hash_cmp(dkv_hash_key(page->keys[n]), hash) == 0;
+            if (!is_listed) {
+                return dkv_check_fail(out, DKV_RULE_WRONG_LIST, last_op_of(c, hash.token), NO_OP,
+                                      "node %u left out this key", node);
+            }
+            n++;
+        }
+        from = hash;
+        if (!dkv_key_hash_next(&from)) break;
+    }
+    if (n == page->n) return true;
+    return dkv_check_fail(out, DKV_RULE_WRONG_LIST, NO_OP, NO_OP,
+                          "node %u listed %zu keys, but it has %zu there", node, page->n, n);
+}
+
+/* Lists all keys, each page through some replica. A node that is not in sync refuses. */
+static bool check_listing(campaign *c, int *err, dkv_violation *out) {
+    const dkv_ring *ring = dkv_world_ring(c->world);
+    dkv_keys_request request = {.with_values = below(c, 2)};
+    for (bool ends = false; !ends;) {
+        const uint16_t *list = dkv_ring_replicas(ring, request.from.token);
+        uint16_t node = list[below(c, dkv_ring_replication(ring))];
+        dkv_sim_page page;
+        *err = dkv_world_list_keys(c->world, node, &request, &page);
+        bool good = !*err;
+        if (good && !page.err) good = check_page(c, node, request.from, &page, out);
+        if (good && page.err && is_healed(c) && !dkv_campaign_is_temporary(c, page.err)) {
+            good = dkv_check_fail(out, DKV_RULE_WRONG_LIST, NO_OP, NO_OP, "node %u: %s", node,
+                                  dkv_err_name(page.err));
+        }
+        ends = page.err || page.is_last;
+        request.from = page.next;
+        dkv_sim_page_free(&page);
+        if (!good) return false;
+    }
+    return true;
+}
+
+/* ---- the whole course ---- */
+
+/* Waits until the replicas are identical, for HEAL_NS at most. */
+static bool check_converged(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    while (!dkv_check_converged(c->check, c->world, out)) {
+        if (dkv_world_now(c->world) >= end) return false;
+        if (!dkv_campaign_advance(c, 1000 * MS, false, err, out)) return false;
+    }
+    return true;
+}
+
+/* The number of deletions that the node has not forgotten. Those by clocks that were hours ahead do
+ * not count: the horizon passes them only then. */
+static uint64_t count_deletions(const campaign *c, dkv_node *node) {
+    dkv_hlc now = dkv_hlc_of_ms(dkv_sim_true_ms(dkv_world_now(c->world)));
+    const dkv_store *store = dkv_node_store(node);
+    dkv_key_hash at = {0};
+    dkv_store_entry entry;
+    uint64_t n = 0;
+    while (!dkv_store_next(store, at, &at, &entry)) {
+        n += entry.kind == DKV_KIND_TOMBSTONE && entry.version.hlc <= now;
+        if (!dkv_key_hash_next(&at)) break;
+    }
+    return n;
+}
+
+/* Waits until all nodes have forgotten all deletions, for HEAL_NS at most. */
+static bool check_forgotten(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    for (uint16_t i = 0; i < c->chaos.n_nodes && c->forget_ms != DKV_FORGET_NEVER; i++) {
+        dkv_node *running;
+        while ((running = dkv_world_node(c->world, i)) && dkv_world_is_member(c->world, i)) {
+            uint64_t left = count_deletions(c, running);
+            if (!left) break;
+            if (dkv_world_now(c->world) >= end) {
+                return dkv_check_fail(out, DKV_RULE_KEEPS_DELETED, NO_OP, NO_OP,
+                                      "node %u still has %" PRIu64 " tombstones", i, left);
+            }
+            if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+        }
+    }
+    return true;
+}
+
+static uint64_t scrub_passes(const campaign *c, uint16_t node) {
+    const dkv_node *running = dkv_world_node(c->world, node);
+    dkv_node_status status = {0};
+    if (running) dkv_node_status_get(running, &status);
+    return status.store.scrub_passes;
+}
+
+/* Waits until every node has read its whole log again. The pass that is running now may have
+ * started earlier, so two passes must end. */
+static bool wait_for_scrub(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + SCRUB_NS;
+    for (uint16_t i = 0; i < c->chaos.n_nodes; i++) {
+        uint64_t upto = scrub_passes(c, i) + 2;
+        while (dkv_world_is_member(c->world, i) && scrub_passes(c, i) < upto) {
+            if (dkv_world_now(c->world) >= end) {
+                return dkv_check_fail(out, DKV_RULE_NOT_CONVERGED, NO_OP, NO_OP,
+                                      "node %u has not scrubbed its whole log", i);
+            }
+            if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+        }
+    }
+    return true;
+}
+
+/* Whether a change has to stop for good: more than half of those who decide about its next step
+ * have lost their votes with their disks. */
+static bool is_stuck(const campaign *c) {
+    const dkv_cluster_map *map = dkv_world_map(c->world);
+    unsigned voters = 0, forgetful = 0;
+    bool must_change = map->move != DKV_MOVE_NONE;
+    DKV_EACH_MEMBER(i, map) {
+        const dkv_node *running = dkv_world_node(c->world, i);
+        must_change |= map->members[i].lost;
+        if (!dkv_map_is_voter(map, i)) continue;
+        voters++;
+        forgetful += running && !dkv_node_remembers_votes(running);
+    }
+    return must_change && 2 * forgetful > voters;
+}
+
+/* Whether all disks that knew the latest map are lost. Then the nodes begin again with the first
+ * one. */
+static bool is_forgotten(const campaign *c) {
+    const dkv_cluster_map *latest = dkv_world_map(c->world);
+    DKV_EACH_MEMBER(i, latest) {
+        const dkv_node *running = dkv_world_node(c->world, i);
+        if (running && dkv_node_map(running)->epoch == latest->epoch) return false;
+    }
+    return true;
+}
+
+/* Waits until the last change of the cluster is over, and no member is lost. */
+static bool wait_for_change(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    while (dkv_world_map(c->world)->move != DKV_MOVE_NONE ||
+           dkv_operator_remove_lost(c->world, &c->rand)) {
+        if (dkv_world_now(c->world) >= end) {
+            return dkv_check_fail(out, DKV_RULE_NOT_CONVERGED, NO_OP, NO_OP,
+                                  "the change of the cluster does not end");
+        }
+        if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+    }
+    return true;
+}
+
+bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
+    if (!dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
+    dkv_chaos_end(&c->chaos);
+    if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+    if (is_stuck(c) || is_forgotten(c)) return true;
+    if (!wait_for_change(c, err, out)) return false;
+    if (!wait_for_scrub(c, err, out) || !check_converged(c, err, out)) return false;
+    if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
+    if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+    if (!check_serving(c, err, out)) return false;
+    bool good = true;
+    if (is_healed(c)) *err = dkv_updates_check_serving(&c->updates, &good, out);
+    if (*err || !good) return false;
+    bool fills = has_fault(c, DKV_FAULT_CAPACITY);
+    if (fills && !dkv_campaign_check_full_disk(c, err, out)) return false;
+    if (fills && !dkv_campaign_check_full_index(c, err, out)) return false;
+    if (!dkv_campaign_advance(c, QUIET_NS, false, err, out))
+        return false; /* lets the slower halves of hedged reads end */
+    if (!check_converged(c, err, out)) return false;
+    if (is_healed(c) && !check_forgotten(c, err, out)) return false;
+    if (!dkv_check_whole(c->check, c->world, out)) return false;
+    if (!check_listing(c, err, out)) return false;
+    return dkv_check_history(c->check, c->world, out) && check_disks(c, out);
+}

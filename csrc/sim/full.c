@@ -1,0 +1,142 @@
+/* The steps of a campaign in which a node has no room left, on its disk or in its index. */
+#include "base/err.h"
+#include "sim/campaign_state.h"
+
+#define FULL_KEYS 96u        /* written to a disk that gets full */
+#define FULL_NS (60000 * MS) /* until each deletion succeeds, and then until values do */
+#define NEW_KEYS 100000u     /* key numbers from here on are written to a full index */
+
+/* ---- a full disk ---- */
+
+static uint16_t choose_member(campaign *c) {
+    uint16_t node;
+    do {
+        node = (uint16_t)below(c, c->chaos.n_nodes);
+    } while (!dkv_world_is_member(c->world, node));
+    return node;
+}
+
+/* Finds the next key number of which `node` is a replica. */
+static unsigned next_key_of(campaign *c, uint16_t node, unsigned number) {
+    const dkv_ring *ring = dkv_world_ring(c->world);
+    for (;; number++) {
+        char text[DKV_KEY_MAX + 1];
+        const uint16_t *list =
+            dkv_ring_replicas(ring, dkv_hash_key(dkv_campaign_make_key(number, text)).token);
+        for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
+            if (list[i] == node) return number;
+        }
+    }
+}
+
+/* Repeats one operation until it succeeds, for FULL_NS at most. */
+static bool succeeds_soon(campaign *c, dkv_op op, dkv_level level, unsigned key, int *err,
+                          dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + FULL_NS;
+    for (;;) {
+        uint64_t number;
+        *err = dkv_campaign_submit(c, 0, (dkv_request){.op = op, .level = level}, DKV_SIM_ANY, key,
+                                   &number);
+        if (!*err) *err = dkv_world_run_until_done(c->world, number);
+        if (*err) return false;
+        const dkv_sim_result *result = &dkv_world_op(c->world, number)->result;
+        if (result->err == DKV_OK) return true;
+        if (dkv_world_now(c->world) >= end) {
+            return dkv_check_fail(out, DKV_RULE_STAYS_FULL, number, NO_OP, "%s: %s",
+                                  dkv_err_name(result->err), result->detail);
+        }
+        if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+    }
+}
+
+/* Ends the process in some way, or not. dkv_chaos_act starts it again. */
+static void end_somehow(campaign *c, uint16_t node) {
+    switch (below(c, 4)) {
+    case 0: dkv_world_kill(c->world, node); break;
+    case 1: dkv_world_power_cut(c->world, node); break;
+    case 2: dkv_world_stop(c->world, node); break;
+    default: break;
+    }
+}
+
+/* Writes values until the disk of `node` is full and beyond: the last ones reach only the other
+ * replicas. The first ones must reach the disk, because its capacity depends on what it holds. */
+static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, int *err,
+                      dkv_violation *out) {
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        if (i == FULL_KEYS / 4) {
+            uint64_t room = (uint64_t)c->segment_bytes * (38 + below(c, 8)) / 8;
+            dkv_world_tell_space(c->world, node, true);
+            dkv_world_capacity(c->world, node, dkv_world_disk_bytes(c->world, node) + room);
+        }
+        uint64_t number;
+        dkv_level level = i < FULL_KEYS / 4 ? DKV_LEVEL_ALL : DKV_LEVEL_QUORUM;
+        dkv_request put = {.op = DKV_OP_PUT, .level = level};
+        c->value_bytes = c->segment_bytes / 20 + (size_t)below(c, c->segment_bytes / 20);
+        *err = dkv_campaign_submit(c, 0, put, DKV_SIM_ANY, keys[i], &number);
+        if (!*err) *err = dkv_world_run_until_done(c->world, number);
+        if (*err) return false;
+    }
+    end_somehow(c, node);
+    return dkv_campaign_advance(c, (int64_t)below(c, 10000) * MS, false, err, out);
+}
+
+bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out) {
+    unsigned keys[FULL_KEYS], next = MANY_KEYS_MAX;
+    uint16_t node = choose_member(c);
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        keys[i] = next_key_of(c, node, next);
+        next = keys[i] + 1;
+    }
+    if (!fill_disk(c, node, keys, err, out)) return false;
+    for (unsigned i = FULL_KEYS; i-- > 1;) { /* in random order, so that all segments thin out */
+        unsigned k = (unsigned)below(c, i + 1), key = keys[i];
+        keys[i] = keys[k];
+        keys[k] = key;
+    }
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        if (i % 8 == 7) continue;
+        if (below(c, FULL_KEYS) == 0) end_somehow(c, node);
+        if (!succeeds_soon(c, DKV_OP_DELETE, DKV_LEVEL_QUORUM, keys[i], err, out)) return false;
+    }
+    for (unsigned i = 0; i < 4; i++) {
+        if (!succeeds_soon(c, DKV_OP_PUT, DKV_LEVEL_ALL, keys[i], err, out)) return false;
+    }
+    dkv_world_capacity(c->world, node, 0);
+    c->value_bytes = 0;
+    return dkv_campaign_advance(c, QUIET_NS, false, err, out);
+}
+
+/* ---- a full index ---- */
+
+/* Writes new keys to `node` until one is refused. */
+static bool fill_index(campaign *c, uint16_t node, int *err, dkv_violation *out) {
+    unsigned key = NEW_KEYS;
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        uint64_t number;
+        key = next_key_of(c, node, key + 1);
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL};
+        *err = dkv_campaign_submit(c, 0, put, DKV_SIM_ANY, key, &number);
+        if (!*err) *err = dkv_world_run_until_done(c->world, number);
+        if (*err) return false;
+        const dkv_sim_result *result = &dkv_world_op(c->world, number)->result;
+        if (result->err != DKV_ERR_NO_MEMORY) continue;
+        if (result->outcome == DKV_OUTCOME_NOT_APPLIED) return true;
+        return dkv_check_fail(out, DKV_RULE_REFUSES_HALFWAY, number, NO_OP, "%s", result->detail);
+    }
+    return dkv_check_fail(out, DKV_RULE_REFUSES_HALFWAY, NO_OP, NO_OP,
+                          "node %u has a full index and takes new keys", node);
+}
+
+bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out) {
+    uint16_t node = choose_member(c);
+    unsigned known = next_key_of(c, node, NEW_KEYS);
+    if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
+    dkv_world_limit_index(c->world, node, 1);
+    if (!fill_index(c, node, err, out)) return false;
+    if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
+    if (!dkv_campaign_must_succeed(c, DKV_OP_DELETE, DKV_LEVEL_ALL, known, err, out)) return false;
+    if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
+    dkv_world_limit_index(c->world, node, 0);
+    return dkv_campaign_advance(c, QUIET_NS, false, err, out);
+}
