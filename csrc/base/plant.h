@@ -71,7 +71,20 @@
     X(RENEW_END)           /* a write that a client sends again lives longer */                   \
     X(FORGET_ALONE)        /* nodes forget deletions that a node which is away does not know */   \
     X(TAKE_FORGOTTEN)      /* a node takes a late record of a key whose deletion it forgot */     \
-    X(COUNT_FORGOTTEN)     /* a comparison fails if only one node has forgotten a deletion */
+    X(COUNT_FORGOTTEN)     /* a comparison fails if only one node has forgotten a deletion */     \
+    X(FORGET_VOTES)        /* a node that restarts while keys move has forgotten its votes */     \
+    X(COUNT_ANY_LOSS)      /* a round gives a key up if any members were declared lost */         \
+    X(DOUBT_UPDATES)       /* most updates end as unknown, which hides wrong sums */              \
+    X(IGNORE_END)          /* a conditional write finds a value that has expired */               \
+    X(KEEP_FORMER_END)     /* a write of a new end keeps the former one */                        \
+    X(RETURN_NEW_VALUE)    /* a put returns its own value as the one before */                    \
+    X(REFUSE_VERSION)      /* if_version fails for the version of an ordinary write */            \
+    X(ALWAYS_RENEW)        /* a round that changes nothing writes the record again */             \
+    X(EXPIRE_WHEN_WOKEN)   /* a node that was stopped ends keys by its fast clock */              \
+    X(ROUND_END_DOWN)      /* the end of a key is rounded down to a whole second */               \
+    X(RENEW_OLD_COPY)      /* an old copy replaces the newer value of its key */                  \
+    X(AWAIT_HORIZON)       /* a disk that is full of expired values waits for the horizon */      \
+    X(RECLAIM_BLINDLY)     /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {
     DKV_PLANT_NONE,

@@ -385,6 +385,7 @@ void dkv_horizon_tick(dkv_node *node, const dkv_moment *at) {
         return;
     }
     horizon->next_ns = at->now_ns + part_of_age(node, ATTEMPTS);
+    dkv_replica_reclaim(node->replica, at);
     uint16_t driver = dkv_steps_driver(node, at);
     if (driver == node->placement->self) {
         drive(node, at);

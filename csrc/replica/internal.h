@@ -9,6 +9,7 @@
  *   replicas need for them
  * - listing.c: one client's request for a list of keys
  * - expiry.c: whether a record has expired; countdown.h: for records whose end may be too late
+ * - reclaim.c: frees a disk that is full of expired values
  * - serve.c: peers' requests
  * - horizon.h: what they do with records of keys whose deletion was forgotten
  * - heal.h: healing, which has its own internal header
@@ -68,7 +69,8 @@ struct dkv_replica {
     size_t n_rounds;
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
     dkv_countdowns countdowns;
-    int64_t deletes_ns; /* no key whose countdown is over is deleted before this time */
+    int64_t deletes_ns;  /* no key whose countdown is over is deleted before this time */
+    int64_t reclaims_ns; /* no pass of reclaim.c begins before this time */
     dkv_rand rand;
     int64_t served_ns; /* when a client last asked this node, as far as it can tell */
 };
@@ -80,7 +82,8 @@ typedef enum task_kind {
     TASK_SERVE,
     TASK_HEAL,
     TASK_LISTING,
-    TASK_ROUND
+    TASK_ROUND,
+    TASK_RECLAIM
 } task_kind;
 
 typedef struct task {
@@ -509,6 +512,14 @@ void dkv_listing_stored(dkv_replica *replica, const dkv_moment *at, task *listin
                         const dkv_store_event *event);
 void dkv_listing_timer(dkv_replica *replica, const dkv_moment *at, task *listing);
 void dkv_listing_del(task *listing);
+
+/* ---- reclaim.c ---- */
+
+/* These functions may end the pass and free it. dkv_reclaim_stored returns true if the caller
+ * should delete the key of the record that was read, provided that the key is absent. */
+void dkv_reclaim_timer(dkv_replica *replica, const dkv_moment *at, task *pass);
+bool dkv_reclaim_stored(dkv_replica *replica, const dkv_moment *at, task *pass,
+                        const dkv_store_event *event);
 
 /* ---- serve.c ---- */
 

@@ -173,10 +173,12 @@ void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t 
     dkv_listing_begin(replica, at, handle, asked);
 }
 
-/* Lets a majority delete the key, if it still has the end of this record. Other nodes do not know
- * this condition, so the deletion is never forwarded. The countdown repeats a failed deletion. */
-static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
-    dkv_request asked = {.op = DKV_OP_DELETE, .condition = DKV_IF_PRESENT, .key = record->key};
+/* Lets a majority delete the key of this record: with DKV_IF_PRESENT if it still has the record's
+ * end, with DKV_IF_ABSENT if it has expired. Other nodes do not know the first condition, so the
+ * deletion is never forwarded. The caller repeats a failed deletion. */
+static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record,
+                         dkv_condition condition) {
+    dkv_request asked = {.op = DKV_OP_DELETE, .condition = condition, .key = record->key};
     request *r = request_new(replica, at, (reply_to){NOBODY, 0}, &asked, dkv_hash_key(asked.key));
     write_request *w = (write_request *)r;
     if (!r) return;
@@ -194,7 +196,7 @@ static void end_countdowns(dkv_replica *replica, const dkv_moment *at) {
     replica->deletes_ns = at->now_ns + dkv_ns_of_ms(DELETES_MS);
     for (unsigned i = 0; i < DELETES_MAX && replica->counts.requests < DKV_REQUESTS_MAX / 2; i++) {
         if (!dkv_countdowns_next(&replica->countdowns, at, replica->options.store, &record)) return;
-        delete_ended(replica, at, &record);
+        delete_ended(replica, at, &record, DKV_IF_PRESENT);
     }
 }
 
@@ -291,6 +293,12 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
     case TASK_HEAL: dkv_heal_stored(replica->heal, at, t, event); break;
     case TASK_LISTING: dkv_listing_stored(replica, at, t, event); break;
     case TASK_ROUND: dkv_round_stored(replica, at, t, event->err); break;
+    case TASK_RECLAIM:
+        if (dkv_reclaim_stored(replica, at, t, event)) {
+            delete_ended(replica, at, &event->record,
+                         DKV_PLANTED(RECLAIM_BLINDLY) ? DKV_IF_ANY : DKV_IF_ABSENT);
+        }
+        break;
     }
 }
 
@@ -390,6 +398,10 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
         timed_task *timed = (timed_task *)(void *)((char *)timer - offsetof(timed_task, timer));
         if (timed->task.kind == TASK_LISTING) {
             dkv_listing_timer(replica, at, &timed->task);
+            continue;
+        }
+        if (timed->task.kind == TASK_RECLAIM) {
+            dkv_reclaim_timer(replica, at, &timed->task);
             continue;
         }
         request *r = (request *)timed;

@@ -80,6 +80,9 @@ bool dkv_replica_is_drained(const dkv_replica *replica);
 /* This node was declared lost, so its records may be outdated: reads and lists fail from now on. */
 void dkv_replica_give_up(dkv_replica *replica);
 
+/* Begins to delete expired keys if they fill the disk, see reclaim.c. Call it from time to time. */
+void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at);
+
 /* The node is stopping: writes that have not begun are refused, and healing ends. */
 void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at);
 

@@ -324,6 +324,16 @@ bool dkv_store_expires_after(const dkv_store *store, uint64_t time_ms) {
     return store->last_end_ms > time_ms;
 }
 
+bool dkv_store_has_expired(const dkv_store *store, uint64_t time_ms) {
+    for (uint32_t i = 0; i < store->segments.slots; i++) {
+        const dkv_segment *segment = store->segments.by_slot[i];
+        if (!segment) continue;
+        if (dkv_ends_until(&segment->ends, time_ms) || dkv_ends_until(&segment->held, time_ms))
+            return true;
+    }
+    return false;
+}
+
 bool dkv_store_awaits_horizon(const dkv_store *store) {
     return store->index.total.tombstones ||
            dkv_store_expires_after(store, dkv_hlc_ms(store->sweep.horizons.least));

@@ -256,6 +256,9 @@ int dkv_store_set_horizons(dkv_store *store, const dkv_horizons *horizons);
 /* Whether a value may expire after this time, in ms since 1970. */
 bool dkv_store_expires_after(const dkv_store *store, uint64_t time_ms);
 
+/* Whether the log has values that had expired by this time. They may have been replaced since. */
+bool dkv_store_has_expired(const dkv_store *store, uint64_t time_ms);
+
 /* Whether the store has tombstones, or values that expire after the earliest horizon. */
 bool dkv_store_awaits_horizon(const dkv_store *store);
 

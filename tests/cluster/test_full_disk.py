@@ -1,12 +1,13 @@
 """Deleting keys frees a full disk, also after a crash, and a node with a full disk can restart."""
 
+import itertools
 import random
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from processes import wait_until
+from processes import PATIENCE_S, wait_until
 
 import dkv
 
@@ -62,3 +63,29 @@ def test_deleted_keys_free_a_full_disk(small_disk: Path, tmp_path: Path) -> None
         cluster.stop("n2")
         cluster.start("n2")
         assert "was not closed cleanly" not in cluster.logs("n2")
+
+
+def test_expired_keys_free_a_full_disk_that_has_missed_writes(
+    small_disk: Path, tmp_path: Path
+) -> None:
+    """The node cannot catch up, so the cluster forgets nothing until the node has made room."""
+    settings = {"limits": {"segment": 4 << 20}, "timing": {"forget_ms": 500}}
+    with (
+        dkv.Cluster(3, directory=tmp_path, **settings) as cluster,
+        cluster.client(write="quorum") as client,
+    ):
+        numbers = itertools.count()
+
+        def fill_further() -> bool:
+            client.put_many({f"key {next(numbers)}": VALUE for _ in range(100)}, ttl=5)
+            return "disk is almost full" in cluster.logs("n2")
+
+        client.put("renewed", VALUE, ttl=5, write="all")
+        wait_until(fill_further, "the disk of n2 does not get full")
+        lasting = {"renewed": b"new"} | {f"lasting {i}": VALUE for i in range(20)}
+        client.put_many(lasting)
+        wait_until(lambda: accepts_values(client), "n2 still refuses values")
+        assert client.verify(timeout=PATIENCE_S).converged
+        left = {key.encode() for key in ("new", *lasting)}
+        wait_until(lambda: set(client.keys()) == left, "other keys are left")
+        assert client.get("renewed", read="all") == b"new"

@@ -1,0 +1,92 @@
+/* Frees a disk that is full of expired values.
+ *
+ * Stores forget an expired value when the horizon has passed its end (horizon.h). But the horizon
+ * waits until the replicas have compared their records, and a node with a full disk cannot take the
+ * values that it has missed. So the disk would stay full, and clients cannot even list the keys
+ * that they would have to delete.
+ *
+ * Therefore a node with a full disk reads its records in a *pass*, if some of them should have been
+ * forgotten by now. It lets a majority delete each such key on the condition that the key is
+ * absent. This changes nothing that a client can see, and merge frees the value's space. The pass
+ * ends as soon as the disk takes values again. */
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "base/plant.h"
+#include "replica/internal.h"
+
+/* A pass looks at so many keys, and then pauses. */
+#define STEP_KEYS 32u
+#define STEP_MS 10u
+
+typedef struct pass {
+    timed_task timed; /* first: a task is cast to its pass */
+    dkv_key_hash next;
+    bool has_next;
+    unsigned reads; /* in flight */
+} pass;
+
+static bool is_needed(const dkv_replica *replica) {
+    bool is_stopping = replica->deletes_ns == INT64_MAX;
+    return !is_stopping &&
+           dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) == DKV_ERR_NO_SPACE;
+}
+
+/* The horizon has usually passed this time. */
+static uint64_t overdue_ms(const dkv_replica *replica, const dkv_moment *at) {
+    uint64_t age_ms = 2 * (uint64_t)replica->options.timing.forget_ms;
+    return at->wall_ms > age_ms ? at->wall_ms - age_ms : 0;
+}
+
+static void end(dkv_replica *replica, const dkv_moment *at, pass *p) {
+    replica->reclaims_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.forget_ms);
+    dkv_map_remove(&replica->tasks, p->timed.task.id);
+    free(p);
+}
+
+static void pause(dkv_replica *replica, const dkv_moment *at, pass *p) {
+    int64_t next_ns = at->now_ns + dkv_ns_of_ms(STEP_MS);
+    if (dkv_timers_set(&replica->timers, &p->timed.timer, next_ns)) end(replica, at, p);
+}
+
+void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at) {
+    if (at->now_ns < replica->reclaims_ns || !is_needed(replica)) return;
+    if (!dkv_store_has_expired(replica->options.store, overdue_ms(replica, at))) return;
+    if (DKV_PLANTED(AWAIT_HORIZON)) return;
+    pass *p = calloc(1, sizeof *p);
+    if (!p || dkv_replica_task_add(replica, &p->timed.task, TASK_RECLAIM)) {
+        free(p);
+        return;
+    }
+    p->has_next = true;
+    replica->reclaims_ns = INT64_MAX;
+    pause(replica, at, p);
+}
+
+void dkv_reclaim_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
+    pass *p = (pass *)t;
+    if (!p->has_next || !is_needed(replica)) {
+        end(replica, at, p);
+        return;
+    }
+    dkv_store *store = replica->options.store;
+    bool has_room = replica->counts.requests < DKV_REQUESTS_MAX / 2; /* the rest is for clients */
+    for (unsigned i = 0; has_room && p->has_next && i < STEP_KEYS; i++) {
+        dkv_store_entry entry;
+        p->has_next = !dkv_store_next(store, p->next, &p->next, &entry);
+        if (!p->has_next) break;
+        /* If a record cannot be read now, the next pass meets it again. */
+        p->reads +=
+            entry.kind == DKV_KIND_VALUE && !dkv_store_read(store, (dkv_slice){0}, p->next, t->id);
+        p->has_next = dkv_key_hash_next(&p->next);
+    }
+    if (!p->reads) pause(replica, at, p);
+}
+
+bool dkv_reclaim_stored(dkv_replica *replica, const dkv_moment *at, task *t,
+                        const dkv_store_event *event) {
+    pass *p = (pass *)t;
+    if (--p->reads == 0) pause(replica, at, p);
+    uint64_t end_ms = event->err ? 0 : dkv_end_ms(event->record.expires_ms);
+    return end_ms && end_ms <= overdue_ms(replica, at) && is_needed(replica);
+}
