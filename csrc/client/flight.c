@@ -39,7 +39,6 @@
 /* Longest text before and after the list of reasons. */
 #define FRAME_READ_MAX 32u
 #define FRAME_WRITE_MAX 128u
-#define LOAN_AGE_MAX_NS 250000000LL
 #define LOOK_NS 5000000LL /* how often an operation looks whether a later map has come */
 
 static bool is_read(const flight *f) {
@@ -471,7 +470,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
         return; /* an answer to another kind of request counts as no answer */
     }
     if (dkv_version_cmp(client->last_seen, reply->version) < 0) client->last_seen = reply->version;
-    bool is_prompt = t->heard_ns - a->since_ns < LOAN_AGE_MAX_NS; /* or its time is too old */
+    bool is_prompt = t->heard_ns - a->since_ns < DKV_LOAN_AGE_MAX_NS;
     if (!dkv_version_is_none(reply->lent) && is_prompt) {
         dkv_loan_begin(&client->loan, reply->lent, t->heard_ns);
         client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / DKV_NS_PER_MS;

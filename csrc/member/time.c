@@ -46,6 +46,10 @@ static bool is_unconfirmed(const dkv_peers *peers) {
 
 bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out) {
     dkv_clocks clocks = dkv_peers_clocks(peers, at);
+    if (DKV_PLANTED(EXPIRE_WHEN_WOKEN) && peers->resume.since_ns &&
+        dkv_peers_own_clock(at) > clocks.latest_ms) {
+        clocks.earliest_ms = clocks.latest_ms = dkv_peers_own_clock(at);
+    }
     bool is_coming = ask_again(peers, at);
     if (clocks.n < CLOCKS_MIN && !is_coming)
         is_coming = ask_others(peers, at, CLOCKS_MIN - clocks.n);

@@ -5,6 +5,10 @@
 
 #include "model/record.h"
 
+/* A client ignores a loan that arrives this long after it has asked: the time in it may be too
+ * old. */
+#define DKV_LOAN_AGE_MAX_NS 250000000LL
+
 /* All zero: the client has no versions yet. Times are those of any monotonic clock. */
 typedef struct dkv_loan {
     dkv_version first; /* of the current loan; none: there is none */

@@ -142,6 +142,7 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     err = place(node, options, &facts);
     if (!err) err = restore_votes(&node->change, &facts);
     if (err) goto fail;
+    if (DKV_PLANTED(FORGET_VOTES) && dkv_map_of(node)->move) node->change.memory = DKV_MEMORY_LOST;
     node->change.rand.state = options->seed + 1;
     node->horizon = (dkv_horizon){.forget_ms = timing.forget_ms, .awaited = -1};
     dkv_surplus_restart(&node->surplus, false);

@@ -570,16 +570,38 @@ static PyObject *fault_counts_new(const dkv_campaign_report *report) {
     return counts;
 }
 
+/* Returns (name, limit in thousandths, the cases, sentence, excused, of) for each excuse. */
+static PyObject *excuses_new(const dkv_excuses *counts) {
+    static const struct {
+        const char *name;
+        int limit;
+        const char *cases, *sentence;
+    } kinds[] = {
+#define EXCUSE_FACTS(name, limit, cases, sentence) {#name, limit, cases, sentence},
+        DKV_EXCUSE_MAP(EXCUSE_FACTS)
+#undef EXCUSE_FACTS
+    };
+    PyObject *all = PyTuple_New(DKV_EXCUSES);
+    for (int i = 0; all && i < DKV_EXCUSES; i++) {
+        PyObject *one = Py_BuildValue("(sissII)", kinds[i].name, kinds[i].limit, kinds[i].cases,
+                                      kinds[i].sentence, (unsigned)counts->excused[i],
+                                      (unsigned)counts->cases[i]);
+        if (!one || PyTuple_SetItem(all, i, one)) Py_CLEAR(all);
+    }
+    return all;
+}
+
 static PyObject *report_new(const dkv_campaign_report *report) {
     return Py_BuildValue(
-        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:L}", "violation",
+        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N}", "violation",
         report->ok ? Py_NewRef(Py_None) : violation_new(&report->violation), "faults",
         (unsigned)report->faults, "n_faults", fault_counts_new(report), "n_nodes",
         (int)report->n_nodes, "replication", (int)report->replication, "ops",
         (unsigned long long)report->ops, "applied", (unsigned long long)report->applied, "found",
         (unsigned long long)report->found, "messages", (unsigned long long)report->messages,
         "events", (unsigned long long)report->events, "trace_hash",
-        (unsigned long long)report->trace_hash, "ns", (long long)report->ns);
+        (unsigned long long)report->trace_hash, "ns", (long long)report->ns, "excuses",
+        excuses_new(&report->excuses));
 }
 
 static PyObject *world_campaign(PyObject *class, PyObject *args) {

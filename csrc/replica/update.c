@@ -51,6 +51,8 @@
  *                     them up
  *
  * When a majority has voted, other updates of the key can begin the next round. */
+#include <assert.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -173,6 +175,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
                    const dkv_round *round, int err, dkv_outcome outcome, const char *detail) {
     const dkv_update *u = w->update;
     bool has_run = !err || err == u->err;
+    assert((w->r.phase != WRITE_VOTED || outcome != DKV_OUTCOME_NOT_APPLIED) && "rule a");
     dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail), .is_decided = true};
     reply.outcome = dkv_write_outcome(w, outcome, &reply.detail);
     if (outcome == DKV_OUTCOME_UNKNOWN) reply.version = u->version;
@@ -202,6 +205,15 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
 static void answer_result(dkv_replica *replica, const dkv_moment *at, write_request *w,
                           const dkv_round *round) {
     int err = w->update->err;
+    if (DKV_PLANTED(DOUBT_UPDATES) && w->r.op != DKV_OP_GET) {
+        bool is_patient =
+            w->r.level == DKV_LEVEL_ALL && w->r.deadline_ns - at->now_ns > dkv_ns_of_ms(4000);
+        if (!is_patient) {
+            answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN, "");
+            return;
+        }
+        w->update->number = -1;
+    }
     answer(replica, at, w, round, err, err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
            err ? w->update->why : "");
 }
@@ -236,6 +248,23 @@ static bool has_majority(const dkv_round *round, unsigned set) {
     const quota *q = round->r.quotas;
     bool is_moving = q[0].places != q[1].places;
     return has_majority_of(round, q, set) && (!is_moving || has_majority_of(round, q + 1, set));
+}
+
+/* Asserts the rules (c) and (d) for a decision that rests on the replicas at these places. */
+static void assert_majority(const dkv_round *round, unsigned places) {
+    const request *r = &round->r;
+    if (DKV_PLANTED(VOTE_TOO_EARLY)) return;
+    for (const quota *q = r->quotas; q < r->quotas + 2; q++) {
+        unsigned sure = 0, yes = 0, voters = 0;
+        for (unsigned i = 0; i < r->n; i++) {
+            if (!(q->places >> i & 1)) continue;
+            voters += !r->placement->map->members[r->list[i]].lost;
+            if (!(places >> i & 1)) continue;
+            sure += r->progress[i] == HAS;
+            yes += r->progress[i] == HAS || r->progress[i] == NOT_IN_SYNC;
+        }
+        assert((2 * (q == r->quotas ? sure : yes) > q->n || yes >= voters) && "rules c and d");
+    }
 }
 
 static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -468,7 +497,8 @@ static void put(write_request *w, value_now *now) {
     if (u->appends && !append(u, now, w->value)) return;
     if (!u->appends && !u->keeps_value) now->value = w->value;
     if (!now->is_present) now->expires_ms = 0;
-    if (!u->keeps_end) now->expires_ms = w->expires_ms;
+    bool keeps_end = u->keeps_end || (DKV_PLANTED(KEEP_FORMER_END) && u->keeps_value);
+    if (!keeps_end) now->expires_ms = w->expires_ms;
     now->is_present = u->has_changed = true;
 }
 
@@ -478,6 +508,7 @@ static bool holds(const dkv_update *u, const value_now *now) {
     case DKV_IF_PRESENT:
         return now->is_present && (!u->if_end_ms || u->if_end_ms == dkv_end_ms(now->expires_ms));
     case DKV_IF_VERSION:
+        if (DKV_PLANTED(REFUSE_VERSION) && !dkv_version_is_ballot(now->version)) return false;
         return now->is_present && dkv_version_cmp(now->version, u->if_version) == 0;
     default: return true;
     }
@@ -486,7 +517,9 @@ static bool holds(const dkv_update *u, const value_now *now) {
 /* Runs one update on the value, and keeps its result. */
 static void run_one(dkv_replica *replica, write_request *w, dkv_version newest, value_now *now) {
     dkv_update *u = w->update;
+    assert(w->r.phase == WRITE_IN_ROUND && "rule a");
     dkv_slice previous = now->is_present ? now->value : (dkv_slice){0};
+    if (DKV_PLANTED(RETURN_NEW_VALUE) && w->value.len && previous.len) previous = w->value;
     bool wants_value = u->wants_previous || w->r.op == DKV_OP_GET;
     u->err = DKV_OK;
     u->has_changed = false;
@@ -542,6 +575,10 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
         round_free(replica, round);
         return;
     }
+    dkv_store_entry own = {0};
+    dkv_store_peek(replica->options.store, round->r.hash, &own);
+    assert(round->r.own_place >= 0 && dkv_version_cmp(own.version, apply.apply.version) >= 0 &&
+           "rule b");
     for (write_request *w = round->first; !now->changes && w; w = w->update->next) {
         dkv_update *u = w->update;
         bool is_replaced = u->err && u->condition == DKV_IF_WRITTEN;
@@ -584,6 +621,7 @@ static bool is_chosen(const dkv_round *round, unsigned assumed) {
 
 /* The update, which is in no list, waits for the end of this round. */
 static void leave_to_later(dkv_round *round, write_request *w) {
+    assert((w->r.phase != WRITE_VOTED || DKV_PLANTED(RUN_AGAIN)) && "rule a");
     w->r.phase = WRITE_IN_ROUND;
     w->update->round = round;
     *(round->latest ? &round->latest->update->next : &round->later) = w;
@@ -608,8 +646,10 @@ static void begin_next(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
  * have begun after a write that they have confirmed since they answered. So it runs again in the
  * next round. (If a round writes, the votes for its record prove that there is no such write.) */
 static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    assert_majority(round, round->votes); /* rule e */
     while (round->first) {
         write_request *w = round->first;
+        assert(!w->update->has_changed && "rule e");
         take_out(w);
         if (w->update->joined_ns > round->asked_ns) {
             leave_to_later(round, w);
@@ -634,14 +674,25 @@ static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     return true;
 }
 
+static unsigned count_declared_lost(const dkv_replica *replica) {
+    const dkv_trust *trust = replica->options.trust;
+    unsigned n = 0;
+    DKV_EACH_MEMBER(m, trust->map) n += trust->lost_ms[m] != 0;
+    return n;
+}
+
 /* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
  * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
+    assert_majority(round, UINT_MAX);
     dkv_version newest = round->proposer.accepted;
     value_now now = {.value = dkv_buf_slice(&round->value), .version = newest};
     now.is_present = has_record(round) && round->kind == DKV_KIND_VALUE;
     now.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
-    if (has_expired) now.is_present = false;
+    if (has_expired && !DKV_PLANTED(IGNORE_END)) now.is_present = false;
+    if (DKV_PLANTED(COUNT_ANY_LOSS) && 2 * count_declared_lost(replica) > round->r.quotas[0].n) {
+        now.is_present = false;
+    }
     for (write_request *w = round->first; w; w = w->update->next) {
         run_one(replica, w, newest, &now);
     }
@@ -654,6 +705,8 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         u->version.origin -= now.changes - u->change;
     }
     if (now.changes) {
+        write_record(replica, at, round, &now);
+    } else if (DKV_PLANTED(ALWAYS_RENEW) && now.is_present) {
         write_record(replica, at, round, &now);
     } else if (is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
@@ -696,6 +749,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round
 /* Answers all updates whose outcome is certain. May end the round. */
 static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     bool is_decided = has_majority(round, DKV_SET(HAS));
+    if (is_decided) assert_majority(round, UINT_MAX);
     bool is_pending = dkv_replica_count(&round->r, DKV_SET(ASKED)) > 0;
     for (write_request *w = round->first, *next; is_decided && w; w = next) {
         next = w->update->next;

@@ -76,11 +76,13 @@
  *
  * Invariants:
  * 1. In the phase STARTING an error means NOT_APPLIED, because nothing was written anywhere. After
- *    ask_majority it means UNKNOWN (dkv_write_outcome).
+ *    ask_majority it means UNKNOWN (dkv_write_outcome), and so it may for a write that was sent
+ *    to another coordinator before (join_updates).
  * 2. A version is issued after all known obstacles were checked, in the same step in which the
  *    record is sent; a second one at most once, and never after the client has its answer.
  * 3. From then on the write ends as APPLIED when `needs` replicas have confirmed it. It ends as
  *    UNKNOWN as soon as that can no longer happen, or at the deadline. */
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -135,8 +137,23 @@ static bool linger(dkv_replica *replica, write_request *w) {
     return true;
 }
 
+/* Asserts the invariants 1 and 3 for a write that ends with this outcome. */
+static void assert_outcome(const write_request *w, int err, dkv_outcome outcome) {
+    bool is_starting = w->r.phase == WRITE_STARTING;
+    assert(w->r.phase != WRITE_LINGERING && !err == (outcome == DKV_OUTCOME_APPLIED));
+    if (outcome == DKV_OUTCOME_NOT_APPLIED) {
+        bool asks_majority = w->update && w->update->condition == DKV_IF_WRITTEN;
+        assert(is_starting && (dkv_version_is_none(w->version) || asks_majority));
+    } else if (outcome == DKV_OUTCOME_APPLIED) {
+        assert(!is_starting && dkv_replica_reaches(&w->r, CONFIRMED));
+    } else {
+        assert(!is_starting || w->resent);
+    }
+}
+
 static void reply_and_end(dkv_replica *replica, const dkv_moment *at, write_request *w, int err,
                           dkv_outcome outcome, const char *detail) {
+    assert_outcome(w, err, outcome);
     dkv_reply reply = {
         .err = err,
         .version = w->version,
@@ -412,6 +429,7 @@ static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w
         return false;
     }
     w->expires_ms = now.latest_ms + w->ttl_ms;
+    if (DKV_PLANTED(ROUND_END_DOWN)) w->expires_ms -= w->expires_ms % 1000;
     if (now.earliest_ms != now.latest_ms && !DKV_PLANTED(NO_COUNTDOWN)) {
         w->expires_ms = dkv_end_in_doubt(w->expires_ms, w->ttl_ms);
     }
@@ -485,6 +503,8 @@ static bool renew_copy(dkv_replica *replica, write_request *w) {
     if (!w->copies || !dkv_horizon_is_old(replica, token, w->chosen)) return true;
     bool exists = !dkv_store_peek(replica->options.store, w->r.hash, &stored) &&
                   !dkv_horizon_ignores(replica, token, stored.version, stored.kind);
+    if (DKV_PLANTED(RENEW_OLD_COPY) && exists)
+        w->chosen.hlc = (stored.version.hlc | DKV_HLC_FLAGS) + 1;
     if (exists && !dkv_horizon_is_old(replica, token, stored.version)) return true;
     if (!dkv_trust_proves_absence(replica->options.trust, token)) return false;
     if (!exists) w->chosen = dkv_horizon_renew(replica);
@@ -493,6 +513,8 @@ static bool renew_copy(dkv_replica *replica, write_request *w) {
 
 /* Issues a version, and gives the record to all replicas that can take it. */
 static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    assert(w->r.phase == WRITE_STARTING && dkv_version_is_none(w->version) && "invariant 2");
+    assert(replica->ready && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED)) && "invariant 2");
     if (!renew_copy(replica, w)) {
         dkv_write_refuse(
             replica, at, w, DKV_ERR_UNAVAILABLE,
@@ -556,6 +578,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
 /* Gives the record to all replicas once more, with a version that is later than every version that
  * a replica has reported. */
 static void write_later(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    assert(w->r.phase == WRITE_SENT && "invariant 2");
     if (is_chosen(w)) {
         dkv_clock_observe(&replica->clock, at->wall_ms, w->newest.hlc);
         w->stale = true;
@@ -913,6 +936,8 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
 }
 
 void dkv_write_timer(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
+    assert((!is_sent || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) && "invariant 3");
     switch ((write_phase)w->r.phase) {
     case WRITE_STARTING: attempt(replica, at, w); break;
     case WRITE_SENT:

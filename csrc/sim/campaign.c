@@ -119,6 +119,15 @@ static void choose_deletions(campaign *c) {
     if (c->length_ns < 6000 * MS) c->length_ns = 6000 * MS;
 }
 
+/* Whether nothing fails or is slow, and the conditional writes of a key meet at one node. */
+static bool is_calm(const campaign *c, const dkv_world_options *options) {
+    const dkv_net_options *net = &options->net;
+    bool is_even = !net->slow_ppm && !net->latency.heavy_tail;
+    uint32_t answer_us = 2 * (options->disk_max_us + options->loop_max_us + net->latency.high_us);
+    return !c->faults && !options->scatters_updates && is_even &&
+           2 * answer_us < options->timing.attempt_ms * 1000;
+}
+
 static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
     dkv_cluster_map *map = NULL;
     int err = make_map(c, &map);
@@ -153,7 +162,10 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.timing = dkv_timing_or_default(options.timing);
         if (judges_reach(c, &options)) c->silence_ms = options.timing.silence_ms;
         c->segment_bytes = options.segment_bytes;
-        err = dkv_world_new(&options, &c->world);
+        dkv_check_options assumed = {.clocks_known = !(c->faults & ~(1u << DKV_FAULT_SKEW)),
+                                     .is_calm = is_calm(c, &options)};
+        err = dkv_check_new(&assumed, &c->check);
+        if (!err) err = dkv_world_new(&options, &c->world);
     }
     const dkv_sim_observer observer = {.user = c->check, .message = dkv_check_on_message};
     if (!err) dkv_world_observe(c->world, &observer);
@@ -179,10 +191,7 @@ static void choose_work(campaign *c) {
     c->has_short_clients = below(c, 4) == 0;
     c->length_ns = (int64_t)(2 + below(c, 10)) * 1000 * MS;
     if (c->think_ns < 5 * MS) c->length_ns = 2000 * MS;
-    /* Not with full disks: whether deletions free enough space depends on a few KiB there, and in
-     * seed 93 expired values were too much. */
-    bool fills = has_fault(c, DKV_FAULT_CAPACITY);
-    c->uses_ttl = dkv_rand_below(&c->ttl_rand, 3) == 0 && !fills;
+    c->uses_ttl = dkv_rand_below(&c->ttl_rand, has_updates(c) ? 2 : 3) == 0;
     c->delete_percent = PICK(c, 0, 5, 20);
     c->write_percent = PICK(c, 30, 50, 80);
     for (unsigned i = 0; i < c->n_clients; i++) {
@@ -193,6 +202,7 @@ static void choose_work(campaign *c) {
 static void report_world(const campaign *c, dkv_campaign_report *report) {
     dkv_world *world = c->world;
     report->faults = c->faults;
+    report->excuses = c->excuses;
     report->n_nodes = c->chaos.n_nodes;
     report->replication = (uint8_t)dkv_ring_replication(dkv_world_ring(world));
     report->ops = dkv_world_ops(world);
@@ -223,16 +233,13 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     choose_work(c);
     choose_wrong_clock(c);
     dkv_campaign_report result = {0};
-    int err = dkv_check_new(&c->check);
-    if (!err && !(c->faults & ~(1u << DKV_FAULT_SKEW))) dkv_check_trust_clocks(c->check);
-    unsigned hard = 1u << DKV_FAULT_SKEW | 1u << DKV_FAULT_KILL | 1u << DKV_FAULT_PARTITION;
-    if (!err && !(c->faults & ~hard)) dkv_check_forbid_early_ends(c->check);
-    if (!err) err = make_world(c, dkv_rand_next(&c->rand), options->keep_trace);
+    int err = make_world(c, dkv_rand_next(&c->rand), options->keep_trace);
     uint32_t injected = c->wrong_ms ? c->faults & ~(1u << DKV_FAULT_SKEW) : c->faults;
-    if (!err) err = dkv_chaos_init(&c->chaos, c->world, injected, dkv_rand_next(&c->rand));
+    if (!err)
+        err = dkv_chaos_init(&c->chaos, c->world, injected, c->length_ns, dkv_rand_next(&c->rand));
     if (!err && c->wrong_ms) dkv_chaos_skew_first(&c->chaos, c->wrong_ms, c->length_ns);
     if (!err && has_updates(c)) {
-        dkv_updates_init(&c->updates, c->world, seed, c->length_ns);
+        dkv_updates_init(&c->updates, c->world, seed, c->length_ns, c->uses_ttl);
     }
     c->chaos.has_one_clock = c->uses_ttl;
     if (!err) {

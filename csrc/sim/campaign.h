@@ -2,15 +2,18 @@
  * seed, and checks it with the rules of sim/check.h:
  *   1. Clients read and write a few keys. Meanwhile nodes are killed, lose power, pause and are
  *      partitioned; links are slow; clocks are wrong; disks are slow, full, failing or damaged; and
- *      an operator declares nodes lost whose disk is gone.
- *   2. All faults end, after one last round of disk damage. Every node scrubs its whole log until
- *      the replicas are identical. Every record is read and compared.
+ *      an operator declares nodes lost whose disk is gone. All faults end, after one last round of
+ *      disk damage, and the history is checked.
+ *   2. Every node scrubs its whole log until the replicas are identical. Every record is read and
+ *      compared.
  *   3. All machines lose power at once. Every disk is checked, and all nodes start again.
  *   4. Every key is read and written at level all, and the whole history is checked. Then step 3 is
  *      repeated.
  *
  * If the disks may be full (CAPACITY), one of them gets full for good after step 3. Most keys are
- * deleted, its node is restarted, and afterwards it must accept values again. */
+ * deleted or expire, its node is restarted, and afterwards it must accept values again.
+ *
+ * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
 #ifndef DKV_SIM_CAMPAIGN_H
 #define DKV_SIM_CAMPAIGN_H
 
@@ -71,6 +74,7 @@ typedef struct dkv_campaign_report {
     dkv_violation violation;       /* if not ok */
     uint32_t faults;               /* a bit 1 << dkv_fault for each kind that the seed chose */
     uint32_t n_faults[DKV_FAULTS]; /* number of faults of each kind */
+    dkv_excuses excuses;
     uint16_t n_nodes;
     uint8_t replication;
     uint64_t ops;

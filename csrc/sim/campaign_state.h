@@ -32,6 +32,7 @@ typedef struct campaign {
     dkv_rand rand;
     dkv_world *world;
     dkv_check *check;
+    dkv_excuses excuses; /* at the end of step 1 */
     dkv_chaos chaos;
     uint64_t seed;
     dkv_updates updates;
@@ -80,10 +81,9 @@ static inline bool has_fault(const campaign *c, dkv_fault fault) {
 /* The key with this number, written to `text`. */
 dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_KEY_MAX + 1]);
 
-/* Submits `request` as client `number`, with the key of `key_number` and, for a put, a unique
- * value. *out receives the number of the operation. NO_MEMORY. */
-int dkv_campaign_submit(campaign *c, unsigned number, dkv_request request, int via,
-                        unsigned key_number, uint64_t *out);
+/* Runs `request` to its end, with the key of `key_number` and, for a put, a unique value. *out
+ * receives the number of the operation. NO_MEMORY. */
+int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, uint64_t *out);
 
 /* Lets time pass, and checks the running nodes meanwhile. `busy`: clients submit operations. */
 bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out);
@@ -101,7 +101,7 @@ bool dkv_campaign_must_succeed(campaign *c, dkv_op op, dkv_level level, unsigned
 
 /* ---- full.c ---- */
 
-/* Checks that a full disk is usable again when most of its keys were deleted. */
+/* Checks that a full disk is usable again when most of its keys were deleted, or have expired. */
 bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out);
 
 /* Checks that a node with a full index refuses new keys, and still takes changes of the others. */

@@ -34,10 +34,11 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
         uint64_t of = few * (excuses ? 6 : is_rare ? 8 : 2);
         if (dkv_rand_below(rand, of) == 0) chosen |= 1u << fault;
     }
-    return chosen & allowed;
+    return chosen & allowed || allowed == DKV_FAULTS_ALL ? chosen & allowed : allowed;
 }
 
-int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, uint64_t seed) {
+int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t length_ns,
+                   uint64_t seed) {
     *chaos = (dkv_chaos){.world = world, .rand.state = seed, .plans.state = ~seed};
     chaos->n_nodes = dkv_world_machines(world)->n_numbers;
     chaos->restart_at = calloc(chaos->n_nodes, sizeof *chaos->restart_at);
@@ -46,7 +47,7 @@ int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, uint64_t
     chaos->faults = chosen & ~(1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM);
     chaos->pause_ns =
         one_in(chaos, 4) ? between(chaos, 10 * MS, 100 * MS) : between(chaos, 100 * MS, 2000 * MS);
-    chaos->next_ns = chaos->faults ? between(chaos, 0, 2 * chaos->pause_ns) : INT64_MAX;
+    chaos->next_ns = chaos->faults ? between(chaos, 0, 2 * chaos->pause_ns) % length_ns : INT64_MAX;
     return DKV_OK;
 }
 

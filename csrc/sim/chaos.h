@@ -29,13 +29,16 @@ typedef struct dkv_chaos {
     uint32_t n_faults[DKV_FAULTS]; /* of each kind, except BREAK and DATAGRAM */
 } dkv_chaos;
 
-/* Prepares the injection of the `chosen` kinds of faults. NO_MEMORY. */
-int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, uint64_t seed);
+/* Prepares the injection of the `chosen` kinds of faults. The first one comes within
+ * `length_ns`. NO_MEMORY. */
+int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t length_ns,
+                   uint64_t seed);
 
 /* Lets the clock of the first node be off by `ms` from now on, for `ns`. */
 void dkv_chaos_skew_first(dkv_chaos *chaos, int64_t ms, int64_t ns);
 
-/* Chooses some of the `allowed` kinds of faults at random. */
+/* Chooses some of the `allowed` kinds of faults at random. If these are not all kinds, and chance
+ * picks none of them, chooses all of them. */
 uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed);
 
 /* Starts and ends the faults that are due and restarts dead processes. Returns false if a process

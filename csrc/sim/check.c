@@ -28,21 +28,30 @@ const char *dkv_rule_sentence(dkv_rule rule) {
     return sentences[rule];
 }
 
-int dkv_check_new(dkv_check **out) {
+int dkv_check_new(const dkv_check_options *options, dkv_check **out) {
     dkv_check *check = calloc(1, sizeof *check);
     if (!check) return DKV_ERR_NO_MEMORY;
+    check->options = *options;
+    check->misled_ns = INT64_MAX;
     *out = check;
     return DKV_OK;
+}
+
+static void key_del(key_facts *key) {
+    if (!key) return;
+    free(key->confirmed);
+    free(key->arrivals);
+    free(key->roles);
+    free(key->ops.at);
+    free(key->copies.at);
+    free(key);
 }
 
 void dkv_check_del(dkv_check *check) {
     if (!check) return;
     for (key_facts *key = check->first_key, *next; key; key = next) {
         next = key->next;
-        free(key->confirmed);
-        free(key->arrivals);
-        free(key->ops);
-        free(key);
+        key_del(key);
     }
     for (seen_version *s = check->seen_versions, *next; s; s = next) {
         next = s->next;
@@ -55,7 +64,12 @@ void dkv_check_del(dkv_check *check) {
     free(check->open);
     dkv_horizons_free(&check->horizons);
     free(check->down);
+    free(check->epochs);
     free(check);
+}
+
+dkv_excuses dkv_check_excuses(const dkv_check *check) {
+    return check->excuses;
 }
 
 bool dkv_check_fail(dkv_violation *out, dkv_rule rule, uint64_t op, uint64_t other,
@@ -134,14 +148,6 @@ bool dkv_check_see_end(dkv_check *check, uint64_t content, uint64_t expires_ms,
                           (unsigned long long)known_ms, (unsigned long long)expires_ms);
 }
 
-void dkv_check_forbid_early_ends(dkv_check *check) {
-    check->forbids_early_ends = true;
-}
-
-void dkv_check_trust_clocks(dkv_check *check) {
-    check->clocks_known = true;
-}
-
 bool dkv_check_ends_by(const dkv_check *check, dkv_version version, uint64_t by_ms) {
     const seen_version *s = dkv_map_get(&check->versions, mix(version));
     uint64_t expires_ms;
@@ -152,18 +158,11 @@ bool dkv_check_has_ended(const dkv_check *check, const dkv_world *world, dkv_ver
     return dkv_check_ends_by(check, version, dkv_sim_true_ms(dkv_world_now(world)));
 }
 
-bool dkv_check_may_count_down(const dkv_world *world, const dkv_sim_op *put, int64_t by_ns) {
-    uint64_t ttl_ms = put->request.ttl_ms;
-    if (!ttl_ms || dkv_world_clocks_agreed(world)) return false;
-    return dkv_sim_true_ms(put->invoked_ns) + ttl_ms <= dkv_sim_true_ms(by_ns);
-}
-
-bool dkv_check_version_may_count_down(const dkv_check *check, const dkv_world *world,
-                                      dkv_version version, int64_t by_ns) {
+const dkv_sim_op *dkv_check_put_of(const dkv_check *check, const dkv_world *world,
+                                   dkv_version version) {
     const seen_version *s = dkv_map_get(&check->versions, mix(version));
     uint64_t writer = s ? dkv_check_writer(check, s->content) : DKV_CHECK_NO_OP;
-    return writer != DKV_CHECK_NO_OP &&
-           dkv_check_may_count_down(world, dkv_world_op(world, writer), by_ns);
+    return writer == DKV_CHECK_NO_OP ? NULL : dkv_world_op(world, writer);
 }
 
 bool dkv_check_see(dkv_check *check, dkv_version version, uint64_t token, dkv_kind kind,
@@ -193,20 +192,23 @@ bool dkv_check_see(dkv_check *check, dkv_version version, uint64_t token, dkv_ki
     return true;
 }
 
+bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violation *out) {
+    uint64_t token = dkv_hash_key(record->key).token;
+    uint64_t content = dkv_check_content(token, record->kind, record->value);
+    /* Conditional writes can give a key the same value again, with another end. */
+    if (dkv_updates_own_key(record->key)) content ^= mix(record->version);
+    if (!dkv_check_see(check, record->version, token, record->kind, content, NONE, out))
+        return false;
+    return record->kind != DKV_KIND_VALUE ||
+           dkv_check_see_end(check, content, dkv_end_ms(record->expires_ms), out);
+}
+
 void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
     dkv_check *check = user;
     (void)from;
     (void)to;
     if (message->kind != DKV_MSG_APPLY || check->reused) return;
-    const dkv_record *record = &message->apply;
-    uint64_t token = dkv_hash_key(record->key).token;
-    uint64_t content = dkv_check_content(token, record->kind, record->value);
-    check->reused = !dkv_check_see(check, record->version, token, record->kind, content,
-                                   DKV_CHECK_NO_OP, &check->reuse);
-    if (!check->reused && record->kind == DKV_KIND_VALUE) {
-        check->reused =
-            !dkv_check_see_end(check, content, dkv_end_ms(record->expires_ms), &check->reuse);
-    }
+    check->reused = !dkv_check_see_record(check, &message->apply, &check->reuse);
 }
 
 bool dkv_check_is_not_applied(const dkv_world *world, uint64_t number) {
@@ -242,20 +244,23 @@ static bool make_room(dkv_check *check, void **items, size_t n, size_t *cap, siz
     return grown != NULL;
 }
 
-static key_facts *key_of(dkv_check *check, dkv_slice key) {
+static key_facts *key_of(dkv_check *check, const dkv_world *world, dkv_slice key) {
     dkv_key_hash hash = dkv_hash_key(key);
     key_facts *facts = dkv_map_get(&check->keys, hash.token);
     if (facts) return facts;
     facts = calloc(1, sizeof *facts);
     if (facts) facts->confirmed = calloc(check->n_nodes, sizeof *facts->confirmed);
     if (facts) facts->arrivals = calloc(check->n_nodes, sizeof *facts->arrivals);
-    if (!facts || !facts->confirmed || !facts->arrivals ||
+    if (facts) facts->roles = calloc(check->n_nodes, sizeof *facts->roles);
+    if (!facts || !facts->confirmed || !facts->arrivals || !facts->roles ||
         dkv_map_set(&check->keys, hash.token, facts)) {
         check->no_memory = true;
-        if (facts) free(facts->confirmed);
-        if (facts) free(facts->arrivals);
-        free(facts);
+        key_del(facts);
         return NULL;
+    }
+    const dkv_ring *ring = dkv_world_ring(world);
+    for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
+        facts->roles[dkv_ring_replicas(ring, hash.token)[i]].was_replica = true;
     }
     facts->hash = hash;
     facts->key = key;
@@ -272,13 +277,13 @@ static key_facts *key_of(dkv_check *check, dkv_slice key) {
 
 static void learn_op(dkv_check *check, const dkv_world *world, uint64_t number) {
     const dkv_sim_op *op = dkv_world_op(world, number);
-    key_facts *key = key_of(check, op->request.key);
-    if (!key ||
-        !make_room(check, (void **)&key->ops, key->n_ops, &key->ops_cap, sizeof *key->ops)) {
-        return;
-    }
-    if (op->request.copies) return; /* it writes nothing new */
-    key->ops[key->n_ops++] = number;
+    key_facts *key = key_of(check, world, op->request.key);
+    if (!key) return;
+    op_list *list = op->request.copies ? &key->copies : &key->ops;
+    if (!make_room(check, (void **)&list->at, list->n, &list->cap, sizeof *list->at)) return;
+    list->at[list->n++] = number;
+    key->has_ttl |= op->request.ttl_ms != 0;
+    if (op->request.copies) return;
     if (op->request.op == DKV_OP_PUT &&
         dkv_map_set(&check->contents, dkv_check_content_of(op, key->hash.token),
                     (void *)(uintptr_t)(number + 1))) {
@@ -290,7 +295,7 @@ static void learn_op(dkv_check *check, const dkv_world *world, uint64_t number) 
 static void learn_confirmed(dkv_check *check, const dkv_world *world,
                             const dkv_sim_attempt *attempt) {
     const dkv_sim_op *op = dkv_world_op(world, attempt->op);
-    key_facts *key = key_of(check, op->request.key);
+    key_facts *key = key_of(check, world, op->request.key);
     if (!key || dkv_version_is_none(attempt->result.version)) return;
     for (uint8_t i = 0; i < attempt->result.holding.n; i++) {
         confirmation *p = &key->confirmed[attempt->result.holding.nodes[i]];
@@ -316,6 +321,9 @@ static void learn_answers(dkv_check *check, const dkv_world *world) {
 bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     check->n_nodes = dkv_world_machines(world)->n_numbers;
     if (dkv_world_learn_horizons(world, &check->horizons)) check->no_memory = true;
+    if (!check->epochs) check->epochs = calloc(check->n_nodes, sizeof *check->epochs);
+    if (!check->epochs) check->no_memory = true;
+    dkv_check_learn_clocks(check, world);
     while (check->ops_known < dkv_world_ops(world)) learn_op(check, world, check->ops_known++);
     while (check->attempts_known < dkv_world_attempts(world)) {
         uint64_t number = ++check->attempts_known;
@@ -328,6 +336,9 @@ bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
         check->open[check->n_open++] = number;
     }
     learn_answers(check, world);
+    for (key_facts *key = check->first_key; key; key = key->next) {
+        if (key->has_updates && key->ops.n) dkv_check_learn_losses(world, key);
+    }
     if (check->no_memory) {
         return dkv_check_fail(out, DKV_RULE_FALSE_ALARM, DKV_CHECK_NO_OP, DKV_CHECK_NO_OP,
                               "the check ran out of memory");

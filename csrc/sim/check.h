@@ -1,16 +1,18 @@
 /* Checks that a simulated world keeps dkv's promises. The check uses only the clients' requests and
  * replies, the messages between nodes, and the contents of the disks; it does not trust a node's
  * own view. Only faults that the world injected excuse a loss, and a flipped bit excuses only the
- * loss of the record that it hit.
+ * loss of the record that it hit. The versions, ends and horizons that nodes compute can narrow an
+ * excuse, but are never enough for one. sim/excuses.h counts what was not checked.
  *
  * Each write must have a different value, and `dkv_check_on_message` must see every message. */
 #ifndef DKV_SIM_CHECK_H
 #define DKV_SIM_CHECK_H
 
+#include "sim/excuses.h"
 #include "sim/world.h"
 
 /* X(NAME, "sentence"): the name says what went wrong, the sentence what should hold.
- * ARCHITECTURE.md defines the promises P1 to P10; these rules check them:
+ * docs/guarantees.md defines the promises P1 to P10; these rules check them:
  *   P1  TOO_FEW_REPLICAS, LOST_WRITE
  *   P2  FALSE_NOT_FOUND, UNAVAILABLE, STAYS_FULL
  *   P3  FALSE_IN_SYNC, FALSE_NOT_FOUND, JOINS_EARLY
@@ -86,8 +88,18 @@ bool dkv_check_fail(dkv_violation *out, dkv_rule rule, uint64_t op, uint64_t oth
 
 typedef struct dkv_check dkv_check;
 
+/* What the check may assume about the faults of the world. */
+typedef struct dkv_check_options {
+    /* No fault keeps nodes from knowing each other's clocks. So keys must end in time although one
+     * clock is wrong. Otherwise this is checked only if all clocks agreed. */
+    bool clocks_known;
+    /* Nothing fails or is slow, and the conditional writes of a key meet at one node. So a key
+     * without ordinary writes gets a new version only when it is written. */
+    bool is_calm;
+} dkv_check_options;
+
 /* *out is owned by the caller. NO_MEMORY. */
-int dkv_check_new(dkv_check **out);
+int dkv_check_new(const dkv_check_options *options, dkv_check **out);
 
 /* Accepts NULL. */
 void dkv_check_del(dkv_check *check);
@@ -107,19 +119,15 @@ bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out);
 bool dkv_check_reach(dkv_check *check, const dkv_world *world, uint32_t silence_ms,
                      dkv_violation *out);
 
-/* No fault keeps nodes from knowing each other's clocks. So keys must end in time although one
- * clock is wrong. Otherwise this is checked only if all clocks agreed. */
-void dkv_check_trust_clocks(dkv_check *check);
-
-/* Nodes may be dead or unreachable, but they are not slow. So one wrong clock may let keys live too
- * long, but must not end any early. */
-void dkv_check_forbid_early_ends(dkv_check *check);
-
 /* Whether the put with this version had ended by now, according to its record. */
 bool dkv_check_has_ended(const dkv_check *check, const dkv_world *world, dkv_version version);
 
 /* Checks TWO_MAPS. */
-bool dkv_check_maps(const dkv_world *world, dkv_violation *out);
+bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out);
+
+/* Whether lost disks have stopped a change of the cluster for good, or undone it. Call it once,
+ * after all faults have ended. */
+bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world);
 
 /* Checks LOST_WRITE, INVENTED_VALUE, FALSE_NOT_APPLIED and REUSED_VERSION for the disk of a stopped
  * node. Opens the store, as a start of the process would. */
@@ -136,5 +144,8 @@ bool dkv_check_converged(const dkv_check *check, dkv_world *world, dkv_violation
 
 /* Checks the rules for the history of operations. All requests must have been answered. */
 bool dkv_check_history(dkv_check *check, dkv_world *world, dkv_violation *out);
+
+/* What the calls so far have excused. */
+dkv_excuses dkv_check_excuses(const dkv_check *check);
 
 #endif

@@ -1,5 +1,6 @@
 /* The internals of a check, shared by check.c (collects facts), rules.c (applies the rules for what
- * nodes hold) and history.c (those for operations). */
+ * nodes hold), history.c (those for operations), updates_check.c (for keys with conditional writes)
+ * and lifetimes.c (for expiry). */
 #ifndef DKV_SIM_CHECK_STATE_H
 #define DKV_SIM_CHECK_STATE_H
 
@@ -8,11 +9,13 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "sim/check.h"
+#include "sim/linear.h"
 
 #define NONE DKV_CHECK_NO_OP
 
-/* An end may be wrong by this much, because clocks differ and a loan takes time to arrive. */
-#define CLOCK_SLACK_MS 2000u
+/* A write may still begin this long after its client has given it up: DKV_BEGIN_MS, and as much
+ * again for clocks that differ. */
+#define GIVEN_UP_NS (2 * DKV_BEGIN_MS * 1000000LL)
 
 /* The newest write of a key that a node has confirmed. */
 typedef struct confirmation {
@@ -31,6 +34,19 @@ typedef struct arrival {
     dkv_version version; /* of that record; none: no former replica had one */
 } arrival;
 
+/* Whether a machine is a replica of a key. */
+typedef struct role {
+    uint64_t epoch;   /* of the node's own cluster map, plus 1, when `is_replica` was found */
+    bool is_replica;  /* by this map */
+    bool was_replica; /* by any map that a node has had since the key was first used */
+} role;
+
+/* Numbers of operations, in the order in which they began. */
+typedef struct op_list {
+    uint64_t *at;
+    size_t n, cap;
+} op_list;
+
 typedef struct key_facts {
     struct key_facts *next; /* in order of first use */
     dkv_key_hash hash;
@@ -38,8 +54,13 @@ typedef struct key_facts {
     bool has_updates;        /* the nodes compute its values, see sim/updates.h */
     confirmation *confirmed; /* [node] */
     arrival *arrivals;       /* [node] */
-    uint64_t *ops;           /* in the order in which they began */
-    size_t n_ops, ops_cap;
+    role *roles;             /* [node] */
+    op_list ops;             /* except copies, which write nothing new */
+    op_list copies;
+    bool has_ttl; /* some put has a time to live */
+    int64_t
+        kept_ns;  /* with `has_updates`: until then a majority of its replicas had lost nothing */
+    bool is_lost; /* that time is over */
 } key_facts;
 
 /* A version that appeared anywhere, and the write that it belongs to. */
@@ -53,6 +74,8 @@ typedef struct seen_version {
 } seen_version;
 
 struct dkv_check {
+    dkv_check_options options;
+    dkv_excuses excuses;
     uint16_t n_nodes;
     dkv_horizons horizons; /* the latest ones that any node has known */
     dkv_map keys;          /* token -> key_facts */
@@ -61,8 +84,9 @@ struct dkv_check {
     dkv_map contents;  /* content hash of a put -> number of its operation + 1 */
     dkv_map versions;  /* hash of the version -> seen_version */
     dkv_map ends;      /* content hash of a put -> the end of its record + 1 */
-    bool clocks_known; /* see dkv_check_trust_clocks */
-    bool forbids_early_ends;
+    int64_t learnt_ns; /* of the last look at the world */
+    int64_t misled_ns; /* since then a node may have worked with a wrong clock; INT64_MAX: never */
+    uint64_t *epochs;  /* [node]: of the latest cluster map that it has ever had */
     seen_version *seen_versions;
     uint64_t ops_known;      /* operations already in `keys` and `contents` */
     uint64_t attempts_known; /* attempts already considered for `open` */
@@ -95,6 +119,21 @@ static inline int64_t lost_silently_at(const dkv_world *world, const key_facts *
     return dkv_world_lost_silently_at(world, node, key->hash.token, version);
 }
 
+/* lost_at or lost_silently_at. */
+typedef int64_t (*last_loss)(const dkv_world *world, const key_facts *key, uint16_t node,
+                             dkv_version version);
+
+/* How many replicas of the key, present or former ones, have lost this version or a newer one since
+ * `since_ns`, according to `last_at`. */
+static inline unsigned count_lost(const dkv_world *world, const key_facts *key, last_loss last_at,
+                                  dkv_version version, int64_t since_ns) {
+    unsigned lost = 0;
+    DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
+        lost += key->roles[i].was_replica && last_at(world, key, i, version) >= since_ns;
+    }
+    return lost;
+}
+
 /* ---- check.c ---- */
 
 /* Collects what happened in the world since the last call. Returns false for a reused version, and
@@ -108,6 +147,9 @@ static inline dkv_hlc dkv_check_horizon(const dkv_check *check, uint64_t token) 
 /* A hash of key, kind and value. */
 uint64_t dkv_check_content(uint64_t token, dkv_kind kind, dkv_slice value);
 uint64_t dkv_check_content_of(const dkv_sim_op *op, uint64_t token);
+
+/* Like dkv_check_see and dkv_check_see_end, for a record in a message or on a disk. */
+bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violation *out);
 
 /* Records that `version` belongs to `content`. Returns false if it already belongs to another
  * write. */
@@ -123,13 +165,9 @@ bool dkv_check_end(const dkv_check *check, uint64_t content, uint64_t *expires_m
 /* Whether the put with this version has an end, and this is not later than `by_ms`. */
 bool dkv_check_ends_by(const dkv_check *check, dkv_version version, uint64_t by_ms);
 
-/* Whether a countdown may have deleted this put by that time: clocks have differed, and its time to
- * live is over (replica/countdown.h). Then its end does not matter. */
-bool dkv_check_may_count_down(const dkv_world *world, const dkv_sim_op *put, int64_t by_ns);
-
-/* The same for the put whose value has this version. */
-bool dkv_check_version_may_count_down(const dkv_check *check, const dkv_world *world,
-                                      dkv_version version, int64_t by_ns);
+/* The put whose value has this version; NULL: none is known. */
+const dkv_sim_op *dkv_check_put_of(const dkv_check *check, const dkv_world *world,
+                                   dkv_version version);
 
 bool dkv_check_was_seen(const dkv_check *check, dkv_version version);
 
@@ -155,13 +193,50 @@ dkv_version dkv_check_version(const dkv_world *world, uint64_t op);
 bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
                                 const key_facts *key, dkv_version version);
 
-/* Whether the disks of all replicas of the key were damaged. Then no node can tell that a forgotten
- * deletion took place, and the key may return. If the members have changed, any disks count. */
+/* Whether the disks of as many replicas of the key were damaged as it has copies. Then no node can
+ * tell that a forgotten deletion took place, and the key may return. */
 bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key);
 
 /* A value that appears anywhere must have been written, by a write not reported as not applied.
  * `op` (may be NONE) is an operation on the same key: the report shows the key's history. */
 bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t content,
                        uint64_t op, const char *where, dkv_violation *out);
+
+/* ---- lifetimes.c ---- */
+
+/* Notes when a node cannot know that its clock is wrong. */
+void dkv_check_learn_clocks(dkv_check *check, const dkv_world *world);
+
+/* Whether the nodes must have known what time it was, so that no key may expire late. */
+bool dkv_check_knows_time(const dkv_check *check, const dkv_world *world);
+
+/* The lifetime of the value that this operation writes. */
+dkv_lifetime dkv_check_lifetime(const dkv_check *check, const dkv_world *world,
+                                const dkv_sim_op *put);
+
+/* Whether the value of `put` may have expired by that time. Accepts NULL. */
+bool dkv_check_may_have_ended(const dkv_check *check, const dkv_world *world, const dkv_sim_op *put,
+                              int64_t by_ns);
+
+/* Whether a countdown may have deleted the value of `put` by now, whatever its end is: clocks have
+ * differed, and its time to live is over (replica/countdown.h). Accepts NULL. */
+bool dkv_check_may_count_down(const dkv_world *world, const dkv_sim_op *put);
+
+/* Checks that the read `number` has not found the value of the put `writer` too late. */
+bool dkv_check_end_of_read(const dkv_check *check, const dkv_world *world, uint64_t number,
+                           uint64_t writer, dkv_violation *out);
+
+/* Checks that the end in the records of the put `number` fits its time to live. */
+bool dkv_check_end_of_write(const dkv_check *check, const dkv_world *world, uint64_t number,
+                            uint64_t token, dkv_violation *out);
+
+/* ---- updates_check.c ---- */
+
+/* Notes whether a majority of the replicas of this key still has all its data. */
+void dkv_check_learn_losses(const dkv_world *world, key_facts *key);
+
+/* Checks the rule NOT_LINEAR for a key with conditional writes, up to `kept_ns`. */
+bool dkv_check_linear(dkv_check *check, const dkv_world *world, const key_facts *key,
+                      dkv_violation *out);
 
 #endif

@@ -68,6 +68,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .version = reply->version,
         .value = copy_slice(world, reply->value),
         .number = reply->number,
+        .was_present = reply->was_present,
         .expires_ms = reply->expires_ms,
         .holding = copy_names(world, &reply->holding),
         .missing = copy_names(world, &reply->missing),
@@ -173,6 +174,7 @@ static void ask(dkv_world *world, uint64_t op_number, uint16_t node) {
     world->attempts[world->n_attempts++] = (dkv_sim_attempt){.op = op_number,
                                                              .previous = op->last_attempt,
                                                              .node = node,
+                                                             .sent_ns = world->now,
                                                              .arrived_ns = -1,
                                                              .replied_ns = -1};
     uint64_t number = op->last_attempt = dkv_world_attempts(world);
@@ -432,7 +434,8 @@ void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
     dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
     op->n_waiting--;
     attempt->settled = true;
-    if (!dkv_version_is_none(attempt->result.lent)) {
+    bool is_prompt = world->now - attempt->sent_ns < DKV_LOAN_AGE_MAX_NS;
+    if (!dkv_version_is_none(attempt->result.lent) && is_prompt) {
         dkv_loan_begin(&client_of(world, op->client)->loan, attempt->result.lent, world->now);
     }
     if (op->answered_ns >= 0) return;

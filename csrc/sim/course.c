@@ -2,7 +2,6 @@
 #include <inttypes.h>
 
 #include "base/err.h"
-#include "ring/map_change.h"
 #include "sim/campaign_state.h"
 #include "sim/operator.h"
 
@@ -170,33 +169,6 @@ static bool wait_for_scrub(campaign *c, int *err, dkv_violation *out) {
     return true;
 }
 
-/* Whether a change has to stop for good: more than half of those who decide about its next step
- * have lost their votes with their disks. */
-static bool is_stuck(const campaign *c) {
-    const dkv_cluster_map *map = dkv_world_map(c->world);
-    unsigned voters = 0, forgetful = 0;
-    bool must_change = map->move != DKV_MOVE_NONE;
-    DKV_EACH_MEMBER(i, map) {
-        const dkv_node *running = dkv_world_node(c->world, i);
-        must_change |= map->members[i].lost;
-        if (!dkv_map_is_voter(map, i)) continue;
-        voters++;
-        forgetful += running && !dkv_node_remembers_votes(running);
-    }
-    return must_change && 2 * forgetful > voters;
-}
-
-/* Whether all disks that knew the latest map are lost. Then the nodes begin again with the first
- * one. */
-static bool is_forgotten(const campaign *c) {
-    const dkv_cluster_map *latest = dkv_world_map(c->world);
-    DKV_EACH_MEMBER(i, latest) {
-        const dkv_node *running = dkv_world_node(c->world, i);
-        if (running && dkv_node_map(running)->epoch == latest->epoch) return false;
-    }
-    return true;
-}
-
 /* Waits until the last change of the cluster is over, and no member is lost. */
 static bool wait_for_change(campaign *c, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + HEAL_NS;
@@ -215,7 +187,11 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
     dkv_chaos_end(&c->chaos);
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
-    if (is_stuck(c) || is_forgotten(c)) return true;
+    /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */
+    if (!dkv_check_history(c->check, c->world, out)) return false;
+    bool is_stuck = dkv_check_is_change_stuck(c->check, c->world);
+    c->excuses = dkv_check_excuses(c->check);
+    if (is_stuck) return check_disks(c, out);
     if (!wait_for_change(c, err, out)) return false;
     if (!wait_for_scrub(c, err, out) || !check_converged(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;

@@ -30,8 +30,12 @@ void dkv_world_skew(dkv_world *world, uint16_t node, int64_t ms) {
     dkv_trace_add(&world->trace, &entry, "the wall clock is off by %+" PRId64 " ms", ms);
 }
 
+uint64_t dkv_world_clock_spread_ms(const dkv_world *world) {
+    return (uint64_t)(world->skew_max_ms - world->skew_min_ms);
+}
+
 bool dkv_world_clocks_agreed(const dkv_world *world) {
-    return world->skew_max_ms - world->skew_min_ms <= (int64_t)DKV_DRIFT_MAX_MS;
+    return dkv_world_clock_spread_ms(world) <= DKV_DRIFT_MAX_MS;
 }
 
 unsigned dkv_world_most_clocks_off(const dkv_world *world) {

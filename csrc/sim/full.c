@@ -4,6 +4,8 @@
 
 #define FULL_KEYS 96u        /* written to a disk that gets full */
 #define FULL_NS (60000 * MS) /* until each deletion succeeds, and then until values do */
+#define FULL_TTL_MS 20000u   /* longer than it takes to fill the disk */
+#define RENEWED 4u           /* the place of a key that is written again before it expires */
 #define NEW_KEYS 100000u     /* key numbers from here on are written to a full index */
 
 /* ---- a full disk ---- */
@@ -35,9 +37,7 @@ static bool succeeds_soon(campaign *c, dkv_op op, dkv_level level, unsigned key,
     int64_t end = dkv_world_now(c->world) + FULL_NS;
     for (;;) {
         uint64_t number;
-        *err = dkv_campaign_submit(c, 0, (dkv_request){.op = op, .level = level}, DKV_SIM_ANY, key,
-                                   &number);
-        if (!*err) *err = dkv_world_run_until_done(c->world, number);
+        *err = dkv_campaign_perform(c, (dkv_request){.op = op, .level = level}, key, &number);
         if (*err) return false;
         const dkv_sim_result *result = &dkv_world_op(c->world, number)->result;
         if (result->err == DKV_OK) return true;
@@ -59,9 +59,14 @@ static void end_somehow(campaign *c, uint16_t node) {
     }
 }
 
+static bool stays(unsigned i) {
+    return i % 8 == 7;
+}
+
 /* Writes values until the disk of `node` is full and beyond: the last ones reach only the other
- * replicas. The first ones must reach the disk, because its capacity depends on what it holds. */
-static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, int *err,
+ * replicas. The first ones must reach the disk, because its capacity depends on what it holds.
+ * `expire`: the values that are not to stay get a time to live. */
+static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, bool expire, int *err,
                       dkv_violation *out) {
     for (unsigned i = 0; i < FULL_KEYS; i++) {
         if (i == FULL_KEYS / 4) {
@@ -72,13 +77,33 @@ static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, int *err
         uint64_t number;
         dkv_level level = i < FULL_KEYS / 4 ? DKV_LEVEL_ALL : DKV_LEVEL_QUORUM;
         dkv_request put = {.op = DKV_OP_PUT, .level = level};
+        if (expire && !stays(i)) put.ttl_ms = FULL_TTL_MS;
         c->value_bytes = c->segment_bytes / 20 + (size_t)below(c, c->segment_bytes / 20);
-        *err = dkv_campaign_submit(c, 0, put, DKV_SIM_ANY, keys[i], &number);
-        if (!*err) *err = dkv_world_run_until_done(c->world, number);
+        *err = dkv_campaign_perform(c, put, keys[i], &number);
+        if (*err) return false;
+    }
+    if (expire) { /* the node misses this value, and still has the expired one */
+        uint64_t number;
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
+        *err = dkv_campaign_perform(c, put, keys[RENEWED], &number);
         if (*err) return false;
     }
     end_somehow(c, node);
     return dkv_campaign_advance(c, (int64_t)below(c, 10000) * MS, false, err, out);
+}
+
+static bool delete_most(campaign *c, uint16_t node, unsigned *keys, int *err, dkv_violation *out) {
+    for (unsigned i = FULL_KEYS; i-- > 1;) { /* in random order, so that all segments thin out */
+        unsigned k = (unsigned)below(c, i + 1), key = keys[i];
+        keys[i] = keys[k];
+        keys[k] = key;
+    }
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        if (stays(i)) continue;
+        if (below(c, FULL_KEYS) == 0) end_somehow(c, node);
+        if (!succeeds_soon(c, DKV_OP_DELETE, DKV_LEVEL_QUORUM, keys[i], err, out)) return false;
+    }
+    return true;
 }
 
 bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out) {
@@ -88,23 +113,19 @@ bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out) {
         keys[i] = next_key_of(c, node, next);
         next = keys[i] + 1;
     }
-    if (!fill_disk(c, node, keys, err, out)) return false;
-    for (unsigned i = FULL_KEYS; i-- > 1;) { /* in random order, so that all segments thin out */
-        unsigned k = (unsigned)below(c, i + 1), key = keys[i];
-        keys[i] = keys[k];
-        keys[k] = key;
-    }
-    for (unsigned i = 0; i < FULL_KEYS; i++) {
-        if (i % 8 == 7) continue;
-        if (below(c, FULL_KEYS) == 0) end_somehow(c, node);
-        if (!succeeds_soon(c, DKV_OP_DELETE, DKV_LEVEL_QUORUM, keys[i], err, out)) return false;
-    }
-    for (unsigned i = 0; i < 4; i++) {
+    bool expire = c->uses_ttl && c->forget_ms != DKV_FORGET_NEVER;
+    if (!fill_disk(c, node, keys, expire, err, out)) return false;
+    if (!expire && !delete_most(c, node, keys, err, out)) return false;
+    for (unsigned i = 0; i < RENEWED; i++) {
         if (!succeeds_soon(c, DKV_OP_PUT, DKV_LEVEL_ALL, keys[i], err, out)) return false;
     }
     dkv_world_capacity(c->world, node, 0);
     c->value_bytes = 0;
-    return dkv_campaign_advance(c, QUIET_NS, false, err, out);
+    if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+    uint64_t number; /* the history shows whether the answer is right */
+    dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_ALL};
+    *err = dkv_campaign_perform(c, get, keys[RENEWED], &number);
+    return !*err;
 }
 
 /* ---- a full index ---- */
@@ -116,8 +137,7 @@ static bool fill_index(campaign *c, uint16_t node, int *err, dkv_violation *out)
         uint64_t number;
         key = next_key_of(c, node, key + 1);
         dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL};
-        *err = dkv_campaign_submit(c, 0, put, DKV_SIM_ANY, key, &number);
-        if (!*err) *err = dkv_world_run_until_done(c->world, number);
+        *err = dkv_campaign_perform(c, put, key, &number);
         if (*err) return false;
         const dkv_sim_result *result = &dkv_world_op(c->world, number)->result;
         if (result->err != DKV_ERR_NO_MEMORY) continue;

@@ -2,15 +2,10 @@
  * because histories have only some hundred operations. */
 #include "base/err.h"
 #include "sim/check_state.h"
-#include "sim/updates.h"
 
 /* A node may answer this much after the deadline: one round of its event loop and a message to
  * itself. */
 #define ANSWER_SLACK_NS (100 * 1000000LL)
-
-/* A write may still begin this long after its client has given it up: DKV_BEGIN_MS, and as much
- * again for clocks that differ. */
-#define GIVEN_UP_NS (2 * DKV_BEGIN_MS * 1000000LL)
 
 static unsigned needs(const dkv_world *world, const dkv_sim_op *op) {
     return dkv_level_needs(op->request.level, op->request.op,
@@ -108,61 +103,6 @@ static bool check_outcome(const dkv_world *world, uint64_t number, dkv_violation
     return true;
 }
 
-/* ---- ends ---- */
-
-/* Whether the nodes must have known what time it was. */
-static bool knows_time(const dkv_check *check, const dkv_world *world) {
-    if (dkv_world_clocks_agreed(world)) return true;
-    return check->clocks_known && dkv_world_most_clocks_off(world) <= 1 &&
-           dkv_world_map(world)->n_members >= 3;
-}
-
-/* Whether a wrong clock is an excuse for a key that ends early. */
-static bool may_end_early(const dkv_check *check, const dkv_world *world) {
-    bool has_right_clock =
-        dkv_world_most_clocks_off(world) <= 1 && dkv_world_map(world)->n_members >= 2;
-    return !knows_time(check, world) && !(check->forbids_early_ends && has_right_clock);
-}
-
-/* Checks that a value with this end was not read too late. */
-static bool check_end_of_read(const dkv_check *check, const dkv_world *world, uint64_t number,
-                              dkv_violation *out) {
-    const dkv_sim_op *read = dkv_world_op(world, number);
-    uint64_t end_ms = read->result.expires_ms, now_ms = dkv_sim_true_ms(read->invoked_ns);
-    if (!end_ms || now_ms < end_ms + CLOCK_SLACK_MS || !knows_time(check, world)) return true;
-    return dkv_check_fail(out, DKV_RULE_WRONG_END, number, NONE,
-                          "the key was read %" PRIu64 " ms after its end", now_ms - end_ms);
-}
-
-/* Checks that the end of a put fits its time to live. */
-static bool check_end_of_write(const dkv_check *check, const dkv_world *world, uint64_t number,
-                               uint64_t token, dkv_violation *out) {
-    const dkv_sim_op *write = dkv_world_op(world, number);
-    uint64_t end_ms, ttl_ms = write->request.ttl_ms;
-    if (!dkv_check_end(check, dkv_check_content_of(write, token), &end_ms)) return true;
-    if (!ttl_ms && !end_ms) return true;
-    uint64_t first_ms = dkv_sim_true_ms(write->invoked_ns) + ttl_ms;
-    uint64_t last_ms = dkv_sim_true_ms(write->answered_ns + GIVEN_UP_NS) + ttl_ms;
-    bool is_early = end_ms + CLOCK_SLACK_MS < first_ms && !may_end_early(check, world);
-    bool is_late = end_ms > last_ms + CLOCK_SLACK_MS && knows_time(check, world);
-    if (ttl_ms && !is_early && !is_late) return true;
-    return dkv_check_fail(out, DKV_RULE_WRONG_END, number, NONE,
-                          "written with %" PRIu64 " ms to live, it ends %" PRId64 " ms later",
-                          ttl_ms, (int64_t)(end_ms + ttl_ms - first_ms));
-}
-
-/* Whether the put may have ended before `at_ns`. */
-static bool may_have_ended(const dkv_check *check, const dkv_world *world, const dkv_sim_op *put,
-                           uint64_t token, int64_t at_ns) {
-    uint64_t end_ms;
-    if (!put->request.ttl_ms) return false;
-    if (may_end_early(check, world) || dkv_check_may_count_down(world, put, at_ns)) return true;
-    if (!dkv_check_end(check, dkv_check_content_of(put, token), &end_ms)) {
-        end_ms = dkv_sim_true_ms(put->invoked_ns) + put->request.ttl_ms;
-    }
-    return dkv_sim_true_ms(at_ns) + CLOCK_SLACK_MS >= end_ms;
-}
-
 static bool check_value(dkv_check *check, const dkv_world *world, const key_facts *key,
                         uint64_t number, dkv_violation *out) {
     const dkv_sim_op *op = dkv_world_op(world, number);
@@ -177,7 +117,7 @@ static bool check_value(dkv_check *check, const dkv_world *world, const key_fact
                               "it read the value of a write that was reported as not applied");
     }
     if (!dkv_check_see_end(check, content, op->result.expires_ms, out) ||
-        !check_end_of_read(check, world, number, out)) {
+        !dkv_check_end_of_read(check, world, number, writer, out)) {
         return false;
     }
     return dkv_check_see(check, op->result.version, key->hash.token, DKV_KIND_VALUE, content,
@@ -185,28 +125,6 @@ static bool check_value(dkv_check *check, const dkv_world *world, const key_fact
 }
 
 /* ---- pairs of operations ---- */
-
-typedef int64_t (*last_loss)(const dkv_world *world, const key_facts *key, uint16_t node,
-                             dkv_version version);
-
-/* How many replicas of the key have lost this version or a newer one since `since_ns`, according to
- * `last_at`. If the members have changed, any machine may have been a replica. */
-static unsigned count_lost(const dkv_world *world, const key_facts *key, last_loss last_at,
-                           dkv_version version, int64_t since_ns) {
-    const dkv_ring *ring = dkv_world_ring(world);
-    const uint16_t *list = dkv_ring_replicas(ring, key->hash.token);
-    unsigned lost = 0;
-    if (dkv_world_has_changed(world)) {
-        DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
-            lost += last_at(world, key, i, version) >= since_ns;
-        }
-        return lost;
-    }
-    for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
-        lost += last_at(world, key, list[i], version) >= since_ns;
-    }
-    return lost;
-}
 
 /* Whether every node that confirmed the write may have lost it, or any replica silently. If the
  * members have changed, copies may have moved: as many losses as there are copies count, too. More
@@ -239,21 +157,45 @@ static bool is_before(const dkv_sim_op *first, const dkv_sim_op *second) {
 static bool was_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
                         dkv_version version, const dkv_sim_op *read) {
     /* A round may have written the value of a put again, with its ballot and the same end. */
-    uint64_t by_ms = dkv_sim_true_ms(read->answered_ns) + CLOCK_SLACK_MS;
-    if (dkv_version_is_ballot(version) && dkv_check_ends_by(check, version, by_ms)) return true;
-    if (dkv_check_version_may_count_down(check, world, version, read->answered_ns)) return true;
-    for (size_t i = 0; i < key->n_ops; i++) {
-        const dkv_sim_op *op = dkv_world_op(world, key->ops[i]);
-        bool ends = op->request.op == DKV_OP_PUT &&
-                    may_have_ended(check, world, op, key->hash.token, read->answered_ns);
+    const dkv_sim_op *put = dkv_check_put_of(check, world, version);
+    if (dkv_check_may_have_ended(check, world, put, read->answered_ns)) return true;
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        bool ends = dkv_check_may_have_ended(check, world, op, read->answered_ns);
         bool counts = ends || op->request.op == DKV_OP_DELETE;
         if (!counts || op->invoked_ns > read->answered_ns) continue;
-        if (dkv_check_is_not_applied(world, key->ops[i])) continue;
-        dkv_version deleted = dkv_check_version(world, key->ops[i]);
+        if (dkv_check_is_not_applied(world, key->ops.at[i])) continue;
+        dkv_version deleted = dkv_check_version(world, key->ops.at[i]);
         int newer = dkv_version_cmp(deleted, version);
         if (dkv_version_is_none(deleted) || newer > 0 || (ends && newer == 0)) return true;
     }
     return false;
+}
+
+/* Whether a copy of `put` may have become a new write before `read` ended, because the key had been
+ * deleted after `write`. */
+static bool may_be_copied(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                          const dkv_sim_op *put, const dkv_sim_op *write, const dkv_sim_op *read) {
+    for (size_t i = 0; i < key->copies.n; i++) {
+        const dkv_sim_op *copy = dkv_world_op(world, key->copies.at[i]);
+        if (!dkv_slice_eq(copy->request.value, put->request.value)) continue;
+        if (copy->invoked_ns > read->answered_ns) continue;
+        return write->request.op == DKV_OP_DELETE ||
+               was_deleted(check, world, key, write->result.version, read);
+    }
+    return false;
+}
+
+/* Whether `read` has returned a value that `write` had replaced. This goes by the order of the
+ * operations alone, because a node may have given the old value a new version. */
+static bool is_replaced(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                        const dkv_sim_op *write, const dkv_sim_op *read) {
+    const dkv_sim_op *put = dkv_check_put_of(check, world, read->result.version);
+    if (!put || put->result.err || !is_before(put, write)) return false;
+    if (needs(world, put) + needs(world, write) <= dkv_ring_replication(dkv_world_ring(world)))
+        return false;
+    if (count_lost(world, key, lost_at, put->result.version, put->invoked_ns) > 0) return false;
+    return !may_be_copied(check, world, key, put, write, read);
 }
 
 /* Checks a read that began after `write` was confirmed, when their levels overlap in at least one
@@ -273,6 +215,10 @@ static bool check_read_after(const dkv_check *check, const dkv_world *world, con
                               "read version " VERSION_FORMAT " after " VERSION_FORMAT
                               " was confirmed",
                               VERSION_ARGS(read->result.version), VERSION_ARGS(version));
+    }
+    if (read->result.err == DKV_OK && !may_be_old && is_replaced(check, world, key, write, read)) {
+        return dkv_check_fail(out, DKV_RULE_STALE_READ, read_number, write_number,
+                              "read a value that this write had replaced");
     }
     if (read->result.err == DKV_ERR_NOT_FOUND && write->request.op == DKV_OP_PUT &&
         !was_deleted(check, world, key, version, read)) {
@@ -328,11 +274,11 @@ static bool check_after_reads(const dkv_check *check, const dkv_world *world, co
     const dkv_sim_op *read = dkv_world_op(world, number);
     bool counts = read->result.err == DKV_OK || read->result.err == DKV_ERR_NOT_FOUND;
     if (!counts || !asks_quorum(read)) return true;
-    for (size_t i = 0; i < key->n_ops; i++) {
-        const dkv_sim_op *before = dkv_world_op(world, key->ops[i]);
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *before = dkv_world_op(world, key->ops.at[i]);
         bool found = !is_write(before) && before->result.err == DKV_OK;
         if (!found || !asks_quorum(before) || !is_before(before, read)) continue;
-        if (!check_read_after_read(check, world, key, key->ops[i], number, out)) return false;
+        if (!check_read_after_read(check, world, key, key->ops.at[i], number, out)) return false;
     }
     return true;
 }
@@ -396,19 +342,19 @@ static bool check_after_writes(const dkv_check *check, const dkv_world *world, c
                                uint64_t number, dkv_violation *out) {
     const dkv_sim_op *op = dkv_world_op(world, number);
     unsigned all = dkv_ring_replication(dkv_world_ring(world));
-    for (size_t i = 0; i < key->n_ops; i++) {
-        const dkv_sim_op *write = dkv_world_op(world, key->ops[i]);
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *write = dkv_world_op(world, key->ops.at[i]);
         bool confirmed = is_write(write) && write->result.err == DKV_OK;
         bool given_up = write->result.outcome == DKV_OUTCOME_UNKNOWN &&
                         op->invoked_ns > write->answered_ns + GIVEN_UP_NS;
-        if (given_up && is_write(op) && !check_given_up(world, key->ops[i], number, out)) {
+        if (given_up && is_write(op) && !check_given_up(world, key->ops.at[i], number, out)) {
             return false;
         }
         if (!confirmed || !is_before(write, op)) continue;
         if (is_write(op)) {
-            if (!check_write_after(world, key, key->ops[i], number, out)) return false;
+            if (!check_write_after(world, key, key->ops.at[i], number, out)) return false;
         } else if (needs(world, write) + needs(world, op) > all) {
-            if (!check_read_after(check, world, key, key->ops[i], number, out)) return false;
+            if (!check_read_after(check, world, key, key->ops.at[i], number, out)) return false;
         }
     }
     return true;
@@ -433,7 +379,7 @@ static bool check_op(dkv_check *check, const dkv_world *world, const key_facts *
         return false;
     }
     if (op->request.op == DKV_OP_PUT &&
-        !check_end_of_write(check, world, number, key->hash.token, out)) {
+        !dkv_check_end_of_write(check, world, number, key->hash.token, out)) {
         return false;
     }
     if (!is_write(op) && !check_after_reads(check, world, key, number, out)) return false;
@@ -469,12 +415,25 @@ static bool check_seen_versions(const dkv_check *check, const dkv_world *world,
     return true;
 }
 
+static void count_excuses(dkv_check *check, const dkv_world *world, const key_facts *key) {
+    bool is_lost = false;
+    for (size_t i = 0; i < key->ops.n && !key->has_updates && !is_lost; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        is_lost = is_write(op) && !op->result.err && is_gone(check, world, key, op);
+    }
+    if (!key->has_updates) dkv_excuses_count(&check->excuses, DKV_EXCUSE_LOST_COPIES, is_lost);
+    if (!key->has_ttl) return;
+    dkv_excuses_count(&check->excuses, DKV_EXCUSE_EARLY_EXPIRY, check->misled_ns != INT64_MAX);
+    dkv_excuses_count(&check->excuses, DKV_EXCUSE_LATE_EXPIRY, !dkv_check_knows_time(check, world));
+}
+
 bool dkv_check_history(dkv_check *check, dkv_world *world, dkv_violation *out) {
     if (!dkv_check_learn(check, world, out)) return false;
     for (const key_facts *key = check->first_key; key; key = key->next) {
-        if (key->has_updates && !dkv_updates_check(world, key->ops, key->n_ops, out)) return false;
-        for (size_t i = 0; i < key->n_ops; i++) {
-            if (!check_op(check, world, key, key->ops[i], out)) return false;
+        count_excuses(check, world, key);
+        if (key->has_updates && !dkv_check_linear(check, world, key, out)) return false;
+        for (size_t i = 0; i < key->ops.n; i++) {
+            if (!check_op(check, world, key, key->ops.at[i], out)) return false;
         }
     }
     for (uint64_t a = 1; a <= dkv_world_attempts(world); a++) {

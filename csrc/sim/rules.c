@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "ring/map_change.h"
 #include "sim/check_state.h"
 
 /* ---- promises ---- */
@@ -36,21 +37,15 @@ static bool is_forgotten(const dkv_check *check, uint64_t token, dkv_kind kind,
     return kind == DKV_KIND_TOMBSTONE && version.hlc <= dkv_check_horizon(check, token);
 }
 
-/* Whether this is a put whose value had expired by the horizon, or that a countdown has deleted. */
+/* Whether this is a put whose value may have expired, and did so by the horizon, or that a
+ * countdown has deleted. */
 static bool has_ended(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op,
                       uint64_t token) {
     uint64_t end_ms;
-    if (op->request.op != DKV_OP_PUT || !op->request.ttl_ms) return false;
-    if (dkv_check_may_count_down(world, op, dkv_world_now(world))) return true;
-    if (!dkv_check_end(check, dkv_check_content_of(op, token), &end_ms)) { /* nobody sent it */
-        /* The coordinator may have been the only member, which follows even a slow clock. */
-        uint64_t begin_ms = dkv_sim_true_ms(op->invoked_ns);
-        uint64_t version_ms = dkv_hlc_ms(op->result.version.hlc);
-        if (version_ms && version_ms < begin_ms) begin_ms = version_ms;
-        if (op->expires_ms) begin_ms = op->expires_ms - op->request.ttl_ms;
-        end_ms = begin_ms + op->request.ttl_ms - CLOCK_SLACK_MS;
-    }
-    return end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token));
+    if (!dkv_check_may_have_ended(check, world, op, dkv_world_now(world))) return false;
+    if (dkv_check_may_count_down(world, op)) return true;
+    bool was_sent = dkv_check_end(check, dkv_check_content_of(op, token), &end_ms);
+    return !was_sent || end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token));
 }
 
 bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
@@ -58,11 +53,12 @@ bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
     uint64_t token = key->hash.token;
     if (version.hlc > dkv_check_horizon(check, token)) return false;
     if (dkv_check_is_deletion(check, version)) return true;
-    if (dkv_check_version_may_count_down(check, world, version, dkv_world_now(world))) return true;
-    for (size_t i = 0; i < key->n_ops; i++) {
-        const dkv_sim_op *op = dkv_world_op(world, key->ops[i]);
+    if (dkv_check_may_count_down(world, dkv_check_put_of(check, world, version))) return true;
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
         if (op->request.op != DKV_OP_DELETE && !has_ended(check, world, op, token)) continue;
-        dkv_version deleted = dkv_check_version(world, key->ops[i]);
+        if (op->request.ttl_ms && key->has_updates) return true; /* later writes may keep its end */
+        dkv_version deleted = dkv_check_version(world, key->ops.at[i]);
         if (dkv_version_is_none(deleted) || dkv_version_cmp(deleted, version) >= 0) return true;
     }
     return false;
@@ -73,23 +69,21 @@ static bool has_lost(const dkv_world *world, uint16_t node) {
 }
 
 bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key) {
-    const dkv_ring *ring = dkv_world_ring(world);
-    const uint16_t *list = dkv_ring_replicas(ring, key->hash.token);
-    unsigned all = 0, replicas = 0, n = dkv_ring_replication(ring);
-    DKV_EACH_MEMBER(i, dkv_world_machines(world)) all += has_lost(world, i);
-    for (unsigned i = 0; i < n; i++) replicas += has_lost(world, list[i]);
-    return (dkv_world_has_changed(world) ? all : replicas) >= n;
+    unsigned lost = 0;
+    DKV_EACH_MEMBER(i, dkv_world_machines(world))
+        lost += key->roles[i].was_replica && has_lost(world, i);
+    return lost >= dkv_ring_replication(dkv_world_ring(world));
 }
 
 /* Whether this version belongs to a copy of a value that had expired by the horizon. */
 static bool is_ended_copy(const dkv_check *check, const dkv_world *world, const key_facts *key,
                           dkv_version version) {
-    uint64_t horizon_ms = dkv_hlc_ms(dkv_check_horizon(check, key->hash.token));
-    for (uint64_t i = 0; i < dkv_world_ops(world); i++) {
-        const dkv_sim_op *op = dkv_world_op(world, i);
-        uint64_t end_ms = op->request.expires_ms;
-        if (!op->request.copies || dkv_version_cmp(op->result.version, version)) continue;
-        if (end_ms && end_ms <= horizon_ms) return true;
+    for (size_t i = 0; i < key->copies.n; i++) {
+        const dkv_sim_op *copy = dkv_world_op(world, key->copies.at[i]);
+        if (!copy->request.expires_ms || dkv_version_cmp(copy->result.version, version)) continue;
+        uint64_t writer = dkv_check_writer(check, dkv_check_content_of(copy, key->hash.token));
+        if (writer != NONE && has_ended(check, world, dkv_world_op(world, writer), key->hash.token))
+            return true;
     }
     return false;
 }
@@ -147,11 +141,25 @@ static bool end_arrival(const dkv_check *check, const dkv_world *world, key_fact
     if (lost_at(world, key, a.from, a.version) >= 0) return true;
     if (dkv_check_may_be_forgotten(check, world, key, a.version)) return true;
     if (is_ended_copy(check, world, key, a.version)) return true;
-    return dkv_check_fail(out, DKV_RULE_JOINS_EARLY, key->ops[key->n_ops - 1], NONE,
+    return dkv_check_fail(out, DKV_RULE_JOINS_EARLY, key->ops.at[key->ops.n - 1], NONE,
                           "%s has fetched the share of %.*s and holds " VERSION_FORMAT
                           ", but %s had confirmed " VERSION_FORMAT,
                           node_id(world, node), KEY_ARGS(key->key), VERSION_ARGS(stored),
                           node_id(world, a.from), VERSION_ARGS(a.version));
+}
+
+/* Whether the running node is a replica of the key by its own cluster map. Notes all replicas in
+ * this map. */
+static bool is_replica(key_facts *key, uint16_t node, const dkv_node *running) {
+    role *own = &key->roles[node];
+    uint64_t epoch = dkv_node_map(running)->epoch + 1;
+    if (own->epoch == epoch) return own->is_replica;
+    dkv_replicas all;
+    dkv_placement_find(dkv_node_placement(running), key->hash.token, &all);
+    for (unsigned i = 0; i < all.n; i++) key->roles[all.list[i]].was_replica = true;
+    own->epoch = epoch;
+    own->is_replica = dkv_node_is_replica(running, key->hash.token);
+    return own->is_replica;
 }
 
 static bool check_running_node(const dkv_check *check, const dkv_world *world, uint16_t node,
@@ -159,17 +167,18 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
     dkv_node *running = dkv_world_node(world, node);
     dkv_node_status status;
     dkv_node_status_get(running, &status);
+    bool is_moving = dkv_node_map(running)->move != DKV_MOVE_NONE;
     for (key_facts *key = check->first_key; key; key = key->next) {
         dkv_store_entry entry = {0};
         confirmation *p = &key->confirmed[node];
         bool fills = key->arrivals[node].fills;
-        if (!dkv_node_is_replica(running, key->hash.token)) {
+        if (!is_replica(key, node, running)) {
             *p = (confirmation){0}; /* others have the key now */
             key->arrivals[node].fills = false;
             continue;
         }
         /* It may have confirmed and forgotten a write before it knew that it gets the key. */
-        if (dkv_node_is_filling(running, key->hash.token)) {
+        if (is_moving && dkv_node_is_filling(running, key->hash.token)) {
             if (!fills) begin_arrival(world, key, node);
             continue;
         }
@@ -206,11 +215,12 @@ static bool takes_part(const dkv_world *world, uint16_t node) {
     return dkv_world_is_member(world, node) && !dkv_world_map(world)->members[node].lost;
 }
 
-bool dkv_check_maps(const dkv_world *world, dkv_violation *out) {
+bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out) {
     const dkv_cluster_map *latest = NULL;
     for (uint16_t i = 0; i < dkv_world_machines(world)->n_numbers; i++) {
         const dkv_node *node = dkv_world_node(world, i);
         const dkv_cluster_map *map = node ? dkv_node_map(node) : NULL;
+        if (map && map->epoch > check->epochs[i]) check->epochs[i] = map->epoch;
         if (!map || (latest && map->epoch < latest->epoch)) continue;
         if (latest && map->epoch == latest->epoch &&
             dkv_cluster_map_digest(map) != dkv_cluster_map_digest(latest)) {
@@ -221,6 +231,39 @@ bool dkv_check_maps(const dkv_world *world, dkv_violation *out) {
         latest = map;
     }
     return true;
+}
+
+/* Whether a change has to stop for good: more than half of those who decide about its next step
+ * have lost their votes with their disks. */
+static bool lacks_votes(const dkv_world *world) {
+    const dkv_cluster_map *map = dkv_world_map(world);
+    unsigned voters = 0, forgetful = 0;
+    bool must_change = map->move != DKV_MOVE_NONE;
+    DKV_EACH_MEMBER(i, map) {
+        const dkv_node *running = dkv_world_node(world, i);
+        must_change |= map->members[i].lost;
+        if (!dkv_map_is_voter(map, i)) continue;
+        voters++;
+        forgetful += has_lost(world, i) && running && !dkv_node_remembers_votes(running);
+    }
+    return must_change && 2 * forgetful > voters;
+}
+
+/* Whether all disks that knew the latest map are lost. Then the nodes begin again with an earlier
+ * one. */
+static bool is_map_lost(const dkv_check *check, const dkv_world *world) {
+    const dkv_cluster_map *latest = dkv_world_map(world);
+    DKV_EACH_MEMBER(i, latest) {
+        const dkv_node *running = dkv_world_node(world, i);
+        if (running && dkv_node_map(running)->epoch == latest->epoch) return false;
+        if (check->epochs[i] == latest->epoch && !has_lost(world, i)) return false;
+    }
+    return true;
+}
+
+bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world) {
+    bool is_stuck = lacks_votes(world) || is_map_lost(check, world);
+    return dkv_excuses_count(&check->excuses, DKV_EXCUSE_STUCK_CHANGE, is_stuck);
 }
 
 bool dkv_check_reach(dkv_check *check, const dkv_world *world, uint32_t silence_ms,
@@ -271,14 +314,10 @@ bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t 
 }
 
 static bool check_record(record_check *d, const key_facts *key, const dkv_record *record) {
-    uint64_t token = key->hash.token;
-    uint64_t content = dkv_check_content(token, record->kind, record->value);
-    if (!dkv_check_see(d->check, record->version, token, record->kind, content, NONE, d->out)) {
-        return false;
-    }
+    if (!dkv_check_see_record(d->check, record, d->out)) return false;
     if (record->kind == DKV_KIND_TOMBSTONE || key->has_updates) return true;
-    if (!dkv_check_see_end(d->check, content, dkv_end_ms(record->expires_ms), d->out)) return false;
-    uint64_t last_op = key->ops[key->n_ops - 1];
+    uint64_t content = dkv_check_content(key->hash.token, record->kind, record->value);
+    uint64_t last_op = key->ops.at[key->ops.n - 1];
     return dkv_check_written(d->check, d->world, content, last_op, node_id(d->world, d->node),
                              d->out);
 }
@@ -330,7 +369,7 @@ static void check_held(void *user, uint16_t node, dkv_key_hash hash, const dkv_s
                                "%s holds a key that no client wrote", node_id(d->world, node));
         return;
     }
-    uint64_t last_op = key->ops[key->n_ops - 1]; /* makes the report show the key's history */
+    uint64_t last_op = key->ops.at[key->ops.n - 1]; /* makes the report show the key's history */
     if (err) {
         d->ok = dkv_check_fail(d->out, DKV_RULE_UNREADABLE_RECORD, last_op, NONE,
                                "%s cannot read its record of %.*s: %s", node_id(d->world, node),
@@ -384,12 +423,14 @@ static uint64_t last_op(const dkv_world *world, dkv_slice key) {
 
 /* Whether the value with this version had expired by the horizon. */
 static bool ended_before(const first_difference *d, uint64_t token, dkv_version version) {
+    const key_facts *key = dkv_map_get(&d->check->keys, token);
+    if (!key) return false;
     uint64_t horizon_ms = dkv_hlc_ms(dkv_check_horizon(d->check, token));
-    if (dkv_check_ends_by(d->check, version, horizon_ms)) return true;
-    for (uint64_t i = 0; i < dkv_world_ops(d->world); i++) {
-        const dkv_sim_op *op = dkv_world_op(d->world, i);
-        if (dkv_version_cmp(op->result.version, version)) continue;
-        if (has_ended(d->check, d->world, op, token)) return true;
+    bool has_passed = dkv_check_ends_by(d->check, version, horizon_ms);
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(d->world, key->ops.at[i]);
+        bool may_fit = has_passed || dkv_version_cmp(op->result.version, version) == 0;
+        if (may_fit && has_ended(d->check, d->world, op, token)) return true;
     }
     return false;
 }

@@ -1,11 +1,8 @@
 #include "sim/updates.h"
 
 #include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "base/err.h"
-#include "sim/linear.h"
 
 #define MS 1000000LL
 #define FIRST_CLIENT 1000000u /* the other clients of a campaign have lower numbers */
@@ -18,8 +15,9 @@ static uint64_t below(dkv_updates *u, uint64_t bound) {
     return dkv_rand_below(&u->rand, bound);
 }
 
-void dkv_updates_init(dkv_updates *updates, dkv_world *world, uint64_t seed, int64_t length_ns) {
-    *updates = (dkv_updates){.world = world, .rand.state = seed};
+void dkv_updates_init(dkv_updates *updates, dkv_world *world, uint64_t seed, int64_t length_ns,
+                      bool uses_ttl) {
+    *updates = (dkv_updates){.world = world, .rand.state = seed, .uses_ttl = uses_ttl};
     updates->pause_ns = length_ns * DKV_UPDATE_CLIENTS / (OPS_MAX * DKV_UPDATE_KEYS);
     for (unsigned i = 0; i < DKV_UPDATE_CLIENTS; i++) {
         updates->clients[i].op = DKV_CHECK_NO_OP;
@@ -36,9 +34,30 @@ static dkv_request appending(dkv_request increment) {
     return (dkv_request){.op = DKV_OP_PUT,
                          .condition = DKV_IF_ANY,
                          .appends = true,
+                         .keeps_end = true,
                          .value = dkv_slice_of("9"),
                          .level = increment.level,
                          .timeout_ms = increment.timeout_ms};
+}
+
+static bool takes_ordinary(unsigned key) {
+    return key + 1 < DKV_UPDATE_KEYS;
+}
+
+/* Short times end during the campaign. Long ones end early only by a clock that is hours ahead. */
+static uint64_t choose_ttl(dkv_updates *u) {
+    static const uint64_t choices_ms[] = {0, 0, 30, 300, 1500, 3600000};
+    return u->uses_ttl ? choices_ms[below(u, 6)] : 0;
+}
+
+/* With a time to live, DKV_IF_ABSENT takes a lock. The other forms are those of the Redis commands
+ * GETSET and GETDEL, EXPIRE and PERSIST, and SET with KEEPTTL. */
+static void choose_form(dkv_updates *u, dkv_request *request) {
+    request->wants_previous = below(u, 2);
+    if (request->op != DKV_OP_PUT) return;
+    request->keeps_value = request->condition == DKV_IF_PRESENT && below(u, 2);
+    request->keeps_end = !request->keeps_value && below(u, 4) == 0;
+    if (request->keeps_end) request->ttl_ms = 0;
 }
 
 static dkv_request choose(dkv_updates *u, unsigned client, unsigned key) {
@@ -55,13 +74,17 @@ static dkv_request choose(dkv_updates *u, unsigned client, unsigned key) {
         request.by = 1 + (int64_t)below(u, 9);
         return request.by < 9 || u->n_appends[key]++ >= APPENDS_MAX ? request : appending(request);
     case 6: request.op = DKV_OP_DELETE; break;
-    default: request.op = DKV_OP_PUT; break;
+    default:
+        request.op = DKV_OP_PUT;
+        request.ttl_ms = choose_ttl(u);
+        break;
     }
-    if (below(u, 3) == 0) { /* an ordinary write */
+    if (takes_ordinary(key) && below(u, 3) == 0) {
         if (below(u, 2)) request.level = DKV_LEVEL_ALL;
         return request;
     }
     request.condition = (dkv_condition)(DKV_IF_ANY + below(u, DKV_IF_VERSION));
+    choose_form(u, &request);
     if (request.condition != DKV_IF_VERSION) return request;
     request.if_version = u->clients[client].read[key];
     if (dkv_version_is_none(request.if_version)) request.condition = DKV_IF_ABSENT;
@@ -78,7 +101,8 @@ static int submit_via(dkv_updates *u, unsigned client, unsigned key, int via, dk
     snprintf(name, sizeof name, DKV_UPDATES_PREFIX "%u", key);
     snprintf(value, sizeof value, "%lld", (long long)new_number(u));
     request.key = dkv_slice_of(name);
-    if (request.op == DKV_OP_PUT && !request.appends) request.value = dkv_slice_of(value);
+    bool has_value = request.op == DKV_OP_PUT && !request.appends && !request.keeps_value;
+    if (has_value) request.value = dkv_slice_of(value);
     return dkv_world_submit(u->world, FIRST_CLIENT + client, via, &request, out);
 }
 
@@ -88,7 +112,7 @@ static int submit(dkv_updates *u, unsigned client, unsigned key, dkv_request req
 }
 
 /* An ordinary write joins the conditional ones as soon as its coordinator has a record of theirs.
- * So both kinds can hardly meet halfway, except when a key is new. Therefore each key begins with
+ * So both kinds can hardly meet halfway, except when a key is new. Therefore such a key begins with
  * a put and an increment at the same moment, through any two machines. */
 static int begin_key(dkv_updates *u, unsigned client, unsigned key) {
     uint64_t put;
@@ -105,9 +129,9 @@ int dkv_updates_step(dkv_updates *u) {
         if (u->clients[i].op != DKV_CHECK_NO_OP) {
             const dkv_sim_op *op = dkv_world_op(u->world, u->clients[i].op);
             if (op->answered_ns < 0) continue;
-            bool knows_value = op->request.op != DKV_OP_DELETE && !op->request.appends;
-            if (knows_value && !op->result.err)
+            if (op->request.op != DKV_OP_DELETE && !op->result.err) {
                 u->clients[i].read[u->clients[i].key] = op->result.version;
+            }
             u->clients[i].op = DKV_CHECK_NO_OP;
             bool is_hasty = below(u, 3);
             uint64_t most_ns = is_hasty ? 4 * MS : 6 * (uint64_t)u->pause_ns;
@@ -117,8 +141,9 @@ int dkv_updates_step(dkv_updates *u) {
         if (now < u->clients[i].next_ns || u->n_ops[key] >= OPS_MAX) continue;
         u->n_ops[key]++;
         u->clients[i].key = key;
-        int err = u->n_ops[key] == 1 ? begin_key(u, i, key)
-                                     : submit(u, i, key, choose(u, i, key), &u->clients[i].op);
+        int err = u->n_ops[key] == 1 && takes_ordinary(key)
+                      ? begin_key(u, i, key)
+                      : submit(u, i, key, choose(u, i, key), &u->clients[i].op);
         if (err) return err;
     }
     return DKV_OK;
@@ -145,76 +170,4 @@ int dkv_updates_check_serving(dkv_updates *u, bool *good, dkv_violation *out) {
         }
     }
     return DKV_OK;
-}
-
-/* ---- the check ---- */
-
-static int64_t number_of(dkv_slice text) {
-    char copy[24] = {0};
-    if (text.len && text.len < sizeof copy) memcpy(copy, text.data, text.len);
-    return strtoll(copy, NULL, 10);
-}
-
-/* The value that this client had met together with a version, according to one of its answers. */
-static int64_t value_of_version(const dkv_world *world, const uint64_t *ops, size_t n,
-                                dkv_version version) {
-    for (size_t i = 0; i < n; i++) {
-        const dkv_sim_op *op = dkv_world_op(world, ops[i]);
-        if (op->result.err || dkv_version_cmp(op->result.version, version)) continue;
-        if (op->request.appends) continue; /* its answer has only the length */
-        if (op->request.op == DKV_OP_GET) return number_of(op->result.value);
-        if (op->request.op == DKV_OP_PUT) return number_of(op->request.value);
-        if (op->request.op == DKV_OP_INCREMENT) return op->result.number;
-    }
-    return DKV_LINEAR_ABSENT;
-}
-
-/* Returns false if the operation says nothing about the key. */
-static bool convert(const dkv_world *world, const uint64_t *ops, size_t n, const dkv_sim_op *op,
-                    dkv_linear_op *to) {
-    const dkv_request *request = &op->request;
-    const dkv_sim_result *result = &op->result;
-    bool is_absent = request->op == DKV_OP_GET && result->err == DKV_ERR_NOT_FOUND;
-    *to = (dkv_linear_op){.from_ns = op->invoked_ns,
-                          .upto_ns = op->answered_ns,
-                          .is_optional = result->outcome == DKV_OUTCOME_UNKNOWN,
-                          .op = request->op,
-                          .condition = request->condition,
-                          .appends = request->appends,
-                          .has_failed = result->err == DKV_ERR_CONDITION,
-                          .value = request->by,
-                          .result = result->number};
-    if (request->op == DKV_OP_GET) {
-        to->value = is_absent ? DKV_LINEAR_ABSENT : number_of(result->value);
-    } else if (request->op == DKV_OP_PUT) {
-        to->value = number_of(request->value);
-    }
-    if (request->condition == DKV_IF_VERSION) {
-        to->expects = value_of_version(world, ops, n, request->if_version);
-    }
-    if (to->is_optional) to->upto_ns = INT64_MAX;
-    return !result->err || is_absent || to->is_optional || to->has_failed;
-}
-
-/* Whether so many disks have lost data of the key that anything may be lost. */
-static bool is_excused(const dkv_world *world, dkv_slice key) {
-    unsigned quorum = dkv_ring_replication(dkv_world_ring(world)) / 2 + 1, lost = 0;
-    uint64_t token = dkv_hash_key(key).token;
-    DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
-        if (dkv_world_lost_silently_at(world, i, token, (dkv_version){1, 1}) > 0) return true;
-        lost += dkv_world_lost_at(world, i, token, (dkv_version){1, 1}) > 0;
-    }
-    return lost >= quorum;
-}
-
-bool dkv_updates_check(const dkv_world *world, const uint64_t *ops, size_t n, dkv_violation *out) {
-    dkv_linear_op history[DKV_LINEAR_MAX];
-    size_t used = 0;
-    if (n == 0 || is_excused(world, dkv_world_op(world, ops[0])->request.key)) return true;
-    for (size_t i = 0; i < n && used < DKV_LINEAR_MAX; i++) {
-        used += convert(world, ops, n, dkv_world_op(world, ops[i]), &history[used]);
-    }
-    if (dkv_linear_check(history, used) != DKV_LINEAR_NO) return true;
-    return dkv_check_fail(out, DKV_RULE_NOT_LINEAR, ops[n - 1], DKV_CHECK_NO_OP,
-                          "no order of the operations explains all answers");
 }

@@ -1,6 +1,6 @@
 /* The conditional part of a campaign: a few clients use conditional writes, ordinary writes and
  * quorum reads on a few keys of their own, whose histories must be linearizable. The values are
- * whole numbers, so that all writes can be mixed. */
+ * whole numbers, so that all writes can be mixed. The last key gets no ordinary writes. */
 #ifndef DKV_SIM_UPDATES_H
 #define DKV_SIM_UPDATES_H
 
@@ -16,6 +16,7 @@
 typedef struct dkv_updates {
     dkv_world *world; /* NULL: the campaign has none */
     dkv_rand rand;
+    bool uses_ttl;    /* some puts have a time to live */
     int64_t pause_ns; /* mean time between two operations of a client */
     struct {
         uint64_t op; /* in flight; DKV_CHECK_NO_OP: none */
@@ -28,7 +29,8 @@ typedef struct dkv_updates {
 } dkv_updates;
 
 /* `length_ns`: how long clients will work. */
-void dkv_updates_init(dkv_updates *updates, dkv_world *world, uint64_t seed, int64_t length_ns);
+void dkv_updates_init(dkv_updates *updates, dkv_world *world, uint64_t seed, int64_t length_ns,
+                      bool uses_ttl);
 
 /* Lets clients begin their next operations. NO_MEMORY. */
 int dkv_updates_step(dkv_updates *updates);
@@ -42,8 +44,5 @@ static inline bool dkv_updates_own_key(dkv_slice key) {
     size_t len = sizeof DKV_UPDATES_PREFIX - 1;
     return key.len > len && memcmp(key.data, DKV_UPDATES_PREFIX, len) == 0;
 }
-
-/* Checks the rule NOT_LINEAR for the operations `ops` of one key. */
-bool dkv_updates_check(const dkv_world *world, const uint64_t *ops, size_t n, dkv_violation *out);
 
 #endif

@@ -36,8 +36,8 @@ static uint32_t client_id(const campaign *c, unsigned number) {
     return c->has_short_clients ? CLIENTS_MAX + (uint32_t)dkv_world_ops(c->world) : number;
 }
 
-int dkv_campaign_submit(campaign *c, unsigned number, dkv_request request, int via,
-                        unsigned key_number, uint64_t *out) {
+static int submit(campaign *c, unsigned number, dkv_request request, int via, unsigned key_number,
+                  uint64_t *out) {
     client *self = &c->clients[number];
     char key[DKV_KEY_MAX + 1];
     self->key = key_number;
@@ -45,6 +45,11 @@ int dkv_campaign_submit(campaign *c, unsigned number, dkv_request request, int v
     if (request.op == DKV_OP_PUT) request.value = make_value(c);
     if (dkv_op_writes(request.op) && self->sends_last_seen) request.last_seen = self->seen;
     return dkv_world_submit(c->world, client_id(c, number), via, &request, out);
+}
+
+int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, uint64_t *out) {
+    int err = submit(c, 0, request, DKV_SIM_ANY, key_number, out);
+    return err ? err : dkv_world_run_until_done(c->world, *out);
 }
 
 /* Sometimes lets another client write the key through a replica that has not confirmed this write,
@@ -59,7 +64,7 @@ static int submit_rival(campaign *c, unsigned number) {
     dkv_request request = {.op = DKV_OP_PUT, .level = choose_level(c), .timeout_ms = 2000};
     int via = c->rival_via;
     c->rival_via = DKV_SIM_ANY;
-    return dkv_campaign_submit(c, number, request, via, c->rival_key, &c->clients[number].op);
+    return submit(c, number, request, via, c->rival_key, &c->clients[number].op);
 }
 
 /* Writes what the client has read before, with its version, as when a backup is restored. */
@@ -94,8 +99,7 @@ static int submit_random(campaign *c, unsigned number) {
         if (request.op == DKV_OP_PUT) request.ttl_ms = choose_ttl(c);
     }
     int via = below(c, 4) ? DKV_SIM_ANY : (int)below(c, c->chaos.n_nodes);
-    return dkv_campaign_submit(c, number, request, via, (unsigned)below(c, c->n_keys),
-                               &c->clients[number].op);
+    return submit(c, number, request, via, (unsigned)below(c, c->n_keys), &c->clients[number].op);
 }
 
 /* Sometimes cuts the power of a node that has just confirmed a write. */
@@ -132,7 +136,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
         uint64_t slice_us = busy ? 2000 : 50000;
         if (!*err) *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);
         if (*err || !dkv_check_running(c->check, c->world, out)) return false;
-        if (!dkv_check_maps(c->world, out)) return false;
+        if (!dkv_check_maps(c->check, c->world, out)) return false;
         if (c->options->passed) c->options->passed(c->options->user, c->world);
         if (c->silence_ms && !dkv_check_reach(c->check, c->world, c->silence_ms, out)) return false;
     }
@@ -155,9 +159,7 @@ bool dkv_campaign_must_succeed(campaign *c, dkv_op op, dkv_level level, unsigned
                                dkv_violation *out) {
     for (unsigned tries_left = dkv_campaign_any_damage(c) ? DAMAGED_MAX : BUSY_MAX;; tries_left--) {
         uint64_t number;
-        *err = dkv_campaign_submit(c, 0, (dkv_request){.op = op, .level = level}, DKV_SIM_ANY, key,
-                                   &number);
-        if (!*err) *err = dkv_world_run_until_done(c->world, number);
+        *err = dkv_campaign_perform(c, (dkv_request){.op = op, .level = level}, key, &number);
         if (*err) return false;
         const dkv_sim_result *result = &dkv_world_op(c->world, number)->result;
         bool absent = op == DKV_OP_GET && result->err == DKV_ERR_NOT_FOUND;

@@ -125,7 +125,8 @@ typedef struct dkv_sim_result {
     dkv_outcome outcome;
     dkv_version version;
     dkv_slice value; /* owned by the world */
-    int64_t number;  /* as in dkv_reply */
+    int64_t number;  /* as in dkv_reply, like `was_present` */
+    bool was_present;
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */
@@ -166,6 +167,7 @@ typedef struct dkv_sim_attempt {
     bool resent;
     bool borrows;
     uint32_t incarnation; /* process start of the node that accepted it */
+    int64_t sent_ns;      /* by the client */
     int64_t arrived_ns;   /* at the node; −1: no process accepted it */
     int64_t replied_ns;   /* by the node; −1: not yet */
     int64_t active_ns;    /* time between the two without pauses of the process */
@@ -303,6 +305,9 @@ typedef struct dkv_sim_condition {
 } dkv_sim_condition;
 
 dkv_sim_condition dkv_world_condition(const dkv_world *world, uint16_t node);
+
+/* The largest difference between the errors that clocks have ever had. */
+uint64_t dkv_world_clock_spread_ms(const dkv_world *world);
 
 /* True if no two clocks have ever differed by more than the allowed drift. */
 bool dkv_world_clocks_agreed(const dkv_world *world);

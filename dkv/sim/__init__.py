@@ -22,7 +22,7 @@ faults, all from the seed N. It then checks that dkv kept all its promises.
 """
 
 from dkv.settings import Durability
-from dkv.sim.campaign import FAULTS, Campaign, Violation, campaign
+from dkv.sim.campaign import FAULTS, Campaign, Excuse, Violation, campaign
 from dkv.sim.records import (
     Difference,
     Held,
@@ -42,6 +42,7 @@ __all__ = [
     "Campaign",
     "Difference",
     "Durability",
+    "Excuse",
     "Held",
     "Kind",
     "Latency",

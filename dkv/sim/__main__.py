@@ -12,7 +12,7 @@ import click
 from dkv import _core
 from dkv.errors import InvalidArgumentError
 from dkv.sim import bench
-from dkv.sim.campaign import FAULTS, campaign, describe, run_many
+from dkv.sim.campaign import FAULTS, Tally, campaign, describe, run_many
 from dkv.sim.replay import link_to
 from dkv.sim.world import SEED_MAX
 
@@ -30,6 +30,17 @@ def run_one(seed: int, faults: Sequence[str], trace: bool) -> bool:
     for line in describe(run):
         click.echo(line)
     return run.violation is None
+
+
+def check_excuses(total: Tally, *, has_limits: bool) -> bool:
+    """Prints what the campaigns could not check. Returns whether that is within the limits."""
+    click.echo("excused:" if has_limits else "excused (the limits are for all kinds of faults):")
+    for excuse in total.excuses:
+        click.echo(f"  {excuse}")
+    too_often = total.too_often() if has_limits else []
+    if too_often:
+        click.echo(f"TOO MANY EXCUSES: {', '.join(excuse.name for excuse in too_often)}")
+    return not too_often
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -60,7 +71,8 @@ def main(
     """Run campaigns: random clusters, workloads and faults, checked against dkv's promises.
 
     Runs --seeds campaigns, starting with the seed --seed. Stops at the first broken promise: prints
-    what led to it and the command that repeats it, and exits with status 1.
+    what led to it and the command that repeats it, and exits with status 1. Several
+    campaigns also fail if they leave too much unchecked.
     """
     if only_bench:
         for speed in bench.measure():
@@ -84,6 +96,8 @@ def main(
         if total.violated is not None:
             seed = total.violated
             run_one(seed, chosen, trace)
+        elif not check_excuses(total, has_limits=set(chosen) == set(FAULTS)):
+            sys.exit(1)
     if kept:
         click.echo("all promises were kept")
         return

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from dkv import _core
 from dkv.errors import InvalidArgumentError
@@ -15,6 +15,8 @@ from dkv.sim.world import NS, World, checked_seed
 
 FAULTS: tuple[str, ...] = _core.fault_names()
 """The kinds of faults in a campaign."""
+
+LIMITS_HOLD_FROM = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,29 @@ class Violation:
 
     text: str
     """What happened instead."""
+
+
+@dataclass(frozen=True, slots=True)
+class Excuse:
+    """Something that campaigns could not check, and how often."""
+
+    name: str
+    limit: float
+    """The largest share of the cases, for many campaigns with all kinds of faults."""
+
+    unit: str
+    """What the cases are: campaigns, or some kind of keys."""
+
+    sentence: str
+    excused: int
+    cases: int
+
+    def __str__(self) -> str:
+        share = self.excused / max(self.cases, 1)
+        return (
+            f"{self.name}: {self.excused:,} of {self.cases:,} {self.unit} "
+            f"({share:.1%}, limit {self.limit:.1%}): {self.sentence}"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +86,13 @@ class Campaign:
     world: World
     """The world in its final state."""
 
+    excuses: tuple[Excuse, ...] = ()
+    """What was not checked."""
+
 
 def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False) -> Campaign:
-    """Runs the campaign of `seed`. The seed chooses some of the kinds in `faults`.
+    """Runs the campaign of `seed`. The seed chooses some of the kinds in `faults`, and at least
+    one unless these are all kinds.
 
     After all faults have ended, the replicas must become identical.
 
@@ -94,6 +123,9 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
         trace_hash=report["trace_hash"],
         seconds=report["ns"] / NS,
         world=World._of_native(native, seed),
+        excuses=tuple(
+            Excuse(name, limit / 1000, *rest) for name, limit, *rest in report["excuses"]
+        ),
     )
 
 
@@ -113,6 +145,8 @@ class Tally:
     violated: int | None = None
     """The first seed with a violation; later campaigns are not counted."""
 
+    excuses: tuple[Excuse, ...] = ()
+
     def add(self, other: Tally) -> None:
         """Adds the next campaign, or several."""
         self.campaigns += other.campaigns
@@ -122,6 +156,19 @@ class Tally:
         self.seconds += other.seconds
         self.faults += other.faults
         self.violated = other.violated
+        totals = {excuse.name: excuse for excuse in self.excuses}
+        for one in other.excuses:
+            known = totals.get(one.name, replace(one, excused=0, cases=0))
+            totals[one.name] = replace(
+                one, excused=known.excused + one.excused, cases=known.cases + one.cases
+            )
+        self.excuses = tuple(totals.values())
+
+    def too_often(self) -> list[Excuse]:
+        """The excuses above their limits. Shares of few campaigns vary much, so these may have as
+        many excuses as are allowed in LIMITS_HOLD_FROM campaigns."""
+        scale = max(1.0, LIMITS_HOLD_FROM / max(self.campaigns, 1))
+        return [one for one in self.excuses if one.excused > one.limit * one.cases * scale]
 
     def __str__(self) -> str:
         faults = ", ".join(f"{count:,} {fault}" for fault, count in self.faults.most_common())
@@ -139,7 +186,9 @@ def run_many(seeds: Iterable[int], faults: Collection[str], jobs: int) -> Tally:
         one = campaign(seed, faults=faults)
         violated = None if one.violation is None else seed
         counts = Counter(one.faults)
-        return Tally(1, one.operations, one.messages, one.events, one.seconds, counts, violated)
+        return Tally(
+            1, one.operations, one.messages, one.events, one.seconds, counts, violated, one.excuses
+        )
 
     total = Tally()
     with ThreadPoolExecutor(jobs) as pool:  # the simulator runs without the GIL

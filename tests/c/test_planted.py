@@ -7,6 +7,8 @@ import pytest
 
 import support
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize(
     ("plant", "program", "test"),
@@ -45,35 +47,26 @@ import support
         ("FORGET_PROMISES", "test_update", "promises_survive_a_restart"),
         ("WRITE_FORMER", "test_moving_writes", "they_wait_for_the_new_node"),
         ("RUN_AGAIN", "test_update", "increment_that_was_sent_never_runs_again"),
+        ("RETURN_DROPPED", "test_store_horizon", "dropped_ranges_stay_away"),
+        ("DROP_GUARDS", "test_store_horizon", "nothing_returns_after_any_crash"),
     ],
 )
 def test_a_planted_bug_is_found(plant: str, program: str, test: str) -> None:
+    """A random test that misses the bug with its usual seeds goes on with others."""
     target = f"build/plant/ctests/{program}"
     support.make("plant", target)
-    for planted, status in ((None, 0), (plant, 1)):
+
+    def run(planted: str | None, seed: int) -> subprocess.CompletedProcess[str]:
         environment = os.environ | ({"DKV_PLANT": planted} if planted else {})
-        done = subprocess.run(
-            [target, test], cwd=support.ROOT, env=environment, capture_output=True, text=True
+        command = [target, "--seed", str(seed), test]
+        return subprocess.run(
+            command, cwd=support.ROOT, env=environment, capture_output=True, text=True
         )
-        assert done.returncode == status, done.stdout
 
-
-def run(target: str, plant: str | None, test: str) -> subprocess.CompletedProcess[str]:
-    environment = os.environ | ({"DKV_PLANT": plant} if plant else {})
-    return subprocess.run(
-        [target, test], cwd=support.ROOT, env=environment, capture_output=True, text=True
-    )
-
-
-@pytest.mark.parametrize(
-    ("plant", "test"),
-    [
-        ("RETURN_DROPPED", "dropped_ranges_stay_away"),
-        ("DROP_GUARDS", "nothing_returns_after_any_crash"),
-    ],
-)
-def test_a_log_that_brings_old_values_back_is_found(plant: str, test: str) -> None:
-    target = "build/plant/ctests/test_store_horizon"
-    support.make("plant", target)
-    assert run(target, None, test).returncode == 0
-    assert run(target, plant, test).returncode == 1
+    for seed in range(1, 1000, 100):
+        done = run(plant, seed)
+        if done.returncode != 0:
+            break
+    assert done.returncode == 1, done.stdout
+    sound = run(None, seed)
+    assert sound.returncode == 0, sound.stdout

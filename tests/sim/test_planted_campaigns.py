@@ -1,0 +1,160 @@
+"""Campaigns find the bugs that are planted for them (csrc/base/plant.h)."""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+import support
+
+pytestmark = pytest.mark.long
+
+SEEDS_MAX = 5000  # the rarest bugs need about 400
+
+
+class Plant(NamedTuple):
+    rules: str
+    """One of these rules must fail."""
+
+    faults: str | None = None
+    """The kinds of faults; None: all."""
+
+    first: int = 1
+    """The search begins with this seed. One that finds the bug saves time, but any seed works."""
+
+    says: str = ""
+    """A part of the report."""
+
+
+PLANTS = {
+    "CONFIRM_BEFORE_SYNC": Plant("LOST_WRITE"),
+    "BELIEVE_OLDER": Plant("STALE_READ FALSE_NOT_FOUND READ_ORDER"),
+    "FORGET_HINT": Plant("NOT_CONVERGED"),
+    "BELIEVE_EMPTY": Plant("FALSE_IN_SYNC NOT_CONVERGED"),
+    "SKIP_LAST_RANGE": Plant("NOT_CONVERGED FALSE_IN_SYNC"),
+    "REPAIR_WITH_OLDER": Plant("NOT_CONVERGED FALSE_IN_SYNC"),
+    "DROP_BEHIND_DAMAGE": Plant("LOST_WRITE FALSE_IN_SYNC"),
+    "LEAVE_ROTTEN": Plant("UNREADABLE_RECORD NOT_CONVERGED"),
+    "IGNORE_NEWER": Plant("WRITE_ORDER", "skew break", 6),
+    "TRUST_OLD_COPY": Plant("FALSE_IN_SYNC", "roll_back partition", 68),
+    "REFUSE_FUTURE": Plant("UNAVAILABLE", "skew", 135),
+    "USE_ANY_DISK": Plant("LOST_WRITE INVENTED_VALUE", "foreign"),
+    "MEET_ANY_CLUSTER": Plant("LOST_WRITE INVENTED_VALUE", "foreign"),
+    "SHARE_LAST_SPACE": Plant("STAYS_FULL", "capacity"),
+    "BEGIN_LATE": Plant("LATE_WRITE", "pause"),
+    "RENEW_COPY": Plant("REPEATED_WRITE"),
+    "SKIP_LISTED": Plant("WRONG_LIST"),
+    "DROP_WANTED": Plant("FALSE_ALARM WRONG_LIST"),
+    "REFUSE_STARTED": Plant("REFUSES_HALFWAY", "capacity"),
+    "RENEW_RESENT": Plant("REPEATED_WRITE"),
+    "EXPIRE_ALONE": Plant("FALSE_NOT_FOUND WRONG_END", "skew"),
+    "SHORT_COUNTDOWN": Plant("FALSE_NOT_FOUND LOST_WRITE", "skew"),
+    "RENEW_END": Plant("WRONG_END", "kill power_cut", 33),
+    "TRUST_RELAY": Plant("NOT_CONVERGED", "capacity", 168),
+    "BLAME_PEERS": Plant("FALSE_DOWN", "pause"),
+    "IGNORE_QUEUE": Plant("FALSE_DOWN", "slow_cpu"),
+    "TRY_ONCE": Plant("FALSE_DOWN", "power_cut"),
+    "IGNORE_ACCEPTED": Plant("TWO_MAPS", "change kill partition pause", 729),
+    "SKIP_BARRIER": Plant("NOT_CONVERGED", "change"),
+    "READ_TOO_EARLY": Plant("FALSE_NOT_FOUND READ_ORDER", "change kill", 78),
+    "FORGET_TOO_EARLY": Plant("UNAVAILABLE WRONG_LIST", "change", 60),
+    "JOIN_TOO_EARLY": Plant("JOINS_EARLY", "change one_way", 588),
+    "KEEP_SURPLUS": Plant("NOT_CONVERGED", "change power_cut"),
+    "VOTE_TOO_EARLY": Plant("NOT_LINEAR", "wipe", 93),
+    "FORGET_ALONE": Plant("LOST_WRITE STALE_READ", "partition kill pause"),
+    "TAKE_FORGOTTEN": Plant("LOST_WRITE FALSE_IN_SYNC STALE_READ", "roll_back"),
+    "COUNT_FORGOTTEN": Plant("UNAVAILABLE", "roll_back"),
+    "IGNORE_REGISTRY": Plant("TWO_MAPS", "change registry", 9),
+    "RUN_AGAIN": Plant("NOT_LINEAR", None, 17),
+    "BREAK_PROMISE": Plant("NOT_LINEAR", ""),
+    "FORGET_VOTES": Plant("NOT_CONVERGED", "change blackout", 6, "does not end"),
+    "COUNT_ANY_LOSS": Plant("NOT_LINEAR", "declare_lost", 13),
+    "DOUBT_UPDATES": Plant("NOT_LINEAR", "", 1, "has given up"),
+    "IGNORE_END": Plant("NOT_LINEAR", ""),
+    "KEEP_FORMER_END": Plant("NOT_LINEAR", "", 149),
+    "RETURN_NEW_VALUE": Plant("NOT_LINEAR", ""),
+    "REFUSE_VERSION": Plant("NOT_LINEAR", "", 25),
+    "ALWAYS_RENEW": Plant("NOT_LINEAR", "", 9),
+    "EXPIRE_WHEN_WOKEN": Plant("FALSE_NOT_FOUND NOT_LINEAR", "skew pause"),
+    "ROUND_END_DOWN": Plant("WRONG_END", ""),
+    "RENEW_OLD_COPY": Plant("STALE_READ", "", 26, "this write had replaced"),
+    "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
+    "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 24),
+}
+
+# With these bugs, a violation may concern no key.
+CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
+CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES"}
+
+
+@pytest.fixture(scope="session")
+def planted(tmp_path_factory):
+    """The package with a native module that has planted bugs."""
+    module = support.make("plant", "build/plant/py/_core.abi3.so") / "py/_core.abi3.so"
+    directory = tmp_path_factory.mktemp("planted")
+    package = directory / "dkv"
+    package.mkdir()
+    for file in (*(support.ROOT / "dkv").glob("*.py"), support.ROOT / "dkv/sim", module):
+        (package / file.name).symlink_to(file)
+    return directory
+
+
+def simulate(package: Path, *options: str) -> subprocess.CompletedProcess[str]:
+    """Runs `python -m dkv.sim` with the package in this directory."""
+    return subprocess.run(
+        [sys.executable, "-P", "-m", "dkv.sim", "--jobs=1", *options],
+        env=os.environ | {"PYTHONPATH": str(package)},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
+
+
+def search(package: Path, name: str) -> tuple[str, str, list[str]]:
+    """Searches on until the bug shows as expected. Returns the rule, the report, and the options
+    that repeat the campaign."""
+    plant = PLANTS[name]
+    options = [f"--plant={name}", *(f"--fault={fault}" for fault in (plant.faults or "").split())]
+    options += ["--no-faults"] * (plant.faults == "")
+    seed, end = plant.first, plant.first + SEEDS_MAX
+    while seed + 1 < end:
+        done = simulate(package, f"--seed={seed}", f"--seeds={end - seed}", *options)
+        found = re.search(r"^seed (\d+): .*\nVIOLATION (\w+)", done.stdout, re.MULTILINE)
+        assert done.returncode == 1 and found, done.stdout
+        if found[2] in plant.rules.split() and plant.says in done.stdout:
+            print(f"{name}: found by seed {found[1]}, searched from {plant.first}")
+            replay = done.stdout.rstrip().rsplit("replay: python -m dkv.sim ", 1)[1]
+            return found[2], done.stdout, shlex.split(replay)
+        seed = int(found[1]) + 1
+    pytest.fail(f"{SEEDS_MAX} seeds have not found {name}")
+
+
+@pytest.mark.parametrize("name", PLANTS)
+def test_a_planted_bug_is_found(name, planted):
+    """The printed command finds the bug again, and passes without the bug."""
+    rule, report, replay = search(planted, name)
+    assert "last events:" in report
+    if rule != "FALSE_DOWN" and name not in CONCERN_NO_KEY:
+        assert "history of the key:" in report
+    again = simulate(planted, *replay)
+    assert again.returncode == 1
+    assert report.endswith(again.stdout)
+    sound = simulate(planted, *(option for option in replay if option != f"--plant={name}"))
+    assert sound.returncode == 0, sound.stdout
+
+
+def test_the_build_with_planted_bugs_passes_while_none_is_active(planted):
+    done = simulate(planted, "--seeds", "20")
+    assert done.returncode == 0, done.stdout
+
+
+def test_every_planted_bug_has_a_test():
+    listed = re.findall(r"^    X\((\w+)\)", (support.ROOT / "csrc/base/plant.h").read_text(), re.M)
+    in_c = re.findall(r'"([A-Z_]+)"', (support.ROOT / "tests/c/test_planted.py").read_text())
+    assert len(listed) > 70
+    assert set(listed) - set(in_c) - set(PLANTS) == set()
