@@ -1,4 +1,9 @@
-"""`dkv play` and `dkv watch`: show a cluster in the browser, a simulated or a running one."""
+"""`dkv play` and `dkv watch`: show a cluster in the browser, a simulated or a running one.
+
+`dkv watch` passes the scenes of a running cluster (_scene.py) to the page, and the page's actions
+to `dkv up` through a named pipe (running.py). Every address contains a random token, so that other
+web pages can neither look nor act.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,11 @@
 /* Links to and from other nodes: Peer.Exchange, see proto/peer.proto. Each link that this node
  * opens has a channel, and so a TCP connection, that no other link uses; it is closed with the
- * link. The link's large lane is opened when the first large message is sent or received. */
+ * link. The link's large lane is opened when the first large message is sent or received.
+ *
+ * Large values must not delay the answers that show that a node lives. When VALUES_MAX bytes wait
+ * on a link, the node refuses to send further values to this peer, which then asks the next
+ * replica. Otherwise too many bytes would wait, and the link would break. For the same reason, a
+ * round spends little time on disk jobs (round.c). */
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -21,6 +21,9 @@
  * (round.c): it sends whatever is ready, also to clients of the other thread. So a get from memory
  * needs one thread only, which saves two thirds of its cost.
  *
+ * The Redis protocol has its own port, thread and parser because a get through gRPC costs three
+ * times as much CPU time as in Redis. Through this port it costs about the same.
+ *
  * Order: clients send many commands at once and expect the answers in the same order, as if the
  * commands were performed one after the other. In fact they run concurrently, except that a command
  * waits if an earlier one for the same key is unanswered and one of them writes. A command for many

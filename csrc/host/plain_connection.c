@@ -13,7 +13,10 @@
  * client's pool usually opens its connections one after the other.
  *
  * A connection ends in three steps, so that the client gets the last answer: it sends everything
- * (`closes`), then the end of the stream (`is_shut`), and closes when the client does. */
+ * (`closes`), then the end of the stream (`is_shut`), and closes when the client does.
+ *
+ * One call of io_uring could send all answers of a round. It saves about 4 % of the CPU time of
+ * puts, but would be a second way to send, because containers often forbid io_uring. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,4 +1,8 @@
-/* What users may do, and the log of it. All front ends ask dkv_host_may. */
+/* What users may do, and the log of it. All front ends ask dkv_host_may.
+ *
+ * The node that receives a request checks the rights, and the other nodes trust it. A peer must
+ * have the certificate of the node in its HELLO, and the sender of a cluster map must be a member
+ * (links.c). A member that was removed can still say HELLO, so that it learns of that and stops. */
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>

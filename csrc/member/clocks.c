@@ -22,7 +22,16 @@
  * Whenever this node's own clock differs from the latest result, the node works with the result
  * instead, also while it has no links. So a jump of its clock has no effect before the peers have
  * confirmed it. But only the nodes' own clocks count in rule 1, so that nodes cannot confirm each
- * other's errors. */
+ * other's errors.
+ *
+ * A node with a wrong clock does not refuse writes instead. That would lock out clients of Redis,
+ * which know only this node, and conditional writes that need its vote. A node cannot tell a jump
+ * of its clock from a suspended machine, so it asks its peers at once, and requests wait for the
+ * answer. The only node of a cluster follows its clock.
+ *
+ * Rule 5 also holds for writes at level ONE. If the clock were two hours ahead, these writes would
+ * replace all that the other nodes write in the next two hours, also deletions and locks. A node
+ * that is cut off later still takes writes, and goes by the clocks that it has known. */
 #include <stdlib.h>
 
 #include "base/plant.h"

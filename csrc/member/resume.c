@@ -2,7 +2,10 @@
  * peer that has removed the node has closed its links, and answers HELLO with the new map.
  *
  * The node asks in rounds, with one more member each time, because some may be down. It gives up
- * after `connect_ms`. It counts rounds and not the time, because it may be stopped again. */
+ * after `connect_ms`. It counts rounds and not the time, because it may be stopped again.
+ *
+ * Reads wait meanwhile. If no member answers, the node reads its own store. To notice a stop, an
+ * idle node wakes once a second (host/host.c). */
 #include "member/internal.h"
 
 #define ROUNDS 8u

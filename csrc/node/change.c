@@ -8,7 +8,16 @@
  * A recovery (cluster_map.h) is not put to the vote: the node that the operator asks adopts its
  * first map at once. Suppose two nodes make different maps at the same time. Each node ends up with
  * the later one. The change of the earlier one never goes beyond its first steps, because the node
- * that made the later one is never ready for them. So no keys are forgotten meanwhile. */
+ * that made the later one is never ready for them. So no keys are forgotten meanwhile.
+ *
+ * These costs of a change limit clusters to about a thousand nodes (`make bench-thousand`):
+ * 1. Each map goes to each node as a whole, twice in each step: with the question for its vote, and
+ *    with the decision. The bytes grow with the square of the number of nodes. Five voters instead
+ *    of all members, and differences instead of whole maps, would avoid this.
+ * 2. The driver has links with all other nodes, and opens two at a time.
+ * 3. The owner thread builds the ring, once in each change. Meanwhile the node answers nobody.
+ * 4. Each node writes its map to the disk with its other facts, twice in each step, and up to once
+ *    a second while other nodes write. A file of its own for the map would avoid this. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -4,7 +4,13 @@
  * all others how far they are. When all of them have adopted the map and have ended what began
  * earlier, the step has *settled*. The driver tells them so, and they complete their copies, if the
  * step requires that. Then it proposes the next map. Several drivers do no harm. If a driver dies,
- * another one goes on: the map contains everything that it needs. */
+ * another one goes on: the map contains everything that it needs.
+ *
+ * This wait is the *barrier*. It leaves out members that were declared lost, which may still run,
+ * and write under the former map. The *fence* stops them: a node that adopts the map closes its
+ * links with them, and only nodes with the same epoch can open a link (member/peers.c). So single
+ * messages need no epoch, and a write that began under the map before is completed instead of
+ * refused. */
 #include <stdlib.h>
 
 #include "base/plant.h"

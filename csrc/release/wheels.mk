@@ -7,6 +7,16 @@
 # version. `dkv` only compiles, into $(TOP)/$(TARGET)/dkv; `wheels` also packs, into
 # $(DIST). WITH names additional targets of csrc/build.mk. `symbols` is `dkv` with the names of its
 # functions, for perf, in a directory of its own.
+#
+# The libraries come from Debian's source packages, with Debian's security fixes. Operations need
+# less CPU time than with Debian's gRPC: gRPC is compiled without its assertions, and
+# flow_control.patch saves packets. hot.txt and link-time optimisation each make a single get 2 to
+# 3 % faster. Profile-guided optimisation would save another microsecond, but needs a large profile
+# in the repository, which ages with every change.
+#
+# The wheels copy memory with Zig's memcpy, not glibc's. Both are equally fast for values of 1,000
+# bytes. From 2 KiB on, glibc 2.36 can be ten times slower on AMD's Zen processors, depending on the
+# addresses.
 
 TARGET ?= x86_64-linux-gnu.2.28
 TOP ?= build/wheels

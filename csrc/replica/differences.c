@@ -1,4 +1,13 @@
-/* What may differ between this node and its peers, see heal.h. */
+/* What may differ between this node and its peers, see heal.h.
+ *
+ * A replica does not rely on a relay, which has no record from which it could deliver hints, and
+ * may die, lose a link or give up. So the replica soon compares the shares in which it has received
+ * records from a relay, which takes a few digests. It does the same if it has no link of its own to
+ * the coordinator, because it would not notice its death. If it has just closed an unused link, it
+ * compares in the regular round.
+ *
+ * A node that finds a difference in a share also compares this share with the other replicas: a
+ * coordinator with a full disk leaves hints that it cannot deliver itself. */
 #include <stdlib.h>
 
 #include "base/err.h"

@@ -10,7 +10,10 @@
  * concern such records wait for a moment. If it has reached no other node since its start, it
  * refuses them: a fast clock would end a key early, and a slow one would bring it back.
  *
- * If a node knows only two clocks and they differ, some keys need a countdown: see countdown.h. */
+ * If a node knows only two clocks and they differ, some keys need a countdown: see countdown.h.
+ *
+ * Stores do not delete values by their own clocks: they would disagree with each other, and one
+ * fast clock would erase live data everywhere. */
 #include "base/plant.h"
 #include "replica/internal.h"
 

@@ -4,7 +4,14 @@
  * A node has up to DKV_LENT_MAX origins to lend, besides its own. Each loan is one of these origins
  * and the next DKV_LENT_MS of its times. The same origin is lent again only for later times. So no
  * version belongs to two clients, whatever the clocks do. The next run of the node has a new random
- * origin and therefore new ones to lend, so nothing needs to be stored. */
+ * origin and therefore new ones to lend, so nothing needs to be stored.
+ *
+ * Clients choose versions because about half of the writes that a killed coordinator leaves
+ * unanswered were never processed. With a version of its own, the client can send the same record
+ * to the next replica, and replicas that have it only confirm it.
+ *
+ * A node lends versions only if it knows the time (dkv_replica_lend): clients also compute from
+ * them when keys expire. */
 #ifndef DKV_REPLICA_LENDER_H
 #define DKV_REPLICA_LENDER_H
 

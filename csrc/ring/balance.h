@@ -4,7 +4,11 @@
  * joins can do better: it considers DKV_CANDIDATES tokens and takes one after the other, each time
  * the one that brings all shares closest to the fair ones. It takes keys only from nodes that have
  * too many. The work is limited: if many tokens are needed, each is chosen from fewer candidates.
- */
+ *
+ * From 3 to 100 nodes, the fullest node has at most 1.05 times its share, and a join moves at most
+ * 1.05 times the minimum. With zones, a join sometimes moves up to an eighth more: if the new
+ * node's zone must hold almost every key, other nodes need new tokens too. Because the work is
+ * limited, weights that differ sevenfold or more can leave a worse balance. */
 #ifndef DKV_RING_BALANCE_H
 #define DKV_RING_BALANCE_H
 

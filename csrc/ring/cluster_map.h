@@ -27,7 +27,11 @@
  * leave (dkv_map_recover). The generation is in the upper half of the epoch, so maps are ordered by
  * generation first. Its own lower half is a digest of the change. So two operators who recover the
  * same members make the same map. Two different maps almost certainly have different epochs: the
- * digest has 16 bits. */
+ * digest has 16 bits.
+ *
+ * A cluster has a random id besides its name. META, every segment, HELLO and the first message of
+ * each session contain it, so nodes refuse the data, the peers and the sessions of another
+ * cluster. */
 #ifndef DKV_RING_CLUSTER_MAP_H
 #define DKV_RING_CLUSTER_MAP_H
 

@@ -1,5 +1,6 @@
 /* The shares of one member: the token ranges that it replicates. A node tracks per share whether
- * its store is in sync and which replicas may differ.
+ * its store is in sync and which replicas may differ. So one damaged record leads to the comparison
+ * of one share, not of the whole store.
  *
  * A share is a range of tokens with the same replicas, with inclusive bounds. No share wraps around
  * zero, so each token belongs to at most one share. While keys move (ring/cluster_map.h), the

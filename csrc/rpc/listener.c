@@ -27,7 +27,11 @@
  *
  * Connections that begin with another protocol can be diverted (dkv_rpc_server_divert), and so can
  * encrypted ones whose clients do not ask for HTTP/2. They are diverted from a full server, too:
- * their new owner has its own limits. */
+ * their new owner has its own limits.
+ *
+ * gRPC gets the connections through a C++ object (dkv_rpc_fd_handler), because its C function for
+ * open connections cannot encrypt. This depends on gRPC's version, which is the same in Debian 12
+ * and in the wheels. */
 #include <assert.h>
 #include <errno.h>
 #include <grpc/grpc_posix.h>

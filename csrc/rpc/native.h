@@ -22,7 +22,11 @@
  *    else has not reached a node that speaks this protocol, and may try gRPC.
  * 3. A frame has at most DKV_RPC_MESSAGE_MAX bytes of content.
  *
- * Threads: as in rpc.h. The caller of these functions holds the lock of their owner. */
+ * Threads: as in rpc.h. The caller of these functions holds the lock of their owner.
+ *
+ * The protocol exists because gRPC's messages cost most of the CPU time of small requests, and
+ * because gRPC does not survive a fork. The port for gRPC hands such connections over (listener.c),
+ * so a client can use either address of a node. */
 #ifndef DKV_RPC_NATIVE_H
 #define DKV_RPC_NATIVE_H
 

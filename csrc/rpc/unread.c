@@ -2,7 +2,10 @@
  *
  * Cancelling a call does not always free its messages: gRPC keeps them until it has written what it
  * is writing to the connection. If the client reads nothing from the whole connection, that never
- * happens, and only closing the connection frees them. */
+ * happens, and only closing the connection frees them.
+ *
+ * Beyond UNREAD_MAX, the server ends the calls and sessions that have taken nothing for the longest
+ * time. So clients that do not read lose their connection first. */
 #include "rpc/internal.h"
 
 #define UNREAD_MAX 268435456u

@@ -33,7 +33,10 @@
  *    written to the log before that is durable. Otherwise the damaged record would return with the
  *    next start, and replace an older version that was stored again meanwhile.
  * 5. A run may cover damage, but META notes that there is damage before the run is written.
- * 6. While the disk has little space, no catalogs are written. */
+ * 6. While the disk has little space, no catalogs are written.
+ *
+ * A run is written soon after its records are durable, so a clean stop has almost nothing to write,
+ * and opening after a crash is as fast as after a clean stop. */
 #ifndef DKV_STORE_CATALOGS_H
 #define DKV_STORE_CATALOGS_H
 

@@ -1,6 +1,6 @@
 /* When the values in a part of the log expire. The store remembers for each segment how many bytes
- * expire at which time, so that merge knows which segments are worth reading. Catalogs keep this
- * for the next start.
+ * expire at which time, so that merge knows which segments are worth reading, and the index needs
+ * no times. Catalogs keep this for the next start.
  *
  * Only DKV_ENDS_MAX times are kept. If there are more, the bytes of one time are added to the next
  * later one, where this delays the fewest bytes by the shortest time. Values that were replaced or

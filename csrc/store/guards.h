@@ -38,7 +38,10 @@
  * The rule in 3 is simple, but it holds back more guards than necessary: a single dead value in an
  * old segment is enough. So merge also reads the oldest segment that holds guards back, the
  * *blocker*, when the guards have become large in comparison with the live records that it would
- * have to copy. Then guards cannot pile up, whatever the old segments contain. */
+ * have to copy. Then guards cannot pile up, whatever the old segments contain.
+ *
+ * The store counts dead values instead of remembering their keys, because counting costs no memory
+ * per key. */
 #ifndef DKV_STORE_GUARDS_H
 #define DKV_STORE_GUARDS_H
 

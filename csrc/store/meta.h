@@ -30,7 +30,11 @@
  * other slot. So a torn write leaves the previous state intact, and a slot that is damaged later
  * leaves the current state in the other slot. Opening the store writes all parts in full length. So
  * later changes, which write only as much as necessary, find space even on a full disk, unless they
- * need another part. */
+ * need another part.
+ *
+ * With the durability `interval`, the store confirms writes before their sync. If the next start
+ * finds `unsynced` and another boot id, the machine has restarted, and the store knows that it may
+ * have lost records. */
 #ifndef DKV_STORE_META_H
 #define DKV_STORE_META_H
 
