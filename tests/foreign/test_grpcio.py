@@ -117,10 +117,10 @@ def test_status_counts_requests(channel, stubs, kv, d):
     assert [peer.id for peer in status.peers] == ["n1", "n2", "n3"]
 
 
-def test_the_example_in_the_readme_works(cluster3, tmp_path):
-    chapter = (support.ROOT / "README.md").read_text().split("## From any gRPC client")[1]
-    shell = re.search(r"^    python (-m grpc_tools.*)$", chapter, re.MULTILINE)[1]
-    example = re.search(r"```python\n(.*?)```", chapter, re.DOTALL)[1]
+def test_the_example_in_the_manual_works(cluster3, tmp_path):
+    chapter = (support.ROOT / "docs/grpc.md").read_text()
+    shell = re.search(r"^python (-m grpc_tools.*)$", chapter, re.MULTILINE)[1]
+    (example,) = re.findall(r"```python\n(.*?)```", chapter, re.DOTALL)
     (tmp_path / "proto").symlink_to(support.ROOT / "proto")
     (tmp_path / "example.py").write_text(example.replace("127.0.0.1:7001", cluster3.address("n2")))
     for command in (shlex.split(shell), ["example.py"]):

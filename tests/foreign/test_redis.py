@@ -345,18 +345,17 @@ def test_asyncio(cluster3):
     asyncio.run(use())
 
 
-def test_the_example_in_the_readme_works(cluster3, client3):
-    readme = (support.ROOT / "README.md").read_text()
-    chapter = readme.split("## From Redis clients")[1].split("\n## ")[0]
-    example = re.findall(r"```python\n(.*?)```", chapter, re.DOTALL)[0]
-    exec(example.replace("41234", str(port_of(cluster3))), {})
+def test_the_examples_in_the_manual_work(cluster3, client3):
+    page = (support.ROOT / "docs/redis.md").read_text()
+    for example in re.findall(r"```python\n(.*?)```", page, re.DOTALL):
+        exec(example.replace("8001", str(port_of(cluster3))), {})
     assert client3.get("greeting") == b"hello"
 
 
-def test_djangos_cache_with_the_settings_of_the_readme(cluster3):
-    readme = (support.ROOT / "README.md").read_text()
+def test_djangos_cache_with_the_settings_of_the_manual(cluster3):
+    page = (support.ROOT / "docs/redis.md").read_text()
     names = {}
-    exec(re.search(r"```python\n(CACHES = .*?)```", readme, re.DOTALL)[1], names)
+    exec(re.search(r"```python\n(CACHES = .*?)```", page, re.DOTALL)[1], names)
     names["CACHES"]["default"]["LOCATION"] = f"redis://{cluster3.plain_address('n1')}"
     cache = CacheHandler(names["CACHES"])["default"]
     cache.set("a", {"any": "object"})

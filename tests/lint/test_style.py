@@ -7,8 +7,8 @@ import support
 FILE_LINES_MAX = 1000
 FUNCTION_LINES_MAX = 80  # aim for 70
 TOP_LEVEL = {
-    *("csrc", "dkv", "node", "notebooks", "proto", "tests", "setup.py", "pyproject.toml"),
-    *("README.md", "ARCHITECTURE.md", "BENCHMARKS.md", "CHANGELOG.md", "CONTRIBUTING.md"),
+    *("csrc", "dkv", "docs", "node", "notebooks", "proto", "tests", "setup.py", "pyproject.toml"),
+    *("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"),
     *("LICENSE", "MANIFEST.in", "Makefile"),
     *(".ci", ".clang-format", ".clang-tidy", ".gitignore"),
 }

@@ -1,4 +1,4 @@
-"""The memory of a node has a limit, which README.md states, whatever its clients do."""
+"""The memory of a node has a limit, which docs/limits.md states, whatever its clients do."""
 
 import contextlib
 import re
@@ -274,8 +274,8 @@ def test_only_some_clients_list_keys_at_once():
 
 
 def stated_bytes(keys: int) -> float:
-    """The most memory that a node with so many keys uses, according to README.md."""
-    text = (support.ROOT / "README.md").read_text()
+    """The most memory that a node with so many keys uses, according to docs/limits.md."""
+    text = (support.ROOT / "docs/limits.md").read_text()
     stated = re.search(r"at most ([\d.]+) GiB of memory, and\s+(\d+) bytes for each key", text)
     assert stated
     return float(stated[1]) * 2**30 + keys * int(stated[2])

@@ -1,0 +1,331 @@
+"""The examples in README.md and docs/ work as printed.
+
+The machine 10.0.0.N of the examples is the loopback address 127.0.7.N here, and the ports 7001 and
+8001 are free ones.
+"""
+
+import contextlib
+import doctest
+import getpass
+import re
+import shlex
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from fastapi.testclient import TestClient
+from processes import PATIENCE_S, Running, Up, free_ports, wait_for_success, wait_until
+
+import dkv
+import support
+from dkv import cli, new_config, tls
+
+BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+# Each page with the languages of its examples. A test here runs all of them, except those for gRPC
+# and the Python ones for Redis, which tests/foreign runs. A console block shows output.
+LANGUAGES = {
+    "README.md": {"sh", "python"},
+    "docs/cli.md": {"sh"},
+    "docs/configuration.md": {"yaml"},
+    "docs/deploy.md": {"sh", "yaml"},
+    "docs/failures.md": {"sh", "python", "pycon"},
+    "docs/grpc.md": {"sh", "python"},
+    "docs/install.md": {"sh"},
+    "docs/monitoring.md": {"sh", "yaml", "console"},
+    "docs/operations.md": {"sh"},
+    "docs/python.md": {"python"},
+    "docs/redis.md": {"sh", "python"},
+    "docs/security.md": {"sh", "python", "yaml"},
+}
+INSTALLS = ("make ", ". .venv/", "pip install ")  # these have run before any test
+VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD")
+
+
+def blocks(page, language):
+    found = BLOCK.findall((support.ROOT / page).read_text())
+    return [text for written_in, text in found if written_in == language]
+
+
+class Shell:
+    """Runs examples in a directory. Each node gets another directory, as if it had a machine."""
+
+    def __init__(self, directory, port, patch):
+        self.directory = directory
+        self.port = port
+        self.patch = patch
+        self.nodes = {}
+        patch.chdir(directory)
+        patch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")
+        patch.setenv("USER", getpass.getuser())
+        patch.setenv("XDG_STATE_HOME", str(directory))
+        for name in VARIABLES:
+            patch.delenv(name, raising=False)
+
+    def here(self, text):
+        """`text` with addresses and paths of this test."""
+        text = text.replace("10.0.0.", "127.0.7.").replace("/var/lib/dkv", "var")
+        ports = {"7001": self.port, "8001": self.port + new_config.PLAIN_DISTANCE}
+        return re.sub(r"\b[78]001\b", lambda found: str(ports[found[0]]), text)
+
+    def machine(self, node):
+        """Copies the files that the manual names to the machine of a node."""
+        machine = self.directory / f"machine-{node}"
+        (machine / "certs").mkdir(parents=True, exist_ok=True)
+        for name in ("authority.pem", f"{node}.pem", f"{node}.key"):
+            shutil.copy(self.directory / "certs" / name, machine / "certs")
+        file = (self.directory / "dkv.yaml").read_text()
+        (machine / "dkv.yaml").write_text(file.replace("/var/lib/dkv", "var"))
+        return machine
+
+    def start(self, command):
+        """Starts a command `dkv-node ...`, which runs until the test ends."""
+        node = re.search(r"--node (\w+)", command)[1]
+        machine = self.machine(node)
+        self.nodes[node] = running = Running(machine / "log", *command.split()[1:], cwd=machine)
+        if "--join" not in command:
+            running.await_log("listening")
+
+    def call(self, command):
+        """Runs a command `dkv ...` in this process, which saves the start of another Python."""
+        handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
+        try:
+            done = CliRunner().invoke(cli.main, shlex.split(command)[1:], catch_exceptions=False)
+        finally:
+            for number, handler in handlers.items():
+                signal.signal(number, handler)
+        assert done.exit_code == 0, f"{command}\n{done.output}"
+        return done.output
+
+    def spawn(self, command, directory):
+        """Runs a command in a real shell."""
+        done = subprocess.run(
+            ["sh", "-c", command],
+            cwd=directory,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=2 * PATIENCE_S,
+        )
+        assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def run(self, block, on=None):
+        """Runs each line of an example, on the machine of the node `on`; returns the output."""
+        output = ""
+        for line in self.here(block).splitlines():
+            command = line.partition("  #")[0].strip().removeprefix("sudo ")
+            if command.startswith("export "):
+                for pair in command.split()[1:]:
+                    self.patch.setenv(*pair.split("="))
+            elif command.startswith("dkv-node ") and "--check" not in command:
+                self.start(command)
+            elif re.fullmatch("dkv [^<>|$]*", command):
+                output += self.call(command)
+            elif not line.startswith(INSTALLS):
+                output += self.spawn(command, self.machine(on) if on else self.directory)
+        return output
+
+    def connect(self):
+        return dkv.connect(self.here("10.0.0.1:7001"), tls=self.directory / "certs")
+
+
+@contextlib.contextmanager
+def free_pair_of_ports():
+    """Reserves a port, and the client port that `dkv new-config` derives from it."""
+    while True:
+        with free_ports(1) as (port,), socket.socket() as holder:
+            try:
+                holder.bind(("127.0.0.1", port + new_config.PLAIN_DISTANCE))
+            except (OSError, OverflowError):
+                continue
+            yield port
+            return
+
+
+@pytest.fixture
+def shell(tmp_path, monkeypatch):
+    with free_pair_of_ports() as port:
+        shell = Shell(tmp_path, port, monkeypatch)
+        yield shell
+        for node in shell.nodes.values():
+            node.close()
+
+
+def test_no_example_is_left_out():
+    found = {}
+    for path in support.project_files("README.md", "docs/*.md"):
+        page, text = str(path.relative_to(support.ROOT)), path.read_text()
+        assert "\n\n    " not in BLOCK.sub("", text), f"{page}: an example needs a fence"
+        if languages := {language for language, _ in BLOCK.findall(text)}:
+            found[page] = languages
+    assert found == LANGUAGES
+
+
+# ---- Python ----
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/failures.md"])
+def test_examples_with_their_own_cluster(page):
+    for example in blocks(page, "python"):
+        exec(example, {})
+
+
+def test_the_ring_gives_the_output_that_is_shown():
+    for example in blocks("docs/failures.md", "pycon"):
+        test = doctest.DocTestParser().get_doctest(example, {"dkv": dkv}, "failures.md", None, 0)
+        assert test.examples
+        assert doctest.DocTestRunner().run(test).failed == 0
+
+
+def test_the_page_for_python(monkeypatch):
+    names = {}
+    with dkv.Cluster(3) as cluster:
+        monkeypatch.setenv("DKV_CONNECT", cluster.address("n1"))
+        for example in blocks("docs/python.md", "python"):
+            exec(example, names)
+        names["client"].close()
+        with TestClient(names["app"]) as service:
+            assert service.get("/notes/todo").status_code == 404
+            assert len(service.put("/notes/todo", content="write tests").json()["nodes"]) == 3
+            assert service.get("/notes/todo").json() == {"text": "write tests"}
+            assert service.get("/notes").json() == ["todo"]
+
+
+# ---- the shell ----
+
+
+@pytest.mark.parametrize(
+    "page", ["README.md", "docs/install.md", "docs/failures.md", "docs/monitoring.md"]
+)
+def test_commands_that_need_no_cluster(page, shell):
+    for example in blocks(page, "sh"):
+        shell.run(example)
+
+
+def test_the_page_for_the_command_line(shell, tmp_path):
+    up, *examples = blocks("docs/cli.md", "sh")
+    (tmp_path / "photo.jpg").write_bytes(b"\xff\xd8\xff")
+    with Up(tmp_path, *up.split()[2:]):
+        for example in examples:
+            shell.run(example.replace("dkv bench", "dkv bench --seconds 0.1 --warmup 0 --keys 100"))
+
+
+def test_the_command_that_restarts_a_node(tmp_path):
+    assert "dkv-node --config D/n4.yaml" in (support.ROOT / "docs/cli.md").read_text()
+    with dkv.Cluster(4, 3, directory=tmp_path / "D") as cluster:
+        cluster.kill("n4")
+        node = Running(tmp_path / "log", "--config", "D/n4.yaml", cwd=tmp_path)
+        with contextlib.closing(node):
+            node.await_that(lambda: cluster.status()["n4"], "n4 answers")
+            assert node.stop(signal.SIGTERM) == 0
+
+
+def test_verify_prints_what_is_shown(shell, cluster3, client3):
+    (example,) = blocks("docs/monitoring.md", "console")
+    command, _, shown = example.removeprefix("$ ").partition("\n")
+    client3.put_many({"one": b"1", "two": b"2"})
+    shell.run(f"export DKV_CONNECT={cluster3.address('n1')}")
+    assert re.sub(r"\d[\d,]*", "0", shell.run(command)) == re.sub(r"\d[\d,]*", "0", shown)
+
+
+@pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")
+def test_redis_cli(shell, cluster3, client3):
+    port = cluster3.plain_address("n1").rpartition(":")[2]
+    for example in blocks("docs/redis.md", "sh"):
+        shell.run(example.replace("8001", port))
+    assert client3.get("greeting") == b"hello"
+
+
+# ---- configuration files ----
+
+
+def with_password(text):
+    return text.replace("scrypt:...", tls.stored_password("secret"))
+
+
+def sections(text):
+    """Maps each key at the top of a YAML file to its lines."""
+    return {key: lines for lines, key in re.findall(r"^((\w+):.*\n(?: .*\n)*)", text, re.MULTILINE)}
+
+
+@pytest.mark.parametrize("page", ["docs/configuration.md", "docs/deploy.md", "docs/security.md"])
+def test_the_node_accepts_the_configurations(page, shell, tmp_path):
+    """A part of a configuration replaces the same keys in the complete example."""
+    tls.issue(tmp_path / "certs", {"n1": [], "a1": []})
+    for name, own in (("n1.pem", "n1.pem"), ("n1.key", "n1.key"), ("authority.pem", "ca.pem")):
+        shutil.copy(tmp_path / "certs" / name, tmp_path / own)
+    (tmp_path / "var").mkdir()
+    complete = sections(blocks("docs/configuration.md", "yaml")[0])
+    for example in blocks(page, "yaml"):
+        file = "".join((complete | sections(example)).values())
+        (tmp_path / "dkv.yaml").write_text(with_password(shell.here(file)))
+        first = re.search(r"^nodes:\n +(\w+)", file, re.MULTILINE)[1]
+        shell.run(f"dkv-node --config dkv.yaml --node {first} --check")
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="needs Prometheus")
+def test_prometheus_accepts_its_configuration(shell, tmp_path):
+    for example in blocks("docs/monitoring.md", "yaml"):
+        (tmp_path / "prometheus.yml").write_text(example)
+        shell.run("promtool check config prometheus.yml")
+
+
+# ---- a cluster on several machines ----
+
+
+def deploy(shell, more=""):
+    """Starts three nodes as docs/deploy.md says; returns the examples that follow."""
+    prepare, start, *rest = blocks("docs/deploy.md", "sh")
+    shell.run(prepare)
+    with (shell.directory / "dkv.yaml").open("a") as file:
+        file.write(more)
+    for node in ("n1", "n2", "n3"):
+        shell.run(start.replace("n2", node), on=node)
+    for running in shell.nodes.values():
+        running.await_log("it is in sync")
+    return rest
+
+
+def test_the_page_for_security(shell):
+    (users,) = (text for text in blocks("docs/security.md", "yaml") if text.startswith("users"))
+    deploy(shell, with_password(users))
+    for example in blocks("docs/security.md", "sh"):
+        shell.run(example)
+    for example in blocks("docs/security.md", "python"):
+        exec(shell.here(example), {})
+
+
+def test_a_cluster_goes_through_all_operations(shell):
+    def kill(node):
+        shell.nodes[node].close()
+
+    def move_n3():
+        assert shell.nodes["n3"].stop(signal.SIGTERM) == 0
+        shell.start("dkv-node --config dkv.yaml --node n3")
+        assert shell.here("listening on 10.0.0.9:7001") in shell.nodes["n3"].log
+        with shell.connect() as client:
+            wait_for_success(lambda: client.put_many({f"key {i}": b"value" for i in range(100)}))
+            wait_until(lambda: client.verify().converged, "n3 is back")
+
+    # What has happened before the examples of a section.
+    before = {
+        "Replacing a dead node": lambda: kill("n2"),
+        "Restarting and upgrading": move_n3,
+        "Declaring a node lost": lambda: kill("n3"),
+        "Recovering a cluster": lambda: kill("n4"),
+    }
+    for example in deploy(shell):
+        shell.run(example)
+    for section in (support.ROOT / "docs/operations.md").read_text().split("\n## "):
+        before.pop(section.partition("\n")[0], lambda: None)()
+        for _, example in BLOCK.findall(section):
+            shell.run(example)
+    assert not before
+    with shell.connect() as client:
+        assert set(client.nodes) == {"n1", "n7"}
+        assert client.get("greeting") == b"hello"
