@@ -12,7 +12,7 @@
 #include "sim/world.h"
 
 /* X(NAME, "sentence"): the name says what went wrong, the sentence what should hold.
- * docs/guarantees.md defines the promises P1 to P10; these rules check them:
+ * ARCHITECTURE.md defines the promises P1 to P10; these rules check them:
  *   P1  TOO_FEW_REPLICAS, LOST_WRITE
  *   P2  FALSE_NOT_FOUND, UNAVAILABLE, STAYS_FULL
  *   P3  FALSE_IN_SYNC, FALSE_NOT_FOUND, JOINS_EARLY

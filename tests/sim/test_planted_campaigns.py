@@ -80,7 +80,7 @@ PLANTS = {
     "RETURN_NEW_VALUE": Plant("NOT_LINEAR", ""),
     "REFUSE_VERSION": Plant("NOT_LINEAR", "", 25),
     "ALWAYS_RENEW": Plant("NOT_LINEAR", "", 9),
-    "EXPIRE_WHEN_WOKEN": Plant("FALSE_NOT_FOUND NOT_LINEAR", "skew pause"),
+    "EXPIRE_WHEN_WOKEN": Plant("FALSE_NOT_FOUND NOT_LINEAR", "skew pause", 256),
     "ROUND_END_DOWN": Plant("WRONG_END", ""),
     "RENEW_OLD_COPY": Plant("STALE_READ", "", 26, "this write had replaced"),
     "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
