@@ -205,15 +205,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
 static void answer_result(dkv_replica *replica, const dkv_moment *at, write_request *w,
                           const dkv_round *round) {
     int err = w->update->err;
-    if (DKV_PLANTED(DOUBT_UPDATES) && w->r.op != DKV_OP_GET) {
-        bool is_patient =
-            w->r.level == DKV_LEVEL_ALL && w->r.deadline_ns - at->now_ns > dkv_ns_of_ms(4000);
-        if (!is_patient) {
-            answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN, "");
-            return;
-        }
-        w->update->number = -1;
-    }
+    if (DKV_PLANTED(DOUBT_UPDATES) && w->r.op == DKV_OP_INCREMENT) w->update->number = -1;
     answer(replica, at, w, round, err, err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
            err ? w->update->why : "");
 }
@@ -783,6 +775,11 @@ static void note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool
 /* ---- events ---- */
 
 void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (DKV_PLANTED(DOUBT_UPDATES) &&
+        (w->r.level != DKV_LEVEL_ALL || w->r.deadline_ns - at->now_ns < dkv_ns_of_ms(4000))) {
+        answer(replica, at, w, NULL, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN, "");
+        return;
+    }
     dkv_round *round = current_round(replica, w);
     bool is_new = !round;
     if (is_new) round = round_new(replica, w);

@@ -12,9 +12,9 @@
     X(STUCK_CHANGE, 20, "campaigns",                                                          \
       "lost disks have stopped or undone a change of the cluster, so healing is not checked") \
     X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")    \
-    X(LOST_MAJORITY, 450, "keys with conditional writes",                                     \
+    X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
       "a majority of the replicas has lost data, or one silently, so later answers pass")     \
-    X(NEW_VERSION, 120, "keys with conditional writes",                                       \
+    X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
     X(EARLY_EXPIRY, 50, "keys with a time to live",                                           \
       "a node could not find out that its clock is wrong, so the key may expire early")       \

@@ -9,6 +9,7 @@
 #define OPS_MAX 50u           /* for each key, so that the search is short */
 #define NUMBER_UNIT 1000000   /* values differ by at least this if different puts wrote them */
 #define APPENDS_MAX 4u        /* for each key, so that its value stays a number of 64 bits */
+#define RACES 10u             /* see `race` */
 #define ATTEMPTS_MAX 20u      /* of an operation that must succeed */
 
 static uint64_t below(dkv_updates *u, uint64_t bound) {
@@ -19,6 +20,7 @@ void dkv_updates_init(dkv_updates *updates, dkv_world *world, uint64_t seed, int
                       bool uses_ttl) {
     *updates = (dkv_updates){.world = world, .rand.state = seed, .uses_ttl = uses_ttl};
     updates->pause_ns = length_ns * DKV_UPDATE_CLIENTS / (OPS_MAX * DKV_UPDATE_KEYS);
+    updates->races.ops[0] = DKV_CHECK_NO_OP;
     for (unsigned i = 0; i < DKV_UPDATE_CLIENTS; i++) {
         updates->clients[i].op = DKV_CHECK_NO_OP;
     }
@@ -112,15 +114,27 @@ static int submit(dkv_updates *u, unsigned client, unsigned key, dkv_request req
 }
 
 /* An ordinary write joins the conditional ones as soon as its coordinator has a record of theirs.
- * So both kinds can hardly meet halfway, except when a key is new. Therefore such a key begins with
- * a put and an increment at the same moment, through any two machines. */
-static int begin_key(dkv_updates *u, unsigned client, unsigned key) {
-    uint64_t put;
-    dkv_request plain = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
-    dkv_request increment = {.op = DKV_OP_INCREMENT, .by = 1};
-    int err = submit_via(u, DKV_UPDATE_CLIENTS + key, key, any_machine(u), plain, &put);
-    return err ? err
-               : submit_via(u, client, key, any_machine(u), increment, &u->clients[client].op);
+ * So both kinds can hardly meet halfway, except when a key is new. Therefore new keys get a put and
+ * an increment at the same moment, through any two machines, and are read when both have ended. */
+static int race(dkv_updates *u) {
+    uint64_t *ops = u->races.ops, get;
+    unsigned client = DKV_UPDATE_CLIENTS + 2 * u->races.ended,
+             key = DKV_UPDATE_KEYS + u->races.ended;
+    int64_t now = dkv_world_now(u->world);
+    if (u->races.ended == RACES || now < u->races.next_ns) return DKV_OK;
+    if (ops[0] == DKV_CHECK_NO_OP) {
+        dkv_request plain = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
+        dkv_request increment = {.op = DKV_OP_INCREMENT, .by = 1};
+        int err = submit_via(u, client, key, any_machine(u), plain, &ops[0]);
+        return err ? err : submit_via(u, client + 1, key, any_machine(u), increment, &ops[1]);
+    }
+    for (unsigned i = 0; i < 2; i++) {
+        if (dkv_world_op(u->world, ops[i])->answered_ns < 0) return DKV_OK;
+    }
+    ops[0] = DKV_CHECK_NO_OP;
+    u->races.ended++;
+    u->races.next_ns = now + (int64_t)below(u, 4 * (uint64_t)u->pause_ns + 1);
+    return submit(u, client, key, (dkv_request){.op = DKV_OP_GET, .level = DKV_LEVEL_QUORUM}, &get);
 }
 
 int dkv_updates_step(dkv_updates *u) {
@@ -141,12 +155,10 @@ int dkv_updates_step(dkv_updates *u) {
         if (now < u->clients[i].next_ns || u->n_ops[key] >= OPS_MAX) continue;
         u->n_ops[key]++;
         u->clients[i].key = key;
-        int err = u->n_ops[key] == 1 && takes_ordinary(key)
-                      ? begin_key(u, i, key)
-                      : submit(u, i, key, choose(u, i, key), &u->clients[i].op);
+        int err = submit(u, i, key, choose(u, i, key), &u->clients[i].op);
         if (err) return err;
     }
-    return DKV_OK;
+    return u->world ? race(u) : DKV_OK;
 }
 
 int dkv_updates_check_serving(dkv_updates *u, bool *good, dkv_violation *out) {

@@ -26,6 +26,11 @@ typedef struct dkv_updates {
     } clients[DKV_UPDATE_CLIENTS];
     unsigned n_ops[DKV_UPDATE_KEYS];
     unsigned n_appends[DKV_UPDATE_KEYS];
+    struct {
+        unsigned ended;  /* so far; each race has a new key */
+        uint64_t ops[2]; /* in flight; DKV_CHECK_NO_OP: none */
+        int64_t next_ns;
+    } races;
 } dkv_updates;
 
 /* `length_ns`: how long clients will work. */
