@@ -122,6 +122,9 @@ bool dkv_check_reach(dkv_check *check, const dkv_world *world, uint32_t silence_
 /* Whether the put with this version had ended by now, according to its record. */
 bool dkv_check_has_ended(const dkv_check *check, const dkv_world *world, dkv_version version);
 
+/* Whether a node has had a wrong clock, and could not find that out. */
+bool dkv_check_was_misled(const dkv_check *check);
+
 /* Checks TWO_MAPS. */
 bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out);
 

@@ -115,7 +115,9 @@ bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out) {
     }
     bool expire = c->uses_ttl && c->forget_ms != DKV_FORGET_NEVER;
     if (!fill_disk(c, node, keys, expire, err, out)) return false;
-    if (!expire && !delete_most(c, node, keys, err, out)) return false;
+    /* After all clocks were ahead, nodes free expired values only when that time has come. */
+    bool must_delete = !expire || dkv_check_was_misled(c->check);
+    if (must_delete && !delete_most(c, node, keys, err, out)) return false;
     for (unsigned i = 0; i < RENEWED; i++) {
         if (!succeeds_soon(c, DKV_OP_PUT, DKV_LEVEL_ALL, keys[i], err, out)) return false;
     }

@@ -423,7 +423,7 @@ static void count_excuses(dkv_check *check, const dkv_world *world, const key_fa
     }
     if (!key->has_updates) dkv_excuses_count(&check->excuses, DKV_EXCUSE_LOST_COPIES, is_lost);
     if (!key->has_ttl) return;
-    dkv_excuses_count(&check->excuses, DKV_EXCUSE_EARLY_EXPIRY, check->misled_ns != INT64_MAX);
+    dkv_excuses_count(&check->excuses, DKV_EXCUSE_EARLY_EXPIRY, dkv_check_was_misled(check));
     dkv_excuses_count(&check->excuses, DKV_EXCUSE_LATE_EXPIRY, !dkv_check_knows_time(check, world));
 }
 

@@ -32,6 +32,10 @@ void dkv_check_learn_clocks(dkv_check *check, const dkv_world *world) {
     check->learnt_ns = dkv_world_now(world);
 }
 
+bool dkv_check_was_misled(const dkv_check *check) {
+    return check->misled_ns != INT64_MAX;
+}
+
 bool dkv_check_knows_time(const dkv_check *check, const dkv_world *world) {
     if (dkv_world_clocks_agreed(world)) return true;
     return check->options.clocks_known && dkv_world_most_clocks_off(world) <= 1 &&
