@@ -75,6 +75,18 @@ FUZZERS := $(patsubst tests/fuzz/%.c,$(OUT)/fuzz/%,$(wildcard tests/fuzz/*.c))
 LOADS := $(patsubst tests/bench/%.c,$(OUT)/loads/%,\
     $(filter-out %/slow_disk.c,$(wildcard tests/bench/*.c)))
 
+# Prints its text when the first recipe of a stage runs.
+stage_id = stage-$(subst $() ,-,$(1))
+stage = $(if $($(stage_id)),,$(eval $(stage_id) := begun)$(info $()  $(1)))
+
+$(CORE_OBJS): PART := the core
+$(NET_OBJS): PART := the network code
+$(OUT)/obj/node/%.o: PART := dkv-node
+$(OUT)/obj/csrc/py/%.o: PART := the Python extensions
+$(OUT)/obj/tests/%.o: PART := the test programs
+
+compile = $(call stage,compiling $(PART))$(CC) $(CFLAGS_ALL) $(1) -c -o $@ $<
+
 # Programs and libraries get their names when they are complete. Otherwise the next build could take
 # the incomplete file of an interrupted build for a finished one.
 link = $(CC) $(1) $(LDFLAGS_ALL) -o $@.new $^ $(2) && mv $@.new $@
@@ -92,12 +104,14 @@ fuzz: $(FUZZERS)
 
 $(OUT)/gen/%.pb-c.c $(OUT)/gen/%.pb-c.h &: proto/%.proto
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; protoc-c --proto_path=proto --c_out=$(OUT)/gen proto/$*.proto
+	@$(call stage,generating code from proto/)
+	@protoc-c --proto_path=proto --c_out=$(OUT)/gen proto/$*.proto
 
 # The compiled form of all .proto files, as the elements of a C array, for server reflection.
 $(OUT)/gen/descriptors.inc: $(PROTOS) $(GRPC_PROTOS)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; protoc-c --proto_path=proto --include_imports \
+	@$(call stage,generating code from proto/)
+	@protoc-c --proto_path=proto --include_imports \
 	    --descriptor_set_out=$(@:.inc=.bin) $^ && \
 	    od -An -v -tx1 $(@:.inc=.bin) | sed 's/ \(..\)/0x\1,/g' > $@.new && mv $@.new $@
 
@@ -108,53 +122,53 @@ $(OUT)/gen/dkv_version.h: dkv/_version.py
 
 # Our warnings do not apply to generated code.
 $(OUT)/gen/%.o: $(OUT)/gen/%.c $(GEN_HDRS)
-	@echo "  $(@:$(OUT)/%=%)"; $(CC) $(CFLAGS_ALL) -w -c -o $@ $<
+	@$(call compile,-w)
 
 $(OUT)/obj/csrc/py/%.o: csrc/py/%.c | $(GEN_HDRS)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(CC) $(CFLAGS_ALL) $(PY_CFLAGS) -c -o $@ $<
+	@$(call compile,$(PY_CFLAGS))
 
 $(OUT)/obj/%.o: %.c | $(GEN_HDRS)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(CC) $(CFLAGS_ALL) -c -o $@ $<
+	@$(call compile)
 
 $(LIBCORE): $(CORE_OBJS)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(archive)
+	@$(archive)
 
 $(LIBNET): $(NET_OBJS)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(archive)
+	@$(archive)
 
 $(NODE): $(call obj,$(NODE_SRCS)) $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(call link,,$(NODE_LIBS))
+	@$(call link,,$(NODE_LIBS))
 
 $(OUT)/py/_core.abi3.so: $(call obj,$(PY_CORE_SRCS) $(PY_COMMON_SRCS)) $(LIBCORE)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(call link,-shared,$(CORE_LIBS))
+	@$(call link,-shared,$(CORE_LIBS))
 
 $(OUT)/py/_net.abi3.so: $(call obj,$(PY_NET_SRCS) $(PY_COMMON_SRCS)) $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(call link,-shared,$(CORE_LIBS) -ldl)
+	@$(call link,-shared,$(CORE_LIBS) -ldl)
 
 # All that needs gRPC; _net loads it at the first use.
 $(OUT)/py/_grpc.so: $(call obj,$(PY_GRPC_SRCS)) $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(call link,-shared,$(NET_LIBS))
+	@$(call link,-shared,$(NET_LIBS))
 
 $(OUT)/ctests/%: $(OUT)/obj/tests/c/%.o $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(call link,,$(NET_LIBS))
+	@$(call link,,$(NET_LIBS))
 
 $(OUT)/loads/%: $(OUT)/obj/tests/bench/%.o $(LIBNET) $(LIBCORE)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(call link,,$(NET_LIBS))
+	@$(call link,,$(NET_LIBS))
 
 FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o) \
     $(addprefix $(OUT)/obj/csrc/rpc/,kinds.o native.o native_server.o socket.o)
 $(OUT)/fuzz/%: $(OUT)/obj/tests/fuzz/%.o $(FUZZED) $(LIBCORE)
 	@mkdir -p $(@D)
-	@echo "  $(@:$(OUT)/%=%)"; $(call link,-fsanitize=fuzzer,$(CORE_LIBS) -lyaml)
+	@$(call link,-fsanitize=fuzzer,$(CORE_LIBS) -lyaml)
 
 -include $(shell find $(OUT) -name '*.d' 2>/dev/null)

@@ -36,11 +36,11 @@ comma := ,
 page: $(OUT)/dkv.html
 
 $(OUT)/dkv.html: $(OUT)/dkv.wasm $(wildcard $(WEB)/*) csrc/page/bundle.py dkv/_version.py
-	@echo "  dkv.html"; $(PYTHON) csrc/page/bundle.py $(WEB) $< $@
+	@echo "  packing the page"; $(PYTHON) csrc/page/bundle.py $(WEB) $< $@
 
 # memory.o replaces a part of the C library. From an archive, the linker would not take it.
 $(OUT)/dkv.wasm: $(MEMORY) $(OUT)/protobuf-c.o $(OUT)/libdkv-core.a csrc/page/page.mk
-	@echo "  dkv.wasm"; $(CC) -O2 -mexec-model=reactor -Wl,--gc-sections,--strip-all \
+	@$(CC) -O2 -mexec-model=reactor -Wl,--gc-sections,--strip-all \
 	    $(addprefix -Wl$(comma)--export=,$(EXPORTS)) -o $@ $(filter-out %.mk,$^)
 
 $(MEMORY): $(OUT)/libdkv-core.a ;

@@ -17,7 +17,7 @@ WITHOUT := $(addprefix no-,aria autoload-config bf blake2 camellia cast cmp cms 
     sm3 sm4 srp srtp ssl3 tests ts ui-console whirlpool)
 
 $(OUT)/openssl/libssl.a: $(call pins,openssl)
-	@echo "  openssl"; rm -rf $(@D); mkdir -p $(@D)
+	@echo "  compiling OpenSSL"; rm -rf $(@D); mkdir -p $(@D)
 	@cd $(@D) && { CC="$(CC)" AR="$(AR)" RANLIB=true perl $(CURDIR)/$(SRC)/openssl/Configure \
 	    linux-$(ARCH) $(WITHOUT) $(LIBRARY_FLAGS) && $(MAKE) build_libs; } >log 2>&1 || \
 	    { tail log; exit 1; }
@@ -35,11 +35,12 @@ CXX_FLAGS := -std=c++17 -fno-exceptions $(C_FLAGS) -DGRPC_ARES=0 -DGRPC_NO_XDS -
 $(GRPC_OBJS) $(OUT)/common.pch: $(call pins,abseil grpc zlib) $(OUT)/openssl/libssl.a
 
 $(OUT)/common.pch: $(HERE)/common.hpp
+	@echo "  compiling gRPC and the other libraries; this takes some minutes"
 	@$(CXX) $(CXX_FLAGS) -x c++-header -Xclang -fpch-instantiate-templates -o $@ $<
 
 $(OUT)/%.cc.o: $(OUT)/common.pch
 	@mkdir -p $(@D)
-	@echo "  $*.cc"; $(CXX) $(CXX_FLAGS) -include-pch $< -c -o $@ $(SRC)/$*.cc
+	@$(CXX) $(CXX_FLAGS) -include-pch $< -c -o $@ $(SRC)/$*.cc
 
 $(OUT)/registry.o: $(HERE)/registry.cc $(OUT)/common.pch
 	@$(CXX) $(CXX_FLAGS) -c -o $@ $<
@@ -49,7 +50,7 @@ CHANGED := $(addprefix $(OUT)/grpc/src/core/ext/transport/chttp2/transport/,flow
     hpack_parser.cc.o)
 $(CHANGED): $(OUT)/%.cc.o: $(HERE)/*.patch
 	@mkdir -p $(@D)
-	@echo "  $*.cc"; patch --quiet --fuzz=0 --reject-file=- --output=$(OUT)/$*.cc $(SRC)/$*.cc \
+	@patch --quiet --fuzz=0 --reject-file=- --output=$(OUT)/$*.cc $(SRC)/$*.cc \
 	    $(HERE)/$(*F).patch || { echo "$(*F).patch does not fit this version of gRPC" >&2; exit 1; }
 	@$(CXX) $(CXX_FLAGS) -c -o $@ $(OUT)/$*.cc
 
@@ -66,7 +67,7 @@ $(C_OBJS): $(call pins,protobuf-c libyaml zlib)
 
 $(OUT)/%.c.o:
 	@mkdir -p $(@D)
-	@echo "  $*.c"; $(CC) $(C_FLAGS) $(YAML_FLAGS) -I$(SRC)/protobuf-c -D_GNU_SOURCE \
+	@$(CC) $(C_FLAGS) $(YAML_FLAGS) -I$(SRC)/protobuf-c -D_GNU_SOURCE \
 	    -DHAVE_UNISTD_H -c -o $@ $(SRC)/$*.c
 
 # ---- the results ----

@@ -94,7 +94,7 @@ $(OUT)/dkv/licenses: $(call pins,$(PACKAGES)) $(OUT)/dkv
 # CPython 3.10 has all that the extensions use of the stable ABI of 3.11, but does not yet call it
 # stable. So its wheel holds the same files under another name.
 wheels: dkv $(OUT)/dkv/licenses
-	@echo "  wheels for $(PLATFORM)"; rm -rf $(OUT)/package; mkdir -p $(DIST)
+	@echo "  packing the wheels for $(PLATFORM)"; rm -rf $(OUT)/package; mkdir -p $(DIST)
 	@$(PYTHON) -m pip wheel -q --no-deps --no-build-isolation --no-index -w $(OUT)/package \
 	    --config-settings=--build-option="--plat-name $(PLATFORM) build -b $(OUT)/package \
 	        build_ext --built $(OUT)/dkv" .
