@@ -3,9 +3,9 @@
 #   make -f csrc/build.mk [targets] [OUT=build/release] [CC=gcc] [SAN=address,undefined]
 #                         [PLANT=1] [PYTHON=python3] [WERROR=1]
 #
-# Targets: all (node + extensions), node, ext, ctests, lib, loads (for `make bench`), fuzz (with
-# CC=clang SAN=address,undefined,fuzzer-no-link). setup.py calls this file, so there is one
-# description of the build. Everything it writes is below $(OUT).
+# Targets: all (node + extensions), node, ext, ctests, lib, gen (generated headers), loads (for
+# `make bench`), fuzz (with CC=clang SAN=address,undefined,fuzzer-no-link). setup.py calls this
+# file, so there is one description of the build. Everything it writes is below $(OUT).
 
 ifeq ($(origin CC),default)
 CC := gcc
@@ -54,9 +54,9 @@ CORE_LIBS := -lprotobuf-c -lcrypto -lpthread -lm
 NET_LIBS := -lgrpc -lgpr -lssl $(CORE_LIBS)
 # The node is linked with gRPC's archives, which costs 9 to 14 % less CPU than the shared libraries.
 # Debian's archives are not position-independent, so the Python extensions cannot do the same.
-GRPC_ARCHIVES := $(filter-out -ldl -lrt -latomic -lssl -lcrypto, \
+GRPC_ARCHIVES = $(filter-out -ldl -lrt -latomic -lssl -lcrypto, \
     $(sort $(filter -l%,$(shell $(PKG_CONFIG) --static --libs grpc))))
-NODE_LIBS := -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml -Wl,--end-group \
+NODE_LIBS = -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml -Wl,--end-group \
     -lstdc++ -Wl,-Bdynamic -lssl -lcrypto -latomic -lpthread -lm
 
 # -isystem: our stricter warnings do not apply to Python.h.
@@ -85,16 +85,19 @@ $(OUT)/obj/node/%.o: PART := dkv-node
 $(OUT)/obj/csrc/py/%.o: PART := the Python extensions
 $(OUT)/obj/tests/%.o: PART := the test programs
 
-compile = $(call stage,compiling $(PART))$(CC) $(CFLAGS_ALL) $(1) -c -o $@ $<
+# The compiler's messages also stay next to each object, for WERROR=1.
+compile = $(call stage,compiling $(PART))$(CC) $(CFLAGS_ALL) $(1) -c -o $@ $< \
+    $(if $(MAKE_TERMERR),-fdiagnostics-color) 2>$@.log; status=$$?; cat $@.log >&2; exit $$status
 
 # Programs and libraries get their names when they are complete. Otherwise the next build could take
 # the incomplete file of an interrupted build for a finished one.
 link = $(CC) $(1) $(LDFLAGS_ALL) -o $@.new $^ $(2) && mv $@.new $@
 archive = rm -f $@.new && $(AR) rcs $@.new $^ && mv $@.new $@
 
-.PHONY: all lib node ext ctests loads fuzz
+.PHONY: all gen lib node ext ctests loads fuzz always
 .SECONDARY:
 all: node ext
+gen: $(GEN_HDRS)
 lib: $(LIBCORE) $(LIBNET)
 node: $(NODE)
 ext: $(EXT)
@@ -170,5 +173,10 @@ FUZZED := $(addprefix $(OUT)/obj/,node/config.o node/fields.o) \
 $(OUT)/fuzz/%: $(OUT)/obj/tests/fuzz/%.o $(FUZZED) $(LIBCORE)
 	@mkdir -p $(@D)
 	@$(call link,-fsanitize=fuzzer,$(CORE_LIBS) -lyaml)
+
+# WERROR=1 uses the objects of a build without it, except those that the compiler has warned about.
+ifneq ($(WERROR),)
+$(basename $(shell find $(OUT) -name '*.o.log' -size +0 2>/dev/null)): always
+endif
 
 -include $(shell find $(OUT) -name '*.d' 2>/dev/null)
