@@ -4,7 +4,11 @@
     python csrc/release/fetch.py --update openssl [VERSION]   pins this version, or the newest one
 
 Each package is unpacked into a directory with its name. The file `.pin` in there holds its lines of
-pins.txt. Exit status 3: a pinned version cannot be downloaded.
+pins.txt. Exit status 3: a package cannot be downloaded.
+
+If Debian's mirrors no longer have a pinned version, their newest one replaces it, but never an
+older one. apt-get checks it against the mirror's signed index. The file `.replaced` then holds a
+notice, which every run prints.
 """
 
 import hashlib
@@ -74,6 +78,8 @@ class Apt:
             "Dir::State::Lists": self._directory / "lists",
             "Dir::Cache": self._directory / "cache",
             "APT::Sandbox::User": "root",
+            "APT::Get::AllowUnauthenticated": "false",
+            "Acquire::AllowInsecureRepositories": "false",
         }
         words = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
         return subprocess.run(
@@ -109,21 +115,32 @@ def is_newer(one: str, other: str) -> bool:
     return subprocess.run(["dpkg", "--compare-versions", one, "gt", other]).returncode == 0
 
 
+def download_first(apt: Apt, name: str, versions: list[str], directory: Path) -> tuple[str, Path]:
+    """Downloads the first of `versions` that is available; returns it and its .dsc file."""
+    errors = []
+    for version in versions:
+        dsc = apt.download(name, version, Path(tempfile.mkdtemp(dir=directory)))
+        if isinstance(dsc, Path):
+            return version, dsc
+        errors.append(f"{name} {version}: {dsc}")
+    fail(GONE, "\n".join([f"{name} cannot be downloaded from Debian's mirrors", *errors]))
+
+
 def fetch_debian(apt: Apt, pin: Pin, target: Path) -> None:
     """Unpacks a source package, with Debian's patches."""
+    newer = [version for version in apt.versions(pin.name) if is_newer(version, pin.version)]
     with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
-        dsc = apt.download(pin.name, pin.version, Path(scratch))
-        if isinstance(dsc, str):
-            fail(
-                GONE,
-                f"{pin.name} {pin.version} cannot be downloaded. If a newer version has replaced "
-                f"it on Debian's mirrors, pin that one: python {__file__} --update {pin.name}\n"
-                f"{dsc}",
-            )
-        check(dsc, [pin])
+        version, dsc = download_first(apt, pin.name, [pin.version, *newer], Path(scratch))
+        if version == pin.version:
+            check(dsc, [pin])
         command = ["dpkg-source", "--no-check", "--extract", dsc.name, "unpacked"]
-        subprocess.run(command, cwd=scratch, check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(command, cwd=dsc.parent, check=True, stdout=subprocess.DEVNULL)
         (dsc.parent / "unpacked").rename(target)
+    if version != pin.version:
+        (target / ".replaced").write_text(
+            f"using Debian's {pin.name} {version} instead of the pinned {pin.version}, which is "
+            f"not available; to pin it, run: python csrc/release/fetch.py --update {pin.name}\n"
+        )
 
 
 def check(file: Path, pins: list[Pin]) -> None:
@@ -161,16 +178,17 @@ def fetch(sources: Path, names: list[str]) -> None:
         target = sources / name
         wanted = "".join(" ".join(pin) + "\n" for pin in pins)
         stamp = target / ".pin"
-        if stamp.exists() and stamp.read_text() == wanted:
-            continue
-        print(f"downloading {name} {pins[0].version}", flush=True)
-        shutil.rmtree(target, ignore_errors=True)
-        if pins[0].registry == "debian":
-            apt = apt or Apt(sources / ".apt")
-            fetch_debian(apt, pins[0], target)
-        else:
-            fetch_pypi(pins, target)
-        stamp.write_text(wanted)
+        if not stamp.exists() or stamp.read_text() != wanted:
+            print(f"  downloading {name} {pins[0].version}", flush=True)
+            shutil.rmtree(target, ignore_errors=True)
+            if pins[0].registry == "debian":
+                apt = apt or Apt(sources / ".apt")
+                fetch_debian(apt, pins[0], target)
+            else:
+                fetch_pypi(pins, target)
+            stamp.write_text(wanted)
+        if (notice := target / ".replaced").exists():
+            print(notice.read_text(), end="", flush=True)
 
 
 def update(name: str, version: str | None) -> None:
@@ -180,19 +198,13 @@ def update(name: str, version: str | None) -> None:
         fail(2, f"{name} is not a Debian source package of {PINS.name}")
     with tempfile.TemporaryDirectory() as scratch:
         apt = Apt(Path(scratch, "apt"))
-        for candidate in [version] if version else apt.versions(name):
-            directory = Path(scratch, candidate)
-            directory.mkdir()
-            dsc = apt.download(name, candidate, directory)
-            if isinstance(dsc, Path):
-                sha256 = hashlib.sha256(dsc.read_bytes()).hexdigest()
-                line = rf"^(debian +{name} +)\S+( +)\S+$"
-                new = rf"\g<1>{candidate}\g<2>{sha256}"
-                PINS.write_text(re.sub(line, new, PINS.read_text(), flags=re.MULTILINE))
-                print(f"{name}: {old[0].version} -> {candidate}")
-                return
-            print(f"{name} {candidate} cannot be downloaded", file=sys.stderr)
-    fail(GONE, f"no version of {name} can be downloaded")
+        versions = [version] if version else apt.versions(name)
+        version, dsc = download_first(apt, name, versions, Path(scratch))
+        sha256 = hashlib.sha256(dsc.read_bytes()).hexdigest()
+    line = rf"^(debian +{name} +)\S+( +)\S+$"
+    new = rf"\g<1>{version}\g<2>{sha256}"
+    PINS.write_text(re.sub(line, new, PINS.read_text(), flags=re.MULTILINE))
+    print(f"{name}: {old[0].version} -> {version}")
 
 
 def main() -> None:

@@ -1,0 +1,156 @@
+"""csrc/release/fetch.py downloads pinned packages from a Debian mirror, here a directory."""
+
+import hashlib
+import importlib.util
+import subprocess
+import tarfile
+import tempfile
+from collections.abc import Iterator
+from email.utils import formatdate
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+
+import support
+
+NOTICE = "using Debian's sample 1.10 instead of the pinned 1.2"
+
+
+def gpg(home: Path, *arguments: str | Path) -> None:
+    subprocess.run(["gpg", "--homedir", home, "--batch", "--yes", "-q", *arguments], check=True)
+
+
+@pytest.fixture(scope="module")
+def keys() -> Iterator[Path]:
+    """gpg's directory, with the keys "debian" and "stranger". Its sockets need a short path."""
+    with tempfile.TemporaryDirectory() as name:
+        home = Path(name)
+        try:
+            for owner in ("debian", "stranger"):
+                gpg(home, "--passphrase", "", "--quick-generate-key", owner, "ed25519")
+            gpg(home, "--output", home / "debian.gpg", "--export", "debian")
+            yield home
+        finally:
+            subprocess.run(["gpgconf", "--homedir", home, "--kill", "gpg-agent"], check=True)
+
+
+def checksums(*files: Path, kind: str = "sha256") -> str:
+    return "".join(
+        f" {hashlib.new(kind, file.read_bytes()).hexdigest()} {file.stat().st_size} {file.name}\n"
+        for file in files
+    )
+
+
+class Mirror:
+    """Has versions of the source package "sample", whose debian/VERSION contains the version."""
+
+    def __init__(self, directory: Path, keys: Path) -> None:
+        directory.mkdir()
+        self.directory = directory
+        self.keys = keys
+
+    def package(self, version: str) -> str:
+        """Writes the files of a version; returns its entry of the index."""
+        archive = self.directory / f"sample_{version}.tar.gz"
+        (self.directory / "VERSION").write_text(version)
+        with tarfile.open(archive, "w:gz") as files:
+            files.add(self.directory / "VERSION", "sample/debian/VERSION")
+        fields = f"Format: 3.0 (native)\nVersion: {version}\n"
+        dsc = self.directory / f"sample_{version}.dsc"
+        dsc.write_text(f"Source: sample\n{fields}Files:\n{checksums(archive, kind='md5')}")
+        return f"Package: sample\n{fields}Checksums-Sha256:\n{checksums(dsc, archive)}"
+
+    def publish(self, *versions: str, signer: str | None = "debian") -> None:
+        index, release = self.directory / "Sources", self.directory / "Release"
+        index.write_text("\n".join(map(self.package, versions)))
+        release.write_text(f"Date: {formatdate(usegmt=True)}\nSHA256:\n{checksums(index)}")
+        if signer:
+            signed = self.directory / "InRelease"
+            gpg(self.keys, "--local-user", signer, "--output", signed, "--clearsign", release)
+
+    def sha256(self, version: str) -> str:
+        return hashlib.sha256((self.directory / f"sample_{version}.dsc").read_bytes()).hexdigest()
+
+
+@pytest.fixture
+def mirror(tmp_path: Path, keys: Path) -> Mirror:
+    return Mirror(tmp_path / "mirror", keys)
+
+
+@pytest.fixture
+def program(tmp_path: Path, mirror: Mirror) -> ModuleType:
+    """fetch.py on a system that knows only `mirror`, with a pin of version 1.2."""
+    spec = importlib.util.spec_from_file_location("fetch", support.ROOT / "csrc/release/fetch.py")
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    module.APT, module.PINS = tmp_path, tmp_path / "pins.txt"
+    (tmp_path / "sources.list").write_text(
+        f"deb [signed-by={mirror.keys}/debian.gpg] copy:{mirror.directory} ./\n"
+    )
+    module.PINS.write_text(f"debian sample 1.2 {'0' * 64}\n")
+    return module
+
+
+def fetch(program: ModuleType) -> str:
+    """Returns the version that was unpacked."""
+    program.fetch(program.APT / "sources", ["sample"])
+    return (program.APT / "sources/sample/debian/VERSION").read_text()
+
+
+def check_refused(program: ModuleType, status: int) -> None:
+    with pytest.raises(SystemExit) as caught:
+        fetch(program)
+    assert caught.value.code == status
+    assert not (program.APT / "sources/sample").exists()
+
+
+def test_the_pinned_version_is_preferred_to_a_newer_one(program, mirror, capsys):
+    mirror.publish("1.2", "1.10")
+    program.PINS.write_text(f"debian sample 1.2 {mirror.sha256('1.2')}\n")
+    assert fetch(program) == "1.2"
+    assert "instead" not in capsys.readouterr().out
+
+
+def test_a_pinned_version_with_another_hash_is_not_replaced(program, mirror, capsys):
+    mirror.publish("1.2", "1.10")
+    check_refused(program, 1)
+    assert "not the pinned one" in capsys.readouterr().err
+
+
+def test_the_newest_version_replaces_a_vanished_one_until_it_is_pinned(program, mirror, capsys):
+    mirror.publish("1.3", "1.10", "1.1")
+    for _ in range(2):
+        assert fetch(program) == "1.10"
+        assert NOTICE in capsys.readouterr().out
+    program.update("sample", None)
+    assert program.PINS.read_text() == f"debian sample 1.10 {mirror.sha256('1.10')}\n"
+    assert fetch(program) == "1.10"
+    assert "instead" not in capsys.readouterr().out
+
+
+def test_a_version_may_vanish_before_its_entry_in_the_index(program, mirror, capsys):
+    mirror.publish("1.2", "1.10")
+    (mirror.directory / "sample_1.2.tar.gz").unlink()
+    assert fetch(program) == "1.10"
+    assert NOTICE in capsys.readouterr().out
+
+
+def test_no_older_version_replaces_a_vanished_one(program, mirror):
+    mirror.publish("1.1")
+    check_refused(program, program.GONE)
+
+
+@pytest.mark.parametrize("signer", ["stranger", None])
+def test_a_replacement_needs_debians_signature(program, mirror, signer):
+    mirror.publish("1.10", signer=signer)
+    check_refused(program, program.GONE)
+
+
+@pytest.mark.parametrize("name", ["sample_1.10.dsc", "sample_1.10.tar.gz"])
+def test_a_replacement_must_match_the_signed_index(program, mirror, capsys, name):
+    mirror.publish("1.10")
+    file = mirror.directory / name
+    file.write_bytes(file.read_bytes()[::-1])
+    check_refused(program, program.GONE)
+    assert "Hash Sum mismatch" in capsys.readouterr().err
