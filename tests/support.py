@@ -1,17 +1,21 @@
 """Helpers for tests in several folders: the project's files, and builds of its C code."""
 
+import fcntl
 import os
+import shlex
 import subprocess
 import sys
+import warnings
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+JOBS = f"-j{len(os.sched_getaffinity(0))}"
 
 # The builds of C tests and fuzz targets, with the arguments that each passes to csrc/build.mk.
 C_BUILDS = {
     "gcc": ["CC=gcc", "WERROR=1"],
-    "asan": ["CC=clang", "WERROR=1", "SAN=address,undefined"],
-    "tsan": ["CC=clang", "WERROR=1", "SAN=thread"],
+    "asan": ["CC=clang", "WERROR=1", "SAN=address,undefined", "OPT=-O1 -g"],
+    "tsan": ["CC=clang", "WERROR=1", "SAN=thread", "OPT=-O1 -g"],
     "shared-asan": ["CC=clang", "WERROR=1", "SAN=address,undefined", "LDFLAGS=-shared-libasan"],
     "plant": ["PLANT=1"],
     "fuzz": ["CC=clang", "WERROR=1", "SAN=address,undefined,fuzzer-no-link", "OPT=-O1 -g"],
@@ -25,23 +29,50 @@ class BuildError(Exception):
 _built: dict[tuple[str, ...], bool] = {}
 
 
-def make(build: str, *targets: str) -> Path:
-    """Makes `targets` of a build in C_BUILDS, once per test run; returns the build's directory.
+def build_directory(build: str) -> Path:
+    """The directory of a build in C_BUILDS. That of gcc is the one that `make` has filled."""
+    return Path("build", "release" if build == "gcc" else build)
 
-    Raises `BuildError`: the first time with make's output, later with one line.
-    """
-    if (build, *targets) not in _built:
-        command = ["make", "-f", "csrc/build.mk", f"-j{len(os.sched_getaffinity(0))}"]
-        command += [f"OUT=build/{build}", f"PYTHON={sys.executable}", *C_BUILDS[build], *targets]
+
+def _run_make(lock: str, *arguments: str) -> str:
+    """Runs make and returns its output. Processes that name the same lock take turns."""
+    command = ["make", "--no-print-directory", *arguments]
+    (ROOT / "build").mkdir(exist_ok=True)
+    with (ROOT / "build" / f"{lock}.lock").open("w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
         done = subprocess.run(
             command, cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         )
-        _built[(build, *targets)] = done.returncode == 0
-        if done.returncode != 0:
-            raise BuildError(f"{' '.join(command)}\n{done.stdout}")
+    if done.returncode != 0:
+        raise BuildError(f"{shlex.join(command)}\n{done.stdout}")
+    return done.stdout
+
+
+def make(build: str, *targets: str) -> Path:
+    """Makes `targets` of a build in C_BUILDS, once per process; returns the build's directory.
+
+    Several processes may call it at once. Raises `BuildError`: the first time with make's output,
+    later with one line.
+    """
+    out = build_directory(build)
+    if (build, *targets) not in _built:
+        _built[(build, *targets)] = False
+        options = ["-s", "-f", "csrc/build.mk", JOBS, f"OUT={out}", f"PYTHON={sys.executable}"]
+        _run_make(build, *options, *C_BUILDS[build], *targets)
+        _built[(build, *targets)] = True
     if not _built[(build, *targets)]:
         raise BuildError(f"the build {build!r} has failed already; see the first error")
-    return ROOT / "build" / build
+    return ROOT / out
+
+
+def make_from_pins(*arguments: str) -> None:
+    """Runs make for the page or a wheel, which share the packages of csrc/release/pins.txt.
+
+    Warns if the build has replaced a pinned version. Raises `BuildError`.
+    """
+    for line in dict.fromkeys(_run_make("wheels", "-s", *arguments).splitlines()):
+        if "instead of the pinned" in line:
+            warnings.warn(line, stacklevel=2)
 
 
 def project_files(*patterns: str) -> list[Path]:

@@ -13,10 +13,19 @@ import dkv
 import support
 
 
-def run(*command: str | Path) -> str:
-    return subprocess.run(
-        command, cwd=support.ROOT, check=True, stdout=subprocess.PIPE, text=True
-    ).stdout
+def run(*command: str | Path, cwd: Path | None = None) -> str:
+    return subprocess.run(command, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of the project with its extensions: setuptools writes files that other tests see."""
+    copy = tmp_path_factory.mktemp("project")
+    for path in [*support.project_files(), *support.ROOT.glob("dkv/*.so")]:
+        target = copy / path.relative_to(support.ROOT)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(path, target)
+    return copy
 
 
 def test_program_and_package_have_the_same_version() -> None:
@@ -24,8 +33,8 @@ def test_program_and_package_have_the_same_version() -> None:
     assert dkv.__version__ in run(program, "--version")
 
 
-def test_the_source_distribution_contains_all_sources(tmp_path: Path) -> None:
-    run(sys.executable, "setup.py", "--quiet", "sdist", "--dist-dir", tmp_path)
+def test_the_source_distribution_contains_all_sources(project: Path, tmp_path: Path) -> None:
+    run(sys.executable, "setup.py", "--quiet", "sdist", "--dist-dir", tmp_path, cwd=project)
     (archive,) = tmp_path.iterdir()
     with tarfile.open(archive) as files:
         names = {name.partition("/")[2] for name in files.getnames()}
@@ -46,12 +55,12 @@ def bare_path(tmp_path: Path) -> Path:
     return directory
 
 
-def error_of_pip(path: Path) -> str:
+def error_of_pip(project: Path, path: Path) -> str:
     """Returns the error of `pip wheel .`, which is the first half of `pip install .`."""
     pip = [sys.executable, "-m", "pip", "wheel", "--no-deps", "--no-build-isolation", "--no-index"]
     done = subprocess.run(
         [*pip, "--wheel-dir", path.parent / "wheels", "."],
-        cwd=support.ROOT,
+        cwd=project,
         env=os.environ | {"PATH": str(path), "COLUMNS": "500"},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -63,19 +72,23 @@ def error_of_pip(path: Path) -> str:
     return line.partition("error: ")[2]
 
 
-def test_the_error_has_the_command_that_installs_missing_debian_packages(bare_path: Path) -> None:
+def test_the_error_has_the_command_that_installs_missing_debian_packages(
+    project: Path, bare_path: Path
+) -> None:
     (bare_path / "dpkg-query").write_text("#!/bin/sh\nexit 1\n")
     (bare_path / "dpkg-query").chmod(0o755)
     sudo = "" if os.geteuid() == 0 else "sudo "
-    assert error_of_pip(bare_path) == (
+    assert error_of_pip(project, bare_path) == (
         "dkv needs Debian packages to compile; run: "
         f"{sudo}apt-get update && {sudo}apt-get install -y build-essential libgrpc-dev "
         "libprotobuf-c-dev libssl-dev libxxhash-dev libyaml-dev pkg-config protobuf-c-compiler"
     )
 
 
-def test_on_other_systems_the_error_lists_the_missing_programs(bare_path: Path) -> None:
-    assert error_of_pip(bare_path) == (
+def test_on_other_systems_the_error_lists_the_missing_programs(
+    project: Path, bare_path: Path
+) -> None:
+    assert error_of_pip(project, bare_path) == (
         "dkv cannot be compiled here, because these are missing: make, gcc, g++, pkg-config, "
         "protoc-c; on Debian 12, `make wheels` builds wheels that need none of them"
     )

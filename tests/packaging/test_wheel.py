@@ -24,7 +24,8 @@ from packaging.requirements import Requirement
 import dkv
 import support
 
-GONE = 3  # fetch.py: a pinned version cannot be downloaded
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wheel")]
+
 UNSHARE = ["unshare", "--user", "--map-root-user", "--mount"]
 # Everything that the wheel takes from the system: parts of the C library.
 GLIBC_2 = 28  # the minor version that its name promises
@@ -90,11 +91,8 @@ def run(*command: str | Path) -> str:
 def wheels(tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
     """That for Python 3.10, and that for all later ones."""
     directory = tmp_path_factory.mktemp("wheel")
-    fetch = [sys.executable, "csrc/release/fetch.py", "build/wheels/sources", "openssl"]
-    done = subprocess.run(fetch, cwd=support.ROOT, stderr=subprocess.PIPE, text=True)
-    if done.returncode == GONE:
-        pytest.skip(f"csrc/release/pins.txt is out of date: {done.stderr}")
-    run("make", "--silent", "--no-print-directory", "wheel", f"DIST={directory}")
+    # `make build` would replace the extensions that other tests are loading.
+    support.make_from_pins("--old-file=build", "wheel", f"DIST={directory}")
     return sorted(directory.iterdir())
 
 

@@ -1,37 +1,30 @@
 """The page of `dkv play` in a real browser."""
 
+import os
 import shutil
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Page, expect, sync_playwright
+from processes import PATIENCE_S
 
 import support
 
-GONE = 3  # csrc/release/fetch.py: a pinned version cannot be downloaded
 Open = Callable[..., Page]
+
+expect.set_options(timeout=1000 * PATIENCE_S)
 
 
 @pytest.fixture(scope="session")
 def page_file() -> Path:
     """The page as `make page` builds it, also for `dkv play` and `dkv watch`."""
-    fetch = [sys.executable, "csrc/release/fetch.py", "build/wheels/sources"]
-    done = subprocess.run(
-        [*fetch, "protobuf-c", "xxhash", "ziglang"],
-        cwd=support.ROOT,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    if done.returncode == GONE:
-        pytest.skip(f"csrc/release/pins.txt is out of date: {done.stderr}")
-    make = ["make", "-s", "--no-print-directory", "-f", "csrc/page/page.mk", "-j2"]
-    subprocess.run([*make, f"PYTHON={sys.executable}"], cwd=support.ROOT, check=True)
+    support.make_from_pins("-f", "csrc/page/page.mk", support.JOBS, f"PYTHON={sys.executable}")
     page = support.ROOT / "build/page/dkv.html"
-    shutil.copy(page, support.ROOT / "dkv/page.html")
+    copy = shutil.copy(page, page.with_name(f"{os.getpid()}.html"))
+    Path(copy).replace(support.ROOT / "dkv/page.html")  # other tests may be reading it
     return page
 
 
@@ -55,6 +48,7 @@ def open_page(browser: Browser, page_file: Path) -> Iterator[Open]:
     def open_page(link: str = "", **options: Any) -> Page:
         page = browser.new_page(**options)
         pages.append(page)
+        page.set_default_timeout(2000 * PATIENCE_S)
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.on("console", lambda message: errors.append(message.text))
         page.goto(f"{page_file.as_uri()}#{link}")
