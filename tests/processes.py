@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import dkv
@@ -100,6 +101,52 @@ def wait_for_status(client, node, condition, timeout_s=PATIENCE_S):
         return found if found and condition(found) else None
 
     return wait_until(status, lambda: f"status of {node}: {client.status()[node]}", timeout_s)
+
+
+def wait_for_unread(cluster, size):
+    """Waits until `size` bytes wait in connections to the nodes of `cluster`, which are paused."""
+    addresses = [*cluster.addresses.values(), *map(cluster.plain_address, cluster.nodes)]
+    ports = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
+
+    def unread():
+        tables = [Path("/proc/net", name) for name in ("tcp", "tcp6")]
+        text = "".join(table.read_text() for table in tables if table.exists())
+        rows = [line.split() for line in text.splitlines()]
+        queues = {row[2]: row[4] for row in rows if row[1].endswith(ports)}
+        return sum(int(queue.partition(":")[2], 16) for queue in queues.values())
+
+    wait_until(lambda: unread() >= size, lambda: f"{size} unread bytes, not {unread()}")
+
+
+@contextlib.contextmanager
+def killing_after_request(cluster, node):
+    """Pauses `node` and yields a value. Kills the node when a request with this value is there."""
+    value = bytes(20_000)  # much more than the messages of the other nodes
+
+    def kill():
+        wait_for_unread(cluster, len(value))
+        cluster.kill(node)
+
+    cluster.pause(node)
+    with ThreadPoolExecutor(1) as pool:
+        killed = pool.submit(kill)
+        yield value
+        killed.result()
+
+
+class Recorder:
+    """Stands for the native part of a client, and notes the name and the arguments of each call."""
+
+    def __init__(self, native):
+        self._native = native
+        self.calls = []
+
+    def __getattr__(self, name):
+        def call(*arguments):
+            self.calls.append((name, arguments))
+            return getattr(self._native, name)(*arguments)
+
+        return call
 
 
 @contextlib.contextmanager

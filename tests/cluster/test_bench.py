@@ -2,10 +2,10 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
-import time
 from collections import Counter
 from pathlib import Path
 
@@ -142,6 +142,13 @@ def test_a_named_workload_excludes_the_options_that_it_sets(option):
     assert b"--workload sets --read-share and --distribution" in done.stderr
 
 
+def is_ready_load_process(pid):
+    """The first thing that such a process does by itself is to ignore SIGINT."""
+    ignored = re.search(r"SigIgn:\s+(\w+)", Path(f"/proc/{pid}/status").read_text())[1]
+    is_load = b"spawn_main" in Path(f"/proc/{pid}/cmdline").read_bytes()
+    return is_load and bool(int(ignored, 16) >> (signal.SIGINT - 1) & 1)
+
+
 def test_sigterm_ends_nodes_and_load_processes_without_a_traceback(tmp_path):
     process = subprocess.Popen(
         [sys.executable, "-m", "dkv", "bench", "--processes", "2", "--seconds", "60"],
@@ -150,8 +157,13 @@ def test_sigterm_ends_nodes_and_load_processes_without_a_traceback(tmp_path):
         env=os.environ | {"TMPDIR": str(tmp_path)},
     )
     children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
-    wait_until(lambda: len(children.read_text().split()) >= 6, "nodes and load processes run")
-    time.sleep(0.5)  # a process that multiprocessing has not set up yet would print an error
+
+    def are_set_up():
+        """A process that multiprocessing has not set up yet would print an error."""
+        pids = children.read_text().split()
+        return len(pids) >= 6 and sum(map(is_ready_load_process, pids)) == 2
+
+    wait_until(are_set_up, "nodes and load processes run")
     process.send_signal(signal.SIGTERM)
     assert process.communicate(timeout=30) == (b"", b"")
     assert process.returncode == -signal.SIGTERM

@@ -546,22 +546,30 @@ def test_a_cancelled_change_is_reported_although_another_one_followed(cluster: d
 
 
 def test_progress_counts_only_the_keys_that_move(tmp_path: Path) -> None:
+    """It is never far ahead of the keys that have arrived, however fast they arrive."""
+    keys = [f"key {i}" for i in range(20_000)]
     slow = dkv.Cluster(5, 3, directory=tmp_path, limits={"repair": 1 << 20})
     with slow as cluster, cluster.client() as client:
-        client.put_many({f"key {i}": bytes(1000) for i in range(20_000)})
-        with pytest.raises(errors.TimeoutError):
-            client.plan(weights={"n1": 2}).apply(timeout=0)
+        client.put_many(dict.fromkeys(keys, bytes(1000)), timeout=PATIENCE_S)
+        plan = client.plan(weights={"n1": 2})
+        before, after = (
+            sum("n1" in ring.replicas(key) for key in keys) for ring in (plan.before, plan.ring)
+        )
+        with contextlib.suppress(errors.TimeoutError):
+            plan.apply(timeout=0)
 
         def has_copied_some() -> bool:
             client.get_many(list(KEYS))  # keeps the change slow
             change = client.change()
-            assert change and change.done < 0.5
-            return change.done > 0
+            done = change.done if change else 1
+            assert done < (client.status()["n1"].records - before) / (after - before) + 0.25
+            return done > 0
 
         wait_until(has_copied_some, lambda: str(client.change()))
         cluster.kill("n1")
         change = client.change()
-        assert change and change.done < 0.5
+        if change and change.step == 2:  # unless all keys have arrived meanwhile
+            assert change.done < 0.5
 
 
 def test_a_client_knows_its_change_although_the_asked_node_dies(

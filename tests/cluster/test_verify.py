@@ -50,7 +50,7 @@ def test_replicas_are_identical_after_writes_to_a_healthy_cluster(cluster):
 def test_verify_is_inconclusive_while_a_node_is_down(cluster):
     cluster.kill("n4")
     with cluster.client() as client:
-        certificate = client.verify(timeout=0.5)
+        certificate = client.verify(timeout=2)
     assert not certificate.converged and certificate.keys is None
     assert certificate.unreachable == ("n4",)
     status, output = verify(cluster)

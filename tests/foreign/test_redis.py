@@ -75,6 +75,12 @@ def test_redis_benchmark_runs_without_errors(cluster3, options):
 # ---- redis-py ----
 
 
+def regards_as_dead(cluster, node, other):
+    with dkv.connect(cluster.address(node)) as client:
+        status = client.status(timeout=0.5)[node]
+    return status and any(peer.id == other and peer.reach == "down" for peer in status.peers)
+
+
 def test_a_get_sees_the_conditional_write_before_it(tmp_path):
     """Although the node has missed earlier ones, and a majority confirms them without it."""
     keys = [f"counter {i}" for i in range(300)]
@@ -82,7 +88,7 @@ def test_a_get_sees_the_conditional_write_before_it(tmp_path):
         first, third = (redis.Redis(port=port_of(cluster, node)) for node in ("n1", "n3"))
         first.mset(dict.fromkeys(keys, 10))
         cluster.pause("n3")
-        time.sleep(2)  # others now regard it as dead
+        wait_until(lambda: regards_as_dead(cluster, "n1", "n3"), lambda: cluster.logs("n1"))
         for key in keys:
             with contextlib.suppress(redis.ResponseError):  # until n1 knows that n3 is down
                 first.incr(key)
@@ -489,6 +495,7 @@ def test_a_paused_node_does_not_begin_a_write_that_was_given_up():
                 assert client.get(key) == b"second"
 
 
+@pytest.mark.long
 def test_a_write_that_a_pause_interrupts_does_not_replace_a_later_one():
     """The pause must catch the node while it works, which many busy clients make likely."""
 

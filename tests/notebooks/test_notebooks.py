@@ -9,7 +9,7 @@ from typing import Any
 
 import nbformat
 import pytest
-from nbclient import NotebookClient
+from kernels import execute
 
 import support
 
@@ -27,11 +27,12 @@ def run(name: str, numbers: dict[str, str], monkeypatch: Any, tmp_path: Path) ->
     asked = f"import json; print(json.dumps({{{entries}}}, default=lambda array: array.tolist()))"
     book.cells.append(nbformat.v4.new_code_cell(asked))
     resources = {"metadata": {"path": str(tmp_path)}}
-    NotebookClient(book, timeout=120, kernel_name="python3", resources=resources).execute()
+    execute(book, resources=resources)
     answer: dict[str, Any] = json.loads(book.cells[-1].outputs[0].text)
     return answer
 
 
+@pytest.mark.long
 def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
         "by_hand": "by_hand == ring.replicas('some key')",
@@ -71,6 +72,7 @@ def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
     assert found["left_unaware"] == pytest.approx(found["drawn"], abs=0.02)
 
 
+@pytest.mark.long
 def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
     """Users see the failures that the text describes. The limits allow for a slow machine."""
     numbers = {
@@ -96,6 +98,7 @@ def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
     assert "unknown" in found["outcomes"][1][3]
 
 
+@pytest.mark.long
 def test_repeating_a_failure(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
         "repeated": "[first.trace == again.trace, first.trace == other.trace]",

@@ -4,7 +4,7 @@ from typing import Any
 
 import nbformat
 import pytest
-from nbclient import NotebookClient
+from kernels import execute
 
 from dkv.sim import World
 
@@ -14,8 +14,7 @@ VIEW = "application/vnd.jupyter.widget-view+json"
 def run(*cells: str) -> tuple[list[dict[str, Any]], Any]:
     """Runs the cells. Returns what the first one displays, and the final state of its widget."""
     book = nbformat.v4.new_notebook(cells=[nbformat.v4.new_code_cell(cell) for cell in cells])
-    client = NotebookClient(book, timeout=120, kernel_name="python3")
-    client.execute()
+    client = execute(book)
     shown = book.cells[0].outputs[0].data
     return shown, client.widget_state.get(shown.get(VIEW, {}).get("model_id"))
 
@@ -26,6 +25,7 @@ def _directories(monkeypatch: pytest.MonkeyPatch, tmp_path: Any) -> None:
         monkeypatch.setenv(variable, str(tmp_path))
 
 
+@pytest.mark.long
 def test_a_world_shows_the_state_after_the_last_cell() -> None:
     shown, widget = run(
         "from dkv.sim import World\nworld = World(3, seed=1)\nworld.put('key', 'old')\nworld",
@@ -37,6 +37,7 @@ def test_a_world_shows_the_state_after_the_last_cell() -> None:
     assert values == {0: "new", 1: "old", 2: "new"}
 
 
+@pytest.mark.long
 def test_a_cluster_is_followed_until_it_is_closed() -> None:
     _, widget = run(
         "import dkv, time\ncluster = dkv.Cluster(3)\ncluster",
@@ -53,6 +54,7 @@ def test_a_cluster_is_followed_until_it_is_closed() -> None:
     assert [node["state"] for node in widget["state"]["nodes"]] == ["running", "ended", "running"]
 
 
+@pytest.mark.long
 def test_the_picture_of_a_cluster_gets_its_new_nodes() -> None:
     _, widget = run(
         "import dkv, gc, time\ncluster = dkv.Cluster(3)\ncluster",

@@ -11,6 +11,8 @@ import pytest
 from playwright.sync_api import Browser, expect
 from processes import Background, Up
 
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
+
 
 @pytest.fixture
 def up(tmp_path: Path) -> Iterator[Any]:
@@ -60,7 +62,7 @@ def test_a_click_kills_a_node_of_dkv_up(browser: Browser, up: Any, tmp_path: Pat
             expect(page.locator("#key li", has_text=node)).to_contain_text(value)
         page.get_by_role("button", name="Repair everything").click()
         up.read_until("node n2 is back")
-        expect(title).to_have_text("All copies are identical.", timeout=20_000)
+        expect(title).to_have_text("All copies are identical.")
         expect(page.locator("#key b")).to_have_text(["bye"] * 3)
         page.close()
 
@@ -78,7 +80,7 @@ def test_nodes_join_and_leave_while_the_page_watches(
         page.get_by_role("button", name="Add a node").click()
         up.read_until("node n4 has joined")
         expect(joined).to_be_visible()
-        expect(title).to_have_text("All copies are identical.", timeout=20_000)
+        expect(title).to_have_text("All copies are identical.")
         assert page.inner_text("#verdict p").startswith("Each key is on 3 of 4 nodes.")
         assert "keys are copied to their new nodes" in page.inner_text("#log")
         assert len(up.run("status", "--json").stdout.splitlines()) > 0
@@ -99,7 +101,7 @@ def test_the_page_says_that_dkv_up_has_ended(browser: Browser, tmp_path: Path) -
         page.goto(address(command))
         expect(page.locator("#verdict h2")).to_have_text("All copies are identical.")
         up.process.terminate()
-        expect(page.locator("#verdict h2")).to_have_text("n1, n2 and n3 are down.", timeout=20_000)
+        expect(page.locator("#verdict h2")).to_have_text("n1, n2 and n3 are down.")
         page.get_by_role("button", name="Repair everything").click()
         expect(page.locator("#answer")).to_contain_text("`dkv up` has ended")
         assert page.locator("#log").get_by_text("starts").count() == 0

@@ -11,7 +11,7 @@ from fractions import Fraction
 from typing import Any
 
 import pytest
-from processes import run_python
+from processes import killing_after_request, run_python, wait_for_unread, wait_until
 
 import dkv
 from dkv import errors
@@ -309,10 +309,11 @@ def test_if_the_coordinator_dies_the_write_is_unknown_and_the_error_gives_advice
     with dkv.Cluster(3, 3) as cluster, cluster.client(write="quorum") as client:
         client.put("key", b"before")
         owner = cluster.ring.owner("key")  # coordinates writes at this level
-        cluster.pause(owner)
-        threading.Timer(0.3, cluster.kill, [owner]).start()
-        with pytest.raises(errors.UnavailableError) as caught:
-            client.put("key", b"after")
+        with (
+            killing_after_request(cluster, owner) as value,
+            pytest.raises(errors.UnavailableError) as caught,
+        ):
+            client.put("key", value)
         assert caught.value.outcome == "unknown"
         text = str(caught.value)
         assert text.startswith(f"the outcome of the put is unknown: {owner}: it was sent")
@@ -354,22 +355,26 @@ def test_a_batch_prefers_to_raise_the_error_with_an_unknown_outcome(paused: dkv.
     assert outcomes == {"k" * 1025: "not applied", "paused": "unknown"}
 
 
-def test_close_ends_calls_in_other_threads(paused: dkv.Client) -> None:
+def test_close_ends_calls_in_other_threads(cluster3: dkv.Cluster, paused: dkv.Client) -> None:
     ended: list[BaseException] = []
+    value = bytes(20_000)
 
     def wait(call: str) -> None:
         try:
             if call == "put":
-                paused.put("paused", b"after", timeout=60)
+                paused.put("paused", value, timeout=60)
             else:
                 paused.get_many([f"{i}" for i in range(3000)], timeout=60)
         except errors.Error as error:
             ended.append(error)
 
     threads = [threading.Thread(target=wait, args=(call,)) for call in ("put", "put", "many")]
-    for thread in threads:
+    for count, thread in enumerate(threads[:2], 1):
         thread.start()
-    time.sleep(0.3)
+        wait_for_unread(cluster3, count * len(value))
+    reads = paused.stats().reads
+    threads[2].start()
+    wait_until(lambda: paused.stats().reads > reads, "the reads begin")
     paused.close()
     for thread in threads:
         thread.join(30)

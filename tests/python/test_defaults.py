@@ -4,12 +4,11 @@ import contextlib
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from processes import wait_for_success
+from processes import Recorder, wait_for_success
 
 import dkv
 
@@ -73,15 +72,18 @@ def test_in_uses_the_default_level_of_the_client(two_of_three: dkv.Cluster) -> N
 def test_every_call_uses_the_default_timeout_of_the_client(
     cluster3: dkv.Cluster, call: Callable[..., object]
 ) -> None:
-    """The nodes do not answer. A call with the usual timeout of 5 s would take too long."""
-    with cluster3.client(timeout=0.3) as client:
+    """The nodes do not answer. No request may wait for the usual timeout of 5 s."""
+    with cluster3.client(timeout=17) as client:
+        assert client._timeout == 17
+        client._timeout = 0.3  # too short to connect on a busy machine
+        native = client._native = Recorder(client._native)
         try:
             for node in cluster3.nodes:
                 cluster3.pause(node)
-            started = time.monotonic()
             with contextlib.suppress(dkv.TimeoutError, dkv.UnavailableError):
                 call(client)
-            assert time.monotonic() - started < 2
+            numbers = [one for _, all in native.calls for one in all if isinstance(one, int)]
+            assert max(numbers) == 300, native.calls
         finally:
             for node in cluster3.nodes:
                 cluster3.resume(node)

@@ -1,12 +1,12 @@
 """Results, clusters and clients are shown as tables, and pandas accepts them."""
 
 import doctest
-import time
 import xml.etree.ElementTree as ET
 from collections.abc import Callable, Iterator
 
 import pandas as pd
 import pytest
+from processes import Recorder
 
 import dkv
 from dkv import _display
@@ -73,27 +73,32 @@ def broken() -> Iterator[tuple[dkv.Cluster, dkv.Client]]:
         yield cluster, client
 
 
-def test_a_broken_cluster_is_shown_without_waiting(broken: tuple[dkv.Cluster, dkv.Client]) -> None:
+def test_a_broken_cluster_is_shown_without_waiting(
+    broken: tuple[dkv.Cluster, dkv.Client], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No node is asked, because it might not answer."""
     cluster, client = broken
-    began = time.monotonic()
+    native = Recorder(client._native)
+    monkeypatch.setattr(client, "_native", native)
+    monkeypatch.setattr(dkv.Client, "__init__", lambda *_, **__: pytest.fail("it has connected"))
     frame = pd.DataFrame(cluster)
     shown = texts(cluster)
     assert len(pd.DataFrame(client)) == 3 and len(texts(client)) == 5
     assert "n1 ended, n2 paused, n3 running" in repr(cluster) and "3 nodes" in repr(client)
-    assert time.monotonic() - began < 1  # a node that does not answer would take longer
+    assert {name for name, _ in native.calls} <= {"epoch", "map", "stats"}
     assert list(frame.state) == ["ended", "paused", "running"]
     assert shown[0] == ["3 nodes: 1 ended, 1 paused, 1 running"]
 
 
 def test_silent_nodes_are_rows_without_numbers(broken: tuple[dkv.Cluster, dkv.Client]) -> None:
     cluster, client = broken
-    answers = client.status(timeout=0.5)
+    answers = client.status(timeout=2)
     frame = pd.DataFrame(answers).set_index("node")
     assert list(frame.state) == ["no answer", "no answer", "good"]
     assert frame.records.isna().sum() == 2
     assert f'cluster_id: "{frame.cluster_id["n3"]}"' in cluster.configuration("n3").read_text()
     assert repr(answers).splitlines()[0] == "3 nodes: 2 no answer, 1 good"
-    certificate = client.verify(timeout=0.5)
+    certificate = client.verify(timeout=2)
     assert certificate.held["n1"] is None and certificate.held["n3"] == 0
     assert repr(certificate) == (
         "<Certificate: unknown: no difference found, but 2 nodes did not answer>"

@@ -20,12 +20,13 @@ def in_thread(work, daemon):
     return thread
 
 def make_node():
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        own = f"127.0.0.1:{free.getsockname()[1]}"
-    ring = dkv.Ring([dkv.Member("n1", address=own)], replication=1)
     os.makedirs(directory, exist_ok=True)
-    return dkv.Node("n1", ring, data=os.path.join(directory, "n1"))
+    with socket.socket() as reserved:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
+        own = f"127.0.0.1:{reserved.getsockname()[1]}"
+        ring = dkv.Ring([dkv.Member("n1", address=own)], replication=1)
+        return dkv.Node("n1", ring, data=os.path.join(directory, "n1"))
 """
 
 ENDINGS = {

@@ -3,10 +3,10 @@
 import socket
 import struct
 import threading
-import time
 from collections.abc import Callable, Iterator
 
 import pytest
+from processes import killing_after_request
 
 import dkv
 
@@ -82,12 +82,11 @@ def test_the_error_says_why_nothing_answers(address: str, words: str) -> None:
 def test_the_error_names_a_node_that_dies_during_a_put() -> None:
     with dkv.Cluster(1) as cluster, cluster.client(timeout=20) as client:
         client.put("key", b"1")
-        cluster.pause("n1")
-        killer = threading.Thread(target=lambda: (time.sleep(0.3), cluster.kill("n1")))
-        killer.start()
-        with pytest.raises(dkv.UnavailableError) as caught:
-            client.put("key", b"2")
-        killer.join()
+        with (
+            killing_after_request(cluster, "n1") as value,
+            pytest.raises(dkv.UnavailableError) as caught,
+        ):
+            client.put("key", value)
         assert caught.value.outcome == "unknown"
         assert "n1: " in str(caught.value) and "connection closed" in str(caught.value)
         with pytest.raises(dkv.UnavailableError, match="n1: connection refused"):

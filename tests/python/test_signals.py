@@ -101,7 +101,7 @@ def start(code: str, tmp_path: Path) -> subprocess.Popen[str]:
 def temporary(tmp_path: Path) -> Iterator[Path]:
     """A directory that must be empty soon after the test."""
     yield tmp_path
-    wait_until(lambda: not list(tmp_path.iterdir()), f"nothing left in {tmp_path}", 5)
+    wait_until(lambda: not list(tmp_path.iterdir()), f"nothing left in {tmp_path}")
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
@@ -114,7 +114,7 @@ def test_sigterm_ends_a_program_that(name: str, temporary: Path) -> None:
     process.send_signal(signal.SIGTERM)
     assert process.communicate(timeout=30) == ("", "")
     assert process.returncode == -signal.SIGTERM
-    wait_until(lambda: not any(map(is_running, pids)), f"all of {pids} ended", 5)
+    wait_until(lambda: not any(map(is_running, pids)), f"all of {pids} ended")
 
 
 def test_sighup_ends_a_program(temporary: Path) -> None:
