@@ -3,7 +3,8 @@
 #   make          installs what is missing (Debian packages, .venv) and builds everything
 #   make demo     a five-node cluster, the whole standard library as data, a killed node
 #   make page     the page of `dkv play`, build/page/dkv.html
-#   make test     every test
+#   make test     the tests of every feature, in some minutes
+#   make test-long       the other tests: sanitizers, fuzzers, wheel, browser, etcd, chaos
 #   make lint     layout, style, types, clang-tidy      make format   formats the code
 #   make ctests   the C tests alone                     make test-asan, test-tsan: under a sanitizer
 #   make chaos    five nodes under load and faults for CHAOS_SECONDS=600
@@ -34,7 +35,12 @@ FUZZ_SECONDS ?= 600
 FUZZ_TARGETS ?=
 # A test that takes longer fails. The longest one builds the wheel with all its libraries.
 TEST_SECONDS ?= 1500
+# The number of tests that run at once. Many tests wait, so there are more than cores.
+TEST_JOBS ?= $(shell expr $$(nproc) + 2)
 PYTEST_ARGS ?=
+# The tests start Python some hundred times, and each start is much slower without cached bytecode.
+PYTEST = env -u PYTHONDONTWRITEBYTECODE $(PY) -m pytest --timeout $(TEST_SECONDS) \
+    -n $(TEST_JOBS) --no-loadscope-reorder
 BENCH_ARGS ?=
 BASE ?= HEAD
 DIST ?= dist
@@ -85,21 +91,31 @@ page: build
 
 test: test-packages build
 	@echo "running the tests"
-	@$(PY) -m pytest --timeout $(TEST_SECONDS) $(PYTEST_ARGS)
+	@$(PYTEST) --dist loadfile -m 'not long' $(PYTEST_ARGS)
 
-.PHONY: test-packages
+.PHONY: test-long test-packages clang-packages long-packages
+test-long: long-packages build
+	@echo "running the long tests"
+	@$(PYTEST) --dist loadgroup -m long $(PYTEST_ARGS)
+
 test-packages:
 	@csrc/apt.sh install build make test
 
-ctests: test-packages build
-	@$(PY) -m pytest tests/c --c-build gcc
+clang-packages:
+	@csrc/apt.sh install build make test clang
 
-test-asan: test-packages build
-	@$(PY) -m pytest tests/c --c-build asan
+long-packages:
+	@csrc/apt.sh install build make test clang long
+
+ctests: test-packages build
+	@$(PYTEST) tests/c --c-build gcc
+
+test-asan: long-packages build
+	@$(PYTEST) tests/c --c-build asan
 	@$(PY) tests/sanitized.py
 
-test-tsan: test-packages build
-	@$(PY) -m pytest tests/c --c-build tsan
+test-tsan: clang-packages build
+	@$(PYTEST) tests/c --c-build tsan
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-thousand bench-wear
@@ -180,11 +196,11 @@ soak: build
 	@$(PY) -m dkv.sim --seed $(SEED) --seeds $(SEEDS)
 
 .PHONY: fuzz
-fuzz: test-packages build
+fuzz: clang-packages build
 	@echo "compiling the fuzz targets"
 	@$(PY) tests/fuzz/run.py --seconds $(FUZZ_SECONDS) $(FUZZ_TARGETS)
 
-lint: test-packages build
+lint: clang-packages build
 	@$(PY) -m pytest tests/lint
 	@echo "running clang's analyzer, without the checks of tests/lint; this takes some minutes"
 	@printf '%s\n' $(filter csrc/%.c node/%.c,$(C_FILES)) | xargs -P2 -n4 sh -c \

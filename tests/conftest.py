@@ -7,6 +7,17 @@ import pytest
 
 import dkv
 
+# Parallel runs begin with these, because they take longest.
+FIRST = (
+    "tests/packaging/test_wheel.py",
+    "tests/lint/test_tools.py",
+    "tests/fuzz/",
+    "tests/c/test_sim.c",
+    "tests/sim/test_campaigns.py",
+    "tests/cluster/test_changes.py",
+    "tests/cluster/test_cli.py",
+)
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
@@ -27,6 +38,16 @@ def pytest_configure() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda number, frame: None)
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Orders a parallel run. It ends with the many short C tests, so all workers end together."""
+
+    def rank(item: pytest.Item) -> tuple[list[bool], bool]:
+        return [not item.nodeid.startswith(path) for path in FIRST], item.path.suffix == ".c"
+
+    if hasattr(config, "workerinput"):
+        items.sort(key=rank)
 
 
 @pytest.fixture(scope="module")

@@ -2,7 +2,7 @@
 
 An item runs `test_x NAME` in one of the builds of support.C_BUILDS. The default builds are gcc with
 strict warnings and clang with the address and undefined-behaviour sanitizers, and for tests with
-threads also clang with the thread sanitizer.
+threads also clang with the thread sanitizer. The items with a sanitizer are long tests.
 """
 
 import os
@@ -15,13 +15,15 @@ import pytest
 
 import support
 
-TIMEOUT_S = 300
+TIMEOUT_S = 1200  # other tests share the cores
 THREADED = {"test_bench", "test_client", "test_host", "test_lock", "test_rpc", "test_rpc_peers"}
 THREADED |= {"test_client_threads", "test_plain", "test_plain_tls", "test_native"}
 # These run a second time with dkv's own protocol instead of gRPC, see fake_nodes.h.
 TWICE = {"test_client", "test_client_threads"}
 # A child may wait for ever for a lock of the sanitizer that another thread of its parent held.
 NOT_WITH_ASAN = {"a_child_is_forked_while_threads_work"}
+# These are long tests in every build.
+LONG = {"campaigns_keep_all_promises"}
 
 
 class CTestError(Exception):
@@ -54,6 +56,8 @@ class CItem(pytest.Item):
         self.native = native
         self.build = build
         self.test = test
+        if build != "gcc" or test in LONG:
+            self.add_marker("long")
 
     def runtest(self) -> None:
         alone = (

@@ -2,8 +2,8 @@
 
     DKV_CHAOS_SECONDS=600 DKV_CHAOS_SEED=7 pytest tests/cluster/test_chaos.py -s
 
-`make test` runs each test for 20 seconds, `make chaos` for ten minutes. chaos/faults.py makes the
-faults, and chaos/load.py checks reads during the faults. chaos/updates.py does the same for
+`make test-long` runs each test for 20 seconds, `make chaos` for ten minutes. chaos/faults.py makes
+the faults, and chaos/load.py checks reads during the faults. chaos/updates.py does the same for
 conditional writes and for keys that expire. In the first test, chaos/crowd.py adds a
 hundred clients that come and go. In the second one, chaos/changes.py adds, replaces and removes
 nodes. This file checks the cluster afterwards.
@@ -16,11 +16,14 @@ import random
 import time
 from collections import Counter
 
+import pytest
 from chaos import changes, crowd, faults, load, updates, views
 from processes import run_dkv, wait_until
 
 import dkv
 from dkv.errors import Error
+
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("chaos")]
 
 SECONDS = float(os.environ.get("DKV_CHAOS_SECONDS", "20"))
 SEED = int(os.environ.get("DKV_CHAOS_SEED", random.randrange(1_000_000)))

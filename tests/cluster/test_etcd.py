@@ -15,6 +15,8 @@ from processes import PATIENCE_S, Running, free_ports, run_dkv, wait_until
 import dkv
 from dkv import errors
 
+pytestmark = pytest.mark.long
+
 
 class Etcd:
     """A server of Debian's package etcd-server."""

@@ -44,6 +44,7 @@ def test_deletions_are_forgotten_by_all_nodes(cluster):
         assert client.get_many(KEYS) == [b"value"] * 100 + [None] * 1900
 
 
+@pytest.mark.long
 def test_expired_keys_leave_a_full_index():
     """The expired keys are all in the active segment, which only new keys would fill."""
     options = {"timing": {"forget_ms": FORGET_MS}, "limits": dkv.Limits(index_memory=1 << 20)}

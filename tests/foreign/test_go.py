@@ -16,6 +16,8 @@ import pytest
 
 import support
 
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("go")]
+
 SOURCE = Path(__file__).parent / "go"
 PLUGINS = {
     "protoc-gen-go": "google.golang.org/protobuf/cmd/protoc-gen-go",

@@ -22,7 +22,7 @@ TIMEOUT_S = 60
 DASHBOARD = json.loads((Path(dkv.__file__).parent / "grafana.json").read_text())
 
 needs_prometheus = pytest.mark.skipif(
-    not shutil.which("promtool"), reason="needs prometheus: csrc/apt.sh install test"
+    not shutil.which("promtool"), reason="needs prometheus: csrc/apt.sh install long"
 )
 
 
@@ -115,6 +115,7 @@ def test_durations_are_counted_by_operation_and_level(cluster3, client3):
     assert after <= told <= successes(cluster3)
 
 
+@pytest.mark.long
 @needs_prometheus
 def test_promtool_reports_no_problems(cluster3):
     command = ["promtool", "check", "metrics"]
@@ -178,6 +179,7 @@ def prometheus(cluster3, tmp_path):
         process.wait()
 
 
+@pytest.mark.long
 @needs_prometheus
 def test_every_panel_of_the_dashboard_shows_data(cluster3, client3, prometheus):
     """The nodes serve requests until each query has had a result."""

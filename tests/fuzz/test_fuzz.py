@@ -25,6 +25,7 @@ def test_every_target_has_a_short_run() -> None:
     assert sorted(RUNS) == sorted(path.stem for path in HERE.glob("fuzz_*.c"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", RUNS)
 def test_a_short_run_finds_no_failure(target: str, tmp_path: Path) -> None:
     program = support.make("fuzz", "fuzz") / "fuzz" / target

@@ -10,7 +10,7 @@ import pytest
 
 import support
 
-KINDS = ("build", "make", "demo", "test", "stages", "bench", "wheels")
+KINDS = ("build", "make", "demo", "test", "clang", "long", "stages", "bench", "wheels")
 
 
 def check(*command):
@@ -30,8 +30,9 @@ def test_c_code_is_formatted_by_clang_format():
     check("clang-format", "--dry-run", "--Werror", *files)
 
 
+@pytest.mark.long
 def test_clang_tidy_finds_no_likely_bugs():
-    gen = support.make("asan", "all") / "gen"
+    gen = support.make("gcc", "gen") / "gen"
     flags = ["-std=c11", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", "-Icsrc", f"-I{gen}"]
     flags += ["-isystem", sysconfig.get_path("include")]
     files = support.project_files("csrc/*.c", "node/*.c")
@@ -52,6 +53,7 @@ def test_mypy_finds_no_mistakes():
     check(sys.executable, "-m", "mypy")
 
 
+@pytest.mark.long
 def test_type_stubs_match_the_c_extensions():
     """Only the extensions have stubs; the Python modules contain their own annotations."""
     check(sys.executable, "-m", "mypy.stubtest", "dkv._core", "dkv._net")
@@ -64,7 +66,7 @@ def test_debian_packages_are_listed_with_a_reason():
             assert kind in KINDS and reason, line
 
 
-@pytest.mark.parametrize("build", ["gcc", "asan"])
+@pytest.mark.parametrize("build", ["gcc", pytest.param("asan", marks=pytest.mark.long)])
 def test_compiles_without_warnings(build):
     try:
         failure = None

@@ -60,6 +60,7 @@ def test_connections_that_nobody_reads_are_closed():
         assert resident_mib(cluster.pid("n1")) << 20 < stated_bytes(0)
 
 
+@pytest.mark.long
 def test_open_calls_have_a_limit():
     """Calls whose request never comes keep their headers in memory."""
     with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
@@ -281,6 +282,7 @@ def stated_bytes(keys: int) -> float:
     return float(stated[1]) * 2**30 + keys * int(stated[2])
 
 
+@pytest.mark.long
 def test_everything_together_stays_below_the_stated_limit():
     keys = 200_000
     with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:

@@ -11,6 +11,8 @@ from page_facts import Facts
 
 from dkv.sim import replay
 
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
+
 NODES = r"(?:n\d+(?:, | and )?)+"
 
 

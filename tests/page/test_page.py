@@ -8,6 +8,8 @@ import pytest
 from dkv.sim import FAULTS, World, campaign, replay
 from dkv.sim.replay import link_to
 
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
+
 BYTES_MAX = 500_000
 
 

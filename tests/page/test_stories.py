@@ -2,9 +2,12 @@
 
 from collections.abc import Callable
 
+import pytest
 from page_facts import Facts
 
 from dkv.sim import World, replay
+
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
 
 
 def holders(world: World, key: str, value: bytes) -> set[str]:

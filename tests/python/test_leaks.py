@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import dkv
 
 # DKV_LEAK_CALLS=1000000 is a longer run of a few minutes.
@@ -13,6 +15,7 @@ CALLS = int(os.environ.get("DKV_LEAK_CALLS", "60000"))
 PROGRAM = Path(__file__).with_name("calls_without_end.py")
 
 
+@pytest.mark.long
 def test_calls_that_succeed_and_fail_leave_nothing_behind(cluster3: dkv.Cluster) -> None:
     """One node is dead, so that some writes fail. The first two of six rounds are the warm-up.
 

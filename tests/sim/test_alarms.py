@@ -49,7 +49,9 @@ def pause_at_random(world: World, chosen: random.Random, seconds: float) -> Paus
     return pauses
 
 
-@pytest.mark.parametrize("seed", range(1, PARTS + 1))
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, PARTS + 1))]
+)
 def test_an_hour_of_pauses_causes_no_false_alarm(seed: int) -> None:
     """Only nodes that are paused, or were a moment ago, are declared dead."""
     world = World(20, seed=seed, in_sync=True)

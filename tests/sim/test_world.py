@@ -214,6 +214,7 @@ def test_a_node_that_was_never_up_is_reported_when_it_is_needed() -> None:
         assert reports() == 3  # and by the coordinator
 
 
+@pytest.mark.long
 def test_a_cluster_of_a_thousand_nodes_works() -> None:
     world = World(1000, in_sync=True, trace=False)
     for i in range(100):

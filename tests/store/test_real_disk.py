@@ -95,6 +95,7 @@ def test_a_full_disk_refuses_and_recovers(program, tmp_path):
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.long
 def test_a_million_records_are_there_after_a_crash_and_a_clean_stop(tmp_path):
     """The program of `make bench-open` checks that."""
     program = support.make("gcc", "loads") / "loads" / "open"
