@@ -37,7 +37,9 @@ def go(tmp_path_factory):
         pytest.skip("no Go toolchain is installed")
     directory = tmp_path_factory.mktemp("go")
     shutil.copytree(SOURCE, directory, dirs_exist_ok=True)
-    env = os.environ | {"GOTOOLCHAIN": "local", "GOFLAGS": "-mod=readonly", "GOWORK": "off"}
+    env = os.environ | {"GOTOOLCHAIN": "local", "GOWORK": "off"}
+    # The compiler is faster without optimisation, and if it collects its garbage less often.
+    env |= {"GOFLAGS": "-mod=readonly '-gcflags=all=-N -l -dwarf=false'", "GOGC": "400"}
 
     def run(*arguments):
         return subprocess.run(
