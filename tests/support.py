@@ -65,14 +65,24 @@ def make(build: str, *targets: str) -> Path:
     return ROOT / out
 
 
-def make_from_pins(*arguments: str) -> None:
-    """Runs make for the page or a wheel, which share the packages of csrc/release/pins.txt.
-
-    Warns if the build has replaced a pinned version. Raises `BuildError`.
-    """
-    for line in dict.fromkeys(_run_make("wheels", "-s", *arguments).splitlines()):
+def _make_from_pins(lock: str, *arguments: str) -> None:
+    """Warns if the build has replaced a version of csrc/release/pins.txt."""
+    for line in dict.fromkeys(_run_make(lock, "-s", *arguments).splitlines()):
         if "instead of the pinned" in line:
-            warnings.warn(line, stacklevel=2)
+            warnings.warn(line, stacklevel=1)
+
+
+def make_page() -> Path:
+    """Makes the page of `dkv play` and returns its file. Raises `BuildError`."""
+    _make_from_pins("page", "-f", "csrc/page/page.mk", JOBS, f"PYTHON={sys.executable}")
+    return ROOT / "build/page/dkv.html"
+
+
+def make_wheels(directory: Path) -> None:
+    """Makes the wheels for this processor. Raises `BuildError`."""
+    make_page()  # under its own lock, so that the tests of the page need not wait for the wheels
+    # `make build` would replace the extensions that other tests are loading.
+    _make_from_pins("wheels", "--old-file=build", "wheel", f"DIST={directory}")
 
 
 def project_files(*patterns: str) -> list[Path]:

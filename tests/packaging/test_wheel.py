@@ -91,8 +91,7 @@ def run(*command: str | Path) -> str:
 def wheels(tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
     """That for Python 3.10, and that for all later ones."""
     directory = tmp_path_factory.mktemp("wheel")
-    # `make build` would replace the extensions that other tests are loading.
-    support.make_from_pins("--old-file=build", "wheel", f"DIST={directory}")
+    support.make_wheels(directory)
     return sorted(directory.iterdir())
 
 

@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -21,8 +20,7 @@ expect.set_options(timeout=1000 * PATIENCE_S)
 @pytest.fixture(scope="session")
 def page_file() -> Path:
     """The page as `make page` builds it, also for `dkv play` and `dkv watch`."""
-    support.make_from_pins("-f", "csrc/page/page.mk", support.JOBS, f"PYTHON={sys.executable}")
-    page = support.ROOT / "build/page/dkv.html"
+    page = support.make_page()
     copy = shutil.copy(page, page.with_name(f"{os.getpid()}.html"))
     Path(copy).replace(support.ROOT / "dkv/page.html")  # other tests may be reading it
     return page
