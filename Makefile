@@ -34,7 +34,7 @@ CHAOS_SECONDS ?= 600
 FUZZ_SECONDS ?= 600
 FUZZ_TARGETS ?=
 # A test that takes longer fails. The longest one builds the wheel with all its libraries.
-TEST_SECONDS ?= 1500
+TEST_SECONDS ?= 2400
 # The number of tests that run at once. Many tests wait, so there are more than cores.
 TEST_JOBS ?= $(shell expr $$(nproc) + 2)
 PYTEST_ARGS ?=

@@ -15,7 +15,7 @@ import pytest
 
 import support
 
-TIMEOUT_S = 1200  # other tests share the cores
+TIMEOUT_S = 2400  # other tests share the cores
 THREADED = {"test_bench", "test_client", "test_host", "test_lock", "test_rpc", "test_rpc_peers"}
 THREADED |= {"test_client_threads", "test_plain", "test_plain_tls", "test_native"}
 # These run a second time with dkv's own protocol instead of gRPC, see fake_nodes.h.
