@@ -15,6 +15,8 @@ from processes import wait_until
 import dkv
 from dkv import bench
 
+SECONDS = 2  # of a measurement that must contain operations, even if the machine stalls
+
 
 def run(*arguments, timeout=60):
     return subprocess.run(
@@ -28,7 +30,7 @@ def seeds(cluster):
 
 def test_the_json_report_is_consistent_and_has_no_errors(cluster3):
     done = run(
-        *("--connect", seeds(cluster3), "--json", "--seconds", "0.5", "--warmup", "0.1"),
+        *("--connect", seeds(cluster3), "--json", "--seconds", str(SECONDS), "--warmup", "0.1"),
         *("--keys", "500", "--size", "1KiB", "--outstanding", "32", "--read-share", "0.5"),
     )
     assert done.returncode == 0, done.stderr
@@ -51,7 +53,7 @@ def test_a_cluster_without_plain_addresses_serves_and_grows_through_grpc():
         cluster.add()
         assert [member.plain for member in cluster.ring.members] == [""] * 4
         assert cluster.plain_address("n4") == ""
-        result = bench.run(seeds(cluster), bench.Workload(keys=100), seconds=0.2, warmup=0)
+        result = bench.run(seeds(cluster), bench.Workload(keys=100), seconds=SECONDS, warmup=0)
         assert result.writes.count > 0 and not result.errors
         done = run("--grpc", "--connect", seeds(cluster))
         assert done.returncode == 2 and b"--grpc starts a new cluster" in done.stderr
@@ -75,7 +77,7 @@ def test_results_of_all_threads_and_processes_are_added(cluster3, threads, proce
     result = bench.run(
         seeds(cluster3),
         load,
-        seconds=0.5,
+        seconds=SECONDS,
         warmup=0.5,
         progress=lambda *report: reports.append(report),
     )
@@ -87,7 +89,7 @@ def test_results_of_all_threads_and_processes_are_added(cluster3, threads, proce
 
 
 def test_a_named_workload_runs_on_a_temporary_cluster():
-    done = run("--nodes", "1", "--workload", "ycsb-b", "--seconds", "0.3", "--warmup", "0")
+    done = run("--nodes", "1", "--workload", "ycsb-b", "--seconds", str(SECONDS), "--warmup", "0")
     assert done.returncode == 0, done.stderr
     out = done.stdout.decode()
     assert "gets" in out and "puts" in out and "operations per second" in out
@@ -112,7 +114,7 @@ def test_failed_operations_are_counted_by_error_code():
             if phase == "measuring" and cluster.alive("n2"):
                 cluster.kill("n2")
 
-        result = bench.run(seeds(cluster), load, seconds=0.5, warmup=0.1, progress=kill_one)
+        result = bench.run(seeds(cluster), load, seconds=SECONDS, warmup=0.1, progress=kill_one)
         assert result.errors and set(result.errors) <= {"UNAVAILABLE", "DEADLINE"}
         assert result.nodes_cpu_s is None and result.cpu_us is None
         done = run("--connect", cluster.address("n1"), "--seconds", "0.1")
