@@ -318,12 +318,41 @@ static void learn_answers(dkv_check *check, const dkv_world *world) {
     check->n_open = kept;
 }
 
+/* Whether the node's clock is wrong, and the node cannot find that out: it is the only member, or
+ * another clock is wrong too. */
+static bool is_misled(const dkv_world *world, uint16_t node) {
+    const dkv_node *running = dkv_world_node(world, node);
+    if (!running || llabs(dkv_world_condition(world, node).clock_ms) <= DKV_DRIFT_MAX_MS)
+        return false;
+    const dkv_cluster_map *map = dkv_node_map(running);
+    unsigned others = 0;
+    DKV_EACH_MEMBER(m, map) others += m != node && !map->members[m].lost;
+    return !others || dkv_world_most_clocks_off(world) > 1;
+}
+
+static void learn_clocks(dkv_check *check, const dkv_world *world) {
+    for (uint16_t i = 0; i < check->n_nodes && check->misled_ns == INT64_MAX; i++) {
+        if (is_misled(world, i)) check->misled_ns = check->learnt_ns;
+    }
+    check->learnt_ns = dkv_world_now(world);
+}
+
+/* Notes whether a majority of the replicas of this key still has all its data. */
+static void learn_losses(const dkv_world *world, key_facts *key) {
+    unsigned quorum = dkv_ring_replication(dkv_world_ring(world)) / 2 + 1;
+    dkv_version any = {1, 1};
+    int64_t first_ns = dkv_world_op(world, key->ops.at[0])->invoked_ns;
+    key->is_lost = key->is_lost || count_lost(world, key, lost_silently_at, any, first_ns) > 0 ||
+                   count_lost(world, key, lost_at, any, first_ns) >= quorum;
+    if (!key->is_lost) key->kept_ns = dkv_world_now(world);
+}
+
 bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     check->n_nodes = dkv_world_machines(world)->n_numbers;
     if (dkv_world_learn_horizons(world, &check->horizons)) check->no_memory = true;
     if (!check->epochs) check->epochs = calloc(check->n_nodes, sizeof *check->epochs);
     if (!check->epochs) check->no_memory = true;
-    dkv_check_learn_clocks(check, world);
+    learn_clocks(check, world);
     while (check->ops_known < dkv_world_ops(world)) learn_op(check, world, check->ops_known++);
     while (check->attempts_known < dkv_world_attempts(world)) {
         uint64_t number = ++check->attempts_known;
@@ -337,7 +366,7 @@ bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     }
     learn_answers(check, world);
     for (key_facts *key = check->first_key; key; key = key->next) {
-        if (key->has_updates && key->ops.n) dkv_check_learn_losses(world, key);
+        if (key->has_updates && key->ops.n) learn_losses(world, key);
     }
     if (check->no_memory) {
         return dkv_check_fail(out, DKV_RULE_FALSE_ALARM, DKV_CHECK_NO_OP, DKV_CHECK_NO_OP,

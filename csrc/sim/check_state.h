@@ -204,9 +204,6 @@ bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t 
 
 /* ---- lifetimes.c ---- */
 
-/* Notes when a node cannot know that its clock is wrong. */
-void dkv_check_learn_clocks(dkv_check *check, const dkv_world *world);
-
 /* Whether the nodes must have known what time it was, so that no key may expire late. */
 bool dkv_check_knows_time(const dkv_check *check, const dkv_world *world);
 
@@ -231,9 +228,6 @@ bool dkv_check_end_of_write(const dkv_check *check, const dkv_world *world, uint
                             uint64_t token, dkv_violation *out);
 
 /* ---- updates_check.c ---- */
-
-/* Notes whether a majority of the replicas of this key still has all its data. */
-void dkv_check_learn_losses(const dkv_world *world, key_facts *key);
 
 /* Checks the rule NOT_LINEAR for a key with conditional writes, up to `kept_ns`. */
 bool dkv_check_linear(dkv_check *check, const dkv_world *world, const key_facts *key,

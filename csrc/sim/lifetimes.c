@@ -1,36 +1,12 @@
 /* When keys may expire, and when they must. The check computes this from the client's request, the
  * true time and the errors of the clocks. The ends that nodes compute are checked against it. */
-#include <stdlib.h>
-
 #include "model/loan.h"
 #include "sim/check_state.h"
 
 /* A node measures another clock to half a round trip (member/clocks.c), in whole milliseconds. */
 #define SAMPLE_ERROR_MS (DKV_DRIFT_MAX_MS / 4 + 2)
 
-static int64_t clock_ms(const dkv_world *world, uint16_t node) {
-    return dkv_world_condition(world, node).clock_ms;
-}
-
 /* ---- clocks ---- */
-
-/* Whether the node's clock is wrong, and the node cannot find that out: it is the only member, or
- * another clock is wrong too. */
-static bool is_misled(const dkv_world *world, uint16_t node) {
-    const dkv_node *running = dkv_world_node(world, node);
-    if (!running || llabs(clock_ms(world, node)) <= DKV_DRIFT_MAX_MS) return false;
-    const dkv_cluster_map *map = dkv_node_map(running);
-    unsigned others = 0;
-    DKV_EACH_MEMBER(m, map) others += m != node && !map->members[m].lost;
-    return !others || dkv_world_most_clocks_off(world) > 1;
-}
-
-void dkv_check_learn_clocks(dkv_check *check, const dkv_world *world) {
-    for (uint16_t i = 0; i < check->n_nodes && check->misled_ns == INT64_MAX; i++) {
-        if (is_misled(world, i)) check->misled_ns = check->learnt_ns;
-    }
-    check->learnt_ns = dkv_world_now(world);
-}
 
 bool dkv_check_was_misled(const dkv_check *check) {
     return check->misled_ns != INT64_MAX;

@@ -51,15 +51,6 @@ static bool convert(const dkv_check *check, const dkv_world *world, const dkv_si
     return !result->err || to->has_failed || (is_get && result->err == DKV_ERR_NOT_FOUND);
 }
 
-void dkv_check_learn_losses(const dkv_world *world, key_facts *key) {
-    unsigned quorum = dkv_ring_replication(dkv_world_ring(world)) / 2 + 1;
-    dkv_version any = {1, 1};
-    int64_t first_ns = dkv_world_op(world, key->ops.at[0])->invoked_ns;
-    key->is_lost = key->is_lost || count_lost(world, key, lost_silently_at, any, first_ns) > 0 ||
-                   count_lost(world, key, lost_at, any, first_ns) >= quorum;
-    if (!key->is_lost) key->kept_ns = dkv_world_now(world);
-}
-
 bool dkv_check_linear(dkv_check *check, const dkv_world *world, const key_facts *key,
                       dkv_violation *out) {
     dkv_excuses *excuses = &check->excuses;

@@ -65,6 +65,25 @@ static void an_unknown_write_takes_effect_once_or_never(void) {
     CHECK(VERDICT(false, first, second, get(30, 2, 20), get(40, 1, 10)) == DKV_LINEAR_NO);
 }
 
+static dkv_linear_op increment(int64_t from, int64_t upto, int64_t result) {
+    return (dkv_linear_op){.from_ns = from,
+                           .upto_ns = upto,
+                           .op = DKV_OP_INCREMENT,
+                           .value = 1,
+                           .result = result,
+                           .version = ballot((uint64_t)result)};
+}
+
+static void lost_increments_are_found(void) {
+    CHECK(VERDICT(false, increment(0, 5, 2), increment(1, 4, 1), get(6, 2, 2)) == DKV_LINEAR_YES);
+    CHECK(VERDICT(false, increment(0, 5, 1), increment(1, 4, 1)) == DKV_LINEAR_NO);
+}
+
+static void a_slow_deletion_may_come_last(void) {
+    dkv_linear_op deletion = {.from_ns = 0, .upto_ns = 9, .op = DKV_OP_DELETE};
+    CHECK(VERDICT(false, deletion, put(1, 5, DKV_FOREVER), miss(3)) == DKV_LINEAR_YES);
+}
+
 static void a_value_expires_within_its_lifetime(void) {
     dkv_linear_op lease = put(10, 1, (dkv_lifetime){100, 200});
     CHECK(VERDICT(false, lease, miss(50)) == DKV_LINEAR_NO);
@@ -82,6 +101,9 @@ static void a_lock_has_one_owner_until_it_expires(void) {
     early.condition = late.condition = DKV_IF_ABSENT;
     CHECK(VERDICT(false, lease, early) == DKV_LINEAR_NO);
     CHECK(VERDICT(false, lease, late) == DKV_LINEAR_YES);
+    dkv_linear_op rival = early;
+    rival.value = 3;
+    CHECK(VERDICT(false, early, rival) == DKV_LINEAR_NO);
 }
 
 static void if_version_fails_only_for_another_version(void) {
@@ -106,6 +128,8 @@ static void a_long_search_gives_up(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_read_finds_the_latest_write),
     CHECK_TEST(an_unknown_write_takes_effect_once_or_never),
+    CHECK_TEST(lost_increments_are_found),
+    CHECK_TEST(a_slow_deletion_may_come_last),
     CHECK_TEST(a_value_expires_within_its_lifetime),
     CHECK_TEST(a_lock_has_one_owner_until_it_expires),
     CHECK_TEST(if_version_fails_only_for_another_version),

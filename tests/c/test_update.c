@@ -5,7 +5,6 @@
 #include "base/plant.h"
 #include "replica/promises.h"
 #include "replica_world.h"
-#include "sim/linear.h"
 
 static const answer *put_if(int i, dkv_condition condition, dkv_version version,
                             const char *value) {
@@ -568,33 +567,6 @@ static void tombstone_of_an_expired_value_counts(void) {
     teardown();
 }
 
-/* ---- the check of histories ---- */
-
-#define OP(kind, from, upto, ...) \
-    { .from_ns = (from), .upto_ns = (upto), .op = DKV_OP_##kind, __VA_ARGS__ }
-
-static void check_finds_lost_and_repeated_increments(void) {
-    dkv_linear_op good[] = {OP(INCREMENT, 0, 5, .value = 1, .result = 2),
-                            OP(INCREMENT, 1, 4, .value = 1, .result = 1),
-                            OP(GET, 6, 7, .value = 2),
-                            OP(PUT, 8, INT64_MAX, .value = 9, .is_optional = true),
-                            OP(GET, 9, 10, .value = 2),
-                            OP(GET, 11, 12, .value = 9)};
-    CHECK(dkv_linear_check(good, 6) == DKV_LINEAR_YES);
-    dkv_linear_op lost[] = {OP(INCREMENT, 0, 5, .value = 1, .result = 1),
-                            OP(INCREMENT, 1, 4, .value = 1, .result = 1)};
-    CHECK(dkv_linear_check(lost, 2) == DKV_LINEAR_NO);
-    dkv_linear_op old[] = {OP(PUT, 0, 1, .value = 5), OP(PUT, 2, 3, .value = 6),
-                           OP(GET, 4, 5, .value = 5)};
-    CHECK(dkv_linear_check(old, 3) == DKV_LINEAR_NO);
-    dkv_linear_op twice[] = {OP(PUT, 0, 9, .value = 5, .condition = DKV_IF_ABSENT),
-                             OP(PUT, 0, 9, .value = 6, .condition = DKV_IF_ABSENT)};
-    CHECK(dkv_linear_check(twice, 2) == DKV_LINEAR_NO);
-    dkv_linear_op deleted[] = {OP(DELETE, 0, 9), OP(PUT, 1, 2, .value = 5),
-                               OP(GET, 3, 4, .value = DKV_LINEAR_ABSENT)};
-    CHECK(dkv_linear_check(deleted, 3) == DKV_LINEAR_YES);
-}
-
 static const check_test tests[] = {
     CHECK_TEST(one_write_of_an_absent_key_succeeds),
     CHECK_TEST(version_fits_only_once),
@@ -621,7 +593,6 @@ static const check_test tests[] = {
     CHECK_TEST(slow_write_is_not_sent_again),
     CHECK_TEST(write_that_was_given_up_does_not_join),
     CHECK_TEST(replaced_put_keeps_its_version),
-    CHECK_TEST(check_finds_lost_and_repeated_increments),
 };
 
 CHECK_MAIN(tests)
