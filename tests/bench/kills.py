@@ -6,6 +6,9 @@ Three nodes with three copies. Each client calls `put_many` at level quorum with
 node after the other is killed and started again. Every put has a value of its own. So quorum reads
 show afterwards how many unknown puts have reached a living replica, and that no applied put is
 lost.
+
+A client cannot repeat its first writes, nor those that are a second old. So each kill waits for the
+first answers, and its unknown puts do not count if the machine stalls around it.
 """
 
 import argparse
@@ -20,6 +23,7 @@ import dkv
 
 PUTS = 4000
 KEYS = 20_000
+STALL_S = 0.4
 
 
 @dataclass
@@ -32,6 +36,8 @@ class Load:
     unknown: list[tuple[str, bytes]] = field(default_factory=list)
     applied: dict[str, bytes] = field(default_factory=dict)
     slowest_s: float = 0.0
+    stalled_s: float = 0.0  # by how much the sleeps before and after the kill were too long
+    answered: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(0))
     stop: threading.Event = field(default_factory=threading.Event)
 
     def run(self, client, number):
@@ -46,6 +52,8 @@ class Load:
             began = time.monotonic()
             results = client.put_many(items, write="quorum", errors="return")
             self.slowest_s = max(self.slowest_s, time.monotonic() - began)
+            if turn == 0:
+                self.answered.release()
             for (key, value), result in zip(items.items(), results, strict=True):
                 self.puts += 1
                 if not isinstance(result, dkv.Error):
@@ -65,9 +73,13 @@ def kill(cluster, node, size, clients=1):
         threads = [threading.Thread(target=load.run, args=[c, i]) for i, c in enumerate(own)]
         for thread in threads:
             thread.start()
-        time.sleep(random.uniform(0.3, 0.6))
+        for _ in threads:
+            load.answered.acquire(timeout=60)
+        began, before_s, after_s = time.monotonic(), random.uniform(0.3, 0.6), 0.3
+        time.sleep(before_s)
         cluster.kill(node)
-        time.sleep(0.3)
+        time.sleep(after_s)
+        load.stalled_s = time.monotonic() - began - before_s - after_s
         load.stop.set()
         for thread in threads:
             thread.join()
@@ -82,11 +94,12 @@ def measure(kills, size=100, clients=1, report=lambda *row: None):
     """Returns the number of unknown puts after each of `kills` kills."""
     unknown = []
     with dkv.Cluster(3, 3) as cluster:
-        for i in range(kills):
-            node = cluster.nodes[i % 3]
+        while len(unknown) < kills:
+            node = cluster.nodes[len(unknown) % 3]
             load, readable = kill(cluster, node, size, clients)
-            unknown.append(len(load.unknown))
-            report(node, load, readable)
+            if load.stalled_s < STALL_S:
+                unknown.append(len(load.unknown))
+                report(node, load, readable)
             cluster.start(node)
             cluster.wait_ready()
     return unknown
