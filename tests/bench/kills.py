@@ -75,7 +75,8 @@ def kill(cluster, node, size, clients=1):
             thread.start()
         for _ in threads:
             load.answered.acquire(timeout=60)
-        began, before_s, after_s = time.monotonic(), random.uniform(0.3, 0.6), 0.3
+        # A node that doubts its time lends no versions, and the client asks again after a second.
+        began, before_s, after_s = time.monotonic(), random.uniform(1.3, 1.6), 0.3
         time.sleep(before_s)
         cluster.kill(node)
         time.sleep(after_s)
