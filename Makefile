@@ -61,6 +61,7 @@ build: packages
 	    $(MAKE) --no-print-directory environment
 	@echo "compiling what has changed"
 	@$(PY) setup.py -q build_ext --inplace
+	@echo "dkv is built; its command is .venv/bin/dkv"
 
 packages:
 	@csrc/apt.sh install build make

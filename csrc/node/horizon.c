@@ -186,20 +186,28 @@ static bool have_all_finished(const dkv_node *node) {
     return true;
 }
 
+static bool is_full(const dkv_node *node, uint16_t member) {
+    int err = member == node->placement->self ? dkv_replica_write_err(node->replica)
+                                              : dkv_peers_write_err(node->peers, member);
+    return err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY;
+}
+
 /* The member for which the others wait: one that this node cannot reach, or else one that another
- * member has missed, or else any that has not finished. */
+ * member has missed, or else one that has not finished, above all a full one. */
 static int find_awaited(const dkv_node *node) {
     const dkv_horizon *horizon = &node->horizon;
     uint16_t self = node->placement->self;
-    int missed = -1, unfinished = self;
+    int missed = -1, full = -1, unfinished = self;
     DKV_EACH_MEMBER(m, dkv_map_of(node)) {
         const dkv_member_closing *member = &horizon->members[m];
         if (m != self && dkv_peers_reach(node->peers, m) == DKV_REACH_DOWN) return m;
         if (member->n_missing && missed < 0)
             missed = member->missing[0] == self ? m : member->missing[0];
         if (unfinished == self && !has_finished(horizon, m)) unfinished = m;
+        if (!has_finished(horizon, m) && is_full(node, m)) full = m;
     }
-    return missed < 0 ? unfinished : missed;
+    if (missed >= 0) return missed;
+    return full >= 0 ? full : unfinished;
 }
 
 /* Notes for which member the others wait, and since when. */

@@ -8,7 +8,7 @@
  * Therefore a node with a full disk reads its records in a *pass*, if some of them should have been
  * forgotten by now. It lets a majority delete each such key on the condition that the key is
  * absent. This changes nothing that a client can see, and merge frees the value's space. The pass
- * ends as soon as the disk takes values again. */
+ * goes on when the disk has room again, because healing soon fills it with the missed values. */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -23,14 +23,9 @@ typedef struct pass {
     timed_task timed; /* first: a task is cast to its pass */
     dkv_key_hash next;
     bool has_next;
+    bool has_deleted;
     unsigned reads; /* in flight */
 } pass;
-
-static bool is_needed(const dkv_replica *replica) {
-    bool is_stopping = replica->deletes_ns == INT64_MAX;
-    return !is_stopping &&
-           dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) == DKV_ERR_NO_SPACE;
-}
 
 /* The horizon has usually passed this time. */
 static uint64_t overdue_ms(const dkv_replica *replica, const dkv_moment *at) {
@@ -39,7 +34,8 @@ static uint64_t overdue_ms(const dkv_replica *replica, const dkv_moment *at) {
 }
 
 static void end(dkv_replica *replica, const dkv_moment *at, pass *p) {
-    replica->reclaims_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.forget_ms);
+    uint32_t rest_ms = p->has_deleted ? 0 : replica->options.timing.forget_ms;
+    replica->reclaims_ns = at->now_ns + dkv_ns_of_ms(rest_ms);
     dkv_map_remove(&replica->tasks, p->timed.task.id);
     free(p);
 }
@@ -50,7 +46,8 @@ static void pause(dkv_replica *replica, const dkv_moment *at, pass *p) {
 }
 
 void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at) {
-    if (at->now_ns < replica->reclaims_ns || !is_needed(replica)) return;
+    if (at->now_ns < replica->reclaims_ns) return;
+    if (dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) != DKV_ERR_NO_SPACE) return;
     if (!dkv_store_has_expired(replica->options.store, overdue_ms(replica, at))) return;
     if (DKV_PLANTED(AWAIT_HORIZON)) return;
     pass *p = calloc(1, sizeof *p);
@@ -65,7 +62,8 @@ void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at) {
 
 void dkv_reclaim_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
     pass *p = (pass *)t;
-    if (!p->has_next || !is_needed(replica)) {
+    bool is_stopping = replica->deletes_ns == INT64_MAX;
+    if (!p->has_next || is_stopping) {
         end(replica, at, p);
         return;
     }
@@ -86,7 +84,9 @@ void dkv_reclaim_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
 bool dkv_reclaim_stored(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_store_event *event) {
     pass *p = (pass *)t;
-    if (--p->reads == 0) pause(replica, at, p);
     uint64_t end_ms = event->err ? 0 : dkv_end_ms(event->record.expires_ms);
-    return end_ms && end_ms <= overdue_ms(replica, at) && is_needed(replica);
+    bool deletes = end_ms && end_ms <= overdue_ms(replica, at);
+    p->has_deleted |= deletes;
+    if (--p->reads == 0) pause(replica, at, p);
+    return deletes;
 }

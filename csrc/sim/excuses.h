@@ -13,7 +13,7 @@
       "lost disks have stopped or undone a change of the cluster, so healing is not checked") \
     X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")    \
     X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
-      "a majority of the replicas has lost data, or one silently, so later answers pass")     \
+      "most replicas have lost data, or one unnoticed; later answers are not checked")        \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
     X(EARLY_EXPIRY, 50, "keys with a time to live",                                           \
