@@ -11,6 +11,11 @@ import pytest
 import support
 
 KINDS = ("build", "make", "demo", "test", "clang", "long", "stages", "bench", "wheels")
+# clang-tidy leaves out these C files of tests/, in which it finds harmless things. Add none.
+UNTIDY = {
+    *("bench_rpc", "fuzz_node", "fuzz_store", "tcp_load", "test_client", "test_heal", "test_http"),
+    *("test_member", "test_register", "test_ring", "test_rpc_peers", "test_trust", "test_wire"),
+}
 
 
 def check(*command):
@@ -35,7 +40,9 @@ def test_clang_tidy_finds_no_likely_bugs():
     gen = support.make("gcc", "gen") / "gen"
     flags = ["-std=c11", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", "-Icsrc", f"-I{gen}"]
     flags += ["-isystem", sysconfig.get_path("include")]
-    files = support.project_files("csrc/*.c", "node/*.c")
+    files = support.project_files("csrc/*.c", "node/*.c", "tests/*.c")
+    files = [file for file in files if file.stem not in UNTIDY]
+    flags += ["-I."]
     command = ["clang-tidy", "--quiet", "--checks=-clang-analyzer-*"]  # in addition to .clang-tidy
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as threads:
         list(threads.map(lambda file: check(*command, file, "--", *flags), files))
