@@ -696,9 +696,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
     }
-    if (now.changes) {
-        write_record(replica, at, round, &now);
-    } else if (DKV_PLANTED(ALWAYS_RENEW) && now.is_present) {
+    if (now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.is_present)) {
         write_record(replica, at, round, &now);
     } else if (is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
