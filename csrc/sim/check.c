@@ -60,6 +60,7 @@ void dkv_check_del(dkv_check *check) {
     dkv_map_free(&check->keys);
     dkv_map_free(&check->contents);
     dkv_map_free(&check->versions);
+    for (size_t i = 0; i < check->ends.cap; i++) free(check->ends.slots[i].value);
     dkv_map_free(&check->ends);
     free(check->open);
     dkv_horizons_free(&check->horizons);
@@ -128,16 +129,19 @@ bool dkv_check_is_deletion(const dkv_check *check, dkv_version version) {
 /* ---- ends ---- */
 
 bool dkv_check_end(const dkv_check *check, uint64_t content, uint64_t *expires_ms) {
-    uint64_t found = (uint64_t)(uintptr_t)dkv_map_get(&check->ends, content);
-    *expires_ms = found - 1;
-    return found != 0;
+    const uint64_t *found = dkv_map_get(&check->ends, content);
+    *expires_ms = found ? *found : 0;
+    return found != NULL;
 }
 
 bool dkv_check_see_end(dkv_check *check, uint64_t content, uint64_t expires_ms,
                        dkv_violation *out) {
     uint64_t known_ms;
     if (!dkv_check_end(check, content, &known_ms)) {
-        if (dkv_map_set(&check->ends, content, (void *)(uintptr_t)(expires_ms + 1))) {
+        uint64_t *copy = malloc(sizeof *copy); /* a pointer has only 32 bits in WebAssembly */
+        if (copy) *copy = expires_ms;
+        if (!copy || dkv_map_set(&check->ends, content, copy)) {
+            free(copy);
             check->no_memory = true;
         }
         return true;

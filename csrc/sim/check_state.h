@@ -83,7 +83,7 @@ struct dkv_check {
     size_t n_keys;
     dkv_map contents;  /* content hash of a put -> number of its operation + 1 */
     dkv_map versions;  /* hash of the version -> seen_version */
-    dkv_map ends;      /* content hash of a put -> the end of its record + 1 */
+    dkv_map ends;      /* content hash of a put -> the end of its record, allocated */
     int64_t learnt_ns; /* of the last look at the world */
     int64_t misled_ns; /* since then a node may have worked with a wrong clock; INT64_MAX: never */
     uint64_t *epochs;  /* [node]: of the latest cluster map that it has ever had */

@@ -207,6 +207,7 @@ def test_a_link_shows_a_campaign(open_page) -> None:
     link = link_to(3, FAULTS)
     assert replay(link).trace_hash == campaign(3).trace_hash
     page = open_page(link)
+    assert page.evaluate("dkv.cluster.violation") == ""
     page.wait_for_function("dkv.cluster.now > 100000")
     assert page.locator("#try").is_hidden()
     page.evaluate("dkv.cluster.violation = 'a value is lost'; dkv.goTo(dkv.cluster.end)")
