@@ -7,8 +7,10 @@
  *
  * Therefore a node with a full disk reads its records in a *pass*, if some of them should have been
  * forgotten by now. It lets a majority delete each such key on the condition that the key is
- * absent. This changes nothing that a client can see, and merge frees the value's space. The pass
- * goes on when the disk has room again, because healing soon fills it with the missed values. */
+ * absent. Then merge frees the value's space. The pass goes on when the disk has room again,
+ * because healing soon fills it with the missed values.
+ *
+ * Limit: such a deletion replaces a write at level ONE that the majority has not got yet. */
 #include <stdlib.h>
 
 #include "base/err.h"

@@ -34,7 +34,8 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
         uint64_t of = few * (excuses ? 6 : is_rare ? 8 : 2);
         if (dkv_rand_below(rand, of) == 0) chosen |= 1u << fault;
     }
-    return chosen & allowed || allowed == DKV_FAULTS_ALL ? chosen & allowed : allowed;
+    chosen &= allowed;
+    return chosen || allowed == DKV_FAULTS_ALL ? chosen : allowed;
 }
 
 int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t length_ns,

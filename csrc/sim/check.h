@@ -1,8 +1,9 @@
 /* Checks that a simulated world keeps dkv's promises. The check uses only the clients' requests and
  * replies, the messages between nodes, and the contents of the disks; it does not trust a node's
  * own view. Only faults that the world injected excuse a loss, and a flipped bit excuses only the
- * loss of the record that it hit. The versions, ends and horizons that nodes compute can narrow an
- * excuse, but are never enough for one. sim/excuses.h counts what was not checked.
+ * loss of the record that it hit. The check computes itself when a key may expire, and whether a
+ * write has replaced a value. Some excuses for forgotten deletions still rest on the versions and
+ * horizons of the nodes. sim/excuses.h counts the larger parts that were not checked.
  *
  * Each write must have a different value, and `dkv_check_on_message` must see every message. */
 #ifndef DKV_SIM_CHECK_H

@@ -1,15 +1,13 @@
 /* Checks the history of a key with conditional writes (updates.h), with the search of linear.h. */
 #include <assert.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "base/err.h"
 #include "sim/check_state.h"
 
+/* 0 if the text is empty. */
 static int64_t number_of(dkv_slice text) {
-    char copy[24] = {0};
-    if (text.len && text.len < sizeof copy) memcpy(copy, text.data, text.len);
-    return strtoll(copy, NULL, 10);
+    int64_t number;
+    return dkv_slice_is_number(text, &number) ? number : 0;
 }
 
 static bool is_ordinary_write(const dkv_request *request) {

@@ -111,11 +111,12 @@ def test_an_unknown_fault_is_refused() -> None:
         sim.campaign(1, faults=["no such fault"])
 
 
-def test_parallel_campaigns_give_the_same_totals() -> None:
-    one, two = (run_many(range(1, 7), sim.FAULTS, jobs) for jobs in (1, 2))
+@pytest.mark.parametrize("count", [6, pytest.param(20, marks=pytest.mark.long)])
+def test_parallel_campaigns_give_the_same_totals(count: int) -> None:
+    one, two = (run_many(range(1, count + 1), sim.FAULTS, jobs) for jobs in (1, 2))
     assert one == two
-    assert one.campaigns == 6 and one.violated is None
-    assert one.operations == sum(sim.campaign(seed).operations for seed in range(1, 7))
+    assert one.campaigns == count and one.violated is None
+    assert one.operations == sum(sim.campaign(seed).operations for seed in range(1, count + 1))
 
 
 def test_the_benchmark_counts_operations_and_messages() -> None:
