@@ -10,6 +10,7 @@
 
 #define FACTS_SEED 2u
 #define PROMISED_AT 208u
+#define FEATURES_AT 224u
 #define CLUSTER_ID_AT 240u
 #define CHECKSUM_AT 248u
 #define RUNS_AT 256u
@@ -42,11 +43,31 @@ static uint32_t slot_length(size_t facts_len, bool whole) {
     return (uint32_t)((DKV_META_HEADER_BYTES + facts_len + unit - 1) / unit * unit);
 }
 
+static uint8_t above_first(uint8_t level) {
+    return level ? (uint8_t)(level - 1) : 0;
+}
+
+static void encode_features(dkv_features features, uint8_t *slot) {
+    dkv_put_le32(slot + 8, DKV_META_VERSION + above_first(features.promised));
+    slot[FEATURES_AT] = above_first(features.level);
+    slot[FEATURES_AT + 1] = above_first(features.used);
+    slot[FEATURES_AT + 2] = features.founds;
+}
+
+static int decode_features(const uint8_t *slot, dkv_features *out) {
+    const uint8_t *at = slot + FEATURES_AT;
+    uint32_t promised = dkv_le32(slot + 8) - DKV_META_VERSION;
+    if (at[0] > at[1] || at[1] > promised || at[2] > 1) return DKV_ERR_PROTOCOL;
+    *out =
+        (dkv_features){(uint8_t)(at[0] + 1), (uint8_t)(at[1] + 1), (uint8_t)(promised + 1), at[2]};
+    return DKV_OK;
+}
+
 /* `slot` has room for `len` bytes. */
 static void encode(const dkv_meta *meta, uint8_t *slot, uint32_t len) {
     memset(slot, 0, len);
     memcpy(slot, magic, sizeof magic);
-    dkv_put_le32(slot + 8, DKV_META_VERSION);
+    encode_features(meta->features, slot);
     dkv_put_le32(slot + 12, (uint32_t)meta->facts.len);
     dkv_put_le64(slot + 16, meta->sequence);
     dkv_put_le64(slot + 24, meta->identity.store_id);
@@ -85,6 +106,7 @@ static bool is_valid(const uint8_t *slot, uint32_t *version) {
 static int decode(dkv_meta *meta, const uint8_t *slot) {
     uint32_t facts_len = dkv_le32(slot + 12);
     int err = dkv_log_names_decode(slot + 40, &meta->identity);
+    if (!err) err = decode_features(slot, &meta->features);
     if (err) return err;
     meta->facts.len = 0;
     err = dkv_buf_append(&meta->facts, (dkv_slice){slot + DKV_META_HEADER_BYTES, facts_len});
@@ -290,7 +312,7 @@ int dkv_meta_load(dkv_meta *meta, dkv_disk_run run, void *disk) {
         uint32_t version;
         err = read_slot(bytes, slot, run, disk);
         if (err || !is_valid(bytes, &version)) continue;
-        if (version != DKV_META_VERSION) {
+        if (version < DKV_META_VERSION || version > DKV_META_VERSION_MAX) {
             err = DKV_ERR_PROTOCOL;
         } else if (!found || dkv_le64(bytes + 16) > meta->sequence) {
             err = decode(meta, bytes);

@@ -2,7 +2,8 @@
  * It has two slots, little-endian:
  *
  *      0  magic "dkv-meta"       8
- *      8  format version         4   any other version than ours gives PROTOCOL
+ *      8  format version         4   3: feature level 1; 4: the store has promised level 2. Any
+ *                                    other version gives PROTOCOL
  *     12  length of the facts    4
  *     16  sequence               8   below 2^63; the valid slot with the higher one counts
  *     24  store id               8
@@ -17,7 +18,10 @@
  *    200  horizon                8   see dkv_store_set_horizons; this may be an earlier one
  *    208  promised               8   see dkv_store_promised, like the next field
  *    216  promised, far          8
- *    224  zeros                 16
+ *    224  feature level          1   minus 1; see dkv_features, like the next two fields
+ *    225  used feature level     1   minus 1
+ *    226  founds                 1
+ *    227  zeros                 13
  *    240  cluster id             8
  *    248  checksum               8   XXH3 of bytes 0..247, seeded with the XXH3 of all that follows
  *    256  past runs           1024   64 times run id and end (see dkv_position), oldest first
@@ -40,10 +44,12 @@
 
 #include "base/bytes.h"
 #include "model/disk.h"
+#include "model/features.h"
 #include "store/log.h"
 
 #define DKV_META_STRIDE 135168u
-#define DKV_META_VERSION 3u
+#define DKV_META_VERSION 3u /* at feature level 1; each promised level adds one */
+#define DKV_META_VERSION_MAX (DKV_META_VERSION + DKV_FEATURE_LEVEL_MAX - 1)
 #define DKV_META_HEADER_BYTES 1280u
 #define DKV_META_RUNS_MAX 64u
 #define DKV_META_WAITERS_MAX 4096u
@@ -66,8 +72,9 @@ typedef struct dkv_meta {
     uint64_t run;                         /* 0 until the store is open */
     dkv_position past[DKV_META_RUNS_MAX]; /* where recovery found the end of each earlier run */
     uint32_t n_past;
-    dkv_hlc promised[2]; /* see dkv_store_promised */
-    dkv_hlc horizon;     /* not worth a write of its own */
+    dkv_hlc promised[2];   /* see dkv_store_promised */
+    dkv_hlc horizon;       /* not worth a write of its own */
+    dkv_features features; /* zeros are stored as level 1 */
     dkv_buf facts;
 
     uint32_t slot;       /* the slot to write next */

@@ -68,10 +68,15 @@ static int identify(dkv_store *store, const dkv_directory *dir, const dkv_store_
         identity->cluster_id = options->cluster_id;
         strcpy(identity->cluster, options->cluster);
         strcpy(identity->node_id, options->node_id);
+        if (options->feature_level > 1) {
+            store->meta.features = (dkv_features){1, 1, options->feature_level, .founds = true};
+        }
         report->created = true;
         err = DKV_OK;
     }
     if (err) return err;
+    uint8_t highest = options->feature_level;
+    if (highest && store->meta.features.promised > highest) return DKV_ERR_PROTOCOL;
     bool ours = dkv_store_identity_matches(identity, options->cluster, options->cluster_id,
                                            options->node_id);
     return ours ? DKV_OK : DKV_ERR_PRECONDITION;
@@ -94,6 +99,7 @@ static int check_options(const dkv_store_options *options) {
 static dkv_store *store_new(const dkv_store_options *options) {
     dkv_store *store = calloc(1, sizeof *store);
     if (!store) return NULL;
+    store->meta.features = (dkv_features){1, 1, 1, .founds = false};
     store->append.identity = &store->meta.identity;
     store->append.segments = &store->segments;
     store->append.segment_bytes =

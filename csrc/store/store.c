@@ -168,6 +168,14 @@ dkv_slice dkv_store_facts(const dkv_store *store) {
     return dkv_buf_slice(&store->meta.facts);
 }
 
+dkv_features dkv_store_features(const dkv_store *store) {
+    return store->meta.features;
+}
+
+void dkv_store_set_features(dkv_store *store, dkv_features features) {
+    store->meta.features = features;
+}
+
 dkv_hlc dkv_store_newest(const dkv_store *store) {
     return store->index.newest;
 }

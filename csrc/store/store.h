@@ -19,6 +19,7 @@
 #include "base/bytes.h"
 #include "base/hash.h"
 #include "model/disk.h"
+#include "model/features.h"
 #include "model/horizons.h"
 #include "model/record.h"
 
@@ -47,6 +48,9 @@ typedef struct dkv_store_options {
     uint64_t run_id;             /* random, not 0: identifies this run, see dkv_position */
     uint64_t new_store_id;       /* random, not 0; becomes the store id if the directory is new */
     uint64_t secret;             /* random, and never told to anybody; see dkv_origins */
+    uint8_t feature_level;       /* the highest one that the node supports: a new store promises it,
+                                    and one that has promised more is refused. 0: a new store
+                                    promises nothing, and any other one is opened */
     uint32_t segment_bytes;      /* a segment is sealed at this size; 0 = 64 MiB; at least 64 KiB */
     uint32_t segments_max;       /* 0 = as many as possible; tests lower it */
     bool merge_at_once;          /* no rule 3 of merge.h, so that tests with few keys see copies */
@@ -167,6 +171,11 @@ int dkv_store_set_facts(dkv_store *store, dkv_slice facts, uint64_t cookie);
 
 /* The current facts; empty in a new store. Borrows until the next dkv_store_set_facts. */
 dkv_slice dkv_store_facts(const dkv_store *store);
+
+/* What the store remembers about feature levels. Set them right before the facts to which they
+ * belong: both become durable together. */
+dkv_features dkv_store_features(const dkv_store *store);
+void dkv_store_set_features(dkv_store *store, dkv_features features);
 
 /* The node may have promised to vote only for versions after this time (replica/promises.h), in
  * this run or an earlier one. Versions with DKV_HLC_FAR have a time of their own (`is_far`). */

@@ -386,7 +386,7 @@ static void newer_meta_version_is_refused(void) {
     CHECK(world_open(w) == DKV_OK);
     world_stop(w, STOP_KILL);
     transfer(w, DKV_DISK_READ, meta, 0, header, sizeof header);
-    dkv_put_le32(header + 8, DKV_META_VERSION + 1);
+    dkv_put_le32(header + 8, DKV_META_VERSION_MAX + 1);
     uint64_t rest = dkv_checksum((dkv_slice){header + 256, sizeof header - 256}, 2);
     dkv_put_le64(header + 248, dkv_checksum((dkv_slice){header, 248}, rest));
     transfer(w, DKV_DISK_WRITE, meta, 0, header, sizeof header);

@@ -1,0 +1,38 @@
+/* Feature levels, which let the nodes of a cluster run different releases.
+ *
+ * Each build reads all levels up to its highest one. It writes and sends only what the level of the
+ * cluster allows, so an operator can replace the programs one by one, and put the former ones back.
+ * node/upgrade.c raises the level; node/features.c has the rules of one node.
+ *
+ *   level   release   adds
+ *   1       0.1.0     everything that is not listed below
+ *   2       0.2.0     the messages UPGRADE and UPGRADE_REPLY; ClusterMap.feature_level; META 4
+ *
+ * A new message, record type or field that changes the meaning of data belongs to a level. A node
+ * produces it only if dkv_node_feature_level allows that, and a store takes it only if it has
+ * promised the level. A new kind of request sets dkv_request.feature_level. */
+#ifndef DKV_MODEL_FEATURES_H
+#define DKV_MODEL_FEATURES_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define DKV_FEATURE_LEVEL_MAX 2u /* the highest one of this build */
+
+/* What a store remembers about feature levels. 1 <= level <= used <= promised. */
+typedef struct dkv_features {
+    uint8_t level;    /* of the cluster, as far as the node knows */
+    uint8_t used;     /* the store may contain data of this level */
+    uint8_t promised; /* only a build that supports this level opens the store */
+    bool founds;      /* the store is new, and so are all others that it has met: the cluster may
+                         begin at the promised level */
+} dkv_features;
+
+/* What a node says in its handshake. A release that says nothing has level 1 in both fields. */
+typedef struct dkv_told_features {
+    uint32_t highest; /* that its build supports */
+    uint32_t level;   /* as in dkv_features, like `founds` */
+    bool founds;
+} dkv_told_features;
+
+#endif
