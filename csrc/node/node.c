@@ -119,7 +119,8 @@ int dkv_node_check_facts(const dkv_cluster_map *map, const char *id, uint64_t st
     int err = dkv_facts_get(bytes, &facts);
     if (!err) err = place(&node, &(dkv_node_options){.map = map, .id = id}, &facts);
     if (!err) err = dkv_trust_init(&node.trust, node.placement, store_id, facts.trust);
-    if (!err) dkv_trust_free(&node.trust);
+    if (!err) err = dkv_facts_restore_times(&facts, &node.trust);
+    dkv_trust_free(&node.trust);
     dkv_placement_release(node.placement);
     dkv_buf_free(&node.map);
     return err;
@@ -385,14 +386,23 @@ static void record_damaged(dkv_node *node, const dkv_moment *at, uint64_t token)
     dkv_replica_compare_all(node->replica);
 }
 
+static void store_failed(dkv_node *node, const dkv_moment *at, int err) {
+    char text[DKV_DETAIL_MAX] =
+        "syncing the data directory failed: writes since the last "
+        "successful sync are not confirmed; the node stops";
+    if (err == DKV_ERR_PROTOCOL) {
+        size_t len = (size_t)snprintf(text, sizeof text, "the node stops, because of its file ");
+        dkv_unknown_describe(dkv_store_unknown(node->store), text + len, sizeof text - len);
+    }
+    node->failed = true;
+    at->effects->fatal(at->effects->user, err, text);
+}
+
 static void take_store_events(dkv_node *node, const dkv_moment *at) {
     dkv_store_event event;
     while (!node->failed && dkv_store_next_event(node->store, &event)) {
         if (event.kind == DKV_STORE_FAILED) {
-            node->failed = true;
-            at->effects->fatal(at->effects->user, event.err,
-                               "syncing the data directory failed: writes since the last "
-                               "successful sync are not confirmed; the node stops");
+            store_failed(node, at, event.err);
         } else if (event.kind == DKV_STORE_DAMAGED) {
             record_damaged(node, at, event.cookie);
         } else if (event.kind == DKV_STORE_SCRUBBED) {

@@ -27,8 +27,7 @@ void dkv_catalog_block_finish(uint8_t *to, const dkv_catalog_block *block, uint6
     dkv_put_le64(to, dkv_checksum(rest, seed));
 }
 
-bool dkv_catalog_block_decode(const uint8_t *from, uint32_t len, uint64_t seed,
-                              dkv_catalog_block *out) {
+bool dkv_catalog_block_peek(const uint8_t *from, uint32_t len, dkv_catalog_block *out) {
     if (len < DKV_CATALOG_HEADER_BYTES || dkv_le32(from + 8) != MAGIC) return false;
     dkv_catalog_block block = {.n_entries = dkv_le32(from + 12),
                                .from = dkv_le32(from + 16),
@@ -36,6 +35,14 @@ bool dkv_catalog_block_decode(const uint8_t *from, uint32_t len, uint64_t seed,
                                .number = dkv_le32(from + 24),
                                .more = dkv_le32(from + 28) != 0};
     if (block.n_entries > DKV_CATALOG_BLOCK_ENTRIES) return false;
+    *out = block;
+    return true;
+}
+
+bool dkv_catalog_block_decode(const uint8_t *from, uint32_t len, uint64_t seed,
+                              dkv_catalog_block *out) {
+    dkv_catalog_block block;
+    if (!dkv_catalog_block_peek(from, len, &block)) return false;
     uint32_t used = dkv_catalog_block_bytes(&block);
     if (used > len) return false;
     if (dkv_le64(from) != dkv_checksum((dkv_slice){from + 8, used - 8}, seed)) return false;

@@ -1,4 +1,4 @@
-/* One block of a catalog, as described in catalogs.h. Private to catalogs and recovery. */
+/* One block of a catalog, as described in catalogs.h. Private to the store. */
 #ifndef DKV_STORE_CATALOG_BLOCK_H
 #define DKV_STORE_CATALOG_BLOCK_H
 
@@ -36,6 +36,9 @@ void dkv_catalog_block_finish(uint8_t *to, const dkv_catalog_block *block, uint6
 /* Reads the header of a block of which `len` bytes are available. False: the block is damaged. */
 bool dkv_catalog_block_decode(const uint8_t *from, uint32_t len, uint64_t seed,
                               dkv_catalog_block *out);
+
+/* The same from the header alone, without testing the checksum. */
+bool dkv_catalog_block_peek(const uint8_t *from, uint32_t len, dkv_catalog_block *out);
 
 /* The entry number `i` of a block, for the segment at `slot`. */
 dkv_index_entry dkv_catalog_block_entry(const uint8_t *from, uint32_t i, uint32_t slot);

@@ -15,6 +15,7 @@
 
 #define DKV_SLOTS_MAX 65535u             /* segments in one store */
 #define DKV_SEGMENT_BYTES_MAX (1u << 30) /* the largest size at which a segment is sealed */
+#define DKV_LOCATION_LENGTH_MAX (0x3FFFFu << 3)
 
 typedef struct dkv_location {
     uint32_t slot;

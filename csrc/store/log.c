@@ -8,6 +8,8 @@
 
 #define RECORD_MAGIC 0x72766B64u /* "dkvr" */
 #define FLAG_EXPIRES 1u
+#define CLAIMED_VALUE_MAX (1u << 30) /* no segment is sealed later; keeps lengths within 32 bits \
+                                      */
 #define HEADER_SEED 1u
 #define HEADER_CLUSTER_ID_AT 240u
 #define HEADER_CHECKSUM_AT 248u
@@ -56,23 +58,52 @@ void dkv_log_encode(uint8_t *to, dkv_log_at at, const dkv_log_record *record) {
     dkv_put_le64(to, record_checksum(to, body_len, at));
 }
 
+uint32_t dkv_log_claimed_length(const uint8_t *header) {
+    uint32_t value_len = dkv_le32(header + 24);
+    if (dkv_le32(header + 36) != RECORD_MAGIC || value_len > CLAIMED_VALUE_MAX) return 0;
+    return padded_length(dkv_le16(header + 32) + value_len);
+}
+
 uint32_t dkv_log_plausible_length(const uint8_t *header) {
+    bool fits = dkv_le32(header + 24) <= DKV_LOG_EXTRAS_MAX + DKV_VALUE_MAX &&
+                dkv_le16(header + 32) <= DKV_KEY_MAX;
+    return fits ? dkv_log_claimed_length(header) : 0;
+}
+
+/* `value_len` includes the extras. */
+static bool is_known_size(dkv_log_kind kind, uint32_t extras, uint32_t value_len) {
+    if (value_len < extras) return false;
+    if (kind == DKV_LOG_REMOVED) return value_len - extras == DKV_LOG_REMOVED_BYTES;
+    if (kind == DKV_LOG_DROPPED) return value_len - extras == DKV_LOG_DROPPED_BYTES;
+    return value_len - extras <= DKV_VALUE_MAX;
+}
+
+static inline dkv_unknown find_unknown(const uint8_t *header) {
     uint32_t value_len = dkv_le32(header + 24);
     uint16_t key_len = dkv_le16(header + 32);
-    if (dkv_le32(header + 36) != RECORD_MAGIC) return 0;
-    if (value_len > DKV_LOG_EXTRAS_MAX + DKV_VALUE_MAX || key_len > DKV_KEY_MAX) return 0;
-    return padded_length(key_len + value_len);
+    uint8_t kind = header[34], flags = header[35];
+    if (kind > DKV_LOG_DROPPED) return (dkv_unknown){DKV_UNKNOWN_RECORD_KIND, .found = kind};
+    if (flags > FLAG_EXPIRES) return (dkv_unknown){DKV_UNKNOWN_RECORD_FLAGS, .found = flags};
+    if (key_len > DKV_KEY_MAX) return (dkv_unknown){DKV_UNKNOWN_KEY_SIZE, .found = key_len};
+    if (is_known_size(kind, flags ? 8 : 0, value_len)) return (dkv_unknown){0};
+    return (dkv_unknown){DKV_UNKNOWN_VALUE_SIZE, .found = value_len};
+}
+
+dkv_unknown dkv_log_unknown(const uint8_t *header, dkv_log_at at) {
+    dkv_unknown unknown = find_unknown(header);
+    unknown.number = at.number;
+    unknown.offset = at.offset;
+    return unknown;
 }
 
 int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out) {
-    uint32_t length = dkv_log_plausible_length(data);
+    uint32_t length = dkv_log_claimed_length(data);
     if (length == 0) return DKV_ERR_DATA_LOSS;
     uint32_t value_len = dkv_le32(data + 24);
     uint16_t key_len = dkv_le16(data + 32);
     if (dkv_le64(data) != record_checksum(data, key_len + value_len, at)) return DKV_ERR_DATA_LOSS;
-    if (data[34] > DKV_LOG_DROPPED || data[35] > FLAG_EXPIRES) return DKV_ERR_PROTOCOL;
+    if (find_unknown(data).kind) return DKV_ERR_PROTOCOL;
     uint32_t extras = data[35] ? 8 : 0;
-    if (value_len < extras || value_len - extras > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
     const uint8_t *extra = data + DKV_LOG_RECORD_HEADER_BYTES + key_len;
     *out = (dkv_log_record){
         .kind = data[34],
@@ -145,10 +176,28 @@ void dkv_log_header_encode(uint8_t to[DKV_LOG_HEADER_BYTES], const dkv_log_heade
     dkv_put_le64(to + HEADER_CHECKSUM_AT, header_checksum(to));
 }
 
+/* True if the header would be valid with this version. */
+static bool is_valid_as(const uint8_t *from, uint32_t version) {
+    uint8_t header[HEADER_CHECKSUM_AT];
+    memcpy(header, from, sizeof header);
+    dkv_put_le32(header + 8, version);
+    return dkv_le64(from + HEADER_CHECKSUM_AT) == header_checksum(header);
+}
+
+uint32_t dkv_log_header_version(const uint8_t from[DKV_LOG_HEADER_BYTES]) {
+    uint32_t version = dkv_le32(from + 8);
+    if (memcmp(from, header_magic, sizeof header_magic) != 0) return 0;
+    if (is_valid_as(from, version)) return version;
+    /* A later version may have another checksum. Damage of the number itself leaves ours intact. */
+    bool is_later = version > DKV_LOG_VERSION && version <= DKV_FORMAT_VERSION_MAX;
+    bool is_ours = is_valid_as(from, DKV_LOG_VERSION) || is_valid_as(from, DKV_LOG_VERSION_FIRST);
+    return is_later && !is_ours ? version : 0;
+}
+
 int dkv_log_header_decode(const uint8_t from[DKV_LOG_HEADER_BYTES], dkv_log_header *out) {
-    if (memcmp(from, header_magic, sizeof header_magic) != 0) return DKV_ERR_DATA_LOSS;
-    if (dkv_le64(from + HEADER_CHECKSUM_AT) != header_checksum(from)) return DKV_ERR_DATA_LOSS;
-    if (dkv_le32(from + 8) != DKV_LOG_VERSION) return DKV_ERR_PROTOCOL;
+    uint32_t version = dkv_log_header_version(from);
+    if (version == 0) return DKV_ERR_DATA_LOSS;
+    if (version > DKV_LOG_VERSION) return DKV_ERR_PROTOCOL;
     dkv_log_header header = {.number = dkv_le32(from + 12)};
     header.identity.store_id = dkv_le64(from + 16);
     header.identity.cluster_id = dkv_le64(from + HEADER_CLUSTER_ID_AT);

@@ -9,7 +9,7 @@
  *
  * Segment header:
  *      0  magic "dkv-log\n"      8
- *      8  format version         4   any other version than ours gives PROTOCOL
+ *      8  format version         4   2; version 1 had zeros for the cluster id (node/migration.h)
  *     12  segment number         4
  *     16  store id               8
  *     24  names                130   lengths of cluster and node name, then 64 bytes for each
@@ -40,7 +40,8 @@
  *
  * A record is valid if its checksum is correct for its location. Because of the seed, bytes from
  * another location, from a reused disk block or from inside a value never pass as a record. A valid
- * record with an unknown kind or flag comes from a later version of the program: PROTOCOL.
+ * record with an unknown kind or flag, or with a size that this version never writes, comes from a
+ * later version of the program: PROTOCOL.
  *
  * Control records have no key. There are three kinds:
  * - PRESENT is the first record of a segment and lists all segments that exist, including its own:
@@ -65,8 +66,11 @@
 #include <stdint.h>
 
 #include "model/record.h"
+#include "store/unknown.h"
 
-#define DKV_LOG_VERSION 2u /* version 1 had no cluster id */
+#define DKV_LOG_VERSION 2u
+#define DKV_LOG_VERSION_FIRST 1u
+#define DKV_FORMAT_VERSION_MAX 65535u /* of any file and release; a higher number is damage */
 #define DKV_LOG_HEADER_BYTES 256u
 #define DKV_LOG_RECORD_HEADER_BYTES 40u
 #define DKV_LOG_EXTRAS_MAX 8u
@@ -91,6 +95,7 @@ typedef struct dkv_log_dropped {
 } dkv_log_dropped;
 
 #define DKV_LOG_DROPPED_BYTES 24u
+#define DKV_LOG_REMOVED_BYTES 4u
 
 /* The store to which a directory belongs. Every file contains it. */
 typedef struct dkv_store_identity {
@@ -130,9 +135,15 @@ void dkv_log_encode(uint8_t *to, dkv_log_at at, const dkv_log_record *record);
 /* If these 40 bytes look like a record's header, returns the length of the record, else 0. */
 uint32_t dkv_log_plausible_length(const uint8_t *header);
 
-/* Decodes the record at `data`, where dkv_log_plausible_length bytes are available. The slices
- * borrow from `data`. DATA_LOSS: not valid; PROTOCOL: valid, but of an unknown kind. */
+/* The same without this version's limits for keys and values. */
+uint32_t dkv_log_claimed_length(const uint8_t *header);
+
+/* Decodes the record at `data`, where dkv_log_claimed_length bytes are available. The slices borrow
+ * from `data`. DATA_LOSS: not valid; PROTOCOL: valid, but unknown. */
 int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out);
+
+/* Why dkv_log_decode has returned PROTOCOL for the record with this header. */
+dkv_unknown dkv_log_unknown(const uint8_t *header, dkv_log_at at);
 
 void dkv_log_dropped_encode(uint8_t to[DKV_LOG_DROPPED_BYTES], const dkv_log_dropped *dropped);
 
@@ -146,7 +157,10 @@ typedef struct dkv_log_header {
 
 void dkv_log_header_encode(uint8_t to[DKV_LOG_HEADER_BYTES], const dkv_log_header *header);
 
-/* DATA_LOSS: not valid; PROTOCOL: valid, but of an unknown version. */
+/* The format version of a segment, known or not; 0: its header is damaged. */
+uint32_t dkv_log_header_version(const uint8_t from[DKV_LOG_HEADER_BYTES]);
+
+/* Also decodes DKV_LOG_VERSION_FIRST. DATA_LOSS: damaged; PROTOCOL: of an unknown version. */
 int dkv_log_header_decode(const uint8_t from[DKV_LOG_HEADER_BYTES], dkv_log_header *out);
 
 /* The 130 bytes of names, which the store's other files use too. */

@@ -423,6 +423,7 @@ static dkv_disk_job *next_read(dkv_store *store) {
         } else if (item == DKV_SCAN_END) {
             end_victim(store);
         } else if (item < 0) {
+            store->unknown = dkv_scan_unknown(&merge->scan);
             merge->victim->unremovable = true;
             mark_unreadable(store);
         } else if (item == DKV_SCAN_GAP) {

@@ -91,16 +91,28 @@ static void encode(const dkv_meta *meta, uint8_t *slot, uint32_t len) {
     dkv_put_le64(slot + CHECKSUM_AT, slot_checksum(slot, (uint32_t)meta->facts.len));
 }
 
-/* True if the slot is valid; *version is its format version. */
-static bool is_valid(const uint8_t *slot, uint32_t *version) {
+static bool is_valid(const uint8_t *slot) {
     uint32_t facts_len = dkv_le32(slot + 12);
     if (memcmp(slot, magic, sizeof magic) != 0) return false;
     if (facts_len > DKV_FACTS_MAX) return false;
     if (dkv_le64(slot + 16) > SEQUENCE_MAX) return false;
     if (dkv_le16(slot + 198) > DKV_META_RUNS_MAX) return false;
-    if (dkv_le64(slot + CHECKSUM_AT) != slot_checksum(slot, facts_len)) return false;
-    *version = dkv_le32(slot + 8);
-    return true;
+    return dkv_le64(slot + CHECKSUM_AT) == slot_checksum(slot, facts_len);
+}
+
+/* True if the slot has another version than ours, and damage does not explain that. */
+static bool has_unknown_version(uint8_t *slot) {
+    uint32_t version = dkv_le32(slot + 8);
+    if (memcmp(slot, magic, sizeof magic) != 0) return false;
+    if (version >= DKV_META_VERSION && version <= DKV_META_VERSION_MAX) return false;
+    if (is_valid(slot)) return true;
+    bool is_damage = version <= 1 || version > DKV_FORMAT_VERSION_MAX;
+    for (uint32_t ours = DKV_META_VERSION; ours <= DKV_META_VERSION_MAX && !is_damage; ours++) {
+        dkv_put_le32(slot + 8, ours);
+        is_damage = is_valid(slot);
+    }
+    dkv_put_le32(slot + 8, version);
+    return !is_damage;
 }
 
 static int decode(dkv_meta *meta, const uint8_t *slot) {
@@ -309,13 +321,14 @@ int dkv_meta_load(dkv_meta *meta, dkv_disk_run run, void *disk) {
     bool found = false;
     int err = DKV_OK;
     for (uint32_t slot = 0; slot < 2 && !err; slot++) {
-        uint32_t version;
         err = read_slot(bytes, slot, run, disk);
-        if (err || !is_valid(bytes, &version)) continue;
-        if (version < DKV_META_VERSION || version > DKV_META_VERSION_MAX) {
+        if (err) break;
+        if (has_unknown_version(bytes)) {
+            meta->unknown = (dkv_unknown){DKV_UNKNOWN_META_VERSION, .found = dkv_le32(bytes + 8)};
             err = DKV_ERR_PROTOCOL;
-        } else if (!found || dkv_le64(bytes + 16) > meta->sequence) {
+        } else if (is_valid(bytes) && (!found || dkv_le64(bytes + 16) > meta->sequence)) {
             err = decode(meta, bytes);
+            if (err == DKV_ERR_PROTOCOL) meta->unknown.kind = DKV_UNKNOWN_META_FIELD;
             meta->slot = slot ^ 1;
             found = true;
         }

@@ -36,6 +36,10 @@
  * later changes, which write only as much as necessary, find space even on a full disk, unless they
  * need another part.
  *
+ * A slot with a wrong checksum is damaged, unless it names another version, which may have another
+ * checksum rule. If only that number is damaged, the checksum fits one of our versions. Version 1
+ * is the first release's, and counts as no slot here: see node/migration.h.
+ *
  * With the durability `interval`, the store confirms writes before their sync. If the next start
  * finds `unsynced` and another boot id, the machine has restarted, and the store knows that it may
  * have lost records. */
@@ -76,6 +80,7 @@ typedef struct dkv_meta {
     dkv_hlc horizon;       /* not worth a write of its own */
     dkv_features features; /* zeros are stored as level 1 */
     dkv_buf facts;
+    dkv_unknown unknown; /* why dkv_meta_load has returned PROTOCOL */
 
     uint32_t slot;       /* the slot to write next */
     bool whole;          /* write parts in full length */

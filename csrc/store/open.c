@@ -13,27 +13,6 @@
 /* After a clean stop, a segment that is fuller than this takes no more records. */
 #define CONTINUE_BYTES(segment_bytes) ((segment_bytes) / 4 * 3)
 
-static int by_number(const void *left, const void *right) {
-    const dkv_disk_file *a = left, *b = right;
-    return a->number < b->number ? -1 : a->number > b->number;
-}
-
-static int list(dkv_directory *dir) {
-    dir->files = calloc(DKV_DISK_FILES_MAX, sizeof *dir->files);
-    if (!dir->files) return DKV_ERR_NO_MEMORY;
-    dkv_disk_job job = {
-        .op = DKV_DISK_LIST, .len_bytes = DKV_DISK_FILES_MAX, .data = (uint8_t *)dir->files};
-    int err = dir->run(dir->disk, &job);
-    if (err) return err;
-    dir->n_files = job.done_bytes;
-    qsort(dir->files, dir->n_files, sizeof *dir->files, by_number);
-    for (uint32_t i = 0; i < dir->n_files; i++) {
-        dir->has_meta = dir->has_meta || dir->files[i].kind == DKV_FILE_META;
-        dir->n_segments += dir->files[i].kind == DKV_FILE_SEGMENT;
-    }
-    return DKV_OK;
-}
-
 static int run_op(const dkv_directory *dir, dkv_disk_op op, dkv_file_kind kind) {
     dkv_disk_job job = {.op = op, .file = {.kind = kind}};
     return dir->run(dir->disk, &job);
@@ -274,7 +253,7 @@ int dkv_store_open(const dkv_store_options *options, dkv_disk_run run, void *dis
     if (err) return err;
     dkv_store *store = store_new(options);
     if (!store) return DKV_ERR_NO_MEMORY;
-    err = list(&dir);
+    err = dkv_directory_list(&dir);
     if (!err) err = identify(store, &dir, options, &found);
     dir.clean_end = store->meta.clean_end;
     if (!err) err = recover_store(store, &dir, options, &found);

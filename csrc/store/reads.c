@@ -74,9 +74,10 @@ static void finish(dkv_reads *reads, dkv_read *read, int err) {
 /* Checks that the bytes are a valid record of the requested key. */
 static int check(dkv_read *read, uint64_t store_id, bool *damaged) {
     dkv_log_at at = {store_id, read->job.file.number, (uint32_t)read->job.offset};
-    *damaged = dkv_log_plausible_length(read->data) != read->job.len_bytes ||
-               dkv_log_decode(read->data, at, &read->found) != DKV_OK;
-    if (*damaged) return DKV_ERR_DATA_LOSS;
+    bool fits = dkv_log_claimed_length(read->data) == read->job.len_bytes;
+    int err = fits ? dkv_log_decode(read->data, at, &read->found) : DKV_ERR_DATA_LOSS;
+    *damaged = err == DKV_ERR_DATA_LOSS;
+    if (err) return err;
     dkv_slice key = {read->key, read->key_len};
     bool other_key = key.len > 0 && !dkv_slice_eq(key, read->found.record.key);
     return other_key ? DKV_ERR_DATA_LOSS : DKV_OK;

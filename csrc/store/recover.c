@@ -5,20 +5,47 @@
 #include "base/err.h"
 #include "store/recovery.h"
 
-int dkv_recover_header(uint32_t number, dkv_disk_run run, void *disk, dkv_log_header *out) {
-    uint8_t bytes[DKV_LOG_HEADER_BYTES];
+static int by_number(const void *left, const void *right) {
+    const dkv_disk_file *a = left, *b = right;
+    return a->number < b->number ? -1 : a->number > b->number;
+}
+
+int dkv_directory_list(dkv_directory *dir) {
+    dir->files = calloc(DKV_DISK_FILES_MAX, sizeof *dir->files);
+    if (!dir->files) return DKV_ERR_NO_MEMORY;
+    dkv_disk_job job = {
+        .op = DKV_DISK_LIST, .len_bytes = DKV_DISK_FILES_MAX, .data = (uint8_t *)dir->files};
+    int err = dir->run(dir->disk, &job);
+    if (err) return err;
+    dir->n_files = job.done_bytes;
+    qsort(dir->files, dir->n_files, sizeof *dir->files, by_number);
+    for (uint32_t i = 0; i < dir->n_files; i++) {
+        dir->has_meta = dir->has_meta || dir->files[i].kind == DKV_FILE_META;
+        dir->n_segments += dir->files[i].kind == DKV_FILE_SEGMENT;
+    }
+    return DKV_OK;
+}
+
+int dkv_recover_header_bytes(uint32_t number, dkv_disk_run run, void *disk,
+                             uint8_t bytes[DKV_LOG_HEADER_BYTES]) {
     dkv_disk_job job = {.op = DKV_DISK_READ,
                         .file = {.kind = DKV_FILE_SEGMENT, .number = number},
-                        .len_bytes = sizeof bytes,
+                        .len_bytes = DKV_LOG_HEADER_BYTES,
                         .data = bytes};
     int err;
     unsigned tries = 0;
     do err = run(disk, &job);
     while (err == DKV_ERR_IO && ++tries < DKV_BAD_RANGE_TRIES);
     if (err) return err == DKV_ERR_IO ? DKV_ERR_DATA_LOSS : err;
-    if (job.done_bytes < sizeof bytes) return DKV_ERR_DATA_LOSS;
-    err = dkv_log_header_decode(bytes, out);
+    return job.done_bytes < DKV_LOG_HEADER_BYTES ? DKV_ERR_DATA_LOSS : DKV_OK;
+}
+
+int dkv_recover_header(uint32_t number, dkv_disk_run run, void *disk, dkv_log_header *out) {
+    uint8_t bytes[DKV_LOG_HEADER_BYTES];
+    int err = dkv_recover_header_bytes(number, run, disk, bytes);
+    if (!err) err = dkv_log_header_decode(bytes, out);
     if (err) return err;
+    if (dkv_log_header_version(bytes) != DKV_LOG_VERSION) return DKV_ERR_PROTOCOL;
     return out->number == number ? DKV_OK : DKV_ERR_DATA_LOSS;
 }
 

@@ -42,12 +42,21 @@ typedef struct dkv_directory {
     void *progress_user;
 } dkv_directory;
 
+/* Lists the files of `dir`, which has its `run` and `disk`. The caller frees dir->files, also after
+ * an error. */
+int dkv_directory_list(dkv_directory *dir);
+
 /* Loads an empty store whose identity is known. Sets report->clean, and adds to report->torn_bytes
  * and report->damaged_records. PRECONDITION: a segment belongs to another store; PROTOCOL, IO,
  * NO_SPACE, NO_MEMORY. */
 int dkv_recover_log(dkv_store *store, const dkv_directory *dir, dkv_store_report *report);
 
-/* Reads the header of a segment. DATA_LOSS: it is not valid or not readable; PROTOCOL. */
+/* Reads the header of a segment without decoding it. DATA_LOSS: it is not readable. */
+int dkv_recover_header_bytes(uint32_t number, dkv_disk_run run, void *disk,
+                             uint8_t bytes[DKV_LOG_HEADER_BYTES]);
+
+/* Reads the header of a segment. DATA_LOSS: it is not valid or not readable; PROTOCOL: it has
+ * another version than DKV_LOG_VERSION. */
 int dkv_recover_header(uint32_t number, dkv_disk_run run, void *disk, dkv_log_header *out);
 
 #endif

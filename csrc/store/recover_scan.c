@@ -44,7 +44,6 @@ static int found_record(dkv_recovery *r, dkv_location location, const dkv_log_re
 }
 
 static int found_removed(dkv_recovery *r, dkv_location location, dkv_slice number) {
-    if (number.len != 4) return DKV_OK; /* no version of the program writes that */
     dkv_catalogs_add_removed(&r->store->catalogs, location, dkv_le32(number.data));
     return dkv_buf_append(&r->removed, number);
 }

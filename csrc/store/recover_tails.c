@@ -37,8 +37,7 @@ static int save_tail(dkv_recovery *r, const dkv_found_segment *found) {
             err = item;
         } else if (item == DKV_SCAN_NEED) {
             err = dkv_recovery_read(r, found->segment, &scan);
-        } else if (item == DKV_SCAN_RECORD && record.kind == DKV_LOG_REMOVED &&
-                   record.record.value.len == 4) {
+        } else if (item == DKV_SCAN_RECORD && record.kind == DKV_LOG_REMOVED) {
             /* Without a copy, the next start would count the removed segment as lost. */
             err = dkv_store_log_removed(r->store, dkv_le32(record.record.value.data));
         } else if (item == DKV_SCAN_RECORD && record.kind == DKV_LOG_DROPPED &&

@@ -4,9 +4,11 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "store/location.h"
 
 void dkv_scan_init(dkv_scan *scan, dkv_log_at from, uint32_t end) {
-    *scan = (dkv_scan){.at = from, .end = end, .window_at = from.offset};
+    *scan = (dkv_scan){
+        .at = from, .end = end, .longest = DKV_LOCATION_LENGTH_MAX, .window_at = from.offset};
 }
 
 void dkv_scan_free(dkv_scan *scan) {
@@ -37,6 +39,14 @@ static void skip(dkv_scan *scan, const uint8_t *data) {
     if (memcmp(data, blank, len) != 0) scan->blank_at = scan->at.offset;
 }
 
+/* The length of the record that may begin here, or 0. Within a gap, the bytes may be those of any
+ * value, so only this version's sizes are worth a checksum. */
+static uint32_t length_at(const dkv_scan *scan, const uint8_t *header) {
+    if (scan->in_gap) return dkv_log_plausible_length(header);
+    uint32_t length = dkv_log_claimed_length(header);
+    return length <= scan->longest ? length : 0;
+}
+
 int dkv_scan_next(dkv_scan *scan, dkv_log_record *record) {
     for (;;) {
         uint32_t left = scan->end - scan->at.offset;
@@ -44,7 +54,7 @@ int dkv_scan_next(dkv_scan *scan, dkv_log_record *record) {
         bool has_header = left >= DKV_LOG_RECORD_HEADER_BYTES;
         if (!has(scan, has_header ? DKV_LOG_RECORD_HEADER_BYTES : left)) return DKV_SCAN_NEED;
         const uint8_t *data = scan->window.data + (scan->at.offset - scan->window_at);
-        uint32_t length = has_header ? dkv_log_plausible_length(data) : 0;
+        uint32_t length = has_header ? length_at(scan, data) : 0;
         if (length == 0 || length > left) {
             skip(scan, data);
             continue;
@@ -62,6 +72,10 @@ int dkv_scan_next(dkv_scan *scan, dkv_log_record *record) {
         scan->item_end = scan->at.offset;
         return DKV_SCAN_RECORD;
     }
+}
+
+dkv_unknown dkv_scan_unknown(const dkv_scan *scan) {
+    return dkv_log_unknown(scan->window.data + (scan->at.offset - scan->window_at), scan->at);
 }
 
 void dkv_scan_back(dkv_scan *scan) {

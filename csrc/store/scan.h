@@ -21,6 +21,7 @@ typedef enum dkv_scan_item {
 typedef struct dkv_scan {
     dkv_log_at at;    /* the next place to check */
     uint32_t end;     /* of the segment */
+    uint32_t longest; /* a longer record counts as a gap; at first, all that a catalog can list */
     uint32_t item_at; /* start and end of the last item */
     uint32_t item_end;
     bool in_gap;
@@ -34,9 +35,11 @@ typedef struct dkv_scan {
 void dkv_scan_init(dkv_scan *scan, dkv_log_at from, uint32_t end);
 void dkv_scan_free(dkv_scan *scan);
 
-/* Returns a dkv_scan_item, or PROTOCOL for a valid record of a kind that this program does not
- * know. */
+/* Returns a dkv_scan_item, or PROTOCOL for a valid record that this program does not know. */
 int dkv_scan_next(dkv_scan *scan, dkv_log_record *record);
+
+/* After PROTOCOL: describes that record. */
+dkv_unknown dkv_scan_unknown(const dkv_scan *scan);
 
 /* Makes the next dkv_scan_next return the same record again. */
 void dkv_scan_back(dkv_scan *scan);

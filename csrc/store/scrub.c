@@ -245,6 +245,7 @@ static dkv_disk_job *check_records(dkv_store *store, dkv_segment *segment) {
         } else if (item == DKV_SCAN_END) {
             reach_end(store, segment);
         } else if (item < 0) {
+            store->unknown = dkv_scan_unknown(&scrub->scan);
             skip_segment(scrub);
         } else if (item == DKV_SCAN_GAP && !DKV_PLANTED(LEAVE_ROTTEN)) {
             note_gap(store, segment, scrub->scan.item_at, scrub->scan.item_end);

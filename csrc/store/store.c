@@ -378,7 +378,7 @@ int64_t dkv_store_next_timer(const dkv_store *store) {
 }
 
 dkv_disk_job *dkv_store_next_job(dkv_store *store) {
-    if (store->append.failed || store->meta.failed) return NULL;
+    if (store->append.failed || store->meta.failed || store->unknown.kind) return NULL;
     dkv_append *append = &store->append;
     dkv_sweep_step(store);
     dkv_disk_job *job = dkv_reads_next_job(&store->reads);
@@ -422,6 +422,10 @@ static void read_done(dkv_store *store, dkv_disk_job *job) {
         return;
     }
     const dkv_read *read = (const dkv_read *)job;
+    if (read->err == DKV_ERR_PROTOCOL) {
+        dkv_log_at at = {.number = job->file.number, .offset = (uint32_t)job->offset};
+        store->unknown = dkv_log_unknown(read->data, at);
+    }
     if (job->err || read->err || !read->key_len)
         return; /* replicas read by hash, and rarely twice: not worth caching */
     uint64_t id = dkv_cache_id(job->file.number, (uint32_t)job->offset);
@@ -461,7 +465,20 @@ static bool next_damaged(dkv_store *store, dkv_store_event *out) {
     return true;
 }
 
+/* A store reports only its first failure. */
+static bool next_failure(dkv_store *store, int err, dkv_store_event *out) {
+    *out = (dkv_store_event){.kind = DKV_STORE_FAILED, .err = err};
+    bool reported = store->failure_reported;
+    store->failure_reported = true;
+    return !reported;
+}
+
+const dkv_unknown *dkv_store_unknown(const dkv_store *store) {
+    return &store->unknown;
+}
+
 bool dkv_store_next_event(dkv_store *store, dkv_store_event *out) {
+    if (store->unknown.kind) return next_failure(store, DKV_ERR_PROTOCOL, out);
     const dkv_read *read = dkv_reads_next_ready(&store->reads);
     if (read) {
         *out = (dkv_store_event){.kind = DKV_STORE_READ, .err = read->err, .cookie = read->cookie};
@@ -477,12 +494,7 @@ bool dkv_store_next_event(dkv_store *store, dkv_store_event *out) {
         *out = (dkv_store_event){.kind = DKV_STORE_UNREADABLE, .err = DKV_ERR_IO};
         return true;
     }
-    if (store->append.failed || store->meta.failed) {
-        *out = (dkv_store_event){.kind = DKV_STORE_FAILED, .err = DKV_ERR_IO};
-        bool reported = store->failure_reported;
-        store->failure_reported = true;
-        return !reported;
-    }
+    if (store->append.failed || store->meta.failed) return next_failure(store, DKV_ERR_IO, out);
     dkv_store_event event = {.kind = DKV_STORE_DURABLE};
     if (!dkv_append_next_result(&store->append, &event.cookie, &event.err) &&
         !dkv_meta_next_result(&store->meta, &event.cookie, &event.err)) {

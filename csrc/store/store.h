@@ -22,6 +22,7 @@
 #include "model/features.h"
 #include "model/horizons.h"
 #include "model/record.h"
+#include "store/unknown.h"
 
 #define DKV_FACTS_MAX 4194304u     /* the largest size for dkv_store_set_facts, in bytes */
 #define DKV_INTERVAL_MAX_MS 60000u /* the longest interval_ms */
@@ -291,7 +292,8 @@ void dkv_store_job_done(dkv_store *store, dkv_disk_job *job);
 typedef enum dkv_store_event_kind {
     DKV_STORE_DURABLE,  /* the apply or set_facts with `cookie` is confirmed, or failed with err */
     DKV_STORE_READ,     /* the read with `cookie` has ended */
-    DKV_STORE_FAILED,   /* a write or SYNC failed: nothing is guaranteed, the process must exit */
+    DKV_STORE_FAILED,   /* the process must exit. IO: a write or SYNC failed, and nothing is
+                           guaranteed. PROTOCOL: see dkv_store_unknown */
     DKV_STORE_DAMAGED,  /* a damaged record was lost; `cookie` is the token of its key, or 0 if
                            memory was short */
     DKV_STORE_SCRUBBED, /* a scrub pass has ended and has read every record */
@@ -307,6 +309,10 @@ typedef struct dkv_store_event {
 } dkv_store_event;
 
 bool dkv_store_next_event(dkv_store *store, dkv_store_event *out);
+
+/* The record of a later version that a read, merge or scrub has met. The store cannot tell what the
+ * record means for other keys, so it leaves the record as it is, and does nothing more. Borrows. */
+const dkv_unknown *dkv_store_unknown(const dkv_store *store);
 
 /* ---- statistics ---- */
 

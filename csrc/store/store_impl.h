@@ -39,6 +39,7 @@ struct dkv_store {
     uint64_t damaged_records;
     dkv_buf damaged_tokens; /* tokens (8 bytes each) to report as DKV_STORE_DAMAGED, newest last */
     bool damage_unreported; /* a token could not be added to them for lack of memory */
+    dkv_unknown unknown;    /* a record of a later version: the store hands out no more jobs */
     bool failure_reported;
 };
 

@@ -392,7 +392,8 @@ static unsigned settle(void) {
         dkv_sim_disk_run(disk, job);
         dkv_store_job_done(store, job);
         while (dkv_store_next_event(store, &event)) {
-            FUZZ_CHECK(event.kind != DKV_STORE_FAILED);
+            /* A forged catalog may list a record of a later version. */
+            FUZZ_CHECK(event.kind != DKV_STORE_FAILED || (forged && event.err == DKV_ERR_PROTOCOL));
             if (event.kind == DKV_STORE_READ) check_read(&event);
             if (event.kind == DKV_STORE_DAMAGED) lose_key(event.cookie);
             durable += event.kind == DKV_STORE_DURABLE && event.err == DKV_OK;
@@ -553,6 +554,7 @@ static dkv_store_range all(void) {
 }
 
 static void check_reopens(unsigned how) {
+    if (dkv_store_unknown(store)->kind) return; /* it has stopped writing */
     dkv_store_range before = all();
     stop_store(how);
     FUZZ_CHECK(open_store());
