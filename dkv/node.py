@@ -133,7 +133,7 @@ class Node(Closing):
                 ring,
                 data=Path(directory) / config["data"],
                 cluster=config["cluster"],
-                cluster_id=config["cluster_id"],
+                cluster_id=config.get("cluster_id"),
                 listen=listen,
                 insecure=insecure,
                 durability=durability,

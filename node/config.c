@@ -18,7 +18,6 @@ typedef struct reading {
     const char *node_option;        /* replaces the file's `node`; may be NULL */
     const yaml_node_t *replication; /* for checks that need the whole file */
     const yaml_node_t *node;
-    const yaml_node_t *cluster_id;
     const yaml_node_t *ping_or_silence; /* whichever comes last in the file */
     bool replication_ok;                /* `replication` was read without errors */
     bool nodes_ok;
@@ -422,8 +421,7 @@ static int read_cluster(dkv_fields_file *file, const char *key, const yaml_node_
     return DKV_OK;
 }
 
-/* A random id that a new cluster can use. */
-static uint64_t new_cluster_id(void) {
+uint64_t dkv_config_new_cluster_id(void) {
     uint64_t id = 0;
     while (id == 0) {
         if (getrandom(&id, sizeof id, 0) != sizeof id) abort();
@@ -434,7 +432,6 @@ static uint64_t new_cluster_id(void) {
 static int read_cluster_id(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                            void *to) {
     (void)to;
-    reading_of(file)->cluster_id = value;
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
     bool has_digits = strlen(text) == 16 && strspn(text, "0123456789abcdefABCDEF") == 16;
@@ -445,17 +442,7 @@ static int read_cluster_id(dkv_fields_file *file, const char *key, const yaml_no
                             "%s: \"%.80s\" is not a random number of 16 hexadecimal digits; if "
                             "the cluster is new, write this in the files of all its nodes: %s: "
                             "\"%016" PRIx64 "\"",
-                            key, text, key, new_cluster_id());
-}
-
-static int check_cluster_id(dkv_fields_file *file, const yaml_node_t *root) {
-    if (reading_of(file)->cluster_id) return DKV_OK;
-    return dkv_fields_error(
-        file, root,
-        "configuration: the key cluster_id is missing: it tells this cluster apart from "
-        "others with the same name; if the cluster is new, add this line to "
-        "the files of all its nodes: cluster_id: \"%016" PRIx64 "\"",
-        new_cluster_id());
+                            key, text, key, dkv_config_new_cluster_id());
 }
 
 static int read_replication(dkv_fields_file *file, const char *key, const yaml_node_t *value,
@@ -490,7 +477,7 @@ static int read_own_id(dkv_fields_file *file, const char *key, const yaml_node_t
 
 static const dkv_field file_fields[] = {
     {"cluster", true, read_cluster, 0},
-    {"cluster_id", false, read_cluster_id, 0}, /* required, see check_cluster_id */
+    {"cluster_id", false, read_cluster_id, 0}, /* the first release had none */
     {"replication", true, read_replication, 0},
     {"registry", false, read_registry, 0},
     {"node", false, read_own_id, offsetof(dkv_config, node)},
@@ -595,10 +582,8 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     int err =
         dkv_fields_mapping(file, root, "configuration", file_fields, COUNT(file_fields), config);
     if (root->type != YAML_MAPPING_NODE || err == DKV_ERR_NO_MEMORY) return err;
-    int id_err = check_cluster_id(file, root);
     int replication_err = check_replication(file, config);
     int node_err = resolve_node(file, config);
-    if (!err) err = id_err;
     if (!err) err = replication_err;
     if (!err) err = node_err;
     return err ? err : resolve_paths(file, config);

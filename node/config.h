@@ -1,7 +1,7 @@
 /* The configuration file of dkv-node: YAML, read once at the start.
  *
  *   cluster: demo               # nodes and stores of other clusters are refused
- *   cluster_id: "6f1c2e07d3b9a845"  # random: also refuses other clusters with this name
+ *   cluster_id: "6f1c2e07d3b9a845"  # optional, random: refuses other clusters of this name
  *   replication: 3              # N: the number of replicas of each key, 1 to 5
  *   node: n1                    # which of the nodes below this is
  *   data: n1                    # directory, relative to this file; created if its parent exists
@@ -60,6 +60,9 @@ typedef struct dkv_config {
  * the caller, who frees it with dkv_config_free. On INVALID or NO_MEMORY `errors` describes
  * everything that is wrong. */
 int dkv_config_load(const char *path, const char *node, dkv_config *out, dkv_fields_errors *errors);
+
+/* A random id that a new cluster can use. */
+uint64_t dkv_config_new_cluster_id(void);
 
 /* Accepts NULL. */
 void dkv_config_free(dkv_config *config);

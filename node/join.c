@@ -69,21 +69,23 @@ static int join(const char *address, const dkv_host_options *options, const dkv_
     return DKV_ERR_CANCELLED;
 }
 
+dkv_cluster_map *dkv_join_stored_map(const dkv_config *config, const dkv_host_options *options) {
+    dkv_cluster_map *map;
+    if (dkv_host_stored_map(options->data_dir, &map)) return NULL;
+    bool is_other = !config->join && !dkv_cluster_map_same_cluster(config->map, map);
+    if (!is_other && dkv_cluster_map_find(map, options->id) >= 0) return map;
+    dkv_cluster_map_del(map); /* then the directory is refused */
+    return NULL;
+}
+
 int dkv_join_find_map(const dkv_config *config, const dkv_host_options *options, const dkv_log *log,
                       const atomic_bool *stop, dkv_cluster_map **out) {
-    const dkv_cluster_map *given = config->join ? NULL : config->map;
-    int err = dkv_host_stored_map(options->data_dir, out);
-    if (err) {
-        *out = NULL;
-        return given ? DKV_OK : join(config->join, options, log, stop, out);
-    }
-    bool is_other = given && !dkv_cluster_map_same_cluster(given, *out);
-    if (is_other || dkv_cluster_map_find(*out, options->id) < 0) {
-        dkv_cluster_map_del(*out); /* then the directory is refused */
-        *out = NULL;
-    }
-    if (given || *out) return DKV_OK;
-    dkv_log_text(log, DKV_LOG_ERROR, "start_failed",
-                 "the data directory belongs to another node: use an empty one");
-    return DKV_ERR_PRECONDITION;
+    char why[DKV_DETAIL_MAX];
+    dkv_host_directory found;
+    *out = dkv_join_stored_map(config, options);
+    if (*out || !config->join) return DKV_OK;
+    int err = dkv_host_inspect(options, &found, why); /* before it waits for the cluster */
+    if (!err) return join(config->join, options, log, stop, out);
+    dkv_log_text(log, DKV_LOG_ERROR, "start_failed", why);
+    return err;
 }

@@ -1,4 +1,5 @@
 /* dkv-node: one node of a cluster as a process, or several of them under a supervisor. */
+#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
@@ -17,37 +18,32 @@ static void print_errors(const dkv_fields_errors *errors) {
             DKV_FIELDS_ERRORS_MAX);
 }
 
-static bool lacks_insecure(const dkv_config *config) {
+static void print_summary(const dkv_config *config, const dkv_options *options,
+                          dkv_host_directory found) {
     const dkv_cluster_map *map = config->map;
-    const dkv_member *self = &map->members[dkv_cluster_map_find(map, config->node)];
-    const char *listen = config->listen ? config->listen : self->address;
-    const char *plain = config->plain ? config->plain : self->plain;
-    bool has_tls = config->tls.directory || config->tls.certificate;
-    if (dkv_address_is_loopback(listen) && plain[0]) listen = plain;
-    if (has_tls || dkv_address_is_loopback(listen)) return false;
-    fprintf(stderr,
-            "dkv-node: %s is not a loopback address, so dkv-node needs --insecure (also with "
-            "--check), or `tls` in the configuration: without TLS, anyone who can connect can read "
-            "and write all data\n",
-            listen);
-    return true;
-}
-
-static void print_summary(const dkv_config *config, const dkv_options *options, bool missing) {
-    const dkv_cluster_map *map = config->map;
+    const char *note = found.needs_migration ? " (converted by the next start)" : "";
+    if (found.is_missing) note = " (created by the first start)";
+    if (config->join) {
+        printf("node %s joins %s, data in %s%s\n", config->node, config->join, config->data, note);
+        return;
+    }
     printf("%s: node %s of cluster %s, N = %u, %u nodes, data in %s%s\n", options->config,
-           config->node, map->cluster, map->replication, map->n_members, config->data,
-           missing ? " (created by the first start)" : "");
+           config->node, map->cluster, map->replication, map->n_members, config->data, note);
+    if (map->cluster_id || !found.is_missing) return;
+    fprintf(stderr,
+            "dkv-node: %s has no cluster_id, which tells this cluster apart from others with the "
+            "same name; if the cluster is new, add this line to the files of all its nodes: "
+            "cluster_id: \"%016" PRIx64 "\"\n",
+            options->config, dkv_config_new_cluster_id());
 }
 
-/* Prints the summary even if the data directory is unusable: it shows that the file is correct. */
 static int check(const dkv_config *config, const dkv_options *options) {
-    bool missing = false;
-    dkv_serve_options look = {.config = config, .id = config->node, .data = config->data};
-    int status = options->members ? dkv_supervise_inspect(config, options, &missing)
-                                  : dkv_serve_inspect(&look, &missing);
-    print_summary(config, options, missing);
-    if (!options->insecure && lacks_insecure(config) && !status) status = DKV_EXIT_USAGE;
+    dkv_host_directory found = {0};
+    dkv_serve_options look = {
+        .config = config, .id = config->node, .data = config->data, .insecure = options->insecure};
+    int status = options->members ? dkv_supervise_inspect(config, options, &found)
+                                  : dkv_serve_inspect(&look, &found);
+    if (!status) print_summary(config, options, found);
     return status;
 }
 
@@ -90,11 +86,11 @@ static int read_config(const dkv_options *options, dkv_config *out) {
     return err;
 }
 
-/* --members and --check need a file that lists all nodes. */
+/* --members needs a file that lists all nodes. */
 static bool check_joining(const dkv_config *config, const dkv_options *options) {
-    if (!config->join || (!options->members && !options->check)) return true;
-    fprintf(stderr, "dkv-node: %s needs a configuration file with the nodes of the cluster\n",
-            options->check ? "--check" : "--members");
+    if (!config->join || !options->members) return true;
+    fprintf(stderr,
+            "dkv-node: --members needs a configuration file with the nodes of the cluster\n");
     return false;
 }
 

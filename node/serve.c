@@ -111,7 +111,7 @@ static dkv_tls_files tls_files_of(const dkv_serve_options *options, tls_paths *p
 static dkv_host_options host_options_of(const dkv_serve_options *options, tls_paths *paths) {
     const dkv_config *config = options->config;
     return (dkv_host_options){
-        .map = config->map,
+        .map = config->join ? NULL : config->map,
         .id = options->id,
         .registry = config->map ? config->map->registry : NULL,
         .listen = config->listen,
@@ -130,11 +130,14 @@ static dkv_host_options host_options_of(const dkv_serve_options *options, tls_pa
     };
 }
 
-int dkv_serve_inspect(const dkv_serve_options *options, bool *missing) {
+int dkv_serve_inspect(const dkv_serve_options *options, dkv_host_directory *found) {
     tls_paths paths;
     dkv_host_options host_options = host_options_of(options, &paths);
     char why[DKV_DETAIL_MAX];
-    int err = dkv_host_inspect(&host_options, missing, why);
+    dkv_cluster_map *stored = dkv_join_stored_map(options->config, &host_options);
+    if (stored) host_options.map = stored;
+    int err = dkv_host_inspect(&host_options, found, why);
+    dkv_cluster_map_del(stored);
     if (err) fprintf(stderr, "dkv-node: %s\n", why);
     return dkv_serve_status_of(err);
 }

@@ -31,10 +31,9 @@ bool dkv_serve_is_hang_up(int number, const dkv_log *log);
 /* Seconds of the monotonic clock. */
 int64_t dkv_serve_now_s(void);
 
-/* Checks the data directory without changing anything, and prints what is wrong. Returns the exit
- * status that a start would have for that reason. *missing: it does not exist, but can be
- * created. */
-int dkv_serve_inspect(const dkv_serve_options *options, bool *missing);
+/* Checks what a start would check, without changing anything, and prints what is wrong. Returns the
+ * exit status that a start would have for that reason. */
+int dkv_serve_inspect(const dkv_serve_options *options, dkv_host_directory *found);
 
 /* Runs the node. Returns the exit status of the program. */
 int dkv_serve(const dkv_serve_options *options);

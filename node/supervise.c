@@ -296,23 +296,27 @@ int dkv_supervise(const dkv_config *config, const dkv_options *options, sigset_t
 
 /* ---- checking without starting ---- */
 
-static int inspect_node(const supervisor *self, const char *id, const char *data, bool *missing) {
-    return dkv_serve_inspect(&(dkv_serve_options){.config = self->config, .id = id, .data = data},
-                             missing);
+static int inspect_node(const supervisor *self, const char *id, const char *data,
+                        dkv_host_directory *found) {
+    dkv_serve_options options = {
+        .config = self->config, .id = id, .data = data, .insecure = self->options->insecure};
+    return dkv_serve_inspect(&options, found);
 }
 
-static int inspect_members(supervisor *self) {
+static int inspect_members(supervisor *self, bool *needs_migration) {
     int worst = add_members(self) ? DKV_EXIT_FAILURE : DKV_EXIT_OK;
     for (size_t i = 0; i < self->n; i++) {
-        bool missing;
-        int status = inspect_node(self, self->members[i].id, self->members[i].data, &missing);
+        dkv_host_directory found = {0};
+        int status = inspect_node(self, self->members[i].id, self->members[i].data, &found);
         if (status > worst) worst = status;
+        *needs_migration |= found.needs_migration;
     }
     free_members(self);
     return worst;
 }
 
-int dkv_supervise_inspect(const dkv_config *config, const dkv_options *options, bool *missing) {
+int dkv_supervise_inspect(const dkv_config *config, const dkv_options *options,
+                          dkv_host_directory *found) {
     supervisor self = {.config = config, .options = options};
     char why[DKV_DETAIL_MAX];
     int status = check_no_store(config->data, why);
@@ -320,6 +324,6 @@ int dkv_supervise_inspect(const dkv_config *config, const dkv_options *options, 
         fprintf(stderr, "dkv-node: %s\n", why);
         return status;
     }
-    status = inspect_node(&self, config->node, config->data, missing);
-    return status || *missing ? status : inspect_members(&self);
+    status = inspect_node(&self, config->node, config->data, found);
+    return status || found->is_missing ? status : inspect_members(&self, &found->needs_migration);
 }

@@ -25,7 +25,8 @@
 bool dkv_supervise_check(const dkv_config *config, const dkv_options *options);
 
 /* Like dkv_serve_inspect, for `data` and each member's directory in it. */
-int dkv_supervise_inspect(const dkv_config *config, const dkv_options *options, bool *missing);
+int dkv_supervise_inspect(const dkv_config *config, const dkv_options *options,
+                          dkv_host_directory *found);
 
 /* Runs the members until they are stopped. Returns the greatest of their exit statuses. `signals`
  * is the result of dkv_serve_block_signals. */

@@ -62,10 +62,16 @@ typedef struct dkv_host_options {
  * file is not accessible), NOT_FOUND (the data directory has no parent), INVALID, NO_MEMORY. */
 int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why);
 
-/* Checks whether dkv_host_new would accept the data directory, without changing anything. *missing:
- * the directory does not exist, but can be created. Errors and `why` are those of dkv_host_new,
- * except errors that only reading the log would show. */
-int dkv_host_inspect(const dkv_host_options *options, bool *missing, char *why);
+/* What a start would do with a data directory that it accepts. */
+typedef struct dkv_host_directory {
+    bool is_missing; /* it does not exist, but can be created */
+    bool needs_migration;
+} dkv_host_directory;
+
+/* Checks whether dkv_host_new would accept the options, the certificates and the data directory,
+ * without changing anything. Errors and `why` are those of dkv_host_new, except errors that only
+ * binding an address or writing would show. options->map is NULL if the node has yet to join. */
+int dkv_host_inspect(const dkv_host_options *options, dkv_host_directory *found, char *why);
 
 /* The cluster map in a data directory, which a node has stored there when its cluster was changed.
  * NOT_FOUND if there is none. The caller owns *out. */

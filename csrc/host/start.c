@@ -10,6 +10,7 @@
 #include "host/internal.h"
 #include "host/plain.h"
 #include "node/facts.h"
+#include "node/inspection.h"
 #include "replica/replica.h"
 #include "rpc/boot.h"
 #include "rpc/clock.h"
@@ -87,45 +88,50 @@ static int check_options(const dkv_host_options *options, const char **listen, c
     return err || !(*plain)[0] ? err : check_address(options, *plain, why);
 }
 
-/* Says to which cluster and node the directory belongs, if META can still be read. */
-static int refuse_owner(dkv_disk *disk, const dkv_host_options *options, char *why) {
+/* Says to which cluster and node the directory belongs. `owner` and options->map may be NULL. */
+static int refuse_owner(const dkv_store_identity *owner, const dkv_host_options *options,
+                        char *why) {
     const dkv_cluster_map *map = options->map;
     const char *directory = options->data_dir;
-    dkv_meta meta = {0};
-    const dkv_store_identity *owner = &meta.identity;
-    if (dkv_meta_load(&meta, dkv_disk_run_now, disk)) {
-        snprintf(
-            why, DKV_DETAIL_MAX,
-            "%s: contains data of another cluster or node than %s of %s: use another directory",
-            directory, options->id, map->cluster);
-    } else if (strcmp(owner->cluster, map->cluster) == 0 && owner->cluster_id == map->cluster_id &&
-               strcmp(owner->node_id, options->id) == 0) {
+    if (!owner) {
+        return refuse(why, DKV_ERR_PRECONDITION,
+                      "contains files of several nodes: was a file copied into it?", directory);
+    }
+    const char *cluster = map ? map->cluster : owner->cluster;
+    uint64_t cluster_id = map ? map->cluster_id : owner->cluster_id;
+    if (dkv_store_identity_matches(owner, cluster, cluster_id, options->id)) {
         snprintf(
             why, DKV_DETAIL_MAX,
             "%s: contains a file of another cluster or node, although the directory belongs to "
             "%s of %s: was a file copied into it?",
-            directory, options->id, map->cluster);
-    } else if (strcmp(owner->cluster, map->cluster) == 0 && owner->cluster_id != map->cluster_id) {
+            directory, options->id, cluster);
+    } else if (strcmp(owner->cluster, cluster) == 0 && owner->cluster_id != cluster_id) {
         snprintf(
             why, DKV_DETAIL_MAX,
             "%s: contains data of another cluster that is also named %s (cluster_id %016" PRIx64
-            ", not %016" PRIx64 "): use another directory, or correct cluster_id",
-            directory, map->cluster, owner->cluster_id, map->cluster_id);
+            ", not %016" PRIx64 "): use another directory, or %s cluster_id",
+            directory, cluster, owner->cluster_id, cluster_id,
+            owner->cluster_id ? "correct" : "remove");
     } else {
         snprintf(why, DKV_DETAIL_MAX,
                  "%s: contains data of node %s of cluster %s, not of %s of %s: use another "
                  "directory",
-                 directory, owner->node_id, owner->cluster, options->id, map->cluster);
+                 directory, owner->node_id, owner->cluster, options->id, cluster);
     }
-    dkv_meta_free(&meta);
     return DKV_ERR_PRECONDITION;
+}
+
+static int refuse_unknown(const dkv_unknown *unknown, const char *directory, char *why) {
+    snprintf(why, DKV_DETAIL_MAX, "%s/", directory);
+    size_t len = strlen(why);
+    dkv_unknown_describe(unknown, why + len, DKV_DETAIL_MAX - len);
+    return DKV_ERR_PROTOCOL;
 }
 
 /* Completes "<directory>: ...". */
 static int refuse_store(dkv_disk *disk, const dkv_host_options *options, int err, char *why) {
     char what[3 * DKV_NAME_MAX];
     switch (err) {
-    case DKV_ERR_PRECONDITION: return refuse_owner(disk, options, why);
     case DKV_ERR_PROTOCOL:
         return refuse(why, err,
                       "its files have a format that this version of dkv does not know: start the "
@@ -144,6 +150,15 @@ static int refuse_store(dkv_disk *disk, const dkv_host_options *options, int err
         return refuse(why, err, what, options->data_dir);
     default: return refuse(why, err, dkv_err_sentence(err), options->data_dir);
     }
+}
+
+/* The first thing that a start does with a directory, and all that a check does. */
+static int inspect_store(dkv_inspection *inspection, const dkv_host_options *options, char *why) {
+    int err = dkv_inspection_run(inspection, options->map, options->id);
+    if (err == DKV_ERR_PRECONDITION) return refuse_owner(inspection->owner, options, why);
+    if (err == DKV_ERR_PROTOCOL)
+        return refuse_unknown(&inspection->unknown, options->data_dir, why);
+    return err ? refuse_store(inspection->dir.disk, options, err, why) : DKV_OK;
 }
 
 /* ---- opening the store ---- */
@@ -172,6 +187,30 @@ static void log_progress(void *user, uint64_t done_bytes, uint64_t all_bytes) {
                  &(dkv_notice){DKV_LOG_INFO, "opening", text, .fields = fields, .n_fields = 2});
 }
 
+static int migrate(const dkv_host *host, dkv_inspection *inspection,
+                   const dkv_host_options *options, char *why) {
+    dkv_host_log(host, DKV_LOG_INFO, "migrating",
+                 "converting the data directory, which the first release of dkv has written; that "
+                 "release cannot use it afterwards");
+    int err = dkv_migration_run(&inspection->migration, &inspection->dir);
+    if (err) return refuse_store(host->disk, options, err, why);
+    dkv_host_log(host, DKV_LOG_INFO, "migrated", "the data directory is converted");
+    return DKV_OK;
+}
+
+/* Refuses the directory without a change, or brings it into today's formats. */
+static int prepare_store(const dkv_host *host, const dkv_host_options *options, opening *progress,
+                         char *why) {
+    dkv_inspection inspection = {.dir = {.run = dkv_disk_run_now,
+                                         .disk = host->disk,
+                                         .progress = log_progress,
+                                         .progress_user = progress}};
+    int err = inspect_store(&inspection, options, why);
+    if (!err && inspection.needs_migration) err = migrate(host, &inspection, options, why);
+    dkv_inspection_free(&inspection);
+    return err;
+}
+
 static uint64_t limit_or(uint64_t limit, uint64_t usual) {
     return limit ? limit : usual;
 }
@@ -196,7 +235,9 @@ static int open_store(dkv_host *host, const dkv_host_options *options, dkv_store
         .progress = log_progress,
         .progress_user = &progress,
     };
-    int err = dkv_store_open(&store_options, dkv_disk_run_now, host->disk, out, report);
+    int err = prepare_store(host, options, &progress, why);
+    if (err) return err;
+    err = dkv_store_open(&store_options, dkv_disk_run_now, host->disk, out, report);
     if (err) return refuse_store(host->disk, options, err, why);
     int self = dkv_cluster_map_find(options->map, options->id);
     uint64_t usual = dkv_index_bytes_default(options->map, &options->map->members[self]);
@@ -225,23 +266,6 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
 
 /* ---- inspecting a data directory ---- */
 
-/* If META is missing, a start relies on the log, so there is nothing to report. */
-static int check_store(dkv_disk *disk, const dkv_host_options *options) {
-    dkv_meta meta = {0};
-    int err = dkv_meta_load(&meta, dkv_disk_run_now, disk);
-    const dkv_cluster_map *map = options->map;
-    if (!err &&
-        !dkv_store_identity_matches(&meta.identity, map->cluster, map->cluster_id, options->id)) {
-        err = DKV_ERR_PRECONDITION;
-    }
-    if (!err) {
-        err = dkv_node_check_facts(map, options->id, meta.identity.store_id,
-                                   dkv_buf_slice(&meta.facts));
-    }
-    dkv_meta_free(&meta);
-    return err == DKV_ERR_NOT_FOUND ? DKV_OK : err;
-}
-
 int dkv_host_stored_map(const char *data_dir, dkv_cluster_map **out) {
     char why[DKV_DETAIL_MAX];
     dkv_disk *disk;
@@ -257,17 +281,20 @@ int dkv_host_stored_map(const char *data_dir, dkv_cluster_map **out) {
     return err;
 }
 
-int dkv_host_inspect(const dkv_host_options *options, bool *missing, char *why) {
+int dkv_host_inspect(const dkv_host_options *options, dkv_host_directory *found, char *why) {
     bool in_memory = options->durability == DKV_DURABILITY_MEMORY;
+    const char *listen, *plain;
     dkv_disk *disk;
     dkv_identity *identity = NULL;
-    int err = options->tls.certificate ? dkv_identity_load(&options->tls, &identity, why) : DKV_OK;
+    int err = options->map ? check_options(options, &listen, &plain, why) : DKV_OK;
+    if (!err && options->tls.certificate) err = dkv_identity_load(&options->tls, &identity, why);
     dkv_identity_release(identity);
     if (!err) err = dkv_disk_inspect(options->data_dir, in_memory, &disk, why);
     if (err) return err;
-    if (disk && !in_memory) err = check_store(disk, options);
-    if (err) refuse_store(disk, options, err, why);
-    if (!err) *missing = !disk;
+    dkv_inspection inspection = {.dir = {.run = dkv_disk_run_now, .disk = disk}};
+    if (disk && !in_memory) err = inspect_store(&inspection, options, why);
+    if (!err) *found = (dkv_host_directory){!disk, inspection.needs_migration};
+    dkv_inspection_free(&inspection);
     dkv_disk_del(disk);
     return err;
 }

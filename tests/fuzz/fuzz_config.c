@@ -16,7 +16,6 @@ static int file_with(const uint8_t *data, size_t size) {
 
 static void check_config(const dkv_config *config) {
     FUZZ_CHECK(dkv_cluster_map_check(config->map, NULL, 0) == DKV_OK);
-    FUZZ_CHECK(config->map->cluster_id != 0);
     FUZZ_CHECK(dkv_cluster_map_find(config->map, config->node) >= 0);
     FUZZ_CHECK(config->data && config->data[0]);
     for (unsigned i = 0; i < config->map->n_members; i++) {

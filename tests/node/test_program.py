@@ -160,7 +160,6 @@ BAD = [
     ("attempt_ms: 30", "attempt: 30", 8, "attempt", "allowed keys: attempt_ms"),
     ("timing: {", "timing: {]", 8, "YAML", ""),
     ("cluster: demo", "cluster: demo: x", 1, "YAML", ""),
-    ("cluster_id: 6f1c2e07d3b9a845", "", 1, "cluster_id", "is missing: it tells this cluster"),
     ("cluster_id: 6f1c2e07d3b9a845", "cluster_id: 6f1c", 9, "cluster_id", "16 hexadecimal digits"),
     ("6f1c2e07d3b9a845", "000000000000000g", 9, "cluster_id", "16 hexadecimal digits"),
     ("6f1c2e07d3b9a845", "0000000000000000", 9, "cluster_id", "16 hexadecimal digits"),
@@ -406,7 +405,7 @@ def assert_same_error_as_a_start(config, done):
     assert done.returncode == started.returncode != 0
     assert done.stderr.startswith("dkv-node: ") and done.stderr.count("\n") == 1
     assert done.stderr.removeprefix("dkv-node: ") in started.stderr
-    assert "node n" in done.stdout  # the configuration itself is valid
+    assert not done.stdout
 
 
 def test_check_accepts_a_directory_of_this_node_and_an_empty_one(start, config, tmp_path):

@@ -83,7 +83,7 @@ def test_a_node_can_be_made_from_a_configuration(ring: dkv.Ring, tmp_path: Path)
         assert client.ring == ring
     with pytest.raises(errors.InvalidArgumentError, match="colour"):
         dkv.Node.from_config({**config, "colour": "red"}, tmp_path)
-    for key in ("cluster", "cluster_id"):
+    for key in ("cluster", "data"):
         with pytest.raises(errors.InvalidArgumentError, match=f"lacks '{key}'"):
             dkv.Node.from_config({k: v for k, v in config.items() if k != key}, tmp_path)
     for wrong in (1234567890123456, "6f1c", "0" * 16):
