@@ -6,8 +6,9 @@ import os
 import signal
 import socket
 import subprocess
+import tempfile
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Literal
@@ -98,6 +99,28 @@ class Process:
 
     def read_log(self) -> str:
         return self.log.read_text(errors="replace") if self.log.exists() else ""
+
+    def check(
+        self, program: Path, configuration: Callable[[Path, Path | None], str], tls: Path | None
+    ) -> None:
+        """Raises `UnavailableError` if the node would not start. Changes nothing in its directory.
+
+        `configuration` returns the text of its file for a data directory and one of certificates.
+        """
+        with tempfile.TemporaryDirectory(prefix="dkv-check-") as name:
+            # The file names links, because YAML cannot express every path.
+            place = Path(name)
+            (place / "data").symlink_to(self.data)
+            if tls:
+                (place / "tls").symlink_to(tls)
+            file = place / "check.yaml"
+            file.write_text(configuration(Path("data"), Path("tls") if tls else None))
+            done = subprocess.run([program, "--config", file, "--check"], capture_output=True)
+        if done.returncode:
+            said = os.fsdecode(done.stderr).strip().replace(f"{place}/data", str(self.data))
+            said = said.replace(str(file), str(self.configuration))
+            said = said.replace(f"{place}/tls", str(tls))
+            raise UnavailableError(f"node {self.id} did not start: {said}", nodes=(self.id,))
 
     def start(self, program: Path) -> None:
         self._forget()

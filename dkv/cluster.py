@@ -34,6 +34,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
@@ -110,7 +111,7 @@ class Cluster(Closing, _display.Tabular):
     Raises `InvalidArgumentError` for invalid arguments or an unusable directory; `LockedError` if a
     cluster is already running in the directory; `PreconditionError` if the directory belongs to a
     cluster with other nodes, or if dkv-node has not been built; `UnavailableError`, with the end of
-    its log, if a node does not start. The data of another cluster is never changed.
+    its log, if a node does not start. If a node refuses its data, nothing in the directory changes.
     """
 
     def __init__(
@@ -150,7 +151,7 @@ class Cluster(Closing, _display.Tabular):
         with _interrupts.deferring_signals():
             has_handler = _interrupts.register(self._end_by_signal)
             try:
-                self.directory, self._lock = _locked_directory(directory)
+                self.directory, self._lock, is_new_lock = _locked_directory(directory)
             except BaseException:
                 _interrupts.unregister(self._end_by_signal)
                 raise
@@ -158,8 +159,17 @@ class Cluster(Closing, _display.Tabular):
         try:
             if self._temporary and not has_handler:
                 self._remover = Remover(self.directory)
-            self._prepare_directory(members, copies, port)
             self.tls = self.directory / "tls" if tls else None
+            try:
+                members, copies = self._read_directory(members, copies, port)
+                self._check_data()
+            except Error:
+                if is_new_lock:
+                    Path(self._lock.name).unlink()
+                raise
+            self._lock.truncate(0)  # the first change in the directory
+            print(os.getpid(), file=self._lock, flush=True)
+            self._describe(members, copies)
             self._write_configurations()
             for process in self._processes.values():
                 process.start(self._program)
@@ -169,8 +179,12 @@ class Cluster(Closing, _display.Tabular):
             self.close()
             raise
 
-    def _prepare_directory(self, members: Sequence[Member], replication: int, port: int) -> None:
+    def _read_directory(
+        self, members: Sequence[Member], replication: int, port: int
+    ) -> tuple[Sequence[Member], int]:
         """Checks that the directory was used with the same nodes, and reserves the ports.
+
+        Returns the members and the replication that count, and writes nothing.
 
         With other nodes or another replication, keys would belong to nodes that lack their data.
         But a program that has changed the weights or the replication can start its cluster again
@@ -186,7 +200,10 @@ class Cluster(Closing, _display.Tabular):
             ) from None
         ports = former.pop("ports", {})
         plain_ports = former.pop("plain_ports", {})
-        self._cluster_id = former.pop("cluster_id", None) or settings.new_cluster_id()
+        # A cluster of the first release has no id, and its nodes may have been started without one.
+        self._cluster_id = (
+            former.pop("cluster_id", None) if file.exists() else settings.new_cluster_id()
+        )
         self._was_changed = former.pop("was_changed", False)
         self._joining = set(former.pop("joining", ()))
         nodes = former.get("nodes", {})
@@ -209,10 +226,18 @@ class Cluster(Closing, _display.Tabular):
             else:
                 reserved = reserve_port(port + i) if port else reserve_former_port(former_port)
             self._processes[id] = self._new_process(id, reserved, plain_ports.get(id, 0))
-        self._describe(members, replication)
-        if self._was_changed:  # some nodes may belong to other programs
-            replication = min(replication, len(members))
-        self.ring = Ring([self._processes[m.id].described(m) for m in members], replication)
+        # After a change, some nodes may belong to other programs.
+        copies = min(replication, len(members)) if self._was_changed else replication
+        self.ring = Ring([self._processes[m.id].described(m) for m in members], copies)
+        return members, replication
+
+    def _check_data(self) -> None:
+        """Asks dkv-node whether each node would start on its data, before any file is written."""
+        for process in self._processes.values():
+            if process.data.exists():
+                has_certificate = self.tls and (self.tls / f"{process.id}.pem").exists()
+                tls = self.tls if has_certificate else None  # otherwise it is issued later
+                process.check(self._program, partial(self._configuration, process), tls)
 
     def _new_process(self, id: str, reserved: socket.socket, former_plain: int = 0) -> Process:
         plain = reserve_former_port(former_plain) if self._has_plain else None
@@ -250,14 +275,20 @@ class Cluster(Closing, _display.Tabular):
 
     def _write_configurations(self) -> None:
         """Writes the files of all nodes."""
-        options = [f"{key}: {_yaml(value)}" for key, value in self._options.items()]
         if self.tls:
-            options.append(f"tls: {_yaml(self.tls.name)}")
             self._issue_certificates(self.tls)
+        tls = Path(self.tls.name) if self.tls else None
         for process in self._processes.values():
-            own = [f"node: {_yaml(process.id)}", f"data: {_yaml(process.data.name)}"]
-            lines = [*own, *self._cluster_lines(process), OPTIONS, *options, ""]
-            process.configuration.write_text("\n".join(lines))
+            text = self._configuration(process, Path(process.data.name), tls)
+            process.configuration.write_text(text)
+
+    def _configuration(self, process: Process, data: Path, tls: Path | None) -> str:
+        """The text of a node's file, with these directories."""
+        own = [f"node: {_yaml(process.id)}", f"data: {_yaml(str(data))}"]
+        options = [f"{key}: {_yaml(value)}" for key, value in self._options.items()]
+        if tls:
+            options.append(f"tls: {_yaml(str(tls))}")
+        return "\n".join([*own, *self._cluster_lines(process), OPTIONS, *options, ""])
 
     def _issue_certificates(self, directory: Path) -> None:
         """Makes the certificates that are missing."""
@@ -284,7 +315,7 @@ class Cluster(Closing, _display.Tabular):
             return [f"join: {_yaml(','.join(some))}"]
         lines = [
             f"cluster: {_yaml(self._name)}",
-            f"cluster_id: {_yaml(self._cluster_id)}",
+            *([f"cluster_id: {_yaml(self._cluster_id)}"] if self._cluster_id else []),
             f"replication: {self.ring.replication}",
             *([f"registry: {_yaml(self._registry)}"] if self._registry else []),
             "nodes:",
@@ -712,11 +743,15 @@ class Cluster(Closing, _display.Tabular):
         return process
 
 
-def _locked_directory(wanted: str | os.PathLike[str] | None) -> tuple[Path, TextIO]:
-    """Creates the directory if it is missing and locks it. Closing the file releases the lock."""
+def _locked_directory(wanted: str | os.PathLike[str] | None) -> tuple[Path, TextIO, bool]:
+    """Creates the directory if it is missing and locks it. Closing the file releases the lock.
+
+    Also returns whether that file is new.
+    """
     try:
         directory = Path(tempfile.mkdtemp(prefix="dkv-") if wanted is None else wanted).resolve()
         directory.mkdir(parents=True, exist_ok=True)
+        is_new = not (directory / "cluster.lock").exists()
         lock = (directory / "cluster.lock").open("a+")
     except OSError as error:
         raise InvalidArgumentError(
@@ -733,10 +768,7 @@ def _locked_directory(wanted: str | os.PathLike[str] | None) -> tuple[Path, Text
             f"a cluster is already running in {directory} (process {owner}): "
             "stop it first, or use another directory"
         ) from None
-    lock.truncate(0)
-    lock.write(f"{os.getpid()}\n")
-    lock.flush()
-    return directory, lock
+    return directory, lock, is_new
 
 
 def _is_locked(file: Path) -> bool:
