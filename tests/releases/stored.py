@@ -1,0 +1,436 @@
+"""Checks that the installed dkv opens, whole, the data that released versions have stored.
+
+    python stored.py                   checks every stored-*.tar.xz beside this script
+    python stored.py ARCHIVE...        checks these
+    python stored.py --make ARCHIVE    stores data with the installed dkv
+
+An archive has the directory of a cluster, its backups, and expected.json. Each is checked with
+fresh copies: each node alone, so that the others cannot repair it; all nodes with their own
+configuration files; `dkv.Cluster`; and `dkv import`. If the release had TLS, the archive has a
+second cluster with certificates and users. Prints the number of failures last.
+
+The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
+"""
+
+import argparse
+import contextlib
+import hashlib
+import json
+import shutil
+import subprocess
+import sys
+import tarfile
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import isolation
+from isolation import BrokenError
+
+import dkv
+from dkv import node_program
+
+try:
+    from dkv import tls
+except ImportError:  # the first release
+    tls = None
+
+TEN_YEARS_S = 10 * 365 * 86400
+MIB = 1 << 20
+BALLOT_ORIGIN = 0xFFFF << 48
+EXPORTS = {"backup.dkv": [], "backup.json": ["--json"]}
+SECURED = {f"n{i}": f"{isolation.HOST}:{27010 + i}" for i in (1, 2, 3)}
+PASSWORD = "open sesame"
+CERTIFICATE_DAYS = 3650  # the most that dkv allows
+
+
+def command(address: str, *words: Any) -> None:
+    """Runs the command `dkv`."""
+    line = [sys.executable, "-m", "dkv", *words, "--connect", address]
+    done = subprocess.run(line, capture_output=True, text=True, cwd=Path.home())
+    if done.returncode:
+        raise BrokenError(f"dkv {words[0]}: {done.stderr.strip()}")
+
+
+def digest(value: bytes) -> str:
+    """Identifies a value."""
+    return f"{len(value)} {hashlib.sha256(value).hexdigest()[:16]}"
+
+
+# ---- making an archive ----
+
+
+class Writer:
+    """Writes keys, and notes what each must be later; None if it must not exist."""
+
+    def __init__(self, client: "dkv.Client") -> None:
+        self.client = client
+        self.keys: dict[str, dict[str, Any] | None] = {}
+
+    def put(self, key: bytes, value: bytes, **options: Any) -> dkv.Version:
+        """Stores a value."""
+        version = self.client.put(key, value, **options).version
+        end = time.time() + options["ttl"] if "ttl" in options else None
+        self.keys[key.hex()] = {"value": digest(value), "version": list(version), "end": end}
+        return version
+
+    def delete(self, key: bytes, **options: Any) -> None:
+        """Deletes a key."""
+        self.client.delete(key, **options)
+        self.keys[key.hex()] = None
+
+
+def write_all_kinds(writer: Writer, prefix: bytes) -> None:
+    """Writes every kind of key that this version has."""
+    for i in range(200):
+        writer.put(b"%s plain %d" % (prefix, i), b"value %d " % i * (i % 40))
+    for i in range(50):
+        for round in range(3):
+            writer.put(b"%s overwritten %d" % (prefix, i), b"round %d of %d" % (round, i))
+        for kind in (b"deleted", b"back"):
+            writer.put(b"%s %s %d" % (prefix, kind, i), b"must not return")
+            writer.delete(b"%s %s %d" % (prefix, kind, i))
+        writer.put(b"%s back %d" % (prefix, i), b"written after its deletion")
+    writer.put(prefix + bytes(range(256)), bytes(range(255, -1, -1)))
+    writer.put(prefix.ljust(1024, b"\xff"), "the longest key: äöü €\r\n".encode())
+    for i in range(32):  # fills a segment, which is too well used to be merged
+        writer.put(b"%s filler %d" % (prefix, i), b"%016d" % i * 8192)
+    for round in range(9 if prefix == b"late" else 1):  # fills one that is merged and removed
+        writer.put(b"large", (b"%s %d" % (prefix, round)).ljust(64, b".") * (MIB // 64))
+    if not hasattr(writer.client, "increment"):
+        return
+    for i in range(20):
+        writer.put(b"%s expiring %d" % (prefix, i), b"for ten years", ttl=TEN_YEARS_S + i)
+        writer.put(b"%s expired %d" % (prefix, i), b"must not return")
+        writer.put(b"%s expired %d" % (prefix, i), b"for a moment", ttl=0.05)
+        key = b"%s conditional %d" % (prefix, i)
+        version = writer.put(key, b"first", if_absent=True)
+        version = writer.put(key, b"second", if_version=version)
+        if i % 4 == 0:
+            writer.delete(key, if_version=version)
+    key = prefix + b" counter"
+    for _ in range(7):
+        writer.client.increment(key, 6)
+    version = writer.client.get_versioned(key, read="quorum").version
+    writer.keys[key.hex()] = {"value": digest(b"42"), "version": list(version), "end": None}
+
+
+@contextlib.contextmanager
+def started(directory: Path, addresses: dict[str, str], *, kill: bool = True) -> Iterator[None]:
+    """Runs these nodes with the configuration files in `directory`."""
+    with contextlib.ExitStack() as stack:
+        nodes = []
+        for node, address in addresses.items():
+            nodes.append(isolation.Node(node_program.path(), directory / f"{node}.yaml", address))
+            stack.callback(nodes[-1].stop, kill=kill)
+        for one in nodes:
+            one.wait()
+        yield
+
+
+def wait_in_sync(client: "dkv.Client") -> None:
+    """Waits until the nodes have met."""
+    deadline = time.monotonic() + isolation.START_S
+    while not all(one and one.in_sync for one in client.status().values()):
+        if time.monotonic() > deadline:
+            raise BrokenError(f"the nodes are not in sync: {client.status()}")
+        time.sleep(0.02)
+
+
+def issue_certificates(directory: Path) -> None:
+    """For the nodes, for an operator ("client"), and for the user "reports"."""
+    nodes = {node: [isolation.HOST] for node in SECURED}
+    tls.issue(directory, nodes, ["client", "reports"], CERTIFICATE_DAYS)
+
+
+def make_secured(directory: Path) -> dict[str, Any]:
+    """Stores data in a cluster with TLS and users, and returns what to expect."""
+    directory.mkdir()
+    issue_certificates(directory / "tls")
+    users = {
+        "client": {"read": [""], "write": [""], "admin": True},
+        "reports": {"read": [""]},
+        "web": {"password": tls.stored_password(PASSWORD), "read": ["app:"], "write": ["app:"]},
+    }
+    common = {"cluster": "secured", "cluster_id": "6f1c2e07d3b9a845", "replication": 3}
+    common |= {"nodes": {node: {"address": address} for node, address in SECURED.items()}}
+    for node in SECURED:
+        keys = common | {"node": node, "data": node, "tls": "tls", "users": users}
+        lines = [f"{key}: {json.dumps(value)}\n" for key, value in keys.items()]
+        (directory / f"{node}.yaml").write_text("".join(lines))
+    with (
+        started(directory, SECURED, kill=False),
+        dkv.connect(list(SECURED.values()), tls=directory / "tls") as client,
+    ):
+        wait_in_sync(client)
+        writer = Writer(client)
+        for i in range(20):
+            writer.put(b"app:%d" % i, b"for the web %d" % i)
+            writer.put(b"secret:%d" % i, b"not for the web %d" % i)
+        writer.delete(b"app:0")
+        status = client.status()
+    return {
+        "addresses": SECURED,
+        "stores": {node: store_id(one) for node, one in status.items()},
+        "epoch": status["n1"].epoch,
+        "keys": writer.keys,
+        "certificates valid": [time.time(), time.time() + (CERTIFICATE_DAYS - 1) * 86400],
+    }
+
+
+def make(archive: Path, home: Path) -> None:
+    """Stores data with the installed dkv, and packs it."""
+    top = home / "made"
+    top.mkdir()
+    changes = hasattr(dkv.Cluster, "add")
+    options = {"limits": {"segment": 4 * MIB}, "timing": {"forget_ms": 2000} if changes else {}}
+    with dkv.Cluster(3, directory=top / "cluster", port=27001, **options) as cluster:
+        with cluster.client() as client:
+            writer = Writer(client)
+            write_all_kinds(writer, b"early")
+            if changes:
+                cluster.add("n4")
+                cluster.remove("n3")
+                now_ms = time.time() * 1000
+                while not all(one.forgotten_ms > now_ms for one in client.status().values()):
+                    time.sleep(0.5)
+            cluster.stop("n1")
+            cluster.start("n1")
+        with cluster.client() as client:
+            writer.client = client
+            cluster.wait_ready()
+            write_all_kinds(writer, b"late")
+            time.sleep(0.2)
+            assert client.verify(timeout=30).converged
+            status = client.status()
+            for name, words in EXPORTS.items() if changes else ():
+                command(cluster.address("n1"), "export", top / name, *words)
+        cluster.kill("n2")
+        expected = {
+            "made by": dkv.__version__,
+            "addresses": cluster.addresses,
+            "stores": {node: store_id(one) for node, one in status.items()},
+            "epoch": status["n1"].epoch,
+            "keys": writer.keys,
+        }
+    if tls:
+        expected["secured"] = make_secured(top / "secured")
+    (top / "expected.json").write_text(json.dumps(expected, indent=0))
+    with tarfile.open(archive, "w:xz") as tar:
+        for path in sorted(top.rglob("*")):
+            if path.is_file() and path.suffix != ".log":
+                info = tarfile.TarInfo(str(path.relative_to(top)))
+                info.size = path.stat().st_size
+                with path.open("rb") as file:
+                    tar.addfile(info, file)
+    print(f"keys stored: {len(writer.keys)}")
+
+
+def store_id(status: dkv.NodeStatus) -> int:
+    """The id of a node's data directory."""
+    return int(status.store_id, 16) if isinstance(status.store_id, str) else status.store_id
+
+
+# ---- checking an archive ----
+
+
+def is_same_write(version: list[int], stored: list[int], read: str) -> bool:
+    """A read of several replicas may give a conditional write a later version."""
+    return version >= stored if read != "one" and stored[1] >= BALLOT_ORIGIN else version == stored
+
+
+def compare(client: "dkv.Client", keys: dict[str, Any], read: str) -> None:
+    """Compares value, version and end of every key."""
+    wrong = []
+    for name, wanted in keys.items():
+        key = bytes.fromhex(name)
+        if wanted and wanted["end"] and wanted["end"] < time.time():
+            wanted = None
+        try:
+            value, version, _ = client.get_versioned(key, read=read)
+            ttl = client.ttl(key, read=read) if hasattr(client, "ttl") else None
+        except KeyError:
+            is_right = wanted is None
+        else:
+            is_right = (
+                wanted is not None
+                and digest(value) == wanted["value"]
+                and is_same_write(list(version), wanted["version"], read)
+                and abs((time.time() + ttl if ttl else 0) - (wanted["end"] or 0)) < 10
+            )
+        if not is_right:
+            wrong.append(key[:40])
+    if wrong:
+        raise BrokenError(f"{len(wrong)} of {len(keys)} keys are wrong, such as {wrong[:3]}")
+
+
+def check_cluster(client: "dkv.Client", expected: dict[str, Any], *, is_new: bool = False) -> None:
+    """Compares all keys on all replicas. Then writes, which must replace the stored values."""
+    if not client.verify(timeout=30).converged:
+        raise BrokenError("the replicas differ")
+    compare(client, expected["keys"], "all")
+    if hasattr(client, "keys"):
+        strangers = {key.hex() for key in client.keys()} - expected["keys"].keys()  # noqa: SIM118
+        if strangers:
+            raise BrokenError(f"{len(strangers)} keys were never stored")
+    for node in () if is_new else expected["addresses"]:
+        check_status(client, node, expected)
+    if hasattr(client, "increment"):
+        check_conditions(client, expected["keys"])
+    keys = [bytes.fromhex(name) for name in expected["keys"]]
+    client.put_many(dict.fromkeys(keys, b"new"))
+    if client.get_many(keys, read="all") != [b"new"] * len(keys):
+        raise BrokenError("stored values have won against later writes")
+
+
+def check_conditions(client: "dkv.Client", keys: dict[str, Any]) -> None:
+    """Conditional writes accept stored versions, whichever flags their times seem to have."""
+    plain = {name: one for name, one in keys.items() if one and b" back " in bytes.fromhex(name)}
+    for name, one in {one["version"][0] % 4: (name, one) for name, one in plain.items()}.values():
+        key = bytes.fromhex(name)
+        client.put(key, b"new", if_version=dkv.Version(*one["version"]))
+        if client.get(key, read="all") != b"new":
+            raise BrokenError(f"{key!r} has won against a conditional write")
+
+
+def check_status(client: "dkv.Client", node: str, expected: dict[str, Any]) -> None:
+    """The node must run on the stored directory and map, and have found no damage."""
+    status = client.status()[node]
+    found = status and (store_id(status), status.epoch >= expected["epoch"], status.damaged_records)
+    if found != (expected["stores"][node], True, 0) or not status.in_sync:
+        raise BrokenError(f"{node} has another store or map, or has found damage: {status}")
+
+
+@contextlib.contextmanager
+def running(top: Path, addresses: dict[str, str]) -> Iterator["dkv.Client"]:
+    """Runs these nodes with their stored configuration files."""
+    with started(top / "cluster", addresses), dkv.connect(list(addresses.values())) as client:
+        yield client
+
+
+def alone(node: str, top: Path, expected: dict[str, Any]) -> None:
+    """One node has all keys. Without the others it cannot tell whether a key has expired."""
+    lasting = {name: one for name, one in expected["keys"].items() if not (one and one["end"])}
+    with running(top, {node: expected["addresses"][node]}) as client:
+        compare(client, lasting, "one")
+        check_status(client, node, expected)
+
+
+def together(top: Path, expected: dict[str, Any]) -> None:
+    """All nodes, as servers."""
+    with running(top, expected["addresses"]) as client:
+        check_cluster(client, expected)
+
+
+def from_python(top: Path, expected: dict[str, Any]) -> None:
+    """All nodes, as `dkv.Cluster` and `dkv up --directory` start them."""
+    nodes = list(expected["addresses"])
+    with dkv.Cluster(nodes, 3, directory=top / "cluster") as cluster, cluster.client() as client:
+        check_cluster(client, expected)
+
+
+def imported(name: str, top: Path, expected: dict[str, Any]) -> None:
+    """A backup, in a new cluster."""
+    with dkv.Cluster(3, directory=top / "new") as cluster, cluster.client() as client:
+        command(cluster.address("n1"), "import", top / name)
+        check_cluster(client, expected, is_new=True)
+
+
+def is_refused(call: Callable[[], object]) -> bool:
+    """Whether the node refuses a call because of the caller."""
+    try:
+        call()
+    except (dkv.errors.PermissionDeniedError, dkv.errors.UnauthenticatedError):
+        return True
+    return False
+
+
+def secured(top: Path, expected: dict[str, Any]) -> None:
+    """The cluster with TLS: its users keep their passwords and rights, and get no others."""
+    expected, files = expected["secured"], top / "secured" / "tls"
+    seeds = list(expected["addresses"].values())
+    authority = {"authority": files / "authority.pem"}
+    reports = authority | {"certificate": files / "reports.pem", "key": files / "reports.key"}
+    with started(top / "secured", expected["addresses"]), dkv.connect(seeds, tls=files) as operator:
+        wait_in_sync(operator)
+        with dkv.connect(seeds, tls=authority, user="web", password=PASSWORD) as web:
+            own = {name: one for name, one in expected["keys"].items() if b"app:".hex() in name}
+            compare(web, own, "all")
+            web.put("app:1", "new")
+            refused = [is_refused(lambda: web.get("secret:1"))]
+        with dkv.connect(seeds, tls=reports) as reader:
+            others = {name: one for name, one in expected["keys"].items() if name not in own}
+            compare(reader, others, "all")
+            refused.append(is_refused(lambda: reader.put("app:1", "new")))
+        guess = partial(dkv.connect, seeds[0], tls=authority, user="web", password="a guess")
+        refused.append(is_refused(lambda: guess().close()))
+        if not all(refused):
+            raise BrokenError(f"a user has more rights than before; refused: {refused}")
+        for node in expected["addresses"]:
+            check_status(operator, node, expected)
+
+
+def secured_anew(top: Path, expected: dict[str, Any]) -> None:
+    """The same with new certificates, which also works when the stored ones have expired."""
+    shutil.rmtree(top / "secured" / "tls")
+    issue_certificates(top / "secured" / "tls")
+    secured(top, expected)
+
+
+def check(archive: Path, home: Path) -> int:
+    """Runs all checks of one archive, and returns how many have failed."""
+    with tarfile.open(archive) as tar:
+        files = {one.name: tar.extractfile(one).read() for one in tar if one.isfile()}
+    expected = json.loads(files["expected.json"])
+    addresses = [*expected["addresses"].values()]
+    addresses += expected.get("secured", {}).get("addresses", {}).values()
+    for address in addresses:  # never talk to another program's port
+        isolation.reserve(int(address.rpartition(":")[2])).close()
+    steps: dict[str, Callable[[Path, dict[str, Any]], None]]
+    steps = {f"{node} alone": partial(alone, node) for node in expected["addresses"]}
+    steps |= {"all nodes": together, "dkv.Cluster": from_python}
+    steps |= {f"import {name}": partial(imported, name) for name in EXPORTS if name in files}
+    if "secured" in expected:
+        first, last = expected["secured"]["certificates valid"]
+        is_valid = first < time.time() < last
+        steps |= {"TLS and users": secured} if is_valid else {}
+        steps |= {"TLS and users, with new certificates": secured_anew}
+    failures = 0
+    for i, (title, step) in enumerate(steps.items()):
+        top = home / f"{archive.name}-{i}"
+        for name, content in files.items():
+            (top / name).parent.mkdir(parents=True, exist_ok=True)
+            (top / name).write_bytes(content)
+        try:
+            step(top, expected)
+            result = "whole"
+        except (BrokenError, dkv.Error) as error:
+            failures += 1
+            result = "FAILED: " + " ".join(str(error).replace(f"{top}/", "").split())
+        print(f"{archive.name} ({len(expected['keys'])} keys), {title}: {result}", flush=True)
+    return failures
+
+
+def main() -> int:
+    """Makes or checks archives."""
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("archives", nargs="*", type=Path)
+    parser.add_argument("--make", type=Path, metavar="ARCHIVE")
+    arguments = parser.parse_args()
+    archives = arguments.archives or sorted(Path(__file__).parent.glob("stored-*.tar.xz"))
+    if not archives and not arguments.make:
+        parser.error("there is no archive")
+    isolation.own_network()
+    with isolation.scratch() as home:
+        if arguments.make:
+            make(arguments.make, home)
+            return 0
+        failures = sum(check(archive, home) for archive in archives)
+    print(f"failures: {failures}")
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
