@@ -3,6 +3,8 @@
  *   GET /health    200 while the node serves requests and its disk answers, for load balancers
  *   GET /metrics   the metrics, for Prometheus; with TLS, only for users
  *
+ * HEAD gets the same answer without its content.
+ *
  * Web pages can make a browser connect to loopback. So nothing after the head is read, and no
  * command can follow. A page cannot read answers from another site, but its own name may resolve to
  * this machine (DNS rebinding). Then the browser sends that name as Host. So a client on this
@@ -31,6 +33,12 @@ bool dkv_plain_is_http(const connection *c) {
 
 /* ---- answers ---- */
 
+/* Whether the request, which need not be complete or valid, has the method HEAD. */
+static bool wants_only_head(const connection *c) {
+    dkv_slice in = dkv_socket_left(&c->socket);
+    return in.len >= 5 && memcmp(in.data, "HEAD ", 5) == 0;
+}
+
 static void answer(connection *c, const char *status, dkv_slice body) {
     char head[256];
     int len = snprintf(head, sizeof head,
@@ -39,6 +47,7 @@ static void answer(connection *c, const char *status, dkv_slice body) {
                        "Content-Length: %zu\r\n"
                        "Connection: close\r\n\r\n",
                        status, body.len);
+    if (wants_only_head(c)) body.len = 0;
     dkv_plain_begin(c);
     c->is_broken |= dkv_buf_append(c->to, (dkv_slice){(uint8_t *)head, (size_t)len}) ||
                     dkv_buf_append(c->to, body);
@@ -113,8 +122,9 @@ static void answer_metrics(connection *c, const dkv_http_request *request) {
 
 /* Returns false if a password is being checked. */
 static bool answer_request(connection *c, const dkv_http_request *request) {
-    if (!dkv_slice_eq(request->method, dkv_slice_of("GET"))) {
-        answer_text(c, "405 Method Not Allowed\r\nAllow: GET", "only GET works here\n");
+    if (!dkv_slice_eq(request->method, dkv_slice_of("GET")) && !wants_only_head(c)) {
+        answer_text(c, "405 Method Not Allowed\r\nAllow: GET, HEAD",
+                    "only GET and HEAD work here\n");
     } else if (dkv_slice_eq(request->path, dkv_slice_of("/metrics"))) {
         dkv_plain_answered answered = log_in(c, request);
         if (answered == DKV_PLAIN_WAITS) return false;

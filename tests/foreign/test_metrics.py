@@ -240,6 +240,21 @@ def test_each_http_request_gets_one_answer(cluster3, request_, status):
         assert client.get("stolen", default=None) is None
 
 
+@pytest.mark.parametrize(
+    ("rest", "status"),
+    [
+        ("/health HTTP/1.1", b"200"),
+        ("/metrics HTTP/1.1", b"200"),
+        ("/other HTTP/1.1", b"404"),
+        ("/health HTTP/2.0", b"400"),
+    ],
+)
+def test_head_gets_an_answer_without_content(cluster3, rest, status):
+    beginning, _, body = answer_to(cluster3, head(first=f"HEAD {rest}")).partition(b"\r\n\r\n")
+    assert beginning.startswith(b"HTTP/1.1 " + status) and body == b""
+    assert b"Content-Length: " in beginning and b"Content-Length: 0" not in beginning
+
+
 def test_slow_headers_delay_nobody(cluster3):
     slow = [socket.create_connection(address_of(cluster3), TIMEOUT_S) for _ in range(20)]
     for byte in head("Host: localhost"):
