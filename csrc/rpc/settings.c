@@ -78,7 +78,8 @@ grpc_server *dkv_rpc_serve(size_t memory_max, dkv_rpc_fd_handler **tls) {
          .value.pointer = {.p = quota, .vtable = grpc_resource_quota_arg_vtable()}},
         /* Otherwise a second server could bind the same port and get some of the clients. */
         INTEGER(GRPC_ARG_ALLOW_REUSEPORT, 0),
-        /* Clients' keepalive pings must not count as abuse. */
+        /* Clients' keepalive pings must not count as abuse, also while they have no call. */
+        INTEGER(GRPC_ARG_KEEPALIVE_PERMIT_WITHOUT_CALLS, 1),
         INTEGER(GRPC_ARG_HTTP2_MIN_RECV_PING_INTERVAL_WITHOUT_DATA_MS, 5000),
         /* The other direction: the resources of a client that has disappeared are freed within 40
          * s. */
