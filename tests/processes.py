@@ -163,13 +163,13 @@ def free_ports(count):
 
 
 class Running:
-    """A dkv-node process that writes its log to a file."""
+    """A dkv-node process that writes its log to a file. `enter` is a command that runs it."""
 
-    def __init__(self, log, *arguments, **options):
+    def __init__(self, log, *arguments, enter=(), **options):
         self.log_file = log
         with log.open("wb") as stderr:
             self.process = subprocess.Popen(
-                [node_program.path(), *arguments], stderr=stderr, **options
+                [*enter, node_program.path(), *arguments], stderr=stderr, **options
             )
         self.pid = self.process.pid
 

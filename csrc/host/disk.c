@@ -435,7 +435,7 @@ bool dkv_disk_submit(dkv_disk *disk, dkv_disk_job *job) {
         return true;
     }
     if (job->op == DKV_DISK_SYNC) return submit_slow(disk, &disk->syncs, file, job);
-    if (!disk->fault && dkv_disk_read_cached(file->fd, job)) return true;
+    if (!disk->fault && dkv_disk_read_cached(&disk->files, file->fd, job)) return true;
     if (job->only_cached) {
         job->err = DKV_ERR_UNAVAILABLE;
         return true;

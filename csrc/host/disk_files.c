@@ -5,12 +5,14 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <libgen.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/statvfs.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -19,6 +21,7 @@
 #include "host/disk.h"
 
 #define NAME_BYTES 24u
+#define CACHED_PAGES_MAX 512u /* of a read that is_cached examines: more than any record has */
 
 int dkv_disk_err_of(int error) {
     switch (error) {
@@ -142,6 +145,8 @@ static int open_dir(dkv_disk_files *files, const char *path) {
     if (files->lock < 0) return dkv_disk_err_of(errno);
     int err = take_lock(files);
     if (err) return err;
+    struct statfs system;
+    files->is_tmpfs = fstatfs(files->dir, &system) == 0 && system.f_type == TMPFS_MAGIC;
     /* The entry of the directory itself must survive a power loss, too. */
     int parent = openat(files->dir, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (parent >= 0) fsync(parent);
@@ -348,11 +353,28 @@ int dkv_disk_write(int fd, const dkv_disk_job *job) {
     return DKV_OK;
 }
 
-bool dkv_disk_read_cached(int fd, dkv_disk_job *job) {
+/* Asks the kernel whether the page cache has all bytes of the job. */
+static bool is_cached(int fd, const dkv_disk_job *job) {
+    unsigned char pages[CACHED_PAGES_MAX];
+    size_t page_bytes = (size_t)getpagesize(), before = job->offset % page_bytes;
+    size_t len = before + job->len_bytes, n_pages = (len + page_bytes - 1) / page_bytes;
+    if (n_pages > CACHED_PAGES_MAX) return false;
+    void *mapped = mmap(NULL, len, PROT_READ, MAP_SHARED, fd, (off_t)(job->offset - before));
+    if (mapped == MAP_FAILED) return false;
+    bool has_all = mincore(mapped, len, pages) == 0;
+    munmap(mapped, len);
+    for (size_t i = 0; has_all && i < n_pages; i++) has_all = pages[i] & 1;
+    return has_all;
+}
+
+bool dkv_disk_read_cached(const dkv_disk_files *files, int fd, dkv_disk_job *job) {
     struct iovec to = {job->data, job->len_bytes};
     ssize_t n = preadv2(fd, &to, 1, (off_t)job->offset, RWF_NOWAIT);
-    /* Some file systems, such as tmpfs, do not support RWF_NOWAIT. They are in memory anyway. */
-    if (n < 0 && errno == EOPNOTSUPP) n = preadv2(fd, &to, 1, (off_t)job->offset, 0);
+    /* Some file systems, such as overlayfs and tmpfs, do not support RWF_NOWAIT. */
+    if (n < 0 && errno == EOPNOTSUPP &&
+        (files->in_memory || files->is_tmpfs || is_cached(fd, job))) {
+        n = preadv2(fd, &to, 1, (off_t)job->offset, 0);
+    }
     if (n != (ssize_t)job->len_bytes) return false;
     job->done_bytes = job->len_bytes;
     return true;

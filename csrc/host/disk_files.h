@@ -31,6 +31,7 @@ typedef struct dkv_disk_files {
     int spares[DKV_DISK_SPARES];
     unsigned n_spares;
     bool in_memory; /* the files exist only in `open`, not in the directory */
+    bool is_tmpfs;  /* the directory is in memory, so no read waits for a medium */
     dkv_map open;   /* key -> dkv_open_file */
     uint64_t uses;
 } dkv_disk_files;
@@ -70,6 +71,6 @@ int dkv_disk_read(int fd, dkv_disk_job *job);
 int dkv_disk_write(int fd, const dkv_disk_job *job);
 
 /* Reads from the page cache only. False: the bytes are not all there. */
-bool dkv_disk_read_cached(int fd, dkv_disk_job *job);
+bool dkv_disk_read_cached(const dkv_disk_files *files, int fd, dkv_disk_job *job);
 
 #endif

@@ -1,6 +1,7 @@
 """Fixtures for tests of the program dkv-node."""
 
 import pytest
+from machines import Machine
 from processes import Running, free_ports
 
 
@@ -24,3 +25,10 @@ def ports():
     """Three free ports, reserved for the test."""
     with free_ports(3) as numbers:
         yield numbers
+
+
+@pytest.fixture
+def machine(tmp_path):
+    """A machine whose directory is that of the test. All its ports are free."""
+    with Machine(tmp_path) as made:
+        yield made

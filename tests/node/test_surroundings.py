@@ -1,0 +1,43 @@
+"""What containers and services put around a node: their file systems and memory limits."""
+
+import pytest
+
+CONFIG = """\
+cluster: demo
+cluster_id: 6f1c2e07d3b9a845
+replication: 1
+node: n1
+nodes: {n1: {address: "127.0.0.1:7001", plain: "127.0.0.1:8001"}}
+"""
+
+
+def test_on_overlayfs_only_cold_reads_go_to_other_threads(launch, machine, tmp_path):
+    """The node starts more threads as soon as several reads wait for the disk."""
+    if machine.shell("stat -f -c %T .").strip() in ("tmpfs", "overlayfs"):
+        pytest.skip("the temporary directory is not directly on a disk")
+    machine.shell("mkdir low up work top")
+    options = "lowerdir=low,upperdir=up,workdir=work,userxattr"
+    if machine.run("mount", "-t", "overlay", "none", "-o", options, "top").returncode:
+        pytest.skip("overlayfs cannot be mounted here")
+    (tmp_path / "dkv.yaml").write_text(f"{CONFIG}data: top/data\n")
+    node = launch("--config", "dkv.yaml", enter=machine.enter)
+    node.await_log("listening")
+    machine.python(f"""
+        import os, pathlib, random
+        values = {{f"key {{i}}": os.urandom(20_000) for i in range(500)}}  # too large for its cache
+        keys = random.Random(1).sample(list(values), len(values))
+
+        def threads_started_by_gets():
+            before = set(os.listdir("/proc/{node.pid}/task"))
+            assert client.get_many(keys) == [values[key] for key in keys]
+            return len(set(os.listdir("/proc/{node.pid}/task")) - before)
+
+        with dkv.connect("127.0.0.1:7001") as client:
+            client.put_many(values)
+            assert threads_started_by_gets() == 0
+            for path in pathlib.Path("up/data").glob("*.seg"):
+                with path.open() as file:
+                    os.fsync(file.fileno())
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            assert threads_started_by_gets() > 0
+    """)
