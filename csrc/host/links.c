@@ -8,6 +8,7 @@
  * round spends little time on disk jobs (round.c). */
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "host/plain.h"
@@ -111,6 +112,20 @@ static void log_refusal(const peer_link *link, int err, const char *detail) {
     dkv_host_log(host, DKV_LOG_ERROR, "not_authenticated", text);
 }
 
+/* The `link_trouble` of the event for a link that has ended with this detail. */
+static const char *trouble_of(const char *detail) {
+    static const char *const troubles[][2] = {
+        {DKV_RPC_NO_NAME, "is down: its host name cannot be resolved"},
+        {DKV_RPC_NO_RESOLVER, "is down: its host name cannot be resolved"},
+        {DKV_RPC_NO_ROUTE, "is down: there is no route to its host"},
+        {DKV_RPC_NO_NETWORK, "is down: there is no route to its network"},
+    };
+    for (size_t i = 0; i < sizeof troubles / sizeof *troubles; i++) {
+        if (strcmp(detail, troubles[i][0]) == 0) return troubles[i][1];
+    }
+    return NULL;
+}
+
 static void each_message(void *user, const dkv_message *message) {
     peer_link *link = user;
     if (!link->id || link->is_refused) return;
@@ -132,11 +147,14 @@ static void on_closed(void *user, dkv_rpc_stream *stream, int err, const char *d
     peer_link *link = user;
     if (!link) return;
     dkv_link id = link->id;
+    const char *trouble = err ? trouble_of(detail) : NULL;
     if (id) log_refusal(link, err, detail);
     if (dkv_connection_lane_closed(&link->conn, stream)) end_link(link);
     if (id) {
         dkv_host_refresh_clock(link->conn.host);
-        dkv_host_step(link->conn.host, (dkv_event){.kind = DKV_EVENT_LINK_CLOSED, .link = id});
+        dkv_host_step(
+            link->conn.host,
+            (dkv_event){.kind = DKV_EVENT_LINK_CLOSED, .link = id, .link_trouble = trouble});
     }
     dkv_connection_release(&link->conn);
 }

@@ -180,15 +180,15 @@ static bool try_again(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     return true;
 }
 
-void dkv_peers_link_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link) {
+void dkv_peers_link_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link,
+                           const char *trouble) {
     uint16_t index;
     if (!dkv_peers_is_own_link(link)) {
         dkv_peers_inbound_closed(peers, link);
     } else if (dkv_peers_of_link(peers, link, &index)) {
         peers->all[index].link = 0;
-        if (!try_again(peers, at, index)) {
-            dkv_peers_go_down(peers, at, index, "is down: the connection was refused or broke");
-        }
+        if (!trouble) trouble = "is down: the connection was refused or broke";
+        if (!try_again(peers, at, index)) dkv_peers_go_down(peers, at, index, trouble);
     }
 }
 

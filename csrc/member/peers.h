@@ -159,7 +159,11 @@ dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t peer);
 
 void dkv_peers_link_opened(dkv_peers *peers, const dkv_moment *at, dkv_link link);
 void dkv_peers_link_accepted(dkv_peers *peers, const dkv_moment *at, dkv_link link);
-void dkv_peers_link_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link);
+
+/* `trouble` is a constant text that follows "node ID " in the log. NULL: the connection was refused
+ * or broke. */
+void dkv_peers_link_closed(dkv_peers *peers, const dkv_moment *at, dkv_link link,
+                           const char *trouble);
 
 /* Handles handshakes, pings and liveness. If the message is for another module (a request on a link
  * that the peer opened, or a reply on a link that this node opened), returns the member that sent

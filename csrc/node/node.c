@@ -490,7 +490,9 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         break;
     case DKV_EVENT_LINK_OPENED: dkv_peers_link_opened(node->peers, &at, event->link); break;
     case DKV_EVENT_LINK_ACCEPTED: dkv_peers_link_accepted(node->peers, &at, event->link); break;
-    case DKV_EVENT_LINK_CLOSED: dkv_peers_link_closed(node->peers, &at, event->link); break;
+    case DKV_EVENT_LINK_CLOSED:
+        dkv_peers_link_closed(node->peers, &at, event->link, event->link_trouble);
+        break;
     case DKV_EVENT_MESSAGE:
         handle_message(node, &at, event->message.link, event->message.message);
         break;

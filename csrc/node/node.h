@@ -67,7 +67,10 @@ typedef struct dkv_event {
             uint64_t handle;                 /* as for a request */
             const dkv_keys_request *request; /* borrows for the step */
         } list;
-        dkv_link link; /* LINK_* */
+        struct {
+            dkv_link link;            /* LINK_* */
+            const char *link_trouble; /* LINK_CLOSED: see dkv_peers_link_closed */
+        };
         struct {
             dkv_link link;
             const dkv_message *message; /* borrows for the step */

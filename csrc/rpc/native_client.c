@@ -99,7 +99,7 @@ static int start_dial(const dkv_native_loop *loop, const char *address, dial **o
     if (!d) return DKV_ERR_NO_MEMORY;
     memcpy(d->address, address, len);
     d->fd = -1;
-    d->detail = "host name not found";
+    d->detail = DKV_RPC_NO_NAME;
     d->refs = 2;
     d->wake = fcntl(loop->wake, F_DUPFD_CLOEXEC, 0);
     pthread_t thread;

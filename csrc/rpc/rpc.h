@@ -29,7 +29,11 @@
 #define DKV_RPC_USER_HEADER "dkv-user"         /* in the metadata of a call: a user's name ... */
 #define DKV_RPC_PASSWORD_HEADER "dkv-password" /* ... and password */
 #define DKV_RPC_NO_TIMEOUT UINT32_MAX
-#define DKV_RPC_REFUSED "connection refused" /* detail: no program listens on the address */
+#define DKV_RPC_REFUSED "connection refused"  /* detail: no program listens on the address */
+#define DKV_RPC_NO_NAME "host name not found" /* further details of a failed connection */
+#define DKV_RPC_NO_RESOLVER "the host name could not be resolved"
+#define DKV_RPC_NO_ROUTE "no route to this host"
+#define DKV_RPC_NO_NETWORK "the network is unreachable"
 
 /* ---- loop ---- */
 

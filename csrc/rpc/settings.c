@@ -21,6 +21,8 @@ grpc_channel *dkv_rpc_connect(const char *address, bool from_node,
         INTEGER(GRPC_ARG_ENABLE_HTTP_PROXY, 0),
         /* Otherwise gRPC first looks up a TXT record for every host name. */
         INTEGER(GRPC_ARG_SERVICE_CONFIG_DISABLE_RESOLUTION, 1),
+        /* A node may come back with another IP address. gRPC would keep the former one for 30 s. */
+        INTEGER(GRPC_ARG_DNS_MIN_TIME_BETWEEN_RESOLUTIONS_MS, 1000),
         /* No two channels share a connection, which would tie loops to each other. */
         INTEGER(GRPC_ARG_USE_LOCAL_SUBCHANNEL_POOL, 1),
         /* The minimum is also the timeout for connecting. A node that is down for longer should be

@@ -213,7 +213,7 @@ static void deliver(const item *it) {
     switch (it->kind) {
     case ITEM_OPENED: dkv_peers_link_opened(n->peers, &at, it->link); break;
     case ITEM_ACCEPTED: dkv_peers_link_accepted(n->peers, &at, it->link); break;
-    case ITEM_CLOSED: dkv_peers_link_closed(n->peers, &at, it->link); break;
+    case ITEM_CLOSED: dkv_peers_link_closed(n->peers, &at, it->link, NULL); break;
     case ITEM_MESSAGE:
         if (it->message.kind == DKV_MSG_MAP) break; /* these nodes keep their maps */
         n->pings += it->message.kind == DKV_MSG_PING;
