@@ -8,8 +8,7 @@
 
 #define RECORD_MAGIC 0x72766B64u /* "dkvr" */
 #define FLAG_EXPIRES 1u
-#define CLAIMED_VALUE_MAX (1u << 30) /* no segment is sealed later; keeps lengths within 32 bits \
-                                      */
+#define CLAIMED_VALUE_MAX (1u << 30) /* the largest segment; keeps lengths within 32 bits */
 #define HEADER_SEED 1u
 #define HEADER_CLUSTER_ID_AT 240u
 #define HEADER_CHECKSUM_AT 248u

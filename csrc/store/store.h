@@ -173,8 +173,8 @@ int dkv_store_set_facts(dkv_store *store, dkv_slice facts, uint64_t cookie);
 /* The current facts; empty in a new store. Borrows until the next dkv_store_set_facts. */
 dkv_slice dkv_store_facts(const dkv_store *store);
 
-/* What the store remembers about feature levels. Set them right before the facts to which they
- * belong: both become durable together. */
+/* What the store remembers about feature levels. Set them in the same step as the facts to which
+ * they belong: both become durable together. */
 dkv_features dkv_store_features(const dkv_store *store);
 void dkv_store_set_features(dkv_store *store, dkv_features features);
 

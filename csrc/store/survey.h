@@ -6,7 +6,7 @@
  * would take as long as opening a store without catalogs. An unknown record further back stops the
  * store when a read, merge or scrub meets it, see dkv_store_unknown.
  *
- * The survey skips damage, which recovery repairs. It takes the word of a catalog without testing
+ * The survey skips damage, which recovery repairs. It believes a catalog without testing
  * its checksums. If a damaged catalog hides an unknown record, recovery refuses the record. */
 #ifndef DKV_STORE_SURVEY_H
 #define DKV_STORE_SURVEY_H
