@@ -49,6 +49,7 @@ from dkv.version import Version
 if TYPE_CHECKING:
     from dkv import aio as aio
     from dkv import sim as sim
+    from dkv import upgrade as upgrade
     from dkv.client import Client, connect
     from dkv.node import Node
 
@@ -96,6 +97,7 @@ __all__ = [
     "connect",
     "errors",
     "sim",
+    "upgrade",
 ]
 
 _LAZY = {"Client": "dkv.client", "connect": "dkv.client", "Node": "dkv.node"}
@@ -105,7 +107,7 @@ def __getattr__(name: str) -> Any:
     """Loads the client and the simulator only when they are needed."""
     import importlib
 
-    if name in ("aio", "sim"):
+    if name in ("aio", "sim", "upgrade"):
         return importlib.import_module(f"dkv.{name}")
     if name in _LAZY:
         return getattr(importlib.import_module(_LAZY[name]), name)

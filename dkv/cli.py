@@ -26,7 +26,7 @@ from rich.filesize import decimal
 from rich.table import Table
 
 import dkv
-from dkv import running
+from dkv import running, upgrade
 from dkv._attendant import Attendant, start_command
 from dkv._changes import (
     address_of,
@@ -52,6 +52,7 @@ from dkv._commands import (
 )
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv._transfer import export_command, import_command
+from dkv._upgrade_commands import upgrade_command
 from dkv.certificate import Certificate
 from dkv.cluster import Cluster
 from dkv.play import play_command, watch_command
@@ -90,6 +91,7 @@ main.add_command(plan_command)
 main.add_command(apply_command)
 main.add_command(cancel_command)
 main.add_command(recover_command)
+main.add_command(upgrade_command)
 main.add_command(play_command)
 main.add_command(watch_command)
 
@@ -391,6 +393,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         console().print(status_table(answers))
         click.echo()
         console().print(healing_table(answers))
+        for number, line in enumerate(upgrade._describe(answers)):
+            click.echo(fill(line, 90) if number else "\n" + fill(line, 90))
         for line in explanations(answers, is_changing=change is not None):
             click.echo(line)
     if None in answers.values():

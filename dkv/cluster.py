@@ -789,10 +789,12 @@ def _unconnected(
 
     A node connects to another only when it needs it. Until then `reach` is "unknown".
     """
+    all_run = all(id in expected for id in status)
     return tuple(
         id
         for id in sorted(status.keys() & expected)  # the others have left
         if (answer := status[id]) is None
+        or (all_run and answer.get("founding"))
         or any(peer.id in expected and peer.reach not in ("up", "unknown") for peer in answer.peers)
     )
 

@@ -465,7 +465,13 @@ def cancel(client: "Client", timeout_ms: int) -> None:
     )
 
 
-def _ask_any(client: "Client", ask: Callable[[str], None], effect: str, lost: str = "") -> None:
+def _ask_any(
+    client: "Client",
+    ask: Callable[[str], None],
+    effect: str,
+    lost: str = "",
+    only: Sequence[str] = (),
+) -> None:
     failure: Error | None = None
     status = client._status(client.nodes, client._ms(None))
     check_majority(client.nodes, status)
@@ -474,7 +480,7 @@ def _ask_any(client: "Client", ask: Callable[[str], None], effect: str, lost: st
             f"{lost} did not answer when this change was planned, but answers again, and its data "
             "would be given up: plan the change again"
         )
-    for node in filter(status.get, client.nodes):
+    for node in only or filter(status.get, client.nodes):
         try:
             ask(node)
             return

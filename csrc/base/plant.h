@@ -84,6 +84,13 @@
     X(ROUND_END_DOWN)      /* the end of a key is rounded down to a whole second */               \
     X(RENEW_OLD_COPY)      /* an old copy replaces the newer value of its key */                  \
     X(AWAIT_HORIZON)       /* a disk that is full of expired values waits for the horizon */      \
+    X(UPGRADE_ANY_BUILD)   /* a node asks a member with an earlier release for a promise */       \
+    X(SKIP_PROMISES)       /* the feature level rises although no member has promised it */       \
+    X(PROMISE_EARLY)       /* a node reports its promise before that is durable */                \
+    X(KEEP_PROMISE)        /* a node cannot go back after an upgrade was cancelled */             \
+    X(FOUND_WITH_ANYBODY)  /* a node with an empty disk raises the feature level */               \
+    X(MEET_ANY_BUILD)      /* a node accepts a peer that does not support its feature level */    \
+    X(DROP_LEVEL)          /* a change takes the feature level from the operator's map */         \
     X(RECLAIM_BLINDLY)     /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -207,8 +207,10 @@ void dkv_call_change(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t t
     /* A few bytes can describe a map that takes seconds to read, so others are refused first. */
     bool is_operator = dkv_host_is_operator(host, dkv_rpc_call_caller(call));
     if (!is_operator && !dkv_call_may(host, call, DKV_ACTION_CHANGE, (dkv_slice){0})) return;
-    if (dkv_wire_get_map(bytes, &map)) {
-        dkv_call_refuse(host, call, DKV_ERR_INVALID, "the cluster map is not valid");
+    char why[DKV_DETAIL_MAX], text[2 * DKV_DETAIL_MAX];
+    if (dkv_wire_get_whole_map(bytes, &map, why)) {
+        snprintf(text, sizeof text, "the cluster map %s", why);
+        dkv_call_refuse(host, call, DKV_ERR_INVALID, text);
         return;
     }
     const char *unreachable = find_unreachable(dkv_node_map(host->node), map);
@@ -235,4 +237,22 @@ void dkv_call_cancel_change(void *user, dkv_rpc_call *call, dkv_slice bytes, uin
     }
     dkv__v1__cancel_change_request__free_unpacked(request, NULL);
     dkv_host_change(host, running_of(call), dkv_rpc_call_caller(call), NULL);
+}
+
+void dkv_call_upgrade(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    dkv_host *host = user;
+    (void)timeout_ms;
+    if (dkv_call_is_astray(host, call, bytes)) return;
+    dkv_host_refresh_clock(host);
+    Dkv__V1__UpgradeRequest *request =
+        dkv__v1__upgrade_request__unpack(NULL, bytes.len, bytes.data);
+    if (!request) {
+        dkv_call_refuse(host, call, DKV_ERR_INVALID, "the request is malformed");
+    } else if (request->base.n_unknown_fields) {
+        dkv_call_refuse(host, call, DKV_ERR_INVALID,
+                        "the request has a field that this version of dkv does not know");
+    } else {
+        dkv_host_upgrade(host, running_of(call), dkv_rpc_call_caller(call), request->cancel);
+    }
+    if (request) dkv__v1__upgrade_request__free_unpacked(request, NULL);
 }

@@ -126,6 +126,8 @@ typedef enum dkv_action {
     DKV_ACTION_DECLARE_LOST,
     DKV_ACTION_CHANGE,
     DKV_ACTION_CANCEL_CHANGE,
+    DKV_ACTION_FINISH_UPGRADE,
+    DKV_ACTION_CANCEL_UPGRADE,
 } dkv_action;
 
 /* Whether the caller may do this with all keys that begin with `start`, which may also be a whole
@@ -237,6 +239,7 @@ struct dkv_host {
     uint64_t users_sum;    /* of dkv_users_sum */
     dkv_logins *logins;    /* NULL: there are no users; every client may do everything */
     int64_t refused_ns;    /* when links.c last logged that a node refuses this one; 0: never */
+    int64_t unknown_ns;    /* when it last logged a message that it does not know; 0: never */
     int64_t refusal_ns;    /* when rights.c last logged that a client was refused; 0: never */
     uint64_t n_refusals;   /* since then */
     int64_t slow_ns;       /* when step.c last logged that a client was too slow; 0: never */
@@ -393,6 +396,9 @@ void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *c
 void dkv_host_change(dkv_host *host, dkv_running running, const dkv_caller *caller,
                      const dkv_cluster_map *map);
 
+/* The same for an operator who finishes or cancels an upgrade. */
+void dkv_host_upgrade(dkv_host *host, dkv_running running, const dkv_caller *caller, bool cancels);
+
 /* The same for an operator who declares `member` lost. */
 void dkv_host_declare_lost(dkv_host *host, dkv_running running, const dkv_caller *caller,
                            dkv_slice member);
@@ -417,6 +423,7 @@ void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t t
 void dkv_call_shares(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_activity(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_change(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_upgrade(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_cancel_change(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_declare_lost(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 

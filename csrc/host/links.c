@@ -17,12 +17,13 @@
 #define VALUES_MAX 16777216u /* bytes queued on a link; beyond that, fetches are refused */
 
 typedef struct peer_link {
-    dkv_connection conn;      /* first: a connection is cast to its link */
-    dkv_link id;              /* 0: the node does not know it (any more) */
-    bool is_outgoing;         /* this node opened it */
-    bool is_refused;          /* its messages are ignored */
-    uint16_t peer;            /* of an outgoing link */
-    dkv_rpc_channel *channel; /* of an outgoing link that has not ended */
+    dkv_connection conn;         /* first: a connection is cast to its link */
+    dkv_link id;                 /* 0: the node does not know it (any more) */
+    bool is_outgoing;            /* this node opened it */
+    bool is_refused;             /* its messages are ignored */
+    uint16_t peer;               /* of an outgoing link */
+    char name[DKV_NAME_MAX + 1]; /* of the node that has opened it, according to its HELLO */
+    dkv_rpc_channel *channel;    /* of an outgoing link that has not ended */
 } peer_link;
 
 static const dkv_rpc_stream_events opened_events;
@@ -134,13 +135,34 @@ static void each_message(void *user, const dkv_message *message) {
         return;
     }
     dkv_host *host = link->conn.host;
+    if (message->kind == DKV_MSG_HELLO) {
+        dkv_slice id = message->hello.node_id;
+        snprintf(link->name, sizeof link->name, "%.*s", (int)id.len, (const char *)id.data);
+    }
     bool is_urgent = message->kind == DKV_MSG_FETCH || message->kind == DKV_MSG_FORWARD;
     if (is_urgent) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_MESSAGE, .message = {link->id, message}});
 }
 
+/* The caller ends the link. The peer will send the message again, so this is not logged each time.
+ */
+static void log_unknown(const peer_link *link, dkv_slice batch) {
+    dkv_host *host = link->conn.host;
+    if (!dkv_host_may_warn(host, &host->unknown_ns)) return;
+    const char *id =
+        link->is_outgoing ? dkv_node_map(host->node)->members[link->peer].id : link->name;
+    char why[DKV_DETAIL_MAX], text[2 * DKV_DETAIL_MAX];
+    dkv_wire_explain_messages(batch, why);
+    snprintf(text, sizeof text,
+             "closed the link with %s%s: %s; if it runs a later version, upgrade this node",
+             id && id[0] ? "node " : "another node", id ? id : "", why);
+    dkv_host_log(host, DKV_LOG_ERROR, "message_refused", text);
+}
+
 static int handle_messages(dkv_connection *conn, dkv_slice batch) {
-    return dkv_wire_each_message(batch, each_message, link_of(conn));
+    int err = dkv_wire_each_message(batch, each_message, link_of(conn));
+    if (err == DKV_ERR_PROTOCOL) log_unknown(link_of(conn), batch);
+    return err;
 }
 
 static void on_closed(void *user, dkv_rpc_stream *stream, int err, const char *detail) {

@@ -16,6 +16,16 @@
 const dkv_metric dkv_metrics[] = {
     {"epoch", DKV_METRIC_GAUGE, "", "number of the cluster map; a recovery adds a multiple of 2^32",
      OF(epoch)},
+    {"feature_level", DKV_METRIC_GAUGE, "", "feature level of the cluster, as far as it knows",
+     OF(node.features.level)},
+    {"promised_feature_level", DKV_METRIC_GAUGE, "",
+     "only versions that support this feature level open its data directory",
+     OF(node.features.promised)},
+    {"highest_feature_level", DKV_METRIC_GAUGE, "", "highest feature level that it supports",
+     OF(node.highest_feature_level)},
+    {"founding", DKV_METRIC_STATE, "",
+     "the cluster is new, and gets its feature level when all its nodes have met",
+     OF(node.features.founds)},
     {"uptime_ms", DKV_METRIC_GAUGE, "ms", "time since the start of the node", OF(uptime_ms)},
     {"cpu_ms", DKV_METRIC_COUNTER, "ms", "processor time that its process has used", OF(cpu_ms)},
     {"in_sync", DKV_METRIC_STATE, "", "the store has lost nothing that it confirmed",
@@ -126,7 +136,7 @@ uint64_t dkv_metric_value(const dkv_metric *metric, const dkv_metric_facts *fact
     uint32_t small;
     uint64_t large;
     switch (metric->size) {
-    case sizeof(bool): return *(const bool *)at;
+    case sizeof(uint8_t): return *(const uint8_t *)at; /* also bool */
     case sizeof small: memcpy(&small, at, sizeof small); return small;
     case sizeof large: memcpy(&large, at, sizeof large); return large;
     default: return 0;

@@ -150,3 +150,10 @@ void dkv_host_change(dkv_host *host, dkv_running running, const dkv_caller *call
     if (!handle) return;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_CHANGE, .change = {handle, map}});
 }
+
+void dkv_host_upgrade(dkv_host *host, dkv_running running, const dkv_caller *caller, bool cancels) {
+    dkv_action action = cancels ? DKV_ACTION_CANCEL_UPGRADE : DKV_ACTION_FINISH_UPGRADE;
+    uint64_t handle = admit(host, &running, caller, action, (dkv_slice){0});
+    if (!handle) return;
+    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_UPGRADE, .upgrade = {handle, cancels}});
+}

@@ -29,6 +29,8 @@ static const struct {
     [DKV_ACTION_DECLARE_LOST] = {ADMIN, "declare a node lost"},
     [DKV_ACTION_CHANGE] = {ADMIN, "change the cluster"},
     [DKV_ACTION_CANCEL_CHANGE] = {ADMIN, "cancel a change of the cluster"},
+    [DKV_ACTION_FINISH_UPGRADE] = {ADMIN, "finish an upgrade"},
+    [DKV_ACTION_CANCEL_UPGRADE] = {ADMIN, "cancel an upgrade"},
 };
 
 /* ---- the log ---- */

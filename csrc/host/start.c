@@ -37,6 +37,7 @@ static const dkv_rpc_method methods[] = {
     {.path = "/dkv.v1.Admin/DeclareLost", .unary = dkv_call_declare_lost},
     {.path = "/dkv.v1.Admin/Change", .unary = dkv_call_change},
     {.path = "/dkv.v1.Admin/CancelChange", .unary = dkv_call_cancel_change},
+    {.path = "/dkv.v1.Admin/Upgrade", .unary = dkv_call_upgrade},
     {.path = "/grpc.health.v1.Health/Check", .unary = dkv_health_check},
     {.path = "/grpc.health.v1.Health/Watch",
      .accept = dkv_watch_accept,
@@ -70,6 +71,11 @@ static int check_options(const dkv_host_options *options, const char **listen, c
     char reason[160];
     if (dkv_cluster_map_check(options->map, reason, sizeof reason)) {
         return refuse(why, DKV_ERR_INVALID, reason, "cluster map");
+    }
+    if (options->map->feature_level > DKV_FEATURE_LEVEL_MAX) {
+        return refuse(why, DKV_ERR_PROTOCOL,
+                      "has a feature level that this version of dkv does not support: upgrade it",
+                      "cluster map");
     }
     int self = dkv_cluster_map_find(options->map, options->id);
     if (self < 0)
@@ -225,6 +231,7 @@ static int open_store(dkv_host *host, const dkv_host_options *options, dkv_store
         .run_id = dkv_host_random(),
         .new_store_id = dkv_host_random(),
         .secret = dkv_host_random(),
+        .feature_level = DKV_FEATURE_LEVEL_MAX,
         .durability = options->durability,
         .interval_ms = options->interval_ms,
         .boot_id = dkv_boot_id(),

@@ -30,6 +30,7 @@ dkv_hello dkv_peers_hello_to(const dkv_peers *peers, const dkv_moment *at, uint1
         .horizons = trust->horizons,
         .in_sync = dkv_trust_in_sync(trust),
         .time = dkv_peers_tell_time(peers, at),
+        .features = peers->options.features(peers->options.user),
         .write_err = peers->options.write_err(peers->options.user),
     };
 }
@@ -45,8 +46,25 @@ bool dkv_peers_is_of_other_cluster(const dkv_peers *peers, const dkv_hello *hell
            hello->cluster_id != map->cluster_id;
 }
 
+/* Whether the sender's build does not support the feature level of this node. The level of a node
+ * with the earlier map does not count (node/features.c, rule 5). */
+static bool is_too_old(const dkv_peers *peers, const dkv_hello *hello) {
+    return hello->epoch <= peers->options.map->epoch && !DKV_PLANTED(MEET_ANY_BUILD) &&
+           hello->features.highest < peers->options.features(peers->options.user).level;
+}
+
+/* The same the other way round. */
+static bool is_too_new(const dkv_peers *peers, const dkv_hello *hello) {
+    return hello->epoch >= peers->options.map->epoch &&
+           hello->features.level > peers->options.features(peers->options.user).highest;
+}
+
+static bool has_other_level(const dkv_peers *peers, const dkv_hello *hello) {
+    return is_too_old(peers, hello) || is_too_new(peers, hello);
+}
+
 bool dkv_peers_has_other_epoch(const dkv_peers *peers, const dkv_hello *hello) {
-    return !dkv_peers_is_of_other_cluster(peers, hello) &&
+    return !dkv_peers_is_of_other_cluster(peers, hello) && !has_other_level(peers, hello) &&
            hello->epoch != peers->options.map->epoch;
 }
 
@@ -69,6 +87,7 @@ int dkv_peers_check_hello(const dkv_peers *peers, const dkv_hello *hello, int *i
     }
     if (DKV_PLANTED(MEET_ANY_CLUSTER)) return DKV_OK;
     if (dkv_peers_is_of_other_cluster(peers, hello)) return DKV_ERR_PRECONDITION;
+    if (has_other_level(peers, hello)) return DKV_ERR_PRECONDITION;
     if (hello->epoch != map->epoch || hello->map_digest != peers->map_digest) {
         return DKV_ERR_EPOCH;
     }
@@ -111,6 +130,7 @@ void dkv_peers_handle_hello(dkv_peers *peers, const dkv_moment *at, uint16_t ind
     uint64_t remembered = peers->options.trust->remembered[index];
     bool was_lost = peers->options.trust->lost_ms[index] != 0;
     peers->options.check_position(peers->options.user, at, index, hello);
+    peers->options.features_heard(peers->options.user, at, index, hello->features);
     /* A former store that is back takes itself for in sync until it hears of the later one. */
     dkv_hello known = *hello;
     known.in_sync &= !remembered || remembered == hello->store_id || has_heard;
@@ -166,6 +186,16 @@ static void explain_mismatch(const dkv_peers *peers, uint16_t index, const dkv_h
                  "`node` in both configuration files",
                  (int)hello->node_id.len, (const char *)hello->node_id.data,
                  map->members[index].address);
+    } else if (is_too_old(peers, hello)) {
+        snprintf(why, DKV_PEERS_WHY_MAX,
+                 "cannot be used: its version of dkv does not support feature level %u, which the "
+                 "cluster has; upgrade it",
+                 (unsigned)peers->options.features(peers->options.user).level);
+    } else if (is_too_new(peers, hello)) {
+        snprintf(why, DKV_PEERS_WHY_MAX,
+                 "cannot be used: it has feature level %u, which this version of dkv does not "
+                 "support; upgrade this node",
+                 (unsigned)hello->features.level);
     } else if (err == DKV_ERR_EPOCH) {
         compare_maps(map, hello, maps, sizeof maps);
         snprintf(
@@ -228,6 +258,7 @@ void dkv_peers_handle_hello_reply(dkv_peers *peers, const dkv_moment *at, uint16
     if (confirm_store(peers, at, index, hello)) return;
     dkv_peers_sample_clock(peers, at, index, hello->time, p->opened_ns);
     p->write_err = hello->write_err;
+    p->highest_level = hello->features.highest;
     p->run = hello->position.run;
     dkv_trust_note_position(peers->options.trust, index, hello->position);
     p->tell_remembered = !hello->in_sync;

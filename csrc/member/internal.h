@@ -50,12 +50,13 @@ typedef struct peer {
     const char
         /* Why it went DOWN while it was not needed; NULL: already logged. */
         *unlogged_reason;
-    bool mismatch_logged; /* a different cluster or map was logged since the peer was last UP */
-    int write_err;        /* what it said that it would answer to a write */
-    bool sampled;         /* offset_ms is valid: the peer has sent its time on this `link` */
-    int64_t sampled_ns;   /* when it last sent its time, in a HELLO_REPLY or PONG */
-    int64_t offset_ms;    /* its wall clock minus ours */
-    bool clock_known;     /* it has sent its time since this node was started */
+    bool mismatch_logged;   /* a different cluster or map was logged since the peer was last UP */
+    int write_err;          /* what it said that it would answer to a write */
+    uint32_t highest_level; /* the feature level that its build supports, on this link */
+    bool sampled;           /* offset_ms is valid: the peer has sent its time on this `link` */
+    int64_t sampled_ns;     /* when it last sent its time, in a HELLO_REPLY or PONG */
+    int64_t offset_ms;      /* its wall clock minus ours */
+    bool clock_known;       /* it has sent its time since this node was started */
     dkv_clock_verdict verdict; /* then: see rule 2 of clocks.c */
     int64_t clock_ms;          /* then: its wall clock minus our monotonic clock */
     int64_t corrected_ms;      /* as clock_ms, for the time that the peer used */

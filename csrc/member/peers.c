@@ -140,6 +140,10 @@ int dkv_peers_write_err(const dkv_peers *peers, uint16_t index) {
     return peers->all[index].write_err;
 }
 
+uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t index) {
+    return peers->all[index].highest_level;
+}
+
 dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {
     const peer *p = &peers->all[index];
     return (dkv_peer_activity){.requests = p->sent_requests,
@@ -222,6 +226,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     case DKV_MSG_VOTE_REPLY:
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_CLOSE_REPLY:
+    case DKV_MSG_UPGRADE_REPLY:
     case DKV_MSG_LIST_REPLY: return index;
     default:
         dkv_peers_go_down(peers, at, index, "was disconnected: it sent an invalid reply");

@@ -70,6 +70,9 @@ typedef struct dkv_peers_options {
      * `peer` remembers. If not, the node has marked what it may lack as lost when this returns. */
     dkv_position (*position)(void *user);
     void (*check_position)(void *user, const dkv_moment *at, uint16_t peer, const dkv_hello *hello);
+    /* What this node says about feature levels, and what a peer with the same map has said. */
+    dkv_told_features (*features)(void *user);
+    void (*features_heard)(void *user, const dkv_moment *at, uint16_t peer, dkv_told_features told);
     /* The cluster map, encoded for a peer with an earlier one. */
     dkv_slice (*encoded_map)(void *user);
     void *user;
@@ -109,6 +112,9 @@ bool dkv_peers_is_mismatched(const dkv_peers *peers, uint16_t peer);
 /* What a peer that is UP would answer to a put of a new key, as far as it has said: 0, BUSY,
  * NO_SPACE, or NO_MEMORY, which concerns only keys that it does not have. */
 int dkv_peers_write_err(const dkv_peers *peers, uint16_t peer);
+
+/* The highest feature level that the build of a peer that is UP supports. */
+uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t peer);
 
 /* Sends a request that the peer must answer. Returns false, and sends nothing, if the peer is not
  * UP. */

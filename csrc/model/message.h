@@ -9,6 +9,7 @@
 #define DKV_MODEL_MESSAGE_H
 
 #include "base/hash.h"
+#include "model/features.h"
 #include "model/horizons.h"
 #include "model/record.h"
 #include "model/request.h"
@@ -42,13 +43,21 @@ typedef enum dkv_message_kind {
     DKV_MSG_MOVE_REPLY = 21,  /* reply */
     DKV_MSG_CLOSE = 22,       /* request: take no new writes up to this time (node/horizon.c) */
     DKV_MSG_CLOSE_REPLY = 23, /* reply */
+    DKV_MSG_UPGRADE = 24,     /* request: promise this feature level (node/upgrade.c) */
+    DKV_MSG_UPGRADE_REPLY = 25, /* reply */
 } dkv_message_kind;
 
 /* True for requests to a replica or coordinator; false for handshakes and pings. */
 static inline bool dkv_message_is_request(dkv_message_kind kind) {
     return kind == DKV_MSG_APPLY || kind == DKV_MSG_FETCH || kind == DKV_MSG_FORWARD ||
            kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST || kind == DKV_MSG_CANCEL ||
-           kind == DKV_MSG_VOTE || kind == DKV_MSG_MOVE || kind == DKV_MSG_CLOSE;
+           kind == DKV_MSG_VOTE || kind == DKV_MSG_MOVE || kind == DKV_MSG_CLOSE ||
+           kind == DKV_MSG_UPGRADE;
+}
+
+/* The feature level that the receiver's build must support. */
+static inline uint8_t dkv_message_feature_level(dkv_message_kind kind) {
+    return kind >= DKV_MSG_UPGRADE ? 2 : 1;
 }
 
 /* Token ranges with inclusive bounds, each to be divided into `parts` (see dkv_range_part). */
@@ -126,6 +135,7 @@ typedef struct dkv_hello {
     dkv_horizons horizons;  /* the latest ones that the sender knows */
     bool in_sync;           /* the sender's store has lost nothing that it confirmed */
     dkv_told_time time;
+    dkv_told_features features;
     int write_err; /* the error that a put of a new key would get from the sender now; 0:
                       none. See dkv_peers_write_err */
     int err;       /* HELLO_REPLY: 0, or why the link is refused */
@@ -161,6 +171,12 @@ typedef struct dkv_closing {
     dkv_horizons horizons; /* request: the latest ones that the sender knows. Left out if the same
                               horizon applies everywhere */
 } dkv_closing;
+
+/* The promise of a feature level (node/features.c). */
+typedef struct dkv_level_promise {
+    uint64_t epoch; /* of the sender's map */
+    uint32_t level; /* request: to promise; reply: the same if that is durable, otherwise 0 */
+} dkv_level_promise;
 
 /* Whether an APPLY comes from a client's write, or repairs the receiver. */
 typedef enum dkv_late {
@@ -222,10 +238,11 @@ typedef struct dkv_message {
         dkv_sums sums_reply;
         dkv_list_request list;
         dkv_list list_reply;
-        dkv_slice map;     /* encoded by dkv_wire_put_map */
-        dkv_vote vote;     /* VOTE, VOTE_REPLY */
-        dkv_progress move; /* MOVE, MOVE_REPLY */
-        dkv_closing close; /* CLOSE, CLOSE_REPLY */
+        dkv_slice map;             /* encoded by dkv_wire_put_map */
+        dkv_vote vote;             /* VOTE, VOTE_REPLY */
+        dkv_progress move;         /* MOVE, MOVE_REPLY */
+        dkv_closing close;         /* CLOSE, CLOSE_REPLY */
+        dkv_level_promise upgrade; /* UPGRADE, UPGRADE_REPLY */
     };
 } dkv_message;
 

@@ -31,6 +31,15 @@ int dkv_request_check(const dkv_request *request, char *why) {
     if (!dkv_op_is_known(request->op)) {
         return refuse(why, "the operation number is", request->op, DKV_OP_LAST, "");
     }
+    if (request->unknown.number) {
+        if (why) {
+            snprintf(why, DKV_DETAIL_MAX,
+                     "this node does not know field %u of %s, and the write would lose it: "
+                     "upgrade the node, or leave the field out",
+                     (unsigned)request->unknown.number, request->unknown.message);
+        }
+        return DKV_ERR_INVALID;
+    }
     if (request->level > DKV_LEVEL_ALL) {
         return refuse(why, "the level number is", request->level, DKV_LEVEL_ALL, "");
     }

@@ -39,6 +39,12 @@ typedef enum dkv_outcome {
  * coordinator's clock. Half of it allows for different clocks. */
 #define DKV_BEGIN_MS (2 * DKV_DRIFT_MAX_MS)
 
+/* A field of a protobuf message that this build does not know. */
+typedef struct dkv_unknown_field {
+    const char *message; /* the name of the type; static */
+    uint32_t number;     /* 0: there is no such field */
+} dkv_unknown_field;
+
 typedef struct dkv_request {
     dkv_op op;
     dkv_level level;
@@ -66,7 +72,9 @@ typedef struct dkv_request {
     bool keeps_value;        /* PUT with DKV_IF_PRESENT: only the end of the key changes */
     bool keeps_end;          /* PUT with a condition: only the value changes */
     bool appends;            /* PUT with a condition: adds `value` to the end of the key's value */
+    uint8_t feature_level;   /* the cluster needs at least this one, see model/features.h */
     int64_t by;              /* INCREMENT: to add to the value */
+    dkv_unknown_field unknown; /* writes: the node refuses them if they have one */
     dkv_slice key;
     dkv_slice value; /* PUT only */
 } dkv_request;

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "node/internal.h"
 #include "ring/map_change.h"
 #include "wire/wire.h"
@@ -42,12 +43,14 @@ static void forget_votes(dkv_node *node, const dkv_moment *at) {
 static int adopt(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *map) {
     dkv_placement *placement, *former = node->placement;
     uint16_t self = former->self;
+    uint64_t former_epoch = former->map->epoch;
     int err = dkv_placement_new(node->rings, map, self, &placement);
     if (err) return err;
     dkv_buf_free(&node->map);
     node->placement = placement;
     dkv_change_encoded_map(node);
     err = node->map.len ? dkv_trust_adopt(&node->trust, placement) : DKV_ERR_NO_MEMORY;
+    if (!err) dkv_features_adopt(node, at, former_epoch);
     if (!err) err = dkv_peers_adopt(node->peers, at, placement->map);
     if (!err) err = dkv_replica_adopt(node->replica, at, placement);
     if (!err) dkv_peers_report_gone(node->peers, at);
@@ -131,12 +134,29 @@ static void go_on(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *m
     }
 }
 
+bool dkv_change_decode(dkv_node *node, const dkv_moment *at, dkv_slice encoded,
+                       dkv_cluster_map **out) {
+    char why[DKV_DETAIL_MAX], text[2 * DKV_DETAIL_MAX];
+    int err = dkv_wire_get_whole_map(encoded, out, why);
+    if (!err && (*out)->feature_level <= node->feature.highest) return true;
+    if (!err) {
+        snprintf(why, sizeof why, "has a feature level that this node does not support");
+        dkv_cluster_map_del(*out);
+    }
+    uint64_t sum = dkv_checksum(encoded, 0);
+    if (err == DKV_ERR_NO_MEMORY || sum == node->change.refused_sum) return false;
+    node->change.refused_sum = sum;
+    snprintf(text, sizeof text, "this node has refused a cluster map that %s", why);
+    dkv_notice_log(at, DKV_LOG_ERROR, "map_refused", text);
+    return false;
+}
+
 void dkv_change_adopt(dkv_node *node, const dkv_moment *at, dkv_slice encoded) {
     const dkv_cluster_map *own = dkv_map_of(node);
     uint16_t self = node->placement->self;
     dkv_cluster_map *map;
     if (dkv_slice_eq(encoded, dkv_buf_slice(&node->map))) return; /* several nodes send it */
-    if (dkv_wire_get_map(encoded, &map)) return;
+    if (!dkv_change_decode(node, at, encoded, &map)) return;
     bool is_later = dkv_change_is_ours(own, map) && map->epoch > own->epoch;
     /* A recovery that began with an earlier map than this node's may lack the numbers of members
      * that this node has met. If it has not given up this node, the cluster must be recovered

@@ -24,6 +24,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "node/internal.h"
 #include "ring/map_change.h"
 #include "wire/wire.h"
@@ -86,18 +87,28 @@ static bool may_lose_running(const dkv_node *node, const dkv_moment *at,
     return !are_down;
 }
 
-/* Makes the next map out of what an operator wants. On an error, *why is a sentence. */
-static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluster_map *wanted,
-                    dkv_cluster_map **out, const char **why) {
-    const dkv_cluster_map *map = dkv_map_of(node);
+static int check_request(const dkv_node *node, bool begins, const char **why) {
     if (!dkv_votes_may(node)) {
         *why = "this node is new, or its disk was replaced: ask another one";
         return DKV_ERR_PRECONDITION;
     }
-    if (node->change.asked.len || (wanted && map->move != DKV_MOVE_NONE)) {
+    if (node->change.asked.len || (begins && dkv_map_of(node)->move != DKV_MOVE_NONE)) {
         *why = "another change of the cluster is running: see `dkv status`";
         return DKV_ERR_PRECONDITION;
     }
+    return DKV_OK;
+}
+
+int dkv_change_may_begin(const dkv_node *node, const char **why) {
+    return check_request(node, true, why);
+}
+
+/* Makes the next map out of what an operator wants. On an error, *why is a sentence. */
+static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluster_map *wanted,
+                    dkv_cluster_map **out, const char **why) {
+    const dkv_cluster_map *map = dkv_map_of(node);
+    int err = check_request(node, wanted != NULL, why);
+    if (err) return err;
     if (!wanted) {
         *why = "no change of the cluster is running";
         if (map->move == DKV_MOVE_NONE) return DKV_ERR_PRECONDITION;
@@ -144,6 +155,7 @@ static void recover(dkv_node *node, const dkv_moment *at, uint64_t handle,
     const char *why;
     int err = recovered_map(node, at, wanted, &next, &why);
     if (!err) {
+        next->feature_level = node->feature.kept.level;
         err = dkv_wire_put_map(&encoded, next);
         why = dkv_err_sentence(err);
         dkv_cluster_map_del(next);
@@ -159,9 +171,29 @@ static void recover(dkv_node *node, const dkv_moment *at, uint64_t handle,
     dkv_buf_free(&encoded);
 }
 
+void dkv_change_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
+                        const dkv_cluster_map *next, bool cancels) {
+    dkv_change *change = &node->change;
+    int err = dkv_wire_put_map(&change->asked, next);
+    const char *why = dkv_err_sentence(err);
+    if (!err && change->asked.len > MAP_BYTES_MAX) {
+        err = DKV_ERR_INVALID;
+        why =
+            "the new cluster map is too large: use lower weights, so that nodes have fewer tokens";
+    }
+    if (err) {
+        dkv_buf_free(&change->asked);
+        answer_operator(at, handle, err, why);
+    } else {
+        change->handle = handle;
+        change->asked_epoch = next->epoch;
+        change->cancels = cancels;
+        dkv_votes_propose(node, at, next);
+    }
+}
+
 void dkv_change_ask(dkv_node *node, const dkv_moment *at, uint64_t handle,
                     const dkv_cluster_map *wanted) {
-    dkv_change *change = &node->change;
     dkv_cluster_map *next;
     const char *why;
     if (wanted && wanted->epoch > dkv_map_of(node)->epoch + 1) {
@@ -177,27 +209,14 @@ void dkv_change_ask(dkv_node *node, const dkv_moment *at, uint64_t handle,
         answer_operator(at, handle, err, why);
         return;
     }
-    err = dkv_wire_put_map(&change->asked, next);
-    why = dkv_err_sentence(err);
-    if (!err && change->asked.len > MAP_BYTES_MAX) {
-        err = DKV_ERR_INVALID;
-        why =
-            "the new cluster map is too large: use lower weights, so that nodes have fewer tokens";
-    }
-    if (err) {
-        dkv_buf_free(&change->asked);
-        answer_operator(at, handle, err, why);
-    } else {
-        change->handle = handle;
-        change->asked_epoch = next->epoch;
-        change->cancels = !wanted;
-        dkv_votes_propose(node, at, next);
-    }
+    /* Clients of release 0.1.0 drop the level from the map that they edit. */
+    if (!DKV_PLANTED(DROP_LEVEL)) next->feature_level = node->feature.kept.level;
+    dkv_change_request(node, at, handle, next, !wanted);
     dkv_cluster_map_del(next);
 }
 
-/* Sends the map to a node with that of `epoch` if this one is later. */
-static void send_map_after(dkv_node *node, const dkv_moment *at, dkv_link link, uint64_t epoch) {
+void dkv_change_send_map_after(dkv_node *node, const dkv_moment *at, dkv_link link,
+                               uint64_t epoch) {
     dkv_message message = {.kind = DKV_MSG_MAP};
     if (epoch >= dkv_map_of(node)->epoch) return;
     message.map = dkv_change_encoded_map(node);
@@ -217,7 +236,7 @@ void dkv_change_message(dkv_node *node, const dkv_moment *at, dkv_link link, uin
             break;
         }
         dkv_votes_decline(at, link, message->id, message->vote.epoch);
-        send_map_after(node, at, link, message->vote.epoch - 1);
+        dkv_change_send_map_after(node, at, link, message->vote.epoch - 1);
         break;
     case DKV_MSG_VOTE_REPLY:
         if (message->vote.epoch == dkv_map_of(node)->epoch + 1 &&
@@ -228,7 +247,7 @@ void dkv_change_message(dkv_node *node, const dkv_moment *at, dkv_link link, uin
     case DKV_MSG_MOVE:
         dkv_steps_asked(node, at, peer, &message->move);
         dkv_steps_report(node, at, link, message->id);
-        send_map_after(node, at, link, message->move.epoch);
+        dkv_change_send_map_after(node, at, link, message->move.epoch);
         break;
     case DKV_MSG_MOVE_REPLY: dkv_steps_answered(node, at, peer, &message->move); break;
     default: break;

@@ -1,10 +1,12 @@
 /* Shared by the files of csrc/node:
  *
  * - node.c: creation and events
+ * - upgrade.c: raises the feature level when an operator asks for it
  * - change.c: changes of the cluster map that operators and other members ask for
  * - steps.c: the steps of a change
  * - votes.c: votes on the next map
  * - adopt.c: adopts it
+ * - features.c: the feature level as this node knows it, and the promise of its store
  * - questions.c: how often other members are asked
  * - registry.c: lets a registry decide on cluster maps
  * - surplus.c: removes records that have moved to other nodes
@@ -55,9 +57,37 @@ typedef struct dkv_change {
     int64_t *again_ns;    /* by member: not before this, it is asked the same again; NULL: nobody
                              was asked */
     uint64_t adopted_changes; /* when these are durable, so is the current map */
+    uint64_t refused_sum;     /* checksum of the last map that was refused, and logged */
     dkv_rand rand;
     int64_t next_ns; /* no timer is due earlier */
 } dkv_change;
+
+/* What this node knows about feature levels (features.c). */
+typedef struct dkv_feature_state {
+    uint8_t highest;   /* that this node supports */
+    dkv_features kept; /* goes to the store with the facts ... */
+    uint64_t changes;  /* ... and is durable with these changes of the trust */
+    bool *met;         /* while the store founds, by member: it founds too. Otherwise NULL */
+    unsigned unmet;    /* the number of the other members */
+    uint8_t lowest;    /* the highest level that this node and those it has met support */
+    int64_t next_ns;   /* when to look for the others */
+} dkv_feature_state;
+
+typedef enum dkv_upgrade_phase {
+    DKV_UPGRADE_NONE,
+    DKV_UPGRADE_CHECKS,   /* connects to all members */
+    DKV_UPGRADE_PROMISES, /* collects their promises */
+} dkv_upgrade_phase;
+
+/* An operator's request to finish an upgrade (upgrade.c). */
+typedef struct dkv_upgrade {
+    dkv_upgrade_phase phase;
+    uint64_t handle;    /* of the request */
+    uint64_t epoch;     /* of the map under which the members promise */
+    bool *has_promised; /* by member */
+    int64_t next_ns;    /* when to ask the others again */
+    int64_t deadline_ns;
+} dkv_upgrade;
 
 /* What this node knows about the registry (registry.c). Not used if the members vote. */
 typedef struct dkv_registry {
@@ -113,6 +143,8 @@ struct dkv_node {
     dkv_placement *placement;
     dkv_buf map; /* the cluster map, encoded; empty until it is needed */
     dkv_change change;
+    dkv_feature_state feature;
+    dkv_upgrade upgrade;
     dkv_registry registry;
     dkv_surplus surplus;
     dkv_horizon horizon;
@@ -158,6 +190,31 @@ bool dkv_change_may_ask(dkv_node *node, const dkv_moment *at, uint16_t member, u
 /* The next question is another one, so all members may be asked at once. */
 void dkv_change_forget_questions(dkv_change *change);
 
+/* ---- features.c ---- */
+
+/* Begins with what the store remembers. `highest`: see dkv_node_options. PROTOCOL if the map has a
+ * higher level; NO_MEMORY. */
+int dkv_features_init(dkv_node *node, uint8_t highest);
+void dkv_features_free(dkv_feature_state *state);
+
+/* What this node says in a handshake, and what a peer with the same map has said. */
+dkv_told_features dkv_features_told(const dkv_node *node);
+void dkv_features_met(dkv_node *node, const dkv_moment *at, uint16_t peer, dkv_told_features told);
+
+/* The node has adopted another map. */
+void dkv_features_adopt(dkv_node *node, const dkv_moment *at, uint64_t former_epoch);
+
+/* Promises `level` until the next map, if this node supports it. Returns true if that is durable.
+ */
+bool dkv_features_promise(dkv_node *node, uint32_t level);
+
+/* Answers a request that needs a higher level, and returns true then. */
+bool dkv_features_refuse(const dkv_node *node, const dkv_moment *at, uint64_t handle,
+                         const dkv_request *request);
+
+void dkv_features_tick(dkv_node *node, const dkv_moment *at);
+int64_t dkv_features_next_timer(const dkv_node *node);
+
 /* ---- adopt.c ---- */
 
 /* The cluster map, encoded. Borrows until the next change. */
@@ -165,6 +222,11 @@ dkv_slice dkv_change_encoded_map(dkv_node *node);
 
 /* Whether both maps belong to the same cluster, which always uses a registry or never. */
 bool dkv_change_is_ours(const dkv_cluster_map *own, const dkv_cluster_map *other);
+
+/* Decodes a map, which the caller owns. Logs why, and returns false, if this node does not
+ * understand all of it. */
+bool dkv_change_decode(dkv_node *node, const dkv_moment *at, dkv_slice encoded,
+                       dkv_cluster_map **out);
 
 /* Adopts a map if it is a later one of this cluster. */
 void dkv_change_adopt(dkv_node *node, const dkv_moment *at, dkv_slice encoded);
@@ -228,6 +290,18 @@ void dkv_change_map(dkv_node *node, const dkv_moment *at, dkv_slice encoded);
 void dkv_change_ask(dkv_node *node, const dkv_moment *at, uint64_t handle,
                     const dkv_cluster_map *map);
 
+/* OK if this node can ask for a map that does not belong to a running change. Otherwise *why is a
+ * sentence. */
+int dkv_change_may_begin(const dkv_node *node, const char **why);
+
+/* Proposes `next` for an operator, who is answered when a map with its epoch is decided.
+ * `cancels`: see dkv_change. */
+void dkv_change_request(dkv_node *node, const dkv_moment *at, uint64_t handle,
+                        const dkv_cluster_map *next, bool cancels);
+
+/* Sends the map to a node with that of `epoch` if this one is later. */
+void dkv_change_send_map_after(dkv_node *node, const dkv_moment *at, dkv_link link, uint64_t epoch);
+
 /* VOTE, MOVE, or a reply to one of them. */
 void dkv_change_message(dkv_node *node, const dkv_moment *at, dkv_link link, uint16_t peer,
                         const dkv_message *message);
@@ -245,6 +319,19 @@ void dkv_change_peer_changed(dkv_node *node, const dkv_moment *at, uint16_t peer
 void dkv_change_refused(dkv_node *node, const dkv_moment *at, int err, const char *why);
 
 void dkv_change_free(dkv_change *change);
+
+/* ---- upgrade.c ---- */
+
+/* An operator wants the highest feature level, or wants to end the promises of it. */
+void dkv_upgrade_ask(dkv_node *node, const dkv_moment *at, uint64_t handle, bool cancels);
+
+/* UPGRADE, or the reply to it. */
+void dkv_upgrade_message(dkv_node *node, const dkv_moment *at, dkv_link link, uint16_t peer,
+                         const dkv_message *message);
+
+void dkv_upgrade_tick(dkv_node *node, const dkv_moment *at);
+int64_t dkv_upgrade_next_timer(const dkv_node *node);
+void dkv_upgrade_free(dkv_upgrade *upgrade);
 
 /* ---- registry.c ---- */
 

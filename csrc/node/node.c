@@ -48,6 +48,15 @@ static dkv_slice encoded_map(void *user) {
     return dkv_change_encoded_map(user);
 }
 
+static dkv_told_features own_features(void *user) {
+    return dkv_features_told(user);
+}
+
+static void features_heard(void *user, const dkv_moment *at, uint16_t peer,
+                           dkv_told_features told) {
+    dkv_features_met(user, at, peer, told);
+}
+
 static int make_peers(dkv_node *node, const dkv_node_options *options, dkv_timing timing) {
     return dkv_peers_new(
         &(dkv_peers_options){
@@ -61,6 +70,8 @@ static int make_peers(dkv_node *node, const dkv_node_options *options, dkv_timin
             .write_err = own_write_err,
             .position = own_position,
             .check_position = check_position,
+            .features = own_features,
+            .features_heard = features_heard,
             .encoded_map = encoded_map,
             .user = node,
         },
@@ -94,7 +105,7 @@ static int place(dkv_node *node, const dkv_node_options *options, const dkv_fact
     const dkv_cluster_map *map = options->ring ? dkv_ring_map(options->ring) : options->map;
     dkv_cluster_map *stored = NULL;
     node->rings = options->rings ? options->rings : &node->own_rings;
-    int err = facts->map.len ? dkv_wire_get_map(facts->map, &stored) : DKV_OK;
+    int err = facts->map.len ? dkv_wire_get_whole_map(facts->map, &stored, NULL) : DKV_OK;
     if (err) return err;
     int self = dkv_cluster_map_find(stored ? stored : map, options->id);
     if (self < 0) {
@@ -150,6 +161,7 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     node->store = options->store;
     err = dkv_trust_init(&node->trust, node->placement, dkv_store_id(node->store), facts.trust);
     if (!err) err = dkv_facts_restore_times(&facts, &node->trust);
+    if (!err) err = dkv_features_init(node, options->feature_level);
     if (err) goto fail;
     dkv_store_stats stats;
     dkv_store_stats_get(node->store, &stats);
@@ -177,6 +189,8 @@ void dkv_node_del(dkv_node *node) {
     dkv_store_del(node->store);
     dkv_placement_release(node->placement);
     dkv_change_free(&node->change);
+    dkv_features_free(&node->feature);
+    dkv_upgrade_free(&node->upgrade);
     dkv_horizon_free(&node->horizon);
     dkv_buf_free(&node->registry.proposed);
     dkv_buf_free(&node->map);
@@ -220,6 +234,7 @@ static void submit_facts(dkv_node *node, const dkv_moment *at) {
     if (err) {
         node->facts_due_ns = at->now_ns + dkv_ns_of_ms(FACTS_RETRY_MS);
     } else {
+        dkv_store_set_features(node->store, node->feature.kept);
         node->facts_submitted = changes;
         node->moves_submitted = node->trust.moves;
         node->moves_due_ns = at->now_ns + dkv_ns_of_ms(POSITIONS_MS);
@@ -439,6 +454,8 @@ static void retry_when_full(dkv_node *node, const dkv_moment *at) {
 static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     dkv_peers_tick(node->peers, at, is_behind);
     dkv_replica_tick(node->replica, at);
+    dkv_features_tick(node, at);
+    dkv_upgrade_tick(node, at);
     dkv_change_tick(node, at);
     dkv_registry_tick(node, at);
     dkv_surplus_tick(node, at);
@@ -465,7 +482,9 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     }
     if (peer < 0) return;
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
-    if (message->kind >= DKV_MSG_CLOSE) {
+    if (message->kind >= DKV_MSG_UPGRADE) {
+        dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
+    } else if (message->kind >= DKV_MSG_CLOSE) {
         dkv_horizon_message(node, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_VOTE) {
         dkv_change_message(node, at, link, (uint16_t)peer, message);
@@ -483,6 +502,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     switch (event->kind) {
     case DKV_EVENT_TICK: tick(node, &at, event->is_behind); break;
     case DKV_EVENT_REQUEST:
+        if (dkv_features_refuse(node, &at, event->request.handle, event->request.request)) break;
         dkv_replica_request(node->replica, &at, event->request.handle, event->request.request);
         break;
     case DKV_EVENT_LIST:
@@ -506,6 +526,9 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_CHANGE:
         dkv_change_ask(node, &at, event->change.handle, event->change.map);
         break;
+    case DKV_EVENT_UPGRADE:
+        dkv_upgrade_ask(node, &at, event->upgrade.handle, event->upgrade.cancels);
+        break;
     case DKV_EVENT_COMPARE: dkv_replica_compare(node->replica, &at); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: dkv_replica_stop(node->replica, &at); break;
@@ -524,6 +547,9 @@ int64_t dkv_node_next_timer(const dkv_node *node) {
     if (node->change.next_ns < next_ns) next_ns = node->change.next_ns;
     if (node->surplus.next_ns < next_ns) next_ns = node->surplus.next_ns;
     if (node->registry.next_ns < next_ns) next_ns = node->registry.next_ns;
+    int64_t features_ns = dkv_features_next_timer(node), upgrade_ns = dkv_upgrade_next_timer(node);
+    if (features_ns < next_ns) next_ns = features_ns;
+    if (upgrade_ns < next_ns) next_ns = upgrade_ns;
     int64_t horizon_ns = dkv_horizon_next_timer(node);
     if (horizon_ns < next_ns) next_ns = horizon_ns;
     if (has_new_facts(node) && node->facts_due_ns < next_ns) next_ns = node->facts_due_ns;
@@ -537,6 +563,10 @@ int64_t dkv_node_next_timer(const dkv_node *node) {
 
 const dkv_cluster_map *dkv_node_map(const dkv_node *node) {
     return node->placement->map;
+}
+
+uint8_t dkv_node_feature_level(const dkv_node *node) {
+    return node->feature.kept.level;
 }
 
 uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms) {
@@ -590,6 +620,8 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .shares_in_sync = node->trust.n_in_sync,
         .scrub_ms = node->scrub_ms,
         .is_ready = dkv_change_is_ready(node),
+        .features = node->feature.kept,
+        .highest_feature_level = node->feature.highest,
         .registry = node->registry.state,
     };
     dkv_store_stats_get(node->store, &out->store);

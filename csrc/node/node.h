@@ -40,6 +40,7 @@ typedef enum dkv_event_kind {
                                 answered by one `reply` with its handle when that is durable */
     DKV_EVENT_CHANGE,        /* the operator wants another cluster map; answered by one `reply` with
                                 its handle when the change has begun, or is refused */
+    DKV_EVENT_UPGRADE,       /* the operator finishes or cancels an upgrade; answered like CHANGE */
     DKV_EVENT_COMPARE,       /* somebody has seen that replicas differ: compares all shares now */
     DKV_EVENT_REGISTRY,      /* the answer to dkv_effects.ask_registry, or an error */
     DKV_EVENT_STOP,          /* the node is stopping: it refuses writes that have not begun */
@@ -85,6 +86,10 @@ typedef struct dkv_event {
             uint64_t handle;            /* as for a request */
             const dkv_cluster_map *map; /* see dkv_map_edit; NULL: cancels; borrows */
         } change;
+        struct {
+            uint64_t handle; /* as for a request */
+            bool cancels;
+        } upgrade;
         dkv_registry_answer registry;
     };
 } dkv_event;
@@ -100,6 +105,7 @@ typedef struct dkv_node_options {
     dkv_timing timing;  /* zeros for the defaults */
     uint32_t hints_max; /* most hints in this node; 0 for the default, see replica/heal.h */
     uint64_t repair_bytes_per_s; /* speed of repairs while clients are served; 0: the default */
+    uint8_t feature_level;       /* the highest one that it supports; 0: that of this build */
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
 } dkv_node_options;
@@ -124,6 +130,10 @@ int64_t dkv_node_next_timer(const dkv_node *node);
 /* The cluster map, and where it places keys. Both borrow until the next step. */
 const dkv_cluster_map *dkv_node_map(const dkv_node *node);
 const dkv_placement *dkv_node_placement(const dkv_node *node);
+
+/* The feature level of the cluster, as far as this node knows: it may produce data of this level.
+ */
+uint8_t dkv_node_feature_level(const dkv_node *node);
 
 /* Whether its store has all votes that this node has given on the next map. */
 bool dkv_node_remembers_votes(const dkv_node *node);
@@ -168,6 +178,8 @@ typedef struct dkv_node_status {
     uint32_t shares;         /* shares of this node */
     uint32_t shares_in_sync; /* of these, in sync */
     bool is_ready;           /* for the next cluster map, see node/steps.c */
+    dkv_features features;
+    uint8_t highest_feature_level; /* that it supports */
     dkv_registry_state registry;
     uint64_t forgotten_ms;       /* deletions up to this time are forgotten, since 1970; 0: none */
     uint64_t deletions_delay_ms; /* how long a member has kept the others from forgetting deletions,

@@ -21,7 +21,6 @@
 #include "base/hash.h"
 #include "base/plant.h"
 #include "node/internal.h"
-#include "wire/wire.h"
 
 #define CHECK_MS 4000u /* between two looks at the registry, on average */
 #define RETRY_MS 1500u /* the same while it does not answer */
@@ -110,7 +109,7 @@ static bool take_map(dkv_node *node, const dkv_moment *at, dkv_slice encoded) {
     const dkv_cluster_map *own = dkv_map_of(node);
     dkv_cluster_map *map;
     registry->known = registry->known_epoch = 0;
-    if (dkv_wire_get_map(encoded, &map)) return false;
+    if (!dkv_change_decode(node, at, encoded, &map)) return false;
     bool is_ours = dkv_change_is_ours(own, map);
     if (map->epoch == own->epoch) {
         is_ours &= dkv_cluster_map_digest(map) == dkv_cluster_map_digest(own);

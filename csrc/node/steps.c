@@ -83,6 +83,7 @@ static void settle(dkv_node *node, const dkv_moment *at) {
 static void next_step(dkv_node *node, const dkv_moment *at) {
     dkv_cluster_map *next;
     if (dkv_map_advance(dkv_map_of(node), &next)) return;
+    next->feature_level = node->feature.kept.level;
     dkv_votes_propose(node, at, next);
     dkv_cluster_map_del(next);
 }

@@ -647,6 +647,9 @@ static PyMethodDef client_methods[] = {
      "nodes in the tuple `lost`."},
     {"cancel_change", dkv_net_client_cancel_change, METH_VARARGS,
      "cancel_change($self, node, timeout_ms, /)\n--\n\nAsks `node` to turn a change around."},
+    {"upgrade", dkv_net_client_upgrade, METH_VARARGS,
+     "upgrade($self, node, cancels, timeout_ms, /)\n--\n\n"
+     "Asks `node` to finish or cancel an upgrade."},
     {"declare_lost", client_declare_lost, METH_VARARGS,
      "declare_lost($self, nodes, lost, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"close", client_close, METH_NOARGS,

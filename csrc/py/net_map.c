@@ -205,3 +205,16 @@ PyObject *dkv_net_client_cancel_change(PyObject *object, PyObject *args) {
     int err = call(client, "/dkv.v1.Admin/CancelChange", timeout_ms, (dkv_slice){0}, &asked);
     return answer(object, err, &asked);
 }
+
+PyObject *dkv_net_client_upgrade(PyObject *object, PyObject *args) {
+    static const uint8_t cancel[] = {0x08, 0x01}; /* UpgradeRequest{cancel: true} */
+    dkv_member_call asked = {0};
+    unsigned timeout_ms;
+    int cancels;
+    if (!PyArg_ParseTuple(args, "spI:upgrade", &asked.node, &cancels, &timeout_ms)) return NULL;
+    dkv_client *client = dkv_net_client_enter(object);
+    if (!client) return NULL;
+    dkv_slice request = {cancel, cancels ? sizeof cancel : 0};
+    int err = call(client, "/dkv.v1.Admin/Upgrade", timeout_ms, request, &asked);
+    return answer(object, err, &asked);
+}

@@ -84,6 +84,7 @@ PyObject *dkv_net_client_update(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_change(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_recover(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_cancel_change(PyObject *object, PyObject *args);
+PyObject *dkv_net_client_upgrade(PyObject *object, PyObject *args);
 
 /* ---- net_metrics.c: a function of the module ---- */
 

@@ -165,6 +165,7 @@ int dkv_cluster_map_new(const char *cluster, uint8_t replication, dkv_cluster_ma
         return DKV_ERR_NO_MEMORY;
     }
     map->epoch = 1;
+    map->feature_level = 1;
     map->replication = replication;
     *out = map;
     return DKV_OK;
@@ -316,6 +317,7 @@ int dkv_cluster_map_clone(const dkv_cluster_map *map, dkv_cluster_map **out) {
     if (err) return err;
     clone->cluster_id = map->cluster_id;
     clone->epoch = map->epoch;
+    clone->feature_level = map->feature_level;
     clone->move = map->move;
     clone->returns = map->returns;
     if (map->former && dkv_cluster_map_clone(map->former, &clone->former)) goto fail;
@@ -365,9 +367,9 @@ bool dkv_cluster_map_places_alike(const dkv_cluster_map *a, const dkv_cluster_ma
 bool dkv_cluster_map_equal(const dkv_cluster_map *a, const dkv_cluster_map *b) {
     if (strcmp(a->cluster, b->cluster) != 0 || a->cluster_id != b->cluster_id ||
         a->epoch != b->epoch || a->replication != b->replication || a->move != b->move ||
-        a->returns != b->returns || a->n_numbers != b->n_numbers || a->n_members != b->n_members ||
-        !a->former != !b->former || !a->registry != !b->registry ||
-        (a->registry && strcmp(a->registry, b->registry) != 0)) {
+        a->feature_level != b->feature_level || a->returns != b->returns ||
+        a->n_numbers != b->n_numbers || a->n_members != b->n_members || !a->former != !b->former ||
+        !a->registry != !b->registry || (a->registry && strcmp(a->registry, b->registry) != 0)) {
         return false;
     }
     for (uint16_t m = 0; m < a->n_numbers; m++) {

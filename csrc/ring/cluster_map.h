@@ -96,9 +96,10 @@ typedef struct dkv_cluster_map {
     uint64_t epoch;      /* grows by one with every change; a new cluster starts at 1. The upper 32
                             bits are the generation */
     uint8_t replication; /* N, 1..DKV_REPLICATION_MAX and at most the number of members */
-    uint16_t n_members;  /* the current members */
-    uint16_t n_numbers;  /* the current and all former members */
-    dkv_member *members; /* by number; the id of a former member is NULL */
+    uint8_t feature_level; /* see model/features.h; 1 in the first map */
+    uint16_t n_members;    /* the current members */
+    uint16_t n_numbers;    /* the current and all former members */
+    dkv_member *members;   /* by number; the id of a former member is NULL */
     dkv_move move;
     bool returns;                   /* an operator has cancelled the move */
     struct dkv_cluster_map *former; /* while keys move: the map before; otherwise NULL. It has a
@@ -165,9 +166,9 @@ bool dkv_cluster_map_equal(const dkv_cluster_map *a, const dkv_cluster_map *b);
  * same tokens hold them. */
 bool dkv_cluster_map_places_alike(const dkv_cluster_map *a, const dkv_cluster_map *b);
 
-/* A hash of everything in the map except the addresses, also those of a registry. By comparing it,
- * nodes notice that their maps differ although the epoch is the same. It is the same on every
- * machine. */
+/* A hash of everything in the map except its feature level and the addresses, also those of a
+ * registry. By comparing it, nodes notice that their maps differ although the epoch is the same. It
+ * is the same on every machine. */
 uint64_t dkv_cluster_map_digest(const dkv_cluster_map *map);
 
 /* Accepts NULL. */

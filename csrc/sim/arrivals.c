@@ -15,7 +15,7 @@ typedef struct delivery {
     uint64_t batch_sum;
 } delivery;
 
-static void note_message(const delivery *d, const dkv_message *message) {
+static const char *name_of(const dkv_message *message) {
     static const char *const names[] = {
         [DKV_MSG_HELLO] = "hello",     [DKV_MSG_HELLO_REPLY] = "hello_reply",
         [DKV_MSG_PING] = "ping",       [DKV_MSG_PONG] = "pong",
@@ -28,7 +28,24 @@ static void note_message(const delivery *d, const dkv_message *message) {
         [DKV_MSG_VOTE] = "vote",       [DKV_MSG_VOTE_REPLY] = "vote_reply",
         [DKV_MSG_MOVE] = "move",       [DKV_MSG_MOVE_REPLY] = "move_reply",
         [DKV_MSG_CLOSE] = "close",     [DKV_MSG_CLOSE_REPLY] = "close_reply",
+        [DKV_MSG_UPGRADE] = "upgrade", [DKV_MSG_UPGRADE_REPLY] = "upgrade_reply",
     };
+    return names[message->kind];
+}
+
+/* The feature level that a program needs to understand the message. */
+static uint8_t level_of(const dkv_message *message) {
+    uint8_t level = dkv_message_feature_level(message->kind);
+    bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
+    dkv_cluster_map *map;
+    if (!is_vote && message->kind != DKV_MSG_MAP) return level;
+    if (dkv_wire_get_map(is_vote ? message->vote.map : message->map, &map)) return level;
+    if (map->feature_level > level) level = map->feature_level;
+    dkv_cluster_map_del(map);
+    return level;
+}
+
+static void note_message(const delivery *d, const dkv_message *message) {
     dkv_world *world = d->to->world;
     uint16_t from = d->link->ends[!d->to_side].node;
     char more[128] = "";
@@ -45,7 +62,7 @@ static void note_message(const delivery *d, const dkv_message *message) {
     dkv_trace_entry entry = {world->now,   d->to->index, from, DKV_TRACE_MESSAGE,
                              d->batch_sum, message->id,  NULL};
     dkv_trace_add(&world->trace, &entry, "%s %" PRIu64 " from %s on link %" PRIu64 "%s",
-                  names[message->kind], message->id, world->map->members[from].id,
+                  name_of(message), message->id, world->map->members[from].id,
                   d->link->ends[d->to_side].number, more);
 }
 
@@ -55,6 +72,9 @@ static void deliver_one(void *user, const dkv_message *message) {
     if (d->to->must_stop || !d->link->ends[d->to_side].open) return;
     d->to->world->n_messages++;
     note_message(d, message);
+    if (d->to->highest_level < DKV_FEATURE_LEVEL_MAX && level_of(message) > d->to->highest_level) {
+        d->to->received_above_level = name_of(message);
+    }
     dkv_event event = {.kind = DKV_EVENT_MESSAGE};
     event.message.link = d->link->ends[d->to_side].number;
     event.message.message = message;

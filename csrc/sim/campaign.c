@@ -86,10 +86,10 @@ static dkv_net_options choose_net(campaign *c) {
 
 /* Whether a peer that is considered dead can only be one whose process has a fault. */
 static bool judges_reach(const campaign *c, const dkv_world_options *options) {
-    const uint32_t others = 1u << DKV_FAULT_PARTITION | 1u << DKV_FAULT_ONE_WAY |
-                            1u << DKV_FAULT_SLOW_LINK | 1u << DKV_FAULT_BREAK |
-                            1u << DKV_FAULT_DATAGRAM | 1u << DKV_FAULT_FOREIGN |
-                            1u << DKV_FAULT_SLOW_DISK | 1u << DKV_FAULT_CAPACITY;
+    const uint32_t others =
+        1u << DKV_FAULT_PARTITION | 1u << DKV_FAULT_ONE_WAY | 1u << DKV_FAULT_SLOW_LINK |
+        1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM | 1u << DKV_FAULT_FOREIGN |
+        1u << DKV_FAULT_SLOW_DISK | 1u << DKV_FAULT_CAPACITY | 1u << DKV_FAULT_UPGRADE;
     uint32_t high_us = options->net.slow_ppm ? 500 : 2000; /* a slow message takes far longer */
     return !(c->faults & others) && options->net.latency.high_us <= high_us;
 }
@@ -100,7 +100,7 @@ static dkv_durability choose_durability(campaign *c) {
     dkv_durability chosen =
         (dkv_durability)PICK(c, DKV_DURABILITY_ALWAYS, DKV_DURABILITY_ALWAYS, DKV_DURABILITY_ALWAYS,
                              DKV_DURABILITY_ALWAYS, DKV_DURABILITY_INTERVAL, DKV_DURABILITY_MEMORY);
-    bool changes = has_fault(c, DKV_FAULT_CHANGE);
+    bool changes = has_fault(c, DKV_FAULT_CHANGE) || has_fault(c, DKV_FAULT_UPGRADE);
     return changes && chosen == DKV_DURABILITY_MEMORY ? DKV_DURABILITY_ALWAYS : chosen;
 }
 
@@ -155,6 +155,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
                                           .retry_ms = 50,
                                           .idle_ms = 1000};
         }
+        if (has_fault(c, DKV_FAULT_UPGRADE)) options.old_machines = dkv_upgrades_choose(c->seed);
         options.relays = below(c, 2);
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
@@ -216,6 +217,7 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     memcpy(report->n_faults, c->chaos.n_faults, sizeof report->n_faults);
     report->n_faults[DKV_FAULT_BREAK] = (uint32_t)counts.broken;
     report->n_faults[DKV_FAULT_DATAGRAM] = (uint32_t)counts.disturbed;
+    report->n_faults[DKV_FAULT_UPGRADE] = c->upgrades.n_actions;
     report->messages = counts.messages;
     report->events = counts.events;
     report->trace_hash = dkv_world_trace(world)->hash;
@@ -240,6 +242,9 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     if (!err && c->wrong_ms) dkv_chaos_skew_first(&c->chaos, c->wrong_ms, c->length_ns);
     if (!err && has_updates(c)) {
         dkv_updates_init(&c->updates, c->world, seed, c->length_ns, c->uses_ttl);
+    }
+    if (!err && has_fault(c, DKV_FAULT_UPGRADE)) {
+        dkv_upgrades_init(&c->upgrades, c->world, seed, has_fault(c, DKV_FAULT_WIPE));
     }
     c->chaos.has_one_clock = c->uses_ttl;
     if (!err) {

@@ -20,8 +20,8 @@
 #include "sim/check.h"
 
 /* X(NAME, "name"): the kinds of faults. From FLIP on, a disk loses data that its node confirmed,
- * except for the last two: an operator changes the cluster; a registry decides on cluster maps, and
- * does not always answer. */
+ * except for the last three: an operator changes the cluster; a registry decides on cluster maps,
+ * and does not always answer; the nodes run different releases (sim/upgrades.h). */
 #define DKV_FAULT_MAP(X)            \
     X(KILL, "kill")                 \
     X(POWER_CUT, "power_cut")       \
@@ -47,7 +47,8 @@
     X(ROLL_BACK, "roll_back")       \
     X(DECLARE_LOST, "declare_lost") \
     X(CHANGE, "change")             \
-    X(REGISTRY, "registry")
+    X(REGISTRY, "registry")         \
+    X(UPGRADE, "upgrade")
 
 typedef enum dkv_fault {
 #define DKV_FAULT_ENUM(name, text) DKV_FAULT_##name,

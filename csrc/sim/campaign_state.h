@@ -12,6 +12,7 @@
 
 #include "sim/chaos.h"
 #include "sim/updates.h"
+#include "sim/upgrades.h"
 
 #define MS 1000000LL
 #define CLIENTS_MAX 8u
@@ -36,6 +37,7 @@ typedef struct campaign {
     dkv_chaos chaos;
     uint64_t seed;
     dkv_updates updates;
+    dkv_upgrades upgrades;
     const dkv_campaign_options *options;
     uint32_t faults;
     client clients[CLIENTS_MAX];

@@ -27,6 +27,7 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
         chosen |= 1u << DKV_FAULT_CHANGE;
         if (dkv_rand_below(&other, 4) == 0) chosen |= 1u << DKV_FAULT_REGISTRY;
     }
+    if (dkv_rand_below(&other, 6) == 0) chosen |= 1u << DKV_FAULT_UPGRADE;
     for (dkv_fault fault = 0; fault < DKV_FAULT_CHANGE; fault++) {
         bool excuses = fault >= DKV_FAULT_FLIP;
         bool is_rare = fault == DKV_FAULT_DATAGRAM || fault == DKV_FAULT_BLACKOUT ||
@@ -44,8 +45,9 @@ int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t 
     chaos->n_nodes = dkv_world_machines(world)->n_numbers;
     chaos->restart_at = calloc(chaos->n_nodes, sizeof *chaos->restart_at);
     if (!chaos->restart_at) return DKV_ERR_NO_MEMORY;
-    /* The simulated network injects these itself. */
-    chaos->faults = chosen & ~(1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM);
+    /* The simulated network and sim/upgrades.c inject these. */
+    chaos->faults =
+        chosen & ~(1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM | 1u << DKV_FAULT_UPGRADE);
     chaos->pause_ns =
         one_in(chaos, 4) ? between(chaos, 10 * MS, 100 * MS) : between(chaos, 100 * MS, 2000 * MS);
     chaos->next_ns = chaos->faults ? between(chaos, 0, 2 * chaos->pause_ns) % length_ns : INT64_MAX;
@@ -345,6 +347,11 @@ static void inject_random(dkv_chaos *chaos) {
 static bool restart(dkv_chaos *chaos, uint16_t node, dkv_violation *out) {
     int err = dkv_world_start(chaos->world, node);
     if (!err || err == DKV_ERR_NO_SPACE || err == DKV_ERR_IO) return true;
+    if (err == DKV_ERR_PROTOCOL &&
+        dkv_world_installed(chaos->world, node) < DKV_FEATURE_LEVEL_MAX) {
+        dkv_world_install(chaos->world, node, DKV_FEATURE_LEVEL_MAX);
+        return true;
+    }
     if (dkv_world_damaged_at(chaos->world, node) >= 0) {
         dkv_world_wipe(chaos->world, node);
         return true;

@@ -26,7 +26,7 @@ typedef struct dkv_chaos {
     dkv_chaos_active active[DKV_CHAOS_ACTIVE_MAX];
     unsigned n_active;
     bool has_one_clock; /* only the clock of the first node is ever wrong, so most of them agree */
-    uint32_t n_faults[DKV_FAULTS]; /* of each kind, except BREAK and DATAGRAM */
+    uint32_t n_faults[DKV_FAULTS]; /* of each kind, except BREAK, DATAGRAM and UPGRADE */
 } dkv_chaos;
 
 /* Prepares the injection of the `chosen` kinds of faults. The first one comes within

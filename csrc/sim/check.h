@@ -23,7 +23,7 @@
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
- *   --  FALSE_DOWN, NOT_LINEAR
+ *   --  FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL
  *
  * A write is *confirmed* if its outcome is APPLIED. A node has *confirmed* a write if a reply
  * names it among the nodes that hold the record. Damage (a new disk, a lost file, a record hit by
@@ -63,6 +63,8 @@
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \
+    X(ABOVE_LEVEL, "no node receives or stores anything that its release does not support")        \
+    X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \
     X(WRONG_END, "a key can be read until its end, not afterwards, and all copies have this end")  \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
 

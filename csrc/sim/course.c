@@ -183,16 +183,30 @@ static bool wait_for_change(campaign *c, int *err, dkv_violation *out) {
     return true;
 }
 
+/* Finishes the upgrade, if the campaign has one. */
+static bool finish_upgrade(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    while (dkv_upgrades_finish(&c->upgrades)) {
+        if (dkv_world_now(c->world) >= end) {
+            return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP,
+                                  "the upgrade cannot be finished");
+        }
+        if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+    }
+    return true;
+}
+
 bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
     dkv_chaos_end(&c->chaos);
+    dkv_upgrades_end(&c->upgrades);
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */
     if (!dkv_check_history(c->check, c->world, out)) return false;
     bool is_stuck = dkv_check_is_change_stuck(c->check, c->world);
     c->excuses = dkv_check_excuses(c->check);
     if (is_stuck) return check_disks(c, out);
-    if (!wait_for_change(c, err, out)) return false;
+    if (!wait_for_change(c, err, out) || !finish_upgrade(c, err, out)) return false;
     if (!wait_for_scrub(c, err, out) || !check_converged(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;

@@ -31,8 +31,10 @@ static int make_ring(dkv_world *world, const dkv_world_options *options) {
 
 static int make_machine(dkv_world *world, uint16_t index) {
     dkv_sim_node *sn = &world->nodes[index];
+    bool is_old = index < 32 && world->options.old_machines >> index & 1;
     *sn = (dkv_sim_node){.world = world,
                          .index = index,
+                         .highest_level = (uint8_t)(DKV_FEATURE_LEVEL_MAX - is_old),
                          .tick_at = INT64_MAX,
                          .damaged_at = -1,
                          .lost_all_at = -1,

@@ -46,6 +46,7 @@ static void ask(dkv_world *world, dkv_rand *rand, bool may_lose) {
     dkv_cluster_map *map;
     if (via >= now->n_numbers || dkv_cluster_map_clone(now, &map)) return;
     map->epoch++;
+    map->feature_level = 1; /* like the clients of release 0.1.0 */
     if (now->move != DKV_MOVE_NONE) {
         if (one_in(rand, 3)) dkv_world_ask_change(world, via, NULL);
     } else if (edit(world, map, rand, may_lose)) {

@@ -69,6 +69,7 @@ dkv_store_options dkv_sim_store_options(const dkv_sim_node *sn, uint64_t new_sto
                                .node_id = world->map->members[sn->index].id,
                                .run_id = run_id,
                                .new_store_id = new_store_id,
+                               .feature_level = sn->highest_level,
                                .segment_bytes = world->options.segment_bytes,
                                .unsynced_max_bytes = world->options.unsynced_max_bytes,
                                .durability = world->options.durability,
@@ -111,6 +112,8 @@ static int put_in_sync(dkv_sim_node *sn, dkv_store *store) {
     DKV_EACH_MEMBER(i, placement->map) trust.remembered[i] = first_store_id(world, i);
     for (uint32_t i = 0; i < placement->shares.n; i++) dkv_trust_regained(&trust, i);
     trust.is_running = false;
+    uint8_t level = world->options.old_machines ? 1 : DKV_FEATURE_LEVEL_MAX;
+    dkv_store_set_features(store, (dkv_features){level, level, level, .founds = false});
     err = dkv_facts_put(&(dkv_facts){0}, &trust, &facts);
     if (!err) err = dkv_store_set_facts(store, dkv_buf_slice(&facts), 0);
     if (!err) err = dkv_sim_store_event(store, sn->disk, &event);
@@ -184,6 +187,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
     options.seed = dkv_rand_next(&world->rand);
     options.rings = &world->rings;
     options.timing = world->options.timing;
+    options.feature_level = sn->highest_level;
     options.hints_max = world->options.hints_max;
     options.repair_bytes_per_s = world->options.repair_bytes_per_s;
     options.scatters_updates = world->options.scatters_updates;
@@ -255,15 +259,38 @@ int dkv_world_declare_lost(dkv_world *world, uint16_t node, uint16_t lost, char 
     return err;
 }
 
-int dkv_world_ask_change(dkv_world *world, uint16_t node, const dkv_cluster_map *map) {
+static int ask_for_map(dkv_world *world, uint16_t node, dkv_event event) {
     dkv_sim_node *sn = &world->nodes[node];
     if (!sn->node || sn->paused || sn->own_disk) return DKV_ERR_UNAVAILABLE;
     world->change_err = DKV_OK;
-    dkv_event event = {.kind = DKV_EVENT_CHANGE, .change = {DKV_SIM_CHANGE, map}};
     dkv_sim_step(sn, &event);
     int err = world->change_err;
     dkv_sim_end_step(sn);
     return err;
+}
+
+int dkv_world_ask_change(dkv_world *world, uint16_t node, const dkv_cluster_map *map) {
+    return ask_for_map(world, node,
+                       (dkv_event){.kind = DKV_EVENT_CHANGE, .change = {DKV_SIM_CHANGE, map}});
+}
+
+int dkv_world_ask_upgrade(dkv_world *world, uint16_t node, bool cancels) {
+    return ask_for_map(
+        world, node, (dkv_event){.kind = DKV_EVENT_UPGRADE, .upgrade = {DKV_SIM_CHANGE, cancels}});
+}
+
+void dkv_world_install(dkv_world *world, uint16_t node, uint8_t highest_level) {
+    if (world->nodes[node].highest_level == highest_level) return;
+    dkv_world_kill(world, node);
+    world->nodes[node].highest_level = highest_level;
+}
+
+uint8_t dkv_world_installed(const dkv_world *world, uint16_t node) {
+    return world->nodes[node].highest_level;
+}
+
+const char *dkv_world_received_above_level(const dkv_world *world, uint16_t node) {
+    return world->nodes[node].received_above_level;
 }
 
 int dkv_world_change(dkv_world *world, uint16_t node, const dkv_cluster_map *map, char *why) {

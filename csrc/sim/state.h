@@ -65,7 +65,7 @@ typedef struct dkv_sim_link {
 
 #define DKV_SIM_DECLARATION UINT64_MAX   /* the request handle of dkv_world_declare_lost */
 #define DKV_SIM_LISTING (UINT64_MAX - 1) /* the same for dkv_world_list_keys */
-#define DKV_SIM_CHANGE (UINT64_MAX - 2)  /* and for dkv_world_change */
+#define DKV_SIM_CHANGE (UINT64_MAX - 2)  /* and for changes and upgrades */
 
 /* A record destroyed by a flipped bit or an unreadable page. */
 typedef struct dkv_sim_loss {
@@ -87,7 +87,9 @@ typedef struct dkv_sim_node {
     int64_t disturbed_at;               /* when the process last died or was paused; −1: never */
     dkv_sim_disk *own_disk; /* not NULL: a node of another cluster runs, and `disk` is its disk */
     uint64_t own_store_id;
-    uint64_t index_max_bytes; /* see dkv_world_limit_index */
+    uint64_t index_max_bytes;         /* see dkv_world_limit_index */
+    uint8_t highest_level;            /* see dkv_world_install */
+    const char *received_above_level; /* see dkv_world_received_above_level */
     bool machine_on;
     bool is_new; /* see dkv_world_is_new */
     bool paused;

@@ -56,12 +56,14 @@ typedef struct dkv_world_options {
     uint64_t seed;
     const dkv_cluster_map *map; /* copied */
     uint16_t spares;            /* so many of the last members are not in the cluster at first */
-    dkv_timing timing;          /* zeros for the defaults */
-    dkv_net_options net;        /* zeros for the defaults */
-    uint32_t disk_max_us;       /* a disk job takes 1 µs up to this; 0 = 400 */
-    uint32_t loop_max_us;       /* a node's event loop runs again within this; 0 = 20 */
-    uint32_t hedge_ms;          /* a read asks the next replica after this; 0 = 40 */
-    uint32_t segment_bytes;     /* see dkv_store_options, also for the next three */
+    uint32_t old_machines;  /* a bit for each of the first 32 machines that begins with the release
+                               before this one, see dkv_world_install */
+    dkv_timing timing;      /* zeros for the defaults */
+    dkv_net_options net;    /* zeros for the defaults */
+    uint32_t disk_max_us;   /* a disk job takes 1 µs up to this; 0 = 400 */
+    uint32_t loop_max_us;   /* a node's event loop runs again within this; 0 = 20 */
+    uint32_t hedge_ms;      /* a read asks the next replica after this; 0 = 40 */
+    uint32_t segment_bytes; /* see dkv_store_options, also for the next three */
     uint64_t unsynced_max_bytes;
     dkv_durability durability;
     uint32_t interval_ms;  /* 0 = 100 */
@@ -270,6 +272,18 @@ int dkv_world_change(dkv_world *world, uint16_t node, const dkv_cluster_map *map
 /* Asks for a change without waiting for the decision. NULL: cancels the change that is running.
  * Returns the error if the node refuses at once. */
 int dkv_world_ask_change(dkv_world *world, uint16_t node, const dkv_cluster_map *map);
+
+/* The same for finishing or cancelling an upgrade. */
+int dkv_world_ask_upgrade(dkv_world *world, uint16_t node, bool cancels);
+
+/* Gives the machine a program that supports feature levels up to this one. Kills the process if it
+ * runs another one. */
+void dkv_world_install(dkv_world *world, uint16_t node, uint8_t highest_level);
+uint8_t dkv_world_installed(const dkv_world *world, uint16_t node);
+
+/* The name of a message that the machine has received although its program did not support it.
+ * NULL: there was none. */
+const char *dkv_world_received_above_level(const dkv_world *world, uint16_t node);
 
 /* The latest cluster map that a node has adopted. Borrows until the world runs. */
 const dkv_cluster_map *dkv_world_map(const dkv_world *world);

@@ -5,6 +5,7 @@
 #include "wire/direct.h"
 #include "wire/frame.h"
 #include "wire/parts.h"
+#include "wire/unknown.h"
 #include "wire/wire.h"
 
 int dkv_wire_put_request(dkv_buf *out, uint64_t id, const dkv_request *request) {
@@ -33,6 +34,7 @@ static int deliver_request(void *user, const ProtobufCMessage *item) {
     const Dkv__V1__Request *packed = (const Dkv__V1__Request *)item;
     dkv_request request;
     dkv_wire_read_request(packed, &request);
+    if (dkv_op_writes(request.op)) request.unknown = dkv_wire_find_unknown(item, 0);
     sink->each(sink->user, packed->id, &request);
     return DKV_OK;
 }
@@ -100,6 +102,7 @@ int dkv_wire_get_unary_request(dkv_slice bytes, dkv_op op, dkv_request *request,
         return err;
     }
     dkv_wire_read_body(packed, op, request);
+    if (dkv_op_writes(op)) request->unknown = dkv_wire_find_unknown(packed, 0);
     *scratch = chunk;
     return DKV_OK;
 }

@@ -1,9 +1,13 @@
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "dkv.pb-c.h"
 #include "wire/frame.h"
+#include "wire/unknown.h"
 #include "wire/wire.h"
+
+#define CALL_CLUSTER_ID 15u /* the field that clients add to their requests */
 
 static void fill_member(const dkv_member *from, uint16_t number, Dkv__V1__Member *to) {
     dkv__v1__member__init(to);
@@ -43,6 +47,7 @@ static int pack(const dkv_cluster_map *from, const dkv_cluster_map *next, packed
     to->map.numbers = from->n_numbers;
     to->map.move = (Dkv__V1__Move)from->move;
     to->map.returns = from->returns;
+    if (from->feature_level > 1) to->map.feature_level = from->feature_level;
     if (from->registry) to->map.registry = from->registry;
     to->members = calloc(from->n_members + 1u, sizeof *to->members);
     to->map.members = calloc(from->n_members + 1u, sizeof *to->map.members);
@@ -118,6 +123,10 @@ static int read_map(const Dkv__V1__ClusterMap *from, const dkv_cluster_map *next
     map->epoch = from->epoch;
     map->move = (dkv_move)from->move;
     map->returns = from->returns;
+    if (from->feature_level > UINT8_MAX)
+        map->feature_level = UINT8_MAX;
+    else if (from->feature_level)
+        map->feature_level = (uint8_t)from->feature_level;
     err = dkv_cluster_map_set_registry(map, from->registry);
     if (!err) err = dkv_cluster_map_extend(map, from->numbers);
     for (size_t i = 0; !err && i < from->n_members; i++) err = read_member(from->members[i], map);
@@ -136,15 +145,45 @@ static int read_map(const Dkv__V1__ClusterMap *from, const dkv_cluster_map *next
     return DKV_OK;
 }
 
-int dkv_wire_get_map(dkv_slice bytes, dkv_cluster_map **out) {
+static int check_known(const Dkv__V1__ClusterMap *map, char *why) {
+    dkv_unknown_field unknown = dkv_wire_find_unknown(&map->base, CALL_CLUSTER_ID);
+    if (map->feature_level > DKV_FEATURE_LEVEL_MAX) {
+        snprintf(
+            why, DKV_DETAIL_MAX,
+            "has feature level %u, and this version of dkv supports only %u: upgrade this node",
+            (unsigned)map->feature_level, DKV_FEATURE_LEVEL_MAX);
+    } else if (unknown.number) {
+        snprintf(why, DKV_DETAIL_MAX,
+                 "has field %u of %s, which this version of dkv does not know: upgrade this node",
+                 (unsigned)unknown.number, unknown.message);
+    } else {
+        return DKV_OK;
+    }
+    return DKV_ERR_PROTOCOL;
+}
+
+/* `why`: not NULL if nothing may be unknown. */
+static int get_map(dkv_slice bytes, dkv_cluster_map **out, char *why) {
     _Alignas(max_align_t) uint8_t chunk[DKV_WIRE_CHUNK];
     dkv_wire_arena arena;
     dkv_wire_arena_init(&arena, chunk, sizeof chunk, DKV_WIRE_MAP_MEMORY);
     ProtobufCMessage *packed;
     int err = dkv_wire_unpack(&arena, &dkv__v1__cluster_map__descriptor, bytes, &packed);
+    if (!err && why) err = check_known((const Dkv__V1__ClusterMap *)packed, why);
     if (!err) {
         err = read_map((const Dkv__V1__ClusterMap *)packed, NULL, DKV_FORMER_MAPS_MAX, out);
     }
     dkv_wire_arena_reset(&arena);
     return err == DKV_ERR_INVALID ? DKV_ERR_PROTOCOL : err;
+}
+
+int dkv_wire_get_map(dkv_slice bytes, dkv_cluster_map **out) {
+    return get_map(bytes, out, NULL);
+}
+
+int dkv_wire_get_whole_map(dkv_slice bytes, dkv_cluster_map **out, char *why) {
+    char reason[DKV_DETAIL_MAX] = "is not valid";
+    int err = get_map(bytes, out, reason);
+    if (err && why) snprintf(why, DKV_DETAIL_MAX, "%s", reason);
+    return err;
 }

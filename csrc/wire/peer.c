@@ -1,4 +1,5 @@
 #include <assert.h>
+#include <stdio.h>
 
 #include "base/err.h"
 #include "peer.pb-c.h"
@@ -6,6 +7,7 @@
 #include "wire/direct.h"
 #include "wire/frame.h"
 #include "wire/parts.h"
+#include "wire/unknown.h"
 #include "wire/wire.h"
 
 /* A message and the structs that it points to. */
@@ -50,6 +52,7 @@ typedef struct parts {
         Dkv__V1__Vote vote;
         Dkv__V1__Progress move;
         Dkv__V1__Closing close;
+        Dkv__V1__Promise upgrade;
     };
 } parts;
 
@@ -94,6 +97,9 @@ static void fill_hello(const dkv_hello *from, parts *to) {
     to->hello.wall_ms = from->time.wall_ms;
     to->hello.clock_verdict = from->time.verdict;
     to->hello.corrected_ms = from->time.corrected_ms;
+    if (from->features.highest > 1) to->hello.highest_feature_level = from->features.highest;
+    if (from->features.level > 1) to->hello.feature_level = from->features.level;
+    to->hello.founds = from->features.founds;
     to->hello.err = from->err;
     to->hello.write_err = from->write_err;
     to->message.hello = &to->hello;
@@ -291,6 +297,13 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_MOVE_REPLY: fill_move(&from->move, to); break;
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY: fill_close(&from->close, to); break;
+    case DKV_MSG_UPGRADE:
+    case DKV_MSG_UPGRADE_REPLY:
+        dkv__v1__promise__init(&to->upgrade);
+        to->upgrade.epoch = from->upgrade.epoch;
+        to->upgrade.level = from->upgrade.level;
+        to->message.upgrade = &to->upgrade;
+        break;
     }
 }
 
@@ -333,6 +346,8 @@ static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
         .horizons = {.least = from->horizon, .latest = from->horizon},
         .in_sync = from->in_sync,
         .time = {from->wall_ms, read_verdict(from->clock_verdict), from->corrected_ms},
+        .features = {from->highest_feature_level ? from->highest_feature_level : 1,
+                     from->feature_level ? from->feature_level : 1, from->founds != 0},
     };
     if (read_horizons(from->horizons, &out->horizons)) return DKV_ERR_PROTOCOL;
     if (dkv_wire_read_name(from->cluster, &out->cluster)) return DKV_ERR_PROTOCOL;
@@ -472,8 +487,15 @@ static int read_close(const Dkv__V1__Closing *from, dkv_closing *out) {
     return read_horizons(from->horizons, &out->horizons);
 }
 
+static dkv_unknown_field find_unknown(const Dkv__V1__Message *message) {
+    bool is_handshake = message->body_case == DKV__V1__MESSAGE__BODY_HELLO ||
+                        message->body_case == DKV__V1__MESSAGE__BODY_HELLO_REPLY;
+    return is_handshake ? (dkv_unknown_field){0} : dkv_wire_find_unknown(&message->base, 0);
+}
+
 static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     int err;
+    if (find_unknown(from).number) return DKV_ERR_PROTOCOL;
     if ((uint32_t)from->late > DKV_LATE_CONFIRMED) return DKV_ERR_PROTOCOL;
     *out = (dkv_message){.kind = (dkv_message_kind)from->body_case,
                          .id = from->id,
@@ -513,6 +535,10 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     case DKV__V1__MESSAGE__BODY_MOVE_REPLY: return read_move(from->move_reply, &out->move);
     case DKV__V1__MESSAGE__BODY_CLOSE: return read_close(from->close, &out->close);
     case DKV__V1__MESSAGE__BODY_CLOSE_REPLY: return read_close(from->close_reply, &out->close);
+    case DKV__V1__MESSAGE__BODY_UPGRADE:
+    case DKV__V1__MESSAGE__BODY_UPGRADE_REPLY:
+        out->upgrade = (dkv_level_promise){from->upgrade->epoch, from->upgrade->level};
+        return DKV_OK;
     default: return DKV_ERR_PROTOCOL;
     }
 }
@@ -544,4 +570,38 @@ int dkv_wire_each_message(dkv_slice batch, void (*each)(void *user, const dkv_me
     message_sink sink = {each, user};
     return dkv_wire_each_item(batch, deliver_message_directly, &dkv__v1__message__descriptor,
                               deliver_message, &sink, &(uint64_t){0});
+}
+
+/* ---- refused messages ---- */
+
+static bool is_never_direct(void *user, dkv_slice item) {
+    (void)user;
+    (void)item;
+    return false;
+}
+
+static int explain_message(void *user, const ProtobufCMessage *item) {
+    const Dkv__V1__Message *from = (const Dkv__V1__Message *)item;
+    dkv_message message;
+    int err = read_message(from, &message);
+    if (!err) return DKV_OK;
+    dkv_unknown_field unknown = find_unknown(from);
+    const ProtobufCFieldDescriptor *body =
+        protobuf_c_message_descriptor_get_field(item->descriptor, from->body_case);
+    if (unknown.number) {
+        snprintf(user, DKV_DETAIL_MAX, "this version of dkv does not know field %u of %s",
+                 (unsigned)unknown.number, unknown.message);
+    } else if (body) {
+        snprintf(user, DKV_DETAIL_MAX,
+                 "the message `%s` has a kind, an error code or a size that this version of dkv "
+                 "does not know",
+                 body->name);
+    }
+    return err;
+}
+
+void dkv_wire_explain_messages(dkv_slice batch, char *why) {
+    snprintf(why, DKV_DETAIL_MAX, "a message is malformed");
+    dkv_wire_each_item(batch, is_never_direct, &dkv__v1__message__descriptor, explain_message, why,
+                       &(uint64_t){0});
 }

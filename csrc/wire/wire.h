@@ -14,7 +14,10 @@
  * 3. Client requests are delivered unchecked, with any lengths and numbers; an unknown body gives
  *    the operation 0. The receiver calls dkv_request_check and answers a bad request by its id, so
  *    one bad request does not end the session.
- * 4. Unknown fields are ignored. */
+ * 4. A field that this build does not know is never dropped from data. It gives PROTOCOL in a
+ *    message between nodes, except in HELLO, with which the nodes tell each other what they know.
+ *    In a client's write it sets dkv_request.unknown. Batches, gets and replies may have such
+ *    fields, so that clients can stay old. */
 #ifndef DKV_WIRE_WIRE_H
 #define DKV_WIRE_WIRE_H
 
@@ -30,6 +33,9 @@
 int dkv_wire_put_message(dkv_buf *out, const dkv_message *message);
 int dkv_wire_each_message(dkv_slice batch, void (*each)(void *user, const dkv_message *message),
                           void *user);
+
+/* Says why dkv_wire_each_message has refused a batch, in `why` (DKV_DETAIL_MAX bytes). */
+void dkv_wire_explain_messages(dkv_slice batch, char *why);
 
 /* ---- client session: dkv.proto ---- */
 
@@ -94,5 +100,8 @@ int dkv_wire_put_map_users(dkv_buf *out, uint64_t sum);
 uint64_t dkv_wire_get_map_users(dkv_slice bytes);
 /* The caller owns *out. */
 int dkv_wire_get_map(dkv_slice bytes, dkv_cluster_map **out);
+/* The same for a node, which encodes the map again: PROTOCOL also if the map has an unknown field
+ * or feature level. `why` (DKV_DETAIL_MAX bytes; may be NULL) completes "the cluster map ...". */
+int dkv_wire_get_whole_map(dkv_slice bytes, dkv_cluster_map **out, char *why);
 
 #endif

@@ -142,6 +142,19 @@ static dkv_slice encoded_map(void *user) {
     return (dkv_slice){0};
 }
 
+static dkv_told_features own_features(void *user) {
+    (void)user;
+    return (dkv_told_features){DKV_FEATURE_LEVEL_MAX, 1, false};
+}
+
+static void features_heard(void *user, const dkv_moment *at, uint16_t peer,
+                           dkv_told_features told) {
+    (void)user;
+    (void)at;
+    (void)peer;
+    CHECK(told.highest == DKV_FEATURE_LEVEL_MAX);
+}
+
 static dkv_cluster_map *make_map(int n) {
     dkv_cluster_map *map;
     CHECK(dkv_cluster_map_new("test", 1, &map) == DKV_OK);
@@ -174,6 +187,8 @@ static void start(int i, uint64_t store_id, dkv_slice facts) {
         .changed = changed,
         .write_err = own_write_err,
         .position = own_position,
+        .features = own_features,
+        .features_heard = features_heard,
         .encoded_map = encoded_map,
         .check_position = check_position,
         .user = n,

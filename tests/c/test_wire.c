@@ -8,12 +8,12 @@
 #define ITEMS_MAX 8u
 
 static const dkv_message_kind kinds[] = {
-    DKV_MSG_HELLO,   DKV_MSG_HELLO_REPLY,   DKV_MSG_PING,   DKV_MSG_PONG,
-    DKV_MSG_APPLY,   DKV_MSG_APPLY_REPLY,   DKV_MSG_FETCH,  DKV_MSG_FETCH_REPLY,
-    DKV_MSG_FORWARD, DKV_MSG_FORWARD_REPLY, DKV_MSG_SUMS,   DKV_MSG_SUMS_REPLY,
-    DKV_MSG_LIST,    DKV_MSG_LIST_REPLY,    DKV_MSG_CANCEL, DKV_MSG_MAP,
-    DKV_MSG_VOTE,    DKV_MSG_VOTE_REPLY,    DKV_MSG_MOVE,   DKV_MSG_MOVE_REPLY,
-    DKV_MSG_CLOSE,   DKV_MSG_CLOSE_REPLY,
+    DKV_MSG_HELLO,   DKV_MSG_HELLO_REPLY,   DKV_MSG_PING,    DKV_MSG_PONG,
+    DKV_MSG_APPLY,   DKV_MSG_APPLY_REPLY,   DKV_MSG_FETCH,   DKV_MSG_FETCH_REPLY,
+    DKV_MSG_FORWARD, DKV_MSG_FORWARD_REPLY, DKV_MSG_SUMS,    DKV_MSG_SUMS_REPLY,
+    DKV_MSG_LIST,    DKV_MSG_LIST_REPLY,    DKV_MSG_CANCEL,  DKV_MSG_MAP,
+    DKV_MSG_VOTE,    DKV_MSG_VOTE_REPLY,    DKV_MSG_MOVE,    DKV_MSG_MOVE_REPLY,
+    DKV_MSG_CLOSE,   DKV_MSG_CLOSE_REPLY,   DKV_MSG_UPGRADE, DKV_MSG_UPGRADE_REPLY,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
 
@@ -104,6 +104,8 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
     case DKV_MSG_VOTE_REPLY: check_bytes(m->vote.map, 0, SIZE_MAX); return;
     case DKV_MSG_MOVE:
     case DKV_MSG_MOVE_REPLY:
+    case DKV_MSG_UPGRADE:
+    case DKV_MSG_UPGRADE_REPLY:
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY: return;
     case DKV_MSG_LIST_REPLY:
@@ -621,7 +623,7 @@ static void batches_are_cut_between_items(void) {
 /* ---- newer versions ---- */
 
 /* Unknown fields are ignored, in a batch and in an item. */
-static void unknown_fields_are_ignored(void) {
+static void only_handshakes_may_have_unknown_fields(void) {
     seed_dice();
     static const uint8_t unknown[] = {
         0xF8, 0x01, 0x96, 0x01,                       /* field 31, varint */
@@ -643,8 +645,14 @@ static void unknown_fields_are_ignored(void) {
         CHECK(dkv_buf_append(&newer, strange) == 0);
         put_field(&bytes, 1, dkv_buf_slice(&newer));
         CHECK(dkv_buf_append(&bytes, strange) == 0);
-        CHECK(dkv_wire_each_message(dkv_buf_slice(&bytes), each_expected_message, &want) == 0);
-        CHECK(want.at == 1);
+        int err = dkv_wire_each_message(dkv_buf_slice(&bytes), each_expected_message, &want);
+        if (kinds[i] == DKV_MSG_HELLO || kinds[i] == DKV_MSG_HELLO_REPLY) {
+            CHECK(err == 0 && want.at == 1);
+        } else {
+            char why[DKV_DETAIL_MAX];
+            dkv_wire_explain_messages(dkv_buf_slice(&bytes), why);
+            CHECK(err == DKV_ERR_PROTOCOL && want.at == 0 && strstr(why, "field 31 of"));
+        }
         dkv_buf_free(&newer);
         dkv_buf_free(&bytes);
         dkv_buf_free(&plain);
@@ -873,7 +881,7 @@ static const check_test tests[] = {
     CHECK_TEST(long_details_are_cut),
     CHECK_TEST(memory_is_bounded),
     CHECK_TEST(batches_are_cut_between_items),
-    CHECK_TEST(unknown_fields_are_ignored),
+    CHECK_TEST(only_handshakes_may_have_unknown_fields),
     CHECK_TEST(lanes_are_announced),
     CHECK_TEST(lane_and_cluster_id_do_not_mix),
     CHECK_TEST(maps_round_trip),

@@ -153,6 +153,7 @@ static inline dkv_hello any_hello(void) {
         .lost_acked_ms = dkv_rand_next(&dice),
         .in_sync = below(2),
         .time = any_time(),
+        .features = {1 + (uint32_t)below(3), 1 + (uint32_t)below(3), below(2)},
         .write_err = below(2) ? DKV_ERR_BUSY : 0,
         .err = below(2) ? any_err() : 0,
     };
@@ -201,6 +202,17 @@ static inline dkv_fetched any_fetched(void) {
     fetched.record = any_record();
     if (below(2)) fetched.record.key = any_key();
     return fetched;
+}
+
+static inline dkv_closing any_closing(void) {
+    fill_numbers();
+    dkv_closing close = {.epoch = below(1000), .closed = dkv_rand_next(&dice) >> 1};
+    close.compared = below(2);
+    close.n_missing = (uint32_t)below(DKV_LIST_MAX + 1);
+    close.missing = sizes;
+    close.horizons = any_horizons();
+    if (!close.horizons.n) close.horizons = (dkv_horizons){0};
+    return close;
 }
 
 static inline dkv_message any_message(dkv_message_kind kind) {
@@ -267,15 +279,13 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         break;
     case DKV_MSG_MOVE:
     case DKV_MSG_MOVE_REPLY: m.move = (dkv_progress){below(1000), below(2), below(2)}; break;
+    case DKV_MSG_UPGRADE:
+    case DKV_MSG_UPGRADE_REPLY:
+        m.upgrade = (dkv_level_promise){below(1000), (uint32_t)below(4)};
+        break;
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY:
-        fill_numbers();
-        m.close = (dkv_closing){.epoch = below(1000), .closed = dkv_rand_next(&dice) >> 1};
-        m.close.compared = below(2);
-        m.close.n_missing = (uint32_t)below(DKV_LIST_MAX + 1);
-        m.close.missing = sizes;
-        m.close.horizons = any_horizons();
-        if (!m.close.horizons.n) m.close.horizons = (dkv_horizons){0};
+        m.close = any_closing();
         m.horizon = dkv_rand_next(&dice) >> 1;
         break;
     }
@@ -337,7 +347,9 @@ static inline bool same_hello(const dkv_hello *a, const dkv_hello *b) {
            a->epoch == b->epoch && a->map_digest == b->map_digest && a->store_id == b->store_id &&
            a->remembers == b->remembers && a->lost_ms == b->lost_ms &&
            a->lost_acked_ms == b->lost_acked_ms && a->in_sync == b->in_sync &&
-           same_time(a->time, b->time) && a->write_err == b->write_err && a->err == b->err;
+           a->features.highest == b->features.highest && a->features.level == b->features.level &&
+           a->features.founds == b->features.founds && same_time(a->time, b->time) &&
+           a->write_err == b->write_err && a->err == b->err;
 }
 
 static inline bool same_list(const dkv_list *a, const dkv_list *b) {
@@ -404,6 +416,9 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_MOVE_REPLY:
         return a->move.epoch == b->move.epoch && a->move.drained == b->move.drained &&
                a->move.complete == b->move.complete;
+    case DKV_MSG_UPGRADE:
+    case DKV_MSG_UPGRADE_REPLY:
+        return a->upgrade.epoch == b->upgrade.epoch && a->upgrade.level == b->upgrade.level;
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY:
         return a->close.epoch == b->close.epoch && a->close.closed == b->close.closed &&

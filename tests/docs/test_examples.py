@@ -41,6 +41,7 @@ LANGUAGES = {
     "docs/python.md": {"python"},
     "docs/redis.md": {"sh", "python"},
     "docs/security.md": {"sh", "python", "yaml"},
+    "docs/upgrades.md": {"sh", "text"},
 }
 INSTALLS = ("make ", ". .venv/", "pip install ")  # these have run before any test
 VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD")
@@ -300,6 +301,14 @@ def test_the_page_for_security(shell):
         exec(shell.here(example), {})
 
 
+def test_the_page_for_upgrades(shell):
+    """tests/releases shows the same with the former release, and the text of `dkv status`."""
+    for example in deploy(shell):
+        shell.run(example)
+    for example in blocks("docs/upgrades.md", "sh"):
+        shell.run(example.replace("sudo systemctl restart dkv-node\n", ""))
+
+
 def test_a_cluster_goes_through_all_operations(shell):
     def kill(node):
         shell.nodes[node].close()
@@ -315,7 +324,7 @@ def test_a_cluster_goes_through_all_operations(shell):
     # What has happened before the examples of a section.
     before = {
         "Replacing a dead node": lambda: kill("n2"),
-        "Restarting and upgrading": move_n3,
+        "Restarting": move_n3,
         "Declaring a node lost": lambda: kill("n3"),
         "Recovering a cluster": lambda: kill("n4"),
     }

@@ -80,6 +80,8 @@ static void check_message(const dkv_message *message) {
     case DKV_MSG_VOTE_REPLY:
     case DKV_MSG_MOVE:
     case DKV_MSG_MOVE_REPLY:
+    case DKV_MSG_UPGRADE:
+    case DKV_MSG_UPGRADE_REPLY:
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY: return;
     case DKV_MSG_LIST_REPLY:

@@ -85,6 +85,13 @@ PLANTS = {
     "RENEW_OLD_COPY": Plant("STALE_READ", "", 26, "this write had replaced"),
     "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
     "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 24),
+    "UPGRADE_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade"),
+    "SKIP_PROMISES": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade"),
+    "PROMISE_EARLY": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade"),
+    "KEEP_PROMISE": Plant("WRONG_LEVEL", "upgrade", 1, "cannot go back"),
+    "FOUND_WITH_ANYBODY": Plant("WRONG_LEVEL", "upgrade", 1, "without the operator"),
+    "MEET_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade wipe"),
+    "DROP_LEVEL": Plant("WRONG_LEVEL", "upgrade change", 1, "has fallen"),
 }
 
 # With these bugs, a violation may concern no key.
@@ -139,7 +146,7 @@ def test_a_planted_bug_is_found(name, planted):
     """The printed command finds the bug again, and passes without the bug."""
     rule, report, replay = search(planted, name)
     assert "last events:" in report
-    if rule != "FALSE_DOWN" and name not in CONCERN_NO_KEY:
+    if rule not in ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL") and name not in CONCERN_NO_KEY:
         assert "history of the key:" in report
     again = simulate(planted, *replay)
     assert again.returncode == 1

@@ -1,0 +1,42 @@
+"""The commands `dkv upgrade finish` and `dkv upgrade cancel`."""
+
+import click
+
+from dkv import upgrade
+from dkv._commands import connected, connection_options
+
+
+@click.group("upgrade")
+def upgrade_command() -> None:
+    """Finish an upgrade to a new version of dkv.
+
+    First install the new version on one machine after the other, and restart its node. `dkv status`
+    shows the versions. Until `finish`, any node can go back to the former version.
+    """
+
+
+@upgrade_command.command()
+@connection_options
+def finish(connect: str | None, timeout: float) -> None:
+    """Turn the new formats on. Afterwards no node can go back to the former version."""
+    with connected(connect, timeout) as client:
+        level = upgrade.finish(client)
+    click.echo(f"finished: the cluster has feature level {level}")
+
+
+@upgrade_command.command()
+@connection_options
+def cancel(connect: str | None, timeout: float) -> None:
+    """Undo a `finish` that has failed halfway, so that all nodes can go back again."""
+    with connected(connect, timeout) as client:
+        was_begun = upgrade.cancel(client)
+        silent = [node for node, one in client.status().items() if not one]
+    if not was_begun:
+        click.echo("nothing to cancel: any node can go back to its former version")
+    elif silent:
+        click.echo(
+            f"cancelled, but these nodes have not heard it: {', '.join(silent)}; start them with "
+            "the new version once more before they go back"
+        )
+    else:
+        click.echo("cancelled: any node can go back to its former version")

@@ -1,0 +1,69 @@
+/* Feature levels in simulated clusters. Campaigns with the fault "upgrade" test them at random. */
+#include "change_world.h"
+
+static uint8_t level_of(uint16_t node) {
+    return dkv_node_feature_level(dkv_world_node(world, node));
+}
+
+/* A new cluster of `n` nodes with one copy, so that they share no keys. */
+static void found(uint16_t n, uint32_t old_machines) {
+    dkv_cluster_map *map;
+    CHECK(dkv_cluster_map_new("test", 1, &map) == DKV_OK);
+    for (uint16_t i = 0; i < n; i++) add(map, i);
+    dkv_world_options options = {.seed = check_seed, .map = map, .old_machines = old_machines};
+    CHECK(dkv_world_new(&options, &world) == DKV_OK);
+    dkv_cluster_map_del(map);
+}
+
+static const dkv_sim_result *put_at_level(uint8_t feature_level) {
+    uint64_t number;
+    dkv_request request = {
+        .op = DKV_OP_PUT, .key = dkv_slice_of("key"), .feature_level = feature_level};
+    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
+    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+    return &dkv_world_op(world, number)->result;
+}
+
+static void a_new_cluster_begins_at_the_highest_level(void) {
+    for (uint16_t n = 1; n <= 21; n += 10) {
+        found(n, 0);
+        CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+        for (uint16_t i = 0; i < n; i++) CHECK(level_of(i) == DKV_FEATURE_LEVEL_MAX);
+        dkv_world_del(world);
+    }
+}
+
+static void a_new_cluster_waits_for_its_last_node(void) {
+    found(4, 0);
+    dkv_world_kill(world, 3);
+    CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+    CHECK(level_of(0) == 1);
+    CHECK(dkv_world_start(world, 3) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+    for (uint16_t i = 0; i < 4; i++) CHECK(level_of(i) == DKV_FEATURE_LEVEL_MAX);
+    dkv_world_del(world);
+}
+
+static void a_request_above_the_level_names_the_command(void) {
+    found(3, 1u << 2);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    dkv_world_install(world, 2, DKV_FEATURE_LEVEL_MAX);
+    CHECK(dkv_world_start(world, 2) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    const dkv_sim_result *result = put_at_level(DKV_FEATURE_LEVEL_MAX);
+    CHECK(result->err == DKV_ERR_PRECONDITION && result->outcome == DKV_OUTCOME_NOT_APPLIED);
+    CHECK(strstr(result->detail, "`dkv upgrade finish`"));
+    CHECK(put_at_level(1)->err == DKV_OK);
+    CHECK(dkv_world_ask_upgrade(world, 0, false) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    CHECK(put_at_level(DKV_FEATURE_LEVEL_MAX)->err == DKV_OK);
+    dkv_world_del(world);
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_new_cluster_begins_at_the_highest_level),
+    CHECK_TEST(a_new_cluster_waits_for_its_last_node),
+    CHECK_TEST(a_request_above_the_level_names_the_command),
+};
+
+CHECK_MAIN(tests)

@@ -1,0 +1,178 @@
+"""Upgrades from the last release, with real processes of both builds."""
+
+import contextlib
+import hashlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import isolation
+import pytest
+from click.testing import CliRunner
+from processes import PATIENCE_S, wait_for_success, wait_until
+from rolling import JSON_LOG, NODES, configure
+
+import dkv
+import support
+from dkv import cli, node_program, upgrade
+
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("upgrade")]
+
+LAST_RELEASE = "c8ab2c3"
+
+
+@pytest.fixture(scope="session")
+def old_tree():
+    """A built copy of the last release."""
+    tree = support.ROOT / "build" / "releases" / LAST_RELEASE
+    if not (tree / "setup.py").exists():
+        git = ["git", "-C", support.ROOT]
+        if subprocess.check_output([*git, "rev-parse", "--is-shallow-repository"]) == b"true\n":
+            pytest.skip("this clone lacks the last release: git fetch --unshallow")
+        tree.mkdir(parents=True, exist_ok=True)
+        files = subprocess.check_output([*git, "archive", LAST_RELEASE])
+        subprocess.run(["tar", "-x", "-C", tree], input=files, check=True)
+    command = [sys.executable, "setup.py", "-q", "build_ext", "--inplace"]
+    built = subprocess.run(command, cwd=tree, capture_output=True, text=True)
+    assert built.returncode == 0, built.stderr
+    return tree
+
+
+@pytest.mark.parametrize("options", [[], ["--secured"]], ids=["open", "secured"])
+def test_a_cluster_is_upgraded_and_rolled_back_under_load(old_tree, options):
+    command = [sys.executable, Path(__file__).with_name("rolling.py"), old_tree, support.ROOT]
+    done = subprocess.run([*command, *options], capture_output=True, text=True)
+    assert done.returncode == 0 and done.stdout.endswith("failures: 0\n"), done.stdout + done.stderr
+
+
+class Machines:
+    """Three nodes, each of which runs the old or the new program."""
+
+    def __init__(self, home, old_program, stack):
+        self.home, self.stack, self.nodes = home, stack, {}
+        self.programs = {"old": old_program, "new": node_program.path()}
+        self.addresses = configure(home, {}, stack)
+        self.start("old", *NODES)
+        self.client = stack.enter_context(dkv.connect(list(self.addresses.values())))
+        self.write()
+
+    def start(self, build, *nodes):
+        for node in nodes:
+            if node in self.nodes:
+                self.nodes[node].stop()
+            process = isolation.Node(
+                self.programs[build], self.home / f"{node}.yaml", self.addresses[node], *JSON_LOG
+            )
+            self.nodes[node] = self.stack.enter_context(process)
+            process.wait()
+
+    def write(self):
+        """Returns when all nodes have links to each other, and are in sync."""
+        wait_for_success(lambda: self.client.put_many({f"key {i}": "x" for i in range(50)}))
+        wait_until(
+            lambda: all(one and one.in_sync for one in self.client.status().values()), "sync"
+        )
+
+    def dkv(self, *arguments, status=0):
+        done = CliRunner().invoke(
+            cli.main, [*arguments, "--connect", ",".join(self.addresses.values())]
+        )
+        assert done.exit_code == status, done.output
+        return " ".join(done.output.split())
+
+    def contents(self, node):
+        files = (path for path in (self.home / node).rglob("*") if path.is_file())
+        return {path: hashlib.sha256(path.read_bytes()).digest() for path in files}
+
+    def refuses_old(self, node):
+        """Whether the old program refuses the directory. It must not change a byte then."""
+        self.nodes[node].stop()
+        before = self.contents(node)
+        try:
+            self.start("old", node)
+        except isolation.BrokenError:
+            assert self.nodes[node].process.wait(PATIENCE_S) == 3
+            assert self.contents(node) == before
+            return True
+        return False
+
+    def events(self, node, name):
+        lines = (self.home / f"{node}.log").read_text().split("\n")[:-1]
+        found = (json.loads(line) for line in lines if line.startswith("{"))
+        return [one["message"] for one in found if one["event"] == name]
+
+
+@pytest.fixture
+def machines(old_tree, tmp_path):
+    with contextlib.ExitStack() as stack:
+        yield Machines(tmp_path, old_tree / "dkv/bin/dkv-node", stack)
+
+
+def test_status_leads_through_an_upgrade(machines):
+    assert "version 0.1.0, feature level 1" in machines.dkv("status")
+    assert "earlier version of dkv: n1, n2, n3" in machines.dkv("upgrade", "finish", status=5)
+    machines.start("new", "n1", "n2")
+    machines.write()
+    said = machines.dkv("status")
+    assert f"version {dkv.__version__}: n1, n2; version 0.1.0: n3; feature level 1" in said
+    assert "Upgrade n3, and then run `dkv upgrade finish`." in said
+    assert "earlier version of dkv: n3" in machines.dkv("upgrade", "finish", status=5)
+    with pytest.raises(dkv.PreconditionError, match="n3 runs an earlier version"):
+        machines.client._native.upgrade("n1", False, 20_000)  # the node checks it too
+    assert "nothing to cancel" in machines.dkv("upgrade", "cancel")
+    machines.start("new", "n3")
+    machines.write()
+    assert "`dkv upgrade finish` turns the new formats on." in machines.dkv("status")
+    for _ in range(2):
+        assert machines.dkv("upgrade", "finish") == "finished: the cluster has feature level 2"
+    assert machines.dkv("status").endswith(f"version {dkv.__version__}, feature level 2")
+    assert "never falls" in machines.dkv("upgrade", "cancel", status=5)
+
+
+def test_after_finish_the_last_release_is_refused(machines):
+    machines.start("new", *NODES)
+    machines.write()
+    assert upgrade.finish(machines.client) == 2
+    assert machines.refuses_old("n3")
+    shutil.rmtree(machines.home / "n3")
+    machines.start("old", "n3")
+    wait_until(
+        lambda: any("feature level 2" in said for said in machines.events("n1", "peer_mismatch")),
+        "n1 says why it refuses n3",
+    )
+    assert machines.client.status()["n3"].records == 0
+    machines.start("new", "n3")
+    machines.write()
+    assert machines.client.status()["n3"].feature_level == 2
+
+
+def test_a_node_with_an_empty_disk_does_not_raise_the_level(machines):
+    machines.start("new", *NODES)
+    machines.nodes["n3"].stop()
+    shutil.rmtree(machines.home / "n3")
+    machines.start("new", "n3")
+    machines.write()
+    assert upgrade.feature_level(machines.client) == 1
+    assert not machines.refuses_old("n3")
+
+
+def test_cancel_lets_nodes_go_back_after_a_failed_finish(machines):
+    machines.start("new", *NODES)
+    machines.write()
+    os.kill(machines.nodes["n3"].process.pid, signal.SIGSTOP)
+    with pytest.raises(dkv.UnavailableError, match=r"n3 .*`dkv upgrade cancel`"):
+        machines.client._native.upgrade("n1", False, 20_000)  # at once: n3 still counts as up
+    os.kill(machines.nodes["n3"].process.pid, signal.SIGCONT)
+    assert machines.refuses_old("n2")
+    machines.start("new", "n2")
+    machines.write()
+    assert "Run `dkv upgrade cancel` before one of these goes back: n1, n2" in machines.dkv(
+        "status"
+    )
+    assert machines.dkv("upgrade", "cancel").startswith("cancelled: any node")
+    assert not any(machines.refuses_old(node) for node in NODES)
+    machines.write()
