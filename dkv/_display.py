@@ -253,6 +253,7 @@ def state_of(answer: "NodeStatus | None") -> str:
         "clock off": answer.clock_off,
         f"{answer.damaged_records} damaged records": answer.damaged_records,
         "not in sync": not answer.in_sync,
+        "catching up": answer.in_sync and not answer.get("caught_up", True),
         f"registry {answer.registry_state}": answer.registry_state in REGISTRY_TROUBLES,
     }
     return ", ".join(text for text, is_so in troubles.items() if is_so) or "good"

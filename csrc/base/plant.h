@@ -84,6 +84,8 @@
     X(ROUND_END_DOWN)      /* the end of a key is rounded down to a whole second */               \
     X(RENEW_OLD_COPY)      /* an old copy replaces the newer value of its key */                  \
     X(AWAIT_HORIZON)       /* a disk that is full of expired values waits for the horizon */      \
+    X(READ_WHILE_BEHIND)   /* a node that was away answers reads from its own store at once */    \
+    X(READY_WHEN_IN_SYNC)  /* a node that has missed writes says that it has caught up */         \
     X(UPGRADE_ANY_BUILD)   /* a node asks a member with an earlier release for a promise */       \
     X(SKIP_PROMISES)       /* the feature level rises although no member has promised it */       \
     X(PROMISE_EARLY)       /* a node reports its promise before that is durable */                \

@@ -12,35 +12,55 @@ typedef Grpc__Health__V1__HealthCheckRequest check_request;
 typedef Grpc__Health__V1__HealthCheckResponse check_response;
 typedef Grpc__Health__V1__HealthCheckResponse__ServingStatus serving_status;
 
+#define WATCH_MS 500 /* from one look at the watched services to the next, at least */
 #define STATUS(name) GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__##name
 
 bool dkv_host_serves(const dkv_host *host) {
     return !host->stopping && !host->failure;
 }
 
+const char *dkv_host_why_unready(dkv_host *host) {
+    dkv_node_status status;
+    if (!dkv_host_serves(host)) return "stopping\n";
+    if (dkv_host_disk_hangs(host)) return "the disk hangs\n";
+    dkv_host_refresh_clock(host);
+    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_PROBE});
+    dkv_node_status_get(host->node, &status);
+    if (status.is_cut_off) return "this node reaches no other one\n";
+    return status.caught_up ? NULL : "catching up\n";
+}
+
 /* ---- requests and answers ---- */
 
-static int read_request(dkv_slice bytes, bool *is_known) {
+typedef enum service { UNKNOWN, LIVENESS, READINESS } service;
+
+static service service_of(const char *name) {
+    if (name[0] == 0 || strcmp(name, "dkv.v1.KV") == 0) return LIVENESS;
+    return strcmp(name, "readiness") == 0 ? READINESS : UNKNOWN;
+}
+
+static serving_status status_of(dkv_host *host, service asked) {
+    if (asked == UNKNOWN) return STATUS(SERVICE_UNKNOWN);
+    bool serves = asked == READINESS ? !dkv_host_why_unready(host) : dkv_host_serves(host);
+    return serves ? STATUS(SERVING) : STATUS(NOT_SERVING);
+}
+
+static int read_request(dkv_slice bytes, service *out) {
     _Alignas(max_align_t) uint8_t chunk[512];
     dkv_wire_arena arena;
     dkv_wire_arena_init(&arena, chunk, sizeof chunk, DKV_WIRE_ITEM_MEMORY);
     ProtobufCMessage *message;
     int err = dkv_wire_unpack(&arena, &grpc__health__v1__health_check_request__descriptor, bytes,
                               &message);
-    if (!err) {
-        const char *service = ((const check_request *)message)->service;
-        *is_known = service[0] == 0 || strcmp(service, "dkv.v1.KV") == 0;
-    }
+    if (!err) *out = service_of(((const check_request *)message)->service);
     dkv_wire_arena_reset(&arena);
     return err;
 }
 
 /* Encodes the status of a service into host->scratch. */
-static int put_response(dkv_host *host, bool is_known) {
+static int put_response(dkv_host *host, serving_status status) {
     check_response response = GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__INIT;
-    response.status = !is_known               ? STATUS(SERVICE_UNKNOWN)
-                      : dkv_host_serves(host) ? STATUS(SERVING)
-                                              : STATUS(NOT_SERVING);
+    response.status = status;
     host->scratch.len = 0;
     return dkv_wire_append(&host->scratch, &response.base);
 }
@@ -50,13 +70,13 @@ static int put_response(dkv_host *host, bool is_known) {
 void dkv_health_check(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     dkv_host *host = user;
     (void)timeout_ms;
-    bool is_known;
-    int err = read_request(bytes, &is_known);
-    if (!err && !is_known) {
+    service asked = UNKNOWN;
+    int err = read_request(bytes, &asked);
+    if (!err && asked == UNKNOWN) {
         dkv_rpc_call_reply(call, DKV_ERR_NOT_FOUND, "unknown service", (dkv_slice){0});
         return;
     }
-    if (!err) err = put_response(host, true);
+    if (!err) err = put_response(host, status_of(host, asked));
     dkv_slice answer = err ? (dkv_slice){0} : dkv_buf_slice(&host->scratch);
     dkv_rpc_call_reply(call, err, dkv_err_sentence(err), answer);
 }
@@ -67,14 +87,16 @@ struct dkv_watch {
     dkv_host *host;
     dkv_rpc_stream *stream;
     bool has_request; /* the client has sent its request */
-    bool is_known;    /* the requested service exists */
-    dkv_watch *next;  /* in host->watches */
+    service asked;
+    serving_status sent; /* the last answer */
+    dkv_watch *next;     /* in host->watches */
     dkv_watch *prev;
 };
 
 static void send_status(dkv_watch *watch) {
     dkv_host *host = watch->host;
-    int err = put_response(host, watch->is_known);
+    watch->sent = status_of(host, watch->asked);
+    int err = put_response(host, watch->sent);
     if (!err) err = dkv_rpc_stream_send(watch->stream, dkv_buf_slice(&host->scratch));
     if (err) {
         dkv_rpc_stream_fail(watch->stream, err, dkv_err_sentence(err));
@@ -83,10 +105,19 @@ static void send_status(dkv_watch *watch) {
     }
 }
 
+void dkv_watches_check(dkv_host *host) {
+    if (!host->watches || host->stopping || host->now_ns < host->watches_ns) return;
+    host->watches_ns = host->now_ns + dkv_ns_of_ms(WATCH_MS);
+    for (dkv_watch *watch = host->watches; watch; watch = watch->next) {
+        if (watch->asked == READINESS && status_of(host, READINESS) != watch->sent)
+            send_status(watch);
+    }
+}
+
 void dkv_watches_finish(dkv_host *host) {
     for (dkv_watch *watch = host->watches; watch; watch = watch->next) {
         if (!watch->has_request) continue;
-        if (watch->is_known) send_status(watch);
+        if (watch->asked != UNKNOWN) send_status(watch);
         dkv_rpc_stream_finish(watch->stream);
     }
 }
@@ -94,7 +125,7 @@ void dkv_watches_finish(dkv_host *host) {
 static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
     dkv_watch *watch = user;
     if (!watch) return;
-    int err = watch->has_request ? DKV_ERR_PROTOCOL : read_request(bytes, &watch->is_known);
+    int err = watch->has_request ? DKV_ERR_PROTOCOL : read_request(bytes, &watch->asked);
     if (err) {
         dkv_rpc_stream_fail(stream, err, "Watch expects exactly one HealthCheckRequest");
         return;

@@ -268,6 +268,7 @@ struct dkv_host {
     dkv_buf scratch; /* buffer for encoding items */
 
     dkv_watch *watches; /* Health.Watch streams */
+    int64_t watches_ns; /* when to look at their services again */
 
     dkv_map links; /* dkv_link -> peer_link */
     dkv_map link_lanes;
@@ -459,10 +460,17 @@ void dkv_call_reply_scratch(dkv_host *host, dkv_rpc_call *call, int err);
 /* Whether the node accepts requests. */
 bool dkv_host_serves(const dkv_host *host);
 
+/* NULL if the node is ready: it serves, has caught up, and reaches another node. Otherwise a line
+ * of text. Steps the node. */
+const char *dkv_host_why_unready(dkv_host *host);
+
 void dkv_health_check(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 
 void *dkv_watch_accept(void *user, dkv_rpc_stream *stream);
 extern const dkv_rpc_stream_events dkv_watch_events;
+
+/* Tells watchers of a change of readiness. Every round calls it. */
+void dkv_watches_check(dkv_host *host);
 
 /* Sends NOT_SERVING to all watchers and ends their streams gracefully. */
 void dkv_watches_finish(dkv_host *host);

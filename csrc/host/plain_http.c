@@ -1,6 +1,7 @@
 /* HTTP on the plain port, one request for each connection:
  *
- *   GET /health    200 while the node serves requests and its disk answers, for load balancers
+ *   GET /health    200 while the node serves requests and its disk answers: it is alive
+ *   GET /ready     200 if it has also caught up, and reaches another node
  *   GET /metrics   the metrics, for Prometheus; with TLS, only for users
  *
  * HEAD gets the same answer without its content.
@@ -134,8 +135,11 @@ static bool answer_request(connection *c, const dkv_http_request *request) {
             answer_text(c, "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"dkv\"",
                         "show a certificate, or the name and the password of a user\n");
         }
+    } else if (dkv_slice_eq(request->path, dkv_slice_of("/ready"))) {
+        const char *why = dkv_host_why_unready(c->plain->host);
+        answer_text(c, why ? "503 Service Unavailable" : "200 OK", why ? why : "ready\n");
     } else if (!dkv_slice_eq(request->path, dkv_slice_of("/health"))) {
-        answer_text(c, "404 Not Found", "here are only /health and /metrics\n");
+        answer_text(c, "404 Not Found", "here are only /health, /ready and /metrics\n");
     } else if (!dkv_host_serves(c->plain->host)) {
         answer_text(c, "503 Service Unavailable", "stopping\n");
     } else if (dkv_host_disk_hangs(c->plain->host)) {

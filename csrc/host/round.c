@@ -44,6 +44,7 @@ bool dkv_host_end_round(dkv_host *host) {
     host->work = DKV_ROUND_NOTHING;
     if (host->failure) return false;
     dkv_host_check_disk(host);
+    dkv_watches_check(host);
     bool answered = host->plain && dkv_plain_flush(host->plain);
     dkv_connections_flush(host);
     bool synced = dkv_host_sync(host);

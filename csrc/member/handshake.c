@@ -259,6 +259,7 @@ void dkv_peers_handle_hello_reply(dkv_peers *peers, const dkv_moment *at, uint16
     dkv_peers_sample_clock(peers, at, index, hello->time, p->opened_ns);
     p->write_err = hello->write_err;
     p->highest_level = hello->features.highest;
+    p->lacks_records = !hello->in_sync;
     p->run = hello->position.run;
     dkv_trust_note_position(peers->options.trust, index, hello->position);
     p->tell_remembered = !hello->in_sync;

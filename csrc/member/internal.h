@@ -1,6 +1,7 @@
 /* Shared by the files of csrc/member:
  *
  * - time.c: asks other members for the time
+ * - company.c: whether this node reaches any other one
  * - peers.c: creation, requests for links, and events
  * - timers.c: what is done with each peer when time passes
  * - inbound.c: the links that peers open
@@ -52,6 +53,7 @@ typedef struct peer {
         *unlogged_reason;
     bool mismatch_logged;   /* a different cluster or map was logged since the peer was last UP */
     int write_err;          /* what it said that it would answer to a write */
+    bool lacks_records;     /* see dkv_peers_lacks_records */
     uint32_t highest_level; /* the feature level that its build supports, on this link */
     bool sampled;           /* offset_ms is valid: the peer has sent its time on this `link` */
     int64_t sampled_ns;     /* when it last sent its time, in a HELLO_REPLY or PONG */

@@ -144,6 +144,14 @@ uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t index) {
     return peers->all[index].highest_level;
 }
 
+uint32_t dkv_peers_feature_level(const dkv_peers *peers) {
+    return peers->options.features(peers->options.user).level;
+}
+
+bool dkv_peers_lacks_records(const dkv_peers *peers, uint16_t index) {
+    return peers->all[index].lacks_records;
+}
+
 dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {
     const peer *p = &peers->all[index];
     return (dkv_peer_activity){.requests = p->sent_requests,

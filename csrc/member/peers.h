@@ -116,6 +116,18 @@ int dkv_peers_write_err(const dkv_peers *peers, uint16_t peer);
 /* The highest feature level that the build of a peer that is UP supports. */
 uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t peer);
 
+/* The feature level of the cluster, as far as this node knows. */
+uint32_t dkv_peers_feature_level(const dkv_peers *peers);
+
+/* True if the peer's store was not in sync at the last handshake. */
+bool dkv_peers_lacks_records(const dkv_peers *peers, uint16_t peer);
+
+/* True if there are other members that are not lost, and all of them are DOWN. */
+bool dkv_peers_is_cut_off(const dkv_peers *peers);
+
+/* Wants links, so that dkv_peers_is_cut_off soon has the right answer. */
+void dkv_peers_look_for_company(dkv_peers *peers, const dkv_moment *at);
+
 /* Sends a request that the peer must answer. Returns false, and sends nothing, if the peer is not
  * UP. */
 bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t peer,

@@ -187,11 +187,12 @@ typedef enum dkv_late {
 
 /* A replica's answer about one key. */
 typedef struct dkv_fetched {
-    int err;              /* 0: `record` is valid; NOT_FOUND: no record; DATA_LOSS: damaged */
-    bool in_sync;         /* a NOT_FOUND of this replica proves that the key does not exist */
-    bool durable;         /* the record is durable */
-    bool version_only;    /* the record is a value, left out because it was not requested */
-    bool serves;          /* see dkv_list */
+    int err;           /* 0: `record` is valid; NOT_FOUND: no record; DATA_LOSS: damaged */
+    bool in_sync;      /* a NOT_FOUND of this replica proves that the key does not exist */
+    bool durable;      /* the record is durable */
+    bool version_only; /* the record is a value, left out because it was not requested */
+    bool serves;       /* see dkv_list */
+    bool is_behind; /* it may have missed a newer record, see replica/catch_up.c. Feature level 2 */
     dkv_hlc horizon;      /* of the key; 0: it is the same everywhere */
     uint32_t len_bytes;   /* of the whole record in the log */
     dkv_version promised; /* with err PRECONDITION: the replica has no promise to give, because it

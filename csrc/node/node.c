@@ -530,6 +530,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         dkv_upgrade_ask(node, &at, event->upgrade.handle, event->upgrade.cancels);
         break;
     case DKV_EVENT_COMPARE: dkv_replica_compare(node->replica, &at); break;
+    case DKV_EVENT_PROBE: dkv_peers_look_for_company(node->peers, &at); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: dkv_replica_stop(node->replica, &at); break;
     }
@@ -619,6 +620,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .shares = node->placement->shares.n,
         .shares_in_sync = node->trust.n_in_sync,
         .scrub_ms = node->scrub_ms,
+        .is_cut_off = dkv_peers_is_cut_off(node->peers),
         .is_ready = dkv_change_is_ready(node),
         .features = node->feature.kept,
         .highest_feature_level = node->feature.highest,
@@ -626,6 +628,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     };
     dkv_store_stats_get(node->store, &out->store);
     dkv_replica_heal_status(node->replica, &out->heal);
+    out->caught_up = out->heal.has_caught_up && !out->is_cut_off;
     dkv_horizon_status(node, out);
 }
 

@@ -42,8 +42,9 @@ typedef enum dkv_event_kind {
                                 its handle when the change has begun, or is refused */
     DKV_EVENT_UPGRADE,       /* the operator finishes or cancels an upgrade; answered like CHANGE */
     DKV_EVENT_COMPARE,       /* somebody has seen that replicas differ: compares all shares now */
-    DKV_EVENT_REGISTRY,      /* the answer to dkv_effects.ask_registry, or an error */
-    DKV_EVENT_STOP,          /* the node is stopping: it refuses writes that have not begun */
+    DKV_EVENT_PROBE,    /* somebody asks whether the node is ready: it looks for another member */
+    DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */
+    DKV_EVENT_STOP,     /* the node is stopping: it refuses writes that have not begun */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */
@@ -177,7 +178,10 @@ typedef struct dkv_node_status {
     dkv_heal_status heal;
     uint32_t shares;         /* shares of this node */
     uint32_t shares_in_sync; /* of these, in sync */
-    bool is_ready;           /* for the next cluster map, see node/steps.c */
+    bool
+        caught_up; /* it has the writes that it missed, and is not cut off: another node may stop */
+    bool is_cut_off; /* it reaches no other member */
+    bool is_ready;   /* for the next cluster map, see node/steps.c */
     dkv_features features;
     uint8_t highest_feature_level; /* that it supports */
     dkv_registry_state registry;

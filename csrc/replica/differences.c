@@ -99,15 +99,18 @@ void dkv_heal_note_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer, u
 
 /* ---- the peer's own repair ---- */
 
-bool dkv_heal_yields(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
+bool dkv_heal_peer_repairs(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     const heal_peer *p = &heal->peers[peer];
-    bool asks = p->asked_ns != 0 && at->now_ns < p->asked_ns + dkv_ns_of_ms(DKV_HEAL_YIELD_MS);
-    return asks && at->now_ns < p->yield_upto_ns;
+    return p->asked_ns != 0 && at->now_ns < p->asked_ns + dkv_ns_of_ms(DKV_HEAL_YIELD_MS);
+}
+
+bool dkv_heal_yields(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
+    return dkv_heal_peer_repairs(heal, at, peer) && at->now_ns < heal->peers[peer].yield_upto_ns;
 }
 
 bool dkv_heal_waits(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     return dkv_heal_yields(heal, at, peer) && dkv_trust_in_sync(heal->replica->options.trust) &&
-           !heal->peers[peer].awaited;
+           !heal->n_behind && !heal->peers[peer].awaited;
 }
 
 bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share) {
@@ -121,7 +124,7 @@ bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share) {
 
 void dkv_heal_peer_asked(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     heal_peer *p = &heal->peers[peer];
-    bool begins = !p->asked_ns || at->now_ns >= p->asked_ns + dkv_ns_of_ms(DKV_HEAL_YIELD_MS);
+    bool begins = !dkv_heal_peer_repairs(heal, at, peer);
     if (begins) p->yield_upto_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_YIELD_MAX_MS);
     p->asked_ns = at->now_ns;
 }
@@ -165,6 +168,7 @@ void dkv_heal_share_compared(dkv_heal *heal, const dkv_moment *at, uint16_t peer
 }
 
 void dkv_heal_declared_lost(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
+    dkv_heal_check_lags(heal);
     for (uint32_t i = 0; i < heal->shares->n; i++) {
         bool concerns = dkv_share_place(heal->shares, i, peer) >= 0;
         if (concerns && heal->replica->options.trust->states[i] != DKV_SHARE_IN_SYNC) {

@@ -10,6 +10,7 @@
 
 static void share_lost(dkv_heal *heal, uint32_t share) {
     heal->compared[share] = 0;
+    dkv_heal_fall_behind(heal, share);
     const dkv_share *with = &heal->shares->all[share];
     for (unsigned k = 0; k < with->n; k++) {
         uint16_t member = with->list[k];
@@ -49,6 +50,9 @@ static void set_first_rounds(dkv_heal *heal) {
     DKV_EACH_MEMBER(i, heal->map) {
         heal->peers[i].round_due_ns = trust->restarted || has_lost ? 0 : INT64_MAX;
     }
+    for (uint32_t i = 0; (trust->restarted || has_lost) && i < heal->shares->n; i++) {
+        dkv_heal_fall_behind(heal, i);
+    }
 }
 
 int dkv_heal_new(dkv_replica *replica, uint64_t seed, uint32_t hints_max, dkv_heal **out) {
@@ -64,7 +68,9 @@ int dkv_heal_new(dkv_replica *replica, uint64_t seed, uint32_t hints_max, dkv_he
     heal->claims = calloc(heal->shares->n + 1u, sizeof *heal->claims);
     heal->relayed = calloc(heal->shares->n + 1u, sizeof *heal->relayed);
     heal->doubted = calloc(heal->shares->n + 1u, sizeof *heal->doubted);
-    if (!heal->peers || !heal->compared || !heal->claims || !heal->relayed || !heal->doubted) {
+    heal->lags = calloc(heal->shares->n + 1u, sizeof *heal->lags);
+    if (!heal->peers || !heal->compared || !heal->claims || !heal->relayed || !heal->doubted ||
+        !heal->lags) {
         dkv_heal_del(heal);
         return DKV_ERR_NO_MEMORY;
     }
@@ -93,6 +99,7 @@ void dkv_heal_del(dkv_heal *heal) {
     free(heal->claims);
     free(heal->relayed);
     free(heal->doubted);
+    free(heal->lags);
     free(heal);
 }
 
@@ -185,8 +192,19 @@ static void peer_went_down(dkv_heal *heal, uint16_t peer) {
     }
 }
 
+/* The others may go on without a node that reaches none of them. */
+static void note_cut_off(dkv_heal *heal) {
+    if (!dkv_peers_is_cut_off(heal->replica->options.peers)) return;
+    for (uint32_t i = 0; i < heal->shares->n; i++) {
+        if (heal->lags[i].is_behind && !heal->lags[i].compared) continue;
+        dkv_heal_fall_behind(heal, i);
+        dkv_heal_share_changed(heal, heal->replica->options.placement->self, i);
+    }
+}
+
 void dkv_heal_peer_changed(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     heal_peer *p = &heal->peers[peer];
+    note_cut_off(heal);
     if (p->n_shared == 0) return;
     dkv_heal_wake_at(heal, at->now_ns); /* the peers that are DOWN leave their slots to others */
     if (dkv_peers_reach(heal->replica->options.peers, peer) == DKV_REACH_UP) {
@@ -349,6 +367,7 @@ void dkv_heal_tick(dkv_heal *heal, const dkv_moment *at) {
     if (at->now_ns < heal->next_ns || !is_active(heal)) return;
     heal->next_ns = INT64_MAX;
     check_relayed(heal, at);
+    dkv_heal_check_lags(heal);
     heal->slots = (int)DKV_HEAL_REPAIRS_MAX - (int)heal->n_repairs;
     uint32_t n = heal->map->n_numbers;
     heal->turn = (uint16_t)((heal->turn + 1u) % n);
@@ -366,6 +385,7 @@ void dkv_heal_status_get(const dkv_heal *heal, dkv_heal_status *out) {
     *out = (dkv_heal_status){
         .hints = heal->n_hints,
         .dirty = heal->n_dirty,
+        .has_caught_up = dkv_heal_has_caught_up(heal),
         .repairs = heal->n_repairs,
         .fetched = heal->fetched,
         .bytes_per_s = heal->replica->options.repair_bytes_per_s,

@@ -30,7 +30,8 @@
  *    any case. A new replica may need hours to fill, so a former one that is in sync does not
  *    compare their share at all meanwhile. The share stays dirty until the next step of the change.
  * 4. The records in flight are limited in number and bytes. While clients are served, by this node
- *    or by a peer with which it compares, the limit is low, and so is the speed.
+ *    or by a peer with which it compares, the limit is low, and so is the speed. But see
+ *    rule 4 of catch_up.c.
  * 5. No value is transferred to a node whose disk is full, because that would use up the space that
  *    deletions need. Tombstones are. */
 #ifndef DKV_REPLICA_HEAL_H
@@ -104,6 +105,9 @@ void dkv_heal_note_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer, u
 /* `peer` has sent a request that belongs to its own repair with this node. */
 void dkv_heal_peer_asked(dkv_heal *heal, const dkv_moment *at, uint16_t peer);
 
+/* Whether it has done so within DKV_HEAL_YIELD_MS. */
+bool dkv_heal_peer_repairs(const dkv_heal *heal, const dkv_moment *at, uint16_t peer);
+
 /* This node has lost the record at `token`, or may have lost records anywhere. */
 void dkv_heal_record_lost(dkv_heal *heal, uint64_t token);
 void dkv_heal_all_lost(dkv_heal *heal);
@@ -115,6 +119,17 @@ void dkv_heal_doubt(dkv_heal *heal, uint64_t token);
 /* The operator has declared `peer` lost. Shares that were compared with all other replicas are in
  * sync now. */
 void dkv_heal_declared_lost(dkv_heal *heal, const dkv_moment *at, uint16_t peer);
+
+/* ---- catching up, see catch_up.c ---- */
+
+/* A repair has brought a record that this node lacked. */
+void dkv_heal_note_repaired(dkv_heal *heal, const dkv_moment *at, uint64_t token);
+
+/* Whether this node has reason to think that it has missed writes at `token`. */
+bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token);
+
+/* Whether it is in sync and not behind in the shares that it serves. */
+bool dkv_heal_has_caught_up(const dkv_heal *heal);
 
 /* ---- events ---- */
 
@@ -134,9 +149,10 @@ int64_t dkv_heal_next_timer(const dkv_heal *heal);
 /* ---- status ---- */
 
 typedef struct dkv_heal_status {
-    uint32_t hints;   /* hints that are waiting, for all peers */
-    uint32_t dirty;   /* pairs of share and peer that may differ, including those being compared */
-    uint32_t repairs; /* repairs that are running */
+    uint32_t hints; /* hints that are waiting, for all peers */
+    uint32_t dirty; /* pairs of share and peer that may differ, including those being compared */
+    bool has_caught_up;     /* see dkv_heal_has_caught_up */
+    uint32_t repairs;       /* repairs that are running */
     uint64_t fetched, sent; /* records transferred since the start */
     uint64_t bytes_per_s;   /* permitted while clients are served */
     int64_t round_ns; /* each peer was compared completely at this time or later; 0: some peer never

@@ -3,7 +3,8 @@
  * - moves.c: what changes with the cluster map
  * - heal.c: decides when a repair runs
  * - repair.c: works with one peer
- * - differences.c: knows what may differ */
+ * - differences.c: knows what may differ
+ * - catch_up.c: knows where this node may have missed writes */
 #ifndef DKV_REPLICA_HEAL_INTERNAL_H
 #define DKV_REPLICA_HEAL_INTERNAL_H
 
@@ -41,6 +42,12 @@ typedef struct heal_peer {
     int64_t round_ns;      /* end of the last round; 0: none yet */
 } heal_peer;
 
+/* Whether this node may have missed writes of a share, see catch_up.c. */
+typedef struct dkv_lag {
+    bool is_behind;
+    uint16_t compared; /* mask of the places with which it was compared since it fell behind */
+} dkv_lag;
+
 struct dkv_heal {
     dkv_replica *replica;
     const dkv_cluster_map *map;
@@ -56,6 +63,10 @@ struct dkv_heal {
     int64_t relayed_ns; /* when to compare these shares; 0: there are none */
     uint8_t *doubted;   /* by share: see dkv_heal_doubt; it must not be in sync before that */
     bool has_doubts;
+    dkv_lag *lags; /* by share */
+    uint32_t n_behind;
+    bool is_urgent;            /* a share that is behind has no complete copy to spare */
+    int64_t repaired_until_ns; /* repairs count as bringing records until then */
     uint32_t hints_max;
     uint32_t n_hints, n_dirty, n_repairs;
     bool stopped;
@@ -82,12 +93,23 @@ static inline void dkv_heal_wake_at(dkv_heal *heal, int64_t when_ns) {
     if (when_ns < heal->next_ns) heal->next_ns = when_ns;
 }
 
+/* ---- catch_up.c ---- */
+
+/* This node may have missed writes of the share. The caller makes sure that it is compared. */
+void dkv_heal_fall_behind(dkv_heal *heal, uint32_t share);
+
+/* This node has all records of the share that `peer` had when their comparison began. */
+void dkv_heal_catch_up(dkv_heal *heal, uint16_t peer, uint32_t share);
+
+/* Looks at the shares that are behind again, because peers have changed. */
+void dkv_heal_check_lags(dkv_heal *heal);
+
 /* ---- differences.c ---- */
 
 /* True while the peer runs its own repair with this node, and so fetches what it lacks. */
 bool dkv_heal_yields(const dkv_heal *heal, const dkv_moment *at, uint16_t peer);
 
-/* True if this node leaves the comparison to the peer for now. It does not if it lacks records
+/* True if this node leaves the comparison to the peer for now. It does not if it may lack records
  * itself, or if a change of the cluster waits for its comparison. */
 bool dkv_heal_waits(const dkv_heal *heal, const dkv_moment *at, uint16_t peer);
 

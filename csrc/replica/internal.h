@@ -224,6 +224,7 @@ typedef struct read_request {
     bool damaged;
     bool value_asked;    /* a replica was asked for its value; the others need only send versions */
     bool is_doubtful;    /* a replica that is not in sync has sent an old record, see horizon.h */
+    bool may_be_old;     /* the newest record is from a replica that is behind, see catch_up.c */
     bool has_value;      /* `value` holds the value of the newest record seen so far */
     uint8_t source;      /* place of the replica to ask for that value, or that was asked for it */
     bool has_dropped;    /* this replica had the record, but not any more when it was asked */

@@ -7,6 +7,8 @@
  * A new replica begins at once to fetch what it lacks. But some node may still send writes to the
  * former replicas only, because it works under the map before. So comparisons count only after the
  * change has *settled*: all nodes have adopted the map, and have ended what they began earlier. */
+#include <string.h>
+
 #include "base/plant.h"
 #include "replica/heal_internal.h"
 
@@ -40,12 +42,14 @@ static void inherit_share(dkv_heal *heal, uint32_t i, const dkv_heal *from) {
     const dkv_trust *trust = heal->replica->options.trust;
     bool is_new = trust->states[i] == DKV_SHARE_NEW && !trust->replaced;
     bool all = trust->states[i] != DKV_SHARE_IN_SYNC && !is_new; /* a new store needs no records */
+    bool is_behind = false;
     for (uint64_t token = share->first;;) {
         int64_t found = dkv_shares_find(from->shares, token);
         if (found < 0) break; /* this node is a new replica, so the share is lost */
         uint32_t j = (uint32_t)found;
         const dkv_share *former = &from->shares->all[j];
         all |= has_lost_sender(heal, from, j);
+        is_behind |= from->lags[j].is_behind;
         heal->relayed[i] |= from->relayed[j];
         for (unsigned k = 0; k < share->n; k++) {
             uint16_t peer = share->list[k];
@@ -57,6 +61,11 @@ static void inherit_share(dkv_heal *heal, uint32_t i, const dkv_heal *from) {
         }
         if (former->last >= share->last) break;
         token = former->last + 1;
+    }
+    if (is_behind) dkv_heal_fall_behind(heal, i);
+    for (unsigned k = 0; heal->lags[i].is_behind && k < share->n_former; k++) {
+        if (dkv_heal_is_other(heal, share->list[k]) && !heal->map->members[share->list[k]].lost)
+            dkv_heal_mark_dirty(heal, share->list[k], i);
     }
     for (unsigned k = 0; all && k < share->n; k++) {
         if (dkv_trust_needs(trust, i, k)) dkv_heal_mark_dirty(heal, share->list[k], i);
@@ -82,6 +91,8 @@ static void inherit_peer(dkv_heal *heal, const dkv_moment *at, uint16_t peer, co
 
 void dkv_heal_inherit(dkv_heal *heal, const dkv_moment *at, dkv_heal *from) {
     dkv_heal_stop(from); /* what its repairs have not done becomes dirty */
+    memset(heal->lags, 0, heal->shares->n * sizeof *heal->lags); /* this is no start */
+    heal->n_behind = 0;
     for (uint32_t i = 0; i < heal->shares->n; i++) inherit_share(heal, i, from);
     DKV_EACH_MEMBER(i, heal->map) heal->peers[i].round_due_ns = INT64_MAX; /* not soon */
     DKV_EACH_MEMBER(i, from->map) {

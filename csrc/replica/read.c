@@ -5,7 +5,7 @@
  * ends the read. The phases, and the functions that change them:
  *
  *   SEARCHING -> end          dkv_read_note_record: a replica has answered with the value
- *   SEARCHING -> MISSED       note_miss: a replica has answered without it
+ *   SEARCHING -> MISSED       note_miss: a replica has answered without it, or is behind
  *   MISSED -> end             dkv_read_note_record, or proceed_one: all have answered or failed
  *   COLLECTING -> FETCHING    dkv_read_proceed_many: enough answers, but not the newest value
  *   COLLECTING -> REPAIRING   dkv_read_proceed_many: enough answers, and the newest value
@@ -18,6 +18,9 @@
  *
  * A value that has expired (expiry.c) counts as a deletion: at level ONE, another replica may have
  * a newer record. But QUORUM and ALL write the record back as it is.
+ *
+ * The value of a replica that is behind (catch_up.c) ends a read at level ONE only if no other
+ * replica answers within `connect_ms`.
  *
  * A node that was stopped for a while may have been declared lost meanwhile. Its reads wait until a
  * peer has answered (dkv_peers_is_resuming), and fail if it was.
@@ -96,6 +99,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     bool asks_one = asked->op == DKV_OP_GET && !asked->condition && asked->level <= DKV_LEVEL_ONE;
     if (!asks_one || placement->former || dkv_replica_may_be_lost(replica)) return false;
     if (!comes_first(placement, hash.token, asked->failover)) return false;
+    if (dkv_heal_is_behind(replica->heal, at, hash.token)) return false;
     if (!dkv_store_find(replica->options.store, asked->key, hash, &record)) return false;
     if (record.kind != DKV_KIND_VALUE) return false;
     dkv_replica_note_end(replica, at, &record);
@@ -140,6 +144,7 @@ bool dkv_read_stored(dkv_replica *replica, const dkv_moment *at, read_request *q
     } else {
         dkv_fetched answer = dkv_replica_fetched_record(replica, q->r.hash, &event->record);
         answer.in_sync = dkv_trust_proves_absence(replica->options.trust, q->r.hash.token);
+        answer.is_behind = dkv_heal_is_behind(replica->heal, at, q->r.hash.token);
         if (dkv_read_note_record(replica, at, q, i, &answer)) return true;
     }
     proceed(replica, at, q);
@@ -217,6 +222,8 @@ void dkv_read_timer(dkv_replica *replica, const dkv_moment *at, read_request *q)
     int i = next_to_ask(q);
     if (i >= 0) {
         ask(replica, at, q, (unsigned)i);
+        proceed(replica, at, q);
+    } else if (q->may_be_old && at->now_ns < q->asks_until_ns) {
         proceed(replica, at, q);
     } else if (dkv_read_has_found_value(q) ||
                q->in_sync_answered) { /* all were asked; those without an answer had enough time */

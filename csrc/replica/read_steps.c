@@ -235,7 +235,10 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     if (newer > 0) q->is_doubtful = doubts;
     bool is_same = newer > 0 || (newer == 0 && answer->record.kind == q->kind);
     if (is_same && !answer->version_only) q->expires_ms = answer->record.expires_ms;
-    if (newer > 0 && !dkv_read_asks_many(q) && q->kind == DKV_KIND_VALUE && !doubts) {
+    bool confirms = is_same && q->may_be_old;
+    if (newer > 0 || !answer->is_behind) q->may_be_old = answer->is_behind;
+    bool may_end = (newer > 0 || confirms) && !doubts && !answer->is_behind;
+    if (may_end && !dkv_read_asks_many(q) && q->kind == DKV_KIND_VALUE) {
         life found = life_of(replica, at, q);
         q->has_expired = found == EXPIRED;
         if (found == LIVES && !dkv_replica_may_be_lost(replica)) {

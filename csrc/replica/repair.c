@@ -131,6 +131,9 @@ static void remove_open(repair *rep, const dkv_moment *at, uint32_t share) {
     uint8_t marks = rep->marks[share];
     rep->marks[share] = 0;
     if (marks & MARK_CHANGED) dkv_heal_share_changed(rep->heal, rep->peer, share);
+    if ((marks & (MARK_WHOLE | MARK_FAILED | MARK_LACKS | MARK_AGAIN)) == MARK_WHOLE) {
+        dkv_heal_catch_up(rep->heal, rep->peer, share);
+    }
     if (marks & (MARK_FAILED | MARK_RECHECK)) {
         dkv_heal_mark_dirty(rep->heal, rep->peer, share);
         return;
@@ -528,7 +531,7 @@ static bool ask_next(repair *rep, const dkv_moment *at) {
 /* ---- transferring records ---- */
 
 static bool gives_way(const repair *rep, const dkv_moment *at) {
-    return rep->peer_serves || dkv_heal_gives_way(rep->heal, at);
+    return !rep->heal->is_urgent && (rep->peer_serves || dkv_heal_gives_way(rep->heal, at));
 }
 
 /* Whether the permitted speed leaves room for a transfer. Records go in groups, because one at a
@@ -832,6 +835,7 @@ void dkv_repair_stored(task *t, const dkv_moment *at, const dkv_store_event *eve
         transfer_failed(w, at, event->err);
     } else if (event->kind == DKV_STORE_DURABLE) {
         rep->heal->fetched++;
+        dkv_heal_note_repaired(rep->heal, at, w->transfer.hash.token);
         transfer_end(w, at, true);
     } else if (w->erases) {
         erase(w, at, &event->record);

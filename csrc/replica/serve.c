@@ -51,6 +51,8 @@ static void reply_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link lin
     dkv_message reply = {.kind = DKV_MSG_FETCH_REPLY, .id = message_id, .fetch_reply = fetched};
     reply.fetch_reply.in_sync = dkv_trust_proves_absence(replica->options.trust, hash.token);
     reply.fetch_reply.serves = dkv_replica_serves(replica, at);
+    reply.fetch_reply.is_behind = dkv_heal_is_behind(replica->heal, at, hash.token) &&
+                                  dkv_peers_feature_level(replica->options.peers) >= 2;
     if (replica->options.trust->horizons.n) {
         reply.fetch_reply.horizon = dkv_horizon_at(replica, hash.token);
     }
@@ -120,6 +122,10 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
     }
     if (!err) { /* dkv_serve_stored answers when the record is durable */
         dkv_heal_note_sender(replica->heal, at, peer, s->applied.hash.token);
+        if (message->late && s->applied.held == DKV_HELD &&
+            dkv_heal_peer_repairs(replica->heal, at, peer)) {
+            dkv_heal_note_repaired(replica->heal, at, s->applied.hash.token);
+        }
         return;
     }
     if (s) serve_end(replica, s);

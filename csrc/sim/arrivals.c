@@ -36,6 +36,7 @@ static const char *name_of(const dkv_message *message) {
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
+    if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
     bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
     dkv_cluster_map *map;
     if (!is_vote && message->kind != DKV_MSG_MAP) return level;

@@ -8,7 +8,7 @@
  *      compared.
  *   3. All machines lose power at once. Every disk is checked, and all nodes start again.
  *   4. Every key is read and written at level all, and the whole history is checked. Then step 3 is
- *      repeated.
+ *      repeated. If the network is fast, a node also misses writes and comes back before that.
  *
  * If the disks may be full (CAPACITY), one of them gets full for good after step 3. Most keys are
  * deleted or expire, its node is restarted, and afterwards it must accept values again.

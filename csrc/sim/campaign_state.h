@@ -3,6 +3,7 @@
  * - campaign.c: chooses the cluster, the faults and the workload from the seed
  * - workload.c: the clients
  * - course.c: the steps that campaign.h lists
+ * - away.c: the step with a node that has missed writes
  * - full.c: the steps with a full disk and a full index
  *
  * Functions with `err` and `out` return false if the campaign has to end. Then either *err is an
@@ -100,6 +101,12 @@ bool dkv_campaign_is_temporary(const campaign *c, int failure);
 /* Runs one operation that must succeed, after some attempts if the errors are temporary. */
 bool dkv_campaign_must_succeed(campaign *c, dkv_op op, dkv_level level, unsigned key, int *err,
                                dkv_violation *out);
+
+/* ---- away.c ---- */
+
+/* Checks that a node that has missed writes serves no old value, and catches up. Only for networks
+ * in which a peer that runs is never taken for dead. */
+bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out);
 
 /* ---- full.c ---- */
 

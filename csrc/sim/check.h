@@ -15,7 +15,7 @@
 /* X(NAME, "sentence"): the name says what went wrong, the sentence what should hold.
  * ARCHITECTURE.md defines the promises P1 to P10; these rules check them:
  *   P1  TOO_FEW_REPLICAS, LOST_WRITE
- *   P2  FALSE_NOT_FOUND, UNAVAILABLE, STAYS_FULL
+ *   P2  FALSE_NOT_FOUND, UNAVAILABLE, STAYS_FULL, SERVES_OLD
  *   P3  FALSE_IN_SYNC, FALSE_NOT_FOUND, JOINS_EARLY
  *   P4  FALSE_NOT_APPLIED, WRONG_ANSWERS, INVENTED_VALUE, REPEATED_WRITE
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
@@ -63,6 +63,7 @@
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \
+    X(SERVES_OLD, "a node that was away serves no old value, and says when it has caught up")      \
     X(ABOVE_LEVEL, "no node receives or stores anything that its release does not support")        \
     X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \
     X(WRONG_END, "a key can be read until its end, not afterwards, and all copies have this end")  \

@@ -133,6 +133,7 @@ static void fill_fetch_reply(const dkv_message *from, parts *to) {
     to->fetch_reply.durable = from->fetch_reply.durable;
     to->fetch_reply.version_only = from->fetch_reply.version_only;
     to->fetch_reply.serves = from->fetch_reply.serves;
+    to->fetch_reply.is_behind = from->fetch_reply.is_behind;
     to->fetch_reply.len_bytes = from->fetch_reply.len_bytes;
     to->fetch_reply.horizon = from->fetch_reply.horizon;
     to->fetch_reply.promised = dkv_wire_fill_version(from->fetch_reply.promised, &to->promised);
@@ -392,6 +393,7 @@ static int read_fetch_reply(const Dkv__V1__FetchReply *from, dkv_message *out) {
     out->fetch_reply.durable = from->durable;
     out->fetch_reply.version_only = from->version_only;
     out->fetch_reply.serves = from->serves;
+    out->fetch_reply.is_behind = from->is_behind;
     out->fetch_reply.len_bytes = from->len_bytes;
     out->fetch_reply.horizon = from->horizon;
     out->fetch_reply.promised = dkv_wire_read_version(from->promised);

@@ -193,6 +193,7 @@ static inline dkv_fetched any_fetched(void) {
         .durable = below(2),
         .version_only = below(2),
         .serves = below(2),
+        .is_behind = below(2),
         .len_bytes = (uint32_t)below(1 << 20),
         .horizon = below(1000),
         .err = below(2) ? any_err() : 0,
@@ -388,6 +389,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
                a->fetch_reply.version_only == b->fetch_reply.version_only &&
                a->fetch_reply.horizon == b->fetch_reply.horizon &&
                a->fetch_reply.serves == b->fetch_reply.serves &&
+               a->fetch_reply.is_behind == b->fetch_reply.is_behind &&
                a->fetch_reply.len_bytes == b->fetch_reply.len_bytes &&
                same_version(a->fetch_reply.promised, b->fetch_reply.promised) &&
                same_record(&a->fetch_reply.record, &b->fetch_reply.record);

@@ -308,12 +308,25 @@ def watch(channel, service=""):
     return health_pb2_grpc.HealthStub(channel).Watch(request, timeout=TIMEOUT_S)
 
 
-@pytest.mark.parametrize("service", ["", "dkv.v1.KV"])
+@pytest.mark.parametrize("service", ["", "dkv.v1.KV", "readiness"])
 def test_the_health_check_says_that_a_running_node_is_serving(channel, service):
     assert health_of(channel, service) == health_pb2.HealthCheckResponse.SERVING
     stream = watch(channel, service)
     assert next(stream).status == health_pb2.HealthCheckResponse.SERVING
     stream.cancel()
+
+
+def test_a_watch_of_readiness_sees_that_a_node_is_alone():
+    status = health_pb2.HealthCheckResponse
+    with dkv.Cluster(2) as cluster, grpc.insecure_channel(cluster.address("n1")) as channel:
+        stream = watch(channel, "readiness")
+        assert next(stream).status == status.SERVING
+        cluster.kill("n2")
+        assert next(stream).status == status.NOT_SERVING
+        assert health_of(channel) == status.SERVING
+        cluster.start("n2")
+        assert next(stream).status == status.SERVING
+        stream.cancel()
 
 
 def test_the_health_of_an_unknown_service_is_unknown(channel):

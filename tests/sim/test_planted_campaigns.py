@@ -85,6 +85,8 @@ PLANTS = {
     "RENEW_OLD_COPY": Plant("STALE_READ", "", 26, "this write had replaced"),
     "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
     "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 24),
+    "READ_WHILE_BEHIND": Plant("SERVES_OLD", "", 1, "had not compared"),
+    "READY_WHEN_IN_SYNC": Plant("SERVES_OLD", "", 1, "lacks this write"),
     "UPGRADE_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade"),
     "SKIP_PROMISES": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade"),
     "PROMISE_EARLY": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade"),
