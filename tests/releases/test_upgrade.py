@@ -72,7 +72,9 @@ class Machines:
 
     def write(self):
         """Returns when all nodes have links to each other, and are in sync."""
-        wait_for_success(lambda: self.client.put_many({f"key {i}": "x" for i in range(50)}))
+        keys = [f"key {i}" for i in range(50)]
+        wait_for_success(lambda: self.client.put_many(dict.fromkeys(keys, "value")))
+        wait_for_success(lambda: [self.client.get(key, read="all") for key in keys])
         wait_until(
             lambda: all(one and one.in_sync for one in self.client.status().values()), "sync"
         )
