@@ -26,11 +26,21 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Any, Literal
 
-from dkv import _net, tls
+from dkv import _former, _net, tls
 from dkv.client import connect
 from dkv.errors import Error, InvalidArgumentError
 
-__all__ = ["Distribution", "Latencies", "Progress", "Result", "Workload", "run"]
+__all__ = [
+    "Distribution",
+    "Latencies",
+    "Progress",
+    "Result",
+    "Workload",
+    "cpu_seconds",
+    "default_keys",
+    "local_pids",
+    "run",
+]
 
 Distribution = Literal["uniform", "zipfian"]
 Progress = Callable[[str, float, int], None]
@@ -58,6 +68,7 @@ def __dir__() -> list[str]:
     return __all__
 
 
+@_former.workload
 @dataclass(frozen=True)
 class Workload:
     """The load to put on a cluster."""
@@ -85,6 +96,9 @@ class Workload:
 def default_keys(size: int) -> int:
     """The default number of keys: 10,000, or fewer if their values would exceed 256 MB."""
     return max(1, min(10_000, 256_000_000 // max(1, size)))
+
+
+_former.bench(globals())
 
 
 class Latencies:

@@ -8,7 +8,7 @@ until they have been equal once or the time is up.
 
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from datetime import datetime, timezone
 from typing import Any, NamedTuple, TypeAlias
 
@@ -77,7 +77,7 @@ class Certificate(_display.Tabular):
 
     differences: tuple[Difference, ...]
 
-    held: Mapping[str, int | None]
+    held: Mapping[str, int | None] = field(default_factory=dict)
     """How many records each node holds. None for a node that did not answer."""
 
     @property

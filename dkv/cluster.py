@@ -389,7 +389,7 @@ class Cluster(Closing, _display.Tabular):
     # ---- clients and status ----
 
     def client(
-        self, *, write: "Level" = "all", read: "Level" = "one", timeout: float = 5.0
+        self, *, write: "Level" = "all", read: "Level" = "one", timeout: float = 5.0, **options: Any
     ) -> "Client":
         """A client of this cluster. The options are those of `dkv.connect`.
 
@@ -403,14 +403,8 @@ class Cluster(Closing, _display.Tabular):
         if not running:
             raise UnavailableError("no node of the cluster is running", nodes=self.nodes)
         seeds = [self.address(id) for id in running[:SEEDS_MAX]]
-        return connect(
-            seeds,
-            write=write,
-            read=read,
-            timeout=timeout,
-            tls=self.tls or "",  # DKV_TLS and DKV_USER are for another cluster
-            user="",
-        )
+        options = {"tls": self.tls or "", "user": ""} | options  # not DKV_TLS and DKV_USER
+        return connect(seeds, write=write, read=read, timeout=timeout, **options)
 
     def status(self) -> "ClusterStatus":
         """The status of each node. None for a node that does not answer."""

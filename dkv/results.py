@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from dkv import _display
+from dkv import _display, _former
 from dkv.version import Version
 
 
@@ -95,6 +95,7 @@ class Durations:
         return cls(**fields, buckets=tuple(buckets))
 
 
+@_former.node_status
 class NodeStatus(_display.Tabular, Mapping[str, Any]):
     """The status of one node: a mapping whose values are attributes, too.
 
@@ -174,6 +175,7 @@ def _value_of(metric: dict[str, Any]) -> Any:
     return bool(metric["value"]) if metric["type"] == "state" else metric["value"]
 
 
+@_former.cluster_status
 class ClusterStatus(_display.Tabular, Mapping[str, NodeStatus | None]):
     """Maps node ids to `NodeStatus`, or to None for a node that did not answer.
 

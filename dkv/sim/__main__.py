@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import click
 
-from dkv import _core
+from dkv import _core, _former
 from dkv.errors import InvalidArgumentError
 from dkv.sim import bench
 from dkv.sim.campaign import FAULTS, Tally, campaign, describe, run_many
@@ -49,7 +49,8 @@ def check_excuses(total: Tally, *, has_limits: bool) -> bool:
 @click.option(
     "--fault",
     "faults",
-    type=click.Choice(FAULTS),
+    type=click.Choice([*FAULTS, *_former.KINDS]),
+    metavar=f"[{'|'.join(FAULTS)}]",
     multiple=True,
     help="Only this kind of fault; may be repeated.",
 )
@@ -82,6 +83,7 @@ def main(
         _core.plant(plant)
     except InvalidArgumentError as error:
         raise click.UsageError(str(error)) from error
+    faults = _former.kinds(faults)
     chosen: Sequence[str] = () if no_faults else faults or FAULTS
     options = [f"--fault={fault}" for fault in faults]
     options += ["--no-faults"] * no_faults

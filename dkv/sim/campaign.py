@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
-from dkv import _core
+from dkv import _core, _former
 from dkv.errors import InvalidArgumentError
 from dkv.sim.records import Operation
 from dkv.sim.world import NS, World, checked_seed
@@ -99,6 +99,7 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
     >>> campaign(1).violation is None
     True
     """
+    faults = _former.kinds(faults)
     unknown = sorted(set(faults) - set(FAULTS))
     if unknown:
         raise InvalidArgumentError(f"there is no fault {unknown[0]!r}")
@@ -108,11 +109,11 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
     return Campaign(
         seed=seed,
         violation=found and Violation(found[0], found[1], tuple(found[2]), found[3]),
-        faults={
-            fault: report["n_faults"][bit]
+        faults=_former.FaultCounts(
+            (fault, report["n_faults"][bit])
             for bit, fault in enumerate(FAULTS)
             if report["faults"] >> bit & 1
-        },
+        ),
         nodes=report["n_nodes"],
         replication=report["replication"],
         operations=report["ops"],

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, overload
 
+from dkv import _former
 from dkv.version import Version
 
 Outcome = Literal["applied", "not applied", "unknown"]
@@ -93,10 +94,11 @@ class Trace(Sequence[TraceEntry]):
         >>> [entry.kind for entry in world.trace.filter("kill", "start", node="n2")]
         ['start', 'kill', 'start']
         """
+        wanted = _former.kinds(kinds)
         return Trace(
             entry
             for entry in self._entries
-            if (not kinds or entry.kind in kinds)
+            if (not wanted or entry.kind in wanted)
             and (node is None or entry.node == node)
             and (peer is None or entry.peer == peer)
             and after <= entry.time <= before
@@ -110,6 +112,7 @@ class Trace(Sequence[TraceEntry]):
         return "\n".join(map(str, self._entries))
 
 
+@_former.operation
 @dataclass(frozen=True, slots=True)
 class Operation:
     """One request of a client, and how it ended. Times are in seconds of virtual time."""

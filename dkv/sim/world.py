@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
-from dkv import _core
+from dkv import _core, _former
 from dkv._timeout import milliseconds
 from dkv.errors import TABLE, Error, InvalidArgumentError, PreconditionError
 from dkv.results import GetResult, PutResult
@@ -39,6 +39,7 @@ _ANY_NODE = -1
 SEED_MAX = 2**64 - 1
 
 
+@_former.world
 class World:
     """A simulated cluster and its clients.
 
