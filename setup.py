@@ -4,6 +4,9 @@ csrc/build.mk is the one description of the C build; this file only says where i
 dkv/_core.abi3.so, dkv/_net.abi3.so, dkv/_grpc.so and dkv/bin/dkv-node. Everything else is in
 pyproject.toml.
 
+An installation from source also builds the page of `dkv play`, unless DKV_PAGE is 0. That downloads
+a compiler. If it fails, dkv is installed without the page. Builds in place leave it to `make page`.
+
 Builds for distribution include the licences of the linked libraries, in dkv/licenses.
 
 `build_ext --built DIRECTORY` takes the results from there and does not call make. So
@@ -27,6 +30,8 @@ from setuptools.errors import SetupError
 ROOT = Path(__file__).resolve().parent
 PAGE = Path("build/page/dkv.html")  # of `make page`; everything else works without it
 WIDGET = ["words.js", "picture.js", "widget.js", "colours.css", "widget.css"]
+FILES = ["node/dkv-node.service", "node/dkv-node.8", "proto/*.proto"]  # for `dkv files`
+MAKE = ["make", "-s", "--no-print-directory", f"-j{len(os.sched_getaffinity(0))}", "-f"]
 
 # What the packages of csrc/apt-packages.txt provide; checked where there is no dpkg.
 PROGRAMS = ["make", "gcc", "g++", "pkg-config", "protoc-c"]
@@ -96,15 +101,23 @@ class BuildWithMake(build_ext):
         self.built: str | None = None
 
     def run(self) -> None:
+        has_page = (ROOT / PAGE).exists()
         if not self.built:
             check_requirements()
             self.make()
+            if not self.inplace:
+                has_page = os.environ.get("DKV_PAGE") != "0" and self.make_page()
         super().run()
         package = Path("dkv") if self.inplace else Path(self.build_lib) / "dkv"
         copy(self.out / "bin/dkv-node", package / "bin/dkv-node")
         copy(self.out / "py/_grpc.so", package / "_grpc.so")
-        if (ROOT / PAGE).exists():
+        if has_page:
             copy(PAGE, package / "page.html")
+        elif not self.inplace:
+            (package / "page.html").unlink(missing_ok=True)  # of an earlier build
+        for pattern in FILES:
+            for path in ROOT.glob(pattern):
+                copy(path, package / "files" / path.name)
         for name in WIDGET:
             copy(Path("csrc/page/web", name), package / "widget" / name)
         for path in (ROOT / self.out).glob("licenses/*"):
@@ -115,11 +128,27 @@ class BuildWithMake(build_ext):
         return Path(self.built or "build/release")
 
     def make(self) -> None:
-        jobs = len(os.sched_getaffinity(0))
-        command = ["make", "-s", "--no-print-directory", "-f", "csrc/build.mk", f"-j{jobs}", "all"]
-        command += [f"OUT={self.out}", f"PYTHON={sys.executable}"]
+        command = [*MAKE, "csrc/build.mk", "all", f"OUT={self.out}", f"PYTHON={sys.executable}"]
         if subprocess.run(command, cwd=ROOT).returncode != 0:
             raise SetupError("the C part of dkv did not compile; see the compiler's messages above")
+
+    def make_page(self) -> bool:
+        """Builds the page; returns whether that worked. pip downloads its compiler."""
+        hiding_pip = ("PYTHONPATH", "PYTHONNOUSERSITE")  # set by pip for an isolated build
+        environment = {name: os.environ[name] for name in os.environ if name not in hiding_pip}
+
+        def works(*command: str | Path) -> bool:
+            return subprocess.run(command, cwd=ROOT, env=environment).returncode == 0
+
+        python = Path(sys.executable)
+        if not works(python, "-m", "pip", "--version"):
+            venv = ROOT / "build/page-venv"
+            if works(python, "-m", "venv", venv):
+                python = venv / "bin/python"
+        if works(*MAKE, "csrc/page/page.mk", f"PYTHON={python}"):
+            return True
+        self.warn("dkv is installed without the page of `dkv play`; see the messages above")
+        return False
 
     def build_extension(self, ext: Extension) -> None:
         name = ext.name.rpartition(".")[2]

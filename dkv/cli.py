@@ -51,6 +51,7 @@ from dkv._commands import (
     writing,
 )
 from dkv._display import REGISTRY_TROUBLES, state_of
+from dkv._files import files_command
 from dkv._transfer import export_command, import_command
 from dkv._upgrade_commands import upgrade_command
 from dkv.certificate import Certificate
@@ -94,6 +95,7 @@ main.add_command(recover_command)
 main.add_command(upgrade_command)
 main.add_command(play_command)
 main.add_command(watch_command)
+main.add_command(files_command)
 
 
 @main.command()

@@ -70,8 +70,8 @@ def serve(handler: type[Handler], port: int, rest: str) -> None:
     """Serves on loopback until Ctrl-C, and opens the page there. `rest`: the end of its address."""
     if not PAGE.exists():
         raise errors.PreconditionError(
-            "the page has not been built; run `make page` in the directory of dkv's source, or "
-            "install a wheel, which contains it"
+            "the page has not been built; in a clone, run `make page`; after an installation from "
+            "source, `pip install --verbose` shows why; the wheels contain it"
         )
     with ThreadingHTTPServer(("127.0.0.1", port), handler) as server:
         address = f"http://127.0.0.1:{server.server_port}/{rest}"

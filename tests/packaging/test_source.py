@@ -1,10 +1,11 @@
-"""The source distribution is complete, and `pip install .` names missing build tools."""
+"""The source distribution is complete and builds the page, and pip names missing build tools."""
 
 import os
 import shutil
 import subprocess
 import sys
 import tarfile
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -33,14 +34,50 @@ def test_program_and_package_have_the_same_version() -> None:
     assert dkv.__version__ in run(program, "--version")
 
 
-def test_the_source_distribution_contains_all_sources(project: Path, tmp_path: Path) -> None:
-    run(sys.executable, "setup.py", "--quiet", "sdist", "--dist-dir", tmp_path, cwd=project)
-    (archive,) = tmp_path.iterdir()
+@pytest.fixture(scope="module")
+def archive(project: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source distribution."""
+    directory = tmp_path_factory.mktemp("sdist")
+    run(sys.executable, "setup.py", "--quiet", "sdist", "--dist-dir", directory, cwd=project)
+    (made,) = directory.iterdir()
+    return made
+
+
+def test_the_source_distribution_contains_all_sources(archive: Path) -> None:
     with tarfile.open(archive) as files:
         names = {name.partition("/")[2] for name in files.getnames()}
     sources = support.project_files("csrc/*", "node/*", "proto/*", "dkv/*", "tests/*", "Makefile")
     assert {str(path.relative_to(support.ROOT)) for path in sources} <= names
     assert not [name for name in names if name.endswith(".so")]
+
+
+def test_a_build_from_source_adds_the_page_if_it_can(archive: Path, tmp_path: Path) -> None:
+    """Short makefiles stand for the two builds, which other tests run. The page needs pip."""
+    run("tar", "--extract", "--strip-components=1", "--file", archive, cwd=tmp_path)
+    (tmp_path / "csrc/build.mk").write_text(
+        "all:\n\tmkdir -p $(OUT)/bin $(OUT)/py; cd $(OUT); "
+        "touch bin/dkv-node py/_core.abi3.so py/_net.abi3.so py/_grpc.so\n"
+    )
+    (tmp_path / "csrc/page/page.mk").write_text(
+        'page:\n\ttest -z "$(FAILING)" && mkdir -p build/page && '
+        "$(PYTHON) -m pip --version > build/page/dkv.html\n"
+    )
+    (tmp_path / "isolated").mkdir()
+    (tmp_path / "isolated/pip.py").write_text("raise SystemExit('an isolated build has no pip')")
+
+    def page_of_wheel(**variables: str) -> bytes | None:
+        settings = [f"{name}={value}" for name, value in variables.items()]
+        build = "from setuptools import build_meta; build_meta.build_wheel('dist')"
+        run("env", "PYTHONPATH=isolated", *settings, sys.executable, "-c", build, cwd=tmp_path)
+        with zipfile.ZipFile(next(tmp_path.glob("dist/*.whl"))) as files:
+            names = set(files.namelist())
+            for name in ("dkv-node.service", "dkv-node.8", "dkv.proto", "admin.proto"):
+                assert f"dkv/files/{name}" in names
+            return files.read("dkv/page.html") if "dkv/page.html" in names else None
+
+    assert (page_of_wheel(DKV_PAGE="") or b"").startswith(b"pip ")
+    assert page_of_wheel(DKV_PAGE="", FAILING="yes") is None
+    assert page_of_wheel(DKV_PAGE="0") is None
 
 
 @pytest.fixture

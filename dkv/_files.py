@@ -1,0 +1,93 @@
+"""`dkv files`: prints or installs the systemd unit, the manual page and the .proto files.
+
+setup.py copies them into the package, from node/ and proto/.
+"""
+
+import re
+from pathlib import Path
+
+import click
+
+from dkv import errors, node_program
+
+FILES = Path(__file__).with_name("files")
+PLACES = {".service": "lib/systemd/system", ".8": "share/man/man8", ".proto": "share/dkv/proto"}
+"""Where each kind of file belongs below a prefix."""
+
+HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
+"""What the unit's options ProtectHome and PrivateTmp hide from the node."""
+
+
+def names() -> list[str]:
+    """The names of all files."""
+    found = sorted(path.name for path in FILES.glob("*") if path.suffix in PLACES)
+    if not found:
+        raise errors.PreconditionError(f"there are no files in {FILES}; build them with: make")
+    return found
+
+
+def content(name: str) -> bytes:
+    """A file. The unit starts the dkv-node of this package, which an upgrade replaces."""
+    text = (FILES / name).read_text(encoding="utf-8")
+    if name.endswith(".service"):
+        program = _unit_word(node_program.path().absolute())
+        text = re.sub(r"^(Exec\w+=)\S+/dkv-node\b", lambda m: m[1] + program, text, flags=re.M)
+    return text.encode()
+
+
+def _unit_word(program: Path) -> str:
+    """A program as the first word of a command in a unit. Warns if the unit cannot start it."""
+    if any(program.resolve().is_relative_to(folder) for folder in HIDDEN):
+        click.echo(
+            f"dkv: the unit hides {program} from its node; install dkv in another place, such as "
+            "/opt/dkv, and repeat this command",
+            err=True,
+        )
+    word = str(program).replace("%", "%%")
+    return f'"{word}"' if " " in word else word
+
+
+def install(name: str, prefix: Path) -> Path:
+    """Writes a file to its place below `prefix`, readable for everybody. Returns its path."""
+    target = prefix / PLACES[Path(name).suffix] / name
+    target.parent.mkdir(parents=True, exist_ok=True)
+    target.write_bytes(content(name))
+    target.chmod(0o644)
+    return target
+
+
+@click.command("files")
+@click.argument("wanted", metavar="[NAME]...", nargs=-1)
+@click.option(
+    "--install",
+    "prefix",
+    metavar="PREFIX",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Write the files below this directory, such as /usr/local.",
+)
+def files_command(wanted: tuple[str, ...], prefix: Path | None) -> None:
+    """Print or install the systemd unit, the manual page and the .proto files.
+
+    Lists their names, or prints the file NAME. With --install, it writes the named files or all of
+    them, and replaces earlier ones:
+
+    \b
+    PREFIX/lib/systemd/system/dkv-node.service
+    PREFIX/share/man/man8/dkv-node.8
+    PREFIX/share/dkv/proto/*.proto
+
+    The unit starts the dkv-node of this installation. Its first lines say what else it needs.
+    """
+    known = names()
+    for name in wanted:
+        if name not in known:
+            raise errors.InvalidArgumentError(f"there is no file {name!r}, only {', '.join(known)}")
+    if prefix is not None:
+        for name in wanted or known:
+            click.echo(install(name, prefix))
+    elif len(wanted) > 1:
+        raise click.UsageError("Name one file to print, or add --install.")
+    elif wanted:
+        click.echo(content(wanted[0]), nl=False)
+    else:
+        click.echo("\n".join(known))
