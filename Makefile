@@ -11,6 +11,7 @@
 #   make soak     campaigns of SEEDS=1000 seeds         make clean    removes what was built
 #   make wheels   dist/dkv-*.whl for x86-64 and ARM; make wheel: for this processor alone
 #   make test-wheels     tests the wheels on old systems, ARM and Python 3.10
+#   make record-release  records this commit, with which all later ones must stay compatible
 #   make hot-functions   measures which functions the wheels keep together (needs Linux's perf)
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
 #   make bench    dkv beside Redis, etcd and memcached, in one run (some minutes)
@@ -188,6 +189,10 @@ test-wheels: wheels
 	@csrc/apt.sh install wheels
 	@$(PY) -m pytest tests/packaging/systems.py $(PYTEST_ARGS)
 
+.PHONY: record-release
+record-release: build
+	@$(PY) tests/releases/record.py
+
 .PHONY: chaos
 chaos: test-packages build
 	@DKV_CHAOS_SECONDS=$(CHAOS_SECONDS) $(PY) -m pytest -s tests/cluster/test_chaos.py
@@ -215,5 +220,5 @@ format: test-packages build
 	@$(PY) -m ruff format -q .
 
 clean:
-	rm -rf build dist dkv/bin dkv/page.html dkv/widget dkv/*.so *.egg-info
+	rm -rf build dist dkv/bin dkv/files dkv/page.html dkv/widget dkv/*.so *.egg-info
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis
