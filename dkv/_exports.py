@@ -10,19 +10,26 @@ The readable form has one JSON object per line: {"key": ..., "value": ..., "vers
 Keys that expire have "expires_ms", too. Bytes that are not UTF-8 are in "key_base64" and
 "value_base64". The last line has the number of records and the CRC-32 of all lines before it:
 {"records": 2, "crc32": 305419896}.
+
+The readers refuse all that they do not know, because it may change what a record means. So a later
+compact form needs a higher number, and a later readable form a new field.
 """
 
 import base64
 import json
+import re
 import struct
 import zlib
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO, NamedTuple, TypeAlias
 
+from dkv._version import __version__
 from dkv.errors import InvalidArgumentError
 from dkv.version import Version
 
-MAGIC = b"dkv export 2\n"
+FORMAT = 2
+MAGIC = b"dkv export %d\n" % FORMAT
 FORMER_MAGIC = b"dkv export 1\n"
 BLOCK_BYTES = 1 << 20
 BLOCK_MAX = 64 << 20
@@ -30,6 +37,15 @@ BLOCK_MAX = 64 << 20
 _HEAD = struct.Struct("<II")
 _RECORD = struct.Struct("<HIQQQ")
 _FORMER_RECORD = struct.Struct("<HIQQ")
+_ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
+_MAGIC_BYTES_MAX = 32
+
+_UNKNOWN_BLOCK = (
+    "a block of the file has the right checksum, but holds something other than records"
+)
+
+_RECORD_FIELDS = frozenset(("key", "key_base64", "value", "value_base64", "version", "expires_ms"))
+_LAST_FIELDS = frozenset(("records", "crc32"))
 
 
 class Record(NamedTuple):
@@ -46,7 +62,7 @@ Write: TypeAlias = Callable[[bytes], object]
 
 
 class DamagedError(InvalidArgumentError):
-    """The file is damaged or incomplete, or no export."""
+    """The file is damaged or incomplete, or no export that this version of dkv knows."""
 
 
 # ---- the compact form ----
@@ -85,17 +101,30 @@ def _read_block(file: BinaryIO) -> bytes:
         raise DamagedError("the file ends too early")
     if zlib.crc32(data) != checksum:
         raise DamagedError("the file is damaged: a checksum is wrong")
-    return zlib.decompress(data) if data else b""
+    if not data:
+        return b""
+    stream = zlib.decompressobj()
+    try:
+        block = stream.decompress(data)
+    except zlib.error:
+        block = b""
+    if not block or not stream.eof or stream.unused_data:
+        raise DamagedError(_UNKNOWN_BLOCK)
+    return block
 
 
 def _read_compact(file: BinaryIO, form: struct.Struct) -> Iterator[Record]:
     while block := _read_block(file):
         at = 0
         while at < len(block):
-            key_len, value_len, hlc, origin, *end = form.unpack_from(block, at)
             key_at = at + form.size
+            if key_at > len(block):
+                raise DamagedError(_UNKNOWN_BLOCK)
+            key_len, value_len, hlc, origin, *end = form.unpack_from(block, at)
             value_at = key_at + key_len
             at = value_at + value_len
+            if at > len(block):
+                raise DamagedError(_UNKNOWN_BLOCK)
             yield Record(block[key_at:value_at], block[value_at:at], Version(hlc, origin), *end)
     if file.read(1):
         raise DamagedError("the file continues after its end: it is damaged")
@@ -127,10 +156,42 @@ def write_readable(records: Iterable[Record], write: Write) -> int:
     return count
 
 
+class _LineError(Exception):
+    """Reading a line would lose a part of it. The text continues "line 7 ..."."""
+
+
+def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
+        raise _LineError(f"has the field {json.dumps(name)} twice")
+    return fields
+
+
+_DECODER = json.JSONDecoder(object_pairs_hook=_without_repetition)
+
+
+def _fields_of(line: bytes) -> dict[str, Any]:
+    fields = _DECODER.decode(line.decode())
+    if not isinstance(fields, dict):
+        raise TypeError
+    if unknown := fields.keys() - (_LAST_FIELDS if "records" in fields else _RECORD_FIELDS):
+        raise _LineError(
+            f"has the field {json.dumps(min(unknown))}, which dkv {__version__} does not know and "
+            "would lose; if a later version of dkv wrote the file, import it with that version"
+        )
+    return fields
+
+
 def _bytes_of(fields: dict[str, Any], name: str) -> bytes:
-    if name in fields:
-        return str(fields[name]).encode()
-    return base64.b64decode(fields[f"{name}_base64"], validate=True)
+    encoded = f"{name}_base64"
+    if name not in fields:
+        return base64.b64decode(fields[encoded], validate=True)
+    if encoded in fields:
+        raise _LineError(f'has both "{name}" and "{encoded}"')
+    if type(fields[name]) not in (str, int):  # others do not keep their spelling
+        raise _LineError(f'has a "{name}" that is no string')
+    return str(fields[name]).encode()
 
 
 def _read_readable(first: bytes, file: BinaryIO) -> Iterator[Record]:
@@ -138,14 +199,16 @@ def _read_readable(first: bytes, file: BinaryIO) -> Iterator[Record]:
     line = first
     while line:
         try:
-            fields = json.loads(line)
+            fields = _fields_of(line)
             if "records" in fields:
                 expected = int(fields["records"])
                 break
             version = Version(*map(int, fields["version"]))
             end = int(fields.get("expires_ms", 0))
             yield Record(_bytes_of(fields, "key"), _bytes_of(fields, "value"), version, end)
-        except (ValueError, TypeError, KeyError, OverflowError):
+        except _LineError as error:
+            raise DamagedError(f"line {count + 1:,} {error}") from None
+        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
             raise DamagedError(f"line {count + 1:,} is damaged, or no line of an export") from None
         count += 1
         checksum = zlib.crc32(line, checksum)
@@ -169,13 +232,19 @@ def _read_readable(first: bytes, file: BinaryIO) -> Iterator[Record]:
 def read(file: BinaryIO) -> Iterator[Record]:
     """The records of a file in either form.
 
-    Raises `DamagedError` where the file is damaged or ends too early, after the records before.
+    Raises `DamagedError` where the file is damaged, ends too early or has something unknown, after
+    the records before.
     """
-    first = file.readline(len(MAGIC))
+    first = file.readline(_MAGIC_BYTES_MAX)
     if first in (MAGIC, FORMER_MAGIC):
         yield from _read_compact(file, _RECORD if first == MAGIC else _FORMER_RECORD)
     elif first.startswith(b"{"):
         line = first if first.endswith(b"\n") else first + file.readline()
         yield from _read_readable(line, file)
+    elif (later := _ANY_MAGIC.match(first)) and int(later[1]) > FORMAT:
+        raise DamagedError(
+            f"this export has format {int(later[1])}, but dkv {__version__} reads only formats up "
+            f"to {FORMAT}; import it with the later version of dkv that wrote it"
+        )
     else:
         raise DamagedError("this file is not a dkv export")

@@ -105,14 +105,12 @@ def export_command(file: str, readable: bool, connect: str | None, timeout: floa
 @contextlib.contextmanager
 def _input(path: str) -> Iterator[BinaryIO]:
     """Opens the file and checks all of it, if it can be read twice."""
-    if path == "-":
-        yield sys.stdin.buffer
-        return
-    with Path(path).open("rb") as file:
+    with contextlib.nullcontext(sys.stdin.buffer) if path == "-" else Path(path).open("rb") as file:
         if file.seekable():
+            start = file.tell()
             for _ in _exports.read(file):
                 pass
-            file.seek(0)
+            file.seek(start)
         yield file
 
 
@@ -171,6 +169,9 @@ def import_command(
     deleted after the export stays as it is, unless you use --restore. But nodes forget a deletion
     after some minutes: then the key comes back. Keys that are not in FILE do not change. An import
     can be repeated, for example after an error.
+
+    A file that is damaged, or has something that this version of dkv does not know, is refused
+    before anything is written. From a pipe, the keys before that place may have been imported.
     """
     done = newest = 0
     with _input(file) as source, connected(connect, timeout) as client:

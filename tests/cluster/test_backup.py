@@ -3,15 +3,17 @@
 import io
 import json
 import os
+import struct
 import subprocess
 import sys
+import zlib
 
 import pytest
 
 import dkv
 from dkv import _exports
 from dkv._exports import Record
-from dkv._transfer import _output
+from dkv._transfer import BATCH_RECORDS, _output
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {
     "schlüssel".encode(): "größe".encode(),
@@ -30,10 +32,11 @@ RECORDS = [
 def run():
     """Runs `dkv ...` against a cluster."""
 
-    def run(cluster, *arguments, stdin=None):
+    def run(cluster, *arguments, stdin=None, source=None):
         return subprocess.run(
             [sys.executable, "-m", "dkv", *arguments],
             input=stdin,
+            stdin=source,
             capture_output=True,
             env=os.environ | {"DKV_CONNECT": ",".join(cluster.addresses.values())},
             timeout=120,
@@ -138,6 +141,33 @@ def test_a_damaged_file_changes_nothing(cluster3, client3, run, tmp_path):
     assert b"key" not in client3
 
 
+def test_something_unknown_changes_nothing(cluster3, client3, run, tmp_path):
+    """Even after the first batch, unless the file comes through a pipe."""
+    records = [Record(b"known %d" % i, b"", dkv.Version(1, 1)) for i in range(BATCH_RECORDS + 1)]
+    *lines, last, _ = readable(records).splitlines(keepends=True)
+    data = with_last_line([*lines, last.replace(b"{", b'{"codec": "zstd", ')])
+    file = tmp_path / "backup"
+    file.write_bytes(data)
+    said = b'line 5,001 has the field "codec"'
+    with file.open("rb") as source:
+        for done in (run(cluster3, "import", file), run(cluster3, "import", "-", source=source)):
+            assert done.returncode == 2 and said in done.stderr
+    done = run(cluster3, "import", "-", stdin=compact(records).replace(b"2", b"3", 1))
+    assert done.returncode == 2 and b"this export has format 3" in done.stderr
+    assert not list(client3.keys("known"))
+    done = run(cluster3, "import", "-", stdin=data)
+    assert done.returncode == 2 and said in done.stderr and b"before: 5,000 keys" in done.stderr
+
+
+def test_a_file_as_the_standard_input_is_read_from_its_position(cluster3, client3, run, tmp_path):
+    file = tmp_path / "backup"
+    file.write_bytes(b"head" + compact())
+    with file.open("rb", buffering=0) as source:
+        source.seek(4)
+        assert run(cluster3, "import", "-", source=source).stderr == b"3 keys imported\n"
+    assert client3.get("key") == b"value"
+
+
 def test_a_failed_export_keeps_the_old_file(run, tmp_path):
     file = tmp_path / "backup"
     file.write_bytes(b"old")
@@ -172,6 +202,11 @@ def readable(records=RECORDS):
     file = io.BytesIO()
     assert _exports.write_readable(records, file.write) == len(records)
     return file.getvalue()
+
+
+def with_last_line(lines):
+    data = b"".join(lines)
+    return data + json.dumps({"records": len(lines), "crc32": zlib.crc32(data)}).encode()
 
 
 def read(data):
@@ -221,3 +256,47 @@ def test_a_readable_file_may_be_edited():
 def test_a_nonsensical_number_of_records_is_refused(number):
     with pytest.raises(_exports.DamagedError, match="line 1 is damaged"):
         read(b'{"records": %s}\n' % number.encode())
+
+
+@pytest.mark.parametrize("number", [3, 10, 20])
+def test_a_later_format_is_refused_by_its_number(number):
+    with pytest.raises(_exports.DamagedError, match=f"has format {number}, .* up to 2; .* later"):
+        read(compact().replace(b"2", b"%d" % number, 1))
+
+
+@pytest.mark.parametrize(
+    ("fields", "said"),
+    [
+        ('"value": "v", "codec": null', 'the field "codec", which dkv .* does not know'),
+        ('"value": "v", "crc32": 1', 'the field "crc32", which'),
+        ('"value": "v", "records": 1', 'the field "key", which'),
+        ('"value": "v", "value": "w"', 'the field "value" twice'),
+        ('"value": "v", "value_base64": "dw=="', 'both "value" and "value_base64"'),
+        ('"value": {"zstd": "v"}', 'a "value" that is no string'),
+        ('"value": null', 'a "value" that is no string'),
+    ],
+)
+def test_no_part_of_a_line_is_dropped(fields, said):
+    first = b'{"key": "k", "version": [1, 1], "value": 7, "expires_ms": 9}\n'
+    assert read(with_last_line([first])) == [Record(b"k", b"7", dkv.Version(1, 1), 9)]
+    second = b'{"key": "k", "version": [1, 1], %s}\n' % fields.encode()
+    with pytest.raises(_exports.DamagedError, match=f"line 2 has {said}"):
+        read(with_last_line([first, second]))
+
+
+def test_an_unknown_field_in_the_last_line_is_refused():
+    with pytest.raises(_exports.DamagedError, match='line 4 has the field "deleted"'):
+        read(readable().replace(b'{"records"', b'{"deleted": [], "records"'))
+
+
+def test_no_part_of_a_block_is_dropped():
+    def file_of(data):
+        return _exports.MAGIC + struct.pack("<II", len(data), zlib.crc32(data)) + data + bytes(8)
+
+    record = struct.pack("<HIQQQ", 1, 5, 1, 1, 0) + b"kvalue"
+    packed = zlib.compress(record)
+    assert read(file_of(packed)) == [Record(b"k", b"value", dkv.Version(1, 1))]
+    others = map(zlib.compress, (record + b"more", record[:-1], b""))
+    for data in (packed + b"more", packed[:-1], record, *others):
+        with pytest.raises(_exports.DamagedError, match="something other than records"):
+            read(file_of(data))
