@@ -384,6 +384,11 @@ def surface() -> dict[str, Any]:
         return {f"{part}: {name}": value for part in parts for name, value in parts[part]}
 
 
+def has_grown(name: str, before: str, default: str) -> bool:
+    """Whether a default that means "all kinds of faults" has only got more kinds."""
+    return name == "faults" and default.startswith(before.removesuffix(")") + ", ")
+
+
 def differences(old: Any, new: Any) -> Iterator[str]:
     """What a program that relies on `old` would miss in `new`."""
     if new is None:
@@ -401,7 +406,7 @@ def differences(old: Any, new: Any) -> Iterator[str]:
             before = old["defaults"].get(name)
             if default == REQUIRED and before != REQUIRED:
                 yield f"{name} is required now"
-            elif before not in (None, REQUIRED, default):
+            elif before not in (None, REQUIRED, default) and not has_grown(name, before, default):
                 yield f"the default of {name} was {before}, is {default}"
 
 

@@ -28,6 +28,10 @@ CHANGED = {
         "all is gone; key is required",
     ),
     "python: dkv.connect": (function([], [], timeout="9.0"), "the default of timeout was 9.0"),
+    "python: dkv.sim.campaign": (
+        function([], [], seed="(required)", faults="('kill', 'flood')"),
+        "the default of faults was ('kill', 'flood')",
+    ),
     "dkv-node: required keys": ({"at most": []}, "now include"),
     "grpc: dkv.v1.GetRequest.key": ("type 12 = 9", "was type 12 = 9, is type 12 = 1"),
     "access: web: put other:": ("ok", "was ok, is PERMISSION"),
