@@ -32,6 +32,7 @@
     X(TRUST_RELAY)         /* replicas do not compare what a relay has sent them */               \
     X(BLAME_PEERS)         /* a node that was stopped considers its peers dead */                 \
     X(IGNORE_QUEUE)        /* a node with a long queue considers its peers dead */                \
+    X(BLAME_ACCEPTING)     /* a slow node counts a peer as silent that accepts its links */       \
     X(TRY_ONCE)            /* a node considers a peer dead as soon as a link fails */             \
     X(RETURN_DAMAGED)      /* a record that was given up returns from its catalog */              \
     X(IGNORE_ACCEPTED)     /* a proposal ignores the maps that voters have accepted */            \
@@ -72,6 +73,9 @@
     X(FORGET_ALONE)        /* nodes forget deletions that a node which is away does not know */   \
     X(TAKE_FORGOTTEN)      /* a node takes a late record of a key whose deletion it forgot */     \
     X(COUNT_FORGOTTEN)     /* a comparison fails if only one node has forgotten a deletion */     \
+    X(SKIP_TOMBSTONE)      /* nodes in sync send no deletion of a key that the peer lacks */      \
+    X(DELETE_AHEAD)        /* a repair stores a tombstone with too late a version */              \
+    X(RENEW_LIVE_COPY)     /* an old copy of the present value gets a new version */              \
     X(FORGET_VOTES)        /* a node that restarts while keys move has forgotten its votes */     \
     X(COUNT_ANY_LOSS)      /* a round gives a key up if any members were declared lost */         \
     X(DOUBT_UPDATES)       /* most updates end as unknown, which hides wrong sums */              \

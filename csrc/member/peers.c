@@ -188,7 +188,7 @@ static bool try_again(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     bool was_open = p->opened_ns > p->begun_ns;
     int64_t silent_since_ns = p->silent_since_ns;
     dkv_peers_open_link(peers, at, index);
-    if (!was_open) p->silent_since_ns = silent_since_ns;
+    if (!was_open || DKV_PLANTED(BLAME_ACCEPTING)) p->silent_since_ns = silent_since_ns;
     return true;
 }
 

@@ -36,6 +36,12 @@ int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late l
     }
     if (*verdict == DKV_ASK_LATER) return DKV_ERR_BUSY;
     if (!dkv_verdict_takes(*verdict)) return DKV_OK;
+    dkv_record ahead;
+    if (DKV_PLANTED(DELETE_AHEAD) && record->kind == DKV_KIND_TOMBSTONE) {
+        ahead = *record;
+        ahead.version.hlc |= dkv_hlc_of_ms(256);
+        record = &ahead;
+    }
     int err = dkv_store_apply(replica->options.store, record, cookie, out);
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     if (!err && *verdict == DKV_TAKE_ALSO) {

@@ -167,6 +167,8 @@ static void push_share(repair *rep, uint32_t share) {
 }
 
 static void push_transfer(repair *rep, transfer t) {
+    if (DKV_PLANTED(SKIP_TOMBSTONE) && t.is_new && !t.is_value && dkv_trust_in_sync(trust_of(rep)))
+        return;
     transfer *transfers =
         dkv_grow(rep->transfers, rep->transfers_len, &rep->transfers_cap, sizeof *transfers);
     if (!transfers) {

@@ -507,6 +507,8 @@ static bool renew_copy(dkv_replica *replica, write_request *w) {
         w->chosen.hlc = (stored.version.hlc | DKV_HLC_FLAGS) + 1;
     if (exists && !dkv_horizon_is_old(replica, token, stored.version)) return true;
     if (!dkv_trust_proves_absence(replica->options.trust, token)) return false;
+    if (DKV_PLANTED(RENEW_LIVE_COPY) && exists && !dkv_version_cmp(stored.version, w->chosen))
+        w->chosen.hlc += DKV_HLC_FLAGS + 1;
     if (!exists) w->chosen = dkv_horizon_renew(replica);
     return true;
 }

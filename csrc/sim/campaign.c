@@ -203,7 +203,7 @@ static void choose_work(campaign *c) {
 static void report_world(const campaign *c, dkv_campaign_report *report) {
     dkv_world *world = c->world;
     report->faults = c->faults;
-    report->excuses = c->excuses;
+    report->excuses = dkv_check_excuses(c->check);
     report->n_nodes = c->chaos.n_nodes;
     report->replication = (uint8_t)dkv_ring_replication(dkv_world_ring(world));
     report->ops = dkv_world_ops(world);

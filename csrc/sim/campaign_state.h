@@ -34,7 +34,6 @@ typedef struct campaign {
     dkv_rand rand;
     dkv_world *world;
     dkv_check *check;
-    dkv_excuses excuses; /* at the end of step 1 */
     dkv_chaos chaos;
     uint64_t seed;
     dkv_updates updates;

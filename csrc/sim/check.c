@@ -70,7 +70,12 @@ void dkv_check_del(dkv_check *check) {
 }
 
 dkv_excuses dkv_check_excuses(const dkv_check *check) {
-    return check->excuses;
+    dkv_excuses all = {0};
+    dkv_excuses_add(&all, check->excused);
+    for (const key_facts *key = check->first_key; key; key = key->next) {
+        dkv_excuses_add(&all, key->excused);
+    }
+    return all;
 }
 
 bool dkv_check_fail(dkv_violation *out, dkv_rule rule, uint64_t op, uint64_t other,
@@ -117,13 +122,13 @@ static uint64_t mix(dkv_version version) {
     return version.hlc * 0x9E3779B97F4A7C15u ^ version.origin;
 }
 
-bool dkv_check_was_seen(const dkv_check *check, dkv_version version) {
-    return dkv_map_get(&check->versions, mix(version)) != NULL;
+const seen_version *dkv_check_seen(const dkv_check *check, dkv_version version) {
+    return dkv_map_get(&check->versions, mix(version));
 }
 
 bool dkv_check_is_deletion(const dkv_check *check, dkv_version version) {
     const seen_version *s = dkv_map_get(&check->versions, mix(version));
-    return s && s->kind == DKV_KIND_TOMBSTONE;
+    return s && (s->kind == DKV_KIND_TOMBSTONE || s->is_erased);
 }
 
 /* ---- ends ---- */
@@ -180,12 +185,15 @@ bool dkv_check_see(dkv_check *check, dkv_version version, uint64_t token, dkv_ki
         s->kind = kind;
         s->content = content;
     }
-    /* After a restart, a store may have a tombstone instead of an expired value. If no node has
-     * sent the value, its end is not known. */
-    uint64_t end_ms;
-    bool has_end = dkv_check_end(check, kind == DKV_KIND_VALUE ? content : s->content, &end_ms);
-    bool has_ended = !has_end || (end_ms && end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token)));
-    if (s->kind != kind && s->token == token && has_ended) return true;
+    /* After a restart, a store may have a tombstone instead of an expired value. Such a tombstone
+     * belongs to no operation, and dkv_check_tombstone checks that the value has expired. */
+    bool is_value = kind == DKV_KIND_VALUE;
+    if (s->kind != kind && s->token == token && (is_value ? s->op : op) == DKV_CHECK_NO_OP) {
+        s->is_erased = true;
+        s->kind = DKV_KIND_VALUE;
+        if (!is_value) return true;
+        s->content = content;
+    }
     bool same_op = op == DKV_CHECK_NO_OP || s->op == DKV_CHECK_NO_OP || s->op == op;
     if (s->token != token || s->content != content || s->kind != kind || !same_op) {
         return dkv_check_fail(out, DKV_RULE_REUSED_VERSION, op, s->op,
@@ -357,6 +365,9 @@ bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     if (!check->epochs) check->epochs = calloc(check->n_nodes, sizeof *check->epochs);
     if (!check->epochs) check->no_memory = true;
     learn_clocks(check, world);
+    for (seen_version *s = check->seen_versions; s && !s->seen_ns; s = s->next) {
+        s->seen_ns = dkv_world_now(world);
+    }
     while (check->ops_known < dkv_world_ops(world)) learn_op(check, world, check->ops_known++);
     while (check->attempts_known < dkv_world_attempts(world)) {
         uint64_t number = ++check->attempts_known;

@@ -2,8 +2,9 @@
  * replies, the messages between nodes, and the contents of the disks; it does not trust a node's
  * own view. Only faults that the world injected excuse a loss, and a flipped bit excuses only the
  * loss of the record that it hit. The check computes itself when a key may expire, and whether a
- * write has replaced a value. Some excuses for forgotten deletions still rest on the versions and
- * horizons of the nodes. sim/excuses.h counts the larger parts that were not checked.
+ * write has replaced a value. It uses three things that nodes choose, and has a rule for each: the
+ * ends of keys (WRONG_END), the versions of tombstones (FALSE_DELETION), and the horizons
+ * (EARLY_HORIZON). sim/excuses.h counts the larger parts that were not checked.
  *
  * Each write must have a different value, and `dkv_check_on_message` must see every message. */
 #ifndef DKV_SIM_CHECK_H
@@ -14,14 +15,14 @@
 
 /* X(NAME, "sentence"): the name says what went wrong, the sentence what should hold.
  * ARCHITECTURE.md defines the promises P1 to P10; these rules check them:
- *   P1  TOO_FEW_REPLICAS, LOST_WRITE
+ *   P1  TOO_FEW_REPLICAS, LOST_WRITE, FALSE_DELETION
  *   P2  FALSE_NOT_FOUND, UNAVAILABLE, STAYS_FULL, SERVES_OLD
  *   P3  FALSE_IN_SYNC, FALSE_NOT_FOUND, JOINS_EARLY
  *   P4  FALSE_NOT_APPLIED, WRONG_ANSWERS, INVENTED_VALUE, REPEATED_WRITE
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
  *   --  WRONG_LIST, WRONG_END
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
- *   P7  STALE_READ, READ_ORDER, LOST_WRITE
+ *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
  *   --  FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL
  *
@@ -39,6 +40,8 @@
     X(TOO_FEW_REPLICAS,                                                                            \
       "an applied write was confirmed by as many replicas as its level requires")                  \
     X(INVENTED_VALUE, "every value that is read, sent or stored was written by a client")          \
+    X(FALSE_DELETION, "a tombstone replaces a confirmed put only after a delete or an expiry")     \
+    X(EARLY_HORIZON, "the horizon passes a record only when all replicas have got it")             \
     X(FALSE_NOT_APPLIED, "a write reported as not applied never appears anywhere")                 \
     X(FALSE_NOT_FOUND,                                                                             \
       "a key with a confirmed put and no later delete is never reported as not found")             \
@@ -114,7 +117,8 @@ void dkv_check_on_message(void *check, uint16_t from, uint16_t to, const dkv_mes
 /* The following functions return false and fill in *out at the first violation. All calls must use
  * the same world. */
 
-/* Checks LOST_WRITE, FALSE_IN_SYNC and JOINS_EARLY for the index of every running node. */
+/* Checks LOST_WRITE, FALSE_IN_SYNC, JOINS_EARLY and EARLY_HORIZON for the index of every running
+ * node. */
 bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out);
 
 /* Checks FALSE_DOWN for every running node, if only processes have faults, not the network or the
@@ -136,14 +140,14 @@ bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out
  * after all faults have ended. */
 bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world);
 
-/* Checks LOST_WRITE, INVENTED_VALUE, FALSE_NOT_APPLIED and REUSED_VERSION for the disk of a stopped
- * node. Opens the store, as a start of the process would. */
+/* Checks LOST_WRITE, INVENTED_VALUE, FALSE_DELETION, FALSE_NOT_APPLIED and REUSED_VERSION for the
+ * disk of a stopped node. Opens the store, as a start of the process would. */
 bool dkv_check_disk(dkv_check *check, dkv_world *world, uint16_t node, dkv_violation *out);
 
-/* Checks UNREADABLE_RECORD, INVENTED_VALUE, FALSE_NOT_APPLIED and REUSED_VERSION for every record
- * of every running node, read from its disk. Together with NOT_CONVERGED this shows that replicas
- * are identical byte by byte. Afterwards LOST_WRITE treats every durable record found here as newly
- * confirmed. */
+/* Checks UNREADABLE_RECORD, INVENTED_VALUE, FALSE_DELETION, FALSE_NOT_APPLIED and REUSED_VERSION
+ * for every record of every running node, read from its disk. Together with NOT_CONVERGED this
+ * shows that replicas are identical byte by byte. Afterwards LOST_WRITE treats every durable record
+ * found here as newly confirmed. */
 bool dkv_check_whole(dkv_check *check, dkv_world *world, dkv_violation *out);
 
 /* Checks NOT_CONVERGED. */
@@ -152,7 +156,7 @@ bool dkv_check_converged(const dkv_check *check, dkv_world *world, dkv_violation
 /* Checks the rules for the history of operations. All requests must have been answered. */
 bool dkv_check_history(dkv_check *check, dkv_world *world, dkv_violation *out);
 
-/* What the calls so far have excused. */
+/* What the calls so far have excused. A key counts once, however many calls have excused it. */
 dkv_excuses dkv_check_excuses(const dkv_check *check);
 
 #endif

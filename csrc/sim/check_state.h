@@ -1,6 +1,6 @@
 /* The internals of a check, shared by check.c (collects facts), rules.c (applies the rules for what
- * nodes hold), history.c (those for operations), updates_check.c (for keys with conditional writes)
- * and lifetimes.c (for expiry). */
+ * nodes hold), history.c (those for operations), deletions.c (for tombstones and horizons),
+ * updates_check.c (for keys with conditional writes) and lifetimes.c (for expiry). */
 #ifndef DKV_SIM_CHECK_STATE_H
 #define DKV_SIM_CHECK_STATE_H
 
@@ -61,6 +61,9 @@ typedef struct key_facts {
     int64_t
         kept_ns;  /* with `has_updates`: until then a majority of its replicas had lost nothing */
     bool is_lost; /* that time is over */
+    dkv_version settled; /* the newest record that a replica has held behind the horizon */
+    int64_t settled_ns;  /* when its write began; 0: not known */
+    dkv_excused excused;
 } key_facts;
 
 /* A version that appeared anywhere, and the write that it belongs to. */
@@ -70,12 +73,14 @@ typedef struct seen_version {
     uint64_t token;
     uint64_t content;
     dkv_kind kind;
-    uint64_t op; /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
+    bool is_erased;  /* a value; there is also a tombstone with its version */
+    int64_t seen_ns; /* it has existed by then; 0: the check has not looked at the world since */
+    uint64_t op;     /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
 } seen_version;
 
 struct dkv_check {
     dkv_check_options options;
-    dkv_excuses excuses;
+    dkv_excused excused; /* of the whole campaign */
     uint16_t n_nodes;
     dkv_horizons horizons; /* the latest ones that any node has known */
     dkv_map keys;          /* token -> key_facts */
@@ -106,6 +111,16 @@ struct dkv_check {
 
 static inline const char *node_id(const dkv_world *world, uint16_t node) {
     return dkv_world_machines(world)->members[node].id;
+}
+
+/* A time by which the version has existed. */
+static inline int64_t seen_by(const dkv_world *world, const seen_version *seen) {
+    return seen->seen_ns ? seen->seen_ns : dkv_world_now(world);
+}
+
+/* Whether the node's disk has ever lost anything. */
+static inline bool has_lost(const dkv_world *world, uint16_t node) {
+    return dkv_world_damaged_at(world, node) >= 0 || dkv_world_wiped_at(world, node) >= 0;
 }
 
 /* When the node's disk last lost this version of the key or a newer one. */
@@ -169,10 +184,11 @@ bool dkv_check_ends_by(const dkv_check *check, dkv_version version, uint64_t by_
 const dkv_sim_op *dkv_check_put_of(const dkv_check *check, const dkv_world *world,
                                    dkv_version version);
 
-bool dkv_check_was_seen(const dkv_check *check, dkv_version version);
+/* NULL: this version has appeared nowhere. */
+const seen_version *dkv_check_seen(const dkv_check *check, dkv_version version);
 
 /* Whether this is the version of a tombstone. A majority that decides on a key writes the tombstone
- * again, with a later version than that of the delete. */
+ * again, with a later version than that of the delete. FALSE_DELETION checks each such version. */
 bool dkv_check_is_deletion(const dkv_check *check, dkv_version version);
 
 /* The operation that put `content`; DKV_CHECK_NO_OP: none. */
@@ -188,19 +204,51 @@ dkv_version dkv_check_version(const dkv_world *world, uint64_t op);
 
 /* ---- rules.c ---- */
 
+/* A value that appears anywhere must have been written, by a write not reported as not applied.
+ * `op` (may be NONE) is an operation on the same key: the report shows the key's history. */
+bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t content,
+                       uint64_t op, const char *where, dkv_violation *out);
+
+/* ---- deletions.c ---- */
+
+/* Whether, by the clients' history, a delete may have taken effect after `version` and before
+ * `by_ns`; or whether this put or a later one may have ended by then. */
+bool dkv_check_may_be_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                              dkv_version version, int64_t by_ns);
+
 /* Whether the key may have been deleted or have expired, with this version or a later one, and all
  * nodes have forgotten it. */
 bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
                                 const key_facts *key, dkv_version version);
 
+/* Whether this is a put whose value may have expired, and did so by the horizon, or that a
+ * countdown has deleted. */
+bool dkv_check_has_passed(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op,
+                          uint64_t token);
+
+/* Whether this version belongs to a copy of a value that had expired by the horizon. */
+bool dkv_check_is_ended_copy(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                             dkv_version version);
+
+/* Whether stores may forget the value with this version, because it has expired. */
+bool dkv_check_is_expired(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                          dkv_version version);
+
 /* Whether the disks of as many replicas of the key were damaged as it has copies. Then no node can
  * tell that a forgotten deletion took place, and the key may return. */
 bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key);
 
-/* A value that appears anywhere must have been written, by a write not reported as not applied.
- * `op` (may be NONE) is an operation on the same key: the report shows the key's history. */
-bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t content,
-                       uint64_t op, const char *where, dkv_violation *out);
+/* Whether every node that confirmed the write may have lost it, or any replica silently. */
+bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                       const dkv_sim_op *write);
+
+/* Checks FALSE_DELETION, if a tombstone has this version. */
+bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                         const seen_version *seen, dkv_violation *out);
+
+/* Checks EARLY_HORIZON for the running replicas of the key. */
+bool dkv_check_settled(dkv_check *check, const dkv_world *world, key_facts *key,
+                       dkv_violation *out);
 
 /* ---- lifetimes.c ---- */
 
@@ -230,7 +278,7 @@ bool dkv_check_end_of_write(const dkv_check *check, const dkv_world *world, uint
 /* ---- updates_check.c ---- */
 
 /* Checks the rule NOT_LINEAR for a key with conditional writes, up to `kept_ns`. */
-bool dkv_check_linear(dkv_check *check, const dkv_world *world, const key_facts *key,
+bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts *key,
                       dkv_violation *out);
 
 #endif

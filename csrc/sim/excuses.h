@@ -12,7 +12,11 @@
     X(STUCK_CHANGE, 20, "campaigns",                                                          \
       "lost disks have stopped or undone a change of the cluster, so healing is not checked") \
     X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")    \
-    X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
+    X(UNPROVEN_HORIZON, 220, "keys behind the horizon",                                       \
+      "a replica has lost data, so it may lack a record that the horizon has passed")         \
+    X(RENEWED_COPY, 5, "keys with copies",                                                    \
+      "a replica has lost the value, and a copy of it has become a new write")                \
+    X(LOST_MAJORITY, 200, "keys with conditional writes",                                     \
       "most replicas have lost data, or one unnoticed; later answers are not checked")        \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
@@ -33,11 +37,24 @@ typedef struct dkv_excuses {
     uint32_t excused[DKV_EXCUSES]; /* of these */
 } dkv_excuses;
 
-/* Counts one case, and returns `is_excused`. */
-static inline bool dkv_excuses_count(dkv_excuses *all, dkv_excuse kind, bool is_excused) {
-    all->cases[kind]++;
-    all->excused[kind] += is_excused;
+/* The excuses of one key or campaign: a bit 1 << dkv_excuse for each kind. */
+typedef struct dkv_excused {
+    uint32_t cases;
+    uint32_t excused; /* of these */
+} dkv_excused;
+
+/* Notes that this is a case of `kind`, and returns `is_excused`. An excuse stays. */
+static inline bool dkv_excused_note(dkv_excused *one, dkv_excuse kind, bool is_excused) {
+    one->cases |= 1u << kind;
+    one->excused |= (uint32_t)is_excused << kind;
     return is_excused;
+}
+
+static inline void dkv_excuses_add(dkv_excuses *all, dkv_excused one) {
+    for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
+        all->cases[kind] += one.cases >> kind & 1;
+        all->excused[kind] += one.excused >> kind & 1;
+    }
 }
 
 #endif

@@ -68,7 +68,7 @@ static bool check_version(dkv_check *check, const dkv_world *world, const key_fa
     dkv_version version = dkv_check_version(world, number);
     if (dkv_version_is_none(version)) return true;
     if (dkv_check_is_not_applied(world, number)) {
-        if (!dkv_check_was_seen(check, version)) return true;
+        if (!dkv_check_seen(check, version)) return true;
         return dkv_check_fail(out, DKV_RULE_FALSE_NOT_APPLIED, number, NONE,
                               "it was reported as not applied, but nodes sent its version");
     }
@@ -126,50 +126,8 @@ static bool check_value(dkv_check *check, const dkv_world *world, const key_fact
 
 /* ---- pairs of operations ---- */
 
-/* Whether every node that confirmed the write may have lost it, or any replica silently. If the
- * members have changed, copies may have moved: as many losses as there are copies count, too. More
- * nodes than that confirm a write while its key moves. */
-static bool is_gone(const dkv_check *check, const dkv_world *world, const key_facts *key,
-                    const dkv_sim_op *write) {
-    dkv_version version = write->result.version;
-    const dkv_sim_nodes *holding = &write->result.holding;
-    bool is_forgotten_key = dkv_check_may_be_forgotten(check, world, key, version);
-    if (is_forgotten_key && dkv_check_all_damaged(world, key)) return true;
-    if (count_lost(world, key, lost_silently_at, version, write->invoked_ns) > 0) return true;
-    unsigned copies = dkv_ring_replication(dkv_world_ring(world));
-    if (copies > holding->n) copies = holding->n;
-    if (dkv_world_has_changed(world) &&
-        count_lost(world, key, lost_at, version, write->invoked_ns) >= copies) {
-        return true;
-    }
-    for (uint8_t i = 0; i < holding->n; i++) {
-        if (lost_at(world, key, holding->nodes[i], version) < write->invoked_ns) return false;
-    }
-    return true;
-}
-
 static bool is_before(const dkv_sim_op *first, const dkv_sim_op *second) {
     return first->answered_ns >= 0 && first->answered_ns < second->invoked_ns;
-}
-
-/* Whether a delete may have taken effect after `version` and before `read` ended; or whether this
- * put or a later one may have ended by then. */
-static bool was_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
-                        dkv_version version, const dkv_sim_op *read) {
-    /* A round may have written the value of a put again, with its ballot and the same end. */
-    const dkv_sim_op *put = dkv_check_put_of(check, world, version);
-    if (dkv_check_may_have_ended(check, world, put, read->answered_ns)) return true;
-    for (size_t i = 0; i < key->ops.n; i++) {
-        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
-        bool ends = dkv_check_may_have_ended(check, world, op, read->answered_ns);
-        bool counts = ends || op->request.op == DKV_OP_DELETE;
-        if (!counts || op->invoked_ns > read->answered_ns) continue;
-        if (dkv_check_is_not_applied(world, key->ops.at[i])) continue;
-        dkv_version deleted = dkv_check_version(world, key->ops.at[i]);
-        int newer = dkv_version_cmp(deleted, version);
-        if (dkv_version_is_none(deleted) || newer > 0 || (ends && newer == 0)) return true;
-    }
-    return false;
 }
 
 /* Whether a copy of `put` may have become a new write before `read` ended, because the key had been
@@ -181,7 +139,8 @@ static bool may_be_copied(const dkv_check *check, const dkv_world *world, const 
         if (!dkv_slice_eq(copy->request.value, put->request.value)) continue;
         if (copy->invoked_ns > read->answered_ns) continue;
         return write->request.op == DKV_OP_DELETE ||
-               was_deleted(check, world, key, write->result.version, read);
+               dkv_check_may_be_deleted(check, world, key, write->result.version,
+                                        read->answered_ns);
     }
     return false;
 }
@@ -205,7 +164,7 @@ static bool check_read_after(const dkv_check *check, const dkv_world *world, con
                              uint64_t write_number, uint64_t read_number, dkv_violation *out) {
     const dkv_sim_op *write = dkv_world_op(world, write_number);
     const dkv_sim_op *read = dkv_world_op(world, read_number);
-    if (is_gone(check, world, key, write)) return true;
+    if (dkv_check_is_gone(check, world, key, write)) return true;
     dkv_version version = write->result.version;
     bool may_be_old =
         needs(world, read) == 1 && count_lost(world, key, lost_at, version, write->invoked_ns) > 0;
@@ -221,11 +180,27 @@ static bool check_read_after(const dkv_check *check, const dkv_world *world, con
                               "read a value that this write had replaced");
     }
     if (read->result.err == DKV_ERR_NOT_FOUND && write->request.op == DKV_OP_PUT &&
-        !was_deleted(check, world, key, version, read)) {
+        !dkv_check_may_be_deleted(check, world, key, version, read->answered_ns)) {
         return dkv_check_fail(out, DKV_RULE_FALSE_NOT_FOUND, read_number, write_number,
                               "the key was reported as not found");
     }
     return true;
+}
+
+/* Whether the value, which had this version, may have got another one by `by_ns`. That needs a
+ * client's copy of it, after the key was deleted or lost, and the horizon has passed the version.
+ */
+static bool may_renew(const dkv_check *check, const dkv_world *world, key_facts *key,
+                      dkv_slice value, dkv_version version, int64_t by_ns) {
+    bool is_copied = false;
+    for (size_t i = 0; i < key->copies.n && !is_copied; i++) {
+        const dkv_sim_op *copy = dkv_world_op(world, key->copies.at[i]);
+        is_copied = copy->invoked_ns <= by_ns && dkv_slice_eq(copy->request.value, value);
+    }
+    if (!is_copied || version.hlc > dkv_check_horizon(check, key->hash.token)) return false;
+    if (dkv_check_may_be_deleted(check, world, key, version, by_ns)) return true;
+    return dkv_excused_note(&key->excused, DKV_EXCUSE_RENEWED_COPY,
+                            count_lost(world, key, lost_at, version, 0) > 0);
 }
 
 /* Whether a quorum of replicas has lost this version of the key, or any replica silently. Then
@@ -237,18 +212,16 @@ static bool is_quorum_damaged(const dkv_world *world, const key_facts *key, dkv_
 }
 
 /* Checks two quorum reads of which `first` ended before `second` began. */
-static bool check_read_after_read(const dkv_check *check, const dkv_world *world,
-                                  const key_facts *key, uint64_t first, uint64_t second,
-                                  dkv_violation *out) {
+static bool check_read_after_read(const dkv_check *check, const dkv_world *world, key_facts *key,
+                                  uint64_t first, uint64_t second, dkv_violation *out) {
     const dkv_sim_op *before = dkv_world_op(world, first);
     const dkv_sim_op *after = dkv_world_op(world, second);
     dkv_version version = before->result.version;
     if (is_quorum_damaged(world, key, version)) return true;
-    /* A copy of a write whose deletion was forgotten is a new write. */
-    bool may_renew = version.hlc <= dkv_check_horizon(check, key->hash.token);
     if (after->result.err == DKV_OK && dkv_version_cmp(after->result.version, version) != 0 &&
-        !may_renew && !dkv_version_is_ballot(after->result.version) &&
-        dkv_slice_eq(after->result.value, before->result.value)) {
+        !dkv_version_is_ballot(after->result.version) &&
+        dkv_slice_eq(after->result.value, before->result.value) &&
+        !may_renew(check, world, key, before->result.value, version, after->answered_ns)) {
         return dkv_check_fail(out, DKV_RULE_REPEATED_WRITE, second, first,
                               "read versions " VERSION_FORMAT " and " VERSION_FORMAT
                               " of the same write",
@@ -256,7 +229,7 @@ static bool check_read_after_read(const dkv_check *check, const dkv_world *world
     }
     bool is_older = after->result.err == DKV_OK
                         ? dkv_version_cmp(after->result.version, version) < 0
-                        : !was_deleted(check, world, key, version, after);
+                        : !dkv_check_may_be_deleted(check, world, key, version, after->answered_ns);
     if (!is_older) return true;
     return dkv_check_fail(out, DKV_RULE_READ_ORDER, second, first,
                           "read version " VERSION_FORMAT " after " VERSION_FORMAT " was read",
@@ -269,7 +242,7 @@ static bool asks_quorum(const dkv_sim_op *read) {
 }
 
 /* Checks the read `number` against all earlier reads of its key. */
-static bool check_after_reads(const dkv_check *check, const dkv_world *world, const key_facts *key,
+static bool check_after_reads(const dkv_check *check, const dkv_world *world, key_facts *key,
                               uint64_t number, dkv_violation *out) {
     const dkv_sim_op *read = dkv_world_op(world, number);
     bool counts = read->result.err == DKV_OK || read->result.err == DKV_ERR_NOT_FOUND;
@@ -362,8 +335,8 @@ static bool check_after_writes(const dkv_check *check, const dkv_world *world, c
 
 /* ---- all together ---- */
 
-static bool check_op(dkv_check *check, const dkv_world *world, const key_facts *key,
-                     uint64_t number, dkv_violation *out) {
+static bool check_op(dkv_check *check, const dkv_world *world, key_facts *key, uint64_t number,
+                     dkv_violation *out) {
     const dkv_sim_op *op = dkv_world_op(world, number);
     if (op->answered_ns < 0) {
         return dkv_check_fail(out, DKV_RULE_WRONG_ANSWERS, number, NONE,
@@ -388,48 +361,58 @@ static bool check_op(dkv_check *check, const dkv_world *world, const key_facts *
 
 /* However often a client sends a write with the version that it has chosen, nodes send each other
  * no other version of it. */
-static bool check_chosen_version(const dkv_check *check, const dkv_world *world,
+static bool check_chosen_version(const dkv_check *check, const dkv_world *world, key_facts *key,
                                  const seen_version *seen, dkv_violation *out) {
     uint64_t writer = dkv_check_writer(check, seen->content);
+    dkv_slice value = dkv_world_op(world, writer)->request.value;
     dkv_version chosen = dkv_world_op(world, writer)->version;
     dkv_version version = {seen->version.hlc & ~DKV_HLC_FLAGS, seen->version.origin};
     if (dkv_version_is_none(chosen) || dkv_version_cmp(version, chosen) == 0) return true;
     if (dkv_version_is_ballot(version)) return true; /* a majority has decided to keep the value */
-    if (chosen.hlc <= dkv_check_horizon(check, seen->token))
-        return true; /* a copy of a forgotten write is a new one */
+    if (may_renew(check, world, key, value, chosen, seen_by(world, seen))) return true;
     return dkv_check_fail(out, DKV_RULE_REPEATED_WRITE, writer, NONE,
                           "its client has chosen version " VERSION_FORMAT
                           ", but nodes sent it with " VERSION_FORMAT,
                           VERSION_ARGS(chosen), VERSION_ARGS(version));
 }
 
-/* Checks the values that nodes sent each other. */
-static bool check_seen_versions(const dkv_check *check, const dkv_world *world,
-                                dkv_violation *out) {
+/* Checks the tombstones that nodes sent each other, or stored. */
+static bool check_seen_tombstones(const dkv_check *check, const dkv_world *world,
+                                  dkv_violation *out) {
     for (const seen_version *s = check->seen_versions; s; s = s->next) {
         const key_facts *key = dkv_map_get(&check->keys, s->token);
-        if (s->kind != DKV_KIND_VALUE || (key && key->has_updates)) continue;
-        if (!dkv_check_written(check, world, s->content, NONE, "a message", out)) return false;
-        if (!check_chosen_version(check, world, s, out)) return false;
+        if (key && !dkv_check_tombstone(check, world, key, s, out)) return false;
     }
     return true;
 }
 
-static void count_excuses(dkv_check *check, const dkv_world *world, const key_facts *key) {
+/* Checks the values that nodes sent each other. */
+static bool check_seen_values(const dkv_check *check, const dkv_world *world, dkv_violation *out) {
+    for (const seen_version *s = check->seen_versions; s; s = s->next) {
+        key_facts *key = dkv_map_get(&check->keys, s->token);
+        if (s->kind != DKV_KIND_VALUE || (key && key->has_updates)) continue;
+        if (!dkv_check_written(check, world, s->content, NONE, "a message", out)) return false;
+        if (key && !check_chosen_version(check, world, key, s, out)) return false;
+    }
+    return true;
+}
+
+static void count_excuses(const dkv_check *check, const dkv_world *world, key_facts *key) {
     bool is_lost = false;
     for (size_t i = 0; i < key->ops.n && !key->has_updates && !is_lost; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
-        is_lost = is_write(op) && !op->result.err && is_gone(check, world, key, op);
+        is_lost = is_write(op) && !op->result.err && dkv_check_is_gone(check, world, key, op);
     }
-    if (!key->has_updates) dkv_excuses_count(&check->excuses, DKV_EXCUSE_LOST_COPIES, is_lost);
+    if (!key->has_updates) dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_COPIES, is_lost);
+    if (key->copies.n) dkv_excused_note(&key->excused, DKV_EXCUSE_RENEWED_COPY, false);
     if (!key->has_ttl) return;
-    dkv_excuses_count(&check->excuses, DKV_EXCUSE_EARLY_EXPIRY, dkv_check_was_misled(check));
-    dkv_excuses_count(&check->excuses, DKV_EXCUSE_LATE_EXPIRY, !dkv_check_knows_time(check, world));
+    dkv_excused_note(&key->excused, DKV_EXCUSE_EARLY_EXPIRY, dkv_check_was_misled(check));
+    dkv_excused_note(&key->excused, DKV_EXCUSE_LATE_EXPIRY, !dkv_check_knows_time(check, world));
 }
 
 bool dkv_check_history(dkv_check *check, dkv_world *world, dkv_violation *out) {
     if (!dkv_check_learn(check, world, out)) return false;
-    for (const key_facts *key = check->first_key; key; key = key->next) {
+    for (key_facts *key = check->first_key; key; key = key->next) {
         count_excuses(check, world, key);
         if (key->has_updates && !dkv_check_linear(check, world, key, out)) return false;
         for (size_t i = 0; i < key->ops.n; i++) {
@@ -439,5 +422,5 @@ bool dkv_check_history(dkv_check *check, dkv_world *world, dkv_violation *out) {
     for (uint64_t a = 1; a <= dkv_world_attempts(world); a++) {
         if (!check_attempt(world, dkv_world_attempt(world, a), out)) return false;
     }
-    return check_seen_versions(check, world, out);
+    return check_seen_values(check, world, out) && check_seen_tombstones(check, world, out);
 }

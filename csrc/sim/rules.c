@@ -37,64 +37,14 @@ static bool is_forgotten(const dkv_check *check, uint64_t token, dkv_kind kind,
     return kind == DKV_KIND_TOMBSTONE && version.hlc <= dkv_check_horizon(check, token);
 }
 
-/* Whether this is a put whose value may have expired, and did so by the horizon, or that a
- * countdown has deleted. */
-static bool has_ended(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op,
-                      uint64_t token) {
-    uint64_t end_ms;
-    if (!dkv_check_may_have_ended(check, world, op, dkv_world_now(world))) return false;
-    if (dkv_check_may_count_down(world, op)) return true;
-    bool was_sent = dkv_check_end(check, dkv_check_content_of(op, token), &end_ms);
-    return !was_sent || end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token));
-}
-
-bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
-                                const key_facts *key, dkv_version version) {
-    uint64_t token = key->hash.token;
-    if (version.hlc > dkv_check_horizon(check, token)) return false;
-    if (dkv_check_is_deletion(check, version)) return true;
-    if (dkv_check_may_count_down(world, dkv_check_put_of(check, world, version))) return true;
-    for (size_t i = 0; i < key->ops.n; i++) {
-        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
-        if (op->request.op != DKV_OP_DELETE && !has_ended(check, world, op, token)) continue;
-        if (op->request.ttl_ms && key->has_updates) return true; /* later writes may keep its end */
-        dkv_version deleted = dkv_check_version(world, key->ops.at[i]);
-        if (dkv_version_is_none(deleted) || dkv_version_cmp(deleted, version) >= 0) return true;
-    }
-    return false;
-}
-
-static bool has_lost(const dkv_world *world, uint16_t node) {
-    return dkv_world_damaged_at(world, node) >= 0 || dkv_world_wiped_at(world, node) >= 0;
-}
-
-bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key) {
-    unsigned lost = 0;
-    DKV_EACH_MEMBER(i, dkv_world_machines(world))
-        lost += key->roles[i].was_replica && has_lost(world, i);
-    return lost >= dkv_ring_replication(dkv_world_ring(world));
-}
-
-/* Whether this version belongs to a copy of a value that had expired by the horizon. */
-static bool is_ended_copy(const dkv_check *check, const dkv_world *world, const key_facts *key,
-                          dkv_version version) {
-    for (size_t i = 0; i < key->copies.n; i++) {
-        const dkv_sim_op *copy = dkv_world_op(world, key->copies.at[i]);
-        if (!copy->request.expires_ms || dkv_version_cmp(copy->result.version, version)) continue;
-        uint64_t writer = dkv_check_writer(check, dkv_check_content_of(copy, key->hash.token));
-        if (writer != NONE && has_ended(check, world, dkv_world_op(world, writer), key->hash.token))
-            return true;
-    }
-    return false;
-}
-
 /* Checks LOST_WRITE and FALSE_IN_SYNC for the version that the node holds (`stored`; none:
  * nothing). */
 static bool check_confirmed(const dkv_check *check, const dkv_world *world, const key_facts *key,
                             uint16_t node, dkv_version stored, bool in_sync, dkv_violation *out) {
     const confirmation *p = &key->confirmed[node];
     if (dkv_version_cmp(stored, p->version) >= 0) return true;
-    if (dkv_version_is_none(stored) && is_ended_copy(check, world, key, p->version)) return true;
+    if (dkv_version_is_none(stored) && dkv_check_is_ended_copy(check, world, key, p->version))
+        return true;
     if (dkv_check_may_be_forgotten(check, world, key, p->version)) {
         /* A node that has lost something takes old records until another one refuses them. */
         bool may_take = !in_sync && dkv_world_damaged_at(world, node) >= 0;
@@ -140,7 +90,7 @@ static bool end_arrival(const dkv_check *check, const dkv_world *world, key_fact
     if (dkv_node_map(dkv_world_node(world, node))->members[a.from].lost) return true;
     if (lost_at(world, key, a.from, a.version) >= 0) return true;
     if (dkv_check_may_be_forgotten(check, world, key, a.version)) return true;
-    if (is_ended_copy(check, world, key, a.version)) return true;
+    if (dkv_check_is_ended_copy(check, world, key, a.version)) return true;
     return dkv_check_fail(out, DKV_RULE_JOINS_EARLY, key->ops.at[key->ops.n - 1], NONE,
                           "%s has fetched the share of %.*s and holds " VERSION_FORMAT
                           ", but %s had confirmed " VERSION_FORMAT,
@@ -205,6 +155,9 @@ bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out) {
         if (!dkv_world_is_running(world, node)) continue;
         if (!check_running_node(check, world, node, out)) return false;
     }
+    for (key_facts *key = check->first_key; key; key = key->next) {
+        if (!dkv_check_settled(check, world, key, out)) return false;
+    }
     return true;
 }
 
@@ -263,7 +216,7 @@ static bool is_map_lost(const dkv_check *check, const dkv_world *world) {
 
 bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world) {
     bool is_stuck = lacks_votes(world) || is_map_lost(check, world);
-    return dkv_excuses_count(&check->excuses, DKV_EXCUSE_STUCK_CHANGE, is_stuck);
+    return dkv_excused_note(&check->excused, DKV_EXCUSE_STUCK_CHANGE, is_stuck);
 }
 
 bool dkv_check_reach(dkv_check *check, const dkv_world *world, uint32_t silence_ms,
@@ -315,6 +268,8 @@ bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t 
 
 static bool check_record(record_check *d, const key_facts *key, const dkv_record *record) {
     if (!dkv_check_see_record(d->check, record, d->out)) return false;
+    const seen_version *seen = dkv_check_seen(d->check, record->version);
+    if (seen && !dkv_check_tombstone(d->check, d->world, key, seen, d->out)) return false;
     if (record->kind == DKV_KIND_TOMBSTONE || key->has_updates) return true;
     uint64_t content = dkv_check_content(key->hash.token, record->kind, record->value);
     uint64_t last_op = key->ops.at[key->ops.n - 1];
@@ -421,29 +376,17 @@ static uint64_t last_op(const dkv_world *world, dkv_slice key) {
     return NONE;
 }
 
-/* Whether the value with this version had expired by the horizon. */
-static bool ended_before(const first_difference *d, uint64_t token, dkv_version version) {
-    const key_facts *key = dkv_map_get(&d->check->keys, token);
-    if (!key) return false;
-    uint64_t horizon_ms = dkv_hlc_ms(dkv_check_horizon(d->check, token));
-    bool has_passed = dkv_check_ends_by(d->check, version, horizon_ms);
-    for (size_t i = 0; i < key->ops.n; i++) {
-        const dkv_sim_op *op = dkv_world_op(d->world, key->ops.at[i]);
-        bool may_fit = has_passed || dkv_version_cmp(op->result.version, version) == 0;
-        if (may_fit && has_ended(d->check, d->world, op, token)) return true;
-    }
-    return false;
-}
-
-/* Whether the nodes hold nothing but values that they may forget because they have expired. Stores
- * do that at different moments. */
+/* Whether the nodes hold nothing but records that they may forget: expired values and tombstones
+ * behind the horizon. Stores do that at different moments. */
 static bool is_passing(const first_difference *d, const dkv_sim_difference *what) {
-    uint64_t token = what->hash.token;
+    const key_facts *key = dkv_map_get(&d->check->keys, what->hash.token);
+    if (!key) return false;
     for (unsigned i = 0; i < what->n; i++) {
         const dkv_store_entry *held = &what->held[i];
-        if (dkv_version_is_none(held->version) || held->kind == DKV_KIND_TOMBSTONE) continue;
-        if (held->version.hlc > dkv_check_horizon(d->check, token)) return false;
-        if (!ended_before(d, token, held->version)) return false;
+        if (dkv_version_is_none(held->version)) continue;
+        if (held->version.hlc > dkv_check_horizon(d->check, key->hash.token)) return false;
+        if (held->kind == DKV_KIND_TOMBSTONE) continue;
+        if (!dkv_check_is_expired(d->check, d->world, key, held->version)) return false;
     }
     return true;
 }

@@ -49,11 +49,10 @@ static bool convert(const dkv_check *check, const dkv_world *world, const dkv_si
     return !result->err || to->has_failed || (is_get && result->err == DKV_ERR_NOT_FOUND);
 }
 
-bool dkv_check_linear(dkv_check *check, const dkv_world *world, const key_facts *key,
+bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts *key,
                       dkv_violation *out) {
-    dkv_excuses *excuses = &check->excuses;
     const dkv_sim_op *last = dkv_world_op(world, key->ops.at[key->ops.n - 1]);
-    dkv_excuses_count(excuses, DKV_EXCUSE_LOST_MAJORITY, last->answered_ns > key->kept_ns);
+    dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_MAJORITY, last->answered_ns > key->kept_ns);
     dkv_linear_op history[DKV_LINEAR_MAX];
     size_t n = 0;
     bool may_renew = !check->options.is_calm;
@@ -64,7 +63,7 @@ bool dkv_check_linear(dkv_check *check, const dkv_world *world, const key_facts 
         n += convert(check, world, op, key->kept_ns, &history[n]);
     }
     dkv_linear_verdict verdict = dkv_linear_check(history, n, may_renew);
-    dkv_excuses_count(excuses, DKV_EXCUSE_NEW_VERSION, verdict == DKV_LINEAR_RENEWED);
+    dkv_excused_note(&key->excused, DKV_EXCUSE_NEW_VERSION, verdict == DKV_LINEAR_RENEWED);
     if (verdict == DKV_LINEAR_YES || verdict == DKV_LINEAR_RENEWED) return true;
     return dkv_check_fail(out, DKV_RULE_NOT_LINEAR, key->ops.at[key->ops.n - 1], key->ops.at[0],
                           verdict == DKV_LINEAR_NO

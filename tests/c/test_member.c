@@ -1,5 +1,8 @@
 /* Liveness, handshakes and trust (csrc/member) in a network without delays, driven by the test. */
+#include <stdlib.h>
+
 #include "base/err.h"
+#include "base/plant.h"
 #include "check.h"
 #include "member/peers.h"
 
@@ -519,6 +522,31 @@ static void paused_node_keeps_its_peers_up(void) {
     teardown();
 }
 
+/* A slow node is too late with its HELLO, so the peer closes each link that it has accepted. The
+ * wait for the next link then begins again, because the peer has not been silent. */
+static void slow_node_keeps_a_peer_that_accepts_its_links(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup(2);
+    want(0, 1);
+    for (unsigned i = 0; i < 5; i++) {
+        dkv_moment at = moment(0);
+        dkv_peers_tick(nodes[0].peers, &at, true);
+        CHECK(n_queued > 0 && queue[0].kind == ITEM_OPENED);
+        dkv_link link = queue[0].link;
+        for (unsigned ms = 0; ms < 4000; ms += 50) {
+            now_ns += dkv_ns_of_ms(50);
+            at = moment(0);
+            if (ms == 2000) dkv_peers_link_opened(nodes[0].peers, &at, link);
+            dkv_peers_tick(nodes[0].peers, &at, true);
+        }
+        n_queued = 0; /* the HELLO is lost */
+        dkv_peers_link_closed(nodes[0].peers, &at, link, NULL);
+    }
+    settle();
+    CHECK(dkv_peers_reach(nodes[0].peers, 1) == DKV_REACH_UP && nodes[0].downs == 0);
+    teardown();
+}
+
 /* An unused link is closed, and opened again when it is wanted. */
 static void idle_link_is_closed(void) {
     setup(2);
@@ -713,6 +741,7 @@ static const check_test tests[] = {
     CHECK_TEST(silent_peer_goes_down),
     CHECK_TEST(busy_peer_stays_up),
     CHECK_TEST(paused_node_keeps_its_peers_up),
+    CHECK_TEST(slow_node_keeps_a_peer_that_accepts_its_links),
     CHECK_TEST(idle_link_is_closed),
     CHECK_TEST(nodes_with_different_maps_refuse_each_other),
     CHECK_TEST(nodes_of_different_clusters_refuse_each_other),

@@ -41,6 +41,7 @@ pytestmark = pytest.mark.long
         # In campaigns, a record may be unreadable for a minute in any case.
         ("RETURN_DAMAGED", "test_catalogs", "a_damaged_record_does_not_return"),
         # Campaigns find these very rarely.
+        ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("KEEP_DIGEST", "test_index", "agrees_with_a_sorted_array"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
         ("VOUCH_BLINDLY", "test_trust", "store_without_facts_does_not_vouch"),

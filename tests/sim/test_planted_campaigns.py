@@ -66,7 +66,7 @@ PLANTS = {
     "JOIN_TOO_EARLY": Plant("JOINS_EARLY", "change one_way", 588),
     "KEEP_SURPLUS": Plant("NOT_CONVERGED", "change power_cut", 6),
     "VOTE_TOO_EARLY": Plant("NOT_LINEAR", "wipe", 93),
-    "FORGET_ALONE": Plant("LOST_WRITE STALE_READ", "partition kill pause", 77),
+    "FORGET_ALONE": Plant("EARLY_HORIZON", "partition kill pause", 77),
     "TAKE_FORGOTTEN": Plant("LOST_WRITE FALSE_IN_SYNC STALE_READ", "roll_back", 45),
     "COUNT_FORGOTTEN": Plant("UNAVAILABLE", "roll_back", 9),
     "IGNORE_REGISTRY": Plant("TWO_MAPS", "change registry", 9),
@@ -82,7 +82,7 @@ PLANTS = {
     "ALWAYS_RENEW": Plant("NOT_LINEAR", "", 9),
     "EXPIRE_WHEN_WOKEN": Plant("FALSE_NOT_FOUND NOT_LINEAR", "skew pause", 256),
     "ROUND_END_DOWN": Plant("WRONG_END", ""),
-    "RENEW_OLD_COPY": Plant("STALE_READ", "", 26, "this write had replaced"),
+    "RENEW_OLD_COPY": Plant("STALE_READ", "", 84, "this write had replaced"),
     "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
     "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 24),
     "READ_WHILE_BEHIND": Plant("SERVES_OLD", "", 1, "had not compared"),
@@ -94,6 +94,9 @@ PLANTS = {
     "FOUND_WITH_ANYBODY": Plant("WRONG_LEVEL", "upgrade", 1, "without the operator"),
     "MEET_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade wipe"),
     "DROP_LEVEL": Plant("WRONG_LEVEL", "upgrade change", 1, "has fallen"),
+    "SKIP_TOMBSTONE": Plant("NOT_CONVERGED", None, 10, "holds tombstone"),
+    "RENEW_LIVE_COPY": Plant("REPEATED_WRITE", "pause", 18),
+    "DELETE_AHEAD": Plant("FALSE_DELETION", "partition kill", 37),
 }
 
 # With these bugs, a violation may concern no key.
