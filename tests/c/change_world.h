@@ -16,6 +16,8 @@ static dkv_rand dice;
 static uint64_t written[KEYS]; /* the newest confirmed value of each key; 0: none */
 static uint64_t last_value;
 static uint64_t repair_bytes_per_s;
+static uint32_t forget_ms; /* 0: the default */
+static bool relays;
 static const char *registry; /* decides on the maps; NULL: the members vote */
 
 static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
@@ -31,6 +33,8 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     CHECK(dkv_cluster_map_set_registry(map, registry) == DKV_OK);
     dkv_world_options options = {.seed = check_seed, .map = map, .spares = spares, .in_sync = true};
     options.repair_bytes_per_s = repair_bytes_per_s;
+    options.timing.forget_ms = forget_ms;
+    options.relays = relays;
     dice = (dkv_rand){check_seed};
     memset(written, 0, sizeof written);
     last_value = 0;

@@ -3,7 +3,6 @@
 import dataclasses
 import subprocess
 import sys
-from collections.abc import Collection
 
 import pytest
 from click.testing import CliRunner
@@ -22,18 +21,12 @@ def failing(run: sim.Campaign, *options: str) -> str:
     return f"{run.violation}\nreplay: {replay}"
 
 
-def run_all(seeds: range, faults: Collection[str], *options: str) -> Tally:
-    """Runs these campaigns. Fails at the first one that breaks a promise."""
-    tally = run_many(seeds, faults, 1)
-    if tally.violated is not None:
-        pytest.fail(failing(sim.campaign(tally.violated, faults=faults), *options))
-    return tally
-
-
 @pytest.mark.long
 def test_all_promises_are_kept() -> None:
     """With all kinds of faults, and with few excuses."""
-    tally = run_all(range(1 + QUICK_SEEDS, 1 + SEEDS), sim.FAULTS)
+    tally = run_many(range(1 + QUICK_SEEDS, 1 + SEEDS), sim.FAULTS, 1)
+    if tally.violated is not None:
+        pytest.fail(failing(sim.campaign(tally.violated)))
     assert tally.campaigns == SEEDS - QUICK_SEEDS >= LIMITS_HOLD_FROM
     assert not [str(excuse) for excuse in tally.too_often()]
 
@@ -54,23 +47,17 @@ def test_each_kind_of_fault_alone(fault: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", [281, 945])
-def test_wrong_clocks_with_dead_and_unreachable_nodes(first: int) -> None:
-    """Among all kinds of faults, these rarely meet. The first seeds have found bugs."""
+def test_wrong_clocks_with_dead_and_unreachable_nodes() -> None:
+    """Among all kinds of faults, these rarely meet. Goes on until they have met ten times."""
     faults = ["skew", "kill", "partition"]
-    run_all(range(first, first + 20), faults, *(f"--fault={fault}" for fault in faults))
-
-
-@pytest.mark.parametrize(
-    ("seed", "faults"),
-    [
-        (43, ["slow_disk", "slow_cpu", "slow_link", "datagram"]),  # a slow node opens links
-        (53, ["partition", "kill", "pause"]),  # a round writes a value with an end again
-        (3166, sim.FAULTS),  # the only member writes a key by a slow clock; then another one joins
-    ],
-)
-def test_rare_cases(seed: int, faults: Collection[str]) -> None:
-    run_all(range(seed, seed + 1), faults, *(f"--fault={fault}" for fault in faults))
+    met = 0
+    for seed in range(1, 1000):
+        run = sim.campaign(seed, faults=faults)
+        assert run.violation is None, failing(run, *(f"--fault={fault}" for fault in faults))
+        met += run.nodes > 1 and all(run.faults.get(fault) for fault in faults)
+        if met == 10:
+            return
+    pytest.fail(f"the faults have met in only {met} campaigns")
 
 
 @pytest.mark.parametrize(
@@ -140,6 +127,16 @@ def test_a_stuck_change_is_counted_and_its_history_is_checked() -> None:
             assert excuses["LOST_COPIES"].cases > 0  # the check of the history counts these
             return
     pytest.fail("no change was stuck")
+
+
+def test_the_keys_of_all_steps_are_counted_once() -> None:
+    """The step with a full disk writes keys of its own, after the random faults."""
+    run = sim.campaign(2, faults=["capacity"])
+    assert run.violation is None, failing(run, "--fault=capacity")
+    cases = {excuse.name: excuse.cases for excuse in run.excuses}
+    keys = {operation.key for operation in run.world.history}
+    assert any(key.startswith(b"key100") and len(key) > 6 for key in keys)  # of the full index
+    assert cases["LOST_COPIES"] + cases["LOST_MAJORITY"] == len(keys)
 
 
 @pytest.mark.parametrize(

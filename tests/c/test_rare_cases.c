@@ -1,0 +1,177 @@
+/* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
+ * campaigns (csrc/sim/check.h). */
+#include "change_world.h"
+#include "sim/check.h"
+
+#define NODES 6
+#define KEYS_TRIED 12
+#define HOUR_MS 3600000
+#define TTL_MS 600000u /* longer than any test */
+
+static dkv_check *judge;
+
+static void begin(uint16_t machines, uint16_t spares, uint8_t replication) {
+    forget_ms = 200;
+    setup(machines, spares, replication);
+    CHECK(dkv_check_new(&(dkv_check_options){0}, &judge) == DKV_OK);
+    dkv_world_observe(world, &(dkv_sim_observer){.user = judge, .message = dkv_check_on_message});
+}
+
+static void expect(bool is_kept, const dkv_violation *violation) {
+    if (!is_kept) printf("%s: %s\n", dkv_rule_name(violation->rule), violation->text);
+    CHECK(is_kept);
+}
+
+static void advance(unsigned ms) {
+    dkv_violation violation;
+    for (unsigned passed = 0; passed < ms; passed += 50) {
+        CHECK(dkv_world_run_for(world, 50 * MS) == DKV_OK);
+        expect(dkv_check_running(judge, world, &violation), &violation);
+    }
+}
+
+static void end(void) {
+    dkv_violation violation;
+    advance(5000);
+    expect(dkv_check_converged(judge, world, &violation), &violation);
+    expect(dkv_check_whole(judge, world, &violation), &violation);
+    expect(dkv_check_history(judge, world, &violation), &violation);
+    dkv_world_del(world);
+    dkv_check_del(judge);
+}
+
+/* Runs a request for the key of run_op(op, 0, ...), by a client that has written nothing yet. */
+static const dkv_sim_result *run_request(int via, dkv_request request) {
+    uint64_t number;
+    request.key = dkv_slice_of("key0");
+    uint32_t client = 1 + (uint32_t)dkv_world_ops(world);
+    CHECK(dkv_world_submit(world, client, via, &request, &number) == DKV_OK);
+    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+    return &dkv_world_op(world, number)->result;
+}
+
+static void put_with_ttl(void) {
+    dkv_request put = {.op = DKV_OP_PUT, .value = dkv_slice_of("lock"), .ttl_ms = TTL_MS};
+    CHECK(run_request(DKV_SIM_ANY, put)->err == DKV_OK);
+}
+
+/* The only member cannot find out that its clock has jumped. The check counts the early expiry. */
+static void the_only_member_ends_a_key_by_its_fast_clock(void) {
+    begin(1, 0, 1);
+    put_with_ttl();
+    dkv_world_skew(world, 0, HOUR_MS);
+    advance(5000);
+    CHECK(run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_ALL)->err == DKV_ERR_NOT_FOUND);
+    dkv_violation violation;
+    expect(dkv_check_history(judge, world, &violation), &violation);
+    expect(dkv_check_history(judge, world, &violation), &violation);
+    dkv_excuses excuses = dkv_check_excuses(judge); /* one key, however often it is checked */
+    CHECK(excuses.cases[DKV_EXCUSE_EARLY_EXPIRY] == 1);
+    CHECK(excuses.excused[DKV_EXCUSE_EARLY_EXPIRY] == 1);
+    end();
+}
+
+/* The key ends early when the clock is right again, although the cluster has two members by then.
+ */
+static void the_only_member_writes_by_a_slow_clock_before_another_one_joins(void) {
+    begin(2, 1, 1);
+    dkv_world_skew(world, 0, -HOUR_MS);
+    advance(5000);
+    put_with_ttl();
+    dkv_world_skew(world, 0, 0);
+    dkv_cluster_map *map = copy_map();
+    add(map, 1);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    CHECK(dkv_world_start(world, 1) == DKV_OK);
+    advance(10000);
+    CHECK(dkv_world_map(world)->n_members == 2 && dkv_world_map(world)->move == DKV_MOVE_NONE);
+    CHECK(run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_ALL)->err == DKV_ERR_NOT_FOUND);
+    end();
+}
+
+/* A majority decides a read, and stores the value with its ballot. No client's write has this
+ * version, but the key expires all the same. */
+static void a_round_writes_a_value_with_an_end_again(void) {
+    begin(3, 0, 3);
+    dkv_world_cut(world, 0, 2);
+    dkv_request put = {
+        .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .value = dkv_slice_of("lock"), .ttl_ms = 8000};
+    CHECK(run_request(0, put)->err == DKV_OK);
+    dkv_world_kill(world, 0);
+    dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_QUORUM, .condition = DKV_IF_ANY};
+    const dkv_sim_result *found = run_request(1, get);
+    CHECK(found->err == DKV_OK && dkv_version_is_ballot(found->version));
+    dkv_world_heal(world);
+    CHECK(dkv_world_start(world, 0) == DKV_OK);
+    advance(9000);
+    CHECK(run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_QUORUM)->err == DKV_ERR_NOT_FOUND);
+    end();
+}
+
+/* The replicas refuse the version that the client has chosen. The write is sent again without one,
+ * and then joins a round. */
+static void a_relayed_put_replaces_a_conditional_write_that_is_far_ahead(void) {
+    relays = true;
+    setup(NODES, 0, 3);
+    relays = false;
+    unsigned relayed = 0;
+    for (uint16_t i = 0; i < NODES; i++) dkv_world_skew(world, i, HOUR_MS);
+    CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+    for (unsigned key = 0; key < KEYS_TRIED; key++) {
+        char name[16];
+        snprintf(name, sizeof name, "key%u", key);
+        uint64_t number;
+        dkv_request increment = {.op = DKV_OP_INCREMENT, .by = 1, .key = dkv_slice_of(name)};
+        CHECK(dkv_world_submit(world, 1, DKV_SIM_ANY, &increment, &number) == DKV_OK);
+        CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+        CHECK(dkv_world_op(world, number)->result.err == DKV_OK);
+    }
+    for (uint16_t i = 0; i < NODES; i++) {
+        dkv_world_kill(world, i);
+        dkv_world_skew(world, i, 0);
+    }
+    for (uint16_t i = 0; i < NODES; i++) CHECK(dkv_world_start(world, i) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
+    for (unsigned key = 0; key < KEYS_TRIED; key++) {
+        /* The answer to a write of another key lends the client versions by the right time. */
+        CHECK(run_op(DKV_OP_PUT, KEYS + key, ++last_value, DKV_LEVEL_ALL)->err == DKV_OK);
+        written[key] = ++last_value;
+        CHECK(run_op(DKV_OP_PUT, key, written[key], DKV_LEVEL_ALL)->err == DKV_OK);
+        relayed += dkv_world_op(world, dkv_world_ops(world) - 1)->is_in_doubt;
+        check_key(key, DKV_LEVEL_ALL);
+    }
+    CHECK(relayed > 0);
+    dkv_world_del(world);
+}
+
+/* Shows the check a tombstone for a value that lives, and that nobody has deleted. No message has
+ * carried this value, and no client reads the key. */
+static void expect_false_deletion(uint64_t later_ms) {
+    begin(1, 0, 1);
+    put_with_ttl();
+    dkv_record tombstone = {.key = dkv_slice_of("key0"), .kind = DKV_KIND_TOMBSTONE};
+    tombstone.version = dkv_world_op(world, 0)->result.version;
+    tombstone.version.hlc += dkv_hlc_of_ms(later_ms);
+    dkv_check_on_message(judge, 0, 0, &(dkv_message){.kind = DKV_MSG_APPLY, .apply = tombstone});
+    dkv_violation violation;
+    CHECK(!dkv_check_history(judge, world, &violation));
+    CHECK(violation.rule == DKV_RULE_FALSE_DELETION);
+    dkv_world_del(world);
+    dkv_check_del(judge);
+}
+
+static void the_check_believes_no_tombstone_without_a_cause(void) {
+    expect_false_deletion(1);
+    expect_false_deletion(0); /* stores make such tombstones, but only for expired values */
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
+    CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
+    CHECK_TEST(a_round_writes_a_value_with_an_end_again),
+    CHECK_TEST(a_relayed_put_replaces_a_conditional_write_that_is_far_ahead),
+    CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
+};
+
+CHECK_MAIN(tests)
