@@ -655,6 +655,7 @@ static bool second_node_is_served(dkv_link link) {
                                    .node_id = dkv_slice_of("n2"),
                                    .epoch = nodes[0].map->epoch,
                                    .map_digest = dkv_cluster_map_digest(nodes[0].map),
+                                   .features = own_features(NULL),
                                    .store_id = nodes[1].trust.store_id}};
     dkv_message fetch = {.kind = DKV_MSG_FETCH, .id = 1, .fetch.key = dkv_slice_of("k")};
     return dkv_peers_message(nodes[0].peers, &at, link, &hello) == -1 &&
