@@ -11,6 +11,7 @@ older one. apt-get checks it against the mirror's signed index. The file `.repla
 notice, which every run prints.
 """
 
+import functools
 import hashlib
 import re
 import shutil
@@ -22,13 +23,15 @@ from typing import NamedTuple, NoReturn
 
 PINS = Path(__file__).with_name("pins.txt")
 APT = Path("/etc/apt")
+# A release of Debian in the system's list of mirrors, also in "bookworm-security".
+RELEASE = re.compile(r"(?<=\s)(bookworm|trixie|forky|(old)*stable)\b")
 GONE = 3
 
 
 class Pin(NamedTuple):
     """A line of pins.txt; a package of PyPI has one for each processor."""
 
-    registry: str
+    origin: str  # "pypi", or a release of Debian
     name: str
     version: str
     sha256: str
@@ -56,18 +59,20 @@ def fail(status: int, text: str) -> NoReturn:
 class Apt:
     """apt-get with lists of source packages, in a directory of its own: the system stays as it is.
 
-    It reads source packages from the mirrors that the system gets its packages from.
+    It reads those of one release of Debian, from the mirrors that the system gets Debian from.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, release: str) -> None:
         self._directory = directory
         for name in ("lists/partial", "cache", "sources"):
             (directory / name).mkdir(parents=True, exist_ok=True)
         for file in (APT / "sources.list", *APT.glob("sources.list.d/*")):
             if file.suffix in (".list", ".sources"):
                 text = file.read_text() if file.exists() else ""
+                between = "\n" if file.suffix == ".list" else "\n\n"
+                text = between.join(filter(RELEASE.search, text.split(between)))
                 text = re.sub(r"^(Types:\s*)?deb(?=\s)", r"\g<0>-src", text, flags=re.MULTILINE)
-                (directory / "sources" / file.name).write_text(text)
+                (directory / "sources" / file.name).write_text(RELEASE.sub(release, text) + "\n")
         self.run("apt-get", "update", cwd=directory)
 
     def run(self, *command: str, cwd: Path) -> subprocess.CompletedProcess[str]:
@@ -172,7 +177,7 @@ def fetch_pypi(pins: list[Pin], target: Path) -> None:
 def fetch(sources: Path, names: list[str]) -> None:
     """Brings packages in a directory up to date."""
     sources.mkdir(parents=True, exist_ok=True)
-    apt = None
+    apt = functools.cache(lambda release: Apt(sources / ".apt" / release, release))
     for name in names:
         pins = read_pins()[name]
         target = sources / name
@@ -181,11 +186,10 @@ def fetch(sources: Path, names: list[str]) -> None:
         if not stamp.exists() or stamp.read_text() != wanted:
             print(f"  downloading {name} {pins[0].version}", flush=True)
             shutil.rmtree(target, ignore_errors=True)
-            if pins[0].registry == "debian":
-                apt = apt or Apt(sources / ".apt")
-                fetch_debian(apt, pins[0], target)
-            else:
+            if pins[0].origin == "pypi":
                 fetch_pypi(pins, target)
+            else:
+                fetch_debian(apt(pins[0].origin), pins[0], target)
             stamp.write_text(wanted)
         if (notice := target / ".replaced").exists():
             print(notice.read_text(), end="", flush=True)
@@ -194,14 +198,14 @@ def fetch(sources: Path, names: list[str]) -> None:
 def update(name: str, version: str | None) -> None:
     """Pins a version of a Debian source package: the newest that can be downloaded."""
     old = read_pins().get(name, [])
-    if [pin.registry for pin in old] != ["debian"]:
+    if not old or old[0].origin == "pypi":
         fail(2, f"{name} is not a Debian source package of {PINS.name}")
     with tempfile.TemporaryDirectory() as scratch:
-        apt = Apt(Path(scratch, "apt"))
+        apt = Apt(Path(scratch, "apt"), old[0].origin)
         versions = [version] if version else apt.versions(name)
         version, dsc = download_first(apt, name, versions, Path(scratch))
         sha256 = hashlib.sha256(dsc.read_bytes()).hexdigest()
-    line = rf"^(debian +{name} +)\S+( +)\S+$"
+    line = rf"^(\w+ +{re.escape(name)} +)\S+( +)\S+$"
     new = rf"\g<1>{version}\g<2>{sha256}"
     PINS.write_text(re.sub(line, new, PINS.read_text(), flags=re.MULTILINE))
     print(f"{name}: {old[0].version} -> {version}")

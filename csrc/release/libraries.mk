@@ -12,9 +12,10 @@ pins = $(foreach name,$(1) ziglang,$(SRC)/$(name)/.pin) $(HERE)/libraries.mk
 # ---- OpenSSL ----
 
 # TLS 1.2 and 1.3 need none of these.
-WITHOUT := $(addprefix no-,aria autoload-config bf blake2 camellia cast cmp cms comp ct des dso \
-    dtls engine gost idea legacy md4 mdc2 module ocb psk rc2 rc4 rmd160 seed shared siv sm2 \
-    sm3 sm4 srp srtp ssl3 tests ts ui-console whirlpool)
+WITHOUT := $(addprefix no-,apps argon2 aria autoload-config bf blake2 camellia cast cmac cmp cms \
+    comp ct des dgram docs dso dtls engine gost http idea legacy makedepend md4 mdc2 ml-dsa module \
+    ocb psk quic rc2 rc4 rmd160 seed shared siv slh-dsa sm2 sm3 sm4 srp srtp ssl-trace ssl3 tests \
+    thread-pool ts ui-console whirlpool)
 
 $(OUT)/openssl/libssl.a: $(call pins,openssl)
 	@echo "  compiling OpenSSL"; rm -rf $(@D); mkdir -p $(@D)

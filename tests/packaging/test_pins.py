@@ -43,10 +43,10 @@ def checksums(*files: Path, kind: str = "sha256") -> str:
 
 
 class Mirror:
-    """Has versions of the source package "sample", whose debian/VERSION contains the version."""
+    """A release of Debian with the source package "sample"; its debian/VERSION has the version."""
 
     def __init__(self, directory: Path, keys: Path) -> None:
-        directory.mkdir()
+        directory.mkdir(parents=True)
         self.directory = directory
         self.keys = keys
 
@@ -59,6 +59,7 @@ class Mirror:
         fields = f"Format: 3.0 (native)\nVersion: {version}\n"
         dsc = self.directory / f"sample_{version}.dsc"
         dsc.write_text(f"Source: sample\n{fields}Files:\n{checksums(archive, kind='md5')}")
+        fields += f"Directory: {self.directory.name}\n"
         return f"Package: sample\n{fields}Checksums-Sha256:\n{checksums(dsc, archive)}"
 
     def publish(self, *versions: str, signer: str | None = "debian") -> None:
@@ -75,7 +76,7 @@ class Mirror:
 
 @pytest.fixture
 def mirror(tmp_path: Path, keys: Path) -> Mirror:
-    return Mirror(tmp_path / "mirror", keys)
+    return Mirror(tmp_path / "mirror/bookworm", keys)
 
 
 @pytest.fixture
@@ -86,9 +87,9 @@ def program(tmp_path: Path, mirror: Mirror) -> ModuleType:
     spec.loader.exec_module(module)
     module.APT, module.PINS = tmp_path, tmp_path / "pins.txt"
     (tmp_path / "sources.list").write_text(
-        f"deb [signed-by={mirror.keys}/debian.gpg] copy:{mirror.directory} ./\n"
+        f"deb [signed-by={mirror.keys}/debian.gpg] copy:{mirror.directory.parent} bookworm/\n"
     )
-    module.PINS.write_text(f"debian sample 1.2 {'0' * 64}\n")
+    module.PINS.write_text(f"bookworm sample 1.2 {'0' * 64}\n")
     return module
 
 
@@ -107,9 +108,27 @@ def check_refused(program: ModuleType, status: int) -> None:
 
 def test_the_pinned_version_is_preferred_to_a_newer_one(program, mirror, capsys):
     mirror.publish("1.2", "1.10")
-    program.PINS.write_text(f"debian sample 1.2 {mirror.sha256('1.2')}\n")
+    program.PINS.write_text(f"bookworm sample 1.2 {mirror.sha256('1.2')}\n")
     assert fetch(program) == "1.2"
     assert "instead" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("form", ["list", "sources"])
+def test_a_pin_may_name_another_release_than_that_of_the_system(program, mirror, keys, form):
+    newer = Mirror(mirror.directory.with_name("trixie"), keys)
+    mirror.publish("1.2")
+    newer.publish("2.0")
+    if form == "sources":
+        (program.APT / "sources.list").unlink()
+        (program.APT / "sources.list.d").mkdir()
+        (program.APT / "sources.list.d/debian.sources").write_text(
+            f"Types: deb\nURIs: copy:{mirror.directory.parent}\nSuites: bookworm/\n"
+            f"Signed-By: {keys}/debian.gpg\n"
+        )
+    program.PINS.write_text(f"trixie sample 1.2 {'0' * 64}\n")
+    program.update("sample", None)
+    assert program.PINS.read_text() == f"trixie sample 2.0 {newer.sha256('2.0')}\n"
+    assert fetch(program) == "2.0"
 
 
 def test_a_pinned_version_with_another_hash_is_not_replaced(program, mirror, capsys):
@@ -124,7 +143,7 @@ def test_the_newest_version_replaces_a_vanished_one_until_it_is_pinned(program, 
         assert fetch(program) == "1.10"
         assert NOTICE in capsys.readouterr().out
     program.update("sample", None)
-    assert program.PINS.read_text() == f"debian sample 1.10 {mirror.sha256('1.10')}\n"
+    assert program.PINS.read_text() == f"bookworm sample 1.10 {mirror.sha256('1.10')}\n"
     assert fetch(program) == "1.10"
     assert "instead" not in capsys.readouterr().out
 
