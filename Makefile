@@ -12,6 +12,7 @@
 #   make wheels   dist/dkv-*.whl for x86-64 and ARM; make wheel: for this processor alone
 #   make test-wheels     tests the wheels on old systems, ARM and Python 3.10
 #   make record-release  records this commit, with which all later ones must stay compatible
+#   make check-pins      tells whether the libraries of the wheels have newer versions
 #   make hot-functions   measures which functions the wheels keep together (needs Linux's perf)
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
 #   make bench    dkv beside Redis, etcd and memcached, in one run (some minutes)
@@ -176,6 +177,10 @@ wheel wheels: build
 	        TARGET=$$target PYTHON=$(CURDIR)/$(PY) DIST=$(DIST) WITH=$(WITH) || exit; \
 	done
 	@ls -sh $(DIST)/dkv-*.whl
+
+.PHONY: check-pins
+check-pins: build
+	@$(PY) csrc/release/fetch.py --behind
 
 # Measures which functions the wheels should keep together, and rewrites csrc/release/hot.txt.
 .PHONY: hot-functions

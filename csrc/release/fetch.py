@@ -2,9 +2,11 @@
 
     python csrc/release/fetch.py DIRECTORY NAME...            downloads those that are missing there
     python csrc/release/fetch.py --update openssl [VERSION]   pins this version, or the newest one
+    python csrc/release/fetch.py --behind                     lists the pins with newer versions
 
 Each package is unpacked into a directory with its name. The file `.pin` in there holds its lines of
-pins.txt. Exit status 3: a package cannot be downloaded.
+pins.txt. Exit status 1: a hash differs, or a pin is behind; 3: a package or a list of versions
+cannot be downloaded.
 
 If Debian's mirrors no longer have a pinned version, their newest one replaces it, but never an
 older one. apt-get checks it against the mirror's signed index. The file `.replaced` then holds a
@@ -73,7 +75,8 @@ class Apt:
                 text = between.join(filter(RELEASE.search, text.split(between)))
                 text = re.sub(r"^(Types:\s*)?deb(?=\s)", r"\g<0>-src", text, flags=re.MULTILINE)
                 (directory / "sources" / file.name).write_text(RELEASE.sub(release, text) + "\n")
-        self.run("apt-get", "update", cwd=directory)
+        updated = self.run("apt-get", "update", "--error-on=any", cwd=directory)
+        self.errors = errors_of(updated)  # the lists that are missing
 
     def run(self, *command: str, cwd: Path) -> subprocess.CompletedProcess[str]:
         """Runs apt-get or apt-cache; what it prints is returned."""
@@ -102,7 +105,7 @@ class Apt:
         )
         if done.returncode == 0:
             return next(directory.glob("*.dsc"))
-        return "\n".join(re.findall("^E: .*", done.stdout, re.MULTILINE))
+        return errors_of(done)
 
     def versions(self, name: str) -> list[str]:
         """The versions that the mirrors list, newest first."""
@@ -115,9 +118,22 @@ class Apt:
         return ordered
 
 
+def errors_of(done: subprocess.CompletedProcess[str]) -> str:
+    """The errors that apt-get has printed."""
+    return "\n".join(re.findall("^E: .*", done.stdout, re.MULTILINE))
+
+
 def is_newer(one: str, other: str) -> bool:
     """Compares versions as Debian does."""
     return subprocess.run(["dpkg", "--compare-versions", one, "gt", other]).returncode == 0
+
+
+def newest_of_debian(apt: Apt, name: str) -> str:
+    """Fails if a list is missing, as that may be the one with the security updates."""
+    versions = apt.versions(name)
+    if apt.errors or not versions:
+        fail(GONE, f"the newest version of {name} is unknown\n{apt.errors}".strip())
+    return versions[0]
 
 
 def download_first(apt: Apt, name: str, versions: list[str], directory: Path) -> tuple[str, Path]:
@@ -171,7 +187,17 @@ def fetch_pypi(pins: list[Pin], target: Path) -> None:
         Path(scratch, "new").rename(target)
 
 
-# ---- the two commands ----
+def newest_of_pypi(name: str) -> str:
+    """Without pre-releases."""
+    command = [sys.executable, "-m", "pip", "index", "versions", name]
+    done = subprocess.run(command, text=True, capture_output=True)
+    found = re.search(r"^Available versions: ([^,\s]+)", done.stdout, re.MULTILINE)
+    if not found:
+        fail(GONE, f"the newest version of {name} is unknown\n{done.stderr}".strip())
+    return found[1]
+
+
+# ---- the commands ----
 
 
 def fetch(sources: Path, names: list[str]) -> None:
@@ -211,9 +237,29 @@ def update(name: str, version: str | None) -> None:
     print(f"{name}: {old[0].version} -> {version}")
 
 
+def report_behind() -> None:
+    """Prints a line for each package, and fails if its origin has a newer version."""
+    behind = []
+    with tempfile.TemporaryDirectory() as scratch:
+        apt = functools.cache(lambda release: Apt(Path(scratch, release), release))
+        for name, (pin, *_) in read_pins().items():
+            if pin.origin == "pypi":
+                newest = newest_of_pypi(name)
+            else:
+                newest = newest_of_debian(apt(pin.origin), name)
+            if is_newer(newest, pin.version):
+                behind.append(name)
+            verdict = f"is behind {newest}" if name in behind else "is up to date"
+            print(f"{name} {pin.version} {verdict}", flush=True)
+    if behind:
+        fail(1, f"newer versions exist of {', '.join(behind)}")
+
+
 def main() -> None:
     """Parses the command line."""
     match sys.argv[1:]:
+        case ["--behind"]:
+            report_behind()
         case ["--update", name]:
             update(name, None)
         case ["--update", name, version]:

@@ -173,3 +173,48 @@ def test_a_replacement_must_match_the_signed_index(program, mirror, capsys, name
     file.write_bytes(file.read_bytes()[::-1])
     check_refused(program, program.GONE)
     assert "Hash Sum mismatch" in capsys.readouterr().err
+
+
+@pytest.fixture
+def pypi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The only place where pip finds packages. It has tool 0.9 and 0.10, and a pre-release."""
+    directory = tmp_path / "pypi"
+    directory.mkdir()
+    for version in ("0.9", "0.10", "0.11rc1"):
+        (directory / f"tool-{version}-py3-none-any.whl").touch()
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(directory))
+    return directory
+
+
+def status_of_report(program: ModuleType, *pins: str) -> int:
+    program.PINS.write_text("".join(f"{pin} {'0' * 64}\n" for pin in pins))
+    try:
+        program.report_behind()
+    except SystemExit as ended:
+        return ended.code
+    return 0
+
+
+def test_one_command_lists_all_pins_that_are_behind(program, mirror, pypi, capsys):
+    mirror.publish("1.2", "1.10")
+    assert status_of_report(program, "bookworm sample 1.2", "pypi tool 0.9") == 1
+    assert capsys.readouterr().out == "sample 1.2 is behind 1.10\ntool 0.9 is behind 0.10\n"
+    assert status_of_report(program, "bookworm sample 1.10", "pypi tool 0.10") == 0
+    assert capsys.readouterr().out == "sample 1.10 is up to date\ntool 0.10 is up to date\n"
+
+
+@pytest.mark.parametrize("pin", ["bookworm other 1.2", "pypi other 1.2"])
+def test_an_unknown_package_is_not_up_to_date(program, mirror, pypi, capsys, pin):
+    mirror.publish("1.2")
+    assert status_of_report(program, pin) == program.GONE
+    assert "the newest version of other is unknown" in capsys.readouterr().err
+
+
+def test_no_pin_is_up_to_date_without_the_list_of_security_updates(program, mirror, capsys):
+    mirror.publish("1.2")
+    listed = program.APT / "sources.list"
+    line = listed.read_text()
+    listed.write_text(line + line.replace(" bookworm/", " bookworm-security/"))
+    assert status_of_report(program, "bookworm sample 1.2") == program.GONE
+    assert "bookworm-security" in capsys.readouterr().err
