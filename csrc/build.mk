@@ -18,11 +18,20 @@ PLANT ?=
 WERROR ?=
 OPT ?= -O2 -g
 
+# gRPC is where pkg-config finds it. Its C headers have no version number, so they are searched for
+# the functions that have changed; see also DKV_GRPC_IS_RECENT in rpc/internal.h.
+GRPC_INCLUDE := $(shell $(PKG_CONFIG) --silence-errors --variable=includedir grpc)
+GRPC_LIB := $(shell $(PKG_CONFIG) --silence-errors --variable=libdir grpc)
+GRPC_CFLAGS := $(addprefix -isystem ,$(filter-out /usr/include,$(GRPC_INCLUDE))) \
+    $(shell grep -qs set_root_certificate_provider $(GRPC_INCLUDE)/grpc/credentials.h && \
+        echo -DDKV_GRPC_TWO_PROVIDERS)
+GRPC_LDFLAGS := $(foreach d,$(filter-out /usr/lib%,$(GRPC_LIB)),-L$(d) -Wl,-rpath,$(d))
+
 WARNINGS := -Wall -Wextra -Wshadow -Wconversion $(if $(WERROR),-Werror)
 CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-strict-aliasing \
     -MMD -MP -Icsrc -I$(OUT)/gen $(WARNINGS) \
     $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all) \
-    $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS)
+    $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 
 CORE_DIRS := base ring model store wire member replica node sim page
@@ -50,14 +59,18 @@ obj = $(patsubst %.c,$(OUT)/obj/%.o,$(1))
 CORE_OBJS := $(call obj,$(CORE_SRCS)) $(CORE_GEN_SRCS:.c=.o)
 NET_OBJS := $(call obj,$(NET_SRCS)) $(NET_GEN_SRCS:.c=.o)
 
-CORE_LIBS := -lprotobuf-c -lcrypto -lpthread -lm
+CORE_LIBS := $(GRPC_LDFLAGS) -lprotobuf-c -lcrypto -lpthread -lm
 NET_LIBS := -lgrpc -lgpr -lssl $(CORE_LIBS)
 # The node is linked with gRPC's archives, which costs 9 to 14 % less CPU than the shared libraries.
 # Debian's archives are not position-independent, so the Python extensions cannot do the same.
 GRPC_ARCHIVES = $(filter-out -ldl -lrt -latomic -lssl -lcrypto, \
     $(sort $(filter -l%,$(shell $(PKG_CONFIG) --static --libs grpc))))
-NODE_LIBS = -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml -Wl,--end-group \
-    -lstdc++ -Wl,-Bdynamic -lssl -lcrypto -latomic -lpthread -lm
+ifeq ($(words $(wildcard $(GRPC_LIB)/libgrpc.a $(GRPC_LIB)/libyaml.a)),2)
+NODE_LIBS = $(GRPC_LDFLAGS) -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml \
+    -Wl,--end-group -lstdc++ -Wl,-Bdynamic -lssl -lcrypto -latomic -lpthread -lm
+else # most other systems have no archives
+NODE_LIBS = -lyaml $(NET_LIBS)
+endif
 
 # -isystem: our stricter warnings do not apply to Python.h.
 PY_INCLUDE = $(shell $(PYTHON) -c 'import sysconfig; print(sysconfig.get_path("include"))')

@@ -74,7 +74,7 @@ dkv symbols: %: $(OUT)/%
 	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -flto -ffunction-sections $(INCLUDES)" \
 	    LDFLAGS="-O2 -flto $(STRIP) -Wl,-T,$(OUT)/hot.ld \
 	        -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
-	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
+	    GRPC_CFLAGS= NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
 
 page:
 	@$(MAKE) -f csrc/page/page.mk TOP=$(TOP) PYTHON=$(PYTHON)

@@ -11,6 +11,13 @@
 #include "ring/cluster_map.h"
 #include "rpc/rpc.h"
 
+/* dkv works with gRPC 1.51, which Debian and the wheels have, and with current versions. Those have
+ * one more header, log through abseil, and always check deadlines. */
+#if __has_include(<grpc/credentials.h>)
+#include <grpc/credentials.h>
+#define DKV_GRPC_IS_RECENT
+#endif
+
 #define DKV_RPC_DETAIL_MAX 256u /* longest status detail that is kept, with the NUL */
 
 /* ---- tags ---- */
@@ -262,6 +269,9 @@ grpc_channel_credentials *dkv_tls_channel_credentials(dkv_tls *tls, const char *
 
 /* Owned by the caller. */
 grpc_server_credentials *dkv_tls_server_credentials(dkv_tls *tls);
+
+/* Gives the server's credentials the newest files. Call it before gRPC gets a connection. */
+void dkv_tls_offer(dkv_tls *tls);
 
 /* A number that changes with the files. */
 uint64_t dkv_tls_version(dkv_tls *tls);

@@ -30,8 +30,8 @@
  * their new owner has its own limits.
  *
  * gRPC gets the connections through a C++ object (dkv_rpc_fd_handler), because its C function for
- * open connections cannot encrypt. This depends on gRPC's version, which is the same in Debian 12
- * and in the wheels. */
+ * open connections cannot encrypt. The object is private to gRPC, but has the same layout in 1.51
+ * and 1.83. */
 #include <assert.h>
 #include <errno.h>
 #include <grpc/grpc_posix.h>
@@ -485,7 +485,8 @@ static int64_t open_some(dkv_rpc_listener *l) {
         count_open(l, a->fd);
         if (a->is_tls) {
             add_claim(a->uninvited ? &l->of_nodes : &l->newcomers, a->fd);
-            (*l->tls)->methods->handle(*l->tls, -1, a->fd, NULL);
+            dkv_tls_offer(l->loop->tls);
+            (*l->tls)->methods->handle(*l->tls, l->sockets[0], a->fd, NULL);
         } else {
             if (l->loop->tls) add_unencrypted(l, a->fd);
             grpc_server_add_channel_from_fd(l->server, a->fd, l->credentials);

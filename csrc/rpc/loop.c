@@ -15,11 +15,37 @@
 #include "rpc/clock.h"
 #include "rpc/internal.h"
 
-/* gRPC logs errors that dkv reports anyway as errors of calls. Only a failed assertion, which
- * precedes an abort, is worth printing. */
+/* gRPC's threads inherit the signal mask, so that only the program's threads receive signals. */
+static void init_with_signals_blocked(void) {
+    sigset_t all;
+    sigset_t before;
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    grpc_init();
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+}
+
+/* gRPC logs errors that dkv reports anyway as errors of calls. */
+#ifdef DKV_GRPC_IS_RECENT
+/* In C, only the environment can tell gRPC so. gRPC reads it once, at its first start. Another gRPC
+ * in this process, or in a child, must not find the variable. */
+static void silence_grpc(void) {
+    if (getenv("GRPC_VERBOSITY")) return;
+    setenv("GRPC_VERBOSITY", "NONE", 0);
+    init_with_signals_blocked();
+    unsetenv("GRPC_VERBOSITY");
+    grpc_shutdown_blocking();
+}
+#else
+/* Only a failed assertion, which precedes an abort, is worth printing. */
 static void log_assertion(gpr_log_func_args *args) {
     if (strstr(args->message, "assertion failed")) fprintf(stderr, "gRPC: %s\n", args->message);
 }
+
+static void silence_grpc(void) {
+    gpr_set_log_function(log_assertion);
+}
+#endif
 
 /* Debian's abseil searches a graph of all mutexes for deadlocks whenever gRPC locks one, which
  * costs about 2 % of a single put. This is absl::SetMutexDeadlockDetectionMode; 0 is kIgnore. Other
@@ -30,17 +56,7 @@ extern void dkv_absl_set_deadlock_mode(int mode) __asm__(
 static void set_up_grpc(void) {
     if (dkv_absl_set_deadlock_mode) dkv_absl_set_deadlock_mode(0);
     const char *wanted = getenv("DKV_GRPC_LOG");
-    if (!wanted || strcmp(wanted, "1") != 0) gpr_set_log_function(log_assertion);
-}
-
-/* gRPC's threads inherit the signal mask, so that only the program's threads receive signals. */
-static void init_with_signals_blocked(void) {
-    sigset_t all;
-    sigset_t before;
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    grpc_init();
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    if (!wanted || strcmp(wanted, "1") != 0) silence_grpc();
 }
 
 int dkv_rpc_loop_new(dkv_rpc_loop **out) {

@@ -8,9 +8,9 @@
     { .type = GRPC_ARG_INTEGER, .key = (char *)(name), .value.integer = (number) }
 #define COUNT(array) (sizeof(array) / sizeof(array)[0])
 
-/* The minimal stack costs 12 % less CPU per call. It checks deadlines only on request, and never
- * checks the size of messages: dkv does that (message.c). */
-#define BOTH_ENDS INTEGER(GRPC_ARG_MINIMAL_STACK, 1), INTEGER(GRPC_ARG_ENABLE_DEADLINE_CHECKS, 1)
+/* The minimal stack costs 12 % less CPU per call. It never checks the size of messages: dkv does
+ * that (message.c). In gRPC 1.51, it checks deadlines only on request. */
+#define BOTH_ENDS INTEGER(GRPC_ARG_MINIMAL_STACK, 1), INTEGER("grpc.enable_deadline_checking", 1)
 
 grpc_channel *dkv_rpc_connect(const char *address, bool from_node,
                               grpc_channel_credentials *credentials) {

@@ -33,8 +33,9 @@ struct dkv_tls {
     char *paths[N_FILES]; /* certificate, key, authority */
     char *node;
     dkv_identity *identity;
-    uint64_t version; /* of `identity`: 1, 2, ... */
-    uint64_t served;  /* the version that the server's gRPC has */
+    uint64_t version;                /* of `identity`: 1, 2, ... */
+    uint64_t served;                 /* the version that was last offered to the server's gRPC */
+    _Atomic(dkv_identity *) offered; /* owned; NULL: gRPC has taken it */
     stamp stamps[N_FILES];
     bool is_outdated; /* the latest files cannot be used */
     int64_t checked_ns;
@@ -165,6 +166,7 @@ void dkv_tls_del(dkv_tls *tls) {
     for (size_t i = 0; i < N_FILES; i++) free(tls->paths[i]);
     free(tls->node);
     dkv_identity_release(tls->identity);
+    dkv_identity_release(atomic_load(&tls->offered));
     free(tls);
 }
 
@@ -223,25 +225,39 @@ static grpc_tls_certificate_verifier *verifier_new(dkv_identity *identity, const
     return grpc_tls_certificate_verifier_external_create(&v->external);
 }
 
-grpc_channel_credentials *dkv_tls_channel_credentials(dkv_tls *tls, const char *node) {
-    dkv_identity *identity = dkv_tls_identity(tls);
-    grpc_tls_credentials_options *options = grpc_tls_credentials_options_create();
+static void set_certificates(grpc_tls_credentials_options *options, const dkv_identity *identity) {
     grpc_tls_identity_pairs *pairs = NULL;
     if (identity->certificate) {
         pairs = grpc_tls_identity_pairs_create();
         grpc_tls_identity_pairs_add_pair(pairs, identity->key, identity->certificate);
-        grpc_tls_credentials_options_watch_identity_key_cert_pairs(options);
     }
+#ifdef DKV_GRPC_TWO_PROVIDERS
+    grpc_tls_certificate_provider *provider = grpc_tls_certificate_provider_in_memory_create();
+    grpc_tls_certificate_provider_in_memory_set_root_certificate(provider, identity->authority);
+    grpc_tls_credentials_options_set_root_certificate_provider(options, provider);
+    if (pairs) {
+        grpc_tls_certificate_provider_in_memory_set_identity_certificate(provider, pairs);
+        grpc_tls_credentials_options_set_identity_certificate_provider(options, provider);
+    }
+#else
     grpc_tls_certificate_provider *provider =
         grpc_tls_certificate_provider_static_data_create(identity->authority, pairs);
-    grpc_tls_certificate_verifier *checks = verifier_new(identity, node ? node : "");
     grpc_tls_credentials_options_set_certificate_provider(options, provider);
     grpc_tls_credentials_options_watch_root_certs(options);
+    if (pairs) grpc_tls_credentials_options_watch_identity_key_cert_pairs(options);
+#endif
+    grpc_tls_certificate_provider_release(provider);
+}
+
+grpc_channel_credentials *dkv_tls_channel_credentials(dkv_tls *tls, const char *node) {
+    dkv_identity *identity = dkv_tls_identity(tls);
+    grpc_tls_credentials_options *options = grpc_tls_credentials_options_create();
+    set_certificates(options, identity);
+    grpc_tls_certificate_verifier *checks = verifier_new(identity, node ? node : "");
     grpc_tls_credentials_options_set_verify_server_cert(options, 0); /* `checks` does that */
     grpc_tls_credentials_options_set_check_call_host(options, 0);
     grpc_tls_credentials_options_set_certificate_verifier(options, checks);
     grpc_tls_certificate_verifier_release(checks);
-    grpc_tls_certificate_provider_release(provider);
     return grpc_tls_credentials_create(options);
 }
 
@@ -252,20 +268,28 @@ uint64_t dkv_tls_version(dkv_tls *tls) {
 
 /* ---- the server ---- */
 
-/* gRPC asks for each connection whether there is a new certificate. */
+void dkv_tls_offer(dkv_tls *tls) {
+    dkv_identity *identity = dkv_tls_identity(tls);
+    if (tls->served == tls->version) return;
+    tls->served = tls->version;
+    dkv_identity_release(atomic_exchange(&tls->offered, dkv_identity_retain(identity)));
+}
+
+/* gRPC asks for each connection whether there is a new certificate, on any thread. */
 static grpc_ssl_certificate_config_reload_status fetch(
     void *user, grpc_ssl_server_certificate_config **config) {
     dkv_tls *tls = user;
-    const dkv_identity *identity = dkv_tls_identity(tls);
-    if (tls->served == tls->version) return GRPC_SSL_CERTIFICATE_CONFIG_RELOAD_UNCHANGED;
+    dkv_identity *identity = atomic_exchange(&tls->offered, NULL);
+    if (!identity) return GRPC_SSL_CERTIFICATE_CONFIG_RELOAD_UNCHANGED;
     grpc_ssl_pem_key_cert_pair pair = {identity->key, identity->certificate};
     *config = grpc_ssl_server_certificate_config_create(identity->authority, &pair, 1);
-    tls->served = tls->version;
+    dkv_identity_release(identity);
     return GRPC_SSL_CERTIFICATE_CONFIG_RELOAD_NEW;
 }
 
 grpc_server_credentials *dkv_tls_server_credentials(dkv_tls *tls) {
     tls->served = 0;
+    dkv_tls_offer(tls);
     return grpc_ssl_server_credentials_create_with_options(
         grpc_ssl_server_credentials_create_options_using_config_fetcher(
             GRPC_SSL_REQUEST_CLIENT_CERTIFICATE_BUT_DONT_VERIFY, fetch, tls));

@@ -18,6 +18,10 @@
 
 #include "rpc_fixture.h"
 
+#if __has_include(<grpc/credentials.h>)
+#include <grpc/credentials.h>
+#endif
+
 #define TIMEOUT_MS 60000u
 
 extern char **environ;
