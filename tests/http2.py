@@ -3,7 +3,8 @@
 import socket
 import struct
 
-DATA, HEADERS, SETTINGS, WINDOW_UPDATE, CONTINUATION = 0, 1, 4, 8, 9
+DATA, HEADERS, RST_STREAM, SETTINGS, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 8, 9
+CANCEL = 8
 END_HEADERS = 4
 INITIAL_WINDOW_SIZE = 4
 WINDOW_MAX = 2**31 - 1
@@ -29,6 +30,21 @@ def _length(number: int) -> bytes:
 def field(name: bytes, value: bytes) -> bytes:
     """A literal field that is not indexed."""
     return b"\0" + _length(len(name)) + name + _length(len(value)) + value
+
+
+def call_header(path: str, more: bytes = b"") -> bytes:
+    """The fields that open a call, with `more` as an additional one."""
+    fields = {
+        b":method": b"POST",
+        b":scheme": b"http",
+        b":path": path.encode(),
+        b":authority": b"test",
+        b"te": b"trailers",
+        b"content-type": b"application/grpc",
+    }
+    if more:
+        fields[b"more"] = more
+    return b"".join(field(name, value) for name, value in fields.items())
 
 
 def message(serialized: bytes) -> bytes:
@@ -70,21 +86,24 @@ class Connection:
     def call(self, path: str, request: bytes | None, *, more: bytes = b"") -> None:
         """Opens a call, with `more` as an additional header; None: sends no request."""
         self._stream += 2
-        fields = {
-            b":method": b"POST",
-            b":scheme": b"http",
-            b":path": path.encode(),
-            b":authority": b"test",
-            b"te": b"trailers",
-            b"content-type": b"application/grpc",
-        }
-        if more:
-            fields[b"more"] = more
-        headers = b"".join(field(name, value) for name, value in fields.items())
-        sent = frame(HEADERS, END_HEADERS, self._stream, headers)
+        sent = frame(HEADERS, END_HEADERS, self._stream, call_header(path, more))
         if request is not None:
             sent += frame(DATA, 0, self._stream, message(request))
         self._socket.sendall(sent)
+
+    def flood(self, path: str, calls: int, *, cancel: bool) -> bool:
+        """Opens calls without requests, all at once. False: the server closed the connection."""
+        header, frames = call_header(path), []
+        for _ in range(calls):
+            self._stream += 2
+            frames.append(frame(HEADERS, END_HEADERS, self._stream, header))
+            if cancel:
+                frames.append(frame(RST_STREAM, 0, self._stream, struct.pack(">I", CANCEL)))
+        try:
+            self._socket.sendall(b"".join(frames))
+        except ConnectionError:
+            return False
+        return True
 
     def send_without_end(self, header: bytes) -> bool:
         """Opens a call with an incomplete header. False: the server closed the connection."""

@@ -265,3 +265,10 @@ class Up(Background):
     def pid(self, node):
         """Its process."""
         return int(self.column(node, 2))
+
+
+def peak_mib(pid: int) -> int:
+    """The most memory that the process has had so far."""
+    found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
+    assert found
+    return int(found[1]) >> 10

@@ -48,7 +48,7 @@ $(OUT)/registry.o: $(HERE)/registry.cc $(OUT)/common.pch
 
 # The files of gRPC that dkv changes.
 CHANGED := $(addprefix $(OUT)/grpc/src/core/ext/transport/chttp2/transport/,flow_control.cc.o \
-    hpack_parser.cc.o)
+    hpack_parser.cc.o parsing.cc.o)
 $(CHANGED): $(OUT)/%.cc.o: $(HERE)/*.patch
 	@mkdir -p $(@D)
 	@patch --quiet --fuzz=0 --reject-file=- --output=$(OUT)/$*.cc $(SRC)/$*.cc \

@@ -9,8 +9,11 @@
 #define COUNT(array) (sizeof(array) / sizeof(array)[0])
 
 /* The minimal stack costs 12 % less CPU per call. It never checks the size of messages: dkv does
- * that (message.c). In gRPC 1.51, it checks deadlines only on request. */
-#define BOTH_ENDS INTEGER(GRPC_ARG_MINIMAL_STACK, 1), INTEGER("grpc.enable_deadline_checking", 1)
+ * that (message.c). In gRPC 1.51, it checks deadlines only on request. In a current gRPC, it
+ * decompresses messages by default. */
+#define BOTH_ENDS                                                                    \
+    INTEGER(GRPC_ARG_MINIMAL_STACK, 1), INTEGER("grpc.enable_deadline_checking", 1), \
+        INTEGER(GRPC_ARG_ENABLE_PER_MESSAGE_DECOMPRESSION, 0)
 
 grpc_channel *dkv_rpc_connect(const char *address, bool from_node,
                               grpc_channel_credentials *credentials) {
@@ -68,6 +71,10 @@ static int compare(void *a, void *b) {
 
 static const grpc_arg_pointer_vtable borrowed = {same, keep, compare};
 
+/* Clients keep further calls until one has ended. A client can evade this limit by cancelling each
+ * call at once (CVE-2023-44487), unless gRPC is recent or has release/parsing.patch. */
+#define CALLS_PER_CONNECTION 1024
+
 grpc_server *dkv_rpc_serve(size_t memory_max, dkv_rpc_fd_handler **tls) {
     /* gRPC assembles a message before dkv can check its size. The quota keeps a client that
      * announces 4 GB from using that much memory. */
@@ -87,6 +94,12 @@ grpc_server *dkv_rpc_serve(size_t memory_max, dkv_rpc_fd_handler **tls) {
          * s. */
         INTEGER(GRPC_ARG_KEEPALIVE_TIME_MS, 30000),
         INTEGER(GRPC_ARG_KEEPALIVE_TIMEOUT_MS, 10000),
+        INTEGER(GRPC_ARG_MAX_CONCURRENT_STREAMS, CALLS_PER_CONNECTION),
+        /* A current gRPC would refuse the calls of a client that keeps to that limit: while ended
+         * calls are not freed yet, and at random when it has read 1,000 calls ahead of dkv. */
+        INTEGER("grpc.http2.max_deallocating_streams", 3 * CALLS_PER_CONNECTION),
+        INTEGER("grpc.server.max_pending_requests", 4 * CALLS_PER_CONNECTION),
+        INTEGER("grpc.server.max_pending_requests_hard_limit", 4 * CALLS_PER_CONNECTION),
         INTEGER(GRPC_ARG_SERVER_HANDSHAKE_TIMEOUT_MS, DKV_RPC_HANDSHAKE_MS),
         {.type = GRPC_ARG_POINTER,
          .key = (char *)TLS_PORT,

@@ -27,6 +27,7 @@ import support
 KEY_MAX = 1024
 VALUE_MAX = 1024 * 1024
 MESSAGE_MAX = 2621440
+CALLS_MAX = 1024  # on one connection
 TIMEOUT_S = 30
 
 
@@ -293,6 +294,26 @@ def test_a_paused_node_does_not_begin_calls_that_were_given_up(stubs, d, tmp_pat
         cluster.wait_ready()
         assert other.verify(timeout=TIMEOUT_S).converged
         assert other.get_many([*keys, b"awaited"], read="all") == [b"later"] * calls + [b"kept"]
+
+
+def test_a_connection_has_a_limit_of_open_calls(cluster3, stubs, d):
+    """Further calls wait in the client. Cancelled calls make room, and do not harm the others."""
+    own_connection = [("grpc.use_local_subchannel_pool", 1)]
+    with grpc.insecure_channel(cluster3.address("n1"), own_connection) as channel:
+        kv = stubs.dkv_grpc.KVStub(channel)
+        kv.Put(d.PutRequest(key=b"limit", value=b"value"))
+        get = d.GetRequest(key=b"limit")
+        watch = health_pb2_grpc.HealthStub(channel).Watch
+        streams = [watch(health_pb2.HealthCheckRequest()) for _ in range(CALLS_MAX - 1)]
+        assert kv.Get(get, timeout=TIMEOUT_S).value == b"value"
+        streams.append(watch(health_pb2.HealthCheckRequest()))
+        with pytest.raises(grpc.RpcError) as caught:
+            kv.Get(get, timeout=0.3)
+        assert caught.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+        waiting = [kv.Get.future(get, timeout=TIMEOUT_S) for _ in range(2 * CALLS_MAX)]
+        for stream in streams:
+            stream.cancel()
+        assert {call.result().value for call in waiting} == {b"value"}
 
 
 # ---- health ----

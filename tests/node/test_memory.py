@@ -8,7 +8,7 @@ from pathlib import Path
 
 import http2
 import pytest
-from processes import PATIENCE_S, wait_for_status, wait_until
+from processes import PATIENCE_S, peak_mib, wait_for_status, wait_until
 
 import dkv
 import support
@@ -65,9 +65,9 @@ def test_open_calls_have_a_limit():
     """Calls whose request never comes keep their headers in memory."""
     with dkv.Cluster(1) as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
         client.put("key", b"value")
-        for _ in range(10):
+        for _ in range(50):
             connection = connect(stack, cluster)
-            for _ in range(5_000):
+            for _ in range(1_000):
                 connection.call("/dkv.v1.KV/Get", None, more=b"x" * 8_000)
             assert client.get("key", timeout=PATIENCE_S) == b"value"
         assert resident_mib(cluster.pid("n1")) < MOST_MIB
@@ -76,12 +76,6 @@ def test_open_calls_have_a_limit():
 def connect_redis(stack: contextlib.ExitStack, cluster: dkv.Cluster) -> socket.socket:
     host, _, port = cluster.plain_address("n1").rpartition(":")
     return stack.enter_context(socket.create_connection((host, int(port)), PATIENCE_S))
-
-
-def peak_mib(pid: int) -> int:
-    found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-    assert found
-    return int(found[1]) >> 10
 
 
 def test_answers_that_wait_for_a_slow_write_have_a_limit():

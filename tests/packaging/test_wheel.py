@@ -20,6 +20,7 @@ from pathlib import Path
 import http2
 import pytest
 from packaging.requirements import Requirement
+from processes import peak_mib
 
 import dkv
 import support
@@ -274,6 +275,19 @@ def test_a_node_does_not_keep_an_endless_header(
         with contextlib.closing(http2.Connection(cluster.address("n1"))) as connection:
             assert not connection.send_without_end(header)
         client.put("key", b"value")
+
+
+@pytest.mark.parametrize("cancel", [True, False])
+def test_a_node_closes_a_connection_that_floods_it_with_calls(
+    environment: Path, monkeypatch: pytest.MonkeyPatch, cancel: bool
+) -> None:
+    """Debian's gRPC would keep them all. They are more bytes than the kernel buffers."""
+    monkeypatch.setenv("DKV_NODE", str(elf_files(environment)[-1]))
+    with dkv.Cluster(1) as cluster, cluster.client() as client:
+        with contextlib.closing(http2.Connection(cluster.address("n1"))) as connection:
+            assert not connection.flood("/dkv.v1.KV/Get", 200_000, cancel=cancel)
+        client.put("key", b"value")
+        assert peak_mib(cluster.pid("n1")) < 150
 
 
 def test_the_wheel_runs_on_a_machine_with_nothing_but_python(
