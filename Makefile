@@ -12,6 +12,7 @@
 #   make wheels   dist/dkv-*.whl for x86-64 and ARM; make wheel: for this processor alone
 #   make test-wheels     tests the wheels on old systems, ARM and Python 3.10
 #   make record-release  records this commit, with which all later ones must stay compatible
+#   make test-grpc       builds and tests with the newest gRPC of conda-forge (needs micromamba)
 #   make check-pins      tells whether the libraries of the wheels have newer versions
 #   make hot-functions   measures which functions the wheels keep together (needs Linux's perf)
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
@@ -119,6 +120,24 @@ test-asan: long-packages build
 
 test-tsan: clang-packages build
 	@$(PYTEST) tests/c --c-build tsan
+
+# A copy of the project is built with another gRPC, and runs the tests that use the network.
+GRPC ?= libgrpc
+GRPC_TESTS ?= $(wildcard $(addprefix tests/c/test_,rpc*.c host*.c client*.c plain*.c native*.c)) \
+    $(addprefix tests/,cluster foreign node python) --ignore=tests/node/test_installation.py
+GRPC_HOME = $(CURDIR)/build/grpc/$(subst =,-,$(GRPC))
+WITH_GRPC = cd $(GRPC_HOME)/tree && export PKG_CONFIG_PATH=$(GRPC_HOME)/env/lib/pkgconfig \
+    LD_LIBRARY_PATH=$(GRPC_HOME)/env/lib PYTHONPATH=$(GRPC_HOME)/tree &&
+.PHONY: test-grpc
+test-grpc: test-packages build
+	@test -e $(GRPC_HOME)/env/lib/libgrpc.so || micromamba create -q -y -p $(GRPC_HOME)/env \
+	    --override-channels -c conda-forge $(GRPC)
+	@mkdir -p $(GRPC_HOME)/tree
+	@find $(GRPC_HOME)/tree -mindepth 1 -maxdepth 1 ! -name build -exec rm -r {} +
+	@git ls-files -zco --exclude-standard | xargs -0 cp -p --parents -t $(GRPC_HOME)/tree
+	@$(WITH_GRPC) ln -s $(CURDIR)/.venv && echo "gRPC $$(pkg-config --modversion grpc++)"
+	@$(WITH_GRPC) $(PY) setup.py -q build_ext --inplace
+	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m 'not long' $(GRPC_TESTS) $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-thousand bench-wear
