@@ -23,24 +23,24 @@ from typing import Any, Literal, TypeVar, overload
 
 from dkv import _net
 from dkv import client as blocking
-from dkv._timeout import milliseconds, ttl_milliseconds
-from dkv.certificate import Certificate
-from dkv.client import (
-    _DELETE,
-    _GET,
-    _PUT,
+from dkv._calls import (
+    DELETE_NAME,
+    GET_NAME,
+    PUT_NAME,
     Default,
     Items,
     Level,
+    Missing,
     Value,
-    _check_errors,
-    _key_text,
-    _level,
-    _level_number,
-    _listed,
-    _Missing,
-    _raise_failures,
+    as_list,
+    check_errors,
+    key_text,
+    level_number,
+    level_or,
+    raise_failures,
 )
+from dkv._timeout import milliseconds, ttl_milliseconds
+from dkv.certificate import Certificate
 from dkv.errors import Error
 from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
 from dkv.ring import Key, Ring
@@ -63,7 +63,7 @@ AT_ONCE = 1024
 PAGE = 1000
 """Keys that a thread lists at once."""
 
-_OPS = {_GET: 1, _PUT: 2, _DELETE: 3}
+_OPS = {GET_NAME: 1, PUT_NAME: 2, DELETE_NAME: 3}
 _VALUE, _DETAILED, _TTL = 0, 1, 2
 _ANSWER, _NOTICE, _TIMER = 0, 1, 2
 
@@ -153,7 +153,7 @@ class Call(asyncio.Future[Result]):
 
 
 def _explain(key: bytes) -> str:
-    return f"there is no key {_key_text(key)}"
+    return f"there is no key {key_text(key)}"
 
 
 class Client:
@@ -194,15 +194,15 @@ class Client:
     def get(
         self,
         key: Key,
-        default: Default | _Missing = _Missing.MISSING,
+        default: Default | Missing = Missing.MISSING,
         *,
         read: Level | None = None,
         timeout: float | None = None,
     ) -> Any:
         """The value of `key`, or `default` if the key does not exist."""
-        level = self._read if read is None else _level_number(read)
+        level = self._read if read is None else level_number(read)
         timeout_ms = self._timeout_ms if timeout is None else milliseconds(timeout)
-        if default is _Missing.MISSING:
+        if default is Missing.MISSING:
             return self._turns.start(1, key, None, level, timeout_ms, _VALUE)
         return self._turns.start(1, key, None, level, timeout_ms, _VALUE, default)
 
@@ -210,7 +210,7 @@ class Client:
         self, key: Key, *, read: Level | None = None, timeout: float | None = None
     ) -> "Call[GetResult]":
         """Like `get`, but also returns the value's version and the nodes that returned it."""
-        level, timeout_ms = _level(read, self._read), self._client._ms(timeout)
+        level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
         call: Call[GetResult] = self._turns.start(1, key, None, level, timeout_ms, _DETAILED)
         return call
 
@@ -218,7 +218,7 @@ class Client:
         self, key: Key, *, read: Level | None = None, timeout: float | None = None
     ) -> "Call[float | None]":
         """The seconds until `key` expires, or None if it never does."""
-        level, timeout_ms = _level(read, self._read), self._client._ms(timeout)
+        level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
         call: Call[float | None] = self._turns.start(1, key, None, level, timeout_ms, _TTL)
         return call
 
@@ -240,7 +240,7 @@ class Client:
         """
         if asked := condition(if_absent, if_version, ttl):
             return self._update(PUT, key, value, asked, write, timeout)
-        level, timeout_ms = _level(write, self._write), self._client._ms(timeout)
+        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
         call: Call[PutResult] = self._turns.start(
             2, key, value, level, timeout_ms, _DETAILED, ttl_milliseconds(ttl)
         )
@@ -257,7 +257,7 @@ class Client:
         """Deletes `key`. Deleting a key that does not exist succeeds."""
         if asked := condition(False, if_version):
             return self._update(DELETE, key, None, asked, write, timeout)
-        level, timeout_ms = _level(write, self._write), self._client._ms(timeout)
+        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
         call: Call[PutResult] = self._turns.start(3, key, None, level, timeout_ms, _DETAILED)
         return call
 
@@ -270,7 +270,7 @@ class Client:
         write: Level | None,
         timeout: float | None,
     ) -> "Call[Any]":
-        level, timeout_ms = _level(write, 0), self._client._ms(timeout)
+        level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
         call: Call[Any] = self._turns.write(op, key, value, asked, level, timeout_ms)
         return call
 
@@ -354,11 +354,11 @@ class Client:
         errors: Literal["raise", "return"] = "raise",
     ) -> list[bytes | None] | list[bytes | Error | None]:
         """The values of `keys`, in the same order. None for a key that does not exist."""
-        _check_errors(errors)
-        listed = _listed(keys, "keys")
-        level, timeout_ms = _level(read, self._read), self._client._ms(timeout)
-        results = await self._many(_GET, listed, None, level, timeout_ms)
-        return results if errors == "return" else _raise_failures(_GET, listed, results)
+        check_errors(errors)
+        listed = as_list(keys, "keys")
+        level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
+        results = await self._many(GET_NAME, listed, None, level, timeout_ms)
+        return results if errors == "return" else raise_failures(GET_NAME, listed, results)
 
     @overload
     async def put_many(
@@ -390,13 +390,13 @@ class Client:
         errors: Literal["raise", "return"] = "raise",
     ) -> list[PutResult] | list[PutResult | Error]:
         """Stores many values: a mapping, or pairs of key and value. Returns a result for each."""
-        _check_errors(errors)
-        pairs = list(items.items()) if isinstance(items, Mapping) else _listed(items, "items")
+        check_errors(errors)
+        pairs = list(items.items()) if isinstance(items, Mapping) else as_list(items, "items")
         keys: list[Key] = [key for key, _ in pairs]
         values: list[Value] = [value for _, value in pairs]
-        level, timeout_ms = _level(write, self._write), self._client._ms(timeout)
-        results = await self._many(_PUT, keys, values, level, timeout_ms, ttl_milliseconds(ttl))
-        return results if errors == "return" else _raise_failures(_PUT, keys, results)
+        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
+        results = await self._many(PUT_NAME, keys, values, level, timeout_ms, ttl_milliseconds(ttl))
+        return results if errors == "return" else raise_failures(PUT_NAME, keys, results)
 
     @overload
     async def delete_many(
@@ -425,11 +425,11 @@ class Client:
         errors: Literal["raise", "return"] = "raise",
     ) -> list[PutResult] | list[PutResult | Error]:
         """Deletes many keys. Results and errors are like those of `put_many`."""
-        _check_errors(errors)
-        listed = _listed(keys, "keys")
-        level, timeout_ms = _level(write, self._write), self._client._ms(timeout)
-        results = await self._many(_DELETE, listed, None, level, timeout_ms)
-        return results if errors == "return" else _raise_failures(_DELETE, listed, results)
+        check_errors(errors)
+        listed = as_list(keys, "keys")
+        level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
+        results = await self._many(DELETE_NAME, listed, None, level, timeout_ms)
+        return results if errors == "return" else raise_failures(DELETE_NAME, listed, results)
 
     # ---- all keys ----
 

@@ -10,19 +10,21 @@ coordinates each write; if the write fails, the error says whether it took effec
 """
 
 import atexit
-import contextlib
 import functools
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum
-from typing import Any, Literal, TypeVar, overload
+from typing import Any
 
 from dkv import _display, _net, running
+from dkv._calls import Items as Items
+from dkv._calls import Level as Level
+from dkv._calls import Value as Value
+from dkv._calls import level_number
 from dkv._closing import Closing
 from dkv._exports import Record
-from dkv._listing import START, Form, Page, Pages, Place, place_after
-from dkv._timeout import milliseconds, ttl_milliseconds
+from dkv._keys import Keys
+from dkv._timeout import milliseconds
 from dkv.certificate import Certificate, Holding, certify, join_replies
 from dkv.errors import (
     BusyError,
@@ -35,26 +37,12 @@ from dkv.errors import (
 from dkv.errors import TimeoutError as DkvTimeoutError
 from dkv.plan import Change, Plan, cancel, changed_ring, check_majority, make_change, make_plan
 from dkv.recovery import Recovery, make_recovery, recover
-from dkv.results import ClientStats, ClusterStatus, GetResult, NodeStatus, PutResult
+from dkv.results import ClientStats, ClusterStatus, NodeStatus, PutResult
 from dkv.ring import Key, Member, Nodes, Ring
 from dkv.tls import Tls
 from dkv.tls import files as tls_files
 from dkv.tls import login as tls_login
-from dkv.updates import DELETE, INCREMENT, PUT, Condition, Counter, Lock, condition, step
 from dkv.version import Version
-
-Value = str | bytes | bytearray | memoryview
-"""A value: 0 to 1,048,576 bytes. A str stands for its UTF-8."""
-
-Items = (
-    Mapping[str, Value] | Mapping[bytes, Value] | Mapping[Key, Value] | Iterable[tuple[Key, Value]]
-)
-"""Keys with their values: a mapping, or pairs of key and value."""
-
-Level = Literal["one", "quorum", "all"]
-"""How many of a key's N replicas must answer: one, more than half, or all."""
-
-KEY_TEXT_MAX = 60
 
 DECLARE_TIMEOUT_MS = 2000
 """The timeout of one request of `declare_lost`, so that nodes can be asked again."""
@@ -63,19 +51,7 @@ DECLARE_PAUSE_S = 0.2
 
 NO_OTHER_NODE = "the cluster has no other node that could wait for its data"
 
-_LEVELS = {"one": 1, "quorum": 2, "all": 3}
-_GET, _PUT, _DELETE = "get", "put", "delete"
-
-
 atexit.register(_net.ending)
-
-
-class _Missing(Enum):
-    MISSING = 0
-
-
-Default = TypeVar("Default")
-Result = TypeVar("Result")
 
 
 def connect(
@@ -153,7 +129,7 @@ class ClusterMap:
         return tuple(sorted({*self.ring.nodes, *changing}))
 
 
-class Client(Closing, _display.Tabular):
+class Client(Keys, Closing, _display.Tabular):
     """A connection to a cluster, made by `dkv.connect`. Any number of threads may share it.
 
     Keys have 1 to 1,024 bytes, values 0 to 1,048,576; a str stands for its UTF-8. Timeouts are in
@@ -188,380 +164,13 @@ class Client(Closing, _display.Tabular):
         user: str | None = None,
         password: str | None = None,
     ) -> None:
-        self._write = _level_number(write)
-        self._read = _level_number(read)
+        self._write = level_number(write)
+        self._read = level_number(read)
         joined = _joined(seeds)
         files, login = tls_files(tls, joined), tls_login(user, password)
         self._native = _net.Client(joined, milliseconds(timeout), 0, files, login)
         self._timeout = timeout
         self._known: ClusterMap | None = None
-
-    # ---- one key ----
-
-    @overload
-    def get(self, key: Key, *, read: Level | None = ..., timeout: float | None = ...) -> bytes: ...
-    @overload
-    def get(
-        self, key: Key, default: Default, *, read: Level | None = ..., timeout: float | None = ...
-    ) -> bytes | Default: ...
-    def get(
-        self,
-        key: Key,
-        default: Default | _Missing = _Missing.MISSING,
-        *,
-        read: Level | None = None,
-        timeout: float | None = None,
-    ) -> bytes | Default:
-        """The value of `key`, or `default` if the key does not exist.
-
-        With `read="one"` (the default unless `dkv.connect` was given another) this is the value of
-        the first replica that answers. "quorum" and "all" compare that many replicas and return the
-        newest value.
-
-        Raises `NotFoundError` (a `KeyError`) if the key does not exist and no default is given;
-        `UnavailableError` if no replica can be reached that has the key, or that can confirm that
-        it does not exist.
-
-        >>> client.get("colour", b"none yet")
-        b'none yet'
-        """
-        try:
-            return self._native.get(key, _level(read, self._read), self._ms(timeout))
-        except NotFoundError as error:
-            if default is _Missing.MISSING:
-                error.message = f"there is no key {_key_text(key)}"
-                raise
-            return default
-
-    def get_versioned(
-        self, key: Key, *, read: Level | None = None, timeout: float | None = None
-    ) -> GetResult:
-        """Like `get`, but also returns the value's version and the nodes that returned it.
-
-        >>> client.put("shape", "round").version == client.get_versioned("shape").version
-        True
-        """
-        return self._native.get_versioned(key, _level(read, self._read), self._ms(timeout))
-
-    def ttl(
-        self, key: Key, *, read: Level | None = None, timeout: float | None = None
-    ) -> float | None:
-        """The seconds until `key` expires, or None if it never does. Costs as much as reading it.
-
-        Raises `NotFoundError` if the key does not exist or has expired.
-
-        >>> put = client.put("session", "data", ttl=3600)
-        >>> 3000 < client.ttl("session") <= 3600
-        True
-        """
-        try:
-            return self._native.ttl(key, _level(read, self._read), self._ms(timeout))
-        except NotFoundError as error:
-            error.message = f"there is no key {_key_text(key)}"
-            raise
-
-    def put(
-        self,
-        key: Key,
-        value: Value,
-        *,
-        ttl: float | None = None,
-        if_absent: bool = False,
-        if_version: Version | None = None,
-        write: Level | None = None,
-        timeout: float | None = None,
-    ) -> PutResult:
-        """Stores `value` under `key`. Returns when the replicas have it on their disks.
-
-        `write` says how many replicas must have it. With "all", the usual default, the put fails
-        while a replica is down. With "quorum", more than half are enough.
-
-        After `ttl` seconds the key expires: it no longer exists. Without `ttl` it stays, even if
-        the former value had one.
-
-        >>> sorted(client.put("greeting", b"hello").replicas)
-        ['n1', 'n2', 'n3']
-        >>> client.get("greeting")
-        b'hello'
-
-        With `if_absent=True` the key must not exist yet. With `if_version=v` it must still have the
-        version v, which an earlier `put` or `get_versioned` has returned. Otherwise this raises
-        `ConditionError` and changes nothing. Of several clients that try this at once, exactly one
-        succeeds. More than half of the replicas decide, so this is also the default of `write`.
-
-        >>> old = client.get_versioned("greeting")
-        >>> new = client.put("greeting", old.value + b"!", if_version=old.version)
-        >>> client.put("greeting", b"hi", if_absent=True)
-        Traceback (most recent call last):
-        dkv.errors.ConditionError: ...
-        """
-        if asked := condition(if_absent, if_version, ttl):
-            done: PutResult = self._update(PUT, key, value, asked, write, timeout)
-            return done
-        level = _level(write, self._write)
-        return self._native.put(key, value, level, self._ms(timeout), ttl_milliseconds(ttl))
-
-    def delete(
-        self,
-        key: Key,
-        *,
-        if_version: Version | None = None,
-        write: Level | None = None,
-        timeout: float | None = None,
-    ) -> PutResult:
-        """Deletes `key`. Deleting a key that does not exist succeeds.
-
-        `if_version` is that of `put`: the key is deleted only if nobody has changed it.
-
-        >>> deleted = client.delete("greeting", write="quorum", timeout=2.5)
-        >>> "greeting" in client
-        False
-        """
-        if asked := condition(False, if_version):
-            done: PutResult = self._update(DELETE, key, None, asked, write, timeout)
-            return done
-        return self._native.delete(key, _level(write, self._write), self._ms(timeout))
-
-    def increment(
-        self,
-        key: Key,
-        by: int = 1,
-        *,
-        write: Level | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        """Adds `by` to the whole number under `key`, and returns the new value.
-
-        A key that does not exist counts as 0. The value is stored as text, like b"42". Any number
-        of clients may do this at once; each increment counts once. If the key expires, it keeps its
-        time. Raises `InvalidArgumentError` if the value is no number, or would need more than 64
-        bits.
-
-        >>> client.increment("downloads"), client.increment("downloads", by=9)
-        (1, 10)
-        """
-        done: int = self._update(INCREMENT, key, None, step(by), write, timeout)
-        return done
-
-    def _update(
-        self,
-        op: int,
-        key: Key,
-        value: Value | None,
-        asked: Condition,
-        write: Level | None,
-        timeout: float | None,
-    ) -> Any:
-        return self._native.write(op, key, value, asked, _level(write, 0), self._ms(timeout))
-
-    def counter(self, key: Key) -> Counter:
-        """The number under `key` as a `Counter`, which has the methods `add` and `value`."""
-        return Counter(self, key)
-
-    def lock(self, name: Key, *, ttl: float) -> Lock:
-        """A lock that many programs can share. The key `name` exists while one of them has it.
-
-        >>> with client.lock("reports", ttl=30) as lock:
-        ...     first = lock.token
-
-        `with` waits until the lock is free. To take it only if it is free now, call
-        `lock.acquire()`, and later `lock.release()`. Each object has one owner: threads that
-        compete for a lock need objects of their own.
-
-        The lock ends after `ttl` seconds, so that a program that dies does not keep it.
-        `lock.renew()` begins this time again. A program that was paused may not notice that its
-        lock has ended. So send `lock.token` with each request to the thing that the lock protects.
-        Each owner has a higher token than all before it: refuse requests with a lower one.
-        """
-        return Lock(self, name, ttl)
-
-    def __contains__(self, key: Key) -> bool:
-        """Whether `key` exists. Costs as much as reading it."""
-        try:
-            self.get(key)
-        except NotFoundError:
-            return False
-        return True
-
-    # ---- many keys ----
-    # Each key is a separate operation. Its timeout begins when it is sent. One or two thousand
-    # operations are in flight at once; each node gets them in batches. Nothing is atomic across
-    # keys, and operations of one call on the same key may be applied in any order.
-
-    @overload
-    def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        read: Level | None = ...,
-        timeout: float | None = ...,
-        errors: Literal["raise"] = ...,
-    ) -> list[bytes | None]: ...
-    @overload
-    def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        read: Level | None = ...,
-        timeout: float | None = ...,
-        errors: Literal["return"],
-    ) -> list[bytes | Error | None]: ...
-    def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        read: Level | None = None,
-        timeout: float | None = None,
-        errors: Literal["raise", "return"] = "raise",
-    ) -> list[bytes | None] | list[bytes | Error | None]:
-        """The values of `keys`, in the same order. None for a key that does not exist.
-
-        If some keys cannot be read, this raises the error of the first one; its `failures` maps
-        each of these keys to its error. With `errors="return"`, the list contains the errors
-        instead.
-
-        >>> put = client.put("size", b"small")
-        >>> client.get_many(["size", "weight"])
-        [b'small', None]
-        >>> client.get_many(["size", ""], errors="return")
-        [b'small', InvalidArgumentError(...)]
-        """
-        _check_errors(errors)
-        listed = _listed(keys, "keys")
-        results = self._native.get_many(listed, _level(read, self._read), self._ms(timeout))
-        return results if errors == "return" else _raise_failures(_GET, listed, results)
-
-    @overload
-    def put_many(
-        self,
-        items: Items,
-        *,
-        ttl: float | None = ...,
-        write: Level | None = ...,
-        timeout: float | None = ...,
-        errors: Literal["raise"] = ...,
-    ) -> list[PutResult]: ...
-    @overload
-    def put_many(
-        self,
-        items: Items,
-        *,
-        ttl: float | None = ...,
-        write: Level | None = ...,
-        timeout: float | None = ...,
-        errors: Literal["return"],
-    ) -> list[PutResult | Error]: ...
-    def put_many(
-        self,
-        items: Items,
-        *,
-        ttl: float | None = None,
-        write: Level | None = None,
-        timeout: float | None = None,
-        errors: Literal["raise", "return"] = "raise",
-    ) -> list[PutResult] | list[PutResult | Error]:
-        """Stores many values: a mapping, or pairs of key and value. Returns a result for each.
-
-        If some puts fail, the others are still carried out. Then this raises the first error whose
-        outcome is unknown, or else the first error; its `failures` maps each key that failed to its
-        error. With `errors="return"`, the list contains the errors instead. `ttl` is that of `put`.
-
-        >>> results = client.put_many({f"key {i}": b"value" for i in range(10_000)})
-        >>> results[0].version
-        Version(hlc=..., origin=...)
-        """
-        _check_errors(errors)
-        pairs = list(items.items()) if isinstance(items, Mapping) else _listed(items, "items")
-        listed: list[Key] = []
-        values: list[Value] = []
-        for key, value in pairs:
-            listed.append(key)
-            values.append(value)
-        level, ttl_ms = _level(write, self._write), ttl_milliseconds(ttl)
-        results = self._native.put_many(listed, values, level, self._ms(timeout), ttl_ms)
-        return results if errors == "return" else _raise_failures(_PUT, listed, results)
-
-    @overload
-    def delete_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        write: Level | None = ...,
-        timeout: float | None = ...,
-        errors: Literal["raise"] = ...,
-    ) -> list[PutResult]: ...
-    @overload
-    def delete_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        write: Level | None = ...,
-        timeout: float | None = ...,
-        errors: Literal["return"],
-    ) -> list[PutResult | Error]: ...
-    def delete_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        write: Level | None = None,
-        timeout: float | None = None,
-        errors: Literal["raise", "return"] = "raise",
-    ) -> list[PutResult] | list[PutResult | Error]:
-        """Deletes many keys. Results and errors are like those of `put_many`."""
-        _check_errors(errors)
-        listed = _listed(keys, "keys")
-        results = self._native.delete_many(listed, _level(write, self._write), self._ms(timeout))
-        return results if errors == "return" else _raise_failures(_DELETE, listed, results)
-
-    # ---- all keys ----
-
-    def keys(
-        self, prefix: Key = b"", *, after: Key | None = None, timeout: float | None = None
-    ) -> Iterator[bytes]:
-        """All keys, or those that begin with `prefix`, in the order of their positions on the ring.
-
-        A key that exists from the beginning to the end of the listing appears exactly once. One
-        that is written or deleted meanwhile may appear or not. As with `read="one"`, one replica
-        lists each key: if it has missed a write at level "quorum" and has not caught up yet, the
-        key may be missing. If nodes fail, other replicas continue. The client keeps at most two
-        pages of 2,000 keys in memory.
-
-        To continue an interrupted listing, pass the last key that it returned as `after`. This key
-        need not exist any more. `timeout` limits the wait for each replica.
-
-        Every key costs the cluster a read, also those without the prefix.
-
-        >>> results = client.put_many({"fruit:apple": "red", "fruit:pear": "green", "tree": "oak"})
-        >>> sorted(client.keys("fruit:"))
-        [b'fruit:apple', b'fruit:pear']
-        """
-        return self._pages(Form.KEYS, prefix, timeout).items(_start(after))
-
-    def scan(
-        self, prefix: Key = b"", *, after: Key | None = None, timeout: float | None = None
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Like `keys`, but returns pairs of key and value. A page has about 1 MiB.
-
-        >>> dict(client.scan("tree"))
-        {b'tree': b'oak'}
-        """
-        return self._pages(Form.PAIRS, prefix, timeout).items(_start(after))
-
-    def _pages(self, form: Form, prefix: Key = b"", timeout: float | None = None) -> Pages:
-        text = _bytes(prefix)
-        timeout_ms = self._ms(timeout)
-
-        def fetch(node: str, place: Place) -> Page:
-            try:
-                found = self._native.list_keys(node, *place, text, form, timeout_ms)
-            except (PreconditionError, NotFoundError) as error:  # the keys have moved
-                with contextlib.suppress(NotFoundError):  # the node has left the cluster
-                    self._native.update(node, timeout_ms)
-                raise UnavailableError(str(error)) from None
-            items, token, tag, last = found
-            return Page(items, None if last else Place(token, tag))
-
-        return Pages(fetch, lambda token: self.ring.list_at(token), timeout_ms / 1000)
 
     def _store(
         self, records: Sequence[Record], write: Level, *, as_new: bool
@@ -576,7 +185,7 @@ class Client(Closing, _display.Tabular):
             (0, 0, record.expires_ms) if as_new else (*record.version, record.expires_ms)
             for record in records
         ]
-        level = _level_number(write)
+        level = level_number(write)
         results = self._native.copy_many(keys, values, versions, level, self._ms(None))
         return [True if isinstance(result, PutResult) else result for result in results]
 
@@ -875,12 +484,6 @@ class Client(Closing, _display.Tabular):
         except PreconditionError as error:
             return _display.Table(str(error), [], ())
 
-    def _ms(self, timeout: float | None) -> int:
-        return milliseconds(self._timeout if timeout is None else timeout)
-
-
-# ---- arguments ----
-
 
 def _joined(seeds: str | Iterable[str]) -> str:
     listed = [seeds] if isinstance(seeds, str) else seeds
@@ -893,34 +496,6 @@ def _joined(seeds: str | Iterable[str]) -> str:
     return ",".join(listed)
 
 
-def _level_number(level: Level) -> int:
-    number = _LEVELS.get(level)
-    if number is None:
-        raise InvalidArgumentError(f'a level must be "one", "quorum" or "all", not {level!r}')
-    return number
-
-
-def _level(level: Level | None, default: int) -> int:
-    return default if level is None else _level_number(level)
-
-
-def _check_errors(errors: str) -> None:
-    if errors not in ("raise", "return"):
-        raise InvalidArgumentError(f'errors must be "raise" or "return", not {errors!r}')
-
-
-Item = TypeVar("Item")
-
-
-def _listed(items: Iterable[Item], what: str) -> list[Item]:
-    if isinstance(items, str | bytes | bytearray | memoryview):
-        raise TypeError(f"{what} must be a sequence, not a single {type(items).__name__}")
-    return list(items)
-
-
-# ---- failures ----
-
-
 def _answer_or_none(answer: dict[str, Any] | Error) -> dict[str, Any] | None:
     """The answer of a node. None if it could not be reached in time, or has left the cluster."""
     if isinstance(answer, UnavailableError | DkvTimeoutError | NotFoundError):
@@ -928,45 +503,3 @@ def _answer_or_none(answer: dict[str, Any] | Error) -> dict[str, Any] | None:
     if isinstance(answer, Error):
         raise answer
     return answer
-
-
-def _raise_failures(done: str, keys: Sequence[Key], results: list[Result | Error]) -> list[Result]:
-    """Returns `results`, or raises one error for all errors among them."""
-    failures: dict[Key, Error] = {}
-    good: list[Result] = []
-    for key, result in zip(keys, results, strict=True):
-        if isinstance(result, Error):
-            failures[_hashable(key)] = result
-        else:
-            good.append(result)
-    if not failures:
-        return good
-    unknown = (key for key, error in failures.items() if error.outcome == "unknown")
-    key = next(unknown, next(iter(failures)))
-    first = failures[key]
-    first.failures = failures
-    count = f"{len(failures):,} of {len(keys):,} {done}s failed; " if len(keys) > 1 else ""
-    first.message = f"{count}key {_key_text(key)}: {first.message}"
-    raise first
-
-
-def _bytes(key: Key) -> bytes:
-    return key.encode() if isinstance(key, str) else bytes(key)
-
-
-def _start(after: Key | None) -> Place | None:
-    return START if after is None else place_after(_bytes(after))
-
-
-def _hashable(key: Key) -> Key:
-    return key if isinstance(key, str | bytes) else bytes(key)
-
-
-def _key_text(key: Key) -> str:
-    """`key` for an error message: as text if it is UTF-8, and not too long."""
-    text: Key = key if isinstance(key, str) else bytes(key)
-    if isinstance(text, bytes):
-        with contextlib.suppress(UnicodeDecodeError):
-            text = text.decode()
-    shown = repr(text)
-    return shown if len(shown) <= KEY_TEXT_MAX else f"{shown[:KEY_TEXT_MAX]}…"

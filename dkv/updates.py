@@ -14,7 +14,7 @@ from dkv.version import Version
 
 if TYPE_CHECKING:
     from dkv import aio
-    from dkv.client import Client
+    from dkv._keys import Keys
     from dkv.results import GetResult
     from dkv.ring import Key
 
@@ -64,7 +64,7 @@ class Counter:
     (1, 6, 6)
     """
 
-    def __init__(self, client: "Client", key: "Key") -> None:
+    def __init__(self, client: "Keys", key: "Key") -> None:
         self._client, self._key = client, key
 
     def add(self, by: int = 1) -> int:
@@ -95,7 +95,7 @@ class _Owned:
     """The code that both kinds of locks share. In a `Lock`, each call of the client blocks, so the
     coroutines never wait and need no event loop."""
 
-    def __init__(self, client: "Client | aio.Client", name: "Key", ttl: float) -> None:
+    def __init__(self, client: "Keys | aio.Client", name: "Key", ttl: float) -> None:
         ttl_milliseconds(ttl)
         self._client: Any = client
         self._name, self._ttl = name, ttl

@@ -13,7 +13,7 @@ import dkv
 MODULES = [
     module.name
     for module in pkgutil.walk_packages(dkv.__path__, "dkv.")
-    if not module.name.rpartition(".")[2].startswith("_")
+    if not module.name.rpartition(".")[2].startswith("_") or module.name == "dkv._keys"
 ]
 
 
