@@ -10,8 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 from dkv import errors
 from dkv._version import __version__
-from dkv.certificate import Certificate, Difference
-from dkv.cluster import Cluster
 from dkv.errors import (
     BusyError,
     CancelledError,
@@ -34,24 +32,19 @@ from dkv.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from dkv.results import (
-    ClientStats,
-    ClusterStatus,
-    GetResult,
-    NodeStatus,
-    PeerStatus,
-    PutResult,
-)
-from dkv.ring import Member, Ring, RingChange, WhatIf
-from dkv.settings import Durability, Limits
 from dkv.version import Version
 
 if TYPE_CHECKING:
     from dkv import aio as aio
     from dkv import sim as sim
     from dkv import upgrade as upgrade
+    from dkv.certificate import Certificate, Difference
     from dkv.client import Client, connect
+    from dkv.cluster import Cluster
     from dkv.node import Node
+    from dkv.results import ClientStats, ClusterStatus, GetResult, NodeStatus, PeerStatus, PutResult
+    from dkv.ring import Member, Ring, RingChange, WhatIf
+    from dkv.settings import Durability, Limits
 
 __all__ = [
     "BusyError",
@@ -100,17 +93,34 @@ __all__ = [
     "upgrade",
 ]
 
-_LAZY = {"Client": "dkv.client", "connect": "dkv.client", "Node": "dkv.node"}
+_LAZY = {
+    "certificate": ("Certificate", "Difference"),
+    "client": ("Client", "connect"),
+    "cluster": ("Cluster",),
+    "node": ("Node",),
+    "results": (
+        "ClientStats",
+        "ClusterStatus",
+        "GetResult",
+        "NodeStatus",
+        "PeerStatus",
+        "PutResult",
+    ),
+    "ring": ("Member", "Ring", "RingChange", "WhatIf"),
+    "settings": ("Durability", "Limits"),
+}
 
 
 def __getattr__(name: str) -> Any:
-    """Loads the client and the simulator only when they are needed."""
-    import importlib
+    """Loads modules when they are needed: pytest imports this package for its plugin, always."""
+    import importlib.util
 
-    if name in ("aio", "sim", "upgrade"):
+    for module, names in _LAZY.items():
+        if name in names:
+            found = globals()[name] = getattr(importlib.import_module(f"dkv.{module}"), name)
+            return found
+    if name.isidentifier() and name[0] != "_" and importlib.util.find_spec(f"dkv.{name}"):
         return importlib.import_module(f"dkv.{name}")
-    if name in _LAZY:
-        return getattr(importlib.import_module(_LAZY[name]), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

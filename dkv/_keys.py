@@ -1,10 +1,10 @@
 """The calls of `dkv.Client` that read and write keys. Those about the cluster are in client.py."""
 
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, Literal, overload
 
-from dkv import _net
+from dkv import _net, _patterns
 from dkv._calls import (
     DELETE_NAME,
     GET_NAME,
@@ -13,20 +13,39 @@ from dkv._calls import (
     Items,
     Level,
     Missing,
-    Value,
+    Ttls,
     as_list,
     check_errors,
     key_bytes,
-    key_text,
+    keys_and_values,
     level_or,
+    no_such_key,
     raise_failures,
+    ttls_milliseconds,
 )
-from dkv._listing import START, Form, Page, Pages, Place, place_after
-from dkv._timeout import milliseconds, ttl_milliseconds
-from dkv.errors import Error, NotFoundError, PreconditionError, UnavailableError
+from dkv._drivers import BLOCKING, complete
+from dkv._listing import START, Form, Page, Pages, Place, matching, place_after, with_hint
+from dkv._memoize import Decorator, Memoizer
+from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
+from dkv._values import Bytes, Value, storable
+from dkv.codecs import AnyCodec, Codec, Item
+from dkv.errors import ConditionError, Error, NotFoundError, PreconditionError, UnavailableError
+from dkv.mappings import TypedMapping
 from dkv.results import GetResult, PutResult
 from dkv.ring import Key, Ring
-from dkv.updates import DELETE, INCREMENT, PUT, Condition, Counter, Lock, condition, step
+from dkv.updates import (
+    DELETE,
+    IF_PRESENT,
+    INCREMENT,
+    PUT,
+    Condition,
+    Counter,
+    Lock,
+    condition,
+    expire,
+    increment_with_ttl,
+    step,
+)
 from dkv.version import Version
 
 
@@ -36,23 +55,25 @@ class Keys:
     _native: _net.Client
     _read: int
     _write: int
-    _timeout: float
+    _timeout: Seconds
 
     @property
     def ring(self) -> Ring:
         """Which nodes hold which key."""
         raise NotImplementedError
 
-    def _ms(self, timeout: float | None) -> int:
+    def _ms(self, timeout: Seconds | None) -> int:
         return milliseconds(self._timeout if timeout is None else timeout)
 
     # ---- one key ----
 
     @overload
-    def get(self, key: Key, *, read: Level | None = ..., timeout: float | None = ...) -> bytes: ...
+    def get(
+        self, key: Key, *, read: Level | None = ..., timeout: Seconds | None = ...
+    ) -> bytes: ...
     @overload
     def get(
-        self, key: Key, default: Default, *, read: Level | None = ..., timeout: float | None = ...
+        self, key: Key, default: Default, *, read: Level | None = ..., timeout: Seconds | None = ...
     ) -> bytes | Default: ...
     def get(
         self,
@@ -60,7 +81,7 @@ class Keys:
         default: Default | Missing = Missing.MISSING,
         *,
         read: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
     ) -> bytes | Default:
         """The value of `key`, or `default` if the key does not exist.
 
@@ -79,12 +100,12 @@ class Keys:
             return self._native.get(key, level_or(read, self._read), self._ms(timeout))
         except NotFoundError as error:
             if default is Missing.MISSING:
-                error.message = f"there is no key {key_text(key)}"
+                error.message = no_such_key(key)
                 raise
             return default
 
     def get_versioned(
-        self, key: Key, *, read: Level | None = None, timeout: float | None = None
+        self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
     ) -> GetResult:
         """Like `get`, but also returns the value's version and the nodes that returned it.
 
@@ -94,7 +115,7 @@ class Keys:
         return self._native.get_versioned(key, level_or(read, self._read), self._ms(timeout))
 
     def ttl(
-        self, key: Key, *, read: Level | None = None, timeout: float | None = None
+        self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
     ) -> float | None:
         """The seconds until `key` expires, or None if it never does. Costs as much as reading it.
 
@@ -107,7 +128,7 @@ class Keys:
         try:
             return self._native.ttl(key, level_or(read, self._read), self._ms(timeout))
         except NotFoundError as error:
-            error.message = f"there is no key {key_text(key)}"
+            error.message = no_such_key(key)
             raise
 
     def put(
@@ -115,16 +136,18 @@ class Keys:
         key: Key,
         value: Value,
         *,
-        ttl: float | None = None,
+        ttl: Seconds | None = None,
         if_absent: bool = False,
         if_version: Version | None = None,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
     ) -> PutResult:
         """Stores `value` under `key`. Returns when the replicas have it on their disks.
 
         `write` says how many replicas must have it. With "all", the usual default, the put fails
         while a replica is down. With "quorum", more than half are enough.
+
+        A number is stored as decimal text, like b"42", which `increment` and Redis clients read.
 
         After `ttl` seconds the key expires: it no longer exists. Without `ttl` it stays, even if
         the former value had one.
@@ -145,7 +168,11 @@ class Keys:
         Traceback (most recent call last):
         dkv.errors.ConditionError: ...
         """
-        if asked := condition(if_absent, if_version, ttl):
+        if type(value) is not bytes and type(value) is not str:
+            value = storable(value)
+        if (if_absent or if_version is not None) and (
+            asked := condition(if_absent, if_version, ttl)
+        ):
             done: PutResult = self._update(PUT, key, value, asked, write, timeout)
             return done
         level = level_or(write, self._write)
@@ -157,7 +184,7 @@ class Keys:
         *,
         if_version: Version | None = None,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
     ) -> PutResult:
         """Deletes `key`. Deleting a key that does not exist succeeds.
 
@@ -177,8 +204,9 @@ class Keys:
         key: Key,
         by: int = 1,
         *,
+        ttl: Seconds | None = None,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
     ) -> int:
         """Adds `by` to the whole number under `key`, and returns the new value.
 
@@ -187,20 +215,43 @@ class Keys:
         time. Raises `InvalidArgumentError` if the value is no number, or would need more than 64
         bits.
 
+        With `ttl`, a key that has no time to live gets this one. So the count ends `ttl` seconds
+        after its first increment. This costs an additional read.
+
         >>> client.increment("downloads"), client.increment("downloads", by=9)
         (1, 10)
         """
+        if ttl is not None:
+            return complete(increment_with_ttl(self, BLOCKING, key, by, ttl, write, timeout))
         done: int = self._update(INCREMENT, key, None, step(by), write, timeout)
         return done
+
+    def expire(
+        self,
+        key: Key,
+        ttl: Seconds | None,
+        *,
+        write: Level | None = None,
+        timeout: Seconds | None = None,
+    ) -> bool:
+        """Lets `key` expire after `ttl` seconds, or with None never. Returns whether it exists.
+
+        The value stays, also if another client changes it at the same time.
+
+        >>> put = client.put("offer", "half price")
+        >>> client.expire("offer", 60), client.expire("no offer", 60)
+        (True, False)
+        """
+        return complete(expire(self, BLOCKING, key, ttl, write, timeout))
 
     def _update(
         self,
         op: int,
         key: Key,
-        value: Value | None,
+        value: Bytes | None,
         asked: Condition,
         write: Level | None,
-        timeout: float | None,
+        timeout: Seconds | None,
     ) -> Any:
         return self._native.write(op, key, value, asked, level_or(write, 0), self._ms(timeout))
 
@@ -208,30 +259,123 @@ class Keys:
         """The number under `key` as a `Counter`, which has the methods `add` and `value`."""
         return Counter(self, key)
 
-    def lock(self, name: Key, *, ttl: float) -> Lock:
+    def lock(
+        self,
+        name: Key,
+        *,
+        ttl: Seconds | None = None,
+        timeout: Seconds | None = None,
+        renew: bool | None = None,
+    ) -> Lock:
         """A lock that many programs can share. The key `name` exists while one of them has it.
 
-        >>> with client.lock("reports", ttl=30) as lock:
+        >>> with client.lock("reports", timeout=10) as lock:
         ...     first = lock.token
 
-        `with` waits until the lock is free. To take it only if it is free now, call
-        `lock.acquire()`, and later `lock.release()`. Each object has one owner: threads that
-        compete for a lock need objects of their own.
+        `with` waits until the lock is free, or raises `TimeoutError` after `timeout` seconds. A
+        program that has waited for long gets the lock before others. `lock.acquire()` returns False
+        instead of raising, and tries only once if there is no `timeout`; call `lock.release()`
+        later. Each object has one owner: threads that compete need objects of their own.
 
         The lock ends after `ttl` seconds, so that a program that dies does not keep it.
-        `lock.renew()` begins this time again. A program that was paused may not notice that its
-        lock has ended. So send `lock.token` with each request to the thing that the lock protects.
-        Each owner has a higher token than all before it: refuse requests with a lower one.
+        `lock.renew()` begins this time again. With `renew=True` a thread does that until the lock
+        is released. Without `ttl`, the lock lasts for 10 s and renews itself.
+
+        `lock.lost` says whether the lock has ended too early. The end of the block then raises
+        `ConditionError` if the lock renews itself, and otherwise gives a `RuntimeWarning`. A program
+        that was paused notices this too late. So send `lock.token` with each request to the thing
+        that the lock protects. Each owner has a higher token than all before it: refuse requests
+        with a lower one.
         """
-        return Lock(self, name, ttl)
+        return Lock(self, name, ttl, timeout, renew)
+
+    def exists(
+        self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
+    ) -> bool:
+        """Whether `key` exists, like `key in client`. Costs as much as reading it."""
+        return self.get(key, None, read=read, timeout=timeout) is not None
+
+    # ---- as a dict ----
 
     def __contains__(self, key: Key) -> bool:
-        """Whether `key` exists. Costs as much as reading it."""
+        return self.exists(key)
+
+    def __getitem__(self, key: Key) -> bytes:
+        return self.get(key)
+
+    def __setitem__(self, key: Key, value: Value) -> None:
+        self.put(key, value)
+
+    def __delitem__(self, key: Key) -> None:
+        """Unlike `delete`, this raises `NotFoundError` if the key does not exist."""
         try:
-            self.get(key)
-        except NotFoundError:
-            return False
-        return True
+            self._update(DELETE, key, None, IF_PRESENT, None, None)
+        except ConditionError:
+            raise NotFoundError(no_such_key(key), outcome="not applied") from None
+
+    # ---- objects ----
+
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["bytes"] = ..., ttl: Seconds | None = ...
+    ) -> TypedMapping[bytes]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["str"], ttl: Seconds | None = ...
+    ) -> TypedMapping[str]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+    ) -> TypedMapping[Any]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Codec[Item], ttl: Seconds | None = ...
+    ) -> TypedMapping[Item]: ...
+    def mapping(
+        self, prefix: Key = b"", *, codec: AnyCodec = "bytes", ttl: Seconds | None = None
+    ) -> TypedMapping[Any]:
+        """The keys that begin with `prefix`, as a dict whose values go through a codec.
+
+        `codec` is "bytes", "str", "json", "pickle" or your own; see `dkv.codecs`. Use "pickle" only
+        if you trust everybody who may write these keys: reading a value can run any code. Each
+        write through the mapping gives its key the time to live `ttl`.
+
+        >>> settings = client.mapping("settings:", codec="json")
+        >>> settings["sizes"] = [1, 2]
+        >>> dict(settings.items())
+        {'sizes': [1, 2]}
+        """
+        return TypedMapping(self, prefix, codec, ttl)
+
+    def memoize(
+        self,
+        *,
+        ttl: Seconds | None = None,
+        codec: AnyCodec = "json",
+        name: str | None = None,
+        key: Callable[..., object] | None = None,
+    ) -> Decorator:
+        """A decorator that keeps the results of a function in the cluster, for `ttl` seconds.
+
+        >>> @client.memoize(ttl=300)
+        ... def square(number):
+        ...     print("computing")
+        ...     return number * number
+        >>> square(12), square(number=12)
+        computing
+        (144, 144)
+        >>> square.forget(12)
+
+        If several callers in any programs miss the same result, one computes it and the others
+        wait. If that one fails or dies, the next one computes. Exceptions are not kept. Each caller
+        gets the result as `codec` returns it, so with "json" a tuple is a list.
+
+        Functions with the same `name` share results. Default: the names of module and function.
+        Arguments may be numbers, text, bytes, dates, paths, UUIDs, enums, and collections and
+        dataclasses of these. For others, such as `self`, pass `key`: a function that gets the same
+        arguments, and returns what matters of them.
+        """
+        return Memoizer(self, BLOCKING, ttl, codec, name, key)
 
     # ---- many keys ----
     # Each key is a separate operation. Its timeout begins when it is sent. One or two thousand
@@ -244,7 +388,7 @@ class Keys:
         keys: Iterable[Key],
         *,
         read: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["raise"] = ...,
     ) -> list[bytes | None]: ...
     @overload
@@ -253,7 +397,7 @@ class Keys:
         keys: Iterable[Key],
         *,
         read: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["return"],
     ) -> list[bytes | Error | None]: ...
     def get_many(
@@ -261,7 +405,7 @@ class Keys:
         keys: Iterable[Key],
         *,
         read: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         errors: Literal["raise", "return"] = "raise",
     ) -> list[bytes | None] | list[bytes | Error | None]:
         """The values of `keys`, in the same order. None for a key that does not exist.
@@ -286,9 +430,9 @@ class Keys:
         self,
         items: Items,
         *,
-        ttl: float | None = ...,
+        ttl: Ttls = ...,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["raise"] = ...,
     ) -> list[PutResult]: ...
     @overload
@@ -296,39 +440,37 @@ class Keys:
         self,
         items: Items,
         *,
-        ttl: float | None = ...,
+        ttl: Ttls = ...,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["return"],
     ) -> list[PutResult | Error]: ...
     def put_many(
         self,
         items: Items,
         *,
-        ttl: float | None = None,
+        ttl: Ttls = None,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         errors: Literal["raise", "return"] = "raise",
     ) -> list[PutResult] | list[PutResult | Error]:
-        """Stores many values: a mapping, or pairs of key and value. Returns a result for each.
+        """Stores many values: a mapping, a pandas Series, or pairs of key and value.
+
+        Returns a result for each. If an item has a wrong type, nothing is written. `ttl` is one
+        time for all keys, a mapping from some keys to theirs, or a list with one for each item.
 
         If some puts fail, the others are still carried out. Then this raises the first error whose
         outcome is unknown, or else the first error; its `failures` maps each key that failed to its
-        error. With `errors="return"`, the list contains the errors instead. `ttl` is that of `put`.
+        error. With `errors="return"`, the list contains the errors instead.
 
         >>> results = client.put_many({f"key {i}": b"value" for i in range(10_000)})
         >>> results[0].version
         Version(hlc=..., origin=...)
         """
         check_errors(errors)
-        pairs = list(items.items()) if isinstance(items, Mapping) else as_list(items, "items")
-        listed: list[Key] = []
-        values: list[Value] = []
-        for key, value in pairs:
-            listed.append(key)
-            values.append(value)
-        level, ttl_ms = level_or(write, self._write), ttl_milliseconds(ttl)
-        results = self._native.put_many(listed, values, level, self._ms(timeout), ttl_ms)
+        listed, values = keys_and_values(items)
+        level, ttls_ms = level_or(write, self._write), ttls_milliseconds(ttl, listed)
+        results = self._native.put_many(listed, values, level, self._ms(timeout), ttls_ms)
         return results if errors == "return" else raise_failures(PUT_NAME, listed, results)
 
     @overload
@@ -337,7 +479,7 @@ class Keys:
         keys: Iterable[Key],
         *,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["raise"] = ...,
     ) -> list[PutResult]: ...
     @overload
@@ -346,7 +488,7 @@ class Keys:
         keys: Iterable[Key],
         *,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["return"],
     ) -> list[PutResult | Error]: ...
     def delete_many(
@@ -354,7 +496,7 @@ class Keys:
         keys: Iterable[Key],
         *,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         errors: Literal["raise", "return"] = "raise",
     ) -> list[PutResult] | list[PutResult | Error]:
         """Deletes many keys. Results and errors are like those of `put_many`."""
@@ -366,7 +508,12 @@ class Keys:
     # ---- all keys ----
 
     def keys(
-        self, prefix: Key = b"", *, after: Key | None = None, timeout: float | None = None
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        after: Key | None = None,
+        timeout: Seconds | None = None,
     ) -> Iterator[bytes]:
         """All keys, or those that begin with `prefix`, in the order of their positions on the ring.
 
@@ -379,25 +526,52 @@ class Keys:
         To continue an interrupted listing, pass the last key that it returned as `after`. This key
         need not exist any more. `timeout` limits the wait for each replica.
 
-        Every key costs the cluster a read, also those without the prefix.
+        `match` is a pattern for the whole key, as in Redis: * stands for any bytes, ? for one byte,
+        [a-c] for one of these, and a backslash escapes the next byte. A prefix is no pattern.
+
+        Every key costs the cluster a read, also those that are left out.
 
         >>> results = client.put_many({"fruit:apple": "red", "fruit:pear": "green", "tree": "oak"})
         >>> sorted(client.keys("fruit:"))
         [b'fruit:apple', b'fruit:pear']
+        >>> list(client.keys(match="*:p?ar"))
+        [b'fruit:pear']
         """
-        return self._pages(Form.KEYS, prefix, timeout).items(_start(after))
+        return self._chosen(Form.KEYS, prefix, match, after, timeout)
 
     def scan(
-        self, prefix: Key = b"", *, after: Key | None = None, timeout: float | None = None
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        after: Key | None = None,
+        timeout: Seconds | None = None,
     ) -> Iterator[tuple[bytes, bytes]]:
         """Like `keys`, but returns pairs of key and value. A page has about 1 MiB.
 
         >>> dict(client.scan("tree"))
         {b'tree': b'oak'}
         """
-        return self._pages(Form.PAIRS, prefix, timeout).items(_start(after))
+        return self._chosen(Form.PAIRS, prefix, match, after, timeout)
 
-    def _pages(self, form: Form, prefix: Key = b"", timeout: float | None = None) -> Pages:
+    def _chosen(
+        self, form: Form, prefix: Key, match: Key | None, after: Key | None, timeout: Seconds | None
+    ) -> Iterator[Any]:
+        given = key_bytes(prefix)
+        if match is None:
+            items = self._listed(form, given, after, timeout)
+        else:
+            implied, matches = _patterns.compile(key_bytes(match))
+            longer = implied if implied.startswith(given) else given
+            items = matching(self._listed(form, longer, after, timeout), form, matches)
+        return with_hint(items, given) if given.endswith(b"*") and after is None else items
+
+    def _listed(
+        self, form: Form, prefix: bytes, after: Key | None = None, timeout: Seconds | None = None
+    ) -> Generator[Any, None, None]:
+        return self._pages(form, prefix, timeout).items(_start(after))
+
+    def _pages(self, form: Form, prefix: Key = b"", timeout: Seconds | None = None) -> Pages:
         text = key_bytes(prefix)
         timeout_ms = self._ms(timeout)
 

@@ -5,9 +5,11 @@ so a listing goes around the ring and asks a replica of each place. The page tha
 while the caller works on the current one.
 """
 
+import contextlib
 import hashlib
 import time
-from collections.abc import Callable, Iterator, Sequence
+import warnings
+from collections.abc import Callable, Generator, Iterator, Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -121,7 +123,31 @@ class Pages:
             finally:
                 self._left = True  # ends the attempt to fetch another page
 
-    def items(self, place: Place | None) -> Iterator[Any]:
+    def items(self, place: Place | None) -> Generator[Any, None, None]:
         """All items from `place` on."""
         for page in self.pages(place):
             yield from page.items
+
+
+def matching(
+    items: Generator[Any, None, None], form: Form, matches: Callable[[bytes], bool]
+) -> Generator[Any, None, None]:
+    """The items whose keys pass the test."""
+    with contextlib.closing(items):
+        for item in items:
+            if matches(item if form is Form.KEYS else item[0]):
+                yield item
+
+
+def with_hint(items: Generator[Any, None, None], prefix: bytes) -> Generator[Any, None, None]:
+    """The items of a prefix that ends with a star. Warns if there are none."""
+    with contextlib.closing(items):
+        for first in items:
+            yield first
+            yield from items
+            return
+    text = prefix.decode(errors="replace")
+    warnings.warn(
+        f"no key begins with {text!r}: a prefix needs no *, and match={text!r} takes a pattern",
+        stacklevel=2,
+    )

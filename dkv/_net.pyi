@@ -37,7 +37,7 @@ class Client:
         op: int,
         key: Key,
         value: Key | None,
-        condition: tuple[int, int, int, int, int],
+        condition: tuple[int, int, int, int, int, bool, bool],
         level: int,
         timeout_ms: int,
         /,
@@ -46,7 +46,13 @@ class Client:
         self, keys: list[Key], level: int, timeout_ms: int, /
     ) -> list[bytes | Error | None]: ...
     def put_many(
-        self, keys: list[Key], values: list[Key], level: int, timeout_ms: int, ttl_ms: int, /
+        self,
+        keys: list[Key],
+        values: list[Key],
+        level: int,
+        timeout_ms: int,
+        ttls_ms: list[int] | None,
+        /,
     ) -> list[PutResult | Error]: ...
     def delete_many(
         self, keys: list[Key], level: int, timeout_ms: int, /
@@ -135,7 +141,7 @@ class Turns:
         op: int,
         key: Key,
         value: Key | None,
-        condition: tuple[int, int, int, int, int],
+        condition: tuple[int, int, int, int, int, bool, bool],
         level: int,
         timeout_ms: int,
         /,
@@ -148,7 +154,7 @@ class Turns:
         values: list[Key] | None,
         level: int,
         timeout_ms: int,
-        ttl_ms: int,
+        ttls_ms: list[int] | None,
         /,
     ) -> Future[list[Any]]: ...
     def abandon(self, future: Future[Any], /) -> None: ...

@@ -1,6 +1,11 @@
-"""Timeouts and times to live, which callers give in seconds."""
+"""Timeouts and times to live, which callers give in seconds or as a `timedelta`."""
+
+from datetime import timedelta
+from typing import Any
 
 from dkv.errors import InvalidArgumentError
+
+Seconds = float | timedelta
 
 TIMEOUT_MAX_S = 60.0
 TTL_MAX_S = 100 * 365.25 * 86400
@@ -15,23 +20,41 @@ def _shown(number: float) -> str:
     return repr(number) if abs(number) < 1e300 or number != number else "a huge number"
 
 
-def _checked(name: str, seconds: float, limit: float, allowed: str) -> int:
+def in_seconds(time: Seconds) -> float:
+    """`time` as a number."""
+    return time.total_seconds() if isinstance(time, timedelta) else time
+
+
+def _checked(name: str, seconds: Any, limit: float, allowed: str) -> int:
     """Returns `seconds` in milliseconds if they are within the limit."""
     try:
         if 0.001 <= seconds <= limit:
-            return round(seconds * 1000)
+            return round(seconds * 1000)  # type: ignore[no-any-return]
     except TypeError:
+        if isinstance(seconds, timedelta):  # only here, so that numbers need no test
+            return _checked(name, seconds.total_seconds(), limit, allowed)
         raise TypeError(f"{name} must be a number of seconds, not {seconds!r}") from None
     raise InvalidArgumentError(f"{name} must be {allowed}, not {_shown(seconds)}")
 
 
-def milliseconds(timeout: float) -> int:
+def milliseconds(timeout: Seconds) -> int:
     """Checks `timeout` and returns it in milliseconds."""
     return _checked("a timeout", timeout, TIMEOUT_MAX_S, _TIMEOUT_RANGE)
 
 
-def ttl_milliseconds(ttl: float | None) -> int:
+def ttl_milliseconds(ttl: Seconds | None) -> int:
     """Checks a time to live and returns it in milliseconds; 0 for None."""
     if ttl is None:
         return 0
     return _checked("ttl", ttl, TTL_MAX_S, _TTL_RANGE)
+
+
+def wait_seconds(timeout: Seconds) -> float:
+    """Checks a timeout that has no upper limit, because it covers many requests."""
+    seconds = in_seconds(timeout)
+    try:
+        if seconds >= 0:
+            return float(seconds)
+    except TypeError:
+        raise TypeError(f"timeout must be a number of seconds, not {timeout!r}") from None
+    raise InvalidArgumentError(f"timeout must be 0 or more seconds, not {_shown(seconds)}")

@@ -7,7 +7,10 @@
 Calls that run at the same time share messages, so many of them cost little more than one. If a task
 is cancelled, so is its call. A cancelled write may or may not take effect.
 
-A read or a write of one key begins when you call it, not when you await it.
+A read or a write of one key begins when you call it, not when you await it. `exists`, `expire` and
+`increment` with `ttl` begin with the next turn of the event loop.
+
+Methods take the place of operators: `get`, `put`, `delete` and `exists`.
 
 Reads and writes use no threads. Other calls, such as `keys` and `status`, run in the threads of
 `asyncio.to_thread`, because they wait for several nodes in turn.
@@ -17,11 +20,18 @@ import asyncio
 import contextlib
 import functools
 import itertools
-from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Generator,
+    Iterable,
+    Iterator,
+)
 from types import TracebackType
 from typing import Any, Literal, TypeVar, overload
 
-from dkv import _net
+from dkv import _gevent, _net
 from dkv import client as blocking
 from dkv._calls import (
     DELETE_NAME,
@@ -31,21 +41,40 @@ from dkv._calls import (
     Items,
     Level,
     Missing,
-    Value,
+    Ttls,
     as_list,
     check_errors,
-    key_text,
+    keys_and_values,
     level_number,
     level_or,
+    no_such_key,
     raise_failures,
+    ttls_milliseconds,
 )
-from dkv._timeout import milliseconds, ttl_milliseconds
+from dkv._drivers import ASYNC
+from dkv._listing import Form
+from dkv._memoize import AsyncDecorator, Memoizer
+from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
+from dkv._values import Bytes, Value, storable
 from dkv.certificate import Certificate
+from dkv.codecs import AnyCodec, Codec, Item
 from dkv.errors import Error
+from dkv.mappings import AsyncTypedMapping
 from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
 from dkv.ring import Key, Ring
 from dkv.tls import Tls
-from dkv.updates import DELETE, INCREMENT, PUT, AsyncCounter, AsyncLock, Condition, condition, step
+from dkv.updates import (
+    DELETE,
+    INCREMENT,
+    PUT,
+    AsyncCounter,
+    AsyncLock,
+    Condition,
+    condition,
+    expire,
+    increment_with_ttl,
+    step,
+)
 from dkv.version import Version
 
 __all__ = ["Client", "connect"]
@@ -100,10 +129,12 @@ def connect(
     *,
     write: Level = "all",
     read: Level = "one",
-    timeout: float = 5.0,
+    timeout: Seconds = 5.0,
     tls: Tls | None = None,
     user: str | None = None,
     password: str | None = None,
+    host: str | None = None,
+    port: int | None = None,
 ) -> Connecting:
     """Connects to a running cluster. Arguments and errors are those of `dkv.connect`.
 
@@ -113,7 +144,15 @@ def connect(
 
     def open_client() -> blocking.Client:
         return blocking.connect(
-            seeds, write=write, read=read, timeout=timeout, tls=tls, user=user, password=password
+            seeds,
+            write=write,
+            read=read,
+            timeout=timeout,
+            tls=tls,
+            user=user,
+            password=password,
+            host=host,
+            port=port,
         )
 
     return Connecting(open_client)
@@ -152,10 +191,6 @@ class Call(asyncio.Future[Result]):
         self.cancel()
 
 
-def _explain(key: bytes) -> str:
-    return f"there is no key {key_text(key)}"
-
-
 class Client:
     """A connection to a cluster, made by `dkv.aio.connect`. It belongs to one event loop.
 
@@ -170,7 +205,9 @@ class Client:
         self._timer: asyncio.TimerHandle | None = None
         kind: type[Call[Any]] = type("Call", (Call,), {"__slots__": (), "__doc__": Call.__doc__})
         create_call = functools.partial(kind, loop=self._loop)
-        self._turns = _net.Turns(client._native, create_call, self._schedule, _explain)
+        native = _gevent.unwrapped(client._native)
+        self._turns = _net.Turns(native, create_call, self._schedule, no_such_key)
+        self._create_call = create_call
         kind._turns = self._turns
         self._descriptors: tuple[int, ...] = self._turns.descriptors()
         for reason, descriptor in zip((_ANSWER, _NOTICE), self._descriptors, strict=True):
@@ -181,15 +218,31 @@ class Client:
             self._timer.cancel()
         self._timer = self._loop.call_later(seconds, self._turns.turn, _TIMER)
 
+    def _begin(self, work: Coroutine[Any, Any, Result]) -> "Call[Result]":
+        """Runs a call of several steps as a task, so that it goes on before it is awaited."""
+        call, task = self._create_call(), self._loop.create_task(work)
+
+        def finish(_: object) -> None:
+            if task.cancelled():
+                call.cancel()
+            elif (error := task.exception()) and not call.done():
+                call.set_exception(error)
+            elif not call.done():
+                call.set_result(task.result())
+
+        task.add_done_callback(finish)
+        call.add_done_callback(lambda _: task.cancel())
+        return call
+
     # ---- one key ----
 
     @overload
     def get(
-        self, key: Key, *, read: Level | None = ..., timeout: float | None = ...
+        self, key: Key, *, read: Level | None = ..., timeout: Seconds | None = ...
     ) -> "Call[bytes]": ...
     @overload
     def get(
-        self, key: Key, default: Default, *, read: Level | None = ..., timeout: float | None = ...
+        self, key: Key, default: Default, *, read: Level | None = ..., timeout: Seconds | None = ...
     ) -> "Call[bytes | Default]": ...
     def get(
         self,
@@ -197,7 +250,7 @@ class Client:
         default: Default | Missing = Missing.MISSING,
         *,
         read: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
     ) -> Any:
         """The value of `key`, or `default` if the key does not exist."""
         level = self._read if read is None else level_number(read)
@@ -207,7 +260,7 @@ class Client:
         return self._turns.start(1, key, None, level, timeout_ms, _VALUE, default)
 
     def get_versioned(
-        self, key: Key, *, read: Level | None = None, timeout: float | None = None
+        self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
     ) -> "Call[GetResult]":
         """Like `get`, but also returns the value's version and the nodes that returned it."""
         level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
@@ -215,7 +268,7 @@ class Client:
         return call
 
     def ttl(
-        self, key: Key, *, read: Level | None = None, timeout: float | None = None
+        self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
     ) -> "Call[float | None]":
         """The seconds until `key` expires, or None if it never does."""
         level, timeout_ms = level_or(read, self._read), self._client._ms(timeout)
@@ -227,18 +280,22 @@ class Client:
         key: Key,
         value: Value,
         *,
-        ttl: float | None = None,
+        ttl: Seconds | None = None,
         if_absent: bool = False,
         if_version: Version | None = None,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
     ) -> "Call[PutResult]":
         """Stores `value` under `key`. Returns when the replicas have it on their disks.
 
         The key expires after `ttl` seconds, if this is given. `if_absent` and `if_version` are
         conditions, see `dkv.Client.put`.
         """
-        if asked := condition(if_absent, if_version, ttl):
+        if type(value) is not bytes and type(value) is not str:
+            value = storable(value)
+        if (if_absent or if_version is not None) and (
+            asked := condition(if_absent, if_version, ttl)
+        ):
             return self._update(PUT, key, value, asked, write, timeout)
         level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
         call: Call[PutResult] = self._turns.start(
@@ -252,7 +309,7 @@ class Client:
         *,
         if_version: Version | None = None,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
     ) -> "Call[PutResult]":
         """Deletes `key`. Deleting a key that does not exist succeeds."""
         if asked := condition(False, if_version):
@@ -265,32 +322,103 @@ class Client:
         self,
         op: int,
         key: Key,
-        value: Value | None,
+        value: Bytes | None,
         asked: Condition,
         write: Level | None,
-        timeout: float | None,
+        timeout: Seconds | None,
     ) -> "Call[Any]":
         level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
         call: Call[Any] = self._turns.write(op, key, value, asked, level, timeout_ms)
         return call
 
     def increment(
-        self, key: Key, by: int = 1, *, write: Level | None = None, timeout: float | None = None
+        self,
+        key: Key,
+        by: int = 1,
+        *,
+        ttl: Seconds | None = None,
+        write: Level | None = None,
+        timeout: Seconds | None = None,
     ) -> "Call[int]":
         """Adds `by` to the whole number under `key`, and returns the new value."""
+        if ttl is not None:
+            return self._begin(increment_with_ttl(self, ASYNC, key, by, ttl, write, timeout))
         return self._update(INCREMENT, key, None, step(by), write, timeout)
+
+    def expire(
+        self,
+        key: Key,
+        ttl: Seconds | None,
+        *,
+        write: Level | None = None,
+        timeout: Seconds | None = None,
+    ) -> "Call[bool]":
+        """Lets `key` expire after `ttl` seconds, or with None never. Returns whether it exists."""
+        return self._begin(expire(self, ASYNC, key, ttl, write, timeout))
+
+    def exists(
+        self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
+    ) -> "Call[bool]":
+        """Whether `key` exists. Costs as much as reading it."""
+
+        async def work() -> bool:
+            return await self.get(key, None, read=read, timeout=timeout) is not None
+
+        return self._begin(work())
 
     def counter(self, key: Key) -> AsyncCounter:
         """The number under `key`, with the methods `add` and `value`."""
         return AsyncCounter(self, key)
 
-    def lock(self, name: Key, *, ttl: float) -> AsyncLock:
+    def lock(
+        self,
+        name: Key,
+        *,
+        ttl: Seconds | None = None,
+        timeout: Seconds | None = None,
+        renew: bool | None = None,
+    ) -> AsyncLock:
         """A lock that many programs can share; see `dkv.Client.lock`.
 
-        async with db.lock("reports", ttl=30) as lock:
+        async with db.lock("reports", timeout=10) as lock:
             await write_report(lock.token)
         """
-        return AsyncLock(self, name, ttl)
+        return AsyncLock(self, name, ttl, timeout, renew)
+
+    # ---- objects ----
+
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["bytes"] = ..., ttl: Seconds | None = ...
+    ) -> AsyncTypedMapping[bytes]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["str"], ttl: Seconds | None = ...
+    ) -> AsyncTypedMapping[str]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+    ) -> AsyncTypedMapping[Any]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Codec[Item], ttl: Seconds | None = ...
+    ) -> AsyncTypedMapping[Item]: ...
+    def mapping(
+        self, prefix: Key = b"", *, codec: AnyCodec = "bytes", ttl: Seconds | None = None
+    ) -> AsyncTypedMapping[Any]:
+        """The keys that begin with `prefix`, with a codec; see `dkv.Client.mapping`."""
+        return AsyncTypedMapping(self, prefix, codec, ttl)
+
+    def memoize(
+        self,
+        *,
+        ttl: Seconds | None = None,
+        codec: AnyCodec = "json",
+        name: str | None = None,
+        key: Callable[..., object] | None = None,
+    ) -> AsyncDecorator:
+        """A decorator that keeps the results of an `async def`; see `dkv.Client.memoize`."""
+        return Memoizer(self, ASYNC, ttl, codec, name, key)
 
     # ---- many keys ----
 
@@ -298,10 +426,10 @@ class Client:
         self,
         done: str,
         keys: list[Key],
-        values: list[Value] | None,
+        values: list[Bytes] | None,
         level: int,
         timeout_ms: int,
-        ttl_ms: int = 0,
+        ttls_ms: list[int] | None = None,
     ) -> list[Any]:
         """Keeps one part of the keys in flight while it waits for the part before."""
         self._turns.check(keys, "a key")  # all of them, before the first one is sent
@@ -313,8 +441,9 @@ class Client:
             for first in range(0, len(keys), AT_ONCE):
                 some = slice(first, first + AT_ONCE)
                 part = None if values is None else values[some]
+                ttls = None if ttls_ms is None else ttls_ms[some]
                 waiting.append(
-                    self._turns.start_many(_OPS[done], keys[some], part, level, timeout_ms, ttl_ms)
+                    self._turns.start_many(_OPS[done], keys[some], part, level, timeout_ms, ttls)
                 )
                 if len(waiting) == 2:
                     results += await waiting[0]
@@ -333,7 +462,7 @@ class Client:
         keys: Iterable[Key],
         *,
         read: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["raise"] = ...,
     ) -> list[bytes | None]: ...
     @overload
@@ -342,7 +471,7 @@ class Client:
         keys: Iterable[Key],
         *,
         read: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["return"],
     ) -> list[bytes | Error | None]: ...
     async def get_many(
@@ -350,7 +479,7 @@ class Client:
         keys: Iterable[Key],
         *,
         read: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         errors: Literal["raise", "return"] = "raise",
     ) -> list[bytes | None] | list[bytes | Error | None]:
         """The values of `keys`, in the same order. None for a key that does not exist."""
@@ -365,9 +494,9 @@ class Client:
         self,
         items: Items,
         *,
-        ttl: float | None = ...,
+        ttl: Ttls = ...,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["raise"] = ...,
     ) -> list[PutResult]: ...
     @overload
@@ -375,27 +504,27 @@ class Client:
         self,
         items: Items,
         *,
-        ttl: float | None = ...,
+        ttl: Ttls = ...,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["return"],
     ) -> list[PutResult | Error]: ...
     async def put_many(
         self,
         items: Items,
         *,
-        ttl: float | None = None,
+        ttl: Ttls = None,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         errors: Literal["raise", "return"] = "raise",
     ) -> list[PutResult] | list[PutResult | Error]:
         """Stores many values: a mapping, or pairs of key and value. Returns a result for each."""
         check_errors(errors)
-        pairs = list(items.items()) if isinstance(items, Mapping) else as_list(items, "items")
-        keys: list[Key] = [key for key, _ in pairs]
-        values: list[Value] = [value for _, value in pairs]
+        keys, values = keys_and_values(items)
         level, timeout_ms = level_or(write, self._write), self._client._ms(timeout)
-        results = await self._many(PUT_NAME, keys, values, level, timeout_ms, ttl_milliseconds(ttl))
+        results = await self._many(
+            PUT_NAME, keys, values, level, timeout_ms, ttls_milliseconds(ttl, keys)
+        )
         return results if errors == "return" else raise_failures(PUT_NAME, keys, results)
 
     @overload
@@ -404,7 +533,7 @@ class Client:
         keys: Iterable[Key],
         *,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["raise"] = ...,
     ) -> list[PutResult]: ...
     @overload
@@ -413,7 +542,7 @@ class Client:
         keys: Iterable[Key],
         *,
         write: Level | None = ...,
-        timeout: float | None = ...,
+        timeout: Seconds | None = ...,
         errors: Literal["return"],
     ) -> list[PutResult | Error]: ...
     async def delete_many(
@@ -421,7 +550,7 @@ class Client:
         keys: Iterable[Key],
         *,
         write: Level | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         errors: Literal["raise", "return"] = "raise",
     ) -> list[PutResult] | list[PutResult | Error]:
         """Deletes many keys. Results and errors are like those of `put_many`."""
@@ -434,24 +563,37 @@ class Client:
     # ---- all keys ----
 
     def keys(
-        self, prefix: Key = b"", *, after: Key | None = None, timeout: float | None = None
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        after: Key | None = None,
+        timeout: Seconds | None = None,
     ) -> AsyncIterator[bytes]:
         """All keys, or those that begin with `prefix`: `async for key in db.keys()`."""
-        return _listing(self._client.keys(prefix, after=after, timeout=timeout))
+        return _listing(self._client.keys(prefix, match=match, after=after, timeout=timeout))
 
     def scan(
-        self, prefix: Key = b"", *, after: Key | None = None, timeout: float | None = None
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        after: Key | None = None,
+        timeout: Seconds | None = None,
     ) -> AsyncIterator[tuple[bytes, bytes]]:
         """Like `keys`, but returns pairs of key and value."""
-        return _listing(self._client.scan(prefix, after=after, timeout=timeout))
+        return _listing(self._client.scan(prefix, match=match, after=after, timeout=timeout))
+
+    def _listed(self, form: Form, prefix: bytes) -> AsyncIterator[Any]:
+        return _listing(self._client._listed(form, prefix))
 
     # ---- the cluster ----
 
-    async def status(self, *, timeout: float | None = None) -> ClusterStatus:
+    async def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
         """The status of each node. None for a node that does not answer in time."""
         return await asyncio.to_thread(self._client.status, timeout=timeout)
 
-    async def verify(self, *, timeout: float | None = None) -> Certificate:
+    async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests."""
         return await asyncio.to_thread(self._client.verify, timeout=timeout)
 

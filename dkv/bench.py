@@ -26,7 +26,7 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Any, Literal
 
-from dkv import _former, _net, tls
+from dkv import _addresses, _former, _net
 from dkv.client import connect
 from dkv.errors import Error, InvalidArgumentError
 
@@ -243,7 +243,8 @@ def _check(workload: Workload, seconds: float, warmup: float) -> None:
 
 
 def _open(seeds: str, workload: Workload) -> _net.Client:
-    return _net.Client(seeds, int(workload.timeout * 1000), 0, tls.files(None, seeds), tls.login())
+    joined, files, login = _addresses.target(seeds)
+    return _net.Client(joined, int(workload.timeout * 1000), 0, files, login)
 
 
 def _load(client: _net.Client, workload: Workload, outstanding: int, seed: int) -> _net.Load:

@@ -12,19 +12,20 @@ coordinates each write; if the write fails, the error says whether it took effec
 import atexit
 import functools
 import time
+import warnings
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from dkv import _display, _net, running
+from dkv import _addresses, _display, _gevent, _net, running
 from dkv._calls import Items as Items
 from dkv._calls import Level as Level
-from dkv._calls import Value as Value
 from dkv._calls import level_number
 from dkv._closing import Closing
 from dkv._exports import Record
 from dkv._keys import Keys
-from dkv._timeout import milliseconds
+from dkv._timeout import Seconds, milliseconds
+from dkv._values import Value as Value
 from dkv.certificate import Certificate, Holding, certify, join_replies
 from dkv.errors import (
     BusyError,
@@ -40,8 +41,6 @@ from dkv.recovery import Recovery, make_recovery, recover
 from dkv.results import ClientStats, ClusterStatus, NodeStatus, PutResult
 from dkv.ring import Key, Member, Nodes, Ring
 from dkv.tls import Tls
-from dkv.tls import files as tls_files
-from dkv.tls import login as tls_login
 from dkv.version import Version
 
 DECLARE_TIMEOUT_MS = 2000
@@ -59,10 +58,12 @@ def connect(
     *,
     write: Level = "all",
     read: Level = "one",
-    timeout: float = 5.0,
+    timeout: Seconds = 5.0,
     tls: Tls | None = None,
     user: str | None = None,
     password: str | None = None,
+    host: str | None = None,
+    port: int | None = None,
 ) -> "Client":
     """Connects to a running cluster.
 
@@ -71,6 +72,9 @@ def connect(
     uses etcd, "etcd://host:port,host:port/cluster" finds its nodes there. Without `seeds`,
     it connects to the cluster that the environment variable DKV_CONNECT names, or else to the one
     that `dkv up` runs on this machine.
+
+    URLs work too: "dkv://user:password@host:port,host:port", "redis://host:port/0", and
+    "rediss://...", which needs `tls`. Or pass `host` (default 127.0.0.1) and `port` (default 7001).
 
     `write`, `read` and `timeout` (seconds, up to 60) are the defaults for all calls of this client.
     With `write="quorum"`, puts succeed while fewer than half of a key's replicas are down.
@@ -90,6 +94,7 @@ def connect(
     not accept each other's certificates, or if the name or the password is wrong;
     `UnavailableError` if no cluster is running or no seed answers in time.
     """
+    seeds = _addresses.of_host(seeds, host, port)
     if seeds is None:
         seeds = running.addresses()
     return Client(
@@ -133,7 +138,13 @@ class Client(Keys, Closing, _display.Tabular):
     """A connection to a cluster, made by `dkv.connect`. Any number of threads may share it.
 
     Keys have 1 to 1,024 bytes, values 0 to 1,048,576; a str stands for its UTF-8. Timeouts are in
-    seconds, 0.001 to 60. A call without a level or timeout uses the one given to `dkv.connect`.
+    seconds, 0.001 to 60, or a `timedelta`. A call without a level or timeout uses the one given to
+    `dkv.connect`.
+
+    >>> client["motto"] = "small and fast"
+    >>> client["motto"], "motto" in client
+    (b'small and fast', True)
+    >>> del client["motto"]
 
     All errors derive from `dkv.Error`, among them:
 
@@ -159,16 +170,15 @@ class Client(Keys, Closing, _display.Tabular):
         *,
         write: Level = "all",
         read: Level = "one",
-        timeout: float = 5.0,
+        timeout: Seconds = 5.0,
         tls: Tls | None = None,
         user: str | None = None,
         password: str | None = None,
     ) -> None:
         self._write = level_number(write)
         self._read = level_number(read)
-        joined = _joined(seeds)
-        files, login = tls_files(tls, joined), tls_login(user, password)
-        self._native = _net.Client(joined, milliseconds(timeout), 0, files, login)
+        joined, files, login = _addresses.target(seeds, tls, user, password)
+        self._native = _gevent.connect(joined, milliseconds(timeout), 0, files, login)
         self._timeout = timeout
         self._known: ClusterMap | None = None
 
@@ -235,7 +245,7 @@ class Client(Keys, Closing, _display.Tabular):
         """
         return ClientStats(*self._native.stats())
 
-    def status(self, *, timeout: float | None = None) -> ClusterStatus:
+    def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
         """The status of each node. None for a node that does not answer in time.
 
         >>> {node: status.in_sync for node, status in client.status().items() if status}
@@ -258,7 +268,7 @@ class Client(Keys, Closing, _display.Tabular):
         answers = self._native.activity(nodes, lasts, key, milliseconds(timeout))
         return dict(zip(nodes, map(_answer_or_none, answers), strict=True))
 
-    def verify(self, *, timeout: float | None = None) -> Certificate:
+    def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests.
 
         This reads no values and takes each node a few milliseconds. Ranges that differ are compared
@@ -299,7 +309,7 @@ class Client(Keys, Closing, _display.Tabular):
                 holdings[node] = join_replies(replies[node]) if reply else None
         return holdings
 
-    def declare_lost(self, node: str, *, timeout: float | None = None) -> dict[str, Error | None]:
+    def declare_lost(self, node: str, *, timeout: Seconds | None = None) -> dict[str, Error | None]:
         """Tells all other nodes that the disk of `node` is gone for good.
 
         A node that has lost data cannot confirm that a key does not exist until it has been
@@ -410,7 +420,7 @@ class Client(Keys, Closing, _display.Tabular):
             return None, status
         return make_change(known, status), status
 
-    def cancel_change(self, *, timeout: float | None = None) -> None:
+    def cancel_change(self, *, timeout: Seconds | None = None) -> None:
         """Cancels the running change: the cluster returns to its former nodes and loses nothing.
 
         Raises `PreconditionError` if no change is running, or if it is almost over.
@@ -418,7 +428,7 @@ class Client(Keys, Closing, _display.Tabular):
         cancel(self, self._ms(timeout))
 
     def recover(
-        self, *, force: bool = False, progress: bool = False, timeout: float | None = None
+        self, *, force: bool = False, progress: bool = False, timeout: Seconds | None = None
     ) -> Recovery:
         """Lets the nodes that answer go on without the others, if most nodes are gone for good.
 
@@ -475,7 +485,13 @@ class Client(Keys, Closing, _display.Tabular):
         return f"<dkv.Client of cluster {cluster!r}: {len(members)} nodes, N = {replication}>"
 
     def __iter__(self) -> Iterator[str]:
-        """The ids of the nodes; `keys` lists the keys."""
+        """Deprecated: the ids of the nodes, although `in` tests keys."""
+        warnings.warn(
+            "iterating over a client yields its nodes, not its keys: use client.keys() or "
+            "client.nodes",
+            DeprecationWarning,
+            stacklevel=2,
+        )
         return iter(self.nodes)
 
     def _table(self) -> _display.Table:
@@ -483,17 +499,6 @@ class Client(Keys, Closing, _display.Tabular):
             return _display.client_table(self._native.map()[0], self.ring, self.stats())
         except PreconditionError as error:
             return _display.Table(str(error), [], ())
-
-
-def _joined(seeds: str | Iterable[str]) -> str:
-    listed = [seeds] if isinstance(seeds, str) else seeds
-    if not isinstance(listed, Iterable) or isinstance(listed, bytes):
-        raise TypeError(f'seeds must be "host:port,host:port" or a list of them, not {seeds!r}')
-    listed = list(listed)
-    for seed in listed:
-        if not isinstance(seed, str):
-            raise TypeError(f'each seed must be text, "host:port", not {seed!r}')
-    return ",".join(listed)
 
 
 def _answer_or_none(answer: dict[str, Any] | Error) -> dict[str, Any] | None:

@@ -51,6 +51,7 @@ from dkv._process import (
     reserve_port,
     wait_listening,
 )
+from dkv._timeout import Seconds, in_seconds
 from dkv.errors import (
     Error,
     InvalidArgumentError,
@@ -389,7 +390,12 @@ class Cluster(Closing, _display.Tabular):
     # ---- clients and status ----
 
     def client(
-        self, *, write: "Level" = "all", read: "Level" = "one", timeout: float = 5.0, **options: Any
+        self,
+        *,
+        write: "Level" = "all",
+        read: "Level" = "one",
+        timeout: Seconds = 5.0,
+        **options: Any,
     ) -> "Client":
         """A client of this cluster. The options are those of `dkv.connect`.
 
@@ -411,7 +417,7 @@ class Cluster(Closing, _display.Tabular):
         with self.client() as client:
             return client.status(timeout=STATUS_TIMEOUT_S)
 
-    def wait_ready(self, timeout: float | None = None) -> None:
+    def wait_ready(self, timeout: Seconds | None = None) -> None:
         """Waits until all nodes that were started answer and are connected where necessary.
 
         In a new cluster, every node connects to every other one. Later, a node connects to another
@@ -423,6 +429,7 @@ class Cluster(Closing, _display.Tabular):
         """
         if timeout is None:
             timeout = READY_TIMEOUT_S + READY_TIMEOUT_PER_NODE_S * len(self.nodes)
+        timeout = in_seconds(timeout)
         self._check_open()
         started = {id for id, process in self._processes.items() if process.should_answer}
         expected = started - self._joining

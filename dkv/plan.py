@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from dkv import _core, _display, _svg
+from dkv._timeout import Seconds, wait_seconds
 from dkv.errors import (
     BusyError,
     Error,
@@ -116,7 +117,7 @@ class Plan(_display.Tabular):
         shares = self.ring.replica_shares()
         return max(share / self.fair[node] for node, share in shares.items())
 
-    def apply(self, *, progress: "Progress" = False, timeout: float | None = None) -> None:
+    def apply(self, *, progress: "Progress" = False, timeout: Seconds | None = None) -> None:
         """Begins the change, and waits until all keys are on their new nodes.
 
         With `progress=True` it shows a progress bar. If `progress` is a function, it is called from
@@ -131,7 +132,7 @@ class Plan(_display.Tabular):
         begin(self.client, self.epoch, self.ring, self.lost, self.client._ms(None))
         self.wait(progress=progress, timeout=timeout)
 
-    def wait(self, *, progress: "Progress" = False, timeout: float | None = None) -> None:
+    def wait(self, *, progress: "Progress" = False, timeout: Seconds | None = None) -> None:
         """Waits again, for example after a `TimeoutError` of `apply`."""
         wait(self.client, progress=progress, timeout=timeout)
         check_not_cancelled(self.client, self.before, self.ring)
@@ -509,14 +510,13 @@ def _pause_after(waited_s: float, cost_s: float) -> float:
     return min(max(POLL_S, 20 * cost_s, waited_s / 10), POLL_MAX_S)
 
 
-def _check_timeout(timeout: float | None) -> None:
-    if timeout is not None and not timeout >= 0:
-        raise InvalidArgumentError(f"timeout must be 0 or more seconds, not {timeout}")
+def _check_timeout(timeout: Seconds | None) -> float | None:
+    return None if timeout is None else wait_seconds(timeout)
 
 
-def wait(client: "Client", *, progress: Progress, timeout: float | None) -> None:
+def wait(client: "Client", *, progress: Progress, timeout: Seconds | None) -> None:
     """Waits until no change is running."""
-    _check_timeout(timeout)
+    timeout = _check_timeout(timeout)
     deadline = None if timeout is None else time.monotonic() + timeout
     with _reporter(progress) as report:
         began, cpu_s = time.monotonic(), time.thread_time()

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dkv._display import percent
+from dkv._timeout import Seconds
 from dkv.errors import BusyError, UnavailableError
 from dkv.plan import wait
 from dkv.ring import Ring
@@ -94,7 +95,7 @@ def make_recovery(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]
 
 
 def recover(
-    client: "Client", timeout_ms: int, *, progress: bool, timeout: float | None
+    client: "Client", timeout_ms: int, *, progress: bool, timeout: Seconds | None
 ) -> Recovery:
     """Declares the nodes lost that do not answer, and waits until the others have all keys."""
     deadline = time.monotonic() + DECISION_S

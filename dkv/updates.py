@@ -1,15 +1,22 @@
 """Conditional writes: the conditions, counters and locks."""
 
-import asyncio
 import contextlib
+import math
+import operator
 import secrets
 import time
+import warnings
 from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dkv._timeout import ttl_milliseconds
-from dkv.errors import ConditionError, Error, InvalidArgumentError
+from dkv._calls import Level, key_text
+from dkv._claims import Waiter
+from dkv._drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
+from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError
+from dkv.errors import TimeoutError as DkvTimeoutError
 from dkv.version import Version
 
 if TYPE_CHECKING:
@@ -23,37 +30,114 @@ Result = TypeVar("Result")
 PUT, DELETE, INCREMENT = 2, 3, 4
 """The numbers of these operations in the extension module."""
 
-_ABSENT, _VERSION = 2, 4
+_ABSENT, _PRESENT, _VERSION = 2, 3, 4
 
 NUMBER_MAX = 2**63 - 1
 
 
-Condition = tuple[int, int, int, int, int]
-"""What the extension module needs to know: condition, version (two numbers), increment, ttl."""
+Condition = tuple[int, int, int, int, int, bool, bool]
+"""What the extension module needs to know: condition, version (two numbers), increment, ttl, and
+whether the key keeps its value, and its end."""
+
+IF_PRESENT: Condition = (_PRESENT, 0, 0, 0, 0, False, False)
 
 PAUSE_S = 0.05
 """Between two attempts to get a lock."""
+
+HURRIED_PAUSE_S = 0.01
+
+LEASE_S = 10.0
+"""The time to live of a lock that has no `ttl`, and renews itself."""
 
 ATTEMPTS = 3
 """How often a write is tried, at most, while its outcome is unknown."""
 
 
 def condition(
-    if_absent: bool, if_version: Version | None, ttl: float | None = None
+    if_absent: bool, if_version: Version | None, ttl: Seconds | None = None
 ) -> Condition | None:
     """The condition for the extension module; None: there is none."""
     if if_absent and if_version is not None:
         raise InvalidArgumentError("if_absent and if_version exclude each other")
     if if_version is not None:
-        return _VERSION, if_version.hlc, if_version.origin, 0, ttl_milliseconds(ttl)
-    return (_ABSENT, 0, 0, 0, ttl_milliseconds(ttl)) if if_absent else None
+        return _VERSION, if_version.hlc, if_version.origin, 0, ttl_milliseconds(ttl), False, False
+    return (_ABSENT, 0, 0, 0, ttl_milliseconds(ttl), False, False) if if_absent else None
+
+
+def replacement(version: Version | None, ttl: Seconds | None) -> Condition:
+    """Replaces this version, or None: no value. Without `ttl`, the key keeps its end."""
+    if version is None:
+        return _ABSENT, 0, 0, 0, ttl_milliseconds(ttl), False, False
+    return _VERSION, version.hlc, version.origin, 0, ttl_milliseconds(ttl), False, ttl is None
 
 
 def step(by: int) -> Condition:
     """What the extension module needs to know for an increment."""
     if not -NUMBER_MAX - 1 <= by <= NUMBER_MAX:
         raise InvalidArgumentError(f"an increment must fit into 64 bits, not {by}")
-    return 0, 0, 0, by, 0
+    return 0, 0, 0, operator.index(by), 0, False, False
+
+
+async def expire(
+    client: Any,
+    driver: Driver,
+    key: "Key",
+    ttl: Seconds | None,
+    write: Level | None,
+    timeout: Seconds | None,
+) -> bool:
+    """The work of `Client.expire`."""
+    asked = (_PRESENT, 0, 0, 0, ttl_milliseconds(ttl), True, False)
+    try:
+        await driver.result(client._update(PUT, key, b"", asked, write, timeout))
+    except ConditionError:
+        return False
+    return True
+
+
+async def increment_with_ttl(
+    client: Any,
+    driver: Driver,
+    key: "Key",
+    by: int,
+    ttl: Seconds,
+    write: Level | None,
+    timeout: Seconds | None,
+) -> int:
+    """Nodes cannot increment and set a time to live at once. So a conditional put creates the key,
+    and a caller that dies between two steps does not leave a key that stays for ever."""
+    step(by), ttl_milliseconds(ttl)  # checks both before anything is written
+    by = int(by)
+
+    async def lifetime() -> float | None:
+        """0 if the key does not exist."""
+        with contextlib.suppress(NotFoundError):
+            left: float | None = await driver.result(
+                client.ttl(key, read="quorum", timeout=timeout)
+            )
+            return left
+        return 0
+
+    try:
+        left = await lifetime()
+    except Error as error:
+        error.outcome = "not applied"
+        raise
+    if left == 0:
+        with contextlib.suppress(ConditionError):
+            call = client.put(key, by, ttl=ttl, if_absent=True, write=write, timeout=timeout)
+            await driver.result(call)
+            return by
+    number: int = await driver.result(client.increment(key, by, write=write, timeout=timeout))
+    try:
+        # If the sum is `by`, the key may have expired meanwhile, and this has created it again.
+        if (left is None or number == by) and await lifetime() is None:
+            await expire(client, driver, key, ttl, write, timeout)
+    except Error as error:
+        error.outcome = "applied"
+        error.message = f"the increment has counted, but the key may not expire: {error.message}"
+        raise
+    return number
 
 
 class Counter:
@@ -91,44 +175,130 @@ class AsyncCounter:
         return int(await self._client.get(self._key, b"0", read="quorum"))
 
 
-class _Owned:
-    """The code that both kinds of locks share. In a `Lock`, each call of the client blocks, so the
-    coroutines never wait and need no event loop."""
+@dataclass
+class _Lease:
+    """One time that an object has had its lock."""
 
-    def __init__(self, client: "Keys | aio.Client", name: "Key", ttl: float) -> None:
-        ttl_milliseconds(ttl)
+    token: int
+
+    until: float
+    """By `time.monotonic`, the lock lasts at least so long."""
+
+    stop_renewing: Callable[[], object] = lambda: None
+
+
+class _Owned:
+    """The code that both kinds of locks share; see dkv._drivers."""
+
+    _driver: Driver
+
+    def __init__(
+        self,
+        client: "Keys | aio.Client",
+        name: "Key",
+        ttl: Seconds | None,
+        timeout: Seconds | None = None,
+        renew: bool | None = None,
+    ) -> None:
         self._client: Any = client
-        self._name, self._ttl = name, ttl
+        self._name = name
+        self._ttl = LEASE_S if ttl is None else ttl_milliseconds(ttl) / 1000
+        self._timeout = None if timeout is None else wait_seconds(timeout)
+        self._renews = ttl is None if renew is None else renew
         self._owner = b""
         self._version: Version | None = None
-
-    async def _result(self, call: Any) -> Any:
-        """The result of a call of the client."""
-        raise NotImplementedError
-
-    async def _sleep(self, seconds: float) -> None:
-        raise NotImplementedError
+        self._lease: _Lease | None = None
 
     @property
     def token(self) -> int:
-        """Grows with each owner of the lock, and when it is renewed."""
-        return self._held().hlc
+        """Grows with each owner of the lock, and with each call of `renew`."""
+        return self._held().token
 
-    def _held(self) -> Version:
-        if self._version is None:
+    @property
+    def lost(self) -> bool:
+        """Whether the lock has ended, or may have, before it was released. Asks no node."""
+        return self._lease is not None and time.monotonic() > self._lease.until
+
+    def _held(self) -> _Lease:
+        if self._version is None or self._lease is None:
             raise InvalidArgumentError("this lock is not held")
-        return self._version
+        return self._lease
 
     async def _acquire(self) -> bool:
+        has_it = await (self._try() if self._timeout is None else self._wait(self._timeout))
+        if has_it:
+            self._begin_renewing()
+        return has_it
+
+    async def _enter(self) -> None:
+        if not await self._wait(math.inf if self._timeout is None else self._timeout):
+            raise DkvTimeoutError(
+                f"the lock {key_text(self._name)} was not free within {self._timeout:g} s",
+                outcome="not applied",
+            )
+        self._begin_renewing()
+
+    async def _exit(self, error: BaseException | None) -> None:
+        if self._version is None or await self._release() or error is not None:
+            return
+        message = f"the lock {key_text(self._name)} has ended before its block did"
+        if self._renews:
+            raise ConditionError(message)
+        # Programs of earlier releases expect no error here.
+        warnings.warn(
+            f"{message}: use a longer ttl, or renew=True",
+            RuntimeWarning,
+            stacklevel=4 if self._driver is BLOCKING else 3,
+        )
+
+    async def _wait(self, seconds: float) -> bool:
+        """Tries until this object has the lock, in turn with other waiters."""
+        waiter = Waiter(self._client, self._driver, self._name)
+        try:
+            while not (await waiter.has_turn() and await self._try()):
+                if (left := seconds - waiter.waited_s) <= 0:
+                    return False
+                await self._driver.sleep(
+                    min(left, HURRIED_PAUSE_S if waiter.is_hurried else PAUSE_S)
+                )
+            await self._or_give_back(self._owner, waiter.leave())
+            return True
+        finally:
+            await waiter.leave()
+
+    async def _try(self) -> bool:
         if self._version and await self._find():
             raise InvalidArgumentError(
                 "this object has the lock already: give each thread or task an object of its own"
             )
-        owner = secrets.token_bytes(16)
+        owner, began = secrets.token_bytes(16), time.monotonic()
         version = await self._or_give_back(owner, self._take(owner))
         if version:
             self._owner, self._version = owner, version
+            self._lease = _Lease(version.hlc, began + self._ttl)
         return version is not None
+
+    def _begin_renewing(self) -> None:
+        owner, lease = self._owner, self._held()
+        if self._renews:
+            lease.stop_renewing = self._driver.repeat(
+                lambda: self._keep(owner, lease), self._ttl / 3
+            )
+
+    async def _keep(self, owner: bytes, lease: _Lease) -> float | None:
+        """Renews the lock in the background. The owner runs meanwhile, so this changes only
+        `lease`. Returns the seconds until the next time."""
+        began = time.monotonic()
+        try:
+            if not (version := await self._version_of(owner)):
+                lease.until = -math.inf
+                return None
+            call = self._client.put(self._name, owner, if_version=version, ttl=self._ttl)
+            await self._driver.finished(call)
+        except Error:
+            return PAUSE_S if time.monotonic() < lease.until else None
+        lease.until = began + self._ttl
+        return self._ttl / 3
 
     async def _or_give_back(self, owner: bytes, work: Coroutine[Any, Any, Result]) -> Result:
         """The result of `work`. If Ctrl-C or the end of the task interrupts it, this gives the lock
@@ -146,7 +316,7 @@ class _Owned:
         for attempt in range(ATTEMPTS):
             try:
                 call = self._client.put(self._name, owner, if_absent=True, ttl=self._ttl)
-                version = (await self._result(call)).version
+                version = (await self._driver.finished(call)).version
             except ConditionError:
                 if attempt:  # an earlier attempt may have taken it
                     version = await self._version_of(owner)
@@ -165,37 +335,43 @@ class _Owned:
         for _ in range(2):
             with contextlib.suppress(Error):
                 if version := await self._version_of(owner):
-                    await self._result(self._client.delete(self._name, if_version=version))
+                    await self._driver.finished(self._client.delete(self._name, if_version=version))
                     return
-            await self._sleep(PAUSE_S)
+            await self._driver.sleep(PAUSE_S)
 
     async def _renew(self) -> None:
+        lease, began = self._held(), time.monotonic()
         put = await self._write(
             lambda version: self._client.put(
                 self._name, self._owner, if_version=version, ttl=self._ttl
             )
         )
         if not put:
+            lease.until = -math.inf
             raise ConditionError("the lock has ended before it was renewed")
         self._version = put.version
+        lease.token, lease.until = put.version.hlc, began + self._ttl
 
     async def _release(self) -> bool:
         if self._owner and self._version is None:  # `renew` has found that the lock has ended
             self._owner = b""
             return False
+        lease = self._held()
+        lease.stop_renewing()
         work = self._write(lambda version: self._client.delete(self._name, if_version=version))
-        deleted = await self._or_give_back(self._owner, work)
+        had_ended = await self._or_give_back(self._owner, work) is False
         self._owner, self._version = b"", None
-        return deleted is not False
+        lease.until = -math.inf
+        self._lease = lease if had_ended else None
+        return not had_ended
 
     async def _write(self, write: Callable[[Version], Any]) -> Any:
         """Writes to the lock until that has succeeded, and returns the result. Returns False if the
         lock had ended before, and None if one of the writes may have ended it."""
-        self._held()
         unknown = 0  # outcomes of attempts
         while version := await self._find():
             try:
-                return await self._result(write(version))
+                return await self._driver.finished(write(version))
             except ConditionError:
                 continue  # see _find
             except Error as error:
@@ -214,46 +390,31 @@ class _Owned:
         """The version of the lock; None if it belongs to somebody else, or to nobody."""
         with contextlib.suppress(KeyError):
             call = self._client.get_versioned(self._name, read="quorum")
-            found: GetResult = await self._result(call)
+            found: GetResult = await self._driver.finished(call)
             if found.value == owner:
                 return found.version
         return None
 
 
-def _complete(work: Coroutine[Any, Any, Result]) -> Result:
-    """The result of a coroutine that never waits."""
-    try:
-        work.send(None)
-    except StopIteration as end:
-        result: Result = end.value
-        return result
-    raise RuntimeError("the coroutine has waited")
-
-
 class Lock(_Owned):
     """A lock that many programs can share, made by `Client.lock`, which explains it."""
 
-    async def _result(self, call: Any) -> Any:
-        return call  # the client has waited for it
-
-    async def _sleep(self, seconds: float) -> None:
-        time.sleep(seconds)
+    _driver = BLOCKING
 
     def acquire(self) -> bool:
-        """Takes the lock if it is free. Returns whether this object has it now."""
-        return _complete(self._acquire())
+        """Takes the lock if it is free, or gets free within `timeout`. Returns whether it did."""
+        return complete(self._acquire())
 
     def renew(self) -> None:
         """Lets the lock last for another `ttl` seconds. Raises `ConditionError` if it has ended."""
-        _complete(self._renew())
+        complete(self._renew())
 
     def release(self) -> bool:
         """Gives the lock back. Returns False if it had ended before."""
-        return _complete(self._release())
+        return complete(self._release())
 
     def __enter__(self) -> "Lock":
-        while not self.acquire():
-            time.sleep(PAUSE_S)
+        complete(self._enter())
         return self
 
     def __exit__(
@@ -262,28 +423,16 @@ class Lock(_Owned):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if self._version is not None:
-            self.release()
+        complete(self._exit(error))
 
 
 class AsyncLock(_Owned):
     """A `Lock` for asyncio, made by `dkv.aio.Client.lock`."""
 
-    async def _result(self, call: Any) -> Any:
-        """If the task is cancelled, waits for the end of the call, which may still take effect."""
-        running = asyncio.ensure_future(call)
-        try:
-            return await asyncio.shield(running)
-        except asyncio.CancelledError:
-            with contextlib.suppress(Exception):
-                await asyncio.shield(running)
-            raise
-
-    async def _sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+    _driver = ASYNC
 
     async def acquire(self) -> bool:
-        """Takes the lock if it is free. Returns whether this object has it now."""
+        """Takes the lock if it is free, or gets free within `timeout`. Returns whether it did."""
         return await self._acquire()
 
     async def renew(self) -> None:
@@ -295,8 +444,7 @@ class AsyncLock(_Owned):
         return await self._release()
 
     async def __aenter__(self) -> "AsyncLock":
-        while not await self.acquire():
-            await asyncio.sleep(PAUSE_S)
+        await self._enter()
         return self
 
     async def __aexit__(
@@ -305,5 +453,4 @@ class AsyncLock(_Owned):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if self._version is not None:
-            await self.release()
+        await self._exit(error)

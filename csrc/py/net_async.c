@@ -305,11 +305,10 @@ static PyObject *turns_check(PyObject *object, PyObject *args) {
 
 static PyObject *turns_start_many(PyObject *object, PyObject *args) {
     turns *self = (turns *)object;
-    PyObject *keys, *values;
+    PyObject *keys, *values, *ttls;
     unsigned op, level, timeout_ms;
-    unsigned long long ttl_ms;
-    if (!PyArg_ParseTuple(args, "IO!OIIK:start_many", &op, &PyList_Type, &keys, &values, &level,
-                          &timeout_ms, &ttl_ms)) {
+    if (!PyArg_ParseTuple(args, "IO!OIIO:start_many", &op, &PyList_Type, &keys, &values, &level,
+                          &timeout_ms, &ttls)) {
         return NULL;
     }
     Py_ssize_t n = PyList_Size(keys);
@@ -318,14 +317,14 @@ static PyObject *turns_start_many(PyObject *object, PyObject *args) {
         return NULL;
     }
     if (is_closed(self)) return NULL;
-    dkv_request request = {
-        .op = (dkv_op)op, .level = (dkv_level)level, .timeout_ms = timeout_ms, .ttl_ms = ttl_ms};
+    dkv_request request = {.op = (dkv_op)op, .level = (dkv_level)level, .timeout_ms = timeout_ms};
     call *c = call_new(self, (size_t)n);
     if (!c) return NULL;
     c->is_list = true;
     for (Py_ssize_t i = 0; i < n; i++) {
         PyObject *value = values == Py_None ? NULL : PyList_GetItem(values, i);
-        if (add_op(dkv_net_state_of(object), c, &request, PyList_GetItem(keys, i), value)) {
+        if (dkv_net_ttl_get(ttls, i, &request) ||
+            add_op(dkv_net_state_of(object), c, &request, PyList_GetItem(keys, i), value)) {
             call_free(c);
             return NULL;
         }
@@ -449,7 +448,7 @@ static PyMethodDef turns_methods[] = {
      "check($self, items, what, /)\n--\n\nRaises an exception unless all items have a type that "
      "`start_many` accepts."},
     {"start_many", turns_start_many, METH_VARARGS,
-     "start_many($self, op, keys, values, level, timeout_ms, ttl_ms, /)\n--\n\nReturns the future "
+     "start_many($self, op, keys, values, level, timeout_ms, ttls_ms, /)\n--\n\nReturns the future "
      "of a "
      "list, for at most 1,024 keys."},
     {"abandon", turns_abandon, METH_O,

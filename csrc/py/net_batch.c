@@ -66,6 +66,7 @@ static int add_op(const many *m, section *s, size_t index) {
     *op = (dkv_client_op){.request = *m->request};
     op->request.key = pins[0].slice;
     op->request.value = pins[1].slice;
+    if (dkv_net_ttl_get(m->lists.ttls, (Py_ssize_t)index, &op->request)) return -1;
     if (!m->lists.versions) return 0;
     unsigned long long hlc, origin, expires_ms;
     PyObject *version = PyList_GetItem(m->lists.versions, (Py_ssize_t)index);

@@ -226,10 +226,9 @@ static bool has_error(PyObject *results) {
 }
 
 static PyObject *run_many(PyObject *object, dkv_op kind, dkv_net_lists lists, unsigned level,
-                          unsigned timeout_ms, unsigned long long ttl_ms) {
+                          unsigned timeout_ms) {
     client_object *self = (client_object *)object;
-    dkv_request request = {
-        .op = kind, .level = (dkv_level)level, .timeout_ms = timeout_ms, .ttl_ms = ttl_ms};
+    dkv_request request = {.op = kind, .level = (dkv_level)level, .timeout_ms = timeout_ms};
     if (!dkv_net_client_enter(object)) return NULL;
     PyObject *results = dkv_net_run_many(dkv_net_state_of(object), self->client, &request, lists);
     if (results && has_error(results)) {
@@ -241,23 +240,22 @@ static PyObject *run_many(PyObject *object, dkv_op kind, dkv_net_lists lists, un
 }
 
 static PyObject *client_put_many(PyObject *object, PyObject *args) {
-    PyObject *keys, *values;
+    PyObject *keys, *values, *ttls;
     unsigned level, timeout_ms;
-    unsigned long long ttl_ms;
-    if (!PyArg_ParseTuple(args, "O!O!IIK:put_many", &PyList_Type, &keys, &PyList_Type, &values,
-                          &level, &timeout_ms, &ttl_ms)) {
+    if (!PyArg_ParseTuple(args, "O!O!IIO:put_many", &PyList_Type, &keys, &PyList_Type, &values,
+                          &level, &timeout_ms, &ttls)) {
         return NULL;
     }
     if (PyList_Size(keys) != PyList_Size(values)) {
         PyErr_SetString(PyExc_ValueError, "keys and values must have the same length");
         return NULL;
     }
-    return run_many(object, DKV_OP_PUT, (dkv_net_lists){keys, values, NULL}, level, timeout_ms,
-                    ttl_ms);
+    return run_many(object, DKV_OP_PUT, (dkv_net_lists){keys, values, NULL, ttls}, level,
+                    timeout_ms);
 }
 
 static PyObject *client_copy_many(PyObject *object, PyObject *args) {
-    dkv_net_lists lists;
+    dkv_net_lists lists = {0};
     unsigned level, timeout_ms;
     if (!PyArg_ParseTuple(args, "O!O!O!II:copy_many", &PyList_Type, &lists.keys, &PyList_Type,
                           &lists.values, &PyList_Type, &lists.versions, &level, &timeout_ms)) {
@@ -268,14 +266,14 @@ static PyObject *client_copy_many(PyObject *object, PyObject *args) {
         PyErr_SetString(PyExc_ValueError, "keys, values and versions must have the same length");
         return NULL;
     }
-    return run_many(object, DKV_OP_PUT, lists, level, timeout_ms, 0);
+    return run_many(object, DKV_OP_PUT, lists, level, timeout_ms);
 }
 
 static PyObject *run_many_keys(PyObject *object, PyObject *args, dkv_op kind) {
     PyObject *keys;
     unsigned level, timeout_ms;
     if (!PyArg_ParseTuple(args, "O!II", &PyList_Type, &keys, &level, &timeout_ms)) return NULL;
-    return run_many(object, kind, (dkv_net_lists){.keys = keys}, level, timeout_ms, 0);
+    return run_many(object, kind, (dkv_net_lists){.keys = keys}, level, timeout_ms);
 }
 
 static PyObject *client_get_many(PyObject *object, PyObject *args) {
@@ -605,11 +603,11 @@ static PyMethodDef client_methods[] = {
      "delete($self, key, level, timeout_ms, /)\n--\n\nReturns PutResult."},
     {"write", client_write, METH_VARARGS,
      "write($self, op, key, value, condition, level, timeout_ms, /)\n--\n\nReturns PutResult, or "
-     "the number after an increment. `condition` is (condition, hlc, origin, by, ttl_ms)."},
+     "the number after an increment. `condition` is a dkv.updates.Condition."},
     {"get_many", client_get_many, METH_VARARGS,
      "get_many($self, keys, level, timeout_ms, /)\n--\n\nReturns a list of bytes, None or Error."},
     {"put_many", client_put_many, METH_VARARGS,
-     "put_many($self, keys, values, level, timeout_ms, ttl_ms, /)\n--\n\nReturns a list of "
+     "put_many($self, keys, values, level, timeout_ms, ttls_ms, /)\n--\n\nReturns a list of "
      "PutResult or "
      "Error."},
     {"copy_many", client_copy_many, METH_VARARGS,

@@ -105,9 +105,13 @@ typedef enum dkv_net_form {
     DKV_NET_TTL,      /* reads return the seconds until the key expires, or None */
 } dkv_net_form;
 
-/* Fills in what a conditional write needs from a tuple (condition, hlc, origin, by, ttl_ms).
- * Returns 0, or -1 with an exception set. */
+/* Fills in what a conditional write needs from a tuple (condition, hlc, origin, by, ttl_ms,
+ * keeps_value, keeps_end). Returns 0, or -1 with an exception set. */
 int dkv_net_condition_get(PyObject *from, dkv_request *to);
+
+/* Fills in the time to live from a list of milliseconds, unless `ttls` is NULL or None. Returns 0,
+ * or -1 with an exception set. */
+int dkv_net_ttl_get(PyObject *ttls, Py_ssize_t index, dkv_request *to);
 
 /* Creates the result of a successful operation. A new reference, or NULL with an exception set. */
 PyObject *dkv_net_result_new(const dkv_net_state *state, const dkv_client_op *op,
@@ -132,6 +136,7 @@ typedef struct dkv_net_lists {
     PyObject *values;   /* NULL unless they are puts */
     PyObject *versions; /* NULL unless they come from an export: tuples of hlc, origin and end. With
                            a version, they copy that write */
+    PyObject *ttls;     /* see dkv_net_ttl_get */
 } dkv_net_lists;
 
 /* Runs the operation of `request` for each key. Returns a list with a result or an exception for

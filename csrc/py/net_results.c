@@ -98,10 +98,23 @@ int dkv_net_condition_get(PyObject *from, dkv_request *to) {
     unsigned condition;
     unsigned long long hlc, origin, ttl_ms;
     long long by;
-    if (!PyArg_ParseTuple(from, "IKKLK", &condition, &hlc, &origin, &by, &ttl_ms)) return -1;
+    int keeps_value, keeps_end;
+    if (!PyArg_ParseTuple(from, "IKKLKpp", &condition, &hlc, &origin, &by, &ttl_ms, &keeps_value,
+                          &keeps_end)) {
+        return -1;
+    }
     to->condition = (dkv_condition)condition;
     to->if_version = (dkv_version){hlc, origin};
     to->by = by;
     to->ttl_ms = ttl_ms;
+    to->keeps_value = keeps_value != 0;
+    to->keeps_end = keeps_end != 0;
     return 0;
+}
+
+int dkv_net_ttl_get(PyObject *ttls, Py_ssize_t index, dkv_request *to) {
+    if (!ttls || ttls == Py_None) return 0;
+    PyObject *ttl_ms = PyList_GetItem(ttls, index);
+    if (ttl_ms) to->ttl_ms = PyLong_AsUnsignedLongLong(ttl_ms);
+    return PyErr_Occurred() ? -1 : 0;
 }

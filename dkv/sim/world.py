@@ -6,7 +6,8 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 from dkv import _core, _former
-from dkv._timeout import milliseconds
+from dkv._timeout import Seconds, in_seconds, milliseconds
+from dkv._values import Value, storable
 from dkv.errors import TABLE, Error, InvalidArgumentError, PreconditionError
 from dkv.results import GetResult, PutResult
 from dkv.ring import Key, Member, Nodes, Ring, _fields_of, _members_of, _usual_replication
@@ -25,7 +26,7 @@ from dkv.sim.records import (
 from dkv.version import Version
 
 if TYPE_CHECKING:
-    from dkv.client import Level, Value
+    from dkv.client import Level
 
 NS = 1_000_000_000
 
@@ -149,7 +150,7 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
         *,
         write: Level = "all",
         via: str | None = None,
-        timeout: float = 5.0,
+        timeout: Seconds = 5.0,
     ) -> PutResult:
         """Stores `value` under `key`. `via` is the node to ask; None: the client chooses it."""
         operation = self._finish(
@@ -158,20 +159,20 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
         return PutResult(_present(operation.version), operation.holding)
 
     def get(
-        self, key: Key, *, read: Level = "one", via: str | None = None, timeout: float = 5.0
+        self, key: Key, *, read: Level = "one", via: str | None = None, timeout: Seconds = 5.0
     ) -> bytes:
         """The value of `key`."""
         return self.get_versioned(key, read=read, via=via, timeout=timeout).value
 
     def get_versioned(
-        self, key: Key, *, read: Level = "one", via: str | None = None, timeout: float = 5.0
+        self, key: Key, *, read: Level = "one", via: str | None = None, timeout: Seconds = 5.0
     ) -> GetResult:
         """The value of `key` with its version and the nodes that returned it."""
         operation = self._finish(self.submit("get", key, level=read, via=via, timeout=timeout))
         return GetResult(operation.result, _present(operation.version), operation.holding)
 
     def delete(
-        self, key: Key, *, write: Level = "all", via: str | None = None, timeout: float = 5.0
+        self, key: Key, *, write: Level = "all", via: str | None = None, timeout: Seconds = 5.0
     ) -> PutResult:
         """Deletes `key`."""
         operation = self._finish(self.submit("delete", key, level=write, via=via, timeout=timeout))
@@ -185,12 +186,13 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
         *,
         level: Level | None = None,
         via: str | None = None,
-        timeout: float = 5.0,
+        timeout: Seconds = 5.0,
         client: int = 0,
     ) -> int:
         """Starts an operation and returns its number. No time passes. See `wait` and `history`."""
         node = _ANY_NODE if via is None else self._of_node(via)
         seen = self._last_seen if kind != "get" else Version(0, 0)
+        value = storable(value)
         return self._native.submit(
             client, node, _KINDS[kind], key, value, _LEVELS[level], milliseconds(timeout), *seen
         )
@@ -219,9 +221,9 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
         """Seconds of virtual time since the world began."""
         return self._native.counts()[0] / NS
 
-    def run(self, seconds: float) -> None:
+    def run(self, seconds: Seconds) -> None:
         """Runs the world for this many seconds of virtual time."""
-        self._native.run_for(round(seconds * NS))
+        self._native.run_for(round(in_seconds(seconds) * NS))
 
     # ---- nodes and machines ----
 

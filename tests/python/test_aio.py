@@ -53,7 +53,7 @@ def test_single_keys(cluster3: dkv.Cluster) -> None:
         with pytest.raises(dkv.InvalidArgumentError):
             await db.put("", b"")
         with pytest.raises(TypeError):
-            await db.put("key", 7)  # type: ignore[arg-type]
+            await db.put("key", [7])  # type: ignore[arg-type]
         await db.put(b"large", bytes(1 << 20))
         assert len(await db.get(b"large")) == 1 << 20
 
@@ -82,7 +82,7 @@ def test_no_key_is_written_if_one_has_a_wrong_type(cluster3: dkv.Cluster) -> Non
         keys = [f"typed {i}" for i in range(5000)]
         before = db.last_seen
         with pytest.raises(TypeError, match="a value must be str or bytes-like"):
-            await db.put_many(dict.fromkeys(keys, b"") | {"last": 7})  # type: ignore[dict-item]
+            await db.put_many(dict.fromkeys(keys, b"") | {"last": [7]})  # type: ignore[dict-item]
         with pytest.raises(TypeError, match="a key must be str or bytes-like"):
             await db.delete_many([*keys, 7])  # type: ignore[list-item]
         assert await db.get_many(keys) == [None] * len(keys) and db.last_seen == before

@@ -111,7 +111,7 @@ def test_a_value_above_the_limit_is_refused_and_changes_nothing(client3: dkv.Cli
     assert client3.get("limit") == b"old"
 
 
-@pytest.mark.parametrize("wrong", [None, 1, 1.5, ["a"]])
+@pytest.mark.parametrize("wrong", [None, True, 1.5j, ["a"]])
 def test_a_key_or_value_that_is_neither_text_nor_bytes_is_a_type_error(
     client3: dkv.Client, wrong: object
 ) -> None:
@@ -203,7 +203,7 @@ def test_a_single_text_is_not_accepted_as_a_list_of_keys(client3: dkv.Client) ->
 @pytest.mark.parametrize(
     ("wrong", "error"),
     [
-        (1, TypeError),
+        (True, TypeError),
         (None, TypeError),
         ("\ud800", errors.InvalidArgumentError),
         (memoryview(b"abcdef")[::2], BufferError),

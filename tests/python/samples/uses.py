@@ -1,7 +1,9 @@
 """A user's program that uses all of dkv's public interface. Tests type-check it and run it."""
 
+import json
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, MutableMapping, Sequence
+from datetime import timedelta
 from pathlib import Path
 
 from typing_extensions import assert_type
@@ -26,6 +28,52 @@ def read_and_write(client: dkv.Client) -> None:
     assert_type(replicas, tuple[str, ...])
     assert_type(client.delete("key", write="all"), dkv.PutResult)
     print(found.version.time.isoformat(), found.version > dkv.Version(0, 0), str(version))
+
+
+class Numbers:
+    def dumps(self, numbers: list[int]) -> str:
+        return " ".join(map(str, numbers))
+
+    def loads(self, stored: bytes) -> list[int]:
+        return [int(word) for word in stored.split()]
+
+
+def objects(client: dkv.Client) -> None:
+    client["number"] = 5
+    assert_type(client["number"], bytes)
+    assert_type(client.expire("number", timedelta(minutes=1)), bool)
+    client.put_many({"x": 1, "y": 2.5}, ttl={"x": 60})
+    client.put_many([("x", 1), ("y", 2)], ttl=[60, None])
+    names: MutableMapping[str, str] = client.mapping("name:", codec="str")
+    assert_type(names.get("1"), str | None)
+    assert_type(client.mapping("raw:").pop("1", None), bytes | None)
+    client.mapping("json:", codec=json)["1"] = {}
+    lists = client.mapping("list:", codec=Numbers())
+    assert_type(lists.update_value("1", lambda numbers: [*numbers, 1], []), list[int])
+    assert_type(lists["1"], list[int])
+
+    @client.memoize(ttl=timedelta(minutes=5))
+    def double(number: int) -> int:
+        return 2 * number
+
+    class Shop:
+        @client.memoize(key=lambda self, item: item)
+        def price(self, item: str) -> float:
+            return 2.5
+
+    assert_type(double(2), int)
+    double.forget(2)
+    assert_type(Shop().price("tea"), float)
+
+
+async def awaited(db: dkv.aio.Client) -> None:
+    @db.memoize()
+    async def double(number: int) -> int:
+        return 2 * number
+
+    assert_type(await double(2), int)
+    await double.forget(2)
+    assert_type(await db.mapping("name:", codec="str").get("1"), str | None)
 
 
 def many_keys(client: dkv.Client) -> None:
@@ -90,6 +138,7 @@ def a_cluster(directory: Path) -> None:
         with cluster.client(timeout=10) as client:
             read_and_write(client)
             many_keys(client)
+            objects(client)
             failures(client)
             inspect(client)
         with dkv.connect(cluster.addresses.values(), timeout=3.5) as client:

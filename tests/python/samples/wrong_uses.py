@@ -4,7 +4,7 @@ import dkv
 from dkv import errors, sim
 
 client = dkv.connect(["a:1", "b:2"])
-client.put("key", 1)  # arg-type
+client.put("key", [1])  # arg-type
 client.put(1, b"value")  # arg-type
 client.put("key")  # call-arg
 client.put("key", b"value", write="most")  # arg-type
@@ -17,6 +17,11 @@ client.get_many([1, 2])  # list-item
 client.get_many(["key"], errors="ignore")  # call-overload
 client.put_many(["key"])  # list-item
 client.delete_many([None])  # list-item
+client["key"] = None  # assignment
+client.mapping("name:", codec="str")["1"] = 5  # assignment
+client.mapping("name:", codec="str")["1"].decode()  # attr-defined
+client.mapping("name:", codec="yaml")  # call-overload
+client.memoize()(len)(5)  # arg-type
 client.ring = dkv.Ring(["n1"])  # misc
 client.status(1)  # call-arg
 text: str = client.get("key")  # assignment

@@ -1,0 +1,86 @@
+"""Lets one coroutine serve both the blocking client and that for asyncio.
+
+Work of several steps is written once, as a coroutine that waits only through a driver. With the
+blocking client, each call has ended when it returns. So the coroutine never waits, and `complete`
+runs it without an event loop.
+"""
+
+import asyncio
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+Result = TypeVar("Result")
+
+Step = Callable[[], Coroutine[Any, Any, float | None]]
+"""Does some work, and returns the seconds until the next time. None ends the repetition."""
+
+
+def complete(work: Coroutine[Any, Any, Result]) -> Result:
+    """The result of a coroutine that never waits."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    raise RuntimeError("the coroutine has waited")
+
+
+class Driver:
+    """The driver for the blocking client."""
+
+    async def result(self, call: Any) -> Any:
+        """The result of a call of the client."""
+        return call
+
+    async def finished(self, call: Any) -> Any:
+        """Like `result`. If the task is cancelled, this still waits for the end of the call."""
+        return call
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits."""
+        time.sleep(seconds)
+
+    def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
+        """Repeats `step` in the background. Returns a function that stops it."""
+        stopped = threading.Event()
+
+        def run() -> None:
+            pause: float | None = first_s
+            while pause is not None and not stopped.wait(pause):
+                pause = complete(step())
+
+        threading.Thread(target=run, name="dkv", daemon=True).start()
+        return stopped.set
+
+
+class _AsyncDriver(Driver):
+    async def result(self, call: Any) -> Any:
+        return await call
+
+    async def finished(self, call: Any) -> Any:
+        running = asyncio.ensure_future(call)
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError:
+            with contextlib.suppress(Exception):
+                await asyncio.shield(running)
+            raise
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
+        async def run() -> None:
+            pause: float | None = first_s
+            while pause is not None:
+                await asyncio.sleep(pause)
+                pause = await step()
+
+        return asyncio.create_task(run()).cancel
+
+
+BLOCKING = Driver()
+ASYNC: Driver = _AsyncDriver()

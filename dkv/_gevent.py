@@ -1,0 +1,67 @@
+"""Lets other greenlets run while a call of the client waits.
+
+The extension module waits in the kernel, which gevent cannot notice. So in a program that has
+imported gevent, a thread makes the call, and the greenlet waits for the thread. Other programs use
+the extension module directly, and pay nothing.
+"""
+
+import functools
+import importlib
+import sys
+from collections.abc import Callable
+from typing import Any, cast
+
+from dkv import _net
+
+THREADS = 64
+"""The calls that run at once; more wait for a thread. Idle threads end after some seconds."""
+
+_NEVER_WAIT_FOR_NODES = ("epoch", "map", "last_seen", "stats", "close")
+
+
+def connect(*arguments: Any) -> _net.Client:
+    """Like `_net.Client`."""
+    if "gevent" not in sys.modules:
+        return _net.Client(*arguments)
+    return cast(_net.Client, _Cooperative(_call(_net.Client, *arguments)))
+
+
+def unwrapped(client: _net.Client) -> _net.Client:
+    """The object of the extension module behind a result of `connect`."""
+    return getattr(client, "wrapped", client)
+
+
+class _Cooperative:
+    """Has the methods of `_net.Client`."""
+
+    def __init__(self, wrapped: _net.Client) -> None:
+        self.wrapped = wrapped
+
+    def __getattr__(self, name: str) -> Any:
+        method = getattr(self.wrapped, name)
+        if name not in _NEVER_WAIT_FOR_NODES:
+            method = functools.partial(_call, method)
+        setattr(self, name, method)
+        return method
+
+
+def _call(function: Callable[..., Any], *arguments: Any) -> Any:
+    hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
+    if hub is None or hub is sys.modules["gevent"].getcurrent():
+        return function(*arguments)  # this thread has no greenlets, or cannot switch to them
+    if not hasattr(hub, "dkv_threads"):  # the hub's own few threads also resolve names
+        hub.dkv_threads = importlib.import_module("gevent.threadpool").ThreadPool(THREADS, hub)
+    result, error = hub.dkv_threads.apply(_outcome, (function, arguments))
+    if error is not None:
+        raise error
+    return result
+
+
+def _outcome(
+    function: Callable[..., Any], arguments: tuple[Any, ...]
+) -> tuple[Any, BaseException | None]:
+    """gevent would print an exception that ends the work of a thread."""
+    try:
+        return function(*arguments), None
+    except BaseException as error:
+        return None, error

@@ -1,0 +1,102 @@
+"""Codecs turn objects into values and back, for `Client.mapping` and `Client.memoize`.
+
+- "bytes": takes what `put` takes, and returns bytes.
+- "str": text, as UTF-8.
+- "json": what JSON can hold. Tuples come back as lists, and the keys of dicts as text.
+- "pickle": almost any object. **Reading a value can run any code**, so everybody who may write the
+  keys can take over the programs that read them. That is why it is never a default.
+
+Any object with `dumps` and `loads` is a codec, too; see `Codec`.
+"""
+
+import json
+from collections.abc import Callable
+from typing import Any, Literal, NamedTuple, Protocol, TypeVar
+
+from dkv._calls import key_text
+from dkv._values import Bytes, storable
+from dkv.errors import InvalidArgumentError
+from dkv.ring import Key
+
+Item = TypeVar("Item")
+
+
+class Codec(Protocol[Item]):
+    """Your own codec. Modules such as `msgpack` and `orjson` are codecs as they are.
+
+    >>> class Words:
+    ...     def dumps(self, words: list[str]) -> str:
+    ...         return " ".join(words)
+    ...     def loads(self, stored: bytes) -> list[str]:
+    ...         return stored.decode().split()
+    >>> tags = client.mapping("tags:", codec=Words())
+    >>> tags["dkv"] = ["small", "fast"]
+    >>> client.get("tags:dkv"), tags["dkv"]
+    (b'small fast', ['small', 'fast'])
+    """
+
+    def dumps(self, item: Item, /) -> Bytes:
+        """The value to store."""
+
+    def loads(self, stored: bytes, /) -> Item:
+        """The object for a stored value."""
+
+
+AnyCodec = Literal["bytes", "str", "json", "pickle"] | Codec[Any]
+
+
+class _Functions(NamedTuple):
+    dumps: Callable[[Any], Bytes]
+    loads: Callable[[bytes], Any]
+
+
+def _text(item: object) -> str:
+    if not isinstance(item, str):
+        raise TypeError(f'the codec "str" takes only text, not {type(item)!r}')
+    return item
+
+
+def _from_numpy(item: Any) -> Any:
+    if type(item).__module__ == "numpy" and item.dtype.kind in "biufU":
+        return (item.astype(float) if item.dtype.kind == "f" else item).tolist()
+    raise TypeError(f'the codec "json" cannot store {type(item)!r}')
+
+
+def _json(item: object) -> str:
+    return json.dumps(
+        item, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_from_numpy
+    )
+
+
+_NAMED = {
+    "bytes": _Functions(storable, bytes),
+    "str": _Functions(_text, bytes.decode),
+    "json": _Functions(_json, json.loads),
+}
+
+
+def codec_of(codec: AnyCodec) -> Codec[Any]:
+    """The codec for an argument `codec`."""
+    found: Any = _NAMED.get(codec) if isinstance(codec, str) else codec
+    if codec == "pickle":
+        import pickle
+
+        # All versions of Python that dkv supports can read this protocol.
+        found = _Functions(lambda item: pickle.dumps(item, protocol=5), pickle.loads)
+    if not (hasattr(found, "dumps") and hasattr(found, "loads")):
+        raise InvalidArgumentError(
+            'a codec must be "bytes", "str", "json", "pickle" or an object with dumps and loads, '
+            f"not {codec!r}"
+        )
+    checked: Codec[Any] = found
+    return checked
+
+
+def decoded(codec: Codec[Item], key: Key, stored: bytes) -> Item:
+    """The object for the value of `key`. An error names the key, and never looks like a miss."""
+    try:
+        return codec.loads(stored)
+    except Exception as error:
+        raise InvalidArgumentError(
+            f"the codec cannot read the value of {key_text(key)}: {error!r}"
+        ) from error

@@ -1,0 +1,335 @@
+"""The keys with one prefix as a dict of objects, made by `Client.mapping`."""
+
+import contextlib
+import itertools
+import random
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    ItemsView,
+    Iterable,
+    Iterator,
+    Mapping,
+    MutableMapping,
+    ValuesView,
+)
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+from dkv._calls import Default, Missing, as_pairs, key_bytes, no_such_key
+from dkv._drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._listing import Form
+from dkv._timeout import Seconds, ttl_milliseconds
+from dkv._values import Bytes
+from dkv.codecs import AnyCodec, codec_of, decoded
+from dkv.errors import ConditionError, NotFoundError
+from dkv.ring import Key
+from dkv.updates import DELETE, IF_PRESENT, PUT, replacement
+from dkv.version import Version
+
+if TYPE_CHECKING:
+    from dkv import aio
+    from dkv._keys import Keys
+
+Item = TypeVar("Item")
+
+BATCH = 2000
+"""The keys that `clear` deletes at once."""
+
+PAUSE_MIN_S, PAUSE_MAX_S = 0.002, 0.1
+"""After a conflict, a caller waits for a random part of a pause that doubles each time."""
+
+_MISSING = Missing.MISSING
+
+
+class _Shared(Generic[Item]):
+    """The code that both kinds of mappings share; see dkv._drivers."""
+
+    _driver: Driver
+
+    def __init__(
+        self, client: "Keys | aio.Client", prefix: Key, codec: AnyCodec, ttl: Seconds | None
+    ) -> None:
+        ttl_milliseconds(ttl)
+        self._client: Any = client
+        self._prefix, self._codec, self._ttl = key_bytes(prefix), codec_of(codec), ttl
+
+    def __repr__(self) -> str:
+        return f"<dkv.mappings.{type(self).__name__} of the keys with the prefix {self._prefix!r}>"
+
+    def _key(self, name: str) -> bytes:
+        if not isinstance(name, str):
+            raise TypeError(f"the keys of a mapping are str, not {type(name)!r}")
+        return self._prefix + name.encode(errors="surrogateescape")
+
+    def _name(self, key: bytes) -> str:
+        return key[len(self._prefix) :].decode(errors="surrogateescape")
+
+    def _item(self, key: bytes, stored: bytes) -> Item:
+        item: Item = decoded(self._codec, key, stored)
+        return item
+
+    def _put(self, name: str, item: Item, ttl: Seconds | None) -> Any:
+        ttl = self._ttl if ttl is None else ttl
+        return self._client.put(self._key(name), self._codec.dumps(item), ttl=ttl)
+
+    def _put_many(self, other: Any, more: Mapping[str, Item]) -> Any:
+        items = [*as_pairs(other), *more.items()]
+        pairs = {self._key(name): self._codec.dumps(item) for name, item in items}
+        return self._client.put_many(pairs, ttl=self._ttl)
+
+    async def _delete(self, name: str) -> bool:
+        key = self._key(name)
+        return await self._holds(
+            lambda: self._client._update(DELETE, key, None, IF_PRESENT, None, None)
+        )
+
+    async def _holds(self, write: Callable[[], Any]) -> bool:
+        """Makes a conditional write, and returns whether its condition has held."""
+        try:
+            await self._driver.result(write())
+        except ConditionError:
+            return False
+        return True
+
+    async def _latest(self, key: bytes) -> tuple[Item, Version] | None:
+        try:
+            found = await self._driver.result(self._client.get_versioned(key, read="quorum"))
+        except NotFoundError:
+            return None
+        return self._item(key, found.value), found.version
+
+    async def _replaces(self, key: bytes, stored: Bytes, version: Version | None) -> bool:
+        """Writes if the key still has this version; None: if it still does not exist."""
+        asked = replacement(version, self._ttl)
+        return await self._holds(lambda: self._client._update(PUT, key, stored, asked, None, None))
+
+    async def _deletes(self, key: bytes, version: Version) -> bool:
+        return await self._holds(lambda: self._client.delete(key, if_version=version))
+
+    async def _update_value(self, name: str, change: Callable[[Item], Item], default: Any) -> Item:
+        key, pause = self._key(name), PAUSE_MIN_S
+        while True:
+            former, version = await self._latest(key) or (_or_raise(key, default), None)
+            item = change(former)
+            if await self._replaces(key, self._codec.dumps(item), version):
+                return item
+            await self._driver.sleep(random.SystemRandom().uniform(0, pause))
+            pause = min(2 * pause, PAUSE_MAX_S)
+
+    async def _setdefault(self, name: str, default: Item) -> Item:
+        key = self._key(name)
+        while not (found := await self._latest(key)):
+            if await self._replaces(key, self._codec.dumps(default), None):
+                return default
+        return found[0]
+
+    async def _pop(self, name: str, default: Any) -> Any:
+        key = self._key(name)
+        while found := await self._latest(key):
+            if await self._deletes(key, found[1]):
+                return found[0]
+        return _or_raise(key, default)
+
+
+def _or_raise(key: bytes, default: Any) -> Any:
+    if default is _MISSING:
+        raise NotFoundError(no_such_key(key))
+    return default
+
+
+class TypedMapping(_Shared[Item], MutableMapping[str, Item]):
+    """A dict whose items are in the cluster. Its keys are text, and do not include the prefix.
+
+    >>> users = client.mapping("user:", codec="json")
+    >>> users["42"] = {"name": "Zoë"}
+    >>> users.update_value("42", lambda user: {**user, "visits": 1})
+    {'name': 'Zoë', 'visits': 1}
+    >>> list(users), client.get("user:42").decode()
+    (['42'], '{"name":"Zoë","visits":1}')
+
+    Each read returns a new object: changing it changes nothing in the cluster. `len`, iteration and
+    `clear` list keys, and cost as much as `Client.keys`.
+    """
+
+    _driver = BLOCKING
+
+    def __getitem__(self, key: str) -> Item:
+        whole = self._key(key)
+        return self._item(whole, self._client.get(whole))
+
+    def __setitem__(self, key: str, value: Item) -> None:
+        self._put(key, value, None)
+
+    def __delitem__(self, key: str) -> None:
+        if not self.delete(key):
+            raise NotFoundError(no_such_key(self._key(key)))
+
+    def __contains__(self, key: Any) -> bool:
+        return self._key(key) in self._client
+
+    def __iter__(self) -> Iterator[str]:
+        return map(self._name, self._listed(Form.KEYS))
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self._listed(Form.KEYS))
+
+    def __bool__(self) -> bool:
+        with contextlib.closing(self._listed(Form.KEYS)) as keys:
+            return any(keys)
+
+    def _listed(self, form: Form) -> Any:
+        return self._client._listed(form, self._prefix)
+
+    def _pairs(self) -> Iterator[tuple[str, Item]]:
+        for key, stored in self._listed(Form.PAIRS):
+            yield self._name(key), self._item(key, stored)
+
+    def items(self) -> ItemsView[str, Item]:
+        """The pairs of key and value. They come in pages, not with one read for each key."""
+        return _Items(self)
+
+    def values(self) -> ValuesView[Item]:
+        """The values, like `items`."""
+        return _Values(self)
+
+    def put(self, key: str, value: Item, *, ttl: Seconds | None = None) -> None:
+        """Like an assignment. `ttl` replaces the time to live of the mapping."""
+        self._put(key, value, ttl)
+
+    def delete(self, key: str) -> bool:
+        """Deletes `key`, and returns whether it existed."""
+        return complete(self._delete(key))
+
+    def update_value(
+        self, key: str, change: Callable[[Item], Item], default: Item | Missing = _MISSING
+    ) -> Item:
+        """Replaces the value by `change(value)`, and returns the new one.
+
+        If another client writes the key meanwhile, this begins again, so no change is lost and
+        `change` may run several times. A missing key counts as `default`; without one, this raises
+        `NotFoundError`. The key keeps its time to live, unless the mapping has one.
+        """
+        return complete(self._update_value(key, change, default))
+
+    def setdefault(self, key: str, default: Any = None) -> Item:
+        """The value of `key`; stores `default` if there is none. All callers get the same one."""
+        return complete(self._setdefault(key, default))
+
+    @overload
+    def pop(self, key: str) -> Item: ...
+    @overload
+    def pop(self, key: str, default: Default) -> Item | Default: ...
+    def pop(self, key: str, default: Any = _MISSING) -> Any:
+        """Deletes `key` and returns its value. Of several callers, only one gets it."""
+        return complete(self._pop(key, default))
+
+    def update(self, other: Any = (), /, **more: Item) -> None:
+        """Stores many values, in batches like `Client.put_many`."""
+        self._put_many(other, more)
+
+    def clear(self) -> None:
+        """Deletes all keys with the prefix."""
+        keys = self._listed(Form.KEYS)
+        while some := list(itertools.islice(keys, BATCH)):
+            self._client.delete_many(some)
+
+
+class _Items(ItemsView[str, Item]):
+    _mapping: TypedMapping[Item]
+
+    def __iter__(self) -> Iterator[tuple[str, Item]]:
+        return self._mapping._pairs()
+
+
+class _Values(ValuesView[Item]):
+    _mapping: TypedMapping[Item]
+
+    def __iter__(self) -> Iterator[Item]:
+        return (item for _, item in self._mapping._pairs())
+
+
+class AsyncTypedMapping(_Shared[Item]):
+    """A `TypedMapping` for asyncio, with awaitable methods in place of operators."""
+
+    _driver = ASYNC
+
+    @overload
+    async def get(self, key: str) -> Item | None: ...
+    @overload
+    async def get(self, key: str, default: Default) -> Item | Default: ...
+    async def get(self, key: str, default: Any = None) -> Any:
+        """The value of `key`, or `default` if it does not exist."""
+        whole = self._key(key)
+        stored = await self._client.get(whole, None)
+        return default if stored is None else self._item(whole, stored)
+
+    async def put(self, key: str, value: Item, *, ttl: Seconds | None = None) -> None:
+        """Stores `value`. `ttl` replaces the time to live of the mapping."""
+        await self._put(key, value, ttl)
+
+    async def delete(self, key: str) -> bool:
+        """Deletes `key`, and returns whether it existed."""
+        return await self._delete(key)
+
+    async def exists(self, key: str) -> bool:
+        """Whether `key` exists."""
+        return bool(await self._client.exists(self._key(key)))
+
+    async def count(self) -> int:
+        """The number of keys. Lists them all."""
+        count = 0
+        async for _ in self._client._listed(Form.KEYS, self._prefix):
+            count += 1
+        return count
+
+    def __aiter__(self) -> AsyncIterator[str]:
+        return self.keys()
+
+    async def keys(self) -> AsyncIterator[str]:
+        """The keys, for `async for`."""
+        async for key in self._client._listed(Form.KEYS, self._prefix):
+            yield self._name(key)
+
+    async def items(self) -> AsyncIterator[tuple[str, Item]]:
+        """The pairs of key and value, for `async for`."""
+        async for key, stored in self._client._listed(Form.PAIRS, self._prefix):
+            yield self._name(key), self._item(key, stored)
+
+    async def values(self) -> AsyncIterator[Item]:
+        """The values, for `async for`."""
+        async for _, item in self.items():
+            yield item
+
+    async def update_value(
+        self, key: str, change: Callable[[Item], Item], default: Item | Missing = _MISSING
+    ) -> Item:
+        """Replaces the value by `change(value)`; see `TypedMapping.update_value`."""
+        return await self._update_value(key, change, default)
+
+    async def setdefault(self, key: str, default: Any = None) -> Item:
+        """The value of `key`; stores `default` if there is none. All callers get the same one."""
+        return await self._setdefault(key, default)
+
+    @overload
+    async def pop(self, key: str) -> Item: ...
+    @overload
+    async def pop(self, key: str, default: Default) -> Item | Default: ...
+    async def pop(self, key: str, default: Any = _MISSING) -> Any:
+        """Deletes `key` and returns its value. Of several callers, only one gets it."""
+        return await self._pop(key, default)
+
+    async def update(
+        self, other: Mapping[str, Item] | Iterable[tuple[str, Item]] = (), /, **more: Item
+    ) -> None:
+        """Stores many values, in batches like `Client.put_many`."""
+        await self._put_many(other, more)
+
+    async def clear(self) -> None:
+        """Deletes all keys with the prefix."""
+        some: list[bytes] = []
+        async for key in self._client._listed(Form.KEYS, self._prefix):
+            some.append(key)
+            if len(some) == BATCH:
+                await self._client.delete_many(some)
+                some = []
+        await self._client.delete_many(some)

@@ -1,0 +1,110 @@
+"""The client under gevent, and the plugin for pytest."""
+
+import os
+import re
+import subprocess
+import sys
+
+from processes import PATIENCE_S
+
+import support
+
+GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import os, signal, sys
+import gevent, dkv
+
+pids = [int(pid) for pid in sys.argv[2:]]
+client = dkv.connect(sys.argv[1], timeout=20)
+
+def send(number):
+    for pid in pids:
+        os.kill(pid, number)
+
+def locked():
+    with client.lock("green"):
+        return True
+
+def connect():
+    with dkv.connect(sys.argv[1], timeout=20) as own:
+        return own.nodes
+
+client["key"] = "value"
+for call in (
+    lambda: client.get("key"),
+    lambda: client.put("key", "value"),
+    lambda: client.get_many(["key"]),
+    lambda: list(client.keys()),
+    lambda: all(client.status().values()),
+    locked,
+    connect,
+):
+    send(signal.SIGSTOP)  # the call can end only if another greenlet runs
+    gevent.spawn_later(0.05, send, signal.SIGCONT)
+    assert call()
+
+counts = [gevent.spawn(client.increment, "count") for _ in range(200)]
+assert sorted(one.get() for one in counts) == list(range(1, 201))
+assert client.get("missing", None) is None
+if child := os.fork():
+    assert os.waitpid(child, 0)[1] == 0
+else:
+    os._exit(client["key"] != b"value")
+"""
+
+
+def python(*words, **options):
+    command = [sys.executable, *map(str, words)]
+    done = subprocess.run(
+        command, capture_output=True, text=True, timeout=3 * PATIENCE_S, **options
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+def test_other_greenlets_run_while_a_call_waits(cluster3):
+    pids = map(cluster3.pid, cluster3.nodes)
+    assert "Traceback" not in python("-c", GEVENT, cluster3.address("n1"), *pids).stderr
+
+
+TESTS = """
+import sys
+
+def test_without_the_fixtures_nothing_is_loaded():
+    loaded = {name for name in sys.modules if name.startswith("dkv.")}
+    assert loaded == {"dkv._pytest_plugin", "dkv._version", "dkv.errors", "dkv.version"}
+
+%s
+
+def test_the_next_test_gets_an_empty_cluster_that_connect_finds(dkv_client):
+    import dkv
+
+    with dkv.connect() as own:
+        own["other"] = 1
+    assert list(dkv_client.keys()) == [b"other"]
+"""
+
+
+def test_pytest_finds_the_fixtures(tmp_path):
+    manual = (support.ROOT / "docs/python.md").read_text()
+    example = re.search(r"^def test_.*?(?=^```)", manual, re.DOTALL | re.MULTILINE)[0]
+    (tmp_path / "test_shop.py").write_text(TESTS % example)
+    env = os.environ | {
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"
+    }  # -p takes the name of an entry point
+    words = ("-p", "dkv", "--assert=plain", f"--basetemp={tmp_path}/tmp")
+    assert "3 passed" in python("-m", "pytest", *words, cwd=tmp_path, env=env).stdout
+
+
+def test_each_module_can_be_the_first_one():
+    """The package imports little, so no module may rely on an order of imports."""
+    code = """
+import importlib, pkgutil, sys, dkv
+names = [one.name for one in pkgutil.iter_modules(dkv.__path__) if one.name[0] != "_"]
+for name in names:
+    for loaded in [one for one in sys.modules if one.partition(".")[0] == "dkv"]:
+        del sys.modules[loaded]
+    assert getattr(importlib.import_module("dkv"), name).__name__ == f"dkv.{name}"
+"""
+    python("-c", code)
