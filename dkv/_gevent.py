@@ -7,6 +7,7 @@ the extension module directly, and pay nothing.
 
 import functools
 import importlib
+import os
 import sys
 from collections.abc import Callable
 from typing import Any, cast
@@ -49,7 +50,9 @@ def _call(function: Callable[..., Any], *arguments: Any) -> Any:
     hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
     if hub is None or hub is sys.modules["gevent"].getcurrent():
         return function(*arguments)  # this thread has no greenlets, or cannot switch to them
-    if not hasattr(hub, "dkv_threads"):  # the hub's own few threads also resolve names
+    # The hub's own few threads also resolve names. After a fork, gevent replaces the threads of a
+    # pool only in its next turn, and forgets the calls that wait.
+    if not hasattr(hub, "dkv_threads") or hub.dkv_threads.pid != os.getpid():
         hub.dkv_threads = importlib.import_module("gevent.threadpool").ThreadPool(THREADS, hub)
     result, error = hub.dkv_threads.apply(_outcome, (function, arguments))
     if error is not None:

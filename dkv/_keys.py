@@ -282,10 +282,10 @@ class Keys:
         is released. Without `ttl`, the lock lasts for 10 s and renews itself.
 
         `lock.lost` says whether the lock has ended too early. The end of the block then raises
-        `ConditionError` if the lock renews itself, and otherwise gives a `RuntimeWarning`. A program
-        that was paused notices this too late. So send `lock.token` with each request to the thing
-        that the lock protects. Each owner has a higher token than all before it: refuse requests
-        with a lower one.
+        `ConditionError` if the lock renews itself, and otherwise gives a `RuntimeWarning`. A
+        program that was paused notices this too late. So send `lock.token` with each request to the
+        thing that the lock protects. Each owner has a higher token than all before it: refuse
+        requests with a lower one.
         """
         return Lock(self, name, ttl, timeout, renew)
 

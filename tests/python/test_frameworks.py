@@ -50,6 +50,7 @@ assert client.get("missing", None) is None
 if child := os.fork():
     assert os.waitpid(child, 0)[1] == 0
 else:
+    signal.alarm(60)  # no test could stop this process
     os._exit(client["key"] != b"value")
 """
 
