@@ -67,6 +67,11 @@ def level_or(level: Level | None, default: int) -> int:
     return default if level is None else level_number(level)
 
 
+def like_a_put(default: int) -> Level:
+    """The level at which a conditional write reaches as many replicas as the client's puts do."""
+    return "all" if default == _LEVELS["all"] else "quorum"
+
+
 def check_errors(errors: str) -> None:
     """Checks the argument `errors` of a call with many keys."""
     if errors not in ("raise", "return"):

@@ -19,6 +19,7 @@ from dkv._calls import (
     key_bytes,
     keys_and_values,
     level_or,
+    like_a_put,
     no_such_key,
     raise_failures,
     ttls_milliseconds,
@@ -309,7 +310,7 @@ class Keys:
     def __delitem__(self, key: Key) -> None:
         """Unlike `delete`, this raises `NotFoundError` if the key does not exist."""
         try:
-            self._update(DELETE, key, None, IF_PRESENT, None, None)
+            self._update(DELETE, key, None, IF_PRESENT, like_a_put(self._write), None)
         except ConditionError:
             raise NotFoundError(no_such_key(key), outcome="not applied") from None
 

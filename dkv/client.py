@@ -18,6 +18,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from dkv import _addresses, _display, _gevent, _net, running
+from dkv._calls import KEY_TEXT_MAX as KEY_TEXT_MAX
+from dkv._calls import Default as Default
 from dkv._calls import Items as Items
 from dkv._calls import Level as Level
 from dkv._calls import level_number

@@ -15,7 +15,7 @@ from collections.abc import (
 )
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from dkv._calls import Default, Missing, as_pairs, key_bytes, no_such_key
+from dkv._calls import Default, Missing, as_pairs, key_bytes, like_a_put, no_such_key
 from dkv._drivers import ASYNC, BLOCKING, Driver, complete
 from dkv._listing import Form
 from dkv._timeout import Seconds, ttl_milliseconds
@@ -51,6 +51,7 @@ class _Shared(Generic[Item]):
     ) -> None:
         ttl_milliseconds(ttl)
         self._client: Any = client
+        self._write = like_a_put(client._write)  # so that the next listing shows each write
         self._prefix, self._codec, self._ttl = key_bytes(prefix), codec_of(codec), ttl
 
     def __repr__(self) -> str:
@@ -80,7 +81,7 @@ class _Shared(Generic[Item]):
     async def _delete(self, name: str) -> bool:
         key = self._key(name)
         return await self._holds(
-            lambda: self._client._update(DELETE, key, None, IF_PRESENT, None, None)
+            lambda: self._client._update(DELETE, key, None, IF_PRESENT, self._write, None)
         )
 
     async def _holds(self, write: Callable[[], Any]) -> bool:
@@ -101,10 +102,14 @@ class _Shared(Generic[Item]):
     async def _replaces(self, key: bytes, stored: Bytes, version: Version | None) -> bool:
         """Writes if the key still has this version; None: if it still does not exist."""
         asked = replacement(version, self._ttl)
-        return await self._holds(lambda: self._client._update(PUT, key, stored, asked, None, None))
+        return await self._holds(
+            lambda: self._client._update(PUT, key, stored, asked, self._write, None)
+        )
 
     async def _deletes(self, key: bytes, version: Version) -> bool:
-        return await self._holds(lambda: self._client.delete(key, if_version=version))
+        return await self._holds(
+            lambda: self._client.delete(key, if_version=version, write=self._write)
+        )
 
     async def _update_value(self, name: str, change: Callable[[Item], Item], default: Any) -> Item:
         key, pause = self._key(name), PAUSE_MIN_S

@@ -49,6 +49,9 @@ HURRIED_PAUSE_S = 0.01
 LEASE_S = 10.0
 """The time to live of a lock that has no `ttl`, and renews itself."""
 
+RENEWALS = 3
+"""How often a lock renews itself within its time to live."""
+
 ATTEMPTS = 3
 """How often a write is tried, at most, while its outcome is unknown."""
 
@@ -282,7 +285,7 @@ class _Owned:
         owner, lease = self._owner, self._held()
         if self._renews:
             lease.stop_renewing = self._driver.repeat(
-                lambda: self._keep(owner, lease), self._ttl / 3
+                lambda: self._keep(owner, lease), self._ttl / RENEWALS
             )
 
     async def _keep(self, owner: bytes, lease: _Lease) -> float | None:
@@ -298,7 +301,7 @@ class _Owned:
         except Error:
             return PAUSE_S if time.monotonic() < lease.until else None
         lease.until = began + self._ttl
-        return self._ttl / 3
+        return self._ttl / RENEWALS
 
     async def _or_give_back(self, owner: bytes, work: Coroutine[Any, Any, Result]) -> Result:
         """The result of `work`. If Ctrl-C or the end of the task interrupts it, this gives the lock

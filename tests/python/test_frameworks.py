@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 
+import pytest
 from processes import PATIENCE_S
 
 import support
@@ -98,6 +99,7 @@ def test_pytest_finds_the_fixtures(tmp_path):
     assert "3 passed" in python("-m", "pytest", *words, cwd=tmp_path, env=env).stdout
 
 
+@pytest.mark.long
 def test_each_module_can_be_the_first_one():
     """The package imports little, so no module may rely on an order of imports."""
     code = """

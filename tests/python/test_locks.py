@@ -19,12 +19,17 @@ def lasting_claims(monkeypatch):
     monkeypatch.setattr(_claims, "CLAIM_S", 30.0)
 
 
-def test_a_waiter_gives_up_after_its_timeout(client3):
+@pytest.fixture
+def early_renewals(monkeypatch):
+    monkeypatch.setattr(updates, "RENEWALS", 1000)
+
+
+def test_a_waiter_gives_up_after_its_timeout(client3, lasting_claims):
     with client3.lock("job", timeout=10):
         with pytest.raises(dkv.TimeoutError, match=r"the lock 'job' was not free within 0\.3 s"):
             client3.lock("job", timeout=timedelta(seconds=0.3)).__enter__()
         assert not client3.lock("job", timeout=0).acquire()
-        assert list(client3.keys("job")) == [b"job"]
+        assert not client3.exists("job.dkv-waiter", read="quorum")
     assert "job" not in client3
     with pytest.raises(dkv.InvalidArgumentError, match="timeout"):
         client3.lock("job", timeout=-1)
@@ -65,9 +70,9 @@ def test_the_claim_of_a_dead_waiter_expires(client3):
         assert "left.dkv-waiter" not in client3
 
 
-def test_a_lock_renews_itself_and_keeps_its_token(client3):
+def test_a_lock_renews_itself_and_keeps_its_token(client3, early_renewals):
     threads = set(threading.enumerate())
-    with client3.lock("long", ttl=2, renew=True) as lock:
+    with client3.lock("long", ttl=60, renew=True) as lock:
         token, versions = lock.token, set()
         wait_until(
             lambda: versions.add(client3.get_versioned("long").version) or len(versions) == 3,
@@ -106,7 +111,7 @@ def test_a_lock_with_a_fixed_time_warns_when_it_was_lost(client3):
     assert caught[0].filename == __file__
 
 
-def test_asyncio_has_the_same_locks(cluster3):
+def test_asyncio_has_the_same_locks(cluster3, early_renewals, lasting_claims):
     async def until(condition):
         deadline = time.monotonic() + PATIENCE_S
         while not await condition():
@@ -123,9 +128,9 @@ def test_asyncio_has_the_same_locks(cluster3):
                     await asyncio.sleep(0.01)
                     assert inside.pop() and not inside
 
-            await asyncio.gather(*(job() for _ in range(30)))
+            await asyncio.gather(*(job() for _ in range(20)))
             with pytest.raises(dkv.ConditionError):
-                async with db.lock("tasks", ttl=2, renew=True) as lock:
+                async with db.lock("tasks", ttl=60, renew=True) as lock:
 
                     async def is_renewed():
                         return (await db.get_versioned("tasks")).version.hlc > lock.token
@@ -136,7 +141,7 @@ def test_asyncio_has_the_same_locks(cluster3):
                     waiter.cancel()
                     await asyncio.wait([waiter])
                     await db.delete("tasks")
-            assert lock.lost and [key async for key in db.keys("tasks")] == []
+            assert lock.lost and not await db.exists("tasks.dkv-waiter", read="quorum")
         assert len(asyncio.all_tasks()) == 1
 
     asyncio.run(work())

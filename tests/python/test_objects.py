@@ -12,7 +12,7 @@ from datetime import date, timedelta
 import numpy as np
 import pandas as pd
 import pytest
-from processes import PATIENCE_S, wait_until
+from processes import PATIENCE_S, wait_for_success, wait_until
 
 import dkv
 
@@ -109,6 +109,16 @@ def test_update_value_repeats_after_a_conflict_and_keeps_the_time_to_live(client
     assert all(client3.ttl(f"number:{key}") > 600 for key in ("key", "set", "default", "many"))
 
 
+def test_conditional_writes_of_a_mapping_have_the_level_of_its_puts(dkv_cluster, dkv_client):
+    dkv_client["n"] = 1
+    dkv_cluster.kill("n3")
+    with pytest.raises(dkv.UnavailableError):
+        dkv_client.mapping(codec="json").update_value("n", abs)
+    with dkv_cluster.client(write="quorum") as client:
+        numbers = client.mapping(codec="json")
+        assert wait_for_success(lambda: numbers.update_value("n", lambda _: 2)) == 2
+
+
 def test_a_mapping_for_asyncio(cluster3):
     async def test(db):
         users = db.mapping("async:", codec="json")
@@ -155,7 +165,7 @@ def test_equal_arguments_share_a_result_and_others_do_not(client3):
     report.forget(1)
     assert report(1) == [len(different) + 2, None]
     assert (report.__name__, report.__doc__) == ("report", "A report.")
-    keys = list(client3.keys(match="memoize:*.report:*"))
+    keys = list(client3.keys(match="memoize:*.report:" + "?" * 64))
     assert len(keys) == len(different) + 1 and all(0 < client3.ttl(key) <= 300 for key in keys)
 
 
