@@ -561,11 +561,10 @@ class Keys:
         given = key_bytes(prefix)
         if match is None:
             items = self._listed(form, given, after, timeout)
-        else:
-            implied, matches = _patterns.compile(key_bytes(match))
-            longer = implied if implied.startswith(given) else given
-            items = matching(self._listed(form, longer, after, timeout), form, matches)
-        return with_hint(items, given) if given.endswith(b"*") and after is None else items
+            return with_hint(items, given) if given.endswith(b"*") and after is None else items
+        implied, matches = _patterns.compile(key_bytes(match))
+        longer = implied if implied.startswith(given) else given
+        return matching(self._listed(form, longer, after, timeout), form, matches)
 
     def _listed(
         self, form: Form, prefix: bytes, after: Key | None = None, timeout: Seconds | None = None

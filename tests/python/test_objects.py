@@ -116,7 +116,8 @@ def test_conditional_writes_of_a_mapping_have_the_level_of_its_puts(dkv_cluster,
         dkv_client.mapping(codec="json").update_value("n", abs)
     with dkv_cluster.client(write="quorum") as client:
         numbers = client.mapping(codec="json")
-        assert wait_for_success(lambda: numbers.update_value("n", lambda _: 2)) == 2
+        wait_for_success(lambda: numbers.update_value("n", lambda _: 2))
+        assert client.get("n", read="quorum") == b"2"
 
 
 def test_a_mapping_for_asyncio(cluster3):
