@@ -6,6 +6,7 @@ with dkv.Cluster(nodes=5, replication=3) as cluster, cluster.client() as client:
     client.get("greeting")
 """
 
+import importlib.util
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
@@ -93,6 +94,12 @@ __all__ = [
     "upgrade",
 ]
 
+if importlib.util.find_spec("dkv._core") is None:
+    raise ImportError(
+        f"dkv is not compiled in {__path__[0]}: run make, or start Python in another directory to "
+        "use an installed dkv"
+    )
+
 _LAZY = {
     "certificate": ("Certificate", "Difference"),
     "client": ("Client", "connect"),
@@ -113,8 +120,6 @@ _LAZY = {
 
 def __getattr__(name: str) -> Any:
     """Loads modules when they are needed: pytest imports this package for its plugin, always."""
-    import importlib.util
-
     for module, names in _LAZY.items():
         if name in names:
             found = globals()[name] = getattr(importlib.import_module(f"dkv.{module}"), name)

@@ -7,21 +7,10 @@ so they need not ask any other node. This module needs no running cluster.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dkv import _display
+from dkv import _core, _display
 from dkv.errors import InvalidArgumentError
-
-try:
-    from dkv import _core
-except ImportError as error:
-    if list(Path(__file__).parent.glob("_core*.so")):
-        raise
-    raise ImportError(
-        f"dkv is not compiled in {Path(__file__).parent}: run make, or start Python in another "
-        "directory to use an installed dkv"
-    ) from error
 
 if TYPE_CHECKING:
     import numpy as np

@@ -28,6 +28,7 @@ def texts(thing: object) -> list[list[str]]:
     return [[title], *(["".join(cell.itertext()) for cell in row] for row in shown.iter("tr"))]
 
 
+@pytest.mark.filterwarnings("ignore:iterating over a client")
 @pytest.mark.parametrize("make", TABLES.values(), ids=TABLES)
 def test_a_table_has_a_row_for_each_node(
     cluster3: dkv.Cluster, client3: dkv.Client, make: Callable[..., object]
