@@ -25,6 +25,10 @@ _DECISION_EACH_MS = 50
 _Answers = Mapping[str, NodeStatus | None]
 
 
+def __dir__() -> list[str]:
+    return __all__
+
+
 def _levels(answers: _Answers, metric: str = "feature_level") -> dict[str, int]:
     """One of the three levels of each node that answers. Version 0.1.0 reports none."""
     return {node: one.get(metric, 1) for node, one in answers.items() if one}

@@ -11,7 +11,7 @@ import dkv.aio
 import dkv.bench
 import dkv.viz
 
-MODULES = [dkv, dkv.errors, dkv.sim, dkv.aio, dkv.bench, dkv.viz]
+MODULES = [dkv, dkv.errors, dkv.sim, dkv.aio, dkv.bench, dkv.viz, dkv.upgrade]
 LITERALS = {"Durability", "Distribution", "FAULTS", "Kind", "Latency", "Outcome", "Progress"}
 
 
