@@ -45,6 +45,13 @@
     X(KEEP_SURPLUS)        /* records of keys that have moved away return after a crash */        \
     X(RETURN_DROPPED)      /* a range of keys that was dropped returns after a crash */           \
     X(DROP_GUARDS)         /* the log forgets a deletion while it still has an older value */     \
+    X(AWAIT_LOST)          /* a change goes on waiting for a member that was declared lost */     \
+    X(FILL_LOST)           /* keys still move to a member that was declared lost */               \
+    X(END_ON_LOST)         /* a change ends although only former replicas of a key are left */    \
+    X(RETURN_TO_LOST)      /* a cancelled change gives keys back to lost members only */          \
+    X(PLAN_FOR_LOST)       /* a change begins that moves keys to lost members only */             \
+    X(LOSE_RUNNING)        /* a change gives up a member that can be reached */                   \
+    X(LOSE_AT_ANY_LEVEL)   /* a change gives up a member below feature level 2 */                 \
     X(RECOVER_HALF)        /* a recovery ignores replicas that reads did not ask */               \
     X(IGNORE_REGISTRY)     /* a node adopts the map that it has proposed, whatever is decided */  \
     X(VOTE_TOO_EARLY)      /* a replica that has lost its disk votes before it was compared */    \

@@ -173,7 +173,7 @@ void dkv_call_declare_lost(void *user, dkv_rpc_call *call, dkv_slice bytes, uint
         return;
     }
     dkv_host_declare_lost(host, running_of(call), dkv_rpc_call_caller(call),
-                          dkv_slice_of(request->node_id));
+                          dkv_slice_of(request->node_id), request->in_map);
     dkv__v1__declare_lost_request__free_unpacked(request, NULL);
 }
 

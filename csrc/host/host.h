@@ -35,6 +35,7 @@ typedef struct dkv_host_options {
     const dkv_cluster_map *map; /* copied */
     const char *id;             /* the node's id in the map */
     const char *registry;       /* replaces the addresses of the map's registry; may be NULL */
+    bool takes_addresses;       /* those in `map` replace the ones in the data directory */
     const char *listen;         /* "host:port" to bind; NULL = the member's address in the map */
     const char *plain;          /* "host:port" to bind for the Redis protocol; NULL = the member's
                                    `plain` in the map, which may be "": none */
@@ -66,6 +67,7 @@ int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why);
 typedef struct dkv_host_directory {
     bool is_missing; /* it does not exist, but can be created */
     bool needs_migration;
+    bool is_used; /* a node has run on it */
 } dkv_host_directory;
 
 /* Checks whether dkv_host_new would accept the options, the certificates and the data directory,

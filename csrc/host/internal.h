@@ -402,7 +402,7 @@ void dkv_host_upgrade(dkv_host *host, dkv_running running, const dkv_caller *cal
 
 /* The same for an operator who declares `member` lost. */
 void dkv_host_declare_lost(dkv_host *host, dkv_running running, const dkv_caller *caller,
-                           dkv_slice member);
+                           dkv_slice member, bool in_map);
 
 /* The node's answer to a request. */
 void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply);

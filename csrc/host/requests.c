@@ -136,11 +136,11 @@ void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *c
 }
 
 void dkv_host_declare_lost(dkv_host *host, dkv_running running, const dkv_caller *caller,
-                           dkv_slice member) {
+                           dkv_slice member, bool in_map) {
     uint64_t handle = admit(host, &running, caller, DKV_ACTION_DECLARE_LOST, (dkv_slice){0});
     if (!handle) return;
-    dkv_host_step(host,
-                  (dkv_event){.kind = DKV_EVENT_DECLARE_LOST, .declare_lost = {handle, member}});
+    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_DECLARE_LOST,
+                                    .declare_lost = {handle, member, in_map}});
 }
 
 void dkv_host_change(dkv_host *host, dkv_running running, const dkv_caller *caller,

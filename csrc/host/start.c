@@ -264,6 +264,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .store = store,
         .seed = dkv_host_random(),
         .timing = options->timing,
+        .takes_addresses = options->takes_addresses,
     };
     err = dkv_node_new(&node_options, &host->node);
     if (!err) return DKV_OK;
@@ -300,7 +301,8 @@ int dkv_host_inspect(const dkv_host_options *options, dkv_host_directory *found,
     if (err) return err;
     dkv_inspection inspection = {.dir = {.run = dkv_disk_run_now, .disk = disk}};
     if (disk && !in_memory) err = inspect_store(&inspection, options, why);
-    if (!err) *found = (dkv_host_directory){!disk, inspection.needs_migration};
+    if (!err)
+        *found = (dkv_host_directory){!disk, inspection.needs_migration, inspection.owner != NULL};
     dkv_inspection_free(&inspection);
     dkv_disk_del(disk);
     return err;

@@ -8,6 +8,7 @@
  *   1       0.1.0     everything that is not listed below
  *   2       0.2.0     the messages UPGRADE and UPGRADE_REPLY; ClusterMap.feature_level; META 4
  *                     FetchReply.is_behind
+ *                     maps that declare a member lost while a change runs (dkv_map_lose)
  *
  * A new message, record type or field that changes the meaning of data belongs to a level. A node
  * produces it only if dkv_node_feature_level allows that, and a store takes it only if it has

@@ -81,13 +81,14 @@ static void log_adopted(const dkv_moment *at, const dkv_cluster_map *map) {
 }
 
 /* Whether this node, which `map` lacks or gives up, was declared lost. A node that leaves in order
- * hears of that from an earlier map, and a new one may go while nobody reads from it. */
+ * has adopted the last step before, and a new one may go while nobody reads from it. */
 static bool is_declared_lost(const dkv_node *node, const dkv_cluster_map *map) {
     const dkv_cluster_map *own = dkv_map_of(node), *read = dkv_map_for_reads(own);
     uint16_t self = node->placement->self;
     bool is_recovery = map->epoch >> 32 > own->epoch >> 32;
     bool is_read = self < read->n_numbers && read->members[self].id;
-    return is_recovery || (is_read && !own->members[self].leaves);
+    bool is_leaving = own->members[self].leaves && own->move == DKV_MOVE_ENDS;
+    return is_recovery || (is_read && !is_leaving);
 }
 
 /* The cluster goes on without this node. */

@@ -3,7 +3,8 @@
  * A change begins with the map that an operator asks for. The members decide on each following map
  * by a vote (register.h), or a registry does (registry.c), and every node adopts it as soon as it
  * hears of it: from the proposer, or from any peer with a later map. While keys move, the members
- * go through some steps (steps.c).
+ * go through some steps (steps.c). These wait for all members, but a vote needs only a majority. So
+ * an operator can end the wait for a dead member with a map that declares it lost (dkv_map_lose).
  *
  * A recovery (cluster_map.h) is not put to the vote: the node that the operator asks adopts its
  * first map at once. Suppose two nodes make different maps at the same time. Each node ends up with
@@ -113,8 +114,10 @@ static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluste
         *why = "no change of the cluster is running";
         if (map->move == DKV_MOVE_NONE) return DKV_ERR_PRECONDITION;
         *why =
-            "the change can no longer be cancelled, because the nodes that leave do not get all "
-            "writes any more";
+            map->move == DKV_MOVE_ENDS
+                ? "the change can no longer be cancelled, because the nodes that leave do not get "
+                  "all writes any more"
+                : "the change cannot be cancelled, because too many of the former nodes are lost";
         return dkv_map_cancel(map, out);
     }
     if (wanted->epoch != map->epoch + 1) {
@@ -125,6 +128,10 @@ static int next_map(const dkv_node *node, const dkv_moment *at, const dkv_cluste
         "a node that did not answer when this change was planned can be reached, or could be a "
         "moment ago, and its data would be given up: plan the change again";
     if (may_lose_running(node, at, wanted)) return DKV_ERR_BUSY;
+    *why =
+        "some keys would be left only on nodes that were declared lost: remove or replace these "
+        "nodes first, or in the same plan";
+    if (dkv_map_may_strand_keys(wanted) && !DKV_PLANTED(PLAN_FOR_LOST)) return DKV_ERR_PRECONDITION;
     *why = "the new cluster map is not valid";
     return dkv_map_begin(map, wanted, out);
 }
@@ -212,6 +219,43 @@ void dkv_change_ask(dkv_node *node, const dkv_moment *at, uint64_t handle,
     /* Clients of release 0.1.0 drop the level from the map that they edit. */
     if (!DKV_PLANTED(DROP_LEVEL)) next->feature_level = node->feature.kept.level;
     dkv_change_request(node, at, handle, next, !wanted);
+    dkv_cluster_map_del(next);
+}
+
+/* Makes the map with which the running change goes on without a member. On an error, *why is a
+ * sentence. */
+static int map_without(const dkv_node *node, const dkv_moment *at, uint16_t member,
+                       dkv_cluster_map **out, const char **why) {
+    const dkv_cluster_map *map = dkv_map_of(node);
+    *why = "no change of the cluster is running: remove or replace the node with `dkv plan`";
+    if (map->move == DKV_MOVE_NONE) return DKV_ERR_PRECONDITION;
+    *why =
+        "a running change gives up a node only at feature level 2, after `dkv upgrade finish`: "
+        "start the node again, or see `dkv recover`";
+    if (node->feature.kept.level < 2 && !DKV_PLANTED(LOSE_AT_ANY_LEVEL)) {
+        return DKV_ERR_PRECONDITION;
+    }
+    int err = check_request(node, false, why);
+    if (err) return err;
+    *why = "the node that would be lost can be reached, or could be a moment ago: stop it first";
+    bool is_self = member == node->placement->self;
+    bool may_run = is_self || dkv_peers_want(node->peers, at, member) != DKV_REACH_DOWN;
+    if (may_run && !DKV_PLANTED(LOSE_RUNNING)) return DKV_ERR_BUSY;
+    *why = "no node would be left to hold keys after this change: see `dkv recover`";
+    return dkv_map_lose(map, member, out);
+}
+
+void dkv_change_lose(dkv_node *node, const dkv_moment *at, uint64_t handle, uint16_t member) {
+    dkv_cluster_map *next = NULL;
+    const char *why = "";
+    bool is_lost = dkv_map_of(node)->members[member].lost;
+    int err = is_lost ? DKV_OK : map_without(node, at, member, &next, &why);
+    if (!next) {
+        answer_operator(at, handle, err, why);
+        return;
+    }
+    next->feature_level = node->feature.kept.level;
+    dkv_change_request(node, at, handle, next, false);
     dkv_cluster_map_del(next);
 }
 

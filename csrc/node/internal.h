@@ -290,6 +290,9 @@ void dkv_change_map(dkv_node *node, const dkv_moment *at, dkv_slice encoded);
 void dkv_change_ask(dkv_node *node, const dkv_moment *at, uint64_t handle,
                     const dkv_cluster_map *map);
 
+/* An operator wants the running change to go on without this member. */
+void dkv_change_lose(dkv_node *node, const dkv_moment *at, uint64_t handle, uint16_t member);
+
 /* OK if this node can ask for a map that does not belong to a running change. Otherwise *why is a
  * sentence. */
 int dkv_change_may_begin(const dkv_node *node, const char **why);

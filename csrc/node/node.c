@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "node/internal.h"
+#include "ring/map_change.h"
 #include "wire/wire.h"
 
 #define FACTS_RETRY_MS 250u
@@ -111,7 +112,8 @@ static int place(dkv_node *node, const dkv_node_options *options, const dkv_fact
     if (self < 0) {
         err = DKV_ERR_INVALID;
     } else if (stored) {
-        err = dkv_placement_new(node->rings, stored, (uint16_t)self, &node->placement);
+        if (options->takes_addresses) err = dkv_map_take_addresses(stored, map);
+        if (!err) err = dkv_placement_new(node->rings, stored, (uint16_t)self, &node->placement);
     } else if (options->ring) {
         err = dkv_placement_of_ring(options->ring, (uint16_t)self, &node->placement);
     } else {
@@ -144,6 +146,19 @@ static int restore_votes(dkv_change *change, const dkv_facts *facts) {
     return dkv_buf_append(&change->voter.value, facts->value);
 }
 
+/* The map that this node has voted for may still be decided, and must not undo the new addresses.
+ */
+static int readdress_vote(dkv_voter *voter, const dkv_cluster_map *from) {
+    dkv_cluster_map *map;
+    int err = dkv_wire_get_whole_map(dkv_buf_slice(&voter->value), &map, NULL);
+    if (err) return err;
+    err = dkv_map_take_addresses(map, from);
+    voter->value.len = 0;
+    if (!err) err = dkv_wire_put_map(&voter->value, map);
+    dkv_cluster_map_del(map);
+    return err;
+}
+
 int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     dkv_timing timing = dkv_timing_or_default(options->timing);
     dkv_facts facts;
@@ -153,6 +168,9 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     if (!node) return DKV_ERR_NO_MEMORY;
     err = place(node, options, &facts);
     if (!err) err = restore_votes(&node->change, &facts);
+    if (!err && options->takes_addresses && facts.value.len) {
+        err = readdress_vote(&node->change.voter, dkv_map_of(node));
+    }
     if (err) goto fail;
     if (DKV_PLANTED(FORGET_VOTES) && dkv_map_of(node)->move) node->change.memory = DKV_MEMORY_LOST;
     node->change.rand.state = options->seed + 1;
@@ -358,11 +376,16 @@ static void apply_declaration(dkv_node *node, const dkv_moment *at, uint16_t ind
     check_ready(node, at);
 }
 
-static void declare_lost(dkv_node *node, const dkv_moment *at, uint64_t handle, dkv_slice member) {
+static void declare_lost(dkv_node *node, const dkv_moment *at, uint64_t handle, dkv_slice member,
+                         bool in_map) {
     char id[DKV_NAME_MAX + 1], text[DKV_DETAIL_MAX];
     const char *why = "is not in the cluster map: `dkv ring` lists the members";
     snprintf(id, sizeof id, "%.*s", (int)member.len, (const char *)member.data);
     int index = member.len <= DKV_NAME_MAX ? dkv_cluster_map_find(node->trust.map, id) : -1;
+    if (index >= 0 && in_map) {
+        dkv_change_lose(node, at, handle, (uint16_t)index);
+        return;
+    }
     int err = index < 0 ? DKV_ERR_INVALID : check_declaration(node, at, (uint16_t)index, &why);
     if (err) {
         snprintf(text, sizeof text, "node %s %s", id, why);
@@ -521,7 +544,8 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         dkv_store_job_done(node->store, event->job);
         break;
     case DKV_EVENT_DECLARE_LOST:
-        declare_lost(node, &at, event->declare_lost.handle, event->declare_lost.member);
+        declare_lost(node, &at, event->declare_lost.handle, event->declare_lost.member,
+                     event->declare_lost.in_map);
         break;
     case DKV_EVENT_CHANGE:
         dkv_change_ask(node, &at, event->change.handle, event->change.map);

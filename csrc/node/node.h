@@ -82,6 +82,8 @@ typedef struct dkv_event {
         struct {
             uint64_t handle;  /* as for a request */
             dkv_slice member; /* id of the lost member; borrows for the step */
+            bool in_map;      /* instead, the members decide that the running change goes on without
+                                 it (dkv_map_lose); answered like CHANGE */
         } declare_lost;
         struct {
             uint64_t handle;            /* as for a request */
@@ -107,6 +109,7 @@ typedef struct dkv_node_options {
     uint32_t hints_max; /* most hints in this node; 0 for the default, see replica/heal.h */
     uint64_t repair_bytes_per_s; /* speed of repairs while clients are served; 0: the default */
     uint8_t feature_level;       /* the highest one that it supports; 0: that of this build */
+    bool takes_addresses;        /* those in `map` replace the ones in the store, for good */
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
 } dkv_node_options;

@@ -1,5 +1,8 @@
 #include "ring/map_change.h"
 
+#include <stdlib.h>
+#include <string.h>
+
 #include "base/err.h"
 #include "base/plant.h"
 
@@ -21,6 +24,26 @@ int dkv_map_edit(dkv_cluster_map *map, const dkv_cluster_map *wanted) {
         if (is_lost) map->members[at].lost = true;
     }
     return DKV_OK;
+}
+
+static int set_text(char **to, const char *text) {
+    char *copy = strdup(text);
+    if (!copy) return DKV_ERR_NO_MEMORY;
+    free(*to);
+    *to = copy;
+    return DKV_OK;
+}
+
+int dkv_map_take_addresses(dkv_cluster_map *map, const dkv_cluster_map *from) {
+    DKV_EACH_MEMBER(m, map) {
+        dkv_member *member = &map->members[m];
+        int at = dkv_cluster_map_find(from, member->id);
+        if (at < 0) continue;
+        int err = set_text(&member->address, from->members[at].address);
+        if (!err) err = set_text(&member->plain, from->members[at].plain);
+        if (err) return err;
+    }
+    return map->former ? dkv_map_take_addresses(map->former, from) : DKV_OK;
 }
 
 /* Gives `map` the members of `other` that it lacks. They leave. */
@@ -91,16 +114,21 @@ int dkv_map_advance(const dkv_cluster_map *map, dkv_cluster_map **out) {
     return DKV_OK;
 }
 
-int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out) {
+static unsigned count_former_lost(const dkv_cluster_map *map) {
+    unsigned n = 0;
+    DKV_EACH_MEMBER(m, map->former) n += map->members[m].lost;
+    return n;
+}
+
+static bool can_turn(const dkv_cluster_map *map) {
+    return map->move != DKV_MOVE_NONE && map->move != DKV_MOVE_ENDS && !map->former->former;
+}
+
+static int turn(const dkv_cluster_map *map, dkv_cluster_map **out) {
     static const dkv_move turned[] = {[DKV_MOVE_JOINS] = DKV_MOVE_ENDS,
                                       [DKV_MOVE_FILLS] = DKV_MOVE_LEAVES,
                                       [DKV_MOVE_LEAVES] = DKV_MOVE_FILLS};
     dkv_cluster_map *back;
-    if (map->move == DKV_MOVE_NONE || map->move == DKV_MOVE_ENDS) return DKV_ERR_PRECONDITION;
-    unsigned n_lost = 0;
-    DKV_EACH_MEMBER(m, map->former) n_lost += map->members[m].lost;
-    bool is_recovery = map->former->former != NULL || 2 * n_lost >= map->former->n_members;
-    if (is_recovery) return DKV_ERR_PRECONDITION;
     int err = dkv_cluster_map_clone(map->former, &back);
     if (err) return err;
     back->epoch = map->epoch + 1;
@@ -117,6 +145,76 @@ int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out) {
         err = add_leaving(back, map, map->move != DKV_MOVE_LEAVES);
     }
     return finish(back, err, out);
+}
+
+int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out) {
+    if (!can_turn(map)) return DKV_ERR_PRECONDITION;
+    unsigned n_lost = count_former_lost(map);
+    bool is_recovery = 2 * n_lost >= map->former->n_members;
+    bool may_strand = n_lost >= map->former->replication && map->move != DKV_MOVE_JOINS;
+    /* Below level 2, only a cancellation ends the wait for a new member that has died. */
+    if (map->feature_level < 2 || DKV_PLANTED(RETURN_TO_LOST)) may_strand = false;
+    return is_recovery || may_strand ? DKV_ERR_PRECONDITION : turn(map, out);
+}
+
+/* ---- a member is lost during a change ---- */
+
+/* The members that hold keys after the change: those that are lost, or the others. */
+static unsigned count_holders(const dkv_cluster_map *map, bool are_lost) {
+    unsigned n = 0;
+    DKV_EACH_MEMBER(m, map) n += !map->members[m].leaves && map->members[m].lost == are_lost;
+    return n;
+}
+
+bool dkv_map_may_strand_keys(const dkv_cluster_map *map) {
+    return count_holders(map, true) >= map->replication;
+}
+
+/* Lets lost members leave while more than N remain. If one of them stays, all other members hold
+ * every key. */
+static void let_lost_leave(dkv_cluster_map *map) {
+    unsigned n = count_holders(map, true) + count_holders(map, false);
+    if (dkv_map_for_reads(map) == map || DKV_PLANTED(FILL_LOST)) return;
+    DKV_EACH_MEMBER(m, map) {
+        dkv_member *member = &map->members[m];
+        if (!member->lost || member->leaves || n == map->replication) continue;
+        member->leaves = true;
+        n--;
+    }
+}
+
+static bool has_former_holder(const dkv_cluster_map *map) {
+    DKV_EACH_MEMBER(m, map->former) {
+        if (!map->former->members[m].leaves && !map->members[m].lost) return true;
+    }
+    return false;
+}
+
+static bool must_turn(const dkv_cluster_map *map) {
+    if (!can_turn(map)) return false;
+    if (map->move == DKV_MOVE_LEAVES) {
+        return dkv_map_may_strand_keys(map) && has_former_holder(map) && !DKV_PLANTED(END_ON_LOST);
+    }
+    bool are_few = count_holders(map, false) < map->replication;
+    return are_few && !map->returns && count_former_lost(map) == 0;
+}
+
+int dkv_map_lose(const dkv_cluster_map *map, uint16_t lost, dkv_cluster_map **out) {
+    dkv_cluster_map *next;
+    if (map->move == DKV_MOVE_NONE) return DKV_ERR_PRECONDITION;
+    int err = dkv_cluster_map_clone(map, &next);
+    if (err) return err;
+    next->members[lost].lost = !DKV_PLANTED(AWAIT_LOST);
+    if (must_turn(next)) {
+        dkv_cluster_map *ahead = next;
+        err = turn(ahead, &next);
+        dkv_cluster_map_del(ahead);
+        if (err) return err;
+        next->returns = !map->returns;
+    }
+    next->epoch = map->epoch + 1;
+    let_lost_leave(next);
+    return finish(next, count_holders(next, false) ? DKV_OK : DKV_ERR_PRECONDITION, out);
 }
 
 const dkv_cluster_map *dkv_map_for_reads(const dkv_cluster_map *map) {

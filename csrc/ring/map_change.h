@@ -21,8 +21,27 @@ int dkv_map_advance(const dkv_cluster_map *map, dkv_cluster_map **out);
  * lost stays lost: it has missed writes that were confirmed at level ALL. It is in the map until
  * another change removes or replaces it. PRECONDITION if nothing moves, if
  * the former replicas no longer get all writes, if half of them are lost, or if a recovery has
- * interrupted an earlier change. The caller owns *out. */
+ * interrupted an earlier change. From feature level 2 on, also if N of them are lost and the new
+ * replicas get writes: these may have the only copies. The caller owns *out. */
 int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out);
+
+/* Whether N members that hold keys after the change are lost, so that a key may have no other. */
+bool dkv_map_may_strand_keys(const dkv_cluster_map *map);
+
+/* The map with which the change of `map` goes on without the member `lost`. Nobody waits for it any
+ * more. Like a cancellation, this map follows without a barrier, so reads ask the same replicas as
+ * before, and writes still go to all replicas that are not lost.
+ *
+ * - While reads ask the former replicas, the lost members leave with this change, and the next
+ *   ones on the ring get their keys. If fewer than N members would remain, the change turns around
+ *   if no former member is lost. Otherwise the lost ones stay.
+ * - Later a lost member stays until another change removes or replaces it. But if that may strand
+ *   keys that the former replicas still have, the change turns around, even if it was
+ *   cancelled, and the lost members leave.
+ *
+ * PRECONDITION if nothing moves, or if no member would be left to hold keys; NO_MEMORY. The caller
+ * owns *out. */
+int dkv_map_lose(const dkv_cluster_map *map, uint16_t lost, dkv_cluster_map **out);
 
 /* An operator who wants a recovery instead of the next map asks for the epoch of the current map
  * plus this number. */
@@ -37,6 +56,10 @@ int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out);
  * recoveries; NO_MEMORY. The caller owns *out. */
 int dkv_map_recover(const dkv_cluster_map *map, const dkv_cluster_map *wanted,
                     dkv_cluster_map **out);
+
+/* Gives each member of `map` and of its former maps the addresses that the member with the same id
+ * has in `from`, if there is one. NO_MEMORY: some members may have them. */
+int dkv_map_take_addresses(dkv_cluster_map *map, const dkv_cluster_map *from);
 
 /* The map whose replicas reads ask: the former one until the new replicas have all keys. */
 const dkv_cluster_map *dkv_map_for_reads(const dkv_cluster_map *map);

@@ -51,8 +51,12 @@ static int add_member(campaign *c, dkv_cluster_map *map, unsigned number, failur
                                                   .n_token_indices = n});
 }
 
+static bool has_operator(const campaign *c) {
+    return has_fault(c, DKV_FAULT_CHANGE) || has_fault(c, DKV_FAULT_DEATH);
+}
+
 static uint16_t spares_of(const campaign *c) {
-    return has_fault(c, DKV_FAULT_CHANGE) ? DKV_OPERATOR_SPARES : 0;
+    return has_operator(c) ? DKV_OPERATOR_SPARES : 0;
 }
 
 static int make_map(campaign *c, dkv_cluster_map **out) {
@@ -100,7 +104,7 @@ static dkv_durability choose_durability(campaign *c) {
     dkv_durability chosen =
         (dkv_durability)PICK(c, DKV_DURABILITY_ALWAYS, DKV_DURABILITY_ALWAYS, DKV_DURABILITY_ALWAYS,
                              DKV_DURABILITY_ALWAYS, DKV_DURABILITY_INTERVAL, DKV_DURABILITY_MEMORY);
-    bool changes = has_fault(c, DKV_FAULT_CHANGE) || has_fault(c, DKV_FAULT_UPGRADE);
+    bool changes = has_operator(c) || has_fault(c, DKV_FAULT_UPGRADE);
     return changes && chosen == DKV_DURABILITY_MEMORY ? DKV_DURABILITY_ALWAYS : chosen;
 }
 

@@ -20,8 +20,9 @@
 #include "sim/check.h"
 
 /* X(NAME, "name"): the kinds of faults. From FLIP on, a disk loses data that its node confirmed,
- * except for the last three: an operator changes the cluster; a registry decides on cluster maps,
- * and does not always answer; the nodes run different releases (sim/upgrades.h). */
+ * except for these three: an operator changes the cluster; a registry decides on cluster maps,
+ * and does not always answer; the nodes run different releases (sim/upgrades.h). With DEATH,
+ * members die for good while the cluster changes (sim/deaths.h). */
 #define DKV_FAULT_MAP(X)            \
     X(KILL, "kill")                 \
     X(POWER_CUT, "power_cut")       \
@@ -48,7 +49,8 @@
     X(DECLARE_LOST, "declare_lost") \
     X(CHANGE, "change")             \
     X(REGISTRY, "registry")         \
-    X(UPGRADE, "upgrade")
+    X(UPGRADE, "upgrade")           \
+    X(DEATH, "death")
 
 typedef enum dkv_fault {
 #define DKV_FAULT_ENUM(name, text) DKV_FAULT_##name,

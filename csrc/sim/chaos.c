@@ -28,6 +28,8 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
         if (dkv_rand_below(&other, 4) == 0) chosen |= 1u << DKV_FAULT_REGISTRY;
     }
     if (dkv_rand_below(&other, 6) == 0) chosen |= 1u << DKV_FAULT_UPGRADE;
+    if (chosen >> DKV_FAULT_CHANGE & 1 && dkv_rand_below(&other, 2))
+        chosen |= 1u << DKV_FAULT_DEATH;
     for (dkv_fault fault = 0; fault < DKV_FAULT_CHANGE; fault++) {
         bool excuses = fault >= DKV_FAULT_FLIP;
         bool is_rare = fault == DKV_FAULT_DATAGRAM || fault == DKV_FAULT_BLACKOUT ||
@@ -43,6 +45,7 @@ int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t 
                    uint64_t seed) {
     *chaos = (dkv_chaos){.world = world, .rand.state = seed, .plans.state = ~seed};
     chaos->n_nodes = dkv_world_machines(world)->n_numbers;
+    dkv_deaths_init(&chaos->deaths, world, seed);
     chaos->restart_at = calloc(chaos->n_nodes, sizeof *chaos->restart_at);
     if (!chaos->restart_at) return DKV_ERR_NO_MEMORY;
     /* The simulated network and sim/upgrades.c inject these. */
@@ -321,6 +324,7 @@ static void inject(dkv_chaos *chaos, dkv_fault kind, uint16_t node) {
         break;
     case DKV_FAULT_DECLARE_LOST: lose_disk(chaos, node); break;
     case DKV_FAULT_CHANGE: change(chaos, node); break;
+    case DKV_FAULT_DEATH: dkv_deaths_plan(&chaos->deaths); break;
     case DKV_FAULT_REGISTRY:
         dkv_world_registry_fail(world, one_in(chaos, 2) ? DKV_REGISTRY_DOWN : DKV_REGISTRY_MUTE);
         end_later(chaos, DKV_FAULT_REGISTRY, node, 0);
@@ -366,6 +370,8 @@ static bool restart_due(dkv_chaos *chaos, int64_t now, dkv_violation *out) {
         int64_t *at = &chaos->restart_at[node];
         if (dkv_world_is_running(chaos->world, node) || !dkv_world_is_member(chaos->world, node)) {
             *at = 0;
+        } else if (dkv_deaths_has_died(&chaos->deaths, node)) {
+            continue;
         } else if (*at == 0) {
             *at = now + duration(chaos);
         } else if (*at <= now) {
@@ -379,6 +385,7 @@ static bool restart_due(dkv_chaos *chaos, int64_t now, dkv_violation *out) {
 bool dkv_chaos_act(dkv_chaos *chaos, dkv_violation *out) {
     int64_t now = dkv_world_now(chaos->world);
     end_due(chaos, now);
+    dkv_deaths_act(&chaos->deaths);
     if (!restart_due(chaos, now, out)) return false;
     if (now >= chaos->next_ns) {
         inject_random(chaos);
@@ -391,6 +398,7 @@ void dkv_chaos_end(dkv_chaos *chaos) {
     chaos->next_ns = INT64_MAX;
     for (unsigned i = 0; i < chaos->n_active; i++) chaos->active[i].end_ns = 0;
     end_due(chaos, 0);
+    dkv_deaths_end(&chaos->deaths);
     dkv_world_heal(chaos->world);
     dkv_world_set_net(chaos->world, &(dkv_net_options){0});
     for (uint16_t node = 0; node < chaos->n_nodes; node++) {

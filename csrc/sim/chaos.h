@@ -4,6 +4,7 @@
 
 #include "base/rand.h"
 #include "sim/campaign.h"
+#include "sim/deaths.h"
 
 #define DKV_CHAOS_ACTIVE_MAX 64u
 
@@ -25,6 +26,7 @@ typedef struct dkv_chaos {
     int64_t *restart_at; /* [node]: when to start its process again; 0: not scheduled */
     dkv_chaos_active active[DKV_CHAOS_ACTIVE_MAX];
     unsigned n_active;
+    dkv_deaths deaths;
     bool has_one_clock; /* only the clock of the first node is ever wrong, so most of them agree */
     uint32_t n_faults[DKV_FAULTS]; /* of each kind, except BREAK, DATAGRAM and UPGRADE */
 } dkv_chaos;

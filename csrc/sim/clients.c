@@ -197,6 +197,16 @@ static void ask_next(dkv_world *world, uint64_t op_number) {
     }
 }
 
+static void count_lost(dkv_world *world, const dkv_cluster_map *map) {
+    unsigned n_lost = 0;
+    if (map->epoch == 1) return;
+    DKV_EACH_MEMBER(m, map) {
+        bool is_replica = !map->members[m].leaves || map->move == DKV_MOVE_JOINS;
+        n_lost += map->members[m].lost && is_replica;
+    }
+    if (n_lost > world->most_lost) world->most_lost = n_lost;
+}
+
 void dkv_sim_follow_map(dkv_world *world) {
     const dkv_cluster_map *map = dkv_world_map(world);
     const dkv_cluster_map *known = world->latest ? world->latest : dkv_ring_map(world->ring);
@@ -207,12 +217,7 @@ void dkv_sim_follow_map(dkv_world *world) {
     if (world->err) return;
     dkv_cluster_map_del(world->latest);
     world->latest = copy;
-    unsigned n_lost = 0;
-    DKV_EACH_MEMBER(m, copy) {
-        bool is_replica = !copy->members[m].leaves || copy->move == DKV_MOVE_JOINS;
-        n_lost += copy->members[m].lost && is_replica;
-    }
-    if (n_lost > world->most_lost) world->most_lost = n_lost;
+    count_lost(world, copy);
     world->err = dkv_ring_new(dkv_map_for_reads(copy), &ring);
     if (world->err) return;
     if (world->ring != world->first_ring) dkv_ring_del(world->ring);
@@ -320,7 +325,8 @@ static void remove_unanswered(dkv_world *world, uint64_t attempt) {
 void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *reply) {
     dkv_world *world = sn->world;
     dkv_sim_attempt *attempt = attempt_at(world, handle);
-    if (attempt->replies++ > 0) return; /* the check reports this fault */
+    if (attempt->replies++ > 0) return;                      /* the check reports this fault */
+    if (sn->node) count_lost(world, dkv_node_map(sn->node)); /* it may be newer than the request */
     attempt->replied_ns = world->now;
     attempt->active_ns =
         world->now - attempt->arrived_ns - (dkv_sim_paused_ns(sn) - attempt->paused_base);

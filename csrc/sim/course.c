@@ -173,6 +173,7 @@ static bool wait_for_scrub(campaign *c, int *err, dkv_violation *out) {
 static bool wait_for_change(campaign *c, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + HEAL_NS;
     while (dkv_world_map(c->world)->move != DKV_MOVE_NONE ||
+           dkv_deaths_are_pending(&c->chaos.deaths) ||
            dkv_operator_remove_lost(c->world, &c->rand)) {
         if (dkv_world_now(c->world) >= end) {
             return dkv_check_fail(out, DKV_RULE_NOT_CONVERGED, NO_OP, NO_OP,

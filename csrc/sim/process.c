@@ -274,6 +274,12 @@ int dkv_world_ask_change(dkv_world *world, uint16_t node, const dkv_cluster_map 
                        (dkv_event){.kind = DKV_EVENT_CHANGE, .change = {DKV_SIM_CHANGE, map}});
 }
 
+int dkv_world_ask_loss(dkv_world *world, uint16_t node, uint16_t lost) {
+    dkv_slice id = dkv_slice_of(world->map->members[lost].id);
+    dkv_event event = {.kind = DKV_EVENT_DECLARE_LOST, .declare_lost = {DKV_SIM_CHANGE, id, true}};
+    return ask_for_map(world, node, event);
+}
+
 int dkv_world_ask_upgrade(dkv_world *world, uint16_t node, bool cancels) {
     return ask_for_map(
         world, node, (dkv_event){.kind = DKV_EVENT_UPGRADE, .upgrade = {DKV_SIM_CHANGE, cancels}});

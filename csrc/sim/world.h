@@ -273,6 +273,9 @@ int dkv_world_change(dkv_world *world, uint16_t node, const dkv_cluster_map *map
  * Returns the error if the node refuses at once. */
 int dkv_world_ask_change(dkv_world *world, uint16_t node, const dkv_cluster_map *map);
 
+/* The same for letting the running change go on without the member `lost`. */
+int dkv_world_ask_loss(dkv_world *world, uint16_t node, uint16_t lost);
+
 /* The same for finishing or cancelling an upgrade. */
 int dkv_world_ask_upgrade(dkv_world *world, uint16_t node, bool cancels);
 

@@ -18,7 +18,8 @@ static uint64_t last_value;
 static uint64_t repair_bytes_per_s;
 static uint32_t forget_ms; /* 0: the default */
 static bool relays;
-static const char *registry; /* decides on the maps; NULL: the members vote */
+static uint32_t old_machines; /* a bit for each one that runs the earlier release */
+static const char *registry;  /* decides on the maps; NULL: the members vote */
 
 static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
     dkv_cluster_map *map;
@@ -35,6 +36,7 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     options.repair_bytes_per_s = repair_bytes_per_s;
     options.timing.forget_ms = forget_ms;
     options.relays = relays;
+    options.old_machines = old_machines;
     dice = (dkv_rand){check_seed};
     memset(written, 0, sizeof written);
     last_value = 0;
@@ -104,7 +106,7 @@ static inline void finish_change(void) {
 static inline void change(uint16_t via, const dkv_cluster_map *map) {
     char why[DKV_DETAIL_MAX] = "";
     int err = dkv_world_change(world, via, map, why);
-    for (int i = 0; err == DKV_ERR_BUSY && i < 10; i++) {
+    for (int i = 0; err == DKV_ERR_BUSY && i < 50; i++) {
         CHECK(dkv_world_run_for(world, 200 * MS) == DKV_OK);
         err = dkv_world_change(world, via, map, why);
     }

@@ -40,8 +40,15 @@ pytestmark = pytest.mark.long
         ("END_BY_EARLIER", "test_expiry", "no_key_ends_early_by_one_of_two_clocks"),
         # In campaigns, a record may be unreadable for a minute in any case.
         ("RETURN_DAMAGED", "test_catalogs", "a_damaged_record_does_not_return"),
+        # In campaigns, the operator declares only dead nodes lost, and only at feature level 2.
+        ("LOSE_RUNNING", "test_deaths", "a_running_member_is_not_given_up"),
+        ("LOSE_AT_ANY_LEVEL", "test_deaths", "below_level_2_no_member_is_given_up"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
+        ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
+        ("END_ON_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
+        ("RETURN_TO_LOST", "test_deaths", "keys_do_not_return_to_a_lost_member"),
+        ("PLAN_FOR_LOST", "test_deaths", "no_change_leaves_keys_to_a_lost_member"),
         ("KEEP_DIGEST", "test_index", "agrees_with_a_sorted_array"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
         ("VOUCH_BLINDLY", "test_trust", "store_without_facts_does_not_vouch"),

@@ -87,6 +87,7 @@ PLANTS = {
     "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 24),
     "READ_WHILE_BEHIND": Plant("SERVES_OLD", "", 1, "had not compared"),
     "READY_WHEN_IN_SYNC": Plant("SERVES_OLD", "", 1, "lacks this write"),
+    "AWAIT_LOST": Plant("NOT_CONVERGED", "death", 1, "does not end"),
     "UPGRADE_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade"),
     "SKIP_PROMISES": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade"),
     "PROMISE_EARLY": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade"),
@@ -101,7 +102,7 @@ PLANTS = {
 
 # With these bugs, a violation may concern no key.
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
-CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES"}
+CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST"}
 
 
 @pytest.fixture(scope="session")
