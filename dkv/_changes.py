@@ -121,22 +121,30 @@ def remove(nodes: tuple[str, ...], connect: str | None, timeout: float) -> None:
 
 
 @plan_command.command("replace")
-@click.argument("node")
-@click.argument("with_", metavar="with", type=click.Choice(["with"]))
-@click.argument("new", type=address_of, metavar="ID=HOST:PORT")
+@click.argument("words", nargs=-1, required=True, metavar="NODE with ID=HOST:PORT...")
 @plain_port_option
 @connection_options
 def replace_node(
-    node: str,
-    with_: str,
-    new: tuple[str, str],
+    words: tuple[str, ...],
     plain_port: int | None,
     connect: str | None,
     timeout: float,
 ) -> None:
-    """Plan to replace NODE, running or dead, by a new one that gets exactly its keys."""
-    member = dkv.Member(*new, plain=plain_address(new[1], plain_port))
-    show(connect, timeout, lambda client: client.plan(replace={node: member}))
+    """Plan to replace NODE, running or dead, by a new one that gets exactly its keys.
+
+    \b
+    To replace several nodes in one change, repeat the three words:
+    dkv plan replace n2 with n7=10.0.0.7:7001 n3 with n8=10.0.0.8:7001
+    """
+    if len(words) % 3 or set(words[1::3]) != {"with"}:
+        raise click.UsageError("write NODE with ID=HOST:PORT for each node")
+    heirs = {
+        node: dkv.Member(id, address, plain=plain_address(address, plain_port))
+        for node, (id, address) in zip(words[::3], map(address_of, words[2::3]), strict=True)
+    }
+    if len(heirs) < len(words) // 3:
+        raise click.UsageError("a node can be replaced only once")
+    show(connect, timeout, lambda client: client.plan(replace=heirs))
 
 
 @plan_command.command("weight")
@@ -174,7 +182,8 @@ def apply_command(connect: str | None, timeout: float) -> None:
     """Carry out the last plan of `dkv plan`, and wait until all keys have moved.
 
     Ctrl-C ends only the waiting: the cluster goes on, and `dkv status` shows how far it is. `dkv
-    apply` then waits again.
+    apply` then waits again. If a step takes long, this prints the nodes that it waits for, and the
+    commands that end the wait.
     """
     try:
         kept: dict[str, Any] = json.loads(plan_file().read_text())
@@ -193,7 +202,14 @@ def apply_command(connect: str | None, timeout: float) -> None:
         wait(client, progress=True, timeout=None)
         plan_file().unlink(missing_ok=True)
         check_not_cancelled(client, _ring(kept["before"]), ring)
-        click.echo(f"done: {', '.join(client.nodes)}")
+        echo_end("done", client)
+
+
+def echo_end(result: str, client: "dkv.Client") -> None:
+    """Prints the nodes that the cluster has after a change."""
+    click.echo(f"{result}: {', '.join(client.nodes)}")
+    for node in client._map().lost:
+        click.echo(f"{node} is lost, but still a member: see `dkv plan replace` or `remove`")
 
 
 @click.command("recover")
@@ -227,7 +243,11 @@ def recover_command(force: bool, connect: str | None, timeout: float) -> None:
 def cancel_command(connect: str | None, timeout: float) -> None:
     """Cancel the running change. The cluster returns to its former nodes and loses nothing."""
     with connected(connect, timeout) as client:
-        client.cancel_change()
+        try:
+            client.cancel_change()
+        except PreconditionError as error:
+            if change := client.change():
+                raise PreconditionError(f"{error}\nThe change goes on: {change}") from None
+            raise
         wait(client, progress=True, timeout=None)
-        nodes = client.nodes
-    click.echo(f"cancelled: {', '.join(nodes)}")
+        echo_end("cancelled", client)

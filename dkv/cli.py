@@ -594,6 +594,8 @@ def declare_lost(node: str, yes: bool, connect: str | None, timeout: float) -> N
     cannot confirm that a key does not exist until it has been compared with all other replicas.
     After this command, it no longer waits for NODE. The exit status is 3 if a node could not be
     reached: then repeat the command later.
+
+    If a change of the cluster is running, it goes on without NODE, which can never come back.
     """
     if not yes:
         raise click.UsageError(
@@ -602,8 +604,12 @@ def declare_lost(node: str, yes: bool, connect: str | None, timeout: float) -> N
         )
     with connected(connect, timeout) as client:
         results = client.declare_lost(node, timeout=timeout)
+        is_out = node in client._map().lost or node not in client._map().nodes
     informed = [one for one, error in results.items() if error is None]
     click.echo(f"{node} is declared lost, and {', '.join(informed)} will not wait for its data")
+    if is_out:
+        click.echo(f"no change of the cluster waits for {node} any more")
+        return
     failed = {one: error for one, error in results.items() if error}
     for one, error in failed.items():
         click.echo(f"dkv: {one} could not be reached: {error}", err=True)

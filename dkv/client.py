@@ -11,7 +11,6 @@ coordinates each write; if the write fails, the error says whether it took effec
 
 import atexit
 import functools
-import time
 import warnings
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,13 +25,12 @@ from dkv._calls import level_number
 from dkv._closing import Closing
 from dkv._exports import Record
 from dkv._keys import Keys
+from dkv._losses import declare_lost
 from dkv._timeout import Seconds, milliseconds
 from dkv._values import Value as Value
 from dkv.certificate import Certificate, Holding, certify, join_replies
 from dkv.errors import (
-    BusyError,
     Error,
-    InvalidArgumentError,
     NotFoundError,
     PreconditionError,
     UnavailableError,
@@ -44,13 +42,6 @@ from dkv.results import ClientStats, ClusterStatus, NodeStatus, PutResult
 from dkv.ring import Key, Member, Nodes, Ring
 from dkv.tls import Tls
 from dkv.version import Version
-
-DECLARE_TIMEOUT_MS = 2000
-"""The timeout of one request of `declare_lost`, so that nodes can be asked again."""
-
-DECLARE_PAUSE_S = 0.2
-
-NO_OTHER_NODE = "the cluster has no other node that could wait for its data"
 
 atexit.register(_net.ending)
 
@@ -122,7 +113,7 @@ class ClusterMap:
     """The members and the number of copies after the running change."""
 
     lost: tuple[str, ...] = ()
-    """The nodes that the running change has declared lost."""
+    """The nodes that a change has declared lost."""
 
     @functools.cached_property
     def target(self) -> Ring:
@@ -134,6 +125,12 @@ class ClusterMap:
         """All nodes, also those that come or go."""
         changing = (member.id for member in (*self.adds, *self.removes))
         return tuple(sorted({*self.ring.nodes, *changing}))
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        """The nodes that decide on the next map: see dkv_map_is_voter in csrc/ring/map_change.h."""
+        alive = tuple(node for node in self.ring.nodes if node not in self.lost)
+        return alive or tuple(node for node in self.nodes if node not in self.lost)
 
 
 class Client(Keys, Closing, _display.Tabular):
@@ -319,6 +316,10 @@ class Client(Keys, Closing, _display.Tabular):
         that only `node` held are given up. If `node` comes back after all, its data is merged. If
         it comes back empty, it is filled from the other replicas as usual.
 
+        **If a change of the cluster is running**, it goes on without `node`, which can never come
+        back. In the first two steps, the node leaves with this change. Later it may stay a member
+        until you remove or replace it. This needs a majority of the nodes, and feature level 2.
+
         Returns a result for each other node: None if it has stored the declaration on its disk,
         else its error. Repeat the call if a node failed, or if another node loses its data later
         while `node` is still down.
@@ -331,37 +332,7 @@ class Client(Keys, Closing, _display.Tabular):
             ...
         dkv.errors.PreconditionError: node n2 answers, so it is not lost: stop it first...
         """
-        if node not in self.nodes:
-            raise InvalidArgumentError(
-                f"there is no node {node!r} in this cluster; its nodes are {', '.join(self.nodes)}"
-            )
-        deadline = time.monotonic() + self._ms(timeout) / 1000
-        if self._status((node,), min(DECLARE_TIMEOUT_MS, self._ms(timeout)))[node]:
-            raise PreconditionError(
-                f"node {node} answers, so it is not lost: stop it first if its data may be given up"
-            )
-        results = self._tell_lost(tuple(one for one in self.nodes if one != node), node, deadline)
-        if None not in results.values():
-            first = next((error for error in results.values() if error), None)
-            raise first or PreconditionError(NO_OTHER_NODE)
-        return results
-
-    def _tell_lost(
-        self, nodes: tuple[str, ...], lost: str, deadline: float
-    ) -> dict[str, Error | None]:
-        """Nodes answer BUSY while they try to reach the lost node, so these are asked again."""
-        results: dict[str, Error | None] = {}
-        while nodes:
-            left_ms = max(1, round((deadline - time.monotonic()) * 1000))
-            answers = self._native.declare_lost(nodes, lost, min(DECLARE_TIMEOUT_MS, left_ms))
-            for node, answer in zip(nodes, answers, strict=True):
-                results[node] = answer if isinstance(answer, Error) else None
-            nodes = tuple(node for node, error in results.items() if isinstance(error, BusyError))
-            if time.monotonic() + DECLARE_PAUSE_S >= deadline:
-                break
-            if nodes:
-                time.sleep(DECLARE_PAUSE_S)
-        return results
+        return declare_lost(self, node, self._ms(timeout))
 
     # ---- changing the cluster ----
 
@@ -394,7 +365,7 @@ class Client(Keys, Closing, _display.Tabular):
         `UnavailableError` if half of the nodes or more do not answer, see `recover`.
         """
         known, status = self._latest(self._ms(None))
-        check_majority(known.ring.nodes, status)
+        check_majority(known, status)
         after = changed_ring(
             known.ring,
             add=add,
@@ -404,7 +375,7 @@ class Client(Keys, Closing, _display.Tabular):
             addresses=addresses,
             replication=replication,
         )
-        return make_plan(self, known.epoch, known.ring, after, status)
+        return make_plan(self, known, after, status)
 
     def change(self) -> Change | None:
         """The change of the cluster that is running, or None.

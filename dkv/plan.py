@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from dkv import _core, _display, _svg
 from dkv._timeout import Seconds, wait_seconds
+from dkv._waits import STEPS, advice, lacks_majority, progress_bar
 from dkv.errors import (
     BusyError,
     Error,
@@ -33,12 +34,6 @@ if TYPE_CHECKING:
     from dkv.client import Client, ClusterMap
     from dkv.results import NodeStatus
 
-STEPS = {
-    1: "new nodes connect to the others",
-    2: "keys are copied to their new nodes",
-    3: "the new nodes serve the keys, and the former ones still get all writes",
-    4: "the former nodes stop",
-}
 FIRST_PAUSE_S = 0.005
 POLL_S = 0.05
 POLL_MAX_S = 1.0
@@ -71,11 +66,15 @@ class Change:
     """Which fraction of the keys that move are on their new nodes. Those of a node that does not
     answer count as missing."""
 
+    advice: tuple[str, ...] = ()
+    """Sentences that say which commands end the wait."""
+
     def __str__(self) -> str:
         parts = [f"{', '.join(self.adds)} joining" if self.adds else ""]
         parts.append(f"{', '.join(self.removes)} leaving" if self.removes else "")
         what = "; ".join(filter(None, parts)) or "keys move"
         waits = "".join(f"\n  {node} {reason}" for node, reason in self.waits_for.items())
+        waits += "".join(f"\n  {sentence}" for sentence in self.advice)
         return f"{what}. Step {self.step} of 4: {STEPS[self.step]} ({self.done:.0%}){waits}"
 
 
@@ -91,7 +90,8 @@ class Plan(_display.Tabular):
     """The version number of the cluster map that the plan changes."""
 
     lost: str
-    """A node that leaves and does not answer: its data counts as lost. "" if there is none."""
+    """The nodes that leave and do not answer, such as "n4" or "n4, n5": their data counts as lost.
+    "" if there are none."""
 
     effect: WhatIf
     """What moves, and each node's share before and after."""
@@ -111,6 +111,9 @@ class Plan(_display.Tabular):
 
     client: "Client"
 
+    awaited: tuple[str, ...] = ()
+    """The nodes that stay and do not answer. The change will wait for them."""
+
     @property
     def balance(self) -> float:
         """How much the fullest node holds, relative to its fair share. 1 is perfect."""
@@ -120,12 +123,12 @@ class Plan(_display.Tabular):
     def apply(self, *, progress: "Progress" = False, timeout: Seconds | None = None) -> None:
         """Begins the change, and waits until all keys are on their new nodes.
 
-        With `progress=True` it shows a progress bar. If `progress` is a function, it is called from
-        time to time with the running `Change`. Ctrl-C, `timeout` (in seconds) and an exception from
-        this function end the waiting, not the change.
+        With `progress=True` it shows a progress bar, and prints what a longer wait is for. If
+        `progress` is a function, it is called from time to time with the running `Change`. Ctrl-C,
+        `timeout` (in seconds) and an exception from this function end the waiting, not the change.
 
         Raises `PreconditionError` if the cluster has changed since the change was planned, or is
-        changing, if the node that would be `lost` answers again, or if somebody cancels the change;
+        changing, if a node that would be `lost` answers again, or if somebody cancels the change;
         `UnavailableError` if half of its nodes or more cannot be reached; `TimeoutError`.
         """
         _check_timeout(timeout)  # before the change begins
@@ -153,12 +156,22 @@ class Plan(_display.Tabular):
             f"This takes about {time} if clients use the cluster all the time, otherwise less.",
             f"Afterwards the fullest node holds {self.balance:.2f} times its fair share.",
         ]
-        if self.lost:
-            notes.append(
-                f"{self.lost} does not answer. Applying the plan declares its data lost: values "
-                "that only this node holds are given up."
-            )
+        notes += [
+            f"{node} does not answer. Applying the plan declares its data lost: values "
+            "that only this node holds are given up."
+            for node in _ids(self.lost)
+        ]
+        notes += [
+            f"{node} does not answer, and the change will wait for it. If it is gone for good, "
+            "remove or replace it in the same plan."
+            for node in self.awaited
+        ]
         return replace(_display.change_table(self.effect), notes=tuple(notes))
+
+
+def _ids(nodes: str) -> tuple[str, ...]:
+    """The ids in `Plan.lost`."""
+    return tuple(filter(None, nodes.split(", ")))
 
 
 # ---- planning ----
@@ -291,20 +304,13 @@ def _heir(former: Member, new: Member) -> Member:
 
 def make_plan(
     client: "Client",
-    epoch: int,
-    before: Ring,
+    known: "ClusterMap",
     after: tuple[Ring, dict[str, float]],
     status: Mapping[str, "NodeStatus | None"],
 ) -> Plan:
     """Adds the effects to a ring that was planned."""
-    ring, fair = after
-    gone = [node for node in before.nodes if node not in ring.nodes]
-    silent = [node for node in gone if status[node] is None]
-    if len(silent) > 1:
-        raise UnavailableError(
-            f"{', '.join(silent)} do not answer: remove or replace them one after the other",
-            nodes=silent,
-        )
+    before, (ring, fair) = known.ring, after
+    silent = [node for node in before.nodes if status[node] is None]
     effect = before._change_to(ring)
     answers = [answer for answer in status.values() if answer]
     held = len(answers) / len(status) if status else 1
@@ -314,8 +320,8 @@ def make_plan(
     return Plan(
         before=before,
         ring=ring,
-        epoch=epoch,
-        lost="".join(silent),
+        epoch=known.epoch,
+        lost=", ".join(node for node in silent if node not in ring.nodes),
         effect=effect,
         fair=fair,
         keys=round(share * records),
@@ -324,16 +330,14 @@ def make_plan(
             effect, max(live_bytes, records * RECORD_MIN) / before.replication, answers
         ),
         client=client,
+        awaited=tuple(node for node in silent if node in ring.nodes and node not in known.lost),
     )
 
 
-def check_majority(nodes: Iterable[str], status: Mapping[str, "NodeStatus | None"]) -> None:
+def check_majority(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) -> None:
     """Raises an error if too few nodes answer to decide on a change."""
-    nodes = tuple(nodes)
-    silent = [node for node in nodes if status[node] is None]
-    if any(answer and answer.registry for answer in status.values()):
-        return  # etcd decides
-    if 2 * len(silent) >= len(nodes):
+    if lacks_majority(known, status):
+        silent = [node for node in known.voters if status[node] is None]
         raise UnavailableError(
             f"the cluster cannot change while half of its nodes or more do not answer: "
             f"{', '.join(silent)}; start them; if they are gone for good, see `dkv recover`",
@@ -357,12 +361,14 @@ def make_change(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) 
     step = known.step or len(STEPS)
     awaited = (node for node in status if node not in known.lost)
     reasons = {node: _reason(known.epoch, step, status[node]) for node in awaited}
+    waits_for = {node: reason for node, reason in reasons.items() if reason}
     return Change(
         step=step,
         adds=tuple(member.id for member in known.adds),
         removes=tuple(member.id for member in known.removes),
-        waits_for={node: reason for node, reason in reasons.items() if reason},
+        waits_for=waits_for,
         done=_copied(known, status) if step == 2 else float(step > 2),
+        advice=tuple(advice(known, status, waits_for)),
     )
 
 
@@ -406,7 +412,7 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
     fields = [_fields_of(member) for member in ring.members]
 
     def ask(node: str) -> None:
-        client._native.change(node, epoch, ring.replication, fields, lost, timeout_ms)
+        client._native.change(node, epoch, ring.replication, fields, _ids(lost), timeout_ms)
         try:
             client._native.update(node, timeout_ms)
         except Error as error:
@@ -446,8 +452,8 @@ def check_not_cancelled(client: "Client", before: Ring, after: Ring) -> None:
     missing = set(after.nodes).difference(before.nodes, now.nodes)
     if remains or missing or now == before != after:
         raise PreconditionError(
-            "somebody has cancelled the change, or has undone it with another one: `dkv status` "
-            "shows the nodes that the cluster has now"
+            "somebody has cancelled the change, has undone it with another one, or has declared a "
+            "new node lost: `dkv status` shows the nodes that the cluster has now"
         )
 
 
@@ -474,14 +480,15 @@ def _ask_any(
     only: Sequence[str] = (),
 ) -> None:
     failure: Error | None = None
-    status = client._status(client.nodes, client._ms(None))
-    check_majority(client.nodes, status)
-    if status.get(lost):
+    known = client._map()
+    status = client._status(known.voters, client._ms(None))
+    check_majority(known, status)
+    if back := next(filter(status.get, _ids(lost)), None):
         raise PreconditionError(
-            f"{lost} did not answer when this change was planned, but answers again, and its data "
+            f"{back} did not answer when this change was planned, but answers again, and its data "
             "would be given up: plan the change again"
         )
-    for node in only or filter(status.get, client.nodes):
+    for node in only or filter(status.get, known.voters):
         try:
             ask(node)
             return
@@ -555,24 +562,5 @@ def _reporter(progress: Progress) -> Iterator[Callable[[Change], None]]:
     if not progress:
         yield lambda change: None
         return
-    from rich.progress import BarColumn, TextColumn
-    from rich.progress import Progress as Bar
-
-    columns = (
-        TextColumn("step {task.fields[step]} of 4"),
-        BarColumn(),
-        TextColumn("{task.description}"),
-    )
-    with Bar(*columns, transient=True) as bar:
-        task = bar.add_task("", total=1.0, step=1)
-
-        def report(change: Change) -> None:
-            waits = (
-                f"; waits for {_display.listed(tuple(change.waits_for))}"
-                if change.waits_for
-                else ""
-            )
-            text = STEPS[change.step] + waits
-            bar.update(task, description=text, completed=change.done, step=change.step)
-
+    with progress_bar() as report:
         yield report

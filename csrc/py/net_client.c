@@ -640,6 +640,9 @@ static PyMethodDef client_methods[] = {
     {"change", dkv_net_client_change, METH_VARARGS,
      "change($self, node, epoch, replication, members, lost, timeout_ms, /)\n--\n\nAsks `node` to "
      "change the cluster."},
+    {"lose", dkv_net_client_lose, METH_VARARGS,
+     "lose($self, node, lost, timeout_ms, /)\n--\n\nAsks `node` to let the running change go on "
+     "without the node `lost`."},
     {"recover", dkv_net_client_recover, METH_VARARGS,
      "recover($self, node, epoch, lost, timeout_ms, /)\n--\n\nAsks `node` to go on without the "
      "nodes in the tuple `lost`."},

@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "admin.pb-c.h"
 #include "base/err.h"
 #include "py/args.h"
 #include "py/net_module.h"
@@ -120,18 +121,26 @@ static int send_map(dkv_client *client, unsigned timeout_ms, const dkv_cluster_m
     return err;
 }
 
+/* Marks the members in the tuple `lost`. Returns false after an exception. */
+static bool mark_lost(dkv_cluster_map *map, PyObject *lost) {
+    for (Py_ssize_t i = 0; !PyErr_Occurred() && i < PyTuple_Size(lost); i++) {
+        const char *id = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(lost, i), NULL);
+        int at = id ? dkv_cluster_map_find(map, id) : -1;
+        if (at >= 0) map->members[at].lost = true;
+    }
+    return !PyErr_Occurred();
+}
+
 /* Sends the node its own map with the changes. It refuses them if the map has a later epoch than
  * `epoch`. */
 static int change(dkv_client *client, unsigned timeout_ms, uint64_t epoch,
-                  const dkv_cluster_map *wanted, const char *lost, dkv_member_call *asked) {
+                  const dkv_cluster_map *wanted, PyObject *lost, dkv_member_call *asked) {
     dkv_cluster_map *map;
     int err = fetch_map(client, timeout_ms, asked, &map);
     if (err) return err;
     err = dkv_map_edit(map, wanted);
-    int at = dkv_cluster_map_find(map, lost);
-    if (at >= 0) map->members[at].lost = true;
     map->epoch = epoch + 1;
-    if (!err) err = send_map(client, timeout_ms, map, asked);
+    if (!err && mark_lost(map, lost)) err = send_map(client, timeout_ms, map, asked);
     dkv_cluster_map_del(map);
     return err;
 }
@@ -142,13 +151,8 @@ static int recover(dkv_client *client, unsigned timeout_ms, uint64_t epoch, PyOb
     dkv_cluster_map *map;
     int err = fetch_map(client, timeout_ms, asked, &map);
     if (err) return err;
-    for (Py_ssize_t i = 0; !PyErr_Occurred() && i < PyTuple_Size(lost); i++) {
-        const char *id = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(lost, i), NULL);
-        int at = id ? dkv_cluster_map_find(map, id) : -1;
-        if (at >= 0) map->members[at].lost = true;
-    }
     map->epoch = epoch + DKV_RECOVERY;
-    if (!PyErr_Occurred()) err = send_map(client, timeout_ms, map, asked);
+    if (mark_lost(map, lost)) err = send_map(client, timeout_ms, map, asked);
     dkv_cluster_map_del(map);
     return err;
 }
@@ -164,13 +168,13 @@ static PyObject *answer(PyObject *object, int err, dkv_member_call *asked) {
 
 PyObject *dkv_net_client_change(PyObject *object, PyObject *args) {
     const dkv_net_state *state = dkv_net_state_of(object);
-    const char *node, *lost;
-    PyObject *replication, *members;
+    const char *node;
+    PyObject *replication, *members, *lost;
     unsigned long long epoch;
     unsigned timeout_ms;
     dkv_cluster_map *wanted;
-    if (!PyArg_ParseTuple(args, "sKOOsI:change", &node, &epoch, &replication, &members, &lost,
-                          &timeout_ms) ||
+    if (!PyArg_ParseTuple(args, "sKOOO!I:change", &node, &epoch, &replication, &members,
+                          &PyTuple_Type, &lost, &timeout_ms) ||
         dkv_py_map_new(&state->errors, "wanted", replication, members, &wanted)) {
         return NULL;
     }
@@ -203,6 +207,22 @@ PyObject *dkv_net_client_cancel_change(PyObject *object, PyObject *args) {
     dkv_client *client = dkv_net_client_enter(object);
     if (!client) return NULL;
     int err = call(client, "/dkv.v1.Admin/CancelChange", timeout_ms, (dkv_slice){0}, &asked);
+    return answer(object, err, &asked);
+}
+
+PyObject *dkv_net_client_lose(PyObject *object, PyObject *args) {
+    dkv_member_call asked = {0};
+    Dkv__V1__DeclareLostRequest request = DKV__V1__DECLARE_LOST_REQUEST__INIT;
+    uint8_t bytes[DKV_NAME_MAX + 8];
+    unsigned timeout_ms;
+    if (!PyArg_ParseTuple(args, "ssI:lose", &asked.node, &request.node_id, &timeout_ms))
+        return NULL;
+    dkv_client *client = dkv_net_client_enter(object);
+    if (!client) return NULL;
+    if (strlen(request.node_id) > DKV_NAME_MAX) return answer(object, DKV_ERR_INVALID, &asked);
+    request.in_map = true;
+    dkv_slice packed = {bytes, dkv__v1__declare_lost_request__pack(&request, bytes)};
+    int err = call(client, "/dkv.v1.Admin/DeclareLost", timeout_ms, packed, &asked);
     return answer(object, err, &asked);
 }
 

@@ -82,6 +82,7 @@ void dkv_net_client_free(dkv_net_client *self);
 PyObject *dkv_net_client_map(PyObject *object, PyObject *unused);
 PyObject *dkv_net_client_update(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_change(PyObject *object, PyObject *args);
+PyObject *dkv_net_client_lose(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_recover(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_cancel_change(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_upgrade(PyObject *object, PyObject *args);
