@@ -54,6 +54,7 @@ typedef struct dkv_config {
     uint32_t interval_ms; /* with DKV_DURABILITY_INTERVAL */
     dkv_host_limits limits;
     dkv_timing timing;
+    bool new_addresses; /* only from the command line, see addresses.h */
 } dkv_config;
 
 /* Reads the file at `path`. `node` replaces the file's `node`, unless it is NULL. *out is owned by

@@ -1,14 +1,18 @@
 #include "join.h"
 
+#include <inttypes.h>
+#include <limits.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "addresses.h"
 #include "base/err.h"
 #include "client/client.h"
 #include "host/host.h"
 
 #define TIMEOUT_MS 2000u
+#define GLANCE_MS 300u       /* a node that can start without the answer waits no longer */
 #define PAUSE_US 50000u      /* until the node asks again, a quarter longer each time ... */
 #define PAUSE_MAX_US 800000u /* ... up to this: many nodes may wait */
 
@@ -21,10 +25,10 @@ static int check_users(const dkv_client *client, const dkv_users *users, char *w
     return DKV_ERR_INVALID;
 }
 
-static int ask(const char *address, const dkv_host_options *host, dkv_cluster_map **out,
-               char *why) {
+static int ask(const char *address, const dkv_host_options *host, uint32_t timeout_ms,
+               dkv_cluster_map **out, char *why) {
     dkv_client *client;
-    dkv_client_options options = {.seeds = address, .tls = host->tls, .timeout_ms = TIMEOUT_MS};
+    dkv_client_options options = {.seeds = address, .tls = host->tls, .timeout_ms = timeout_ms};
     int err = dkv_client_new(&options, &client, why);
     if (err) return err;
     err = check_users(client, host->users, why);
@@ -35,38 +39,84 @@ static int ask(const char *address, const dkv_host_options *host, dkv_cluster_ma
 
 /* Logs the reason for the first wait. */
 static void log_wait(const dkv_log *log, const char *reason, bool *told) {
-    char line[2 * DKV_DETAIL_MAX];
+    char line[3 * DKV_DETAIL_MAX];
     if (*told) return;
     *told = true;
     snprintf(line, sizeof line, "waits to join: %s", reason);
     dkv_log_text(log, DKV_LOG_INFO, "join_waits", line);
 }
 
-static int join(const char *address, const dkv_host_options *options, const dkv_log *log,
-                const atomic_bool *stop, dkv_cluster_map **out) {
-    const char *id = options->id;
-    char why[DKV_DETAIL_MAX], absent[DKV_DETAIL_MAX], lost[DKV_DETAIL_MAX];
+/* Says how the operator lets node `id` into the cluster. Only the operator knows whether it is
+ * meant to take the place of another one. */
+static void explain_wait(const dkv_cluster_map *map, const char *id, char *why, size_t size) {
+    const char *lost = NULL;
+    DKV_EACH_MEMBER(m, map) {
+        if (map->members[m].lost && !map->members[m].leaves) lost = map->members[m].id;
+    }
+    if (dkv_cluster_map_find(map, id) >= 0) {
+        snprintf(why, size,
+                 "%s was declared lost: start this node with another id, and let it replace %s", id,
+                 id);
+    } else {
+        snprintf(why, size,
+                 "%s is not in the cluster map yet: run `dkv plan replace %s with %s=HOST:PORT` if "
+                 "it takes the place of %s, or else `dkv plan add %s=HOST:PORT`; then `dkv apply`",
+                 id, lost ? lost : "OLD", id, lost ? lost : "a node OLD", id);
+    }
+}
+
+/* Now, and not when a change has begun that would wait for this node. */
+static int refuse_directory(const dkv_host_options *options, const dkv_cluster_map *map,
+                            const char *what, const dkv_log *log) {
+    char text[PATH_MAX + 2 * DKV_DETAIL_MAX];
+    snprintf(text, sizeof text,
+             "%s: contains %s: to join cluster %s, this node needs an empty data directory",
+             options->data_dir, what, map->cluster);
+    dkv_log_text(log, DKV_LOG_ERROR, "start_failed", text);
+    return DKV_ERR_PRECONDITION;
+}
+
+/* `is_used`: a node has run on the directory. */
+static int join(const char *address, const dkv_host_options *options, bool is_used,
+                const dkv_log *log, const atomic_bool *stop, dkv_cluster_map **out) {
+    char why[2 * DKV_DETAIL_MAX];
     bool told = false;
-    snprintf(absent, sizeof absent,
-             "%s is not in the cluster map yet: run `dkv plan add %s=HOST:PORT` and `dkv apply`",
-             id, id);
-    snprintf(lost, sizeof lost,
-             "%s was declared lost: start this node with another id, and let it replace %s", id,
-             id);
     for (useconds_t pause = PAUSE_US; !atomic_load(stop); usleep(pause)) {
-        int err = ask(address, options, out, why);
+        int err = ask(address, options, TIMEOUT_MS, out, why);
         if (err == DKV_ERR_INVALID || err == DKV_ERR_NO_MEMORY) {
             dkv_log_text(log, DKV_LOG_ERROR, "join_failed", why);
             return err;
         }
-        int at = err ? -1 : dkv_cluster_map_find(*out, id);
-        bool is_lost = at >= 0 && (*out)->members[at].lost;
-        if (at >= 0 && !is_lost) return DKV_OK;
-        if (!err) dkv_cluster_map_del(*out);
-        log_wait(log, err ? why : is_lost ? lost : absent, &told);
+        if (!err) {
+            int at = dkv_cluster_map_find(*out, options->id);
+            if (at >= 0 && !(*out)->members[at].lost) return DKV_OK;
+            explain_wait(*out, options->id, why, sizeof why);
+            if (at < 0 && is_used) err = refuse_directory(options, *out, "old data", log);
+            dkv_cluster_map_del(*out);
+            if (err) return err;
+        }
+        log_wait(log, why, &told);
         if (pause < PAUSE_MAX_US) pause += pause / 4;
     }
     return DKV_ERR_CANCELLED;
+}
+
+/* A directory with a map would let the node run in its former cluster instead of joining. Without
+ * an answer it does, because all nodes may be starting. */
+static int check_cluster(const char *address, const dkv_host_options *options,
+                         const dkv_cluster_map *stored, const dkv_log *log) {
+    char why[DKV_DETAIL_MAX];
+    dkv_cluster_map *map;
+    int err = DKV_OK;
+    if (ask(address, options, GLANCE_MS, &map, why)) return DKV_OK;
+    if (!dkv_cluster_map_same_cluster(map, stored)) {
+        snprintf(why, sizeof why,
+                 "data of another cluster (%s, cluster_id %016" PRIx64 ") than the one at `join`",
+                 stored->cluster, stored->cluster_id);
+        err = refuse_directory(options, map, why, log);
+    }
+    dkv_cluster_map_del(map);
+    return err;
 }
 
 dkv_cluster_map *dkv_join_stored_map(const dkv_config *config, const dkv_host_options *options) {
@@ -78,14 +128,24 @@ dkv_cluster_map *dkv_join_stored_map(const dkv_config *config, const dkv_host_op
     return NULL;
 }
 
+static int check_stored(const dkv_config *config, const dkv_host_options *options,
+                        const dkv_log *log, dkv_cluster_map *stored) {
+    char why[DKV_DETAIL_MAX];
+    int err = dkv_addresses_choose(config, stored, log, why);
+    if (err) dkv_log_text(log, DKV_LOG_ERROR, "start_failed", why);
+    return err || !config->join ? err : check_cluster(config->join, options, stored, log);
+}
+
 int dkv_join_find_map(const dkv_config *config, const dkv_host_options *options, const dkv_log *log,
                       const atomic_bool *stop, dkv_cluster_map **out) {
     char why[DKV_DETAIL_MAX];
     dkv_host_directory found;
     *out = dkv_join_stored_map(config, options);
-    if (*out || !config->join) return DKV_OK;
-    int err = dkv_host_inspect(options, &found, why); /* before it waits for the cluster */
-    if (!err) return join(config->join, options, log, stop, out);
+    int err = *out ? check_stored(config, options, log, *out) : DKV_OK;
+    if (err) dkv_cluster_map_del(*out);
+    if (err || *out || !config->join) return err;
+    err = dkv_host_inspect(options, &found, why); /* before it waits for the cluster */
+    if (!err) return join(config->join, options, found.is_used, log, stop, out);
     dkv_log_text(log, DKV_LOG_ERROR, "start_failed", why);
     return err;
 }

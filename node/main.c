@@ -101,6 +101,7 @@ int main(int argc, char **argv) {
     dkv_config config = {0};
     int err = read_config(&options, &config);
     if (err) return dkv_serve_status_of(err);
+    config.new_addresses = options.new_addresses;
     status = DKV_EXIT_OK;
     if (!check_joining(&config, &options) ||
         (options.members && !dkv_supervise_check(&config, &options))) {

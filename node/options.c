@@ -9,7 +9,7 @@
 #include "ring/cluster_map.h"
 
 static const char usage[] =
-    "Usage: dkv-node --config FILE [--node ID | --members K] [--check]\n"
+    "Usage: dkv-node --config FILE [--node ID | --members K] [--check] [--new-addresses]\n"
     "       dkv-node --join HOST:PORT --node ID --data DIR [--tls DIR]\n"
     "                [--insecure] [--log-level LEVEL] "
     "[--log-format FORMAT]\n";
@@ -36,6 +36,8 @@ static const char help[] =
     "                       are neither encrypted nor authenticated, so anyone who can connect "
     "can\n"
     "                       read and write all data\n"
+    "  --new-addresses      once, when all nodes were stopped and have moved: the addresses in\n"
+    "                       the file replace those in the data directory\n"
     "  --log-level LEVEL    error, warn, info (default) or debug\n"
     "  --log-format FORMAT  text (default) or json: one object per line\n"
     "  --version, --help    print the version or this help, and exit\n"
@@ -149,6 +151,7 @@ enum option_id {
     MEMBERS,
     CHECK,
     INSECURE,
+    NEW_ADDRESSES,
     LOG_LEVEL,
     LOG_FORMAT,
     VERSION,
@@ -166,6 +169,7 @@ static bool read_option(int option, dkv_options *options, int *status) {
     case MEMBERS: return read_members(optarg, &options->members);
     case CHECK: options->check = true; return true;
     case INSECURE: options->insecure = true; return true;
+    case NEW_ADDRESSES: options->new_addresses = true; return true;
     case LOG_LEVEL: return read_level(optarg, &options->log_level);
     case LOG_FORMAT: return read_format(optarg, &options->json);
     case VERSION:
@@ -190,6 +194,7 @@ bool dkv_options_read(int argc, char **argv, dkv_options *out, int *status) {
         {"members", required_argument, NULL, MEMBERS},
         {"check", no_argument, NULL, CHECK},
         {"insecure", no_argument, NULL, INSECURE},
+        {"new-addresses", no_argument, NULL, NEW_ADDRESSES},
         {"log-level", required_argument, NULL, LOG_LEVEL},
         {"log-format", required_argument, NULL, LOG_FORMAT},
         {"version", no_argument, NULL, VERSION},

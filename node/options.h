@@ -15,6 +15,7 @@ typedef struct dkv_options {
     unsigned members;   /* how many processes to supervise; 0: run one node in this process */
     bool check;         /* check the configuration and the data directory, start nothing */
     bool insecure;
+    bool new_addresses;      /* see addresses.h */
     bool json;               /* log in JSON instead of text */
     dkv_log_level log_level; /* the least important level to log */
 } dkv_options;

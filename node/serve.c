@@ -8,6 +8,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "addresses.h"
 #include "base/err.h"
 #include "join.h"
 #include "options.h"
@@ -114,6 +115,7 @@ static dkv_host_options host_options_of(const dkv_serve_options *options, tls_pa
         .map = config->join ? NULL : config->map,
         .id = options->id,
         .registry = config->map ? config->map->registry : NULL,
+        .takes_addresses = config->new_addresses,
         .listen = config->listen,
         .plain = config->plain,
         .plain_level = config->plain_level,
@@ -136,7 +138,8 @@ int dkv_serve_inspect(const dkv_serve_options *options, dkv_host_directory *foun
     char why[DKV_DETAIL_MAX];
     dkv_cluster_map *stored = dkv_join_stored_map(options->config, &host_options);
     if (stored) host_options.map = stored;
-    int err = dkv_host_inspect(&host_options, found, why);
+    int err = stored ? dkv_addresses_choose(options->config, stored, NULL, why) : DKV_OK;
+    if (!err) err = dkv_host_inspect(&host_options, found, why);
     dkv_cluster_map_del(stored);
     if (err) fprintf(stderr, "dkv-node: %s\n", why);
     return dkv_serve_status_of(err);
@@ -151,8 +154,14 @@ static int start_host(const dkv_serve_options *options, const atomic_bool *stop,
     if (err) return err;
     if (found) host_options.map = found;
     err = dkv_host_new(&host_options, out, why);
+    if (err) {
+        char text[2 * DKV_DETAIL_MAX];
+        bool may_have_moved = found && (err == DKV_ERR_UNAVAILABLE || err == DKV_ERR_PERMISSION);
+        snprintf(text, sizeof text, "%s%s", why,
+                 may_have_moved ? dkv_addresses_advice(options->config, found, options->id) : "");
+        dkv_log_text(options->log, DKV_LOG_ERROR, "start_failed", text);
+    }
     dkv_cluster_map_del(found);
-    if (err) dkv_log_text(options->log, DKV_LOG_ERROR, "start_failed", why);
     return err;
 }
 
