@@ -37,7 +37,7 @@ LANGUAGES = {
     "docs/grpc.md": {"sh", "python"},
     "docs/install.md": {"sh"},
     "docs/monitoring.md": {"sh", "yaml", "console"},
-    "docs/operations.md": {"sh"},
+    "docs/operations.md": {"sh", "text"},
     "docs/python.md": {"python"},
     "docs/redis.md": {"sh", "python"},
     "docs/security.md": {"sh", "python", "yaml"},
@@ -332,8 +332,9 @@ def test_a_cluster_goes_through_all_operations(shell):
         shell.run(example)
     for section in (support.ROOT / "docs/operations.md").read_text().split("\n## "):
         before.pop(section.partition("\n")[0], lambda: None)()
-        for _, example in BLOCK.findall(section):
-            shell.run(example)
+        for language, example in BLOCK.findall(section):
+            if language == "sh":  # tests/cluster/test_dead_ends.py shows the text
+                shell.run(example)
     assert not before
     with shell.connect() as client:
         assert set(client.nodes) == {"n1", "n7"}
