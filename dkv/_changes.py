@@ -121,11 +121,17 @@ def remove(nodes: tuple[str, ...], connect: str | None, timeout: float) -> None:
 
 
 @plan_command.command("replace")
-@click.argument("words", nargs=-1, required=True, metavar="NODE with ID=HOST:PORT...")
+@click.argument("node")
+@click.argument("with_", metavar="with", type=click.Choice(["with"]))
+@click.argument("new", metavar="ID=HOST:PORT")
+@click.argument("more", nargs=-1, metavar="...")
 @plain_port_option
 @connection_options
 def replace_node(
-    words: tuple[str, ...],
+    node: str,
+    with_: str,
+    new: str,
+    more: tuple[str, ...],
     plain_port: int | None,
     connect: str | None,
     timeout: float,
@@ -136,11 +142,12 @@ def replace_node(
     To replace several nodes in one change, repeat the three words:
     dkv plan replace n2 with n7=10.0.0.7:7001 n3 with n8=10.0.0.8:7001
     """
+    words = (node, with_, new, *more)
     if len(words) % 3 or set(words[1::3]) != {"with"}:
         raise click.UsageError("write NODE with ID=HOST:PORT for each node")
     heirs = {
-        node: dkv.Member(id, address, plain=plain_address(address, plain_port))
-        for node, (id, address) in zip(words[::3], map(address_of, words[2::3]), strict=True)
+        old: dkv.Member(id, address, plain=plain_address(address, plain_port))
+        for old, (id, address) in zip(words[::3], map(address_of, words[2::3]), strict=True)
     }
     if len(heirs) < len(words) // 3:
         raise click.UsageError("a node can be replaced only once")

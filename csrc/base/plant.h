@@ -50,6 +50,7 @@
     X(END_ON_LOST)         /* a change ends although only former replicas of a key are left */    \
     X(RETURN_TO_LOST)      /* a cancelled change gives keys back to lost members only */          \
     X(PLAN_FOR_LOST)       /* a change begins that moves keys to lost members only */             \
+    X(IGNORE_HEIRS)        /* a new replica ignores what another one has from a lost member */    \
     X(LOSE_RUNNING)        /* a change gives up a member that can be reached */                   \
     X(LOSE_AT_ANY_LEVEL)   /* a change gives up a member below feature level 2 */                 \
     X(RECOVER_HALF)        /* a recovery ignores replicas that reads did not ask */               \

@@ -89,10 +89,17 @@ static void set_state(dkv_trust *trust, uint32_t share, dkv_share_state state) {
     trust->changes++;
 }
 
+static bool has_lost_former(const dkv_trust *trust, const dkv_share *share) {
+    for (unsigned k = 0; k < share->n_former; k++) {
+        if (trust->map->members[share->list[k]].lost) return !DKV_PLANTED(IGNORE_HEIRS);
+    }
+    return false;
+}
+
 bool dkv_trust_needs(const dkv_trust *trust, uint32_t share, unsigned place) {
     const dkv_share *with = &trust->shares->all[share];
     uint16_t member = with->list[place];
-    bool is_new_too = with->joins && place >= with->n_former;
+    bool is_new_too = with->joins && place >= with->n_former && !has_lost_former(trust, with);
     bool is_excused = member == trust->self || trust->map->members[member].lost || is_new_too;
     return !is_excused && !(trust->waived[share] >> place & 1);
 }

@@ -176,7 +176,7 @@ void dkv_trust_mark_lost(dkv_trust *trust, uint64_t token);
 
 /* True if `share` cannot be in sync before it was compared with the replica at `place`, or this one
  * has vouched for a new store. A new replica ignores other new ones: it gets everything from the
- * former ones. */
+ * former ones. But if one of those is lost, another new replica may have the only copy. */
 bool dkv_trust_needs(const dkv_trust *trust, uint32_t share, unsigned place);
 
 /* True if `share` may become in sync now that it has been compared with the replicas at the places

@@ -296,6 +296,37 @@ static void a_cancellation_turns_around_to_save_keys(void) {
     check_and_end();
 }
 
+/* N grows from 1 to 2, and n1 dies when only one new replica has its latest writes. The one that
+ * takes the place of n1 gets them from there. */
+static void new_replicas_share_what_a_lost_member_has_sent(void) {
+    bool is_written[KEYS];
+    start(5, 1);
+    dkv_world_pause(world, 4); /* so that the change waits */
+    dkv_cluster_map *map = copy_map();
+    map->replication = 2;
+    apply(map);
+    pass_ms(3000);
+    for (unsigned key = 0; key < KEYS; key++) {
+        is_written[key] = !run_op(DKV_OP_PUT, key, ++last_value, DKV_LEVEL_ALL)->err;
+    }
+    die(0);
+    declare(0);
+    dkv_world_resume(world, 4);
+    await_end();
+    for (unsigned key = 0; key < KEYS; key++) {
+        char name[16];
+        dkv_store_entry entry;
+        snprintf(name, sizeof name, "key%u", key);
+        dkv_key_hash hash = dkv_hash_key(dkv_slice_of(name));
+        for (uint16_t i = 1; is_written[key] && i < 5; i++) {
+            dkv_node *node = dkv_world_node(world, i);
+            if (!dkv_node_is_replica(node, hash.token)) continue;
+            CHECK(dkv_store_peek(dkv_node_store(node), hash, &entry) == DKV_OK);
+        }
+    }
+    dkv_world_del(world);
+}
+
 /* A member was lost late in a change, so it still has keys. It must not get their only copy. */
 static void no_change_leaves_keys_to_a_lost_member(void) {
     char why[DKV_DETAIL_MAX];
@@ -359,6 +390,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_replacement_turns_around_if_the_heir_dies),
     CHECK_TEST(keys_do_not_return_to_a_lost_member),
     CHECK_TEST(a_cancellation_turns_around_to_save_keys),
+    CHECK_TEST(new_replicas_share_what_a_lost_member_has_sent),
     CHECK_TEST(no_change_leaves_keys_to_a_lost_member),
     CHECK_TEST(a_running_member_is_not_given_up),
     CHECK_TEST(below_level_2_no_member_is_given_up),

@@ -48,6 +48,7 @@ pytestmark = pytest.mark.long
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
         ("END_ON_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
         ("RETURN_TO_LOST", "test_deaths", "keys_do_not_return_to_a_lost_member"),
+        ("IGNORE_HEIRS", "test_deaths", "new_replicas_share_what_a_lost_member_has_sent"),
         ("PLAN_FOR_LOST", "test_deaths", "no_change_leaves_keys_to_a_lost_member"),
         ("KEEP_DIGEST", "test_index", "agrees_with_a_sorted_array"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
