@@ -97,8 +97,10 @@ static void await_end(void) {
     pass_ms(500);
 }
 
-/* Removes the dead that are still members, in one change. */
-static void remove_dead(void) {
+/* Removes the dead that are still members, in one change. Returns false if the vote brings back a
+ * change that only a dead member knew to be decided. */
+static bool remove_dead(void) {
+    char why[DKV_DETAIL_MAX];
     dkv_cluster_map *map = copy_map();
     unsigned n_stay = 0;
     uint16_t via = 0;
@@ -108,9 +110,16 @@ static void remove_dead(void) {
         if (!is_dead[m]) via = m;
     }
     if (map->replication > n_stay) map->replication = (uint8_t)n_stay;
-    if (n_stay < map->n_members) change(via, map);
+    int err = n_stay < map->n_members ? DKV_ERR_BUSY : DKV_OK;
+    for (int tries = 0; err == DKV_ERR_BUSY; tries++) {
+        CHECK(tries < 50);
+        pass_ms(200);
+        err = dkv_world_change(world, via, map, why);
+    }
     dkv_cluster_map_del(map);
-    await_end();
+    CHECK(!err || (err == DKV_ERR_PRECONDITION && is_moving()));
+    if (!err) await_end();
+    return !err;
 }
 
 /* All values are there, and all replicas take writes. */
@@ -181,7 +190,12 @@ static void survive(scenario kind, uint32_t events, uint16_t victim, reaction wh
     declare(victim);
     if (what == CANCEL_AFTERWARDS) try_to_cancel();
     await_end();
-    remove_dead();
+    if (!remove_dead()) {
+        if (dkv_world_is_member(world, SPARE) && !is_dead[SPARE]) dkv_world_start(world, SPARE);
+        declare(victim);
+        await_end();
+        CHECK(remove_dead());
+    }
     for (unsigned key = 0; key < KEYS; key++) {
         if (!(unknown >> key & 1)) continue;
         CHECK(!run_op(DKV_OP_PUT, key, ++last_value, DKV_LEVEL_ALL)->err);
@@ -213,7 +227,7 @@ static void two_dead_members_are_removed_together(void) {
     start(5, 3);
     die(0);
     die(3);
-    remove_dead();
+    CHECK(remove_dead());
     CHECK(dkv_world_map(world)->n_members == 3);
     check_and_end();
 }
