@@ -137,8 +137,8 @@ bool dkv_check_was_misled(const dkv_check *check);
 bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out);
 
 /* Whether lost disks have stopped a change of the cluster for good, or undone it. Call it once,
- * after all faults have ended. */
-bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world);
+ * after all faults have ended. `must_upgrade`: an upgrade has to be finished, by a change too. */
+bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world, bool must_upgrade);
 
 /* Checks LOST_WRITE, INVENTED_VALUE, FALSE_DELETION, FALSE_NOT_APPLIED and REUSED_VERSION for the
  * disk of a stopped node. Opens the store, as a start of the process would. */

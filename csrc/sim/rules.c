@@ -188,16 +188,20 @@ bool dkv_check_maps(dkv_check *check, const dkv_world *world, dkv_violation *out
 
 /* Whether a change has to stop for good: more than half of those who decide about its next step
  * have lost their votes with their disks. */
-static bool lacks_votes(const dkv_world *world) {
+static bool lacks_votes(const dkv_world *world, bool must_upgrade) {
     const dkv_cluster_map *map = dkv_world_map(world);
     unsigned voters = 0, forgetful = 0;
-    bool must_change = map->move != DKV_MOVE_NONE;
+    bool must_change = map->move != DKV_MOVE_NONE, has_any_lost = false;
+    must_change |= must_upgrade && map->feature_level < DKV_FEATURE_LEVEL_MAX;
+    DKV_EACH_MEMBER(i, map) has_any_lost |= has_lost(world, i);
     DKV_EACH_MEMBER(i, map) {
         const dkv_node *running = dkv_world_node(world, i);
         must_change |= map->members[i].lost;
         if (!dkv_map_is_voter(map, i)) continue;
         voters++;
-        forgetful += has_lost(world, i) && running && !dkv_node_remembers_votes(running);
+        if (!running || dkv_node_remembers_votes(running)) continue;
+        /* A peer with a new disk cannot vouch for a first store either (member/trust.h, rule 3). */
+        forgetful += has_lost(world, i) || (has_any_lost && dkv_node_trust(running)->replacement);
     }
     return must_change && 2 * forgetful > voters;
 }
@@ -214,8 +218,8 @@ static bool is_map_lost(const dkv_check *check, const dkv_world *world) {
     return true;
 }
 
-bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world) {
-    bool is_stuck = lacks_votes(world) || is_map_lost(check, world);
+bool dkv_check_is_change_stuck(dkv_check *check, const dkv_world *world, bool must_upgrade) {
+    bool is_stuck = lacks_votes(world, must_upgrade) || is_map_lost(check, world);
     return dkv_excused_note(&check->excused, DKV_EXCUSE_STUCK_CHANGE, is_stuck);
 }
 
