@@ -245,7 +245,7 @@ int dkv_world_declare_lost(dkv_world *world, uint16_t node, uint16_t lost, char 
     }
     dkv_event event = {
         .kind = DKV_EVENT_DECLARE_LOST,
-        .declare_lost = {DKV_SIM_DECLARATION, dkv_slice_of(world->map->members[lost].id)}};
+        .declare_lost = {DKV_SIM_DECLARATION, dkv_slice_of(world->map->members[lost].id), false}};
     sn->declare_err = DKV_OK;
     sn->declare_why = why;
     dkv_sim_step(sn, &event);

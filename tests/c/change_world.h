@@ -18,8 +18,8 @@ static uint64_t last_value;
 static uint64_t repair_bytes_per_s;
 static uint32_t forget_ms; /* 0: the default */
 static bool relays;
-static uint32_t old_machines; /* a bit for each one that runs the earlier release */
-static const char *registry;  /* decides on the maps; NULL: the members vote */
+static uint32_t earlier_release; /* a bit for each machine that runs it */
+static const char *registry;     /* decides on the maps; NULL: the members vote */
 
 static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication) {
     dkv_cluster_map *map;
@@ -36,7 +36,7 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     options.repair_bytes_per_s = repair_bytes_per_s;
     options.timing.forget_ms = forget_ms;
     options.relays = relays;
-    options.old_machines = old_machines;
+    options.old_machines = earlier_release;
     dice = (dkv_rand){check_seed};
     memset(written, 0, sizeof written);
     last_value = 0;

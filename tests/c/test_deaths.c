@@ -377,9 +377,9 @@ static void a_running_member_is_not_given_up(void) {
 
 /* The last node of an upgrade runs the new release, but the upgrade is not finished. */
 static void below_level_2_no_member_is_given_up(void) {
-    old_machines = 1;
+    earlier_release = 1;
     start(4, 3);
-    old_machines = 0;
+    earlier_release = 0;
     dkv_world_install(world, 0, DKV_FEATURE_LEVEL_MAX);
     CHECK(dkv_world_start(world, 0) == DKV_OK);
     die(3);

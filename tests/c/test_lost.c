@@ -24,7 +24,7 @@ static int declare_lost(int i, const char *id) {
         CHECK(n_asked + 1 < ANSWERS_MAX);
         const answer *a = &answers[++n_asked];
         step(i, (dkv_event){.kind = DKV_EVENT_DECLARE_LOST,
-                            .declare_lost = {n_asked, dkv_slice_of(id)}});
+                            .declare_lost = {n_asked, dkv_slice_of(id), false}});
         ADVANCE_UNTIL(a->times == 1);
         if (a->err != DKV_ERR_BUSY) return a->err;
     }
