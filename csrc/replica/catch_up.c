@@ -3,7 +3,8 @@
  * A store that is in sync (member/trust.h) has lost nothing that it confirmed. It may still have
  * missed writes at QUORUM and ONE. Rules:
  * 1. A share is *behind* after a start, after it has lost records, and after this node was cut off
- *    from all others. A share that this node is only joining is not: no read asks for it yet.
+ *    from all others while N is 3 or more. A share that this node is only joining is not: no read
+ *    asks for it yet.
  * 2. It has caught up when it has been compared since then with every other replica that is not
  *    DOWN, and with at least one. Replicas that were declared lost do not count.
  * 3. A read at level ONE does not end with a value from a share that is behind, but asks the other
@@ -48,6 +49,14 @@ void dkv_heal_fall_behind(dkv_heal *heal, uint32_t share) {
 void dkv_heal_catch_up(dkv_heal *heal, uint16_t peer, uint32_t share) {
     heal->lags[share].compared |= (uint16_t)(1u << dkv_share_place(heal->shares, share, peer));
     check_share(heal, share);
+}
+
+bool dkv_heal_lags_behind(const dkv_heal *heal, uint16_t peer) {
+    for (uint32_t i = 0; heal->n_behind && i < heal->shares->n; i++) {
+        int place = heal->lags[i].is_behind ? dkv_share_place(heal->shares, i, peer) : -1;
+        if (place >= 0 && !(heal->lags[i].compared >> place & 1)) return true;
+    }
+    return false;
 }
 
 static bool has_spare_copy(const dkv_heal *heal, const dkv_share *share) {

@@ -110,7 +110,7 @@ bool dkv_heal_yields(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) 
 
 bool dkv_heal_waits(const dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     return dkv_heal_yields(heal, at, peer) && dkv_trust_in_sync(heal->replica->options.trust) &&
-           !heal->n_behind && !heal->peers[peer].awaited;
+           !heal->peers[peer].awaited && !dkv_heal_lags_behind(heal, peer);
 }
 
 bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share) {

@@ -192,8 +192,9 @@ static void peer_went_down(dkv_heal *heal, uint16_t peer) {
     }
 }
 
-/* The others may go on without a node that reaches none of them. */
+/* The others may go on without a node that reaches none of them, if they make a quorum. */
 static void note_cut_off(dkv_heal *heal) {
+    if (heal->map->replication < 3) return;
     if (!dkv_peers_is_cut_off(heal->replica->options.peers)) return;
     for (uint32_t i = 0; i < heal->shares->n; i++) {
         if (heal->lags[i].is_behind && !heal->lags[i].compared) continue;

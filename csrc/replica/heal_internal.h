@@ -101,6 +101,9 @@ void dkv_heal_fall_behind(dkv_heal *heal, uint32_t share);
 /* This node has all records of the share that `peer` had when their comparison began. */
 void dkv_heal_catch_up(dkv_heal *heal, uint16_t peer, uint32_t share);
 
+/* Whether a share that is behind has not been compared with `peer` yet. */
+bool dkv_heal_lags_behind(const dkv_heal *heal, uint16_t peer);
+
 /* Looks at the shares that are behind again, because peers have changed. */
 void dkv_heal_check_lags(dkv_heal *heal);
 

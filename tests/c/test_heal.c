@@ -500,19 +500,29 @@ static void plant_large(int holder) {
     free(value);
 }
 
-/* While a client uses the peer, records arrive at the permitted speed. Afterwards they arrive at
- * once. */
-static void repairs_give_way_to_clients(void) {
-    setup(2, 2);
+/* The large records that a node fetches in half a second, while clients use all other replicas. */
+static uint64_t fetched_beside_clients(int copies) {
+    setup(copies, (uint8_t)copies);
     ADVANCE_UNTIL(is_healed());
-    plant_large(1);
+    for (int i = 1; i < copies; i++) plant_large(i);
     kill(0);
     start(0);
     for (unsigned ms = 0; ms < 500; ms += 50) {
-        get(1, KEY, DKV_LEVEL_ONE);
+        for (int i = 1; i < copies; i++) get(i, KEY, DKV_LEVEL_ONE);
         advance(50);
     }
-    uint64_t n = status_of(0).store.records;
+    return status_of(0).store.records;
+}
+
+static void the_second_copy_does_not_give_way(void) {
+    CHECK(fetched_beside_clients(2) == N_LARGE);
+    teardown();
+}
+
+/* While a client uses the peer, records arrive at the permitted speed. Afterwards they arrive at
+ * once. */
+static void repairs_give_way_to_clients(void) {
+    uint64_t n = fetched_beside_clients(3);
     CHECK(n >= 3 && n <= 5); /* 8 MiB/s */
     advance(DKV_HEAL_SERVES_MS + 200);
     CHECK(status_of(0).store.records == N_LARGE);
@@ -643,6 +653,7 @@ static const check_test tests[] = {
     CHECK_TEST(busy_and_full_peers_get_records_later),
     CHECK_TEST(full_node_gets_only_deletions),
     CHECK_TEST(repair_without_answers_is_abandoned),
+    CHECK_TEST(the_second_copy_does_not_give_way),
     CHECK_TEST(repairs_give_way_to_clients),
     CHECK_TEST(fast_repair_does_not_delay_the_next_one),
     CHECK_TEST(large_records_respect_the_byte_limit),
