@@ -31,6 +31,7 @@ void dkv_sim_registry_ask(dkv_sim_node *sn, uint64_t known, dkv_slice map) {
     }
     question->incarnation = sn->incarnation;
     question->node = sn->index;
+    question->is_foreign = sn->own_disk != NULL;
     question->known = known;
     question->next = world->questions;
     if (question->next) question->next->prev = question;
@@ -75,7 +76,7 @@ static int decide(dkv_world *world, dkv_sim_question *question) {
 
 void dkv_sim_registry_asked(dkv_world *world, dkv_sim_question *question) {
     int64_t delay_ns = dkv_sim_latency(world);
-    if (world->registry_fault == DKV_REGISTRY_DOWN) {
+    if (world->registry_fault == DKV_REGISTRY_DOWN || question->is_foreign) {
         question->err = DKV_ERR_UNAVAILABLE;
         delay_ns = REFUSED_NS;
     } else {

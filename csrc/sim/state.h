@@ -132,6 +132,7 @@ typedef struct dkv_sim_question {
     uint64_t known; /* like the next two, see dkv_effects.ask_registry and dkv_registry_answer */
     dkv_buf map;
     bool is_known;
+    bool is_foreign; /* from a node of another cluster, which does not share the registry */
     int err;
 } dkv_sim_question;
 
