@@ -34,13 +34,8 @@ def declare_lost(client: "Client", node: str, timeout_ms: int) -> dict[str, Erro
     if None not in results.values():
         first = next((error for error in results.values() if error), None)
         raise first or PreconditionError(NO_OTHER_NODE)
-    if known.step and node not in known.lost and not can_lose(status):
-        raise PreconditionError(
-            f"{node} is declared lost, but the running change still waits for it: it could go on "
-            "only at feature level 2, after `dkv upgrade finish`; start the node again, run `dkv "
-            "cancel` if it is a new one, or see `dkv recover`"
-        )
-    _end_wait(client, node, timeout_ms)
+    if can_lose(status):  # otherwise `Change.advice` says what ends the wait
+        _end_wait(client, node, timeout_ms)
     return results
 
 

@@ -605,11 +605,17 @@ def declare_lost(node: str, yes: bool, connect: str | None, timeout: float) -> N
     with connected(connect, timeout) as client:
         results = client.declare_lost(node, timeout=timeout)
         is_out = node in client._map().lost or node not in client._map().nodes
+        change = client.change()
     informed = [one for one, error in results.items() if error is None]
     click.echo(f"{node} is declared lost, and {', '.join(informed)} will not wait for its data")
     if is_out:
         click.echo(f"no change of the cluster waits for {node} any more")
         return
+    if change:
+        click.echo(
+            "the running change still waits for it, because the cluster has feature level 1 (see "
+            "`dkv upgrade finish`): start the node, or see `dkv cancel` and `dkv recover`"
+        )
     failed = {one: error for one, error in results.items() if error}
     for one, error in failed.items():
         click.echo(f"dkv: {one} could not be reached: {error}", err=True)

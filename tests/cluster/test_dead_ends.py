@@ -122,7 +122,7 @@ def test_without_a_majority_the_advice_is_to_recover(cluster):
             client.declare_lost("n5")
 
 
-def test_below_feature_level_2_the_error_names_the_upgrade(tmp_path):
+def test_below_feature_level_2_a_change_waits_for_a_lost_node(tmp_path):
     """A new cluster has level 1 until all its nodes have met. n3 never starts."""
     with free_ports(3) as ports, contextlib.ExitStack() as stack:
         nodes = {f"n{i}": {"address": f"127.0.0.1:{port}"} for i, port in enumerate(ports, 1)}
@@ -136,5 +136,7 @@ def test_below_feature_level_2_the_error_names_the_upgrade(tmp_path):
         wait_for_success(lambda: client.put("key", "value", write="quorum"))
         with pytest.raises(errors.TimeoutError, match=r"Start n3\..*`dkv recover`"):
             client.plan(weights={"n1": 2}).apply(timeout=0)
+        assert client.declare_lost("n3") == {"n1": None, "n2": None}  # as in release 0.1.0
+        assert "`dkv recover`" in client.change().advice
         with pytest.raises(errors.PreconditionError, match="dkv upgrade finish"):
-            client.declare_lost("n3")
+            client._native.lose("n1", "n3", 5000)
