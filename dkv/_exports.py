@@ -9,7 +9,7 @@ records have no end.
 The readable form has one JSON object per line: {"key": ..., "value": ..., "version": [..., ...]}.
 Keys that expire have "expires_ms", too. Bytes that are not UTF-8 are in "key_base64" and
 "value_base64". The last line has the number of records and the CRC-32 of all lines before it:
-{"records": 2, "crc32": 305419896}.
+{"records": 2, "crc32": 305419896}. dkv/_json_lines.py reads this form.
 
 The readers refuse all that they do not know, because it may change what a record means. So a later
 compact form needs a higher number, and a later readable form a new field.
@@ -20,7 +20,6 @@ import json
 import re
 import struct
 import zlib
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO, NamedTuple, TypeAlias
 
@@ -31,21 +30,19 @@ from dkv.version import Version
 FORMAT = 2
 MAGIC = b"dkv export %d\n" % FORMAT
 FORMER_MAGIC = b"dkv export 1\n"
+ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
 BLOCK_BYTES = 1 << 20
 BLOCK_MAX = 64 << 20
 
 _HEAD = struct.Struct("<II")
 _RECORD = struct.Struct("<HIQQQ")
 _FORMER_RECORD = struct.Struct("<HIQQ")
-_ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
 _MAGIC_BYTES_MAX = 32
+_ENCODER = json.JSONEncoder(ensure_ascii=False)
 
 _UNKNOWN_BLOCK = (
     "a block of the file has the right checksum, but holds something other than records"
 )
-
-_RECORD_FIELDS = frozenset(("key", "key_base64", "value", "value_base64", "version", "expires_ms"))
-_LAST_FIELDS = frozenset(("records", "crc32"))
 
 
 class Record(NamedTuple):
@@ -62,7 +59,7 @@ Write: TypeAlias = Callable[[bytes], object]
 
 
 class DamagedError(InvalidArgumentError):
-    """The file is damaged or incomplete, or no export that this version of dkv knows."""
+    """The file is damaged or incomplete, or has something that dkv cannot import."""
 
 
 # ---- the compact form ----
@@ -105,7 +102,7 @@ def _read_block(file: BinaryIO) -> bytes:
         return b""
     stream = zlib.decompressobj()
     try:
-        block = stream.decompress(data)
+        block = stream.decompress(data, BLOCK_MAX)
     except zlib.error:
         block = b""
     if not block or not stream.eof or stream.unused_data:
@@ -113,7 +110,20 @@ def _read_block(file: BinaryIO) -> bytes:
     return block
 
 
-def _read_compact(file: BinaryIO, form: struct.Struct) -> Iterator[Record]:
+def _form_of(magic: bytes) -> struct.Struct:
+    if magic in (MAGIC, FORMER_MAGIC):
+        return _RECORD if magic == MAGIC else _FORMER_RECORD
+    if (later := ANY_MAGIC.match(magic)) and int(later[1]) > FORMAT:
+        raise DamagedError(
+            f"this export has format {int(later[1])}, but dkv {__version__} reads only formats up "
+            f"to {FORMAT}; import it with the later version of dkv that wrote it"
+        )
+    raise DamagedError("the first line of this export is damaged")
+
+
+def read_compact(file: BinaryIO) -> Iterator[Record]:
+    """The records of a file. Raises `DamagedError` after the records before the damage."""
+    form = _form_of(file.readline(_MAGIC_BYTES_MAX))
     while block := _read_block(file):
         at = 0
         while at < len(block):
@@ -133,118 +143,29 @@ def _read_compact(file: BinaryIO, form: struct.Struct) -> Iterator[Record]:
 # ---- the readable form ----
 
 
-def _text_fields(name: str, data: bytes) -> dict[str, str]:
+def text_fields(name: str, data: bytes) -> dict[str, str]:
+    """The field of JSON for a key or a value."""
     try:
         return {name: data.decode()}
     except UnicodeDecodeError:
         return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
+def readable_line(record: Record) -> bytes:
+    """The line of a record."""
+    fields: dict[str, Any] = text_fields("key", record.key) | text_fields("value", record.value)
+    fields["version"] = record.version
+    if record.expires_ms:
+        fields["expires_ms"] = record.expires_ms
+    return _ENCODER.encode(fields).encode() + b"\n"
+
+
 def write_readable(records: Iterable[Record], write: Write) -> int:
     """Writes the records as lines of JSON and returns their number."""
     count = checksum = 0
-    for key, value, version, expires_ms in records:
-        fields: dict[str, Any] = _text_fields("key", key) | _text_fields("value", value)
-        fields["version"] = version
-        if expires_ms:
-            fields["expires_ms"] = expires_ms
-        line = json.dumps(fields, ensure_ascii=False).encode() + b"\n"
+    for line in map(readable_line, records):
         checksum = zlib.crc32(line, checksum)
         count += 1
         write(line)
     write(json.dumps({"records": count, "crc32": checksum}).encode() + b"\n")
     return count
-
-
-class _LineError(Exception):
-    """Reading a line would lose a part of it. The text continues "line 7 ..."."""
-
-
-def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    fields = dict(pairs)
-    if len(fields) < len(pairs):
-        ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
-        raise _LineError(f"has the field {json.dumps(name)} twice")
-    return fields
-
-
-_DECODER = json.JSONDecoder(object_pairs_hook=_without_repetition)
-
-
-def _fields_of(line: bytes) -> dict[str, Any]:
-    fields = _DECODER.decode(line.decode())
-    if not isinstance(fields, dict):
-        raise TypeError
-    if unknown := fields.keys() - (_LAST_FIELDS if "records" in fields else _RECORD_FIELDS):
-        raise _LineError(
-            f"has the field {json.dumps(min(unknown))}, which dkv {__version__} does not know and "
-            "would lose; if a later version of dkv wrote the file, import it with that version"
-        )
-    return fields
-
-
-def _bytes_of(fields: dict[str, Any], name: str) -> bytes:
-    encoded = f"{name}_base64"
-    if name not in fields:
-        return base64.b64decode(fields[encoded], validate=True)
-    if encoded in fields:
-        raise _LineError(f'has both "{name}" and "{encoded}"')
-    if type(fields[name]) not in (str, int):  # others do not keep their spelling
-        raise _LineError(f'has a "{name}" that is no string')
-    return str(fields[name]).encode()
-
-
-def _read_readable(first: bytes, file: BinaryIO) -> Iterator[Record]:
-    count = checksum = 0
-    line = first
-    while line:
-        try:
-            fields = _fields_of(line)
-            if "records" in fields:
-                expected = int(fields["records"])
-                break
-            version = Version(*map(int, fields["version"]))
-            end = int(fields.get("expires_ms", 0))
-            yield Record(_bytes_of(fields, "key"), _bytes_of(fields, "value"), version, end)
-        except _LineError as error:
-            raise DamagedError(f"line {count + 1:,} {error}") from None
-        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
-            raise DamagedError(f"line {count + 1:,} is damaged, or no line of an export") from None
-        count += 1
-        checksum = zlib.crc32(line, checksum)
-        line = file.readline()
-    else:
-        raise DamagedError("the file ends too early: its last line is missing")
-    if expected != count:
-        raise DamagedError(f"the file has {count:,} records instead of {expected:,}")
-    if file.read(1):
-        raise DamagedError("the file continues after its last line")
-    if fields.get("crc32", checksum) != checksum:
-        raise DamagedError(
-            "the file was changed or is damaged: its checksum is wrong; if you have edited it, "
-            'remove "crc32" from its last line'
-        )
-
-
-# ---- both ----
-
-
-def read(file: BinaryIO) -> Iterator[Record]:
-    """The records of a file in either form.
-
-    Raises `DamagedError` where the file is damaged, ends too early or has something unknown, after
-    the records before.
-    """
-    first = file.readline(_MAGIC_BYTES_MAX)
-    if first in (MAGIC, FORMER_MAGIC):
-        yield from _read_compact(file, _RECORD if first == MAGIC else _FORMER_RECORD)
-    elif first.startswith(b"{"):
-        line = first if first.endswith(b"\n") else first + file.readline()
-        yield from _read_readable(line, file)
-    elif (later := _ANY_MAGIC.match(first)) and int(later[1]) > FORMAT:
-        raise DamagedError(
-            f"this export has format {int(later[1])}, but dkv {__version__} reads only formats up "
-            f"to {FORMAT}; import it with the later version of dkv that wrote it"
-        )
-    else:
-        raise DamagedError("this file is not a dkv export")

@@ -52,6 +52,7 @@ from dkv._commands import (
 )
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv._files import files_command
+from dkv._ls import ls_command
 from dkv._transfer import export_command, import_command
 from dkv._upgrade_commands import upgrade_command
 from dkv.certificate import Certificate
@@ -86,6 +87,7 @@ def main() -> None:
     """
 
 
+main.add_command(ls_command)
 main.add_command(export_command)
 main.add_command(import_command)
 main.add_command(plan_command)
@@ -309,20 +311,6 @@ def delete(key: str, write: Level, connect: str | None, timeout: float) -> None:
     """Delete KEY. `dkv rm` does the same. Deleting a key that does not exist succeeds."""
     with connected(connect, timeout) as client, writing(client, write):
         client.delete(os.fsencode(key), write=write)
-
-
-@main.command()
-@click.argument("prefix", default="")
-@click.option("--after", metavar="KEY", help="Continue after this key, the last one of a list.")
-@click.option("-0", "--null", is_flag=True, help="End each key with a zero byte, not a new line.")
-@connection_options
-def ls(prefix: str, after: str | None, null: bool, connect: str | None, timeout: float) -> None:
-    """Print all keys, or those that begin with PREFIX. They are not sorted."""
-    end = b"\0" if null else b"\n"
-    with connected(connect, timeout) as client:
-        start = None if after is None else os.fsencode(after)
-        for key in client.keys(os.fsencode(prefix), after=start):
-            sys.stdout.buffer.write(key + end)
 
 
 @main.command()

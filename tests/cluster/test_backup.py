@@ -1,5 +1,6 @@
 """`dkv export` and `dkv import` with real clusters, and with damaged files."""
 
+import gzip
 import io
 import json
 import os
@@ -11,8 +12,9 @@ import zlib
 import pytest
 
 import dkv
-from dkv import _exports
+from dkv import _exports, _imports
 from dkv._exports import Record
+from dkv._rows import Reading
 from dkv._transfer import BATCH_RECORDS, _output
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {
@@ -210,7 +212,7 @@ def with_last_line(lines):
 
 
 def read(data):
-    return list(_exports.read(io.BytesIO(data)))
+    return list(_imports.read(io.BytesIO(data), Reading()))
 
 
 @pytest.mark.parametrize("write", [compact, readable])
@@ -272,8 +274,7 @@ def test_a_later_format_is_refused_by_its_number(number):
         ('"value": "v", "records": 1', 'the field "key", which'),
         ('"value": "v", "value": "w"', 'the field "value" twice'),
         ('"value": "v", "value_base64": "dw=="', 'both "value" and "value_base64"'),
-        ('"value": {"zstd": "v"}', 'a "value" that is no string'),
-        ('"value": null', 'a "value" that is no string'),
+        ('"value": null', 'null as "value"'),
     ],
 )
 def test_no_part_of_a_line_is_dropped(fields, said):
@@ -282,6 +283,33 @@ def test_no_part_of_a_line_is_dropped(fields, said):
     second = b'{"key": "k", "version": [1, 1], %s}\n' % fields.encode()
     with pytest.raises(_exports.DamagedError, match=f"line 2 has {said}"):
         read(with_last_line([first, second]))
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        lambda data: data.replace(b"\n", b"\r\n"),
+        lambda data: data.replace(b": ", b":").replace(b", ", b","),
+        lambda data: b"\xef\xbb\xbf" + data.replace(b"\n", b"\n\n"),
+        lambda data: data.decode().encode("utf-16"),
+    ],
+    ids=["CRLF", "jq", "blank lines", "UTF-16"],
+)
+def test_other_spacing_keeps_the_checks(changed):
+    assert read(changed(readable())) == RECORDS
+    with pytest.raises(_exports.DamagedError, match="checksum is wrong"):
+        read(changed(readable().replace(b'"value",', b'"other",')))
+    with pytest.raises(_exports.DamagedError, match="ends too early"):
+        read(changed(b"".join(readable().splitlines(keepends=True)[:-1])))
+
+
+@pytest.mark.parametrize("write", [compact, readable])
+def test_a_compressed_export_is_checked_too(write):
+    data = gzip.compress(write())
+    assert read(data) == RECORDS
+    for end in range(len(data)):
+        with pytest.raises(_exports.DamagedError):
+            read(data[:end])
 
 
 def test_an_unknown_field_in_the_last_line_is_refused():
@@ -296,7 +324,7 @@ def test_no_part_of_a_block_is_dropped():
     record = struct.pack("<HIQQQ", 1, 5, 1, 1, 0) + b"kvalue"
     packed = zlib.compress(record)
     assert read(file_of(packed)) == [Record(b"k", b"value", dkv.Version(1, 1))]
-    others = map(zlib.compress, (record + b"more", record[:-1], b""))
+    others = map(zlib.compress, (record + b"more", record[:-1], b"", record * (1 << 21)))
     for data in (packed + b"more", packed[:-1], record, *others):
         with pytest.raises(_exports.DamagedError, match="something other than records"):
             read(file_of(data))

@@ -35,6 +35,7 @@ LANGUAGES = {
     "docs/deploy.md": {"sh", "yaml"},
     "docs/failures.md": {"sh", "python", "pycon"},
     "docs/grpc.md": {"sh", "python"},
+    "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
     "docs/monitoring.md": {"sh", "yaml", "console"},
     "docs/operations.md": {"sh", "text"},
@@ -214,6 +215,17 @@ def test_the_page_for_the_command_line(shell, tmp_path):
     with Up(tmp_path, *up.split()[2:]):
         for example in examples:
             shell.run(example.replace("dkv bench", "dkv bench --seconds 0.1 --warmup 0 --keys 100"))
+
+
+def test_the_page_for_imports(shell, cluster3, client3):
+    """The nodes stand in for Redis here; tests/foreign imports from a real one."""
+    shell.run(f"export DKV_CONNECT={cluster3.address('n1')}")
+    for example in blocks("docs/import.md", "sh"):
+        shell.run(example.replace("10.0.0.5:6379", cluster3.plain_address("n1")))
+    assert client3.get("user:1") == '{"name":"Zoë","admin":true}'.encode()
+    assert client3.get("u1") == '{"id":"u1","name":"Zoë","age":"30"}'.encode()
+    assert client3.get("Zoë") == b"30"
+    client3.delete_many(client3.keys())
 
 
 def test_the_command_that_restarts_a_node(tmp_path):

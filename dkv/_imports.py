@@ -1,0 +1,140 @@
+"""Finds out from its content what a file is, and reads its records in bounded memory."""
+
+import codecs
+import gzip
+import io
+import itertools
+import re
+import zlib
+from collections.abc import Iterator
+from typing import Any, BinaryIO, cast
+
+from dkv import _exports, _json_lines, _tables
+from dkv._exports import DamagedError, Record
+from dkv._rows import LINE_MAX, Reading
+
+HEAD_LINES = 100
+HEAD_CHARACTERS = 1 << 20
+"""The header of a table, or the first line of JSON, must begin within both limits."""
+
+_START_BYTES = 32
+_GZIP = b"\x1f\x8b"
+_UNPACK = "unpack it into `dkv import -`"
+_FOREIGN = {
+    rb"PK\x03\x04": "a ZIP archive or a spreadsheet: unpack it, or save it as CSV",
+    rb"\xd0\xcf\x11\xe0": "a spreadsheet: save it as CSV",
+    rb"PAR1\x15": "a Parquet file: save it as CSV",
+    rb"SQLite format 3\x00": "an SQLite database: export a table as CSV",
+    rb"REDIS\d{4}": "a dump of Redis: start a Redis with it, and import redis://HOST:PORT",
+    rb"\x28\xb5\x2f\xfd": f"compressed with zstd: {_UNPACK}",
+    rb"\xfd7zXZ": f"compressed with xz: {_UNPACK}",
+    rb"BZh\d1AY": f"compressed with bzip2: {_UNPACK}",
+    _GZIP: f"compressed twice: {_UNPACK}",
+}
+_BYTE_ORDER_MARKS = {
+    codecs.BOM_UTF8: "utf-8-sig",
+    codecs.BOM_UTF32_LE: "utf-32",  # begins like that of UTF-16
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
+_ARRAY = re.compile(r'\s*\[\s*([\[\]{"]|\Z)')
+
+# Decoders work ahead of the line that is read. So they mark bad bytes, with a character that no
+# valid text has.
+_MARK = "\udcff"
+codecs.register_error("dkv.mark", lambda error: (_MARK, cast(UnicodeDecodeError, error).end))
+
+
+class _Again(io.RawIOBase):
+    """Reads `start`, and then the rest of a file. Closing it leaves the file open."""
+
+    def __init__(self, start: bytes, file: BinaryIO | gzip.GzipFile) -> None:
+        self._start = io.BytesIO(start)
+        self._file = cast(io.BufferedIOBase, file)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return self._start.readinto(buffer) or self._file.readinto(buffer)
+
+
+def _peeked(file: BinaryIO | gzip.GzipFile) -> tuple[bytes, BinaryIO]:
+    """The first bytes, and a file that still has them. Works with pipes, too."""
+    start = file.read(_START_BYTES)
+    return start, io.BufferedReader(_Again(start, file))
+
+
+def _encoding_of(start: bytes, given: str | None) -> str:
+    for mark, encoding in _BYTE_ORDER_MARKS.items():
+        if start.startswith(mark):
+            return encoding
+    if not given and re.match(rb"([^\0]\0){2}|(\0[^\0]){2}", start):
+        return "utf-16-le" if start[0] else "utf-16-be"
+    return given or "utf-8"
+
+
+def _lines(file: BinaryIO, encoding: str) -> Iterator[str]:
+    """The lines with their ends, which may be LF, CRLF or CR."""
+    text = io.TextIOWrapper(file, encoding, "dkv.mark", newline="")
+    for number, line in enumerate(iter(lambda: text.readline(LINE_MAX + 1), ""), 1):
+        if len(line) > LINE_MAX:
+            raise DamagedError(
+                f"line {number:,} has more than {LINE_MAX:,} characters, which is the limit; "
+                "each key needs a line of its own"
+            )
+        if _MARK in line:
+            raise DamagedError(
+                f"line {number:,} is damaged, or not {encoding.removesuffix('-sig').upper()}; name "
+                "the encoding of the file, such as --encoding cp1252 for Excel in Western Europe"
+            )
+        yield line
+
+
+def _read_text(lines: Iterator[str], reading: Reading) -> Iterator[Record]:
+    head: list[str] = []
+    size = 0
+    for line in itertools.islice(lines, HEAD_LINES):
+        head.append(line)
+        size += len(line)
+        if size > HEAD_CHARACTERS:
+            break
+    if not any(line.strip() for line in head) and len(head) < HEAD_LINES:
+        raise DamagedError("the file is empty")
+    first = next(itertools.filterfalse(_json_lines.NO_DATA.match, head), "")
+    if _ARRAY.match(first):
+        raise DamagedError(
+            "this file is a JSON array, but each line must be one object; "
+            "convert it: jq -c '.[]' FILE | dkv import -"
+        )
+    if first.lstrip().startswith("{"):
+        return _json_lines.read(itertools.chain(head, lines), reading)
+    return _tables.read(head, lines, reading)
+
+
+def read(file: BinaryIO, reading: Reading) -> Iterator[Record]:
+    """The records of an export, of JSON lines or of a table, which gzip may have compressed.
+
+    Raises `DamagedError` where the file is damaged, ends too early or cannot be understood, after
+    the records before.
+    """
+    try:
+        start, file = _peeked(file)
+        if start.startswith(_GZIP):
+            start, file = _peeked(gzip.GzipFile(fileobj=file, mode="rb"))
+        for magic, advice in _FOREIGN.items():
+            if re.match(magic, start):
+                raise DamagedError(f"this file is {advice}")
+        if not _exports.ANY_MAGIC.match(start):
+            yield from _read_text(_lines(file, _encoding_of(start, reading.encoding)), reading)
+        elif reading.is_standard:
+            yield from _exports.read_compact(file)
+        else:
+            raise DamagedError("this file is a dkv export: import it without --key and --value")
+    except EOFError:
+        raise DamagedError("the compressed file ends too early") from None
+    except (gzip.BadGzipFile, zlib.error) as error:
+        raise DamagedError(f"the compressed file is damaged: {error}") from None
+    except UnicodeError as error:  # some decoders do not call the handler for errors
+        raise DamagedError(f"the file does not have this encoding: {error}") from None

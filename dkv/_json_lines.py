@@ -1,0 +1,242 @@
+"""Reads JSON lines: the readable form of an export (dkv/_exports.py), and files that people write.
+
+A line with a "version" comes from an export. Such a file must have its last line, and no unknown
+field. Its checksum may be that of the lines as they are, or as `dkv export` would write them, so
+other line ends and other spacing do no harm.
+"""
+
+import base64
+import json
+import re
+import zlib
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from typing import Any, NoReturn
+
+from dkv._exports import DamagedError, Record, readable_line
+from dkv._rows import NEW, LineError, Reading, end_of, record, shown
+from dkv._version import __version__
+from dkv.version import Version
+
+DEPTH_MAX = 100
+"""Objects and lists inside each other, in a value."""
+
+NO_DATA = re.compile(r"[\s\ufeff]*(#|//|```|\Z)")
+"""Matches blank lines, comments, and the fences of Markdown."""
+
+_RECORD_FIELDS = frozenset(
+    ("key", "key_base64", "value", "value_base64", "version", "expires_ms", "ttl")
+)
+_LAST_FIELDS = frozenset(("records", "crc32"))
+_TOO_DEEP = f"has objects or lists that are nested more than {DEPTH_MAX} deep"
+
+Fields = dict[str, Any]
+
+
+# ---- JSON ----
+
+
+class _Digits(str):
+    """A number that a float would round."""
+
+
+def _fraction(text: str) -> float | _Digits:
+    number = float(text)
+    return number if Decimal(repr(number)) == Decimal(text) else _Digits(text)
+
+
+def _constant(name: str) -> NoReturn:
+    raise LineError(f"has {name}, which JSON does not allow; put it in quotes")
+
+
+def _without_repetition(pairs: list[tuple[str, Any]]) -> Fields:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
+        raise LineError(f"has the field {shown(name)} twice")
+    return fields
+
+
+_DECODER = json.JSONDecoder(
+    object_pairs_hook=_without_repetition, parse_float=_fraction, parse_constant=_constant
+)
+_ENCODER = json.JSONEncoder(ensure_ascii=False)
+
+
+def _fields_of(line: str) -> Fields:
+    text = line.replace("\ufeff", " ", line.startswith("\ufeff")).rstrip()  # from joined files
+    try:
+        fields = _DECODER.decode(text)
+    except json.JSONDecodeError as error:
+        if error.pos >= len(text):
+            raise LineError(
+                "ends in the middle of an object: the file is cut off, or has objects with several "
+                "lines, which `jq -c .` joins"
+            ) from None
+        raise LineError(
+            f"is damaged, or no JSON: {error.msg.removesuffix(' at')} at column {error.pos + 1:,}, "
+            f"near {shown(text[max(0, error.pos - 20) : error.pos + 20])}"
+        ) from None
+    except RecursionError:
+        raise LineError(_TOO_DEEP) from None
+    except (ValueError, ArithmeticError):
+        raise LineError("has a number with too many digits; put it in quotes") from None
+    if not isinstance(fields, dict):
+        raise LineError('is no JSON object, such as {"key": "a", "value": 1}')
+    return fields
+
+
+def _as_json(value: Any, depth: int = 0) -> str:
+    if not isinstance(value, dict | list):
+        return value if isinstance(value, _Digits) else _ENCODER.encode(value)
+    if depth == DEPTH_MAX:
+        raise LineError(_TOO_DEEP)
+    if isinstance(value, list):
+        return "[" + ",".join([_as_json(item, depth + 1) for item in value]) + "]"
+    pairs = [f"{_ENCODER.encode(name)}:{_as_json(item, depth + 1)}" for name, item in value.items()]
+    return "{" + ",".join(pairs) + "}"
+
+
+def _stored(value: Any) -> bytes:
+    """A string stands for its text, anything else for its JSON."""
+    try:
+        return (value if isinstance(value, str) else _as_json(value)).encode()
+    except UnicodeEncodeError:
+        raise LineError(r"has half of a surrogate pair (\ud800 to \udfff)") from None
+
+
+# ---- one line ----
+
+
+def _field(fields: Fields, name: str, *, is_key: bool) -> bytes:
+    if name not in fields:
+        alike = [other for other in fields if other.casefold() == name.casefold()]
+        if len(alike) != 1:
+            names = ", ".join(map(shown, list(fields)[:10])) or "none"
+            raise LineError(
+                f"has no field {shown(name)}; its fields: {names}; "
+                f"--{'key' if is_key else 'value'} FIELD selects another"
+            )
+        name = alike[0]
+    if fields[name] is None:
+        raise LineError(f"has null as {shown(name)}; write a text, or remove the line")
+    if is_key and type(fields[name]) not in (str, int):
+        raise LineError(f"has a {shown(name)} that is neither a string nor a whole number")
+    return _stored(fields[name])
+
+
+def _bytes_of(fields: Fields, name: str) -> bytes:
+    encoded = f"{name}_base64"
+    if encoded not in fields:
+        return _field(fields, name, is_key=name == "key")
+    if name in fields:
+        raise LineError(f'has both "{name}" and "{encoded}"')
+    try:
+        return base64.b64decode(fields[encoded], validate=True)
+    except (ValueError, TypeError):
+        raise LineError(f'has a "{encoded}" that is not Base64') from None
+
+
+def _is_version(parts: Any) -> bool:
+    return (
+        isinstance(parts, list)
+        and len(parts) == 2
+        and all(type(part) is int and 0 <= part < 1 << 64 for part in parts)
+    )
+
+
+def _unknown(name: str) -> LineError:
+    return LineError(
+        f"has the field {shown(name)}, which dkv {__version__} does not know and would lose; if a "
+        "later version of dkv wrote the file, import it with that version"
+    )
+
+
+def _chosen_record(fields: Fields, reading: Reading) -> Record:
+    """The record of a line whose fields --key and --value name."""
+    if _is_version(fields.get("version")) and fields.keys() <= _RECORD_FIELDS:
+        raise LineError("comes from `dkv export`: import the file without --key and --value")
+    if "ttl" in fields or "expires_ms" in fields:
+        reading.note_idle_expiry("field")
+    key = _field(fields, reading.key or "key", is_key=True)
+    value = _field(fields, reading.value, is_key=False) if reading.value else _stored(fields)
+    return record(key, value)
+
+
+class _Standard:
+    """Reads lines whose fields have dkv's names, and checks them against the last line."""
+
+    def __init__(self, reading: Reading) -> None:
+        self.reading = reading
+        self.is_export = self.has_ended = False
+        self.left_out: str | None = None
+        self.count = self.checksum = self.standard_checksum = 0
+
+    def take(self, line: str, fields: Fields) -> Record | None:
+        """The record of a line; None for the last line of an export."""
+        if self.has_ended:
+            raise DamagedError("the file continues after its last line")
+        if "records" in fields and (self.is_export or fields.keys() <= _LAST_FIELDS):
+            self._end(fields)
+            return None
+        if not fields.keys() <= _RECORD_FIELDS:
+            fields = _without_repetition([(name.lower(), item) for name, item in fields.items()])
+        version = NEW
+        if "version" in fields:
+            if not _is_version(fields["version"]):
+                raise LineError('has a "version" other than the two whole numbers of `dkv export`')
+            version, self.is_export = Version(*fields["version"]), True
+        unknown = sorted(fields.keys() - _RECORD_FIELDS)
+        if unknown and self.is_export:
+            raise _unknown(unknown[0])
+        key, value = _bytes_of(fields, "key"), _bytes_of(fields, "value")
+        for name in unknown:
+            self.reading.leave_out("field", name)
+            self.left_out = name
+        end = end_of(fields.get("ttl"), fields.get("expires_ms"), self.reading)
+        found = record(key, value, version, end)
+        self.count += 1
+        self.checksum = zlib.crc32(line.encode(), self.checksum)
+        if self.is_export:
+            self.standard_checksum = zlib.crc32(readable_line(found), self.standard_checksum)
+        return found
+
+    def _end(self, fields: Fields) -> None:
+        if unknown := fields.keys() - _LAST_FIELDS:
+            raise _unknown(min(unknown))
+        if self.left_out is not None:
+            raise LineError(f"ends an export, but an earlier line {_unknown(self.left_out)}")
+        if type(fields["records"]) is not int:
+            raise LineError('is damaged: "records" is no whole number')
+        if fields["records"] != self.count:
+            raise DamagedError(
+                f"the file has {self.count:,} records instead of {fields['records']:,}"
+            )
+        checksums = (self.checksum, self.standard_checksum if self.is_export else self.checksum)
+        if fields.get("crc32", self.checksum) not in checksums:
+            raise DamagedError(
+                "the file was changed or is damaged: its checksum is wrong; if you have edited it, "
+                'remove "crc32" from its last line'
+            )
+        self.has_ended = True
+
+
+def read(lines: Iterable[str], reading: Reading) -> Iterator[Record]:
+    """The records of the lines. Raises `DamagedError` after the records before the damage."""
+    standard = _Standard(reading) if reading.is_standard else None
+    for number, line in enumerate(lines, 1):
+        if NO_DATA.match(line):
+            continue
+        try:
+            fields = _fields_of(line)
+            found = standard.take(line, fields) if standard else _chosen_record(fields, reading)
+        except LineError as error:
+            raise DamagedError(f"line {number:,} {error}") from None
+        if found:
+            yield found
+    if standard and standard.is_export and not standard.has_ended:
+        raise DamagedError(
+            "the file ends too early: its last line is missing (to import a part of an export, "
+            'remove "version" from its lines)'
+        )

@@ -1,0 +1,76 @@
+"""The command `dkv ls`."""
+
+import json
+import os
+import shlex
+import sys
+
+import click
+
+from dkv import _patterns
+from dkv._commands import connected, connection_options
+from dkv._exports import text_fields
+
+_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\\": r"\\", "'": r"\'"}
+
+
+def _escaped(character: str) -> str:
+    if character in _ESCAPES or character.isprintable():
+        return _ESCAPES.get(character, character)
+    return "".join(f"\\x{byte:02x}" for byte in character.encode(errors="surrogateescape"))
+
+
+def for_terminal(key: bytes) -> bytes:
+    """The key as it is, or quoted for the shell if a terminal would obey or hide a part of it."""
+    text = key.decode(errors="surrogateescape")
+    if text.isprintable() and text == text.strip() and not text.startswith("$'"):
+        return key
+    return f"$'{''.join(map(_escaped, text))}'".encode()
+
+
+def _as_json(key: bytes) -> bytes:
+    return json.dumps(text_fields("key", key)).encode()
+
+
+@click.command("ls")
+@click.argument("prefix", default="")
+@click.option("--match", metavar="PATTERN", help="Only keys that match, such as 'user:*:name'.")
+@click.option("--after", metavar="KEY", help="Continue after this key, the last one of a list.")
+@click.option("-0", "--null", is_flag=True, help="End each key with a zero byte, not a new line.")
+@click.option("--json", "as_json", is_flag=True, help='Print a line {"key": ...} for each key.')
+@connection_options
+def ls_command(
+    prefix: str,
+    match: str | None,
+    after: str | None,
+    null: bool,
+    as_json: bool,
+    connect: str | None,
+    timeout: float,
+) -> None:
+    """Print all keys, or those that begin with PREFIX. They are not sorted.
+
+    Patterns are those of Redis: * stands for any bytes, ? for one byte, [a-c] for one of these.
+
+    On a terminal, keys with line breaks or other control characters are quoted as for the shell:
+    $'two\\nlines'. Pipes and files get them as they are, so scripts should use -0 or --json.
+    """
+    if null and as_json:
+        raise click.UsageError("give only one of --null and --json")
+    shown = _as_json if as_json else for_terminal if sys.stdout.isatty() and not null else bytes
+    end = b"\0" if null else b"\n"
+    given = os.fsencode(prefix)
+    implied, matches = _patterns.compile(b"*" if match is None else os.fsencode(match))
+    start = None if after is None else os.fsencode(after)
+    is_empty = True
+    with connected(connect, timeout) as client:
+        keys = client.keys(implied if implied.startswith(given) else given, after=start)
+        for key in keys if match is None else filter(matches, keys):
+            sys.stdout.buffer.write(shown(key) + end)
+            is_empty = False
+    if is_empty and "*" in prefix:
+        pattern = shlex.quote(prefix)
+        click.echo(
+            f"dkv: no key begins with {pattern}; for a pattern, write: dkv ls --match {pattern}",
+            err=True,
+        )

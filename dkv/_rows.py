@@ -1,0 +1,140 @@
+"""What the readers of JSON lines and of tables share: options, limits, and fields for expiry."""
+
+import json
+import re
+import time
+from dataclasses import dataclass, field
+from typing import Any
+
+from dkv._exports import Record
+from dkv._timeout import TTL_MAX_S
+from dkv.version import Version
+
+KEY_MAX = 1024
+VALUE_MAX = 1 << 20
+EXPIRES_MAX_MS = (1 << 48) - 1
+
+LINE_MAX = 8 << 20
+"""Characters in a line or a row. JSON needs up to 6 for each byte of a value."""
+
+NEW = Version(0, 0)
+"""The version of a record that is to be stored as a new write."""
+
+_SECONDS_SINCE_1970 = range(10**9, 10**11)
+"""As seconds these are the years 2001 to 5138; as milliseconds, 1970 to 1973."""
+
+_ABOUT_EXPIRY = re.compile(r"(?<![a-z])(p?ttl|ex|exp|px)(?![a-z])|expir", re.IGNORECASE)
+_NOTES_MAX = 20
+_SHOWN_MAX = 60
+
+
+class LineError(Exception):
+    """A line cannot be imported. The text continues "line 7 ..."."""
+
+
+@dataclass
+class Reading:
+    """The options with which a source is read, and what the user should learn about it."""
+
+    key: str | None = None
+    value: str | None = None
+    encoding: str | None = None
+    keep_spaces: bool = False
+    notes: dict[str, str] = field(default_factory=dict)
+    """The first remark on each topic."""
+
+    @property
+    def is_standard(self) -> bool:
+        """Whether the fields have dkv's names, so that "ttl" and "expires_ms" count, too."""
+        key, value = (self.key or "key").lower(), (self.value or "").lower()
+        return key == "key" and (value == "value" or not (value or self.key))
+
+    def note(self, topic: str, text: str) -> None:
+        """Keeps a remark for the end of the import."""
+        if len(self.notes) < _NOTES_MAX:
+            self.notes.setdefault(topic, text)
+
+    def leave_out(self, kind: str, name: str) -> None:
+        """Notes an unknown field or column. Refuses one that may be meant to let keys expire."""
+        if _ABOUT_EXPIRY.search(name) and not self.value:
+            raise LineError(
+                f'has the {kind} {shown(name)}; to let keys expire, call it "ttl" (seconds) or '
+                '"expires_ms" (since 1970); to leave it out, add --key key --value value'
+            )
+        self.note(f"{kind} {shown(name)}", f"the {kind} {shown(name)} was left out")
+
+    def note_idle_expiry(self, kind: str) -> None:
+        """Notes that a field "ttl" or "expires_ms" is ordinary data here."""
+        self.note(
+            "idle expiry",
+            f'the keys do not expire: "ttl" and "expires_ms" count only next to {kind}s that are '
+            'called "key" and "value"',
+        )
+
+
+def shown(text: str | bytes) -> str:
+    """A short text for a message, in quotes and without control characters."""
+    whole = text if isinstance(text, str) else text.decode(errors="backslashreplace")
+    part = whole if len(whole) <= _SHOWN_MAX else whole[:_SHOWN_MAX] + "..."
+    return json.dumps(part, ensure_ascii=not part.isprintable())
+
+
+def now_ms() -> int:
+    """The time of this machine, in milliseconds since 1970."""
+    return time.time_ns() // 1_000_000
+
+
+def _end_after(ttl: Any) -> int:
+    if isinstance(ttl, str) and re.fullmatch(r"[1-9][0-9]{0,2}\.[0-9]{3}", ttl):
+        raise LineError(
+            f'has the "ttl" {shown(ttl)}, whose point may separate thousands; write '
+            f"{ttl.replace('.', '')} or {ttl}0"
+        )
+    try:
+        seconds = float(str(ttl))
+    except ValueError:
+        seconds = 0
+    if seconds == -1:  # as the command TTL of Redis answers
+        return 0
+    if not 0.001 <= seconds <= TTL_MAX_S:
+        raise LineError(
+            f'has the "ttl" {shown(str(ttl))}; write a number of seconds, from 0.001 to 100 years, '
+            "or leave it out for a key that stays"
+        )
+    return now_ms() + round(seconds * 1000)
+
+
+def _end_at(expires_ms: Any, reading: Reading) -> int:
+    # No exponent: a spreadsheet that writes 1.8E+12 has rounded the time by years.
+    digits = re.fullmatch(r"([0-9]{1,15})(\.[0-9]*)?", str(expires_ms))
+    if not digits or (end := int(digits[1])) > EXPIRES_MAX_MS:
+        raise LineError(
+            f'has the "expires_ms" {shown(str(expires_ms))}; write the milliseconds since 1970, '
+            "with all their digits"
+        )
+    if end not in _SECONDS_SINCE_1970:
+        return end
+    reading.note(
+        "seconds", f'"expires_ms" such as {end} were read as seconds since 1970, not milliseconds'
+    )
+    return end * 1000
+
+
+def end_of(ttl: Any, expires_ms: Any, reading: Reading) -> int:
+    """When a key with these fields expires; 0: never. None and "" stand for a missing field."""
+    if ttl in (None, ""):
+        return 0 if expires_ms in (None, "") else _end_at(expires_ms, reading)
+    if expires_ms not in (None, ""):
+        raise LineError('has both "ttl" and "expires_ms"')
+    return _end_after(ttl)
+
+
+def record(key: bytes, value: bytes, version: Version = NEW, expires_ms: int = 0) -> Record:
+    """Returns the record if a cluster can store it."""
+    if not key:
+        raise LineError("has an empty key")
+    if len(key) > KEY_MAX:
+        raise LineError(f"has a key of {len(key):,} bytes; the limit is {KEY_MAX:,}")
+    if len(value) > VALUE_MAX:
+        raise LineError(f"has a value of {len(value):,} bytes; the limit is {VALUE_MAX:,}")
+    return Record(key, value, version, expires_ms)

@@ -1,0 +1,237 @@
+"""Reads and writes CSV and TSV.
+
+The header is the first line that names the wanted columns. It also shows the separator. Cells are
+text: the reader guesses no numbers and no dates.
+
+`write` makes the columns key, value, expires_ms and escaped. If "escaped" says "percent", the key
+and the value of that row are percent-encoded, as in a URL. This carries bytes that are no text, and
+keeps a spreadsheet from running a cell as a formula.
+"""
+
+import csv
+import io
+import itertools
+import json
+import re
+import unicodedata
+from collections.abc import Iterable, Iterator
+from urllib.parse import unquote_to_bytes
+
+from dkv._exports import DamagedError, Record, Write
+from dkv._rows import LINE_MAX, NEW, LineError, Reading, end_of, record, shown
+
+SEPARATORS = ",;\t|"
+PERCENT = "percent"
+
+_OPTIONAL = ("ttl", "expires_ms", "escaped")
+_TOTALS = re.compile(r"(grand )?(totals?|sum):?", re.IGNORECASE)
+_ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
+
+
+# ---- writing ----
+
+# A spreadsheet that expects another separator also begins a cell behind that one.
+_UNSAFE = re.compile(
+    r"[\x00-\x1f\x7f-\x9f\udc80-\udcff]|\A\s|\s\Z"
+    r"|(?:\A|(?<=[;|]))[\s\"]*[-=+@－＝＋＠]"
+)
+_ESCAPED = re.compile(f"%|{_UNSAFE.pattern}")
+_NUMBER = re.compile(r"[-+][0-9]+(\.[0-9]+)?")
+
+
+def _percent(found: re.Match[str]) -> str:
+    return "%" + found[0].encode(errors="surrogateescape").hex("%").upper()
+
+
+def write(records: Iterable[Record], out: Write) -> int:
+    """Writes the records as CSV, one line each, and returns their number."""
+    line = io.StringIO()
+    writer = csv.writer(line, lineterminator="\n")
+    out(b"key,value,expires_ms,escaped\n")
+    count = 0
+    for key, value, _, expires_ms in records:
+        cells = [data.decode(errors="surrogateescape") for data in (key, value)]
+        is_unsafe = any(_UNSAFE.search(cell) and not _NUMBER.fullmatch(cell) for cell in cells)
+        if is_unsafe:
+            cells = [_ESCAPED.sub(_percent, cell) for cell in cells]
+        writer.writerow([*cells, expires_ms or "", PERCENT if is_unsafe else ""])
+        out(line.getvalue().encode())
+        line.seek(0)
+        line.truncate()
+        count += 1
+    return count
+
+
+# ---- the header ----
+
+
+def _folded(name: str) -> str:
+    return unicodedata.normalize("NFKC", name).lstrip("\ufeff").strip().casefold()
+
+
+def _cells_of(line: str, separator: str) -> list[str]:
+    try:
+        return next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
+    except csv.Error:
+        return []
+
+
+def _find_header(head: list[str], reading: Reading) -> tuple[int, str]:
+    """The index of the header among the first lines, and its separator."""
+    wanted = [reading.key or "key"]
+    if reading.value or not reading.key:
+        wanted.append(reading.value or "value")
+    tries = [
+        (index, separator, [name for name in map(_folded, _cells_of(line, separator)) if name])
+        for index, line in enumerate(head)
+        for separator in SEPARATORS
+    ]
+    fitting = [one for one in tries if all(_folded(name) in one[2] for name in wanted)]
+    if fitting:
+        # A title may consist of the name of the key's column.
+        index, separator, _ = min(fitting, key=lambda one: (len(one[2]) < 2, one[0], -len(one[2])))
+        return index, separator
+    index, separator, _ = max(tries, key=lambda one: len(one[2]))
+    cells = ", ".join(map(shown, _cells_of(head[index], separator)[:20]))
+    raise DamagedError(
+        "this file is not a dkv export, not JSON lines, and has no header with the "
+        f"column{'s' * (len(wanted) > 1)} {' and '.join(map(shown, wanted))}; line {index + 1} has "
+        f"{cells}; name the columns with --key and --value, or add a header"
+    )
+
+
+class _Columns:
+    """Knows from the header which cells of a row make a record."""
+
+    def __init__(self, header: list[str], reading: Reading) -> None:
+        self.reading = reading
+        self.names = [name.strip() for name in header]
+        self.folded = [_folded(name) for name in header]
+        self.named = [at for at, name in enumerate(self.names) if name]
+        # pandas writes the numbers of its rows into a first column without a name.
+        self.unnamed = [at for at, name in enumerate(self.names) if at and not name]
+        self.key = self._index(reading.key or "key")
+        self.value = None
+        if reading.value or not reading.key:
+            self.value = self._index(reading.value or "value")
+        self.needed = 1 + (self.named[-1] if self.value is None else max(self.key, self.value))
+        self.optional: dict[str, int] = {}
+        if reading.is_standard:
+            self.optional = {name: self._index(name) for name in _OPTIONAL if name in self.folded}
+            for at in self.named:
+                if at not in (self.key, self.value, *self.optional.values()):
+                    reading.leave_out("column", self.names[at])
+        elif "ttl" in self.folded or "expires_ms" in self.folded:
+            reading.note_idle_expiry("column")
+        if self.value is None:
+            seen = set()
+            for name in filter(None, self.names):
+                if name in seen:
+                    raise LineError(f"has the column {shown(name)} twice")
+                seen.add(name)
+
+    def _index(self, name: str) -> int:
+        if self.names.count(name) == 1:
+            return self.names.index(name)
+        if (count := self.folded.count(_folded(name))) != 1:
+            raise LineError(f"has {count} columns with the name {shown(name)}")
+        return self.folded.index(_folded(name))
+
+    def is_header(self, cells: list[str]) -> bool:
+        """Whether the row repeats the header, as in files that were joined."""
+        return (
+            len(cells) == len(self.names)
+            and cells[-1] == self.names[-1]
+            and list(map(_folded, cells)) == self.folded
+        )
+
+    def record(self, cells: list[str]) -> Record:
+        """The record of a row."""
+        if len(cells) < self.needed:
+            raise LineError(f"has only {len(cells)} of the {len(self.names)} cells of the header")
+        cells = cells + [""] * (len(self.names) - len(cells))
+        for at in (*self.unnamed, *range(len(self.names), len(cells))):
+            if cells[at]:
+                raise LineError(
+                    f"has {shown(cells[at])} in column {at + 1}, which has no name in the header; "
+                    "a cell that contains the separator needs double quotes"
+                )
+        if cells[0] and not self.names[0]:
+            self.reading.note("unnamed", "the first column has no name and was left out")
+        key = cells[self.key]
+        if self.value is None:
+            row = {self.names[at]: cells[at] for at in self.named}
+            return record(key.encode(), _ENCODER.encode(row).encode())
+        more = {name: cells[at] for name, at in self.optional.items()}
+        if (escaped := more.get("escaped", "")) not in ("", PERCENT):
+            raise LineError(f'has {shown(escaped)} in the column "escaped", instead of "{PERCENT}"')
+        decoded = unquote_to_bytes if escaped else str.encode
+        end = end_of(more.get("ttl"), more.get("expires_ms"), self.reading)
+        return record(decoded(key), decoded(cells[self.value]), NEW, end)
+
+
+# ---- the rows ----
+
+
+def _rows(
+    lines: Iterator[str], number: int, separator: str, reading: Reading
+) -> Iterator[tuple[int, list[str]]]:
+    """Yields the rows that are not blank, each with the number of its first line."""
+    taken: list[str] = []
+    size = 0
+
+    def take() -> Iterator[str]:
+        nonlocal size
+        for line in lines:
+            size += len(line)
+            if size > LINE_MAX:
+                raise csv.Error(f"it has more than {LINE_MAX:,} characters")
+            taken.append(line)
+            yield line
+
+    trims, spaced = not reading.keep_spaces, f"{separator} "
+    try:
+        for cells in csv.reader(take(), delimiter=separator, skipinitialspace=trims, strict=True):
+            text = "".join(taken)
+            is_fence = len(cells) == 1 and text.strip() == "```"
+            if "".join(cells).strip() and not is_fence:
+                kept = [cell.strip(" ") for cell in cells] if trims else cells
+                if trims and (
+                    kept != cells
+                    or text.startswith(" ")
+                    or text.count(spaced) > "\n".join(cells).count(spaced)
+                ):
+                    reading.note(
+                        "spaces",
+                        f"spaces around cells were removed, first in line {number:,}; "
+                        "--keep-spaces keeps them",
+                    )
+                yield number, kept
+            number, size = number + len(taken), 0
+            taken.clear()
+    except csv.Error as error:
+        raise DamagedError(
+            f"line {number:,} begins a row that cannot be read ({error}): a cell that begins with "
+            '" must end with one, and each " inside it must be doubled'
+        ) from None
+
+
+def read(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Record]:
+    """The records of a table whose header is among the lines in `head`."""
+    csv.field_size_limit(LINE_MAX)
+    above, separator = _find_header(head, reading)
+    if any(line.strip() for line in head[:above]):
+        reading.note("title", f"the header is line {above + 1}; the lines above it were left out")
+    rows = _rows(itertools.chain(head[above:], rest), above + 1, separator, reading)
+    number, cells = next(rows, (above + 1, []))
+    try:
+        columns = _Columns(cells, reading)
+        for number, cells in rows:
+            if columns.is_header(cells):
+                reading.note("header", f"line {number:,} repeats the header and was left out")
+            else:
+                yield columns.record(cells)
+    except LineError as error:
+        raise DamagedError(f"line {number:,} {error}") from None
+    if _TOTALS.fullmatch(cells[0]) and not all(cells[at] for at in range(columns.needed)):
+        reading.note("totals", f"line {number:,} looks like a row of totals, but was imported")

@@ -1,0 +1,127 @@
+"""`dkv import redis://...` with a real Redis."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+import redis
+from click.testing import CliRunner
+from processes import free_ports, wait_until
+
+from dkv import _from_redis, cli
+from dkv._rows import Reading
+
+# Debian's redis-server is a link to this program of redis-tools, and comes with a system service.
+SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
+PASSWORD = "open-sesame"
+
+pytestmark = pytest.mark.skipif(not SERVER, reason="needs redis-tools")
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("redis")
+    log = directory / "log"
+    with free_ports(1) as (port,), log.open("w") as output:
+        options = ["--port", str(port), "--bind", "127.0.0.1", "--requirepass", PASSWORD]
+        command = ["redis-server", *options, "--save", ""]
+        with subprocess.Popen(command, executable=SERVER, cwd=directory, stdout=output) as process:
+            try:
+                wait_until(lambda: "Ready to accept" in log.read_text(), "Redis listens")
+                yield f"127.0.0.1:{port}"
+            finally:
+                process.kill()
+
+
+@pytest.fixture
+def source(address, client3, monkeypatch):
+    """A client of the empty Redis. The cluster is empty, too."""
+    monkeypatch.setenv("REDISCLI_AUTH", PASSWORD)
+    client3.delete_many(client3.keys())
+    with redis.from_url(f"redis://{address}", password=PASSWORD) as source:
+        source.flushall()
+        yield source
+
+
+@pytest.fixture
+def load(cluster3):
+    def load(url, *options):
+        words = ["import", url, "--connect", cluster3.address("n1"), *options]
+        done = CliRunner().invoke(cli.main, words, catch_exceptions=False)
+        return done.exit_code, done.output
+
+    return load
+
+
+def test_strings_are_copied_with_their_times_to_live(source, address, load, client3):
+    items = {b"key %d" % i: b"%d" % i for i in range(6000)}
+    items |= {b"\xff\0": bytes(range(256)), b"empty": b"", b"k" * 1024: bytes(1 << 20)}
+    source.mset(items)
+    source.expire("key 1", 3600)
+    source.expire("key 2", 7200)
+    assert load(f"redis://{address}") == (0, "6,003 keys imported\n")
+    assert dict(client3.scan()) == items and source.dbsize() == len(items)
+    assert 3000 < client3.ttl("key 1") < 3601 and 6600 < client3.ttl("key 2") < 7201
+    assert client3.ttl("key 3") is None
+
+
+def test_other_keys_are_reported_by_reason(source, address, load, client3):
+    source.mset({"good": 1, "": 1, "k" * 1025: 1, "large": bytes((1 << 20) + 1)})
+    source.set("far", 1, px=1 << 50)
+    source.rpush("list\x1b", 1)
+    for i in range(5):
+        source.hset(f"hash {i}", "field", 1)
+    status, output = load(f"redis://{address}")
+    assert status == 5 and dict(client3.scan()) == {b"good": b"1"}
+    assert output.startswith(
+        '1 key imported\ndkv: 10 keys could not be imported:\n  5 of the type "hash": "hash '
+    )
+    assert '1 of the type "list": "list\\u001b"\n' in output
+    assert "2 with a key that is empty or has more than 1,024 bytes" in output
+    assert '1 with a value of more than 1,048,576 bytes: "large"\n' in output
+    assert '1 with an expiry after the year 10889: "far"\n' in output
+
+
+def test_keys_that_the_user_may_not_read_are_reported(source, address, load, client3):
+    source.mset({"app:1": 1, "secret": 1})
+    source.execute_command("ACL SETUSER reader on >word ~app:* +@read")
+    status, output = load(f"redis://reader:word@{address}")
+    assert status == 5 and '1 that Redis did not return (NoPermissionError): "secret"' in output
+    assert list(client3.keys()) == [b"app:1"]
+
+
+def test_other_databases_are_named(source, address, load, client3):
+    source.set("a", 1)
+    source.move("a", 3)
+    status, output = load(f"redis://{address}")
+    assert status == 0 and "end the address with /3" in output and "a" not in client3
+    assert load(f"redis://{address}/3?decode_responses=True") == (0, "1 key imported\n")
+
+
+def test_large_values_are_fetched_in_parts(source, address, monkeypatch):
+    """Keys that are deleted after the first part are not fetched yet."""
+    monkeypatch.setattr(_from_redis, "FETCH_BYTES", 3000)
+    source.mset({f"key {i}": bytes(1000) for i in range(20)})
+    with _from_redis.opened(f"redis://{address}", 60, reading := Reading()) as opened:
+        records = opened.records()
+        next(records)
+        source.flushall()
+        assert len(list(records)) == 2 and not opened.refused
+    assert "were deleted during the import" in reading.notes["gone"]
+
+
+def test_errors_name_the_cause_but_not_the_password(source, address, load, monkeypatch):
+    with free_ports(1) as (closed,):
+        for url, expected, said in (
+            (f"{address}", 5, "refuses the login"),
+            (f"127.0.0.1:{closed}", 3, "does not answer"),
+            (f"{address}/cache", 2, "write the address of Redis as"),
+            (f"{address}?colour=red", 2, "write the address of Redis as"),
+        ):
+            status, output = load(f"redis://:hunter2@{url}")
+            assert status == expected and said in output and "hunter2" not in output
+    assert "answers with an error: DB index" in load(f"redis://{address}/99")[1]
+    assert load(f"redis://{address}", "--key", "id")[0] == 2
+    monkeypatch.setitem(sys.modules, "redis", None)
+    assert "pip install redis" in load(f"redis://{address}")[1]
