@@ -8,6 +8,7 @@ import stat
 import sys
 import tempfile
 import time
+import unicodedata
 from array import array
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -206,8 +207,13 @@ class _Import:
         return text
 
 
-def _noting_repeats(records: Iterable[Record], reading: Reading) -> Iterator[Record]:
-    """Notes keys that come twice: --key may name a column that does not tell the rows apart."""
+def _looks_like_another(key: bytes) -> bool:
+    text = key.decode(errors="replace")
+    return "\xa0" in text or not unicodedata.is_normalized("NFC", text)
+
+
+def _noting_keys(records: Iterable[Record], reading: Reading) -> Iterator[Record]:
+    """Notes keys that come twice, and keys that nobody would find by typing them."""
     hashes = array("q", [-1]) * RECENT_KEYS
     for record in records:
         code = hash(record.key)
@@ -216,6 +222,12 @@ def _noting_repeats(records: Iterable[Record], reading: Reading) -> Iterator[Rec
                 "repeats", f"keys such as {shown(record.key)} come more than once; the last stays"
             )
         hashes[code % RECENT_KEYS] = code
+        if not record.key.isascii() and record.version == NEW and _looks_like_another(record.key):
+            reading.note(
+                "spelling",
+                f"keys such as {shown(record.key)} have no-break spaces or separate accents, so "
+                "they differ from the same words typed on a keyboard",
+            )
         yield record
 
 
@@ -235,7 +247,7 @@ def _file_records(
             if count % BATCH_RECORDS == 0:
                 report("checking", share(), count)
         file.seek(start)
-    return _noting_repeats(_imports.read(file, reading), reading), share
+    return _noting_keys(_imports.read(file, reading), reading), share
 
 
 def _encoding(name: str) -> str:

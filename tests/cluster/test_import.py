@@ -298,6 +298,13 @@ def test_the_last_value_of_a_key_stays(load, client3):
     assert dict(client3.scan()) == {b"k0": b"5997", b"k1": b"5998", b"k2": b"5999"}
 
 
+@pytest.mark.parametrize("key", ["Zoe\u0308", "New\xa0York"])
+def test_keys_that_look_like_others_are_kept_and_named(key, load, client3):
+    status, output = load(f"key,value\n{key},1\n")
+    assert status == 0 and "no-break spaces or separate accents" in output and key in client3
+    assert load("key,value\nZoë,1\n") == (0, "1 key imported\n")
+
+
 def test_expiry_is_honoured_and_expired_keys_are_counted(load, client3):
     client3.put("past", "stays")
     later = int(time.time()) + 3600
