@@ -7,7 +7,6 @@ import sys
 
 import click
 
-from dkv import _patterns
 from dkv._commands import connected, connection_options
 from dkv._exports import text_fields
 
@@ -60,17 +59,16 @@ def ls_command(
     shown = _as_json if as_json else for_terminal if sys.stdout.isatty() and not null else bytes
     end = b"\0" if null else b"\n"
     given = os.fsencode(prefix)
-    implied, matches = _patterns.compile(b"*" if match is None else os.fsencode(match))
+    pattern = b"*" if match is None else os.fsencode(match)
     start = None if after is None else os.fsencode(after)
     is_empty = True
     with connected(connect, timeout) as client:
-        keys = client.keys(implied if implied.startswith(given) else given, after=start)
-        for key in keys if match is None else filter(matches, keys):
+        for key in client.keys(given, match=pattern, after=start):
             sys.stdout.buffer.write(shown(key) + end)
             is_empty = False
     if is_empty and "*" in prefix:
-        pattern = shlex.quote(prefix)
+        quoted = shlex.quote(prefix)
         click.echo(
-            f"dkv: no key begins with {pattern}; for a pattern, write: dkv ls --match {pattern}",
+            f"dkv: no key begins with {quoted}; for a pattern, write: dkv ls --match {quoted}",
             err=True,
         )

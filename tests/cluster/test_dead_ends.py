@@ -137,6 +137,6 @@ def test_below_feature_level_2_a_change_waits_for_a_lost_node(tmp_path):
         with pytest.raises(errors.TimeoutError, match=r"Start n3\..*`dkv recover`"):
             client.plan(weights={"n1": 2}).apply(timeout=0)
         assert client.declare_lost("n3") == {"n1": None, "n2": None}  # as in release 0.1.0
-        assert "`dkv recover`" in client.change().advice
+        assert "`dkv recover`" in " ".join(client.change().advice)
         with pytest.raises(errors.PreconditionError, match="dkv upgrade finish"):
             client._native.lose("n1", "n3", 5000)
