@@ -41,3 +41,36 @@ def test_on_overlayfs_only_cold_reads_go_to_other_threads(launch, machine, tmp_p
                     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             assert threads_started_by_gets() > 0
     """)
+
+
+SERVICE = "0::/system.slice/dkv-node.service"
+LIMITS = {
+    "container": ("0::/", "memory.max"),
+    "service": (SERVICE, "system.slice/dkv-node.service/memory.max"),
+    "slice": (SERVICE, "system.slice/memory.max"),
+    "version 1": ("5:cpu:/other\n4:memory:/dkv\n0::/", "memory/dkv/memory.limit_in_bytes"),
+    "another service": (SERVICE, "system.slice/other.service/memory.max"),
+}
+
+
+@pytest.mark.parametrize("place", LIMITS)
+def test_the_index_keeps_to_the_memory_limit_of_its_group(launch, machine, tmp_path, place):
+    """The groups are imitated by ordinary files. The limit leaves room for some thousand keys."""
+    groups, file = LIMITS[place]
+    (tmp_path / "groups").write_text(f"{groups}\n")
+    (tmp_path / "dkv.yaml").write_text(f"{CONFIG}data: data\ndurability: memory\n")
+    machine.shell(f"""
+        mount -t tmpfs none /sys/fs/cgroup; cd /sys/fs/cgroup
+        mkdir -p system.slice/dkv-node.service system.slice/other.service memory/dkv
+        echo max > system.slice/dkv-node.service/memory.max; echo 2097152 > {file}
+    """)
+    in_group = ["sh", "-c", 'mount --bind groups /proc/$$/cgroup && exec "$@"', "sh"]
+    launch("--config", "dkv.yaml", enter=[*machine.enter, *in_group]).await_log("listening")
+    output = machine.python("""
+        with dkv.connect("127.0.0.1:7001") as client:
+            try:
+                client.put_many({f"key {i}": b"" for i in range(40_000)})
+            except dkv.Error as error:
+                print(type(error).__name__)
+    """)
+    assert output == ("" if place == "another service" else "NoSpaceError\n")
