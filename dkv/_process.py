@@ -275,9 +275,9 @@ def reserve_port(
     return reserved
 
 
-def reserve_former_port(port: int) -> socket.socket:
+def reserve_port_or_any(port: int) -> socket.socket:
     try:
-        return reserve_port(port)
+        return reserve_port(port if port < 1 << 16 else 0)
     except UnavailableError:
         return reserve_port(0)
 

@@ -118,7 +118,8 @@ main.add_command(files_command)
     "--port",
     type=click.IntRange(0, 65000),
     default=0,
-    help="Port of the first node; the others get the next ones. [default: any free ports]",
+    help="Port of the first node; the others get the next ones. Ports for Redis clients are higher "
+    "by 1,000, if those are free. [default: any free ports]",
 )
 @click.option(
     "--tls", is_flag=True, help="Encrypt all connections, and authenticate nodes and clients."

@@ -47,8 +47,8 @@ from dkv._process import (
     Process,
     Remover,
     State,
-    reserve_former_port,
     reserve_port,
+    reserve_port_or_any,
     wait_listening,
 )
 from dkv._timeout import Seconds, in_seconds
@@ -60,6 +60,7 @@ from dkv.errors import (
     TimeoutError,
     UnavailableError,
 )
+from dkv.new_config import PLAIN_DISTANCE
 from dkv.plan import Change, Plan
 from dkv.ring import Member, Nodes, Ring, _members_of, _usual_replication
 from dkv.settings import Durability, Limits
@@ -90,8 +91,9 @@ class Cluster(Closing, _display.Tabular):
       nodes used it, the new one continues with its data, and with weights and a replication that
       were changed while it ran. Default: a temporary directory, which is removed at the end unless
       `keep` is true.
-    - `port`: the port of the first node; the others get the next ones. Default: the ports that the
-      nodes last had in this directory, if they are free, or else any free ports.
+    - `port`: the port of the first node; the others get the next ones. Their ports for Redis
+      clients are higher by 1,000, if those are free. Default: the ports that the nodes last had in
+      this directory, if they are free, or else any free ports.
     - `name`: the name of the cluster, for example in logs.
     - `durability`: when a node confirms a write. "always": it is on disk. "interval": the kernel
       has it, and writes it to disk within `interval` seconds. "memory": it is in memory only, and
@@ -225,8 +227,11 @@ class Cluster(Closing, _display.Tabular):
                 advice = f"node {id} needs it, so stop the other program that uses it"
                 reserved = reserve_port(former_port, advice)
             else:
-                reserved = reserve_port(port + i) if port else reserve_former_port(former_port)
-            self._processes[id] = self._new_process(id, reserved, plain_ports.get(id, 0))
+                reserved = reserve_port(port + i) if port else reserve_port_or_any(former_port)
+            plain_port = plain_ports.get(id, 0)
+            if port and not self._was_changed:
+                plain_port = port + i + PLAIN_DISTANCE
+            self._processes[id] = self._new_process(id, reserved, plain_port)
         # After a change, some nodes may belong to other programs.
         copies = min(replication, len(members)) if self._was_changed else replication
         self.ring = Ring([self._processes[m.id].described(m) for m in members], copies)
@@ -240,8 +245,8 @@ class Cluster(Closing, _display.Tabular):
                 tls = self.tls if has_certificate else None  # otherwise it is issued later
                 process.check(self._program, partial(self._configuration, process), tls)
 
-    def _new_process(self, id: str, reserved: socket.socket, former_plain: int = 0) -> Process:
-        plain = reserve_former_port(former_plain) if self._has_plain else None
+    def _new_process(self, id: str, reserved: socket.socket, plain_port: int = 0) -> Process:
+        plain = reserve_port_or_any(plain_port) if self._has_plain else None
         return Process(id, self.directory, reserved, plain)
 
     def _learn_ring(self) -> None:

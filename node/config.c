@@ -8,6 +8,7 @@
 
 #include "base/err.h"
 #include "replica/replica.h"
+#include "rpc/address.h"
 
 #define TIMING_MAX_MS 600000u
 #define MIB (UINT64_C(1) << 20)
@@ -252,17 +253,22 @@ static int read_timing(dkv_fields_file *file, const char *key, const yaml_node_t
         given->silence_ms ? "" : ", the default");
 }
 
+bool dkv_config_may_listen(const char *text) {
+    dkv_member member = {.id = "any", .address = (char *)text};
+    return dkv_address_is_ip(text) || dkv_member_check(&member, NULL, 0) == DKV_OK;
+}
+
 static int read_address(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                         void *to) {
     char *text = NULL;
     int err = dkv_fields_string(file, key, value, &text);
     if (err) return err;
     memcpy(to, &text, sizeof text);
-    if (dkv_member_check(&(dkv_member){.id = "any", .address = text}, NULL, 0) == DKV_OK) return 0;
-    return dkv_fields_error(file, value,
-                            "%s: \"%.80s\" is not allowed: an address is \"host:port\" with a port "
-                            "from 1 to 65535",
-                            key, text);
+    return dkv_config_may_listen(text)
+               ? DKV_OK
+               : dkv_fields_error(file, value,
+                                  "%s: \"%.80s\" is not allowed: " DKV_CONFIG_LISTEN_RULE, key,
+                                  text);
 }
 
 static int read_level(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
@@ -287,8 +293,12 @@ static const dkv_field listen_fields[] = {
 
 static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
     dkv_config *config = to;
-    if (value->type != YAML_MAPPING_NODE) return read_address(file, key, value, &config->listen);
-    return dkv_fields_mapping(file, value, key, listen_fields, COUNT(listen_fields), to);
+    if (value->type == YAML_MAPPING_NODE) {
+        return dkv_fields_mapping(file, value, key, listen_fields, COUNT(listen_fields), to);
+    }
+    int err = read_address(file, key, value, &config->listen);
+    if (err || !dkv_address_is_ip(config->listen)) return err;
+    return read_address(file, key, value, &config->plain);
 }
 
 /* ---- tls ---- */

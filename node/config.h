@@ -5,7 +5,7 @@
  *   replication: 3              # N: the number of replicas of each key, 1 to 5
  *   node: n1                    # which of the nodes below this is
  *   data: n1                    # directory, relative to this file; created if its parent exists
- *   listen: 127.0.0.1:7001      # optional; default: the node's address. Or a mapping:
+ *   listen: 0.0.0.0             # optional, for both ports; default: the node's addresses. Or:
  *     {grpc: "127.0.0.1:7001", plain: "127.0.0.1:6379", plain_write: quorum}
  *   durability: always          # optional; or memory, or {interval: milliseconds}
  *   limits: {requests: 65536}   # optional; limits of one node, see limit_fields in config.c
@@ -61,6 +61,11 @@ typedef struct dkv_config {
  * the caller, who frees it with dkv_config_free. On INVALID or NO_MEMORY `errors` describes
  * everything that is wrong. */
 int dkv_config_load(const char *path, const char *node, dkv_config *out, dkv_fields_errors *errors);
+
+/* Whether the text, which is not empty, is allowed for `listen`. */
+bool dkv_config_may_listen(const char *text);
+#define DKV_CONFIG_LISTEN_RULE \
+    "expected an IP address such as 0.0.0.0, or \"host:port\" with a port from 1 to 65535"
 
 /* A random id that a new cluster can use. */
 uint64_t dkv_config_new_cluster_id(void);

@@ -140,8 +140,8 @@ int dkv_serve_inspect(const dkv_serve_options *options, dkv_host_directory *foun
     if (stored) host_options.map = stored;
     int err = stored ? dkv_addresses_choose(options->config, stored, NULL, why) : DKV_OK;
     if (!err) err = dkv_host_inspect(&host_options, found, why);
+    if (err || dkv_host_is_hidden(&host_options, why)) fprintf(stderr, "dkv-node: %s\n", why);
     dkv_cluster_map_del(stored);
-    if (err) fprintf(stderr, "dkv-node: %s\n", why);
     return dkv_serve_status_of(err);
 }
 
@@ -160,6 +160,8 @@ static int start_host(const dkv_serve_options *options, const atomic_bool *stop,
         snprintf(text, sizeof text, "%s%s", why,
                  may_have_moved ? dkv_addresses_advice(options->config, found, options->id) : "");
         dkv_log_text(options->log, DKV_LOG_ERROR, "start_failed", text);
+    } else if (dkv_host_is_hidden(&host_options, why)) {
+        dkv_log_text(options->log, DKV_LOG_WARN, "name_is_loopback", why);
     }
     dkv_cluster_map_del(found);
     return err;

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
+#include "rpc/address.h"
 #include "serve.h"
 
 #define PAUSE_FIRST_S 1
@@ -49,15 +50,20 @@ static bool is_on_this_host(const dkv_config *config, uint16_t index) {
     return strcmp(map->members[index].host, host) == 0;
 }
 
+static bool has_port(const char *listen) {
+    return listen && !dkv_address_is_ip(listen);
+}
+
 bool dkv_supervise_check(const dkv_config *config, const dkv_options *options) {
     const dkv_cluster_map *map = config->map;
     unsigned n = 0;
     DKV_EACH_MEMBER(i, map) n += is_on_this_host(config, i);
-    if (config->listen || config->plain) {
-        fprintf(stderr,
-                "dkv-node: %s: listen cannot be used with --members: each node listens on its own "
-                "address\n",
-                options->config);
+    if (has_port(config->listen) || has_port(config->plain)) {
+        fprintf(
+            stderr,
+            "dkv-node: %s: listen cannot be used with a port and --members: each node listens on "
+            "its own port\n",
+            options->config);
         return false;
     }
     if (n == options->members) return true;

@@ -35,6 +35,53 @@ bool dkv_address_is_loopback(const char *address) {
     return all;
 }
 
+/* ---- choosing ---- */
+
+/* `wanted` is an option of the host, and `known` the address in the cluster map. */
+static void choose(const char *wanted, const char *known, char to[DKV_ADDRESS_MAX + 1]) {
+    const char *port = strrchr(known, ':');
+    if (!wanted || !dkv_address_is_ip(wanted)) {
+        snprintf(to, DKV_ADDRESS_MAX + 1, "%s", wanted ? wanted : known);
+    } else if (!port) {
+        to[0] = 0;
+    } else {
+        bool needs_brackets = wanted[0] != '[' && strchr(wanted, ':');
+        snprintf(to, DKV_ADDRESS_MAX + 1, needs_brackets ? "[%s]%s" : "%s%s", wanted, port);
+    }
+}
+
+void dkv_address_choose(const dkv_host_options *options, const dkv_member *self,
+                        dkv_host_addresses *out) {
+    choose(options->listen, self->address, out->grpc);
+    choose(options->plain, self->plain, out->plain);
+}
+
+/* Whether the host is a name that does not look like loopback, but is. */
+static bool is_loopback_by_surprise(const char *address) {
+    char host[DKV_ADDRESS_MAX + 1];
+    return dkv_address_host(address, host, sizeof host) && !dkv_address_is_ip(host) &&
+           !strcasestr(host, "localhost") && dkv_address_is_loopback(address);
+}
+
+bool dkv_host_is_hidden(const dkv_host_options *options, char *why) {
+    int at = options->map ? dkv_cluster_map_find(options->map, options->id) : -1;
+    if (at < 0) return false;
+    const dkv_member *self = &options->map->members[at];
+    const char *address = NULL;
+    if (!options->listen && is_loopback_by_surprise(self->address)) {
+        address = self->address;
+    } else if (!options->plain && is_loopback_by_surprise(self->plain)) {
+        address = self->plain;
+    }
+    if (!address) return false;
+    snprintf(why, DKV_DETAIL_MAX,
+             "%.100s: this name resolves to a loopback address here, so other machines cannot "
+             "reach the node: set `listen: 0.0.0.0`, or correct /etc/hosts, where Debian and "
+             "Ubuntu write 127.0.1.1",
+             address);
+    return true;
+}
+
 /* ---- binding ---- */
 
 /* Returns 0 or an errno. */

@@ -36,9 +36,10 @@ typedef struct dkv_host_options {
     const char *id;             /* the node's id in the map */
     const char *registry;       /* replaces the addresses of the map's registry; may be NULL */
     bool takes_addresses;       /* those in `map` replace the ones in the data directory */
-    const char *listen;         /* "host:port" to bind; NULL = the member's address in the map */
-    const char *plain;          /* "host:port" to bind for the Redis protocol; NULL = the member's
-                                   `plain` in the map, which may be "": none */
+    const char *listen;         /* "host:port" to bind, or an IP address, which gets the member's
+                                   port; NULL = the member's address in the map */
+    const char *plain;          /* the same for the client port; NULL = the member's `plain` in the
+                                   map, which may be "": none */
     dkv_level plain_level;      /* how many replicas confirm its writes; 0: all */
     const char *data_dir;       /* created if missing (mode 0700) */
     dkv_tls_files tls;          /* all NULL: connections are not encrypted */
@@ -81,6 +82,11 @@ int dkv_host_stored_map(const char *data_dir, dkv_cluster_map **out);
 
 /* True if the host part of "host:port" names this machine's loopback interface only. */
 bool dkv_address_is_loopback(const char *address);
+
+/* True if the node would bind only loopback, although its address has a name that other machines
+ * may know. Then `why` (DKV_DETAIL_MAX bytes) says what to do. This is no error: the whole cluster
+ * may be on one machine. */
+bool dkv_host_is_hidden(const dkv_host_options *options, char *why);
 
 /* The port that the node listens on. */
 uint16_t dkv_host_port(const dkv_host *host);

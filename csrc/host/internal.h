@@ -488,6 +488,16 @@ uint64_t dkv_index_bytes_default(const dkv_cluster_map *map, const dkv_member *s
 
 /* ---- address.c ---- */
 
+/* The "host:port" that each port binds. */
+typedef struct dkv_host_addresses {
+    char grpc[DKV_ADDRESS_MAX + 1];
+    char plain[DKV_ADDRESS_MAX + 1]; /* "": no client port */
+} dkv_host_addresses;
+
+/* Combines `listen` and `plain` of the options with the addresses of the member. */
+void dkv_address_choose(const dkv_host_options *options, const dkv_member *self,
+                        dkv_host_addresses *out);
+
 /* Checks whether "host:port" can be bound now, before anything is created on disk. UNAVAILABLE,
  * with the reason in `why` (DKV_DETAIL_MAX bytes). */
 int dkv_address_try(const char *address, char *why);

@@ -65,8 +65,8 @@ static int check_address(const dkv_host_options *options, const char *address, c
         address);
 }
 
-/* Checks the options and sets *listen and *plain to the addresses to listen on. */
-static int check_options(const dkv_host_options *options, const char **listen, const char **plain,
+/* Checks the options and finds the addresses to listen on. */
+static int check_options(const dkv_host_options *options, dkv_host_addresses *addresses,
                          char *why) {
     char reason[160];
     if (dkv_cluster_map_check(options->map, reason, sizeof reason)) {
@@ -88,10 +88,9 @@ static int check_options(const dkv_host_options *options, const char **listen, c
         return refuse(why, DKV_ERR_INVALID, "needs `tls`, because passwords must be encrypted",
                       "users");
     }
-    *listen = options->listen ? options->listen : options->map->members[self].address;
-    *plain = options->plain ? options->plain : options->map->members[self].plain;
-    int err = check_address(options, *listen, why);
-    return err || !(*plain)[0] ? err : check_address(options, *plain, why);
+    dkv_address_choose(options, &options->map->members[self], addresses);
+    int err = check_address(options, addresses->grpc, why);
+    return err || !addresses->plain[0] ? err : check_address(options, addresses->plain, why);
 }
 
 /* Says to which cluster and node the directory belongs. `owner` and options->map may be NULL. */
@@ -291,10 +290,10 @@ int dkv_host_stored_map(const char *data_dir, dkv_cluster_map **out) {
 
 int dkv_host_inspect(const dkv_host_options *options, dkv_host_directory *found, char *why) {
     bool in_memory = options->durability == DKV_DURABILITY_MEMORY;
-    const char *listen, *plain;
+    dkv_host_addresses addresses;
     dkv_disk *disk;
     dkv_identity *identity = NULL;
-    int err = options->map ? check_options(options, &listen, &plain, why) : DKV_OK;
+    int err = options->map ? check_options(options, &addresses, why) : DKV_OK;
     if (!err && options->tls.certificate) err = dkv_identity_load(&options->tls, &identity, why);
     dkv_identity_release(identity);
     if (!err) err = dkv_disk_inspect(options->data_dir, in_memory, &disk, why);
@@ -396,8 +395,9 @@ static int open_tls(dkv_host *host, const dkv_host_options *options, char *why) 
 }
 
 int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
-    const char *listen, *plain;
-    int err = check_options(options, &listen, &plain, why);
+    dkv_host_addresses addresses;
+    const char *listen = addresses.grpc, *plain = addresses.plain;
+    int err = check_options(options, &addresses, why);
     if (err) return err;
     err = dkv_address_try(listen, why);
     if (!err && plain[0]) err = dkv_address_try(plain, why);

@@ -31,6 +31,19 @@ bool dkv_address_host(const char *address, char *host, size_t size) {
     return true;
 }
 
+bool dkv_address_is_ip(const char *text) {
+    char host[INET6_ADDRSTRLEN];
+    struct in6_addr parsed;
+    size_t len = strlen(text);
+    if (inet_pton(AF_INET, text, &parsed) == 1) return true;
+    if (len < 2 || text[0] != '[' || text[len - 1] != ']') {
+        return inet_pton(AF_INET6, text, &parsed) == 1;
+    }
+    if (len - 2 >= sizeof host) return false;
+    snprintf(host, sizeof host, "%.*s", (int)len - 2, text + 1);
+    return inet_pton(AF_INET6, host, &parsed) == 1;
+}
+
 void dkv_address_write(const struct sockaddr_storage *from, char *to, size_t size) {
     char host[INET6_ADDRSTRLEN] = "?";
     const struct sockaddr_in *v4 = (const void *)from;

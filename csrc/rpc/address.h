@@ -12,6 +12,9 @@
 /* Copies the host of `address`, without brackets. False if there is none, or if it is too long. */
 bool dkv_address_host(const char *address, char *host, size_t size);
 
+/* True for an IP address without a port: "0.0.0.0", "::" or "[::]". */
+bool dkv_address_is_ip(const char *text);
+
 /* Writes `from` as "host:port" into `to`, which has `size` bytes. As in gRPC, an IPv4
  * address within IPv6 is written as IPv4. */
 void dkv_address_write(const struct sockaddr_storage *from, char *to, size_t size);

@@ -1,6 +1,11 @@
 """Host names in the addresses of nodes: unknown ones, changing ones, and those of loopback."""
 
+import signal
+
 import pytest
+from machines import Machine
+
+from dkv import node_program
 
 
 def configure(directory, nodes, more="", replication=1):
@@ -56,3 +61,52 @@ def test_a_client_follows_a_name_to_its_new_address(machine, tmp_path, plain):
             start("127.0.0.22")
             assert wait_until(read, "the client finds the node", 20) == b"value"
     """)
+
+
+@pytest.mark.parametrize(
+    ("grpc", "plain", "more", "warns"),
+    [
+        ("db1", "db1", "", True),
+        ("db1", "db1", "listen: 0.0.0.0:7001", True),  # the client port is left
+        ("db1", "db1", "listen: 0.0.0.0", False),
+        ("localhost", "127.0.1.1", "", False),
+    ],
+)
+def test_a_node_warns_if_its_own_name_is_loopback(launch, machine, grpc, plain, more, warns):
+    machine.set_hosts({"db1": "127.0.1.1"})
+    configure(machine.directory, f"n1: {{address: '{grpc}:7001', plain: '{plain}:8001'}}", more)
+    options = ("--config", "dkv.yaml", "--insecure")
+    checked = machine.run(node_program.path(), *options, "--check")
+    assert checked.returncode == 0
+    node = launch(*options, enter=machine.enter)
+    node.await_log("listening")
+    assert node.stop(signal.SIGTERM) == 0
+    for said in (checked.stderr, node.log):
+        assert ("set `listen: 0.0.0.0`" in said) == warns, said
+
+
+def test_listen_opens_both_ports_of_all_members_to_other_machines(launch, machine, tmp_path):
+    nodes = [f"n{i}: {{address: 'db1:700{i}', plain: 'db1:800{i}', host: db1}}" for i in (1, 2)]
+    with Machine(tmp_path / "db1", machine) as db1, Machine(tmp_path / "app", machine) as app:
+        db1.connect("10.9.0.1")
+        db1.set_hosts({"db1": "127.0.1.1"})
+        app.connect("10.9.0.2")
+        app.set_hosts({"db1": "10.9.0.1"})
+        configure(db1.directory, ", ".join(nodes), "listen: 0.0.0.0", replication=2)
+        running = launch("--config", "dkv.yaml", "--members", "2", "--insecure", enter=db1.enter)
+        running.await_log("n1: listening", "n2: listening")
+        app.python("""
+            import redis
+            with dkv.connect("db1:7002") as client:
+                wait_for_success(lambda: client.put("key", "value"))
+            assert [redis.Redis("db1", port).get("key") for port in (8001, 8002)] == [b"value"] * 2
+        """)
+
+
+@pytest.mark.parametrize("listen", ["'::'", "'[::]'"])
+def test_listen_takes_ipv6_and_adds_no_client_port(launch, machine, listen):
+    if "::1" not in machine.shell("ip address"):
+        pytest.skip("this system has no IPv6")
+    configure(machine.directory, "n1: {address: 'db1:7001'}", f"listen: {listen}")
+    node = launch("--config", "dkv.yaml", "--insecure", enter=machine.enter)
+    node.await_log("listening on [::]:7001, node n1")

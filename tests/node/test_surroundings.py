@@ -74,3 +74,14 @@ def test_the_index_keeps_to_the_memory_limit_of_its_group(launch, machine, tmp_p
                 print(type(error).__name__)
     """)
     assert output == ("" if place == "another service" else "NoSpaceError\n")
+
+
+def test_client_ports_of_a_local_cluster_follow_its_port_if_they_are_free(machine):
+    machine.python("""
+        import socket
+        with socket.create_server(("127.0.0.1", 8002)), dkv.Cluster(3, port=7001) as cluster:
+            ports = [int(cluster.plain_address(id).split(":")[1]) for id in cluster.nodes]
+        assert ports[0] == 8001 and ports[1] != 8002 and ports[2] == 8003, ports
+        with dkv.Cluster(1, port=65000) as cluster:
+            assert cluster.plain_address("n1")
+    """)
