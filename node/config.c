@@ -566,14 +566,18 @@ static int check_replication(dkv_fields_file *file, const dkv_config *config) {
     return dkv_fields_error(file, r->replication, "replication: %s", reason);
 }
 
-static bool has_join(dkv_fields_file *file, const yaml_node_t *root) {
-    if (root->type != YAML_MAPPING_NODE) return false;
+/* The value of a key at the top of the file, or NULL. */
+static const yaml_node_t *find(dkv_fields_file *file, const yaml_node_t *root, const char *name) {
+    if (root->type != YAML_MAPPING_NODE) return NULL;
     for (size_t i = 0; i < dkv_fields_n_pairs(root); i++) {
-        const yaml_node_t *key = dkv_fields_node(file, root->data.mapping.pairs.start[i].key);
+        const yaml_node_pair_t *pair = &root->data.mapping.pairs.start[i];
+        const yaml_node_t *key = dkv_fields_node(file, pair->key);
         bool is_text = key->type == YAML_SCALAR_NODE;
-        if (is_text && strcmp((const char *)key->data.scalar.value, "join") == 0) return true;
+        if (is_text && strcmp((const char *)key->data.scalar.value, name) == 0) {
+            return dkv_fields_node(file, pair->value);
+        }
     }
-    return false;
+    return NULL;
 }
 
 static int read_joining(dkv_fields_file *file, const yaml_node_t *root) {
@@ -588,7 +592,7 @@ static int read_joining(dkv_fields_file *file, const yaml_node_t *root) {
 
 static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     dkv_config *config = reading_of(file)->config;
-    if (has_join(file, root)) return read_joining(file, root);
+    if (find(file, root, "join")) return read_joining(file, root);
     int err =
         dkv_fields_mapping(file, root, "configuration", file_fields, COUNT(file_fields), config);
     if (root->type != YAML_MAPPING_NODE || err == DKV_ERR_NO_MEMORY) return err;
@@ -599,9 +603,32 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     return err ? err : resolve_paths(file, config);
 }
 
-int dkv_config_load(const char *path, const char *node, dkv_config *out,
-                    dkv_fields_errors *errors) {
-    dkv_config config = {0};
+/* ---- parts of a file ---- */
+
+static int read_only_nodes(dkv_fields_file *file, const yaml_node_t *root) {
+    const yaml_node_t *nodes = find(file, root, "nodes");
+    if (!nodes) return dkv_fields_error(file, NULL, "the key nodes is missing");
+    return read_nodes(file, "nodes", nodes, NULL);
+}
+
+static int read_only_users(dkv_fields_file *file, const yaml_node_t *root) {
+    if (root->type != YAML_MAPPING_NODE) {
+        return dkv_fields_error(file, root, "configuration: expected \"key: value\" pairs");
+    }
+    for (size_t i = 0; i < dkv_fields_n_pairs(root); i++) {
+        /* New users may have been appended under a second key. */
+        if (!dkv_fields_key(file, root, "configuration", i)) return DKV_ERR_INVALID;
+    }
+    const yaml_node_t *users = find(file, root, "users");
+    return users ? read_users(file, "users", users, &reading_of(file)->config->users) : DKV_OK;
+}
+
+/* ---- loading ---- */
+
+static int load(const char *path, const char *node,
+                int (*read)(dkv_fields_file *file, const yaml_node_t *root), dkv_config *out,
+                dkv_fields_errors *errors) {
+    dkv_config config = {.file = path};
     reading r = {.config = &config, .node_option = node};
     int err = dkv_cluster_map_new("unnamed", 1, &config.map);
     if (err) {
@@ -609,13 +636,26 @@ int dkv_config_load(const char *path, const char *node, dkv_config *out,
         return err;
     }
     config.map->epoch = 1;
-    err = dkv_fields_load(path, errors, &r, read_document);
+    err = dkv_fields_load(path, errors, &r, read);
     if (err) {
         dkv_config_free(&config);
     } else {
         *out = config;
     }
     return err;
+}
+
+int dkv_config_load(const char *path, const char *node, dkv_config *out,
+                    dkv_fields_errors *errors) {
+    return load(path, node, read_document, out, errors);
+}
+
+int dkv_config_load_nodes(const char *path, dkv_config *out, dkv_fields_errors *errors) {
+    return load(path, NULL, read_only_nodes, out, errors);
+}
+
+int dkv_config_load_users(const char *path, dkv_config *out, dkv_fields_errors *errors) {
+    return load(path, NULL, read_only_users, out, errors);
 }
 
 void dkv_config_free(dkv_config *config) {

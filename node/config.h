@@ -1,4 +1,4 @@
-/* The configuration file of dkv-node: YAML, read once at the start.
+/* The configuration file of dkv-node: YAML, read at the start. SIGHUP reloads only `users`.
  *
  *   cluster: demo               # nodes and stores of other clusters are refused
  *   cluster_id: "6f1c2e07d3b9a845"  # optional, random: refuses other clusters of this name
@@ -41,6 +41,7 @@ typedef struct dkv_config_tls {
 } dkv_config_tls;
 
 typedef struct dkv_config {
+    const char *file;     /* borrows the path that was read; NULL: there is no file */
     dkv_cluster_map *map; /* epoch 1; not used with `join` */
     char *join;           /* "host:port"; NULL: the file has the map */
     char *node;
@@ -61,6 +62,10 @@ typedef struct dkv_config {
  * the caller, who frees it with dkv_config_free. On INVALID or NO_MEMORY `errors` describes
  * everything that is wrong. */
 int dkv_config_load(const char *path, const char *node, dkv_config *out, dkv_fields_errors *errors);
+
+/* Like dkv_config_load, but read only `nodes` or only `users`, and ignore the other keys. */
+int dkv_config_load_nodes(const char *path, dkv_config *out, dkv_fields_errors *errors);
+int dkv_config_load_users(const char *path, dkv_config *out, dkv_fields_errors *errors);
 
 /* Whether the text, which is not empty, is allowed for `listen`. */
 bool dkv_config_may_listen(const char *text);

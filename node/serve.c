@@ -12,6 +12,7 @@
 #include "base/err.h"
 #include "join.h"
 #include "options.h"
+#include "reload.h"
 
 /* ---- signals ---- */
 
@@ -32,39 +33,49 @@ int64_t dkv_serve_now_s(void) {
     return now.tv_sec;
 }
 
-bool dkv_serve_is_hang_up(int number, const dkv_log *log) {
-    if (number != SIGHUP) return false;
-    dkv_log_text(log, DKV_LOG_INFO, "hang_up_ignored",
-                 "SIGHUP changes nothing: the configuration is read at the start only; SIGTERM "
-                 "stops the node");
-    return true;
-}
-
-/* Waits for a signal that stops the node. */
-static void await_stop(const dkv_serve_options *options) {
-    int number;
-    do {
-        sigwait(&options->signals, &number);
-    } while (dkv_serve_is_hang_up(number, options->log));
-}
-
 typedef struct stopper {
     const dkv_serve_options *options;
     _Atomic(dkv_host *) host; /* NULL while it starts */
     atomic_bool stop_requested;
+    atomic_bool reload_requested;
 } stopper;
+
+/* A request that comes while the node starts is kept until it has started. */
+static void reload_if_requested(stopper *self) {
+    dkv_host *host = atomic_load(&self->host);
+    dkv_users users = {0};
+    int cancel_state;
+    if (!host || !atomic_exchange(&self->reload_requested, false)) return;
+    pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &cancel_state);
+    const dkv_log *log = self->options->log;
+    if (dkv_reload_users(self->options->config, log, &users) && dkv_host_set_users(host, &users)) {
+        dkv_log_text(log, DKV_LOG_ERROR, "users_not_loaded",
+                     "out of memory; the former users stay");
+    }
+    dkv_users_free(&users);
+    pthread_setcancelstate(cancel_state, NULL);
+}
+
+/* Waits for a signal that stops the node. */
+static void await_stop(stopper *self) {
+    int number;
+    while (sigwait(&self->options->signals, &number) == 0 && number == SIGHUP) {
+        atomic_store(&self->reload_requested, true);
+        reload_if_requested(self);
+    }
+}
 
 /* Waits for signals in its own thread, which may call any function; a signal handler may not. */
 static void *wait_for_signals(void *user) {
     stopper *self = user;
-    await_stop(self->options);
+    await_stop(self);
     atomic_store(&self->stop_requested, true);
     dkv_host *host = atomic_load(&self->host);
     if (host) dkv_host_stop(host);
     if (self->options->supervised) return NULL;
     int64_t first_s = dkv_serve_now_s();
     do {
-        await_stop(self->options);
+        await_stop(self);
     } while (dkv_serve_now_s() - first_s < DKV_SERVE_SAME_SIGNAL_S);
     dkv_log_text(self->options->log, DKV_LOG_WARN, "stopped_at_once",
                  "stopped at once by a second signal: the next start has to recover the store");
@@ -186,6 +197,7 @@ int dkv_serve(const dkv_serve_options *options) {
     if (!err) {
         atomic_store(&self.host, host);
         if (atomic_load(&self.stop_requested)) dkv_host_stop(host);
+        reload_if_requested(&self);
         err = dkv_host_run(host);
     }
     /* The node has stopped, so a second signal has nothing to do. */

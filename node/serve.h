@@ -25,9 +25,6 @@ typedef struct dkv_serve_options {
  * thread starts, because threads inherit the blocked signals. */
 sigset_t dkv_serve_block_signals(void);
 
-/* Whether the signal is SIGHUP, which stops nothing: a node outlives its terminal. Logs that. */
-bool dkv_serve_is_hang_up(int number, const dkv_log *log);
-
 /* Seconds of the monotonic clock. */
 int64_t dkv_serve_now_s(void);
 

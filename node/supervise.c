@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
+#include "reload.h"
 #include "rpc/address.h"
 #include "serve.h"
 
@@ -34,6 +35,7 @@ typedef struct member {
 typedef struct supervisor {
     const dkv_config *config;
     const dkv_options *options;
+    dkv_users users; /* since the latest SIGHUP; empty: those of `config` count */
     dkv_log log;
     sigset_t signals; /* the signals that stop it, and SIGCHLD */
     bool stopping;
@@ -115,17 +117,20 @@ static void log_member(const supervisor *self, dkv_log_level level, const char *
 
 /* Runs in the forked process. */
 static int run_member(const supervisor *self, const member *m, pid_t parent) {
-    /* Ctrl-C and a closed terminal reach all processes at once: the supervisor deals with them. */
+    /* Ctrl-C reaches all processes at once: the supervisor deals with it. */
     sigset_t stop;
     sigemptyset(&stop);
     sigaddset(&stop, SIGTERM);
+    sigaddset(&stop, SIGHUP);
     prctl(PR_SET_NAME, m->id);
     prctl(PR_SET_PDEATHSIG, SIGTERM);
     if (getppid() != parent) return DKV_EXIT_OK;
     dkv_log log = self->log;
     log.node = m->id;
+    dkv_config config = *self->config;
+    if (self->users.n) config.users = self->users;
     return dkv_serve(&(dkv_serve_options){
-        .config = self->config,
+        .config = &config,
         .id = m->id,
         .data = m->data,
         .insecure = self->options->insecure,
@@ -150,11 +155,24 @@ static void start(supervisor *self, member *m) {
                "could not be started: the system allows no more processes");
 }
 
-static void stop_all(supervisor *self, int number) {
-    self->stopping = true;
+static void signal_all(const supervisor *self, int number) {
     for (size_t i = 0; i < self->n; i++) {
         if (self->members[i].pid) kill(self->members[i].pid, number);
     }
+}
+
+static void stop_all(supervisor *self, int number) {
+    self->stopping = true;
+    signal_all(self, number);
+}
+
+/* Running members read the users themselves. The supervisor keeps them for those that it starts. */
+static void reload(supervisor *self) {
+    dkv_users users;
+    if (!dkv_reload_users(self->config, &self->log, &users)) return;
+    dkv_users_free(&self->users);
+    self->users = users;
+    signal_all(self, SIGHUP);
 }
 
 /* Schedules the restart of a member that failed. */
@@ -227,8 +245,10 @@ static bool waits_for_a_start(const supervisor *self) {
 static void await_signal(supervisor *self) {
     const struct timespec second = {.tv_sec = 1};
     int number = sigtimedwait(&self->signals, NULL, waits_for_a_start(self) ? &second : NULL);
-    if (number <= 0 || number == SIGCHLD || dkv_serve_is_hang_up(number, &self->log)) return;
-    if (!self->stop_s) {
+    if (number <= 0 || number == SIGCHLD) return;
+    if (number == SIGHUP) {
+        reload(self);
+    } else if (!self->stop_s) {
         self->stop_s = dkv_serve_now_s();
         stop_all(self, SIGTERM);
     } else if (dkv_serve_now_s() - self->stop_s >= DKV_SERVE_SAME_SIGNAL_S) {
@@ -297,6 +317,7 @@ int dkv_supervise(const dkv_config *config, const dkv_options *options, sigset_t
     sigprocmask(SIG_BLOCK, &self.signals, NULL);
     int status = add_members(&self) ? DKV_EXIT_FAILURE : supervise(&self);
     free_members(&self);
+    dkv_users_free(&self.users);
     return status;
 }
 

@@ -31,6 +31,7 @@ static bool run_round(dkv_host *host, int64_t until_ns) {
     unsigned handled = dkv_rpc_loop_poll(host->loop, until_ns, COMPLETIONS_MAX);
     host->waits_until_ns = 0;
     host->is_behind = handled == COMPLETIONS_MAX;
+    dkv_host_adopt_users(host);
     return dkv_host_end_round(host);
 }
 
@@ -142,6 +143,7 @@ void dkv_host_del(dkv_host *host) {
     dkv_rpc_loop_del(host->loop); /* calls the remaining callbacks */
     dkv_plain_del(host->plain);
     dkv_logins_del(host->logins);
+    dkv_host_free_users(host);
     dkv_tls_del(host->tls);
     dkv_connections_flush(host); /* these two release the connections in their lists */
     dkv_connections_resume(host);

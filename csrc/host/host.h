@@ -99,6 +99,11 @@ const char *dkv_host_plain(const dkv_host *host);
  * node (IO: a sync failed). Call it once. */
 int dkv_host_run(dkv_host *host);
 
+/* Replaces the users soon, also for open connections, and logs that. Takes *users on success, and
+ * leaves it empty. Any thread may call it. INVALID if the node has no users, or would have none;
+ * NO_MEMORY. */
+int dkv_host_set_users(dkv_host *host, dkv_users *users);
+
 /* Makes dkv_host_run return. Any thread may call it, but no signal handler: block the signals and
  * wait for them in a thread. */
 void dkv_host_stop(dkv_host *host);

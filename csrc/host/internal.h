@@ -142,6 +142,12 @@ bool dkv_host_is_operator(const dkv_host *host, const dkv_caller *caller);
 /* Logs that a client was refused, but writes at most one line in ten seconds. */
 void dkv_host_refused(void *user, const dkv_caller *caller, const char *why);
 
+/* Adopts the users of dkv_host_set_users, if there are new ones. Only for the owner thread. */
+void dkv_host_adopt_users(dkv_host *host);
+
+/* Call it after dkv_logins_del. */
+void dkv_host_free_users(dkv_host *host);
+
 /* ---- running requests ---- */
 
 typedef struct dkv_running dkv_running;
@@ -246,6 +252,9 @@ struct dkv_host {
     uint16_t port;
     void (*log)(void *user, const dkv_notice *notice);
     void *log_user;
+
+    dkv_users *users;                /* of dkv_host_set_users; NULL: those of the options count */
+    _Atomic(dkv_users *) next_users; /* not adopted yet */
 
     dkv_lock lock;           /* the owner thread releases it while it waits in gRPC or syncs */
     int64_t waits_until_ns;  /* when it will wake; 0: it does not wait */

@@ -40,7 +40,7 @@ void dkv_plain_greet(dkv_plain *plain) {
         c->was_greeted = true;
         if (c->progress != DKV_TLS_DONE) continue;
         bool has_shown_one;
-        const dkv_logins *logins = plain->host->logins;
+        dkv_logins *logins = plain->host->logins;
         c->is_recognised =
             !dkv_tls_socket_recognise(c->socket.tls, logins, &c->caller, &has_shown_one, why);
         if (!c->is_recognised && (has_shown_one || !logins)) c->refusal = strdup(why);

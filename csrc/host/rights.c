@@ -90,9 +90,9 @@ bool dkv_host_may(dkv_host *host, const dkv_caller *caller, dkv_action action, d
     assert(action < sizeof actions / sizeof *actions && actions[action].name);
     const dkv_user *user = caller->user;
     unsigned rights = actions[action].rights;
-    if (user && !has_rights(user, rights, start)) {
-        snprintf(why, DKV_DETAIL_MAX, "the user %.64s may not %s", user->name,
-                 actions[action].name);
+    if (user && (user->is_removed || !has_rights(user, rights, start))) {
+        snprintf(why, DKV_DETAIL_MAX, "the user %.64s %smay not %s", user->name,
+                 user->is_removed ? "was removed, and " : "", actions[action].name);
         dkv_host_refused(host, caller, why);
         return false;
     }

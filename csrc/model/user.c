@@ -57,13 +57,6 @@ uint64_t dkv_users_sum(const dkv_users *users) {
     return users->n && !sum ? 1 : sum;
 }
 
-const dkv_user *dkv_users_find(const dkv_users *users, const char *name) {
-    for (size_t i = 0; i < users->n; i++) {
-        if (strcmp(users->all[i].name, name) == 0) return &users->all[i];
-    }
-    return NULL;
-}
-
 bool dkv_prefixes_cover(const dkv_prefixes *prefixes, dkv_slice start) {
     for (size_t i = 0; i < prefixes->n; i++) {
         size_t len = strlen(prefixes->all[i]);

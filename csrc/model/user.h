@@ -28,7 +28,8 @@ typedef struct dkv_user {
     char *password; /* as stored; NULL: the user needs a certificate */
     dkv_prefixes read;
     dkv_prefixes write;
-    bool is_admin; /* may change the cluster */
+    bool is_admin;   /* may change the cluster */
+    bool is_removed; /* since its client has logged in, which may now do nothing */
 } dkv_user;
 
 /* Without users, every client may do everything. */
@@ -36,9 +37,6 @@ typedef struct dkv_users {
     dkv_user *all;
     size_t n;
 } dkv_users;
-
-/* NULL if there is no such user. Borrows. */
-const dkv_user *dkv_users_find(const dkv_users *users, const char *name);
 
 /* A checksum of all names, passwords and rights; 0 without users. So nodes can compare them. */
 uint64_t dkv_users_sum(const dkv_users *users);

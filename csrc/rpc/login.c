@@ -8,7 +8,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
 
 #include "base/err.h"
 #include "model/request.h"
@@ -17,6 +16,7 @@
 #include "rpc/thread.h"
 
 #define KEY_LEN 32u
+#define STORED_MAX 128u       /* bytes of a stored password, with the NUL */
 #define MEMORY_MAX 301989888u /* more than dkv_password_parse allows */
 #define CHECKS_MAX 64u
 #define WAITING_MAX 1024u /* clients */
@@ -24,24 +24,30 @@
 #define SOURCES_MAX 4096u /* groups of addresses */
 #define ATTEMPTS_MAX 30
 #define ATTEMPT_NS 1000000000LL /* until an address may try another wrong password */
-#define PRIORITY 10             /* as of `nice` */
 
 typedef struct digest {
     uint8_t bytes[KEY_LEN];
 } digest;
 
+/* A user, at an address that stays valid for its connections when the users change. */
+typedef struct account {
+    struct account *next;
+    dkv_user user; /* borrows its rights from the latest users */
+    char name[DKV_CALLER_MAX + 1];
+    char stored[STORED_MAX]; /* the password; "": the user needs a certificate */
+    digest right;            /* the password that was right; or all zero */
+} account;
+
 /* A password that waits for the thread, or is being checked. */
 typedef struct check {
     digest sum;
-    const dkv_user *expected;
+    char name[DKV_CALLER_MAX + 1];
     int64_t *source; /* the addresses from which it came first */
     dkv_login *waiting;
     char password[DKV_PASSWORD_MAX + 1];
 } check;
 
 struct dkv_logins {
-    const dkv_users *users;
-    dkv_user nobody; /* expected for unknown names */
     pthread_t thread;
     uint8_t secret[KEY_LEN]; /* so that nobody can prepare digests */
 
@@ -52,14 +58,15 @@ struct dkv_logins {
     uint64_t end;
     size_t n_waiting; /* clients, for all checks */
     bool stops;
-    digest *right;           /* of each user: the password that was right; or all zero */
+    account *accounts;       /* also of removed users; at most one with each name is not removed */
+    uint64_t version;        /* of the users: 1, 2, ... */
     digest wrong[WRONG_MAX]; /* at the place that the digest chooses */
     /* When the last attempts of the addresses in a group are forgiven. */
     int64_t sources[SOURCES_MAX];
 };
 
 /* A password that nobody knows. Checking it takes as long as with the hashes of `dkv password`. */
-static char unknown[] =
+static const char unknown[] =
     "scrypt:32768:8:1:00000000000000000000000000000000:"
     "0000000000000000000000000000000000000000000000000000000000000000";
 
@@ -75,6 +82,64 @@ static verdict judge(const char *password, const char *stored) {
                        expected.r, expected.p, MEMORY_MAX, key, KEY_LEN) == 1;
     if (!has_key) return FAILED;
     return CRYPTO_memcmp(key, expected.key, KEY_LEN) == 0 ? RIGHT : WRONG;
+}
+
+/* ---- accounts; these functions need the lock ---- */
+
+/* NULL if there is no such user. */
+static account *find(const dkv_logins *logins, const char *name) {
+    account *a = logins->accounts;
+    while (a && (a->user.is_removed || strcmp(a->name, name) != 0)) a = a->next;
+    return a;
+}
+
+/* The account that `user` continues, or NULL. A removed one must have the same password: the name
+ * may now belong to somebody else, whose rights the former connections must not get. */
+static account *find_former(const dkv_logins *logins, const dkv_user *user) {
+    account *current = find(logins, user->name);
+    const char *stored = user->password ? user->password : "";
+    for (account *a = logins->accounts; a && !current; a = a->next) {
+        if (strcmp(a->name, user->name) == 0 && strcmp(a->stored, stored) == 0) return a;
+    }
+    return current;
+}
+
+/* The account of `user`; a new one counts as removed. NULL if there is no memory. */
+static account *open_account(dkv_logins *logins, const dkv_user *user) {
+    account *a = find_former(logins, user);
+    if (a) return a;
+    a = calloc(1, sizeof *a);
+    if (!a) return NULL;
+    snprintf(a->name, sizeof a->name, "%s", user->name);
+    a->user = (dkv_user){.name = a->name, .is_removed = true};
+    a->next = logins->accounts;
+    logins->accounts = a;
+    return a;
+}
+
+static void update(account *a, const dkv_user *user) {
+    const char *stored = user->password ? user->password : "";
+    if (strcmp(a->stored, stored) != 0) a->right = (digest){0};
+    snprintf(a->stored, sizeof a->stored, "%s", stored);
+    a->user = *user;
+    a->user.name = a->name;
+    a->user.password = user->password ? a->stored : NULL;
+}
+
+static int set_users(dkv_logins *logins, const dkv_users *users) {
+    account *found[DKV_USERS_MAX];
+    assert(users->n <= DKV_USERS_MAX);
+    for (size_t i = 0; i < users->n; i++) {
+        found[i] = open_account(logins, &users->all[i]);
+        if (!found[i]) return DKV_ERR_NO_MEMORY;
+    }
+    for (account *a = logins->accounts; a; a = a->next) {
+        a->user = (dkv_user){.name = a->name, .is_removed = true};
+    }
+    for (size_t i = 0; i < users->n; i++) update(found[i], &users->all[i]);
+    memset(logins->wrong, 0, sizeof logins->wrong);
+    logins->version++;
+    return DKV_OK;
 }
 
 /* ---- what is remembered ---- */
@@ -101,20 +166,16 @@ static size_t place_of(const digest *sum, size_t n) {
     return (sum->bytes[0] | (size_t)sum->bytes[1] << 8) % n;
 }
 
-static digest *right_of(dkv_logins *logins, const dkv_user *user) {
-    return user == &logins->nobody ? NULL : &logins->right[user - logins->users->all];
+/* `owner` is NULL if the password was wrong. */
+static void remember(dkv_logins *logins, const digest *sum, account *owner) {
+    *(owner ? &owner->right : &logins->wrong[place_of(sum, WRONG_MAX)]) = *sum;
 }
 
-static void remember(dkv_logins *logins, const check *c, bool ok) {
-    digest *to = ok ? right_of(logins, c->expected) : &logins->wrong[place_of(&c->sum, WRONG_MAX)];
-    *to = c->sum;
-}
-
-static bool is_remembered(dkv_logins *logins, const digest *sum, const dkv_user *expected,
+static bool is_remembered(dkv_logins *logins, const digest *sum, const char *name,
                           dkv_login *login) {
-    const digest *right = right_of(logins, expected);
-    bool is_right_one = right && is_same(sum, right);
-    login->user = is_right_one ? expected : NULL;
+    const account *a = find(logins, name);
+    bool is_right_one = a && is_same(sum, &a->right);
+    login->user = is_right_one ? &a->user : NULL;
     return is_right_one || is_same(sum, &logins->wrong[place_of(sum, WRONG_MAX)]);
 }
 
@@ -175,20 +236,37 @@ static dkv_login *take_first(dkv_logins *logins) {
     return c->waiting;
 }
 
+/* Returns the account whose password this is, or NULL. Needs the lock, and releases it meanwhile.
+ * If the users change in that time, it begins again. */
+static account *identify(dkv_logins *logins, const check *c) {
+    account *a;
+    verdict result;
+    uint64_t version;
+    do {
+        char stored[STORED_MAX];
+        a = find(logins, c->name);
+        if (a && !a->user.password) a = NULL;
+        snprintf(stored, sizeof stored, "%s", a ? a->stored : unknown);
+        version = logins->version;
+        pthread_mutex_unlock(&logins->lock);
+        result = judge(c->password, stored);
+        pthread_mutex_lock(&logins->lock);
+    } while (version != logins->version);
+    if (result != RIGHT) a = NULL;
+    if (result != FAILED) remember(logins, &c->sum, a);
+    return a;
+}
+
 static void *run(void *user) {
     dkv_logins *logins = user;
     check *c;
-    setpriority(PRIO_PROCESS, 0, PRIORITY); /* of this thread only */
     while ((c = await_check(logins))) {
-        const dkv_user *expected = c->expected;
-        verdict result = judge(c->password, expected->password);
-        bool ok = result == RIGHT && expected != &logins->nobody;
         pthread_mutex_lock(&logins->lock);
-        if (result != FAILED) remember(logins, c, ok);
-        if (ok) *c->source -= ATTEMPT_NS;
+        const account *a = identify(logins, c);
+        if (a) *c->source -= ATTEMPT_NS;
         dkv_login *waiting = take_first(logins);
         pthread_mutex_unlock(&logins->lock);
-        answer(waiting, ok ? expected : NULL);
+        answer(waiting, a ? &a->user : NULL);
     }
     return NULL;
 }
@@ -218,9 +296,9 @@ static int wait_for_check(dkv_logins *logins, const digest *sum, const check *wa
 
 int dkv_logins_check(dkv_logins *logins, const char *address, const char *name,
                      const char *password, dkv_login *login, bool *is_known) {
-    const dkv_user *user = dkv_users_find(logins->users, name);
-    check wanted = {.expected = user && user->password ? user : &logins->nobody,
-                    .source = source_of(logins, address)};
+    check wanted = {.source = source_of(logins, address)};
+    /* A part of a name that is too long could be the name of somebody else. */
+    if (strlen(name) < sizeof wanted.name) strcpy(wanted.name, name);
     snprintf(wanted.password, sizeof wanted.password, "%s", password);
     digest sum = sum_of(logins, name, wanted.password);
     int err = DKV_OK;
@@ -228,7 +306,7 @@ int dkv_logins_check(dkv_logins *logins, const char *address, const char *name,
     *is_known = false;
     if (!may_try(wanted.source)) {
         err = DKV_ERR_BUSY;
-    } else if (is_remembered(logins, &sum, wanted.expected, login)) {
+    } else if (is_remembered(logins, &sum, wanted.name, login)) {
         *is_known = true;
     } else {
         err = wait_for_check(logins, &sum, &wanted, login);
@@ -238,9 +316,15 @@ int dkv_logins_check(dkv_logins *logins, const char *address, const char *name,
     return err;
 }
 
-int dkv_logins_recognise(const dkv_logins *logins, const dkv_tls_owner *owner, dkv_caller *caller,
+int dkv_logins_recognise(dkv_logins *logins, const dkv_tls_owner *owner, dkv_caller *caller,
                          char *why) {
-    const dkv_user *user = logins ? dkv_users_find(logins->users, owner->name) : NULL;
+    const dkv_user *user = NULL;
+    if (logins) {
+        pthread_mutex_lock(&logins->lock);
+        const account *a = find(logins, owner->name);
+        if (a) user = &a->user;
+        pthread_mutex_unlock(&logins->lock);
+    }
     if (logins && !user && !owner->is_node) {
         snprintf(why, DKV_DETAIL_MAX, "your certificate does not name a user of this cluster");
         return DKV_ERR_UNAUTHENTICATED;
@@ -253,19 +337,23 @@ int dkv_logins_recognise(const dkv_logins *logins, const dkv_tls_owner *owner, d
 
 /* ---- start and end ---- */
 
+int dkv_logins_set_users(dkv_logins *logins, const dkv_users *users) {
+    pthread_mutex_lock(&logins->lock);
+    int err = set_users(logins, users);
+    pthread_mutex_unlock(&logins->lock);
+    return err;
+}
+
 int dkv_logins_new(const dkv_users *users, dkv_logins **out) {
     dkv_logins *logins = calloc(1, sizeof *logins);
     if (!logins) return DKV_ERR_NO_MEMORY;
-    logins->users = users;
-    logins->nobody = (dkv_user){.name = (char *)"", .password = unknown};
-    logins->right = calloc(users->n, sizeof *logins->right);
     pthread_mutex_init(&logins->lock, NULL);
     pthread_cond_init(&logins->changed, NULL);
-    bool ok = logins->right && RAND_bytes(logins->secret, KEY_LEN) == 1 &&
+    bool ok = set_users(logins, users) == DKV_OK && RAND_bytes(logins->secret, KEY_LEN) == 1 &&
               dkv_thread_start(&logins->thread, run, logins);
     if (!ok) {
-        free(logins->right);
-        free(logins);
+        logins->stops = true;
+        dkv_logins_del(logins);
         return DKV_ERR_NO_MEMORY;
     }
     *out = logins;
@@ -287,6 +375,10 @@ void dkv_logins_del(dkv_logins *logins) {
     assert(logins->stops && logins->first == logins->end);
     pthread_cond_destroy(&logins->changed);
     pthread_mutex_destroy(&logins->lock);
-    free(logins->right);
+    while (logins->accounts) {
+        account *a = logins->accounts;
+        logins->accounts = a->next;
+        free(a);
+    }
     free(logins);
 }

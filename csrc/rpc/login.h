@@ -1,7 +1,7 @@
 /* Finds out which user a client is: by its name and password, or by its certificate.
  *
  * Passwords are checked with scrypt, which takes a tenth of a second and 32 MiB on purpose. So one
- * thread does it, with a low priority:
+ * thread does it. It has the usual priority, or logins would time out on a busy machine:
  * - Results are remembered. Clients that send the same name and password again, right or wrong,
  *   get the answer at once.
  * - Each address may try 30 wrong passwords, and after that one per second.
@@ -29,6 +29,11 @@ typedef struct dkv_login {
 /* Starts the thread. `users` is borrowed. *out is owned by the caller. NO_MEMORY. */
 int dkv_logins_new(const dkv_users *users, dkv_logins **out);
 
+/* Replaces the users, and borrows the new ones instead. Each dkv_user that this module has handed
+ * out stays valid until dkv_logins_del, and gets the new rights, or is marked as removed. So no
+ * other thread may read their rights meanwhile. NO_MEMORY: nothing has changed. */
+int dkv_logins_set_users(dkv_logins *logins, const dkv_users *users);
+
 /* Checks the name and the password of a client with this address ("host:port"). If the result is
  * known, sets *is_known and login->user. Otherwise login->done is called exactly once, and `login`
  * must stay valid until then. BUSY: this address, or all together, have sent too many passwords. */
@@ -45,7 +50,7 @@ int dkv_logins_check(dkv_logins *logins, const char *address, const char *name,
 /* Sets the name and the user of a caller who has shown a valid certificate, or that it is a node.
  * `logins` is NULL if there are no users. UNAUTHENTICATED, with a sentence in `why` (DKV_DETAIL_MAX
  * bytes), if the certificate names none of them. */
-int dkv_logins_recognise(const dkv_logins *logins, const dkv_tls_owner *owner, dkv_caller *caller,
+int dkv_logins_recognise(dkv_logins *logins, const dkv_tls_owner *owner, dkv_caller *caller,
                          char *why);
 
 /* Ends the thread. Clients that wait are refused, before this function returns. Accepts NULL. */

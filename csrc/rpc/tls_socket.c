@@ -214,7 +214,7 @@ static void copy_name(const dkv_tls_socket *s, dkv_tls_owner *owner) {
     X509_free(own);
 }
 
-int dkv_tls_socket_recognise(const dkv_tls_socket *s, const dkv_logins *logins, dkv_caller *caller,
+int dkv_tls_socket_recognise(const dkv_tls_socket *s, dkv_logins *logins, dkv_caller *caller,
                              bool *has_shown_one, char *why) {
     dkv_tls_owner owner;
     char *text;

@@ -35,7 +35,7 @@ int dkv_tls_socket_check_server(const dkv_tls_socket *s, char *why);
 
 /* Finds out who the client is by its certificate, see dkv_logins_recognise. UNAUTHENTICATED, with a
  * sentence in `why` (DKV_DETAIL_MAX bytes); *has_shown_one says whether there was a certificate. */
-int dkv_tls_socket_recognise(const dkv_tls_socket *s, const dkv_logins *logins, dkv_caller *caller,
+int dkv_tls_socket_recognise(const dkv_tls_socket *s, dkv_logins *logins, dkv_caller *caller,
                              bool *has_shown_one, char *why);
 
 /* As recv and send, with errno EAGAIN or ECONNRESET. Fewer bytes than `size` mean that no more have
