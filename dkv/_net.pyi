@@ -9,6 +9,7 @@ from dkv.version import Version
 
 _Member = tuple[str, str, str, str, str, int, Sequence[int] | None, str]
 
+def certificate_hosts(directory: str, name: str, /) -> str: ...
 def ending() -> None: ...
 def issue_certificate(
     directory: str, name: str, hosts: str | None, is_node: bool, valid_days: int, /

@@ -50,6 +50,7 @@ from dkv._commands import (
     progress,
     writing,
 )
+from dkv._credentials import certificates_command, password_command
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv._files import files_command
 from dkv._ls import ls_command
@@ -59,7 +60,6 @@ from dkv.certificate import Certificate
 from dkv.cluster import Cluster
 from dkv.play import play_command, watch_command
 from dkv.results import NodeStatus, PeerStatus
-from dkv.tls import VALID_DAYS, VALID_DAYS_MAX
 
 if TYPE_CHECKING:
     from dkv import bench as benchmark
@@ -95,6 +95,8 @@ main.add_command(apply_command)
 main.add_command(cancel_command)
 main.add_command(recover_command)
 main.add_command(upgrade_command)
+main.add_command(certificates_command)
+main.add_command(password_command)
 main.add_command(play_command)
 main.add_command(watch_command)
 main.add_command(files_command)
@@ -796,7 +798,8 @@ def bench(
     )
     with contextlib.ExitStack() as stack:
         if connect is None:
-            for name in ("DKV_TLS", "DKV_USER", "DKV_PASSWORD"):  # they are for another cluster
+            # These are for another cluster.
+            for name in ("DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE"):
                 os.environ.pop(name, None)
             cluster = stack.enter_context(Cluster(nodes or 3, plain=not grpc))
             connect = ",".join(cluster.addresses.values())
@@ -828,69 +831,6 @@ def print_result(result: "benchmark.Result") -> None:
         click.echo(f"CPU time per operation: client {client:.1f} µs, nodes {known}")
     for name, n in sorted(result.errors.items()):
         click.echo(f"{n:,} operations failed: {name}")
-
-
-@main.command()
-@click.argument("directory", type=click.Path(file_okay=False))
-@click.argument("nodes", nargs=-1, metavar="[ID[=HOST,...]]...")
-@click.option("--client", "clients", multiple=True, metavar="NAME", help="Also for this client.")
-@click.option(
-    "--days",
-    type=click.IntRange(1, VALID_DAYS_MAX),
-    default=VALID_DAYS,
-    show_default=True,
-    help="How long the certificates are valid.",
-)
-def certificates(
-    directory: str, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
-) -> None:
-    """Make certificates for nodes and clients in DIRECTORY.
-
-    The first call also makes an authority, and a certificate for clients. Later calls make
-    certificates for more nodes or replace those that expire; running nodes notice that by
-    themselves.
-
-    \b
-    dkv certificates certs n1 n2 n3
-    dkv certificates certs n4             # later, for a new node
-    dkv certificates certs --client client    # replaces the certificate of clients
-
-    \b
-    Each node needs                ID.pem, ID.key and authority.pem  (`tls: certs` in its file)
-    Each client needs              client.pem, client.key and authority.pem  (DKV_TLS=certs)
-    Keep in a safe place           authority.key: with it, everybody can make certificates
-
-    Other gRPC clients compare the certificate with the address of the node. For them, name the
-    node's hosts as well: n1=10.0.0.1,db1.example.org
-    """
-    from dkv import tls
-
-    is_new = not (Path(directory) / f"{tls.CLIENT}.pem").exists()
-    hosts = {id: found.split(",") if found else [] for id, _, found in map(_split, nodes)}
-    wanted = clients or ((tls.CLIENT,) if is_new else ())
-    tls.issue(directory, hosts, wanted, days)
-    for name in (*hosts, *wanted):
-        click.echo(f"{Path(directory) / name}.pem")
-
-
-@main.command()
-@click.password_option(help="Asked for, if it is not given.")
-def password(password: str) -> None:
-    """Print the text for `password` in the configuration of dkv-node.
-
-    It proves that a password is right, but nobody can compute the password from it.
-
-    \b
-    users:
-      alice: {password: "scrypt:...", read: ["app:"], write: ["app:"]}
-    """
-    from dkv import tls
-
-    click.echo(tls.stored_password(password))
-
-
-def _split(node: str) -> tuple[str, str, str]:
-    return node.partition("=")
 
 
 @main.command("new-config")

@@ -80,7 +80,8 @@ def connect(
     change are used for the next connection.
 
     If the cluster has users, the client needs `user` and `password`, or a certificate with the name
-    of a user. Default: the environment variables DKV_USER and DKV_PASSWORD.
+    of a user. Default: the environment variables DKV_USER and DKV_PASSWORD, or the file that
+    DKV_PASSWORD_FILE names.
 
     Raises `InvalidArgumentError` for a malformed address, for TLS files that cannot be used, and if
     several clusters are running and none is named; `UnauthenticatedError` if client and nodes do

@@ -13,7 +13,7 @@ HEAD = """\
 # `dkv-node --config dkv.yaml --node {first}` starts the node {first}.
 """
 TAIL = """
-# tls: certs                       # encrypts connections; `dkv certificates certs ID...` makes them
+# tls: certs                      # encryption; run `dkv certificates certs --config dkv.yaml`
 # durability: always              # or memory, or {interval: 100}
 # limits: {requests: 65536, request_memory: 64 MiB, receive_memory: 512 MiB}
 """

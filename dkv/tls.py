@@ -15,7 +15,7 @@ import re
 import secrets
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
-from typing import TypeAlias
+from typing import BinaryIO, TypeAlias
 
 from dkv import running
 from dkv.errors import InvalidArgumentError
@@ -62,10 +62,34 @@ def files(tls: Tls | None, seeds: str) -> Files:
 
 
 def login(user: str | None = None, password: str | None = None) -> tuple[str | None, str | None]:
-    """Name and password, by default those in DKV_USER and DKV_PASSWORD. None if `user` is ""."""
+    """Name and password. None if `user` is "".
+
+    By default those in DKV_USER and DKV_PASSWORD, or in the file that DKV_PASSWORD_FILE names.
+    """
     if user is None and password is None:
-        return os.environ.get("DKV_USER") or None, os.environ.get("DKV_PASSWORD") or None
+        return os.environ.get("DKV_USER") or None, os.environ.get(
+            "DKV_PASSWORD"
+        ) or _file_password()
     return (None, None) if user == "" and password is None else (user, password)
+
+
+def _file_password() -> str | None:
+    path = os.environ.get("DKV_PASSWORD_FILE")
+    if not path:
+        return None
+    try:
+        with Path(path).open("rb") as file:
+            password = read_password(file)
+    except OSError as error:
+        raise InvalidArgumentError(f"DKV_PASSWORD_FILE: {path}: {error.strerror}") from None
+    if not password:
+        raise InvalidArgumentError(f"DKV_PASSWORD_FILE: the first line of {path} is empty")
+    return password
+
+
+def read_password(file: BinaryIO) -> str:
+    """The first line of a file, without its end."""
+    return file.readline(1024).decode(errors="replace").rstrip("\r\n")
 
 
 def stored_password(password: str) -> str:
@@ -82,6 +106,14 @@ def stored_password(password: str) -> str:
     return f"scrypt:{n}:{r}:{p}:{salt.hex()}:{key.hex()}"
 
 
+def hosts(directory: PathText, node: str) -> list[str]:
+    """The host names and IP addresses in the certificate of `node`; empty if it has none yet."""
+    from dkv import _net
+
+    found = _net.certificate_hosts(str(directory), node)
+    return found.split(",") if found else []
+
+
 def issue(
     directory: PathText,
     nodes: Mapping[str, Iterable[str]],
@@ -90,8 +122,9 @@ def issue(
 ) -> None:
     """Makes certificates in `directory`, and an authority if there is none.
 
-    `nodes` maps ids to host names and IP addresses. dkv does not need these; other gRPC clients
-    compare them with the address. A certificate that exists already is replaced; its key stays.
+    `nodes` maps ids to host names and IP addresses. dkv does not need these; other clients
+    compare them with the address. A certificate that exists already is replaced. Its key stays, and
+    so do its hosts if none are given.
 
     Raises `InvalidArgumentError` for a wrong name, and if the authority has expired or its key is
     missing; `InputOutputError` if a file cannot be written.
@@ -107,7 +140,8 @@ def issue(
     if both := set(nodes).intersection(clients):
         raise InvalidArgumentError(f"{', '.join(sorted(both))}: a client cannot be named as a node")
     Path(directory).mkdir(mode=0o700, parents=True, exist_ok=True)
-    for node, hosts in nodes.items():
-        _net.issue_certificate(str(directory), node, ",".join(hosts), True, valid_days)
+    for node, given in nodes.items():
+        named = ",".join(given) or ",".join(hosts(directory, node))
+        _net.issue_certificate(str(directory), node, named, True, valid_days)
     for client in clients:
         _net.issue_certificate(str(directory), client, None, False, valid_days)

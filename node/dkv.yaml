@@ -14,7 +14,7 @@ nodes:
   n3: {address: "10.0.0.3:7001", plain: "10.0.0.3:8001"}
 
 # The second address, `plain`, is for clients of Redis and for metrics. dkv's own clients use it too.
-# tls: certs                 # encrypts connections; `dkv certificates certs n1 n2 n3` makes the files
+# tls: certs                 # encryption; run `dkv certificates certs --config dkv.yaml`
 # users: {web: {password: "scrypt:...", read: ["app:"], write: ["app:"]}}  # see dkv-node(8)
 # registry: etcd://10.0.0.9:2379  # etcd decides on changes of the cluster, instead of the nodes
 # durability: always         # or memory, or {interval: 100}

@@ -47,6 +47,22 @@ static int check(const dkv_config *config, const dkv_options *options) {
     return status;
 }
 
+static int print_nodes(const char *path) {
+    dkv_config config;
+    dkv_fields_errors errors;
+    int err = dkv_config_load_nodes(path, &config, &errors);
+    if (err) {
+        print_errors(&errors);
+        return dkv_serve_status_of(err);
+    }
+    DKV_EACH_MEMBER(i, config.map) {
+        const dkv_member *node = &config.map->members[i];
+        printf("%s %s%s%s\n", node->id, node->address, node->plain[0] ? " " : "", node->plain);
+    }
+    dkv_config_free(&config);
+    return DKV_EXIT_OK;
+}
+
 /* Each connection takes a descriptor, and the usual limit is low for programs that use select. */
 static void raise_file_limit(void) {
     struct rlimit limit;
@@ -98,6 +114,7 @@ int main(int argc, char **argv) {
     dkv_options options;
     int status;
     if (!dkv_options_read(argc, argv, &options, &status)) return status;
+    if (options.print_nodes) return print_nodes(options.config);
     dkv_config config = {0};
     int err = read_config(&options, &config);
     if (err) return dkv_serve_status_of(err);

@@ -31,6 +31,7 @@ static const char help[] =
     "  --tls DIR            with --join: the same as the optional key `tls`\n"
     "  --check              check the configuration and the data directory, print the result and\n"
     "                       exit with the status that a start would have; changes nothing\n"
+    "  --print-nodes        print the id and the addresses of each node in the file, and exit\n"
     "  --insecure           without `tls`: also listen on addresses other than loopback. "
     "Connections\n"
     "                       are neither encrypted nor authenticated, so anyone who can connect "
@@ -149,6 +150,7 @@ enum option_id {
     NODE,
     MEMBERS,
     CHECK,
+    PRINT_NODES,
     INSECURE,
     NEW_ADDRESSES,
     LOG_LEVEL,
@@ -167,6 +169,7 @@ static bool read_option(int option, dkv_options *options, int *status) {
     case NODE: options->node = optarg; return true;
     case MEMBERS: return read_members(optarg, &options->members);
     case CHECK: options->check = true; return true;
+    case PRINT_NODES: options->print_nodes = true; return true;
     case INSECURE: options->insecure = true; return true;
     case NEW_ADDRESSES: options->new_addresses = true; return true;
     case LOG_LEVEL: return read_level(optarg, &options->log_level);
@@ -192,6 +195,7 @@ bool dkv_options_read(int argc, char **argv, dkv_options *out, int *status) {
         {"node", required_argument, NULL, NODE},
         {"members", required_argument, NULL, MEMBERS},
         {"check", no_argument, NULL, CHECK},
+        {"print-nodes", no_argument, NULL, PRINT_NODES},
         {"insecure", no_argument, NULL, INSECURE},
         {"new-addresses", no_argument, NULL, NEW_ADDRESSES},
         {"log-level", required_argument, NULL, LOG_LEVEL},

@@ -14,6 +14,7 @@ typedef struct dkv_options {
     const char *node;   /* which node of the file; NULL: the file's `node` */
     unsigned members;   /* how many processes to supervise; 0: run one node in this process */
     bool check;         /* check the configuration and the data directory, start nothing */
+    bool print_nodes;   /* of `config`, and start nothing */
     bool insecure;
     bool new_addresses;      /* see addresses.h */
     bool json;               /* log in JSON instead of text */

@@ -24,6 +24,15 @@ static PyObject *net_issue_certificate(PyObject *module, PyObject *args) {
     Py_RETURN_NONE;
 }
 
+static PyObject *net_certificate_hosts(PyObject *module, PyObject *args) {
+    (void)module;
+    const char *directory, *name;
+    char hosts[DKV_ISSUE_HOSTS_MAX];
+    if (!PyArg_ParseTuple(args, "ss:certificate_hosts", &directory, &name)) return NULL;
+    dkv_issue_hosts(directory, name, hosts);
+    return PyUnicode_FromString(hosts);
+}
+
 /* Imports the attribute `name` of the module `from`. A new reference, or NULL with an exception
  * set. */
 static PyObject *import_class(const char *from, const char *name) {
@@ -76,6 +85,8 @@ static PyMethodDef net_methods[] = {
     {"issue_certificate", net_issue_certificate, METH_VARARGS,
      "issue_certificate($module, directory, name, hosts, is_node, valid_days, /)\n--\n\n"
      "See dkv.certificates."},
+    {"certificate_hosts", net_certificate_hosts, METH_VARARGS,
+     "certificate_hosts($module, directory, name, /)\n--\n\nSee dkv.tls.hosts."},
     {"ending", net_ending, METH_NOARGS,
      "ending()\n--\n\nCall it from the thread that shuts the interpreter down: from now on an "
      "error in another thread ends that thread silently."},

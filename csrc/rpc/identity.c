@@ -164,24 +164,32 @@ int dkv_identity_check(const dkv_identity *identity, const char *certificate, co
     return err;
 }
 
-static bool names(X509 *certificate, const char *name) {
-    const unsigned flags = X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS;
-    return X509_check_host(certificate, name, 0, flags, NULL) == 1 ||
+/* The id of a node must be spelled out: a wildcard would let one node act as the others. */
+#define AS_ID X509_CHECK_FLAG_NO_WILDCARDS
+#define AS_HOST X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS
+
+static bool names(X509 *certificate, const char *name, unsigned as) {
+    return X509_check_host(certificate, name, 0, X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | as, NULL) ==
+               1 ||
            X509_check_ip_asc(certificate, name, 0) == 1;
 }
 
-bool dkv_certificate_names(const char *certificate, const char *name) {
+static bool text_names(const char *certificate, const char *name, unsigned as) {
     X509 *parsed = certificate_of(certificate);
-    bool found = parsed && names(parsed, name);
+    bool found = parsed && names(parsed, name, as);
     X509_free(parsed);
     ERR_clear_error();
     return found;
 }
 
+bool dkv_certificate_names(const char *certificate, const char *name) {
+    return text_names(certificate, name, AS_ID);
+}
+
 int dkv_identity_check_server(const dkv_identity *identity, const char *certificate,
                               const char *chain, const char *host, char *why) {
     int err = dkv_identity_check(identity, certificate, chain, true, "its", why);
-    if (err || dkv_certificate_names(certificate, host)) return err;
+    if (err || text_names(certificate, host, AS_HOST)) return err;
     if (dkv_certificate_names(certificate, DKV_TLS_NODE_NAME)) return DKV_OK;
     snprintf(why, DKV_DETAIL_MAX, "its certificate does not name %.100s", host);
     return DKV_ERR_UNAUTHENTICATED;
@@ -248,7 +256,7 @@ static int check_own(const dkv_identity *identity, const dkv_tls_files *files, X
         snprintf(why, DKV_DETAIL_MAX, "%.120s: this certificate %s", files->certificate, text);
         return DKV_ERR_INVALID;
     }
-    if (!files->node || names(own, files->node)) return DKV_OK;
+    if (!files->node || names(own, files->node, AS_ID)) return DKV_OK;
     snprintf(text, sizeof text,
              "this certificate does not name the node %.64s: its common name must be the node's id",
              files->node);

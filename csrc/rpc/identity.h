@@ -55,7 +55,8 @@ int dkv_identity_check(const dkv_identity *identity, const char *certificate, co
 
 /* A client has connected to `host`: checks the certificate of the server. A client does not know
  * which node has the address. So the certificate must have been made for a node by `dkv
- * certificates`, or name the host. UNAUTHENTICATED, as dkv_identity_check. */
+ * certificates`, or name the host, for which "*.example.org" will do. UNAUTHENTICATED, as
+ * dkv_identity_check. */
 int dkv_identity_check_server(const dkv_identity *identity, const char *certificate,
                               const char *chain, const char *host, char *why);
 
@@ -70,7 +71,7 @@ typedef struct dkv_tls_owner {
 void dkv_tls_owner_set_name(dkv_tls_owner *owner, dkv_slice name);
 
 /* Whether the certificate was issued for this name: as its common name or as one of its alternative
- * names, which may be host names and IP addresses. */
+ * names, which may be host names and IP addresses. Wildcards do not count. */
 bool dkv_certificate_names(const char *certificate, const char *name);
 
 /* Whether the certificate may be used by a node, and not only by a client. */

@@ -1,5 +1,6 @@
 #include "rpc/issue.h"
 
+#include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -19,8 +20,9 @@
 
 #define AUTHORITY "authority"
 #define AUTHORITY_DAYS 3650u
-#define EARLIER_S 86400 /* clocks may differ */
-#define NAMES_MAX 2048u /* bytes of a list of alternative names */
+#define EARLIER_S 86400               /* clocks may differ */
+#define NAMES_MAX DKV_ISSUE_HOSTS_MAX /* bytes of a list of alternative names */
+#define HOST_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789.:_-"
 
 typedef struct pair {
     EVP_PKEY *key;
@@ -107,10 +109,8 @@ static bool write_names(const dkv_issue *wanted, char to[NAMES_MAX]) {
         if (host_len == 0 || host_len >= sizeof host || (size_t)len + host_len + 8 > NAMES_MAX)
             return false;
         snprintf(host, sizeof host, "%.*s", (int)host_len, at);
-        if (strspn(host, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789.:_-") !=
-            host_len) {
-            return false;
-        }
+        const char *rest = strncmp(host, "*.", 2) == 0 ? host + 2 : host;
+        if (!*rest || rest[strspn(rest, HOST_CHARACTERS)]) return false;
         len += snprintf(to + len, NAMES_MAX - (size_t)len, ",%s:%s",
                         is_address(host) ? "IP" : "DNS", host);
         at += host_len + (at[host_len] == ',');
@@ -217,4 +217,40 @@ int dkv_issue_certificate(const dkv_issue *wanted, char *why) {
     pair_free(&authority);
     pair_free(&own);
     return err;
+}
+
+/* ---- the hosts of an existing certificate ---- */
+
+/* Writes a host name or an IP address; "" for other kinds of names. */
+static void write_host(const GENERAL_NAME *name, char *to, size_t size) {
+    int kind;
+    const ASN1_STRING *value = GENERAL_NAME_get0_value(name, &kind);
+    to[0] = 0;
+    if (kind != GEN_DNS && kind != GEN_IPADD) return;
+    const uint8_t *bytes = ASN1_STRING_get0_data(value);
+    int len = ASN1_STRING_length(value);
+    if (kind == GEN_DNS) {
+        snprintf(to, size, "%.*s", len, (const char *)bytes);
+    } else if (len == 4 || len == 16) {
+        inet_ntop(len == 4 ? AF_INET : AF_INET6, bytes, to, (socklen_t)size);
+    }
+}
+
+void dkv_issue_hosts(const char *directory, const char *name, char to[DKV_ISSUE_HOSTS_MAX]) {
+    char path[PATH_MAX], host[256];
+    path_of(&(dkv_issue){.directory = directory}, name, ".pem", path);
+    FILE *file = fopen(path, "re");
+    X509 *found = file ? PEM_read_X509(file, NULL, NULL, "") : NULL;
+    if (file) fclose(file);
+    GENERAL_NAMES *names = found ? X509_get_ext_d2i(found, NID_subject_alt_name, NULL, NULL) : NULL;
+    size_t len = 0;
+    to[0] = 0;
+    for (int i = 0; i < sk_GENERAL_NAME_num(names) && len < DKV_ISSUE_HOSTS_MAX; i++) {
+        write_host(sk_GENERAL_NAME_value(names, i), host, sizeof host);
+        if (!host[0] || strcmp(host, name) == 0 || strcmp(host, DKV_TLS_NODE_NAME) == 0) continue;
+        len += (size_t)snprintf(to + len, DKV_ISSUE_HOSTS_MAX - len, "%s%s", len ? "," : "", host);
+    }
+    GENERAL_NAMES_free(names);
+    X509_free(found);
+    ERR_clear_error();
 }

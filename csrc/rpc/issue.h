@@ -23,4 +23,10 @@ typedef struct dkv_issue {
  * expired) or IO, with a sentence in `why` (DKV_DETAIL_MAX bytes). */
 int dkv_issue_certificate(const dkv_issue *wanted, char *why);
 
+#define DKV_ISSUE_HOSTS_MAX 2048u /* bytes */
+
+/* Writes the `hosts` with which the certificate of `name` was made; "" if it has none, does not
+ * exist or cannot be read. */
+void dkv_issue_hosts(const char *directory, const char *name, char to[DKV_ISSUE_HOSTS_MAX]);
+
 #endif

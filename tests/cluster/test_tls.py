@@ -171,11 +171,11 @@ def test_commands_find_the_certificates_of_dkv_up(tmp_path):
 
 def test_dkv_certificates_makes_files_for_nodes_and_clients(cluster, tmp_path):
     directory = tmp_path / "certs"
-    status, output = run_dkv(cluster, "certificates", str(directory), "n1", "n2=10.0.0.2,db2")
+    status, output = run_dkv(cluster, "certificates", str(directory), "n1=a", "n2=10.0.0.2,db2")
     assert (status, output.split()) == (0, [f"{directory}/{name}.pem" for name in MADE])
     assert {file.stem for file in directory.iterdir()} == {*MADE, "authority"}
     assert {file.stat().st_mode & 0o77 for file in directory.glob("*.key")} == {0}
-    status, output = run_dkv(cluster, "certificates", str(directory), "n3")
+    status, output = run_dkv(cluster, "certificates", str(directory), "n3=db3")
     assert (status, output) == (0, f"{directory}/n3.pem\n")
     (directory / "authority.key").unlink()
     status, output = run_dkv(cluster, "certificates", str(directory), "n4")

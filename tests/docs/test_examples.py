@@ -45,7 +45,7 @@ LANGUAGES = {
     "docs/upgrades.md": {"sh", "text"},
 }
 INSTALLS = ("make ", ". .venv/", "pip install ")  # these have run before any test
-VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD")
+VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
 
 
 def blocks(page, language):
