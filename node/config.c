@@ -67,8 +67,7 @@ static bool is_same(const char *a, const char *b) {
     return a && b && *a && strcmp(a, b) == 0;
 }
 
-/* An address that both nodes have; NULL: there is none. */
-static const char *shared_address(const dkv_member *a, const dkv_member *b) {
+const char *dkv_config_shared_address(const dkv_member *a, const dkv_member *b) {
     if (is_same(a->address, b->address) || is_same(a->address, b->plain)) return a->address;
     return is_same(a->plain, b->address) || is_same(a->plain, b->plain) ? a->plain : NULL;
 }
@@ -77,7 +76,7 @@ static int add_member(dkv_fields_file *file, const yaml_node_t *at, const dkv_me
     dkv_cluster_map *map = reading_of(file)->config->map;
     DKV_EACH_MEMBER(i, map) {
         const dkv_member *other = &map->members[i];
-        const char *shared = shared_address(member, other);
+        const char *shared = dkv_config_shared_address(member, other);
         if (!shared) continue;
         return dkv_fields_error(file, at, "nodes: %s and %s have the same address, %s", member->id,
                                 other->id, shared);
@@ -439,13 +438,17 @@ uint64_t dkv_config_new_cluster_id(void) {
     return id;
 }
 
+uint64_t dkv_config_cluster_id_of(const char *text) {
+    bool has_digits = strlen(text) == 16 && strspn(text, "0123456789abcdefABCDEF") == 16;
+    return has_digits ? strtoull(text, NULL, 16) : 0;
+}
+
 static int read_cluster_id(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                            void *to) {
     (void)to;
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
-    bool has_digits = strlen(text) == 16 && strspn(text, "0123456789abcdefABCDEF") == 16;
-    uint64_t id = has_digits ? strtoull(text, NULL, 16) : 0;
+    uint64_t id = dkv_config_cluster_id_of(text);
     reading_of(file)->config->map->cluster_id = id;
     if (id) return DKV_OK;
     return dkv_fields_error(file, value,
@@ -501,7 +504,9 @@ static const dkv_field file_fields[] = {
     {"users", false, read_users, offsetof(dkv_config, users)},
 };
 
-/* A node that joins a cluster learns the rest from it. */
+/* A node that joins a cluster learns the rest from it. The keys from FIRST_SETTING on are also
+ * those of a file with settings. */
+#define FIRST_SETTING 3u
 static const dkv_field join_fields[] = {
     {"join", true, dkv_fields_string, offsetof(dkv_config, join)},
     {"node", false, read_own_id, offsetof(dkv_config, node)},
@@ -605,6 +610,13 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
 
 /* ---- parts of a file ---- */
 
+static int read_settings(dkv_fields_file *file, const yaml_node_t *root) {
+    dkv_config *config = reading_of(file)->config;
+    int err = dkv_fields_mapping(file, root, "settings", join_fields + FIRST_SETTING,
+                                 COUNT(join_fields) - FIRST_SETTING, config);
+    return err ? err : resolve_paths(file, config);
+}
+
 static int read_only_nodes(dkv_fields_file *file, const yaml_node_t *root) {
     const yaml_node_t *nodes = find(file, root, "nodes");
     if (!nodes) return dkv_fields_error(file, NULL, "the key nodes is missing");
@@ -648,6 +660,10 @@ static int load(const char *path, const char *node,
 int dkv_config_load(const char *path, const char *node, dkv_config *out,
                     dkv_fields_errors *errors) {
     return load(path, node, read_document, out, errors);
+}
+
+int dkv_config_load_settings(const char *path, dkv_config *out, dkv_fields_errors *errors) {
+    return load(path, NULL, read_settings, out, errors);
 }
 
 int dkv_config_load_nodes(const char *path, dkv_config *out, dkv_fields_errors *errors) {

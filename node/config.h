@@ -63,6 +63,9 @@ typedef struct dkv_config {
  * everything that is wrong. */
 int dkv_config_load(const char *path, const char *node, dkv_config *out, dkv_fields_errors *errors);
 
+/* Like dkv_config_load, for a file that says nothing about the cluster, the id and the data. */
+int dkv_config_load_settings(const char *path, dkv_config *out, dkv_fields_errors *errors);
+
 /* Like dkv_config_load, but read only `nodes` or only `users`, and ignore the other keys. */
 int dkv_config_load_nodes(const char *path, dkv_config *out, dkv_fields_errors *errors);
 int dkv_config_load_users(const char *path, dkv_config *out, dkv_fields_errors *errors);
@@ -71,6 +74,12 @@ int dkv_config_load_users(const char *path, dkv_config *out, dkv_fields_errors *
 bool dkv_config_may_listen(const char *text);
 #define DKV_CONFIG_LISTEN_RULE \
     "expected an IP address such as 0.0.0.0, or \"host:port\" with a port from 1 to 65535"
+
+/* An address that both nodes have; NULL: there is none. Borrows. */
+const char *dkv_config_shared_address(const dkv_member *a, const dkv_member *b);
+
+/* The cluster id in this text; 0 if it is none. */
+uint64_t dkv_config_cluster_id_of(const char *text);
 
 /* A random id that a new cluster can use. */
 uint64_t dkv_config_new_cluster_id(void);

@@ -21,7 +21,8 @@ static int check_users(const dkv_client *client, const dkv_users *users, char *w
     if (dkv_client_users_sum(client) == (users ? dkv_users_sum(users) : 0)) return DKV_OK;
     snprintf(why, DKV_DETAIL_MAX,
              "the configuration of this node has other `users` than that of the cluster: write "
-             "`join`, `tls`, and the same `users` into a file, and start the node with --config");
+             "the same `users` into the file of --config, with `join` and `tls`, or into that of "
+             "DKV_NODE_SETTINGS");
     return DKV_ERR_INVALID;
 }
 

@@ -1,10 +1,10 @@
 /* dkv-node: one node of a cluster as a process, or several of them under a supervisor. */
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 #include <sys/resource.h>
 
 #include "base/err.h"
+#include "environment.h"
 #include "options.h"
 #include "serve.h"
 #include "supervise.h"
@@ -27,9 +27,10 @@ static void print_summary(const dkv_config *config, const dkv_options *options,
         printf("node %s joins %s, data in %s%s\n", config->node, config->join, config->data, note);
         return;
     }
-    printf("%s: node %s of cluster %s, N = %u, %u nodes, data in %s%s\n", options->config,
-           config->node, map->cluster, map->replication, map->n_members, config->data, note);
-    if (map->cluster_id || !found.is_missing) return;
+    if (options->config) printf("%s: ", options->config);
+    printf("node %s of cluster %s, N = %u, %u nodes, data in %s%s\n", config->node, map->cluster,
+           map->replication, map->n_members, config->data, note);
+    if (map->cluster_id || !found.is_missing || !options->config) return;
     fprintf(stderr,
             "dkv-node: %s has no cluster_id, which tells this cluster apart from others with the "
             "same name; if the cluster is new, add this line to the files of all its nodes: "
@@ -86,25 +87,17 @@ static int run(const dkv_config *config, const dkv_options *options) {
     });
 }
 
-/* A node can join a cluster without a configuration file. */
 static int read_config(const dkv_options *options, dkv_config *out) {
-    if (options->join) {
-        *out = (dkv_config){.join = strdup(options->join),
-                            .node = strdup(options->node),
-                            .data = strdup(options->data)};
-        if (options->tls) out->tls.directory = strdup(options->tls);
-        bool has_tls = out->tls.directory || !options->tls;
-        return out->join && out->node && out->data && has_tls ? DKV_OK : DKV_ERR_NO_MEMORY;
-    }
     dkv_fields_errors errors;
-    int err = dkv_config_load(options->config, options->node, out, &errors);
+    int err = options->config ? dkv_config_load(options->config, options->node, out, &errors)
+                              : dkv_environment_load(options, out, &errors);
     if (err) print_errors(&errors);
     return err;
 }
 
 /* --members needs a file that lists all nodes. */
 static bool check_joining(const dkv_config *config, const dkv_options *options) {
-    if (!config->join || !options->members) return true;
+    if (!options->members || (options->config && !config->join)) return true;
     fprintf(stderr,
             "dkv-node: --members needs a configuration file with the nodes of the cluster\n");
     return false;

@@ -10,7 +10,7 @@
 
 static const char usage[] =
     "Usage: dkv-node --config FILE [--node ID | --members K] [--check] [--new-addresses]\n"
-    "       dkv-node --join HOST:PORT --node ID --data DIR [--tls DIR]\n"
+    "       dkv-node --data DIR [--node ID] [--join HOST:PORT] [--tls DIR] [--check]\n"
     "                [--insecure] [--log-level LEVEL] "
     "[--log-format FORMAT]\n";
 
@@ -27,8 +27,11 @@ static const char help[] =
     "  --join HOST:PORT     join the cluster to which this node belongs, instead of --config: "
     "wait\n"
     "                       until `dkv apply` has added ID to the cluster, then run it\n"
-    "  --data DIR           with --join: the data directory\n"
-    "  --tls DIR            with --join: the same as the optional key `tls`\n"
+    "  --data DIR           instead of --config: the data directory. With nothing else, this runs "
+    "a\n"
+    "                       cluster of one node at 127.0.0.1:7001, and for Redis clients at port "
+    "8001\n"
+    "  --tls DIR            instead of --config: the same as the optional key `tls`\n"
     "  --check              check the configuration and the data directory, print the result and\n"
     "                       exit with the status that a start would have; changes nothing\n"
     "  --print-nodes        print the id and the addresses of each node in the file, and exit\n"
@@ -42,6 +45,15 @@ static const char help[] =
     "  --log-level LEVEL    error, warn, info (default) or debug\n"
     "  --log-format FORMAT  text (default) or json: one object per line\n"
     "  --version, --help    print the version or this help, and exit\n"
+    "\n"
+    "Without --config, these environment variables count, unless an option says otherwise:\n"
+    "\n"
+    "  DKV_NODE_ID, DKV_NODE_DATA, DKV_NODE_JOIN, DKV_NODE_TLS    like the options\n"
+    "  DKV_NODE_NODES       the first nodes of the cluster: n1=db1:7001,n2=db2:7001. Their client\n"
+    "                       ports are higher by 1000. A node with another id joins them\n"
+    "  DKV_NODE_CLUSTER, DKV_NODE_CLUSTER_ID, DKV_NODE_REPLICATION, DKV_NODE_LISTEN\n"
+    "                       like the keys below\n"
+    "  DKV_NODE_SETTINGS    a file with the optional keys below, except registry\n"
     "\n"
     "The configuration file is YAML. It can be the same on all machines, except `node` and "
     "`data`:\n"
@@ -210,15 +222,16 @@ bool dkv_options_read(int argc, char **argv, dkv_options *out, int *status) {
     while ((option = getopt_long(argc, argv, "", known, NULL)) != -1) {
         if (!read_option(option, &options, status)) return false;
     }
-    bool joins = options.join && options.node && options.data && !options.config;
-    if (optind == argc &&
-        (joins || (options.config && !options.join && !options.data && !options.tls))) {
+    if (optind < argc) {
+        fprintf(stderr, "dkv-node: unexpected argument: %s\n", argv[optind]);
+    } else if (options.config && (options.join || options.data || options.tls)) {
+        fprintf(stderr, "dkv-node: with --config, write join, data and tls into the file\n");
+    } else if (options.print_nodes && !options.config) {
+        fprintf(stderr, "dkv-node: --print-nodes needs --config\n");
+    } else {
         *out = options;
         return true;
     }
-    fprintf(stderr, "dkv-node: %s%s\n%sSee dkv-node --help.\n",
-            optind < argc ? "unexpected argument: "
-                          : "--config, or --join with --node and --data, is needed",
-            optind < argc ? argv[optind] : "", usage);
+    fprintf(stderr, "%sSee dkv-node --help.\n", usage);
     return false;
 }

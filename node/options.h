@@ -7,9 +7,9 @@
 #include "model/effects.h"
 
 typedef struct dkv_options {
-    const char *config; /* path */
-    const char *join;   /* address of a member; NULL: the configuration file lists all nodes */
-    const char *data;   /* only with `join`, as `tls` */
+    const char *config; /* path; NULL: see environment.h */
+    const char *join;   /* address of a member; may be NULL */
+    const char *data;   /* only without `config`, as `join` and `tls` */
     const char *tls;    /* directory of the TLS files, see config.h; may be NULL */
     const char *node;   /* which node of the file; NULL: the file's `node` */
     unsigned members;   /* how many processes to supervise; 0: run one node in this process */

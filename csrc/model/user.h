@@ -29,7 +29,7 @@ typedef struct dkv_user {
     dkv_prefixes read;
     dkv_prefixes write;
     bool is_admin;   /* may change the cluster */
-    bool is_removed; /* since its client has logged in, which may now do nothing */
+    bool is_removed; /* since its client has logged in, which now has no rights */
 } dkv_user;
 
 /* Without users, every client may do everything. */

@@ -56,6 +56,13 @@ def test_options_of_the_node():
     assert {name.split()[0] for name in by_name("configuration.md", "Option")} == options
 
 
+def test_variables_of_the_node():
+    read = set(re.findall(r'"(DKV_NODE_\w+)"', (support.ROOT / "node/environment.c").read_text()))
+    assert set(by_name("configuration.md", "Variable")) == read
+    for text in (run_node("--help").stdout, (support.ROOT / "node/dkv-node.8").read_text()):
+        assert set(re.findall(r"DKV_NODE_\w+", text)) == read
+
+
 def test_keys_of_the_configuration():
     source = (support.ROOT / "node/config.c").read_text()
     tables = re.findall(r"dkv_field (\w+)\[\] = \{\n(.*?)\n *\};", source, re.DOTALL)
