@@ -58,11 +58,12 @@ static int refuse(char *why, int err, const char *what, const char *about) {
 static int check_address(const dkv_host_options *options, const char *address, char *why) {
     bool is_safe = options->tls.certificate || dkv_address_is_loopback(address);
     if (is_safe || options->insecure) return DKV_OK;
-    return refuse(
-        why, DKV_ERR_PERMISSION,
-        "not a loopback address; connections are neither encrypted nor authenticated, so anyone "
-        "who can connect can read and write all data: use `tls`, or set --insecure to allow that",
-        address);
+    snprintf(why, DKV_DETAIL_MAX,
+             "%.140s: not a loopback address; connections are neither encrypted nor authenticated, "
+             "so anyone who can connect can read and write all data: use `tls`, or set --insecure "
+             "to allow that",
+             address);
+    return DKV_ERR_PERMISSION;
 }
 
 /* Checks the options and finds the addresses to listen on. */
