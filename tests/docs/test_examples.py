@@ -32,6 +32,7 @@ LANGUAGES = {
     "README.md": {"sh", "python"},
     "docs/cli.md": {"sh"},
     "docs/configuration.md": {"yaml"},
+    "docs/containers.md": {"sh"},  # test_containers.py
     "docs/deploy.md": {"sh", "yaml"},
     "docs/failures.md": {"sh", "python", "pycon"},
     "docs/grpc.md": {"sh", "python"},

@@ -130,7 +130,7 @@ def container_steps():
 def test_the_containerfile_copies_existing_files_and_drops_root():
     steps = container_steps()
     known = {"FROM", "WORKDIR", "COPY", "RUN", "USER", "VOLUME", "EXPOSE", "STOPSIGNAL"}
-    assert {word for word, _ in steps} <= known | {"ENTRYPOINT"}
+    assert {word for word, _ in steps} <= known | {"ENV", "ENTRYPOINT"}
     for word, rest in steps:
         if word == "COPY" and not rest.startswith("--from"):
             for source in rest.split()[:-1]:

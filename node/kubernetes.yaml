@@ -1,0 +1,114 @@
+# Three nodes of dkv with TLS. docs/containers.md has the commands, also those that make the secret
+# dkv-tls and the config map dkv. Set `image`, and the sizes of memory and disk.
+
+# Gives each pod a name that stays: dkv-0.dkv.NAMESPACE.svc.
+apiVersion: v1
+kind: Service
+metadata:
+  name: dkv
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true # a node becomes ready only when it has talked to the others
+  selector: {app: dkv}
+  ports:
+    - {name: grpc, port: 7001}
+    - {name: client, port: 8001}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: dkv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: dkv}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: dkv
+spec:
+  serviceName: dkv
+  replicas: 3
+  podManagementPolicy: Parallel # starts all pods at once; updates still replace one at a time
+  selector:
+    matchLabels: {app: dkv}
+  template:
+    metadata:
+      labels: {app: dkv}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 120
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7001
+        fsGroup: 7001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app: dkv}
+      containers:
+        - name: dkv
+          image: dkv-node
+          imagePullPolicy: IfNotPresent
+          env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: DKV_NODE_ID
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: DKV_NODE_CLUSTER_ID
+              valueFrom: {configMapKeyRef: {name: dkv, key: cluster-id}}
+            # The nodes with which the cluster begins. Never change this list: other pods join them.
+            - name: DKV_NODE_NODES
+              value: >-
+                dkv-0=dkv-0.dkv.$(NAMESPACE).svc:7001,
+                dkv-1=dkv-1.dkv.$(NAMESPACE).svc:7001,
+                dkv-2=dkv-2.dkv.$(NAMESPACE).svc:7001
+            - name: DKV_NODE_TLS
+              value: /run/secrets/dkv
+            - name: DKV_TLS # for the command dkv in the container
+              value: /run/secrets/dkv
+          ports:
+            - {name: grpc, containerPort: 7001}
+            - {name: client, containerPort: 8001}
+          # A node does not listen while it reads its data, or waits for `dkv apply`.
+          startupProbe:
+            httpGet: {path: /health, port: client, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {path: /health, port: client, scheme: HTTPS}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /ready, port: client, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources:
+            requests: {cpu: 500m, memory: 2Gi}
+            limits: {memory: 2Gi} # the index gets half: about 25 million keys
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/dkv}
+            - {name: tls, mountPath: /run/secrets/dkv, readOnly: true}
+      volumes:
+        - name: tls
+          secret: {secretName: dkv-tls, defaultMode: 0440}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
