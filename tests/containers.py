@@ -264,7 +264,7 @@ class Kubectl:
         self.network.start(self._host(pod), self._variables(pod), mounts)
 
     def _passes(self, host, probe):
-        """As the kubelet does, asks the pod's address, and neither checks nor shows certificates."""
+        """Like the kubelet, asks the pod's address, and checks and shows no certificate."""
         get = self.container[probe]["httpGet"]
         ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         url = f"{get['scheme']}://{self.network.addresses[host]}:{ports[get['port']]}{get['path']}"

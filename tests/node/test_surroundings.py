@@ -73,7 +73,7 @@ def test_the_index_keeps_to_the_memory_limit_of_its_group(launch, machine, tmp_p
             except dkv.Error as error:
                 print(type(error).__name__)
     """)
-    assert output == ("" if place == "another service" else "NoSpaceError\n")
+    assert output == ("" if place == "another service" else "OutOfMemoryError\n")
 
 
 def test_client_ports_of_a_local_cluster_follow_its_port_if_they_are_free(machine):
