@@ -95,7 +95,7 @@ def test_version_and_help_go_to_standard_output():
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        ([], "--config, or --join"),
+        ([], "--config, or else --data"),
         (["--config"], "--config"),
         (["--nonsense"], "--nonsense"),
         (["--config", "x", "y"], "unexpected argument: y"),
