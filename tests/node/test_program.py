@@ -125,7 +125,7 @@ def test_check_fails_if_a_start_would_need_insecure(config):
     config.write_text(config.read_text().replace("127.0.0.1", "192.0.2.1"))
     done = run("--config", config, "--check")
     assert done.returncode == run("--config", config).returncode == 2
-    assert "192.0.2.1:" in done.stderr and "needs --insecure" in done.stderr
+    assert "192.0.2.1:" in done.stderr and "set --insecure" in done.stderr
     done = run("--config", config, "--check", "--insecure")
     assert (done.returncode, done.stderr) == (0, "")
 
