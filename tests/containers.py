@@ -76,6 +76,7 @@ class Network(contextlib.ExitStack):
         self.directory = directory
         self.containers = {}
         self.addresses = {}
+        self.losing_data = None  # the container that gets an empty volume at its next start
         self._numbers = itertools.count(1)
         self._switch = self.enter_context(Machine(directory / "switch"))
         self.outside, _ = self._new_machine()
@@ -97,6 +98,8 @@ class Network(contextlib.ExitStack):
             self.containers.pop(name).machine.shell("ip address flush dev eth0")
             del self.addresses[name]
             self._publish()
+        if name == self.losing_data:
+            shutil.rmtree(mounts[image_step("VOLUME")])
         machine, address = self._new_machine()
         self.containers[name] = container = Container(machine, variables, mounts, arguments)
         self.callback(container.close)

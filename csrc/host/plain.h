@@ -455,6 +455,10 @@ dkv_plain_answered dkv_plain_log_in(dkv_plain_connection *c, dkv_slice name, dkv
 /* Answers a command that needs a login. */
 void dkv_plain_refuse_stranger(dkv_plain_connection *c);
 
+/* Logs what is wrong with the certificate of a stranger. Call it only when the stranger is refused
+ * something: health checks need no certificate, and come every few seconds. */
+void dkv_plain_log_refusal(dkv_plain_connection *c);
+
 /* ---- plain_native.c ---- */
 
 /* The client begins to speak dkv's own protocol: moves its socket to plain->native, refuses it, or

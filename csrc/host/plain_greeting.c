@@ -65,8 +65,6 @@ static void begin(connection *c) {
         refuse_unencrypted(c);
     } else if (c->is_recognised) {
         dkv_plain_set_known(c);
-    } else if (c->refusal) {
-        dkv_host_refused(c->plain->host, &c->caller, c->refusal);
     }
     dkv_plain_activate(c);
 }

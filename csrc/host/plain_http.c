@@ -87,6 +87,7 @@ static dkv_plain_answered log_in(connection *c, const dkv_http_request *request)
     const char *why;
     dkv_slice encoded = request->password;
     if (!encoded.len || !c->plain->host->logins) {
+        if (c->is_stranger) dkv_plain_log_refusal(c);
         return c->is_stranger ? DKV_PLAIN_REFUSED : DKV_PLAIN_ACCEPTED;
     }
     bool fits = encoded.len <= PASSWORD_MAX;

@@ -94,8 +94,13 @@ dkv_plain_answered dkv_plain_log_in(connection *c, dkv_slice name, dkv_slice pas
     return answered;
 }
 
+void dkv_plain_log_refusal(connection *c) {
+    if (c->refusal) dkv_host_refused(c->plain->host, &c->caller, c->refusal);
+}
+
 void dkv_plain_refuse_stranger(connection *c) {
     char text[DKV_PLAIN_ERROR_MAX];
+    dkv_plain_log_refusal(c);
     snprintf(text, sizeof text, "NOAUTH %s", c->refusal ? c->refusal : "Authentication required.");
     dkv_plain_begin(c);
     dkv_plain_error(c, text);

@@ -50,6 +50,7 @@ static bool log_in(dkv_plain_connection *c, const dkv_native_hello *hello) {
         case DKV_PLAIN_REFUSED: error = strchr(error, ' ') + 1; break; /* without Redis's code */
         }
     }
+    if (!has_login) dkv_plain_log_refusal(c);
     bool is_busy = strcmp(error, DKV_LOGIN_BUSY) == 0;
     refuse(c, is_busy ? DKV_ERR_BUSY : DKV_ERR_UNAUTHENTICATED, error);
     return false;

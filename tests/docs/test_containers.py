@@ -130,5 +130,8 @@ def test_a_cluster_starts_restarts_and_grows(operator, heading, file, seed):
     assert nodes_with_keys() == "3 nodes\n"
     operator.run(grow)
     assert nodes_with_keys() == "5 nodes\n"
-    operator.run(restart)  # the variables still name three nodes
+    # The variables still name three nodes, and one of these loses its disk.
+    network.losing_data = seed.partition(":")[0]
+    operator.run(restart)
+    assert "0 records (new)" in network.containers[network.losing_data].log()
     assert nodes_with_keys() == "5 nodes\n"

@@ -69,6 +69,38 @@ def test_redis_clients_and_scrapers_accept_a_renewed_certificate(run, launch, ma
     """)
 
 
+@pytest.mark.parametrize(
+    "refused",
+    [
+        "assert b'401' in ask(b'GET /metrics HTTP/1.0')",
+        "assert b'-NOAUTH' in ask(b'GET key')",
+        "pytest.raises(dkv.UnauthenticatedError, dkv.connect, 'db1.example.test:8001', tls=files)",
+    ],
+    ids=["metrics", "Redis", "dkv"],
+)
+def test_the_log_has_refused_clients_but_no_health_checks(run, launch, machine, refused):
+    run("certificates certs --config dkv.yaml")
+    machine.set_hosts({"db1.example.test": "127.0.0.1"})
+    node = launch("--config", "dkv.yaml", "--node", "n1", enter=machine.enter)
+    node.await_log("listening")
+    machine.python(f"""
+        import pathlib, pytest, socket, ssl
+        files = {{"authority": "certs/authority.pem"}}
+
+        def ask(request):
+            context = ssl.create_default_context(cafile=files["authority"])
+            with context.wrap_socket(socket.socket(), server_hostname="n1") as connection:
+                connection.connect(("127.0.0.1", 8001))
+                connection.sendall(request + b"\\r\\n\\r\\n")
+                return connection.recv(100)
+
+        assert b"200 OK" in ask(b"GET /health HTTP/1.0")
+        assert "refused a client" not in pathlib.Path("{node.log_file}").read_text()
+        {refused}
+    """)
+    node.await_log("refused a client at 127.0.0.1")
+
+
 # ---- wildcards ----
 
 
