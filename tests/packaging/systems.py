@@ -28,6 +28,7 @@ LEFT_OUT += ["python/test_errors.py::test_importing_source_that_is_not_compiled_
 DEPENDENCIES = ["click", "rich"]
 TEST_DEPENDENCIES = ["pytest", "hypothesis", "matplotlib", "numpy", "packaging", "pandas"]
 TEST_DEPENDENCIES += ["grpcio", "grpcio-health-checking", "grpcio-reflection", "grpcio-tools"]
+TEST_DEPENDENCIES += ["redis"]
 
 # For a shell with its own mounts that gets a directory, a processor and a command.
 ENTER = """
