@@ -65,7 +65,10 @@ NET_LIBS := -lgrpc -lgpr -lssl $(CORE_LIBS)
 # Debian's archives are not position-independent, so the Python extensions cannot do the same.
 GRPC_ARCHIVES = $(filter-out -ldl -lrt -latomic -lssl -lcrypto, \
     $(sort $(filter -l%,$(shell $(PKG_CONFIG) --static --libs grpc))))
-ifeq ($(words $(wildcard $(GRPC_LIB)/libgrpc.a $(GRPC_LIB)/libyaml.a)),2)
+# Debian's pkg-config file names /usr/lib, although the archives are in a folder below it.
+ARCHIVE_DIR := $(if $(GRPC_LDFLAGS),$(GRPC_LIB), \
+    $(dir $(shell $(CC) -print-file-name=libgrpc.a 2>/dev/null)))
+ifeq ($(words $(wildcard $(ARCHIVE_DIR)/libgrpc.a $(ARCHIVE_DIR)/libyaml.a)),2)
 NODE_LIBS = $(GRPC_LDFLAGS) -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml \
     -Wl,--end-group -lstdc++ -Wl,-Bdynamic -lssl -lcrypto -latomic -lpthread -lm
 else # most other systems have no archives
