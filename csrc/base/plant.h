@@ -98,6 +98,16 @@
     X(AWAIT_HORIZON)       /* a disk that is full of expired values waits for the horizon */      \
     X(READ_WHILE_BEHIND)   /* a node that was away answers reads from its own store at once */    \
     X(READY_WHEN_IN_SYNC)  /* a node that has missed writes says that it has caught up */         \
+    X(NEVER_INQUIRE)       /* a write does not ask for versions while a replica is missing */     \
+    X(IGNORE_INQUIRY)      /* a write ignores the versions for which it has asked */              \
+    X(HIDE_PROMISE)        /* a newer ordinary write hides a promise from an older one */         \
+    X(KEEP_COORDINATOR)    /* a client tries no other coordinator for a write at level all */     \
+    X(FORWARD_ONCE)        /* a node tries no other coordinator after a refusal */                \
+    X(FORWARD_UNKNOWN)     /* a node tries another coordinator after an unknown outcome */        \
+    X(KEEP_SLOW)           /* a slow coordinator is not avoided */                                \
+    X(TELL_NO_OTHERS)      /* other replicas do not hear what an unreachable one has missed */    \
+    X(IGNORE_OWN_MISSED)   /* a node that accepts no links ignores what it has missed */          \
+    X(TELL_ANY_BUILD)      /* a node sends MISSED before the cluster has feature level 2 */       \
     X(UPGRADE_ANY_BUILD)   /* a node asks a member with an earlier release for a promise */       \
     X(SKIP_PROMISES)       /* the feature level rises although no member has promised it */       \
     X(PROMISE_EARLY)       /* a node reports its promise before that is durable */                \

@@ -23,7 +23,7 @@
  * chosen for it (dkv_request.version). Replicas that have this version already only confirm it, so
  * it stays one write. If the client had no version to choose, the outcome is unknown, and the write
  * is not sent again. If a node refuses the write because of itself, the next replica gets it. So it
- * does if the node cannot reach enough others, unless all replicas must confirm the write.
+ * does if the node cannot reach enough others: only a link may be broken.
  *
  * If no replica can be reached, the client asks another node for a later cluster map. */
 #include <assert.h>
@@ -168,21 +168,23 @@ static void order_replicas(const dkv_client *client, const view *v, flight *f) {
     f->n_replicas = (uint8_t)n;
 }
 
-/* Returns the first replica that is untried and reachable. Suspects come last, but do not get a
- * write that another node has refused: their silence would make its outcome unknown. -1: none. */
+/* Returns the first replica that is untried and reachable. Those that are avoided (coordinators.c)
+ * come later. Suspects come last, but do not get a write that another node has refused: their
+ * silence would make its outcome unknown. -1: none. */
 static int choose(flight *f, int64_t now_ns) {
-    int suspect = -1;
+    int avoided = -1, suspect = -1;
     for (unsigned i = 0; i < f->n_replicas; i++) {
         target *t = f->replicas[i];
         if (f->tried & 1u << i) continue;
         reach r = dkv_client_target_reach(t, now_ns);
-        if (r == REACH_GOOD) return (int)i;
+        if (r == REACH_GOOD && !dkv_client_avoids(f, t, now_ns)) return (int)i;
+        if (r == REACH_GOOD && avoided < 0) avoided = (int)i;
         if (r == REACH_SUSPECT) {
             dkv_client_target_probe(t, f->op->request.key, now_ns);
             if (suspect < 0 && !f->refused) suspect = (int)i;
         }
     }
-    return suspect;
+    return avoided >= 0 ? avoided : suspect;
 }
 
 /* Remembers the failure of one replica, to report it if all fail. */
@@ -235,7 +237,7 @@ static void use_new_map(dkv_client *client, flight *f) {
     const view *v = dkv_client_view(client);
     order_replicas(client, v, f);
     f->epoch = v->map->epoch;
-    f->tried = 0;
+    f->tried = f->refusers = 0;
     forget_failures(f);
 }
 
@@ -338,19 +340,11 @@ static bool is_node_specific(int err) {
     }
 }
 
-/* Whether a node has refused a write because it cannot reach the replicas that it names. */
-static bool names_missing(const dkv_reply *reply) {
-    return reply->outcome == DKV_OUTCOME_NOT_APPLIED && reply->err == DKV_ERR_UNAVAILABLE &&
-           reply->missing.n > 0;
-}
-
 /* Whether a node has refused a write for a reason that may concern only itself: its clock is wrong,
- * it is stopping or starting, or it is cut off from the others. Nothing was written, and the next
- * replica may coordinate it. If all replicas must confirm the write, missing ones would be missing
- * elsewhere, too. */
-static bool is_own_refusal(const flight *f, const dkv_reply *reply) {
+ * it is stopping or starting, or it cannot reach some others. Nothing was written, and the next
+ * replica may coordinate it. */
+static bool is_own_refusal(const dkv_reply *reply) {
     if (reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
-    if (names_missing(reply)) return !f->needs_all;
     return reply->err == DKV_ERR_UNAVAILABLE || reply->err == DKV_ERR_CLOCK;
 }
 
@@ -402,20 +396,13 @@ static bool may_exist(const dkv_reply *reply) {
     return reply->err == DKV_ERR_NOT_FOUND && reply->missing.n > 0;
 }
 
-static bool is_among(const dkv_node_names *names, const char *id) {
-    for (unsigned i = 0; i < names->n; i++) {
-        if (dkv_slice_eq(names->ids[i], dkv_slice_of(id))) return true;
-    }
-    return false;
-}
-
 /* Marks as tried every replica except those that the node could not ask. */
 static void note_absence(flight *f, const dkv_reply *reply) {
     f->absent = true;
     copy_names(&reply->missing, &f->op->n_missing, f->op->missing);
     for (unsigned i = 0; i < f->n_replicas; i++) {
-        const char *id = f->replicas[i]->id;
-        if (!is_among(&reply->missing, id)) f->tried = (uint8_t)(f->tried | 1u << i);
+        dkv_slice id = dkv_slice_of(f->replicas[i]->id);
+        if (!dkv_node_names_contain(&reply->missing, id)) f->tried = (uint8_t)(f->tried | 1u << i);
     }
 }
 
@@ -452,7 +439,8 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     snprintf(why, sizeof why, "%.*s", (int)reply->detail.len, (const char *)reply->detail.data);
     dkv_client_target_forget(a->target, a);
     f->n_in_flight--;
-    if (names_missing(reply) && !f->is_in_doubt && !f->refused) {
+    if (dkv_reply_names_missing(reply)) dkv_client_note_refusal(f, a, &reply->missing);
+    if (dkv_reply_names_missing(reply) && !f->is_in_doubt && !f->refused) {
         copy_reply(reply, f->op);
         f->refused = true;
     } else {
@@ -476,13 +464,14 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
         client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / DKV_NS_PER_MS;
     }
     if (!is_write) sample(a, t->heard_ns - a->since_ns);
+    if (is_write && !reply->err) dkv_client_note_applied(client, f, a);
     bool is_new = dkv_version_is_none(f->version) ? !f->late : !f->stale;
     if (reply->stale && is_new && !is_unsettled(f, reply)) {
         send_again(client, f, a, reply);
         return;
     }
-    bool other_may_succeed = is_write ? is_unsettled(f, reply) || is_own_refusal(f, reply)
-                                      : is_node_specific(reply->err);
+    bool other_may_succeed =
+        is_write ? is_unsettled(f, reply) || is_own_refusal(reply) : is_node_specific(reply->err);
     if (other_may_succeed) {
         try_next_after(client, f, a, reply);
         return;

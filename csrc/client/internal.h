@@ -15,6 +15,7 @@
  *   poll.c           waits for answers and timers
  *   fork.c           the child of a fork
  *   flight.c         operations
+ *   coordinators.c   which nodes operations avoid
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
  *   transport.c      connections; grpc.c, registry.c: those that need gRPC
@@ -49,6 +50,7 @@
 #include "client/list.h"
 #include "client/transport.h"
 #include "model/loan.h"
+#include "model/pace.h"
 #include "rpc/clock.h"
 #include "rpc/nagle.h"
 
@@ -113,6 +115,7 @@ struct flight {
     bool absent;         /* a replica answered NOT_FOUND, but could not ask all others */
     dkv_phrases reasons; /* why replicas failed; text in op->detail */
     uint8_t tried;       /* bit i: replica i has been tried */
+    uint8_t refusers;    /* bit i: replica i could not reach enough others */
     uint8_t latest;      /* the replica tried last */
     uint8_t n_in_flight; /* attempts in flight */
     dkv_version version; /* a write: the version that the client has chosen; none: not yet */
@@ -174,6 +177,9 @@ struct target {
     list sent;        /* attempts that were sent, on either lane */
     int64_t heard_ns;
     dkv_p99 get_ns;           /* time from a read's request to its answer */
+    int64_t opened_ns;        /* when it last accepted a session */
+    dkv_pace pace;            /* as the coordinator of writes that do not need all replicas */
+    int64_t refuses_ns;       /* writes that need all replicas avoid it until then */
     int64_t probe_ns;         /* when to probe it again while it is suspect */
     bool suspect;             /* it was silent for longer than a request should take */
     int64_t retry_ns;         /* it counts as unreachable until then */
@@ -309,6 +315,20 @@ void dkv_client_flight_fail(dkv_client *client, flight *f, int err, const char *
 void dkv_client_flight_refuse(dkv_client *client, flight *f);
 
 void dkv_client_flight_due(dkv_client *client, flight *f);
+
+/* ---- coordinators.c ---- */
+
+/* Whether the operation should prefer its other replicas to `t`. */
+static inline bool dkv_client_avoids(const flight *f, const target *t, int64_t now_ns) {
+    if (f->needs_all) return now_ns < t->refuses_ns;
+    return dkv_pace_is_avoided(&t->pace, now_ns) && !dkv_request_is_decided(&f->op->request);
+}
+
+/* The target of `a` has refused the write, because it cannot reach these replicas. */
+void dkv_client_note_refusal(flight *f, const attempt *a, const dkv_node_names *missing);
+
+/* The target of `a` has just answered that the write is applied. */
+void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a);
 
 /* ---- target.c ---- */
 

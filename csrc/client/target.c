@@ -131,6 +131,7 @@ static void on_opened(void *user, dkv_rpc_stream *stream) {
     l->accepted = true;
     l->target->busy = 0;
     mark_heard(l->target);
+    l->target->opened_ns = l->target->heard_ns;
     lane_schedule(l);
 }
 

@@ -64,6 +64,7 @@ typedef struct peer {
     int64_t corrected_ms;      /* as clock_ms, for the time that the peer used */
     int64_t own_clock_ms;      /* the same for our wall clock, when the peer last sent its time */
     uint64_t sent_requests, sent_comparisons; /* see dkv_peer_activity */
+    dkv_pace pace;                            /* see dkv_peers_pace */
     struct inbound *inbound; /* the link that it has opened to us, after its HELLO; NULL: none */
 } peer;
 

@@ -141,6 +141,15 @@ bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t index,
     return true;
 }
 
+bool dkv_peers_tell(dkv_peers *peers, const dkv_moment *at, uint16_t index,
+                    const dkv_message *message) {
+    const peer *p = &peers->all[index];
+    dkv_link link = p->inbound && p->inbound->replied ? p->inbound->link : 0;
+    if (p->reach == DKV_REACH_UP) link = p->link;
+    if (link) at->effects->send(at->effects->user, link, message);
+    return link != 0;
+}
+
 void dkv_peers_ping(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     const dkv_trust *trust = peers->options.trust;

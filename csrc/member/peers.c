@@ -152,6 +152,10 @@ bool dkv_peers_lacks_records(const dkv_peers *peers, uint16_t index) {
     return peers->all[index].lacks_records;
 }
 
+dkv_pace *dkv_peers_pace(dkv_peers *peers, uint16_t index) {
+    return &peers->all[index].pace;
+}
+
 dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {
     const peer *p = &peers->all[index];
     return (dkv_peer_activity){.requests = p->sent_requests,
@@ -216,6 +220,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     }
     if (p->reach != DKV_REACH_UP) return -1;
     dkv_peers_note_log_end(peers, index, p->run, message->log_end);
+    if (message->kind == DKV_MSG_MISSED) return index; /* it answers nothing */
     if (p->outstanding) p->outstanding--;
     switch (message->kind) {
     case DKV_MSG_PONG:

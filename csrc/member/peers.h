@@ -37,6 +37,7 @@
 #include "base/rand.h"
 #include "member/trust.h"
 #include "model/effects.h"
+#include "model/pace.h"
 
 /* Links from peers open at once. A further one replaces the oldest link on which no HELLO has
  * arrived; if there is none, the further one is closed. */
@@ -132,6 +133,14 @@ void dkv_peers_look_for_company(dkv_peers *peers, const dkv_moment *at);
  * UP. */
 bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t peer,
                     const dkv_message *message);
+
+/* Sends a message without a reply: on this node's link if the peer is UP, otherwise on the link
+ * that the peer has opened. Returns false, and sends nothing, if there is neither. */
+bool dkv_peers_tell(dkv_peers *peers, const dkv_moment *at, uint16_t peer,
+                    const dkv_message *message);
+
+/* How quickly the peer coordinates forwarded writes. Borrows until the next map. */
+dkv_pace *dkv_peers_pace(dkv_peers *peers, uint16_t peer);
 
 /* The random id of the latest run of `peer` that this node has met; 0: none. */
 uint64_t dkv_peers_run(const dkv_peers *peers, uint16_t peer);

@@ -6,7 +6,8 @@
  *
  *   level   release   adds
  *   1       0.1.0     everything that is not listed below
- *   2       0.2.0     the messages UPGRADE and UPGRADE_REPLY; ClusterMap.feature_level; META 4
+ *   2       0.2.0     the messages UPGRADE and UPGRADE_REPLY; ClusterMap.feature_level; META 4;
+ *                     the message MISSED
  *                     FetchReply.is_behind
  *                     maps that declare a member lost while a change runs (dkv_map_lose)
  *

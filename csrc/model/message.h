@@ -17,6 +17,7 @@
 #define DKV_SUMS_RANGES_MAX 64u /* ranges in one SUMS */
 #define DKV_SUMS_PARTS_MAX 16u  /* parts of each range */
 #define DKV_LIST_MAX 512u       /* records in one LIST_REPLY */
+#define DKV_MISSED_MAX 512u     /* tokens in one MISSED */
 
 /* The numbers are the field numbers of `Message.body` in proto/peer.proto. */
 typedef enum dkv_message_kind {
@@ -45,6 +46,8 @@ typedef enum dkv_message_kind {
     DKV_MSG_CLOSE_REPLY = 23, /* reply */
     DKV_MSG_UPGRADE = 24,     /* request: promise this feature level (node/upgrade.c) */
     DKV_MSG_UPGRADE_REPLY = 25, /* reply */
+    DKV_MSG_MISSED = 34, /* without a reply, on any link: I cannot reach this member, which may
+                            lack records in these shares (replica/missed.c) */
 } dkv_message_kind;
 
 /* True for requests to a replica or coordinator; false for handshakes and pings. */
@@ -178,6 +181,13 @@ typedef struct dkv_level_promise {
     uint32_t level; /* request: to promise; reply: the same if that is durable, otherwise 0 */
 } dkv_level_promise;
 
+/* Shares in which a member may differ from the sender. */
+typedef struct dkv_missed {
+    uint16_t member;
+    uint32_t n;             /* at most DKV_MISSED_MAX */
+    const uint64_t *tokens; /* one in each share */
+} dkv_missed;
+
 /* Whether an APPLY comes from a client's write, or repairs the receiver. */
 typedef enum dkv_late {
     DKV_LATE_NOT = 0,       /* a client's write */
@@ -239,6 +249,7 @@ typedef struct dkv_message {
         dkv_sums sums_reply;
         dkv_list_request list;
         dkv_list list_reply;
+        dkv_missed missed;
         dkv_slice map;             /* encoded by dkv_wire_put_map */
         dkv_vote vote;             /* VOTE, VOTE_REPLY */
         dkv_progress move;         /* MOVE, MOVE_REPLY */

@@ -95,3 +95,8 @@ unsigned dkv_level_needs(dkv_level level, dkv_op op, unsigned n) {
     if (level == DKV_LEVEL_ONE) return 1;
     return level == DKV_LEVEL_QUORUM ? n / 2 + 1 : n;
 }
+
+bool dkv_reply_names_missing(const dkv_reply *reply) {
+    return reply->outcome == DKV_OUTCOME_NOT_APPLIED && reply->err == DKV_ERR_UNAVAILABLE &&
+           reply->missing.n > 0;
+}

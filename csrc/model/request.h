@@ -129,6 +129,16 @@ typedef struct dkv_reply {
     const dkv_page *page; /* only in the answer to a dkv_keys_request with err 0 */
 } dkv_reply;
 
+static inline bool dkv_node_names_contain(const dkv_node_names *names, dkv_slice id) {
+    for (unsigned i = 0; i < names->n; i++) {
+        if (dkv_slice_eq(names->ids[i], id)) return true;
+    }
+    return false;
+}
+
+/* Whether a node has refused a write because it cannot reach the replicas that it names. */
+bool dkv_reply_names_missing(const dkv_reply *reply);
+
 /* The level of the request. If a majority decides on it, this is at least QUORUM. */
 dkv_level dkv_request_level(const dkv_request *request);
 

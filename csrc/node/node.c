@@ -505,7 +505,9 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     }
     if (peer < 0) return;
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
-    if (message->kind >= DKV_MSG_UPGRADE) {
+    if (message->kind == DKV_MSG_MISSED) {
+        dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
+    } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_CLOSE) {
         dkv_horizon_message(node, at, link, (uint16_t)peer, message);

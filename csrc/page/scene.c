@@ -179,6 +179,7 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_FORWARD: key = m->forward.key; break;
     case DKV_MSG_SUMS:
     case DKV_MSG_LIST: f.kind = DKV_SCENE_HEAL; break;
+    case DKV_MSG_MISSED:
     case DKV_MSG_MOVE:
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_UPGRADE:

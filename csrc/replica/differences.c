@@ -29,7 +29,21 @@ static bool is_left_out(const dkv_heal *heal, uint16_t peer, uint32_t share) {
     return k == with->n || with->list[k] != peer;
 }
 
-void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share) {
+bool dkv_heal_make_news(dkv_heal *heal, uint16_t peer) {
+    heal_peer *p = &heal->peers[peer];
+    if (!p->news) p->news = calloc(heal->shares->n, sizeof *p->news);
+    return p->news != NULL;
+}
+
+static void note_news(dkv_heal *heal, uint16_t peer, uint32_t share) {
+    heal_peer *p = &heal->peers[peer];
+    if (!dkv_heal_make_news(heal, peer)) return;
+    p->news[share] = IS_UNTOLD;
+    if (!p->has_untold && p->retell_ns) dkv_heal_wake_at(heal, p->tell_ns);
+    p->has_untold = true;
+}
+
+void dkv_heal_mark_told(dkv_heal *heal, uint16_t peer, uint32_t share) {
     if (DKV_PLANTED(JOIN_TOO_EARLY) && is_left_out(heal, peer, share)) return;
     heal_peer *p = &heal->peers[peer];
     if (!p->dirty) p->dirty = calloc(heal->shares->n, sizeof *p->dirty);
@@ -46,6 +60,11 @@ void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share) {
     heal->n_dirty += !was_dirty;
 }
 
+void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share) {
+    note_news(heal, peer, share);
+    dkv_heal_mark_told(heal, peer, share);
+}
+
 void dkv_heal_mark_unsent(dkv_heal *heal, uint16_t peer, uint32_t share) {
     heal_peer *p = &heal->peers[peer];
     bool was_dirty = p->dirty && p->dirty[share] == IS_DIRTY;
@@ -57,6 +76,7 @@ void dkv_heal_add_hint(dkv_heal *heal, uint16_t peer, uint64_t token) {
     heal_peer *p = &heal->peers[peer];
     int64_t share = dkv_shares_find(heal->shares, token);
     if (share < 0 || dkv_share_place(heal->shares, (uint32_t)share, peer) < 0) return;
+    note_news(heal, peer, (uint32_t)share);
     if (p->dirty && p->dirty[share]) return;
     if (dkv_map_get(&p->hints, token)) return;
     if (heal->n_hints >= heal->hints_max || dkv_map_set(&p->hints, token, p)) {

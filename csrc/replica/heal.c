@@ -93,6 +93,7 @@ void dkv_heal_del(dkv_heal *heal) {
         dkv_map_free(&heal->peers[i].hints);
         free(heal->peers[i].dirty);
         free(heal->peers[i].sent);
+        free(heal->peers[i].news);
     }
     free(heal->peers);
     free(heal->compared);
@@ -163,6 +164,7 @@ static void begin(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
         return;
     }
     heal->n_repairs++;
+    dkv_missed_forget(heal, peer);
     continue_repair(heal, at, peer);
 }
 
@@ -308,6 +310,7 @@ static void try_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
         dkv_reach reach = p->held ? dkv_peers_reach(peers, peer) : dkv_peers_hold(peers, at, peer);
         p->held = true;
         heal->slots -= reach != DKV_REACH_DOWN;
+        if (reach == DKV_REACH_DOWN) dkv_missed_tell(heal, at, peer);
         if (reach != DKV_REACH_UP) return; /* dkv_heal_peer_changed continues */
         if (p->not_before_ns > at->now_ns) {
             dkv_heal_wake_at(heal, p->not_before_ns);

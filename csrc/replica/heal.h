@@ -17,6 +17,8 @@
  * in all its ranges the records are equal, or were transferred and are on disk at the receiver. If
  * anything failed, the share is dirty again.
  *
+ * If the peer cannot be reached, this node asks it or the other replicas to compare (missed.c).
+ *
  * Invariants:
  * 1. If this node coordinated a write of its own share and a replica has not confirmed it, there is
  *    a hint for that replica, a dirty share, or a running repair of the share. If a relay
@@ -52,6 +54,8 @@
 #define DKV_HEAL_YIELD_MAX_MS 10000u    /* longest time to wait for a peer that keeps asking */
 #define DKV_HEAL_STALL_MS 30000u        /* a repair without any answer for so long is abandoned */
 #define DKV_HEAL_RELAYED_MS 30000u      /* until shares with relayed writes are compared */
+#define DKV_HEAL_TELL_MS 250u           /* until others hear what a DOWN peer has missed ... */
+#define DKV_HEAL_RETELL_MS 5000u        /* ... and until they hear it again */
 #define DKV_HEAL_COMPARE_MS 5000u    /* least time between two rounds that others have asked for */
 #define DKV_HEAL_RETRY_MS 1000u      /* pause after a failed repair, doubled each time ... */
 #define DKV_HEAL_RETRY_MAX_MS 30000u /* ... up to this */
@@ -101,6 +105,9 @@ void dkv_heal_add_hint(dkv_heal *heal, uint16_t peer, uint64_t token);
  * it leaves no hints for replicas that miss the record. So in these two cases this node soon
  * compares the share anyway. */
 void dkv_heal_note_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer, uint64_t token);
+
+/* `sender` cannot reach a member, which may be this node, and asks for a comparison. */
+void dkv_heal_missed(dkv_heal *heal, uint16_t sender, const dkv_missed *missed);
 
 /* `peer` has sent a request that belongs to its own repair with this node. */
 void dkv_heal_peer_asked(dkv_heal *heal, const dkv_moment *at, uint16_t peer);

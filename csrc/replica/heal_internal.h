@@ -2,6 +2,7 @@
  *
  * - moves.c: what changes with the cluster map
  * - heal.c: decides when a repair runs
+ * - missed.c: lets others heal a peer that cannot be reached
  * - repair.c: works with one peer
  * - differences.c: knows what may differ
  * - catch_up.c: knows where this node may have missed writes */
@@ -20,6 +21,13 @@ typedef enum dirty_state {
     IS_DIRTY,
     IS_UNSENT, /* this node has all that the peer has, but the peer has no room for the rest */
 } dirty_state;
+
+/* Whether others have heard that a share may differ from the peer's, see missed.c. */
+typedef enum news_state {
+    IS_NO_NEWS, /* no hint was added, and it was not marked, since the last repair began */
+    IS_UNTOLD,
+    IS_TOLD,
+} news_state;
 
 /* What healing knows about one peer. */
 typedef struct heal_peer {
@@ -40,6 +48,10 @@ typedef struct heal_peer {
     bool owes_round;       /* no round has ended since dkv_heal_begin_rounds */
     bool round;            /* a round is running: all shares are being compared */
     int64_t round_ns;      /* end of the last round; 0: none yet */
+    uint8_t *news;         /* by share: a news_state; allocated when first needed */
+    bool has_untold;       /* one of them may be IS_UNTOLD */
+    int64_t tell_ns;       /* these shares are named then at the earliest ... */
+    int64_t retell_ns;     /* ... and all others then; 0: the peer was not DOWN */
 } heal_peer;
 
 /* Whether this node may have missed writes of a share, see catch_up.c. */
@@ -128,6 +140,12 @@ bool dkv_heal_is_full(const dkv_heal *heal);
 /* Marks the share as dirty: it may differ from the peer's. */
 void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share);
 
+/* The same, because another node has said so. */
+void dkv_heal_mark_told(dkv_heal *heal, uint16_t peer, uint32_t share);
+
+/* Allocates the peer's `news`. Returns false without memory: then only repairs heal the peer. */
+bool dkv_heal_make_news(dkv_heal *heal, uint16_t peer);
+
 /* The peer has no room for some records of the share, which was compared otherwise. */
 void dkv_heal_mark_unsent(dkv_heal *heal, uint16_t peer, uint32_t share);
 
@@ -149,6 +167,14 @@ void dkv_heal_share_compared(dkv_heal *heal, const dkv_moment *at, uint16_t peer
 
 /* Marks the share as in sync if it needs no more comparisons. */
 void dkv_heal_regain(dkv_heal *heal, const dkv_moment *at, uint32_t share);
+
+/* ---- missed.c ---- */
+
+/* The peer is DOWN, and may differ from this node. Tells that to others, if it is time. */
+void dkv_missed_tell(dkv_heal *heal, const dkv_moment *at, uint16_t peer);
+
+/* A repair with the peer begins, so nobody else needs to hear of its hints. */
+void dkv_missed_forget(dkv_heal *heal, uint16_t peer);
 
 /* ---- repair.c ---- */
 

@@ -1,7 +1,8 @@
 /* Shared by the files of csrc/replica:
  *
  * - replica.c: life cycle; starts requests, and passes events to them
- * - write.c: one client's put or delete
+ * - write.c: one client's put or delete; inquiry.c: asks the replicas for their versions first;
+ *   forward.c: lets another replica coordinate it
  * - read.c: one client's get; read_many.c: the part for the levels QUORUM and ALL; read_steps.c:
  *   what both use
  * - write_end.c: what writes and updates have in common
@@ -71,6 +72,7 @@ struct dkv_replica {
     dkv_countdowns countdowns;
     int64_t deletes_ns;  /* no key whose countdown is over is deleted before this time */
     int64_t reclaims_ns; /* no pass of reclaim.c begins before this time */
+    int64_t unsure_ns;   /* until then, a replica may not be in sync; see inquiry.c */
     dkv_rand rand;
     int64_t served_ns; /* when a client last asked this node, as far as it can tell */
 };
@@ -190,6 +192,25 @@ typedef struct dkv_update {
     dkv_version version;
 } dkv_update;
 
+/* What the replicas have said before the write got its version (inquiry.c). */
+typedef struct dkv_inquiry {
+    int64_t until_ns;   /* the write waits no longer for answers; 0: it has not asked */
+    dkv_version newest; /* in the answers */
+    uint16_t asked;     /* mask of places, like the next two */
+    uint16_t answered;
+    uint16_t sure;    /* has answered, and is in sync */
+    bool has_failed;  /* an answer was an error */
+    bool is_complete; /* no write that was confirmed before this one has a later version than
+                         `newest` and the own record */
+} dkv_inquiry;
+
+/* The other coordinators of a write (forward.c). */
+typedef struct dkv_forwarding {
+    int64_t sent_ns;  /* to the latest one */
+    uint16_t tried;   /* mask of places: has got the write */
+    uint16_t missing; /* mask of places: one of those could not reach it */
+} dkv_forwarding;
+
 typedef struct write_request {
     request r;
     int64_t begun_ns;
@@ -213,6 +234,8 @@ typedef struct write_request {
     dkv_store_applied own_applied; /* the own store's answer, valid when it has confirmed */
     bool met_ballot;    /* a replica has, or has promised, a version on which a majority decides */
     dkv_update *update; /* NULL: an ordinary write */
+    dkv_inquiry inquiry;
+    dkv_forwarding forwarding;
 } write_request;
 
 typedef struct read_request {
@@ -407,9 +430,52 @@ void dkv_write_stop(dkv_replica *replica, const dkv_moment *at, write_request *w
 void dkv_write_refuse(dkv_replica *replica, const dkv_moment *at, write_request *w, int err,
                       const char *detail);
 
+/* ---- inquiry.c ---- */
+
+/* The write could get its version now. Returns true if it should first wait for answers, until
+ * w->inquiry.until_ns. Call it again after each event. */
+bool dkv_inquiry_waits(dkv_replica *replica, const dkv_moment *at, write_request *w);
+
+/* Notes the answer of replica `i`. Returns false if the write does not wait for it. */
+bool dkv_inquiry_answered(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
+                          const dkv_fetched *answer);
+
+/* Replica `i` has said that it is not in sync, so the next writes inquire. */
+void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                             unsigned i);
+
+/* ---- forward.c ---- */
+
+/* Whether this node tries other coordinators after a refusal. */
+bool dkv_forward_may_repeat(const write_request *w);
+
+/* Whether the write must not be forwarded to replica `i` any more. */
+static inline bool dkv_forward_is_excluded(const write_request *w, unsigned i) {
+    return (w->forwarding.tried | w->forwarding.missing) >> i & 1;
+}
+
+/* For a node that is no replica: the place of the coordinator. If there is none, returns −1, and
+ * w->r.progress says which replicas are FAILED or CONNECTING. */
+int dkv_forward_choose(dkv_replica *replica, const dkv_moment *at, write_request *w);
+
+/* For a replica that cannot coordinate the write: the place of another one with this progress that
+ * may do better, or −1. */
+int dkv_forward_find_other(const write_request *w, progress wanted);
+
+/* Forwards the write to replica `i`, which is UP. */
+void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i);
+
+/* Replica `i` has answered. Returns true if the write is in the phase STARTING again; otherwise the
+ * reply is the result. */
+bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
+                         const dkv_reply *reply);
+
 /* ---- write_end.c ---- */
 
 void dkv_write_del(write_request *w);
+
+/* Copies the value, so that it can be used after this step. NO_MEMORY. */
+int dkv_write_keep_value(write_request *w);
 
 /* A majority of the replicas will decide on the write, with the condition of `asked`. Returns false
  * if there is no memory. */

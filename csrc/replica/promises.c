@@ -164,6 +164,9 @@ void dkv_promises_check(dkv_promises *promises, dkv_version version, dkv_store_a
     dkv_version promised = dkv_promises_find(promises, token);
     dkv_hlc before = promises->before[is_far(version)];
     bool is_present = applied->is_stored || applied->is_same;
+    if (applied->held == DKV_NOT_HELD || applied->held == DKV_NOT_HELD_SINCE_START) {
+        if (version.hlc < before) applied->newer.origin |= DKV_BALLOT_ORIGIN;
+    }
     if (is_present && version.hlc < before && promised.hlc < before) {
         promised = (dkv_version){before, DKV_BALLOT_ORIGIN};
     }
@@ -173,4 +176,5 @@ void dkv_promises_check(dkv_promises *promises, dkv_version version, dkv_store_a
     bool is_vote = applied->held == DKV_HELD || applied->held == DKV_HELD_UNKNOWN;
     if (is_vote) applied->held = DKV_PROMISED;
     if (is_vote || dkv_version_cmp(promised, applied->newer) > 0) applied->newer = promised;
+    if (!DKV_PLANTED(HIDE_PROMISE)) applied->newer.origin |= DKV_BALLOT_ORIGIN;
 }

@@ -73,7 +73,9 @@ void dkv_promises_give(dkv_promises *promises, dkv_key_hash hash, dkv_version ba
 /* Whether the stored record of this key counts as a vote, if it has this version. */
 bool dkv_promises_is_vote(const dkv_promises *promises, uint64_t token, dkv_version version);
 
-/* Changes the store's answer about a record with this version if it is no vote. */
+/* Changes the store's answer about a record with this version if it is no vote. If a later ballot
+ * was promised, `newer` looks like a ballot even if an ordinary write has come since then: the
+ * coordinator must know that a conditional write may have missed its record. */
 void dkv_promises_check(dkv_promises *promises, dkv_version version, dkv_store_applied *applied);
 
 #endif

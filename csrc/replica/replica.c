@@ -226,7 +226,7 @@ static void answered(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
     if (!t) return; /* the request ended before this answer came */
     if (t->kind == TASK_ROUND) {
         dkv_round_answered(replica, at, t, peer, message);
-    } else if (t->kind == TASK_WRITE && message->kind != DKV_MSG_FETCH_REPLY) {
+    } else if (t->kind == TASK_WRITE) {
         dkv_write_answered(replica, at, (write_request *)t, peer, message);
     } else if (t->kind == TASK_READ && message->kind == DKV_MSG_FETCH_REPLY) {
         dkv_read_answered(replica, at, (read_request *)t, peer, message);
@@ -261,6 +261,7 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_SUMS: dkv_serve_sums(replica, at, link, message); break;
     case DKV_MSG_LIST: dkv_serve_list(replica, at, link, message); break;
     case DKV_MSG_CANCEL: dkv_serve_cancel(replica, link, message); break;
+    case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
     case DKV_MSG_FORWARD:
         begin(replica, at, (reply_to){link, message->id}, &message->forward);
         break;

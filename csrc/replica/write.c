@@ -2,11 +2,13 @@
  *
  * The phases, and the functions that change them:
  *
- *   STARTING -> STARTING     wait_until: for links to replicas, or until this node may issue
- *                            versions; then `attempt` again
+ *   STARTING -> STARTING     wait_until: for links to replicas, for their versions (inquiry.c), or
+ *                            until this node may issue versions; then `attempt` again
  *   STARTING -> SENT         write_to_replicas: issues a version and gives the record to them
  *   STARTING -> SENT_LATER   the same for a copy
- *   STARTING -> FORWARDED    forward_to: this node is not a replica, and cannot be the relay
+ *   STARTING -> FORWARDED    forward: this node is not a replica, and cannot be the relay
+ *                            forward_or_refuse: it cannot reach enough replicas
+ *   FORWARDED -> STARTING    dkv_forward_goes_on: neither can the coordinator; see forward.c
  *   STARTING -> end          dkv_write_refuse: NOT_APPLIED
  *   STARTING -> IN_ROUND     let_majority_decide: the write has a condition; see update.c
  *   SENT -> SENT_LATER       write_later: replicas have a newer version, see below
@@ -37,6 +39,9 @@
  * c. Otherwise the outcome is UNKNOWN. A later version would be wrong here: this one may have
  *    been read, and deleted by a newer write. The same holds at level ALL if a replica has a
  *    newer version of level ONE, which that replica may have confirmed alone.
+ *
+ * While a replica is missing, writes that meet would often end with (c). So then the coordinator
+ * first asks the replicas for their versions, and every confirmation counts (inquiry.c).
  *
  * A newer version of this same node was issued after this one, so it is no reason for (b).
  * Replicas that are not in sync may have lost a newer record. They count only if no other
@@ -269,73 +274,40 @@ static void end_unknown(dkv_replica *replica, const dkv_moment *at, write_reques
     reply_and_end(replica, at, w, err, DKV_OUTCOME_UNKNOWN, detail);
 }
 
-/* Copies the value, so that it can be used after this step. NO_MEMORY. */
-static int keep_value(write_request *w) {
-    if (w->value_copy.data || !w->value.len) return DKV_OK;
-    int err = dkv_buf_append(&w->value_copy, w->value);
-    if (!err) w->value = dkv_buf_slice(&w->value_copy);
-    return err;
-}
-
 /* Keeps the write until a link opens or fails, or this node may issue versions, but not longer than
  * `until_ns`. */
 static void wait_until(dkv_replica *replica, const dkv_moment *at, write_request *w,
                        int64_t until_ns) {
-    if (keep_value(w)) {
+    if (dkv_write_keep_value(w)) {
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
         return;
     }
     dkv_replica_set_timer(replica, &w->r, until_ns);
 }
 
-/* ---- forwarding, if this node is not a replica ---- */
+/* ---- forwarding ---- */
 
-static void forward_to(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i) {
-    uint32_t left_ms = (uint32_t)((w->r.deadline_ns - at->now_ns) / 1000000);
-    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = w->r.task.id};
-    message.forward = (dkv_request){
-        .op = w->r.op,
-        .level = w->r.level,
-        .timeout_ms = left_ms - left_ms / 16 + 1, /* the peer must answer before our deadline */
-        .last_seen = w->last_seen,
-        .version = w->chosen,
-        .resent = w->resent,
-        .copies = w->copies,
-        .begin_by_ms = w->begin_by_ms ? w->begin_by_ms : at->wall_ms + DKV_BEGIN_MS,
-        .ttl_ms = w->ttl_ms,
-        .expires_ms = w->expires_ms,
-        .key = w->r.key,
-        .value = w->value,
-    };
-    if (w->update) {
-        message.forward.condition = w->update->condition;
-        message.forward.if_version = w->update->if_version;
-        message.forward.wants_previous = w->update->wants_previous;
-        message.forward.keeps_value = w->update->keeps_value;
-        message.forward.keeps_end = w->update->keeps_end;
-        message.forward.appends = w->update->appends;
-        message.forward.by = w->update->by;
-    }
-    w->r.phase = WRITE_FORWARDED;
-    w->r.progress[i] = ASKED;
-    dkv_peers_send(replica->options.peers, at, w->r.list[i], &message);
-    dkv_buf_free(&w->value_copy);
-    dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
-}
-
-/* Forwards the write to the first replica in ring order that can be reached. */
+/* This node is not a replica. */
 static void forward(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     w->replica_err = DKV_OK; /* `can_relay` may have set it */
-    for (unsigned i = 0; i < w->r.n; i++) {
-        dkv_reach reach = dkv_peers_want(replica->options.peers, at, w->r.list[i]);
-        w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
-        if (reach == DKV_REACH_UP) {
-            forward_to(replica, at, w, i);
-            return;
-        }
-    }
-    if (dkv_replica_count(&w->r, DKV_SET(CONNECTING))) {
+    int i = dkv_forward_choose(replica, at, w);
+    if (i >= 0) {
+        dkv_forward_send(replica, at, w, (unsigned)i);
+    } else if (dkv_replica_count(&w->r, DKV_SET(CONNECTING))) {
         wait_until(replica, at, w, w->r.deadline_ns);
+    } else {
+        refuse_for_obstacles(replica, at, w);
+    }
+}
+
+/* This node cannot reach enough replicas, but another one may. */
+static void forward_or_refuse(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    int i = dkv_forward_find_other(w, NOT_ASKED);
+    int64_t until_ns = dkv_replica_patient_until(replica, w->begun_ns);
+    if (i >= 0) {
+        dkv_forward_send(replica, at, w, (unsigned)i);
+    } else if (dkv_forward_find_other(w, CONNECTING) >= 0 && at->now_ns < until_ns) {
+        wait_until(replica, at, w, until_ns);
     } else {
         refuse_for_obstacles(replica, at, w);
     }
@@ -524,8 +496,13 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
         return;
     }
     dkv_version stored = stored_version(replica, w);
+    if (dkv_version_cmp(w->inquiry.newest, stored) > 0) stored = w->inquiry.newest;
     if (dkv_version_is_ballot(stored) && !w->copies) {
         join_updates(replica, at, w);
+        return;
+    }
+    if (dkv_inquiry_waits(replica, at, w)) {
+        wait_until(replica, at, w, w->inquiry.until_ns);
         return;
     }
     bool takes = is_chosen(w) && !(DKV_PLANTED(RENEW_RESENT) && w->resent) &&
@@ -573,7 +550,8 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     w->r.phase = w->copies ? WRITE_SENT_LATER : WRITE_SENT;
     if (!takes && !w->begin_by_ms) w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     send_to_peers(replica, at, w);
-    if (!is_chosen(w)) w->value_lost = keep_value(w) != DKV_OK; /* a later version may need it */
+    if (!is_chosen(w))
+        w->value_lost = dkv_write_keep_value(w) != DKV_OK; /* a later version may need it */
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
 }
 
@@ -670,6 +648,7 @@ static void settle_first_version(dkv_replica *replica, const dkv_moment *at, wri
     bool is_ordered = is_confirmed && !is_after_weak &&
                       dkv_replica_count_in(&w->r, q, DKV_SET(HAS)) >= needed_proof(w);
     if (!pending && is_confirmed_alone(w)) is_ordered = true;
+    if (w->inquiry.is_complete && !w->met_ballot) is_ordered = is_confirmed;
     if (DKV_PLANTED(IGNORE_NEWER)) is_ordered = is_confirmed;
     if (is_ordered) {
         reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
@@ -720,7 +699,7 @@ static void let_majority_decide(dkv_replica *replica, const dkv_moment *at, writ
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
             "the write reached its coordinator too late: nothing was written, try again");
-    } else if (keep_value(w)) {
+    } else if (dkv_write_keep_value(w)) {
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
     } else {
         dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
@@ -745,7 +724,7 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     if (connecting && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED) | DKV_SET(CONNECTING))) {
         wait_until(replica, at, w, w->r.deadline_ns);
     } else if (!is_able) {
-        refuse_for_obstacles(replica, at, w);
+        forward_or_refuse(replica, at, w);
     } else if (!replica->ready && at->now_ns < ready_by_ns) {
         wait_until(replica, at, w, ready_by_ns);
     } else if (!replica->ready) {
@@ -795,10 +774,11 @@ static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
             coordinate(replica, at, w);
             return;
         }
+        if (dkv_forward_is_excluded(w, i)) continue;
         dkv_reach reach = dkv_peers_want(replica->options.peers, at, w->r.list[i]);
         w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
         if (reach == DKV_REACH_UP) {
-            forward_to(replica, at, w, i);
+            dkv_forward_send(replica, at, w, i);
             return;
         }
         if (reach != DKV_REACH_DOWN) {
@@ -864,6 +844,7 @@ void dkv_write_stored(dkv_replica *replica, const dkv_moment *at, write_request 
         w->replica_err = err;
     } else {
         note_confirmed(w, i, w->own_applied.held, w->own_applied.newer, in_sync);
+        if (!in_sync) dkv_inquiry_note_unsure(replica, at, w, i);
     }
     settle(replica, at, w);
 }
@@ -916,10 +897,20 @@ static void note_reply(write_request *w, unsigned i, const dkv_message *message)
 void dkv_write_answered(dkv_replica *replica, const dkv_moment *at, write_request *w, uint16_t peer,
                         const dkv_message *message) {
     int i = dkv_replica_place(&w->r, peer);
+    if (i >= 0 && message->kind == DKV_MSG_FETCH_REPLY &&
+        dkv_inquiry_answered(replica, at, w, (unsigned)i, &message->fetch_reply)) {
+        attempt(replica, at, w);
+        return;
+    }
     if (i < 0 || w->r.progress[i] != ASKED) return;
     if (message->kind == DKV_MSG_FORWARD_REPLY && w->r.phase == WRITE_FORWARDED) {
-        pass_on(replica, at, w, &message->forward_reply);
+        if (dkv_forward_goes_on(replica, at, w, (unsigned)i, &message->forward_reply)) {
+            attempt(replica, at, w);
+        } else {
+            pass_on(replica, at, w, &message->forward_reply);
+        }
     } else if (message->kind == DKV_MSG_APPLY_REPLY && w->r.phase != WRITE_FORWARDED) {
+        if (message->apply_reply.not_in_sync) dkv_inquiry_note_unsure(replica, at, w, (unsigned)i);
         note_reply(w, (unsigned)i, message);
         settle(replica, at, w);
     }
@@ -929,6 +920,7 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
                             uint16_t peer) {
     int i = dkv_replica_place(&w->r, peer);
     if (w->r.phase == WRITE_STARTING) {
+        w->inquiry.asked &= (uint16_t) ~(1u << i); /* the question is lost with its link */
         attempt(replica, at, w);
     } else if (w->r.progress[i] == ASKED &&
                dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_UP) {

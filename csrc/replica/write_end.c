@@ -2,6 +2,7 @@
  * above all how they end. */
 #include <stdlib.h>
 
+#include "base/err.h"
 #include "replica/heal.h"
 #include "replica/internal.h"
 
@@ -11,6 +12,13 @@ void dkv_write_del(write_request *w) {
     if (w->update) dkv_buf_free(&w->update->value);
     free(w->update);
     free(w);
+}
+
+int dkv_write_keep_value(write_request *w) {
+    if (w->value_copy.data || !w->value.len) return DKV_OK;
+    int err = dkv_buf_append(&w->value_copy, w->value);
+    if (!err) w->value = dkv_buf_slice(&w->value_copy);
+    return err;
 }
 
 bool dkv_write_let_decide(write_request *w, const dkv_request *asked) {

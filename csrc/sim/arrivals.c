@@ -29,6 +29,7 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_MOVE] = "move",       [DKV_MSG_MOVE_REPLY] = "move_reply",
         [DKV_MSG_CLOSE] = "close",     [DKV_MSG_CLOSE_REPLY] = "close_reply",
         [DKV_MSG_UPGRADE] = "upgrade", [DKV_MSG_UPGRADE_REPLY] = "upgrade_reply",
+        [DKV_MSG_MISSED] = "missed",
     };
     return names[message->kind];
 }
@@ -111,7 +112,7 @@ static void deliver_data(dkv_world *world, dkv_sim_link *link, int to_side, dkv_
 
 static void accept_link(dkv_world *world, dkv_sim_link *link) {
     dkv_sim_node *to = &world->nodes[link->ends[1].node];
-    if (!to->node) {
+    if (!to->node || to->has_firewall) {
         dkv_sim_link_push(world, link, 1, DKV_SIM_ITEM_CLOSED);
         return;
     }

@@ -10,6 +10,9 @@
  *   4. Every key is read and written at level all, and the whole history is checked. Then step 3 is
  *      repeated. If the network is fast, a node also misses writes and comes back before that.
  *
+ * After step 3, some of the campaign's kinds of faults come once more, alone and for long: a bad
+ * link (ONE_WAY), a dead replica (KILL), a slow one (PAUSE). The other nodes must go on meanwhile.
+ *
  * If the disks may be full (CAPACITY), one of them gets full for good after step 3. Most keys are
  * deleted or expire, its node is restarted, and afterwards it must accept values again.
  *

@@ -4,6 +4,7 @@
  * - workload.c: the clients
  * - course.c: the steps that campaign.h lists
  * - away.c: the step with a node that has missed writes
+ * - lasting.c: the steps with one fault that lasts
  * - full.c: the steps with a full disk and a full index
  *
  * Functions with `err` and `out` return false if the campaign has to end. Then either *err is an
@@ -106,6 +107,11 @@ bool dkv_campaign_must_succeed(campaign *c, dkv_op op, dkv_level level, unsigned
 /* Checks that a node that has missed writes serves no old value, and catches up. Only for networks
  * in which a peer that runs is never taken for dead. */
 bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out);
+
+/* ---- lasting.c ---- */
+
+/* Checks that writes and healing go on while one link is bad, or one replica is dead or slow. */
+bool dkv_campaign_check_lasting(campaign *c, int *err, dkv_violation *out);
 
 /* ---- full.c ---- */
 

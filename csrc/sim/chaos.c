@@ -118,7 +118,10 @@ static void end_fault(dkv_chaos *chaos, const dkv_chaos_active *r) {
     case DKV_FAULT_PAUSE: dkv_world_resume(chaos->world, r->node); break;
     case DKV_FAULT_SLOW_CPU: dkv_world_slow_cpu(chaos->world, r->node, 0); break;
     case DKV_FAULT_PARTITION: dkv_world_heal(chaos->world); break;
-    case DKV_FAULT_ONE_WAY: dkv_world_uncut(chaos->world, r->node, r->peer); break;
+    case DKV_FAULT_ONE_WAY:
+        if (r->peer == r->node) dkv_world_firewall(chaos->world, r->node, false);
+        dkv_world_uncut(chaos->world, r->node, r->peer);
+        break;
     case DKV_FAULT_SLOW_LINK:
         dkv_world_slow_path(chaos->world, r->node, r->peer, &(dkv_path){0});
         break;
@@ -166,9 +169,11 @@ static void partition(dkv_chaos *chaos) {
     end_later(chaos, DKV_FAULT_PARTITION, 0, 0);
 }
 
+/* Cuts a path in one direction, or lets links open in one direction only. */
 static void one_way(dkv_chaos *chaos, uint16_t node) {
     uint16_t peer = (uint16_t)dkv_rand_below(&chaos->rand, chaos->n_nodes);
-    if (peer == node) return;
+    if (chaos->n_active == DKV_CHAOS_ACTIVE_MAX) return; /* the fault would not end */
+    if (peer == node) dkv_world_firewall(chaos->world, node, true);
     dkv_world_cut(chaos->world, node, peer);
     end_later(chaos, DKV_FAULT_ONE_WAY, node, peer);
 }

@@ -24,7 +24,7 @@
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
- *   --  FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL
+ *   --  HELD_UP, FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL
  *
  * A write is *confirmed* if its outcome is APPLIED. A node has *confirmed* a write if a reply
  * names it among the nodes that hold the record. Damage (a new disk, a lost file, a record hit by
@@ -51,6 +51,7 @@
     X(WRONG_ANSWERS, "a running node answers each request exactly once, by its deadline")          \
     X(FALSE_ALARM, "no node stops, and no data is reported as damaged, without a disk fault")      \
     X(UNAVAILABLE, "after all faults have ended, reads and writes at level all succeed")           \
+    X(HELD_UP, "one bad link, or one dead or slow replica, does not hold up the others' writes")   \
     X(FALSE_DOWN, "no node considers a peer dead that runs and can be reached")                    \
     X(STAYS_FULL, "deleting keys frees a full disk, and a node with a full disk can restart")      \
     X(REFUSES_HALFWAY,                                                                             \

@@ -261,6 +261,8 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
         if (needs_all && world->options.relays) {
             dkv_ring_relay(world->ring, dkv_ring_first(world->ring, order), op->targets);
         }
+        op->needs_all = needs_all;
+        dkv_sim_avoid_slow(world, op);
     } else {
         op->n_targets = 1;
         op->targets[0] = (uint16_t)via;
@@ -301,7 +303,7 @@ bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *requ
     attempt->paused_base = dkv_sim_paused_ns(sn);
     note_op(world, attempt->op, attempt->node, DKV_TRACE_REQUEST);
     *request = dkv_sim_op_at(world, attempt->op)->request;
-    request->failover = attempt->previous != 0;
+    request->failover = attempt->previous || dkv_sim_op_at(world, attempt->op)->avoids_first;
     request->version = attempt->version;
     if (dkv_sim_op_at(world, attempt->op)->expires_ms) {
         request->expires_ms = dkv_sim_op_at(world, attempt->op)->expires_ms;
@@ -412,7 +414,8 @@ static bool is_final(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
     if (attempt->replies == 0) return false;
     if (dkv_op_writes(op->request.op)) {
         if (op->is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED) return false;
-        return !is_clock_refusal(attempt) || op->n_asked == op->n_targets;
+        bool goes_on = is_clock_refusal(attempt) || dkv_sim_tries_another(op, attempt);
+        return !goes_on || op->n_asked == op->n_targets;
     }
     int err = attempt->result.err;
     if (err == DKV_OK || err == DKV_ERR_NOT_FOUND || err == DKV_ERR_INVALID) return true;
@@ -445,6 +448,7 @@ void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
         dkv_loan_begin(&client_of(world, op->client)->loan, attempt->result.lent, world->now);
     }
     if (op->answered_ns >= 0) return;
+    dkv_sim_note_coordinator(world, op, attempt);
     bool is_unsettled = op->is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
     bool is_new = dkv_version_is_none(op->version) ? !op->late : !op->stale;
     if (attempt->result.stale && is_new && !is_unsettled) {
@@ -529,6 +533,7 @@ void dkv_sim_clients_free(dkv_world *world) {
     for (size_t i = 0; i < world->n_attempts; i++) free_result(&world->attempts[i].result);
     for (size_t i = 0; i < world->clients.cap; i++) free(world->clients.slots[i].value);
     dkv_map_free(&world->clients);
+    dkv_sim_paces_free(world);
     free(world->ops);
     free(world->attempts);
     free(world->unanswered);

@@ -215,6 +215,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (is_healed(c)) *err = dkv_updates_check_serving(&c->updates, &good, out);
     if (*err || !good) return false;
     if (c->silence_ms && !dkv_campaign_check_return(c, err, out)) return false;
+    if (!dkv_campaign_check_lasting(c, err, out)) return false;
     bool fills = has_fault(c, DKV_FAULT_CAPACITY);
     if (fills && !dkv_campaign_check_full_disk(c, err, out)) return false;
     if (fills && !dkv_campaign_check_full_index(c, err, out)) return false;

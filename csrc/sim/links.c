@@ -316,6 +316,17 @@ void dkv_world_uncut(dkv_world *world, uint16_t from, uint16_t to) {
     if (dkv_sim_path_uncut(world, from, to)) dkv_sim_links_release(world);
 }
 
+void dkv_world_firewall(dkv_world *world, uint16_t node, bool on) {
+    world->nodes[node].has_firewall = on;
+    world->net_disturbed_at = world->now;
+    dkv_trace_kind kind = on ? DKV_TRACE_PARTITION : DKV_TRACE_HEAL;
+    dkv_trace_entry entry = {world->now, node, DKV_TRACE_NOBODY, kind, 1, 0, NULL};
+    dkv_trace_add(&world->trace, &entry, "accepts %s", on ? "no links" : "links again");
+    for (dkv_sim_link *link = world->links; on && link; link = link->next) {
+        if (link->ends[1].node == node && !link->is_broken) break_link(world, link);
+    }
+}
+
 void dkv_world_heal(dkv_world *world) {
     dkv_sim_paths_restore(world);
     dkv_sim_links_release(world);

@@ -9,6 +9,7 @@
  *                          machine is on again. Neither node is notified. A link that is not open
  *                          after connect_timeout_ms is closed.
  *   Dead process           Its machine closes its links and answers later items with CLOSED.
+ *   Firewall               The machine answers each SYN with CLOSED.
  *   Slow path              Has its own latency and bandwidth.
  *   Break (break_ppm)      Both ends learn that the link is closed. Items in flight are lost.
  *

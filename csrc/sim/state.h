@@ -91,7 +91,8 @@ typedef struct dkv_sim_node {
     uint8_t highest_level;            /* see dkv_world_install */
     const char *received_above_level; /* see dkv_world_received_above_level */
     bool machine_on;
-    bool is_new; /* see dkv_world_is_new */
+    bool has_firewall; /* see dkv_world_firewall */
+    bool is_new;       /* see dkv_world_is_new */
     bool paused;
     bool must_stop;       /* reported a fatal error in this step */
     bool stopping;        /* refuses new requests */
@@ -171,6 +172,7 @@ struct dkv_world {
     dkv_registry_fault registry_fault;
     dkv_sim_question *questions; /* in flight */
 
+    dkv_map paces;      /* by client and node, see coordinators.c */
     bool *cuts;         /* [from * n_nodes + to] */
     dkv_map slow_paths; /* from << 16 | to -> slow_path, see paths.c */
     dkv_sim_link *links;
@@ -307,6 +309,20 @@ bool dkv_sim_client_waits(const dkv_world *world, uint64_t attempt);
 void dkv_sim_clients_died(dkv_sim_node *sn);
 
 void dkv_sim_clients_free(dkv_world *world);
+
+/* ---- coordinators.c ---- */
+
+/* Moves the targets that the client has found slow to the end. */
+void dkv_sim_avoid_slow(const dkv_world *world, dkv_sim_op *op);
+
+/* The client has got this answer. Notes how long it took, and drops targets that it names as
+ * missing. */
+void dkv_sim_note_coordinator(dkv_world *world, dkv_sim_op *op, const dkv_sim_attempt *attempt);
+
+/* Whether the write was refused for missing replicas, which another coordinator may reach. */
+bool dkv_sim_tries_another(const dkv_sim_op *op, const dkv_sim_attempt *attempt);
+
+void dkv_sim_paces_free(dkv_world *world);
 
 /* ---- registry.c ---- */
 

@@ -12,7 +12,8 @@
  *   Clocks   Each process has a monotonic clock with its own origin, each machine a wall clock.
  *   Clients  Route like csrc/client. A read asks the owner first, then the other replicas, also
  *            when one is slow. A write goes to one coordinator, and to another one only if the
- *            first did not accept it. A client ends an operation shortly after its deadline.
+ *            first did not accept it. Both avoid a slow coordinator. A client ends an operation
+ *            shortly after its deadline.
  *
  * A node is named by its index in the map. Functions that take an index need a valid one. */
 #ifndef DKV_SIM_WORLD_H
@@ -148,6 +149,8 @@ typedef struct dkv_sim_op {
     uint64_t result_attempt; /* the attempt whose reply ended it; 0: the client ended it */
     uint16_t targets[DKV_REPLICATION_MAX]; /* nodes to ask, in this order */
     uint8_t n_targets;
+    bool needs_all;        /* an ordinary write that all replicas must confirm */
+    bool avoids_first;     /* the first replica is slow, so it is not the first target */
     uint8_t n_asked;       /* how many of them were asked */
     uint8_t n_waiting;     /* how many were asked and have not answered */
     uint64_t last_attempt; /* 0: none */
@@ -468,6 +471,10 @@ int dkv_world_differences(dkv_world *world, dkv_sim_on_difference each, void *us
 void dkv_world_cut(dkv_world *world, uint16_t from, uint16_t to);
 void dkv_world_uncut(dkv_world *world, uint16_t from, uint16_t to);
 bool dkv_world_is_cut(const dkv_world *world, uint16_t from, uint16_t to);
+
+/* Puts the node behind a firewall, or takes that away. Behind it, the node can open links and use
+ * them. But the links that other nodes have opened break, and new ones are refused. */
+void dkv_world_firewall(dkv_world *world, uint16_t node, bool on);
 
 /* Sets the properties of the path from one node to another. All zero: like the other paths. */
 void dkv_world_slow_path(dkv_world *world, uint16_t from, uint16_t to, const dkv_path *path);

@@ -47,6 +47,7 @@ typedef struct parts {
         Dkv__V1__SumsReply sums_reply;
         Dkv__V1__List list;
         Dkv__V1__ListReply list_reply;
+        Dkv__V1__Missed missed;
         Dkv__V1__Cancel cancel;
         Dkv__V1__Map map;
         Dkv__V1__Vote vote;
@@ -217,6 +218,14 @@ static void fill_list_reply(const dkv_list *from, parts *to) {
     to->message.list_reply = reply;
 }
 
+static void fill_missed(const dkv_missed *from, parts *to) {
+    dkv__v1__missed__init(&to->missed);
+    to->missed.member = from->member;
+    to->missed.n_tokens = from->n;
+    to->missed.tokens = UNCONST(uint64_t, from->tokens);
+    to->message.missed = &to->missed;
+}
+
 static void fill_vote(const dkv_vote *from, parts *to) {
     dkv__v1__vote__init(&to->vote);
     to->vote.epoch = from->epoch;
@@ -283,6 +292,7 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_SUMS_REPLY: fill_sums_reply(&from->sums_reply, to); break;
     case DKV_MSG_LIST: fill_list(&from->list, to); break;
     case DKV_MSG_LIST_REPLY: fill_list_reply(&from->list_reply, to); break;
+    case DKV_MSG_MISSED: fill_missed(&from->missed, to); break;
     case DKV_MSG_CANCEL:
         dkv__v1__cancel__init(&to->cancel);
         to->message.cancel = &to->cancel;
@@ -464,6 +474,12 @@ static int read_list_reply(const Dkv__V1__ListReply *from, dkv_list *out) {
     return DKV_OK;
 }
 
+static int read_missed(const Dkv__V1__Missed *from, dkv_missed *out) {
+    if (from->member >= DKV_NUMBERS_MAX || from->n_tokens > DKV_MISSED_MAX) return DKV_ERR_PROTOCOL;
+    *out = (dkv_missed){(uint16_t)from->member, (uint32_t)from->n_tokens, from->tokens};
+    return DKV_OK;
+}
+
 static int read_vote(const Dkv__V1__Vote *from, dkv_vote *out) {
     *out = (dkv_vote){.epoch = from->epoch,
                       .ballot = from->ballot,
@@ -529,6 +545,7 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
         return DKV_OK;
     case DKV__V1__MESSAGE__BODY_LIST_REPLY:
         return read_list_reply(from->list_reply, &out->list_reply);
+    case DKV__V1__MESSAGE__BODY_MISSED: return read_missed(from->missed, &out->missed);
     case DKV__V1__MESSAGE__BODY_CANCEL: return DKV_OK;
     case DKV__V1__MESSAGE__BODY_MAP: out->map = dkv_wire_read_bytes(from->map->map); return DKV_OK;
     case DKV__V1__MESSAGE__BODY_VOTE: return read_vote(from->vote, &out->vote);

@@ -18,7 +18,7 @@ enum {
     LINKS_MAX = 256,
     QUEUE_MAX = 65536,
     ANSWERS_MAX = 70000,
-    KINDS = DKV_MSG_UPGRADE_REPLY + 1,
+    KINDS = DKV_MSG_MISSED + 1,
 };
 
 /* A link between two nodes, with the number that each end has for it. */

@@ -14,6 +14,7 @@ static const dkv_message_kind kinds[] = {
     DKV_MSG_LIST,    DKV_MSG_LIST_REPLY,    DKV_MSG_CANCEL,  DKV_MSG_MAP,
     DKV_MSG_VOTE,    DKV_MSG_VOTE_REPLY,    DKV_MSG_MOVE,    DKV_MSG_MOVE_REPLY,
     DKV_MSG_CLOSE,   DKV_MSG_CLOSE_REPLY,   DKV_MSG_UPGRADE, DKV_MSG_UPGRADE_REPLY,
+    DKV_MSG_MISSED,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
 
@@ -96,6 +97,10 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         CHECK(m->sums_reply.n <= DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
         touched = touch((dkv_slice){(const void *)m->sums_reply.counts, 8u * m->sums_reply.n}) ^
                   touch((dkv_slice){(const void *)m->sums_reply.digests, 8u * m->sums_reply.n});
+        return;
+    case DKV_MSG_MISSED:
+        CHECK(m->missed.member < DKV_NUMBERS_MAX && m->missed.n <= DKV_MISSED_MAX);
+        touched = touch((dkv_slice){(const void *)m->missed.tokens, 8u * m->missed.n});
         return;
     case DKV_MSG_LIST:
     case DKV_MSG_CANCEL: return;

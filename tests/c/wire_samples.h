@@ -271,6 +271,12 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         fill_numbers();
         m.list_reply = any_list();
         break;
+    case DKV_MSG_MISSED: {
+        fill_numbers();
+        dkv_list list = any_list();
+        m.missed = (dkv_missed){(uint16_t)below(DKV_NUMBERS_MAX), list.n, list.tokens};
+        break;
+    }
     case DKV_MSG_CANCEL: break;
     case DKV_MSG_MAP: m.map = any_key(); break;
     case DKV_MSG_VOTE:
@@ -407,6 +413,9 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_LIST:
         return dkv_key_hash_cmp(a->list.from, b->list.from) == 0 && a->list.last == b->list.last;
     case DKV_MSG_LIST_REPLY: return same_list(&a->list_reply, &b->list_reply);
+    case DKV_MSG_MISSED:
+        return a->missed.member == b->missed.member && a->missed.n == b->missed.n &&
+               (!a->missed.n || !memcmp(a->missed.tokens, b->missed.tokens, 8u * a->missed.n));
     case DKV_MSG_CANCEL: return true;
     case DKV_MSG_MAP: return dkv_slice_eq(a->map, b->map);
     case DKV_MSG_VOTE:

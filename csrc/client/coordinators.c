@@ -1,0 +1,45 @@
+/* Which nodes operations avoid, although they answer.
+ *
+ * A coordinator that cannot reach a replica refuses writes at level ALL. If another one applies the
+ * write, only a link is broken, and the next writes go to the others first. If the replica is dead,
+ * all refuse, and the order stays as it is.
+ *
+ * Writes at lower levels avoid a slow coordinator (model/pace.h). Reads avoid it too, because it
+ * may not have these writes yet. Writes on which a majority decides do not: any other node would
+ * forward them to the owner. */
+#include "client/internal.h"
+
+#define REFUSES_NS (1000 * DKV_NS_PER_MS) /* then a write finds out whether the link works again \
+                                           */
+
+void dkv_client_note_refusal(flight *f, const attempt *a, const dkv_node_names *missing) {
+    if (!f->needs_all) return;
+    f->refusers = (uint8_t)(f->refusers | 1u << (a - f->attempts));
+    /* A missing replica probably cannot reach this node either. If it hangs, the outcome would be
+     * unknown. */
+    for (unsigned i = 0; i < f->n_replicas; i++) {
+        bool is_missing = dkv_node_names_contain(missing, dkv_slice_of(f->replicas[i]->id));
+        f->tried = (uint8_t)(f->tried | (unsigned)is_missing << i);
+    }
+}
+
+static void note_pace(const dkv_client *client, const flight *f, const attempt *a) {
+    target *t = a->target;
+    const dkv_request *request = &f->op->request;
+    if (dkv_request_is_decided(request) || request->value.len > DKV_PACE_VALUE_MAX) return;
+    int64_t sent_ns = a->since_ns > t->opened_ns ? a->since_ns : t->opened_ns;
+    dkv_pace_sample sample = {sent_ns, t->heard_ns, client->hedge_ns, INT64_MAX};
+    for (unsigned i = 0; i < f->n_replicas; i++) {
+        const target *other = f->replicas[i];
+        if (other == t || dkv_client_target_reach(other, t->heard_ns) != REACH_GOOD) continue;
+        dkv_pace_compare(&sample, &other->pace);
+    }
+    dkv_pace_note(&t->pace, &sample);
+}
+
+void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a) {
+    if (!f->needs_all) note_pace(client, f, a);
+    for (unsigned i = 0; f->refusers >> i; i++) {
+        if (f->refusers >> i & 1) f->replicas[i]->refuses_ns = a->target->heard_ns + REFUSES_NS;
+    }
+}
