@@ -4,9 +4,9 @@
  * link may be broken, or may open in one direction only. So this node names the shares in which the
  * peer may have missed something, in the message MISSED:
  *
- * - to the peer itself, on the link that the peer has opened. The peer compares the shares with
- *   this node;
- * - otherwise to the other replicas of these shares, which compare them with the peer.
+ * - to the other replicas of these shares, which compare them with the peer;
+ * - to the peer itself, if it has opened a link. Then it compares the shares with this node. That
+ *   alone is not enough: a broken link can look open for long.
  *
  * Rules:
  * 1. MISSED only makes shares dirty, and has no reply. This node keeps its hints and dirty shares
@@ -65,7 +65,8 @@ static bool tell_others(dkv_heal *heal, const dkv_moment *at, const telling *t) 
 static void flush(dkv_heal *heal, const dkv_moment *at, telling *t) {
     heal_peer *p = &heal->peers[t->peer];
     if (!t->n) return;
-    bool is_told = send_missed(heal, at, t, t->peer) || tell_others(heal, at, t);
+    send_missed(heal, at, t, t->peer);
+    bool is_told = tell_others(heal, at, t);
     for (uint32_t i = 0; i < t->n; i++) p->news[t->shares[i]] = is_told ? IS_TOLD : IS_UNTOLD;
     p->has_untold |= !is_told;
     t->n = 0;

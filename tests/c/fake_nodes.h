@@ -52,7 +52,7 @@ typedef struct fake_node {
     atomic_int mood;
     atomic_int err;
     atomic_int outcome;
-    atomic_uint unasked; /* bit i: its NOT_FOUND says that it could not ask node i */
+    atomic_uint unasked; /* bit i: its NOT_FOUND, or its ERROR, names node i as missing */
     atomic_uint reads;
     atomic_uint writes;
     atomic_uint cancelled;   /* reads that the client has cancelled */
@@ -130,14 +130,14 @@ static inline dkv_reply fake_reply(fake_node *node, const dkv_request *request) 
         reply.err = atomic_load(&node->err);
         reply.outcome = (dkv_outcome)atomic_load(&node->outcome);
         reply.detail = dkv_slice_of("fake error");
-        reply.missing = reply.holding;
+        if (!atomic_load(&node->unasked)) reply.missing = reply.holding;
         reply.holding.n = 0;
     } else if (request->op == DKV_OP_GET) {
         fake_value(request->key, mood == NO_KEYS, &reply);
-        unsigned unasked = atomic_load(&node->unasked);
-        for (unsigned i = 0; reply.err && i < FAKES; i++) {
-            if (unasked & 1u << i) reply.missing.ids[reply.missing.n++] = dkv_slice_of(fakes[i].id);
-        }
+    }
+    unsigned unasked = atomic_load(&node->unasked);
+    for (unsigned i = 0; reply.err && i < FAKES; i++) {
+        if (unasked & 1u << i) reply.missing.ids[reply.missing.n++] = dkv_slice_of(fakes[i].id);
     }
     return reply;
 }

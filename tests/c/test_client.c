@@ -658,7 +658,7 @@ static void a_nodes_answer_to_a_write_is_returned_unchanged(void) {
     }
     dkv_client_op written = put("a");
     CHECK(written.err == DKV_ERR_UNAVAILABLE && written.outcome == DKV_OUTCOME_NOT_APPLIED);
-    CHECK(written.n_missing == 1 && strcmp(written.detail, "fake error") == 0 && writes() == 1);
+    CHECK(written.n_missing == 1 && strcmp(written.detail, "fake error") == 0 && writes() == 3);
     end();
 }
 
