@@ -9,17 +9,23 @@
  * forward them to the owner. */
 #include "client/internal.h"
 
-#define REFUSES_NS (1000 * DKV_NS_PER_MS) /* then a write finds out whether the link works again \
-                                           */
+#define REFUSES_NS                                                                \
+    (1000 * DKV_NS_PER_MS) /* then a write finds out whether the link works again \
+                            */
 
-void dkv_client_note_refusal(flight *f, const attempt *a, const dkv_node_names *missing) {
+void dkv_client_note_refusal(flight *f, const target *t, const dkv_node_names *missing) {
     if (!f->needs_all) return;
-    f->refusers = (uint8_t)(f->refusers | 1u << (a - f->attempts));
+    if (f->displaced) { /* that replica may be the only one that reaches all */
+        f->replicas[0] = f->displaced;
+        f->displaced = NULL;
+        f->tried &= (uint8_t)~1u;
+    }
     /* A missing replica probably cannot reach this node either. If it hangs, the outcome would be
      * unknown. */
     for (unsigned i = 0; i < f->n_replicas; i++) {
         bool is_missing = dkv_node_names_contain(missing, dkv_slice_of(f->replicas[i]->id));
         f->tried = (uint8_t)(f->tried | (unsigned)is_missing << i);
+        f->refusers = (uint8_t)(f->refusers | (unsigned)(f->replicas[i] == t) << i);
     }
 }
 

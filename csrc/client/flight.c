@@ -238,6 +238,7 @@ static void use_new_map(dkv_client *client, flight *f) {
     order_replicas(client, v, f);
     f->epoch = v->map->epoch;
     f->tried = f->refusers = 0;
+    f->displaced = NULL;
     forget_failures(f);
 }
 
@@ -439,7 +440,7 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     snprintf(why, sizeof why, "%.*s", (int)reply->detail.len, (const char *)reply->detail.data);
     dkv_client_target_forget(a->target, a);
     f->n_in_flight--;
-    if (dkv_reply_names_missing(reply)) dkv_client_note_refusal(f, a, &reply->missing);
+    if (dkv_reply_names_missing(reply)) dkv_client_note_refusal(f, t, &reply->missing);
     if (dkv_reply_names_missing(reply) && !f->is_in_doubt && !f->refused) {
         copy_reply(reply, f->op);
         f->refused = true;
@@ -626,6 +627,7 @@ void dkv_client_flight_init(const dkv_client *client, const view *v, batch *b, f
 /* As dkv_ring_relay. */
 static void use_relay(flight *f, target *relay) {
     if (f->n_replicas == 1 || f->replicas[0] == relay) return;
+    f->displaced = f->replicas[f->n_replicas - 1];
     memmove(f->replicas + 1, f->replicas, (f->n_replicas - 1u) * sizeof(target *));
     f->replicas[0] = relay;
 }

@@ -104,6 +104,7 @@ struct flight {
     dkv_client_op *op; /* NULL when the operation is done */
     batch *batch;
     target *replicas[DKV_REPLICATION_MAX]; /* in the order in which they are asked */
+    target *displaced;                     /* the last replica, if a relay has taken its place */
     uint8_t n_replicas;
     dkv_timer timer; /* for the next replica or the deadline */
     int64_t deadline_ns;
@@ -324,8 +325,8 @@ static inline bool dkv_client_avoids(const flight *f, const target *t, int64_t n
     return dkv_pace_is_avoided(&t->pace, now_ns) && !dkv_request_is_decided(&f->op->request);
 }
 
-/* The target of `a` has refused the write, because it cannot reach these replicas. */
-void dkv_client_note_refusal(flight *f, const attempt *a, const dkv_node_names *missing);
+/* `t` has refused the write, because it cannot reach these replicas. No attempt is in flight. */
+void dkv_client_note_refusal(flight *f, const target *t, const dkv_node_names *missing);
 
 /* The target of `a` has just answered that the write is applied. */
 void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a);

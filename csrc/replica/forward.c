@@ -122,7 +122,7 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
     if (!reply->err && depends_on_pace(w) && w->value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
     }
-    bool repeats = dkv_reply_names_missing(reply) && !reply->is_decided;
+    bool repeats = dkv_reply_names_missing(reply);
     if (DKV_PLANTED(FORWARD_UNKNOWN)) repeats |= reply->outcome == DKV_OUTCOME_UNKNOWN;
     if (!repeats || !dkv_forward_may_repeat(w) || w->value_lost) return false;
     if (reply->outcome == DKV_OUTCOME_NOT_APPLIED) note_missing(w, &reply->missing);

@@ -237,6 +237,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
     dkv_sim_op *op = dkv_sim_op_at(world, number);
     *op = (dkv_sim_op){.request = *request,
                        .via = via,
+                       .displaced = -1,
                        .client = client,
                        .invoked_ns = world->now,
                        .answered_ns = -1};
@@ -259,7 +260,9 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
         uint64_t order = needs_all ? client + UINT64_C(1) : 0;
         dkv_ring_route(world->ring, token, order, op->targets);
         if (needs_all && world->options.relays) {
+            uint16_t last = op->targets[n - 1];
             dkv_ring_relay(world->ring, dkv_ring_first(world->ring, order), op->targets);
+            if (op->targets[n - 1] != last) op->displaced = last;
         }
         op->needs_all = needs_all;
         dkv_sim_avoid_slow(world, op);

@@ -66,6 +66,10 @@ bool dkv_sim_tries_another(const dkv_sim_op *op, const dkv_sim_attempt *attempt)
 }
 
 static void drop_missing(dkv_sim_op *op, const dkv_sim_nodes *missing) {
+    if (op->displaced >= 0) {
+        op->targets[--op->n_asked] = (uint16_t)op->displaced;
+        op->displaced = -1;
+    }
     uint8_t kept = op->n_asked;
     for (unsigned i = op->n_asked; i < op->n_targets; i++) {
         bool is_missing = false;

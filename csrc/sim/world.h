@@ -150,6 +150,7 @@ typedef struct dkv_sim_op {
     uint16_t targets[DKV_REPLICATION_MAX]; /* nodes to ask, in this order */
     uint8_t n_targets;
     bool needs_all;        /* an ordinary write that all replicas must confirm */
+    int displaced;         /* the last replica, if a relay has taken its place; otherwise −1 */
     bool avoids_first;     /* the first replica is slow, so it is not the first target */
     uint8_t n_asked;       /* how many of them were asked */
     uint8_t n_waiting;     /* how many were asked and have not answered */

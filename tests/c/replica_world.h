@@ -12,6 +12,11 @@
 #include "sim/disk.h"
 #include "wire/wire.h"
 
+/* The feature level at which clusters begin. */
+#ifndef FEATURE_LEVEL
+#define FEATURE_LEVEL 1
+#endif
+
 enum {
     NODES_MAX = 5,
     JOBS_MAX = 256,
@@ -340,6 +345,7 @@ static inline void start(int i) {
     dkv_store_options options = {.cluster = "test",
                                  .node_id = map->members[i].id,
                                  .run_id = ++runs,
+                                 .feature_level = FEATURE_LEVEL,
                                  .new_store_id = (uint64_t)(i + 1 + 16 * (int)n->wipes) << 32,
                                  .read_jobs_max = read_jobs_max,
                                  .scrub_interval_ms = scrub_interval_ms};

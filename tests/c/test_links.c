@@ -1,5 +1,7 @@
 /* One bad link, or one dead or slow replica, does not stop the others: inquiry.c, forward.c and
  * missed.c in csrc/replica, and csrc/model/pace.c. The test controls every message. */
+#define FEATURE_LEVEL 2
+
 #include "model/pace.h"
 #include "replica_world.h"
 

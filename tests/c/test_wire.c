@@ -53,7 +53,7 @@ static void check_names(const dkv_node_names *names) {
 static void check_reply(const dkv_reply *reply) {
     check_err(reply->err);
     CHECK(reply->outcome <= DKV_OUTCOME_UNKNOWN);
-    check_bytes(reply->value, 0, reply->err ? 0 : DKV_VALUE_MAX);
+    check_bytes(reply->value, 0, DKV_VALUE_MAX); /* an error can have the previous value */
     check_names(&reply->holding);
     check_names(&reply->missing);
     check_bytes(reply->detail, 0, DKV_DETAIL_MAX - 1);
