@@ -6,6 +6,7 @@
  * step, it issues a version, applies the record to its own store and sends it to the other
  * replicas. It answers when as many replicas as the level asks for have the record on disk. A node
  * that is not a replica of the key forwards the write to one that is, or coordinates it as a relay.
+ * A replica that cannot reach enough others lets one of them try (forward.c).
  * (Coordinators and levels: DeCandia et al., "Dynamo", SOSP 2007, section 4.5.)
  *
  * Reads at level ONE (read.c): the coordinator asks the owner. If the owner does not answer in

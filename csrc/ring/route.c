@@ -18,7 +18,10 @@
  * ten nodes it halves the CPU time.
  *
  * Each replica of a key comes first for equally many clients. So nodes coordinate writes in
- * proportion to the keys that they hold, and the clients of a dead node spread over the others. */
+ * proportion to the keys that they hold, and the clients of a dead node spread over the others.
+ *
+ * A client departs from this order for a node that is slow, or cannot reach a replica
+ * (client/coordinators.c). */
 #include <string.h>
 
 #include "base/hash.h"
