@@ -21,11 +21,12 @@ typedef struct step {
     int outsider;                       /* a member that is no replica, or DKV_SIM_ANY */
     int *err;
     dkv_violation *out;
+    dkv_version last_seen; /* of its writes */
 } step;
 
 static step begin(campaign *c, unsigned number, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
-    step s = {c, c->world, number, dkv_ring_replication(ring), {0}, DKV_SIM_ANY, NULL, out};
+    step s = {c, c->world, number, dkv_ring_replication(ring), {0}, DKV_SIM_ANY, NULL, out, {0}};
     s.err = err;
     char text[DKV_KEY_MAX + 1];
     uint64_t token = dkv_hash_key(dkv_campaign_make_key(FIRST_KEY + number, text)).token;
@@ -47,6 +48,7 @@ static bool submit(const step *s, dkv_op op, dkv_level level, int via, uint64_t 
     dkv_request request = {.op = op, .level = level};
     request.key = dkv_campaign_make_key(FIRST_KEY + s->number, text);
     if (op == DKV_OP_PUT) request.value = (dkv_slice){value, sizeof value};
+    if (op == DKV_OP_PUT) request.last_seen = s->last_seen;
     uint32_t sender = via == DKV_SIM_ANY ? FIRST_CLIENT - s->number : FIRST_CLIENT + (uint32_t)next;
     *s->err = dkv_world_submit(s->world, sender, via, &request, number);
     return !*s->err;
@@ -118,6 +120,12 @@ static bool check_broken_link(const step *s) {
         return false;
     }
     if (!put(s, DKV_LEVEL_QUORUM, a, &number) || !reaches(s, number, b)) return false;
+    step ahead = *s; /* b misses a version that is ahead of its clock, and must still follow it */
+    uint64_t ahead_ms = dkv_sim_true_ms(dkv_world_now(s->world)) + DKV_DRIFT_MAX_MS / 2;
+    ahead.last_seen = (dkv_version){dkv_hlc_of_ms(ahead_ms), 1};
+    if (!put(&ahead, DKV_LEVEL_QUORUM, a, &number) || !put(s, DKV_LEVEL_QUORUM, b, &number)) {
+        return false;
+    }
     dkv_world_heal(s->world);
     return true;
 }
