@@ -82,6 +82,8 @@ static bool notice(const step *s) {
 
 /* Waits until `node` has the write, without reading its key. */
 static bool reaches(const step *s, uint64_t write, uint16_t node) {
+    /* A cluster stays at level 1 if it was changed before all its nodes had met. */
+    if (dkv_node_feature_level(dkv_world_node(s->world, node)) < 2) return true;
     step other = *s; /* its reads keep the links of the node open */
     for (bool shares = false; !shares;) {
         other = begin(s->c, other.number + 8, s->err, s->out);
@@ -123,9 +125,8 @@ static bool check_broken_link(const step *s) {
     step ahead = *s; /* b misses a version that is ahead of its clock, and must still follow it */
     uint64_t ahead_ms = dkv_sim_true_ms(dkv_world_now(s->world)) + DKV_DRIFT_MAX_MS / 2;
     ahead.last_seen = (dkv_version){dkv_hlc_of_ms(ahead_ms), 1};
-    if (!put(&ahead, DKV_LEVEL_QUORUM, a, &number) || !put(s, DKV_LEVEL_QUORUM, b, &number)) {
-        return false;
-    }
+    if (!put(&ahead, DKV_LEVEL_QUORUM, a, &number) || !run_for(s, 1)) return false;
+    if (!put(s, DKV_LEVEL_QUORUM, b, &number)) return false;
     dkv_world_heal(s->world);
     return true;
 }

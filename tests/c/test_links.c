@@ -2,6 +2,9 @@
  * missed.c in csrc/replica, and csrc/model/pace.c. The test controls every message. */
 #define FEATURE_LEVEL 2
 
+#include <stdlib.h>
+
+#include "base/plant.h"
 #include "model/pace.h"
 #include "replica_world.h"
 
@@ -128,6 +131,7 @@ static void a_write_that_was_stopped_in_its_inquiry_does_not_begin(void) {
  * Then one of them gets a third write, which may never reach a majority. The first write is older
  * than the increment, so it must not be confirmed. */
 static void a_write_is_not_confirmed_behind_an_increment(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     setup_replicas();
     block(owner, third);
     block(second, owner);
