@@ -140,7 +140,7 @@ bool dkv_heal_is_full(const dkv_heal *heal);
 /* Marks the share as dirty: it may differ from the peer's. */
 void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share);
 
-/* The same, because another node has said so. */
+/* The same, because another node has named it in MISSED. */
 void dkv_heal_mark_told(dkv_heal *heal, uint16_t peer, uint32_t share);
 
 /* Allocates the peer's `news`. Returns false without memory: then only repairs heal the peer. */

@@ -11,10 +11,11 @@
  * Rules:
  * 1. MISSED only makes shares dirty, and has no reply. This node keeps its hints and dirty shares
  *    until it has compared them itself. So a lost message can only delay healing.
- * 2. A share is named within DKV_HEAL_TELL_MS after it has changed, and again every
- *    DKV_HEAL_RETELL_MS while the peer is DOWN: a link may have broken or opened meanwhile.
- * 3. What a node is told is no change. So nodes that all miss a dead peer do not keep each other
- *    busy. But a record that it receives in a repair is one, and so travels on over several links.
+ * 2. A share is named within DKV_HEAL_TELL_MS after it has changed. While the peer is DOWN, it is
+ *    named again every DKV_HEAL_RETELL_MS, because a link may have broken or opened meanwhile. No
+ *    link is opened for that, so an idle cluster with a dead node has none.
+ * 3. Receiving MISSED is no change. So nodes that all miss a dead peer do not keep each other busy.
+ *    But a record that comes in a repair is one, and so travels on over several links.
  * 4. MISSED needs feature level 2. */
 #include <string.h>
 
@@ -24,6 +25,7 @@
 /* One pass through the shares for a peer that is DOWN. */
 typedef struct telling {
     uint16_t peer;
+    bool has_news; /* one of the shares is IS_UNTOLD, which is worth opening links */
     uint32_t n;
     uint32_t shares[DKV_MISSED_MAX];
 } telling;
@@ -54,7 +56,7 @@ static bool tell_others(dkv_heal *heal, const dkv_moment *at, const telling *t) 
             if (to == t->peer || !dkv_heal_is_other(heal, to)) continue;
             if (is_done[to / 8] >> to % 8 & 1) continue;
             is_done[to / 8] |= (uint8_t)(1u << to % 8);
-            if (send_missed(heal, at, t, to)) continue;
+            if (send_missed(heal, at, t, to) || !t->has_news) continue;
             is_complete &= dkv_peers_want(peers_of(heal), at, to) == DKV_REACH_DOWN;
         }
     }
@@ -70,6 +72,7 @@ static void flush(dkv_heal *heal, const dkv_moment *at, telling *t) {
     for (uint32_t i = 0; i < t->n; i++) p->news[t->shares[i]] = is_told ? IS_TOLD : IS_UNTOLD;
     p->has_untold |= !is_told;
     t->n = 0;
+    t->has_news = false;
 }
 
 static void tell(dkv_heal *heal, const dkv_moment *at, uint16_t peer, bool all) {
@@ -79,6 +82,7 @@ static void tell(dkv_heal *heal, const dkv_moment *at, uint16_t peer, bool all) 
     for (uint32_t i = 0; i < heal->shares->n; i++) {
         bool may_differ = p->news[i] != IS_NO_NEWS || dkv_heal_is_due(heal, peer, i);
         if (all ? may_differ : p->news[i] == IS_UNTOLD) t.shares[t.n++] = i;
+        t.has_news |= p->news[i] == IS_UNTOLD;
         if (t.n == DKV_MISSED_MAX) flush(heal, at, &t);
     }
     flush(heal, at, &t);

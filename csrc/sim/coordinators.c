@@ -1,5 +1,5 @@
 /* Which coordinators the simulated clients avoid, like client/coordinators.c. They do not remember
- * refusals, so each write at level ALL finds its way anew. */
+ * refusals, so each write at level ALL finds its way again. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -43,7 +43,7 @@ static void note_pace(dkv_world *world, const dkv_sim_op *op, const dkv_sim_atte
                               INT64_MAX};
     for (unsigned i = 0; i < op->n_targets; i++) {
         uint16_t other = op->targets[i];
-        if (other == attempt->node || !dkv_world_is_running(world, other)) continue;
+        if (other == attempt->node || !world->nodes[other].node) continue;
         dkv_pace_compare(&sample, pace_of(world, op, other));
     }
     dkv_pace *pace = dkv_map_get(&world->paces, key_of(op, attempt->node));

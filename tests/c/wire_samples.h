@@ -216,6 +216,12 @@ static inline dkv_closing any_closing(void) {
     return close;
 }
 
+static inline dkv_missed any_missed(void) {
+    fill_numbers();
+    dkv_list list = any_list();
+    return (dkv_missed){(uint16_t)below(DKV_NUMBERS_MAX), list.n, list.tokens};
+}
+
 static inline dkv_message any_message(dkv_message_kind kind) {
     dkv_message m = {.kind = kind};
     if (kind != DKV_MSG_HELLO && kind != DKV_MSG_HELLO_REPLY) m.id = dkv_rand_next(&dice);
@@ -271,12 +277,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         fill_numbers();
         m.list_reply = any_list();
         break;
-    case DKV_MSG_MISSED: {
-        fill_numbers();
-        dkv_list list = any_list();
-        m.missed = (dkv_missed){(uint16_t)below(DKV_NUMBERS_MAX), list.n, list.tokens};
-        break;
-    }
+    case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_CANCEL: break;
     case DKV_MSG_MAP: m.map = any_key(); break;
     case DKV_MSG_VOTE:

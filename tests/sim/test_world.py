@@ -211,7 +211,7 @@ def test_a_node_that_was_never_up_is_reported_when_it_is_needed() -> None:
     for _ in range(2):
         with pytest.raises(errors.UnavailableError):
             world.put(KEY, b"value")
-        assert reports() == 3  # and by the coordinator
+        assert reports() == 4  # and by both coordinators
 
 
 @pytest.mark.long
@@ -336,10 +336,14 @@ def test_a_majority_works_without_the_minority() -> None:
     assert world.get(KEY, read="quorum", via="n1") == b"new"
 
 
-def test_a_one_way_partition_blocks_writes() -> None:
+def test_a_one_way_partition_blocks_writes_only_if_no_replica_reaches_all() -> None:
     world = World(3)
     world.put(KEY, b"value")
     world.partition({"n1"}, {"n2"}, one_way=True)
+    with pytest.raises(errors.UnavailableError):
+        world.get(KEY, read="all", via="n1")
+    assert len(world.put(KEY, b"around", via="n1").replicas) == 3
+    world.partition({"n1"}, {"n2", "n3"}, one_way=True)
     with pytest.raises(errors.Error) as caught:
         world.put(KEY, b"new", via="n1", timeout=4)
     assert caught.value.outcome in ("not applied", "unknown")
@@ -838,10 +842,12 @@ def test_nodes_do_not_wait_for_a_node_that_was_declared_lost() -> None:
 
 def test_a_refusal_counts_the_replicas_that_were_not_tried_yet() -> None:
     world = World(5)
-    dead, *_ = world.ring.replicas(KEY)[1:]
+    owner, dead, slow = world.ring.replicas(KEY)
     world.kill(dead)
+    world.pause(slow)
     with pytest.raises(errors.UnavailableError) as refused:
-        world.put(KEY, b"value")
+        world.put(KEY, b"value", via=owner)
+    world.resume(slow)
     assert "needs 3 of 3 replicas, at most 2 can take it" in str(refused.value)
     assert str(refused.value).endswith("at level quorum it may succeed")
     world.run(seconds=1)
