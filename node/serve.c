@@ -38,7 +38,16 @@ typedef struct stopper {
     _Atomic(dkv_host *) host; /* NULL while it starts */
     atomic_bool stop_requested;
     atomic_bool reload_requested;
+    bool returns; /* valid with stop_requested */
 } stopper;
+
+static void stop_host(const stopper *self, dkv_host *host) {
+    if (self->returns) {
+        dkv_host_stop_to_restart(host);
+    } else {
+        dkv_host_stop(host);
+    }
+}
 
 /* A request that comes while the node starts is kept until it has started. */
 static void reload_if_requested(stopper *self) {
@@ -56,22 +65,28 @@ static void reload_if_requested(stopper *self) {
     pthread_setcancelstate(cancel_state, NULL);
 }
 
-/* Waits for a signal that stops the node. */
-static void await_stop(stopper *self) {
-    int number;
-    while (sigwait(&self->options->signals, &number) == 0 && number == SIGHUP) {
-        atomic_store(&self->reload_requested, true);
-        reload_if_requested(self);
+/* Waits for a signal that stops the node. Returns true if it announces a restart. */
+static bool await_stop(stopper *self) {
+    for (;;) {
+        siginfo_t info;
+        int number = sigwaitinfo(&self->options->signals, &info);
+        if (number == SIGHUP) {
+            atomic_store(&self->reload_requested, true);
+            reload_if_requested(self);
+        } else if (number > 0) {
+            bool is_passed_on = self->options->supervised && info.si_code == SI_QUEUE;
+            return (is_passed_on ? info.si_value.sival_int : number) == SIGTERM;
+        }
     }
 }
 
 /* Waits for signals in its own thread, which may call any function; a signal handler may not. */
 static void *wait_for_signals(void *user) {
     stopper *self = user;
-    await_stop(self);
+    self->returns = await_stop(self);
     atomic_store(&self->stop_requested, true);
     dkv_host *host = atomic_load(&self->host);
-    if (host) dkv_host_stop(host);
+    if (host) stop_host(self, host);
     if (self->options->supervised) return NULL;
     int64_t first_s = dkv_serve_now_s();
     do {
@@ -196,7 +211,7 @@ int dkv_serve(const dkv_serve_options *options) {
     int err = start_host(options, &self.stop_requested, &host);
     if (!err) {
         atomic_store(&self.host, host);
-        if (atomic_load(&self.stop_requested)) dkv_host_stop(host);
+        if (atomic_load(&self.stop_requested)) stop_host(&self, host);
         reload_if_requested(&self);
         err = dkv_host_run(host);
     }

@@ -155,9 +155,16 @@ static void start(supervisor *self, member *m) {
                "could not be started: the system allows no more processes");
 }
 
+/* Members do not wait for SIGINT, so they get it as the value of a SIGTERM. */
 static void signal_all(const supervisor *self, int number) {
     for (size_t i = 0; i < self->n; i++) {
-        if (self->members[i].pid) kill(self->members[i].pid, number);
+        pid_t pid = self->members[i].pid;
+        if (!pid) continue;
+        if (number != SIGINT) {
+            kill(pid, number);
+        } else if (sigqueue(pid, SIGTERM, (union sigval){.sival_int = SIGINT})) {
+            kill(pid, SIGTERM);
+        }
     }
 }
 
@@ -200,7 +207,7 @@ static void member_ended(supervisor *self, member *m, int wait_status) {
     } else if (m->status == DKV_EXIT_USAGE && !m->has_run) {
         log_member(self, DKV_LOG_ERROR, "member_failed", m,
                    "rejected the options or the configuration: stopping all members");
-        stop_all(self, SIGTERM);
+        stop_all(self, SIGINT);
     } else {
         m->has_run = true;
         restart_later(self, m, how);
@@ -250,7 +257,7 @@ static void await_signal(supervisor *self) {
         reload(self);
     } else if (!self->stop_s) {
         self->stop_s = dkv_serve_now_s();
-        stop_all(self, SIGTERM);
+        stop_all(self, number);
     } else if (dkv_serve_now_s() - self->stop_s >= DKV_SERVE_SAME_SIGNAL_S) {
         dkv_log_text(&self->log, DKV_LOG_WARN, "stopped_at_once",
                      "killing the members after a second signal");

@@ -25,6 +25,10 @@
  * is not sent again. If a node refuses the write because of itself, the next replica gets it. So it
  * does if the node cannot reach enough others: only a link may be broken.
  *
+ * If a node says that only a restart is in the way, the operation begins again after a pause
+ * (model/retry.h). A write then gets a new version, unless an earlier attempt may have reached some
+ * replicas.
+ *
  * If no replica can be reached, the client asks another node for a later cluster map. */
 #include <assert.h>
 #include <stdio.h>
@@ -34,6 +38,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "client/internal.h"
+#include "model/retry.h"
 #include "wire/wire.h"
 
 /* Longest text before and after the list of reasons. */
@@ -251,6 +256,15 @@ static bool look_for_map(dkv_client *client, flight *f, int64_t now_ns) {
     return f->looks;
 }
 
+/* Waits for a node that restarts. Returns false if there is none, or no time for that. */
+static bool begin_pause(dkv_client *client, flight *f, int64_t now_ns) {
+    int64_t left_ns = f->deadline_ns - now_ns - (is_read(f) ? 0 : dkv_ns_of_ms(WRITE_GRACE_MS));
+    int64_t pause_ns = dkv_retry_pause_ns(left_ns, (uint64_t)now_ns / 1000);
+    f->pauses = f->meets_restart && pause_ns;
+    if (f->pauses) set_timer(client, f, now_ns + pause_ns);
+    return f->pauses;
+}
+
 /* Sends the operation to the next replica. If there is none, the operation waits for the attempts
  * in flight, or fails if there are none. */
 static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
@@ -282,7 +296,7 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
         try_next(client, f, now_ns);
         return;
     }
-    if (look_for_map(client, f, now_ns)) return;
+    if (begin_pause(client, f, now_ns) || look_for_map(client, f, now_ns)) return;
     note_untried(f);
     fail_with(client, f, f->err, outcome_of(f));
 }
@@ -297,12 +311,27 @@ static void end_look(dkv_client *client, flight *f, int64_t now_ns) {
     }
 }
 
+static void end_pause(dkv_client *client, flight *f, int64_t now_ns) {
+    f->pauses = f->meets_restart = false;
+    if (now_ns >= f->deadline_ns) {
+        fail_with(client, f, DKV_ERR_DEADLINE, outcome_of(f));
+        return;
+    }
+    if (!f->is_in_doubt && !f->op->request.copies) {
+        f->version = (dkv_version){0};
+        f->expires_ms = 0;
+        f->stale = f->late = false;
+    }
+    use_new_map(client, f);
+    try_next(client, f, now_ns);
+}
+
 /* ---- results of an attempt ------------------------------------------------------------------ */
 
 /* An attempt has failed: sends the operation to the next replica, unless it is a write that may
  * have reached some replicas and has no version of its own. */
 static void go_on(dkv_client *client, flight *f) {
-    if (f->is_in_doubt && dkv_version_is_none(f->version)) {
+    if (f->is_in_doubt && dkv_version_is_none(f->version) && !f->meets_restart) {
         fail_with(client, f, f->err, DKV_OUTCOME_UNKNOWN);
     } else {
         try_next(client, f, dkv_monotonic_ns());
@@ -319,6 +348,7 @@ static void attempt_failed(dkv_client *client, attempt *a, int err, const char *
         char text[DKV_DETAIL_MAX + 32];
         snprintf(text, sizeof text, "it was sent, but not answered (%s)", why);
         f->is_in_doubt = f->was_lost = true;
+        f->meets_restart = false;
         note_failure(f, t, err, text, false);
     }
     go_on(client, f);
@@ -440,7 +470,7 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     snprintf(why, sizeof why, "%.*s", (int)reply->detail.len, (const char *)reply->detail.data);
     dkv_client_target_forget(a->target, a);
     f->n_in_flight--;
-    if (dkv_reply_names_missing(reply)) dkv_client_note_refusal(f, t, &reply->missing);
+    if (dkv_reply_names_missing(reply) && !f->meets_restart) { dkv_client_note_refusal(f, t, &reply->missing); }
     if (dkv_reply_names_missing(reply) && !f->is_in_doubt && !f->refused) {
         copy_reply(reply, f->op);
         f->refused = true;
@@ -473,7 +503,9 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     }
     bool other_may_succeed =
         is_write ? is_unsettled(f, reply) || is_own_refusal(reply) : is_node_specific(reply->err);
-    if (other_may_succeed) {
+    f->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
+    if (f->meets_restart && reply->missing.n) f->tried = UINT8_MAX; /* all would say the same */
+    if (other_may_succeed || f->meets_restart) {
         try_next_after(client, f, a, reply);
         return;
     }
@@ -577,6 +609,10 @@ void dkv_client_flight_due(dkv_client *client, flight *f) {
     int64_t now_ns = dkv_monotonic_ns();
     if (f->looks) {
         end_look(client, f, now_ns);
+        return;
+    }
+    if (f->pauses) {
+        end_pause(client, f, now_ns);
         return;
     }
     suspect_silent(client, f, now_ns);

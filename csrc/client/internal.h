@@ -127,6 +127,8 @@ struct flight {
     uint64_t epoch;      /* of the map from which `replicas` come */
     bool has_looked;     /* for a later map, because no replica could be reached ... */
     bool looks;          /* ... and waits for it */
+    bool meets_restart;  /* the latest answer said that only a restart is in the way ... */
+    bool pauses;         /* ... and it waits before it tries again */
     bool stale; /* a write: its chosen version was refused, so the coordinator issues one */
     attempt attempts[DKV_REPLICATION_MAX];
 };

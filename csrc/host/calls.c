@@ -38,6 +38,7 @@ static void serve_request(dkv_host *host, dkv_rpc_call *call, dkv_op op, dkv_sli
         return;
     }
     request.timeout_ms = timeout_of(request.timeout_ms, timeout_ms);
+    request.wait_ms = request.timeout_ms ? request.timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     dkv_host_request(host, running_of(call), dkv_rpc_call_caller(call), &request);
     free(scratch);
 }

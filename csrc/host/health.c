@@ -16,7 +16,7 @@ typedef Grpc__Health__V1__HealthCheckResponse__ServingStatus serving_status;
 #define STATUS(name) GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__##name
 
 bool dkv_host_serves(const dkv_host *host) {
-    return !host->stopping && !host->failure;
+    return !atomic_load(&host->stop_requested) && !host->stopping && !host->failure;
 }
 
 const char *dkv_host_why_unready(dkv_host *host) {
@@ -106,7 +106,7 @@ static void send_status(dkv_watch *watch) {
 }
 
 void dkv_watches_check(dkv_host *host) {
-    if (!host->watches || host->stopping || host->now_ns < host->watches_ns) return;
+    if (!host->watches || !dkv_host_serves(host) || host->now_ns < host->watches_ns) return;
     host->watches_ns = host->now_ns + dkv_ns_of_ms(WATCH_MS);
     for (dkv_watch *watch = host->watches; watch; watch = watch->next) {
         if (watch->asked == READINESS && status_of(host, READINESS) != watch->sent)
@@ -132,7 +132,7 @@ static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
     }
     watch->has_request = true;
     send_status(watch);
-    if (watch->host->stopping) dkv_rpc_stream_finish(stream);
+    if (!dkv_host_serves(watch->host)) dkv_rpc_stream_finish(stream);
 }
 
 /* The client sends nothing more, but stays to receive changes. */

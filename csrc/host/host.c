@@ -12,8 +12,8 @@
 
 #define COMPLETIONS_MAX 16u /* gRPC completions in one round: their answers wait for its end */
 #define WAIT_MS 1000u       /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
-#define STOP_MS 2000u       /* how long a stop waits for requests in flight */
-#define STOP_JOBS_MS 3000u  /* ... and then for disk jobs */
+#define STOP_REDIS_MS 500u /* how long a stop waits for the pipelines of Redis clients, ... */
+#define STOP_JOBS_MS 3000u  /* ... and, after DKV_LEAVE_MS, for disk jobs */
 
 uint16_t dkv_host_port(const dkv_host *host) {
     return host->port;
@@ -58,6 +58,15 @@ static bool is_idle(const dkv_host *host) {
     return dkv_node_idle(host->node) && host->jobs_in_flight == 0 && !host->paused;
 }
 
+static bool has_served_redis(const dkv_host *host) {
+    return !host->plain || dkv_plain_is_closing(host->plain);
+}
+
+static bool may_close_links(const dkv_host *host) {
+    dkv_leave_phase phase = dkv_node_leave_phase(host->node);
+    return phase == DKV_LEAVE_STAYS ? is_idle(host) : phase == DKV_LEAVE_LEFT && !host->paused;
+}
+
 static bool is_drained(const dkv_host *host) {
     bool plain_is = !host->plain || dkv_plain_is_flushed(host->plain);
     return is_idle(host) && !host->connections && !host->watches && plain_is;
@@ -81,13 +90,14 @@ static void close_store(dkv_host *host) {
 /* Answers the requests in flight, closes all connections and the store. */
 static void shut_down(dkv_host *host) {
     dkv_host_log(host, DKV_LOG_INFO, "stopping", "stopping: answering the requests in flight");
-    host->stopping = true;
     dkv_watches_finish(host);
     if (host->plain) dkv_plain_finish(host->plain);
     dkv_host_refresh_clock(host);
-    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_STOP});
-    int64_t limit_ns = host->now_ns + dkv_ns_of_ms(STOP_MS);
-    run_until(host, is_idle, limit_ns);
+    run_until(host, has_served_redis, host->now_ns + dkv_ns_of_ms(STOP_REDIS_MS));
+    host->stopping = true;
+    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_STOP, .returns = atomic_load(&host->returns)});
+    int64_t limit_ns = host->now_ns + dkv_ns_of_ms(DKV_LEAVE_MS);
+    run_until(host, may_close_links, limit_ns);
     dkv_links_end(host);
     dkv_connections_finish(host);
     run_until(host, is_drained, limit_ns);
@@ -127,6 +137,11 @@ int dkv_host_run(dkv_host *host) {
 void dkv_host_stop(dkv_host *host) {
     atomic_store(&host->stop_requested, true);
     dkv_rpc_loop_wake(host->loop);
+}
+
+void dkv_host_stop_to_restart(dkv_host *host) {
+    atomic_store(&host->returns, true);
+    dkv_host_stop(host);
 }
 
 void dkv_host_del(dkv_host *host) {

@@ -108,6 +108,10 @@ int dkv_host_set_users(dkv_host *host, dkv_users *users);
  * wait for them in a thread. */
 void dkv_host_stop(dkv_host *host);
 
+/* The same, but tells the other nodes that this one starts again at once. Requests that need it
+ * then wait instead of failing (replica/restart.h). */
+void dkv_host_stop_to_restart(dkv_host *host);
+
 /* Accepts NULL. Call it after dkv_host_run has returned, or if it was never called. */
 void dkv_host_del(dkv_host *host);
 

@@ -157,7 +157,7 @@ typedef struct dkv_front_end {
     /* Answers a request that has left the table, exactly once. It may be called during a step, and
      * must not step the node. */
     void (*reply)(dkv_host *host, const dkv_running *request, const dkv_reply *reply);
-    /* Whether the client still waits for the answer to a get. NULL: always. */
+    /* Whether the client still waits for the answer. NULL: always. */
     bool (*is_awaited)(const dkv_running *request);
 } dkv_front_end;
 
@@ -263,6 +263,7 @@ struct dkv_host {
     int64_t now_ns; /* read once per callback, so that all its steps see the same time */
     uint64_t wall_ms;
     int64_t started_ns;
+    uint64_t opening_ms; /* how long it took to open the store */
 
     dkv_disk_job **inline_done; /* done on this thread, not yet returned */
     size_t n_inline_done;
@@ -305,6 +306,7 @@ struct dkv_host {
     bool was_stopped; /* for the next event, see dkv_event */
     bool is_behind;   /* more completions of gRPC are probably waiting */
     atomic_bool stop_requested;
+    atomic_bool returns; /* see dkv_host_stop_to_restart */
     bool stopping; /* refuses new requests */
     bool closing;  /* opens no more links */
     bool halted;   /* does not step the node any more */

@@ -256,7 +256,7 @@ void *dkv_link_accept(void *user, dkv_rpc_stream *stream) {
 static peer_link *begin_link(peer_link *fresh, dkv_rpc_stream *stream, dkv_slice bytes) {
     dkv_host *host = fresh->conn.host;
     if (fresh->conn.attached) return fresh;
-    if (host->stopping) {
+    if (host->closing || (host->stopping && dkv_node_leave_phase(host->node) == DKV_LEAVE_STAYS)) {
         dkv_rpc_stream_fail(stream, DKV_ERR_UNAVAILABLE, "the node is stopping");
         return NULL;
     }

@@ -27,6 +27,7 @@ const dkv_metric dkv_metrics[] = {
      "the cluster is new, and gets its feature level when all its nodes have met",
      OF(node.features.founds)},
     {"uptime_ms", DKV_METRIC_GAUGE, "ms", "time since the start of the node", OF(uptime_ms)},
+    {"opening_ms", DKV_METRIC_GAUGE, "ms", "how long it took to open its store at the start", OF(opening_ms)},
     {"cpu_ms", DKV_METRIC_COUNTER, "ms", "processor time that its process has used", OF(cpu_ms)},
     {"in_sync", DKV_METRIC_STATE, "", "the store has lost nothing that it confirmed",
      OF(node.in_sync)},
@@ -125,6 +126,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     const dkv_cluster_map *map = dkv_node_map(host->node);
     *out = (dkv_metric_facts){
         .epoch = map->epoch,
+        .opening_ms = host->opening_ms,
         .uptime_ms = (uint64_t)(host->now_ns - host->started_ns) / 1000000,
         .cpu_ms = cpu_ms(),
         .redis_clients = host->plain ? host->plain->n_connections : 0,

@@ -18,6 +18,7 @@ typedef struct dkv_metric_facts {
     dkv_node_status node;
     uint64_t epoch;
     uint64_t uptime_ms;
+    uint64_t opening_ms;
     uint64_t cpu_ms;
     uint64_t round_age_ms;
     uint32_t unreachable;

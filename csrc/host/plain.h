@@ -57,6 +57,7 @@
 #define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
 #define DKV_PLAIN_ANSWERS_MAX 8388608u /* bytes of answers due on one connection */
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
+#define DKV_PLAIN_WAIT_MS 4000u        /* instead, for a request that waits for a restart */
 #define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
 #define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
 
@@ -236,6 +237,7 @@ struct dkv_plain {
     dkv_plain_connection *connections;
     unsigned n_connections; /* open */
     unsigned connections_max;
+    bool is_finishing; /* see dkv_plain_finish */
     bool must_accept; /* connections may wait */
     int *taken;       /* sockets of connections that wait, see dkv_plain_take */
     size_t n_taken;
@@ -285,7 +287,8 @@ void dkv_plain_take(void *user, int fd);
 /* Starts the thread. The functions here are called with host->lock, unless no thread runs. */
 int dkv_plain_start(dkv_plain *plain);
 
-/* Accepts no more connections. */
+/* Accepts no more connections. Those of Redis clients end when the commands that have arrived are
+ * answered. So a client that connects again and repeats a command does not perform it twice. */
 void dkv_plain_finish(dkv_plain *plain);
 
 /* Whether this is the owner thread. The lock is held. */
@@ -359,6 +362,9 @@ static inline void dkv_plain_activate(dkv_plain_connection *c) {
 /* Handles what active connections have received, and sends their answers. Returns true if there is
  * more to do now: the round must not wait. */
 bool dkv_plain_flush(dkv_plain *plain);
+
+/* True if no connection will begin another request. */
+bool dkv_plain_is_closing(const dkv_plain *plain);
 
 /* True if all answers are sent. */
 bool dkv_plain_is_flushed(const dkv_plain *plain);
@@ -558,6 +564,9 @@ bool dkv_plain_request(dkv_plain_connection *c, dkv_plain_kind kind, const dkv_r
  * `front_end` counts it out. */
 void dkv_plain_pass(dkv_plain_connection *c, const dkv_front_end *front_end, uint64_t id, dkv_op op,
                     dkv_slice key, dkv_slice value);
+
+/* For the front ends of this listener, see dkv_front_end. */
+bool dkv_plain_is_awaited(const dkv_running *request);
 
 /* Remembers the version that the client has seen. */
 void dkv_plain_note_version(dkv_plain_connection *c, dkv_version version);

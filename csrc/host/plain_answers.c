@@ -236,12 +236,13 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     move_done(c);
 }
 
-static bool is_awaited(const dkv_running *request) {
+/* A client that has closed its side may still read. But it may also have given a write up. */
+bool dkv_plain_is_awaited(const dkv_running *request) {
     const dkv_plain_connection *c = request->client;
-    return c->socket.fd >= 0;
+    return c->socket.fd >= 0 && !(dkv_op_writes(request->op) && dkv_socket_has_hung_up(&c->socket));
 }
 
-static const dkv_front_end front_end = {on_reply, is_awaited};
+static const dkv_front_end front_end = {on_reply, dkv_plain_is_awaited};
 
 /* Whether the request must wait for an unanswered one with the same key. */
 static bool conflicts(const dkv_plain_connection *c, uint64_t key_sum, bool writes) {
@@ -293,6 +294,7 @@ static void pass(dkv_plain_connection *c, const dkv_front_end *front, uint64_t i
     bool writes = dkv_op_writes(request.op);
     request.level = level_of(c->plain, &request);
     request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
+    request.wait_ms = DKV_PLAIN_WAIT_MS;
     request.last_seen = c->last_seen;
     if (writes) request.begin_by_ms = begin_by_ms(c->plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */

@@ -187,6 +187,10 @@ static bool run_next(dkv_plain_connection *c) {
         if (!dkv_plain_hand_over(c)) dkv_plain_end(c);
         return false;
     }
+    if (!c->has_begun && c->plain->host->stopping && left.data[0] == '*') {
+        c->closes = true; /* a Redis client connects again, but would pass an error on */
+        return false;
+    }
     c->has_begun = true;
     c->socket.needed = 0;
     if (c->rest.args || c->rest.bytes) return skip(c, left);
@@ -282,6 +286,12 @@ static void send_answers(dkv_plain_connection *c) {
 
 /* ---- rounds ---- */
 
+/* Whether all commands that have arrived have begun. */
+static bool is_between_commands(const dkv_plain_connection *c) {
+    bool has_more = c->socket.is_readable || c->socket.in_at < c->socket.in.len;
+    return c->has_begun && !has_more && !c->rest.args && !c->rest.bytes;
+}
+
 static void run_commands(dkv_plain_connection *c) {
     c->is_delayed = false;
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
@@ -299,6 +309,7 @@ static void run_commands(dkv_plain_connection *c) {
     }
     if (c->is_broken) dkv_plain_end(c);
     if (c->socket.is_finished && !c->waits && !c->is_delayed) c->closes = true;
+    if (c->plain->is_finishing && is_between_commands(c)) c->closes = true;
     dkv_socket_release(&c->socket, KEEP_BYTES, &c->plain->spare);
 }
 
@@ -389,6 +400,13 @@ bool dkv_plain_flush(dkv_plain *plain) {
     plain->is_flushing = false;
     bool some_wait = plain->active || plain->postponed.first || may_read_long(plain);
     return some_wait || plain->requests != before || has_run || looks > 1;
+}
+
+bool dkv_plain_is_closing(const dkv_plain *plain) {
+    for (const dkv_plain_connection *c = plain->connections; c; c = c->next) {
+        if (c->socket.fd >= 0 && c->has_begun && (!c->closes || c->list)) return false;
+    }
+    return true;
 }
 
 bool dkv_plain_is_flushed(const dkv_plain *plain) {

@@ -157,11 +157,6 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     }
 }
 
-static bool is_awaited(const dkv_running *request) {
-    const connection *c = request->client;
-    return c->socket.fd >= 0;
-}
-
 /* Many requests are in flight, but not many large values. */
 static bool has_many_in_flight(const connection *c) {
     size_t n = c->list->begun - c->list->answered;
@@ -172,7 +167,7 @@ static bool has_many_in_flight(const connection *c) {
 }
 
 static void begin_items(connection *c) {
-    static const dkv_front_end front_end = {on_reply, is_awaited};
+    static const dkv_front_end front_end = {on_reply, dkv_plain_is_awaited};
     dkv_plain_list *list = c->list;
     size_t step = list->kind == DKV_PLAIN_MSET ? 2 : 1;
     while (list->begun < list->n && !list->has_failed && !has_many_in_flight(c) &&

@@ -57,4 +57,8 @@ static void answer(dkv_host *host, const dkv_running *request, const dkv_reply *
     dkv_call_reply_scratch(host, call, err);
 }
 
-const dkv_front_end dkv_call_front_end = {.reply = answer};
+static bool is_awaited(const dkv_running *request) {
+    return !dkv_op_writes(request->op) || dkv_rpc_call_is_awaited(request->client);
+}
+
+const dkv_front_end dkv_call_front_end = {answer, is_awaited};

@@ -62,10 +62,13 @@ bool dkv_host_is_awaited(void *user, uint64_t handle) {
     return !request->front_end->is_awaited || request->front_end->is_awaited(request);
 }
 
-void dkv_host_refuse(dkv_host *host, const dkv_running *request, int err, const char *detail) {
-    dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail)};
+static void refuse_with(dkv_host *host, const dkv_running *request, dkv_reply reply) {
     if (dkv_op_writes(request->op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
     request->front_end->reply(host, request, &reply);
+}
+
+void dkv_host_refuse(dkv_host *host, const dkv_running *request, int err, const char *detail) {
+    refuse_with(host, request, (dkv_reply){.err = err, .detail = dkv_slice_of(detail)});
 }
 
 void dkv_host_drop_requests(dkv_host *host) {
@@ -95,7 +98,10 @@ static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_call
         return 0;
     }
     if (host->stopping) {
-        dkv_host_refuse(host, request, DKV_ERR_UNAVAILABLE, "the node is stopping");
+        refuse_with(host, request,
+                    (dkv_reply){.err = DKV_ERR_UNAVAILABLE,
+                                .detail = dkv_slice_of("the node is stopping"),
+                                .restarting = dkv_node_leave_phase(host->node) != DKV_LEAVE_STAYS});
         return 0;
     }
     bool is_full = host->request_bytes + request->len_bytes > host->request_bytes_max;

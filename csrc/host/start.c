@@ -255,8 +255,10 @@ static int open_store(dkv_host *host, const dkv_host_options *options, dkv_store
 static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_report *report,
                      char *why) {
     dkv_store *store;
+    int64_t begun_ns = dkv_monotonic_ns();
     int err = open_store(host, options, &store, report, why);
     if (err) return err;
+    host->opening_ms = (uint64_t)(dkv_monotonic_ns() - begun_ns) / 1000000;
     dkv_node_options node_options = {
         .map = options->map,
         .id = options->id,

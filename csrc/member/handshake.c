@@ -31,6 +31,7 @@ dkv_hello dkv_peers_hello_to(const dkv_peers *peers, const dkv_moment *at, uint1
         .in_sync = dkv_trust_in_sync(trust),
         .time = dkv_peers_tell_time(peers, at),
         .features = peers->options.features(peers->options.user),
+        .leaving = peers->leaving,
         .write_err = peers->options.write_err(peers->options.user),
     };
 }
@@ -131,6 +132,7 @@ void dkv_peers_handle_hello(dkv_peers *peers, const dkv_moment *at, uint16_t ind
     bool was_lost = peers->options.trust->lost_ms[index] != 0;
     peers->options.check_position(peers->options.user, at, index, hello);
     peers->options.features_heard(peers->options.user, at, index, hello->features);
+    dkv_peers_note_leaving(peers, at, index, hello->position.run, hello->leaving);
     /* A former store that is back takes itself for in sync until it hears of the later one. */
     dkv_hello known = *hello;
     known.in_sync &= !remembered || remembered == hello->store_id || has_heard;

@@ -195,6 +195,9 @@ int dkv_peers_inbound_message(dkv_peers *peers, const dkv_moment *at, dkv_link l
         on_ping(peers, at, in, message);
         return -1;
     }
+    if (in->replied && message->kind == DKV_MSG_LEAVING) {
+        dkv_peers_note_leaving(peers, at, (uint16_t)in->peer, in->run, message->leaving);
+    }
     bool asks = dkv_message_is_request(message->kind) || message->kind == DKV_MSG_MISSED;
     if (in->replied && asks) return in->peer;
     /* A request before HELLO_REPLY, or a reply: this breaks the protocol. */

@@ -9,6 +9,7 @@
  * - handshake.c: HELLO and HELLO_REPLY
  * - links.c: the links that this node opens, and whether peers are UP or DOWN
  * - resume.c: whether this node is still a member after a stop
+ * - leaving.c: which peers have announced that they stop
  * - clocks.c: which clock is right
  * - due.c: how long peers have been silent, and when they need attention
  *
@@ -34,6 +35,8 @@ typedef struct peer {
     uint64_t former_run;   /* the run before it */
     int64_t latest_run_ns; /* when this node learned of the latest run */
     bool twice_logged;     /* it was logged that these two runs exist at the same time */
+    uint64_t leaving_run;  /* the run that has announced its end; 0: none */
+    int64_t restarts_until_ns; /* until then it is expected back; 0: it is not */
     bool tell_remembered; /* its store is not in sync: when it is UP, send it a PING that says which
                              store of it we remember */
     bool was_removed;     /* the member has gone, and requests may still wait for it */
@@ -108,6 +111,7 @@ struct dkv_peers {
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
     bool clock_off;            /* our wall clock is known to be wrong */
     resumption resume;
+    dkv_leaving leaving; /* what this node has announced */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };
 
@@ -253,6 +257,12 @@ int64_t dkv_peers_expire_inbound(dkv_peers *peers, const dkv_moment *at);
 
 /* Begins the next round if it is due, and sets the timer for the one after it. */
 void dkv_peers_go_on_resuming(dkv_peers *peers, const dkv_moment *at);
+
+/* ---- leaving.c ---- */
+
+/* This run of member `index` has sent LEAVING or a handshake. */
+void dkv_peers_note_leaving(dkv_peers *peers, const dkv_moment *at, uint16_t index, uint64_t run,
+                            dkv_leaving leaving);
 
 /* ---- clocks.c ---- */
 

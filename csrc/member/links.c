@@ -72,6 +72,7 @@ void dkv_peers_come_up(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     peer *p = &peers->all[index];
     bool was_down = p->reach == DKV_REACH_DOWN;
     p->reach = DKV_REACH_UP;
+    if (p->run != p->leaving_run) p->restarts_until_ns = 0;
     p->mismatch_logged = false;
     p->unlogged_reason = NULL;
     p->failures = 0;

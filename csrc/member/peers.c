@@ -240,6 +240,8 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_CLOSE_REPLY:
     case DKV_MSG_UPGRADE_REPLY:
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_LIST_REPLY: return index;
     default:
         dkv_peers_go_down(peers, at, index, "was disconnected: it sent an invalid reply");

@@ -172,6 +172,22 @@ bool dkv_peers_time(dkv_peers *peers, const dkv_moment *at, dkv_time *out);
  * this node as a member. */
 bool dkv_peers_is_resuming(const dkv_peers *peers);
 
+/* ---- nodes that stop in order (replica/restart.h) ---- */
+
+#define DKV_RESTART_MS 30000u /* for so long, a peer that has announced its return is expected */
+
+/* From now on, each handshake of this node says so. */
+void dkv_peers_leave(dkv_peers *peers, dkv_leaving leaving);
+
+/* True if the peer has announced a restart, and has not been UP again since it stopped. */
+bool dkv_peers_is_restarting(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
+/* True if the peer takes no new writes: it is restarting, or it is still UP but about to stop. */
+bool dkv_peers_is_away(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
+/* True if the peer has a link to this node, on which it can send requests. */
+bool dkv_peers_may_ask(const dkv_peers *peers, uint16_t peer);
+
 /* For people who watch the cluster. */
 typedef struct dkv_peer_activity {
     uint64_t requests;      /* sent to the peer for clients, since the start */

@@ -47,8 +47,8 @@ typedef struct dkv_effects {
     /* Send on `link`. The message is lost without notice if the link is broken or closed. */
     void (*send)(void *user, dkv_link link, const dkv_message *message);
     void (*reply)(void *user, uint64_t handle, const dkv_reply *reply);
-    /* Whether the client still waits for the reply to a get. If not, the node need not read the
-     * record, and replies CANCELLED. */
+    /* Whether the client still waits for the reply. If not, the node need not read the record for
+     * a get, and replies CANCELLED. Nor does it try a request again (dkv_request.wait_ms). */
     bool (*is_awaited)(void *user, uint64_t handle);
     /* Perform `job`, whose memory belongs to the store, and return it with DKV_EVENT_DISK_DONE. */
     void (*disk)(void *user, dkv_disk_job *job);

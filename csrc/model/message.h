@@ -46,6 +46,10 @@ typedef enum dkv_message_kind {
     DKV_MSG_CLOSE_REPLY = 23, /* reply */
     DKV_MSG_UPGRADE = 24,     /* request: promise this feature level (node/upgrade.c) */
     DKV_MSG_UPGRADE_REPLY = 25, /* reply */
+    DKV_MSG_LEAVING = 26,       /* request: send me no new writes (replica/restart.h) */
+    DKV_MSG_LEAVING_REPLY = 27, /* reply, sent when the earlier ones have ended */
+    DKV_MSG_RETURNED = 31,      /* request: leave the updates of my keys to me again */
+    DKV_MSG_RETURNED_REPLY = 32, /* reply, sent when your rounds for them have ended */
     DKV_MSG_MISSED = 34, /* without a reply, on any link: I cannot reach this member, which may
                             lack records in these shares (replica/missed.c) */
 } dkv_message_kind;
@@ -55,7 +59,12 @@ static inline bool dkv_message_is_request(dkv_message_kind kind) {
     return kind == DKV_MSG_APPLY || kind == DKV_MSG_FETCH || kind == DKV_MSG_FORWARD ||
            kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST || kind == DKV_MSG_CANCEL ||
            kind == DKV_MSG_VOTE || kind == DKV_MSG_MOVE || kind == DKV_MSG_CLOSE ||
-           kind == DKV_MSG_UPGRADE;
+           kind == DKV_MSG_UPGRADE || kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED;
+}
+
+static inline bool dkv_message_is_about_restart(dkv_message_kind kind) {
+    return kind == DKV_MSG_LEAVING || kind == DKV_MSG_LEAVING_REPLY || kind == DKV_MSG_RETURNED ||
+           kind == DKV_MSG_RETURNED_REPLY;
 }
 
 /* The feature level that the receiver's build must support. */
@@ -119,6 +128,13 @@ typedef struct dkv_told_time {
     uint64_t corrected_ms; /* WRONG: the time that it uses instead; otherwise 0 */
 } dkv_told_time;
 
+/* What a node has announced about its end. */
+typedef enum dkv_leaving {
+    DKV_LEAVING_NOT,
+    DKV_LEAVING_STOPS,
+    DKV_LEAVING_RESTARTS, /* it stops, and starts again at once */
+} dkv_leaving;
+
 /* The handshake: identifies a node and says what it knows about the node it talks to. */
 typedef struct dkv_hello {
     dkv_slice cluster;
@@ -139,6 +155,7 @@ typedef struct dkv_hello {
     bool in_sync;           /* the sender's store has lost nothing that it confirmed */
     dkv_told_time time;
     dkv_told_features features;
+    dkv_leaving leaving;
     int write_err; /* the error that a put of a new key would get from the sender now; 0:
                       none. See dkv_peers_write_err */
     int err;       /* HELLO_REPLY: 0, or why the link is refused */
@@ -255,6 +272,7 @@ typedef struct dkv_message {
         dkv_progress move;         /* MOVE, MOVE_REPLY */
         dkv_closing close;         /* CLOSE, CLOSE_REPLY */
         dkv_level_promise upgrade; /* UPGRADE, UPGRADE_REPLY */
+        dkv_leaving leaving;       /* LEAVING; never DKV_LEAVING_NOT */
     };
 } dkv_message;
 

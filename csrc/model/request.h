@@ -49,6 +49,8 @@ typedef struct dkv_request {
     dkv_op op;
     dkv_level level;
     uint32_t timeout_ms;   /* 0 = DKV_TIMEOUT_DEFAULT_MS; at most DKV_TIMEOUT_MAX_MS */
+    uint32_t wait_ms;      /* not on the wire. While a replica restarts, this node tries the request
+                              again for so long, also after timeout_ms; 0: the client does that */
     dkv_version last_seen; /* the newest version the client has seen; a write gets a newer one */
     dkv_version version;   /* writes: the version that the client has chosen, see DKV_LENT_MS; none:
                               the coordinator issues one */
@@ -119,6 +121,8 @@ typedef struct dkv_reply {
     bool stale;       /* the chosen version is too old (or too far ahead), or there is none and the
                          write came too late. The client should send it to the same node again,
                          without that version or begin_by_ms */
+    bool restarting;  /* nothing was written, only because a node restarts: the one that answers,
+                         or those in `missing`. The client should try again (model/retry.h) */
     bool has_newer;   /* a copy changed nothing: the coordinator knows a newer version */
     bool is_decided;  /* a write: a majority has decided, so the next two fields count. With err
                          CONDITION, `version` is that of the key */

@@ -91,6 +91,7 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
             .store = node->store,
             .peers = node->peers,
             .trust = &node->trust,
+            .features = &node->feature.kept,
             .timing = timing,
             .seed = options->seed,
             .hints_max = options->hints_max,
@@ -505,7 +506,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     }
     if (peer < 0) return;
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
-    if (message->kind == DKV_MSG_MISSED) {
+    if (message->kind == DKV_MSG_MISSED || dkv_message_is_about_restart(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
@@ -515,6 +516,15 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
         dkv_change_message(node, at, link, (uint16_t)peer, message);
     } else {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
+    }
+}
+
+/* The others have closed their links to a node that is no longer a member. */
+static void stop(dkv_node *node, const dkv_moment *at, bool returns) {
+    if (node->has_left) {
+        dkv_replica_stop(node->replica, at);
+    } else {
+        dkv_replica_leave(node->replica, at, returns);
     }
 }
 
@@ -558,7 +568,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_COMPARE: dkv_replica_compare(node->replica, &at); break;
     case DKV_EVENT_PROBE: dkv_peers_look_for_company(node->peers, &at); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
-    case DKV_EVENT_STOP: dkv_replica_stop(node->replica, &at); break;
+    case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }
     take_store_events(node, &at);
     node->at = NULL;
@@ -630,6 +640,10 @@ bool dkv_node_idle(const dkv_node *node) {
     dkv_store_stats_get(node->store, &stats);
     return counts.requests == 0 && counts.serves == 0 && node->jobs_in_flight == 0 &&
            stats.unconfirmed_bytes == 0;
+}
+
+dkv_leave_phase dkv_node_leave_phase(const dkv_node *node) {
+    return dkv_replica_leave_phase(node->replica);
 }
 
 void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {

@@ -16,6 +16,7 @@
 #include "model/message.h"
 #include "model/request.h"
 #include "replica/heal.h"
+#include "replica/replica.h"
 #include "ring/rings.h"
 #include "store/store.h"
 
@@ -43,8 +44,8 @@ typedef enum dkv_event_kind {
     DKV_EVENT_UPGRADE,       /* the operator finishes or cancels an upgrade; answered like CHANGE */
     DKV_EVENT_COMPARE,       /* somebody has seen that replicas differ: compares all shares now */
     DKV_EVENT_PROBE,    /* somebody asks whether the node is ready: it looks for another member */
-    DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */
-    DKV_EVENT_STOP,     /* the node is stopping: it refuses writes that have not begun */
+    DKV_EVENT_REGISTRY,      /* the answer to dkv_effects.ask_registry, or an error */
+    DKV_EVENT_STOP,          /* the node is stopping: see dkv_node_leave_phase */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */
@@ -79,6 +80,7 @@ typedef struct dkv_event {
         } message;
         dkv_disk_job *job; /* DISK_DONE: returned to the node */
         bool is_behind;    /* TICK: other events have happened already and follow soon */
+        bool returns;      /* STOP: the node will start again at once */
         struct {
             uint64_t handle;  /* as for a request */
             dkv_slice member; /* id of the lost member; borrows for the step */
@@ -159,6 +161,10 @@ dkv_store *dkv_node_store(dkv_node *node);
 /* True if nothing is in flight: no request, no record that is not synced, no disk job. To stop a
  * node, send it no more requests and step it until it is idle. */
 bool dkv_node_idle(const dkv_node *node);
+
+/* How far the node is with telling its peers that it stops (replica/restart.h). If it is still
+ * DKV_LEAVE_STAYS after DKV_EVENT_STOP, it tells them nothing: close its links when it is idle. */
+dkv_leave_phase dkv_node_leave_phase(const dkv_node *node);
 
 /* How the registry of the cluster map is, as far as a node knows. */
 typedef enum dkv_registry_state {

@@ -184,6 +184,10 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_UPGRADE:
     case DKV_MSG_UPGRADE_REPLY:
+    case DKV_MSG_LEAVING:
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED:
+    case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY: f.kind = DKV_SCENE_HIDDEN; break;
     default: f.kind = DKV_SCENE_PING; break;

@@ -12,9 +12,10 @@
  *    it: if it hangs, the outcome would be unknown.
  * c. A write that another node has forwarded is not tried again, so none goes round in a circle.
  * d. Neither is a write with a chosen version. It comes from dkv's client, which tries the other
- *    replicas itself, and remembers which one has worked. */
+ *    replicas itself, and remembers which one has worked.
+ * e. Neither is a write that only a restart prevents: all replicas would refuse it (restart.h). */
 #include "base/err.h"
-#include "replica/internal.h"
+#include "replica/restart.h"
 
 static dkv_pace *pace_of(const dkv_replica *replica, const write_request *w, unsigned i) {
     return dkv_peers_pace(replica->options.peers, w->r.list[i]);
@@ -37,7 +38,7 @@ int dkv_forward_choose(dkv_replica *replica, const dkv_moment *at, write_request
             w->r.progress[i] = w->forwarding.missing >> i & 1 ? FAILED : NOT_ASKED;
             continue;
         }
-        dkv_reach reach = dkv_peers_want(replica->options.peers, at, w->r.list[i]);
+        dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
         w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
         if (reach != DKV_REACH_UP) continue;
         bool is_slow = dkv_pace_is_avoided(pace_of(replica, w, i), at->now_ns);
@@ -59,35 +60,15 @@ int dkv_forward_find_other(const write_request *w, progress wanted) {
 void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i) {
     uint32_t left_ms = (uint32_t)((w->r.deadline_ns - at->now_ns) / 1000000);
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = w->r.task.id};
-    message.forward = (dkv_request){
-        .op = w->r.op,
-        .level = w->r.level,
-        .timeout_ms = left_ms - left_ms / 16 + 1, /* the peer must answer before our deadline */
-        .last_seen = w->last_seen,
-        .version = w->chosen,
-        .resent = w->resent,
-        .copies = w->copies,
-        .begin_by_ms = w->begin_by_ms ? w->begin_by_ms : at->wall_ms + DKV_BEGIN_MS,
-        .ttl_ms = w->ttl_ms,
-        .expires_ms = w->expires_ms,
-        .key = w->r.key,
-        .value = w->value,
-    };
-    if (w->update) {
-        message.forward.condition = w->update->condition;
-        message.forward.if_version = w->update->if_version;
-        message.forward.wants_previous = w->update->wants_previous;
-        message.forward.keeps_value = w->update->keeps_value;
-        message.forward.keeps_end = w->update->keeps_end;
-        message.forward.appends = w->update->appends;
-        message.forward.by = w->update->by;
-    }
+    message.forward = dkv_write_request(w);
+    message.forward.timeout_ms = left_ms - left_ms / 16 + 1; /* it must answer before this node */
+    message.forward.begin_by_ms = w->begin_by_ms ? w->begin_by_ms : at->wall_ms + DKV_BEGIN_MS;
     w->r.phase = WRITE_FORWARDED;
     w->r.progress[i] = ASKED;
     w->forwarding.tried |= (uint16_t)(1u << i);
     w->forwarding.sent_ns = at->now_ns;
     dkv_peers_send(replica->options.peers, at, w->r.list[i], &message);
-    if (dkv_forward_may_repeat(w)) {
+    if (dkv_forward_may_repeat(w) || w->r.waits_until_ns) {
         w->value_lost = dkv_write_keep_value(w) != DKV_OK;
     } else {
         dkv_buf_free(&w->value_copy);
@@ -122,7 +103,7 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
     if (!reply->err && depends_on_pace(w) && w->value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
     }
-    bool repeats = dkv_reply_names_missing(reply);
+    bool repeats = dkv_reply_names_missing(reply) && !reply->restarting;
     if (DKV_PLANTED(FORWARD_UNKNOWN)) repeats |= reply->outcome == DKV_OUTCOME_UNKNOWN;
     if (!repeats || !dkv_forward_may_repeat(w) || w->value_lost) return false;
     if (reply->outcome == DKV_OUTCOME_NOT_APPLIED) note_missing(w, &reply->missing);

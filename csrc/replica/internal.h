@@ -11,6 +11,7 @@
  * - listing.c: one client's request for a list of keys
  * - expiry.c: whether a record has expired; countdown.h: for records whose end may be too late
  * - reclaim.c: frees a disk that is full of expired values
+ * - restart.h: planned restarts; retry.c: requests that wait for one
  * - serve.c: peers' requests
  * - horizon.h: what they do with records of keys whose deletion was forgotten
  * - heal.h: healing, which has its own internal header
@@ -41,6 +42,16 @@ typedef struct reply_to {
 /* In place of a link: this node has made the request, and needs no answer. */
 #define NOBODY UINT64_MAX
 
+/* See restart.h. */
+typedef struct dkv_restart {
+    dkv_leave_phase phase;
+    dkv_leaving leaving;            /* what this node announces */
+    int64_t begun_ns;               /* when it began to leave */
+    struct dkv_restart_peer *peers; /* by member number */
+    uint16_t n_peers;
+    bool owes; /* some peer waits for an answer */
+} dkv_restart;
+
 struct dkv_replica {
     dkv_replica_options options;
     dkv_clock clock;
@@ -53,6 +64,7 @@ struct dkv_replica {
     uint32_t lingering;     /* answered writes that still wait for some replicas */
     bool ready;
     bool is_given_up; /* see dkv_replica_give_up */
+    dkv_restart restart;
     dkv_lender lender;
     dkv_origins relayed; /* unknown to the own store, see can_relay in write.c */
     dkv_hlc renewed;     /* time of the last version by dkv_horizon_renew */
@@ -85,7 +97,8 @@ typedef enum task_kind {
     TASK_HEAL,
     TASK_LISTING,
     TASK_ROUND,
-    TASK_RECLAIM
+    TASK_RECLAIM,
+    TASK_RETRY
 } task_kind;
 
 typedef struct task {
@@ -155,6 +168,7 @@ typedef struct request {
     dkv_level level;
     uint8_t phase; /* write_phase or read_phase */
     int64_t deadline_ns;
+    int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
     dkv_key_hash hash;
     dkv_slice key;            /* stored after the struct */
     size_t forwarded_bytes;   /* this request's part of replica.forwarded_bytes */
@@ -232,6 +246,7 @@ typedef struct write_request {
     bool value_lost;     /* there was no memory for the copy */
     int replica_err;     /* the last error that a replica answered with, or would answer with */
     dkv_store_applied own_applied; /* the own store's answer, valid when it has confirmed */
+    bool restarting;    /* see dkv_reply */
     bool met_ballot;    /* a replica has, or has promised, a version on which a majority decides */
     dkv_update *update; /* NULL: an ordinary write */
     dkv_inquiry inquiry;
@@ -414,6 +429,17 @@ void dkv_replica_place_request(const dkv_replica *replica, request *r);
 /* Removes the request from all tables. The caller frees it. */
 void dkv_replica_forget(dkv_replica *replica, request *r);
 
+/* ---- retry.c ---- */
+
+/* A restart has prevented `r`. If it may wait, copies `asked` for the next try and returns true.
+ * Then the caller ends `r` as usual, and its reply goes nowhere. */
+bool dkv_retry_later(dkv_replica *replica, const dkv_moment *at, request *r,
+                     const dkv_request *asked);
+
+/* The pause is over. Returns the next try, which borrows from the task, and sets *to. Returns NULL
+ * if it has answered the client instead. The caller frees the task. */
+const dkv_request *dkv_retry_due(dkv_replica *replica, const dkv_moment *at, task *t, reply_to *to);
+
 /* ---- write.c ---- */
 
 /* Except for dkv_write_del, these functions may end the write and free it. */
@@ -480,6 +506,13 @@ int dkv_write_keep_value(write_request *w);
 /* A majority of the replicas will decide on the write, with the condition of `asked`. Returns false
  * if there is no memory. */
 bool dkv_write_let_decide(write_request *w, const dkv_request *asked);
+
+/* The write as a request, without time limits. Borrows from the write. */
+dkv_request dkv_write_request(const write_request *w);
+
+/* Answers the client, unless the write waits for a restart instead. */
+void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                     const dkv_reply *reply);
 
 /* The outcome to report when the decision about an update has ended with `outcome`. */
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail);

@@ -6,6 +6,7 @@
 #include "base/plant.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
+#include "replica/restart.h"
 
 #define ASK_AGAIN_MS 10u
 
@@ -91,6 +92,12 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
         snprintf(detail, sizeof detail, "%s; no usable answer from: %s", why, names);
     }
     dkv_reply reply = {.err = err, .missing = missing, .detail = dkv_slice_of(detail)};
+    reply.restarting = err == DKV_ERR_UNAVAILABLE && dkv_restart_prevents(replica, at, &q->r);
+    if (reply.restarting) {
+        dkv_request again = {
+            .op = q->r.op, .level = q->r.level, .failover = q->failover, .key = q->r.key};
+        dkv_retry_later(replica, at, &q->r, &again);
+    }
     dkv_replica_reply(replica, at, q->r.to, q->r.op, &reply);
     end(replica, at, q);
 }

@@ -8,6 +8,7 @@
 #include "base/plant.h"
 #include "replica/heal.h"
 #include "replica/internal.h"
+#include "replica/restart.h"
 #include "store/log.h"
 
 /* Countdowns delete at most DELETES_MAX keys every DELETES_MS milliseconds. */
@@ -24,8 +25,10 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     replica->rand.state = options->seed;
     replica->answer_self = answer_self;
     int err = dkv_promises_restore(options->store, &replica->promises);
+    if (!err) err = dkv_restart_grow(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
     if (err) {
+        free(replica->restart.peers);
         free(replica->promises);
         free(replica);
         return err;
@@ -64,6 +67,7 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_map_free(&replica->tasks);
     dkv_origins_free(&replica->relayed);
     dkv_timers_free(&replica->timers);
+    free(replica->restart.peers);
     free(replica);
 }
 
@@ -78,6 +82,15 @@ static void list_request(dkv_replica *replica, request *r) {
 static void refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op, int err,
                    const char *detail) {
     dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail)};
+    if (dkv_op_writes(op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    dkv_replica_reply(replica, at, to, op, &reply);
+}
+
+static void refuse_while_leaving(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                                 dkv_op op) {
+    dkv_reply reply = {.err = DKV_ERR_UNAVAILABLE,
+                       .detail = dkv_slice_of("the node is stopping"),
+                       .restarting = true};
     if (dkv_op_writes(op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
     dkv_replica_reply(replica, at, to, op, &reply);
 }
@@ -101,6 +114,7 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     r->key = (dkv_slice){key, asked->key.len};
     r->hash = hash;
     r->deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms);
+    if (asked->wait_ms) r->waits_until_ns = at->now_ns + dkv_ns_of_ms(asked->wait_ms);
     dkv_replica_place_request(replica, r);
     if (dkv_timers_set(&replica->timers, &r->timed.timer, r->deadline_ns)) goto no_timer;
     if (dkv_replica_task_add(replica, &r->task, reads ? TASK_READ : TASK_WRITE)) goto no_task;
@@ -120,6 +134,10 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
     char why[DKV_DETAIL_MAX];
     if (dkv_request_check(asked, why)) {
         refuse(replica, at, to, asked->op, DKV_ERR_INVALID, why);
+        return;
+    }
+    if (replica->restart.phase != DKV_LEAVE_STAYS) {
+        refuse_while_leaving(replica, at, to, asked->op);
         return;
     }
     if (replica->counts.requests >= DKV_REQUESTS_MAX) {
@@ -216,6 +234,7 @@ static void decide(dkv_replica *replica, const dkv_moment *at, read_request *q) 
                          .timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1,
                          .condition = DKV_IF_ANY,
                          .key = q->r.key};
+    if (q->r.waits_until_ns) asked.wait_ms = asked.timeout_ms;
     begin(replica, at, q->r.to, &asked);
     dkv_read_abandon(replica, at, q);
 }
@@ -265,6 +284,10 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_FORWARD:
         begin(replica, at, (reply_to){link, message->id}, &message->forward);
         break;
+    case DKV_MSG_LEAVING:
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED:
+    case DKV_MSG_RETURNED_REPLY: dkv_restart_message(replica, at, link, peer, message); break;
     default: answered(replica, at, peer, message); break;
     }
 }
@@ -294,6 +317,7 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
     case TASK_HEAL: dkv_heal_stored(replica->heal, at, t, event); break;
     case TASK_LISTING: dkv_listing_stored(replica, at, t, event); break;
     case TASK_ROUND: dkv_round_stored(replica, at, t, event->err); break;
+    case TASK_RETRY: break;
     case TASK_RECLAIM:
         if (dkv_reclaim_stored(replica, at, t, event)) {
             delete_ended(replica, at, &event->record,
@@ -304,6 +328,7 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
 }
 
 void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    dkv_restart_peer_changed(replica, peer);
     for (request *r = replica->requests, *next; r; r = next) {
         next = r->next; /* the call may end this request, but no other one */
         if (dkv_replica_place(r, peer) < 0) continue;
@@ -343,8 +368,9 @@ void dkv_replica_ready(dkv_replica *replica, const dkv_moment *at) {
 int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement *placement) {
     dkv_heal *former = replica->heal;
     replica->options.placement = placement;
-    int err =
-        dkv_heal_new(replica, dkv_heal_seed(former), replica->options.hints_max, &replica->heal);
+    int err = dkv_restart_grow(replica);
+    if (err) return err;
+    err = dkv_heal_new(replica, dkv_heal_seed(former), replica->options.hints_max, &replica->heal);
     if (!err) dkv_heal_inherit(replica->heal, at, former);
     dkv_heal_del(former);
     return err;
@@ -384,13 +410,43 @@ void dkv_replica_give_up(dkv_replica *replica) {
     replica->is_given_up = true;
 }
 
-void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at) {
+static void stop_own_work(dkv_replica *replica) {
     dkv_heal_stop(replica->heal);
     replica->deletes_ns = INT64_MAX;
+}
+
+void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at) {
+    stop_own_work(replica);
     for (request *r = replica->requests, *next; r; r = next) {
         next = r->next;
         if (r->task.kind == TASK_WRITE) dkv_write_stop(replica, at, (write_request *)r);
     }
+}
+
+void dkv_replica_leave(dkv_replica *replica, const dkv_moment *at, bool returns) {
+    if (dkv_restart_leave(replica, at, returns)) {
+        stop_own_work(replica);
+    } else {
+        dkv_replica_stop(replica, at);
+    }
+}
+
+dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica) {
+    return replica->restart.phase;
+}
+
+static void try_again(dkv_replica *replica, const dkv_moment *at, task *retry) {
+    reply_to to;
+    const dkv_request *next = dkv_retry_due(replica, at, retry, &to);
+    if (next) begin(replica, at, to, next);
+    free(retry);
+}
+
+/* Writes that have not begun when the node has waited long enough for them are refused. */
+static void tick_restart(dkv_replica *replica, const dkv_moment *at) {
+    bool drains = replica->restart.phase == DKV_LEAVE_DRAINS;
+    dkv_restart_tick(replica, at);
+    if (drains && replica->restart.phase != DKV_LEAVE_DRAINS) dkv_replica_stop(replica, at);
 }
 
 void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
@@ -403,6 +459,10 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
         }
         if (timed->task.kind == TASK_RECLAIM) {
             dkv_reclaim_timer(replica, at, &timed->task);
+            continue;
+        }
+        if (timed->task.kind == TASK_RETRY) {
+            try_again(replica, at, &timed->task);
             continue;
         }
         request *r = (request *)timed;
@@ -419,6 +479,7 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
     }
     if (at->now_ns >= countdowns_due(replica)) end_countdowns(replica, at);
     dkv_heal_tick(replica->heal, at);
+    tick_restart(replica, at);
 }
 
 int64_t dkv_replica_next_timer(const dkv_replica *replica) {
@@ -426,6 +487,8 @@ int64_t dkv_replica_next_timer(const dkv_replica *replica) {
     int64_t heal_ns = dkv_heal_next_timer(replica->heal);
     int64_t countdown_ns = countdowns_due(replica);
     if (countdown_ns < request_ns) request_ns = countdown_ns;
+    int64_t restart_ns = dkv_restart_next_timer(replica);
+    if (restart_ns < request_ns) request_ns = restart_ns;
     return request_ns < heal_ns ? request_ns : heal_ns;
 }
 

@@ -48,6 +48,7 @@ typedef struct dkv_replica_options {
     dkv_store *store;
     dkv_peers *peers;
     dkv_trust *trust;
+    const dkv_features *features;
     dkv_timing timing; /* without zeros */
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal.h */
@@ -94,6 +95,22 @@ void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at);
 
 /* The node is stopping: writes that have not begun are refused, and healing ends. */
 void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at);
+
+#define DKV_LEAVE_MS 2000u /* a node that stops waits so long for requests and for its peers */
+
+/* How far a node is with stopping in order; restart.h lists the transitions. */
+typedef enum dkv_leave_phase {
+    DKV_LEAVE_STAYS,
+    DKV_LEAVE_DRAINS,    /* it refuses new requests, and ends those that it has */
+    DKV_LEAVE_ANNOUNCES, /* it waits until its peers no longer need it */
+    DKV_LEAVE_LEFT,      /* its links may be closed */
+} dkv_leave_phase;
+
+/* The node is stopping, and tells its peers. `returns`: it will start again at once. At feature
+ * level 1, this is the same as dkv_replica_stop, and the phase does not change. */
+void dkv_replica_leave(dkv_replica *replica, const dkv_moment *at, bool returns);
+
+dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica);
 
 /* Starts a client's request. It is answered exactly once, through effects->reply with `handle`. */
 void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t handle,

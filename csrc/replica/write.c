@@ -95,6 +95,7 @@
 #include "base/plant.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
+#include "replica/restart.h"
 
 /* Every origin of versions takes a place in the index until the process ends. So clients can bring
  * new ones only while the store has fewer than BROUGHT_MAX, and a relay lets only RELAYED_MAX pass
@@ -175,7 +176,8 @@ static void reply_and_end(dkv_replica *replica, const dkv_moment *at, write_requ
         reply.missing = dkv_replica_names(&w->r, DKV_SET(stuck));
     }
     reply.outcome = dkv_write_outcome(w, outcome, &reply.detail);
-    dkv_replica_reply(replica, at, w->r.to, w->r.op, &reply);
+    reply.restarting = w->restarting && reply.outcome != DKV_OUTCOME_UNKNOWN;
+    dkv_write_reply(replica, at, w, &reply);
     if (outcome == DKV_OUTCOME_APPLIED && linger(replica, w)) return;
     finish(replica, w);
 }
@@ -206,9 +208,11 @@ static int expected_err(const dkv_replica *replica, const write_request *w, unsi
 }
 
 /* Why replica `i` cannot take the write, for people. */
-static const char *obstacle(const dkv_replica *replica, const write_request *w, unsigned i) {
+static const char *obstacle(const dkv_replica *replica, const dkv_moment *at,
+                            const write_request *w, unsigned i) {
     const dkv_peers *peers = replica->options.peers;
     bool is_own = dkv_replica_is_own(&w->r, i);
+    if (dkv_peers_is_restarting(peers, at, w->r.list[i])) return "restarting";
     if (!is_own && dkv_peers_reach(peers, w->r.list[i]) != DKV_REACH_UP) {
         bool differs = dkv_peers_is_mismatched(peers, w->r.list[i]);
         return differs ? "configured differently, see the log" : "not reachable";
@@ -223,7 +227,7 @@ static const char *obstacle(const dkv_replica *replica, const write_request *w, 
     }
 }
 
-static void list_obstacles(const dkv_replica *replica, const write_request *w, char *text,
+static void list_obstacles(const dkv_replica *replica, const dkv_moment *at, const write_request *w, char *text,
                            size_t size) {
     const dkv_cluster_map *map = w->r.placement->map;
     dkv_phrases list;
@@ -232,7 +236,7 @@ static void list_obstacles(const dkv_replica *replica, const write_request *w, c
         if (w->r.progress[i] != FAILED) continue;
         char phrase[DKV_NAME_MAX + 80];
         snprintf(phrase, sizeof phrase, "%s (%s)", map->members[w->r.list[i]].id,
-                 obstacle(replica, w, i));
+                 obstacle(replica, at, w, i));
         dkv_phrases_add(&list, phrase);
     }
 }
@@ -252,7 +256,8 @@ static void refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, wri
                                              : "at level quorum it may succeed";
     }
     char obstacles[OBSTACLES_TEXT], detail[DKV_DETAIL_MAX];
-    list_obstacles(replica, w, obstacles, sizeof obstacles);
+    list_obstacles(replica, at, w, obstacles, sizeof obstacles);
+    w->restarting = dkv_restart_prevents(replica, at, &w->r);
     snprintf(
         detail, sizeof detail,
         "%s needs %u of %u replicas, %s %u can take it; unavailable: %s; nothing was written; %s",
@@ -304,9 +309,10 @@ static void forward(dkv_replica *replica, const dkv_moment *at, write_request *w
 static void forward_or_refuse(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     int i = dkv_forward_find_other(w, NOT_ASKED);
     int64_t until_ns = dkv_replica_patient_until(replica, w->begun_ns);
-    if (i >= 0) {
+    bool may_help = !dkv_restart_prevents(replica, at, &w->r);
+    if (may_help && i >= 0) {
         dkv_forward_send(replica, at, w, (unsigned)i);
-    } else if (dkv_forward_find_other(w, CONNECTING) >= 0 && at->now_ns < until_ns) {
+    } else if (may_help && dkv_forward_find_other(w, CONNECTING) >= 0 && at->now_ns < until_ns) {
         wait_until(replica, at, w, until_ns);
     } else {
         refuse_for_obstacles(replica, at, w);
@@ -320,7 +326,7 @@ static void forward_or_refuse(dkv_replica *replica, const dkv_moment *at, write_
 static progress check_replica(dkv_replica *replica, const dkv_moment *at, write_request *w,
                               unsigned i) {
     if (!dkv_replica_is_own(&w->r, i)) {
-        dkv_reach reach = dkv_peers_want(replica->options.peers, at, w->r.list[i]);
+        dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
         if (reach == DKV_REACH_DOWN) return FAILED;
         if (reach != DKV_REACH_UP) return CONNECTING;
     }
@@ -731,6 +737,8 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
         dkv_write_refuse(
             replica, at, w, DKV_ERR_UNAVAILABLE,
             "this node is still starting: no other member has recognised its store yet");
+    } else if (w->update && dkv_restart_defers(replica, at, &w->r)) {
+        wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
     } else if (!set_end(replica, at, w) || !check_clock(replica, at, w)) {
         return;
     } else if (w->update) {
@@ -763,8 +771,8 @@ static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request 
 /* Updates of a key should meet at one coordinator, so that they do not disturb each other: at the
  * first replica in ring order that can be reached. */
 static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    bool scatters = replica->options.scatters_updates;
-    if ((w->r.to.link || scatters) && w->r.own_place >= 0) {
+    bool has_met = w->r.to.link && !dkv_restart_passes_on(replica, at, &w->r);
+    if ((has_met || replica->options.scatters_updates) && w->r.own_place >= 0) {
         coordinate(replica, at, w);
         return;
     }
@@ -775,7 +783,7 @@ static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
             return;
         }
         if (dkv_forward_is_excluded(w, i)) continue;
-        dkv_reach reach = dkv_peers_want(replica->options.peers, at, w->r.list[i]);
+        dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
         w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
         if (reach == DKV_REACH_UP) {
             dkv_forward_send(replica, at, w, i);
@@ -867,7 +875,8 @@ static void pass_on(dkv_replica *replica, const dkv_moment *at, write_request *w
     relayed.outcome = dkv_write_outcome(w, reply->outcome, &relayed.detail);
     relayed.is_decided = w->update != NULL;
     if (w->borrows) relayed.lent = dkv_replica_lend(replica, at);
-    dkv_replica_reply(replica, at, w->r.to, w->r.op, &relayed);
+    relayed.restarting &= relayed.outcome != DKV_OUTCOME_UNKNOWN;
+    dkv_write_reply(replica, at, w, &relayed);
     end(replica, w);
 }
 

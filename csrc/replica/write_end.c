@@ -36,6 +36,41 @@ bool dkv_write_let_decide(write_request *w, const dkv_request *asked) {
     return true;
 }
 
+dkv_request dkv_write_request(const write_request *w) {
+    dkv_request asked = {
+        .op = w->r.op,
+        .level = w->r.level,
+        .last_seen = w->last_seen,
+        .version = w->chosen,
+        .resent = w->resent,
+        .copies = w->copies,
+        .ttl_ms = w->ttl_ms,
+        .expires_ms = w->expires_ms,
+        .key = w->r.key,
+        .value = w->value,
+    };
+    if (!w->update) return asked;
+    asked.condition = w->update->condition;
+    asked.if_version = w->update->if_version;
+    asked.wants_previous = w->update->wants_previous;
+    asked.keeps_value = w->update->keeps_value;
+    asked.keeps_end = w->update->keeps_end;
+    asked.appends = w->update->appends;
+    asked.by = w->update->by;
+    return asked;
+}
+
+void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                     const dkv_reply *reply) {
+    bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
+    bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
+    if (may_wait && !w->value_lost) {
+        dkv_request asked = dkv_write_request(w);
+        dkv_retry_later(replica, at, &w->r, &asked);
+    }
+    dkv_replica_reply(replica, at, w->r.to, w->r.op, reply);
+}
+
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {
     if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see `decide` in replica.c */
     bool was_sent = w->update && w->update->condition == DKV_IF_WRITTEN;

@@ -61,3 +61,7 @@ void dkv_rpc_call_reply(dkv_rpc_call *call, int err, const char *detail, dkv_sli
 const dkv_caller *dkv_rpc_call_caller(const dkv_rpc_call *call) {
     return (*(const dkv_rpc_call_kind *const *)(const void *)call)->caller(call);
 }
+
+bool dkv_rpc_call_is_awaited(dkv_rpc_call *call) {
+    return (*(const dkv_rpc_call_kind *const *)(void *)call)->is_awaited(call);
+}

@@ -23,6 +23,7 @@ typedef struct dkv_rpc_stream_kind {
 typedef struct dkv_rpc_call_kind {
     void (*reply)(dkv_rpc_call *call, int err, const char *detail, dkv_slice bytes);
     const dkv_caller *(*caller)(const dkv_rpc_call *call);
+    bool (*is_awaited)(dkv_rpc_call *call);
 } dkv_rpc_call_kind;
 
 #endif

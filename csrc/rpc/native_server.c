@@ -28,7 +28,11 @@ static const dkv_caller *call_caller(const dkv_rpc_call *call) {
     return &((const native_call *)(const void *)call)->caller;
 }
 
-static const dkv_rpc_call_kind native_call_kind = {call_reply, call_caller};
+static bool call_is_awaited(dkv_rpc_call *call) {
+    return ((const native_call *)(void *)call)->c != NULL;
+}
+
+static const dkv_rpc_call_kind native_call_kind = {call_reply, call_caller, call_is_awaited};
 
 /* The request of a unary call has arrived. */
 static void on_request(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {

@@ -73,6 +73,9 @@ struct dkv_rpc_call {
     grpc_byte_buffer *request;
     grpc_byte_buffer *reply;
     int cancelled;
+    dkv_rpc_tag closed; /* see dkv_rpc_call_is_awaited */
+    enum { UNWATCHED, WATCHED, CLOSED } watch;
+    bool is_over; /* it is freed as soon as it is no longer WATCHED */
     bool sent_headers; /* after a pause, the initial metadata is sent before the reply */
 };
 
@@ -96,6 +99,8 @@ static void stream_gone(dkv_rpc_stream_host *host) {
 /* ---- unary calls ---- */
 
 static void call_del(dkv_rpc_call *call) {
+    call->is_over = true;
+    if (call->watch == WATCHED) return;
     if (call->call) grpc_call_unref(call->call);
     grpc_byte_buffer_destroy(call->request);
     grpc_byte_buffer_destroy(call->reply);
@@ -118,6 +123,11 @@ static void on_replied(dkv_rpc_tag *tag, bool ok) {
     call_del(call);
 }
 
+static grpc_op close_op(dkv_rpc_call *call) {
+    return (grpc_op){.op = GRPC_OP_RECV_CLOSE_ON_SERVER,
+                     .data.recv_close_on_server.cancelled = &call->cancelled};
+}
+
 /* Answers a call with a single batch: initial metadata, message and status. */
 static void start_reply(dkv_rpc_call *call, int status, const char *detail, dkv_slice trailer) {
     grpc_slice text = grpc_slice_from_copied_string(detail);
@@ -130,16 +140,17 @@ static void start_reply(dkv_rpc_call *call, int status, const char *detail, dkv_
                                           .trailing_metadata = &error,
                                           .status = (grpc_status_code)status,
                                           .status_details = &text}},
-        {.op = GRPC_OP_RECV_CLOSE_ON_SERVER,
-         .data.recv_close_on_server.cancelled = &call->cancelled},
-        {.op = GRPC_OP_SEND_MESSAGE, .data.send_message.send_message = call->reply},
     };
+    size_t first = call->sent_headers ? 1 : 0, end = 2;
+    if (call->watch == UNWATCHED) ops[end++] = close_op(call);
+    if (call->reply) {
+        ops[end++] = (grpc_op){.op = GRPC_OP_SEND_MESSAGE, .data.send_message.send_message = call->reply};
+    }
     call->tag.complete = on_replied;
     call->unread.give_up = give_up_reply;
     size_t reply_len = call->reply ? grpc_byte_buffer_length(call->reply) : 0;
     dkv_rpc_unread_set(&call->server->host.unread, &call->unread,
                        reply_len + call->headers_len + CALL_BYTES);
-    size_t first = call->sent_headers ? 1 : 0, end = call->reply ? 4 : 3;
     dkv_rpc_start(call->call, ops + first, end - first, &call->tag);
     grpc_slice_unref(error.value);
     grpc_slice_unref(text);
@@ -167,7 +178,25 @@ static const dkv_caller *grpc_call_caller(const dkv_rpc_call *call) {
     return &call->caller;
 }
 
-static const dkv_rpc_call_kind grpc_call_kind = {grpc_call_reply, grpc_call_caller};
+static void on_closed(dkv_rpc_tag *tag, bool ok) {
+    (void)ok;
+    dkv_rpc_call *call = DKV_RPC_OWNER(tag, dkv_rpc_call, closed);
+    call->watch = CLOSED;
+    if (call->is_over) call_del(call);
+}
+
+/* Watching costs a batch, so it begins only when somebody asks. */
+static bool grpc_call_is_awaited(dkv_rpc_call *call) {
+    if (call->watch == UNWATCHED && call->server) {
+        grpc_op op = close_op(call);
+        call->watch = WATCHED;
+        call->closed.complete = on_closed;
+        dkv_rpc_start(call->call, &op, 1, &call->closed);
+    }
+    return call->watch == WATCHED;
+}
+
+static const dkv_rpc_call_kind grpc_call_kind = {grpc_call_reply, grpc_call_caller, grpc_call_is_awaited};
 
 static uint32_t ms_left(gpr_timespec deadline) {
     if (gpr_time_cmp(deadline, gpr_inf_future(deadline.clock_type)) == 0) return DKV_RPC_NO_TIMEOUT;

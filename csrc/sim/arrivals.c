@@ -29,6 +29,8 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_MOVE] = "move",       [DKV_MSG_MOVE_REPLY] = "move_reply",
         [DKV_MSG_CLOSE] = "close",     [DKV_MSG_CLOSE_REPLY] = "close_reply",
         [DKV_MSG_UPGRADE] = "upgrade", [DKV_MSG_UPGRADE_REPLY] = "upgrade_reply",
+        [DKV_MSG_LEAVING] = "leaving", [DKV_MSG_LEAVING_REPLY] = "leaving_reply",
+        [DKV_MSG_RETURNED] = "returned", [DKV_MSG_RETURNED_REPLY] = "returned_reply",
         [DKV_MSG_MISSED] = "missed",
     };
     return names[message->kind];
@@ -40,6 +42,9 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
     bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
     dkv_cluster_map *map;
+    if (message->kind == DKV_MSG_FORWARD_REPLY && message->forward_reply.restarting) {
+        return dkv_message_feature_level(DKV_MSG_LEAVING);
+    }
     if (!is_vote && message->kind != DKV_MSG_MAP) return level;
     if (dkv_wire_get_map(is_vote ? message->vote.map : message->map, &map)) return level;
     if (map->feature_level > level) level = map->feature_level;

@@ -14,6 +14,7 @@
 #define UPDATES_EACH 4u /* each fourth campaign has conditional writes */
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
+#define RESTART_SALT 0xBAC4
 
 const char *dkv_fault_name(dkv_fault fault) {
     static const char *const names[] = {
@@ -25,7 +26,7 @@ const char *dkv_fault_name(dkv_fault fault) {
 }
 
 static bool has_updates(const campaign *c) {
-    return c->seed % UPDATES_EACH == 1;
+    return c->seed % UPDATES_EACH == 1 && !only_restarts(c); /* those have their own */
 }
 
 /* ---- the world ---- */
@@ -61,10 +62,11 @@ static uint16_t spares_of(const campaign *c) {
 
 static int make_map(campaign *c, dkv_cluster_map **out) {
     unsigned nodes = 1 + (unsigned)below(c, NODES_MAX);
-    if (c->has_two_nodes) nodes = 2;
+    if (c->has_two_nodes || (only_restarts(c) && nodes == 1)) nodes = 2;
     unsigned most = nodes < DKV_REPLICATION_MAX ? nodes : DKV_REPLICATION_MAX;
     uint8_t replication = (uint8_t)(1 + below(c, most));
     if (nodes >= 3 && below(c, 2)) replication = 3;
+    if (only_restarts(c) && replication == 1) replication = 2;
     failure_domains domains = {.zones = below(c, 2) ? (unsigned)below(c, nodes) : 0,
                                .hosts = below(c, 4) ? 0 : (unsigned)below(c, nodes)};
     int err = dkv_cluster_map_new("sim", replication, out);
@@ -132,6 +134,16 @@ static bool is_calm(const campaign *c, const dkv_world_options *options) {
            2 * answer_us < options->timing.attempt_ms * 1000;
 }
 
+/* With planned restarts as the only fault, nothing else may make a request fail. */
+static void make_healthy(dkv_world_options *options) {
+    options->net = (dkv_net_options){.latency.high_us = options->net.latency.high_us};
+    if (options->net.latency.high_us > 2000) options->net.latency.high_us = 2000;
+    if (options->disk_max_us > 5000) options->disk_max_us = 5000;
+    options->unsynced_max_bytes = 0;
+    options->timing = (dkv_timing){0};
+    options->in_sync = true;
+}
+
 static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
     dkv_cluster_map *map = NULL;
     int err = make_map(c, &map);
@@ -160,6 +172,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
                                           .idle_ms = 1000};
         }
         if (has_fault(c, DKV_FAULT_UPGRADE)) options.old_machines = dkv_upgrades_choose(c->seed);
+        if (only_restarts(c)) make_healthy(&options);
         options.relays = below(c, 2);
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
@@ -222,6 +235,7 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     report->n_faults[DKV_FAULT_BREAK] = (uint32_t)counts.broken;
     report->n_faults[DKV_FAULT_DATAGRAM] = (uint32_t)counts.disturbed;
     report->n_faults[DKV_FAULT_UPGRADE] = c->upgrades.n_actions;
+    report->n_faults[DKV_FAULT_RESTART] = c->restarts.count;
     report->messages = counts.messages;
     report->events = counts.events;
     report->trace_hash = dkv_world_trace(world)->hash;
@@ -235,6 +249,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     c->options = options;
     c->rand.state = c->seed = seed;
     c->ttl_rand.state = seed ^ TTL_SALT;
+    c->restarts.rand.state = seed ^ RESTART_SALT;
     c->faults = dkv_chaos_choose(&c->rand, options->faults);
     choose_work(c);
     choose_wrong_clock(c);

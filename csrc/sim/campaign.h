@@ -16,6 +16,8 @@
  * If the disks may be full (CAPACITY), one of them gets full for good after step 3. Most keys are
  * deleted or expire, its node is restarted, and afterwards it must accept values again.
  *
+ * If planned restarts are the only kind of fault, no request of step 1 may fail.
+ *
  * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
 #ifndef DKV_SIM_CAMPAIGN_H
 #define DKV_SIM_CAMPAIGN_H
@@ -25,7 +27,8 @@
 /* X(NAME, "name"): the kinds of faults. From FLIP on, a disk loses data that its node confirmed,
  * except for these three: an operator changes the cluster; a registry decides on cluster maps,
  * and does not always answer; the nodes run different releases (sim/upgrades.h). With DEATH,
- * members die for good while the cluster changes (sim/deaths.h). */
+ * members die for good while the cluster changes (sim/deaths.h). With RESTART, an operator
+ * restarts nodes (sim/restarts.c). */
 #define DKV_FAULT_MAP(X)            \
     X(KILL, "kill")                 \
     X(POWER_CUT, "power_cut")       \
@@ -53,7 +56,8 @@
     X(CHANGE, "change")             \
     X(REGISTRY, "registry")         \
     X(UPGRADE, "upgrade")           \
-    X(DEATH, "death")
+    X(DEATH, "death") \
+    X(RESTART, "restart")
 
 typedef enum dkv_fault {
 #define DKV_FAULT_ENUM(name, text) DKV_FAULT_##name,

@@ -2,6 +2,7 @@
  *
  * - campaign.c: chooses the cluster, the faults and the workload from the seed
  * - workload.c: the clients
+ * - restarts.c: planned restarts
  * - course.c: the steps that campaign.h lists
  * - away.c: the step with a node that has missed writes
  * - lasting.c: the steps with one fault that lasts
@@ -31,6 +32,20 @@ typedef struct client {
     dkv_version seen;
 } client;
 
+#define BURST_CLIENTS 6u
+
+/* See restarts.c. */
+typedef struct restarts {
+    dkv_rand rand; /* so that other campaigns stay the same */
+    enum { RESTART_NONE, RESTART_SOON, RESTART_LEAVES, RESTART_AWAY } phase;
+    uint16_t node;
+    int64_t next_ns;                  /* of the next phase */
+    uint32_t count;                   /* of the restarts so far */
+    unsigned burst_key;               /* the number of the key of the latest burst */
+    unsigned burst_left;              /* operations that have not begun */
+    uint64_t burst_ops[BURST_CLIENTS]; /* in flight, plus one; 0: none */
+} restarts;
+
 typedef struct campaign {
     dkv_rand rand;
     dkv_world *world;
@@ -39,6 +54,7 @@ typedef struct campaign {
     uint64_t seed;
     dkv_updates updates;
     dkv_upgrades upgrades;
+    restarts restarts;
     const dkv_campaign_options *options;
     uint32_t faults;
     client clients[CLIENTS_MAX];
@@ -78,6 +94,21 @@ static inline uint32_t pick(campaign *c, const uint32_t *of, size_t n) {
 static inline bool has_fault(const campaign *c, dkv_fault fault) {
     return c->faults >> fault & 1;
 }
+
+static inline bool only_restarts(const campaign *c) {
+    return c->faults == 1u << DKV_FAULT_RESTART;
+}
+
+/* ---- restarts.c ---- */
+
+/* Sometimes lets the node at `via` wait for restarts instead of the client. */
+void dkv_restarts_choose_edge(campaign *c, dkv_request *request, int via);
+
+/* Goes on with the current restart, or begins the next one. NO_MEMORY. */
+int dkv_restarts_act(campaign *c);
+
+/* Checks NOTICED_RESTART for all operations so far. */
+bool dkv_restarts_check(const campaign *c, dkv_violation *out);
 
 /* ---- workload.c ---- */
 

@@ -30,6 +30,8 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
     if (dkv_rand_below(&other, 6) == 0) chosen |= 1u << DKV_FAULT_UPGRADE;
     if (chosen >> DKV_FAULT_CHANGE & 1 && dkv_rand_below(&other, 2))
         chosen |= 1u << DKV_FAULT_DEATH;
+    uint64_t restarts = dkv_rand_below(&other, 20); /* alone, or among other faults */
+    if (restarts < 5) chosen |= 1u << DKV_FAULT_RESTART;
     for (dkv_fault fault = 0; fault < DKV_FAULT_CHANGE; fault++) {
         bool excuses = fault >= DKV_FAULT_FLIP;
         bool is_rare = fault == DKV_FAULT_DATAGRAM || fault == DKV_FAULT_BLACKOUT ||
@@ -37,6 +39,7 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
         uint64_t of = few * (excuses ? 6 : is_rare ? 8 : 2);
         if (dkv_rand_below(rand, of) == 0) chosen |= 1u << fault;
     }
+    if (restarts == 0) chosen = 1u << DKV_FAULT_RESTART;
     chosen &= allowed;
     return chosen || allowed == DKV_FAULTS_ALL ? chosen : allowed;
 }
@@ -48,9 +51,9 @@ int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t 
     dkv_deaths_init(&chaos->deaths, world, seed);
     chaos->restart_at = calloc(chaos->n_nodes, sizeof *chaos->restart_at);
     if (!chaos->restart_at) return DKV_ERR_NO_MEMORY;
-    /* The simulated network and sim/upgrades.c inject these. */
+    /* The simulated network, sim/upgrades.c and sim/restarts.c inject these. */
     chaos->faults =
-        chosen & ~(1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM | 1u << DKV_FAULT_UPGRADE);
+        chosen & ~(1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM | 1u << DKV_FAULT_UPGRADE | 1u << DKV_FAULT_RESTART);
     chaos->pause_ns =
         one_in(chaos, 4) ? between(chaos, 10 * MS, 100 * MS) : between(chaos, 100 * MS, 2000 * MS);
     chaos->next_ns = chaos->faults ? between(chaos, 0, 2 * chaos->pause_ns) % length_ns : INT64_MAX;

@@ -28,7 +28,7 @@ typedef struct dkv_chaos {
     unsigned n_active;
     dkv_deaths deaths;
     bool has_one_clock; /* only the clock of the first node is ever wrong, so most of them agree */
-    uint32_t n_faults[DKV_FAULTS]; /* of each kind, except BREAK, DATAGRAM and UPGRADE */
+    uint32_t n_faults[DKV_FAULTS]; /* of each kind, that this module injects */
 } dkv_chaos;
 
 /* Prepares the injection of the `chosen` kinds of faults. The first one comes within

@@ -24,7 +24,7 @@
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
- *   --  HELD_UP, FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL
+ *   --  HELD_UP, FALSE_DOWN, NOT_LINEAR, ABOVE_LEVEL, WRONG_LEVEL, NOTICED_RESTART
  *
  * A write is *confirmed* if its outcome is APPLIED. A node has *confirmed* a write if a reply
  * names it among the nodes that hold the record. Damage (a new disk, a lost file, a record hit by
@@ -70,6 +70,7 @@
     X(SERVES_OLD, "a node that was away serves no old value, and says when it has caught up")      \
     X(ABOVE_LEVEL, "no node receives or stores anything that its release does not support")        \
     X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \
+    X(NOTICED_RESTART, "with planned restarts as the only fault, no request fails") \
     X(WRONG_END, "a key can be read until its end, not afterwards, and all copies have this end")  \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
 

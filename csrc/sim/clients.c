@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "model/retry.h"
 #include "ring/map_change.h"
 #include "sim/state.h"
 
@@ -74,6 +75,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .missing = copy_names(world, &reply->missing),
         .detail = reply->err ? copy_text(world, reply->detail) : NULL,
         .stale = reply->stale,
+        .restarting = reply->restarting,
         .lent = reply->lent,
     };
 }
@@ -148,7 +150,7 @@ static void choose_version(dkv_world *world, dkv_sim_op *op, dkv_sim_attempt *at
     client_state *self = client_of(world, op->client);
     if (!self) return;
     dkv_loan *loan = &self->loan;
-    bool may_choose = !op->stale && !dkv_request_is_decided(&op->request);
+    bool may_choose = !op->stale && !dkv_request_is_decided(&op->request) && !op->request.wait_ms;
     if (dkv_version_is_none(op->version) && may_choose) {
         op->version = dkv_loan_choose(loan, op->request.last_seen.hlc, world->now);
     }
@@ -178,6 +180,7 @@ static void ask(dkv_world *world, uint64_t op_number, uint16_t node) {
                                                              .arrived_ns = -1,
                                                              .replied_ns = -1};
     uint64_t number = op->last_attempt = dkv_world_attempts(world);
+    attempt_at(world, number)->timeout_ms = op->timeout_ms;
     if (dkv_op_writes(op->request.op)) choose_version(world, op, attempt_at(world, number));
     int64_t at = world->now + dkv_sim_latency(world);
     dkv_sim_schedule(
@@ -239,6 +242,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
                        .via = via,
                        .displaced = -1,
                        .client = client,
+                       .timeout_ms = request->timeout_ms,
                        .invoked_ns = world->now,
                        .answered_ns = -1};
     op->request.key = copy_slice(world, request->key);
@@ -269,6 +273,8 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
     } else {
         op->n_targets = 1;
         op->targets[0] = (uint16_t)via;
+        /* A Redis client knows a second address. */
+        if (request->wait_ms) op->targets[op->n_targets++] = (uint16_t)((via + 1) % world->n_nodes);
     }
     note_op(world, number, DKV_TRACE_NOBODY, DKV_TRACE_INVOKE);
     uint32_t timeout_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
@@ -291,7 +297,8 @@ static void answer_in(dkv_world *world, uint64_t attempt, int64_t in_ns) {
 bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *request) {
     dkv_sim_attempt *attempt = attempt_at(world, number);
     dkv_sim_node *sn = &world->nodes[attempt->node];
-    if (!sn->node || sn->stopping || sn->own_disk) { /* another cluster refuses the client */
+    bool stops = sn->stopping || (sn->leaves && dkv_node_leave_phase(sn->node) == DKV_LEAVE_STAYS);
+    if (!sn->node || stops || sn->own_disk) { /* another cluster refuses the client */
         attempt->refused = true;
         answer_in(world, number, sn->machine_on ? dkv_sim_latency(world) : DKV_SIM_DEAD_MACHINE_NS);
         return false;
@@ -307,6 +314,7 @@ bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *requ
     note_op(world, attempt->op, attempt->node, DKV_TRACE_REQUEST);
     *request = dkv_sim_op_at(world, attempt->op)->request;
     request->failover = attempt->previous || dkv_sim_op_at(world, attempt->op)->avoids_first;
+    request->timeout_ms = attempt->timeout_ms;
     request->version = attempt->version;
     if (dkv_sim_op_at(world, attempt->op)->expires_ms) {
         request->expires_ms = dkv_sim_op_at(world, attempt->op)->expires_ms;
@@ -440,6 +448,45 @@ static void ask_again(dkv_world *world, const dkv_sim_attempt *attempt) {
     ask(world, attempt->op, attempt->node);
 }
 
+static int64_t deadline_of(const dkv_sim_op *op) {
+    uint32_t timeout_ms = op->request.timeout_ms;
+    return op->invoked_ns + dkv_ns_of_ms(timeout_ms ? timeout_ms : DKV_TIMEOUT_DEFAULT_MS);
+}
+
+/* Only a restart has prevented the operation. Asks the next node if this one restarts itself, and
+ * otherwise waits. Returns false if there is no time for that. */
+static bool try_later(dkv_world *world, const dkv_sim_attempt *attempt) {
+    const dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
+    if (!attempt->result.missing.n && op->n_asked < op->n_targets) {
+        ask_next(world, attempt->op);
+        return true;
+    }
+    if (op->n_waiting) return true; /* a hedged read */
+    int64_t pause_ns = dkv_retry_pause_ns(deadline_of(op) - world->now, dkv_rand_next(&world->rand));
+    if (!pause_ns || op->request.wait_ms) return false;
+    schedule_client(world, DKV_SIM_RETRY, attempt->op, pause_ns);
+    return true;
+}
+
+void dkv_sim_client_retry(dkv_world *world, uint64_t number) {
+    if (number < world->first_op || dkv_sim_op_at(world, number)->answered_ns >= 0) return;
+    dkv_sim_op *op = dkv_sim_op_at(world, number);
+    if (!op->is_in_doubt && !op->request.copies) {
+        op->version = (dkv_version){0};
+        op->expires_ms = 0;
+        op->stale = op->late = false;
+    }
+    op->timeout_ms = (uint32_t)((deadline_of(op) - world->now) / DKV_NS_PER_MS);
+    op->n_asked = 0;
+    ask_next(world, number);
+}
+
+/* Whether the last node that was reached has said that only a restart is in the way. */
+static bool awaits_restart(const dkv_world *world, const dkv_sim_attempt *attempt) {
+    while (attempt->refused && attempt->previous) attempt = attempt_at(world, attempt->previous);
+    return attempt->result.restarting;
+}
+
 void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
     if (number < world->first_attempt || attempt_at(world, number)->op < world->first_op) return;
     dkv_sim_attempt *attempt = attempt_at(world, number);
@@ -451,10 +498,11 @@ void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
         dkv_loan_begin(&client_of(world, op->client)->loan, attempt->result.lent, world->now);
     }
     if (op->answered_ns >= 0) return;
+    if (awaits_restart(world, attempt) && try_later(world, attempt)) return;
     dkv_sim_note_coordinator(world, op, attempt);
     bool is_unsettled = op->is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
     bool is_new = dkv_version_is_none(op->version) ? !op->late : !op->stale;
-    if (attempt->result.stale && is_new && !is_unsettled) {
+    if (attempt->result.stale && is_new && !op->request.wait_ms && !is_unsettled) {
         ask_again(world, attempt);
     } else if (is_final(op, attempt)) {
         op->result_attempt = number;

@@ -204,6 +204,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */
     if (!dkv_check_history(c->check, c->world, out)) return false;
+    if (!dkv_restarts_check(c, out)) return false;
     bool must_upgrade = has_fault(c, DKV_FAULT_UPGRADE);
     if (dkv_check_is_change_stuck(c->check, c->world, must_upgrade)) return check_disks(c, out);
     if (!wait_for_change(c, err, out) || !finish_upgrade(c, err, out)) return false;

@@ -23,6 +23,7 @@ static bool check_attempt(const dkv_world *world, const dkv_sim_attempt *attempt
     const dkv_sim_op *op = dkv_world_op(world, attempt->op);
     uint32_t timeout_ms = op->request.timeout_ms;
     if (!timeout_ms) timeout_ms = DKV_TIMEOUT_DEFAULT_MS;
+    if (op->request.wait_ms > timeout_ms) timeout_ms = op->request.wait_ms;
     int64_t most_ns = dkv_ns_of_ms(timeout_ms) + ANSWER_SLACK_NS;
     if (attempt->arrived_ns < 0) return true;
     if (attempt->replies > 1) {

@@ -230,10 +230,18 @@ int dkv_world_stop(dkv_world *world, uint16_t node) {
         sn->stopping = false;
         return DKV_ERR_DEADLINE;
     }
-    int err = dkv_store_close_clean(dkv_node_store(sn->node), dkv_sim_disk_run, sn->disk);
-    dkv_sim_note(sn, DKV_TRACE_STOP, (uint64_t)(uint32_t)err, "the process stopped cleanly");
-    dkv_sim_process_died(sn);
-    return err;
+    return dkv_sim_close(sn);
+}
+
+int dkv_world_leave(dkv_world *world, uint16_t node, bool returns) {
+    dkv_sim_node *sn = &world->nodes[node];
+    if (!sn->node || sn->paused || sn->own_disk || sn->leaves) return DKV_ERR_PRECONDITION;
+    dkv_sim_note(sn, DKV_TRACE_STOP, returns,
+                 returns ? "the process gets SIGTERM" : "the process gets SIGINT");
+    sn->leaves = true;
+    dkv_sim_step(sn, &(dkv_event){.kind = DKV_EVENT_STOP, .returns = returns});
+    dkv_sim_end_step(sn);
+    return DKV_OK;
 }
 
 int dkv_world_declare_lost(dkv_world *world, uint16_t node, uint16_t lost, char *why) {

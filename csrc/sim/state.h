@@ -96,6 +96,7 @@ typedef struct dkv_sim_node {
     bool paused;
     bool must_stop;       /* reported a fatal error in this step */
     bool stopping;        /* refuses new requests */
+    bool leaves;          /* see dkv_world_leave */
     uint32_t incarnation; /* how often the process was started */
     uint32_t boots;       /* of the machine, not counting the first */
     uint32_t fatals;
@@ -294,9 +295,10 @@ dkv_sim_op *dkv_sim_op_at(const dkv_world *world, uint64_t op);
  * accepts no requests. */
 bool dkv_sim_client_arrived(dkv_world *world, uint64_t attempt, dkv_request *request);
 
-/* Handle the events ANSWER, HEDGE and GIVE_UP. */
+/* Handle the events ANSWER, HEDGE, RETRY and GIVE_UP. */
 void dkv_sim_client_answer(dkv_world *world, uint64_t attempt);
 void dkv_sim_client_hedge(dkv_world *world, uint64_t op);
+void dkv_sim_client_retry(dkv_world *world, uint64_t op);
 void dkv_sim_client_give_up(dkv_world *world, uint64_t op);
 
 /* Performs the effect reply. */
@@ -355,6 +357,9 @@ void dkv_sim_disk_done(dkv_sim_node *sn, dkv_disk_job *job);
 /* Lets the events happen that were deferred while the process was paused or blocked. If it has died
  * meanwhile, the next process gets them. */
 void dkv_sim_schedule_deferred(dkv_sim_node *sn);
+
+/* Closes the store of an idle node, and ends its process. Errors: see dkv_store_close_clean. */
+int dkv_sim_close(dkv_sim_node *sn);
 
 /* Cleans up after a process that ended for any reason. */
 void dkv_sim_process_died(dkv_sim_node *sn);

@@ -113,7 +113,7 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
     dkv_node_del(sn->node);
     sn->node = NULL;
     sn->must_stop = false;
-    sn->stopping = false;
+    sn->stopping = sn->leaves = false;
     sn->blocking = NULL;
     if (sn->paused) sn->paused_ns += sn->world->now - sn->paused_since;
     sn->paused = false;
@@ -130,6 +130,18 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
         dkv_sim_disk_wipe(sn->disk);
         sn->damaged_at = sn->lost_all_at = sn->wiped_at = sn->world->now;
     }
+}
+
+int dkv_sim_close(dkv_sim_node *sn) {
+    int err = dkv_store_close_clean(dkv_node_store(sn->node), dkv_sim_disk_run, sn->disk);
+    dkv_sim_note(sn, DKV_TRACE_STOP, (uint64_t)(uint32_t)err, "the process stopped cleanly");
+    dkv_sim_process_died(sn);
+    return err;
+}
+
+static bool has_left(const dkv_sim_node *sn) {
+    dkv_leave_phase phase = dkv_node_leave_phase(sn->node);
+    return (phase == DKV_LEAVE_STAYS || phase == DKV_LEAVE_LEFT) && dkv_node_idle(sn->node);
 }
 
 /* ---- steps ---- */
@@ -173,6 +185,10 @@ void dkv_sim_tick(dkv_sim_node *sn) {
     dkv_sim_links_flush(world);
     if (sn->must_stop) {
         dkv_sim_process_died(sn);
+        return;
+    }
+    if (sn->leaves && has_left(sn)) {
+        dkv_sim_close(sn);
         return;
     }
     int64_t next = dkv_node_next_timer(sn->node);

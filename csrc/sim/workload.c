@@ -44,6 +44,7 @@ static int submit(campaign *c, unsigned number, dkv_request request, int via, un
     request.key = dkv_campaign_make_key(key_number, key);
     if (request.op == DKV_OP_PUT) request.value = make_value(c);
     if (dkv_op_writes(request.op) && self->sends_last_seen) request.last_seen = self->seen;
+    dkv_restarts_choose_edge(c, &request, via);
     return dkv_world_submit(c->world, client_id(c, number), via, &request, out);
 }
 
@@ -90,7 +91,23 @@ static uint64_t choose_ttl(campaign *c) {
     return c->uses_ttl ? choices_ms[dkv_rand_below(&c->ttl_rand, 6)] : 0;
 }
 
+/* An operation that would succeed without any fault. Writes below level ALL may be unknown if they
+ * meet another one, so each client has a key of its own for them. */
+static int submit_safe(campaign *c, unsigned number) {
+    dkv_request request = {.op = DKV_OP_GET, .level = choose_level(c)};
+    unsigned key = (unsigned)below(c, c->n_keys);
+    if (below(c, 100) < c->write_percent) {
+        request.op = below(c, 100) < c->delete_percent ? DKV_OP_DELETE : DKV_OP_PUT;
+        if (request.op == DKV_OP_PUT) request.ttl_ms = choose_ttl(c);
+        if (request.level == DKV_LEVEL_ONE) request.level = DKV_LEVEL_ALL;
+        if (request.level == DKV_LEVEL_QUORUM) key = c->n_keys + number;
+    }
+    int via = below(c, 4) ? DKV_SIM_ANY : (int)below(c, c->chaos.n_nodes);
+    return submit(c, number, request, via, key, &c->clients[number].op);
+}
+
 static int submit_random(campaign *c, unsigned number) {
+    if (only_restarts(c)) return submit_safe(c, number);
     if (c->clients[number].found != NO_OP && below(c, 20) == 0) return submit_copy(c, number);
     dkv_request request = {
         .op = DKV_OP_GET, .level = choose_level(c), .timeout_ms = PICK(c, 50, 500, 2000, 5000)};
@@ -117,7 +134,7 @@ static int step_client(campaign *c, unsigned number) {
         if (op->answered_ns < 0) return DKV_OK;
         if (dkv_version_cmp(op->result.version, self->seen) > 0) self->seen = op->result.version;
         cut_power_of_holder(c, &op->result);
-        if (!op->request.copies) choose_rival(c, self->key, &op->result);
+        if (!op->request.copies && !only_restarts(c)) choose_rival(c, self->key, &op->result);
         if (op->request.op == DKV_OP_GET && op->result.err == DKV_OK) self->found = self->op;
         self->op = NO_OP;
         self->next_ns = now + (int64_t)below(c, 2 * (uint64_t)c->think_ns);
@@ -130,7 +147,8 @@ static int step_client(campaign *c, unsigned number) {
 bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + ns;
     while (dkv_world_now(c->world) < end) {
-        if (!dkv_chaos_act(&c->chaos, out) || !dkv_upgrades_act(&c->upgrades, out)) return false;
+        if (busy) *err = dkv_restarts_act(c);
+        if (*err || !dkv_chaos_act(&c->chaos, out) || !dkv_upgrades_act(&c->upgrades, out)) return false;
         for (unsigned i = 0; busy && !*err && i < c->n_clients; i++) *err = step_client(c, i);
         if (busy && !*err) *err = dkv_updates_step(&c->updates);
         uint64_t slice_us = busy ? 2000 : 50000;

@@ -14,6 +14,8 @@
  *            when one is slow. A write goes to one coordinator, and to another one only if the
  *            first did not accept it. Both avoid a slow coordinator. A client ends an operation
  *            shortly after its deadline.
+ *            While a replica restarts, it tries again, unless the request has `wait_ms`: then it is
+ *            like a Redis client, and its node does that.
  *
  * A node is named by its index in the map. Functions that take an index need a valid one. */
 #ifndef DKV_SIM_WORLD_H
@@ -134,7 +136,8 @@ typedef struct dkv_sim_result {
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */
     char *detail;        /* owned by the world; NULL if err is 0 */
-    bool stale;          /* as in dkv_reply, like `lent` */
+    bool stale;          /* as in dkv_reply, like the next two */
+    bool restarting;
     dkv_version lent;
 } dkv_sim_result;
 
@@ -143,6 +146,7 @@ typedef struct dkv_sim_op {
     dkv_request request; /* slices owned by the world */
     int via;
     uint32_t client;
+    uint32_t timeout_ms; /* of the request; after waiting for a restart, what is left of it */
     int64_t invoked_ns;
     int64_t answered_ns; /* −1: not yet */
     dkv_sim_result result;
@@ -168,7 +172,8 @@ typedef struct dkv_sim_attempt {
     uint64_t op;
     uint64_t previous; /* attempt of the same operation; 0: none */
     uint16_t node;
-    dkv_version version; /* as in dkv_request, like the next three */
+    dkv_version version; /* as in dkv_request, like the next four */
+    uint32_t timeout_ms;
     uint64_t begin_by_ms;
     bool resent;
     bool borrows;
@@ -218,6 +223,11 @@ void dkv_world_power_cut(dkv_world *world, uint16_t node);
 /* Stops the process cleanly: it finishes its work (time passes), then closes its store.
  * PRECONDITION if it does not run or is paused; DEADLINE if it did not become idle within 30 s. */
 int dkv_world_stop(dkv_world *world, uint16_t node);
+
+/* Begins to stop the process as a signal does, and returns at once. The node tells its peers
+ * (replica/restart.h), and whether it `returns`. PRECONDITION if it does not run, is paused or
+ * stops already. */
+int dkv_world_leave(dkv_world *world, uint16_t node, bool returns);
 
 /* Switches the machine on and starts the process with the data on its disk. 0 if it runs already.
  * Other errors: see dkv_store_open and dkv_node_new. */

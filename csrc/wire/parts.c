@@ -236,6 +236,7 @@ static void fill_error(const dkv_reply *from, dkv_wire_reply *to) {
     to->error.n_missing = fill_names(&from->missing, to->missing, to->missing_text);
     to->error.missing = to->missing;
     to->error.stale = from->stale;
+    to->error.restarting = from->restarting;
     to->error.previous = dkv_wire_fill_bytes(from->value);
     to->error.was_present = from->was_present;
     to->reply.body_case = DKV__V1__REPLY__BODY_ERROR;
@@ -303,6 +304,7 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     out->outcome = (dkv_outcome)from->outcome;
     out->version = dkv_wire_read_version(from->version);
     out->stale = from->stale != 0;
+    out->restarting = from->restarting != 0;
     out->value = dkv_wire_read_bytes(from->previous);
     out->was_present = from->was_present != 0;
     if (from->previous.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;

@@ -54,6 +54,8 @@ typedef struct parts {
         Dkv__V1__Progress move;
         Dkv__V1__Closing close;
         Dkv__V1__Promise upgrade;
+        Dkv__V1__Leaving leaving;
+        Dkv__V1__Empty empty;
     };
 } parts;
 
@@ -101,6 +103,8 @@ static void fill_hello(const dkv_hello *from, parts *to) {
     if (from->features.highest > 1) to->hello.highest_feature_level = from->features.highest;
     if (from->features.level > 1) to->hello.feature_level = from->features.level;
     to->hello.founds = from->features.founds;
+    to->hello.leaving = from->leaving != DKV_LEAVING_NOT;
+    to->hello.returns = from->leaving == DKV_LEAVING_RESTARTS;
     to->hello.err = from->err;
     to->hello.write_err = from->write_err;
     to->message.hello = &to->hello;
@@ -256,6 +260,17 @@ static void fill_close(const dkv_closing *from, parts *to) {
     to->message.close = &to->close;
 }
 
+static void fill_restart(const dkv_message *from, parts *to) {
+    if (from->kind == DKV_MSG_LEAVING) {
+        dkv__v1__leaving__init(&to->leaving);
+        to->leaving.returns = from->leaving == DKV_LEAVING_RESTARTS;
+        to->message.leaving = &to->leaving;
+    } else {
+        dkv__v1__empty__init(&to->empty);
+        to->message.returned = &to->empty;
+    }
+}
+
 static void fill_message(const dkv_message *from, parts *to) {
     dkv__v1__message__init(&to->message);
     to->message.id = from->id;
@@ -315,6 +330,10 @@ static void fill_message(const dkv_message *from, parts *to) {
         to->upgrade.level = from->upgrade.level;
         to->message.upgrade = &to->upgrade;
         break;
+    case DKV_MSG_LEAVING:
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED:
+    case DKV_MSG_RETURNED_REPLY: fill_restart(from, to); break;
     }
 }
 
@@ -341,6 +360,10 @@ static dkv_clock_verdict read_verdict(int32_t number) {
     return number < 0 ? DKV_CLOCK_WRONG : number > 0 ? DKV_CLOCK_RIGHT : DKV_CLOCK_UNKNOWN;
 }
 
+static dkv_leaving read_leaving(bool returns) {
+    return returns ? DKV_LEAVING_RESTARTS : DKV_LEAVING_STOPS;
+}
+
 static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
     *out = (dkv_hello){
         .cluster_id = from->cluster_id,
@@ -359,6 +382,7 @@ static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
         .time = {from->wall_ms, read_verdict(from->clock_verdict), from->corrected_ms},
         .features = {from->highest_feature_level ? from->highest_feature_level : 1,
                      from->feature_level ? from->feature_level : 1, from->founds != 0},
+        .leaving = from->leaving ? read_leaving(from->returns) : DKV_LEAVING_NOT,
     };
     if (read_horizons(from->horizons, &out->horizons)) return DKV_ERR_PROTOCOL;
     if (dkv_wire_read_name(from->cluster, &out->cluster)) return DKV_ERR_PROTOCOL;
@@ -558,6 +582,12 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     case DKV__V1__MESSAGE__BODY_UPGRADE_REPLY:
         out->upgrade = (dkv_level_promise){from->upgrade->epoch, from->upgrade->level};
         return DKV_OK;
+    case DKV__V1__MESSAGE__BODY_LEAVING:
+        out->leaving = read_leaving(from->leaving->returns);
+        return DKV_OK;
+    case DKV__V1__MESSAGE__BODY_LEAVING_REPLY:
+    case DKV__V1__MESSAGE__BODY_RETURNED:
+    case DKV__V1__MESSAGE__BODY_RETURNED_REPLY: return DKV_OK;
     default: return DKV_ERR_PROTOCOL;
     }
 }
