@@ -55,6 +55,7 @@ from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv._files import files_command
 from dkv._ls import ls_command
 from dkv._transfer import export_command, import_command
+from dkv._restart_command import restart_command
 from dkv._upgrade_commands import upgrade_command
 from dkv.certificate import Certificate
 from dkv.cluster import Cluster
@@ -94,6 +95,7 @@ main.add_command(plan_command)
 main.add_command(apply_command)
 main.add_command(cancel_command)
 main.add_command(recover_command)
+main.add_command(restart_command)
 main.add_command(upgrade_command)
 main.add_command(certificates_command)
 main.add_command(password_command)

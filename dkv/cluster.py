@@ -38,7 +38,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
-from dkv import _display, _interrupts, node_program, settings
+from dkv import _display, _interrupts, _restart, node_program, settings
 from dkv._closing import Closing
 from dkv._process import (
     HOST,
@@ -595,7 +595,7 @@ class Cluster(Closing, _display.Tabular):
         """Ends `node`, and removes its data unless `keep` is true."""
         process = self._processes.pop(node)
         self._joining.discard(node)
-        process.send_end(signal.SIGTERM)
+        process.send_end(signal.SIGINT)
         process.wait_end()
         process.release_ports()
         if not keep:
@@ -614,8 +614,36 @@ class Cluster(Closing, _display.Tabular):
         self._running(node).end(signal.SIGKILL)
 
     def stop(self, node: str) -> None:
-        """Stops `node` cleanly (SIGTERM) and waits until its process has ended."""
+        """Stops `node` cleanly (SIGINT) and waits until its process has ended.
+
+        Requests that need it fail until it is started again. With `restart` they wait instead.
+        """
+        self._running(node).end(signal.SIGINT)
+
+    def restart(self, node: str, *, timeout: float = 300.0) -> None:
+        """Restarts `node` (SIGTERM). Requests that need it wait meanwhile, and none fails.
+
+        Returns when the node has caught up. Raises `TimeoutError` after `timeout` seconds.
+
+        >>> cluster.restart("n1")
+        """
         self._running(node).end(signal.SIGTERM)
+        self.start(node)
+        with self.client() as client:
+            _restart.wait(client, timeout, node)
+
+    def rolling_restart(self, *, timeout: float = 300.0) -> None:
+        """Restarts all nodes, one after the other, each when all others have caught up.
+
+        Raises `TimeoutError` if this takes more than `timeout` seconds for one node, and
+        `PreconditionError` if a node is not running. Then it stops no further node.
+        """
+        with self.client() as client:
+            for node in self.nodes:
+                for other in self.nodes:
+                    self._running(other)
+                _restart.wait(client, timeout)
+                self.restart(node, timeout=timeout)
 
     def start(self, node: str, *, wait: bool = True) -> None:
         """Starts `node` again with its data, and waits until it is connected to the others.
@@ -670,7 +698,7 @@ class Cluster(Closing, _display.Tabular):
         self._closed = True
         try:
             for process in self._processes.values():
-                process.send_end(signal.SIGTERM)
+                process.send_end(signal.SIGINT)
             for process in self._processes.values():
                 process.wait_end()
         finally:
@@ -712,7 +740,7 @@ class Cluster(Closing, _display.Tabular):
         """Does the same as `close`. It may interrupt any code, even `close`: see _interrupts.py."""
         processes = list(self._processes.values())
         for process in processes:
-            process.send_end(signal.SIGTERM)
+            process.send_end(signal.SIGINT)
         deadline = time.monotonic() + STOP_TIMEOUT_S
         for process in processes:
             process.wait_exit(deadline)

@@ -12,7 +12,7 @@
 
 #define COMPLETIONS_MAX 16u /* gRPC completions in one round: their answers wait for its end */
 #define WAIT_MS 1000u       /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
-#define STOP_REDIS_MS 500u /* how long a stop waits for the pipelines of Redis clients, ... */
+#define STOP_REDIS_MS 500u  /* how long a stop waits for the pipelines of Redis clients, ... */
 #define STOP_JOBS_MS 3000u  /* ... and, after DKV_LEAVE_MS, for disk jobs */
 
 uint16_t dkv_host_port(const dkv_host *host) {
@@ -95,7 +95,8 @@ static void shut_down(dkv_host *host) {
     dkv_host_refresh_clock(host);
     run_until(host, has_served_redis, host->now_ns + dkv_ns_of_ms(STOP_REDIS_MS));
     host->stopping = true;
-    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_STOP, .returns = atomic_load(&host->returns)});
+    dkv_host_step(host,
+                  (dkv_event){.kind = DKV_EVENT_STOP, .returns = atomic_load(&host->returns)});
     int64_t limit_ns = host->now_ns + dkv_ns_of_ms(DKV_LEAVE_MS);
     run_until(host, may_close_links, limit_ns);
     dkv_links_end(host);

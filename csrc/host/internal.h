@@ -307,10 +307,10 @@ struct dkv_host {
     bool is_behind;   /* more completions of gRPC are probably waiting */
     atomic_bool stop_requested;
     atomic_bool returns; /* see dkv_host_stop_to_restart */
-    bool stopping; /* refuses new requests */
-    bool closing;  /* opens no more links */
-    bool halted;   /* does not step the node any more */
-    int failure;   /* the error that stops the node, or 0 */
+    bool stopping;       /* refuses new requests */
+    bool closing;        /* opens no more links */
+    bool halted;         /* does not step the node any more */
+    int failure;         /* the error that stops the node, or 0 */
 };
 
 /* ---- step.c ---- */

@@ -238,8 +238,8 @@ struct dkv_plain {
     unsigned n_connections; /* open */
     unsigned connections_max;
     bool is_finishing; /* see dkv_plain_finish */
-    bool must_accept; /* connections may wait */
-    int *taken;       /* sockets of connections that wait, see dkv_plain_take */
+    bool must_accept;  /* connections may wait */
+    int *taken;        /* sockets of connections that wait, see dkv_plain_take */
     size_t n_taken;
     size_t cap_taken;
     uint64_t accepted; /* connections since the start */

@@ -30,12 +30,12 @@ typedef struct peer {
     bool confirmed;      /* HELLO was repeated on `link`, see dkv_peers_handle_hello */
     bool handshake_done; /* HELLO_REPLY has arrived; UP as soon as `await_changes` are durable */
     uint64_t await_changes;
-    uint64_t run;          /* of the peer's store, on this link */
-    uint64_t latest_run;   /* see dkv_peers_note_run */
-    uint64_t former_run;   /* the run before it */
-    int64_t latest_run_ns; /* when this node learned of the latest run */
-    bool twice_logged;     /* it was logged that these two runs exist at the same time */
-    uint64_t leaving_run;  /* the run that has announced its end; 0: none */
+    uint64_t run;              /* of the peer's store, on this link */
+    uint64_t latest_run;       /* see dkv_peers_note_run */
+    uint64_t former_run;       /* the run before it */
+    int64_t latest_run_ns;     /* when this node learned of the latest run */
+    bool twice_logged;         /* it was logged that these two runs exist at the same time */
+    uint64_t leaving_run;      /* the run that has announced its end; 0: none */
     int64_t restarts_until_ns; /* until then it is expected back; 0: it is not */
     bool tell_remembered; /* its store is not in sync: when it is UP, send it a PING that says which
                              store of it we remember */

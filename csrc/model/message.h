@@ -45,10 +45,10 @@ typedef enum dkv_message_kind {
     DKV_MSG_CLOSE = 22,       /* request: take no new writes up to this time (node/horizon.c) */
     DKV_MSG_CLOSE_REPLY = 23, /* reply */
     DKV_MSG_UPGRADE = 24,     /* request: promise this feature level (node/upgrade.c) */
-    DKV_MSG_UPGRADE_REPLY = 25, /* reply */
-    DKV_MSG_LEAVING = 26,       /* request: send me no new writes (replica/restart.h) */
-    DKV_MSG_LEAVING_REPLY = 27, /* reply, sent when the earlier ones have ended */
-    DKV_MSG_RETURNED = 31,      /* request: leave the updates of my keys to me again */
+    DKV_MSG_UPGRADE_REPLY = 25,  /* reply */
+    DKV_MSG_LEAVING = 26,        /* request: send me no new writes (replica/restart.h) */
+    DKV_MSG_LEAVING_REPLY = 27,  /* reply, sent when the earlier ones have ended */
+    DKV_MSG_RETURNED = 31,       /* request: leave the updates of my keys to me again */
     DKV_MSG_RETURNED_REPLY = 32, /* reply, sent when your rounds for them have ended */
     DKV_MSG_MISSED = 34, /* without a reply, on any link: I cannot reach this member, which may
                             lack records in these shares (replica/missed.c) */

@@ -44,8 +44,8 @@ typedef enum dkv_event_kind {
     DKV_EVENT_UPGRADE,       /* the operator finishes or cancels an upgrade; answered like CHANGE */
     DKV_EVENT_COMPARE,       /* somebody has seen that replicas differ: compares all shares now */
     DKV_EVENT_PROBE,    /* somebody asks whether the node is ready: it looks for another member */
-    DKV_EVENT_REGISTRY,      /* the answer to dkv_effects.ask_registry, or an error */
-    DKV_EVENT_STOP,          /* the node is stopping: see dkv_node_leave_phase */
+    DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */
+    DKV_EVENT_STOP,     /* the node is stopping: see dkv_node_leave_phase */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */

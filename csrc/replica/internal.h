@@ -246,7 +246,7 @@ typedef struct write_request {
     bool value_lost;     /* there was no memory for the copy */
     int replica_err;     /* the last error that a replica answered with, or would answer with */
     dkv_store_applied own_applied; /* the own store's answer, valid when it has confirmed */
-    bool restarting;    /* see dkv_reply */
+    bool restarting;               /* see dkv_reply */
     bool met_ballot;    /* a replica has, or has promised, a version on which a majority decides */
     dkv_update *update; /* NULL: an ordinary write */
     dkv_inquiry inquiry;

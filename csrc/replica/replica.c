@@ -136,10 +136,6 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
         refuse(replica, at, to, asked->op, DKV_ERR_INVALID, why);
         return;
     }
-    if (replica->restart.phase != DKV_LEAVE_STAYS) {
-        refuse_while_leaving(replica, at, to, asked->op);
-        return;
-    }
     if (replica->counts.requests >= DKV_REQUESTS_MAX) {
         refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
                "too many requests in flight in this node");
@@ -181,9 +177,18 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
     }
 }
 
+static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                      const dkv_request *asked) {
+    if (replica->restart.phase == DKV_LEAVE_STAYS) {
+        begin(replica, at, to, asked);
+    } else {
+        refuse_while_leaving(replica, at, to, asked->op);
+    }
+}
+
 void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                          const dkv_request *asked) {
-    begin(replica, at, (reply_to){0, handle}, asked);
+    begin_new(replica, at, (reply_to){0, handle}, asked);
 }
 
 void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
@@ -282,7 +287,7 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_CANCEL: dkv_serve_cancel(replica, link, message); break;
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
     case DKV_MSG_FORWARD:
-        begin(replica, at, (reply_to){link, message->id}, &message->forward);
+        begin_new(replica, at, (reply_to){link, message->id}, &message->forward);
         break;
     case DKV_MSG_LEAVING:
     case DKV_MSG_LEAVING_REPLY:
@@ -438,7 +443,11 @@ dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica) {
 static void try_again(dkv_replica *replica, const dkv_moment *at, task *retry) {
     reply_to to;
     const dkv_request *next = dkv_retry_due(replica, at, retry, &to);
-    if (next) begin(replica, at, to, next);
+    if (next && replica->restart.phase > DKV_LEAVE_DRAINS) {
+        refuse_while_leaving(replica, at, to, next->op);
+    } else if (next) {
+        begin(replica, at, to, next);
+    }
     free(retry);
 }
 

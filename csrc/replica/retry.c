@@ -28,7 +28,7 @@ static bool is_awaited(const dkv_moment *at, reply_to to) {
 
 bool dkv_retry_later(dkv_replica *replica, const dkv_moment *at, request *r,
                      const dkv_request *asked) {
-    if (!r->waits_until_ns || replica->restart.phase != DKV_LEAVE_STAYS) return false;
+    if (!r->waits_until_ns || replica->restart.phase > DKV_LEAVE_DRAINS) return false;
     int64_t pause_ns =
         dkv_retry_pause_ns(r->waits_until_ns - at->now_ns, dkv_rand_next(&replica->rand));
     if (!pause_ns || !is_awaited(at, r->to)) return false;

@@ -227,8 +227,8 @@ static const char *obstacle(const dkv_replica *replica, const dkv_moment *at,
     }
 }
 
-static void list_obstacles(const dkv_replica *replica, const dkv_moment *at, const write_request *w, char *text,
-                           size_t size) {
+static void list_obstacles(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                           char *text, size_t size) {
     const dkv_cluster_map *map = w->r.placement->map;
     dkv_phrases list;
     dkv_phrases_init(&list, text, size, ", ");

@@ -234,8 +234,8 @@ void dkv_rpc_server_set_logins(dkv_rpc_server *server, dkv_logins *logins);
 /* Who has made the call. */
 const dkv_caller *dkv_rpc_call_caller(const dkv_rpc_call *call);
 
-/* False if the client has cancelled the call, or has gone. With gRPC, the first question only begins
- * to watch the call, and the answer is true. */
+/* False if the client has cancelled the call, or has gone. With gRPC, the first question only
+ * begins to watch the call, and the answer is true. */
 bool dkv_rpc_call_is_awaited(dkv_rpc_call *call);
 
 /* Answers a unary call and consumes it. With err 0 `bytes` is the reply. Otherwise `err` is mapped

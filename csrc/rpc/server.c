@@ -75,7 +75,7 @@ struct dkv_rpc_call {
     int cancelled;
     dkv_rpc_tag closed; /* see dkv_rpc_call_is_awaited */
     enum { UNWATCHED, WATCHED, CLOSED } watch;
-    bool is_over; /* it is freed as soon as it is no longer WATCHED */
+    bool is_over;      /* it is freed as soon as it is no longer WATCHED */
     bool sent_headers; /* after a pause, the initial metadata is sent before the reply */
 };
 
@@ -144,7 +144,8 @@ static void start_reply(dkv_rpc_call *call, int status, const char *detail, dkv_
     size_t first = call->sent_headers ? 1 : 0, end = 2;
     if (call->watch == UNWATCHED) ops[end++] = close_op(call);
     if (call->reply) {
-        ops[end++] = (grpc_op){.op = GRPC_OP_SEND_MESSAGE, .data.send_message.send_message = call->reply};
+        ops[end++] =
+            (grpc_op){.op = GRPC_OP_SEND_MESSAGE, .data.send_message.send_message = call->reply};
     }
     call->tag.complete = on_replied;
     call->unread.give_up = give_up_reply;
@@ -196,7 +197,8 @@ static bool grpc_call_is_awaited(dkv_rpc_call *call) {
     return call->watch == WATCHED;
 }
 
-static const dkv_rpc_call_kind grpc_call_kind = {grpc_call_reply, grpc_call_caller, grpc_call_is_awaited};
+static const dkv_rpc_call_kind grpc_call_kind = {grpc_call_reply, grpc_call_caller,
+                                                 grpc_call_is_awaited};
 
 static uint32_t ms_left(gpr_timespec deadline) {
     if (gpr_time_cmp(deadline, gpr_inf_future(deadline.clock_type)) == 0) return DKV_RPC_NO_TIMEOUT;

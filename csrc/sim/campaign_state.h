@@ -39,10 +39,10 @@ typedef struct restarts {
     dkv_rand rand; /* so that other campaigns stay the same */
     enum { RESTART_NONE, RESTART_SOON, RESTART_LEAVES, RESTART_AWAY } phase;
     uint16_t node;
-    int64_t next_ns;                  /* of the next phase */
-    uint32_t count;                   /* of the restarts so far */
-    unsigned burst_key;               /* the number of the key of the latest burst */
-    unsigned burst_left;              /* operations that have not begun */
+    int64_t next_ns;                   /* of the next phase */
+    uint32_t count;                    /* of the restarts so far */
+    unsigned burst_key;                /* the number of the key of the latest burst */
+    unsigned burst_left;               /* operations that have not begun */
     uint64_t burst_ops[BURST_CLIENTS]; /* in flight, plus one; 0: none */
 } restarts;
 

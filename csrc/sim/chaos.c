@@ -52,8 +52,8 @@ int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t 
     chaos->restart_at = calloc(chaos->n_nodes, sizeof *chaos->restart_at);
     if (!chaos->restart_at) return DKV_ERR_NO_MEMORY;
     /* The simulated network, sim/upgrades.c and sim/restarts.c inject these. */
-    chaos->faults =
-        chosen & ~(1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM | 1u << DKV_FAULT_UPGRADE | 1u << DKV_FAULT_RESTART);
+    chaos->faults = chosen & ~(1u << DKV_FAULT_BREAK | 1u << DKV_FAULT_DATAGRAM |
+                               1u << DKV_FAULT_UPGRADE | 1u << DKV_FAULT_RESTART);
     chaos->pause_ns =
         one_in(chaos, 4) ? between(chaos, 10 * MS, 100 * MS) : between(chaos, 100 * MS, 2000 * MS);
     chaos->next_ns = chaos->faults ? between(chaos, 0, 2 * chaos->pause_ns) % length_ns : INT64_MAX;

@@ -70,7 +70,7 @@
     X(SERVES_OLD, "a node that was away serves no old value, and says when it has caught up")      \
     X(ABOVE_LEVEL, "no node receives or stores anything that its release does not support")        \
     X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \
-    X(NOTICED_RESTART, "with planned restarts as the only fault, no request fails") \
+    X(NOTICED_RESTART, "with planned restarts as the only fault, no request fails")                \
     X(WRONG_END, "a key can be read until its end, not afterwards, and all copies have this end")  \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
 

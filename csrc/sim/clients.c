@@ -462,7 +462,8 @@ static bool try_later(dkv_world *world, const dkv_sim_attempt *attempt) {
         return true;
     }
     if (op->n_waiting) return true; /* a hedged read */
-    int64_t pause_ns = dkv_retry_pause_ns(deadline_of(op) - world->now, dkv_rand_next(&world->rand));
+    int64_t pause_ns =
+        dkv_retry_pause_ns(deadline_of(op) - world->now, dkv_rand_next(&world->rand));
     if (!pause_ns || op->request.wait_ms) return false;
     schedule_client(world, DKV_SIM_RETRY, attempt->op, pause_ns);
     return true;

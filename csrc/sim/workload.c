@@ -148,7 +148,8 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
     int64_t end = dkv_world_now(c->world) + ns;
     while (dkv_world_now(c->world) < end) {
         if (busy) *err = dkv_restarts_act(c);
-        if (*err || !dkv_chaos_act(&c->chaos, out) || !dkv_upgrades_act(&c->upgrades, out)) return false;
+        if (*err || !dkv_chaos_act(&c->chaos, out) || !dkv_upgrades_act(&c->upgrades, out))
+            return false;
         for (unsigned i = 0; busy && !*err && i < c->n_clients; i++) *err = step_client(c, i);
         if (busy && !*err) *err = dkv_updates_step(&c->updates);
         uint64_t slice_us = busy ? 2000 : 50000;

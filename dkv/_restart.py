@@ -1,0 +1,78 @@
+"""Whether a node may be stopped now, for `dkv restart --check` and `Cluster.rolling_restart`."""
+
+import time
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from dkv.errors import TimeoutError
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+    from dkv.results import NodeStatus
+
+POLL_S = 0.02
+POLL_MAX_S = 0.3
+STATUS_TIMEOUT_S = 2.0
+REDIS_WAIT_MS = 4000
+"""See DKV_PLAIN_WAIT_MS in csrc/host/plain.h. dkv's client waits a little longer."""
+
+Answers = Mapping[str, "NodeStatus | None"]
+
+
+def _has_caught_up(status: "NodeStatus") -> bool:
+    """Version 0.1.0 does not say so, but has comparisons to do until then."""
+    return bool(status.get("caught_up", status.get("in_sync") and not status.get("dirty")))
+
+
+def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:
+    """What is wrong with each node that has to take over from `node`. None: from any node."""
+    found = {}
+    for other, status in answers.items():
+        if other == node:
+            continue
+        if status is None:
+            found[other] = "does not answer"
+        elif not _has_caught_up(status):
+            found[other] = "has not caught up"
+        elif missed := [
+            peer.id
+            for peer in status.peers
+            if peer.reach == "down" and peer.id != node and answers.get(peer.id)
+        ]:
+            found[other] = f"cannot reach {', '.join(missed)}"
+    return found
+
+
+def describe(found: Mapping[str, str]) -> str:
+    """The obstacles as a phrase."""
+    return "; ".join(f"{node} {what}" for node, what in found.items())
+
+
+def remarks(status: "NodeStatus | None", replication: int) -> Iterator[str]:
+    """Sentences about what clients will notice when the node with this status restarts."""
+    if status is None:
+        yield "It does not answer."
+        return
+    opening_ms = status.get("opening_ms", -1)
+    if opening_ms >= 0:
+        yield f"At its last start, it opened its store in {opening_ms / 1000:.1f} s."
+    if opening_ms >= REDIS_WAIT_MS:
+        yield "Writes at the level all may not wait that long."
+    if replication == 1:
+        yield "Its keys have no other replica, so requests for them fail until it is back."
+    elif status.get("feature_level", 1) < 2:
+        yield "Until `dkv upgrade finish`, writes at the level all fail while it is down."
+
+
+def wait(client: "Client", timeout: float, only: str | None = None) -> None:
+    """Waits until no node is an obstacle, or until the node `only` is none."""
+    deadline, pause = time.monotonic() + timeout, POLL_S
+    while True:
+        found = obstacles(client.status(timeout=STATUS_TIMEOUT_S))
+        found = {node: what for node, what in found.items() if only in (None, node)}
+        if not found:
+            return
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"after {timeout:g} s, {describe(found)}", nodes=tuple(found))
+        time.sleep(pause)
+        pause = min(2 * pause, POLL_MAX_S)
