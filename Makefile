@@ -175,6 +175,9 @@ bench-heal: build
 bench-moves: build
 	@$(PY) tests/bench/moves.py $(BENCH_ARGS)
 
+bench-restarts: build
+	@$(PY) tests/bench/restarts.py $(BENCH_ARGS)
+
 bench-cold: build
 	@$(PY) tests/bench/cold.py $(BENCH_ARGS)
 

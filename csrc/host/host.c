@@ -77,7 +77,7 @@ static bool has_no_jobs(const dkv_host *host) {
 }
 
 static void close_store(dkv_host *host) {
-    int err = dkv_store_close_clean(dkv_node_store(host->node), dkv_disk_run_now, host->disk);
+    int err = dkv_node_close(host->node, dkv_disk_run_now, host->disk);
     if (err) {
         char text[DKV_DETAIL_MAX];
         snprintf(text, sizeof text,

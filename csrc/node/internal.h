@@ -164,7 +164,7 @@ struct dkv_node {
     unsigned n_declarations;
     const dkv_moment *at; /* the current step; NULL between steps */
     bool ready;           /* writes may be coordinated */
-    bool failed;          /* the store failed: the node ignores all events */
+    bool failed;          /* the store failed or is closed: the node ignores all events */
     bool has_left;        /* the node is no longer in the cluster map */
 };
 

@@ -200,6 +200,12 @@ fail:
     return err;
 }
 
+int dkv_node_close(dkv_node *node, dkv_disk_run run, void *disk) {
+    node->failed = true;
+    dkv_replica_end(node->replica);
+    return dkv_store_close_clean(node->store, run, disk);
+}
+
 void dkv_node_del(dkv_node *node) {
     if (!node) return;
     dkv_replica_del(node->replica);

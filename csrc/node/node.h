@@ -166,6 +166,10 @@ bool dkv_node_idle(const dkv_node *node);
  * DKV_LEAVE_STAYS after DKV_EVENT_STOP, it tells them nothing: close its links when it is idle. */
 dkv_leave_phase dkv_node_leave_phase(const dkv_node *node);
 
+/* Closes the store of a node without disk jobs in flight, see dkv_store_close_clean. The node
+ * ignores all later events. */
+int dkv_node_close(dkv_node *node, dkv_disk_run run, void *disk);
+
 /* How the registry of the cluster map is, as far as a node knows. */
 typedef enum dkv_registry_state {
     DKV_REGISTRY_UNKNOWN, /* it has not answered yet, or the members vote instead */

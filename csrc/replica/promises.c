@@ -34,7 +34,7 @@ int dkv_promises_new(dkv_store *store, dkv_promises **out) {
     if (!promises) return DKV_ERR_NO_MEMORY;
     promises->store = store;
     for (unsigned far = 0; far < 2; far++) {
-        promises->upto[far] = dkv_store_promised(store, far);
+        promises->given[far] = promises->upto[far] = dkv_store_promised(store, far);
         if (!DKV_PLANTED(FORGET_PROMISES)) promises->before[far] = promises->upto[far];
     }
     *out = promises;
@@ -64,6 +64,12 @@ int dkv_promises_prepare(dkv_promises *promises, dkv_version ballot, uint64_t co
 void dkv_promises_covered(dkv_promises *promises, dkv_version ballot) {
     dkv_hlc *upto = &promises->upto[is_far(ballot)];
     if (end_of_step(ballot) > *upto) *upto = end_of_step(ballot);
+}
+
+void dkv_promises_end(const dkv_promises *promises) {
+    for (unsigned far = 0; promises && far < 2; far++) {
+        dkv_store_limit_promised(promises->store, far, promises->given[far]);
+    }
 }
 
 static const dkv_promise *find(const dkv_promises *promises, uint64_t token) {
@@ -142,6 +148,7 @@ void dkv_promises_give(dkv_promises *promises, dkv_key_hash hash, dkv_version ba
     dkv_promise *own = renew(promises, hash);
     own->hash = hash;
     own->ballot = ballot;
+    exclude(&promises->given[is_far(ballot)], ballot);
 }
 
 /* Remembers that the record, which was stored now, is no vote. If only promises of an earlier run

@@ -9,8 +9,9 @@
  * Promises are kept in memory. The store only knows a time (dkv_store_promised) that is later than
  * all promises ever given, and moves ahead in steps, so that most promises cost no sync. After a
  * restart, the replica votes for no new record with an earlier version. By then, this time has
- * usually passed. Versions far ahead of all clocks (DKV_HLC_FAR) have a time of their own, so that
- * one of them does not affect all other keys.
+ * usually passed. A planned restart may be quicker than a step, so a node that stops in order moves
+ * the time back to its last promise. Versions far ahead of all clocks (DKV_HLC_FAR) have a time of
+ * their own, so that one of them does not affect all other keys.
  *
  * Limit: a restart also forgets which stored records are no votes, and if there are many of them,
  * the table forgets some. From then on these records count. It would be safe to count no record of
@@ -39,6 +40,7 @@ typedef struct dkv_promises {
     dkv_hlc before[2]; /* no votes for new records before this time; [1] for DKV_HLC_FAR */
     dkv_hlc unsure[2]; /* stored records of the last seconds before this time may be no votes */
     dkv_hlc upto[2];   /* promises before this time are covered by the store, durably */
+    dkv_hlc given[2];  /* all promises of this run and earlier ones are before this time */
     uint32_t n_given;
     uint16_t buckets[DKV_PROMISES_MAX]; /* by token: a position in `all` + 1; 0: none */
     dkv_promise all[DKV_PROMISES_MAX];  /* in the order in which they were given, as a ring */
@@ -58,6 +60,9 @@ bool dkv_promises_cover(const dkv_promises *promises, dkv_version ballot);
  * event with `cookie`. */
 int dkv_promises_prepare(dkv_promises *promises, dkv_version ballot, uint64_t cookie);
 void dkv_promises_covered(dkv_promises *promises, dkv_version ballot);
+
+/* No further promise will be given, and the store is closed next. Accepts NULL. */
+void dkv_promises_end(const dkv_promises *promises);
 
 /* The ballot that was promised for this key; none: there is no promise. */
 dkv_version dkv_promises_find(const dkv_promises *promises, uint64_t token);

@@ -440,6 +440,10 @@ dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica) {
     return replica->restart.phase;
 }
 
+void dkv_replica_end(dkv_replica *replica) {
+    dkv_promises_end(replica->promises);
+}
+
 static void try_again(dkv_replica *replica, const dkv_moment *at, task *retry) {
     reply_to to;
     const dkv_request *next = dkv_retry_due(replica, at, retry, &to);

@@ -112,6 +112,9 @@ void dkv_replica_leave(dkv_replica *replica, const dkv_moment *at, bool returns)
 
 dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica);
 
+/* The replica gets no further event, and its store is closed next. */
+void dkv_replica_end(dkv_replica *replica);
+
 /* Starts a client's request. It is answered exactly once, through effects->reply with `handle`. */
 void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                          const dkv_request *request);

@@ -5,7 +5,8 @@
 
 #include "base/err.h"
 
-#define PASS_ON_MS 5000u /* rule 7; longer than the pause before a node tries a peer again */
+#define TELL_ALL_MAX 128u /* members; rule 2 */
+#define PASS_ON_MS 5000u  /* rule 7; longer than the pause before a node tries a peer again */
 
 /* How far this node is with asking a peer. */
 typedef enum question { UNASKED, TO_ASK, AWAITED, SETTLED } question;
@@ -74,10 +75,13 @@ static void announce(dkv_replica *replica) {
     const dkv_placement *placement = replica->options.placement;
     self->phase = DKV_LEAVE_ANNOUNCES;
     dkv_peers_leave(replica->options.peers, self->leaving);
+    bool returns = self->leaving == DKV_LEAVING_RESTARTS;
+    bool tells_all = returns && placement->map->n_members <= TELL_ALL_MAX;
     DKV_EACH_MEMBER(m, placement->map) {
-        if (dkv_peers_may_ask(replica->options.peers, m)) self->peers[m].leaving = TO_ASK;
+        if (tells_all || dkv_peers_may_ask(replica->options.peers, m))
+            self->peers[m].leaving = TO_ASK;
     }
-    for (uint32_t i = 0; self->leaving == DKV_LEAVING_RESTARTS && i < placement->shares.n; i++) {
+    for (uint32_t i = 0; returns && i < placement->shares.n; i++) {
         const dkv_share *share = &placement->shares.all[i];
         for (unsigned k = 0; k < share->n; k++) self->peers[share->list[k]].leaving = TO_ASK;
     }
@@ -116,6 +120,12 @@ static void go_on_leaving(dkv_replica *replica, const dkv_moment *at) {
 }
 
 /* ---- requests ---- */
+
+bool dkv_restart_spares(const dkv_replica *replica, const dkv_moment *at, uint16_t peer,
+                        int64_t begun_ns) {
+    return dkv_peers_is_away(replica->options.peers, at, peer) &&
+           begun_ns > replica->restart.peers[peer].its_leaving.since_ns;
+}
 
 bool dkv_restart_prevents(const dkv_replica *replica, const dkv_moment *at, const request *r) {
     request later = *r;

@@ -14,9 +14,10 @@
  * 1. A node that drains refuses new requests with dkv_reply.restarting. It still serves as a
  *    replica.
  * 2. Then it sends LEAVING to the peers that have a link to it, and says so in each handshake. If
- *    it will return, it also tells the other replicas of its keys: each of them may coordinate a
- *    write that needs it. Until a peer has heard LEAVING, it forwards updates to this node, which
- *    refuses them. So the next replica begins no round while this node has one.
+ *    it will return, it tells all members. In a large cluster that would take too long,
+ *    so it tells the other replicas of its keys, which coordinate the writes that need it. Until a
+ * peer has heard LEAVING, it forwards updates to this node, which refuses them. So the next replica
+ * begins no round while this node has one.
  * 3. A peer that has heard LEAVING begins no write with this node. Writes that have begun go on,
  *    also with a second version.
  * 4. The peer answers when these writes have ended. Reads need no such care: they can be repeated.
@@ -46,6 +47,10 @@ static inline dkv_reach dkv_restart_want(dkv_replica *replica, const dkv_moment 
     dkv_reach reach = dkv_peers_want(replica->options.peers, at, peer);
     return dkv_peers_is_away(replica->options.peers, at, peer) ? DKV_REACH_DOWN : reach;
 }
+
+/* Whether a round does without the peer, if its first update began at this time (rule 3). */
+bool dkv_restart_spares(const dkv_replica *replica, const dkv_moment *at, uint16_t peer,
+                        int64_t begun_ns);
 
 /* Whether the request would have enough replicas if those that restart were back (rule 5). */
 bool dkv_restart_prevents(const dkv_replica *replica, const dkv_moment *at, const request *r);

@@ -63,6 +63,7 @@
 #include "replica/heal.h"
 #include "replica/horizon.h"
 #include "replica/internal.h"
+#include "replica/restart.h"
 
 #define NUMBER_TEXT 24u  /* room for a 64-bit number */
 #define PAUSE_MAX_MS 64u /* before the next attempt */
@@ -277,6 +278,7 @@ static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     ask.fetch.version_only = !round->fetches_all;
     ask.fetch.ballot = round->proposer.ballot;
     dkv_reach reach = dkv_peers_want(replica->options.peers, at, peer);
+    if (dkv_restart_spares(replica, at, peer, round->first->begun_ns)) reach = DKV_REACH_DOWN;
     round->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
     if (reach != DKV_REACH_UP) return;
     round->runs[i] = dkv_peers_run(replica->options.peers, peer);

@@ -83,6 +83,9 @@ static bool may_restart(const campaign *c) {
         if (!node) return false;
         dkv_node_status_get(node, &status);
         if (!status.caught_up) return false;
+        for (uint16_t peer = 0; peer < c->chaos.n_nodes; peer++) {
+            if (dkv_node_reach(node, peer) == DKV_REACH_DOWN) return false;
+        }
     }
     return true;
 }

@@ -133,7 +133,7 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
 }
 
 int dkv_sim_close(dkv_sim_node *sn) {
-    int err = dkv_store_close_clean(dkv_node_store(sn->node), dkv_sim_disk_run, sn->disk);
+    int err = dkv_node_close(sn->node, dkv_sim_disk_run, sn->disk);
     dkv_sim_note(sn, DKV_TRACE_STOP, (uint64_t)(uint32_t)err, "the process stopped cleanly");
     dkv_sim_process_died(sn);
     return err;

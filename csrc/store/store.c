@@ -184,6 +184,10 @@ dkv_hlc dkv_store_promised(const dkv_store *store, bool is_far) {
     return store->meta.promised[is_far];
 }
 
+void dkv_store_limit_promised(dkv_store *store, bool is_far, dkv_hlc upto) {
+    if (upto < store->meta.promised[is_far]) store->meta.promised[is_far] = upto;
+}
+
 int dkv_store_set_promised(dkv_store *store, bool is_far, dkv_hlc upto, uint64_t cookie) {
     return dkv_meta_set_promised(&store->meta, is_far, upto, cookie);
 }

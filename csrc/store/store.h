@@ -186,6 +186,10 @@ dkv_hlc dkv_store_promised(const dkv_store *store, bool is_far);
  * NO_MEMORY, BUSY. */
 int dkv_store_set_promised(dkv_store *store, bool is_far, dkv_hlc upto, uint64_t cookie);
 
+/* Moves it back to `upto`, if it is later. Only right before dkv_store_close_clean, which writes
+ * it. */
+void dkv_store_limit_promised(dkv_store *store, bool is_far, dkv_hlc upto);
+
 /* ---- reading ---- */
 
 /* The latest time of the records that the store has had since it was opened, except those with
