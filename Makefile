@@ -22,6 +22,7 @@
 #   make bench-open      how long a store with many records takes to open and to close
 #   make bench-heal      how long replicas take to become identical again, and the bytes moved
 #   make bench-cold      gets from a slow disk, and how they affect gets of cached keys
+#   make bench-restarts  what clients notice of planned restarts
 #   make bench-moves     how long joins and removals take, and what other requests notice
 #   make bench-thousand  how clusters of up to 1,000 simulated nodes change (some minutes)
 #   make bench-wear      how many bytes dkv and Redis write to the disk, and why (as root)
@@ -140,7 +141,7 @@ test-grpc: test-packages build
 	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m 'not long' $(GRPC_TESTS) $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
-    bench-thousand bench-wear
+    bench-restarts bench-thousand bench-wear
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench: build
 	@csrc/apt.sh install bench

@@ -14,6 +14,7 @@ static const dkv_message_kind kinds[] = {
     DKV_MSG_LIST,    DKV_MSG_LIST_REPLY,    DKV_MSG_CANCEL,  DKV_MSG_MAP,
     DKV_MSG_VOTE,    DKV_MSG_VOTE_REPLY,    DKV_MSG_MOVE,    DKV_MSG_MOVE_REPLY,
     DKV_MSG_CLOSE,   DKV_MSG_CLOSE_REPLY,   DKV_MSG_UPGRADE, DKV_MSG_UPGRADE_REPLY,
+    DKV_MSG_LEAVING, DKV_MSG_LEAVING_REPLY, DKV_MSG_RETURNED, DKV_MSG_RETURNED_REPLY,
     DKV_MSG_MISSED,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
@@ -111,6 +112,10 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_UPGRADE:
     case DKV_MSG_UPGRADE_REPLY:
+    case DKV_MSG_LEAVING:
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED:
+    case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY: return;
     case DKV_MSG_LIST_REPLY:

@@ -104,6 +104,7 @@ static inline dkv_reply any_reply(dkv_op op) {
         reply.detail = any_text(0, 280);
         if (op != DKV_OP_GET) reply.outcome = (dkv_outcome)(2 + below(2));
         if (op != DKV_OP_GET) reply.stale = below(2) == 1;
+        reply.restarting = below(2) == 1;
     } else if (op == DKV_OP_GET) {
         reply.value = any_value();
         if (below(2)) reply.expires_ms = any_version().hlc;
@@ -153,6 +154,7 @@ static inline dkv_hello any_hello(void) {
         .lost_acked_ms = dkv_rand_next(&dice),
         .in_sync = below(2),
         .time = any_time(),
+        .leaving = (dkv_leaving)below(3),
         .features = {1 + (uint32_t)below(3), 1 + (uint32_t)below(3), below(2)},
         .write_err = below(2) ? DKV_ERR_BUSY : 0,
         .err = below(2) ? any_err() : 0,
@@ -278,6 +280,10 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         m.list_reply = any_list();
         break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
+    case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED:
+    case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_CANCEL: break;
     case DKV_MSG_MAP: m.map = any_key(); break;
     case DKV_MSG_VOTE:
@@ -335,7 +341,7 @@ static inline bool same_reply(const dkv_reply *a, const dkv_reply *b) {
     return a->err == b->err && a->outcome == b->outcome && same_version(a->version, b->version) &&
            dkv_slice_eq(a->value, b->value) && same_names(&a->holding, &b->holding) &&
            same_names(&a->missing, &b->missing) && dkv_slice_eq(a->detail, b->detail) &&
-           a->stale == b->stale && same_version(a->lent, b->lent) &&
+           a->stale == b->stale && a->restarting == b->restarting && same_version(a->lent, b->lent) &&
            a->was_present == b->was_present && a->number == b->number &&
            a->expires_ms == b->expires_ms && a->ttl_ms == b->ttl_ms;
 }
@@ -356,7 +362,7 @@ static inline bool same_hello(const dkv_hello *a, const dkv_hello *b) {
            a->remembers == b->remembers && a->lost_ms == b->lost_ms &&
            a->lost_acked_ms == b->lost_acked_ms && a->in_sync == b->in_sync &&
            a->features.highest == b->features.highest && a->features.level == b->features.level &&
-           a->features.founds == b->features.founds && same_time(a->time, b->time) &&
+           a->features.founds == b->features.founds && a->leaving == b->leaving && same_time(a->time, b->time) &&
            a->write_err == b->write_err && a->err == b->err;
 }
 
@@ -431,6 +437,10 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_UPGRADE:
     case DKV_MSG_UPGRADE_REPLY:
         return a->upgrade.epoch == b->upgrade.epoch && a->upgrade.level == b->upgrade.level;
+    case DKV_MSG_LEAVING: return a->leaving == b->leaving;
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED:
+    case DKV_MSG_RETURNED_REPLY: return true;
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY:
         return a->close.epoch == b->close.epoch && a->close.closed == b->close.closed &&

@@ -83,6 +83,10 @@ static void check_message(const dkv_message *message) {
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_UPGRADE:
     case DKV_MSG_UPGRADE_REPLY:
+    case DKV_MSG_LEAVING:
+    case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_RETURNED:
+    case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_CLOSE:
     case DKV_MSG_CLOSE_REPLY: return;
     case DKV_MSG_LIST_REPLY:
