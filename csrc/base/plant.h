@@ -108,11 +108,11 @@
     X(TELL_NO_OTHERS)      /* other replicas do not hear what an unreachable one has missed */    \
     X(IGNORE_OWN_MISSED)   /* a node that accepts no links ignores what it has missed */          \
     X(TELL_ANY_BUILD)      /* a node sends MISSED before the cluster has feature level 2 */       \
-    X(LEAVE_AT_ONCE)       /* a node that stops does not wait for the answers of its peers */ \
-    X(RELEASE_AT_ONCE)     /* a peer answers LEAVING while a write is in flight */ \
-    X(RETRY_UNKNOWN)       /* a write whose outcome is unknown is repeated with a new version */ \
-    X(RETRY_WHEN_GONE)     /* a write that waits is tried again after its client has gone */ \
-    X(DECIDE_AT_ONCE)      /* a node that returns coordinates updates at once */ \
+    X(LEAVE_AT_ONCE)       /* a node that stops does not wait for the answers of its peers */     \
+    X(RELEASE_AT_ONCE)     /* a peer answers LEAVING while a write is in flight */                \
+    X(RETRY_UNKNOWN)       /* a write whose outcome is unknown is repeated with a new version */  \
+    X(RETRY_WHEN_GONE)     /* a write that waits is tried again after its client has gone */      \
+    X(DECIDE_AT_ONCE)      /* a node that returns coordinates updates at once */                  \
     X(UPGRADE_ANY_BUILD)   /* a node asks a member with an earlier release for a promise */       \
     X(SKIP_PROMISES)       /* the feature level rises although no member has promised it */       \
     X(PROMISE_EARLY)       /* a node reports its promise before that is durable */                \

@@ -470,7 +470,9 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     snprintf(why, sizeof why, "%.*s", (int)reply->detail.len, (const char *)reply->detail.data);
     dkv_client_target_forget(a->target, a);
     f->n_in_flight--;
-    if (dkv_reply_names_missing(reply) && !f->meets_restart) { dkv_client_note_refusal(f, t, &reply->missing); }
+    if (dkv_reply_names_missing(reply) && !f->meets_restart) {
+        dkv_client_note_refusal(f, t, &reply->missing);
+    }
     if (dkv_reply_names_missing(reply) && !f->is_in_doubt && !f->refused) {
         copy_reply(reply, f->op);
         f->refused = true;

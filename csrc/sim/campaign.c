@@ -180,6 +180,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.timing = dkv_timing_or_default(options.timing);
         if (judges_reach(c, &options)) c->silence_ms = options.timing.silence_ms;
         c->segment_bytes = options.segment_bytes;
+        c->starts_empty = options.durability == DKV_DURABILITY_MEMORY;
         dkv_check_options assumed = {.clocks_known = !(c->faults & ~(1u << DKV_FAULT_SKEW)),
                                      .is_calm = is_calm(c, &options)};
         err = dkv_check_new(&assumed, &c->check);

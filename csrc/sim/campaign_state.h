@@ -72,6 +72,7 @@ typedef struct campaign {
                             silent because of the network or a disk */
     uint32_t forget_ms;  /* the nodes forget deletions that are older; DKV_FORGET_NEVER: never */
     uint32_t segment_bytes;
+    bool starts_empty;      /* the durability is MEMORY */
     size_t value_bytes;     /* length of all values; 0: random */
     bool has_short_clients; /* each one performs a single operation, like the command line */
     int rival_via; /* the next operation is a write of rival_key via this node, if it is one */

@@ -91,8 +91,8 @@ static uint64_t choose_ttl(campaign *c) {
     return c->uses_ttl ? choices_ms[dkv_rand_below(&c->ttl_rand, 6)] : 0;
 }
 
-/* An operation that would succeed without any fault. Writes below level ALL may be unknown if they
- * meet another one, so each client has a key of its own for them. */
+/* An operation that would succeed without any fault. Writes that meet another one may be unknown
+ * below level ALL, or while a replica fills its empty store. Each client has a key for them. */
 static int submit_safe(campaign *c, unsigned number) {
     dkv_request request = {.op = DKV_OP_GET, .level = choose_level(c)};
     unsigned key = (unsigned)below(c, c->n_keys);
@@ -100,7 +100,7 @@ static int submit_safe(campaign *c, unsigned number) {
         request.op = below(c, 100) < c->delete_percent ? DKV_OP_DELETE : DKV_OP_PUT;
         if (request.op == DKV_OP_PUT) request.ttl_ms = choose_ttl(c);
         if (request.level == DKV_LEVEL_ONE) request.level = DKV_LEVEL_ALL;
-        if (request.level == DKV_LEVEL_QUORUM) key = c->n_keys + number;
+        if (request.level == DKV_LEVEL_QUORUM || c->starts_empty) key = c->n_keys + number;
     }
     int via = below(c, 4) ? DKV_SIM_ANY : (int)below(c, c->chaos.n_nodes);
     return submit(c, number, request, via, key, &c->clients[number].op);

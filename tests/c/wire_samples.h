@@ -341,9 +341,9 @@ static inline bool same_reply(const dkv_reply *a, const dkv_reply *b) {
     return a->err == b->err && a->outcome == b->outcome && same_version(a->version, b->version) &&
            dkv_slice_eq(a->value, b->value) && same_names(&a->holding, &b->holding) &&
            same_names(&a->missing, &b->missing) && dkv_slice_eq(a->detail, b->detail) &&
-           a->stale == b->stale && a->restarting == b->restarting && same_version(a->lent, b->lent) &&
-           a->was_present == b->was_present && a->number == b->number &&
-           a->expires_ms == b->expires_ms && a->ttl_ms == b->ttl_ms;
+           a->stale == b->stale && a->restarting == b->restarting &&
+           same_version(a->lent, b->lent) && a->was_present == b->was_present &&
+           a->number == b->number && a->expires_ms == b->expires_ms && a->ttl_ms == b->ttl_ms;
 }
 
 static inline bool same_numbers(const uint64_t *a, const uint64_t *b, size_t n) {
@@ -362,8 +362,8 @@ static inline bool same_hello(const dkv_hello *a, const dkv_hello *b) {
            a->remembers == b->remembers && a->lost_ms == b->lost_ms &&
            a->lost_acked_ms == b->lost_acked_ms && a->in_sync == b->in_sync &&
            a->features.highest == b->features.highest && a->features.level == b->features.level &&
-           a->features.founds == b->features.founds && a->leaving == b->leaving && same_time(a->time, b->time) &&
-           a->write_err == b->write_err && a->err == b->err;
+           a->features.founds == b->features.founds && a->leaving == b->leaving &&
+           same_time(a->time, b->time) && a->write_err == b->write_err && a->err == b->err;
 }
 
 static inline bool same_list(const dkv_list *a, const dkv_list *b) {
