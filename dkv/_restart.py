@@ -20,7 +20,7 @@ Answers = Mapping[str, "NodeStatus | None"]
 
 
 def _has_caught_up(status: "NodeStatus") -> bool:
-    """Version 0.1.0 does not say so, but has comparisons to do until then."""
+    """Version 0.1.0 lacks this metric, but has comparisons to do until then."""
     return bool(status.get("caught_up", status.get("in_sync") and not status.get("dirty")))
 
 

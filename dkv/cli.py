@@ -54,8 +54,8 @@ from dkv._credentials import certificates_command, password_command
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv._files import files_command
 from dkv._ls import ls_command
-from dkv._transfer import export_command, import_command
 from dkv._restart_command import restart_command
+from dkv._transfer import export_command, import_command
 from dkv._upgrade_commands import upgrade_command
 from dkv.certificate import Certificate
 from dkv.cluster import Cluster

@@ -176,7 +176,7 @@ bool dkv_peers_is_resuming(const dkv_peers *peers);
 
 #define DKV_RESTART_MS 30000u /* for so long, a peer that has announced its return is expected */
 
-/* From now on, each handshake of this node says so. */
+/* From now on, each handshake of this node contains the announcement. */
 void dkv_peers_leave(dkv_peers *peers, dkv_leaving leaving);
 
 /* True if the peer has announced a restart, and has not been UP again since it stopped. */

@@ -13,7 +13,7 @@
  * Rules:
  * 1. A node that drains refuses new requests with dkv_reply.restarting. It still serves as a
  *    replica.
- * 2. Then it sends LEAVING to the peers that have a link to it, and says so in each handshake. If
+ * 2. Then it sends LEAVING to the peers that have a link to it, and repeats it in each handshake. If
  *    it will return, it tells all members. In a large cluster that would take too long,
  *    so it tells the other replicas of its keys, which coordinate the writes that need it. Until a
  * peer has heard LEAVING, it forwards updates to this node, which refuses them. So the next replica

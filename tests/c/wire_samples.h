@@ -224,6 +224,14 @@ static inline dkv_missed any_missed(void) {
     return (dkv_missed){(uint16_t)below(DKV_NUMBERS_MAX), list.n, list.tokens};
 }
 
+static inline dkv_sums any_sums_reply(void) {
+    fill_numbers();
+    dkv_sums sums = {.counts = numbers[1], .digests = numbers[2], .horizons = numbers[3]};
+    sums.n = (uint32_t)below(DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX + 1);
+    sums.n_ranges = (uint32_t)below(DKV_SUMS_RANGES_MAX + 1);
+    return sums;
+}
+
 static inline dkv_message any_message(dkv_message_kind kind) {
     dkv_message m = {.kind = kind};
     if (kind != DKV_MSG_HELLO && kind != DKV_MSG_HELLO_REPLY) m.id = dkv_rand_next(&dice);
@@ -263,14 +271,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         m.sums = (dkv_sums_request){1 + (uint32_t)below(DKV_SUMS_RANGES_MAX),
                                     1 + (uint32_t)below(DKV_SUMS_PARTS_MAX), numbers[0]};
         break;
-    case DKV_MSG_SUMS_REPLY:
-        fill_numbers();
-        m.sums_reply.n = (uint32_t)below(DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX + 1);
-        m.sums_reply.counts = numbers[1];
-        m.sums_reply.digests = numbers[2];
-        m.sums_reply.n_ranges = (uint32_t)below(DKV_SUMS_RANGES_MAX + 1);
-        m.sums_reply.horizons = numbers[3];
-        break;
+    case DKV_MSG_SUMS_REPLY: m.sums_reply = any_sums_reply(); break;
     case DKV_MSG_LIST:
         m.list.from = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
         m.list.last = dkv_rand_next(&dice);

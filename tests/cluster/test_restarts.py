@@ -77,9 +77,9 @@ def test_nobody_waits_for_a_node_that_was_stopped_or_has_crashed():
         cluster.start("n3")
         terminate(cluster, "n3")
         cluster.kill("n2")
-        with redis.Redis.from_url(f"redis://{cluster.plain_address('n1')}") as port:
-            with pytest.raises(redis.ResponseError, match=r"n2 \(not reachable\)"):
-                port.set("key", "value")
+        port = redis.Redis.from_url(f"redis://{cluster.plain_address('n1')}")
+        with port, pytest.raises(redis.ResponseError, match=r"n2 \(not reachable\)"):
+            port.set("key", "value")
         with pytest.raises(dkv.PreconditionError, match="n2 is not running"):
             cluster.rolling_restart()
 
