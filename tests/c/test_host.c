@@ -630,8 +630,8 @@ static void stop_fake_n3(void) {
 static void nodes_send_large_requests_on_the_large_lane(void) {
     cluster *c = new_cluster();
     start_fake_n3(c);
+    start(c, 1); /* first, or n1 would forward writes to n3 */
     start(c, 0);
-    start(c, 1);
     dkv_request put = put_of("key", dkv_slice_of("value"));
     run_until_ok(c, 0, &put);
     dkv_request put_large = put_of("large", large_value(sizeof large));
@@ -655,8 +655,8 @@ static void nodes_send_large_requests_on_the_large_lane(void) {
 static void nodes_send_large_answers_on_the_large_lane(void) {
     cluster *c = new_cluster();
     start_fake_n3(c);
+    start(c, 1); /* first, or n1 would forward writes to n3 */
     start(c, 0);
-    start(c, 1);
     dkv_request put = put_of("large", large_value(sizeof large));
     run_until_ok(c, 0, &put);
     dkv_message hello = hello_of(DKV_MSG_HELLO);
