@@ -13,11 +13,11 @@
  * Rules:
  * 1. A node that drains refuses new requests with dkv_reply.restarting. It still serves as a
  *    replica.
- * 2. Then it sends LEAVING to the peers that have a link to it, and repeats it in each handshake. If
- *    it will return, it tells all members. In a large cluster that would take too long,
- *    so it tells the other replicas of its keys, which coordinate the writes that need it. Until a
- * peer has heard LEAVING, it forwards updates to this node, which refuses them. So the next replica
- * begins no round while this node has one.
+ * 2. Then it sends LEAVING to the peers that have a link to it, and repeats it in each handshake.
+ * If it will return, it tells all members. In a large cluster that would take too long, so it tells
+ * the other replicas of its keys, which coordinate the writes that need it. Until a peer has heard
+ * LEAVING, it forwards updates to this node, which refuses them. So the next replica begins no
+ * round while this node has one.
  * 3. A peer that has heard LEAVING begins no write with this node. Writes that have begun go on,
  *    also with a second version.
  * 4. The peer answers when these writes have ended. Reads need no such care: they can be repeated.

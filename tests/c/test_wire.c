@@ -636,10 +636,10 @@ static void batches_are_cut_between_items(void) {
 static void only_handshakes_may_have_unknown_fields(void) {
     seed_dice();
     static const uint8_t unknown[] = {
-        0xF8, 0x01, 0x96, 0x01,                       /* field 31, varint */
-        0xF9, 0x01, 1,    2,    3,   4,   5, 6, 7, 8, /* field 31, fixed64 */
-        0xFA, 0x01, 3,    'a',  'b', 'c',             /* field 31, bytes */
-        0xFD, 0x01, 1,    2,    3,   4,               /* field 31, fixed32 */
+        0xF8, 0x03, 0x96, 0x01,                       /* field 63, varint */
+        0xF9, 0x03, 1,    2,    3,   4,   5, 6, 7, 8, /* field 63, fixed64 */
+        0xFA, 0x03, 3,    'a',  'b', 'c',             /* field 63, bytes */
+        0xFD, 0x03, 1,    2,    3,   4,               /* field 63, fixed32 */
     };
     for (size_t i = 0; i < N_KINDS; i++) {
         expected want = {.n = 1};
@@ -661,7 +661,7 @@ static void only_handshakes_may_have_unknown_fields(void) {
         } else {
             char why[DKV_DETAIL_MAX];
             dkv_wire_explain_messages(dkv_buf_slice(&bytes), why);
-            CHECK(err == DKV_ERR_PROTOCOL && want.at == 0 && strstr(why, "field 31 of"));
+            CHECK(err == DKV_ERR_PROTOCOL && want.at == 0 && strstr(why, "field 63 of"));
         }
         dkv_buf_free(&newer);
         dkv_buf_free(&bytes);
