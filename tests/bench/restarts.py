@@ -7,7 +7,9 @@ was old.
 """
 
 import argparse
+import itertools
 import sys
+from functools import partial
 from pathlib import Path
 
 import dkv
@@ -24,7 +26,9 @@ def main():
     parser.add_argument("--restarts", type=int, default=20)
     options = parser.parse_args()
     with dkv.Cluster(options.nodes) as cluster:
-        report = restarts.run(cluster, options.keys, options.restarts)
+        nodes = itertools.islice(itertools.cycle(cluster.nodes), options.restarts)
+        steps = [partial(cluster.restart, node) for node in nodes]
+        report = restarts.run(cluster, options.keys, steps, passes=50)
         opening_ms = max(status.opening_ms for status in cluster.status().values())
     print(f"{options.restarts} restarts of {options.nodes} nodes with {options.keys:,} keys")
     print(f"opening a store took up to {opening_ms} ms")

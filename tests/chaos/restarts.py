@@ -5,7 +5,6 @@ keys of its own, so it knows the right answer to each read. All of them incremen
 """
 
 import contextlib
-import itertools
 import random
 import threading
 import time
@@ -13,6 +12,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 import redis
+from processes import wait_until
 
 import dkv
 
@@ -39,6 +39,7 @@ class Worker(threading.Thread):
         super().__init__()
         self.kind, self.keys, self.stop = kind, keys, stop
         self.calls = {"put": put, "get": get, "increment": increment}
+        self.passes = 0
         self.written = {}
         self.report = Report()
 
@@ -52,10 +53,9 @@ class Worker(threading.Thread):
 
     def run(self):
         chosen = random.Random(self.keys[0])
-        for number in itertools.count(1):
-            key, value = chosen.choice(self.keys), str(number).encode()
-            if self.stop.is_set():
-                return
+        while not self.stop.is_set():
+            self.passes += 1
+            key, value = chosen.choice(self.keys), str(self.passes).encode()
             try:
                 self.check(key)
                 self.call("put", key, value)
@@ -89,18 +89,26 @@ def start_workers(cluster, keys, stop, stack):
     return workers
 
 
-def run(cluster, n_keys, n_restarts):
-    """Restarts the nodes in turn, and checks all keys afterwards. Returns a `Report`."""
+def await_progress(workers, passes):
+    """So that requests are in flight when the next node stops, instead of waiting for the last."""
+    aims = [(worker, worker.passes + passes) for worker in workers]
+    wait_until(lambda: all(worker.passes >= aim for worker, aim in aims), "all clients go on")
+
+
+def run(cluster, n_keys, restarts, passes):
+    """Calls each function of `restarts`, and checks all keys afterwards. Returns a `Report`.
+
+    Before each call and after the last one, every worker makes `passes` passes of four requests.
+    """
     keys = [f"key{i}" for i in range(n_keys)]
     with cluster.client(timeout=60) as client:
         client.put_many(dict.fromkeys(keys, FIRST))
         with contextlib.ExitStack() as stack:
             workers = start_workers(cluster, keys, threading.Event(), stack)
-            rounds, rest = divmod(n_restarts, len(cluster.nodes))
-            for _ in range(rounds):
-                cluster.rolling_restart()
-            for node in cluster.nodes[:rest]:
-                cluster.restart(node)
+            for restart in restarts:
+                await_progress(workers, passes)
+                restart()
+            await_progress(workers, passes)
         total, expected = Report(), dict.fromkeys(keys, FIRST)
         for worker in workers:
             total.requests += worker.report.requests

@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 import redis
@@ -35,7 +36,9 @@ def test_clients_notice_nothing_of_a_rolling_restart():
     """`make bench-restarts` does the same with more keys and restarts."""
     with dkv.Cluster(4) as cluster:
         before = [cluster.pid(node) for node in cluster.nodes]
-        report = restarts.run(cluster, n_keys=500, n_restarts=4)
+        report = restarts.run(
+            cluster, 500, [partial(cluster.restart, "n2"), cluster.rolling_restart], 3
+        )
         assert not set(before) & {cluster.pid(node) for node in cluster.nodes}
     assert report.faults == []
     assert len(report.requests) == 6  # both clients have done all three operations
