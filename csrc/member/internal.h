@@ -7,9 +7,9 @@
  * - inbound.c: the links that peers open
  * - opening.c: which links this node opens when
  * - handshake.c: HELLO and HELLO_REPLY
+ * - leaving.c: which peers have announced that they stop
  * - links.c: the links that this node opens, and whether peers are UP or DOWN
  * - resume.c: whether this node is still a member after a stop
- * - leaving.c: which peers have announced that they stop
  * - clocks.c: which clock is right
  * - due.c: how long peers have been silent, and when they need attention
  *

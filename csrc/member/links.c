@@ -102,7 +102,7 @@ void dkv_peers_go_down(dkv_peers *peers, const dkv_moment *at, uint16_t index, c
     drop_link(peers, at, index);
     p->reach = DKV_REACH_DOWN;
     if (p->failures < (dkv_peers_is_needed(p) ? BACKOFF_MAX : BACKOFF_UNNEEDED_MAX)) p->failures++;
-    if (dkv_peers_is_restarting(peers, at, index)) p->failures = 1; /* it is back soon */
+    if (at->now_ns < p->restarts_until_ns) p->failures = 1; /* it is back soon */
     int64_t pause = dkv_ns_of_ms(peers->options.timing.retry_ms) * p->failures;
     /* Up to a quarter more, so that not all members try a returning node at the same moment. */
     pause += (int64_t)dkv_rand_below(&peers->rand, (uint64_t)pause / 4 + 1);

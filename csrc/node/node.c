@@ -512,16 +512,15 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     }
     if (peer < 0) return;
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
-    if (message->kind == DKV_MSG_MISSED || dkv_message_is_about_restart(message->kind)) {
+    if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
+        dkv_message_is_about_restart(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_CLOSE) {
         dkv_horizon_message(node, at, link, (uint16_t)peer, message);
-    } else if (message->kind >= DKV_MSG_VOTE) {
-        dkv_change_message(node, at, link, (uint16_t)peer, message);
     } else {
-        dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
+        dkv_change_message(node, at, link, (uint16_t)peer, message);
     }
 }
 
