@@ -276,6 +276,17 @@ static bool is_repair_request(const dkv_message *message) {
            (message->kind == DKV_MSG_FETCH && message->fetch.key.len == 0);
 }
 
+/* Goes on with the updates that have waited for this peer's rounds to end (restart.h, rule 6). */
+static void resume_updates(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    for (request *r = replica->requests, *next; r; r = next) {
+        next = r->next; /* the call may end this request, but no other one */
+        bool waits = r->task.kind == TASK_WRITE && r->phase == WRITE_STARTING;
+        if (waits && ((write_request *)r)->update && dkv_replica_place(r, peer) >= 0) {
+            dkv_write_begin(replica, at, (write_request *)r);
+        }
+    }
+}
+
 void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                          const dkv_message *message) {
     if (is_repair_request(message)) dkv_heal_peer_asked(replica->heal, at, peer);
@@ -291,8 +302,11 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
         break;
     case DKV_MSG_LEAVING:
     case DKV_MSG_LEAVING_REPLY:
-    case DKV_MSG_RETURNED:
-    case DKV_MSG_RETURNED_REPLY: dkv_restart_message(replica, at, link, peer, message); break;
+    case DKV_MSG_RETURNED: dkv_restart_message(replica, at, link, peer, message); break;
+    case DKV_MSG_RETURNED_REPLY:
+        dkv_restart_message(replica, at, link, peer, message);
+        resume_updates(replica, at, peer);
+        break;
     default: answered(replica, at, peer, message); break;
     }
 }

@@ -56,7 +56,7 @@
     X(CHANGE, "change")             \
     X(REGISTRY, "registry")         \
     X(UPGRADE, "upgrade")           \
-    X(DEATH, "death") \
+    X(DEATH, "death")               \
     X(RESTART, "restart")
 
 typedef enum dkv_fault {
