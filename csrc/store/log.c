@@ -175,22 +175,11 @@ void dkv_log_header_encode(uint8_t to[DKV_LOG_HEADER_BYTES], const dkv_log_heade
     dkv_put_le64(to + HEADER_CHECKSUM_AT, header_checksum(to));
 }
 
-/* True if the header would be valid with this version. */
-static bool is_valid_as(const uint8_t *from, uint32_t version) {
-    uint8_t header[HEADER_CHECKSUM_AT];
-    memcpy(header, from, sizeof header);
-    dkv_put_le32(header + 8, version);
-    return dkv_le64(from + HEADER_CHECKSUM_AT) == header_checksum(header);
-}
-
+/* Two flipped bits can look like a later version with another checksum rule. So a header with a
+ * wrong checksum is damaged: a later version announces itself in META first (model/features.h). */
 uint32_t dkv_log_header_version(const uint8_t from[DKV_LOG_HEADER_BYTES]) {
-    uint32_t version = dkv_le32(from + 8);
     if (memcmp(from, header_magic, sizeof header_magic) != 0) return 0;
-    if (is_valid_as(from, version)) return version;
-    /* A later version may have another checksum. Damage of the number itself leaves ours intact. */
-    bool is_later = version > DKV_LOG_VERSION && version <= DKV_FORMAT_VERSION_MAX;
-    bool is_ours = is_valid_as(from, DKV_LOG_VERSION) || is_valid_as(from, DKV_LOG_VERSION_FIRST);
-    return is_later && !is_ours ? version : 0;
+    return dkv_le64(from + HEADER_CHECKSUM_AT) == header_checksum(from) ? dkv_le32(from + 8) : 0;
 }
 
 int dkv_log_header_decode(const uint8_t from[DKV_LOG_HEADER_BYTES], dkv_log_header *out) {

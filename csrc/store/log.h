@@ -70,7 +70,6 @@
 
 #define DKV_LOG_VERSION 2u
 #define DKV_LOG_VERSION_FIRST 1u
-#define DKV_FORMAT_VERSION_MAX 65535u /* of any file and release; a higher number is damage */
 #define DKV_LOG_HEADER_BYTES 256u
 #define DKV_LOG_RECORD_HEADER_BYTES 40u
 #define DKV_LOG_EXTRAS_MAX 8u

@@ -14,6 +14,7 @@
 #define CLUSTER_ID_AT 240u
 #define CHECKSUM_AT 248u
 #define RUNS_AT 256u
+#define ANY_VERSION_MAX 65535u /* of any release; a higher number is damage */
 #define PAGE_BYTES 4096u
 #define SLOT_MAX                                                                       \
     ((DKV_META_HEADER_BYTES + DKV_FACTS_MAX + DKV_META_STRIDE - 1) / DKV_META_STRIDE * \
@@ -106,7 +107,7 @@ static bool has_unknown_version(uint8_t *slot) {
     if (memcmp(slot, magic, sizeof magic) != 0) return false;
     if (version >= DKV_META_VERSION && version <= DKV_META_VERSION_MAX) return false;
     if (is_valid(slot)) return true;
-    bool is_damage = version <= 1 || version > DKV_FORMAT_VERSION_MAX;
+    bool is_damage = version <= 1 || version > ANY_VERSION_MAX;
     for (uint32_t ours = DKV_META_VERSION; ours <= DKV_META_VERSION_MAX && !is_damage; ours++) {
         dkv_put_le32(slot + 8, ours);
         is_damage = is_valid(slot);

@@ -107,8 +107,8 @@ static void records_of_unknown_size_are_refused(void) {
     }
 }
 
-/* A later version is refused even if its checksum follows another rule. */
-static void later_versions_are_refused_with_any_checksum(void) {
+/* A later version is refused; that of META even if its checksum follows another rule. */
+static void later_versions_are_refused(void) {
     for (unsigned i = 0; i < 3; i++) {
         world *w = stored(20);
         dkv_disk_file file = i < 2 ? meta_file : first_segment;
@@ -116,12 +116,19 @@ static void later_versions_are_refused_with_any_checksum(void) {
         uint8_t header[256];
         transfer(w, DKV_DISK_READ, file, at, header, sizeof header);
         dkv_put_le32(header + 8, DKV_META_VERSION_MAX + 1);
-        dkv_put_le64(header + 248, dkv_checksum((dkv_slice){header, 248}, 77));
+        dkv_put_le64(header + 248, dkv_checksum((dkv_slice){header, 248}, i < 2 ? 77 : 1));
         transfer(w, DKV_DISK_WRITE, file, at, header, sizeof header);
         CHECK(inspect(w) == DKV_ERR_PROTOCOL && unknown.found == DKV_META_VERSION_MAX + 1);
         CHECK(unknown.kind == (i < 2 ? DKV_UNKNOWN_META_VERSION : DKV_UNKNOWN_SEGMENT_VERSION));
         CHECK(world_open(w) == DKV_ERR_PROTOCOL);
     }
+}
+
+static void two_flips_in_a_segment_header_are_damage(void) {
+    world *w = stored(20);
+    CHECK(dkv_sim_disk_flip(w->disk, first_segment, 8, 2) == DKV_OK); /* the version */
+    CHECK(dkv_sim_disk_flip(w->disk, first_segment, 200, 0) == DKV_OK);
+    CHECK(inspect(w) == DKV_OK && world_open(w) == DKV_OK);
 }
 
 static void facts_of_unknown_format_are_refused(void) {
@@ -199,7 +206,8 @@ static void a_running_store_stops_at_an_unknown_record(void) {
 static const check_test tests[] = {
     CHECK_TEST(unknown_records_are_refused),
     CHECK_TEST(records_of_unknown_size_are_refused),
-    CHECK_TEST(later_versions_are_refused_with_any_checksum),
+    CHECK_TEST(later_versions_are_refused),
+    CHECK_TEST(two_flips_in_a_segment_header_are_damage),
     CHECK_TEST(facts_of_unknown_format_are_refused),
     CHECK_TEST(damage_is_not_mistaken_for_a_later_version),
     CHECK_TEST(old_records_are_read_only_without_a_catalog),
