@@ -22,6 +22,7 @@ typedef struct search {
     const dkv_linear_op *ops;
     size_t n;
     bool may_renew;
+    bool only_grows;                    /* all writes add to the value, and it never expires */
     uint64_t done[DKV_LINEAR_MAX / 64]; /* a bit for each operation that has its place */
     size_t n_required;                  /* operations without a place that must get one */
     dkv_map seen;                       /* hash of `done` and the state: a dead end */
@@ -128,12 +129,23 @@ static bool was_here(search *s, state key) {
     return false;
 }
 
+/* Whether the value is too large for an increment that still needs a place. */
+static bool has_overshot(const search *s, state key) {
+    for (size_t i = 0; s->only_grows && i < s->n; i++) {
+        const dkv_linear_op *op = &s->ops[i];
+        bool waits =
+            op->op == DKV_OP_INCREMENT && !op->is_optional && !op->has_failed && !is_done(s, i);
+        if (waits && key.value > op->result - op->value) return true;
+    }
+    return false;
+}
+
 /* Finds places for all operations that have none yet. Those that are not optional are tried
  * first: most optional ones have had no effect that anybody saw. */
 static bool finish(search *s, state key) {
     s->renewed = key.renewed;
     if (s->n_required == 0) return true;
-    if (was_here(s, key) || s->gives_up) return false;
+    if (has_overshot(s, key) || was_here(s, key) || s->gives_up) return false;
     int64_t first_end = INT64_MAX; /* operations that begin later cannot come next */
     for (size_t i = 0; i < s->n; i++) {
         bool waits = !is_done(s, i) && !s->ops[i].is_optional;
@@ -160,8 +172,12 @@ static bool finish(search *s, state key) {
 dkv_linear_verdict dkv_linear_check(dkv_linear_op *ops, size_t n, bool may_renew) {
     assert(n <= DKV_LINEAR_MAX);
     qsort(ops, n, sizeof *ops, by_start);
-    search s = {.ops = ops, .n = n, .may_renew = may_renew};
-    for (size_t i = 0; i < n; i++) s.n_required += !ops[i].is_optional;
+    search s = {.ops = ops, .n = n, .may_renew = may_renew, .only_grows = true};
+    for (size_t i = 0; i < n; i++) {
+        s.n_required += !ops[i].is_optional;
+        s.only_grows &=
+            ops[i].op == DKV_OP_GET || (ops[i].op == DKV_OP_INCREMENT && ops[i].value >= 0);
+    }
     bool good = finish(&s, (state){.value = DKV_LINEAR_ABSENT, .lifetime = DKV_FOREVER});
     dkv_map_free(&s.seen);
     if (good) return s.renewed ? DKV_LINEAR_RENEWED : DKV_LINEAR_YES;

@@ -74,7 +74,7 @@ static bool check_node(const dkv_upgrades *u, uint16_t node, dkv_violation *out)
                               "node %u has raised the level without the operator", node);
     }
     bool is_member = dkv_world_is_member(u->world, node);
-    if (u->is_finished && is_member && highest == OLD && !is_any_damaged(u)) {
+    if (u->finished_epoch && is_member && highest == OLD && !is_any_damaged(u)) {
         return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP,
                               "the level has risen, but node %u runs the earlier release", node);
     }
@@ -82,11 +82,13 @@ static bool check_node(const dkv_upgrades *u, uint16_t node, dkv_violation *out)
 }
 
 static bool check(dkv_upgrades *u, dkv_violation *out) {
-    bool is_high = dkv_world_map(u->world)->feature_level == NEW;
-    if (u->is_finished && !is_high && !is_any_damaged(u)) {
+    const dkv_cluster_map *map = dkv_world_map(u->world);
+    bool is_high = map->feature_level == NEW;
+    /* After a power cut, nodes may have an earlier map until they decide on the same one again. */
+    if (u->finished_epoch && map->epoch >= u->finished_epoch && !is_high && !is_any_damaged(u)) {
         return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP, "the level has fallen");
     }
-    u->is_finished |= is_high;
+    if (is_high && !u->finished_epoch) u->finished_epoch = map->epoch;
     for (uint16_t i = 0; i < count_machines(u); i++) {
         if (!check_node(u, i, out)) return false;
     }
@@ -123,7 +125,7 @@ static bool go_back(dkv_upgrades *u, uint16_t node, bool cuts_power, dkv_violati
     if (dkv_world_start(world, node) != DKV_ERR_PROTOCOL) return true;
     dkv_world_install(world, node, NEW);
     dkv_world_start(world, node);
-    if (!must_start || u->is_finished || dkv_world_map(world)->feature_level == NEW) return true;
+    if (!must_start || u->finished_epoch || dkv_world_map(world)->feature_level == NEW) return true;
     return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP,
                           "node %u cannot go back, although no upgrade is being finished", node);
 }

@@ -12,13 +12,13 @@
 typedef struct dkv_upgrades {
     dkv_world *world; /* NULL: this campaign has no upgrade */
     dkv_rand rand;
-    uint32_t began_new;   /* a bit for each machine that began with the later release */
-    uint16_t n_first;     /* members of the first cluster map */
-    int64_t next_ns;      /* of the operator's next action; INT64_MAX: there is none */
-    bool may_wipe;        /* the operator may set a machine up again */
-    bool kills;           /* this action interrupts `finish` */
-    uint64_t asked_epoch; /* of the latest map at the last `finish`; 0: none was asked for */
-    bool is_finished;     /* a cluster map has had the higher level */
+    uint32_t began_new;      /* a bit for each machine that began with the later release */
+    uint16_t n_first;        /* members of the first cluster map */
+    int64_t next_ns;         /* of the operator's next action; INT64_MAX: there is none */
+    bool may_wipe;           /* the operator may set a machine up again */
+    bool kills;              /* this action interrupts `finish` */
+    uint64_t asked_epoch;    /* of the latest map at the last `finish`; 0: none was asked for */
+    uint64_t finished_epoch; /* of the first map with the higher level; 0: there is none */
     uint32_t n_actions;
 } dkv_upgrades;
 
