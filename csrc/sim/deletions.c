@@ -40,7 +40,10 @@ bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
     uint64_t token = key->hash.token;
     if (version.hlc > dkv_check_horizon(check, token)) return false;
     if (dkv_check_is_deletion(check, version)) return true;
-    if (dkv_check_may_count_down(world, dkv_check_put_of(check, world, version))) return true;
+    /* A round may have written the value of a put again, with its ballot and the same end. */
+    const dkv_sim_op *put = dkv_check_put_of(check, world, version);
+    if (dkv_check_may_count_down(world, put)) return true;
+    if (put && dkv_check_has_passed(check, world, put, token)) return true;
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
         if (op->request.op != DKV_OP_DELETE && !dkv_check_has_passed(check, world, op, token))

@@ -17,7 +17,7 @@
 #include "sim/campaign_state.h"
 
 #define FIRST_CLIENT 2000000u /* the other clients of a campaign have lower numbers */
-#define BURST_OPS 24u         /* few enough for the search of linear.h */
+#define BURST_OPS 16u         /* few enough for the search of linear.h */
 #define BURST_LEAD_NS (3 * MS)
 #define KEYS_TRIED 100u
 #define RESTARTS_MAX 12u
