@@ -61,6 +61,7 @@ def show(connect: str | None, timeout: float, make: Callable[["dkv.Client"], Pla
     """Prints a plan and keeps it for `dkv apply`."""
     with connected(connect, timeout) as client:
         plan = make(client)
+        running = client.change()
         cluster, cluster_id = _identity(client)
     click.echo(repr(plan))
     kept = {
@@ -73,7 +74,10 @@ def show(connect: str | None, timeout: float, make: Callable[["dkv.Client"], Pla
     }
     plan_file().parent.mkdir(parents=True, exist_ok=True)
     plan_file().write_text(json.dumps(kept))
-    click.echo("\nNothing has changed yet. To carry this out: dkv apply")
+    if running:
+        click.echo(f"\nPlan this again when the running change is over: {running}")
+    else:
+        click.echo("\nNothing has changed yet. To carry this out: dkv apply")
 
 
 plain_port_option = click.option(

@@ -3,7 +3,7 @@
 import time
 from typing import TYPE_CHECKING
 
-from dkv._waits import can_lose
+from dkv._waits import can_lose, lacks_majority
 from dkv.errors import BusyError, Error, InvalidArgumentError, PreconditionError
 from dkv.plan import SILENCE_S, _ask_any
 
@@ -34,7 +34,7 @@ def declare_lost(client: "Client", node: str, timeout_ms: int) -> dict[str, Erro
     if None not in results.values():
         first = next((error for error in results.values() if error), None)
         raise first or PreconditionError(NO_OTHER_NODE)
-    if can_lose(status):  # otherwise `Change.advice` says what ends the wait
+    if can_lose(status) and not lacks_majority(known, status):  # otherwise see `Change.advice`
         _end_wait(client, node, timeout_ms)
     return results
 

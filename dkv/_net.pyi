@@ -70,6 +70,7 @@ class Client:
         list[_Member],
         tuple[int, list[_Member]],
         list[str],
+        bool,
         int,
     ]: ...
     def epoch(self) -> int: ...

@@ -35,8 +35,8 @@ def cancel(connect: str | None, timeout: float) -> None:
         click.echo("nothing to cancel: any node can go back to its former version")
     elif silent:
         click.echo(
-            f"cancelled, but these nodes have not heard it: {', '.join(silent)}; start them with "
-            "the new version once more before they go back"
+            f"the nodes that answer can go back; these do not answer: {', '.join(silent)}. If the "
+            "former version refuses their data, start them with the new one once more"
         )
     else:
         click.echo("cancelled: any node can go back to its former version")

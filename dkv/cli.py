@@ -606,8 +606,8 @@ def declare_lost(node: str, yes: bool, connect: str | None, timeout: float) -> N
         return
     if change:
         click.echo(
-            "the running change still waits for it, because the cluster has feature level 1 (see "
-            "`dkv upgrade finish`): start the node, or see `dkv cancel` and `dkv recover`"
+            f"but the running change could go on without {node} only with a majority of the nodes, "
+            f"and after `dkv upgrade finish`: {change}"
         )
     failed = {one: error for one, error in results.items() if error}
     for one, error in failed.items():

@@ -116,6 +116,9 @@ class ClusterMap:
     lost: tuple[str, ...] = ()
     """The nodes that a change has declared lost."""
 
+    is_cancelled: bool = False
+    """Whether the running change was cancelled, so that keys return to their former nodes."""
+
     @functools.cached_property
     def target(self) -> Ring:
         """The ring after the running change. Most clients never need it."""
@@ -211,7 +214,8 @@ class Client(Keys, Closing, _display.Tabular):
 
     def _map(self) -> ClusterMap:
         if self._known is None or self._known.epoch < self._native.epoch():
-            _, epoch, replication, members, step, adds, removes, after, lost, _ = self._native.map()
+            fetched = self._native.map()
+            _, epoch, replication, members, step, adds, removes, after, lost, returns, _ = fetched
             ring = Ring([Member(*fields) for fields in members], replication)
             self._known = ClusterMap(
                 epoch,
@@ -221,6 +225,7 @@ class Client(Keys, Closing, _display.Tabular):
                 tuple(Member(*fields) for fields in removes),
                 ([Member(*fields) for fields in after[1]], after[0]) if step else None,
                 tuple(lost),
+                returns,
             )
         return self._known
 

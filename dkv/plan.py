@@ -69,10 +69,15 @@ class Change:
     advice: tuple[str, ...] = ()
     """Sentences that say which commands end the wait."""
 
+    is_cancelled: bool = False
+    """Whether the keys are returning to their former nodes."""
+
     def __str__(self) -> str:
         parts = [f"{', '.join(self.adds)} joining" if self.adds else ""]
         parts.append(f"{', '.join(self.removes)} leaving" if self.removes else "")
         what = "; ".join(filter(None, parts)) or "keys move"
+        if self.is_cancelled:
+            what = "a cancelled change is being undone"
         waits = "".join(f"\n  {node} {reason}" for node, reason in self.waits_for.items())
         waits += "".join(f"\n  {sentence}" for sentence in self.advice)
         return f"{what}. Step {self.step} of 4: {STEPS[self.step]} ({self.done:.0%}){waits}"
@@ -369,6 +374,7 @@ def make_change(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]) 
         waits_for=waits_for,
         done=_copied(known, status) if step == 2 else float(step > 2),
         advice=tuple(advice(known, status, waits_for)),
+        is_cancelled=known.is_cancelled,
     )
 
 

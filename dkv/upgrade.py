@@ -113,7 +113,9 @@ def _describe(answers: _Answers) -> Iterator[str]:
     ):
         return
     bound = [node for node, one in promised.items() if one > level]
-    if old := [node for node, one in highest.items() if one < max(highest.values())]:
+    if silent := [node for node, one in answers.items() if not one]:
+        yield f"The version of {', '.join(silent)} is unknown; `dkv upgrade finish` needs it."
+    elif old := [node for node, one in highest.items() if one < max(highest.values())]:
         yield f"Upgrade {', '.join(old)}, and then run `dkv upgrade finish`."
     else:
         yield "`dkv upgrade finish` turns the new formats on."

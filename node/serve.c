@@ -164,7 +164,9 @@ int dkv_serve_inspect(const dkv_serve_options *options, dkv_host_directory *foun
     char why[DKV_DETAIL_MAX];
     dkv_cluster_map *stored = dkv_join_stored_map(options->config, &host_options);
     if (stored) host_options.map = stored;
-    int err = stored ? dkv_addresses_choose(options->config, stored, NULL, why) : DKV_OK;
+    const dkv_log warnings = {.node = options->id, .least = DKV_LOG_WARN};
+    const dkv_log *log = options->config->new_addresses ? NULL : &warnings;
+    int err = stored ? dkv_addresses_choose(options->config, stored, log, why) : DKV_OK;
     if (!err) err = dkv_host_inspect(&host_options, found, why);
     if (err || dkv_host_is_hidden(&host_options, why)) fprintf(stderr, "dkv-node: %s\n", why);
     dkv_cluster_map_del(stored);

@@ -41,7 +41,7 @@ static PyObject *lost_new(const dkv_cluster_map *map) {
 
 /* The members and the N with which keys are read now; then the step of the change that is running,
  * with the members that come and go; then the N and the members after the change; then the ids of
- * lost members; then the cluster id. */
+ * lost members; then whether the change was cancelled; then the cluster id. */
 static PyObject *map_new(const dkv_cluster_map *map) {
     const dkv_cluster_map *now = dkv_map_for_reads(map);
     PyObject *members = members_new(now, NULL);
@@ -50,9 +50,10 @@ static PyObject *map_new(const dkv_cluster_map *map) {
     PyObject *wanted = members_new(map, NULL);
     PyObject *lost = lost_new(map);
     if (members && come && go && wanted && lost) {
-        return Py_BuildValue("(sKiNiNN(iN)NK)", map->cluster, (unsigned long long)map->epoch,
+        return Py_BuildValue("(sKiNiNN(iN)NOK)", map->cluster, (unsigned long long)map->epoch,
                              now->replication, members, (int)map->move, come, go, map->replication,
-                             wanted, lost, (unsigned long long)map->cluster_id);
+                             wanted, lost, map->returns ? Py_True : Py_False,
+                             (unsigned long long)map->cluster_id);
     }
     Py_XDECREF(members);
     Py_XDECREF(come);

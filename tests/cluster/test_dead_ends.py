@@ -122,6 +122,22 @@ def test_without_a_majority_the_advice_is_to_recover(cluster):
             client.declare_lost("n5")
 
 
+def test_commands_tell_of_a_change_that_waits(cluster):
+    cluster.kill("n2")
+    cluster.kill("n3")
+    with cluster.client() as client:
+        with pytest.raises(errors.TimeoutError):
+            client.plan(remove="n2").apply(timeout=0)
+        client.cancel_change()
+        assert client.change().is_cancelled
+    status, said = run_dkv(cluster, "plan", "weight", "n1", "2")
+    assert status == 0 and "dkv apply" not in said and "cancelled change is being undone" in said
+    cluster.kill("n5")
+    cluster.kill("n4")
+    _, said = run_dkv(cluster, "declare-lost", "n5", "--yes")
+    assert "n5 is declared lost" in said and "only with a majority" in said
+
+
 def test_below_feature_level_2_a_change_waits_for_a_lost_node(tmp_path):
     """A new cluster has level 1 until all its nodes have met. n3 never starts."""
     with free_ports(3) as ports, contextlib.ExitStack() as stack:
