@@ -1,10 +1,15 @@
 #include "config.h"
 
+#include <arpa/inet.h>
+#include <dirent.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/random.h>
+#include <unistd.h>
 
 #include "base/err.h"
 #include "replica/replica.h"
@@ -29,6 +34,67 @@ static reading *reading_of(const dkv_fields_file *file) {
     return file->user;
 }
 
+/* ---- addresses ---- */
+
+/* The resolver reads 10.0.1 as 10.0.0.1, and 010 as 8. Only 127.1 is written so on purpose. */
+static bool is_ipv4(const char *host) {
+    struct in_addr resolved;
+    if (!inet_aton(host, &resolved)) return false;
+    uint32_t decimal = 0;
+    unsigned parts = 0;
+    for (const char *at = host; at; at = strchr(at, '.'), parts++) {
+        at += *at == '.';
+        decimal = decimal << 8 | (uint32_t)strtoul(at, NULL, 10);
+    }
+    return parts == 4 ? decimal == ntohl(resolved.s_addr) : strncmp(host, "127.", 4) == 0;
+}
+
+const char *dkv_config_address_fault(const char *address) {
+    static const char letters[] =
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-";
+    char host[DKV_ADDRESS_MAX + 1];
+    if (strstr(address, "://")) return "write \"host:port\", without a scheme such as http://";
+    dkv_member member = {.id = "any", .address = (char *)address};
+    if (dkv_member_check(&member, NULL, 0) || !dkv_address_host(address, host, sizeof host)) {
+        return "expected \"host:port\" with a port from 1 to 65535";
+    }
+    if (strchr(host, ':')) {
+        host[strcspn(host, "%")] = 0; /* the name of an interface may follow */
+        return dkv_address_is_ip(host) ? NULL : "the host is not an IPv6 address";
+    }
+    if (!host[strspn(host, "0123456789.")]) {
+        return is_ipv4(host)
+                   ? NULL
+                   : "an IP address has four numbers from 0 to 255, without leading zeros";
+    }
+    if (strchr(host, '$')) return "variables are expanded only in paths";
+    bool is_name = !host[strspn(host, letters)] && *host != '.' && !strstr(host, "..");
+    return is_name ? NULL : "the host is neither a name nor an IP address";
+}
+
+const char *dkv_config_list_fault(const char *list) {
+    bool is_etcd = strncmp(list, DKV_REGISTRY_SCHEME, strlen(DKV_REGISTRY_SCHEME)) == 0;
+    const char *at = is_etcd ? list + strlen(DKV_REGISTRY_SCHEME) : list;
+    const char *end = at + strcspn(at, is_etcd ? "/" : "");
+    const char *fault = NULL;
+    for (at += strspn(at, ", "); at < end && !fault; at += strspn(at, ", ")) {
+        char address[DKV_ADDRESS_MAX + 2];
+        size_t len = strcspn(at, is_etcd ? ", /" : ", ");
+        snprintf(address, sizeof address, "%.*s", (int)len, at);
+        fault = dkv_config_address_fault(address);
+        at += len;
+    }
+    return fault;
+}
+
+/* Adds an error for the text `value`, unless `fault` is NULL. */
+static int report(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                  const char *fault) {
+    if (!fault) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: \"%.80s\" is not allowed: %s", key,
+                            (const char *)value->data.scalar.value, fault);
+}
+
 /* ---- nodes ---- */
 
 /* Reads and checks one text of the member, so that an error names its line. Drops an invalid text,
@@ -40,10 +106,35 @@ static int read_member_text(dkv_fields_file *file, const char *key, const yaml_n
     int err = dkv_fields_string(file, key, value, text);
     if (err || dkv_member_check(reading_of(file)->member, reason, sizeof reason) == DKV_OK)
         return err;
-    err = dkv_fields_error(file, value, "%s: \"%.80s\" is not allowed: %s", key, *text, reason);
+    err = report(file, key, value, reason);
     free(*text);
     *text = NULL;
     return err;
+}
+
+static int read_member_address(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                               void *to) {
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    int err = report(file, key, value, *text ? dkv_config_address_fault(text) : NULL);
+    if (err) return err;
+    if (strncmp(text, "0.0.0.0:", 8) == 0 || strncmp(text, "[::]:", 5) == 0) {
+        dkv_fields_warn(file, value,
+                        "%s: other machines cannot reach a node at %s; write the address of its "
+                        "machine here, and `listen: 0.0.0.0` to bind all addresses",
+                        key, text);
+    }
+    return read_member_text(file, key, value, to);
+}
+
+/* Reads a host or a zone. "null" stays a name, because it decides where stored keys are. */
+static int read_place(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    if (dkv_fields_is_null(value)) {
+        if (value->data.scalar.length <= strlen("~")) return DKV_OK;
+        dkv_fields_warn(file, value, "%s: null counts as a name; a new cluster can omit the key",
+                        key);
+    }
+    return read_member_text(file, key, value, to);
 }
 
 static int read_weight(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
@@ -56,11 +147,11 @@ static int read_weight(dkv_fields_file *file, const char *key, const yaml_node_t
 }
 
 static const dkv_field member_fields[] = {
-    {"address", true, read_member_text, offsetof(dkv_member, address)},
-    {"host", false, read_member_text, offsetof(dkv_member, host)},
-    {"zone", false, read_member_text, offsetof(dkv_member, zone)},
-    {"weight", false, read_weight, offsetof(dkv_member, weight)},
-    {"plain", false, read_member_text, offsetof(dkv_member, plain)},
+    {"address", DKV_REQUIRED, read_member_address, offsetof(dkv_member, address)},
+    {"host", DKV_EXPLICIT, read_place, offsetof(dkv_member, host)},
+    {"zone", DKV_EXPLICIT, read_place, offsetof(dkv_member, zone)},
+    {"weight", DKV_OPTIONAL, read_weight, offsetof(dkv_member, weight)},
+    {"plain", DKV_OPTIONAL, read_member_address, offsetof(dkv_member, plain)},
 };
 
 static bool is_same(const char *a, const char *b) {
@@ -98,8 +189,11 @@ static int read_member(dkv_fields_file *file, const yaml_node_t *nodes, size_t i
     char what[DKV_NAME_MAX + 8];
     snprintf(what, sizeof what, "node %s", id);
     reading_of(file)->member = &member;
-    int err = dkv_fields_mapping(file, dkv_fields_node(file, pair->value), what, member_fields,
-                                 COUNT(member_fields), &member);
+    const yaml_node_t *value = dkv_fields_node(file, pair->value);
+    int err =
+        value->type == YAML_SCALAR_NODE && !dkv_fields_is_null(value)
+            ? read_member_address(file, what, value, &member.address)
+            : dkv_fields_mapping(file, value, what, member_fields, COUNT(member_fields), &member);
     if (!err) err = add_member(file, at, &member);
     free(member.address);
     free(member.plain);
@@ -129,6 +223,34 @@ static int read_nodes(dkv_fields_file *file, const char *key, const yaml_node_t 
 
 /* ---- settings of one node ---- */
 
+static bool has_file(const char *directory, const char *below, const char *name) {
+    char path[PATH_MAX];
+    int len = snprintf(path, sizeof path, "%s/%s/%s", directory, below, name);
+    return len < PATH_MAX && access(path, F_OK) == 0;
+}
+
+/* With --members, the stores are one level below. */
+static bool holds_store(const char *path) {
+    DIR *directory = opendir(path);
+    if (!directory) return access(path, F_OK) == 0; /* the start will say what is wrong with it */
+    bool found = false;
+    for (struct dirent *entry = readdir(directory); entry && !found; entry = readdir(directory)) {
+        found = strcmp(entry->d_name, "..") != 0 && has_file(path, entry->d_name, "meta");
+    }
+    closedir(directory);
+    return found;
+}
+
+static int read_data(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    return dkv_fields_path(file, key, value, holds_store, to);
+}
+
+static int read_join(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    char **list = to;
+    int err = dkv_fields_string(file, key, value, list);
+    return err ? err : report(file, key, value, dkv_config_list_fault(*list));
+}
+
 static int read_interval(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                          void *to) {
     return dkv_fields_number(file, key, value, 1, DKV_INTERVAL_MAX_MS, to);
@@ -137,7 +259,7 @@ static int read_interval(dkv_fields_file *file, const char *key, const yaml_node
 static int read_durability(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                            void *to) {
     static const dkv_field fields[] = {
-        {"interval", true, read_interval, offsetof(dkv_config, interval_ms)},
+        {"interval", DKV_REQUIRED, read_interval, offsetof(dkv_config, interval_ms)},
     };
     dkv_config *config = to;
     if (value->type == YAML_MAPPING_NODE) {
@@ -147,8 +269,8 @@ static int read_durability(dkv_fields_file *file, const char *key, const yaml_no
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
     config->durability =
-        strcmp(text, "memory") == 0 ? DKV_DURABILITY_MEMORY : DKV_DURABILITY_ALWAYS;
-    if (config->durability || strcmp(text, "always") == 0) return DKV_OK;
+        strcasecmp(text, "memory") == 0 ? DKV_DURABILITY_MEMORY : DKV_DURABILITY_ALWAYS;
+    if (config->durability || strcasecmp(text, "always") == 0) return DKV_OK;
     return dkv_fields_error(file, value,
                             "%s: \"%.80s\" is not one of: always, memory, {interval: milliseconds}",
                             key, text);
@@ -203,15 +325,16 @@ static int read_repair(dkv_fields_file *file, const char *key, const yaml_node_t
 }
 
 static const dkv_field limit_fields[] = {
-    {"requests", false, read_requests, offsetof(dkv_host_limits, requests)},
-    {"request_memory", false, read_request_memory, offsetof(dkv_host_limits, request_bytes)},
-    {"receive_memory", false, read_receive_memory, offsetof(dkv_host_limits, received_bytes)},
-    {"write_memory", false, read_write_memory, offsetof(dkv_host_limits, unsynced_bytes)},
-    {"cache_memory", false, read_cache_memory, offsetof(dkv_host_limits, cache_bytes)},
-    {"index_memory", false, read_index_memory, offsetof(dkv_host_limits, index_bytes)},
-    {"segment", false, read_segment, offsetof(dkv_host_limits, segment_bytes)},
-    {"scrub", false, read_scrub, offsetof(dkv_host_limits, scrub_bytes_per_s)},
-    {"repair", false, read_repair, offsetof(dkv_host_limits, repair_bytes_per_s)},
+    {"requests", DKV_OPTIONAL, read_requests, offsetof(dkv_host_limits, requests)},
+    {"request_memory", DKV_OPTIONAL, read_request_memory, offsetof(dkv_host_limits, request_bytes)},
+    {"receive_memory", DKV_OPTIONAL, read_receive_memory,
+     offsetof(dkv_host_limits, received_bytes)},
+    {"write_memory", DKV_OPTIONAL, read_write_memory, offsetof(dkv_host_limits, unsynced_bytes)},
+    {"cache_memory", DKV_OPTIONAL, read_cache_memory, offsetof(dkv_host_limits, cache_bytes)},
+    {"index_memory", DKV_OPTIONAL, read_index_memory, offsetof(dkv_host_limits, index_bytes)},
+    {"segment", DKV_OPTIONAL, read_segment, offsetof(dkv_host_limits, segment_bytes)},
+    {"scrub", DKV_OPTIONAL, read_scrub, offsetof(dkv_host_limits, scrub_bytes_per_s)},
+    {"repair", DKV_OPTIONAL, read_repair, offsetof(dkv_host_limits, repair_bytes_per_s)},
 };
 
 static int read_limits(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
@@ -229,13 +352,13 @@ static int read_ping_or_silence(dkv_fields_file *file, const char *key, const ya
 }
 
 static const dkv_field timing_fields[] = {
-    {"attempt_ms", false, read_time, offsetof(dkv_timing, attempt_ms)},
-    {"connect_ms", false, read_time, offsetof(dkv_timing, connect_ms)},
-    {"ping_ms", false, read_ping_or_silence, offsetof(dkv_timing, ping_ms)},
-    {"silence_ms", false, read_ping_or_silence, offsetof(dkv_timing, silence_ms)},
-    {"retry_ms", false, read_time, offsetof(dkv_timing, retry_ms)},
-    {"idle_ms", false, read_time, offsetof(dkv_timing, idle_ms)},
-    {"forget_ms", false, read_time, offsetof(dkv_timing, forget_ms)},
+    {"attempt_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, attempt_ms)},
+    {"connect_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, connect_ms)},
+    {"ping_ms", DKV_OPTIONAL, read_ping_or_silence, offsetof(dkv_timing, ping_ms)},
+    {"silence_ms", DKV_OPTIONAL, read_ping_or_silence, offsetof(dkv_timing, silence_ms)},
+    {"retry_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, retry_ms)},
+    {"idle_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, idle_ms)},
+    {"forget_ms", DKV_OPTIONAL, read_time, offsetof(dkv_timing, forget_ms)},
 };
 
 static int read_timing(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
@@ -253,8 +376,7 @@ static int read_timing(dkv_fields_file *file, const char *key, const yaml_node_t
 }
 
 bool dkv_config_may_listen(const char *text) {
-    dkv_member member = {.id = "any", .address = (char *)text};
-    return dkv_address_is_ip(text) || dkv_member_check(&member, NULL, 0) == DKV_OK;
+    return dkv_address_is_ip(text) || !dkv_config_address_fault(text);
 }
 
 static int read_address(dkv_fields_file *file, const char *key, const yaml_node_t *value,
@@ -276,7 +398,7 @@ static int read_level(dkv_fields_file *file, const char *key, const yaml_node_t 
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
     for (dkv_level level = DKV_LEVEL_ONE; level <= DKV_LEVEL_ALL; level++) {
-        if (strcmp(text, names[level]) != 0) continue;
+        if (strcasecmp(text, names[level]) != 0) continue;
         memcpy(to, &level, sizeof level);
         return DKV_OK;
     }
@@ -285,9 +407,9 @@ static int read_level(dkv_fields_file *file, const char *key, const yaml_node_t 
 }
 
 static const dkv_field listen_fields[] = {
-    {"grpc", false, read_address, offsetof(dkv_config, listen)},
-    {"plain", false, read_address, offsetof(dkv_config, plain)},
-    {"plain_write", false, read_level, offsetof(dkv_config, plain_level)},
+    {"grpc", DKV_OPTIONAL, read_address, offsetof(dkv_config, listen)},
+    {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
+    {"plain_write", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_level)},
 };
 
 static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
@@ -302,21 +424,73 @@ static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t
 
 /* ---- tls ---- */
 
+static bool exists(const char *path) {
+    return access(path, F_OK) == 0;
+}
+
+static int read_tls_path(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                         void *to) {
+    return dkv_fields_path(file, key, value, exists, to);
+}
+
+/* Reads the name of a directory, or a word for "no". A directory with such a name wins, so that
+ * encryption never ends unnoticed. */
+static int read_tls_word(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                         char **directory) {
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    int truth = dkv_fields_is_null(value) ? 0 : dkv_fields_truth(text);
+    if (truth < 0) return read_tls_path(file, key, value, directory);
+    char *literal = dkv_fields_resolve(file, text);
+    if (!literal) return dkv_fields_no_memory(file);
+    bool is_directory = *text && exists(literal);
+    free(literal);
+    if (is_directory) return read_tls_path(file, key, value, directory);
+    return report(file, key, value,
+                  truth ? "name the directory that `dkv certificates` has made" : NULL);
+}
+
 static const dkv_field tls_fields[] = {
-    {"certificate", true, dkv_fields_string, offsetof(dkv_config_tls, certificate)},
-    {"key", true, dkv_fields_string, offsetof(dkv_config_tls, key)},
-    {"authority", true, dkv_fields_string, offsetof(dkv_config_tls, authority)},
+    {"certificate", DKV_REQUIRED, read_tls_path, offsetof(dkv_config_tls, certificate)},
+    {"key", DKV_REQUIRED, read_tls_path, offsetof(dkv_config_tls, key)},
+    {"authority", DKV_REQUIRED, read_tls_path, offsetof(dkv_config_tls, authority)},
 };
 
 static int read_tls(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
     dkv_config_tls *tls = to;
-    if (value->type == YAML_SCALAR_NODE) {
-        return dkv_fields_string(file, key, value, &tls->directory);
-    }
+    if (value->type == YAML_SCALAR_NODE) return read_tls_word(file, key, value, &tls->directory);
     return dkv_fields_mapping(file, value, key, tls_fields, COUNT(tls_fields), tls);
 }
 
 /* ---- users ---- */
+
+/* NULL after an error. */
+static const char *read_prefix(dkv_fields_file *file, const char *key, const yaml_node_t *item) {
+    bool is_empty_block = item->type == YAML_SCALAR_NODE && !item->data.scalar.length &&
+                          item->data.scalar.style != YAML_SINGLE_QUOTED_SCALAR_STYLE &&
+                          item->data.scalar.style != YAML_DOUBLE_QUOTED_SCALAR_STYLE;
+    if (dkv_fields_is_null(item) || is_empty_block) {
+        dkv_fields_error(file, item,
+                         "%s: an item of the list is empty or null: remove it, or write a prefix "
+                         "in quotes; \"\" stands for all keys",
+                         key);
+        return NULL;
+    }
+    if (item->type == YAML_MAPPING_NODE) {
+        dkv_fields_error(file, item,
+                         "%s: expected a single value; a prefix that ends in a colon needs quotes",
+                         key);
+        return NULL;
+    }
+    const char *text = dkv_fields_text(file, key, item);
+    if (text && strchr(text, '*')) {
+        dkv_fields_warn(file, item,
+                        "%s: \"%.80s\" matches only keys with a real *; prefixes need no *, and "
+                        "\"\" stands for all keys",
+                        key, text);
+    }
+    return text;
+}
 
 /* Reads a list of texts, which may be empty. */
 static int read_prefixes(dkv_fields_file *file, const char *key, const yaml_node_t *value,
@@ -332,7 +506,7 @@ static int read_prefixes(dkv_fields_file *file, const char *key, const yaml_node
     prefixes->all = calloc(n + 1, sizeof *prefixes->all);
     if (!prefixes->all) return dkv_fields_no_memory(file);
     for (size_t i = 0; i < n; i++) {
-        const char *text = dkv_fields_text(file, key, dkv_fields_node(file, items[i]));
+        const char *text = read_prefix(file, key, dkv_fields_node(file, items[i]));
         if (!text) return DKV_ERR_INVALID;
         prefixes->all[i] = strdup(text);
         if (!prefixes->all[i]) return dkv_fields_no_memory(file);
@@ -344,9 +518,9 @@ static int read_prefixes(dkv_fields_file *file, const char *key, const yaml_node
 static int read_bool(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
-    bool yes = strcmp(text, "true") == 0;
+    bool yes = dkv_fields_truth(text) == 1;
     memcpy(to, &yes, sizeof yes);
-    if (yes || strcmp(text, "false") == 0) return DKV_OK;
+    if (dkv_fields_truth(text) >= 0) return DKV_OK;
     return dkv_fields_error(file, value, "%s: \"%.80s\" is not true or false", key, text);
 }
 
@@ -365,10 +539,10 @@ static int read_password(dkv_fields_file *file, const char *key, const yaml_node
 }
 
 static const dkv_field user_fields[] = {
-    {"password", false, read_password, offsetof(dkv_user, password)},
-    {"read", false, read_prefixes, offsetof(dkv_user, read)},
-    {"write", false, read_prefixes, offsetof(dkv_user, write)},
-    {"admin", false, read_bool, offsetof(dkv_user, is_admin)},
+    {"password", DKV_OPTIONAL, read_password, offsetof(dkv_user, password)},
+    {"read", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, read)},
+    {"write", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, write)},
+    {"admin", DKV_OPTIONAL, read_bool, offsetof(dkv_user, is_admin)},
 };
 
 static int read_user(dkv_fields_file *file, const yaml_node_t *pairs, size_t i, dkv_user *user) {
@@ -389,6 +563,11 @@ static int read_user(dkv_fields_file *file, const yaml_node_t *pairs, size_t i, 
 
 static int read_users(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
     dkv_users *users = to;
+    if (dkv_fields_is_null(value)) {
+        return dkv_fields_error(
+            file, value, "%s: names no user; remove the key if every client may do everything",
+            key);
+    }
     if (value->type != YAML_MAPPING_NODE) {
         return dkv_fields_error(file, value, "%s: expected \"name: {read: [...]}\" pairs", key);
     }
@@ -476,7 +655,7 @@ static int read_registry(dkv_fields_file *file, const char *key, const yaml_node
     if (!text) return DKV_ERR_INVALID;
     int err = dkv_cluster_map_set_registry(reading_of(file)->config->map, text);
     if (err == DKV_ERR_NO_MEMORY) return dkv_fields_no_memory(file);
-    if (!err && *text) return DKV_OK;
+    if (!err && *text) return report(file, key, value, dkv_config_list_fault(text));
     return dkv_fields_error(file, value,
                             "%s: \"%.80s\" is not allowed: expected "
                             "etcd://host:port,host:port with 1 to %u addresses",
@@ -489,58 +668,35 @@ static int read_own_id(dkv_fields_file *file, const char *key, const yaml_node_t
 }
 
 static const dkv_field file_fields[] = {
-    {"cluster", true, read_cluster, 0},
-    {"cluster_id", false, read_cluster_id, 0}, /* the first release had none */
-    {"replication", true, read_replication, 0},
-    {"registry", false, read_registry, 0},
-    {"node", false, read_own_id, offsetof(dkv_config, node)},
-    {"data", true, dkv_fields_string, offsetof(dkv_config, data)},
-    {"listen", false, read_listen, 0},
-    {"durability", false, read_durability, 0},
-    {"limits", false, read_limits, offsetof(dkv_config, limits)},
-    {"nodes", true, read_nodes, 0},
-    {"timing", false, read_timing, offsetof(dkv_config, timing)},
-    {"tls", false, read_tls, offsetof(dkv_config, tls)},
-    {"users", false, read_users, offsetof(dkv_config, users)},
+    {"cluster", DKV_REQUIRED, read_cluster, 0},
+    {"cluster_id", DKV_EXPLICIT, read_cluster_id, 0}, /* the first release had none */
+    {"replication", DKV_REQUIRED, read_replication, 0},
+    {"registry", DKV_OPTIONAL, read_registry, 0},
+    {"node", DKV_EXPLICIT, read_own_id, offsetof(dkv_config, node)},
+    {"data", DKV_REQUIRED, read_data, offsetof(dkv_config, data)},
+    {"listen", DKV_OPTIONAL, read_listen, 0},
+    {"durability", DKV_OPTIONAL, read_durability, 0},
+    {"limits", DKV_OPTIONAL, read_limits, offsetof(dkv_config, limits)},
+    {"nodes", DKV_REQUIRED, read_nodes, 0},
+    {"timing", DKV_OPTIONAL, read_timing, offsetof(dkv_config, timing)},
+    {"tls", DKV_EXPLICIT, read_tls, offsetof(dkv_config, tls)},
+    {"users", DKV_EXPLICIT, read_users, offsetof(dkv_config, users)},
 };
 
 /* A node that joins a cluster learns the rest from it. The keys from FIRST_SETTING on are also
  * those of a file with settings. */
 #define FIRST_SETTING 3u
 static const dkv_field join_fields[] = {
-    {"join", true, dkv_fields_string, offsetof(dkv_config, join)},
-    {"node", false, read_own_id, offsetof(dkv_config, node)},
-    {"data", true, dkv_fields_string, offsetof(dkv_config, data)},
-    {"listen", false, read_listen, 0},
-    {"durability", false, read_durability, 0},
-    {"limits", false, read_limits, offsetof(dkv_config, limits)},
-    {"timing", false, read_timing, offsetof(dkv_config, timing)},
-    {"tls", false, read_tls, offsetof(dkv_config, tls)},
-    {"users", false, read_users, offsetof(dkv_config, users)},
+    {"join", DKV_REQUIRED, read_join, offsetof(dkv_config, join)},
+    {"node", DKV_EXPLICIT, read_own_id, offsetof(dkv_config, node)},
+    {"data", DKV_REQUIRED, read_data, offsetof(dkv_config, data)},
+    {"listen", DKV_OPTIONAL, read_listen, 0},
+    {"durability", DKV_OPTIONAL, read_durability, 0},
+    {"limits", DKV_OPTIONAL, read_limits, offsetof(dkv_config, limits)},
+    {"timing", DKV_OPTIONAL, read_timing, offsetof(dkv_config, timing)},
+    {"tls", DKV_EXPLICIT, read_tls, offsetof(dkv_config, tls)},
+    {"users", DKV_EXPLICIT, read_users, offsetof(dkv_config, users)},
 };
-
-/* Resolves a relative path against the directory of the file. *path may be NULL. */
-static int resolve(dkv_fields_file *file, char **path) {
-    const char *slash = strrchr(file->path, '/');
-    if (!*path || **path == '/' || !slash) return DKV_OK;
-    size_t prefix = (size_t)(slash - file->path) + 1;
-    char *resolved = malloc(prefix + strlen(*path) + 1);
-    if (!resolved) return dkv_fields_no_memory(file);
-    memcpy(resolved, file->path, prefix);
-    strcpy(resolved + prefix, *path);
-    free(*path);
-    *path = resolved;
-    return DKV_OK;
-}
-
-static int resolve_paths(dkv_fields_file *file, dkv_config *config) {
-    dkv_config_tls *tls = &config->tls;
-    char **paths[] = {&config->data, &tls->directory, &tls->certificate, &tls->key,
-                      &tls->authority};
-    int err = DKV_OK;
-    for (size_t i = 0; i < COUNT(paths) && !err; i++) err = resolve(file, paths[i]);
-    return err;
-}
 
 /* Chooses the node from the command line, or else from the file. */
 static int resolve_node(dkv_fields_file *file, dkv_config *config) {
@@ -591,8 +747,7 @@ static int read_joining(dkv_fields_file *file, const yaml_node_t *root) {
         dkv_fields_mapping(file, root, "configuration", join_fields, COUNT(join_fields), config);
     if (err == DKV_ERR_NO_MEMORY) return err;
     int node_err = resolve_node(file, config);
-    if (!err) err = node_err;
-    return err ? err : resolve_paths(file, config);
+    return err ? err : node_err;
 }
 
 static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
@@ -604,17 +759,15 @@ static int read_document(dkv_fields_file *file, const yaml_node_t *root) {
     int replication_err = check_replication(file, config);
     int node_err = resolve_node(file, config);
     if (!err) err = replication_err;
-    if (!err) err = node_err;
-    return err ? err : resolve_paths(file, config);
+    return err ? err : node_err;
 }
 
 /* ---- parts of a file ---- */
 
 static int read_settings(dkv_fields_file *file, const yaml_node_t *root) {
     dkv_config *config = reading_of(file)->config;
-    int err = dkv_fields_mapping(file, root, "settings", join_fields + FIRST_SETTING,
-                                 COUNT(join_fields) - FIRST_SETTING, config);
-    return err ? err : resolve_paths(file, config);
+    return dkv_fields_mapping(file, root, "settings", join_fields + FIRST_SETTING,
+                              COUNT(join_fields) - FIRST_SETTING, config);
 }
 
 static int read_only_nodes(dkv_fields_file *file, const yaml_node_t *root) {

@@ -12,7 +12,7 @@
  *   registry: etcd://10.0.0.9:2379  # optional: etcd decides on changes of the cluster
  *   nodes:
  *     n1: {address: "127.0.0.1:7001", plain: "127.0.0.1:6379", host: m1, zone: z1, weight: 1}
- *     n2: {address: "127.0.0.1:7002"}
+ *     n2: 127.0.0.1:7002        # only the address
  *   tls: certs                  # optional: encrypts connections; made by `dkv certificates`,
  *                               # relative to this file; or
  *                               # {certificate: FILE, key: FILE, authority: FILE}
@@ -69,6 +69,12 @@ int dkv_config_load_settings(const char *path, dkv_config *out, dkv_fields_error
 /* Like dkv_config_load, but read only `nodes` or only `users`, and ignore the other keys. */
 int dkv_config_load_nodes(const char *path, dkv_config *out, dkv_fields_errors *errors);
 int dkv_config_load_users(const char *path, dkv_config *out, dkv_fields_errors *errors);
+
+/* Why no machine can have this "host:port"; NULL if one can. Looks up no name. */
+const char *dkv_config_address_fault(const char *address);
+
+/* The same for addresses with commas between them, also in the form etcd://ADDRESSES/cluster. */
+const char *dkv_config_list_fault(const char *list);
 
 /* Whether the text, which is not empty, is allowed for `listen`. */
 bool dkv_config_may_listen(const char *text);

@@ -50,6 +50,9 @@ static int add_node(dkv_cluster_map *map, const char *id, const char *address,
     if (dkv_member_check(&member, reason, sizeof reason)) {
         return refuse(errors, "DKV_NODE_NODES: %s", reason);
     }
+    const char *fault = dkv_config_address_fault(address);
+    if (fault)
+        return refuse(errors, "DKV_NODE_NODES: \"%.80s\" is not allowed: %s", address, fault);
     const char *colon = strrchr(address, ':');
     unsigned long port = strtoul(colon + 1, NULL, 10) + PLAIN_DISTANCE;
     snprintf(plain, sizeof plain, "%.*s:%lu", (int)(colon - address), address, port);
@@ -166,6 +169,11 @@ static int read_node(const dkv_options *options, dkv_config *config, dkv_fields_
                       "--node or DKV_NODE_ID is needed: which node of the cluster is this?");
     if (id && dkv_member_check(&(dkv_member){.id = (char *)id}, reason, sizeof reason)) {
         return refuse(errors, "%s: %s", options->node ? "--node" : "DKV_NODE_ID", reason);
+    }
+    const char *fault = join ? dkv_config_list_fault(join) : NULL;
+    if (fault) {
+        return refuse(errors, "%s: \"%.80s\" is not allowed: %s",
+                      options->join ? "--join" : "DKV_NODE_JOIN", join, fault);
     }
     int err = set(&config->node, id ? id : "n1");
     if (!err) err = set(&config->data, data);

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "environment.h"
 #include "options.h"
+#include "report.h"
 #include "serve.h"
 #include "supervise.h"
 
@@ -44,8 +45,10 @@ static int check(const dkv_config *config, const dkv_options *options) {
         .config = config, .id = config->node, .data = config->data, .insecure = options->insecure};
     int status = options->members ? dkv_supervise_inspect(config, options, &found)
                                   : dkv_serve_inspect(&look, &found);
-    if (!status) print_summary(config, options, found);
-    return status;
+    if (status) return status;
+    print_summary(config, options, found);
+    dkv_report_values(config);
+    return DKV_EXIT_OK;
 }
 
 static int print_nodes(const char *path) {
@@ -88,11 +91,16 @@ static int run(const dkv_config *config, const dkv_options *options) {
 }
 
 static int read_config(const dkv_options *options, dkv_config *out) {
-    dkv_fields_errors errors;
+    dkv_fields_errors errors = {0};
     int err = options->config ? dkv_config_load(options->config, options->node, out, &errors)
                               : dkv_environment_load(options, out, &errors);
-    if (err) print_errors(&errors);
-    return err;
+    if (err) {
+        print_errors(&errors);
+        return err;
+    }
+    dkv_log log = {.node = out->node, .least = options->log_level, .json = options->json};
+    dkv_report_warnings(&errors, options->check ? NULL : &log);
+    return DKV_OK;
 }
 
 /* --members needs a file that lists all nodes. */

@@ -3,6 +3,8 @@
 #include <stdio.h>
 #include <sys/stat.h>
 
+#include "report.h"
+
 static void refuse(const dkv_log *log, const char *why) {
     char text[DKV_FIELDS_TEXT_MAX + 32];
     snprintf(text, sizeof text, "%s; the former users stay", why);
@@ -23,6 +25,7 @@ bool dkv_reload_users(const dkv_config *config, const dkv_log *log, dkv_users *o
         for (size_t i = 0; i < errors.n; i++) refuse(log, errors.text[i]);
         return false;
     }
+    if (has_file) dkv_report_warnings(&errors, log);
     bool ok = config->users.n && loaded.users.n;
     if (ok) {
         *out = loaded.users;

@@ -68,6 +68,8 @@ static void seeds(void) {
         "cluster: c\nreplication: 9\n",
         "cluster_id: 0000000000000000\n",
         "cluster: [a]\n",
+        "x-a: &a {zone: z}\nnodes: {n1: {<<: [*a], address: '[::1]:1'}, n2: 10.0.0.2:1}\n",
+        "data: ~/${A:-b}/$$\ntls: off\nlimits: {segment: 0.5g}\njoin: etcd://a:1,b:2/c\n",
         "nodes: &x\n  a: *x\n",
         "? {a: b}\n: c\n",
     };
