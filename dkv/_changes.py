@@ -10,7 +10,8 @@ import click
 
 import dkv
 from dkv import running
-from dkv._commands import connected, connection_options
+from dkv._commands import connected, connection_options, leading_connection_options
+from dkv._help import Listing
 from dkv.errors import PreconditionError
 from dkv.plan import Plan, begin, check_not_cancelled, wait, with_port
 
@@ -28,7 +29,8 @@ def address_of(text: str) -> tuple[str, str]:
     return id, address
 
 
-@click.group("plan")
+@click.group("plan", cls=Listing)
+@leading_connection_options
 def plan_command() -> None:
     """Plan a change of the cluster, and show what would move. `dkv apply` carries it out.
 

@@ -8,12 +8,14 @@ from collections.abc import Callable, Iterator
 from typing import Any, Literal, TypeVar
 
 import click
+from click.core import ParameterSource
 from rich.console import Console
 from rich.progress import BarColumn, TextColumn
 from rich.progress import Progress as Bar
 
 import dkv
 from dkv import errors, running
+from dkv._help import Listing
 
 EXIT_NOT_FOUND = 1
 EXIT_DIFFERENT = 1
@@ -55,7 +57,7 @@ ALIASES = {"set": "put", "rm": "del", "delete": "del"}
 """Aliases of commands, which `dkv --help` does not list."""
 
 
-class Commands(click.Group):
+class Commands(Listing):
     """Prints errors without a traceback and ends with their exit status."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
@@ -105,17 +107,40 @@ def _hint(error: click.NoSuchOption) -> str:
 CONNECT_EXAMPLE = "--connect {}"
 
 
+def _latest(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
+    """The value that was given last, before or after the name of the command."""
+    name = f"dkv.{option.name}"
+    if ctx.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
+        ctx.meta[name] = value
+    return ctx.meta.get(name, value)
+
+
 def connection_options(command: Command) -> Command:
     """Adds the options of every command that talks to a cluster."""
+    return _with_connection(command, expose_value=True)
+
+
+def leading_connection_options(group: Command) -> Command:
+    """Lets a group take these options for its commands."""
+    return _with_connection(group, expose_value=False)
+
+
+def _with_connection(command: Command, *, expose_value: bool) -> Command:
     options = [
         click.option(
-            "--connect", metavar="HOST:PORT,...", help="One or more nodes of the cluster."
+            "--connect",
+            metavar="HOST:PORT,...",
+            callback=_latest,
+            expose_value=expose_value,
+            help="One or more nodes of the cluster.",
         ),
         click.option(
             "--timeout",
             type=click.FloatRange(0.001, 60),
             default=5,
             show_default=True,
+            callback=_latest,
+            expose_value=expose_value,
             help="In seconds.",
         ),
     ]

@@ -3,10 +3,12 @@
 import click
 
 from dkv import upgrade
-from dkv._commands import connected, connection_options
+from dkv._commands import connected, connection_options, leading_connection_options
+from dkv._help import Listing
 
 
-@click.group("upgrade")
+@click.group("upgrade", cls=Listing)
+@leading_connection_options
 def upgrade_command() -> None:
     """Finish an upgrade to a new version of dkv.
 

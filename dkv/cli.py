@@ -40,19 +40,19 @@ from dkv._commands import (
     EXIT_DIFFERENT,
     EXIT_NOT_DONE,
     EXIT_OTHER,
-    LEVELS,
     Commands,
-    Level,
     connected,
     connection_options,
     counted,
     interrupt_on_signals,
+    leading_connection_options,
     progress,
-    writing,
 )
 from dkv._credentials import certificates_command, password_command
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv._files import files_command
+from dkv._help import TASKS
+from dkv._key_commands import delete, get, incr, put, time_to_live
 from dkv._ls import ls_command
 from dkv._restart_command import restart_command
 from dkv._transfer import export_command, import_command
@@ -68,7 +68,8 @@ if TYPE_CHECKING:
 # ---- commands -------------------------------------------------------------------------------
 
 
-@click.group(cls=Commands, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=Commands, tasks=TASKS, context_settings={"help_option_names": ["-h", "--help"]})
+@leading_connection_options
 @click.version_option(dkv.__version__, prog_name="dkv")
 def main() -> None:
     """A replicated key-value store.
@@ -88,6 +89,11 @@ def main() -> None:
     """
 
 
+main.add_command(put)
+main.add_command(get)
+main.add_command(delete)
+main.add_command(incr)
+main.add_command(time_to_live)
 main.add_command(ls_command)
 main.add_command(export_command)
 main.add_command(import_command)
@@ -256,66 +262,6 @@ def print_survival(nodes: int, copies: int) -> None:
         f"\nWith 1 of {nodes} nodes down, {failing} puts at level all fail. "
         f"Gets succeed with up to {counted(copies - 1, 'node', 'nodes')} down.\n"
     )
-
-
-@main.command()
-@click.argument("key")
-@click.argument("value", default="-")
-@click.option(
-    "--write",
-    type=LEVELS,
-    default="all",
-    show_default=True,
-    help="How many replicas must confirm the write.",
-)
-@click.option("--ttl", type=float, metavar="SECONDS", help="The key expires after this time.")
-@connection_options
-def put(
-    key: str, value: str, write: Level, ttl: float | None, connect: str | None, timeout: float
-) -> None:
-    """Store VALUE under KEY. `dkv set` does the same.
-
-    If VALUE is "-" or missing, the value is read from standard input. Values have up to 1 MiB, keys
-    1 to 1,024 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
-    """
-    data = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
-    with connected(connect, timeout) as client, writing(client, write):
-        client.put(os.fsencode(key), data, ttl=ttl, write=write)
-
-
-@main.command()
-@click.argument("key")
-@click.option(
-    "--read",
-    type=LEVELS,
-    default="one",
-    show_default=True,
-    help="How many replicas must answer.",
-)
-@connection_options
-def get(key: str, read: Level, connect: str | None, timeout: float) -> None:
-    """Print the value of KEY, byte for byte."""
-    with connected(connect, timeout) as client:
-        value = client.get(os.fsencode(key), read=read)
-    sys.stdout.buffer.write(value)
-    if sys.stdout.isatty() and not value.endswith(b"\n"):
-        click.echo()
-
-
-@main.command(name="del")
-@click.argument("key")
-@click.option(
-    "--write",
-    type=LEVELS,
-    default="all",
-    show_default=True,
-    help="How many replicas must confirm the deletion.",
-)
-@connection_options
-def delete(key: str, write: Level, connect: str | None, timeout: float) -> None:
-    """Delete KEY. `dkv rm` does the same. Deleting a key that does not exist succeeds."""
-    with connected(connect, timeout) as client, writing(client, write):
-        client.delete(os.fsencode(key), write=write)
 
 
 @main.command()

@@ -9,11 +9,12 @@ import subprocess
 import sys
 import time
 
+import click
 import pytest
 from processes import Up
 
 import dkv
-from dkv import node_program
+from dkv import cli, node_program
 
 COMMAND = [sys.executable, "-m", "dkv"]
 
@@ -45,6 +46,51 @@ def test_put_get_and_delete(run):
     assert run("get", "greeting").stdout == b"hello"
     assert run("del", "greeting").returncode == 0
     assert run("get", "greeting").returncode == 1
+
+
+def test_del_takes_several_keys(run, cluster3):
+    with dkv.connect(",".join(cluster3.addresses.values())) as client:
+        client.put_many({"one": "1", "two": "2", "three": "3"})
+        done = run("del", "one", "absent", "two")
+        assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
+        assert [key in client for key in ("one", "two", "three")] == [False, False, True]
+
+
+def test_del_names_the_keys_that_fail(run):
+    with dkv.Cluster(2, 1) as cluster:
+        keys = {cluster.ring.owner(f"k{i}"): f"k{i}" for i in range(50)}
+        cluster.stop("n2")
+        done = run("del", keys["n1"], keys["n2"], DKV_CONNECT=cluster.address("n1"))
+    assert done.returncode == 5
+    assert re.findall(r"^dkv: (\w+): ", done.stderr.decode(), re.MULTILINE) == [keys["n2"]]
+
+
+def test_incr_and_ttl(run):
+    assert run("ttl", "visits").returncode == 1
+    assert run("incr", "visits").stdout == b"1\n"
+    assert run("ttl", "visits").stdout == b"never\n"
+    assert run("incr", "visits", "--by", "-5", "--ttl", "1h30m").stdout == b"-4\n"
+    assert 5000 < int(run("ttl", "visits", "--read", "quorum").stdout) <= 5401
+    assert run("put", "visits", "many", "--ttl", "10m").returncode == 0
+    assert 400 < int(run("ttl", "visits").stdout) <= 601
+    done = run("put", "visits", "many", "--ttl", "10M")
+    assert done.returncode == 2 and b"is not a time such as" in done.stderr
+
+
+def test_connection_options_work_before_the_command(run, cluster3):
+    good, bad = cluster3.address("n1"), "127.0.0.1:1"
+    assert run("--connect", good, "--timeout", "9", "ls", DKV_CONNECT=bad).returncode == 0
+    assert run("--connect", bad, "ls", "--connect", good).returncode == 0
+    assert run("plan", "--connect", good, "weight", "n1", "2", DKV_CONNECT=bad).returncode == 0
+
+
+def test_the_help_lists_every_command_under_a_task_and_cuts_nothing_off():
+    for group in (cli.main, cli.main.commands["plan"], cli.main.commands["upgrade"]):
+        shown = group.get_help(click.Context(group, terminal_width=60))
+        assert ("Commands:" in shown) == (group is not cli.main)
+        for name, command in group.commands.items():
+            sentence = re.split(r"(?<=\.)\s", command.help)[0]
+            assert "".join(f"{name} {sentence}".split()) in "".join(shown.split())
 
 
 def test_ls_prints_keys(run):

@@ -1,0 +1,161 @@
+"""The commands for single keys: put, get, del, incr and ttl."""
+
+import contextlib
+import math
+import os
+import re
+import sys
+
+import click
+
+from dkv import errors
+from dkv._commands import (
+    EXIT_OTHER,
+    EXIT_UNKNOWN,
+    LEVELS,
+    Level,
+    connected,
+    connection_options,
+    exit_status,
+    writing,
+)
+from dkv._ls import for_terminal
+
+_SECONDS = {"ms": 0.001, "s": 1, "min": 60, "m": 60, "h": 3600, "d": 86400, "w": 604800}
+_PART = rf"(\d+(?:\.\d+)?) ?({'|'.join(_SECONDS)}) ?"
+
+
+def seconds_of(text: str) -> float:
+    """Converts a time such as 90, 10m or 1h30m to seconds.
+
+    >>> seconds_of("1.5"), seconds_of("250ms"), seconds_of("10 min"), seconds_of("1h30m")
+    (1.5, 0.25, 600.0, 5400.0)
+    """
+    with contextlib.suppress(ValueError):
+        return float(text)
+    if not re.fullmatch(f"(?:{_PART})+", text):
+        raise click.BadParameter(
+            f"{text!r} is not a time such as 90 (seconds), 500ms, 30s, 10m, 1h30m, 7d or 2w"
+        )
+    return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_PART, text))
+
+
+@click.command()
+@click.argument("key")
+@click.argument("value", default="-")
+@click.option(
+    "--write",
+    type=LEVELS,
+    default="all",
+    show_default=True,
+    help="How many replicas must confirm the write.",
+)
+@click.option(
+    "--ttl",
+    type=seconds_of,
+    metavar="TIME",
+    help="The key expires after this time: seconds, or 10m, 1h30m, 7d.",
+)
+@connection_options
+def put(
+    key: str, value: str, write: Level, ttl: float | None, connect: str | None, timeout: float
+) -> None:
+    """Store VALUE under KEY. `dkv set` does the same.
+
+    If VALUE is "-" or missing, the value is read from standard input. Values have up to 1 MiB, keys
+    1 to 1,024 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
+    """
+    data = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
+    with connected(connect, timeout) as client, writing(client, write):
+        client.put(os.fsencode(key), data, ttl=ttl, write=write)
+
+
+@click.command()
+@click.argument("key")
+@click.option(
+    "--read",
+    type=LEVELS,
+    default="one",
+    show_default=True,
+    help="How many replicas must answer.",
+)
+@connection_options
+def get(key: str, read: Level, connect: str | None, timeout: float) -> None:
+    """Print the value of KEY, byte for byte."""
+    with connected(connect, timeout) as client:
+        value = client.get(os.fsencode(key), read=read)
+    sys.stdout.buffer.write(value)
+    if sys.stdout.isatty() and not value.endswith(b"\n"):
+        click.echo()
+
+
+@click.command("del")
+@click.argument("key")
+@click.argument("more", nargs=-1, metavar="[KEY]...")
+@click.option(
+    "--write",
+    type=LEVELS,
+    default="all",
+    show_default=True,
+    help="How many replicas must confirm the deletion.",
+)
+@connection_options
+def delete(
+    key: str, more: tuple[str, ...], write: Level, connect: str | None, timeout: float
+) -> None:
+    """Delete one or more keys. `dkv rm` does the same.
+
+    Deleting a key that does not exist succeeds. Each key is deleted on its own: if only some fail,
+    they are named, and the exit status is 4 or 5.
+    """
+    keys = [os.fsencode(one) for one in (key, *more)]
+    with connected(connect, timeout) as client, writing(client, write):
+        if not more:
+            client.delete(keys[0], write=write)
+            return
+        results = client.delete_many(keys, write=write, errors="return")
+    statuses = []
+    for one, result in zip(keys, results, strict=True):
+        if isinstance(result, errors.Error):
+            click.echo(f"dkv: {for_terminal(one).decode()}: {result}", err=True)
+            statuses.append(exit_status(result))
+    if EXIT_UNKNOWN in statuses:
+        raise SystemExit(EXIT_UNKNOWN)
+    if statuses:
+        # Lower statuses promise that nothing was changed.
+        raise SystemExit(max(statuses) if len(statuses) == len(keys) else EXIT_OTHER)
+
+
+@click.command()
+@click.argument("key")
+@click.option("--by", default=1, show_default=True, help="What to add; may be negative.")
+@click.option(
+    "--ttl",
+    type=seconds_of,
+    metavar="TIME",
+    help="A key that does not expire yet expires after this time: seconds, or 10m, 1h30m, 7d.",
+)
+@connection_options
+def incr(key: str, by: int, ttl: float | None, connect: str | None, timeout: float) -> None:
+    """Add to the number under KEY, and print the result.
+
+    A key that does not exist counts as 0. Any number of clients may do this at once.
+    """
+    with connected(connect, timeout) as client:
+        click.echo(client.increment(os.fsencode(key), by, ttl=ttl))
+
+
+@click.command("ttl")
+@click.argument("key")
+@click.option(
+    "--read", type=LEVELS, default="one", show_default=True, help="How many replicas must answer."
+)
+@connection_options
+def time_to_live(key: str, read: Level, connect: str | None, timeout: float) -> None:
+    """Print the seconds until KEY expires, or "never".
+
+    The seconds are rounded up. The exit status is 1 if the key does not exist.
+    """
+    with connected(connect, timeout) as client:
+        left = client.ttl(os.fsencode(key), read=read)
+    click.echo("never" if left is None else math.ceil(left))
