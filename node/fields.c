@@ -13,6 +13,7 @@
 #include "base/err.h"
 
 #define MIB_SHIFT 20
+#define NO_BREAK_SPACE "\xc2\xa0"
 #define DIGITS "0123456789"
 #define VARIABLE_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz_" DIGITS
 #define VALUE_BYTES 16u /* what each value counts towards DKV_FIELDS_EXPANDED_MIB, besides text */
@@ -156,6 +157,7 @@ int dkv_fields_size(dkv_fields_file *file, const char *key, const yaml_node_t *v
     if (!text) return DKV_ERR_INVALID;
     double size = 0;
     const char *unit = read_decimal(text, &size);
+    if (unit && strncmp(unit, NO_BREAK_SPACE, 2) == 0) unit += 2;
     int shift = unit ? shift_of(unit + strspn(unit, " ")) : -1;
     if (shift > 0) size *= (double)(UINT64_C(1) << shift);
     if (shift < 0 || size < (double)min || size > (double)max) {
@@ -474,12 +476,17 @@ static int check_tokens(dkv_fields_file *file, const uint8_t *text, size_t len) 
     return err;
 }
 
-/* Whether a tab comes before the first word of a line, which counts from 0. */
-static bool is_indented_by_tab(const uint8_t *text, size_t len, size_t line) {
+/* What an editor or copying has left in a line, which counts from 0; NULL if nothing is found. */
+static const char *stray_character(const uint8_t *text, size_t len, size_t line) {
     size_t at = 0;
     for (; at < len && line; at++) line -= text[at] == '\n';
     while (at < len && (text[at] == ' ' || text[at] == '-')) at++;
-    return at < len && text[at] == '\t';
+    if (at < len && text[at] == '\t') return "indent with spaces, not with a tab";
+    if (at < len && text[at] == '`') return "remove the ``` of Markdown";
+    for (; at + 1 < len && text[at] != '\n' && text[at] != '#'; at++) {
+        if (memcmp(text + at, NO_BREAK_SPACE, 2) == 0) return "replace the no-break space";
+    }
+    return NULL;
 }
 
 static int syntax_error(dkv_fields_file *file, const yaml_parser_t *parser, const uint8_t *text,
@@ -494,8 +501,12 @@ static int syntax_error(dkv_fields_file *file, const yaml_parser_t *parser, cons
         return dkv_fields_error(file, &at, "wrong encoding (%s): save the file as UTF-8",
                                 parser->problem);
     }
-    if (is_indented_by_tab(text, len, at.start_mark.line)) {
-        return dkv_fields_error(file, &at, "not valid YAML: indent with spaces, not with a tab");
+    /* A key without a real space after its colon is noticed in the next line. */
+    for (size_t back = 0; back <= 1 && back <= at.start_mark.line; back++) {
+        const char *stray = stray_character(text, len, at.start_mark.line - back);
+        if (!stray) continue;
+        at.start_mark.line -= back;
+        return dkv_fields_error(file, &at, "not valid YAML: %s", stray);
     }
     /* A missing colon, quote or bracket is only noticed later. */
     const char *context = parser->context;

@@ -113,7 +113,7 @@ int dkv_fields_string(dkv_fields_file *file, const char *key, const yaml_node_t 
 
 /* Reads a path, expands ~ and variables in it, and resolves it against the directory of the file.
  * Releases took every path literally: so it stays as it is written, with a warning, if `is_in_use`
- * says so of that place. The caller owns *out. */
+ * is true for that place. The caller owns *out. */
 int dkv_fields_path(dkv_fields_file *file, const char *key, const yaml_node_t *value,
                     bool (*is_in_use)(const char *path), char **out);
 

@@ -58,7 +58,13 @@ def assert_refused(done, line, words):
 
 def test_sizes(check):
     sizes = dict.fromkeys(("1GB", "1g", "1Gi", "1 gib", "1024M", "1_073_741_824"), "1 GiB")
-    sizes |= {"1.5 GiB": "1536 MiB", "1 TiB": "1 TiB", "2048kb": "2 MiB", "1048577 B": "1048577 B"}
+    sizes |= {
+        "1.5 GiB": "1536 MiB",
+        "1\xa0TiB": "1 TiB",
+        "1 TiB": "1 TiB",
+        "2048kb": "2 MiB",
+        "1048577 B": "1048577 B",
+    }
     for written, meant in sizes.items():
         shown = understood(check(f"{BASE}limits: {{index_memory: {written}}}"))
         assert f"  limits.index_memory: {meant}\n" in shown
@@ -195,6 +201,8 @@ ALIASES = "".join(f"x-{i + 1}: &a{i + 1} [{f'*a{i},' * 9}]\n" for i in range(12)
 WRONG = {
     "tab": (BASE.replace("  n1", "\tn1"), 7, "not with a tab"),
     "encoding": ((BASE + "# Größe\n").encode("latin-1"), 8, "save the file as UTF-8"),
+    "no-break space": (BASE.replace(" demo", "\xa0demo"), 1, "no-break space"),
+    "markdown": (f"```yaml\n{BASE}```", 1, "Markdown"),
     "colon": (BASE.replace("node: n1", "node n1"), 4, "expected ':'"),
     "quote": (with_data('"data').replace('"127.0.0.1:7001"', "x"), 5, "quoted scalar"),
     "documents": (BASE + "---\ntls: certs", 9, "a second YAML document"),
