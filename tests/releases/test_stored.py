@@ -330,7 +330,7 @@ def test_check_agrees_with_a_start_on_certificates_users_and_addresses(config):
     text = config.read_text()
     config.write_text(f"{text}users: {{reports: {{read: ['']}}}}\n")
     assert "needs `tls`" in refusal(config, 2)
-    config.write_text(text.replace("127.0.0.1", "0.0.0.0"))
+    config.write_text(f"{text}listen: 0.0.0.0\n")
     assert "--insecure" in refusal(config, 2)
     tls.issue(config.parent / "tls", {"n1": [], "n2": []})
     config.write_text(f"{text}tls: tls\n")
