@@ -1,6 +1,5 @@
 /* A library for LD_PRELOAD. It kills the process before the n-th call that changes or syncs a file;
  * n is in the environment variable KILL_AT. */
-#define _GNU_SOURCE
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdlib.h>

@@ -147,7 +147,9 @@ def test_a_kill_at_every_step_of_the_migration_loses_nothing(first, launch, tmp_
     if not shutil.which("cc"):
         pytest.skip("needs a C compiler")
     library = tmp_path / "kill_at.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, HERE / "kill_at.c"], check=True)
+    subprocess.run(
+        ["cc", "-D_GNU_SOURCE", "-shared", "-fPIC", "-o", library, HERE / "kill_at.c"], check=True
+    )
     killing = os.environ | {
         "LD_PRELOAD": f"{os.environ.get('LD_PRELOAD', '')} {library}",
         "ASAN_OPTIONS": "verify_asan_link_order=0",
