@@ -11,14 +11,17 @@ static bool has_caught_up(const campaign *c, uint16_t node) {
     return status.caught_up;
 }
 
-/* A read at level one must find the result of the write with the number `written`. */
-static bool check_read(campaign *c, unsigned key, uint64_t written, int *err, dkv_violation *out) {
+/* If `node` answers a read at level one, it has the result of the write with the number `written`.
+ * Other replicas may have missed that write without knowing it. */
+static bool check_read(campaign *c, uint16_t node, unsigned key, uint64_t written, int *err,
+                       dkv_violation *out) {
     uint64_t number;
     *err = dkv_campaign_perform(c, (dkv_request){.op = DKV_OP_GET}, key, &number);
     if (*err) return false;
     const dkv_sim_result *read = &dkv_world_op(c->world, number)->result;
     const dkv_sim_result *write = &dkv_world_op(c->world, written)->result;
-    if (read->err || dkv_version_cmp(read->version, write->version) >= 0) return true;
+    bool is_own = read->holding.n == 1 && read->holding.nodes[0] == node;
+    if (read->err || !is_own || dkv_version_cmp(read->version, write->version) >= 0) return true;
     return dkv_check_fail(out, DKV_RULE_SERVES_OLD, number, written,
                           "a node that was away has served a value that it had not compared");
 }
@@ -61,7 +64,7 @@ bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out) {
                                   "node %u does not catch up", node);
         }
         bool reads = i < n && written[i] != NO_OP;
-        if (reads && !check_read(c, i, written[i], err, out)) return false;
+        if (reads && !check_read(c, node, i, written[i], err, out)) return false;
         if (!reads && !dkv_campaign_advance(c, 10 * MS, false, err, out)) return false;
     }
     for (unsigned key = 0; key < n; key++) {
