@@ -16,7 +16,7 @@
       "a replica has lost data, so it may lack a record that the horizon has passed")         \
     X(RENEWED_COPY, 5, "keys with copies",                                                    \
       "a replica has lost the value, and a copy of it has become a new write")                \
-    X(LOST_MAJORITY, 200, "keys with conditional writes",                                     \
+    X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
       "most replicas have lost data, or one unnoticed; later answers are not checked")        \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
