@@ -6,9 +6,7 @@
 #include "base/err.h"
 
 #define TELL_ALL_MAX 128u /* members; rule 2 */
-/* Rule 7. A node without a link to the restarted one takes it for away as long as it expects it,
- * and then pauses before it tries again. */
-#define PASS_ON_MS (DKV_RESTART_MS + 5000u)
+#define PASS_ON_MS 5000u  /* rule 7; longer than the pause before a node tries a peer again */
 
 /* How far this node is with asking a peer. */
 typedef enum question { UNASKED, TO_ASK, AWAITED, SETTLED } question;

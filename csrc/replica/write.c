@@ -783,7 +783,9 @@ static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
             return;
         }
         if (dkv_forward_is_excluded(w, i)) continue;
-        dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
+        /* Without a link, this node does not know whether a peer that has left is back. */
+        dkv_reach reach = dkv_peers_want(replica->options.peers, at, w->r.list[i]);
+        if (reach == DKV_REACH_UP) reach = dkv_restart_want(replica, at, w->r.list[i]);
         w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
         if (reach == DKV_REACH_UP) {
             dkv_forward_send(replica, at, w, i);
