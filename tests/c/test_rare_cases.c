@@ -94,7 +94,9 @@ static void the_only_member_writes_by_a_slow_clock_before_another_one_joins(void
  * version, but the key expires all the same. */
 static void a_round_writes_a_value_with_an_end_again(void) {
     begin(3, 0, 3);
-    dkv_world_cut(world, 0, 2);
+    CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    CHECK(run_request(0, (dkv_request){.op = DKV_OP_GET, .level = DKV_LEVEL_ALL})->err == DKV_OK);
+    dkv_world_cut(world, 0, 2); /* the link is open, so node 0 does not notice this at once */
     dkv_request put = {
         .op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .value = dkv_slice_of("lock"), .ttl_ms = 8000};
     CHECK(run_request(0, put)->err == DKV_OK);
