@@ -91,6 +91,17 @@ typedef enum dkv_kind {
     DKV_KIND_TOMBSTONE = 1, /* a deletion; its value is empty */
 } dkv_kind;
 
+/* How the bytes of a value are to be read; see csrc/value. The numbers are stored and sent. */
+typedef enum dkv_type {
+    DKV_TYPE_STRING = 0,
+    DKV_TYPE_HASH = 1,
+    DKV_TYPE_SET = 2,
+    DKV_TYPE_SORTED_SET = 3,
+    DKV_TYPE_LIST = 4,
+} dkv_type;
+
+#define DKV_TYPE_LAST DKV_TYPE_LIST
+
 /* One write of one key. The slices borrow; copy a record to keep it longer. */
 typedef struct dkv_record {
     dkv_slice key;

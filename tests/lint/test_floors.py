@@ -14,6 +14,7 @@ FLOORS = {
     "csrc/member": 2,
     "csrc/wire": 2,
     "csrc/store": 2,
+    "csrc/value": 2,
     "csrc/replica": 3,
     "csrc/node": 4,
     "csrc/sim": 5,
