@@ -1,0 +1,27 @@
+/* Lua scripts on the value of one key, as in Redis 7.0. No I/O.
+ *
+ * A script is one more pure function of its arguments, the value and the context, so a round may
+ * run it again. Callers keep no state for it, and any thread may call these functions. The page has
+ * no interpreter, so the core reaches this module only through dkv_context.run_script. */
+#ifndef DKV_SCRIPT_SCRIPT_H
+#define DKV_SCRIPT_SCRIPT_H
+
+#include <stdbool.h>
+
+#include "value/value.h"
+
+#define DKV_SCRIPT_NAME_LEN 40u
+
+/* EVAL and EVAL_RO. The arguments are those of Redis: the name of the command, the source, the
+ * number of keys, the keys, and further arguments. context->key is the one key that the script may
+ * touch; it is empty if the script declares none. Adds one answer. A script that touches another
+ * key or exceeds a limit leaves `value` as it was. After other errors, its earlier writes stay. */
+dkv_command_run dkv_script_run;
+
+/* Whether the source compiles, for SCRIPT LOAD. If not, it adds one answer, the error. */
+bool dkv_script_check(dkv_slice source, dkv_answers *answers);
+
+/* The name of a source for EVALSHA: its SHA-1 in small hexadecimal digits, and a zero byte. */
+void dkv_script_name(dkv_slice source, char name[DKV_SCRIPT_NAME_LEN + 1]);
+
+#endif
