@@ -29,7 +29,8 @@
     X(EPOCH, -16, "the two nodes have different cluster maps")                      \
     X(LOCKED, -17, "another process uses the data directory")                       \
     X(INTERNAL, -18, "internal error: please report this as a bug in dkv")          \
-    X(CONDITION, -19, "the condition of the write does not hold")
+    X(CONDITION, -19, "the condition of the write does not hold")                   \
+    X(WRONGTYPE, -20, "the value of the key has another type")
 
 typedef enum dkv_err {
 #define DKV_ERR_ENUM(name, number, sentence) DKV_ERR_##name = (number),

@@ -65,6 +65,13 @@ int dkv_commands_next(dkv_slice *list, dkv_buf *room, dkv_args *args) {
     return 0;
 }
 
+dkv_slice dkv_commands_skip(dkv_slice *list) {
+    size_t n = dkv_le32(take(list, 4));
+    dkv_slice name = take_bytes(list);
+    while (--n) take_bytes(list);
+    return name;
+}
+
 static bool has_number(unsigned kind) {
     return kind == DKV_ANSWER_INTEGER || kind == DKV_ANSWER_DOUBLE;
 }

@@ -41,6 +41,9 @@ int dkv_commands_check(dkv_slice list);
  * `room`, which the caller frees. Returns NO_MEMORY or 0. */
 int dkv_commands_next(dkv_slice *list, dkv_buf *room, dkv_args *args);
 
+/* The same, but returns only the name of the command. */
+dkv_slice dkv_commands_skip(dkv_slice *list);
+
 typedef enum dkv_answer_kind {
     DKV_ANSWER_NIL = 0,
     DKV_ANSWER_NIL_ARRAY = 1, /* differs from NIL only in RESP2 */

@@ -11,9 +11,15 @@ typedef enum dkv_op {
     DKV_OP_PUT = 2,
     DKV_OP_DELETE = 3,
     DKV_OP_INCREMENT = 4, /* adds to a whole number */
+    DKV_OP_COMMAND = 5,   /* runs a list of commands, of which some may write (value/request.h) */
+    DKV_OP_QUERY = 6,     /* the same, if all of them only read. On the wire it is a COMMAND */
 } dkv_op;
 
-#define DKV_OP_LAST DKV_OP_INCREMENT
+#define DKV_OP_LAST DKV_OP_QUERY
+
+static inline bool dkv_op_has_commands(dkv_op op) {
+    return op == DKV_OP_COMMAND || op == DKV_OP_QUERY;
+}
 
 /* What must be true before a write changes the key. Such writes are decided by a majority of the
  * replicas, see replica/update.c. */

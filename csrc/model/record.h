@@ -108,6 +108,8 @@ typedef struct dkv_record {
     dkv_slice value;
     dkv_version version;
     dkv_kind kind;
+    uint8_t type;        /* VALUE: a dkv_type. Tombstones have 0, like strings */
+    uint8_t database;    /* of the key */
     uint64_t expires_ms; /* VALUE: the end of the key, see below; 0: never */
 } dkv_record;
 

@@ -45,6 +45,18 @@ typedef struct dkv_unknown_field {
     uint32_t number;     /* 0: there is no such field */
 } dkv_unknown_field;
 
+/* The limits of one request with commands (value/request.h). */
+#define DKV_COMMANDS_MAX 65536u
+#define DKV_COMMANDS_BYTES_MAX (2 * DKV_VALUE_MAX) /* of their list */
+#define DKV_ANSWERS_BYTES_MAX (3 * DKV_VALUE_MAX)  /* of the list of their answers */
+
+/* The state in which a query has found a key, also an absent one. Clients only pass it back. */
+typedef struct dkv_watch {
+    dkv_version version; /* of the newest record, which may be a tombstone; none: there is none */
+    dkv_hlc since;       /* later writes have later versions than this. 0: this is no watch */
+    bool was_present;
+} dkv_watch;
+
 typedef struct dkv_request {
     dkv_op op;
     dkv_level level;
@@ -77,13 +89,25 @@ typedef struct dkv_request {
     uint8_t feature_level;   /* the cluster needs at least this one, see model/features.h */
     int64_t by;              /* INCREMENT: to add to the value */
     dkv_unknown_field unknown; /* writes: the node refuses them if they have one */
+    uint8_t type;              /* PUT with `copies`: the dkv_type of the value */
+    bool any_type;    /* GET: a collection is returned as it is stored. Otherwise it is WRONGTYPE */
+    bool awaits_all;  /* COMMAND: the reply waits for every replica that is up, so that a get at
+                         level ONE finds the result. Only `level` decides on success */
+    bool may_stop;    /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
+                         run only the first ones, at least one. The others get no answer */
+    dkv_watch watch;  /* COMMAND, QUERY: from the reply to a query. If the key has changed since,
+                         nothing runs, and the error is CONDITION */
+    uint8_t database; /* of the key */
     dkv_slice key;
-    dkv_slice value; /* PUT only */
+    union {
+        dkv_slice value;    /* PUT */
+        dkv_slice commands; /* COMMAND, QUERY: see model/commands.h. The list may be empty */
+    };
 } dkv_request;
 
 /* Whether a majority of the replicas has to decide on the request. */
 static inline bool dkv_request_is_decided(const dkv_request *request) {
-    return request->condition || request->op == DKV_OP_INCREMENT;
+    return request->condition || request->op == DKV_OP_INCREMENT || request->op == DKV_OP_COMMAND;
 }
 
 /* Asks a node for the keys that it holds, in the order of their hashes; see replica/listing.c. */
@@ -91,6 +115,8 @@ typedef struct dkv_keys_request {
     dkv_key_hash from; /* where to begin */
     dkv_slice prefix;  /* only keys that begin with it */
     bool with_values;
+    bool any_type; /* the client knows types. Otherwise it is refused the value of a collection */
+    uint8_t database;
 } dkv_keys_request;
 
 /* A part of the keys that a node holds. */
@@ -108,10 +134,15 @@ typedef struct dkv_node_names {
 } dkv_node_names;
 
 typedef struct dkv_reply {
-    int err;                /* 0 or a dkv_err */
-    dkv_outcome outcome;    /* writes only */
-    dkv_version version;    /* of the value read, or of the write if it got a version */
-    dkv_slice value;        /* GET with err 0; otherwise see `was_present` */
+    int err;             /* 0 or a dkv_err */
+    dkv_outcome outcome; /* writes only */
+    dkv_version version; /* of the value read, or of the write if it got a version */
+    union {
+        dkv_slice value;   /* GET with err 0; otherwise see `was_present` */
+        dkv_slice answers; /* COMMAND, QUERY with err 0: one for each command that has run */
+    };
+    uint8_t type;           /* GET with err 0 or WRONGTYPE: the dkv_type of the value */
+    dkv_watch watch;        /* QUERY with err 0 */
     uint64_t expires_ms;    /* GET with err 0: see dkv_record */
     uint64_t ttl_ms;        /* the time that is left until then; 0: it never ends */
     dkv_node_names holding; /* replicas that confirmed the write or returned the value */

@@ -19,6 +19,7 @@
 #include "replica/replica.h"
 #include "ring/rings.h"
 #include "store/store.h"
+#include "value/value.h"
 
 typedef struct dkv_node dkv_node;
 
@@ -114,6 +115,7 @@ typedef struct dkv_node_options {
     bool takes_addresses;        /* those in `map` replace the ones in the store, for good */
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
+    dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
 } dkv_node_options;
 
 /* *out is owned by the caller. Errors: INVALID if the map is not valid or has no member `id`;

@@ -61,7 +61,7 @@ static inline dkv_record any_record(void) {
 
 static inline dkv_request any_request(void) {
     dkv_request request = {
-        .op = (dkv_op)(1 + below(DKV_OP_LAST)),
+        .op = (dkv_op)(1 + below(DKV_OP_INCREMENT)),
         .level = (dkv_level)below(4),
         .timeout_ms = (uint32_t)below(DKV_TIMEOUT_MAX_MS + 1),
         .key = any_key(),

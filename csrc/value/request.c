@@ -1,0 +1,15 @@
+#include "value/request.h"
+
+dkv_needs dkv_commands_needs(dkv_slice commands) {
+    if (dkv_commands_check(commands) < 0) return (dkv_needs){true, true, true};
+    dkv_needs needs = {0};
+    while (commands.len) {
+        const dkv_command *command = dkv_command_find(dkv_commands_skip(&commands));
+        if (!command) continue;
+        needs.reads |= command->reads;
+        needs.writes |= command->writes;
+        needs.is_script |= command->is_script;
+    }
+    needs.reads |= !needs.writes;
+    return needs;
+}

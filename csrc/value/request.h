@@ -1,0 +1,48 @@
+/* Requests that carry a list of commands for one key.
+ *
+ * The commands of a request run one after the other on one state of the key, and nothing comes
+ * between them. A command that fails has an ERROR as its answer, and the others go on. So the
+ * reply's `err` is 0 even then, and the outcome of a COMMAND is APPLIED. Any other `err` concerns
+ * the request as a whole, and there are no answers:
+ *
+ *     CONDITION      the key has changed since `watch`. After a failure in the cluster, or if the
+ *                    watch is older than the horizon, this can also happen without a change
+ *     INVALID        the request is beyond the limits in model/request.h, or its commands would
+ *                    keep the node busy for too long. Nothing has changed
+ *     PRECONDITION   the feature level is too low
+ *
+ * A majority decides on a COMMAND (replica/update.c). A QUERY is a read at level QUORUM or ALL,
+ * which a replica performs. Both are linearizable.
+ *
+ * How a Redis session uses them:
+ *
+ *     GET, SET without NX, XX, GET and KEEPTTL      DKV_OP_GET and DKV_OP_PUT, which are faster
+ *     commands that follow each other in a pipeline one request with `may_stop`
+ *     MULTI ... EXEC                                one request without it
+ *     WATCH                                         a QUERY without commands; EXEC passes `watch`
+ * on
+ *
+ * At feature level 1, other nodes may know no commands. A session still sends them, but only one in
+ * each request, or several with `may_stop`, of which the first one runs. So MULTI cannot be atomic,
+ * and WATCH is refused. All commands that only read work. Of those that write, the node turns the
+ * ones of release 0.1.0 into its conditional writes (replica/former.c), and refuses the others. */
+#ifndef DKV_VALUE_REQUEST_H
+#define DKV_VALUE_REQUEST_H
+
+#include "model/request.h"
+#include "value/value.h"
+
+/* The rights that a list of commands needs; see dkv_command. */
+typedef struct dkv_needs {
+    bool reads, writes, is_script;
+} dkv_needs;
+
+/* A list needs the right to read if it needs no other one. Bytes that are no list need all. */
+dkv_needs dkv_commands_needs(dkv_slice commands);
+
+/* DKV_OP_COMMAND or DKV_OP_QUERY, for dkv_request.op. Nodes do not rely on the sender's choice. */
+static inline dkv_op dkv_commands_op(dkv_slice commands) {
+    return dkv_commands_needs(commands).writes ? DKV_OP_COMMAND : DKV_OP_QUERY;
+}
+
+#endif
