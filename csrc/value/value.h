@@ -23,13 +23,14 @@ typedef struct dkv_value {
     uint64_t ttl_ms;     /* not 0: a command has computed expires_ms from this time to live */
     bool has_changed;    /* commands only set this and the next field; the caller resets them */
     bool has_new_end;    /* a command has set or removed the end, or deleted the key */
-    dkv_buf own;
+    dkv_buf own;         /* commands change these bytes in place */
+    dkv_slice checked;   /* private: the bytes that are known to be a valid collection */
 } dkv_value;
 
 void dkv_value_free(dkv_value *value);
 
-/* Whether the bytes are a value of this type. Values from clients must pass before they are stored.
- */
+/* Whether the bytes are a value of this type, see value/items.h. Values from clients must pass
+ * before they are stored. */
 bool dkv_value_is_valid(dkv_type type, dkv_slice bytes);
 
 /* "string", "hash", "set", "zset" or "list". */
@@ -51,13 +52,19 @@ struct dkv_context {
 
 #define DKV_ANY_TYPE (-1)
 
+/* A command whose encoded answer would be longer fails. Any whole collection fits. */
+#define DKV_ANSWER_MAX 2097152u
+
+typedef struct dkv_call dkv_call;
+
 /* A row of the table in table.c. */
 typedef struct dkv_command {
-    const char *name; /* in small letters */
-    dkv_command_run *run;
-    int8_t type;    /* the dkv_type that a present key must have, or DKV_ANY_TYPE */
-    int8_t arity;   /* as in Redis: arguments with the name; -n: at least n */
-    uint8_t key_at; /* the place of the first key among the arguments */
+    const char *name;            /* in small letters */
+    void (*run)(dkv_call *call); /* private, see value/call.h; call dkv_value_run instead */
+    uint8_t variant;             /* private: tells commands apart that share a function */
+    int8_t type;                 /* the dkv_type that a present key must have, or DKV_ANY_TYPE */
+    int8_t arity;                /* as in Redis: arguments with the name; -n: at least n */
+    uint8_t key_at;              /* the place of the first key among the arguments */
     bool reads;     /* the answer tells of the value, so the user needs the right to read */
     bool writes;    /* the key may change */
     bool is_script; /* the user needs the right to run scripts */
@@ -69,12 +76,13 @@ extern const size_t dkv_commands_n;
 /* The case of the name does not matter. NULL if there is no such command. */
 const dkv_command *dkv_command_find(dkv_slice name);
 
-/* Whether the command can have so many arguments. */
+/* Whether the command can have so many arguments. If so, it has one at key_at, unless it is a
+ * script without keys. */
 bool dkv_command_fits(const dkv_command *command, dkv_args args);
 
 /* Finds the command, checks the number of its arguments, its key and the type, and runs it. Any
  * failure is an answer of the kind ERROR. A command that names another key than context->key
- * fails. */
+ * fails; for a script, run_script checks that. */
 dkv_command_run dkv_value_run;
 
 #endif

@@ -1,0 +1,197 @@
+#include "value/call.h"
+
+#include <assert.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/text.h"
+
+#define ROOMS (sizeof((dkv_call *)0)->rooms / sizeof(void *))
+
+void *dkv_call_room(dkv_call *call, size_t n, size_t bytes_each) {
+    size_t i = 0;
+    while (i < ROOMS && call->rooms[i]) i++;
+    assert(i < ROOMS);
+    call->rooms[i] = calloc(n ? n : 1, bytes_each);
+    if (!call->rooms[i]) dkv_fail_memory(call);
+    return call->rooms[i];
+}
+
+void dkv_call_end(dkv_call *call) {
+    for (size_t i = 0; i < ROOMS; i++) free(call->rooms[i]);
+    dkv_buf_free(&call->edits);
+}
+
+bool dkv_fail(dkv_call *call, const char *format, ...) {
+    if (call->has_failed) return false;
+    char text[320];
+    va_list rest;
+    va_start(rest, format);
+    vsnprintf(text, sizeof text, format, rest);
+    va_end(rest);
+    for (char *c = text; (c = strpbrk(c, "\r\n"));) *c = ' '; /* an error is one line */
+    call->has_failed = true;
+    call->answers->encoded.len = call->answer_at;
+    dkv_answers_add(call->answers,
+                    (dkv_answer){.kind = DKV_ANSWER_ERROR, .bytes = dkv_slice_of(text)});
+    return false;
+}
+
+bool dkv_fail_syntax(dkv_call *call) {
+    return dkv_fail(call, "ERR syntax error");
+}
+
+bool dkv_fail_arity(dkv_call *call) {
+    return dkv_fail(call, "ERR wrong number of arguments for '%s' command", call->command->name);
+}
+
+bool dkv_fail_memory(dkv_call *call) {
+    return dkv_fail(call, "OOM the node has no memory for this command");
+}
+
+bool dkv_fail_size(dkv_call *call) {
+    char limit[DKV_COUNT_TEXT];
+    return dkv_fail(call, "ERR the value would exceed the maximum allowed size of %s bytes",
+                    dkv_count_text(DKV_VALUE_MAX, limit));
+}
+
+bool dkv_fail_other_key(dkv_call *call) {
+    return dkv_fail(call, "ERR '%s' names a second key, but dkv works on one key at a time",
+                    call->command->name);
+}
+
+bool dkv_arg_at_least(dkv_call *call, size_t at, int64_t least, const char *error, int64_t *out) {
+    if (dkv_slice_is_number(call->arg[at], out) && *out >= least) return true;
+    dkv_fail(call, "ERR %s", error);
+    return false;
+}
+
+bool dkv_arg_integer(dkv_call *call, size_t at, int64_t *out) {
+    return dkv_arg_at_least(call, at, INT64_MIN, "value is not an integer or out of range", out);
+}
+
+bool dkv_arg_keys(dkv_call *call, size_t from, size_t to) {
+    for (size_t i = from; i < to; i++) {
+        if (!dkv_slice_eq(call->arg[i], call->context->key)) return dkv_fail_other_key(call);
+    }
+    return true;
+}
+
+void dkv_say(dkv_call *call, dkv_answer answer) {
+    if (call->has_failed) return;
+    dkv_answers_add(call->answers, answer);
+    if (call->answers->lacks_memory) dkv_fail_memory(call);
+    if (call->answers->encoded.len - call->answer_at <= DKV_ANSWER_MAX) return;
+    char limit[DKV_COUNT_TEXT];
+    dkv_fail(call, "ERR the answer would exceed the maximum allowed size of %s bytes",
+             dkv_count_text(DKV_ANSWER_MAX, limit));
+}
+
+void dkv_say_nil(dkv_call *call) {
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_NIL});
+}
+
+void dkv_say_ok(dkv_call *call) {
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_STATUS, .bytes = dkv_slice_of("OK")});
+}
+
+void dkv_say_integer(dkv_call *call, int64_t number) {
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_INTEGER, .number = number});
+}
+
+void dkv_say_size(dkv_call *call, size_t size) {
+    dkv_say_integer(call, (int64_t)size);
+}
+
+void dkv_say_double(dkv_call *call, double real) {
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_DOUBLE, .real = real});
+}
+
+void dkv_say_bytes(dkv_call *call, dkv_slice bytes) {
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = bytes});
+}
+
+size_t dkv_say_many(dkv_call *call, dkv_answer_kind kind, size_t n) {
+    size_t place = call->answers->encoded.len;
+    dkv_say(call, (dkv_answer){.kind = kind, .n = (uint32_t)n});
+    return place;
+}
+
+void dkv_say_count(dkv_call *call, size_t place, size_t n) {
+    if (!call->has_failed) dkv_put_le32(call->answers->encoded.data + place + 1, (uint32_t)n);
+}
+
+bool dkv_call_open_as(dkv_call *call, dkv_type type) {
+    dkv_value *value = call->value;
+    call->items = (dkv_items){.type = type};
+    if (!value->is_present) return true;
+    if (value->type != type) {
+        return dkv_fail(call, "WRONGTYPE Operation against a key holding the wrong kind of value");
+    }
+    if (type == DKV_TYPE_STRING) return true;
+    bool is_checked = value->checked.len && value->checked.data == value->bytes.data &&
+                      value->checked.len == value->bytes.len;
+    if (!is_checked && !dkv_items_are_readable(type, value->bytes)) {
+        return dkv_fail(call, "ERR the stored value is not valid: delete the key or replace it");
+    }
+    value->checked = value->bytes;
+    call->items = dkv_items_of(type, value->bytes);
+    return true;
+}
+
+bool dkv_call_open(dkv_call *call) {
+    return dkv_call_open_as(call, (dkv_type)call->command->type);
+}
+
+void dkv_call_changed(dkv_call *call, dkv_type type) {
+    dkv_value *value = call->value;
+    if (!value->is_present) value->expires_ms = value->ttl_ms = 0;
+    value->is_present = value->has_changed = true;
+    value->type = type;
+    value->bytes = dkv_buf_slice(&value->own);
+    value->checked = type == DKV_TYPE_STRING ? (dkv_slice){0} : value->bytes;
+}
+
+/* Makes value->own a string of `len` bytes that begins with the first `kept` bytes of the value. */
+static uint8_t *own_string(dkv_call *call, uint64_t len, size_t kept) {
+    dkv_value *value = call->value;
+    if (len > DKV_VALUE_MAX) dkv_fail_size(call);
+    if (call->has_failed) return NULL;
+    bool is_own = value->bytes.data == value->own.data;
+    size_t more = len > value->own.len ? (size_t)len - value->own.len : 1;
+    if (dkv_buf_reserve(&value->own, more)) {
+        dkv_fail_memory(call);
+        return NULL;
+    }
+    if (kept && !is_own) memcpy(value->own.data, value->bytes.data, kept);
+    value->own.len = (size_t)len;
+    dkv_call_changed(call, DKV_TYPE_STRING);
+    return value->own.data;
+}
+
+bool dkv_call_put(dkv_call *call, dkv_slice bytes) {
+    uint8_t *to = own_string(call, bytes.len, 0);
+    if (to && bytes.len) memcpy(to, bytes.data, bytes.len);
+    return to;
+}
+
+uint8_t *dkv_call_widen(dkv_call *call, uint64_t len) {
+    size_t kept = call->value->bytes.len;
+    uint8_t *to = own_string(call, len > kept ? len : kept, kept);
+    if (to && len > kept) memset(to + kept, 0, (size_t)len - kept);
+    return to;
+}
+
+void dkv_call_delete(dkv_call *call) {
+    dkv_value *value = call->value;
+    if (call->has_failed || !value->is_present) return;
+    *value = (dkv_value){.has_changed = true, .has_new_end = true, .own = value->own};
+}
+
+void dkv_call_persist(dkv_call *call) {
+    dkv_value *value = call->value;
+    if (call->has_failed || !value->is_present) return;
+    value->expires_ms = value->ttl_ms = 0;
+    value->has_changed = value->has_new_end = true;
+}

@@ -1,0 +1,113 @@
+/* What the function of a command works with: its arguments, the value, and its answer.
+ *
+ * The function checks its arguments and opens the value in the same order as Redis, so that it
+ * gives the same error if several things are wrong. It changes the value last, in one step.
+ *
+ * The first failure replaces all that the command has answered. From then on, the functions of this
+ * header neither answer nor change anything. Those that return a bool return false if they fail. */
+#ifndef DKV_VALUE_CALL_H
+#define DKV_VALUE_CALL_H
+
+#include "value/items.h"
+#include "value/value.h"
+
+/* The bits of dkv_command.variant. */
+enum {
+    DKV_IN_MS = 1,    /* times: not in seconds */
+    DKV_ABSOLUTE = 2, /* times: since 1970, not from now */
+    DKV_REVERSE = 4,  /* from the last item to the first; numbers: downwards */
+    DKV_BY_SCORE = 8, /* ranges: not by place */
+    DKV_BY_NAME = 16, /* ranges: not by place */
+    DKV_IF_PRESENT = 32,
+    DKV_STORES = 64, /* the result replaces the value */
+};
+
+struct dkv_call {
+    const dkv_context *context;
+    const dkv_command *command;
+    const dkv_slice *arg; /* arg[0] is the name */
+    size_t n;             /* of arguments */
+    dkv_value *value;
+    dkv_items items; /* after dkv_call_open of a collection */
+    dkv_answers *answers;
+    size_t answer_at; /* where the answer of this command begins */
+    bool has_failed;
+    dkv_buf edits;  /* see value/edit.h */
+    void *rooms[4]; /* from dkv_call_room */
+};
+
+static inline bool dkv_call_is(const dkv_call *call, unsigned variant) {
+    return call->command->variant & variant;
+}
+
+/* Whether there is an argument at this place, and it is this word. */
+static inline bool dkv_call_has(const dkv_call *call, size_t at, const char *word) {
+    return at < call->n && dkv_slice_is_word(call->arg[at], word);
+}
+
+/* Zeroed memory for `n` things that lasts until the command ends, or NULL after a failure. */
+void *dkv_call_room(dkv_call *call, size_t n, size_t bytes_each);
+
+void dkv_call_end(dkv_call *call);
+
+/* ---- failures; all return false ---- */
+
+bool dkv_fail(dkv_call *call, const char *format, ...) __attribute__((format(printf, 2, 3)));
+bool dkv_fail_syntax(dkv_call *call);
+bool dkv_fail_arity(dkv_call *call);
+bool dkv_fail_memory(dkv_call *call);
+bool dkv_fail_size(dkv_call *call);
+bool dkv_fail_other_key(dkv_call *call);
+
+/* The arguments of "%.*s" for the beginning of a slice. */
+#define DKV_QUOTED(slice) \
+    (int)((slice).len < 128 ? (slice).len : 128), (slice).len ? (const char *)(slice).data : ""
+
+/* ---- arguments ---- */
+
+bool dkv_arg_integer(dkv_call *call, size_t at, int64_t *out);
+
+/* Fails with this error if the argument is no integer, or is below `least`. */
+bool dkv_arg_at_least(dkv_call *call, size_t at, int64_t least, const char *error, int64_t *out);
+
+/* Whether the arguments from `from` to before `to` all name the key of the value. */
+bool dkv_arg_keys(dkv_call *call, size_t from, size_t to);
+
+/* ---- answers ---- */
+
+void dkv_say(dkv_call *call, dkv_answer answer);
+void dkv_say_nil(dkv_call *call);
+void dkv_say_ok(dkv_call *call);
+void dkv_say_integer(dkv_call *call, int64_t number);
+void dkv_say_size(dkv_call *call, size_t size);
+void dkv_say_double(dkv_call *call, double real);
+void dkv_say_bytes(dkv_call *call, dkv_slice bytes);
+
+/* Begins an ARRAY, SET, MAP or PAIRS of `n` answers. Returns its place for dkv_say_count. */
+size_t dkv_say_many(dkv_call *call, dkv_answer_kind kind, size_t n);
+
+/* Corrects that number afterwards. */
+void dkv_say_count(dkv_call *call, size_t place, size_t n);
+
+/* ---- the value ---- */
+
+/* Fails if the key has another type than the command's row, or bytes that are not valid. */
+bool dkv_call_open(dkv_call *call);
+bool dkv_call_open_as(dkv_call *call, dkv_type type);
+
+/* Declares that value->own has the new value. The key keeps its end. */
+void dkv_call_changed(dkv_call *call, dkv_type type);
+
+/* Replaces the value with a string. The key keeps its end. */
+bool dkv_call_put(dkv_call *call, dkv_slice bytes);
+
+/* Pads the opened string with zeros if it has fewer than `len` bytes. Returns its bytes, which the
+ * command may change, or NULL after a failure. */
+uint8_t *dkv_call_widen(dkv_call *call, uint64_t len);
+
+void dkv_call_delete(dkv_call *call);
+
+/* Lets the key live for ever. */
+void dkv_call_persist(dkv_call *call);
+
+#endif

@@ -1,0 +1,101 @@
+#include "value/items.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+dkv_items dkv_items_of(dkv_type type, dkv_slice bytes) {
+    dkv_items items = {.type = type, .n = dkv_le32(bytes.data), .ends = bytes.data + 4};
+    items.bytes = items.ends + items.n * dkv_items_width(&items);
+    return items;
+}
+
+dkv_item dkv_items_at(const dkv_items *items, size_t at) {
+    dkv_item item = {.name = dkv_items_name(items, at)};
+    const uint8_t *rest = item.name.data + item.name.len;
+    if (items->type == DKV_TYPE_HASH) {
+        item.value =
+            (dkv_slice){rest, (size_t)(items->bytes + dkv_items_start(items, at + 1) - rest)};
+    } else if (items->type == DKV_TYPE_SORTED_SET) {
+        uint64_t bits = dkv_le64(rest);
+        memcpy(&item.score, &bits, sizeof bits);
+    }
+    return item;
+}
+
+int dkv_name_cmp(dkv_slice a, dkv_slice b) {
+    size_t shared = a.len < b.len ? a.len : b.len;
+    int order = shared ? memcmp(a.data, b.data, shared) : 0;
+    return order ? order : (a.len > b.len) - (a.len < b.len);
+}
+
+int dkv_item_cmp(const dkv_item *a, const dkv_item *b) {
+    if (a->score != b->score) return a->score < b->score ? -1 : 1;
+    return dkv_name_cmp(a->name, b->name);
+}
+
+size_t dkv_items_place(const dkv_items *items, dkv_item item) {
+    size_t low = 0, high = items->n;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        dkv_item other = dkv_items_at(items, middle);
+        if (dkv_item_cmp(&other, &item) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+bool dkv_items_find(const dkv_items *items, dkv_slice name, size_t *at) {
+    *at = dkv_items_place(items, (dkv_item){.name = name});
+    return *at < items->n && dkv_slice_eq(dkv_items_name(items, *at), name);
+}
+
+static bool has_valid_ends(const dkv_items *items, dkv_slice bytes) {
+    uint64_t before = 0, least = items->type == DKV_TYPE_SORTED_SET ? DKV_SCORE_BYTES : 0;
+    for (const uint8_t *end = items->ends; end < items->bytes; end += 4) {
+        if (dkv_le32(end) < before + least) return false;
+        before = dkv_le32(end);
+    }
+    return before == (size_t)(bytes.data + bytes.len - items->bytes);
+}
+
+static bool ascends(const dkv_items *items) {
+    dkv_item before = {0};
+    for (size_t i = 0; i < items->n; i++) {
+        dkv_item item = dkv_items_at(items, i);
+        if (isnan(item.score) || (i && dkv_item_cmp(&before, &item) >= 0)) return false;
+        before = item;
+    }
+    return true;
+}
+
+static int by_name(const void *a, const void *b) {
+    return dkv_name_cmp(*(const dkv_slice *)a, *(const dkv_slice *)b);
+}
+
+static bool names_differ(const dkv_items *items) {
+    dkv_slice *names = malloc(items->n * sizeof *names);
+    if (!names) return false;
+    for (size_t i = 0; i < items->n; i++) names[i] = dkv_items_name(items, i);
+    qsort(names, items->n, sizeof *names, by_name);
+    size_t i = 1;
+    while (i < items->n && !dkv_slice_eq(names[i - 1], names[i])) i++;
+    free(names);
+    return i == items->n;
+}
+
+bool dkv_items_are_readable(dkv_type type, dkv_slice bytes) {
+    if (bytes.len < 4 || bytes.len > DKV_VALUE_MAX) return false;
+    dkv_items items = {.type = type, .n = dkv_le32(bytes.data)};
+    if (!items.n || items.n > (bytes.len - 4) / dkv_items_width(&items)) return false;
+    items = dkv_items_of(type, bytes);
+    return has_valid_ends(&items, bytes) && (type == DKV_TYPE_LIST || ascends(&items));
+}
+
+bool dkv_items_are_valid(dkv_type type, dkv_slice bytes) {
+    if (!dkv_items_are_readable(type, bytes)) return false;
+    dkv_items items = dkv_items_of(type, bytes);
+    return type != DKV_TYPE_SORTED_SET || names_differ(&items);
+}

@@ -1,0 +1,89 @@
+/* The bytes of a hash, a set, a sorted set or a list, as records and exports contain them.
+ *
+ * All numbers are little-endian.
+ *
+ *     number of items             4
+ *     for each item:
+ *         end of its name         4   only in a hash
+ *         end of the item         4
+ *     the items, without gaps
+ *
+ * An end counts bytes from the beginning of the first item. So a command finds any item without
+ * reading those before it. An item is:
+ *
+ *     hash          the name, then the value
+ *     set, list     the name, which is the member or element
+ *     sorted set    the name, then the score: 8 bytes, a double of IEEE 754
+ *
+ * The hash {"a": "xy", "b": ""} is 2, 1, 3, 4, 4 in four bytes each, followed by "axyb".
+ *
+ * The bytes are valid if:
+ *
+ * 1. They are at most DKV_VALUE_MAX, and there is at least one item.
+ * 2. No end is below the one before it, and the last item ends with the last byte.
+ * 3. No name occurs twice, except in a list.
+ * 4. The items of a hash or set ascend by name. Names compare as unsigned bytes, and a name comes
+ *    before the longer ones that begin with it.
+ * 5. The items of a sorted set ascend by score, and by name if their scores are equal. No score is
+ *    NaN, and -0 equals 0. */
+#ifndef DKV_VALUE_ITEMS_H
+#define DKV_VALUE_ITEMS_H
+
+#include "model/record.h"
+
+#define DKV_SCORE_BYTES 8u
+
+/* The slices borrow. */
+typedef struct dkv_item {
+    dkv_slice name;
+    dkv_slice value; /* in a hash */
+    double score;    /* in a sorted set */
+} dkv_item;
+
+/* A view of the bytes. With only a type, it is an empty collection. */
+typedef struct dkv_items {
+    dkv_type type;
+    uint32_t n;
+    const uint8_t *ends;
+    const uint8_t *bytes; /* of the first item */
+} dkv_items;
+
+/* Also false if there is no memory to check a sorted set. */
+bool dkv_items_are_valid(dkv_type type, dkv_slice bytes);
+
+/* The same in linear time, without rule 3 for sorted sets. Commands are safe on such bytes. */
+bool dkv_items_are_readable(dkv_type type, dkv_slice bytes);
+
+/* Borrows the bytes, which are readable. */
+dkv_items dkv_items_of(dkv_type type, dkv_slice bytes);
+
+/* How many bytes the ends of one item have. */
+static inline size_t dkv_items_width(const dkv_items *items) {
+    return items->type == DKV_TYPE_HASH ? 8 : 4;
+}
+
+/* The end of the item before this place, which is at most items->n. */
+static inline size_t dkv_items_start(const dkv_items *items, size_t at) {
+    return at ? dkv_le32(items->ends + at * dkv_items_width(items) - 4) : 0;
+}
+
+static inline dkv_slice dkv_items_name(const dkv_items *items, size_t at) {
+    size_t start = dkv_items_start(items, at);
+    size_t end = dkv_le32(items->ends + at * dkv_items_width(items));
+    if (items->type == DKV_TYPE_SORTED_SET) end -= DKV_SCORE_BYTES;
+    return (dkv_slice){items->bytes + start, end - start};
+}
+
+dkv_item dkv_items_at(const dkv_items *items, size_t at);
+
+/* The orders of rules 4 and 5: negative, 0 or positive. */
+int dkv_name_cmp(dkv_slice a, dkv_slice b);
+int dkv_item_cmp(const dkv_item *a, const dkv_item *b);
+
+/* How many items come before this one. Not for lists. */
+size_t dkv_items_place(const dkv_items *items, dkv_item item);
+
+/* Whether a hash or set has the name. Sets *at to the place that the name has or would get. */
+bool dkv_items_find(const dkv_items *items, dkv_slice name, size_t *at);
+
+#endif

@@ -1,0 +1,141 @@
+/* Commands for keys of any type. */
+#include "value/ends.h"
+
+static bool fail_time(dkv_call *call, const char *reason) {
+    dkv_fail(call, "ERR invalid expire time in '%s' command%s", call->command->name, reason);
+    return false;
+}
+
+bool dkv_end_read(dkv_call *call, size_t at, unsigned unit, int64_t least, dkv_end *out) {
+    int64_t ms, base_ms = unit & DKV_ABSOLUTE ? 0 : (int64_t)call->context->now_ms;
+    if (!dkv_arg_integer(call, at, &ms)) return false;
+    if (ms < least || __builtin_mul_overflow(ms, unit & DKV_IN_MS ? 1 : 1000, &ms) ||
+        __builtin_add_overflow(ms, base_ms, &out->at_ms)) {
+        return fail_time(call, "");
+    }
+    out->ttl_ms = unit & DKV_ABSOLUTE ? 0 : ms;
+    return true;
+}
+
+bool dkv_end_fits(dkv_call *call, dkv_end end) {
+    if (end.ttl_ms > (int64_t)DKV_TTL_MAX_MS) return fail_time(call, ": the limit is 100 years");
+    if (end.at_ms > (int64_t)DKV_EXPIRES_MAX_MS)
+        return fail_time(call, ": the limit is the year 10889");
+    return true;
+}
+
+void dkv_end_set(dkv_call *call, dkv_end end) {
+    if (call->has_failed || !dkv_end_fits(call, end)) return;
+    if (end.at_ms <= (int64_t)call->context->now_ms) {
+        dkv_call_delete(call);
+        return;
+    }
+    dkv_value *value = call->value;
+    value->expires_ms = (uint64_t)end.at_ms;
+    value->ttl_ms = (uint64_t)end.ttl_ms;
+    value->has_changed = value->has_new_end = true;
+}
+
+typedef struct conditions {
+    bool nx, xx, gt, lt;
+} conditions;
+
+static bool read_conditions(dkv_call *call, conditions *c) {
+    for (size_t i = 3; i < call->n; i++) {
+        bool *flag = dkv_call_has(call, i, "nx")   ? &c->nx
+                     : dkv_call_has(call, i, "xx") ? &c->xx
+                     : dkv_call_has(call, i, "gt") ? &c->gt
+                     : dkv_call_has(call, i, "lt") ? &c->lt
+                                                   : NULL;
+        if (!flag) return dkv_fail(call, "ERR Unsupported option %.*s", DKV_QUOTED(call->arg[i]));
+        *flag = true;
+    }
+    if (c->nx && (c->xx || c->gt || c->lt)) {
+        return dkv_fail(call,
+                        "ERR NX and XX, GT or LT options at the same time are not compatible");
+    }
+    if (c->gt && c->lt)
+        return dkv_fail(call, "ERR GT and LT options at the same time are not compatible");
+    return true;
+}
+
+void dkv_run_expire(dkv_call *call) {
+    conditions c = {0};
+    dkv_end end;
+    if (!read_conditions(call, &c)) return;
+    if (!dkv_end_read(call, 2, call->command->variant, INT64_MIN, &end)) return;
+    int64_t former_ms = (int64_t)dkv_end_ms(call->value->expires_ms);
+    bool is_refused =
+        former_ms ? c.nx || (c.gt && end.at_ms <= former_ms) || (c.lt && end.at_ms >= former_ms)
+                  : c.xx || c.gt;
+    bool applies = call->value->is_present && !is_refused;
+    dkv_say_integer(call, applies);
+    if (applies) dkv_end_set(call, end);
+}
+
+void dkv_run_ttl(dkv_call *call) {
+    uint64_t end_ms = dkv_end_ms(call->value->expires_ms);
+    if (!call->value->is_present || !end_ms) {
+        dkv_say_integer(call, call->value->is_present ? -1 : -2);
+        return;
+    }
+    uint64_t base_ms = dkv_call_is(call, DKV_ABSOLUTE) ? 0 : call->context->now_ms;
+    int64_t ms = end_ms > base_ms ? (int64_t)(end_ms - base_ms) : 0;
+    dkv_say_integer(call, dkv_call_is(call, DKV_IN_MS) ? ms : (ms + 500) / 1000);
+}
+
+void dkv_run_persist(dkv_call *call) {
+    bool has_end = call->value->is_present && call->value->expires_ms;
+    dkv_say_integer(call, has_end);
+    if (has_end) dkv_call_persist(call);
+}
+
+void dkv_run_del(dkv_call *call) {
+    if (!dkv_arg_keys(call, 2, call->n)) return;
+    dkv_say_integer(call, call->value->is_present);
+    dkv_call_delete(call);
+}
+
+void dkv_run_exists(dkv_call *call) {
+    if (dkv_arg_keys(call, 2, call->n))
+        dkv_say_size(call, call->value->is_present ? call->n - 1 : 0);
+}
+
+const char *dkv_type_name(dkv_type type) {
+    static const char *const names[] = {"string", "hash", "set", "zset", "list"};
+    return (unsigned)type <= DKV_TYPE_LAST ? names[type] : "unknown";
+}
+
+void dkv_run_type(dkv_call *call) {
+    const char *name = call->value->is_present ? dkv_type_name(call->value->type) : "none";
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_STATUS, .bytes = dkv_slice_of(name)});
+}
+
+/* MEMORY USAGE: the bytes of the key and of its value on one replica. */
+void dkv_run_memory(dkv_call *call) {
+    if (!dkv_call_has(call, 1, "usage")) {
+        dkv_fail(call, "ERR unknown subcommand '%.*s'. dkv has only MEMORY USAGE.",
+                 DKV_QUOTED(call->arg[1]));
+    }
+    for (size_t i = 3; i < call->n; i += 2) {
+        int64_t samples;
+        if (!dkv_call_has(call, i, "samples") || i + 1 == call->n ||
+            (dkv_arg_integer(call, i + 1, &samples) && samples < 0)) {
+            dkv_fail_syntax(call);
+        }
+    }
+    if (call->value->is_present) {
+        dkv_say_size(call, call->context->key.len + call->value->bytes.len);
+    } else {
+        dkv_say_nil(call);
+    }
+}
+
+void dkv_run_eval(dkv_call *call) {
+    const dkv_context *context = call->context;
+    if (context->run_script) {
+        context->run_script(context, (dkv_args){call->arg, call->n}, call->value, call->answers);
+    } else {
+        dkv_fail(call, "ERR this build of dkv cannot run scripts");
+    }
+}

@@ -1,0 +1,202 @@
+/* Commands for strings and counters. */
+#include "value/ends.h"
+#include "value/numbers.h"
+
+/* The options of SET and GETEX. */
+typedef struct options {
+    bool nx, xx, get;
+    const char *end; /* the word of the option that concerns the end, or NULL */
+    unsigned unit;
+    size_t time_at; /* the place of its argument, or 0 */
+} options;
+
+/* Reads one option that concerns the end. It may be repeated, but excludes the others. */
+static bool read_end_option(dkv_call *call, size_t *at, const char *timeless, options *o) {
+    static const char *const timed[] = {[0] = "ex",
+                                        [DKV_IN_MS] = "px",
+                                        [DKV_ABSOLUTE] = "exat",
+                                        [DKV_ABSOLUTE | DKV_IN_MS] = "pxat"};
+    if (o->end && !dkv_call_has(call, *at, o->end)) return false;
+    if (dkv_call_has(call, *at, timeless)) {
+        o->end = timeless;
+        return true;
+    }
+    for (o->unit = 0; o->unit < 4 && *at + 1 < call->n; o->unit++) {
+        if (!dkv_call_has(call, *at, timed[o->unit])) continue;
+        o->end = timed[o->unit];
+        o->time_at = ++*at;
+        return true;
+    }
+    return false;
+}
+
+static bool say_string(dkv_call *call) {
+    if (!dkv_call_open_as(call, DKV_TYPE_STRING)) return false;
+    if (call->value->is_present) {
+        dkv_say_bytes(call, call->value->bytes);
+    } else {
+        dkv_say_nil(call);
+    }
+    return true;
+}
+
+static void replace(dkv_call *call, dkv_slice bytes) {
+    if (dkv_call_put(call, bytes)) dkv_call_persist(call);
+}
+
+static void set(dkv_call *call, dkv_slice bytes, options o) {
+    dkv_end end = {0};
+    if (o.time_at && !dkv_end_read(call, o.time_at, o.unit, 1, &end)) return;
+    if (o.get && !say_string(call)) return;
+    if (call->value->is_present ? o.nx : o.xx) {
+        if (!o.get) dkv_say_nil(call);
+        return;
+    }
+    if (!o.get) dkv_say_ok(call);
+    if (!dkv_end_fits(call, end) || !dkv_call_put(call, bytes)) return;
+    if (o.time_at) dkv_end_set(call, end);
+    if (!o.end) dkv_call_persist(call);
+}
+
+void dkv_run_set(dkv_call *call) {
+    options o = {0};
+    for (size_t i = 3; i < call->n; i++) {
+        if (dkv_call_has(call, i, "nx") && !o.xx) {
+            o.nx = true;
+        } else if (dkv_call_has(call, i, "xx") && !o.nx) {
+            o.xx = true;
+        } else if (dkv_call_has(call, i, "get")) {
+            o.get = true;
+        } else if (!read_end_option(call, &i, "keepttl", &o)) {
+            dkv_fail_syntax(call);
+            return;
+        }
+    }
+    set(call, call->arg[2], o);
+}
+
+void dkv_run_setex(dkv_call *call) {
+    set(call, call->arg[3], (options){.end = "ex", .unit = call->command->variant, .time_at = 2});
+}
+
+void dkv_run_getset(dkv_call *call) {
+    set(call, call->arg[2], (options){.get = true});
+}
+
+/* Whether the arguments are pairs of the key and a value. */
+static bool has_pairs(dkv_call *call) {
+    if (call->n % 2 == 0) return dkv_fail_arity(call);
+    for (size_t i = 3; i < call->n; i += 2) dkv_arg_keys(call, i, i + 1);
+    return !call->has_failed;
+}
+
+void dkv_run_mset(dkv_call *call) {
+    if (has_pairs(call)) set(call, call->arg[call->n - 1], (options){0});
+}
+
+void dkv_run_setnx(dkv_call *call) {
+    if (!has_pairs(call)) return;
+    dkv_say_integer(call, !call->value->is_present);
+    if (!call->value->is_present) replace(call, call->arg[call->n - 1]);
+}
+
+void dkv_run_get(dkv_call *call) {
+    say_string(call);
+}
+
+void dkv_run_mget(dkv_call *call) {
+    if (!dkv_arg_keys(call, 2, call->n)) return;
+    dkv_say_many(call, DKV_ANSWER_ARRAY, call->n - 1);
+    for (size_t i = 1; i < call->n; i++) {
+        if (call->value->type == DKV_TYPE_STRING) {
+            say_string(call);
+        } else {
+            dkv_say_nil(call);
+        }
+    }
+}
+
+void dkv_run_getdel(dkv_call *call) {
+    if (say_string(call)) dkv_call_delete(call);
+}
+
+void dkv_run_getex(dkv_call *call) {
+    options o = {0};
+    dkv_end end;
+    for (size_t i = 2; i < call->n; i++) {
+        if (read_end_option(call, &i, "persist", &o)) continue;
+        dkv_fail_syntax(call);
+        return;
+    }
+    if (!say_string(call) || !call->value->is_present) return;
+    if (o.time_at) {
+        if (dkv_end_read(call, o.time_at, o.unit, 1, &end)) dkv_end_set(call, end);
+    } else if (o.end && call->value->expires_ms) {
+        dkv_call_persist(call);
+    }
+}
+
+void dkv_run_incr(dkv_call *call) {
+    int64_t by = 1, number = 0;
+    char text[DKV_NUMBER_TEXT];
+    if (call->n == 3 && !dkv_arg_integer(call, 2, &by)) return;
+    if (dkv_call_is(call, DKV_REVERSE) && __builtin_sub_overflow(0, by, &by)) {
+        dkv_fail(call, "ERR decrement would overflow");
+    }
+    if (!dkv_call_open(call)) return;
+    if (call->value->is_present && !dkv_slice_is_number(call->value->bytes, &number)) {
+        dkv_fail(call, "ERR value is not an integer or out of range");
+    } else if (dkv_number_add(call, &number, by, text)) {
+        dkv_say_integer(call, number);
+        dkv_call_put(call, dkv_slice_of(text));
+    }
+}
+
+void dkv_run_incrbyfloat(dkv_call *call) {
+    long double by, number = 0;
+    char text[DKV_NUMBER_TEXT];
+    if (!dkv_call_open(call)) return;
+    if ((call->value->is_present && !dkv_number_is_long_double(call->value->bytes, &number)) ||
+        !dkv_number_is_long_double(call->arg[2], &by)) {
+        dkv_fail_float(call);
+    } else if (dkv_number_add_real(call, number, by, text)) {
+        dkv_say_bytes(call, dkv_slice_of(text));
+        dkv_call_put(call, dkv_slice_of(text));
+    }
+}
+
+static void write_at(dkv_call *call, uint64_t offset, dkv_slice bytes) {
+    uint8_t *to = dkv_call_widen(call, offset + bytes.len);
+    if (to && bytes.len) memcpy(to + offset, bytes.data, bytes.len);
+}
+
+void dkv_run_append(dkv_call *call) {
+    if (!dkv_call_open(call)) return;
+    write_at(call, call->value->bytes.len, call->arg[2]);
+    dkv_say_size(call, call->value->bytes.len);
+}
+
+void dkv_run_setrange(dkv_call *call) {
+    int64_t offset;
+    if (!dkv_arg_integer(call, 2, &offset)) return;
+    if (offset < 0) dkv_fail(call, "ERR offset is out of range");
+    if (!dkv_call_open(call)) return;
+    if (call->arg[3].len) write_at(call, (uint64_t)offset, call->arg[3]);
+    dkv_say_size(call, call->value->bytes.len);
+}
+
+void dkv_run_strlen(dkv_call *call) {
+    if (dkv_call_open(call)) dkv_say_size(call, call->value->bytes.len);
+}
+
+void dkv_run_getrange(dkv_call *call) {
+    int64_t first, last;
+    if (!dkv_arg_integer(call, 2, &first) || !dkv_arg_integer(call, 3, &last)) return;
+    if (!dkv_call_open(call)) return;
+    dkv_slice bytes = call->value->bytes, part = {0};
+    bool is_backwards = last < 0 && first < 0 && first > last;
+    if (!is_backwards && dkv_range_clamp(&first, &last, (int64_t)bytes.len)) {
+        part = (dkv_slice){bytes.data + first, (size_t)(last - first + 1)};
+    }
+    dkv_say_bytes(call, part);
+}

@@ -1,0 +1,129 @@
+/* All commands. A new one is a function dkv_run_NAME in the file of its type, and a row here. */
+#include "value/call.h"
+
+enum { R = 1, W = 2, RW = R | W, SCRIPT = 4 };
+enum {
+    ANY = DKV_ANY_TYPE,
+    STRING = DKV_TYPE_STRING,
+    HASH = DKV_TYPE_HASH,
+    SET = DKV_TYPE_SET,
+    ZSET = DKV_TYPE_SORTED_SET,
+    LIST = DKV_TYPE_LIST,
+};
+
+/* X(name, function, type, arity, key_at, rights, variant), sorted by name. */
+#define COMMANDS(X)                                                  \
+    X("append", append, STRING, 3, 1, RW, 0)                         \
+    X("decr", incr, STRING, 2, 1, RW, DKV_REVERSE)                   \
+    X("decrby", incr, STRING, 3, 1, RW, DKV_REVERSE)                 \
+    X("del", del, ANY, -2, 1, W, 0)                                  \
+    X("eval", eval, ANY, -3, 3, RW | SCRIPT, 0)                      \
+    X("eval_ro", eval, ANY, -3, 3, R | SCRIPT, 0)                    \
+    X("exists", exists, ANY, -2, 1, R, 0)                            \
+    X("expire", expire, ANY, -3, 1, RW, 0)                           \
+    X("expireat", expire, ANY, -3, 1, RW, DKV_ABSOLUTE)              \
+    X("expiretime", ttl, ANY, 2, 1, R, DKV_ABSOLUTE)                 \
+    X("get", get, STRING, 2, 1, R, 0)                                \
+    X("getdel", getdel, STRING, 2, 1, RW, 0)                         \
+    X("getex", getex, STRING, -2, 1, RW, 0)                          \
+    X("getrange", getrange, STRING, 4, 1, R, 0)                      \
+    X("getset", getset, STRING, 3, 1, RW, 0)                         \
+    X("incr", incr, STRING, 2, 1, RW, 0)                             \
+    X("incrby", incr, STRING, 3, 1, RW, 0)                           \
+    X("incrbyfloat", incrbyfloat, STRING, 3, 1, RW, 0)               \
+    X("memory", memory, ANY, -3, 2, R, 0)                            \
+    X("mget", mget, ANY, -2, 1, R, 0)                                \
+    X("mset", mset, ANY, -3, 1, W, 0)                                \
+    X("msetnx", setnx, ANY, -3, 1, RW, 0)                            \
+    X("persist", persist, ANY, 2, 1, RW, 0)                          \
+    X("pexpire", expire, ANY, -3, 1, RW, DKV_IN_MS)                  \
+    X("pexpireat", expire, ANY, -3, 1, RW, DKV_ABSOLUTE | DKV_IN_MS) \
+    X("pexpiretime", ttl, ANY, 2, 1, R, DKV_ABSOLUTE | DKV_IN_MS)    \
+    X("psetex", setex, ANY, 4, 1, W, DKV_IN_MS)                      \
+    X("pttl", ttl, ANY, 2, 1, R, DKV_IN_MS)                          \
+    X("set", set, ANY, -3, 1, RW, 0)                                 \
+    X("setex", setex, ANY, 4, 1, W, 0)                               \
+    X("setnx", setnx, ANY, 3, 1, RW, 0)                              \
+    X("setrange", setrange, STRING, 4, 1, RW, 0)                     \
+    X("strlen", strlen, STRING, 2, 1, R, 0)                          \
+    X("substr", getrange, STRING, 4, 1, R, 0)                        \
+    X("touch", exists, ANY, -2, 1, R, 0)                             \
+    X("ttl", ttl, ANY, 2, 1, R, 0)                                   \
+    X("type", type, ANY, 2, 1, R, 0)                                 \
+    X("unlink", del, ANY, -2, 1, W, 0)
+
+#define DECLARE(name, function, ...) void dkv_run_##function(dkv_call *call);
+COMMANDS(DECLARE)
+
+#define ROW(name, function, type, arity, key_at, rights, variant) \
+    {name,                                                        \
+     dkv_run_##function,                                          \
+     variant,                                                     \
+     type,                                                        \
+     arity,                                                       \
+     key_at,                                                      \
+     ((rights)&R) != 0,                                           \
+     ((rights)&W) != 0,                                           \
+     ((rights)&SCRIPT) != 0},
+const dkv_command dkv_commands[] = {COMMANDS(ROW)};
+const size_t dkv_commands_n = sizeof dkv_commands / sizeof *dkv_commands;
+
+static int compare(dkv_slice text, const char *name) {
+    size_t i = 0;
+    for (; i < text.len && name[i]; i++) {
+        int byte = text.data[i] >= 'A' && text.data[i] <= 'Z' ? text.data[i] + 32 : text.data[i];
+        if (byte != name[i]) return byte - name[i];
+    }
+    return i < text.len ? 1 : -name[i];
+}
+
+const dkv_command *dkv_command_find(dkv_slice name) {
+    size_t low = 0, high = dkv_commands_n;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        int order = compare(name, dkv_commands[middle].name);
+        if (order == 0) return &dkv_commands[middle];
+        if (order > 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return NULL;
+}
+
+bool dkv_command_fits(const dkv_command *command, dkv_args args) {
+    return command->arity < 0 ? args.n >= (size_t)-command->arity
+                              : args.n == (size_t)command->arity;
+}
+
+void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
+                   dkv_answers *answers) {
+    const dkv_command *command = dkv_command_find(args.at[0]);
+    dkv_call call = {.context = context,
+                     .command = command,
+                     .arg = args.at,
+                     .n = args.n,
+                     .value = value,
+                     .answers = answers,
+                     .answer_at = answers->encoded.len};
+    if (!value->is_present) value->bytes = (dkv_slice){0};
+    if (!command) {
+        dkv_fail(&call, "ERR unknown command '%.*s'", DKV_QUOTED(args.at[0]));
+    } else if (!dkv_command_fits(command, args)) {
+        dkv_fail_arity(&call);
+    } else if (command->is_script || dkv_arg_keys(&call, command->key_at, command->key_at + 1u)) {
+        command->run(&call);
+    }
+    dkv_call_end(&call);
+}
+
+bool dkv_value_is_valid(dkv_type type, dkv_slice bytes) {
+    if (type == DKV_TYPE_STRING) return bytes.len <= DKV_VALUE_MAX;
+    return (unsigned)type <= DKV_TYPE_LAST && dkv_items_are_valid(type, bytes);
+}
+
+void dkv_value_free(dkv_value *value) {
+    dkv_buf_free(&value->own);
+    *value = (dkv_value){0};
+}
