@@ -1,4 +1,4 @@
-"""The calls of `dkv.Client` that read and write keys. Those about the cluster are in client.py."""
+"""The calls of `dkv.Client` that read and write keys. Those about the cluster are in _admin.py."""
 
 import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -51,7 +51,7 @@ from dkv.version import Version
 
 
 class Keys:
-    """The base class of `dkv.Client`, which sets the attributes."""
+    """A base class of `dkv.Client`, which sets the attributes."""
 
     _native: _net.Client
     _read: int

@@ -8,7 +8,7 @@ from dkv.errors import BusyError, Error, InvalidArgumentError, PreconditionError
 from dkv.plan import SILENCE_S, _ask_any
 
 if TYPE_CHECKING:
-    from dkv.client import Client
+    from dkv._admin import Admin
 
 DECLARE_TIMEOUT_MS = 2000
 """The timeout of one request of `declare_lost`, so that nodes can be asked again."""
@@ -18,7 +18,7 @@ DECLARE_PAUSE_S = 0.2
 NO_OTHER_NODE = "the cluster has no other node that could wait for its data"
 
 
-def declare_lost(client: "Client", node: str, timeout_ms: int) -> dict[str, Error | None]:
+def declare_lost(client: "Admin", node: str, timeout_ms: int) -> dict[str, Error | None]:
     """Tells all other nodes, and lets a running change go on without the node."""
     known, status = client._latest(min(DECLARE_TIMEOUT_MS, timeout_ms))
     if node not in known.nodes:
@@ -40,7 +40,7 @@ def declare_lost(client: "Client", node: str, timeout_ms: int) -> dict[str, Erro
 
 
 def _tell(
-    client: "Client", nodes: tuple[str, ...], lost: str, deadline: float
+    client: "Admin", nodes: tuple[str, ...], lost: str, deadline: float
 ) -> dict[str, Error | None]:
     """Nodes answer BUSY while they try to reach the lost node, so these are asked again."""
     results: dict[str, Error | None] = {}
@@ -57,7 +57,7 @@ def _tell(
     return results
 
 
-def _end_wait(client: "Client", lost: str, timeout_ms: int) -> None:
+def _end_wait(client: "Admin", lost: str, timeout_ms: int) -> None:
     """Asks for a map in which the node is lost. Asks again if another step was decided first."""
 
     def ask(node: str) -> None:

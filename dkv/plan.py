@@ -31,7 +31,7 @@ from dkv.errors import (
 from dkv.ring import Member, Nodes, Ring, WhatIf, _fields_of, _members_of
 
 if TYPE_CHECKING:
-    from dkv.client import Client, ClusterMap
+    from dkv._admin import Admin, ClusterMap
     from dkv.results import NodeStatus
 
 FIRST_PAUSE_S = 0.005
@@ -114,7 +114,7 @@ class Plan(_display.Tabular):
     """About how long this takes if the cluster serves clients all the time. Otherwise it takes much
     less."""
 
-    client: "Client"
+    client: "Admin"
 
     awaited: tuple[str, ...] = ()
     """The nodes that stay and do not answer. The change will wait for them."""
@@ -308,7 +308,7 @@ def _heir(former: Member, new: Member) -> Member:
 
 
 def make_plan(
-    client: "Client",
+    client: "Admin",
     known: "ClusterMap",
     after: tuple[Ring, dict[str, float]],
     status: Mapping[str, "NodeStatus | None"],
@@ -413,7 +413,7 @@ def _reason(epoch: int, step: int, answer: "NodeStatus | None") -> str:
 # ---- carrying it out ----
 
 
-def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) -> None:
+def begin(client: "Admin", epoch: int, ring: Ring, lost: str, timeout_ms: int) -> None:
     """Asks the nodes, one after the other, until one has begun the change."""
     fields = [_fields_of(member) for member in ring.members]
 
@@ -448,7 +448,7 @@ def begin(client: "Client", epoch: int, ring: Ring, lost: str, timeout_ms: int) 
             return
 
 
-def check_not_cancelled(client: "Client", before: Ring, after: Ring) -> None:
+def check_not_cancelled(client: "Admin", before: Ring, after: Ring) -> None:
     """Raises an error if a change from `before` to `after` has ended without its effect.
 
     Other changes may have followed, so the cluster need not have the ring `after`.
@@ -469,7 +469,7 @@ def _settings(ring: Ring) -> set[object]:
     return {ring.replication, *itertools.chain.from_iterable(nodes)}
 
 
-def cancel(client: "Client", timeout_ms: int) -> None:
+def cancel(client: "Admin", timeout_ms: int) -> None:
     """Asks the nodes, one after the other, until one has cancelled the change."""
     _ask_any(
         client,
@@ -479,7 +479,7 @@ def cancel(client: "Client", timeout_ms: int) -> None:
 
 
 def _ask_any(
-    client: "Client",
+    client: "Admin",
     ask: Callable[[str], None],
     effect: str,
     lost: str = "",
@@ -527,7 +527,7 @@ def _check_timeout(timeout: Seconds | None) -> float | None:
     return None if timeout is None else wait_seconds(timeout)
 
 
-def wait(client: "Client", *, progress: Progress, timeout: Seconds | None) -> None:
+def wait(client: "Admin", *, progress: Progress, timeout: Seconds | None) -> None:
     """Waits until no change is running."""
     timeout = _check_timeout(timeout)
     deadline = None if timeout is None else time.monotonic() + timeout
@@ -546,7 +546,7 @@ def wait(client: "Client", *, progress: Progress, timeout: Seconds | None) -> No
             cpu_s = time.thread_time()
 
 
-def _running_change(client: "Client") -> Change | None:
+def _running_change(client: "Admin") -> Change | None:
     last_answer = time.monotonic()
     while True:
         try:

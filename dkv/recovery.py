@@ -19,7 +19,7 @@ from dkv.plan import wait
 from dkv.ring import Ring
 
 if TYPE_CHECKING:
-    from dkv.client import Client, ClusterMap
+    from dkv._admin import Admin, ClusterMap
     from dkv.results import NodeStatus
 
 DECISION_S = 20.0
@@ -95,7 +95,7 @@ def make_recovery(known: "ClusterMap", status: Mapping[str, "NodeStatus | None"]
 
 
 def recover(
-    client: "Client", timeout_ms: int, *, progress: bool, timeout: Seconds | None
+    client: "Admin", timeout_ms: int, *, progress: bool, timeout: Seconds | None
 ) -> Recovery:
     """Declares the nodes lost that do not answer, and waits until the others have all keys."""
     deadline = time.monotonic() + DECISION_S

@@ -15,7 +15,7 @@ import dkv
 from dkv import _exports, _imports
 from dkv._exports import Record
 from dkv._rows import Reading
-from dkv._transfer import BATCH_RECORDS, _output
+from dkv.cli.transfer import BATCH_RECORDS, _output
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {
     "schlüssel".encode(): "größe".encode(),

@@ -9,7 +9,8 @@ import redis
 
 import dkv
 import support
-from dkv import _commands, cli, new_config, node_program
+from dkv import cli, new_config, node_program
+from dkv.cli import common
 
 # The tables of keys in node/config.c, and where their keys are in the file.
 PLACES = {
@@ -155,7 +156,7 @@ def test_commands_of_the_shell_and_their_options():
 
 
 def test_exit_statuses_of_the_shell():
-    statuses = {value for name, value in vars(_commands).items() if name.startswith("EXIT_")}
+    statuses = {value for name, value in vars(common).items() if name.startswith("EXIT_")}
     listed = {int(status) for cells in rows("cli.md", "Status") for status in cells[0].split(",")}
     assert listed == {0, *statuses}
 

@@ -55,7 +55,7 @@ def test_wrong_arguments_install_nothing(tmp_path):
 
 
 def test_there_is_a_warning_if_the_unit_hides_its_program(monkeypatch, tmp_path):
-    monkeypatch.setattr("dkv._files.HIDDEN", (str(tmp_path),))
+    monkeypatch.setattr("dkv.cli.files.HIDDEN", (str(tmp_path),))
     assert "hides" not in files("dkv-node.service").output
     monkeypatch.setenv("DKV_NODE", shutil.copy("/bin/true", tmp_path / "dkv-node").as_posix())
     assert f"the unit hides {tmp_path}/dkv-node" in files("dkv-node.service").output

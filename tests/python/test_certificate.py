@@ -120,7 +120,7 @@ class FakeClient:
 
 def test_dkv_verify_shows_differences_and_exits_with_1(monkeypatch):
     found = certificate_of(n1=holding((3, 1), (5, 2)), n2=holding((3, 1), (1234, 9)))
-    monkeypatch.setattr(cli, "connected", lambda *_: FakeClient(found))
+    monkeypatch.setattr(cli.status, "connected", lambda *_: FakeClient(found))
     done = CliRunner().invoke(cli.main, ["verify"])
     assert done.exit_code == 1
     assert "not converged: replicas differ in 1 of 2 token ranges" in done.output

@@ -10,10 +10,11 @@ import pytest
 
 import dkv
 
+BASES = ("dkv._keys", "dkv._admin")
 MODULES = [
     module.name
     for module in pkgutil.walk_packages(dkv.__path__, "dkv.")
-    if not module.name.rpartition(".")[2].startswith("_") or module.name == "dkv._keys"
+    if not module.name.rpartition(".")[2].startswith("_") or module.name in BASES
 ]
 
 

@@ -9,17 +9,9 @@ import sys
 import click
 
 from dkv import errors
-from dkv._commands import (
-    EXIT_OTHER,
-    EXIT_UNKNOWN,
-    LEVELS,
-    Level,
-    connected,
-    connection_options,
-    exit_status,
-    writing,
-)
-from dkv._ls import for_terminal
+from dkv._commands import connected, connection_options
+from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
+from dkv.cli.ls import for_terminal
 
 _SECONDS = {"ms": 0.001, "s": 1, "min": 60, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 _PART = rf"(\d+(?:\.\d+)?) ?({'|'.join(_SECONDS)}) ?"

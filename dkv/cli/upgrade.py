@@ -4,7 +4,7 @@ import click
 
 from dkv import upgrade
 from dkv._commands import connected, connection_options, leading_connection_options
-from dkv._help import Listing
+from dkv.cli.help import Listing
 
 
 @click.group("upgrade", cls=Listing)

@@ -1,4 +1,4 @@
-"""The commands of `dkv` that change a cluster: plan, apply, cancel and recover."""
+"""The commands of `dkv` that change a cluster: plan, apply, cancel, declare-lost and recover."""
 
 import json
 from collections.abc import Callable
@@ -11,7 +11,8 @@ import click
 import dkv
 from dkv import running
 from dkv._commands import connected, connection_options, leading_connection_options
-from dkv._help import Listing
+from dkv.cli.common import EXIT_NOT_DONE
+from dkv.cli.help import Listing
 from dkv.errors import PreconditionError
 from dkv.plan import Plan, begin, check_not_cancelled, wait, with_port
 
@@ -264,3 +265,46 @@ def cancel_command(connect: str | None, timeout: float) -> None:
             raise
         wait(client, progress=True, timeout=None)
         echo_end("cancelled", client)
+
+
+@click.command("declare-lost")
+@click.argument("node")
+@click.option("--yes", is_flag=True, help="Give up the data that only NODE held.")
+@connection_options
+def declare_lost(node: str, yes: bool, connect: str | None, timeout: float) -> None:
+    """Tell all other nodes that the disk of NODE is gone for good.
+
+    Use this if the disk of NODE is lost, or if NODE will never come back. A node that has lost data
+    cannot confirm that a key does not exist until it has been compared with all other replicas.
+    After this command, it no longer waits for NODE. The exit status is 3 if a node could not be
+    reached: then repeat the command later.
+
+    If a change of the cluster is running, it goes on without NODE, which can never come back.
+    """
+    if not yes:
+        raise click.UsageError(
+            f"this gives up all values that only {node} holds. Values on other nodes stay. "
+            f"If its disk is gone for good, run: dkv declare-lost {node} --yes"
+        )
+    with connected(connect, timeout) as client:
+        results = client.declare_lost(node, timeout=timeout)
+        is_out = node in client._map().lost or node not in client._map().nodes
+        change = client.change()
+    informed = [one for one, error in results.items() if error is None]
+    click.echo(f"{node} is declared lost, and {', '.join(informed)} will not wait for its data")
+    if is_out:
+        click.echo(f"no change of the cluster waits for {node} any more")
+        return
+    if change:
+        click.echo(
+            f"but the running change could go on without {node} only with a majority of the nodes, "
+            f"and after `dkv upgrade finish`: {change}"
+        )
+    failed = {one: error for one, error in results.items() if error}
+    for one, error in failed.items():
+        click.echo(f"dkv: {one} could not be reached: {error}", err=True)
+    if failed:
+        click.echo(
+            f"dkv: repeat this when they are running: dkv declare-lost {node} --yes", err=True
+        )
+        raise SystemExit(EXIT_NOT_DONE)

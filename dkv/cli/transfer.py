@@ -18,19 +18,11 @@ import click
 
 import dkv
 from dkv import _exports, _from_redis, _imports, _tables, errors
-from dkv._commands import (
-    EXIT_OTHER,
-    LEVELS,
-    Level,
-    connected,
-    connection_options,
-    counted,
-    interrupt_on_signals,
-    progress,
-)
+from dkv._commands import connected, connection_options
 from dkv._exports import Record
 from dkv._listing import START, Form
 from dkv._rows import NEW, Reading, now_ms, shown
+from dkv.cli.common import EXIT_OTHER, LEVELS, Level, counted, interrupt_on_signals, progress
 from dkv.ring import CIRCLE
 
 BATCH_RECORDS = 5000

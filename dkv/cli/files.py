@@ -8,9 +8,10 @@ from pathlib import Path
 
 import click
 
+import dkv
 from dkv import errors, node_program
 
-FILES = Path(__file__).with_name("files")
+FILES = Path(dkv.__file__).with_name("files")
 PLACES = {".service": "lib/systemd/system", ".8": "share/man/man8", ".proto": "share/dkv/proto"}
 """Where each kind of file belongs below a prefix."""
 

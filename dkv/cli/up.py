@@ -1,0 +1,180 @@
+"""The commands that run a cluster on this machine: up and demo."""
+
+import contextlib
+import shlex
+from pathlib import Path
+
+import click
+from rich.table import Table
+
+from dkv import running
+from dkv._commands import CONNECT_EXAMPLE
+from dkv.cli.attendant import Attendant, start_command
+from dkv.cli.common import (
+    console,
+    counted,
+    interrupt_on_signals,
+)
+from dkv.cluster import Cluster
+
+
+@click.command()
+@click.option(
+    "--nodes",
+    type=click.IntRange(1, 100),
+    help="Number of nodes. [default: those in --directory, or 3]",
+)
+@click.option(
+    "--replication",
+    type=click.IntRange(1, 5),
+    help="Copies of each value. [default: 3, or --nodes if that is less]",
+)
+@click.option(
+    "--directory", type=click.Path(file_okay=False), help="Keep the data in this directory."
+)
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65000),
+    default=0,
+    help="Port of the first node; the others get the next ones. Ports for Redis clients are higher "
+    "by 1,000, if those are free. [default: any free ports]",
+)
+@click.option(
+    "--tls", is_flag=True, help="Encrypt all connections, and authenticate nodes and clients."
+)
+def up(
+    nodes: int | None, replication: int | None, directory: str | None, port: int, tls: bool
+) -> None:
+    """Run a cluster on this machine until Ctrl-C or SIGTERM.
+
+    By default the data is removed at the end. With --directory it is kept, and the next `dkv up`
+    with the same --directory continues with it. The nodes then also use the same ports, if they are
+    free.
+    """
+    others = other_clusters()
+    interrupt_on_signals()
+    if nodes is None and not (directory and (Path(directory) / "cluster.json").exists()):
+        nodes = 3
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(
+            Cluster(nodes, replication, directory=directory, port=port, tls=tls)
+        )
+        addresses = ",".join(cluster.addresses.values())
+        orders = None
+        try:
+            announced = running.announce(addresses, cluster.directory, cluster.tls)
+            orders = stack.enter_context(announced)
+        except OSError as error:
+            click.echo(
+                f"dkv: other commands cannot find this cluster without --connect: {error}", err=True
+            )
+        print_up(cluster, addresses, others, keeps=directory is not None)
+        with contextlib.suppress(KeyboardInterrupt):
+            Attendant(cluster, orders).attend()
+        with contextlib.suppress(OSError):  # the terminal may be closed
+            click.echo("\nstopping the cluster")
+    if directory is None and cluster.directory.exists():
+        click.echo(f"{cluster.directory} is kept, because a node that you started is running there")
+
+
+def other_clusters() -> list[running.Running]:
+    """Returns the other clusters of `dkv up`. Reports those that were killed, and forgets them."""
+    alive, ended = running.clusters()
+    for one in ended:
+        left = f"; you can remove {one.directory}" if Path(one.directory).exists() else ""
+        click.echo(f"an earlier cluster (process {one.pid}) did not stop cleanly{left}", err=True)
+        running.forget(one)
+    return alive
+
+
+def print_up(
+    cluster: Cluster, addresses: str, others: list[running.Running], *, keeps: bool
+) -> None:
+    """Prints the nodes and how to use the cluster."""
+    table = Table(box=None, padding=(0, 2, 0, 0))
+    for title in ("node", "address", "process", "log"):
+        table.add_column(title)
+    for node in cluster.nodes:
+        log = str(cluster.directory / f"{node}.log")
+        table.add_row(node, cluster.address(node), str(cluster.pid(node)), log)
+    console().print(table)
+    if cluster.tls:
+        click.echo(
+            f"\nConnections are encrypted. Commands and Python programs of this user find the\n"
+            f"certificate that they need; others need DKV_TLS={shlex.quote(str(cluster.tls))}"
+        )
+    copies = cluster.ring.replication
+    kept = f"kept in {cluster.directory}" if keeps else "removed at the end"
+    click.echo(f"\n{counted(copies, 'copy', 'copies')} of each value. The data is {kept}.\n")
+    print_survival(len(cluster.nodes), copies)
+    if others:
+        click.echo(
+            "Other clusters are running, so commands need --connect or DKV_CONNECT. The others:\n"
+            f"{running.describe(others, CONNECT_EXAMPLE)}\n\n"
+            f"In another terminal:  export DKV_CONNECT={addresses.split(',')[0]}\n"
+            "                      dkv put greeting hello"
+        )
+    else:
+        click.echo("In another terminal:  dkv put greeting hello")
+    click.echo(
+        "                      dkv get greeting\n"
+        "                      dkv status\n"
+        "                      dkv watch            # live in the browser\n"
+        f"In Python:            client = dkv.connect({repr(addresses) if others else ''})\n"
+        f"{redis_hint(cluster)}"
+        f"To kill a node:       kill -9 {cluster.pid(cluster.nodes[-1])}\n"
+        f"To start it again:    {start_command(cluster, cluster.nodes[-1])}\n\n"
+        "Ctrl-C stops the cluster."
+    )
+
+
+def redis_hint(cluster: Cluster) -> str:
+    """How a client of Redis connects; "" if the nodes do not speak its protocol."""
+    port = cluster.plain_address(cluster.nodes[0]).rpartition(":")[2]
+    if not port:
+        return ""
+    hint = f"With Redis clients:   redis-cli -p {port}"
+    if cluster.tls:
+        options = {"cacert": "authority.pem", "cert": "client.pem", "key": "client.key"}
+        files = [
+            f"--{option} {shlex.quote(str(cluster.tls / name))}" for option, name in options.items()
+        ]
+        hint += f" --tls {' '.join(files)}"
+    return f"{hint}\n"
+
+
+def print_survival(nodes: int, copies: int) -> None:
+    """Prints which failures each write level survives."""
+    if copies == 1:
+        click.echo(
+            "While a node is down, its keys can be neither read nor written. With 1 copy, all\n"
+            "write levels are the same.\n"
+        )
+        return
+    confirming = {"all (default)": copies, "quorum": copies // 2 + 1, "one": 1}
+    table = Table(box=None, padding=(0, 2, 0, 0))
+    for title in ("write level", "puts succeed with", "confirmed puts"):
+        table.add_column(title)
+    for level, needed in confirming.items():
+        down, lost = copies - needed, needed - 1
+        table.add_row(
+            level,
+            f"up to {counted(down, 'node', 'nodes')} down" if down else "all nodes running",
+            f"survive the loss of {counted(lost, 'disk', 'disks')}"
+            if lost
+            else "may be lost with 1 disk",
+        )
+    console().print(table)
+    failing = "all" if nodes == copies else f"{copies / nodes:.0%} of"
+    click.echo(
+        f"\nWith 1 of {nodes} nodes down, {failing} puts at level all fail. "
+        f"Gets succeed with up to {counted(copies - 1, 'node', 'nodes')} down.\n"
+    )
+
+
+@click.command()
+def demo() -> None:
+    """Run a demo: five nodes, real data, a killed node."""
+    from dkv.demo import run
+
+    raise SystemExit(run())
