@@ -94,6 +94,8 @@
     X(ALWAYS_RENEW)        /* a round that changes nothing writes the record again */             \
     X(EXPIRE_WHEN_WOKEN)   /* a node that was stopped ends keys by its fast clock */              \
     X(ROUND_END_DOWN)      /* the end of a key is rounded down to a whole second */               \
+    X(KEEP_HALF_CHANGE)    /* a command whose result is too large leaves half of its change */    \
+    X(KEEP_EMPTY)          /* a collection without items stays */                                 \
     X(RENEW_OLD_COPY)      /* an old copy replaces the newer value of its key */                  \
     X(AWAIT_HORIZON)       /* a disk that is full of expired values waits for the horizon */      \
     X(READ_WHILE_BEHIND)   /* a node that was away answers reads from its own store at once */    \

@@ -1,6 +1,7 @@
 #include "value/call.h"
 
 #include <assert.h>
+#include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -56,6 +57,12 @@ bool dkv_fail_size(dkv_call *call) {
                     dkv_count_text(DKV_VALUE_MAX, limit));
 }
 
+bool dkv_fail_answer_size(dkv_call *call) {
+    char limit[DKV_COUNT_TEXT];
+    return dkv_fail(call, "ERR the answer would exceed the maximum allowed size of %s bytes",
+                    dkv_count_text(DKV_ANSWER_MAX, limit));
+}
+
 bool dkv_fail_other_key(dkv_call *call) {
     return dkv_fail(call, "ERR '%s' names a second key, but dkv works on one key at a time",
                     call->command->name);
@@ -71,6 +78,13 @@ bool dkv_arg_integer(dkv_call *call, size_t at, int64_t *out) {
     return dkv_arg_at_least(call, at, INT64_MIN, "value is not an integer or out of range", out);
 }
 
+bool dkv_arg_negatable(dkv_call *call, size_t at, int64_t *out) {
+    if (!dkv_arg_integer(call, at, out)) return false;
+    return *out != INT64_MIN ||
+           dkv_fail(call, "ERR value is out of range, value must between %" PRId64 " and %" PRId64,
+                    -INT64_MAX, INT64_MAX);
+}
+
 bool dkv_arg_keys(dkv_call *call, size_t from, size_t to) {
     for (size_t i = from; i < to; i++) {
         if (!dkv_slice_eq(call->arg[i], call->context->key)) return dkv_fail_other_key(call);
@@ -82,10 +96,7 @@ void dkv_say(dkv_call *call, dkv_answer answer) {
     if (call->has_failed) return;
     dkv_answers_add(call->answers, answer);
     if (call->answers->lacks_memory) dkv_fail_memory(call);
-    if (call->answers->encoded.len - call->answer_at <= DKV_ANSWER_MAX) return;
-    char limit[DKV_COUNT_TEXT];
-    dkv_fail(call, "ERR the answer would exceed the maximum allowed size of %s bytes",
-             dkv_count_text(DKV_ANSWER_MAX, limit));
+    if (call->answers->encoded.len - call->answer_at > DKV_ANSWER_MAX) dkv_fail_answer_size(call);
 }
 
 void dkv_say_nil(dkv_call *call) {
@@ -125,7 +136,7 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n) {
 bool dkv_call_open_as(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
     call->items = (dkv_items){.type = type};
-    if (!value->is_present) return true;
+    if (call->has_failed || !value->is_present) return !call->has_failed;
     if (value->type != type) {
         return dkv_fail(call, "WRONGTYPE Operation against a key holding the wrong kind of value");
     }

@@ -57,6 +57,7 @@ bool dkv_fail_syntax(dkv_call *call);
 bool dkv_fail_arity(dkv_call *call);
 bool dkv_fail_memory(dkv_call *call);
 bool dkv_fail_size(dkv_call *call);
+bool dkv_fail_answer_size(dkv_call *call);
 bool dkv_fail_other_key(dkv_call *call);
 
 /* The arguments of "%.*s" for the beginning of a slice. */
@@ -66,6 +67,9 @@ bool dkv_fail_other_key(dkv_call *call);
 /* ---- arguments ---- */
 
 bool dkv_arg_integer(dkv_call *call, size_t at, int64_t *out);
+
+/* An integer other than INT64_MIN. */
+bool dkv_arg_negatable(dkv_call *call, size_t at, int64_t *out);
 
 /* Fails with this error if the argument is no integer, or is below `least`. */
 bool dkv_arg_at_least(dkv_call *call, size_t at, int64_t least, const char *error, int64_t *out);
@@ -91,7 +95,8 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n);
 
 /* ---- the value ---- */
 
-/* Fails if the key has another type than the command's row, or bytes that are not valid. */
+/* Fails if the key has another type than the command's row, or bytes that are not valid. Also
+ * returns false if the command has failed before. */
 bool dkv_call_open(dkv_call *call);
 bool dkv_call_open_as(dkv_call *call, dkv_type type);
 

@@ -131,6 +131,44 @@ void dkv_run_memory(dkv_call *call) {
     }
 }
 
+/* Whether no name or value is longer than 64 bytes, and the names are integers if they must be. */
+static bool is_compact(const dkv_items *items, size_t most) {
+    for (size_t i = 0; i < items->n && items->n <= most; i++) {
+        dkv_item item = dkv_items_at(items, i);
+        int64_t number;
+        if (item.name.len > 64 || item.value.len > 64) return false;
+        if (items->type == DKV_TYPE_SET && !dkv_slice_is_number(item.name, &number)) return false;
+    }
+    return items->n <= most;
+}
+
+static const char *encoding(const dkv_call *call) {
+    dkv_slice bytes = call->value->bytes;
+    int64_t number;
+    switch (call->value->type) {
+    case DKV_TYPE_HASH: return is_compact(&call->items, 512) ? "listpack" : "hashtable";
+    case DKV_TYPE_SET: return is_compact(&call->items, 512) ? "intset" : "hashtable";
+    case DKV_TYPE_SORTED_SET: return is_compact(&call->items, 128) ? "listpack" : "skiplist";
+    case DKV_TYPE_LIST: return "quicklist";
+    default:
+        return dkv_slice_is_number(bytes, &number) ? "int" : bytes.len <= 44 ? "embstr" : "raw";
+    }
+}
+
+/* OBJECT ENCODING: what Redis would choose for a new key with this value. */
+void dkv_run_object(dkv_call *call) {
+    if (!dkv_call_has(call, 1, "encoding")) {
+        dkv_fail(call, "ERR unknown subcommand '%.*s'. dkv has only OBJECT ENCODING.",
+                 DKV_QUOTED(call->arg[1]));
+    } else if (call->n > 3) {
+        dkv_fail(call, "ERR wrong number of arguments for 'object|encoding' command");
+    } else if (!call->value->is_present) {
+        dkv_say_nil(call);
+    } else if (dkv_call_open_as(call, call->value->type)) {
+        dkv_say_bytes(call, dkv_slice_of(encoding(call)));
+    }
+}
+
 void dkv_run_eval(dkv_call *call) {
     const dkv_context *context = call->context;
     if (context->run_script) {

@@ -43,6 +43,9 @@ pytestmark = pytest.mark.long
         # In campaigns, the operator declares only dead nodes lost, and only at feature level 2.
         ("LOSE_RUNNING", "test_deaths", "a_running_member_is_not_given_up"),
         ("LOSE_AT_ANY_LEVEL", "test_deaths", "below_level_2_no_member_is_given_up"),
+        # In campaigns, no value comes near the limit of its size.
+        ("KEEP_HALF_CHANGE", "test_value", "a_value_cannot_grow_beyond_the_limit"),
+        ("KEEP_EMPTY", "test_value", "an_empty_collection_is_absent"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),

@@ -1,0 +1,210 @@
+#include "value/collection.h"
+
+#include <stdlib.h>
+
+dkv_span dkv_span_of(int64_t first, int64_t last, size_t n) {
+    int64_t len = (int64_t)n;
+    if (first < 0) first = first < -len ? 0 : first + len;
+    if (last < 0) last += len;
+    if (last >= len) last = len - 1;
+    return first > last ? (dkv_span){0} : (dkv_span){(size_t)first, (size_t)(last - first + 1)};
+}
+
+dkv_span dkv_span_limit(dkv_span span, uint64_t offset, int64_t count, bool is_reverse) {
+    if (offset >= span.n) return (dkv_span){0};
+    size_t left = span.n - (size_t)offset;
+    size_t n = count >= 0 && (uint64_t)count < left ? (size_t)count : left;
+    return (dkv_span){span.at + (is_reverse ? left - n : (size_t)offset), n};
+}
+
+dkv_span dkv_span_at_side(bool is_end, int64_t most, size_t n) {
+    return dkv_span_limit((dkv_span){0, n}, 0, most, is_end);
+}
+
+void dkv_say_item(dkv_call *call, dkv_item item, bool is_whole) {
+    dkv_say_bytes(call, item.name);
+    if (is_whole && call->items.type == DKV_TYPE_HASH) dkv_say_bytes(call, item.value);
+    if (is_whole && call->items.type != DKV_TYPE_HASH) dkv_say_double(call, item.score);
+}
+
+static bool has_pairs(dkv_answer_kind kind) {
+    return kind == DKV_ANSWER_MAP || kind == DKV_ANSWER_PAIRS;
+}
+
+void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_reverse) {
+    dkv_say_many(call, kind, span.n << has_pairs(kind));
+    for (size_t i = 0; i < span.n; i++) {
+        size_t at = dkv_span_place(span, i, is_reverse);
+        dkv_say_item(call, dkv_items_at(&call->items, at), has_pairs(kind));
+    }
+}
+
+static int by_name(const void *left, const void *right) {
+    const dkv_named *a = left, *b = right;
+    int order = dkv_name_cmp(a->name, b->name);
+    return order ? order : (a->arg > b->arg) - (a->arg < b->arg);
+}
+
+static uint8_t fingerprint(dkv_slice name) {
+    if (name.len < 2) return name.len ? name.data[0] : 0;
+    return (uint8_t)(name.data[name.len - 1] + 16u * name.data[name.len - 2] + name.len);
+}
+
+/* A sorted set has no order by name, so one pass over its items serves all names. */
+static void find_members(const dkv_items *items, dkv_named *names, size_t n) {
+    bool is_wanted[256] = {0};
+    for (size_t i = 0; i < n; i++) is_wanted[fingerprint(names[i].name)] = true;
+    for (size_t at = 0, left = n; at < items->n && left; at++) {
+        dkv_slice name = dkv_items_name(items, at);
+        if (!is_wanted[fingerprint(name)]) continue;
+        size_t low = 0, high = n;
+        while (low < high) {
+            size_t middle = low + (high - low) / 2;
+            if (dkv_name_cmp(names[middle].name, name) < 0) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        for (; low < n && !names[low].is_present && dkv_slice_eq(names[low].name, name); low++) {
+            names[low].is_present = true;
+            names[low].at = at;
+            left--;
+        }
+    }
+}
+
+dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size_t *n) {
+    *n = (call->n - from + step - 1) / step;
+    dkv_named *names = dkv_call_open(call) ? dkv_call_room(call, *n, sizeof *names) : NULL;
+    if (!names) return NULL;
+    for (size_t i = 0; i < *n; i++) {
+        names[i] = (dkv_named){.name = call->arg[from + i * step], .arg = from + i * step};
+    }
+    qsort(names, *n, sizeof *names, by_name);
+    bool is_by_name = call->items.type != DKV_TYPE_SORTED_SET;
+    for (size_t i = 0; i < *n; i++) {
+        dkv_named *named = &names[i];
+        named->is_last = i + 1 == *n || !dkv_slice_eq(named->name, named[1].name);
+        if (is_by_name) named->is_present = dkv_items_find(&call->items, named->name, &named->at);
+    }
+    if (!is_by_name) find_members(&call->items, names, *n);
+    return names;
+}
+
+size_t dkv_collection_add(dkv_call *call) {
+    bool is_hash = call->command->type == DKV_TYPE_HASH;
+    size_t n, added = 0;
+    dkv_named *names = dkv_collection_look_up(call, 2, is_hash ? 2 : 1, &n);
+    for (size_t i = 0; names && i < n; i++) {
+        dkv_named named = names[i];
+        if (!named.is_last || (named.is_present && !is_hash)) continue;
+        dkv_item item = {.name = named.name};
+        if (is_hash) item.value = call->arg[named.arg + 1];
+        dkv_edit_insert(call, named.at, item);
+        dkv_edit_remove(call, named.at, named.is_present);
+        added += !named.is_present;
+    }
+    dkv_edit_apply(call);
+    return added;
+}
+
+/* Knuth's selection sampling: each item is taken with the probability wanted / left. */
+void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bool removes) {
+    size_t n = call->items.n, wanted = dkv_span_at_side(false, count, n).n;
+    dkv_say_many(call, kind, wanted << has_pairs(kind));
+    for (size_t at = 0; wanted; at++) {
+        if (dkv_rand_below(call->context->rand, n - at) >= wanted) continue;
+        wanted--;
+        dkv_say_item(call, dkv_items_at(&call->items, at), has_pairs(kind));
+        if (removes) dkv_edit_remove(call, at, 1);
+    }
+    dkv_edit_apply(call);
+}
+
+bool dkv_arg_pop_count(dkv_call *call, int64_t *count) {
+    *count = 1;
+    if (call->n > 3) return dkv_fail_syntax(call);
+    return call->n == 2 ||
+           dkv_arg_at_least(call, 2, 0, "value is out of range, must be positive", count);
+}
+
+bool dkv_arg_side(dkv_call *call, size_t at, const char *beginning, const char *end, bool *is_end) {
+    *is_end = dkv_call_has(call, at, end);
+    return *is_end || dkv_call_has(call, at, beginning) || dkv_fail_syntax(call);
+}
+
+bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char *end,
+                               dkv_span *span, bool *is_end) {
+    int64_t keys, count = 1;
+    if (!dkv_arg_at_least(call, 1, 1, "numkeys should be greater than 0", &keys)) return false;
+    size_t side_at = (uint64_t)keys < call->n ? 2 + (size_t)keys : call->n, next = side_at + 1;
+    if (!dkv_arg_side(call, side_at, beginning, end, is_end)) return false;
+    if (dkv_call_has(call, next, "count") && next + 1 < call->n) {
+        dkv_arg_at_least(call, next + 1, 1, "count should be greater than 0", &count);
+        next += 2;
+    }
+    if (next < call->n) dkv_fail_syntax(call);
+    if (!dkv_arg_keys(call, 2, side_at) || !dkv_call_open(call)) return false;
+    if (!call->items.n) {
+        dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_NIL_ARRAY});
+        return false;
+    }
+    *span = dkv_span_at_side(*is_end, count, call->items.n);
+    dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
+    dkv_say_bytes(call, call->context->key);
+    return true;
+}
+
+/* ---- commands that are the same for several types ---- */
+
+void dkv_run_count(dkv_call *call) {
+    if (dkv_call_open(call)) dkv_say_size(call, call->items.n);
+}
+
+void dkv_run_has_name(dkv_call *call) {
+    size_t at;
+    if (dkv_call_open(call)) dkv_say_integer(call, dkv_items_find(&call->items, call->arg[2], &at));
+}
+
+void dkv_run_remove_names(dkv_call *call) {
+    size_t n, removed = 0;
+    dkv_named *names = dkv_collection_look_up(call, 2, 1, &n);
+    for (size_t i = 0; names && i < n; i++) {
+        if (!names[i].is_present || !names[i].is_last) continue;
+        dkv_edit_remove(call, names[i].at, 1);
+        removed++;
+    }
+    dkv_say_size(call, removed);
+    dkv_edit_apply(call);
+}
+
+static void say_random(dkv_call *call, bool is_whole) {
+    size_t at = (size_t)dkv_rand_below(call->context->rand, call->items.n);
+    dkv_say_item(call, dkv_items_at(&call->items, at), is_whole);
+}
+
+/* HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. DKV_ANSWER_MAX limits a negative count. */
+void dkv_run_random(dkv_call *call) {
+    int64_t count = 0;
+    bool is_whole = call->n > 3;
+    const char *option = call->command->type == DKV_TYPE_HASH ? "withvalues" : "withscores";
+    if (is_whole && call->command->type == DKV_TYPE_SET) dkv_fail_syntax(call);
+    if (call->n > 2 && !dkv_arg_negatable(call, 2, &count)) return;
+    if (is_whole && (call->n > 4 || !dkv_call_has(call, 3, option))) dkv_fail_syntax(call);
+    if (is_whole && llabs(count) > INT64_MAX / 2) dkv_fail(call, "ERR value is out of range");
+    if (!dkv_call_open(call)) return;
+    dkv_answer_kind kind = is_whole ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY;
+    if (call->n == 2 && !call->items.n) {
+        dkv_say_nil(call);
+    } else if (call->n == 2) {
+        say_random(call, false);
+    } else if (count >= 0 || !call->items.n) {
+        dkv_collection_draw(call, kind, count, false);
+    } else if (-count > DKV_ANSWER_MAX) {
+        dkv_fail_answer_size(call);
+    } else {
+        dkv_say_many(call, kind, (size_t)-count << is_whole);
+        for (; count && !call->has_failed; count++) say_random(call, is_whole);
+    }
+}

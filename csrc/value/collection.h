@@ -1,0 +1,64 @@
+/* What the commands for hashes, sets, sorted sets and lists share. */
+#ifndef DKV_VALUE_COLLECTION_H
+#define DKV_VALUE_COLLECTION_H
+
+#include "value/edit.h"
+
+/* Some adjacent items. */
+typedef struct dkv_span {
+    size_t at;
+    size_t n;
+} dkv_span;
+
+/* The items from `first` to `last` among `n`. Negative places count from the end. */
+dkv_span dkv_span_of(int64_t first, int64_t last, size_t n);
+
+/* At most `most` items at the beginning, or at the end. */
+dkv_span dkv_span_at_side(bool is_end, int64_t most, size_t n);
+
+/* The part of a span that remains after LIMIT. A negative count is no limit. */
+dkv_span dkv_span_limit(dkv_span span, uint64_t offset, int64_t count, bool is_reverse);
+
+/* The place of the span's i-th item. */
+static inline size_t dkv_span_place(dkv_span span, size_t i, bool is_reverse) {
+    return is_reverse ? span.at + span.n - 1 - i : span.at + i;
+}
+
+/* Answers with an item's name, and then with its value or score if `is_whole`. */
+void dkv_say_item(dkv_call *call, dkv_item item, bool is_whole);
+
+/* Answers with an array of this kind. MAP and PAIRS have whole items. */
+void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_reverse);
+
+/* An argument that names an item. */
+typedef struct dkv_named {
+    dkv_slice name;
+    size_t arg; /* its place among the arguments */
+    size_t at;  /* the place of the item. If it is absent, its future place in a hash or set */
+    bool is_present;
+    bool is_last; /* no later argument has the same name */
+} dkv_named;
+
+/* Opens the hash, set or sorted set, and looks up the arguments from `from` on, in steps of `step`.
+ * Returns *n of them, sorted by name and then as they came, or NULL after a failure. */
+dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size_t *n);
+
+/* Opens the hash or set, and gives it the names, or pairs of name and value, from argument 2 on.
+ * Returns how many names are new. */
+size_t dkv_collection_add(dkv_call *call);
+
+/* Answers with `count` different random items, or with all if there are fewer. */
+void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bool removes);
+
+/* Reads the optional count of a pop, which is argument 2. */
+bool dkv_arg_pop_count(dkv_call *call, int64_t *count);
+
+/* Reads one of two words. Sets *is_end if it is the second one. */
+bool dkv_arg_side(dkv_call *call, size_t at, const char *beginning, const char *end, bool *is_end);
+
+/* Begins LMPOP or ZMPOP: reads the arguments, opens the value, and answers up to the array of the
+ * items. Returns false if there is nothing more to do. */
+bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char *end,
+                               dkv_span *span, bool *is_end);
+
+#endif

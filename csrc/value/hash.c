@@ -1,0 +1,114 @@
+/* Commands for hashes. */
+#include <math.h>
+
+#include "value/collection.h"
+#include "value/numbers.h"
+
+typedef struct field {
+    bool is_present;
+    size_t at;
+    dkv_slice value;
+} field;
+
+static field find(const dkv_call *call, size_t arg) {
+    field f = {0};
+    f.is_present = dkv_items_find(&call->items, call->arg[arg], &f.at);
+    if (f.is_present) f.value = dkv_items_at(&call->items, f.at).value;
+    return f;
+}
+
+/* Sets the field that argument 2 names. */
+static void put(dkv_call *call, field f, dkv_slice value) {
+    dkv_edit_insert(call, f.at, (dkv_item){.name = call->arg[2], .value = value});
+    dkv_edit_remove(call, f.at, f.is_present);
+    dkv_edit_apply(call);
+}
+
+static size_t put_pairs(dkv_call *call) {
+    if (call->n % 2 == 0) return dkv_collection_add(call);
+    dkv_fail_arity(call);
+    return 0;
+}
+
+void dkv_run_hset(dkv_call *call) {
+    dkv_say_size(call, put_pairs(call));
+}
+
+void dkv_run_hmset(dkv_call *call) {
+    put_pairs(call);
+    dkv_say_ok(call);
+}
+
+void dkv_run_hsetnx(dkv_call *call) {
+    if (!dkv_call_open(call)) return;
+    field f = find(call, 2);
+    dkv_say_integer(call, !f.is_present);
+    if (!f.is_present) put(call, f, call->arg[3]);
+}
+
+static void say_field(dkv_call *call, field f) {
+    if (f.is_present) {
+        dkv_say_bytes(call, f.value);
+    } else {
+        dkv_say_nil(call);
+    }
+}
+
+void dkv_run_hget(dkv_call *call) {
+    if (dkv_call_open(call)) say_field(call, find(call, 2));
+}
+
+void dkv_run_hmget(dkv_call *call) {
+    if (!dkv_call_open(call)) return;
+    dkv_say_many(call, DKV_ANSWER_ARRAY, call->n - 2);
+    for (size_t i = 2; i < call->n; i++) say_field(call, find(call, i));
+}
+
+void dkv_run_hstrlen(dkv_call *call) {
+    if (dkv_call_open(call)) dkv_say_size(call, find(call, 2).value.len);
+}
+
+void dkv_run_hgetall(dkv_call *call) {
+    if (dkv_call_open(call))
+        dkv_say_span(call, DKV_ANSWER_MAP, (dkv_span){0, call->items.n}, false);
+}
+
+void dkv_run_hkeys(dkv_call *call) {
+    if (dkv_call_open(call))
+        dkv_say_span(call, DKV_ANSWER_ARRAY, (dkv_span){0, call->items.n}, false);
+}
+
+void dkv_run_hvals(dkv_call *call) {
+    if (!dkv_call_open(call)) return;
+    dkv_say_many(call, DKV_ANSWER_ARRAY, call->items.n);
+    for (size_t i = 0; i < call->items.n; i++)
+        dkv_say_bytes(call, dkv_items_at(&call->items, i).value);
+}
+
+void dkv_run_hincrby(dkv_call *call) {
+    int64_t by, number = 0;
+    char text[DKV_NUMBER_TEXT];
+    if (!dkv_arg_integer(call, 3, &by) || !dkv_call_open(call)) return;
+    field f = find(call, 2);
+    if (f.is_present && !dkv_slice_is_number(f.value, &number)) {
+        dkv_fail(call, "ERR hash value is not an integer");
+    } else if (dkv_number_add(call, &number, by, text)) {
+        dkv_say_integer(call, number);
+        put(call, f, dkv_slice_of(text));
+    }
+}
+
+void dkv_run_hincrbyfloat(dkv_call *call) {
+    long double by = 0, number = 0;
+    char text[DKV_NUMBER_TEXT];
+    if (!dkv_number_is_long_double(call->arg[3], &by)) dkv_fail_float(call);
+    if (isinf(by)) dkv_fail(call, "ERR value is NaN or Infinity");
+    if (!dkv_call_open(call)) return;
+    field f = find(call, 2);
+    if (f.is_present && !dkv_number_is_long_double(f.value, &number)) {
+        dkv_fail(call, "ERR hash value is not a float");
+    } else if (dkv_number_add_real(call, number, by, text)) {
+        dkv_say_bytes(call, dkv_slice_of(text));
+        put(call, f, dkv_slice_of(text));
+    }
+}

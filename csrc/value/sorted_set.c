@@ -1,0 +1,238 @@
+/* Commands for the members of sorted sets. Those for ranges are in ranges.c. */
+#include <math.h>
+#include <stdlib.h>
+
+#include "value/collection.h"
+#include "value/numbers.h"
+
+typedef struct adding {
+    bool nx, xx, gt, lt, ch, incr; /* the options of ZADD */
+    size_t first;                  /* the place of the first score among the arguments */
+    double *scores;                /* one for each pair of arguments */
+    size_t added, updated;
+} adding;
+
+static bool read_options(dkv_call *call, adding *a) {
+    static const char *const words[] = {"nx", "xx", "gt", "lt", "ch", "incr"};
+    bool *flags[] = {&a->nx, &a->xx, &a->gt, &a->lt, &a->ch, &a->incr};
+    for (a->first = 2;; a->first++) {
+        size_t i = 0, n = sizeof words / sizeof *words;
+        while (i < n && !dkv_call_has(call, a->first, words[i])) i++;
+        if (i == n) break;
+        *flags[i] = true;
+    }
+    size_t left = call->n - a->first;
+    if (!left || left % 2) return dkv_fail_syntax(call);
+    if (a->nx && a->xx)
+        return dkv_fail(call, "ERR XX and NX options at the same time are not compatible");
+    if (a->nx + a->gt + a->lt > 1) {
+        return dkv_fail(call, "ERR GT, LT, and/or NX options at the same time are not compatible");
+    }
+    if (a->incr && left > 2)
+        return dkv_fail(call, "ERR INCR option supports a single increment-element pair");
+    return true;
+}
+
+static bool read_scores(dkv_call *call, adding *a) {
+    a->scores = dkv_call_room(call, call->n / 2, sizeof *a->scores);
+    for (size_t i = a->first; a->scores && i < call->n; i += 2) {
+        if (!dkv_number_is_double(call->arg[i], &a->scores[(i - a->first) / 2]))
+            return dkv_fail_float(call);
+    }
+    return a->scores;
+}
+
+/* The score of a member after one pair of arguments. NAN stands for an absent member before, and
+ * for a pair that the options reject. */
+static double next_score(dkv_call *call, const adding *a, double before, double score) {
+    if (isnan(before)) return a->xx ? NAN : score;
+    if (a->nx) return NAN;
+    if (a->incr) score += before;
+    if (isnan(score)) dkv_fail(call, "ERR resulting score is not a number (NaN)");
+    return (a->gt && score <= before) || (a->lt && score >= before) ? NAN : score;
+}
+
+/* Applies all pairs of arguments for one member, and moves *named behind them. Returns whether the
+ * member needs a new place. */
+static bool add_member(dkv_call *call, adding *a, const dkv_named **named, dkv_item *item) {
+    const dkv_named *pair = *named;
+    double stored = pair->is_present ? dkv_items_at(&call->items, pair->at).score : NAN;
+    *item = (dkv_item){.name = pair->name, .score = stored};
+    do {
+        pair = (*named)++;
+        double score = next_score(call, a, item->score, a->scores[(pair->arg - a->first) / 2]);
+        if (a->incr && isnan(score)) dkv_say_nil(call);
+        if (a->incr && !isnan(score)) dkv_say_double(call, score);
+        if (isnan(score) || score == item->score) continue;
+        *(isnan(item->score) ? &a->added : &a->updated) += 1;
+        item->score = score == 0 ? 0 : score; /* Redis, too, keeps no -0 in small sets */
+    } while (!pair->is_last);
+    if (isnan(item->score) || item->score == stored) return false;
+    dkv_edit_remove(call, pair->at, pair->is_present);
+    return true;
+}
+
+static int by_score(const void *a, const void *b) {
+    return dkv_item_cmp(a, b);
+}
+
+static void add(dkv_call *call, adding a) {
+    if (!read_options(call, &a) || !read_scores(call, &a)) return;
+    size_t n, moved = 0;
+    const dkv_named *names = dkv_collection_look_up(call, a.first + 1, 2, &n);
+    dkv_item *items = names ? dkv_call_room(call, n, sizeof *items) : NULL;
+    if (!items) return;
+    for (const dkv_named *next = names; next < names + n;)
+        moved += add_member(call, &a, &next, &items[moved]);
+    qsort(items, moved, sizeof *items, by_score);
+    for (size_t i = 0; i < moved; i++)
+        dkv_edit_insert(call, dkv_items_place(&call->items, items[i]), items[i]);
+    if (!a.incr) dkv_say_size(call, a.added + (a.ch ? a.updated : 0));
+    dkv_edit_apply(call);
+}
+
+void dkv_run_zadd(dkv_call *call) {
+    add(call, (adding){0});
+}
+
+void dkv_run_zincrby(dkv_call *call) {
+    add(call, (adding){.incr = true});
+}
+
+static void say_score(dkv_call *call, const dkv_named *named) {
+    if (named->is_present) {
+        dkv_say_double(call, dkv_items_at(&call->items, named->at).score);
+    } else {
+        dkv_say_nil(call);
+    }
+}
+
+void dkv_run_zscore(dkv_call *call) {
+    size_t n;
+    const dkv_named *named = dkv_collection_look_up(call, 2, 1, &n);
+    if (named) say_score(call, named);
+}
+
+void dkv_run_zmscore(dkv_call *call) {
+    size_t n;
+    const dkv_named *names = dkv_collection_look_up(call, 2, 1, &n);
+    const dkv_named **as_asked = names ? dkv_call_room(call, n, sizeof *as_asked) : NULL;
+    if (!as_asked) return;
+    for (size_t i = 0; i < n; i++) as_asked[names[i].arg - 2] = &names[i];
+    dkv_say_many(call, DKV_ANSWER_ARRAY, n);
+    for (size_t i = 0; i < n; i++) say_score(call, as_asked[i]);
+}
+
+void dkv_run_zrank(dkv_call *call) {
+    size_t n;
+    const dkv_named *named = dkv_collection_look_up(call, 2, 1, &n);
+    if (named && named->is_present) {
+        dkv_span all = {0, call->items.n};
+        dkv_say_size(call, dkv_span_place(all, named->at, dkv_call_is(call, DKV_REVERSE)));
+    } else {
+        dkv_say_nil(call);
+    }
+}
+
+void dkv_run_zpop(dkv_call *call) {
+    int64_t count;
+    if (!dkv_arg_pop_count(call, &count) || !dkv_call_open(call)) return;
+    bool is_max = dkv_call_is(call, DKV_REVERSE);
+    dkv_span span = dkv_span_at_side(is_max, count, call->items.n);
+    if (call->n == 3) {
+        dkv_say_span(call, DKV_ANSWER_PAIRS, span, is_max);
+    } else {
+        dkv_say_many(call, DKV_ANSWER_ARRAY, 2 * span.n);
+        if (span.n) dkv_say_item(call, dkv_items_at(&call->items, span.at), true);
+    }
+    dkv_edit_remove(call, span.at, span.n);
+    dkv_edit_apply(call);
+}
+
+void dkv_run_zmpop(dkv_call *call) {
+    dkv_span span;
+    bool is_max;
+    if (!dkv_collection_begin_mpop(call, "min", "max", &span, &is_max)) return;
+    dkv_say_many(call, DKV_ANSWER_ARRAY, span.n);
+    for (size_t i = 0; i < span.n; i++) {
+        dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
+        dkv_say_item(call, dkv_items_at(&call->items, dkv_span_place(span, i, is_max)), true);
+    }
+    dkv_edit_remove(call, span.at, span.n);
+    dkv_edit_apply(call);
+}
+
+/* ---- ZUNION and its relatives, for a single set or sorted set ---- */
+
+/* Returns the place of the first option, or 0 after a failure. */
+static size_t open_input(dkv_call *call) {
+    size_t at = dkv_call_is(call, DKV_STORES) ? 2 : 1;
+    int64_t keys;
+    if (!dkv_arg_integer(call, at, &keys)) return 0;
+    if (keys < 1)
+        dkv_fail(call, "ERR at least 1 input key is needed for '%s' command", call->command->name);
+    if (keys > (int64_t)(call->n - at - 1)) dkv_fail_syntax(call);
+    if (keys > 1) dkv_fail_other_key(call);
+    dkv_arg_keys(call, at + 1, at + 2);
+    bool is_set = call->value->type == DKV_TYPE_SET;
+    return dkv_call_open_as(call, is_set ? DKV_TYPE_SET : DKV_TYPE_SORTED_SET) ? at + 2 : 0;
+}
+
+static bool is_aggregate(const dkv_call *call, size_t at) {
+    return dkv_call_has(call, at, "sum") || dkv_call_has(call, at, "min") ||
+           dkv_call_has(call, at, "max");
+}
+
+static void combine(dkv_call *call, bool has_weights) {
+    bool stores = dkv_call_is(call, DKV_STORES), has_scores = false;
+    double weight = 1;
+    for (size_t i = open_input(call); !call->has_failed && i < call->n; i++) {
+        if (has_weights && dkv_call_has(call, i, "weights") && i + 1 < call->n) {
+            if (!dkv_number_is_double(call->arg[++i], &weight))
+                dkv_fail(call, "ERR weight value is not a float");
+        } else if (has_weights && dkv_call_has(call, i, "aggregate") && is_aggregate(call, i + 1)) {
+            i++;
+        } else if (!stores && dkv_call_has(call, i, "withscores")) {
+            has_scores = true;
+        } else {
+            dkv_fail_syntax(call);
+        }
+    }
+    size_t n = call->items.n;
+    dkv_item *items = call->has_failed ? NULL : dkv_call_room(call, n, sizeof *items);
+    if (!items) return;
+    for (size_t i = 0; i < n; i++) {
+        items[i] = dkv_items_at(&call->items, i);
+        double score = weight * (call->items.type == DKV_TYPE_SET ? 1 : items[i].score);
+        items[i].score = isnan(score) || (stores && score == 0) ? 0 : score;
+    }
+    qsort(items, n, sizeof *items, by_score);
+    if (stores) {
+        for (size_t i = 0; i < n; i++) dkv_edit_insert(call, 0, items[i]);
+        dkv_say_size(call, n);
+        dkv_edit_store(call, DKV_TYPE_SORTED_SET);
+    } else {
+        dkv_say_many(call, has_scores ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY, n << has_scores);
+        for (size_t i = 0; i < n; i++) dkv_say_item(call, items[i], has_scores);
+    }
+}
+
+void dkv_run_zunion(dkv_call *call) {
+    combine(call, true);
+}
+
+void dkv_run_zdiff(dkv_call *call) {
+    combine(call, false);
+}
+
+void dkv_run_zintercard(dkv_call *call) {
+    int64_t limit = 0;
+    for (size_t i = open_input(call); !call->has_failed && i < call->n; i += 2) {
+        if (!dkv_call_has(call, i, "limit") || i + 1 == call->n) {
+            dkv_fail_syntax(call);
+        } else {
+            dkv_arg_at_least(call, i + 1, 0, "LIMIT can't be negative", &limit);
+        }
+    }
+    dkv_say_integer(call, limit && limit < call->items.n ? limit : call->items.n);
+}
