@@ -9,6 +9,10 @@ from dkv.version import Version
 
 _Member = tuple[str, str, str, str, str, int, Sequence[int] | None, str]
 
+# A command is a list or tuple of its arguments, with its name and its key. An answer is None, int,
+# float, bytes, str (a status), an Error, a list, a set, a dict, or a list of pairs.
+_Commands = Sequence[Sequence[Key]]
+
 def certificate_hosts(directory: str, name: str, /) -> str: ...
 def ending() -> None: ...
 def issue_certificate(
@@ -28,6 +32,14 @@ class Client:
     ) -> Client: ...
     def get(self, key: Key, level: int, timeout_ms: int, /) -> bytes: ...
     def get_versioned(self, key: Key, level: int, timeout_ms: int, /) -> GetResult: ...
+    # The last number is the type: 0 string, 1 hash, 2 set, 3 sorted set, 4 list.
+    # Turns.start returns the same for the form 3.
+    def get_record(
+        self, key: Key, level: int, timeout_ms: int, /
+    ) -> tuple[bytes, Version, int, int]: ...
+    def command(
+        self, key: Key, commands: _Commands, level: int, timeout_ms: int, /
+    ) -> list[Any]: ...
     def ttl(self, key: Key, level: int, timeout_ms: int, /) -> float | None: ...
     def put(
         self, key: Key, value: Key, level: int, timeout_ms: int, ttl_ms: int, /
@@ -95,11 +107,13 @@ class Client:
         self,
         keys: list[bytes],
         values: list[bytes],
-        versions: list[tuple[int, int, int]],
+        versions: list[tuple[int, int, int]] | list[tuple[int, int, int, int]],
         level: int,
         timeout_ms: int,
         /,
     ) -> list[bool | PutResult | Error]: ...
+    # Forms: 0 key, 1 (key, value), 2 (key, value, version, expires_ms), 3 the same with the type,
+    # 4 (key, type). With 1 and 2, a collection is an error.
     def list_keys(
         self, node: str, token: int, tag: int, prefix: Key, form: int, timeout_ms: int, /
     ) -> tuple[list[Any], int, int, bool]: ...
@@ -149,6 +163,9 @@ class Turns:
         timeout_ms: int,
         /,
     ) -> Any: ...
+    def command(
+        self, key: Key, commands: _Commands, level: int, timeout_ms: int, /
+    ) -> Future[list[Any]]: ...
     def check(self, items: list[Key], what: str, /) -> None: ...
     def start_many(
         self,

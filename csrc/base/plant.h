@@ -122,6 +122,11 @@
     X(FOUND_WITH_ANYBODY)  /* a node with an empty disk raises the feature level */               \
     X(MEET_ANY_BUILD)      /* a node accepts a peer that does not support its feature level */    \
     X(DROP_LEVEL)          /* a change takes the feature level from the operator's map */         \
+    X(REPAIR_WITHOUT_TYPE) /* a read repairs a replica with a collection as a string */           \
+    X(RENEW_WITHOUT_TYPE)  /* a round that changes nothing writes a collection as a string */     \
+    X(QUERY_ONE_REPLICA)   /* commands that only read ask one replica */                          \
+    X(REVIVE_ITEMS)        /* a round finds the items of a collection that has expired */         \
+    X(WATCH_ONLY_VALUES)   /* a watch misses that an absent key was set and deleted */            \
     X(RECLAIM_BLINDLY)     /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -74,7 +74,10 @@ typedef struct dkv_client_op {
     bool has_newer;              /* a copy changed nothing: the coordinator knows a newer version */
     uint64_t expires_ms, ttl_ms; /* GET: see dkv_reply */
     int64_t number;              /* INCREMENT: the value afterwards */
-    uint8_t *value; /* GET: malloc'd, the caller frees it; may be NULL when value_len is 0 */
+    uint8_t type;                /* see dkv_reply, like the next one */
+    dkv_watch watch;
+    uint8_t *value; /* GET; or the answers to commands. malloc'd, the caller frees it; may be NULL
+                       when value_len is 0 */
     size_t value_len;
     /* Node ids, NUL-terminated. */
     uint8_t n_holding, n_missing;

@@ -39,6 +39,7 @@
 #include "base/hash.h"
 #include "client/internal.h"
 #include "model/retry.h"
+#include "value/request.h"
 #include "wire/wire.h"
 
 /* Longest text before and after the list of reasons. */
@@ -409,6 +410,8 @@ static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     op->version = reply->version;
     op->has_newer = reply->has_newer;
     op->number = reply->number;
+    op->type = reply->type;
+    op->watch = reply->watch;
     op->expires_ms = reply->expires_ms;
     op->ttl_ms = reply->ttl_ms;
     copy_names(&reply->holding, &op->n_holding, op->holding);
@@ -487,7 +490,9 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     dkv_client_op *op = f->op;
     target *t = a->target;
     bool is_write = !is_read(f);
-    if (!reply->err && is_write != (reply->outcome == DKV_OUTCOME_APPLIED)) {
+    bool fits = is_write == (reply->outcome == DKV_OUTCOME_APPLIED) &&
+                reply->has_answers == dkv_op_has_commands(op->request.op);
+    if (!reply->err && !fits) {
         return; /* an answer to another kind of request counts as no answer */
     }
     if (dkv_version_cmp(client->last_seen, reply->version) < 0) client->last_seen = reply->version;
@@ -652,6 +657,8 @@ void dkv_client_flight_init(const dkv_client *client, const view *v, batch *b, f
     *f = (flight){.op = op, .batch = b};
     reset(op, f);
     begin_reasons(f);
+    dkv_request *request = &op->request;
+    if (dkv_op_has_commands(request->op)) request->op = dkv_commands_op(request->commands);
     f->err = dkv_request_check(&op->request, op->detail);
     if (f->err) return;
     unsigned n = dkv_ring_replication(v->ring);

@@ -1,5 +1,5 @@
-/* Unary calls: KV.Get, Put, Delete, ListKeys and Map; Admin.Shares and those that change the
- * cluster. For Admin.Status see status.c, for Admin.Activity activity.c. */
+/* Unary calls: KV.Get, Put, Delete, Command, ListKeys and Map; Admin.Shares and those that change
+ * the cluster. For Admin.Status see status.c, for Admin.Activity activity.c. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -55,6 +55,10 @@ void dkv_call_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t t
     serve_request(user, call, DKV_OP_DELETE, bytes, timeout_ms);
 }
 
+void dkv_call_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    serve_request(user, call, DKV_OP_COMMAND, bytes, timeout_ms);
+}
+
 void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     dkv_host *host = user;
     (void)timeout_ms;
@@ -69,7 +73,8 @@ void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_
     dkv_host_list_keys(host, running_of(call), dkv_rpc_call_caller(call),
                        &(dkv_keys_request){.from = {request->token, request->tag},
                                            .prefix = {request->prefix.data, request->prefix.len},
-                                           .with_values = request->with_values});
+                                           .with_values = request->with_values,
+                                           .any_type = request->any_type});
     dkv__v1__list_keys_request__free_unpacked(request, NULL);
 }
 

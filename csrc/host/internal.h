@@ -171,6 +171,7 @@ struct dkv_running {
     dkv_op op;        /* 0: lists keys, or changes the cluster */
     dkv_level level;  /* for dkv_activity_answered, like began_ns */
     int64_t began_ns;
+    bool is_spelled_out; /* see dkv_request */
 };
 
 /* A get that a client has cancelled. */
@@ -428,6 +429,7 @@ void dkv_host_drop_requests(dkv_host *host);
 
 void dkv_call_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);

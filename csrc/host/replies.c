@@ -14,7 +14,9 @@ static void reply_error(dkv_host *host, dkv_rpc_call *call, const dkv_reply *rep
     if (dkv_wire_put_error(&host->scratch, reply) == DKV_OK) {
         trailer = dkv_buf_slice(&host->scratch);
     }
-    dkv_rpc_call_reply(call, reply->err, detail, trailer);
+    int err =
+        reply->err == DKV_ERR_WRONGTYPE ? DKV_ERR_INVALID : reply->err; /* as in the trailer */
+    dkv_rpc_call_reply(call, err, detail, trailer);
 }
 
 void dkv_call_refuse(dkv_host *host, dkv_rpc_call *call, int err, const char *detail) {

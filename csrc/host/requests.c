@@ -7,6 +7,8 @@
 #include "base/err.h"
 #include "host/plain.h"
 #include "replica/replica.h"
+#include "value/request.h"
+#include "wire/spelled.h"
 
 /* ---- the table ---- */
 
@@ -47,13 +49,28 @@ static dkv_running take(dkv_host *host, uint64_t handle) {
 
 /* ---- answers ---- */
 
+static void reply_spelled_out(dkv_host *host, const dkv_running *request, dkv_reply reply) {
+    reply.is_spelled_out = true;
+    if (!dkv_wire_can_spell(reply.answers)) {
+        reply = (dkv_reply){.err = DKV_ERR_INVALID,
+                            .outcome = reply.outcome,
+                            .detail = dkv_slice_of("the commands have run, but their answers have "
+                                                   "too many items for one message")};
+    }
+    request->front_end->reply(host, request, &reply);
+}
+
 void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     dkv_host *host = user;
     if (host->failure) return;
     dkv_running request = take(host, handle);
     dkv_activity_answered(host, &request, reply->err);
     if (request.op == DKV_OP_GET && !reply->err) host->got_value = handle;
-    request.front_end->reply(host, &request, reply);
+    if (request.is_spelled_out && !reply->err) {
+        reply_spelled_out(host, &request, *reply);
+    } else {
+        request.front_end->reply(host, &request, reply);
+    }
 }
 
 bool dkv_host_is_awaited(void *user, uint64_t handle) {
@@ -113,6 +130,11 @@ static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_call
 
 /* The answer to a conditional write tells whether the key existed. */
 static dkv_action action_of(const dkv_request *request) {
+    if (dkv_op_has_commands(request->op)) {
+        dkv_needs needs = dkv_commands_needs(request->commands);
+        if (!needs.writes) return DKV_ACTION_READ;
+        return needs.reads || request->watch.since ? DKV_ACTION_UPDATE : DKV_ACTION_WRITE;
+    }
     const dkv_op_facts *facts = dkv_op_facts_of(request->op);
     if (!facts->writes) return DKV_ACTION_READ;
     bool tells = facts->reads || request->condition || request->wants_previous;
@@ -121,7 +143,9 @@ static dkv_action action_of(const dkv_request *request) {
 
 void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *caller,
                       const dkv_request *request) {
-    running.op = request->op;
+    running.op =
+        dkv_op_has_commands(request->op) ? dkv_commands_op(request->commands) : request->op;
+    running.is_spelled_out = request->is_spelled_out;
     running.len_bytes = request->key.len + request->value.len;
     running.level = request->level;
     running.began_ns = host->now_ns;

@@ -11,6 +11,7 @@
  *                     FetchReply.is_behind
  *                     maps that declare a member lost while a change runs (dkv_map_lose)
  *                     LEAVING, RETURNED and their replies; Error.restarting (replica/restart.h)
+ *                     records with a type; requests with commands (value/request.h)
  *
  * A new message, record type or field that changes the meaning of data belongs to a level. A node
  * produces it only if dkv_node_feature_level allows that, and a store takes it only if it has

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/text.h"
+#include "model/commands.h"
 
 static int refuse(char *why, const char *what, uint64_t is, uint64_t most, const char *unit) {
     char is_text[DKV_COUNT_TEXT], most_text[DKV_COUNT_TEXT];
@@ -19,12 +20,40 @@ static int check_condition(const dkv_request *request, char *why) {
                 !(request->condition && request->copies) &&
                 has_version == (request->condition >= DKV_IF_VERSION) &&
                 !(request->condition && request->op == DKV_OP_INCREMENT) &&
+                !(request->condition && request->op == DKV_OP_COMMAND) &&
                 (!request->keeps_value || request->condition == DKV_IF_PRESENT) &&
                 (!request->keeps_end || request->condition) &&
                 (!request->appends || (request->condition && !request->keeps_value));
     if (fits) return DKV_OK;
     if (why) snprintf(why, DKV_DETAIL_MAX, "the condition does not fit the request");
     return DKV_ERR_INVALID;
+}
+
+static int check_commands(const dkv_request *request, char *why) {
+    size_t len = request->commands.len;
+    if (len > DKV_COMMANDS_BYTES_MAX) {
+        return refuse(why, "the commands have", len, DKV_COMMANDS_BYTES_MAX, " bytes");
+    }
+    int n = dkv_commands_check(request->commands);
+    if (n > (int)DKV_COMMANDS_MAX) {
+        return refuse(why, "the request has", (uint64_t)n, DKV_COMMANDS_MAX, " commands");
+    }
+    if (n >= 0) return DKV_OK;
+    if (why) snprintf(why, DKV_DETAIL_MAX, "a command is empty or malformed");
+    return DKV_ERR_INVALID;
+}
+
+static int check_value(const dkv_request *request, char *why) {
+    if (request->type > DKV_TYPE_LAST) {
+        return refuse(why, "the number of the type is", request->type, DKV_TYPE_LAST, "");
+    }
+    if (request->type && !request->copies) {
+        if (why) snprintf(why, DKV_DETAIL_MAX, "only a copy can have a type; use commands instead");
+        return DKV_ERR_INVALID;
+    }
+    if (dkv_op_has_commands(request->op)) return check_commands(request, why);
+    if (request->value.len <= DKV_VALUE_MAX) return DKV_OK;
+    return refuse(why, "the value has", request->value.len, DKV_VALUE_MAX, " bytes");
 }
 
 int dkv_request_check(const dkv_request *request, char *why) {
@@ -50,9 +79,7 @@ int dkv_request_check(const dkv_request *request, char *why) {
     if (request->key.len > DKV_KEY_MAX) {
         return refuse(why, "the key has", request->key.len, DKV_KEY_MAX, " bytes");
     }
-    if (request->value.len > DKV_VALUE_MAX) {
-        return refuse(why, "the value has", request->value.len, DKV_VALUE_MAX, " bytes");
-    }
+    if (check_value(request, why)) return DKV_ERR_INVALID;
     if (request->timeout_ms > DKV_TIMEOUT_MAX_MS) {
         return refuse(why, "the timeout is", request->timeout_ms, DKV_TIMEOUT_MAX_MS,
                       " milliseconds");
@@ -85,8 +112,8 @@ int dkv_request_check(const dkv_request *request, char *why) {
 }
 
 dkv_level dkv_request_level(const dkv_request *request) {
-    bool is_decided = dkv_request_is_decided(request);
-    if (is_decided && request->level <= DKV_LEVEL_ONE) return DKV_LEVEL_QUORUM;
+    bool needs_majority = dkv_request_is_decided(request) || request->op == DKV_OP_QUERY;
+    if (needs_majority && request->level <= DKV_LEVEL_ONE) return DKV_LEVEL_QUORUM;
     return dkv_op_level(request->op, request->level);
 }
 

@@ -48,7 +48,7 @@ typedef struct dkv_unknown_field {
 /* The limits of one request with commands (value/request.h). */
 #define DKV_COMMANDS_MAX 65536u
 #define DKV_COMMANDS_BYTES_MAX (2 * DKV_VALUE_MAX) /* of their list */
-#define DKV_ANSWERS_BYTES_MAX (3 * DKV_VALUE_MAX)  /* of the list of their answers */
+#define DKV_ANSWERS_BYTES_MAX (2 * DKV_VALUE_MAX)  /* of the list of their answers */
 
 /* The state in which a query has found a key, also an absent one. Clients only pass it back. */
 typedef struct dkv_watch {
@@ -82,22 +82,24 @@ typedef struct dkv_request {
     dkv_condition condition; /* PUT, DELETE; INCREMENT has none. With a GET between nodes,
                                 DKV_IF_ANY: a majority decides on the value */
     dkv_version if_version;  /* with DKV_IF_VERSION */
-    bool wants_previous;     /* with a condition: the answer contains the value before the write */
-    bool keeps_value;        /* PUT with DKV_IF_PRESENT: only the end of the key changes */
-    bool keeps_end;          /* PUT with a condition: only the value changes */
-    bool appends;            /* PUT with a condition: adds `value` to the end of the key's value */
-    uint8_t feature_level;   /* the cluster needs at least this one, see model/features.h */
-    int64_t by;              /* INCREMENT: to add to the value */
+    /* The next four, and `by`, are fields of gRPC. Only replica/edit.c knows what they mean. */
+    bool wants_previous;   /* with a condition: the answer contains the value before the write */
+    bool keeps_value;      /* PUT with DKV_IF_PRESENT: only the end of the key changes */
+    bool keeps_end;        /* PUT with a condition: only the value changes */
+    bool appends;          /* PUT with a condition: adds `value` to the end of the key's value */
+    uint8_t feature_level; /* the cluster needs at least this one, see model/features.h */
+    int64_t by;            /* INCREMENT: to add to the value */
     dkv_unknown_field unknown; /* writes: the node refuses them if they have one */
     uint8_t type;              /* PUT with `copies`: the dkv_type of the value */
-    bool any_type;    /* GET: a collection is returned as it is stored. Otherwise it is WRONGTYPE */
-    bool awaits_all;  /* COMMAND: the reply waits for every replica that is up, so that a get at
-                         level ONE finds the result. Only `level` decides on success */
-    bool may_stop;    /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
-                         run only the first ones, at least one. The others get no answer */
-    dkv_watch watch;  /* COMMAND, QUERY: from the reply to a query. If the key has changed since,
-                         nothing runs, and the error is CONDITION */
-    uint8_t database; /* of the key */
+    bool any_type;   /* GET: a collection is returned as it is stored. Otherwise it is WRONGTYPE */
+    bool awaits_all; /* COMMAND: the reply waits for every replica that is up, so that a get at
+                        level ONE finds the result. Only `level` decides on success */
+    bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
+                        run only the first ones, at least one. The others get no answer */
+    dkv_watch watch; /* COMMAND, QUERY: from the reply to a query. If the key has changed since,
+                        nothing runs, and the error is CONDITION */
+    bool is_spelled_out; /* COMMAND, QUERY: the client wants the answers as protobuf messages */
+    uint8_t database;    /* of the key */
     dkv_slice key;
     union {
         dkv_slice value;    /* PUT */
@@ -141,8 +143,10 @@ typedef struct dkv_reply {
         dkv_slice value;   /* GET with err 0; otherwise see `was_present` */
         dkv_slice answers; /* COMMAND, QUERY with err 0: one for each command that has run */
     };
-    uint8_t type;           /* GET with err 0 or WRONGTYPE: the dkv_type of the value */
-    dkv_watch watch;        /* QUERY with err 0 */
+    uint8_t type;           /* GET with err 0, and any WRONGTYPE: the dkv_type of the value */
+    bool has_answers;       /* err is 0, and `answers` is a valid list */
+    bool is_spelled_out;    /* as in the request; set by the host */
+    dkv_watch watch;        /* QUERY with err 0. Within a node, a NOT_FOUND may have its version */
     uint64_t expires_ms;    /* GET with err 0: see dkv_record */
     uint64_t ttl_ms;        /* the time that is left until then; 0: it never ends */
     dkv_node_names holding; /* replicas that confirmed the write or returned the value */

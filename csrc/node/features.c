@@ -140,19 +140,3 @@ void dkv_features_tick(dkv_node *node, const dkv_moment *at) {
 int64_t dkv_features_next_timer(const dkv_node *node) {
     return looks_for_members(node) ? node->feature.next_ns : INT64_MAX;
 }
-
-bool dkv_features_refuse(const dkv_node *node, const dkv_moment *at, uint64_t handle,
-                         const dkv_request *request) {
-    const dkv_features *kept = &node->feature.kept;
-    if (request->feature_level <= kept->level) return false;
-    char why[DKV_DETAIL_MAX];
-    snprintf(why, sizeof why,
-             "this request needs feature level %u, and the cluster has level %u: %s",
-             request->feature_level, kept->level,
-             kept->founds ? "start all its nodes; if they run, see `dkv upgrade finish`"
-                          : "upgrade all nodes, and run `dkv upgrade finish`");
-    dkv_reply reply = {.err = DKV_ERR_PRECONDITION, .detail = dkv_slice_of(why)};
-    if (dkv_op_writes(request->op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
-    at->effects->reply(at->effects->user, handle, &reply);
-    return true;
-}

@@ -208,10 +208,6 @@ void dkv_features_adopt(dkv_node *node, const dkv_moment *at, uint64_t former_ep
  */
 bool dkv_features_promise(dkv_node *node, uint32_t level);
 
-/* Answers a request that needs a higher level, and returns true then. */
-bool dkv_features_refuse(const dkv_node *node, const dkv_moment *at, uint64_t handle,
-                         const dkv_request *request);
-
 void dkv_features_tick(dkv_node *node, const dkv_moment *at);
 int64_t dkv_features_next_timer(const dkv_node *node);
 

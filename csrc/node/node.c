@@ -65,6 +65,7 @@ static int make_peers(dkv_node *node, const dkv_node_options *options, dkv_timin
             .self = node->placement->self,
             .timing = timing,
             .seed = options->seed,
+            .run_script = options->run_script,
             .trust = &node->trust,
             .newest = dkv_store_newest(node->store),
             .changed = peer_changed,
@@ -542,7 +543,6 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     switch (event->kind) {
     case DKV_EVENT_TICK: tick(node, &at, event->is_behind); break;
     case DKV_EVENT_REQUEST:
-        if (dkv_features_refuse(node, &at, event->request.handle, event->request.request)) break;
         dkv_replica_request(node->replica, &at, event->request.handle, event->request.request);
         break;
     case DKV_EVENT_LIST:

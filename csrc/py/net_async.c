@@ -261,6 +261,7 @@ static PyObject *turns_start(PyObject *object, PyObject *const *args, Py_ssize_t
                            .timeout_ms = (uint32_t)PyLong_AsUnsignedLong(args[4])};
     dkv_net_form form = (dkv_net_form)PyLong_AsUnsignedLong(args[5]);
     bool is_put = request.op == DKV_OP_PUT;
+    request.any_type = dkv_net_takes_any_type(form);
     if (n_args == 7 && is_put) request.ttl_ms = PyLong_AsUnsignedLongLong(args[6]);
     if (PyErr_Occurred() || is_closed(self)) return NULL;
     call *c = call_new(self, 1);
@@ -293,6 +294,27 @@ static PyObject *turns_write(PyObject *object, PyObject *args) {
         return NULL;
     }
     return call_start(self, c);
+}
+
+/* As dkv._net.Client.command. */
+static PyObject *turns_command(PyObject *object, PyObject *args) {
+    turns *self = (turns *)object;
+    PyObject *key, *commands;
+    unsigned level, timeout_ms;
+    if (!PyArg_ParseTuple(args, "OOII:command", &key, &commands, &level, &timeout_ms) ||
+        is_closed(self)) {
+        return NULL;
+    }
+    dkv_request request = {
+        .op = DKV_OP_COMMAND, .level = (dkv_level)level, .timeout_ms = timeout_ms};
+    PyObject *packed = dkv_net_commands_new(dkv_net_state_of(object), commands);
+    call *c = packed ? call_new(self, 1) : NULL;
+    if (c && add_op(dkv_net_state_of(object), c, &request, key, packed)) {
+        call_free(c);
+        c = NULL;
+    }
+    Py_XDECREF(packed);
+    return c ? call_start(self, c) : NULL;
 }
 
 static PyObject *turns_check(PyObject *object, PyObject *args) {
@@ -444,6 +466,9 @@ static PyMethodDef turns_methods[] = {
     {"write", turns_write, METH_VARARGS,
      "write($self, op, key, value, condition, level, timeout_ms, /)\n--\n\nReturns a future. See "
      "Client.write."},
+    {"command", turns_command, METH_VARARGS,
+     "command($self, key, commands, level, timeout_ms, /)\n--\n\nReturns a future. See "
+     "Client.command."},
     {"check", turns_check, METH_VARARGS,
      "check($self, items, what, /)\n--\n\nRaises an exception unless all items have a type that "
      "`start_many` accepts."},

@@ -70,7 +70,10 @@ static int add_op(const many *m, section *s, size_t index) {
     if (!m->lists.versions) return 0;
     unsigned long long hlc, origin, expires_ms;
     PyObject *version = PyList_GetItem(m->lists.versions, (Py_ssize_t)index);
-    if (!version || !PyArg_ParseTuple(version, "KKK", &hlc, &origin, &expires_ms)) return -1;
+    if (!version ||
+        !PyArg_ParseTuple(version, "KKK|b", &hlc, &origin, &expires_ms, &op->request.type)) {
+        return -1;
+    }
     op->request.version = (dkv_version){hlc, origin};
     op->request.copies = !dkv_version_is_none(op->request.version);
     op->request.expires_ms = expires_ms;

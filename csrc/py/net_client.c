@@ -144,6 +144,7 @@ static PyObject *run_key(PyObject *object, PyObject *args, dkv_op kind, dkv_net_
     if (dkv_py_bytes_get(&dkv_net_state_of(object)->errors, key, "a key", &pin)) return NULL;
     dkv_client_op op = {.request = {.op = kind, .level = (dkv_level)level}};
     op.request.timeout_ms = timeout_ms;
+    op.request.any_type = dkv_net_takes_any_type(form);
     op.request.key = pin.slice;
     PyObject *result = result_of((client_object *)object, &op, form);
     dkv_py_bytes_release(&pin);
@@ -156,6 +157,10 @@ static PyObject *client_get(PyObject *object, PyObject *args) {
 
 static PyObject *client_get_versioned(PyObject *object, PyObject *args) {
     return run_key(object, args, DKV_OP_GET, DKV_NET_DETAILED);
+}
+
+static PyObject *client_get_record(PyObject *object, PyObject *args) {
+    return run_key(object, args, DKV_OP_GET, DKV_NET_RECORD);
 }
 
 static PyObject *client_ttl(PyObject *object, PyObject *args) {
@@ -212,6 +217,29 @@ static PyObject *client_write(PyObject *object, PyObject *args) {
         if (value != Py_None) dkv_py_bytes_release(&value_pin);
     }
     dkv_py_bytes_release(&key_pin);
+    return result;
+}
+
+static PyObject *client_command(PyObject *object, PyObject *args) {
+    const dkv_net_state *state = dkv_net_state_of(object);
+    PyObject *key, *commands;
+    unsigned level, timeout_ms;
+    dkv_py_bytes pin;
+    if (!PyArg_ParseTuple(args, "OOII:command", &key, &commands, &level, &timeout_ms) ||
+        dkv_py_bytes_get(&state->errors, key, "a key", &pin)) {
+        return NULL;
+    }
+    PyObject *packed = dkv_net_commands_new(state, commands), *result = NULL;
+    if (packed) {
+        dkv_client_op op = {.request = {.op = DKV_OP_COMMAND, .level = (dkv_level)level}};
+        op.request.timeout_ms = timeout_ms;
+        op.request.key = pin.slice;
+        op.request.commands =
+            (dkv_slice){(const uint8_t *)PyBytes_AsString(packed), (size_t)PyBytes_Size(packed)};
+        result = result_of((client_object *)object, &op, DKV_NET_DETAILED);
+        Py_DECREF(packed);
+    }
+    dkv_py_bytes_release(&pin);
     return result;
 }
 
@@ -502,6 +530,8 @@ typedef enum list_form {
     LIST_KEYS,    /* bytes */
     LIST_PAIRS,   /* (key, value) */
     LIST_RECORDS, /* (key, value, version, expires_ms) */
+    LIST_TYPED,   /* (key, value, version, expires_ms, type); only this one allows collections */
+    LIST_TYPES,   /* (key, type) */
 } list_form;
 
 static PyObject *bytes_new(ProtobufCBinaryData from) {
@@ -512,15 +542,17 @@ static PyObject *listed_new(const dkv_net_state *state, const Dkv__V1__ListedKey
                             list_form form) {
     PyObject *key = bytes_new(from->key), *value = NULL, *version = NULL, *item = NULL;
     if (!key || form == LIST_KEYS) return key;
+    if (form == LIST_TYPES) return Py_BuildValue("(Ni)", key, (int)from->type);
     value = bytes_new(from->value);
     if (value && form == LIST_PAIRS) item = PyTuple_Pack(2, key, value);
-    if (value && form == LIST_RECORDS && !from->version) {
+    if (value && form != LIST_PAIRS && !from->version) {
         dkv_py_raise(&state->errors, DKV_ERR_PROTOCOL, "the node sent a record without a version");
-    } else if (value && form == LIST_RECORDS) {
+    } else if (value && form != LIST_PAIRS) {
         version =
             dkv_net_version_new(state, (dkv_version){from->version->hlc, from->version->origin});
         unsigned long long expires_ms = from->expires_ms;
-        if (version) item = Py_BuildValue("(OOOK)", key, value, version, expires_ms);
+        const char *format = form == LIST_TYPED ? "(OOOKi)" : "(OOOK)";
+        if (version) item = Py_BuildValue(format, key, value, version, expires_ms, (int)from->type);
     }
     Py_DECREF(key);
     Py_XDECREF(value);
@@ -563,7 +595,8 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     request.token = token;
     request.tag = tag;
     request.prefix = (ProtobufCBinaryData){(size_t)prefix.len, prefix.buf};
-    request.with_values = form != LIST_KEYS;
+    request.with_values = form != LIST_KEYS && form != LIST_TYPES;
+    request.any_type = form == LIST_TYPED;
     PyObject *page = NULL;
     uint8_t *bytes = PyMem_Malloc(dkv__v1__list_keys_request__get_packed_size(&request) + 1);
     if (!bytes) {
@@ -595,6 +628,12 @@ static PyMethodDef client_methods[] = {
      "get($self, key, level, timeout_ms, /)\n--\n\nReturns bytes."},
     {"get_versioned", client_get_versioned, METH_VARARGS,
      "get_versioned($self, key, level, timeout_ms, /)\n--\n\nReturns GetResult."},
+    {"get_record", client_get_record, METH_VARARGS,
+     "get_record($self, key, level, timeout_ms, /)\n--\n\nReturns (value, version, expires_ms, "
+     "type). A collection is returned as it is stored."},
+    {"command", client_command, METH_VARARGS,
+     "command($self, key, commands, level, timeout_ms, /)\n--\n\nRuns the commands atomically, and "
+     "returns a list with their answers. That of a failed command is an Error."},
     {"put", client_put, METH_VARARGS,
      "put($self, key, value, level, timeout_ms, ttl_ms, /)\n--\n\nReturns PutResult."},
     {"ttl", client_ttl, METH_VARARGS,
@@ -612,7 +651,8 @@ static PyMethodDef client_methods[] = {
      "Error."},
     {"copy_many", client_copy_many, METH_VARARGS,
      "copy_many($self, keys, values, versions, level, timeout_ms, /)\n--\n\nThe versions are "
-     "tuples (hlc, origin, expires_ms). Returns a list of bool or Error: whether the copy is now "
+     "tuples (hlc, origin, expires_ms[, type]). Returns a list of bool or Error: whether the copy "
+     "is now "
      "the newest write of its key. Without a version, the result is a PutResult."},
     {"delete_many", client_delete_many, METH_VARARGS,
      "delete_many($self, keys, level, timeout_ms, /)\n--\n\nReturns a list of PutResult or Error."},

@@ -98,13 +98,26 @@ int dkv_net_node_exec(PyObject *module);
 int dkv_net_bench_exec(PyObject *module);
 int dkv_net_async_exec(PyObject *module);
 
+/* ---- net_commands.c: new references, or NULL with an exception set ---- */
+
+/* Packs a sequence of commands, each a sequence of arguments, into bytes (model/commands.h). */
+PyObject *dkv_net_commands_new(const dkv_net_state *state, PyObject *commands);
+
+/* A Python list of these answers, which are valid. */
+PyObject *dkv_net_answers_new(const dkv_net_state *state, dkv_slice list);
+
 /* ---- net_results.c ---- */
 
 typedef enum dkv_net_form {
     DKV_NET_VALUE,    /* reads return bytes */
     DKV_NET_DETAILED, /* reads return GetResult, writes PutResult */
     DKV_NET_TTL,      /* reads return the seconds until the key expires, or None */
+    DKV_NET_RECORD,   /* reads return (value, version, expires_ms, type), also for a collection */
 } dkv_net_form;
+
+static inline bool dkv_net_takes_any_type(dkv_net_form form) {
+    return form == DKV_NET_TTL || form == DKV_NET_RECORD;
+}
 
 /* Fills in what a conditional write needs from a tuple (condition, hlc, origin, by, ttl_ms,
  * keeps_value, keeps_end). Returns 0, or -1 with an exception set. */
@@ -135,8 +148,8 @@ PyObject *dkv_net_version_new(const dkv_net_state *state, dkv_version version);
 typedef struct dkv_net_lists {
     PyObject *keys;
     PyObject *values;   /* NULL unless they are puts */
-    PyObject *versions; /* NULL unless they come from an export: tuples of hlc, origin and end. With
-                           a version, they copy that write */
+    PyObject *versions; /* NULL unless they come from an export: tuples of hlc, origin, end and
+                           perhaps type. With a version, they copy that write */
     PyObject *ttls;     /* see dkv_net_ttl_get */
 } dkv_net_lists;
 

@@ -37,6 +37,13 @@ static PyObject *value_new(const dkv_client_op *op) {
 PyObject *dkv_net_result_new(const dkv_net_state *state, const dkv_client_op *op,
                              dkv_net_form form) {
     bool is_read = !dkv_op_writes(op->request.op);
+    if (dkv_op_has_commands(op->request.op)) {
+        return dkv_net_answers_new(state, (dkv_slice){op->value, op->value_len});
+    }
+    if (is_read && form == DKV_NET_RECORD) {
+        return Py_BuildValue("(NNKi)", value_new(op), dkv_net_version_new(state, op->version),
+                             (unsigned long long)op->expires_ms, op->type);
+    }
     if (is_read && form == DKV_NET_VALUE) return value_new(op);
     if (op->request.op == DKV_OP_INCREMENT) return PyLong_FromLongLong(op->number);
     if (is_read && form == DKV_NET_TTL) {

@@ -47,6 +47,13 @@ void dkv_replica_tell_end(dkv_replica *replica, const dkv_moment *at, uint64_t e
     if (whole_ms && whole_ms < reply->ttl_ms) reply->ttl_ms = whole_ms;
 }
 
+uint64_t dkv_replica_end_after(dkv_time now, uint64_t ttl_ms) {
+    uint64_t end_ms = now.latest_ms + ttl_ms;
+    if (DKV_PLANTED(ROUND_END_DOWN)) end_ms -= end_ms % 1000;
+    bool is_sure = now.earliest_ms == now.latest_ms || DKV_PLANTED(NO_COUNTDOWN);
+    return is_sure ? end_ms : dkv_end_in_doubt(end_ms, ttl_ms);
+}
+
 uint64_t dkv_replica_end_to_keep(const dkv_replica *replica, const dkv_moment *at,
                                  dkv_version version, uint64_t end) {
     if (!end || dkv_end_ttl_ms(end) || DKV_PLANTED(WAIT_FOR_SLOW_CLOCK)) return end;

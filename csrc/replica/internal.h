@@ -8,6 +8,8 @@
  * - write_end.c: what writes and updates have in common
  * - update.c: conditional writes, which a majority of the replicas decides on; promises.c: what the
  *   replicas need for them
+ * - edit.h: what these writes, and commands, do to a value
+ * - query.c: commands that only read; former.c: commands at feature level 1
  * - listing.c: one client's request for a list of keys
  * - expiry.c: whether a record has expired; countdown.h: for records whose end may be too late
  * - reclaim.c: frees a disk that is full of expired values
@@ -37,6 +39,7 @@
 typedef struct reply_to {
     dkv_link link;
     uint64_t id;
+    struct dkv_query *query; /* not NULL: the reply first becomes the answers to its commands */
 } reply_to;
 
 /* In place of a link: this node has made the request, and needs no answer. */
@@ -78,6 +81,8 @@ struct dkv_replica {
     dkv_promises *promises; /* NULL: none was ever given */
     /* Delivers a reply that this node sends itself. */
     void (*answer_self)(dkv_replica *replica, const dkv_moment *at, const dkv_message *reply);
+    /* Begins a request in the place of a query. */
+    void (*go_on)(dkv_replica *replica, const dkv_moment *at, reply_to to, const dkv_request *next);
     struct request *rounds; /* all rounds of update.c, as a list */
     size_t n_rounds;
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
@@ -86,7 +91,8 @@ struct dkv_replica {
     int64_t reclaims_ns; /* no pass of reclaim.c begins before this time */
     int64_t unsure_ns;   /* until then, a replica may not be in sync; see inquiry.c */
     dkv_rand rand;
-    int64_t served_ns; /* when a client last asked this node, as far as it can tell */
+    dkv_rand commands_rand; /* for dkv_context; clients see these numbers */
+    int64_t served_ns;      /* when a client last asked this node, as far as it can tell */
 };
 
 /* Something that waits for an event. Its id is both its store cookie and the id of its messages. */
@@ -98,7 +104,8 @@ typedef enum task_kind {
     TASK_LISTING,
     TASK_ROUND,
     TASK_RECLAIM,
-    TASK_RETRY
+    TASK_RETRY,
+    TASK_QUERY
 } task_kind;
 
 typedef struct task {
@@ -183,13 +190,8 @@ typedef struct request {
 
 /* What only writes have on which a majority decides (update.c), and reads that go the same way. */
 typedef struct dkv_update {
-    dkv_condition condition; /* as in dkv_request, like the next six */
-    dkv_version if_version;
-    bool wants_previous;
-    bool keeps_value;
-    bool keeps_end;
-    bool appends;
-    int64_t by;
+    dkv_request asked;       /* for its condition and what edit.c needs. See dkv_write_request */
+    bool needs_space;        /* its result may be a value */
     uint64_t if_end_ms;      /* with DKV_IF_PRESENT: the key must have this end; 0: any */
     struct dkv_round *round; /* NULL: not in a round yet */
     struct write_request *next;
@@ -199,9 +201,11 @@ typedef struct dkv_update {
     const char *why;  /* a sentence about err */
     uint32_t change;  /* number of changes in this round up to this one */
     bool has_changed; /* the last of them is its own */
+    bool is_decided;  /* its level is reached: it only waits because of `awaits_all` */
     bool was_present; /* see dkv_reply, like the others */
+    uint8_t type;
     int64_t number;
-    dkv_buf value;
+    dkv_buf value; /* or the answers */
     uint64_t expires_ms;
     dkv_version version;
 } dkv_update;
@@ -233,6 +237,7 @@ typedef struct write_request {
     uint64_t begin_by_ms; /* see dkv_request, like the next two */
     uint64_t ttl_ms;
     uint64_t expires_ms; /* set when the write gets its first version */
+    uint8_t type;        /* of the value */
     bool copies;         /* `chosen` belongs to an earlier write, which this one copies */
     bool resent;         /* another node may have the write, with this version */
     bool borrows;        /* the client asks for versions */
@@ -255,7 +260,8 @@ typedef struct write_request {
 
 typedef struct read_request {
     request r;
-    bool failover;
+    bool failover; /* see dkv_request, like the next one */
+    bool any_type;
     bool asks_again;       /* the timer is set to ask replicas again that were not in sync */
     int64_t asks_until_ns; /* not later than this */
     bool in_sync_answered; /* a replica in sync has answered, so NOT_FOUND may be returned */
@@ -270,10 +276,11 @@ typedef struct read_request {
     dkv_version version; /* of the newest record seen so far, like `kind` and `len_bytes`; none: no
                             replica has answered with a record */
     dkv_kind kind;
-    uint64_t expires_ms; /* of this record, once its value is known */
-    bool has_expired;    /* this record has expired, so it counts as a deletion */
-    bool waits;          /* the timer is set to conclude again, when more peers have answered */
-    uint32_t len_bytes;  /* size of the whole record in the log */
+    uint64_t expires_ms; /* of this record, once its value is known, like the type */
+    uint8_t type;
+    bool has_expired;   /* this record has expired, so it counts as a deletion */
+    bool waits;         /* the timer is set to conclude again, when more peers have answered */
+    uint32_t len_bytes; /* size of the whole record in the log */
     dkv_buf value;
     uint16_t repaired; /* mask of places: replicas to which this read has sent a record */
     dkv_held own_held; /* of the record that this read has given to the own store */
@@ -352,6 +359,9 @@ static inline bool dkv_replica_votes_for(const dkv_replica *replica, uint64_t to
 /* Calls the request's function for timers at this time, or at its deadline if that is earlier. */
 void dkv_replica_set_timer(dkv_replica *replica, request *r, int64_t at_ns);
 
+#define KEPT_BYTES_MAX 67108864u
+#define TOO_MANY_VALUES "this node keeps too many values at the moment: try again"
+
 /* Replaces the content of `buf` by a copy of `value`. BUSY if too many bytes are kept already;
  * NO_MEMORY. Before `buf` is freed, call dkv_replica_drop. */
 int dkv_replica_keep(dkv_replica *replica, dkv_buf *buf, dkv_slice value);
@@ -360,6 +370,10 @@ void dkv_replica_drop(dkv_replica *replica, dkv_buf *buf);
 /* Sends the reply and updates the counters. Does not end the request. */
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply);
+
+/* The same for a request that has not begun. */
+void dkv_replica_refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op, int err,
+                        const char *detail);
 
 /* dkv_store_apply, for records that a client's write sends. A store forgets at a restart which
  * versions it has replaced. A client may send a write again that the store had before, so for
@@ -403,6 +417,9 @@ bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_
 void dkv_replica_tell_end(dkv_replica *replica, const dkv_moment *at, uint64_t end,
                           dkv_reply *reply);
 
+/* The end of a key that gets this time to live now. */
+uint64_t dkv_replica_end_after(dkv_time now, uint64_t ttl_ms);
+
 /* The end for a record that replaces one with this version and end, and keeps its time. If a
  * countdown depends on the former version, the result contains its length. */
 uint64_t dkv_replica_end_to_keep(const dkv_replica *replica, const dkv_moment *at,
@@ -439,6 +456,20 @@ bool dkv_retry_later(dkv_replica *replica, const dkv_moment *at, request *r,
 /* The pause is over. Returns the next try, which borrows from the task, and sets *to. Returns NULL
  * if it has answered the client instead. The caller frees the task. */
 const dkv_request *dkv_retry_due(dkv_replica *replica, const dkv_moment *at, task *t, reply_to *to);
+
+/* ---- query.c ---- */
+
+/* Takes a valid QUERY, or at feature level 1 a COMMAND, and begins another request in its place. */
+void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                     const dkv_request *asked);
+
+/* These functions may answer the client and free the query. dkv_query_reply gets the reply to that
+ * other request. */
+void dkv_query_reply(dkv_replica *replica, const dkv_moment *at, struct dkv_query *q,
+                     const dkv_reply *reply);
+void dkv_query_answered(dkv_replica *replica, const dkv_moment *at, task *t,
+                        const dkv_message *message);
+void dkv_query_timer(dkv_replica *replica, const dkv_moment *at, task *t);
 
 /* ---- write.c ---- */
 
@@ -580,8 +611,9 @@ static inline bool dkv_read_has_found_value(const read_request *q) {
 void dkv_read_ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                   bool with_value);
 
-/* Sends a value; sets reply->ttl_ms. */
-void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_reply *reply);
+/* Sends a value, or WRONGTYPE; sets reply->ttl_ms. */
+void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, bool any_type,
+                    dkv_reply *reply);
 
 /* Answer the request and end it. dkv_read_conclude answers with what is known by now, or with `err`
  * if that is not enough. It waits if the clocks are needed and not known yet. */

@@ -27,10 +27,7 @@
 typedef struct listed {
     dkv_key_hash hash;
     size_t at;
-    uint32_t key_len;
-    uint32_t value_len;
-    dkv_version version;
-    uint64_t expires_ms;
+    dkv_record record; /* its slices have only their lengths */
 } listed;
 
 typedef struct listing {
@@ -49,7 +46,7 @@ typedef struct listing {
     size_t n, cap;
     bool has_ends; /* at least one of them expires */
     dkv_buf text;  /* keys and values */
-    bool with_values;
+    bool with_values, any_type;
     size_t prefix_len;
     uint8_t prefix[];
 } listing;
@@ -75,22 +72,28 @@ static int compare(const void *a, const void *b) {
 /* `now_ms`: the time by which keys expire. */
 static int reply_page(const dkv_moment *at, listing *l, uint64_t now_ms) {
     size_t n = 0;
+    bool is_understood = true;
     dkv_record *records = calloc(l->n + 1, sizeof *records);
     if (!records) return DKV_ERR_NO_MEMORY;
     if (l->n) qsort(l->all, l->n, sizeof *l->all, compare); /* reads end in any order */
     for (size_t i = 0; i < l->n; i++) {
-        const listed *one = &l->all[i];
-        const uint8_t *key = l->text.data + one->at;
-        if (one->expires_ms && one->expires_ms <= now_ms) continue;
-        records[n++] = (dkv_record){.key = {key, one->key_len},
-                                    .value = {key + one->key_len, one->value_len},
-                                    .version = one->version,
-                                    .expires_ms = one->expires_ms};
+        dkv_record record = l->all[i].record;
+        record.key.data = l->text.data + l->all[i].at;
+        record.value.data = record.key.data + record.key.len;
+        if (record.expires_ms && record.expires_ms <= now_ms) continue;
+        is_understood &= !record.type || !l->with_values || l->any_type;
+        records[n++] = record;
     }
     dkv_page page = {records, n, l->next, false};
     page.is_last = l->next.token == 0 && l->next.tag == 0; /* it has wrapped around */
     dkv_reply reply = {.page = &page};
-    at->effects->reply(at->effects->user, l->handle, &reply);
+    if (is_understood) {
+        at->effects->reply(at->effects->user, l->handle, &reply);
+    } else {
+        refuse(at, l->handle, DKV_ERR_INVALID,
+               "some keys hold hashes, sets, sorted sets or lists, and this client would take them "
+               "for strings: upgrade it, or list the keys without their values");
+    }
     free(records);
     return DKV_OK;
 }
@@ -180,12 +183,10 @@ static int add(listing *l, const dkv_record *record) {
     listed *all = dkv_grow(l->all, l->n, &l->cap, sizeof *all);
     if (!all) return DKV_ERR_NO_MEMORY;
     l->all = all;
-    l->all[l->n] = (listed){.hash = dkv_hash_key(record->key),
-                            .at = l->text.len,
-                            .key_len = (uint32_t)record->key.len,
-                            .value_len = (uint32_t)value.len,
-                            .version = record->version,
-                            .expires_ms = dkv_end_ms(record->expires_ms)};
+    listed *one = &l->all[l->n];
+    *one = (listed){dkv_hash_key(record->key), l->text.len, *record};
+    one->record.value.len = value.len;
+    one->record.expires_ms = dkv_end_ms(record->expires_ms);
     l->has_ends |= record->expires_ms != 0;
     int err = dkv_buf_append(&l->text, record->key);
     if (!err) err = dkv_buf_append(&l->text, value);
@@ -253,6 +254,7 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->next = asked->from;
     l->last = last_complete(replica, (uint32_t)share);
     l->with_values = asked->with_values;
+    l->any_type = asked->any_type;
     l->prefix_len = asked->prefix.len;
     if (l->prefix_len) memcpy(l->prefix, asked->prefix.data, l->prefix_len);
     replica->counts.requests++;

@@ -110,10 +110,11 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_reply reply = {
         .version = record.version,
         .value = record.value,
+        .type = record.type,
         .expires_ms = record.expires_ms,
         .holding = {1, {dkv_slice_of(placement->map->members[self].id)}},
     };
-    dkv_read_reply(replica, at, to, &reply);
+    dkv_read_reply(replica, at, to, asked->any_type, &reply);
     return true;
 }
 

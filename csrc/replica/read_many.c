@@ -81,6 +81,7 @@ static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_req
                                .value = dkv_buf_slice(&q->value),
                                .version = q->version,
                                .kind = q->kind,
+                               .type = DKV_PLANTED(REPAIR_WITHOUT_TYPE) ? 0 : q->type,
                                .expires_ms = q->expires_ms};
     if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
     for (unsigned i = 0; i < q->r.n; i++) {

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "replica/edit.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
 #include "replica/restart.h"
@@ -58,8 +59,14 @@ void dkv_read_abandon(dkv_replica *replica, const dkv_moment *at, read_request *
     end(replica, at, q);
 }
 
-void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_reply *reply) {
+void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, bool any_type,
+                    dkv_reply *reply) {
     dkv_replica_tell_end(replica, at, reply->expires_ms, reply);
+    if (reply->type && !any_type) {
+        reply->err = DKV_ERR_WRONGTYPE;
+        reply->detail = dkv_slice_of(dkv_edit_why_wrong(reply->type));
+        reply->value = (dkv_slice){0};
+    }
     dkv_replica_reply(replica, at, to, DKV_OP_GET, reply);
 }
 
@@ -68,10 +75,11 @@ static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request
     dkv_reply reply = {
         .version = q->version,
         .value = value,
+        .type = q->type,
         .expires_ms = q->expires_ms,
         .holding = dkv_replica_names(&q->r, DKV_SET(HAS)),
     };
-    dkv_read_reply(replica, at, q->r.to, &reply);
+    dkv_read_reply(replica, at, q->r.to, q->any_type, &reply);
     end(replica, at, q);
 }
 
@@ -92,10 +100,14 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
         snprintf(detail, sizeof detail, "%s; no usable answer from: %s", why, names);
     }
     dkv_reply reply = {.err = err, .missing = missing, .detail = dkv_slice_of(detail)};
+    if (err == DKV_ERR_NOT_FOUND) reply.watch.version = q->version;
     reply.restarting = err == DKV_ERR_UNAVAILABLE && dkv_restart_prevents(replica, at, &q->r);
     if (reply.restarting) {
-        dkv_request again = {
-            .op = q->r.op, .level = q->r.level, .failover = q->failover, .key = q->r.key};
+        dkv_request again = {.op = q->r.op,
+                             .level = q->r.level,
+                             .failover = q->failover,
+                             .any_type = q->any_type,
+                             .key = q->r.key};
         dkv_retry_later(replica, at, &q->r, &again);
     }
     dkv_replica_reply(replica, at, q->r.to, q->r.op, &reply);
@@ -194,7 +206,7 @@ static bool contradicts(const read_request *q, const dkv_fetched *answer) {
     if (record->kind != q->kind) return !record->expires_ms && !q->expires_ms;
     if (answer->len_bytes != q->len_bytes) return true;
     if (answer->version_only || !q->has_value) return false;
-    return dkv_end_ms(record->expires_ms) != dkv_end_ms(q->expires_ms) ||
+    return dkv_end_ms(record->expires_ms) != dkv_end_ms(q->expires_ms) || record->type != q->type ||
            !dkv_slice_eq(record->value, dkv_buf_slice(&q->value));
 }
 
@@ -241,7 +253,10 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     if (newer > 0) note_newest(q, i, answer);
     if (newer > 0) q->is_doubtful = doubts;
     bool is_same = newer > 0 || (newer == 0 && answer->record.kind == q->kind);
-    if (is_same && !answer->version_only) q->expires_ms = answer->record.expires_ms;
+    if (is_same && !answer->version_only) {
+        q->expires_ms = answer->record.expires_ms;
+        q->type = answer->record.type;
+    }
     bool confirms = is_same && q->may_be_old;
     if (newer > 0 || !answer->is_behind) q->may_be_old = answer->is_behind;
     bool may_end = (newer > 0 || confirms) && !doubts && !answer->is_behind;

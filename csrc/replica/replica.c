@@ -6,16 +6,19 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "replica/former.h"
 #include "replica/heal.h"
 #include "replica/internal.h"
 #include "replica/restart.h"
 #include "store/log.h"
+#include "value/request.h"
 
 /* Countdowns delete at most DELETES_MAX keys every DELETES_MS milliseconds. */
 #define DELETES_MAX 32u
 #define DELETES_MS 2u
 
 static void answer_self(dkv_replica *replica, const dkv_moment *at, const dkv_message *reply);
+static void go_on(dkv_replica *replica, const dkv_moment *at, reply_to to, const dkv_request *next);
 
 int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     dkv_replica *replica = calloc(1, sizeof *replica);
@@ -23,7 +26,9 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     replica->options = *options;
     if (!options->repair_bytes_per_s) replica->options.repair_bytes_per_s = DKV_HEAL_BYTES_PER_S;
     replica->rand.state = options->seed;
+    replica->commands_rand.state = dkv_checksum(dkv_slice_of("commands"), options->seed);
     replica->answer_self = answer_self;
+    replica->go_on = go_on;
     int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_restart_grow(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
@@ -79,13 +84,6 @@ static void list_request(dkv_replica *replica, request *r) {
     replica->counts.requests++;
 }
 
-static void refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op, int err,
-                   const char *detail) {
-    dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail)};
-    if (dkv_op_writes(op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
-    dkv_replica_reply(replica, at, to, op, &reply);
-}
-
 static void refuse_while_leaving(dkv_replica *replica, const dkv_moment *at, reply_to to,
                                  dkv_op op) {
     dkv_reply reply = {.err = DKV_ERR_UNAVAILABLE,
@@ -129,22 +127,18 @@ no_timer:
     return NULL;
 }
 
+/* Begins a valid request that needs no query.c. */
 static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                   const dkv_request *asked) {
-    char why[DKV_DETAIL_MAX];
-    if (dkv_request_check(asked, why)) {
-        refuse(replica, at, to, asked->op, DKV_ERR_INVALID, why);
-        return;
-    }
     if (replica->counts.requests >= DKV_REQUESTS_MAX) {
-        refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
-               "too many requests in flight in this node");
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
+                           "too many requests in flight in this node");
         return;
     }
     size_t forwarded_bytes = to.link ? asked->key.len + asked->value.len : 0;
     if (replica->forwarded_bytes + forwarded_bytes > DKV_FORWARDED_BYTES_MAX) {
-        refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
-               "too many forwarded bytes in flight in this node");
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
+                           "too many forwarded bytes in flight in this node");
         return;
     }
     replica->served_ns = at->now_ns;
@@ -153,9 +147,11 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
     request *r = request_new(replica, at, to, asked, hash);
     if (r) replica->forwarded_bytes += r->forwarded_bytes = forwarded_bytes;
     if (!r) {
-        refuse(replica, at, to, asked->op, DKV_ERR_NO_MEMORY, "the node is out of memory");
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_NO_MEMORY,
+                           "the node is out of memory");
     } else if (r->task.kind == TASK_READ) {
         ((read_request *)r)->failover = asked->failover;
+        ((read_request *)r)->any_type = asked->any_type;
         dkv_read_begin(replica, at, (read_request *)r);
     } else {
         write_request *w = (write_request *)r;
@@ -165,10 +161,11 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
         w->ttl_ms = asked->ttl_ms;
         w->expires_ms = asked->expires_ms;
         w->copies = asked->copies;
+        w->type = asked->type;
         if (!w->copies) w->chosen.hlc &= ~DKV_HLC_FLAGS;
         w->resent = asked->resent;
         w->borrows = asked->borrows;
-        w->value = asked->op == DKV_OP_PUT ? asked->value : (dkv_slice){0};
+        if (asked->op == DKV_OP_PUT || asked->op == DKV_OP_COMMAND) w->value = asked->value;
         if (dkv_request_is_decided(asked) && !dkv_write_let_decide(w, asked)) {
             dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
             return;
@@ -177,10 +174,69 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
     }
 }
 
+/* Begins a request that was checked before, and has waited or stands for another one. */
+static void go_on(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                  const dkv_request *next) {
+    if (replica->restart.phase > DKV_LEAVE_DRAINS) {
+        refuse_while_leaving(replica, at, to, next->op);
+    } else {
+        begin(replica, at, to, next);
+    }
+}
+
+/* A new cluster gets its level when its nodes have met, so there the request is tried again. */
+static void refuse_for_level(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                             const dkv_request *asked, unsigned needed) {
+    const dkv_features *features = replica->options.features;
+    char why[DKV_DETAIL_MAX];
+    snprintf(why, sizeof why,
+             "this request needs feature level %u, and the cluster has level %u: %s", needed,
+             features->level,
+             features->founds ? "start all its nodes; if they run, see `dkv upgrade finish`"
+                              : "upgrade all nodes, and run `dkv upgrade finish`");
+    dkv_reply reply = {.err = DKV_ERR_PRECONDITION, .detail = dkv_slice_of(why)};
+    if (dkv_op_writes(asked->op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    reply.restarting = features->founds && needed <= features->promised;
+    request r = {.to = to};
+    if (asked->wait_ms) r.waits_until_ns = at->now_ns + dkv_ns_of_ms(asked->wait_ms);
+    if (reply.restarting) dkv_retry_later(replica, at, &r, asked);
+    dkv_replica_reply(replica, at, r.to, asked->op, &reply);
+}
+
+static unsigned needed_level(const dkv_request *asked, unsigned level) {
+    bool is_new = asked->type || (level < 2 && !dkv_former_knows(asked));
+    return is_new && asked->feature_level < 2 ? 2 : asked->feature_level;
+}
+
+/* Checks a request, and begins it. A peer that forwards one may know of a later feature level. */
+static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                  const dkv_request *asked) {
+    char why[DKV_DETAIL_MAX];
+    unsigned level = to.link ? DKV_FEATURE_LEVEL_MAX : replica->options.features->level;
+    if (dkv_request_check(asked, why)) {
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, why);
+    } else if (asked->type && !dkv_value_is_valid(asked->type, asked->value)) {
+        snprintf(why, sizeof why, "the value is no %s", dkv_type_name(asked->type));
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, why);
+    } else if (needed_level(asked, level) > level) {
+        refuse_for_level(replica, at, to, asked, needed_level(asked, level));
+    } else if (asked->op == DKV_OP_QUERY || (asked->op == DKV_OP_COMMAND && level < 2)) {
+        dkv_query_begin(replica, at, to, asked);
+    } else {
+        begin(replica, at, to, asked);
+    }
+}
+
 static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked) {
+    dkv_request sorted;
+    if (dkv_op_has_commands(asked->op)) {
+        sorted = *asked;
+        sorted.op = dkv_commands_op(asked->commands);
+        asked = &sorted;
+    }
     if (replica->restart.phase == DKV_LEAVE_STAYS) {
-        begin(replica, at, to, asked);
+        admit(replica, at, to, asked);
     } else {
         refuse_while_leaving(replica, at, to, asked->op);
     }
@@ -188,7 +244,7 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
 
 void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                          const dkv_request *asked) {
-    begin_new(replica, at, (reply_to){0, handle}, asked);
+    begin_new(replica, at, (reply_to){.id = handle}, asked);
 }
 
 void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
@@ -202,7 +258,8 @@ void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t 
 static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record,
                          dkv_condition condition) {
     dkv_request asked = {.op = DKV_OP_DELETE, .condition = condition, .key = record->key};
-    request *r = request_new(replica, at, (reply_to){NOBODY, 0}, &asked, dkv_hash_key(asked.key));
+    request *r =
+        request_new(replica, at, (reply_to){.link = NOBODY}, &asked, dkv_hash_key(asked.key));
     write_request *w = (write_request *)r;
     if (!r) return;
     if (r->own_place < 0 || !dkv_write_let_decide(w, &asked)) {
@@ -238,6 +295,7 @@ static void decide(dkv_replica *replica, const dkv_moment *at, read_request *q) 
                          .level = q->r.level,
                          .timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1,
                          .condition = DKV_IF_ANY,
+                         .any_type = q->any_type,
                          .key = q->r.key};
     if (q->r.waits_until_ns) asked.wait_ms = asked.timeout_ms;
     begin(replica, at, q->r.to, &asked);
@@ -261,6 +319,8 @@ static void answered(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
                                message->apply_reply.held)) {
             decide(replica, at, (read_request *)t);
         }
+    } else if (t->kind == TASK_QUERY) {
+        dkv_query_answered(replica, at, t, message);
     } else if (t->kind == TASK_HEAL) {
         dkv_heal_answered(replica->heal, at, t, peer, message);
     }
@@ -298,7 +358,7 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_CANCEL: dkv_serve_cancel(replica, link, message); break;
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
     case DKV_MSG_FORWARD:
-        begin_new(replica, at, (reply_to){link, message->id}, &message->forward);
+        begin_new(replica, at, (reply_to){.link = link, .id = message->id}, &message->forward);
         break;
     case DKV_MSG_LEAVING:
     case DKV_MSG_LEAVING_REPLY:
@@ -336,7 +396,8 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
     case TASK_HEAL: dkv_heal_stored(replica->heal, at, t, event); break;
     case TASK_LISTING: dkv_listing_stored(replica, at, t, event); break;
     case TASK_ROUND: dkv_round_stored(replica, at, t, event->err); break;
-    case TASK_RETRY: break;
+    case TASK_RETRY:
+    case TASK_QUERY: break;
     case TASK_RECLAIM:
         if (dkv_reclaim_stored(replica, at, t, event)) {
             delete_ended(replica, at, &event->record,
@@ -464,7 +525,7 @@ static void try_again(dkv_replica *replica, const dkv_moment *at, task *retry) {
     if (next && replica->restart.phase > DKV_LEAVE_DRAINS) {
         refuse_while_leaving(replica, at, to, next->op);
     } else if (next) {
-        begin(replica, at, to, next);
+        admit(replica, at, to, next);
     }
     free(retry);
 }
@@ -486,6 +547,10 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
         }
         if (timed->task.kind == TASK_RECLAIM) {
             dkv_reclaim_timer(replica, at, &timed->task);
+            continue;
+        }
+        if (timed->task.kind == TASK_QUERY) {
+            dkv_query_timer(replica, at, &timed->task);
             continue;
         }
         if (timed->task.kind == TASK_RETRY) {

@@ -33,6 +33,7 @@
 #include "replica/heal.h"
 #include "ring/placement.h"
 #include "store/store.h"
+#include "value/value.h"
 
 #define DKV_REQUESTS_MAX 65536u           /* client requests in flight in one node; more are BUSY */
 #define DKV_FORWARDED_BYTES_MAX 67108864u /* of forwarded keys and values; more are BUSY */
@@ -53,7 +54,8 @@ typedef struct dkv_replica_options {
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal.h */
     uint64_t repair_bytes_per_s; /* 0 = DKV_HEAL_BYTES_PER_S */
-    bool scatters_updates;       /* see dkv_node_options */
+    bool scatters_updates;       /* see dkv_node_options, like the next one */
+    dkv_command_run *run_script;
 } dkv_replica_options;
 
 /* *out is owned by the caller. NO_MEMORY. Writes that this node would coordinate wait until

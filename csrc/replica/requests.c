@@ -11,8 +11,6 @@
 #include "replica/internal.h"
 #include "store/log.h"
 
-#define KEPT_BYTES_MAX 67108864u
-
 /* ---- tables ---- */
 
 int dkv_replica_task_add(dkv_replica *replica, task *t, task_kind kind) {
@@ -231,8 +229,8 @@ dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at) {
 /* ---- replies ---- */
 
 static void count_reply(dkv_replica *replica, dkv_op op, int err) {
-    replica->counts.gets += op == DKV_OP_GET;
-    replica->counts.puts += op == DKV_OP_PUT || op == DKV_OP_INCREMENT;
+    replica->counts.gets += op == DKV_OP_GET || op == DKV_OP_QUERY;
+    replica->counts.puts += op == DKV_OP_PUT || op == DKV_OP_INCREMENT || op == DKV_OP_COMMAND;
     replica->counts.deletes += op == DKV_OP_DELETE;
     replica->counts.failed += err && err != DKV_ERR_NOT_FOUND && err != DKV_ERR_CANCELLED;
 }
@@ -240,13 +238,22 @@ static void count_reply(dkv_replica *replica, dkv_op op, int err) {
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
     if (to.link == NOBODY) return;
-    if (to.link) {
+    if (to.query) {
+        dkv_query_reply(replica, at, to.query, reply);
+    } else if (to.link) {
         dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
         at->effects->send(at->effects->user, to.link, &message);
     } else {
         count_reply(replica, op, reply->err);
         at->effects->reply(at->effects->user, to.id, reply);
     }
+}
+
+void dkv_replica_refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op, int err,
+                        const char *detail) {
+    dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail)};
+    if (dkv_op_writes(op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    dkv_replica_reply(replica, at, to, op, &reply);
 }
 
 int dkv_replica_write_err(const dkv_replica *replica) {

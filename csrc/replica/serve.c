@@ -294,7 +294,7 @@ static size_t place_of(dkv_link link, uint64_t message_id) {
 }
 
 void dkv_serve_cancel(dkv_replica *replica, dkv_link link, const dkv_message *message) {
-    replica->cancelled[place_of(link, message->id)] = (reply_to){link, message->id};
+    replica->cancelled[place_of(link, message->id)] = (reply_to){.link = link, .id = message->id};
 }
 
 bool dkv_serve_is_awaited(const dkv_replica *replica, const task *t) {

@@ -36,6 +36,8 @@
  *    the version of a key can change although its value does not, and then a write with
  *    DKV_IF_VERSION fails.
  *
+ * What an update does to the value is the matter of edit.c. Replicas get only the result.
+ *
  * All updates of a key meet at one coordinator if possible (`meet` in write.c), and those that wait
  * there share the next round. Only the last change in a round has the ballot as its version. The
  * ones before it, which nobody can read any more, get earlier versions of their own.
@@ -53,22 +55,20 @@
  * When a majority has voted, other updates of the key can begin the next round. */
 #include <assert.h>
 #include <limits.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/err.h"
 #include "base/plant.h"
 #include "model/paxos.h"
+#include "replica/edit.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
 #include "replica/internal.h"
 #include "replica/restart.h"
 
-#define NUMBER_TEXT 24u  /* room for a 64-bit number */
 #define PAUSE_MAX_MS 64u /* before the next attempt */
-#define TOO_MANY_VALUES "this node keeps too many values at the moment: try again"
-#define ANSWER_MS 1000u /* how long a round waits for a replica that is up and does not answer */
+#define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
 
 typedef enum round_phase { ROUND_ASKS, ROUND_PAUSES, ROUND_WRITES } round_phase;
 
@@ -84,6 +84,7 @@ typedef struct dkv_round {
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
     uint16_t votes; /* mask of places: the replica has voted for the newest record, or has none */
     dkv_kind kind;  /* of the newest record */
+    uint8_t type;
     uint64_t expires_ms;
     dkv_buf value;     /* its value ... */
     bool has_value;    /* ... if a replica has sent it */
@@ -185,6 +186,8 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
         reply.was_present = u->was_present;
         reply.value = dkv_buf_slice(&u->value);
         reply.number = u->number;
+        reply.type = u->type;
+        reply.has_answers = !err && w->r.op == DKV_OP_COMMAND;
         dkv_replica_tell_end(replica, at, u->expires_ms, &reply);
     }
     if (round) {
@@ -361,6 +364,7 @@ static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
     if (answer->durable) round->votes |= (uint16_t)(1u << i);
     if (answer->version_only || round->has_value) return;
     round->expires_ms = record->expires_ms;
+    round->type = record->type;
     round->has_value = !dkv_replica_keep(replica, &round->value, record->value);
     round->lacks_memory |= !round->has_value;
 }
@@ -437,130 +441,13 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
 
 /* ---- the updates ---- */
 
-/* The key's value between two updates of a round. */
-typedef struct value_now {
-    bool is_present;
-    dkv_slice value;
-    dkv_version version; /* none: an update of this round has written it */
-    uint64_t expires_ms;
-    uint32_t changes;         /* so far in this round */
-    char number[NUMBER_TEXT]; /* the value after an increment */
-    dkv_buf joined;           /* the value after an update that appends */
-} value_now;
-
-static void fail(dkv_update *u, int err, const char *why) {
-    u->err = err;
-    u->why = why;
-}
-
-static void increment(dkv_update *u, value_now *now) {
-    int64_t number = 0;
-    if (now->is_present && !dkv_slice_is_number(now->value, &number)) {
-        fail(u, DKV_ERR_INVALID, "the value is not a whole number of 64 bits; nothing was written");
-    } else if (__builtin_add_overflow(number, u->by, &u->number)) {
-        fail(u, DKV_ERR_INVALID, "the sum is outside the range of 64 bits; nothing was written");
-    } else {
-        int len = snprintf(now->number, sizeof now->number, "%lld", (long long)u->number);
-        now->value = (dkv_slice){(const uint8_t *)now->number, (size_t)len};
-        if (!now->is_present) now->expires_ms = 0;
-        now->is_present = u->has_changed = true;
-    }
-}
-
-/* Returns false if the update has failed. Several updates in a row copy the value only once. */
-static bool append(dkv_update *u, value_now *now, dkv_slice tail) {
-    dkv_slice head = now->is_present ? now->value : (dkv_slice){0};
-    if (head.len + tail.len > DKV_VALUE_MAX) {
-        fail(u, DKV_ERR_INVALID,
-             "the value would have more than 1,048,576 bytes; nothing was written");
-        return false;
-    }
-    bool is_joined = head.len && head.data == now->joined.data;
-    if (!is_joined) now->joined.len = 0;
-    if ((!is_joined && dkv_buf_append(&now->joined, head)) || dkv_buf_append(&now->joined, tail)) {
-        fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
-        return false;
-    }
-    now->value = dkv_buf_slice(&now->joined);
-    u->number = (int64_t)now->value.len;
-    return true;
-}
-
-static void put(write_request *w, value_now *now) {
-    dkv_update *u = w->update;
-    if (u->appends && !append(u, now, w->value)) return;
-    if (!u->appends && !u->keeps_value) now->value = w->value;
-    if (!now->is_present) now->expires_ms = 0;
-    bool keeps_end = u->keeps_end || (DKV_PLANTED(KEEP_FORMER_END) && u->keeps_value);
-    if (!keeps_end) now->expires_ms = w->expires_ms;
-    now->is_present = u->has_changed = true;
-}
-
-static bool holds(const dkv_update *u, const value_now *now) {
-    switch (u->condition) {
-    case DKV_IF_ABSENT: return !now->is_present;
-    case DKV_IF_PRESENT:
-        return now->is_present && (!u->if_end_ms || u->if_end_ms == dkv_end_ms(now->expires_ms));
-    case DKV_IF_VERSION:
-        if (DKV_PLANTED(REFUSE_VERSION) && !dkv_version_is_ballot(now->version)) return false;
-        return now->is_present && dkv_version_cmp(now->version, u->if_version) == 0;
-    default: return true;
-    }
-}
-
-/* Runs one update on the value, and keeps its result. */
-static void run_one(dkv_replica *replica, write_request *w, dkv_version newest, value_now *now) {
-    dkv_update *u = w->update;
-    assert(w->r.phase == WRITE_IN_ROUND && "rule a");
-    dkv_slice previous = now->is_present ? now->value : (dkv_slice){0};
-    if (DKV_PLANTED(RETURN_NEW_VALUE) && w->value.len && previous.len) previous = w->value;
-    bool wants_value = u->wants_previous || w->r.op == DKV_OP_GET;
-    u->err = DKV_OK;
-    u->has_changed = false;
-    u->was_present = now->is_present;
-    u->expires_ms = now->expires_ms;
-    if (wants_value && dkv_replica_keep(replica, &u->value, previous)) {
-        fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
-    } else if (u->condition == DKV_IF_WRITTEN) {
-        if (dkv_version_cmp(newest, u->if_version)) {
-            fail(u, DKV_ERR_UNAVAILABLE,
-                 "the outcome of the write is unknown: another write of this key took place at the "
-                 "same time, and may have replaced it; " DKV_ADVICE_UNKNOWN);
-        }
-    } else if (!holds(u, now)) {
-        fail(u, DKV_ERR_CONDITION,
-             !now->is_present                ? "the key does not exist; nothing was changed"
-             : u->condition == DKV_IF_ABSENT ? "the key exists already; nothing was changed"
-                                             : "the key has another version by now; nothing was "
-                                               "changed");
-    } else if (w->r.op == DKV_OP_INCREMENT) {
-        increment(u, now);
-    } else if (w->r.op == DKV_OP_PUT) {
-        put(w, now);
-    } else if (w->r.op == DKV_OP_DELETE) {
-        u->has_changed = true;
-        now->is_present = false;
-    } else if (!now->is_present) {
-        fail(u, DKV_ERR_NOT_FOUND, dkv_err_sentence(DKV_ERR_NOT_FOUND));
-    }
-    if (u->has_changed) now->version = (dkv_version){0};
-    now->changes += u->has_changed;
-    u->change = now->changes;
-}
-
 static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
 
 /* Sends the new record, first to this node's own store, which can still refuse it. */
 static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
-                         const value_now *now) {
-    dkv_message apply = {.kind = DKV_MSG_APPLY};
-    apply.apply = (dkv_record){.key = round->r.key,
-                               .version = round->proposer.ballot,
-                               .kind = now->is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE};
-    if (now->is_present) {
-        apply.apply.value = now->value;
-        apply.apply.expires_ms = now->expires_ms;
-    }
+                         const dkv_edit *now) {
+    dkv_message apply = {.kind = DKV_MSG_APPLY, .apply = dkv_edit_record(now)};
+    apply.apply.version = round->proposer.ballot;
     int err = dkv_replica_task_renew(replica, &round->r.task);
     apply.id = round->r.task.id;
     if (!err) err = dkv_replica_apply(replica, at, &apply.apply, apply.id, &round->own_applied);
@@ -575,7 +462,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
            "rule b");
     for (write_request *w = round->first; !now->changes && w; w = w->update->next) {
         dkv_update *u = w->update;
-        bool is_replaced = u->err && u->condition == DKV_IF_WRITTEN;
+        bool is_replaced = u->err && u->asked.condition == DKV_IF_WRITTEN;
         if (u->was_present && !is_replaced)
             u->version = round->proposer.ballot; /* which the key has now */
     }
@@ -662,7 +549,7 @@ static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     if (is_chosen(round, PENDING)) return true;
     const write_request *w = round->first;
     bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
-    if (!is_early || w->update->condition == DKV_IF_WRITTEN) return false;
+    if (!is_early || w->update->asked.condition == DKV_IF_WRITTEN) return false;
     if (!is_chosen(round, PENDING | DKV_SET(HAS))) return false;
     pause(replica, at, round, false);
     return true;
@@ -680,33 +567,36 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
     assert_majority(round, UINT_MAX);
     dkv_version newest = round->proposer.accepted;
-    value_now now = {.value = dkv_buf_slice(&round->value), .version = newest};
-    now.is_present = has_record(round) && round->kind == DKV_KIND_VALUE;
-    now.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
-    if (has_expired && !DKV_PLANTED(IGNORE_END)) now.is_present = false;
-    if (DKV_PLANTED(COUNT_ANY_LOSS) && 2 * count_declared_lost(replica) > round->r.quotas[0].n) {
-        now.is_present = false;
+    dkv_record record = {.key = round->r.key, .version = newest, .kind = DKV_KIND_TOMBSTONE};
+    bool is_lost =
+        DKV_PLANTED(COUNT_ANY_LOSS) && 2 * count_declared_lost(replica) > round->r.quotas[0].n;
+    if (has_record(round) && round->kind == DKV_KIND_VALUE && !is_lost) {
+        record.kind = DKV_KIND_VALUE;
+        record.value = dkv_buf_slice(&round->value);
+        record.type = round->type;
+        record.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
     }
+    dkv_edit now = dkv_edit_begin(&record, has_expired && !DKV_PLANTED(IGNORE_END));
     for (write_request *w = round->first; w; w = w->update->next) {
-        run_one(replica, w, newest, &now);
+        assert(w->r.phase == WRITE_IN_ROUND && "rule a");
+        dkv_edit_update(replica, at, &now, w);
     }
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
         u->version = u->was_present ? newest : (dkv_version){0};
-        if (u->condition == DKV_IF_WRITTEN) u->version = u->if_version;
-        if (!u->change || u->condition == DKV_IF_WRITTEN) continue;
+        if (u->asked.condition == DKV_IF_WRITTEN) u->version = u->asked.if_version;
+        if (!u->change || u->asked.condition == DKV_IF_WRITTEN) continue;
         u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
     }
-    if (now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.is_present)) {
+    if (now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present)) {
         write_record(replica, at, round, &now);
     } else if (is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
     } else if (!await_votes(replica, at, round)) {
-        now.is_present |= has_expired; /* keeps the record as it is */
         write_record(replica, at, round, &now);
     }
-    dkv_buf_free(&now.joined);
+    dkv_edit_free(&now);
 }
 
 /* ---- round 2: votes ---- */
@@ -738,6 +628,17 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     }
 }
 
+/* Whether the update, which is applied, waits for the remaining votes. A replica whose disk hangs
+ * delays it by ANSWER_MS. */
+static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
+                        write_request *w) {
+    dkv_update *u = w->update;
+    if (!u->asked.awaits_all || !dkv_replica_count(&round->r, DKV_SET(ASKED))) return false;
+    if (!u->is_decided) dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+    u->is_decided = true;
+    return true;
+}
+
 /* Answers all updates whose outcome is certain. May end the round. */
 static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     bool is_decided = has_majority(round, DKV_SET(HAS));
@@ -747,6 +648,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         next = w->update->next;
         bool may_reach = reaches_level(round, w, CONFIRMED | DKV_SET(ASKED));
         if (!reaches_level(round, w, CONFIRMED) && may_reach) continue;
+        if (may_reach && awaits_rest(replica, at, round, w)) continue;
         take_out(w);
         if (may_reach || w->update->err) {
             answer_result(replica, at, w, round);
@@ -805,6 +707,10 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_round *round = w->update->round;
     bool has_voted = w->r.phase == WRITE_VOTED;
     take_out(w);
+    if (w->update->is_decided) {
+        answer_result(replica, at, w, round);
+        return;
+    }
     answer(replica, at, w, round, DKV_ERR_DEADLINE,
            has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
            has_voted

@@ -148,7 +148,7 @@ static void assert_outcome(const write_request *w, int err, dkv_outcome outcome)
     bool is_starting = w->r.phase == WRITE_STARTING;
     assert(w->r.phase != WRITE_LINGERING && !err == (outcome == DKV_OUTCOME_APPLIED));
     if (outcome == DKV_OUTCOME_NOT_APPLIED) {
-        bool asks_majority = w->update && w->update->condition == DKV_IF_WRITTEN;
+        bool asks_majority = w->update && w->update->asked.condition == DKV_IF_WRITTEN;
         assert(is_starting && (dkv_version_is_none(w->version) || asks_majority));
     } else if (outcome == DKV_OUTCOME_APPLIED) {
         assert(!is_starting && dkv_replica_reaches(&w->r, CONFIRMED));
@@ -188,7 +188,7 @@ void dkv_write_refuse(dkv_replica *replica, const dkv_moment *at, write_request 
 }
 
 static dkv_kind kind_of(const write_request *w) {
-    bool has_value = w->r.op == DKV_OP_PUT || w->r.op == DKV_OP_INCREMENT;
+    bool has_value = w->update ? w->update->needs_space : w->r.op == DKV_OP_PUT;
     return has_value ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
 }
 
@@ -387,6 +387,7 @@ static dkv_record record_of(const write_request *w) {
         .value = w->value,
         .version = w->version,
         .kind = kind_of(w),
+        .type = w->type,
         .expires_ms = w->expires_ms,
     };
 }
@@ -397,20 +398,18 @@ static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w
     dkv_time now;
     bool renews = DKV_PLANTED(RENEW_END) && w->resent && is_chosen(w) && w->expires_ms;
     if (renews) w->ttl_ms = w->expires_ms - dkv_hlc_ms(w->chosen.hlc);
-    if (!w->ttl_ms || (w->expires_ms && !renews)) return true;
+    bool has_commands = w->r.op == DKV_OP_COMMAND; /* edit.c sets their ends */
+    if (!has_commands && (!w->ttl_ms || (w->expires_ms && !renews))) return true;
     if (!dkv_replica_time(replica, at, dkv_replica_patient_until(replica, w->begun_ns), &now)) {
         wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
         return false;
     }
+    if (has_commands) return true;
     if (now.is_guess) {
         dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
         return false;
     }
-    w->expires_ms = now.latest_ms + w->ttl_ms;
-    if (DKV_PLANTED(ROUND_END_DOWN)) w->expires_ms -= w->expires_ms % 1000;
-    if (now.earliest_ms != now.latest_ms && !DKV_PLANTED(NO_COUNTDOWN)) {
-        w->expires_ms = dkv_end_in_doubt(w->expires_ms, w->ttl_ms);
-    }
+    w->expires_ms = dkv_replica_end_after(now, w->ttl_ms);
     return true;
 }
 
@@ -699,7 +698,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
 }
 
 static void let_majority_decide(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    bool has_begun = w->update->condition == DKV_IF_WRITTEN;
+    bool has_begun = w->update->asked.condition == DKV_IF_WRITTEN;
     if (!has_begun && is_late(at, w)) {
         w->stale = true;
         dkv_write_refuse(
@@ -861,6 +860,7 @@ void dkv_write_stored(dkv_replica *replica, const dkv_moment *at, write_request 
 
 /* True if the reply has an outcome that fits its error. */
 static bool has_valid_outcome(dkv_op op, const dkv_reply *reply) {
+    if (!reply->err && reply->has_answers != (op == DKV_OP_COMMAND)) return false;
     if (!dkv_op_writes(op)) return reply->outcome == DKV_OUTCOME_NONE;
     bool applied = reply->outcome == DKV_OUTCOME_APPLIED;
     return reply->outcome != DKV_OUTCOME_NONE && applied == (reply->err == DKV_OK);

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "replica/heal.h"
 #include "replica/internal.h"
+#include "value/request.h"
 
 void dkv_write_del(write_request *w) {
     dkv_placement_release(w->r.placement);
@@ -24,39 +25,33 @@ int dkv_write_keep_value(write_request *w) {
 bool dkv_write_let_decide(write_request *w, const dkv_request *asked) {
     w->update = calloc(1, sizeof *w->update);
     if (!w->update) return false;
-    w->update->condition = asked->condition;
-    w->update->if_version = asked->if_version;
-    w->update->wants_previous = asked->wants_previous;
-    w->update->keeps_value = asked->keeps_value;
-    w->update->keeps_end = asked->keeps_end;
-    w->update->appends = asked->appends;
-    w->update->by = asked->by;
+    dkv_request *kept = &w->update->asked;
+    *kept = *asked;
+    kept->key = kept->value = (dkv_slice){0};
+    kept->timeout_ms = kept->wait_ms = 0;
+    kept->begin_by_ms = 0;
+    kept->borrows = kept->is_spelled_out = false;
+    w->update->needs_space = w->r.op == DKV_OP_COMMAND
+                                 ? dkv_commands_needs(asked->commands).space
+                                 : w->r.op == DKV_OP_PUT || w->r.op == DKV_OP_INCREMENT;
     w->chosen = (dkv_version){0};
     w->r.level = dkv_op_level(w->r.op, w->r.level); /* other nodes may know another default */
     return true;
 }
 
 dkv_request dkv_write_request(const write_request *w) {
-    dkv_request asked = {
-        .op = w->r.op,
-        .level = w->r.level,
-        .last_seen = w->last_seen,
-        .version = w->chosen,
-        .resent = w->resent,
-        .copies = w->copies,
-        .ttl_ms = w->ttl_ms,
-        .expires_ms = w->expires_ms,
-        .key = w->r.key,
-        .value = w->value,
-    };
-    if (!w->update) return asked;
-    asked.condition = w->update->condition;
-    asked.if_version = w->update->if_version;
-    asked.wants_previous = w->update->wants_previous;
-    asked.keeps_value = w->update->keeps_value;
-    asked.keeps_end = w->update->keeps_end;
-    asked.appends = w->update->appends;
-    asked.by = w->update->by;
+    dkv_request asked = w->update ? w->update->asked : (dkv_request){0};
+    asked.op = w->r.op;
+    asked.level = w->r.level;
+    asked.last_seen = w->last_seen;
+    asked.version = w->chosen;
+    asked.resent = w->resent;
+    asked.copies = w->copies;
+    asked.type = w->type;
+    asked.ttl_ms = w->ttl_ms;
+    asked.expires_ms = w->expires_ms;
+    asked.key = w->r.key;
+    asked.value = w->value;
     return asked;
 }
 
@@ -73,7 +68,7 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
 
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {
     if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see `decide` in replica.c */
-    bool was_sent = w->update && w->update->condition == DKV_IF_WRITTEN;
+    bool was_sent = w->update && w->update->asked.condition == DKV_IF_WRITTEN;
     if (!was_sent || outcome != DKV_OUTCOME_NOT_APPLIED) return outcome;
     *detail = dkv_slice_of(
         "the outcome of the write is unknown: replicas have got it, but a "

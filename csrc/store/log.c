@@ -8,6 +8,8 @@
 
 #define RECORD_MAGIC 0x72766B64u /* "dkvr" */
 #define FLAG_EXPIRES 1u
+#define FLAG_TYPE 2u
+#define FLAGS_KNOWN (FLAG_EXPIRES | FLAG_TYPE)
 #define CLAIMED_VALUE_MAX (1u << 30) /* the largest segment; keeps lengths within 32 bits */
 #define HEADER_SEED 1u
 #define HEADER_CLUSTER_ID_AT 240u
@@ -19,8 +21,28 @@ static uint64_t seed_of(dkv_log_at at) {
     return at.store_id ^ ((uint64_t)at.number << 32 | at.offset);
 }
 
-static size_t extras_len(const dkv_record *record) {
-    return record->expires_ms ? 8 : 0;
+static uint8_t flags_of(const dkv_record *record) {
+    return (uint8_t)((record->expires_ms ? FLAG_EXPIRES : 0) | (record->type ? FLAG_TYPE : 0));
+}
+
+static uint32_t extras_len(uint8_t flags) {
+    return (flags & FLAG_EXPIRES ? 8u : 0) + (flags & FLAG_TYPE ? 1u : 0);
+}
+
+static void put_extras(uint8_t *to, const dkv_record *record) {
+    if (record->expires_ms) {
+        dkv_put_le64(to, record->expires_ms);
+        to += 8;
+    }
+    if (record->type) *to = record->type;
+}
+
+static void get_extras(const uint8_t *from, uint8_t flags, dkv_record *out) {
+    if (flags & FLAG_EXPIRES) {
+        out->expires_ms = dkv_le64(from);
+        from += 8;
+    }
+    if (flags & FLAG_TYPE) out->type = *from;
 }
 
 /* `body_len`: of key, extras and value together. */
@@ -29,7 +51,7 @@ static uint32_t padded_length(size_t body_len) {
 }
 
 uint32_t dkv_log_length(const dkv_record *record) {
-    return padded_length(record->key.len + extras_len(record) + record->value.len);
+    return padded_length(record->key.len + extras_len(flags_of(record)) + record->value.len);
 }
 
 static uint64_t record_checksum(const uint8_t *data, size_t body_len, dkv_log_at at) {
@@ -39,18 +61,19 @@ static uint64_t record_checksum(const uint8_t *data, size_t body_len, dkv_log_at
 
 void dkv_log_encode(uint8_t *to, dkv_log_at at, const dkv_log_record *record) {
     dkv_slice key = record->record.key, value = record->record.value;
-    size_t extras = extras_len(&record->record), body_len = key.len + extras + value.len;
+    uint8_t flags = flags_of(&record->record);
+    size_t extras = extras_len(flags), body_len = key.len + extras + value.len;
     dkv_put_le64(to + 8, record->record.version.hlc);
     dkv_put_le64(to + 16, record->record.version.origin);
     dkv_put_le32(to + 24, (uint32_t)(extras + value.len));
     dkv_put_le32(to + 28, record->synced_upto);
     dkv_put_le16(to + 32, (uint16_t)key.len);
     to[34] = (uint8_t)record->kind;
-    to[35] = extras ? FLAG_EXPIRES : 0;
+    to[35] = flags;
     dkv_put_le32(to + 36, RECORD_MAGIC);
     uint8_t *body = to + DKV_LOG_RECORD_HEADER_BYTES;
     if (key.len) memcpy(body, key.data, key.len);
-    if (extras) dkv_put_le64(body + key.len, record->record.expires_ms);
+    put_extras(body + key.len, &record->record);
     if (value.len) memcpy(body + key.len + extras, value.data, value.len);
     size_t used = DKV_LOG_RECORD_HEADER_BYTES + body_len;
     memset(to + used, 0, padded_length(body_len) - used);
@@ -82,9 +105,9 @@ static inline dkv_unknown find_unknown(const uint8_t *header) {
     uint16_t key_len = dkv_le16(header + 32);
     uint8_t kind = header[34], flags = header[35];
     if (kind > DKV_LOG_DROPPED) return (dkv_unknown){DKV_UNKNOWN_RECORD_KIND, .found = kind};
-    if (flags > FLAG_EXPIRES) return (dkv_unknown){DKV_UNKNOWN_RECORD_FLAGS, .found = flags};
+    if (flags & ~FLAGS_KNOWN) return (dkv_unknown){DKV_UNKNOWN_RECORD_FLAGS, .found = flags};
     if (key_len > DKV_KEY_MAX) return (dkv_unknown){DKV_UNKNOWN_KEY_SIZE, .found = key_len};
-    if (is_known_size(kind, flags ? 8 : 0, value_len)) return (dkv_unknown){0};
+    if (is_known_size(kind, extras_len(flags), value_len)) return (dkv_unknown){0};
     return (dkv_unknown){DKV_UNKNOWN_VALUE_SIZE, .found = value_len};
 }
 
@@ -102,7 +125,7 @@ int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out) {
     uint16_t key_len = dkv_le16(data + 32);
     if (dkv_le64(data) != record_checksum(data, key_len + value_len, at)) return DKV_ERR_DATA_LOSS;
     if (find_unknown(data).kind) return DKV_ERR_PROTOCOL;
-    uint32_t extras = data[35] ? 8 : 0;
+    uint32_t extras = extras_len(data[35]);
     const uint8_t *extra = data + DKV_LOG_RECORD_HEADER_BYTES + key_len;
     *out = (dkv_log_record){
         .kind = data[34],
@@ -111,9 +134,9 @@ int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out) {
         .record = {.key = {extra - key_len, key_len},
                    .value = {extra + extras, value_len - extras},
                    .version = {dkv_le64(data + 8), dkv_le64(data + 16)},
-                   .expires_ms = extras ? dkv_le64(extra) : 0,
                    .kind = data[34] == DKV_LOG_TOMBSTONE ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE},
     };
+    get_extras(extra, data[35], &out->record);
     if (out->kind == DKV_LOG_TOMBSTONE && out->record.value.len == DKV_LOG_GUARD_BYTES) {
         out->covers_upto = dkv_le32(out->record.value.data);
         out->record.value.len = 0;

@@ -34,6 +34,7 @@
  *
  * Extras:
  *     flag 1: expires_ms         8   see dkv_end_ms and dkv_end_in_doubt
+ *     flag 2: type               1   a dkv_type other than STRING; feature level 2
  *
  * The value of a tombstone is empty, except in guards that merge has copied (guards.h): 4 bytes,
  * the number of the last segment that may have an older value of the key.
@@ -72,7 +73,7 @@
 #define DKV_LOG_VERSION_FIRST 1u
 #define DKV_LOG_HEADER_BYTES 256u
 #define DKV_LOG_RECORD_HEADER_BYTES 40u
-#define DKV_LOG_EXTRAS_MAX 8u
+#define DKV_LOG_EXTRAS_MAX 9u
 #define DKV_LOG_RECORD_MAX \
     (DKV_LOG_RECORD_HEADER_BYTES + DKV_KEY_MAX + DKV_LOG_EXTRAS_MAX + DKV_VALUE_MAX)
 #define DKV_LOG_PRESENT_BYTES 8u /* size of one segment's entry in PRESENT */

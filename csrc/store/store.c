@@ -50,11 +50,11 @@ void dkv_store_accept_loss(dkv_store *store, dkv_position position) {
 
 static int check_record(const dkv_record *record) {
     if (record->key.len == 0 || record->key.len > DKV_KEY_MAX) return DKV_ERR_INVALID;
-    if (record->value.len > DKV_VALUE_MAX) return DKV_ERR_INVALID;
+    if (record->value.len > DKV_VALUE_MAX || record->type > DKV_TYPE_LAST) return DKV_ERR_INVALID;
     if (record->kind != DKV_KIND_VALUE && record->kind != DKV_KIND_TOMBSTONE) {
         return DKV_ERR_INVALID;
     }
-    bool has_life = record->value.len || record->expires_ms;
+    bool has_life = record->value.len || record->expires_ms || record->type;
     if (record->kind == DKV_KIND_TOMBSTONE && has_life) return DKV_ERR_INVALID;
     return record->version.hlc ? DKV_OK : DKV_ERR_INVALID; /* see catalogs.h */
 }
@@ -131,6 +131,7 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     dkv_sync_choice_request(&store->append.sync_choice);
     int err = check_record(record);
     if (err) return err;
+    if (record->type && store->meta.features.promised < 2) return DKV_ERR_PRECONDITION;
     uint32_t len = dkv_log_length(record);
     err = check_room(store, record->kind, len, APPLY_SLACK);
     if (err == DKV_ERR_NO_SPACE) dkv_space_ask(&store->space); /* there may be more by now */

@@ -1,13 +1,19 @@
 #include "value/request.h"
 
+static bool only_deletes(const dkv_command *command) {
+    return !strcmp(command->name, "del") || !strcmp(command->name, "unlink") ||
+           !strcmp(command->name, "getdel");
+}
+
 dkv_needs dkv_commands_needs(dkv_slice commands) {
-    if (dkv_commands_check(commands) < 0) return (dkv_needs){true, true, true};
+    if (dkv_commands_check(commands) < 0) return (dkv_needs){true, true, true, true};
     dkv_needs needs = {0};
     while (commands.len) {
         const dkv_command *command = dkv_command_find(dkv_commands_skip(&commands));
         if (!command) continue;
         needs.reads |= command->reads;
         needs.writes |= command->writes;
+        needs.space |= command->writes && !only_deletes(command);
         needs.is_script |= command->is_script;
     }
     needs.reads |= !needs.writes;

@@ -32,9 +32,10 @@
 #include "model/request.h"
 #include "value/value.h"
 
-/* The rights that a list of commands needs; see dkv_command. */
+/* What a list of commands needs, above all rights; see dkv_command. */
 typedef struct dkv_needs {
     bool reads, writes, is_script;
+    bool space; /* no right: a command may store a value, which a full disk refuses */
 } dkv_needs;
 
 /* A list needs the right to read if it needs no other one. Bytes that are no list need all. */

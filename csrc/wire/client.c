@@ -5,6 +5,7 @@
 #include "wire/direct.h"
 #include "wire/frame.h"
 #include "wire/parts.h"
+#include "wire/spelled.h"
 #include "wire/unknown.h"
 #include "wire/wire.h"
 
@@ -35,8 +36,12 @@ static int deliver_request(void *user, const ProtobufCMessage *item) {
     dkv_request request;
     dkv_wire_read_request(packed, &request);
     if (dkv_op_writes(request.op)) request.unknown = dkv_wire_find_unknown(item, 0);
-    sink->each(sink->user, packed->id, &request);
-    return DKV_OK;
+    dkv_buf list = {0};
+    int err = request.is_spelled_out ? dkv_wire_pack_commands(packed->command, &list) : DKV_OK;
+    if (request.is_spelled_out) request.commands = dkv_buf_slice(&list);
+    if (!err) sink->each(sink->user, packed->id, &request);
+    dkv_buf_free(&list);
+    return err;
 }
 
 int dkv_wire_each_request(dkv_slice batch,
@@ -48,6 +53,7 @@ int dkv_wire_each_request(dkv_slice batch,
 }
 
 int dkv_wire_put_reply(dkv_buf *out, uint64_t id, dkv_op op, const dkv_reply *reply) {
+    if (reply->is_spelled_out && !reply->err) return dkv_wire_put_spelled_reply(out, id, reply);
     if (dkv_direct_put_reply(out, id, op, reply)) return DKV_OK;
     dkv_wire_reply parts;
     dkv_wire_fill_reply(id, op, reply, &parts);
@@ -86,7 +92,33 @@ int dkv_wire_each_reply(dkv_slice batch,
                               deliver_reply, &sink, epoch);
 }
 
+/* *scratch gets the key and the list. */
+static int get_commands(dkv_slice bytes, dkv_request *request, void **scratch) {
+    dkv_wire_arena arena;
+    dkv_wire_arena_init(&arena, NULL, 0, DKV_WIRE_ITEM_MEMORY);
+    ProtobufCMessage *packed;
+    dkv_buf kept = {0};
+    int err = dkv_wire_unpack(&arena, dkv_wire_request_type(DKV_OP_COMMAND), bytes, &packed);
+    if (!err) {
+        dkv_wire_read_body(packed, DKV_OP_COMMAND, request);
+        request->unknown = dkv_wire_find_unknown(packed, 0);
+        err = dkv_buf_reserve(&kept, request->key.len + 1);
+    }
+    if (!err) err = dkv_buf_append(&kept, request->key);
+    if (!err) err = dkv_wire_pack_commands((const Dkv__V1__CommandRequest *)packed, &kept);
+    dkv_wire_arena_reset(&arena);
+    if (err) {
+        dkv_buf_free(&kept);
+        return err;
+    }
+    request->key.data = kept.data;
+    request->commands = (dkv_slice){kept.data + request->key.len, kept.len - request->key.len};
+    *scratch = kept.data;
+    return DKV_OK;
+}
+
 int dkv_wire_get_unary_request(dkv_slice bytes, dkv_op op, dkv_request *request, void **scratch) {
+    if (dkv_op_has_commands(op)) return get_commands(bytes, request, scratch);
     /* One chunk holds everything, so the caller frees only one pointer. A decoded request is at
      * most a few structs larger than its bytes, unless the sender abuses the format; then decoding
      * fails. */
@@ -108,6 +140,7 @@ int dkv_wire_get_unary_request(dkv_slice bytes, dkv_op op, dkv_request *request,
 }
 
 int dkv_wire_put_unary_reply(dkv_buf *out, dkv_op op, const dkv_reply *reply) {
+    if (reply->is_spelled_out && !reply->err) return dkv_wire_put_spelled_body(out, reply);
     dkv_wire_reply parts;
     dkv_wire_fill_reply(0, op, reply, &parts);
     return dkv_wire_append(out, &parts.body);

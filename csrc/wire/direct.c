@@ -11,6 +11,7 @@
 
 typedef enum kind {
     FLAG,   /* varint: a bool */
+    SMALL,  /* varint: a uint8_t, at most `max` */
     NUMBER, /* varint: an enum or a uint32_t, at most `max` */
     LONG,   /* varint: a uint64_t */
     FIXED,  /* fixed64: a uint64_t */
@@ -62,6 +63,7 @@ static const field get[] = {
     FIELD(2, NUMBER, level, .max = INT32_MAX),
     FIELD(3, NUMBER, timeout_ms, .max = INT32_MAX),
     FIELD(4, FLAG, failover),
+    FIELD(5, FLAG, any_type),
     {0},
 };
 static const field put[] = {
@@ -104,6 +106,7 @@ static const field get_reply[] = {
     FIELD(3, NAMES, holding),
     FIELD(4, FIXED, expires_ms),
     FIELD(5, LONG, ttl_ms),
+    FIELD(6, SMALL, type, .max = DKV_TYPE_LAST),
     {0},
 };
 static const field put_reply[] = {
@@ -132,6 +135,7 @@ static const field record[] = {
     FIELD(3, PART, version, .fields = version),
     FIELD(4, NUMBER, kind, .max = DKV_KIND_TOMBSTONE),
     FIELD(5, FIXED, expires_ms),
+    FIELD(6, SMALL, type, .max = DKV_TYPE_LAST),
     {0},
 };
 #undef AT
@@ -181,6 +185,7 @@ static uint8_t *put_slice(uint8_t *to, const field *f, dkv_slice from) {
 /* The value of a varint. */
 static uint64_t number_at(const field *f, const uint8_t *value) {
     if (f->kind == FLAG) return *(const bool *)value;
+    if (f->kind == SMALL) return *value;
     if (f->kind == LONG) return *(const uint64_t *)(const void *)value;
     return *(const uint32_t *)(const void *)value;
 }
@@ -195,6 +200,7 @@ static size_t encoded_len(const field *f, const uint8_t *from, lengths *parts) {
         const uint8_t *value = from + f->offset;
         switch ((kind)f->kind) {
         case FLAG:
+        case SMALL:
         case NUMBER:
         case LONG: {
             uint64_t number = number_at(f, value);
@@ -232,6 +238,7 @@ static uint8_t *encode(const field *f, const uint8_t *from, const size_t **next,
         const uint8_t *value = from + f->offset;
         switch ((kind)f->kind) {
         case FLAG:
+        case SMALL:
         case NUMBER:
         case LONG: {
             uint64_t number = number_at(f, value);
@@ -288,7 +295,7 @@ static bool append(dkv_buf *out, const field *fields, const void *item) {
 
 bool dkv_direct_put_request(dkv_buf *out, uint64_t id, const dkv_request *request) {
     bool is_plain = request->op == DKV_OP_GET || request->op == DKV_OP_PUT;
-    if (!is_plain || request->condition) return false;
+    if (!is_plain || request->condition || request->type) return false;
     return append(out, request_fields, &(request_item){id, *request});
 }
 
@@ -347,6 +354,7 @@ static bool take_value(const field *f, dkv_slice *from, uint8_t *to) {
     if (!take_number(from, &number)) return false;
     switch ((kind)f->kind) {
     case FLAG: *(bool *)value = number != 0; return true;
+    case SMALL: *(uint8_t *)value = (uint8_t)number; return number <= f->max;
     case LONG: *(uint64_t *)value = number; return true;
     case NUMBER: *(uint32_t *)value = (uint32_t)number; return number <= f->max;
     default: break;
@@ -397,7 +405,7 @@ bool dkv_direct_get_reply(dkv_slice item, uint64_t *id, dkv_reply *out) {
 
 static bool is_valid_record(const dkv_record *r) {
     return r->key.len > 0 && !dkv_version_is_none(r->version) &&
-           (r->kind == DKV_KIND_VALUE || (r->value.len == 0 && r->expires_ms == 0));
+           (r->kind == DKV_KIND_VALUE || (r->value.len == 0 && r->expires_ms == 0 && r->type == 0));
 }
 
 bool dkv_direct_get_message(dkv_slice item, dkv_message *out) {

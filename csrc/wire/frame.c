@@ -17,6 +17,7 @@ enum { VARINT = 0, FIXED64 = 1, BYTES = DKV_WIRE_BYTES, FIXED32 = 5 };
 #define MAP_TIME_KEY (6u << 3 | FIXED64)
 #define MAP_USERS_KEY (13u << 3 | FIXED64)
 #define PACK_MAX 16384u /* see pack */
+#define DEPTH_MAX 80u   /* messages within messages */
 #define HEADER_MAX 6u   /* key and length before an item */
 
 /* A buffer for protobuf-c that has enough memory already. */
@@ -176,8 +177,26 @@ uint64_t dkv_wire_get_call_cluster_id(dkv_slice request) {
     return get_fixed64(request, CALL_CLUSTER_ID_KEY);
 }
 
+/* protobuf-c calls itself for each inner message, without a limit, and an Answer can contain
+ * others. A level takes two bytes at least. */
+static bool is_too_deep(const ProtobufCMessageDescriptor *type, dkv_slice bytes, unsigned levels) {
+    uint64_t key;
+    dkv_slice content;
+    if (bytes.len <= 2 * levels) return false;
+    if (!levels) return true;
+    while (bytes.len && !dkv_wire_take_field(&bytes, &key, &content)) {
+        if ((key & 7) != BYTES || content.len < 2 * levels - 1) continue;
+        const ProtobufCFieldDescriptor *field =
+            protobuf_c_message_descriptor_get_field(type, (unsigned)(key >> 3));
+        bool is_message = field && field->type == PROTOBUF_C_TYPE_MESSAGE;
+        if (is_message && is_too_deep(field->descriptor, content, levels - 1)) return true;
+    }
+    return false;
+}
+
 int dkv_wire_unpack(dkv_wire_arena *arena, const ProtobufCMessageDescriptor *type, dkv_slice bytes,
                     ProtobufCMessage **out) {
+    if (is_too_deep(type, bytes, DEPTH_MAX)) return DKV_ERR_PROTOCOL;
     ProtobufCMessage *message =
         protobuf_c_message_unpack(type, &arena->allocator, bytes.len, bytes.data);
     if (!message) return arena->no_memory ? DKV_ERR_NO_MEMORY : DKV_ERR_PROTOCOL;

@@ -26,6 +26,7 @@ int dkv_wire_put_page(dkv_buf *out, const dkv_page *page) {
         key->value = dkv_wire_fill_bytes(page->records[i].value);
         key->version = dkv_wire_fill_version(page->records[i].version, &packed[i].version);
         key->expires_ms = page->records[i].expires_ms;
+        key->type = (Dkv__V1__Type)page->records[i].type;
         reply.keys[reply.n_keys++] = key;
     }
     if (!err) err = dkv_wire_append(out, &reply.base);

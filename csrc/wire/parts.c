@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "model/commands.h"
 
 dkv_version dkv_wire_read_version(const Dkv__V1__Version *from) {
     return from ? (dkv_version){from->hlc, from->origin} : (dkv_version){0};
@@ -49,6 +50,28 @@ int dkv_wire_read_err(int32_t from, int *out) {
     return DKV_OK;
 }
 
+static Dkv__V1__Watch *fill_watch(const dkv_watch *from, Dkv__V1__Watch *to,
+                                  Dkv__V1__Version *version) {
+    if (!from->since) return NULL;
+    dkv__v1__watch__init(to);
+    to->version = dkv_wire_fill_version(from->version, version);
+    to->since = from->since;
+    to->was_present = from->was_present;
+    return to;
+}
+
+/* A watch whose time is missing must still be one. */
+static dkv_watch read_watch(const Dkv__V1__Watch *from) {
+    if (!from) return (dkv_watch){0};
+    return (dkv_watch){dkv_wire_read_version(from->version), from->since ? from->since : 1,
+                       from->was_present != 0};
+}
+
+/* A number that does not fit stays one that is no type. */
+static uint8_t read_type(Dkv__V1__Type from) {
+    return (uint32_t)from > UINT8_MAX ? UINT8_MAX : (uint8_t)from;
+}
+
 /* ---- requests ---- */
 
 static void fill_get(const dkv_request *from, dkv_wire_request *to) {
@@ -57,6 +80,7 @@ static void fill_get(const dkv_request *from, dkv_wire_request *to) {
     to->get.level = (Dkv__V1__Level)from->level;
     to->get.timeout_ms = from->timeout_ms;
     to->get.failover = from->failover;
+    to->get.any_type = from->any_type;
     to->request.body_case = DKV__V1__REQUEST__BODY_GET;
     to->request.get = &to->get;
 }
@@ -76,7 +100,9 @@ static void fill_put(const dkv_request *from, dkv_wire_request *to) {
     to->put.keeps_value = from->keeps_value;
     to->put.keeps_end = from->keeps_end;
     to->put.appends = from->appends;
-    to->request.body_case = DKV__V1__REQUEST__BODY_PUT;
+    to->put.type = (Dkv__V1__Type)from->type;
+    to->request.body_case =
+        from->type ? DKV__V1__REQUEST__BODY_TYPED_PUT : DKV__V1__REQUEST__BODY_PUT;
     to->request.put = &to->put;
 }
 
@@ -103,6 +129,20 @@ static void fill_increment(const dkv_request *from, dkv_wire_request *to) {
     to->request.increment = &to->increment;
 }
 
+static void fill_command(const dkv_request *from, dkv_wire_request *to) {
+    dkv__v1__command_request__init(&to->command);
+    to->command.key = dkv_wire_fill_bytes(from->key);
+    to->command.packed_commands = dkv_wire_fill_bytes(from->commands);
+    to->command.level = (Dkv__V1__Level)from->level;
+    to->command.timeout_ms = from->timeout_ms;
+    to->command.last_seen = dkv_wire_fill_version(from->last_seen, &to->last_seen);
+    to->command.watch = fill_watch(&from->watch, &to->watch, &to->if_version);
+    to->command.awaits_all = from->awaits_all;
+    to->command.may_stop = from->may_stop;
+    to->request.body_case = DKV__V1__REQUEST__BODY_COMMAND;
+    to->request.command = &to->command;
+}
+
 void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_request *to) {
     dkv__v1__request__init(&to->request);
     to->request.id = id;
@@ -122,7 +162,21 @@ void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_reques
     case DKV_OP_PUT: fill_put(from, to); break;
     case DKV_OP_DELETE: fill_delete(from, to); break;
     case DKV_OP_INCREMENT: fill_increment(from, to); break;
+    case DKV_OP_COMMAND:
+    case DKV_OP_QUERY: fill_command(from, to); break;
     }
+}
+
+static void read_command(const Dkv__V1__CommandRequest *from, dkv_request *out) {
+    out->key = dkv_wire_read_bytes(from->key);
+    out->commands = dkv_wire_read_bytes(from->packed_commands);
+    out->is_spelled_out = from->n_commands > 0;
+    out->level = (dkv_level)from->level;
+    out->timeout_ms = from->timeout_ms;
+    out->last_seen = dkv_wire_read_version(from->last_seen);
+    out->watch = read_watch(from->watch);
+    out->awaits_all = from->awaits_all != 0;
+    out->may_stop = from->may_stop != 0;
 }
 
 void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *out) {
@@ -133,6 +187,7 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
         out->level = (dkv_level)get->level;
         out->timeout_ms = get->timeout_ms;
         out->failover = get->failover != 0;
+        out->any_type = get->any_type != 0;
         out->key = dkv_wire_read_bytes(get->key);
         break;
     }
@@ -149,6 +204,7 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
         out->keeps_value = put->keeps_value != 0;
         out->keeps_end = put->keeps_end != 0;
         out->appends = put->appends != 0;
+        out->type = read_type(put->type);
         out->key = dkv_wire_read_bytes(put->key);
         out->value = dkv_wire_read_bytes(put->value);
         break;
@@ -172,18 +228,24 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
         out->key = dkv_wire_read_bytes(increment->key);
         break;
     }
+    case DKV_OP_COMMAND:
+    case DKV_OP_QUERY: read_command((const Dkv__V1__CommandRequest *)body, out); break;
     }
 }
 
 void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out) {
     switch (from->body_case) {
     case DKV__V1__REQUEST__BODY_GET: dkv_wire_read_body(&from->get->base, DKV_OP_GET, out); return;
+    case DKV__V1__REQUEST__BODY_TYPED_PUT:
     case DKV__V1__REQUEST__BODY_PUT: dkv_wire_read_body(&from->put->base, DKV_OP_PUT, out); break;
     case DKV__V1__REQUEST__BODY_DELETE:
         dkv_wire_read_body(&from->delete_->base, DKV_OP_DELETE, out);
         break;
     case DKV__V1__REQUEST__BODY_INCREMENT:
         dkv_wire_read_body(&from->increment->base, DKV_OP_INCREMENT, out);
+        break;
+    case DKV__V1__REQUEST__BODY_COMMAND:
+        dkv_wire_read_body(&from->command->base, DKV_OP_COMMAND, out);
         break;
     case DKV__V1__REQUEST__BODY_CANCEL: *out = (dkv_request){.cancels = true}; return;
     default: *out = (dkv_request){0}; return;
@@ -201,6 +263,8 @@ const ProtobufCMessageDescriptor *dkv_wire_request_type(dkv_op op) {
         [DKV_OP_PUT] = &dkv__v1__put_request__descriptor,
         [DKV_OP_DELETE] = &dkv__v1__delete_request__descriptor,
         [DKV_OP_INCREMENT] = &dkv__v1__increment_request__descriptor,
+        [DKV_OP_COMMAND] = &dkv__v1__command_request__descriptor,
+        [DKV_OP_QUERY] = &dkv__v1__command_request__descriptor,
     };
     return types[op];
 }
@@ -228,6 +292,10 @@ static int read_names(size_t n, char **from, dkv_node_names *out) {
 static void fill_error(const dkv_reply *from, dkv_wire_reply *to) {
     dkv__v1__error__init(&to->error);
     to->error.code = from->err;
+    if (from->err == DKV_ERR_WRONGTYPE) { /* old clients do not know this code */
+        to->error.code = DKV_ERR_INVALID;
+        to->error.type = (Dkv__V1__Type)from->type;
+    }
     to->error.message = dkv_wire_fill_text(from->detail, to->detail, sizeof to->detail);
     to->error.outcome = (Dkv__V1__Outcome)from->outcome;
     to->error.version = dkv_wire_fill_version(from->version, &to->version);
@@ -251,6 +319,7 @@ static void fill_get_reply(const dkv_reply *from, dkv_wire_reply *to) {
     to->get.replicas = to->holding;
     to->get.expires_ms = from->expires_ms;
     to->get.ttl_ms = from->ttl_ms;
+    to->get.type = (Dkv__V1__Type)from->type;
     to->reply.body_case = DKV__V1__REPLY__BODY_GET;
     to->reply.get = &to->get;
 }
@@ -280,6 +349,18 @@ static void fill_delete_reply(const dkv_reply *from, dkv_wire_reply *to) {
     to->reply.delete_ = &to->delete_;
 }
 
+static void fill_command_reply(const dkv_reply *from, dkv_wire_reply *to) {
+    dkv__v1__command_reply__init(&to->command);
+    if (!from->is_spelled_out) to->command.packed_answers = dkv_wire_fill_bytes(from->answers);
+    to->command.version = dkv_wire_fill_version(from->version, &to->version);
+    to->command.n_replicas = fill_names(&from->holding, to->holding, to->holding_text);
+    to->command.replicas = to->holding;
+    to->command.watch = fill_watch(&from->watch, &to->watch, &to->watched);
+    to->command.is_write = from->outcome == DKV_OUTCOME_APPLIED;
+    to->reply.body_case = DKV__V1__REPLY__BODY_COMMAND;
+    to->reply.command = &to->command;
+}
+
 void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire_reply *to) {
     dkv__v1__reply__init(&to->reply);
     to->reply.id = id;
@@ -293,6 +374,8 @@ void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire
     case DKV_OP_PUT:
     case DKV_OP_INCREMENT: fill_put_reply(from, to); break;
     case DKV_OP_DELETE: fill_delete_reply(from, to); break;
+    case DKV_OP_COMMAND:
+    case DKV_OP_QUERY: fill_command_reply(from, to); break;
     }
 }
 
@@ -301,6 +384,8 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     if (len >= DKV_DETAIL_MAX) return DKV_ERR_PROTOCOL;
     if ((uint32_t)from->outcome > DKV_OUTCOME_UNKNOWN) return DKV_ERR_PROTOCOL;
     if (dkv_wire_read_err(from->code, &out->err) || out->err == 0) return DKV_ERR_PROTOCOL;
+    out->type = read_type(from->type);
+    if (out->type) out->err = DKV_ERR_WRONGTYPE;
     out->outcome = (dkv_outcome)from->outcome;
     out->version = dkv_wire_read_version(from->version);
     out->stale = from->stale != 0;
@@ -313,6 +398,17 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     return err ? err : read_names(from->n_missing, from->missing, &out->missing);
 }
 
+static int read_command_reply(const Dkv__V1__CommandReply *from, dkv_reply *out) {
+    out->outcome = from->is_write ? DKV_OUTCOME_APPLIED : DKV_OUTCOME_NONE;
+    out->version = dkv_wire_read_version(from->version);
+    out->watch = read_watch(from->watch);
+    out->answers = dkv_wire_read_bytes(from->packed_answers);
+    out->has_answers = true;
+    if (from->n_answers || out->answers.len > DKV_ANSWERS_BYTES_MAX) return DKV_ERR_PROTOCOL;
+    if (dkv_answers_check(out->answers) < 0) return DKV_ERR_PROTOCOL;
+    return read_names(from->n_replicas, from->replicas, &out->holding);
+}
+
 int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
     *out = (dkv_reply){.lent = dkv_wire_read_version(from->lent)};
     switch (from->body_case) {
@@ -322,6 +418,7 @@ int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
         out->version = dkv_wire_read_version(from->get->version);
         out->expires_ms = from->get->expires_ms;
         out->ttl_ms = from->get->ttl_ms;
+        out->type = read_type(from->get->type);
         return read_names(from->get->n_replicas, from->get->replicas, &out->holding);
     case DKV__V1__REPLY__BODY_PUT:
         out->outcome = DKV_OUTCOME_APPLIED;
@@ -340,6 +437,7 @@ int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
         out->was_present = from->delete_->was_present != 0;
         if (out->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
         return read_names(from->delete_->n_replicas, from->delete_->replicas, &out->holding);
+    case DKV__V1__REPLY__BODY_COMMAND: return read_command_reply(from->command, out);
     case DKV__V1__REPLY__BODY_ERROR: return read_error(from->error, out);
     default: return DKV_ERR_PROTOCOL;
     }

@@ -33,7 +33,8 @@ typedef struct dkv_wire_request {
     Dkv__V1__Request request;
     Dkv__V1__Version last_seen;
     Dkv__V1__Version chosen;
-    Dkv__V1__Version if_version;
+    Dkv__V1__Version if_version; /* or that of the watch */
+    Dkv__V1__Watch watch;
     union {
         ProtobufCMessage body;
         Dkv__V1__GetRequest get;
@@ -41,6 +42,7 @@ typedef struct dkv_wire_request {
         Dkv__V1__DeleteRequest delete_;
         Dkv__V1__CancelRequest cancel;
         Dkv__V1__IncrementRequest increment;
+        Dkv__V1__CommandRequest command;
     };
 } dkv_wire_request;
 
@@ -50,7 +52,8 @@ void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_reques
  * gives the operation 0. */
 void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out);
 
-/* `body` is the GetRequest, PutRequest, DeleteRequest or IncrementRequest of `op`. */
+/* `body` has the type dkv_wire_request_type(op). Commands that are spelled out are left to
+ * wire/spelled.h. */
 void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *out);
 
 /* The protobuf type of a request of `op`. */
@@ -63,11 +66,14 @@ typedef struct dkv_wire_reply {
     Dkv__V1__Reply reply;
     Dkv__V1__Version version;
     Dkv__V1__Version lent;
+    Dkv__V1__Version watched;
+    Dkv__V1__Watch watch;
     union {
         ProtobufCMessage body;
         Dkv__V1__GetReply get;
         Dkv__V1__PutReply put;
         Dkv__V1__DeleteReply delete_;
+        Dkv__V1__CommandReply command;
         Dkv__V1__Error error;
     };
     char *holding[DKV_REPLICAS_MAX];

@@ -117,6 +117,7 @@ static void fill_record(const dkv_record *from, parts *to) {
     to->record.version = dkv_wire_fill_version(from->version, &to->version);
     to->record.kind = (Dkv__V1__Kind)from->kind;
     to->record.expires_ms = from->expires_ms;
+    to->record.type = (Dkv__V1__Type)from->type;
 }
 
 static void fill_apply_reply(const dkv_message *from, parts *to) {
@@ -162,6 +163,7 @@ static void fill_forward(const dkv_message *from, parts *to) {
 static void fill_forward_reply(const dkv_message *from, parts *to) {
     const dkv_reply *reply = &from->forward_reply;
     dkv_op op = reply->outcome == DKV_OUTCOME_NONE ? DKV_OP_GET : DKV_OP_PUT;
+    if (reply->has_answers) op = DKV_OP_COMMAND;
     dkv_wire_fill_reply(0, op, reply, &to->reply);
     to->message.forward_reply = &to->reply.reply;
 }
@@ -395,13 +397,15 @@ static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
 static int read_record(const Dkv__V1__Record *from, dkv_record *out) {
     if (from->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
     if ((uint32_t)from->kind > DKV_KIND_TOMBSTONE) return DKV_ERR_PROTOCOL;
-    bool has_life = from->value.len || from->expires_ms;
+    if ((uint32_t)from->type > DKV_TYPE_LAST) return DKV_ERR_PROTOCOL;
+    bool has_life = from->value.len || from->expires_ms || from->type;
     if (from->kind == DKV__V1__KIND__KIND_TOMBSTONE && has_life) return DKV_ERR_PROTOCOL;
     *out = (dkv_record){
         .key = dkv_wire_read_bytes(from->key),
         .value = dkv_wire_read_bytes(from->value),
         .version = dkv_wire_read_version(from->version),
         .kind = (dkv_kind)from->kind,
+        .type = (uint8_t)from->type,
         .expires_ms = from->expires_ms,
     };
     return dkv_version_is_none(out->version) ? DKV_ERR_PROTOCOL : DKV_OK;
@@ -444,7 +448,7 @@ static int read_forward(const Dkv__V1__Forward *from, dkv_request *out) {
     if (!from->request) return DKV_ERR_PROTOCOL;
     dkv_wire_read_request(from->request, out);
     if (from->decides && out->op == DKV_OP_GET) out->condition = DKV_IF_ANY;
-    return dkv_request_check(out, NULL) ? DKV_ERR_PROTOCOL : DKV_OK;
+    return out->is_spelled_out || dkv_request_check(out, NULL) ? DKV_ERR_PROTOCOL : DKV_OK;
 }
 
 static int read_fetch(const Dkv__V1__Fetch *from, dkv_message *out) {

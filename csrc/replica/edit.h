@@ -1,0 +1,40 @@
+/* What updates and commands do to the value of a key. update.c and query.c bring the record, and
+ * know nothing of this. Commands get their meaning from csrc/value, and so do the increments and
+ * appends of gRPC.
+ *
+ * These functions change nothing but their arguments, so a round can call them again. */
+#ifndef DKV_REPLICA_EDIT_H
+#define DKV_REPLICA_EDIT_H
+
+#include "replica/internal.h"
+
+/* A key between two updates. */
+typedef struct dkv_edit {
+    dkv_record before; /* borrows; a tombstone without a version if the key has no record */
+    dkv_value value;
+    uint64_t end;     /* of the value, as records have it (dkv_end_in_doubt) */
+    uint32_t changes; /* updates that have changed the key */
+} dkv_edit;
+
+dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired);
+void dkv_edit_free(dkv_edit *edit);
+
+/* The result, still with the former version. Without changes it is the record as it was, even if it
+ * has expired. Borrows from the edit and from its updates. */
+dkv_record dkv_edit_record(const dkv_edit *edit);
+
+/* Runs one update, and keeps its result in w->update. */
+void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w);
+
+/* Runs the commands of a valid request, and keeps their answers (dkv_replica_keep). If the request
+ * fails as a whole, the edit is as it was, and *why is a static sentence. */
+int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked, dkv_time now,
+                      dkv_buf *answers, const char **why);
+
+/* The watch for a key that a read has found with this version. */
+dkv_watch dkv_watch_of(const dkv_replica *replica, dkv_version version, bool is_present);
+
+/* The sentence for WRONGTYPE; static. */
+const char *dkv_edit_why_wrong(dkv_type type);
+
+#endif

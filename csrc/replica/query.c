@@ -1,0 +1,235 @@
+/* Commands that only read. A query lets a get at level QUORUM or ALL find the record, and runs its
+ * commands on the result. So it is as linearizable as that get, and usually needs neither a promise
+ * nor a sync.
+ *
+ * A node that is no replica forwards the query to one, so that only the answers travel. If that one
+ * fails or is slow, the node does the work itself. At feature level 1 it always does. There, a
+ * command that writes takes the same way, with another request in the place of the get (former.h).
+ *
+ *   forwarded -> end     dkv_query_answered: the replica's reply
+ *   forwarded -> runs    take_back: an error of that replica, or the timer
+ *   runs -> end          dkv_query_reply */
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "replica/edit.h"
+#include "replica/former.h"
+#include "replica/restart.h"
+
+typedef struct dkv_query {
+    timed_task timed; /* first: a task is cast to its query */
+    reply_to to;
+    int64_t deadline_ns;
+    bool is_forwarded; /* then it counts as a request; otherwise the get does */
+    dkv_request asked; /* its key and commands are stored after the struct */
+} dkv_query;
+
+static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                            const dkv_request *asked) {
+    size_t key_len = asked->key.len, len = asked->commands.len;
+    if (replica->kept_bytes + len > KEPT_BYTES_MAX) return NULL;
+    dkv_query *q = malloc(sizeof *q + key_len + len);
+    if (!q) return NULL;
+    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    *q = (dkv_query){
+        .to = to, .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms), .asked = *asked};
+    uint8_t *bytes = (uint8_t *)(q + 1);
+    memcpy(bytes, asked->key.data, key_len);
+    if (len) memcpy(bytes + key_len, asked->commands.data, len);
+    q->asked.key.data = bytes;
+    q->asked.commands.data = bytes + key_len;
+    q->asked.level = dkv_request_level(asked);
+    q->asked.timeout_ms = timeout_ms;
+    q->asked.is_spelled_out = false;
+    if (dkv_replica_task_add(replica, &q->timed.task, TASK_QUERY)) {
+        free(q);
+        return NULL;
+    }
+    replica->kept_bytes += len;
+    return q;
+}
+
+static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
+    dkv_replica_reply(replica, at, q->to, q->asked.op, reply);
+    dkv_map_remove(&replica->tasks, q->timed.task.id);
+    replica->kept_bytes -= q->asked.commands.len;
+    free(q);
+}
+
+/* ---- at this node ---- */
+
+static void go_on(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
+                  const dkv_request *next) {
+    reply_to to = q->to;
+    to.query = q;
+    replica->go_on(replica, at, to, next);
+}
+
+static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    dkv_request next = q->asked;
+    next.op = DKV_OP_GET;
+    next.value = (dkv_slice){0};
+    next.any_type = true;
+    if (DKV_PLANTED(QUERY_ONE_REPLICA)) next.level = DKV_LEVEL_ONE, next.failover = true;
+    go_on(replica, at, q, &next);
+}
+
+/* The answers to a query, given the reply to its get. */
+static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
+                         const dkv_reply *got) {
+    dkv_record record = {.key = q->asked.key,
+                         .value = got->value,
+                         .version = got->err ? got->watch.version : got->version,
+                         .kind = got->err ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
+                         .type = got->type,
+                         .expires_ms = got->expires_ms};
+    uint64_t now_ms = got->expires_ms ? got->expires_ms - got->ttl_ms : at->wall_ms;
+    dkv_time now = {.earliest_ms = now_ms, .latest_ms = now_ms};
+    dkv_edit edit = dkv_edit_begin(&record, false);
+    dkv_buf answers = {0};
+    const char *why = "";
+    dkv_reply reply = {.version = got->version, .holding = got->holding};
+    reply.err = dkv_edit_commands(replica, &edit, &q->asked, now, &answers, &why);
+    if (reply.err) reply.detail = dkv_slice_of(why);
+    if (!reply.err) reply.watch = dkv_watch_of(replica, record.version, !got->err);
+    reply.answers = dkv_buf_slice(&answers);
+    reply.has_answers = !reply.err;
+    end(replica, at, q, &reply);
+    dkv_replica_drop(replica, &answers);
+    dkv_edit_free(&edit);
+}
+
+/* ---- commands that write, at feature level 1 ---- */
+
+static bool are_all_up(dkv_replica *replica, const dkv_moment *at, dkv_slice key) {
+    dkv_replicas replicas;
+    const dkv_placement *placement = replica->options.placement;
+    dkv_placement_find(placement, dkv_hash_key(key).token, &replicas);
+    for (unsigned i = 0; i < replicas.n; i++) {
+        uint16_t m = replicas.list[i];
+        if (m != placement->self && dkv_restart_want(replica, at, m) == DKV_REACH_DOWN)
+            return false;
+    }
+    return true;
+}
+
+static void write_as_before(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    dkv_request next;
+    dkv_buf room = {0};
+    int err = dkv_former_request(&q->asked, at->wall_ms, &room, &next);
+    bool may_await = q->asked.awaits_all && !err && next.op != DKV_OP_GET;
+    if (may_await && are_all_up(replica, at, next.key)) next.level = DKV_LEVEL_ALL;
+    if (err) {
+        dkv_query_reply(replica, at, q, &(dkv_reply){.err = err});
+    } else {
+        go_on(replica, at, q, &next);
+    }
+    dkv_buf_free(&room);
+}
+
+static void answer_command(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
+                           const dkv_reply *got) {
+    dkv_answers answers = {0};
+    dkv_reply reply = *got;
+    reply.err = dkv_former_answer(&q->asked, at->wall_ms, got, &answers);
+    reply.answers = dkv_buf_slice(&answers.encoded);
+    if (answers.lacks_memory) {
+        reply = (dkv_reply){.err = DKV_ERR_NO_MEMORY, .outcome = DKV_OUTCOME_UNKNOWN};
+    } else if (!reply.err) {
+        reply.outcome = DKV_OUTCOME_APPLIED;
+        reply.has_answers = true;
+        reply.detail = (dkv_slice){0};
+    } else if (reply.outcome == DKV_OUTCOME_NONE) {
+        reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    }
+    end(replica, at, q, &reply);
+    dkv_buf_free(&answers.encoded);
+}
+
+void dkv_query_reply(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
+                     const dkv_reply *reply) {
+    if (q->asked.op == DKV_OP_COMMAND) {
+        answer_command(replica, at, q, reply);
+    } else if (!reply->err || reply->err == DKV_ERR_NOT_FOUND) {
+        answer_query(replica, at, q, reply);
+    } else {
+        end(replica, at, q, reply);
+    }
+}
+
+/* ---- at a replica ---- */
+
+/* The first replica with a link; −1 if there is none, or if this node is a replica. */
+static int find_replica(dkv_replica *replica, const dkv_moment *at, dkv_slice key) {
+    dkv_replicas replicas;
+    const dkv_placement *placement = replica->options.placement;
+    dkv_placement_find(placement, dkv_hash_key(key).token, &replicas);
+    for (unsigned i = 0; i < replicas.n; i++) {
+        if (replicas.list[i] == placement->self) return -1;
+    }
+    for (unsigned i = 0; i < replicas.n; i++) {
+        uint16_t m = replicas.list[i];
+        if (replicas.reads >> i & 1 && dkv_restart_want(replica, at, m) == DKV_REACH_UP) return m;
+    }
+    return -1;
+}
+
+static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    bool may = !q->to.link && replica->options.features->level >= 2 &&
+               replica->counts.requests < DKV_REQUESTS_MAX;
+    int peer = may ? find_replica(replica, at, q->asked.key) : -1;
+    int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+    if (peer < 0 || until_ns >= q->deadline_ns) return false;
+    if (dkv_timers_set(&replica->timers, &q->timed.timer, until_ns)) return false;
+    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = q->timed.task.id, .forward = q->asked};
+    message.forward.wait_ms = 0;
+    message.forward.borrows = false;
+    dkv_peers_send(replica->options.peers, at, (uint16_t)peer, &message);
+    q->is_forwarded = true;
+    replica->counts.requests++;
+    return true;
+}
+
+static void end_forwarding(dkv_replica *replica, dkv_query *q) {
+    dkv_timers_cancel(&replica->timers, &q->timed.timer);
+    q->is_forwarded = false;
+    replica->counts.requests--;
+}
+
+static void take_back(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    int64_t left_ms = (q->deadline_ns - at->now_ns) / DKV_NS_PER_MS;
+    end_forwarding(replica, q);
+    q->asked.timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1;
+    if (q->asked.wait_ms) q->asked.wait_ms = q->asked.timeout_ms;
+    get(replica, at, q);
+}
+
+void dkv_query_answered(dkv_replica *replica, const dkv_moment *at, task *t,
+                        const dkv_message *message) {
+    dkv_query *q = (dkv_query *)t;
+    if (!q->is_forwarded || message->kind != DKV_MSG_FORWARD_REPLY) return;
+    const dkv_reply *reply = &message->forward_reply;
+    bool is_final = !reply->err || reply->err == DKV_ERR_CONDITION || reply->err == DKV_ERR_INVALID;
+    if (is_final && reply->outcome == DKV_OUTCOME_NONE && (reply->err || reply->has_answers)) {
+        end_forwarding(replica, q);
+        end(replica, at, q, reply);
+    } else {
+        take_back(replica, at, q);
+    }
+}
+
+void dkv_query_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
+    take_back(replica, at, (dkv_query *)t);
+}
+
+void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                     const dkv_request *asked) {
+    dkv_query *q = query_new(replica, at, to, asked);
+    if (!q) {
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY, TOO_MANY_VALUES);
+    } else if (asked->op == DKV_OP_COMMAND) {
+        write_as_before(replica, at, q);
+    } else if (!forward(replica, at, q)) {
+        get(replica, at, q);
+    }
+}
