@@ -83,17 +83,17 @@ void dkv_health_check(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t 
 
 /* ---- Watch ---- */
 
-struct dkv_watch {
+struct dkv_health_watch {
     dkv_host *host;
     dkv_rpc_stream *stream;
     bool has_request; /* the client has sent its request */
     service asked;
-    serving_status sent; /* the last answer */
-    dkv_watch *next;     /* in host->watches */
-    dkv_watch *prev;
+    serving_status sent;    /* the last answer */
+    dkv_health_watch *next; /* in host->watches */
+    dkv_health_watch *prev;
 };
 
-static void send_status(dkv_watch *watch) {
+static void send_status(dkv_health_watch *watch) {
     dkv_host *host = watch->host;
     watch->sent = status_of(host, watch->asked);
     int err = put_response(host, watch->sent);
@@ -108,14 +108,14 @@ static void send_status(dkv_watch *watch) {
 void dkv_watches_check(dkv_host *host) {
     if (!host->watches || !dkv_host_serves(host) || host->now_ns < host->watches_ns) return;
     host->watches_ns = host->now_ns + dkv_ns_of_ms(WATCH_MS);
-    for (dkv_watch *watch = host->watches; watch; watch = watch->next) {
+    for (dkv_health_watch *watch = host->watches; watch; watch = watch->next) {
         if (watch->asked == READINESS && status_of(host, READINESS) != watch->sent)
             send_status(watch);
     }
 }
 
 void dkv_watches_finish(dkv_host *host) {
-    for (dkv_watch *watch = host->watches; watch; watch = watch->next) {
+    for (dkv_health_watch *watch = host->watches; watch; watch = watch->next) {
         if (!watch->has_request) continue;
         if (watch->asked != UNKNOWN) send_status(watch);
         dkv_rpc_stream_finish(watch->stream);
@@ -123,7 +123,7 @@ void dkv_watches_finish(dkv_host *host) {
 }
 
 static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
-    dkv_watch *watch = user;
+    dkv_health_watch *watch = user;
     if (!watch) return;
     int err = watch->has_request ? DKV_ERR_PROTOCOL : read_request(bytes, &watch->asked);
     if (err) {
@@ -137,13 +137,13 @@ static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
 
 /* The client sends nothing more, but stays to receive changes. */
 static void on_finished(void *user, dkv_rpc_stream *stream) {
-    const dkv_watch *watch = user;
+    const dkv_health_watch *watch = user;
     if (watch && watch->has_request) return;
     dkv_rpc_stream_fail(stream, DKV_ERR_PROTOCOL, "Watch expects exactly one HealthCheckRequest");
 }
 
 static void on_closed(void *user, dkv_rpc_stream *stream, int err, const char *detail) {
-    dkv_watch *watch = user;
+    dkv_health_watch *watch = user;
     (void)stream;
     (void)err;
     (void)detail;
@@ -159,7 +159,7 @@ static void on_closed(void *user, dkv_rpc_stream *stream, int err, const char *d
 
 void *dkv_watch_accept(void *user, dkv_rpc_stream *stream) {
     dkv_host *host = user;
-    dkv_watch *watch = calloc(1, sizeof *watch);
+    dkv_health_watch *watch = calloc(1, sizeof *watch);
     if (!watch) {
         dkv_rpc_stream_cancel(stream);
         return NULL;

@@ -219,7 +219,7 @@ void dkv_activity_noticed(dkv_host *host, const dkv_notice *notice);
 
 /* ---- the host ---- */
 
-typedef struct dkv_watch dkv_watch;
+typedef struct dkv_health_watch dkv_health_watch;
 
 /* What the node has done in a round. */
 typedef enum dkv_round_work {
@@ -278,8 +278,8 @@ struct dkv_host {
     dkv_connection *paused;
     dkv_buf scratch; /* buffer for encoding items */
 
-    dkv_watch *watches; /* Health.Watch streams */
-    int64_t watches_ns; /* when to look at their services again */
+    dkv_health_watch *watches; /* Health.Watch streams */
+    int64_t watches_ns;        /* when to look at their services again */
 
     dkv_map links; /* dkv_link -> peer_link */
     dkv_map link_lanes;

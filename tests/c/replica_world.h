@@ -17,6 +17,11 @@
 #define FEATURE_LEVEL 1
 #endif
 
+/* Room for the value in an answer. */
+#ifndef VALUE_BYTES
+#define VALUE_BYTES 16
+#endif
+
 enum {
     NODES_MAX = 5,
     JOBS_MAX = 256,
@@ -66,7 +71,10 @@ typedef struct answer {
     dkv_outcome outcome;
     dkv_version version;
     uint64_t expires_ms;
-    char value[16];
+    char value[VALUE_BYTES];
+    size_t len;
+    uint8_t type;
+    dkv_watch watch;
     unsigned holding, missing; /* bit i: node i */
     bool stale;
 } answer;
@@ -168,7 +176,8 @@ static inline void fx_reply(void *user, uint64_t handle, const dkv_reply *reply)
     CHECK(handle >= 1 && handle <= n_asked);
     answer *a = &answers[handle];
     CHECK(a->times++ == 0); /* every request is answered once */
-    CHECK(reply->value.len < sizeof a->value && reply->detail.len < sizeof last_detail);
+    CHECK(reply->has_answers || reply->value.len < sizeof a->value);
+    CHECK(reply->detail.len < sizeof last_detail);
     a->err = reply->err;
     a->outcome = reply->outcome;
     a->version = reply->version;
@@ -176,8 +185,11 @@ static inline void fx_reply(void *user, uint64_t handle, const dkv_reply *reply)
     a->holding = set_of(&reply->holding);
     a->missing = set_of(&reply->missing);
     a->stale = reply->stale;
-    if (reply->value.len) memcpy(a->value, reply->value.data, reply->value.len);
-    a->value[reply->value.len] = 0;
+    a->len = reply->value.len;
+    a->type = reply->type;
+    a->watch = reply->watch;
+    if (a->len && a->len < sizeof a->value) memcpy(a->value, reply->value.data, a->len);
+    a->value[a->len < sizeof a->value ? a->len : 0] = 0;
     if (reply->detail.len) memcpy(last_detail, reply->detail.data, reply->detail.len);
     last_detail[reply->detail.len] = 0;
 }
