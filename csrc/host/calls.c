@@ -43,19 +43,19 @@ static void serve_request(dkv_host *host, dkv_rpc_call *call, dkv_op op, dkv_sli
     free(scratch);
 }
 
-void dkv_call_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+void dkv_call_kv_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     serve_request(user, call, DKV_OP_GET, bytes, timeout_ms);
 }
 
-void dkv_call_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+void dkv_call_kv_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     serve_request(user, call, DKV_OP_PUT, bytes, timeout_ms);
 }
 
-void dkv_call_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+void dkv_call_kv_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     serve_request(user, call, DKV_OP_DELETE, bytes, timeout_ms);
 }
 
-void dkv_call_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+void dkv_call_kv_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     serve_request(user, call, DKV_OP_COMMAND, bytes, timeout_ms);
 }
 

@@ -427,10 +427,10 @@ void dkv_host_drop_requests(dkv_host *host);
 
 /* ---- calls.c ---- */
 
-void dkv_call_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
-void dkv_call_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
-void dkv_call_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
-void dkv_call_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_kv_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_kv_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_kv_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_kv_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);

@@ -22,10 +22,10 @@
 #define CACHE_BYTES 16777216u
 
 static const dkv_rpc_method methods[] = {
-    {.path = "/dkv.v1.KV/Get", .unary = dkv_call_get},
-    {.path = "/dkv.v1.KV/Put", .unary = dkv_call_put, .writes = true},
-    {.path = "/dkv.v1.KV/Delete", .unary = dkv_call_delete, .writes = true},
-    {.path = "/dkv.v1.KV/Command", .unary = dkv_call_command, .writes = true},
+    {.path = "/dkv.v1.KV/Get", .unary = dkv_call_kv_get},
+    {.path = "/dkv.v1.KV/Put", .unary = dkv_call_kv_put, .writes = true},
+    {.path = "/dkv.v1.KV/Delete", .unary = dkv_call_kv_delete, .writes = true},
+    {.path = "/dkv.v1.KV/Command", .unary = dkv_call_kv_command, .writes = true},
     {.path = "/dkv.v1.KV/ListKeys", .unary = dkv_call_list_keys},
     {.path = "/dkv.v1.KV/Map", .unary = dkv_call_map},
     {.path = "/dkv.v1.KV/Session", .accept = dkv_session_accept, .events = &dkv_session_events},
