@@ -34,8 +34,8 @@ CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-stric
     $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 
-CORE_DIRS := base ring model value store wire member replica node sim page
-NET_DIRS := rpc host client
+CORE_DIRS := base ring model value store wire member replica node redis sim page
+NET_DIRS := rpc host plain server client
 CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c))
 NET_SRCS := $(foreach d,$(NET_DIRS),$(wildcard csrc/$(d)/*.c))
 NODE_SRCS := $(wildcard node/*.c)

@@ -9,7 +9,7 @@
 #include "addresses.h"
 #include "base/err.h"
 #include "client/client.h"
-#include "host/host.h"
+#include "server/server.h"
 
 #define TIMEOUT_MS 2000u
 #define GLANCE_MS 300u       /* a node that can start without the answer waits no longer */

@@ -4,7 +4,7 @@
  * is kept in inline_done and returned to the node after the step, and so is a blocking sync. */
 #include "base/err.h"
 #include "base/grow.h"
-#include "host/plain.h"
+#include "host/internal.h"
 #include "store/sync_choice.h"
 
 static void on_log(void *user, const dkv_notice *notice) {

@@ -1,8 +1,5 @@
 /* Shared by the files of this folder:
  *
- *   host.c           the main loop, shutdown
- *   round.c          the end of each round
- *   start.c          opening a node, and the checks before that
  *   effects.c        performs the node's effects
  *   disk_state.c     notices that the disk is full or hangs
  *   connection.c     groups streams into connections
@@ -18,14 +15,13 @@
  *   activity.c       what `dkv watch` shows
  *   metrics.c        the numbers that describe a node, see metrics.h
  *   health.c, reflection.c    services that every gRPC tool knows
- *   plain*.c         the Redis protocol and dkv's own one, see plain.h
  *   descriptors.c, address.c, memory.c
  *
- * The threads that use these functions hold host->lock: the owner thread, and the one of plain.h.
- */
+ * The threads that use these functions hold host->lock: see server/internal.h. */
 #ifndef DKV_HOST_INTERNAL_H
 #define DKV_HOST_INTERNAL_H
 
+#include <pthread.h>
 #include <stdatomic.h>
 
 #include "base/map.h"
@@ -260,6 +256,10 @@ struct dkv_host {
     dkv_lock lock;           /* the owner thread releases it while it waits in gRPC or syncs */
     int64_t waits_until_ns;  /* when it will wake; 0: it does not wait */
     struct dkv_plain *plain; /* NULL: no plain listener */
+    pthread_t plain_thread;
+    bool plain_runs;            /* its thread does */
+    bool serves_plain;          /* a thread is in dkv_plain_flush */
+    unsigned plain_connections; /* open, without those that speak dkv's own protocol */
 
     int64_t now_ns; /* read once per callback, so that all its steps see the same time */
     uint64_t wall_ms;
@@ -300,7 +300,7 @@ struct dkv_host {
 
     dkv_activity activity;
 
-    dkv_round_work work; /* in this round, see round.c */
+    dkv_round_work work; /* in this round, see server/round.c */
     int64_t ticked_ns;   /* the time of the latest TICK */
     uint64_t got_value;  /* the handle of the get that was last answered with a value */
 
@@ -313,6 +313,25 @@ struct dkv_host {
     bool halted;         /* does not step the node any more */
     int failure;         /* the error that stops the node, or 0 */
 };
+
+/* Whether this is the owner thread. The lock is held. */
+static inline bool dkv_host_is_owner(const dkv_host *host) {
+    return !host->plain_runs || !pthread_equal(pthread_self(), host->plain_thread);
+}
+
+/* Whether the request that this thread handles has come through gRPC. */
+static inline bool dkv_host_serves_grpc(const dkv_host *host) {
+    return dkv_host_is_owner(host) && !host->serves_plain;
+}
+
+/* So long after a request through gRPC, others may follow. */
+#define DKV_HOST_QUIET_NS 100000000LL
+
+/* Leaves syncs to the helper thread for a while, see effects.c. */
+static inline void dkv_host_use_helper(dkv_host *host, int64_t time_ns) {
+    int64_t until_ns = host->now_ns + time_ns;
+    if (until_ns > host->helper_until_ns) host->helper_until_ns = until_ns;
+}
 
 /* ---- step.c ---- */
 
@@ -336,14 +355,6 @@ void dkv_host_fatal(void *user, int err, const char *text);
 
 /* Returns a random number other than 0. */
 uint64_t dkv_host_random(void);
-
-/* ---- round.c ---- */
-
-/* Sends the answers now if the round has only answered gets from memory: nothing will join them. */
-void dkv_host_send_gets(dkv_host *host);
-
-/* Ends a round. Returns true if the next one must not wait. */
-bool dkv_host_end_round(dkv_host *host);
 
 /* ---- effects.c ---- */
 

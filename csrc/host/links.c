@@ -5,13 +5,13 @@
  * Large values must not delay the answers that show that a node lives. When VALUES_MAX bytes wait
  * on a link, the node refuses to send further values to this peer, which then asks the next
  * replica. Otherwise too many bytes would wait, and the link would break. For the same reason, a
- * round spends little time on disk jobs (round.c). */
+ * round spends little time on disk jobs (server/round.c). */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "host/internal.h"
 
 #define EXCHANGE "/dkv.v1.Peer/Exchange"
 #define VALUES_MAX 16777216u /* bytes queued on a link; beyond that, fetches are refused */

@@ -7,7 +7,7 @@
 #include <time.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "host/internal.h"
 
 /* ---- the list ---- */
 
@@ -130,7 +130,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
         .opening_ms = host->opening_ms,
         .uptime_ms = (uint64_t)(host->now_ns - host->started_ns) / 1000000,
         .cpu_ms = cpu_ms(),
-        .redis_clients = host->plain ? host->plain->n_connections : 0,
+        .redis_clients = host->plain_connections,
     };
     dkv_node_status_get(host->node, &out->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);

@@ -1,11 +1,11 @@
 /* The requests that the node has not answered, from all front ends.
  *
  * A front end turns what a client sends into a request, and the node's reply into an answer:
- * sessions.c, replies.c (unary calls) and plain.h (the Redis protocol). */
+ * sessions.c, replies.c (unary calls) and csrc/plain (the Redis protocol). */
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "host/internal.h"
 #include "replica/replica.h"
 #include "value/request.h"
 #include "wire/spelled.h"

@@ -5,7 +5,7 @@
  * after `connect_ms`. It counts rounds and not the time, because it may be stopped again.
  *
  * Reads wait meanwhile. If no member answers, the node reads its own store. To notice a stop, an
- * idle node wakes once a second (host/host.c). */
+ * idle node wakes once a second (server/owner_thread.c). */
 #include "member/internal.h"
 
 #define ROUNDS 8u

@@ -6,7 +6,7 @@
 #define DKV_PY_GRPC_LIBRARY_H
 
 #include "client/grpc.h"
-#include "host/host.h"
+#include "server/server.h"
 
 typedef struct dkv_grpc_library {
     int (*load)(const dkv_grpc **out, char *why); /* dkv_grpc_load of client/grpc.c */

@@ -8,10 +8,10 @@
 #include <unistd.h>
 
 #include "base/err.h"
-#include "host/host.h"
 #include "py/args.h"
 #include "py/net_module.h"
 #include "rpc/thread.h"
+#include "server/server.h"
 
 #define SIGNAL_CHECK_MS 200 /* between two checks for signals */
 #define LOG_LINES 256u

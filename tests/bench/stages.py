@@ -69,6 +69,9 @@ FOLDERS = {
     "base": "node logic",
     "rpc": "csrc/rpc, csrc/host",
     "host": "csrc/rpc, csrc/host",
+    "plain": "csrc/rpc, csrc/host",
+    "redis": "csrc/rpc, csrc/host",
+    "server": "csrc/rpc, csrc/host",
     "client": "csrc/client",
     "py": "csrc/client",
 }

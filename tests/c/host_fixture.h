@@ -14,7 +14,7 @@
 
 #include "base/err.h"
 #include "check.h"
-#include "host/internal.h"
+#include "server/internal.h"
 #include "tsan_quiet.h"
 
 #define NODES_MAX 3u

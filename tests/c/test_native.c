@@ -4,9 +4,9 @@
 #include <sys/resource.h>
 
 #include "client/client.h"
-#include "host/plain.h"
 #include "host_fixture.h"
 #include "native_messages.h"
+#include "plain/plain.h"
 #include "rpc/native_internal.h"
 
 #define LARGE 1000000u

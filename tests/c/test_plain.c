@@ -1,10 +1,10 @@
-/* Tests of the plain listener (csrc/host/plain.h) with three real nodes, and clients that behave
+/* Tests of the plain listener (csrc/plain/plain.h) with three real nodes, and clients that behave
  * badly. */
 #include <errno.h>
 #include <sys/ioctl.h>
 
-#include "host/plain.h"
 #include "host_fixture.h"
+#include "plain/plain.h"
 
 #define LARGE 1000000u
 

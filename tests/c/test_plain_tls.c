@@ -8,9 +8,9 @@
 #include <signal.h>
 #include <sys/resource.h>
 
-#include "host/plain.h"
 #include "host_fixture.h"
 #include "native_messages.h"
+#include "plain/plain.h"
 #include "rpc/internal.h"
 #include "rpc/issue.h"
 #include "rpc/native_internal.h"

@@ -1,4 +1,4 @@
-/* The end of a round (csrc/host/round.c), with one real node that the test drives itself. */
+/* The end of a round (csrc/server/round.c), with one real node that the test drives itself. */
 #include "host_fixture.h"
 
 static void ignore_reply(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {

@@ -1,10 +1,10 @@
-/* How nodes start, and clusters whose map has a member without an address (csrc/host/start.c). */
+/* How nodes start, and clusters whose map has a member without an address (csrc/server/start.c). */
 #include "host_fixture.h"
 
 #include <errno.h>
 
 #include "host/disk_files.h"
-#include "host/host.h"
+#include "server/server.h"
 #include "wire/wire.h"
 
 static void take_address(cluster *c, unsigned i) {

@@ -15,15 +15,19 @@ FLOORS = {
     "csrc/wire": 2,
     "csrc/store": 2,
     "csrc/value": 2,
-    "csrc/replica": 3,
-    "csrc/node": 4,
-    "csrc/sim": 5,
-    "csrc/rpc": 5,
-    "csrc/host": 6,
-    "csrc/client": 6,
-    "csrc/page": 6,
-    "csrc/py": 7,
-    "node": 7,
+    "csrc/script": 3,
+    "csrc/replica": 4,
+    "csrc/node": 5,
+    "csrc/redis": 5,
+    "csrc/sim": 6,
+    "csrc/rpc": 6,
+    "csrc/host": 7,
+    "csrc/client": 7,
+    "csrc/page": 7,
+    "csrc/plain": 8,
+    "csrc/server": 9,
+    "csrc/py": 10,
+    "node": 10,
 }
 # Exceptions: (file, header) and the reason.
 EXCEPTIONS = {
@@ -33,7 +37,7 @@ EXCEPTIONS = {
     ): "DKV_REPLICATION_MAX, the size of a set of replicas",
 }
 # These folders do no I/O of their own: callers pass in time, randomness, messages and disk results.
-NO_IO = [folder for folder, floor in FLOORS.items() if floor <= 4] + ["csrc/sim", "csrc/page"]
+NO_IO = [folder for folder, floor in FLOORS.items() if floor <= 5] + ["csrc/sim", "csrc/page"]
 IO_HEADER = re.compile(
     r"(time|pthread|threads|signal|fcntl|unistd|poll|netdb|semaphore|aio)\.h$"
     r"|sys/(?!types\.h)|netinet/|arpa/|linux/|grpc"

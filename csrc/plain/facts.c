@@ -11,7 +11,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "dkv_version.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
 #define SLOTS 16384u
@@ -132,7 +132,7 @@ void dkv_plain_info(connection *c) {
              "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n\r\n"
              "# Cluster\r\ncluster_enabled:1\r\ndkv_cluster:%s\r\ndkv_node:%s\r\n\r\n"
              "# Keyspace\r\ndb0:keys=%" PRIu64 ",expires=0,avg_ttl=0\r\n",
-             DKV_VERSION, uptime_s, c->plain->n_connections, c->plain->accepted,
+             DKV_VERSION, uptime_s, c->plain->host->plain_connections, c->plain->accepted,
              status.gets + status.puts + status.deletes, map->cluster, map->members[status.self].id,
              count_keys(host));
     dkv_plain_text(c, text);

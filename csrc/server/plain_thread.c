@@ -14,8 +14,8 @@
 
 #include "base/err.h"
 #include "base/grow.h"
-#include "host/plain.h"
 #include "rpc/thread.h"
+#include "server/internal.h"
 
 #define EVENTS_MAX 64
 #define ACCEPTED_AT_ONCE 16
@@ -167,7 +167,7 @@ static void *run(void *user) {
         int n = dkv_spin_wait(&plain->spin, is_soon, plain->epoll, events, EVENTS_MAX, wait_ms);
         dkv_plain_greet(plain);
         dkv_lock_take(&host->lock);
-        if (!plain->is_running) break;
+        if (!plain->host->plain_runs) break;
         bool is_handled = n == 1 && handle_first(plain, events);
         dkv_host_refresh_clock(host);
         uint64_t before = plain->requests;
@@ -252,8 +252,8 @@ int dkv_plain_new(dkv_host *host, const char *address, dkv_level write_level, dk
 }
 
 int dkv_plain_start(dkv_plain *plain) {
-    plain->is_running = dkv_thread_start(&plain->thread, run, plain);
-    return plain->is_running ? DKV_OK : DKV_ERR_NO_MEMORY;
+    plain->host->plain_runs = dkv_thread_start(&plain->host->plain_thread, run, plain);
+    return plain->host->plain_runs ? DKV_OK : DKV_ERR_NO_MEMORY;
 }
 
 void dkv_plain_finish(dkv_plain *plain) {
@@ -267,11 +267,11 @@ void dkv_plain_finish(dkv_plain *plain) {
 }
 
 void dkv_plain_stop(dkv_plain *plain) {
-    if (!plain->is_running) return;
-    plain->is_running = false;
+    if (!plain->host->plain_runs) return;
+    plain->host->plain_runs = false;
     dkv_plain_wake(plain);
     dkv_lock_release(&plain->host->lock);
-    pthread_join(plain->thread, NULL);
+    pthread_join(plain->host->plain_thread, NULL);
     dkv_lock_take(&plain->host->lock);
 }
 

@@ -6,7 +6,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define ANSWERS_FIRST 8u
 

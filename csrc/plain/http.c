@@ -17,7 +17,7 @@
 
 #include "base/err.h"
 #include "host/metrics.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 #include "wire/http.h"
 
 #define PASSWORD_MAX 512u /* bytes of a name and a password in base64 */

@@ -1,14 +1,11 @@
 /* The owner thread's main loop, and shutdown. Each round waits for a completion from gRPC, a timer
  * or a wake from the disk, handles a few completions, each of which may step the node, and ends as
  * round.c describes. */
-#include "host/host.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "host/internal.h"
-#include "host/plain.h"
+#include "server/internal.h"
 
 #define COMPLETIONS_MAX 16u /* gRPC completions in one round: their answers wait for its end */
 #define WAIT_MS 1000u       /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
@@ -111,7 +108,7 @@ static void shut_down(dkv_host *host) {
     }
 }
 
-/* The plain thread shares the node with this one, see plain.h. */
+/* The plain thread shares the node with this one, see internal.h. */
 static void start_plain(dkv_host *host) {
     if (!host->plain) return;
     dkv_rpc_loop_set_lock(host->loop, &host->lock);

@@ -6,14 +6,12 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "host/host.h"
-#include "host/internal.h"
-#include "host/plain.h"
 #include "node/facts.h"
 #include "node/inspection.h"
 #include "replica/replica.h"
 #include "rpc/boot.h"
 #include "rpc/clock.h"
+#include "server/internal.h"
 #include "store/meta.h"
 #include "wire/wire.h"
 

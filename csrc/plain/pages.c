@@ -10,7 +10,7 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "dkv.pb-c.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define LIST_KEYS "/dkv.v1.KV/ListKeys"
 #define DOUBT_MS 60000u

@@ -18,7 +18,7 @@
 
 #include "base/err.h"
 #include "base/glob.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define IN_FLIGHT_MAX 256u
 #define VALUES_MAX 33554432u /* bytes of values in the answer to MGET */
@@ -31,7 +31,7 @@ typedef dkv_plain_connection connection;
 struct dkv_plain_list {
     connection *c;
     dkv_plain_list_kind kind;
-    bool needs_page; /* the next items come from plain_pages.c; otherwise: */
+    bool needs_page; /* the next items come from pages.c; otherwise: */
     dkv_op op;       /* what the current pass does with each item */
     dkv_buf text;    /* the arguments of the command, which the slices below borrow */
     dkv_slice *args; /* without the name */

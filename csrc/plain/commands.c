@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 typedef dkv_plain_connection connection;
 

@@ -25,7 +25,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define RECEIVE_BYTES 16384u /* at once, unless a command needs more */
 #define KEEP_BYTES 131072u   /* a larger buffer is freed as soon as it is empty */
@@ -60,7 +60,7 @@ void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer) {
     c->next = plain->connections;
     if (c->next) c->next->prev = c;
     plain->connections = c;
-    plain->n_connections++;
+    plain->host->plain_connections++;
     if (plain->host->tls && !encrypt(c)) {
         dkv_plain_end(c);
         dkv_plain_activate(c);
@@ -388,7 +388,7 @@ static void take_turns(dkv_plain *plain) {
 bool dkv_plain_flush(dkv_plain *plain) {
     uint64_t before = plain->requests;
     bool has_run = plain->native.active;
-    plain->is_flushing = true;
+    plain->host->serves_plain = true;
     dkv_native_run(&plain->native);
     plain->round_bytes = 0;
     take_postponed_turns(plain);
@@ -397,7 +397,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     do {
         take_turns(plain);
     } while (dkv_plain_writers_poll(plain, looks++));
-    plain->is_flushing = false;
+    plain->host->serves_plain = false;
     bool some_wait = plain->active || plain->postponed.first || may_read_long(plain);
     return some_wait || plain->requests != before || has_run || looks > 1;
 }

@@ -17,7 +17,7 @@
 #include <sys/epoll.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define WAIT_NS 5000000
 #define UNANSWERED_MIN 4u /* with fewer unanswered writes, nothing waits */

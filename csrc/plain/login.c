@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 typedef dkv_plain_connection connection;
 

@@ -2,24 +2,18 @@
  * or dkv's own protocol (rpc/native.h). The first byte tells which. With TLS, the port is encrypted
  * like the other one and has the same users.
  *
- *   plain_listener.c     the sockets, and the thread that waits for them
- *   plain_connection.c   reads commands and sends answers, as far as there is room
- *   plain_memory.c       keeps the buffers of all connections within a limit, and ends connections
- *   plain_greeting.c     TLS and certificates
- *   plain_login.c        passwords
- *   plain_commands.c     the table of commands, and those for one key
- *   plain_lists.c        commands for many keys, such as MGET and SCAN
- *   plain_pages.c        the keys of the whole cluster, page by page
- *   plain_facts.c        what clients ask about the node and the cluster, such as CLUSTER SLOTS
- *   plain_http.c         GET /health and GET /metrics
- *   plain_answers.c      brings the answers into the order of the commands
- *   plain_gather.c       lets the writes of many connections wait for each other
- *   plain_native.c       dkv's own protocol
- *
- * Two threads step the node, and hold host->lock meanwhile. The owner thread waits in gRPC, the
- * plain thread in epoll. Each of them handles what it has received, and then ends the round
- * (round.c): it sends whatever is ready, also to clients of the other thread. So a get from memory
- * needs one thread only, which saves two thirds of its cost.
+ *   connection.c   reads commands and sends answers, as far as there is room
+ *   memory.c       keeps the buffers of all connections within a limit, and ends connections
+ *   handshake.c     TLS and certificates
+ *   login.c        passwords
+ *   commands.c     the table of commands, and those for one key
+ *   lists.c        commands for many keys, such as MGET and SCAN
+ *   pages.c        the keys of the whole cluster, page by page
+ *   facts.c        what clients ask about the node and the cluster, such as CLUSTER SLOTS
+ *   http.c         GET /health and GET /metrics
+ *   answers.c      brings the answers into the order of the commands
+ *   gather.c       lets the writes of many connections wait for each other
+ *   native.c       dkv's own protocol
  *
  * The Redis protocol has its own port, thread and parser because a get through gRPC costs three
  * times as much CPU time as in Redis. Through this port it costs about the same.
@@ -31,8 +25,8 @@
  *
  * Limits: see the constants below. A connection reads no further commands while too many answers
  * are due or unsent. */
-#ifndef DKV_HOST_PLAIN_H
-#define DKV_HOST_PLAIN_H
+#ifndef DKV_PLAIN_PLAIN_H
+#define DKV_PLAIN_PLAIN_H
 
 #include <assert.h>
 #include <unistd.h>
@@ -65,7 +59,7 @@
  * links to these nodes, delay writes, and make every read so slow that it asks further replicas. */
 #define DKV_PLAIN_LONG_DUE_MAX 8388608u
 
-/* Bytes of all connections, see plain_memory.c. */
+/* Bytes of all connections, see memory.c. */
 #define DKV_PLAIN_MEMORY_MAX 134217728u
 #define DKV_PLAIN_SCARCE_BYTES (DKV_PLAIN_MEMORY_MAX / 4)
 
@@ -126,7 +120,7 @@ typedef struct dkv_plain_decided {
     int64_t until_ns;
 } dkv_plain_decided;
 
-/* The connections that only write, see plain_gather.c. */
+/* The connections that only write, see gather.c. */
 typedef struct dkv_plain_writers {
     int epoll;           /* has their sockets */
     bool is_watched;     /* the plain thread is woken when one of them has something to read */
@@ -210,7 +204,7 @@ typedef struct dkv_plain_connection {
     dkv_buf queued;    /* their bytes */
 } dkv_plain_connection;
 
-/* Another node from which listings get pages (plain_pages.c). */
+/* Another node from which listings get pages (pages.c). */
 typedef struct dkv_plain_source {
     dkv_rpc_channel *channel; /* may be NULL */
     unsigned calls;           /* that are running */
@@ -232,10 +226,7 @@ struct dkv_plain {
     char address[DKV_ADDRESS_MAX + 1]; /* with the port that was bound */
     int epoll;
     int wakes; /* an eventfd that wakes the thread */
-    pthread_t thread;
-    bool is_running;
     dkv_plain_connection *connections;
-    unsigned n_connections; /* open */
     unsigned connections_max;
     bool is_finishing; /* see dkv_plain_finish */
     bool must_accept;  /* connections may wait */
@@ -261,7 +252,6 @@ struct dkv_plain {
     dkv_plain_queue long_readers; /* they wait until long_due is small enough */
     size_t long_due;              /* bytes of long values that all connections probably wait for */
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
-    bool is_flushing;             /* a thread is in dkv_plain_flush */
     dkv_plain_writers writers;
     dkv_spin spin; /* only for the plain thread */
     dkv_resp_reader reader;
@@ -271,46 +261,6 @@ struct dkv_plain {
     size_t n_methods;
 };
 
-/* ---- plain_listener.c: for host.c and start.c ---- */
-
-/* Listens on `address`. Errors and `why` are those of dkv_host_new. *out is owned by the caller. */
-int dkv_plain_new(dkv_host *host, const char *address, dkv_level write_level, dkv_plain **out,
-                  char *why);
-
-/* Serves these methods in dkv's own protocol, and KV.Session. Borrows them. */
-void dkv_plain_serve(dkv_plain *plain, const dkv_rpc_method *methods, size_t n_methods);
-
-/* Takes over the socket of a client that has connected to the port for gRPC. `user` is the
- * dkv_plain. Any thread, without the lock. */
-void dkv_plain_take(void *user, int fd);
-
-/* Starts the thread. The functions here are called with host->lock, unless no thread runs. */
-int dkv_plain_start(dkv_plain *plain);
-
-/* Accepts no more connections. Those of Redis clients end when the commands that have arrived are
- * answered. So a client that connects again and repeats a command does not perform it twice. */
-void dkv_plain_finish(dkv_plain *plain);
-
-/* Whether this is the owner thread. The lock is held. */
-static inline bool dkv_host_is_owner(const dkv_host *host) {
-    const dkv_plain *plain = host->plain;
-    return !plain || !plain->is_running || !pthread_equal(pthread_self(), plain->thread);
-}
-
-/* Whether the request that this thread handles has come through gRPC. */
-static inline bool dkv_host_serves_grpc(const dkv_host *host) {
-    return dkv_host_is_owner(host) && !(host->plain && host->plain->is_flushing);
-}
-
-/* So long after a request through gRPC, others may follow. */
-#define DKV_HOST_QUIET_NS 100000000LL
-
-/* Leaves syncs to the helper thread for a while, see effects.c. */
-static inline void dkv_host_use_helper(dkv_host *host, int64_t time_ns) {
-    int64_t until_ns = host->now_ns + time_ns;
-    if (until_ns > host->helper_until_ns) host->helper_until_ns = until_ns;
-}
-
 /* Wakes the plain thread, which then handles the active connections. */
 static inline void dkv_plain_wake(const dkv_plain *plain) {
     uint64_t one = 1;
@@ -319,13 +269,7 @@ static inline void dkv_plain_wake(const dkv_plain *plain) {
     (void)written;
 }
 
-/* Ends the thread; releases the lock meanwhile. Harmless if none runs. */
-void dkv_plain_stop(dkv_plain *plain);
-
-/* Closes everything. All requests and calls have ended. Accepts NULL. */
-void dkv_plain_del(dkv_plain *plain);
-
-/* ---- plain_connection.c ---- */
+/* ---- connection.c ---- */
 
 void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer);
 
@@ -376,7 +320,7 @@ void dkv_plain_bury(dkv_plain *plain);
 /* Closes and frees all connections. No thread runs, and no request is unanswered. */
 void dkv_plain_close_all(dkv_plain *plain);
 
-/* ---- plain_memory.c ---- */
+/* ---- memory.c ---- */
 
 static inline bool dkv_plain_is_scarce(const dkv_plain *plain) {
     return plain->memory > DKV_PLAIN_SCARCE_BYTES;
@@ -400,7 +344,7 @@ void dkv_plain_end(dkv_plain_connection *c);
 /* Frees the buffers of a connection that has ended, although requests may be unanswered. */
 void dkv_plain_release(dkv_plain_connection *c);
 
-/* ---- plain_gather.c ---- */
+/* ---- gather.c ---- */
 
 /* Creates the epoll of the writers, and adds it to plain->epoll. NO_MEMORY. */
 int dkv_plain_writers_open(dkv_plain *plain);
@@ -417,7 +361,7 @@ void dkv_plain_writers_note(dkv_plain_connection *c, bool writes);
  * are any. `looks`: the earlier calls in this round. */
 bool dkv_plain_writers_poll(dkv_plain *plain, unsigned looks);
 
-/* ---- plain_greeting.c ---- */
+/* ---- handshake.c ---- */
 
 /* The handshake can go on. */
 void dkv_plain_arrive(dkv_plain_connection *c);
@@ -439,7 +383,7 @@ bool dkv_plain_has_room(const dkv_plain *plain);
  * which may be in a handshake without the lock. */
 bool dkv_plain_make_room(dkv_plain *plain);
 
-/* ---- plain_login.c ---- */
+/* ---- login.c ---- */
 
 /* The client is no stranger any more, or its connection has ended. */
 void dkv_plain_set_known(dkv_plain_connection *c);
@@ -465,20 +409,23 @@ void dkv_plain_refuse_stranger(dkv_plain_connection *c);
  * something: health checks need no certificate, and come every few seconds. */
 void dkv_plain_log_refusal(dkv_plain_connection *c);
 
-/* ---- plain_native.c ---- */
+/* ---- native.c ---- */
+
+/* Serves these methods in dkv's own protocol, and KV.Session. Borrows them. */
+void dkv_plain_serve(dkv_plain *plain, const dkv_rpc_method *methods, size_t n_methods);
 
 /* The client begins to speak dkv's own protocol: moves its socket to plain->native, refuses it, or
  * waits for more bytes or for the check of its password. False: the connection must end, because
  * there is no memory, or because no method of this protocol was called. */
 bool dkv_plain_hand_over(dkv_plain_connection *c);
 
-/* ---- plain_commands.c ---- */
+/* ---- commands.c ---- */
 
 /* Begins the command that plain->reader has found, whose bytes are `raw`. Returns false if it must
  * wait for earlier ones, or for c->socket.needed bytes. */
 bool dkv_plain_command(dkv_plain_connection *c, dkv_slice raw);
 
-/* ---- plain_http.c ---- */
+/* ---- http.c ---- */
 
 /* Whether the inline command that plain->reader has found is a line of HTTP. */
 bool dkv_plain_is_http(const dkv_plain_connection *c);
@@ -487,7 +434,7 @@ bool dkv_plain_is_http(const dkv_plain_connection *c);
  * wait for c->socket.needed bytes, or for the check of a password. */
 bool dkv_plain_http(dkv_plain_connection *c);
 
-/* ---- plain_facts.c: commands that are answered at once ---- */
+/* ---- facts.c: commands that are answered at once ---- */
 
 void dkv_plain_hello(dkv_plain_connection *c);
 void dkv_plain_client(dkv_plain_connection *c);
@@ -497,7 +444,7 @@ void dkv_plain_cluster(dkv_plain_connection *c);
 void dkv_plain_dbsize(dkv_plain_connection *c);
 void dkv_plain_wait_for(dkv_plain_connection *c);
 
-/* ---- plain_lists.c ---- */
+/* ---- lists.c ---- */
 
 typedef enum dkv_plain_list_kind {
     DKV_PLAIN_MGET,
@@ -520,7 +467,7 @@ void dkv_plain_list_del(dkv_plain_list *list);
 /* The connection has ended: frees the keys and values. The list still takes the node's replies. */
 void dkv_plain_list_give_up(dkv_plain_list *list);
 
-/* ---- plain_pages.c ---- */
+/* ---- pages.c ---- */
 
 /* Lists the keys of the cluster. Each page comes from a node that holds that part of the ring, this
  * one if possible. */
@@ -553,7 +500,7 @@ void dkv_plain_pages_free(dkv_plain_pages *pages);
 /* Closes the connections to other nodes. If calls are running, their callbacks follow. */
 void dkv_plain_hang_up(dkv_plain *plain);
 
-/* ---- plain_answers.c ---- */
+/* ---- answers.c ---- */
 
 /* Sends a request for one key to the node, and answers the client in its turn. Returns false if it
  * must wait for earlier commands, or for other connections. The fields that dkv_plain_pass sets are

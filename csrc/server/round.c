@@ -5,8 +5,7 @@
  *
  * After that it may perform a sync (store/sync_choice.h, effects.c). The next round handles what
  * has arrived meanwhile before it returns the job, so that the store can count these requests. */
-#include "host/internal.h"
-#include "host/plain.h"
+#include "server/internal.h"
 
 #define DISK_MAX_NS 2000000 /* in one round: merges and large reads must not delay other events */
 #define TICK_NS 1000000     /* from one TICK to the next, while the node only answers gets */

@@ -2,13 +2,13 @@
  * are not sent. The more of DKV_PLAIN_MEMORY_MAX they use, the stricter are the rules:
  *
  * 1. Beyond a quarter, memory is *scarce*. A connection has only one long answer unsent at a time,
- *    and keeps no empty buffer (plain_connection.c). It also asks for only one at a time, as soon
+ *    and keeps no empty buffer (connection.c). It also asks for only one at a time, as soon
  *    as the answers that are due may make memory scarce.
  * 2. Beyond three quarters, connections end that have large buffers and have stalled.
  * 3. If that does not help, long commands are refused with TRYAGAIN.
  * 4. Beyond all of it, connections end that use more than their share. Then very many clients read
  *    long answers slowly. */
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
 #define SEARCH_MS 100 /* from one search for stalled connections to the next, at least */
@@ -34,7 +34,7 @@ void dkv_plain_end(dkv_plain_connection *c) {
     c->socket.tls = NULL;
     dkv_socket_close(c->socket.fd, dkv_plain_epoll_of(c));
     c->socket.fd = -1;
-    c->plain->n_connections--;
+    c->plain->host->plain_connections--;
     dkv_plain_set_known(c);
 }
 
@@ -88,5 +88,5 @@ void dkv_plain_account(dkv_plain_connection *c) {
     c->turn_ns = plain->host->now_ns;
     count(c);
     if (find_room(plain, 0) || plain->memory <= DKV_PLAIN_MEMORY_MAX) return;
-    if (c->memory > DKV_PLAIN_MEMORY_MAX / (plain->n_connections + 1u)) evict(c);
+    if (c->memory > DKV_PLAIN_MEMORY_MAX / (plain->host->plain_connections + 1u)) evict(c);
 }

@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 /* Returns NULL if clients may not use the method here: other streams are for nodes, and for tools
  * that speak gRPC. */
@@ -73,7 +73,7 @@ bool dkv_plain_hand_over(dkv_plain_connection *c) {
     client.socket.needed = 0;
     if (dkv_native_accept(&c->plain->native, &client)) return false;
     c->socket = (dkv_socket){.fd = -1};
-    c->plain->n_connections--;
+    c->plain->host->plain_connections--;
     dkv_plain_set_known(c);
     return true;
 }

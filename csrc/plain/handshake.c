@@ -13,7 +13,7 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "host/plain.h"
+#include "plain/plain.h"
 
 #define GREETED_AT_ONCE 4u
 #define STRANGERS_MAX 1024u
@@ -92,7 +92,7 @@ static connection *oldest_stranger(const dkv_plain *plain) {
 }
 
 bool dkv_plain_is_full(const dkv_plain *plain) {
-    return plain->n_connections + plain->native.n_connections >= plain->connections_max;
+    return plain->host->plain_connections + plain->native.n_connections >= plain->connections_max;
 }
 
 bool dkv_plain_has_room(const dkv_plain *plain) {
