@@ -1,0 +1,232 @@
+#include "script/machine.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+
+#include "base/text.h"
+
+/* The address sanitizer learns where the objects in the arena end. */
+#ifdef __has_feature
+#if __has_feature(address_sanitizer)
+#include <sanitizer/asan_interface.h>
+#define GAP 16u
+#endif
+#endif
+#ifndef GAP
+#define GAP 0u
+#define ASAN_POISON_MEMORY_REGION(at, len) ((void)0)
+#define ASAN_UNPOISON_MEMORY_REGION(at, len) ((void)0)
+#endif
+
+#define CHECK_STEPS 32u       /* between two checks of the limits */
+#define CALL_STEPS 4u         /* so loops in C that call functions are counted, too */
+#define KEPT_BYTES (4u << 20) /* of the arena, between runs; a quarter of it for each buffer */
+#define GUARD_BYTES 65536u    /* after the arena; a multiple of every size of pages */
+#define MAPPED_BYTES (DKV_SCRIPT_MEMORY_MAX + GUARD_BYTES)
+
+/* ---- limits ---- */
+
+void dkv_machine_stop(dkv_machine *machine, const char *format, ...) {
+    va_list rest;
+    va_start(rest, format);
+    vsnprintf(machine->why, sizeof machine->why, format, rest);
+    va_end(rest);
+    longjmp(machine->stop, 1);
+}
+
+void dkv_machine_stop_at_limit(dkv_machine *machine, uint64_t limit, const char *unit) {
+    char count[DKV_COUNT_TEXT];
+    dkv_machine_stop(machine, "ERR the script exceeds the limit of %s %s, so it changes nothing",
+                     dkv_count_text(limit, count), unit);
+}
+
+void dkv_machine_stop_without_memory(dkv_machine *machine) {
+    dkv_machine_stop(machine, "OOM the node has no memory for this script");
+}
+
+void dkv_machine_refill(dkv_machine *machine) {
+    machine->steps = 0;
+    machine->next_check = CHECK_STEPS;
+    machine->is_timed = false;
+}
+
+void dkv_machine_check(dkv_machine *machine) {
+    if (machine->steps > DKV_SCRIPT_STEPS_MAX) {
+        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_STEPS_MAX, "steps");
+    }
+    machine->next_check = machine->steps + CHECK_STEPS;
+    if (!machine->clock) return;
+    uint64_t now_us = machine->clock();
+    if (!machine->is_timed) machine->start_us = now_us;
+    machine->is_timed = true;
+    if (now_us - machine->start_us > DKV_SCRIPT_CPU_MAX_US) {
+        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_CPU_MAX_US / 1000, "ms of CPU time");
+    }
+}
+
+static void count(lua_State *lua, lua_Debug *event) {
+    dkv_machine_charge(dkv_machine_of(lua),
+                       event->event == LUA_HOOKCALL ? CALL_STEPS : CHECK_STEPS);
+}
+
+/* ---- the arena ---- */
+
+static uint8_t *reserve(size_t bytes) {
+    void *at = mmap(NULL, bytes, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    return at == MAP_FAILED ? NULL : at;
+}
+
+/* Lua hashes tables and functions by the lower 32 bits of their addresses. If the arena begins at a
+ * multiple of 4 GiB, `pairs` has the same order in every process. */
+static uint8_t *reserve_arena(void) {
+    const size_t alignment = (size_t)UINT32_MAX + 1;
+    uint8_t *wide = alignment ? reserve(alignment + MAPPED_BYTES) : NULL;
+    if (!wide) return reserve(MAPPED_BYTES);
+    size_t before = -(uintptr_t)wide & (alignment - 1);
+    if (before) munmap(wide, before);
+    munmap(wide + before + MAPPED_BYTES, alignment - before);
+    return wide + before;
+}
+
+/* Large blocks get up to an eighth more, so a buffer that grows bit by bit seldom moves. */
+static size_t room_for(size_t len) {
+    size_t unit = 8;
+    while (unit * 16 <= len) unit *= 2;
+    return ((len + unit - 1) & ~(unit - 1)) + GAP;
+}
+
+static void *allocate(void *owner, void *old, size_t old_len, size_t len) {
+    dkv_machine *machine = owner;
+    if (len == 0) return NULL;
+    if (len > DKV_SCRIPT_BLOCK_MAX) {
+        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_BLOCK_MAX, "bytes for a string or table");
+    }
+    size_t room = room_for(len);
+    uint8_t *block = old;
+    if (!old || room > room_for(old_len)) {
+        if (room > DKV_SCRIPT_MEMORY_MAX - machine->used) {
+            dkv_machine_stop_at_limit(machine, DKV_SCRIPT_MEMORY_MAX, "bytes of memory");
+        }
+        block = machine->arena + machine->used;
+        machine->used += room;
+    }
+    ASAN_POISON_MEMORY_REGION(block, room);
+    ASAN_UNPOISON_MEMORY_REGION(block, len);
+    if (old && block != old) memcpy(block, old, old_len);
+    return block;
+}
+
+dkv_machine *dkv_machine_new(void) {
+    dkv_machine *machine = calloc(1, sizeof *machine);
+    if (!machine) return NULL;
+    machine->arena = reserve_arena();
+    if (machine->arena &&
+        mprotect(machine->arena, DKV_SCRIPT_MEMORY_MAX, PROT_READ | PROT_WRITE) == 0) {
+        return machine;
+    }
+    dkv_machine_free(machine);
+    return NULL;
+}
+
+void dkv_machine_free(dkv_machine *machine) {
+    if (machine->arena) {
+        ASAN_UNPOISON_MEMORY_REGION(machine->arena, DKV_SCRIPT_MEMORY_MAX);
+        munmap(machine->arena, MAPPED_BYTES);
+    }
+    dkv_buf_free(&machine->texts);
+    dkv_buf_free(&machine->args);
+    dkv_buf_free(&machine->answers.encoded);
+    dkv_buf_free(&machine->libraries);
+    free(machine);
+}
+
+/* Without this function, an error outside of lua_pcall would end the process. */
+static int stop_at_error(lua_State *lua) {
+    dkv_machine_stop(dkv_machine_of(lua), "ERR the interpreter has failed");
+}
+
+void dkv_machine_open(dkv_machine *machine) {
+    machine->used = 0;
+    machine->lua = lua_newstate(allocate, machine);
+    lua_gc(machine->lua, LUA_GCSTOP, 0);
+    lua_atpanic(machine->lua, stop_at_error);
+    lua_sethook(machine->lua, count, LUA_MASKCOUNT | LUA_MASKCALL, CHECK_STEPS);
+}
+
+dkv_slice dkv_machine_image(dkv_machine *machine) {
+    ASAN_UNPOISON_MEMORY_REGION(machine->arena, machine->used);
+    return (dkv_slice){machine->arena, machine->used};
+}
+
+void dkv_machine_restore(dkv_machine *machine, dkv_slice image) {
+    ASAN_UNPOISON_MEMORY_REGION(machine->arena, image.len);
+    memcpy(machine->arena, image.data, image.len);
+    machine->used = image.len;
+}
+
+static void trim(dkv_buf *buf) {
+    if (buf->cap > KEPT_BYTES / 4) dkv_buf_free(buf);
+    buf->len = 0;
+}
+
+void dkv_machine_trim(dkv_machine *machine) {
+    if (machine->used > KEPT_BYTES) {
+        madvise(machine->arena + KEPT_BYTES, DKV_SCRIPT_MEMORY_MAX - KEPT_BYTES, MADV_DONTNEED);
+    }
+    trim(&machine->texts);
+    trim(&machine->args);
+    trim(&machine->answers.encoded);
+    machine->answers.lacks_memory = false;
+}
+
+/* ---- strings ---- */
+
+dkv_slice dkv_lua_bytes(lua_State *lua, int at) {
+    dkv_slice bytes;
+    bytes.data = (const uint8_t *)lua_tolstring(lua, at, &bytes.len);
+    return bytes;
+}
+
+dkv_slice dkv_lua_check_bytes(lua_State *lua, int at) {
+    dkv_slice bytes;
+    bytes.data = (const uint8_t *)luaL_checklstring(lua, at, &bytes.len);
+    return bytes;
+}
+
+void dkv_lua_push_bytes(lua_State *lua, dkv_slice bytes) {
+    dkv_machine_charge(dkv_machine_of(lua), 2 + bytes.len / DKV_BYTES_PER_STEP);
+    lua_pushlstring(lua, bytes.len ? (const char *)bytes.data : "", bytes.len);
+}
+
+dkv_text dkv_text_begin(lua_State *lua) {
+    dkv_machine *machine = dkv_machine_of(lua);
+    return (dkv_text){machine, machine->texts.len, machine->texts.len};
+}
+
+uint8_t *dkv_text_extend(dkv_text *text, size_t len) {
+    dkv_machine *machine = text->machine;
+    if (len > DKV_SCRIPT_BLOCK_MAX - text->end) {
+        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_BLOCK_MAX, "bytes for a string or table");
+    }
+    dkv_machine_charge(machine, 1 + len / DKV_BYTES_PER_STEP);
+    machine->texts.len = text->end;
+    if (dkv_buf_reserve(&machine->texts, len + 1)) dkv_machine_stop_without_memory(machine);
+    machine->texts.len = text->end += len;
+    return machine->texts.data + text->end - len;
+}
+
+void dkv_text_add(dkv_text *text, const void *bytes, size_t len) {
+    if (len) memcpy(dkv_text_extend(text, len), bytes, len);
+}
+
+void dkv_text_add_byte(dkv_text *text, unsigned byte) {
+    *dkv_text_extend(text, 1) = (uint8_t)byte;
+}
+
+void dkv_text_push(dkv_text *text, lua_State *lua) {
+    size_t len = text->end - text->start;
+    dkv_lua_push_bytes(lua, (dkv_slice){dkv_text_extend(text, 0) - len, len});
+    text->machine->texts.len = text->start;
+}

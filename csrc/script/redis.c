@@ -1,0 +1,292 @@
+/* The table `redis` of scripts. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "script/convert.h"
+#include "script/libraries.h"
+
+/* A command may read or move the whole value. It walks over the items of a collection. */
+#define COMMAND_STEPS 30u
+#define STRING_BYTES_PER_STEP 512u
+#define COLLECTION_BYTES_PER_STEP 64u
+
+#define WRONG_COUNT "ERR Wrong number of args calling Redis command from script"
+
+static void push_error(lua_State *lua, const char *text) {
+    lua_pushstring(lua, text);
+    dkv_lua_wrap(lua, "err");
+}
+
+static int raise_error(lua_State *lua, const char *text) {
+    push_error(lua, text);
+    return lua_error(lua);
+}
+
+/* ---- commands; each function returns an error, or NULL ---- */
+
+static const char *read_args(lua_State *lua, dkv_machine *machine, dkv_args *args) {
+    int n = lua_gettop(lua);
+    if (!n) return "ERR Please specify at least one argument for this redis lib call";
+    if (dkv_buf_reserve(&machine->args, (size_t)n * sizeof(dkv_slice))) {
+        dkv_machine_stop_without_memory(machine);
+    }
+    dkv_slice *at = (dkv_slice *)machine->args.data;
+    for (int i = 1; i <= n; i++) {
+        if (lua_type(lua, i) == LUA_TNUMBER) { /* Lua itself would keep only 14 digits */
+            char text[32];
+            double number = lua_tonumber(lua, i);
+            int64_t whole = dkv_lua_truncate(number);
+            if (whole > 0 && whole < INT64_C(1) << 53 && (double)whole == number) {
+                snprintf(text, sizeof text, "%" PRId64, whole); /* the same, but faster */
+            } else {
+                snprintf(text, sizeof text, "%.17g", number);
+            }
+            lua_pushstring(lua, text);
+            lua_replace(lua, i);
+            dkv_machine_charge(machine, DKV_NUMBER_STEPS);
+        }
+        at[i - 1] = dkv_lua_bytes(lua, i);
+        if (!at[i - 1].data)
+            return "ERR Lua redis lib command arguments must be strings or integers";
+        dkv_machine_charge(machine, 4 + at[i - 1].len / DKV_BYTES_PER_STEP);
+    }
+    *args = (dkv_args){at, (size_t)n};
+    return NULL;
+}
+
+static void add_bytes(dkv_machine *machine, dkv_answer_kind kind, dkv_slice bytes) {
+    dkv_answers_add(&machine->answers, (dkv_answer){.kind = kind, .bytes = bytes});
+}
+
+static const char *tell_time(dkv_machine *machine) {
+    uint64_t now_ms = machine->run.context->now_ms, parts[] = {now_ms / 1000, now_ms % 1000 * 1000};
+    dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = 2});
+    for (size_t i = 0; i < 2; i++) {
+        char text[24];
+        snprintf(text, sizeof text, "%" PRIu64, parts[i]);
+        add_bytes(machine, DKV_ANSWER_BYTES, dkv_slice_of(text));
+    }
+    return NULL;
+}
+
+static bool is_one_of(dkv_slice name, const char *const *words) {
+    while (*words && !dkv_slice_is_word(name, *words)) words++;
+    return *words != NULL;
+}
+
+static const char *const keyless[] = {"echo", "ping", "time", NULL};
+
+static const char *run_keyless(dkv_machine *machine, dkv_args args) {
+    static const char *const refused[] = {"auth",    "client",  "config",     "discard", "eval",
+                                          "eval_ro", "evalsha", "evalsha_ro", "exec",    "hello",
+                                          "multi",   "quit",    "reset",      "script",  "select",
+                                          "unwatch", "watch",   NULL};
+    dkv_slice name = args.at[0];
+    if (is_one_of(name, refused)) return "ERR This Redis command is not allowed from script";
+    if (!is_one_of(name, keyless)) return "ERR Unknown Redis command called from script";
+    if (dkv_slice_is_word(name, "time")) return args.n == 1 ? tell_time(machine) : WRONG_COUNT;
+    if (args.n != 2 && dkv_slice_is_word(name, "echo")) return WRONG_COUNT;
+    if (args.n > 2) return "ERR wrong number of arguments for 'ping' command";
+    if (args.n == 2) add_bytes(machine, DKV_ANSWER_BYTES, args.at[1]);
+    if (args.n == 1) add_bytes(machine, DKV_ANSWER_STATUS, dkv_slice_of("PONG"));
+    return NULL;
+}
+
+static _Noreturn void stop_at_other_key(dkv_machine *machine, const dkv_command *command) {
+    dkv_machine_stop(
+        machine,
+        "ERR the script calls '%s' with %s, so it changes nothing: in dkv, a script "
+        "works on one key, KEYS[1]",
+        command->name,
+        machine->run.context->key.len ? "a second key" : "a key that it does not declare");
+}
+
+/* Only the command knows which of its further arguments are keys. */
+static bool reports_other_key(dkv_slice answers) {
+    static const char words[] = "names a second key";
+    dkv_answer answer = dkv_answers_next(&answers);
+    return answer.kind == DKV_ANSWER_ERROR &&
+           memmem(answer.bytes.data, answer.bytes.len, words, sizeof words - 1);
+}
+
+static const char *run_command(dkv_machine *machine, dkv_args args) {
+    dkv_run *run = &machine->run;
+    const dkv_command *command = dkv_command_find(args.at[0]);
+    if (!command || command->is_script) return run_keyless(machine, args);
+    if (!dkv_command_fits(command, args)) return WRONG_COUNT;
+    if (command->writes && run->is_read_only) {
+        return "ERR Write commands are not allowed from read-only scripts.";
+    }
+    if (!run->context->key.len) stop_at_other_key(machine, command);
+    dkv_value_run(run->context, args, &run->value, &machine->answers);
+    if (machine->answers.lacks_memory) return NULL;
+    if (reports_other_key(dkv_buf_slice(&machine->answers.encoded))) {
+        stop_at_other_key(machine, command);
+    }
+    bool is_string = run->value.type == DKV_TYPE_STRING;
+    dkv_machine_charge(machine, run->value.bytes.len / (is_string ? STRING_BYTES_PER_STEP
+                                                                  : COLLECTION_BYTES_PER_STEP));
+    return NULL;
+}
+
+/* Pushes the answer. Returns whether it is an error. */
+static bool push_result(lua_State *lua) {
+    dkv_machine *machine = dkv_machine_of(lua);
+    dkv_machine_charge(machine, COMMAND_STEPS);
+    machine->answers.encoded.len = 0;
+    dkv_args args;
+    const char *error = read_args(lua, machine, &args);
+    if (!error) error = run_command(machine, args);
+    if (error) add_bytes(machine, DKV_ANSWER_ERROR, dkv_slice_of(error));
+    if (machine->answers.lacks_memory) dkv_machine_stop_without_memory(machine);
+    dkv_slice list = dkv_buf_slice(&machine->answers.encoded);
+    lua_settop(lua, 0);
+    dkv_lua_push_answer(lua, &list);
+    return machine->answers.encoded.data[0] == DKV_ANSWER_ERROR;
+}
+
+static int call(lua_State *lua) {
+    return push_result(lua) ? lua_error(lua) : 1;
+}
+
+static int protected_call(lua_State *lua) {
+    push_result(lua);
+    return 1;
+}
+
+/* The user's rights were checked for the whole script, and hold for each of its commands. */
+static int may_run(lua_State *lua) {
+    dkv_machine *machine = dkv_machine_of(lua);
+    dkv_args args;
+    const char *error = read_args(lua, machine, &args);
+    if (error) return raise_error(lua, error);
+    const dkv_command *command = dkv_command_find(args.at[0]);
+    if (!command && !is_one_of(args.at[0], keyless)) {
+        return raise_error(lua, "ERR Invalid command passed to redis.acl_check_cmd()");
+    }
+    lua_pushboolean(
+        lua,
+        !command || (command->key_at < args.n && !(command->writes && machine->run.is_read_only) &&
+                     dkv_slice_eq(args.at[command->key_at], machine->run.context->key)));
+    return 1;
+}
+
+/* ---- the other functions ---- */
+
+static bool has_one_string(lua_State *lua) {
+    if (lua_gettop(lua) == 1 && lua_type(lua, 1) == LUA_TSTRING) return true;
+    push_error(lua, "ERR wrong number or type of arguments");
+    return false;
+}
+
+static int status_reply(lua_State *lua) {
+    if (has_one_string(lua)) dkv_lua_wrap(lua, "ok");
+    return 1;
+}
+
+/* The first word is the code of the error. A single word gets the code ERR. */
+static int error_reply(lua_State *lua) {
+    if (!has_one_string(lua)) return 1;
+    const char *code = lua_tostring(lua, 1);
+    code += *code == '-';
+    const char *space = strchr(code, ' '), *rest = space ? space + 1 : code;
+    dkv_text text = dkv_text_begin(lua);
+    dkv_machine_charge(text.machine, lua_objlen(lua, 1) / DKV_BYTES_PER_STEP);
+    dkv_text_add(&text, space ? code : "ERR ", space ? (size_t)(rest - code) : 4);
+    rest += strspn(rest, "\r\n");
+    size_t len = strlen(rest);
+    while (len && strchr("\r\n", rest[len - 1])) len--;
+    dkv_text_add(&text, rest, len);
+    dkv_text_push(&text, lua);
+    dkv_lua_wrap(lua, "err");
+    return 1;
+}
+
+static int sha1_in_hex(lua_State *lua) {
+    if (lua_gettop(lua) != 1) return raise_error(lua, "ERR wrong number of arguments");
+    dkv_slice bytes = dkv_lua_bytes(lua, 1);
+    dkv_machine_charge(dkv_machine_of(lua), DKV_NUMBER_STEPS + bytes.len / 4);
+    char name[DKV_SCRIPT_NAME_LEN + 1];
+    dkv_script_name(bytes, name);
+    lua_pushstring(lua, name);
+    return 1;
+}
+
+/* Writes nothing: a script has no effect but its answer and its value. */
+static int log_line(lua_State *lua) {
+    if (lua_gettop(lua) < 2) {
+        return raise_error(lua, "ERR redis.log() requires two arguments or more.");
+    }
+    if (!lua_isnumber(lua, 1)) {
+        return raise_error(lua, "ERR First argument must be a number (log level).");
+    }
+    int64_t level = dkv_lua_truncate(lua_tonumber(lua, 1));
+    return level < 0 || level > 3 ? raise_error(lua, "ERR Invalid debug level.") : 0;
+}
+
+static int set_resp(lua_State *lua) {
+    if (lua_gettop(lua) != 1) return raise_error(lua, "ERR redis.setresp() requires one argument.");
+    int64_t version = dkv_lua_truncate(lua_tonumber(lua, 1));
+    if (version != 2 && version != 3) return raise_error(lua, "ERR RESP version must be 2 or 3.");
+    dkv_machine_of(lua)->run.has_resp3 = version == 3;
+    return 0;
+}
+
+/* Replicas always get the result of a script. */
+static int replicate_commands(lua_State *lua) {
+    lua_pushboolean(lua, true);
+    return 1;
+}
+
+static int set_replication(lua_State *lua) {
+    if (lua_gettop(lua) == 1 && lua_tonumber(lua, 1) == 3) return 0;
+    return raise_error(lua, "ERR dkv replicates every write, so only redis.REPL_ALL is allowed");
+}
+
+/* There is no debugger. */
+static int breakpoint(lua_State *lua) {
+    lua_pushboolean(lua, false);
+    return 1;
+}
+
+static int debug(lua_State *lua) {
+    (void)lua;
+    return 0;
+}
+
+void dkv_lua_open_redis(lua_State *lua) {
+    static const luaL_Reg functions[] = {
+        {"call", call},
+        {"pcall", protected_call},
+        {"acl_check_cmd", may_run},
+        {"status_reply", status_reply},
+        {"error_reply", error_reply},
+        {"sha1hex", sha1_in_hex},
+        {"log", log_line},
+        {"setresp", set_resp},
+        {"replicate_commands", replicate_commands},
+        {"set_repl", set_replication},
+        {"breakpoint", breakpoint},
+        {"debug", debug},
+        {NULL, NULL},
+    };
+    static const struct {
+        const char *name;
+        int number;
+    } constants[] = {
+        {"LOG_DEBUG", 0},  {"LOG_VERBOSE", 1},
+        {"LOG_NOTICE", 2}, {"LOG_WARNING", 3},
+        {"REPL_NONE", 0},  {"REPL_AOF", 1},
+        {"REPL_SLAVE", 2}, {"REPL_REPLICA", 2},
+        {"REPL_ALL", 3},   {"REDIS_VERSION_NUM", 0x070000},
+    };
+    lua_createtable(lua, 0, 32);
+    luaL_register(lua, NULL, functions);
+    for (size_t i = 0; i < sizeof constants / sizeof *constants; i++) {
+        lua_pushinteger(lua, constants[i].number);
+        lua_setfield(lua, -2, constants[i].name);
+    }
+    lua_pushliteral(lua, "7.0.0");
+    lua_setfield(lua, -2, "REDIS_VERSION");
+    lua_setglobal(lua, "redis");
+}

@@ -1,0 +1,164 @@
+#include "script/script.h"
+
+#include <stdatomic.h>
+
+#include "script/convert.h"
+#include "script/program.h"
+
+/* The machine that waits for the next script. A thread that finds none makes another one. As a run
+ * does not depend on earlier ones, all nodes of a process can share it. */
+static _Atomic(dkv_machine *) idle;
+static _Atomic(dkv_script_clock *) cpu_clock;
+
+void dkv_script_use_clock(dkv_script_clock *clock) {
+    cpu_clock = clock;
+}
+
+static bool fail(dkv_answers *answers, const char *error) {
+    dkv_script_add_line(answers, DKV_ANSWER_ERROR, error);
+    return false;
+}
+
+/* NULL after an error. */
+static dkv_machine *take_machine(dkv_answers *answers) {
+    dkv_machine *machine = atomic_exchange(&idle, NULL);
+    if (!machine) machine = dkv_machine_new();
+    if (machine) {
+        machine->clock = cpu_clock;
+    } else {
+        fail(answers, "OOM the node has no memory for this script");
+    }
+    return machine;
+}
+
+static void return_machine(dkv_machine *machine) {
+    dkv_machine_trim(machine);
+    dkv_machine *none = NULL;
+    if (atomic_compare_exchange_strong(&idle, &none, machine)) return;
+    dkv_programs_forget(machine);
+    dkv_machine_free(machine);
+}
+
+/* ---- errors of scripts ---- */
+
+/* Runs where the error was raised, and notes the nearest line of the script. */
+static int note_line(lua_State *lua) {
+    lua_Debug frame;
+    for (int level = 1; level <= LUAI_MAXCCALLS && lua_getstack(lua, level, &frame); level++) {
+        lua_getinfo(lua, "l", &frame);
+        if (frame.currentline <= 0) continue;
+        dkv_machine_of(lua)->run.error_line = frame.currentline;
+        break;
+    }
+    return 1;
+}
+
+/* Replaces what the script has raised with the error that the client gets. */
+static void describe_error(lua_State *lua, dkv_slice source) {
+    const char *code = "ERR ", *text = lua_tostring(lua, -1);
+    if (lua_istable(lua, -1) && dkv_lua_push_field(lua, "err", LUA_TSTRING)) {
+        code = "";
+        text = lua_tostring(lua, -1);
+    } else if (lua_isboolean(lua, -1)) {
+        text = lua_toboolean(lua, -1) ? "true" : "false";
+    } else if (!text) {
+        text = lua_isnil(lua, -1) ? "nil" : "unknown error";
+    }
+    char name[DKV_SCRIPT_NAME_LEN + 1];
+    dkv_script_name(source, name);
+    lua_pushfstring(lua, "%s%s script: %s, on @user_script:%d.", code, text, name,
+                    dkv_machine_of(lua)->run.error_line);
+    dkv_lua_wrap(lua, "err");
+}
+
+/* ---- running ---- */
+
+static void set_array(lua_State *lua, const char *name, const dkv_slice *items, size_t n) {
+    lua_createtable(lua, (int)n, 0);
+    for (size_t i = 0; i < n; i++) {
+        dkv_lua_push_bytes(lua, items[i]);
+        lua_rawseti(lua, -2, (int)i + 1);
+    }
+    lua_setglobal(lua, name);
+}
+
+static void execute(dkv_machine *machine, dkv_args args, size_t n_keys, dkv_answers *answers) {
+    dkv_declared declared = dkv_program_load(machine, args.at[1]);
+    bool is_eval_ro = dkv_slice_is_word(args.at[0], "eval_ro");
+    if (is_eval_ro && declared == DKV_DECLARES_WRITES) {
+        dkv_machine_stop(machine,
+                         "ERR Can not execute a script with write flag using *_ro command.");
+    }
+    machine->run.is_read_only = is_eval_ro || declared == DKV_DECLARES_NO_WRITES;
+    lua_State *lua = machine->lua;
+    set_array(lua, "KEYS", args.at + 3, n_keys);
+    set_array(lua, "ARGV", args.at + 3 + n_keys, args.n - 3 - n_keys);
+    lua_pushcfunction(lua, note_line);
+    lua_insert(lua, 1);
+    if (lua_pcall(lua, 0, 1, 1) != 0) describe_error(lua, args.at[1]);
+    dkv_lua_pop_answer(lua, answers);
+}
+
+/* False if the machine has stopped. */
+static bool try_to_execute(dkv_machine *machine, dkv_args args, size_t n_keys,
+                           dkv_answers *answers) {
+    if (setjmp(machine->stop)) return false;
+    execute(machine, args, n_keys, answers);
+    return true;
+}
+
+static bool read_key_count(dkv_args args, size_t *n_keys, dkv_answers *answers) {
+    int64_t n;
+    if (args.n < 3) return fail(answers, "ERR wrong number of arguments for 'eval' command");
+    if (!dkv_slice_is_number(args.at[2], &n)) {
+        return fail(answers, "ERR value is not an integer or out of range");
+    }
+    if (n < 0) return fail(answers, "ERR Number of keys can't be negative");
+    if ((uint64_t)n > args.n - 3) {
+        return fail(answers, "ERR Number of keys can't be greater than number of args");
+    }
+    *n_keys = (size_t)n;
+    return true;
+}
+
+/* Takes `result`, whose bytes are its own ones or still those of `value`. */
+static void adopt(dkv_value *value, dkv_value *result) {
+    if (result->own.data && result->bytes.data == result->own.data) {
+        dkv_buf_free(&value->own);
+    } else {
+        dkv_buf_free(&result->own);
+        result->own = value->own;
+    }
+    *value = *result;
+}
+
+void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
+                    dkv_answers *answers) {
+    size_t n_keys = 0, answer_at = answers->encoded.len;
+    dkv_machine *machine = read_key_count(args, &n_keys, answers) ? take_machine(answers) : NULL;
+    if (!machine) return;
+    machine->run = (dkv_run){.context = context, .value = *value};
+    machine->run.value.own = (dkv_buf){0}; /* so the first change copies the bytes */
+    if (try_to_execute(machine, args, n_keys, answers)) {
+        adopt(value, &machine->run.value);
+    } else {
+        dkv_value_free(&machine->run.value);
+        answers->encoded.len = answer_at;
+        fail(answers, machine->why);
+    }
+    return_machine(machine);
+}
+
+static bool compiles(dkv_machine *machine, dkv_slice source) {
+    if (setjmp(machine->stop)) return false;
+    dkv_program_load(machine, source);
+    return true;
+}
+
+bool dkv_script_check(dkv_slice source, dkv_answers *answers) {
+    dkv_machine *machine = take_machine(answers);
+    if (!machine) return false;
+    bool is_valid = compiles(machine, source) || fail(answers, machine->why);
+    return_machine(machine);
+    return is_valid;
+}
