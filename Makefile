@@ -14,7 +14,6 @@
 #   make record-release  records this commit, with which all later ones must stay compatible
 #   make test-grpc       builds and tests with the newest gRPC of conda-forge (needs micromamba)
 #   make check-pins      tells whether the libraries of the wheels have newer versions
-#   make hot-functions   measures which functions the wheels keep together (needs Linux's perf)
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
 #   make bench    dkv beside Redis, etcd and memcached, in one run (some minutes)
 #   make bench-micro     the cost of hash, index and codec alone
@@ -205,14 +204,6 @@ wheel wheels: build
 check-pins: build
 	@$(PY) csrc/release/fetch.py --behind
 
-# Measures which functions the wheels should keep together, and rewrites csrc/release/hot.txt.
-.PHONY: hot-functions
-hot-functions: build
-	@csrc/apt.sh install stages
-	@$(MAKE) -s --no-print-directory -f csrc/release/wheels.mk -j$$(nproc) symbols \
-	    TARGET=$(NATIVE) PYTHON=$(CURDIR)/$(PY) WITH=loads
-	@$(PY) tests/bench/hot.py build/wheels/$(NATIVE)/symbols
-
 test-wheels: wheels
 	@csrc/apt.sh install wheels
 	@$(PY) -m pytest tests/packaging/systems.py $(PYTEST_ARGS)
@@ -239,7 +230,8 @@ lint: clang-packages build
 	@echo "running clang's analyzer, without the checks of tests/lint; this takes some minutes"
 	@printf '%s\n' $(filter csrc/%.c node/%.c,$(C_FILES)) | xargs -P2 -n4 sh -c \
 	    'clang-tidy --quiet --checks="-bugprone-*" "$$@" -- \
-	    -std=c11 -D_GNU_SOURCE -Icsrc -Ibuild/release/gen $(PY_FLAGS)' sh
+	    -std=c11 -D_GNU_SOURCE -Icsrc -Ibuild/release/gen -isystem /usr/include/lua5.1 \
+	    $(PY_FLAGS)' sh
 
 format: test-packages build
 	@echo "formatting with clang-format and ruff"

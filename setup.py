@@ -35,7 +35,7 @@ MAKE = ["make", "-s", "--no-print-directory", f"-j{len(os.sched_getaffinity(0))}
 
 # What the packages of csrc/apt-packages.txt provide; checked where there is no dpkg.
 PROGRAMS = ["make", "gcc", "g++", "pkg-config", "protoc-c"]
-LIBRARIES = ["grpc", "libprotobuf-c", "libcrypto", "libssl", "libxxhash", "yaml-0.1"]
+LIBRARIES = ["grpc", "libprotobuf-c", "libcrypto", "libssl", "libxxhash", "lua5.1", "yaml-0.1"]
 
 
 @functools.cache

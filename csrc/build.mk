@@ -27,6 +27,11 @@ GRPC_CFLAGS := $(addprefix -isystem ,$(filter-out /usr/include,$(GRPC_INCLUDE)))
         echo -DDKV_GRPC_TWO_PROVIDERS)
 GRPC_LDFLAGS := $(foreach d,$(filter-out /usr/lib%,$(GRPC_LIB)),-L$(d) -Wl,-rpath,$(d))
 
+# The page passes SCRIPT_DIR=, and has no interpreter.
+SCRIPT_DIR ?= script
+LUA_CFLAGS := $(patsubst -I%,-isystem %,$(shell $(PKG_CONFIG) --silence-errors --cflags lua5.1))
+LUA_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs lua5.1)
+
 WARNINGS := -Wall -Wextra -Wshadow -Wconversion $(if $(WERROR),-Werror)
 CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-strict-aliasing \
     -MMD -MP -Icsrc -I$(OUT)/gen $(WARNINGS) \
@@ -34,7 +39,7 @@ CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-stric
     $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 
-CORE_DIRS := base ring model value store wire member replica node redis sim page
+CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) replica node redis sim page
 NET_DIRS := rpc host plain server client
 CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c))
 NET_SRCS := $(foreach d,$(NET_DIRS),$(wildcard csrc/$(d)/*.c))
@@ -59,7 +64,7 @@ obj = $(patsubst %.c,$(OUT)/obj/%.o,$(1))
 CORE_OBJS := $(call obj,$(CORE_SRCS)) $(CORE_GEN_SRCS:.c=.o)
 NET_OBJS := $(call obj,$(NET_SRCS)) $(NET_GEN_SRCS:.c=.o)
 
-CORE_LIBS := $(GRPC_LDFLAGS) -lprotobuf-c -lcrypto -lpthread -lm
+CORE_LIBS := $(GRPC_LDFLAGS) $(LUA_LIBS) -lprotobuf-c -lcrypto -lpthread -lm
 NET_LIBS := -lgrpc -lgpr -lssl $(CORE_LIBS)
 # The node is linked with gRPC's archives, which costs 9 to 14 % less CPU than the shared libraries.
 # Debian's archives are not position-independent, so the Python extensions cannot do the same.
@@ -70,7 +75,7 @@ ARCHIVE_DIR := $(if $(GRPC_LDFLAGS),$(GRPC_LIB), \
     $(dir $(shell $(CC) -print-file-name=libgrpc.a 2>/dev/null)))
 ifeq ($(words $(wildcard $(ARCHIVE_DIR)/libgrpc.a $(ARCHIVE_DIR)/libyaml.a)),2)
 NODE_LIBS = $(GRPC_LDFLAGS) -Wl,-Bstatic -Wl,--start-group $(GRPC_ARCHIVES) -lprotobuf-c -lyaml \
-    -Wl,--end-group -lstdc++ -Wl,-Bdynamic -lssl -lcrypto -latomic -lpthread -lm
+    $(LUA_LIBS) -Wl,--end-group -lstdc++ -Wl,-Bdynamic -lssl -lcrypto -latomic -lpthread -lm
 else # most other systems have no archives
 NODE_LIBS = -lyaml $(NET_LIBS)
 endif
@@ -146,6 +151,10 @@ $(OUT)/gen/%.o: $(OUT)/gen/%.c $(GEN_HDRS)
 $(OUT)/obj/csrc/py/%.o: csrc/py/%.c | $(GEN_HDRS)
 	@mkdir -p $(@D)
 	@$(call compile,$(PY_CFLAGS))
+
+$(OUT)/obj/csrc/script/%.o: csrc/script/%.c | $(GEN_HDRS)
+	@mkdir -p $(@D)
+	@$(call compile,$(LUA_CFLAGS))
 
 $(OUT)/obj/%.o: %.c | $(GEN_HDRS)
 	@mkdir -p $(@D)

@@ -10,9 +10,9 @@
 #
 # The libraries come from Debian's source packages, with Debian's security fixes. Operations need
 # less CPU time than with Debian's gRPC: gRPC is compiled without its assertions, and
-# flow_control.patch saves packets. hot.txt and link-time optimisation each make a single get 2 to
-# 3 % faster. Profile-guided optimisation would save another microsecond, but needs a large profile
-# in the repository, which ages with every change.
+# flow_control.patch saves packets. Link-time optimisation makes a single get 2 to 3 % faster.
+# Profile-guided optimisation would save another microsecond, but needs a large profile in the
+# repository, which ages with every change.
 #
 # The wheels copy memory with Zig's memcpy, not glibc's. Both are equally fast for values of 1,000
 # bytes. From 2 KiB on, glibc 2.36 can be ten times slower on AMD's Zen processors, depending on the
@@ -37,7 +37,7 @@ CXX := $(ZIG) c++ -target $(TARGET)
 AR := $(ZIG) ar
 
 # First of all, as the rules depend on what is downloaded.
-PACKAGES := abseil grpc libyaml openssl protobuf-c xxhash zlib
+PACKAGES := abseil grpc libyaml lua5.1 openssl protobuf-c xxhash zlib
 ifneq ($(shell $(PYTHON) $(HERE)/fetch.py $(SRC) $(PACKAGES) ziglang >&2 && echo done),done)
 $(error the sources are not complete)
 endif
@@ -45,24 +45,17 @@ endif
 .PHONY: wheels dkv symbols page
 wheels: dkv page
 
-include $(HERE)/libraries.mk
+include $(HERE)/libraries.mk $(HERE)/lua.mk
 
 # ---- dkv ----
 
 INCLUDES := $(addprefix -I,$(OUT)/include $(SRC)/grpc/include $(SRC)/openssl/include \
     $(OUT)/openssl/include)
-LIBS := $(addprefix $(OUT)/,processor.o libraries.a openssl/libssl.a openssl/libcrypto.a) -lc++ \
-    -lpthread -lm
-
-# Tells the linker to put the functions of hot.txt next to each other. Link-time optimisation adds
-# a number to the names of static functions that several files have.
-$(OUT)/hot.ld: $(HERE)/hot.txt
-	@mkdir -p $(@D)
-	@{ echo 'SECTIONS { .hot : {'; sed -n 's/^[^#].*/*(.text.& .text.&.[0-9]*)/p' $<; \
-	    echo '} } INSERT BEFORE .text;'; } > $@.new && mv $@.new $@
+LIBS := $(addprefix $(OUT)/,processor.o libraries.a lua.a openssl/libssl.a openssl/libcrypto.a) \
+    -lc++ -lpthread -lm
 
 # csrc/build.mk does not depend on these files: when they change, dkv is built from scratch.
-$(OUT)/dkv $(OUT)/symbols: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include $(OUT)/hot.ld
+$(OUT)/dkv $(OUT)/symbols: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include $(OUT)/lua.a
 	@rm -rf $@; mkdir -p $@
 
 # Zig defines NDEBUG, but dkv keeps its assertions. -O2 leaves out a library of Zig's debug mode.
@@ -72,9 +65,9 @@ dkv: STRIP := -s
 dkv symbols: %: $(OUT)/%
 	@$(MAKE) -f csrc/build.mk all $(WITH) OUT=$< PYTHON=$(PYTHON) CC="$(CC)" AR="$(AR)" \
 	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -flto -ffunction-sections $(INCLUDES)" \
-	    LDFLAGS="-O2 -flto $(STRIP) -Wl,-T,$(OUT)/hot.ld \
-	        -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
-	    GRPC_CFLAGS= NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
+	    LDFLAGS="-O2 -flto $(STRIP) -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
+	    GRPC_CFLAGS= LUA_CFLAGS="-isystem $(SRC)/lua5.1/src -isystem $(OUT)/lua5.1" \
+	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
 
 page:
 	@$(MAKE) -f csrc/page/page.mk TOP=$(TOP) PYTHON=$(PYTHON)
@@ -87,7 +80,8 @@ PLATFORM := manylinux_$(subst .,_,$(lastword $(subst gnu., ,$(TARGET))))_$(ARCH)
 $(OUT)/dkv/licenses: $(call pins,$(PACKAGES)) $(OUT)/dkv
 	@rm -rf $@; mkdir -p $@
 	@for name in $(PACKAGES); do \
-	    cat $(SRC)/$$name/L[Ii][Cc]* $(SRC)/$$name/debian/copyright > $@/$$name || exit; done
+	    own=$$(test $$name = lua5.1 && echo COPYRIGHT || echo 'L[Ii][Cc]*'); \
+	    cat $(SRC)/$$name/$$own $(SRC)/$$name/debian/copyright > $@/$$name || exit; done
 	@cat $(SRC)/ziglang/ziglang/lib/libcxx/LICENSE.TXT $(SRC)/ziglang/ziglang/LICENSE > $@/libc++
 	@cd $(SRC)/ziglang/ziglang/lib/libc; cat wasi/LICENSE* musl/COPYRIGHT > $(CURDIR)/$@/wasi-libc
 

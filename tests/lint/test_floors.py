@@ -35,6 +35,7 @@ EXCEPTIONS = {
         "csrc/model/request.h",
         "ring/cluster_map.h",
     ): "DKV_REPLICATION_MAX, the size of a set of replicas",
+    ("csrc/script/machine.c", "sys/mman.h"): "reserves memory, and returns it",
 }
 # These folders do no I/O of their own: callers pass in time, randomness, messages and disk results.
 NO_IO = [folder for folder, floor in FLOORS.items() if floor <= 5] + ["csrc/sim", "csrc/page"]

@@ -42,7 +42,7 @@ def test_clang_tidy_finds_no_likely_bugs():
     flags += ["-isystem", sysconfig.get_path("include")]
     files = support.project_files("csrc/*.c", "node/*.c", "tests/*.c")
     files = [file for file in files if file.stem not in UNTIDY]
-    flags += ["-I."]
+    flags += ["-I.", "-isystem", "/usr/include/lua5.1"]
     command = ["clang-tidy", "--quiet", "--checks=-clang-analyzer-*"]  # in addition to .clang-tidy
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as threads:
         list(threads.map(lambda file: check(*command, file, "--", *flags), files))

@@ -118,7 +118,8 @@ def test_the_error_has_the_command_that_installs_missing_debian_packages(
     assert error_of_pip(project, bare_path) == (
         "dkv needs Debian packages to compile; run: "
         f"{sudo}apt-get update && {sudo}apt-get install -y build-essential libgrpc-dev "
-        "libprotobuf-c-dev libssl-dev libxxhash-dev libyaml-dev pkg-config protobuf-c-compiler"
+        "liblua5.1-0-dev libprotobuf-c-dev libssl-dev libxxhash-dev libyaml-dev pkg-config "
+        "protobuf-c-compiler"
     )
 
 

@@ -31,7 +31,6 @@ UNSHARE = ["unshare", "--user", "--map-root-user", "--mount"]
 # Everything that the wheel takes from the system: parts of the C library.
 GLIBC_2 = 28  # the minor version that its name promises
 WHEEL_BYTES_MAX = 8_600_000  # three of its files contain OpenSSL
-HOT_BYTES_MIN = 60_000  # two thirds of what a new csrc/release/hot.txt covers
 SYSTEM = re.compile(r"(ld-linux-[\w-]+|lib(c|m|dl|rt|pthread|resolv))\.so\.\d+")
 
 # Prints whether OpenSSL has found the instructions for SHA-256.
@@ -207,7 +206,7 @@ def test_the_wheel_contains_the_right_files(wheel: Path) -> None:
         names = set(files.namelist())
         assert files.getinfo("dkv/bin/dkv-node").external_attr >> 16 & 0o111
         assert b".debug_info" not in files.read("dkv/bin/dkv-node")
-        licences = "abseil grpc libc++ libyaml openssl protobuf-c wasi-libc zlib"
+        licences = "abseil grpc libc++ libyaml lua5.1 openssl protobuf-c wasi-libc zlib"
         for name in licences.split():
             assert b"opyright" in files.read(f"dkv/licenses/{name}")
     assert {"dkv/_core.abi3.so", "dkv/_net.abi3.so", "dkv/_grpc.so"} <= names
@@ -255,13 +254,6 @@ def test_the_extensions_show_no_symbol_but_their_start(environment: Path) -> Non
         name = file.name.partition(".")[0]
         start = "dkv_grpc_functions" if name == "_grpc" else f"PyInit_{name}"
         assert [line.split()[-1] for line in lines] == [start]
-
-
-def test_the_node_keeps_its_most_used_functions_together(environment: Path) -> None:
-    sections = run("size", "-A", elf_files(environment)[-1])
-    hot = re.search(r"^\.hot +(\d+)", sections, re.MULTILINE)
-    assert hot
-    assert int(hot[1]) > HOT_BYTES_MIN, "run `make hot-functions`"
 
 
 @pytest.mark.parametrize("fields", [1, 50_000])
