@@ -32,6 +32,7 @@ from dkv.errors import (
     TimeoutError,
     UnauthenticatedError,
     UnavailableError,
+    WrongTypeError,
 )
 from dkv.version import Version
 
@@ -86,6 +87,7 @@ __all__ = [
     "UnavailableError",
     "Version",
     "WhatIf",
+    "WrongTypeError",
     "__version__",
     "aio",
     "connect",

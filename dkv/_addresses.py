@@ -11,6 +11,8 @@ from dkv.errors import InvalidArgumentError
 PORTS = {"dkv": 7001, "redis": 6379, "rediss": 6379}
 """The schemes of URLs, each with the port that a URL means if it has none."""
 
+DATABASES = 16
+
 REDIS_USER = "default"
 """The user that Redis clients mean if they have only a password."""
 

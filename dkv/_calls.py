@@ -72,6 +72,11 @@ def like_a_put(default: int) -> Level:
     return "all" if default == _LEVELS["all"] else "quorum"
 
 
+def awaits_all(write: Level | None, default: int) -> bool:
+    """Whether a command waits for the replicas that are up, so that a get finds its result."""
+    return write is None and default == _LEVELS["all"]
+
+
 def check_errors(errors: str) -> None:
     """Checks the argument `errors` of a call with many keys."""
     if errors not in ("raise", "return"):

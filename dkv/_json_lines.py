@@ -14,8 +14,18 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Any, NoReturn
 
-from dkv._exports import DamagedError, Record, readable_line
-from dkv._rows import NEW, LineError, Reading, end_of, record, shown
+from dkv._exports import FORMAT, DamagedError, Record, later_format, readable_line
+from dkv._rows import (
+    NEW,
+    LineError,
+    Reading,
+    collection,
+    database_of,
+    end_of,
+    record,
+    shown,
+    type_of,
+)
 from dkv._version import __version__
 from dkv.version import Version
 
@@ -26,8 +36,10 @@ NO_DATA = re.compile(r"[\s\ufeff]*(#|//|```|\Z)")
 """Matches blank lines, comments, and the fences of Markdown."""
 
 _RECORD_FIELDS = frozenset(
-    ("key", "key_base64", "value", "value_base64", "version", "expires_ms", "ttl")
+    ("key", "key_base64", "value", "value_base64", "version", "expires_ms", "ttl", "database")
 )
+_ITEMS_FIELDS = frozenset(("items", "items_base64"))
+_COLLECTION_FIELDS = _RECORD_FIELDS - {"value", "value_base64"} | _ITEMS_FIELDS | {"type"}
 _LAST_FIELDS = frozenset(("records", "crc32"))
 _TOO_DEEP = f"has objects or lists that are nested more than {DEPTH_MAX} deep"
 
@@ -98,10 +110,10 @@ def _as_json(value: Any, depth: int = 0) -> str:
     return "{" + ",".join(pairs) + "}"
 
 
-def _stored(value: Any) -> bytes:
+def _stored(value: Any, errors: str = "strict") -> bytes:
     """A string stands for its text, anything else for its JSON."""
     try:
-        return (value if isinstance(value, str) else _as_json(value)).encode()
+        return (value if isinstance(value, str) else _as_json(value)).encode(errors=errors)
     except UnicodeEncodeError:
         raise LineError(r"has half of a surrogate pair (\ud800 to \udfff)") from None
 
@@ -132,10 +144,40 @@ def _bytes_of(fields: Fields, name: str) -> bytes:
         return _field(fields, name, is_key=name == "key")
     if name in fields:
         raise LineError(f'has both "{name}" and "{encoded}"')
+    return _from_base64(encoded, fields[encoded])
+
+
+def _from_base64(name: str, text: Any) -> bytes:
     try:
-        return base64.b64decode(fields[encoded], validate=True)
+        return base64.b64decode(text, validate=True)
     except (ValueError, TypeError):
-        raise LineError(f'has a "{encoded}" that is not Base64') from None
+        raise LineError(f'has a "{name}" that is not Base64') from None
+
+
+def _known_fields(fields: Fields) -> frozenset[str]:
+    """Next to a value, "type" and "items" are fields like any other."""
+    names = fields.keys()
+    is_string = "value" in names or "value_base64" in names or names.isdisjoint(_ITEMS_FIELDS)
+    return _RECORD_FIELDS if is_string else _COLLECTION_FIELDS
+
+
+def _collection_of(fields: Fields) -> tuple[bytes, int]:
+    """The value and the type."""
+    kind, encoded = type_of(fields.get("type")), "items_base64"
+    if encoded not in fields:
+        return collection(kind, fields["items"], _stored), kind
+    if "items" in fields:
+        raise LineError(f'has both "items" and "{encoded}"')
+    return collection(kind, fields[encoded], lambda text: _from_base64(encoded, text)), kind
+
+
+def collection_in(cell: bytes, kind: int) -> bytes:
+    """The bytes of a collection whose items are JSON in the cell of a table."""
+    try:
+        items = _DECODER.decode(cell.decode(errors="surrogateescape"))
+    except (ValueError, ArithmeticError, RecursionError):
+        raise LineError("has a collection whose items are no JSON") from None
+    return collection(kind, items, lambda item: _stored(item, "surrogateescape"))
 
 
 def _is_version(parts: Any) -> bool:
@@ -155,7 +197,8 @@ def _unknown(name: str) -> LineError:
 
 def _chosen_record(fields: Fields, reading: Reading) -> Record:
     """The record of a line whose fields --key and --value name."""
-    if _is_version(fields.get("version")) and fields.keys() <= _RECORD_FIELDS:
+    is_record = _is_version(fields.get("version")) and fields.keys() <= _known_fields(fields)
+    if is_record or fields == {"format": FORMAT}:
         raise LineError("comes from `dkv export`: import the file without --key and --value")
     if "ttl" in fields or "expires_ms" in fields:
         reading.note_idle_expiry("field")
@@ -174,11 +217,15 @@ class _Standard:
         self.count = self.checksum = self.standard_checksum = 0
 
     def take(self, line: str, fields: Fields) -> Record | None:
-        """The record of a line; None for the last line of an export."""
+        """The record of a line; None for the lines of an export that have none."""
         if self.has_ended:
             raise DamagedError("the file continues after its last line")
         if "records" in fields and (self.is_export or fields.keys() <= _LAST_FIELDS):
             self._end(fields)
+            return None
+        if len(fields) == 1 and type(fields.get("format")) is int:
+            if fields["format"] > FORMAT:
+                raise later_format(fields["format"])
             return None
         if not fields.keys() <= _RECORD_FIELDS:
             fields = _without_repetition([(name.lower(), item) for name, item in fields.items()])
@@ -187,15 +234,18 @@ class _Standard:
             if not _is_version(fields["version"]):
                 raise LineError('has a "version" other than the two whole numbers of `dkv export`')
             version, self.is_export = Version(*fields["version"]), True
-        unknown = sorted(fields.keys() - _RECORD_FIELDS)
+        known = _known_fields(fields)
+        unknown = sorted(fields.keys() - known)
         if unknown and self.is_export:
             raise _unknown(unknown[0])
-        key, value = _bytes_of(fields, "key"), _bytes_of(fields, "value")
+        key = _bytes_of(fields, "key")
+        is_string = known is _RECORD_FIELDS
+        value, kind = (_bytes_of(fields, "value"), 0) if is_string else _collection_of(fields)
         for name in unknown:
             self.reading.leave_out("field", name)
             self.left_out = name
         end = end_of(fields.get("ttl"), fields.get("expires_ms"), self.reading)
-        found = record(key, value, version, end)
+        found = record(key, value, version, end, kind, database_of(fields.get("database")))
         self.count += 1
         self.checksum = zlib.crc32(line.encode(), self.checksum)
         if self.is_export:

@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, Literal, overload
 
-from dkv import _net, _patterns
+from dkv import _net, _patterns, _requests
 from dkv._calls import (
     DELETE_NAME,
     GET_NAME,
@@ -15,6 +15,7 @@ from dkv._calls import (
     Missing,
     Ttls,
     as_list,
+    awaits_all,
     check_errors,
     key_bytes,
     keys_and_values,
@@ -28,9 +29,17 @@ from dkv._drivers import BLOCKING, complete
 from dkv._listing import START, Form, Page, Pages, Place, matching, place_after, with_hint
 from dkv._memoize import Decorator, Memoizer
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
+from dkv._typed import Collections
 from dkv._values import Bytes, Value, storable
 from dkv.codecs import AnyCodec, Codec, Item
-from dkv.errors import ConditionError, Error, NotFoundError, PreconditionError, UnavailableError
+from dkv.errors import (
+    ConditionError,
+    Error,
+    NotFoundError,
+    PreconditionError,
+    UnavailableError,
+    WrongTypeError,
+)
 from dkv.mappings import TypedMapping
 from dkv.results import GetResult, PutResult
 from dkv.ring import Key, Ring
@@ -50,7 +59,7 @@ from dkv.updates import (
 from dkv.version import Version
 
 
-class Keys:
+class Keys(Collections):
     """A base class of `dkv.Client`, which sets the attributes."""
 
     _native: _net.Client
@@ -92,7 +101,7 @@ class Keys:
 
         Raises `NotFoundError` (a `KeyError`) if the key does not exist and no default is given;
         `UnavailableError` if no replica can be reached that has the key, or that can confirm that
-        it does not exist.
+        it does not exist; `WrongTypeError` if it holds a collection, such as a `hash`.
 
         >>> client.get("colour", b"none yet")
         b'none yet'
@@ -256,6 +265,42 @@ class Keys:
     ) -> Any:
         return self._native.write(op, key, value, asked, level_or(write, 0), self._ms(timeout))
 
+    def command(
+        self,
+        name: str,
+        /,
+        *arguments: Value,
+        write: Level | None = None,
+        timeout: Seconds | None = None,
+    ) -> Any:
+        """Runs a command of Redis that concerns one key, or a script with one key, atomically.
+
+        Arguments are those of Redis, and may be anything that `put` takes. The answer is None, a
+        number, bytes, text for a status such as "OK", a list, a set, a dict, or a list of pairs.
+        More than half of the replicas take part, so a command sees all writes of a quorum.
+
+        >>> client.command("HINCRBY", "user:43", "visits", 1), client.command("HGETALL", "user:43")
+        (1, {b'visits': b'1'})
+        >>> client.command("EVAL", "return redis.call('hlen', KEYS[1]) + ARGV[1]", 1, "user:43", 5)
+        6
+
+        An error of the command is a `WrongTypeError` or an `InvalidArgumentError`, and has changed
+        nothing. Only the writes of a script before its error stay.
+        """
+        return complete(_requests.run(self, BLOCKING, (name, *arguments), write, timeout))
+
+    def _commands(
+        self,
+        key: bytes,
+        commands: list[list[bytes]],
+        watch: _requests.Watch,
+        write: Level | None,
+        timeout: Seconds | None,
+    ) -> Any:
+        """Returns the answers, and the state of the key for a later `watch`."""
+        options = (awaits_all(write, self._write), watch)
+        return self._native.command(key, commands, level_or(write, 0), self._ms(timeout), options)
+
     def counter(self, key: Key) -> Counter:
         """The number under `key` as a `Counter`, which has the methods `add` and `value`."""
         return Counter(self, key)
@@ -293,8 +338,11 @@ class Keys:
     def exists(
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None
     ) -> bool:
-        """Whether `key` exists, like `key in client`. Costs as much as reading it."""
-        return self.get(key, None, read=read, timeout=timeout) is not None
+        """Whether `key` exists, with any type, like `key in client`. Costs as much as a read."""
+        try:
+            return self.get(key, None, read=read, timeout=timeout) is not None
+        except WrongTypeError:
+            return True
 
     # ---- as a dict ----
 
@@ -413,7 +461,7 @@ class Keys:
 
         If some keys cannot be read, this raises the error of the first one; its `failures` maps
         each of these keys to its error. With `errors="return"`, the list contains the errors
-        instead.
+        instead. A collection is a `WrongTypeError`.
 
         >>> put = client.put("size", b"small")
         >>> client.get_many(["size", "weight"])
@@ -548,7 +596,9 @@ class Keys:
         after: Key | None = None,
         timeout: Seconds | None = None,
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Like `keys`, but returns pairs of key and value. A page has about 1 MiB.
+        """Like `keys`, but returns pairs of key and value, and leaves out collections.
+
+        A page has about 1 MiB.
 
         >>> dict(client.scan("tree"))
         {b'tree': b'oak'}
@@ -577,13 +627,13 @@ class Keys:
 
         def fetch(node: str, place: Place) -> Page:
             try:
-                found = self._native.list_keys(node, *place, text, form, timeout_ms)
+                found = self._native.list_keys(node, *place, text, form.native, timeout_ms)
             except (PreconditionError, NotFoundError) as error:  # the keys have moved
                 with contextlib.suppress(NotFoundError):  # the node has left the cluster
                     self._native.update(node, timeout_ms)
                 raise UnavailableError(str(error)) from None
             items, token, tag, last = found
-            return Page(items, None if last else Place(token, tag))
+            return Page(form.of(items), None if last else Place(token, tag))
 
         return Pages(fetch, lambda token: self.ring.list_at(token), timeout_ms / 1000)
 

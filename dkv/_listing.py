@@ -10,7 +10,7 @@ import hashlib
 import time
 import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
-from enum import IntEnum
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv.errors import BusyError, DataLossError, Error, UnavailableError
@@ -48,13 +48,32 @@ class Page(NamedTuple):
     next: Place | None
 
 
-class Form(IntEnum):
-    """What a page contains. The numbers are those of csrc/py/net_client.c."""
+class Form(Enum):
+    """What a page contains."""
 
-    KEYS = 0
-    PAIRS = 1
-    RECORDS = 2
-    """Tuples of key, value, version and end; see dkv._exports.Record."""
+    KEYS = auto()
+    TYPES = auto()
+    """Pairs of key and type."""
+
+    RECORDS = auto()
+    """Tuples of key, value, version, end and type; see dkv._exports.Record."""
+
+    STRING_KEYS = auto()
+    PAIRS = auto()
+    """Key and value. Like the form before, this leaves out collections."""
+
+    @property
+    def native(self) -> int:
+        """The form to ask for; see list_form in csrc/py/net_client.c."""
+        return 0 if self is Form.KEYS else 4 if self in (Form.TYPES, Form.STRING_KEYS) else 3
+
+    def of(self, items: list[Any]) -> list[Any]:
+        """The page for items in the `native` form."""
+        if self is Form.STRING_KEYS:
+            return [key for key, kind in items if not kind]
+        if self is Form.PAIRS:
+            return [item[:2] for item in items if not item[4]]
+        return items
 
 
 Fetch = Callable[[str, Place], Page]

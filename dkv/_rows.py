@@ -1,17 +1,21 @@
-"""What the readers of JSON lines and of tables share: options, limits, and fields for expiry."""
+"""What the readers of JSON lines and of tables share: options, limits, expiry and collections."""
 
 import json
+import math
 import re
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from dkv import _encoding
+from dkv._addresses import DATABASES
+from dkv._encoding import VALUE_MAX as VALUE_MAX
 from dkv._exports import Record
 from dkv._timeout import TTL_MAX_S
 from dkv.version import Version
 
 KEY_MAX = 1024
-VALUE_MAX = 1 << 20
 EXPIRES_MAX_MS = (1 << 48) - 1
 
 LINE_MAX = 8 << 20
@@ -129,7 +133,59 @@ def end_of(ttl: Any, expires_ms: Any, reading: Reading) -> int:
     return _end_after(ttl)
 
 
-def record(key: bytes, value: bytes, version: Version = NEW, expires_ms: int = 0) -> Record:
+def database_of(number: Any) -> int:
+    """The number in a field or a cell "database". None and "" stand for 0."""
+    if number in (None, ""):
+        return 0
+    if str(number) not in map(str, range(DATABASES)):
+        raise LineError(f'has the "database" {shown(str(number))}; write 0 to {DATABASES - 1}')
+    return int(number)
+
+
+def type_of(name: Any) -> int:
+    """The number of the type of a collection."""
+    if name not in _encoding.NAMES[1:]:
+        raise LineError(f'needs a "type" for its items: {", ".join(_encoding.NAMES[1:])}')
+    return _encoding.NAMES.index(name)
+
+
+def _score(number: Any) -> float:
+    try:
+        score = float(str(number))
+    except ValueError:
+        score = math.nan
+    if math.isnan(score):
+        raise LineError(f"has the score {shown(str(number))}, which is no number")
+    return score
+
+
+def collection(kind: int, items: Any, stored: Callable[[Any], bytes]) -> bytes:
+    """The bytes of a collection whose items come from JSON. `stored` converts each of them."""
+    has_names = kind in (_encoding.Type.HASH, _encoding.Type.ZSET)
+    if not isinstance(items, dict if has_names else list) or not items:
+        raise LineError(
+            f"has a {_encoding.NAMES[kind]}, whose items must be a JSON "
+            f"{'object' if has_names else 'array'} that is not empty"
+        )
+    if None in (items.values() if isinstance(items, dict) else items):
+        raise LineError("has null among its items")
+    if isinstance(items, list):
+        return _encoding.encode(kind, list(map(stored, items)))
+    convert = stored if kind == _encoding.Type.HASH else _score
+    content = {stored(name): convert(value) for name, value in items.items()}
+    if len(content) < len(items):
+        raise LineError("has two items with the same name")
+    return _encoding.encode(kind, content)
+
+
+def record(
+    key: bytes,
+    value: bytes,
+    version: Version = NEW,
+    expires_ms: int = 0,
+    kind: int = 0,
+    database: int = 0,
+) -> Record:
     """Returns the record if a cluster can store it."""
     if not key:
         raise LineError("has an empty key")
@@ -137,4 +193,4 @@ def record(key: bytes, value: bytes, version: Version = NEW, expires_ms: int = 0
         raise LineError(f"has a key of {len(key):,} bytes; the limit is {KEY_MAX:,}")
     if len(value) > VALUE_MAX:
         raise LineError(f"has a value of {len(value):,} bytes; the limit is {VALUE_MAX:,}")
-    return Record(key, value, version, expires_ms)
+    return Record(key, value, version, expires_ms, kind, database)

@@ -3,9 +3,11 @@
 The header is the first line that names the wanted columns. It also shows the separator. Cells are
 text: the reader guesses no numbers and no dates.
 
-`write` makes the columns key, value, expires_ms and escaped. If "escaped" says "percent", the key
-and the value of that row are percent-encoded, as in a URL. This carries bytes that are no text, and
-keeps a spreadsheet from running a cell as a formula.
+`write` makes the columns key, value, expires_ms, escaped, type and database. If "escaped" says
+"percent", the key and the value of that row are percent-encoded, as in a URL. This carries bytes
+that are no text, and keeps a spreadsheet from running a cell as a formula. The value of a
+collection is JSON, like "items" in dkv/_exports.py. Other tables may have columns "type" and
+"database", so these count only next to "escaped".
 """
 
 import csv
@@ -17,13 +19,16 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 from urllib.parse import unquote_to_bytes
 
-from dkv._exports import DamagedError, Record, Write
-from dkv._rows import LINE_MAX, NEW, LineError, Reading, end_of, record, shown
+from dkv._encoding import NAMES
+from dkv._exports import DamagedError, Record, Write, items_of
+from dkv._json_lines import collection_in
+from dkv._rows import LINE_MAX, NEW, LineError, Reading, database_of, end_of, record, shown, type_of
 
 SEPARATORS = ",;\t|"
 PERCENT = "percent"
 
 _OPTIONAL = ("ttl", "expires_ms", "escaped")
+_EXPORTED = ("type", "database")
 _TOTALS = re.compile(r"(grand )?(totals?|sum):?", re.IGNORECASE)
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
@@ -43,18 +48,24 @@ def _percent(found: re.Match[str]) -> str:
     return "%" + found[0].encode(errors="surrogateescape").hex("%").upper()
 
 
+def _text(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")
+
+
 def write(records: Iterable[Record], out: Write) -> int:
     """Writes the records as CSV, one line each, and returns their number."""
     line = io.StringIO()
     writer = csv.writer(line, lineterminator="\n")
-    out(b"key,value,expires_ms,escaped\n")
+    out(b"key,value,expires_ms,escaped,type,database\n")
     count = 0
-    for key, value, _, expires_ms in records:
-        cells = [data.decode(errors="surrogateescape") for data in (key, value)]
+    for one in records:
+        value = _ENCODER.encode(items_of(one, _text)) if one.type else _text(one.value)
+        cells = [_text(one.key), value]
         is_unsafe = any(_UNSAFE.search(cell) and not _NUMBER.fullmatch(cell) for cell in cells)
         if is_unsafe:
             cells = [_ESCAPED.sub(_percent, cell) for cell in cells]
-        writer.writerow([*cells, expires_ms or "", PERCENT if is_unsafe else ""])
+        escaped = PERCENT if is_unsafe else ""
+        writer.writerow([*cells, one.expires_ms or "", escaped, NAMES[one.type], one.database])
         out(line.getvalue().encode())
         line.seek(0)
         line.truncate()
@@ -117,7 +128,8 @@ class _Columns:
         self.needed = 1 + (self.named[-1] if self.value is None else max(self.key, self.value))
         self.optional: dict[str, int] = {}
         if reading.is_standard:
-            self.optional = {name: self._index(name) for name in _OPTIONAL if name in self.folded}
+            names = _OPTIONAL + _EXPORTED if "escaped" in self.folded else _OPTIONAL
+            self.optional = {name: self._index(name) for name in names if name in self.folded}
             for at in self.named:
                 if at not in (self.key, self.value, *self.optional.values()):
                     reading.leave_out("column", self.names[at])
@@ -167,7 +179,11 @@ class _Columns:
             raise LineError(f'has {shown(escaped)} in the column "escaped", instead of "{PERCENT}"')
         decoded = unquote_to_bytes if escaped else str.encode
         end = end_of(more.get("ttl"), more.get("expires_ms"), self.reading)
-        return record(decoded(key), decoded(cells[self.value]), NEW, end)
+        value, kind = decoded(cells[self.value]), 0
+        if more.get("type", "") not in ("", NAMES[0]):
+            kind = type_of(more["type"])
+            value = collection_in(value, kind)
+        return record(decoded(key), value, NEW, end, kind, database_of(more.get("database")))
 
 
 # ---- the rows ----

@@ -7,8 +7,8 @@
 Calls that run at the same time share messages, so many of them cost little more than one. If a task
 is cancelled, so is its call. A cancelled write may or may not take effect.
 
-A read or a write of one key begins when you call it, not when you await it. `exists`, `expire` and
-`increment` with `ttl` begin with the next turn of the event loop.
+A read or a write of one key begins when you call it, not when you await it. `exists`, `expire`,
+`command` and `increment` with `ttl` begin with the next turn of the event loop.
 
 Methods take the place of operators: `get`, `put`, `delete` and `exists`.
 
@@ -31,7 +31,7 @@ from collections.abc import (
 from types import TracebackType
 from typing import Any, Literal, TypeVar, overload
 
-from dkv import _gevent, _net
+from dkv import _gevent, _net, _requests
 from dkv import client as blocking
 from dkv._calls import (
     DELETE_NAME,
@@ -43,6 +43,7 @@ from dkv._calls import (
     Missing,
     Ttls,
     as_list,
+    awaits_all,
     check_errors,
     keys_and_values,
     level_number,
@@ -55,10 +56,11 @@ from dkv._drivers import ASYNC
 from dkv._listing import Form
 from dkv._memoize import AsyncDecorator, Memoizer
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
+from dkv._typed import AsyncCollections
 from dkv._values import Bytes, Value, storable
 from dkv.certificate import Certificate
 from dkv.codecs import AnyCodec, Codec, Item
-from dkv.errors import Error
+from dkv.errors import Error, WrongTypeError
 from dkv.mappings import AsyncTypedMapping
 from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
 from dkv.ring import Key, Ring
@@ -191,7 +193,7 @@ class Call(asyncio.Future[Result]):
         self.cancel()
 
 
-class Client:
+class Client(AsyncCollections):
     """A connection to a cluster, made by `dkv.aio.connect`. It belongs to one event loop.
 
     `dkv.Client` describes the calls and their errors.
@@ -362,9 +364,35 @@ class Client:
         """Whether `key` exists. Costs as much as reading it."""
 
         async def work() -> bool:
-            return await self.get(key, None, read=read, timeout=timeout) is not None
+            try:
+                return await self.get(key, None, read=read, timeout=timeout) is not None
+            except WrongTypeError:
+                return True
 
         return self._begin(work())
+
+    def command(
+        self,
+        name: str,
+        /,
+        *arguments: Value,
+        write: Level | None = None,
+        timeout: Seconds | None = None,
+    ) -> "Call[Any]":
+        """Runs a command of Redis that concerns one key; see `dkv.Client.command`."""
+        return self._begin(_requests.run(self, ASYNC, (name, *arguments), write, timeout))
+
+    def _commands(
+        self,
+        key: bytes,
+        commands: list[list[bytes]],
+        watch: _requests.Watch,
+        write: Level | None,
+        timeout: Seconds | None,
+    ) -> "asyncio.Future[Any]":
+        level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
+        options = (awaits_all(write, self._write), watch)
+        return self._turns.command(key, commands, level, timeout_ms, options)
 
     def counter(self, key: Key) -> AsyncCounter:
         """The number under `key`, with the methods `add` and `value`."""
@@ -581,7 +609,7 @@ class Client:
         after: Key | None = None,
         timeout: Seconds | None = None,
     ) -> AsyncIterator[tuple[bytes, bytes]]:
-        """Like `keys`, but returns pairs of key and value."""
+        """Like `keys`, but returns pairs of key and value, and leaves out collections."""
         return _listing(self._client.scan(prefix, match=match, after=after, timeout=timeout))
 
     def _listed(self, form: Form, prefix: bytes) -> AsyncIterator[Any]:

@@ -11,7 +11,7 @@ coordinates each write; if the write fails, the error says whether it took effec
 
 import atexit
 import warnings
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from dkv import _addresses, _display, _gevent, _net, running
 from dkv._admin import Admin
@@ -22,14 +22,11 @@ from dkv._calls import Items as Items
 from dkv._calls import Level as Level
 from dkv._calls import level_number
 from dkv._closing import Closing
-from dkv._exports import Record
 from dkv._timeout import Seconds, milliseconds
 from dkv._values import Value as Value
 from dkv.errors import (
-    Error,
     PreconditionError,
 )
-from dkv.results import PutResult
 from dkv.tls import Tls
 
 atexit.register(_net.ending)
@@ -132,23 +129,6 @@ class Client(Admin, Closing, _display.Tabular):
         self._native = _gevent.connect(joined, milliseconds(timeout), 0, files, login)
         self._timeout = timeout
         self._known = None
-
-    def _store(
-        self, records: Sequence[Record], write: Level, *, as_new: bool
-    ) -> list[bool | Error]:
-        """Stores records of an export. The results say whether each is now the newest of its key.
-
-        Unless they are stored as new, records keep their versions, so newer ones stay.
-        """
-        keys = [record.key for record in records]
-        values = [record.value for record in records]
-        versions = [
-            (0, 0, record.expires_ms) if as_new else (*record.version, record.expires_ms)
-            for record in records
-        ]
-        level = level_number(write)
-        results = self._native.copy_many(keys, values, versions, level, self._ms(None))
-        return [True if isinstance(result, PutResult) else result for result in results]
 
     # ---- closing ----
 

@@ -40,6 +40,7 @@ __all__ = [
     "TimeoutError",
     "UnauthenticatedError",
     "UnavailableError",
+    "WrongTypeError",
 ]
 
 Outcome = Literal["applied", "not applied", "unknown"]
@@ -228,6 +229,13 @@ class ConditionError(Error):
     grpc_status = "FAILED_PRECONDITION"
 
 
+class WrongTypeError(Error, TypeError):
+    """The key has another type than the call needs, as a hash has for `get`. Nothing changed."""
+
+    code = "WRONGTYPE"
+    grpc_status = "INVALID_ARGUMENT"
+
+
 TABLE: dict[str, type[Error]] = {
     error.code: error
     for error in (
@@ -250,6 +258,7 @@ TABLE: dict[str, type[Error]] = {
         LockedError,
         InternalError,
         ConditionError,
+        WrongTypeError,
     )
 }
 """The exception for each error code of csrc/base/err.h. The extension modules use this table."""

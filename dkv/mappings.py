@@ -21,7 +21,7 @@ from dkv._listing import Form
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv._values import Bytes
 from dkv.codecs import AnyCodec, codec_of, decoded
-from dkv.errors import ConditionError, NotFoundError
+from dkv.errors import ConditionError, NotFoundError, WrongTypeError
 from dkv.ring import Key
 from dkv.updates import DELETE, IF_PRESENT, PUT, replacement
 from dkv.version import Version
@@ -77,6 +77,12 @@ class _Shared(Generic[Item]):
         items = [*as_pairs(other), *more.items()]
         pairs = {self._key(name): self._codec.dumps(item) for name, item in items}
         return self._client.put_many(pairs, ttl=self._ttl)
+
+    async def _exists(self, name: str) -> bool:
+        try:
+            return await self._driver.result(self._client.get(self._key(name), None)) is not None
+        except WrongTypeError:
+            return False
 
     async def _delete(self, name: str) -> bool:
         key = self._key(name)
@@ -153,7 +159,8 @@ class TypedMapping(_Shared[Item], MutableMapping[str, Item]):
     (['42'], '{"name":"Zoë","visits":1}')
 
     Each read returns a new object: changing it changes nothing in the cluster. `len`, iteration and
-    `clear` list keys, and cost as much as `Client.keys`.
+    `clear` list keys, and cost as much as `Client.keys`. Like `in`, they pass over keys that hold
+    collections; reading such a key raises `WrongTypeError`.
     """
 
     _driver = BLOCKING
@@ -170,16 +177,16 @@ class TypedMapping(_Shared[Item], MutableMapping[str, Item]):
             raise NotFoundError(no_such_key(self._key(key)))
 
     def __contains__(self, key: Any) -> bool:
-        return self._key(key) in self._client
+        return complete(self._exists(key))
 
     def __iter__(self) -> Iterator[str]:
-        return map(self._name, self._listed(Form.KEYS))
+        return map(self._name, self._listed(Form.STRING_KEYS))
 
     def __len__(self) -> int:
-        return sum(1 for _ in self._listed(Form.KEYS))
+        return sum(1 for _ in self._listed(Form.STRING_KEYS))
 
     def __bool__(self) -> bool:
-        with contextlib.closing(self._listed(Form.KEYS)) as keys:
+        with contextlib.closing(self._listed(Form.STRING_KEYS)) as keys:
             return any(keys)
 
     def _listed(self, form: Form) -> Any:
@@ -233,8 +240,8 @@ class TypedMapping(_Shared[Item], MutableMapping[str, Item]):
         self._put_many(other, more)
 
     def clear(self) -> None:
-        """Deletes all keys with the prefix."""
-        keys = self._listed(Form.KEYS)
+        """Deletes all keys with the prefix, except collections."""
+        keys = self._listed(Form.STRING_KEYS)
         while some := list(itertools.islice(keys, BATCH)):
             self._client.delete_many(some)
 
@@ -278,12 +285,12 @@ class AsyncTypedMapping(_Shared[Item]):
 
     async def exists(self, key: str) -> bool:
         """Whether `key` exists."""
-        return bool(await self._client.exists(self._key(key)))
+        return await self._exists(key)
 
     async def count(self) -> int:
         """The number of keys. Lists them all."""
         count = 0
-        async for _ in self._client._listed(Form.KEYS, self._prefix):
+        async for _ in self._client._listed(Form.STRING_KEYS, self._prefix):
             count += 1
         return count
 
@@ -292,7 +299,7 @@ class AsyncTypedMapping(_Shared[Item]):
 
     async def keys(self) -> AsyncIterator[str]:
         """The keys, for `async for`."""
-        async for key in self._client._listed(Form.KEYS, self._prefix):
+        async for key in self._client._listed(Form.STRING_KEYS, self._prefix):
             yield self._name(key)
 
     async def items(self) -> AsyncIterator[tuple[str, Item]]:
@@ -330,9 +337,9 @@ class AsyncTypedMapping(_Shared[Item]):
         await self._put_many(other, more)
 
     async def clear(self) -> None:
-        """Deletes all keys with the prefix."""
+        """Deletes all keys with the prefix, except collections."""
         some: list[bytes] = []
-        async for key in self._client._listed(Form.KEYS, self._prefix):
+        async for key in self._client._listed(Form.STRING_KEYS, self._prefix):
             some.append(key)
             if len(some) == BATCH:
                 await self._client.delete_many(some)

@@ -299,16 +299,18 @@ static PyObject *turns_write(PyObject *object, PyObject *args) {
 /* As dkv._net.Client.command. */
 static PyObject *turns_command(PyObject *object, PyObject *args) {
     turns *self = (turns *)object;
-    PyObject *key, *commands;
+    PyObject *key, *commands, *options = NULL;
     unsigned level, timeout_ms;
-    if (!PyArg_ParseTuple(args, "OOII:command", &key, &commands, &level, &timeout_ms) ||
+    if (!PyArg_ParseTuple(args, "OOII|O:command", &key, &commands, &level, &timeout_ms, &options) ||
         is_closed(self)) {
         return NULL;
     }
     dkv_request request = {
         .op = DKV_OP_COMMAND, .level = (dkv_level)level, .timeout_ms = timeout_ms};
+    if (dkv_net_command_options_get(options, &request)) return NULL;
     PyObject *packed = dkv_net_commands_new(dkv_net_state_of(object), commands);
     call *c = packed ? call_new(self, 1) : NULL;
+    if (c && options) c->form = DKV_NET_WATCHED;
     if (c && add_op(dkv_net_state_of(object), c, &request, key, packed)) {
         call_free(c);
         c = NULL;
@@ -467,8 +469,8 @@ static PyMethodDef turns_methods[] = {
      "write($self, op, key, value, condition, level, timeout_ms, /)\n--\n\nReturns a future. See "
      "Client.write."},
     {"command", turns_command, METH_VARARGS,
-     "command($self, key, commands, level, timeout_ms, /)\n--\n\nReturns a future. See "
-     "Client.command."},
+     "command($self, key, commands, level, timeout_ms, options=..., /)\n--\n\nReturns a future. "
+     "See Client.command."},
     {"check", turns_check, METH_VARARGS,
      "check($self, items, what, /)\n--\n\nRaises an exception unless all items have a type that "
      "`start_many` accepts."},

@@ -222,21 +222,24 @@ static PyObject *client_write(PyObject *object, PyObject *args) {
 
 static PyObject *client_command(PyObject *object, PyObject *args) {
     const dkv_net_state *state = dkv_net_state_of(object);
-    PyObject *key, *commands;
+    PyObject *key, *commands, *options = NULL;
     unsigned level, timeout_ms;
     dkv_py_bytes pin;
-    if (!PyArg_ParseTuple(args, "OOII:command", &key, &commands, &level, &timeout_ms) ||
+    dkv_client_op op = {.request = {.op = DKV_OP_COMMAND}};
+    if (!PyArg_ParseTuple(args, "OOII|O:command", &key, &commands, &level, &timeout_ms, &options) ||
+        dkv_net_command_options_get(options, &op.request) ||
         dkv_py_bytes_get(&state->errors, key, "a key", &pin)) {
         return NULL;
     }
     PyObject *packed = dkv_net_commands_new(state, commands), *result = NULL;
     if (packed) {
-        dkv_client_op op = {.request = {.op = DKV_OP_COMMAND, .level = (dkv_level)level}};
+        op.request.level = (dkv_level)level;
         op.request.timeout_ms = timeout_ms;
         op.request.key = pin.slice;
         op.request.commands =
             (dkv_slice){(const uint8_t *)PyBytes_AsString(packed), (size_t)PyBytes_Size(packed)};
-        result = result_of((client_object *)object, &op, DKV_NET_DETAILED);
+        dkv_net_form form = options ? DKV_NET_WATCHED : DKV_NET_DETAILED;
+        result = result_of((client_object *)object, &op, form);
         Py_DECREF(packed);
     }
     dkv_py_bytes_release(&pin);
@@ -632,8 +635,9 @@ static PyMethodDef client_methods[] = {
      "get_record($self, key, level, timeout_ms, /)\n--\n\nReturns (value, version, expires_ms, "
      "type). A collection is returned as it is stored."},
     {"command", client_command, METH_VARARGS,
-     "command($self, key, commands, level, timeout_ms, /)\n--\n\nRuns the commands atomically, and "
-     "returns a list with their answers. That of a failed command is an Error."},
+     "command($self, key, commands, level, timeout_ms, options=..., /)\n--\n\nRuns the commands "
+     "atomically, and returns a list with their answers. That of a failed command is an Error. "
+     "With options, a pair of awaits_all and a watch, it returns the answers and a watch."},
     {"put", client_put, METH_VARARGS,
      "put($self, key, value, level, timeout_ms, ttl_ms, /)\n--\n\nReturns PutResult."},
     {"ttl", client_ttl, METH_VARARGS,

@@ -3,6 +3,7 @@
 #include "model/commands.h"
 #include "py/args.h"
 #include "py/net_module.h"
+#include "value/value.h"
 
 /* ---- commands ---- */
 
@@ -45,6 +46,27 @@ PyObject *dkv_net_commands_new(const dkv_net_state *state, PyObject *commands) {
     dkv_buf_free(&list);
     Py_DECREF(all);
     return packed;
+}
+
+int dkv_net_command_options_get(PyObject *from, dkv_request *to) {
+    int awaits_all, was_present;
+    unsigned long long hlc, origin, since;
+    if (!from) return 0;
+    if (!PyArg_Parse(from, "(p(KKKp))", &awaits_all, &hlc, &origin, &since, &was_present)) {
+        return -1;
+    }
+    to->awaits_all = awaits_all != 0;
+    to->watch = (dkv_watch){{hlc, origin}, since, was_present != 0};
+    return 0;
+}
+
+PyObject *dkv_net_key_position(PyObject *module, PyObject *args) {
+    (void)module;
+    Py_buffer name;
+    if (!PyArg_ParseTuple(args, "y*:key_position", &name)) return NULL;
+    const dkv_command *command = dkv_command_find((dkv_slice){name.buf, (size_t)name.len});
+    PyBuffer_Release(&name);
+    return PyLong_FromLong(command ? command->key_at : 0);
 }
 
 /* ---- answers ---- */

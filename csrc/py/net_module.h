@@ -103,6 +103,13 @@ int dkv_net_async_exec(PyObject *module);
 /* Packs a sequence of commands, each a sequence of arguments, into bytes (model/commands.h). */
 PyObject *dkv_net_commands_new(const dkv_net_state *state, PyObject *commands);
 
+/* Fills in a request with commands from a tuple (awaits_all, (hlc, origin, since, was_present)),
+ * whose second part is the watch. Accepts NULL. Returns 0, or -1 with an exception set. */
+int dkv_net_command_options_get(PyObject *from, dkv_request *to);
+
+/* The function dkv._net.key_position. */
+PyObject *dkv_net_key_position(PyObject *module, PyObject *args);
+
 /* A Python list of these answers, which are valid. */
 PyObject *dkv_net_answers_new(const dkv_net_state *state, dkv_slice list);
 
@@ -113,6 +120,7 @@ typedef enum dkv_net_form {
     DKV_NET_DETAILED, /* reads return GetResult, writes PutResult */
     DKV_NET_TTL,      /* reads return the seconds until the key expires, or None */
     DKV_NET_RECORD,   /* reads return (value, version, expires_ms, type), also for a collection */
+    DKV_NET_WATCHED,  /* commands return (answers, watch) */
 } dkv_net_form;
 
 static inline bool dkv_net_takes_any_type(dkv_net_form form) {

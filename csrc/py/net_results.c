@@ -38,7 +38,12 @@ PyObject *dkv_net_result_new(const dkv_net_state *state, const dkv_client_op *op
                              dkv_net_form form) {
     bool is_read = !dkv_op_writes(op->request.op);
     if (dkv_op_has_commands(op->request.op)) {
-        return dkv_net_answers_new(state, (dkv_slice){op->value, op->value_len});
+        PyObject *answers = dkv_net_answers_new(state, (dkv_slice){op->value, op->value_len});
+        if (form != DKV_NET_WATCHED) return answers;
+        const dkv_watch *watch = &op->watch;
+        return Py_BuildValue("(N(KKKN))", answers, (unsigned long long)watch->version.hlc,
+                             (unsigned long long)watch->version.origin,
+                             (unsigned long long)watch->since, PyBool_FromLong(watch->was_present));
     }
     if (is_read && form == DKV_NET_RECORD) {
         return Py_BuildValue("(NNKi)", value_new(op), dkv_net_version_new(state, op->version),

@@ -1,6 +1,7 @@
 """The commands for single keys: put, get, del, incr and ttl."""
 
 import contextlib
+import json
 import math
 import os
 import re
@@ -9,7 +10,9 @@ import sys
 import click
 
 from dkv import errors
+from dkv._calls import level_number, no_such_key
 from dkv._commands import connected, connection_options
+from dkv._exports import Record, value_fields
 from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
 from dkv.cli.ls import for_terminal
 
@@ -73,9 +76,21 @@ def put(
 )
 @connection_options
 def get(key: str, read: Level, connect: str | None, timeout: float) -> None:
-    """Print the value of KEY, byte for byte."""
+    """Print the value of KEY, byte for byte.
+
+    A hash, set, sorted set or list is a line of JSON: {"type": "hash", "items": {"name": "Ada"}}
+    """
+    name = os.fsencode(key)
     with connected(connect, timeout) as client:
-        value = client.get(os.fsencode(key), read=read)
+        try:
+            found = client._native.get_record(name, level_number(read), client._ms(None))
+        except errors.NotFoundError as error:
+            error.message = no_such_key(name)
+            raise
+    record = Record(name, *found)
+    value = record.value
+    if record.type:
+        value = json.dumps(value_fields(record), ensure_ascii=False).encode() + b"\n"
     sys.stdout.buffer.write(value)
     if sys.stdout.isatty() and not value.endswith(b"\n"):
         click.echo()

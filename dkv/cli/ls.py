@@ -8,7 +8,9 @@ import sys
 import click
 
 from dkv._commands import connected, connection_options
+from dkv._encoding import NAMES
 from dkv._exports import text_fields
+from dkv._listing import Form
 
 _ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\\": r"\\", "'": r"\'"}
 
@@ -27,21 +29,25 @@ def for_terminal(key: bytes) -> bytes:
     return f"$'{''.join(map(_escaped, text))}'".encode()
 
 
-def _as_json(key: bytes) -> bytes:
-    return json.dumps(text_fields("key", key)).encode()
+def _as_json(key: bytes, kind: str) -> bytes:
+    return json.dumps(text_fields("key", key) | {"type": kind}).encode()
 
 
 @click.command("ls")
 @click.argument("prefix", default="")
 @click.option("--match", metavar="PATTERN", help="Only keys that match, such as 'user:*:name'.")
 @click.option("--after", metavar="KEY", help="Continue after this key, the last one of a list.")
+@click.option("--type", "only", type=click.Choice(NAMES), help="Only keys of this type.")
+@click.option("-l", "--long", is_flag=True, help="Print the type before each key.")
 @click.option("-0", "--null", is_flag=True, help="End each key with a zero byte, not a new line.")
-@click.option("--json", "as_json", is_flag=True, help='Print a line {"key": ...} for each key.')
+@click.option("--json", "as_json", is_flag=True, help='Print lines {"key": ..., "type": ...}.')
 @connection_options
 def ls_command(
     prefix: str,
     match: str | None,
     after: str | None,
+    only: str | None,
+    long: bool,
     null: bool,
     as_json: bool,
     connect: str | None,
@@ -56,16 +62,20 @@ def ls_command(
     """
     if null and as_json:
         raise click.UsageError("give only one of --null and --json")
-    shown = _as_json if as_json else for_terminal if sys.stdout.isatty() and not null else bytes
+    shown = for_terminal if sys.stdout.isatty() and not null else bytes
     end = b"\0" if null else b"\n"
     given = os.fsencode(prefix)
     pattern = b"*" if match is None else os.fsencode(match)
     start = None if after is None else os.fsencode(after)
     is_empty = True
     with connected(connect, timeout) as client:
-        for key in client.keys(given, match=pattern, after=start):
-            sys.stdout.buffer.write(shown(key) + end)
-            is_empty = False
+        for key, number in client._chosen(Form.TYPES, given, pattern, start, None):
+            kind, is_empty = NAMES[number], False
+            if only in (None, kind):
+                before = f"{kind:7}".encode() if long else b""
+                sys.stdout.buffer.write(
+                    (_as_json(key, kind) if as_json else before + shown(key)) + end
+                )
     if is_empty and "*" in prefix:
         quoted = shlex.quote(prefix)
         click.echo(

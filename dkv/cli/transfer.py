@@ -17,7 +17,7 @@ from typing import BinaryIO
 import click
 
 import dkv
-from dkv import _exports, _from_redis, _imports, _tables, errors
+from dkv import _exports, _from_redis, _imports, _storing, _tables, errors
 from dkv._commands import connected, connection_options
 from dkv._exports import Record
 from dkv._listing import START, Form
@@ -139,7 +139,7 @@ def _store(client: "dkv.Client", batch: list[Record], write: Level, as_new: bool
     """
     newest = 0
     for left in reversed(range(ATTEMPTS)):
-        results = client._store(batch, write, as_new=as_new)
+        results = _storing.store(client, batch, write, as_new=as_new)
         newest += results.count(True)
         failures = [result for result in results if isinstance(result, errors.Error)]
         if not failures:
@@ -292,7 +292,7 @@ def import_command(
     dkv import data.jsonl               lines such as {"key": "a", "value": 1, "ttl": 60}
     dkv import users.csv --key id       each row becomes a JSON object
     dkv import prices.tsv.gz --key item --value price
-    dkv import redis://host:6379/0      its strings, with their times to live
+    dkv import redis://host:6379/0      its keys, with their times to live
 
     SOURCE "-" is the standard input. Keys that are not in SOURCE do not change. An import can be
     repeated, for example after an error.

@@ -3,6 +3,7 @@
 import gzip
 import io
 import json
+import math
 import os
 import struct
 import subprocess
@@ -10,11 +11,13 @@ import sys
 import zlib
 
 import pytest
+from click.testing import CliRunner
 
 import dkv
-from dkv import _exports, _imports
+from dkv import _encoding, _exports, _imports, _storing, _tables, cli
+from dkv._encoding import Type
 from dkv._exports import Record
-from dkv._rows import Reading
+from dkv._rows import NEW, Reading
 from dkv.cli.transfer import BATCH_RECORDS, _output
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {
@@ -27,6 +30,17 @@ RECORDS = [
     Record(b"key", b"value", dkv.Version(1 << 40, 7)),
     Record(b"\xff", b"", dkv.Version(2, 2**64 - 1)),
     Record("schlüssel".encode(), b"\x00\xff", dkv.Version(3, 1)),
+]
+COLLECTIONS = {
+    b"hash": (Type.HASH, {b"": b"=1", b"a": "Zoë".encode(), b"ab": b'"\n'}),
+    b"binary": (Type.HASH, {b"\xff": bytes(range(256)), b"\xc3": b"\xab"}),
+    b"set": (Type.SET, [b"", b"10", b"9"]),
+    b"zset": (Type.ZSET, {b"z": -math.inf, b"a": 0.1, b"b": 0.1, b"\xff": 1e300, b"c": math.inf}),
+    b"list": (Type.LIST, [b"b", b"a", b"b", b""]),
+}
+TYPED = [
+    Record(key, _encoding.encode(kind, content), dkv.Version(5, 1), 0, kind, i % 3)
+    for i, (key, (kind, content)) in enumerate(COLLECTIONS.items())
 ]
 
 
@@ -63,6 +77,49 @@ def test_an_export_moves_all_data_to_another_cluster(form, five, run, tmp_path):
         assert (done.returncode, done.stderr) == (0, b"20,004 keys imported\n")
         assert dict(client.scan()) == ITEMS
     assert list(tmp_path.iterdir()) == [file]
+
+
+@pytest.mark.parametrize("form", [[], ["--json"], ["--csv"]], ids=["compact", "readable", "table"])
+def test_collections_are_restored_whole(form, dkv_cluster, dkv_client, run, tmp_path):
+    def call(*words):
+        done = CliRunner().invoke(cli.main, words, catch_exceptions=False)
+        assert done.exit_code == 0, done.output
+        return done.output
+
+    def contents():
+        return {key: dkv_client._native.get_record(key, 2, 5000)[::3] for key in COLLECTIONS}
+
+    dkv_client.hash("hash").update(
+        {name.decode(): one for name, one in COLLECTIONS[b"hash"][1].items()}
+    )
+    dkv_client.command("HSET", "binary", *sum(COLLECTIONS[b"binary"][1].items(), ()))
+    dkv_client.set("set").update(COLLECTIONS[b"set"][1])
+    dkv_client.sorted_set("zset").update(COLLECTIONS[b"zset"][1])
+    dkv_client.list("list").extend(COLLECTIONS[b"list"][1])
+    dkv_client.expire("list", 3600)
+    expected = {record.key: (record.value, record.type) for record in TYPED}
+    assert contents() == expected
+    assert call("get", "set") == '{"type": "set", "items": ["", "10", "9"]}\n'
+    file = str(tmp_path / "backup")
+    assert run(dkv_cluster, "export", file, *form).returncode == 0
+    with dkv.Cluster(1) as other, other.client() as client:
+        assert call("import", file, "--connect", other.address("n1")) == "5 keys imported\n"
+        assert client.set("set") == {b"", b"9", b"10"} and 3000 < client.ttl("list") <= 3600
+    dkv_client.put("hash", "a string", ttl=60)
+    dkv_client.set("set").add("more")
+    dkv_client.delete("list")
+    assert call("import", "--restore", file) == "5 keys imported\n"
+    assert contents() == expected
+    assert dkv_client.ttl("hash") is None and 3000 < dkv_client.ttl("list") <= 3600
+
+
+def test_a_full_sorted_set_is_restored_although_its_command_is_too_long(client3):
+    scores = {i.to_bytes(3, "big"): -(i + 1) / 7e300 for i in range(69_000)}
+    record = Record(b"full", _encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
+    assert len(list(_storing._parts(record))) == 2
+    assert _storing.store(client3, [record], "all", as_new=True) == [True]
+    assert client3.sorted_set("full") == scores
+    client3.delete("full")
 
 
 def test_two_exports_to_one_file_leave_a_complete_one(tmp_path):
@@ -154,8 +211,8 @@ def test_something_unknown_changes_nothing(cluster3, client3, run, tmp_path):
     with file.open("rb") as source:
         for done in (run(cluster3, "import", file), run(cluster3, "import", "-", source=source)):
             assert done.returncode == 2 and said in done.stderr
-    done = run(cluster3, "import", "-", stdin=compact(records).replace(b"2", b"3", 1))
-    assert done.returncode == 2 and b"this export has format 3" in done.stderr
+    done = run(cluster3, "import", "-", stdin=compact(records).replace(b"2", b"4", 1))
+    assert done.returncode == 2 and b"this export has format 4" in done.stderr
     assert not list(client3.keys("known"))
     done = run(cluster3, "import", "-", stdin=data)
     assert done.returncode == 2 and said in done.stderr and b"before: 5,000 keys" in done.stderr
@@ -224,8 +281,80 @@ def test_files_return_what_was_written(write):
 
 
 @pytest.mark.parametrize("write", [compact, readable])
-def test_every_missing_or_changed_byte_is_noticed(write):
-    data = write()
+def test_format_3_begins_where_it_is_needed(write):
+    mark = _exports.TYPED_MAGIC if write is compact else _exports.TYPED_LINE
+    large = Record(b"large", bytes(1 << 20), dkv.Version(1, 1))
+    assert mark not in write() and write(TYPED).startswith(mark)
+    for typed in (TYPED, [RECORDS[0]._replace(database=15)]):
+        records = [large, *typed, large, *RECORDS, *typed]
+        data = write(records)
+        assert read(data) == records and data.count(mark) == 1 and not data.startswith(mark)
+        for cut in (data.index(mark), data.index(mark) + len(mark)):
+            with pytest.raises(_exports.DamagedError, match="ends too early"):
+                read(data[:cut])
+        with pytest.raises(_exports.DamagedError, match="has format 4"):
+            read(data.replace(mark, mark.replace(b"3", b"4")))
+
+
+def test_a_table_returns_collections_and_databases():
+    written = [record._replace(version=NEW) for record in (*TYPED, *RECORDS)]
+    file = io.BytesIO()
+    _tables.write(written, file.write)
+    assert read(file.getvalue()) == written
+    assert read(b"key,value,type,database\na,1,fruit,shop\n") == [Record(b"a", b"1", NEW)]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"type": 5},
+        {"database": 16},
+        {"value": b""},
+        {"value": bytes(4)},
+        {"value": b"\xff" * 8},
+        {"value": struct.pack("<III", 2, 1, 2) + b"ba"},
+        {"value": struct.pack("<III", 2, 1, 2) + b"aa"},
+        {"value": struct.pack("<II", 1, 1) + b"ab"},
+        {"value": struct.pack("<IId", 1, 8, math.nan), "type": Type.ZSET},
+        {"value": struct.pack("<II", 1, 1) + b"a", "type": Type.ZSET},
+    ],
+)
+def test_a_collection_that_no_node_would_take_is_refused(change):
+    with pytest.raises(_exports.DamagedError, match="something other than records"):
+        read(compact([TYPED[2]._replace(**change)]))
+
+
+@pytest.mark.parametrize(
+    ("fields", "said"),
+    [
+        ('"items": ["a"]', 'needs a "type"'),
+        ('"type": "string", "items": ["a"]', 'needs a "type"'),
+        ('"type": "set", "items": []', "array that is not empty"),
+        ('"type": "hash", "items": ["a"]', "must be a JSON object"),
+        ('"type": "list", "items": [null]', "null among"),
+        ('"type": "zset", "items": {"a": "many"}', "no number"),
+        ('"type": "zset", "items": {"a": "nan"}', "no number"),
+        ('"type": "set", "items_base64": [1]', "not Base64"),
+        ('"type": "set", "items": ["a"], "items_base64": ["YQ=="]', "both"),
+        ('"type": "hash", "items_base64": {"YQ==": "", "YR==": ""}', "same name"),
+        ('"value": 1, "database": 16', "write 0 to 15"),
+        ('"value": 1, "database": true', "write 0 to 15"),
+    ],
+)
+def test_a_wrong_collection_in_a_line_is_refused(fields, said):
+    with pytest.raises(_exports.DamagedError, match=f"line 1 .*{said}"):
+        read(b'{"key": "k", %s}' % fields.encode())
+
+
+def test_type_and_items_next_to_a_value_are_other_fields():
+    line = b'{"key": "k", "value": 1, "type": "set", "items": [1]}'
+    assert read(line) == [Record(b"k", b"1", NEW)]
+
+
+@pytest.mark.parametrize("write", [compact, readable])
+@pytest.mark.parametrize("records", [RECORDS, [RECORDS[0], *TYPED[2:4]]], ids=["strings", "typed"])
+def test_every_missing_or_changed_byte_is_noticed(write, records):
+    data = write(records)
     for end in range(len(data) - (write is readable)):  # the last line may lack its end
         with pytest.raises(_exports.DamagedError):
             read(data[:end])
@@ -234,7 +363,7 @@ def test_every_missing_or_changed_byte_is_noticed(write):
             damaged = bytearray(data)
             damaged[at] ^= 1 << bit
             try:
-                assert read(bytes(damaged)) == RECORDS
+                assert read(bytes(damaged)) == records
             except _exports.DamagedError:
                 continue
 
@@ -260,9 +389,9 @@ def test_a_nonsensical_number_of_records_is_refused(number):
         read(b'{"records": %s}\n' % number.encode())
 
 
-@pytest.mark.parametrize("number", [3, 10, 20])
+@pytest.mark.parametrize("number", [4, 10, 20])
 def test_a_later_format_is_refused_by_its_number(number):
-    with pytest.raises(_exports.DamagedError, match=f"has format {number}, .* up to 2; .* later"):
+    with pytest.raises(_exports.DamagedError, match=f"has format {number}, .* up to 3; .* later"):
         read(compact().replace(b"2", b"%d" % number, 1))
 
 

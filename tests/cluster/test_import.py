@@ -330,8 +330,8 @@ def test_a_prefix_is_exported_as_a_table(load, cluster3, client3):
     client3.put("user:3", "-5", ttl=3600)
     status, output = run_dkv(cluster3, "export", "-", "--csv", "--prefix", "user:")
     header, *rows = output.replace("3 keys exported\n", "").splitlines()
-    assert status == 0 and header == "key,value,expires_ms,escaped"
-    assert sorted(rows)[:2] == ["user:1,%3D1+1,,percent", 'user:2,"Zoë, 50%",,']
+    assert status == 0 and header == "key,value,expires_ms,escaped,type,database"
+    assert sorted(rows)[:2] == ["user:1,%3D1+1,,percent,string,0", 'user:2,"Zoë, 50%",,,string,0']
     before = dict(client3.scan("user:"))
     client3.delete_many(client3.keys())
     assert load("\n".join([header, *rows])) == (0, "3 keys imported\n")

@@ -50,6 +50,16 @@ def test_a_star_in_a_prefix_gets_a_hint(ls):
     assert ls("nothing").output == ""
 
 
+def test_types_are_shown_and_selected(ls, client3):
+    client3.put("typed:string", "a")
+    client3.sorted_set("typed:zset")["a"] = 1
+    assert sorted(ls("typed:", "-l").output.splitlines()) == [
+        "string typed:string",
+        "zset   typed:zset",
+    ]
+    assert ls("--type", "zset", "--json").output == '{"key": "typed:zset", "type": "zset"}\n'
+
+
 def test_scripts_get_every_byte(ls):
     assert sorted(ls("odd", "-0").stdout_bytes.split(b"\0")[:-1]) == sorted(ODD)
     lines = ls("odd", "--json").stdout_bytes

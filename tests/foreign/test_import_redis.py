@@ -1,5 +1,6 @@
 """`dkv import redis://...` with a real Redis."""
 
+import math
 import shutil
 import subprocess
 import sys
@@ -41,6 +42,7 @@ def source(address, client3, monkeypatch):
     client3.delete_many(client3.keys())
     with redis.from_url(f"redis://{address}", password=PASSWORD) as source:
         source.flushall()
+        source.config_resetstat()
         yield source
 
 
@@ -66,18 +68,42 @@ def test_strings_are_copied_with_their_times_to_live(source, address, load, clie
     assert client3.ttl("key 3") is None
 
 
+@pytest.mark.parametrize("user", ["", "limited:word@"])
+def test_collections_are_copied_with_their_times_to_live(user, source, address, load, client3):
+    source.execute_command("ACL SETUSER limited on >word ~* +@all -memory -info")
+    fields = {b"b": b"\xff", b"": b"", b"a": b"1"}
+    scores = {b"b": 0.1, b"a": 0.1, b"low": -math.inf, b"\xff": 1e300}
+    source.hset("hash", mapping=fields)
+    source.hset("full", "field", bytes((1 << 20) - 17))
+    source.sadd("set", 10, 9)
+    source.zadd("zset", scores)
+    source.rpush("list", "b", "a", "b")
+    source.expire("list", 3600)
+    client3.put("hash", "another type", ttl=3600)
+    client3.list("list").append("former")
+    assert load(f"redis://{user}{address}") == (0, "5 keys imported\n")
+    assert client3.command("HGETALL", "hash") == fields and client3.ttl("hash") is None
+    assert client3.set("set") == {b"9", b"10"} and client3.sorted_set("zset") == scores
+    assert client3.list("list") == [b"b", b"a", b"b"] and 3000 < client3.ttl("list") < 3601
+    assert len(client3.hash("full")["field"]) == (1 << 20) - 17
+
+
 def test_other_keys_are_reported_by_reason(source, address, load, client3):
     source.mset({"good": 1, "": 1, "k" * 1025: 1, "large": bytes((1 << 20) + 1)})
     source.set("far", 1, px=1 << 50)
-    source.rpush("list\x1b", 1)
+    source.rpush("list\x1b", *[b""] * ((1 << 18) + 1))
+    source.hset("hash", "field", bytes((1 << 20) - 16))  # one byte too many
+    source.sadd("huge", bytes(_from_redis.MEMORY_MAX))
     for i in range(5):
-        source.hset(f"hash {i}", "field", 1)
+        source.xadd(f"stream {i}", {"field": 1})
     status, output = load(f"redis://{address}")
     assert status == 5 and dict(client3.scan()) == {b"good": b"1"}
     assert output.startswith(
-        '1 key imported\ndkv: 10 keys could not be imported:\n  5 of the type "hash": "hash '
+        '1 key imported\ndkv: 12 keys could not be imported:\n  5 of the type "stream": "stream '
     )
-    assert '1 of the type "list": "list\\u001b"\n' in output
+    for kind, key in (("list", "list\\u001b"), ("hash", "hash"), ("set", "huge")):
+        assert f'1 with a {kind} of more than 1,048,576 bytes: "{key}"\n' in output
+    assert "cmdstat_smembers" not in source.info("commandstats")
     assert "2 with a key that is empty or has more than 1,024 bytes" in output
     assert '1 with a value of more than 1,048,576 bytes: "large"\n' in output
     assert '1 with an expiry after the year 10889: "far"\n' in output

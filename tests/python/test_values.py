@@ -357,6 +357,29 @@ def test_both_clients_have_the_same_signatures():
         assert parameters(kinds[0]) == parameters(kinds[1])
 
 
+@pytest.mark.parametrize(
+    ("name", "for_operators"),
+    [
+        ("hashes.Hash", "put exists"),
+        ("sets.Set", "exists"),
+        ("sorted_sets.SortedSet", "put exists"),
+        ("lists.List", "get put delete exists"),
+    ],
+)
+def test_both_kinds_of_a_collection_have_the_same_signatures(name, for_operators):
+    module, kind = name.split(".")
+    kinds = [getattr(getattr(dkv, module), prefix + kind) for prefix in ("", "Async")]
+    blocking, awaiting = map(parameters, kinds)
+    blocking.pop("isdisjoint", None)  # an operator with a name
+    for method in ("length", *for_operators.split()):
+        del awaiting[method]
+    for method in {"get", "keys"} & blocking.keys():  # from MutableMapping, without annotations
+        assert [one[:3] for one in awaiting.pop(method)] == [
+            one[:3] for one in blocking.pop(method)
+        ]
+    assert awaiting == blocking
+
+
 def test_both_mappings_have_the_same_signatures_apart_from_operators():
     blocking = parameters(dkv.mappings.TypedMapping)
     awaiting = parameters(dkv.mappings.AsyncTypedMapping)

@@ -135,6 +135,33 @@ def test_status_leads_through_an_upgrade(machines):
     assert "never falls" in machines.dkv("upgrade", "cancel", status=5)
 
 
+def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(machines, old_tree):
+    def old_import(file):
+        command = [sys.executable, "-m", "dkv", "import", machines.home / file]
+        command += ["--connect", machines.addresses["n1"]]
+        return subprocess.run(command, cwd=old_tree, capture_output=True, text=True)
+
+    def export():
+        for file, *form in (("compact",), ("readable", "--json")):
+            machines.dkv("export", str(machines.home / file), *form)
+            yield file
+
+    user = machines.client.hash("user")
+    for build in ("old", "new"):
+        machines.start(build, *NODES)
+        machines.write()
+        with pytest.raises(dkv.PreconditionError, match="dkv upgrade finish") as caught:
+            user["name"] = "Ada"
+        assert caught.value.outcome == "not applied"
+        assert len(dict(machines.client.scan())) == 50 and machines.dkv("get", "key 1") == "value"
+    upgrade.finish(machines.client)
+    for file in export():
+        assert old_import(file).stderr == "50 keys imported\n"
+    user["name"] = "Ada"
+    for file in export():
+        assert old_import(file).returncode == 2
+
+
 def test_after_finish_the_last_release_is_refused(machines):
     machines.start("new", *NODES)
     machines.write()

@@ -2,7 +2,7 @@
 
 import json
 import sys
-from collections.abc import Mapping, MutableMapping, Sequence
+from collections.abc import Mapping, MutableMapping, MutableSequence, MutableSet, Sequence
 from datetime import timedelta
 from pathlib import Path
 
@@ -66,6 +66,21 @@ def objects(client: dkv.Client) -> None:
     assert_type(Shop().price("tea"), float)
 
 
+def collections(client: dkv.Client) -> None:
+    user: MutableMapping[str, str] = client.hash("user", codec="str")
+    assert_type(user.get("name"), str | None)
+    assert_type(client.hash("user").increment("visits"), int)
+    assert_type(client.hash("user").increment("weight", 0.5), float)
+    tags: MutableSet[bytes] = client.set("tags")
+    tags |= {b"new"}
+    assert_type(client.set("tags", codec="str") & {"new"}, set[str])
+    assert_type(client.sorted_set("points", codec="str").by_rank(0, 3), list[tuple[str, float]])
+    rows: MutableSequence[list[int]] = client.list("rows", codec=Numbers())
+    rows.append([1, 2])
+    assert_type(client.list("rows", codec=Numbers())[:1], list[list[int]])
+    client.command("HINCRBY", "user", "visits", 1, timeout=5)
+
+
 async def awaited(db: dkv.aio.Client) -> None:
     @db.memoize()
     async def double(number: int) -> int:
@@ -73,6 +88,8 @@ async def awaited(db: dkv.aio.Client) -> None:
 
     assert_type(await double(2), int)
     await double.forget(2)
+    assert_type(await db.hash("user", codec="str").get("name"), str | None)
+    assert_type(await db.list("rows", codec=Numbers()).popleft(), list[int])
     assert_type(await db.mapping("name:", codec="str").get("1"), str | None)
 
 
@@ -139,6 +156,7 @@ def a_cluster(directory: Path) -> None:
             read_and_write(client)
             many_keys(client)
             objects(client)
+            collections(client)
             failures(client)
             inspect(client)
         with dkv.connect(cluster.addresses.values(), timeout=3.5) as client:

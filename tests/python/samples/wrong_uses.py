@@ -21,6 +21,10 @@ client["key"] = None  # assignment
 client.mapping("name:", codec="str")["1"] = 5  # assignment
 client.mapping("name:", codec="str")["1"].decode()  # attr-defined
 client.mapping("name:", codec="yaml")  # call-overload
+client.hash("user", codec="str")["age"] = 5  # assignment
+client.set("tags", codec="str").add(b"tag")  # arg-type
+client.sorted_set("points")[b"ada"] = "many"  # assignment
+client.list("jobs", codec="str").pop().decode()  # attr-defined
 client.memoize()(len)(5)  # arg-type
 client.ring = dkv.Ring(["n1"])  # misc
 client.status(1)  # call-arg

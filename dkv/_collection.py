@@ -1,0 +1,184 @@
+"""What hashes, sets, sorted sets and lists share.
+
+Each operation is written once, in the class for asyncio. The blocking class wraps such an object
+that has the blocking driver (dkv/_drivers.py), and adds Python's operators.
+"""
+
+import operator
+import random
+from collections.abc import Callable, Coroutine, ItemsView, Iterator, ValuesView
+from typing import Any, ClassVar, Generic, TypeVar
+
+from dkv import _encoding
+from dkv._calls import Missing, key_bytes, key_text
+from dkv._drivers import Driver, complete
+from dkv._requests import NO_WATCH, Command, Watch, argument, checked, too_large
+from dkv.codecs import AnyCodec, codec_of, decoded
+from dkv.errors import ConditionError, Error, NotFoundError
+from dkv.mappings import PAUSE_MAX_S, PAUSE_MIN_S
+from dkv.ring import Key
+
+Item = TypeVar("Item")
+Name = TypeVar("Name")
+Result = TypeVar("Result")
+
+_INDEX_MAX = 1 << 62
+
+
+def position(index: Any) -> int:
+    """An index as a command takes it. No collection is long enough to notice the limit."""
+    return max(-_INDEX_MAX, min(operator.index(index), _INDEX_MAX))
+
+
+def first_and_last(start: int | None, stop: int | None) -> tuple[int, int]:
+    """The two ends of `[start:stop]` for a command, whose ranges include the last item."""
+    if stop is not None and position(stop) == 0:
+        return 1, 0
+    return 0 if start is None else position(start), -1 if stop is None else position(stop) - 1
+
+
+class AsyncCollection(Generic[Item]):
+    """The value of one key, with awaitable methods."""
+
+    _length: ClassVar[str]
+    """The command that counts the items."""
+
+    def __init__(self, client: Any, driver: Driver, key: Key, codec: AnyCodec) -> None:
+        self._client, self._driver = client, driver
+        self._key, self._codec = key_bytes(key), codec_of(codec)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__module__}.{type(self).__name__} {key_text(self._key)}>"
+
+    async def length(self) -> int:
+        """The number of items."""
+        return int(await self._ask(self._length))
+
+    async def clear(self) -> None:
+        """Deletes the key. Looks at its type first, so this takes two requests."""
+        if await self.length():
+            await self._ask("DEL")
+
+    # ---- requests ----
+
+    async def _run(self, *commands: Command, watch: Watch = NO_WATCH) -> tuple[list[Any], Watch]:
+        """Runs commands, which are written without the key, with nothing between them.
+
+        Returns their answers, and the state of the key for a later `watch`.
+        """
+        whole = [[*map(argument, (name, self._key, *rest))] for name, *rest in commands]
+        call = self._client._commands(self._key, whole, watch, None, None)
+        answers, state = await self._driver.result(call)
+        return [checked(self._key, answer) for answer in answers], state
+
+    async def _ask(self, *command: Any) -> Any:
+        return (await self._ask_all(command))[0]
+
+    async def _ask_all(self, *commands: Command) -> list[Any]:
+        return (await self._run(*commands))[0]
+
+    async def _add(self, name: str, arguments: list[Any]) -> int:
+        """Runs a command that takes any number of items, and returns its number; 0 for none."""
+        return int(await self._ask(name, *arguments)) if arguments else 0
+
+    async def _rewrite(
+        self, read: Command, add: str, change: Callable[[list[bytes]], Result]
+    ) -> Result:
+        """For changes that no command makes: lets `change` edit the stored items, and writes them.
+
+        Begins again if another client has changed the key meanwhile. The key keeps its end.
+        """
+        pause = PAUSE_MIN_S
+        while True:
+            (former, end_ms), state = await self._run(read, ("PEXPIRETIME",))
+            items = list(former)
+            result = change(items)
+            if items == list(former):
+                return result
+            # A command that fails does not stop the others, so DEL alone would remain.
+            if _encoding.size(items) > _encoding.VALUE_MAX:
+                raise too_large(self._key)
+            commands: list[Command] = [("DEL",)]
+            if items:
+                commands.append((add, *items))
+            if items and end_ms > 0:
+                commands.append(("PEXPIREAT", end_ms))
+            try:
+                await self._run(*commands, watch=state)
+            except ConditionError:
+                await self._driver.sleep(random.SystemRandom().uniform(0, pause))
+                pause = min(2 * pause, PAUSE_MAX_S)
+            else:
+                return result
+
+    # ---- items ----
+
+    def _stored(self, item: Item) -> bytes:
+        return argument(self._codec.dumps(item))
+
+    def _item(self, stored: bytes) -> Item:
+        item: Item = decoded(self._codec, self._key, stored)
+        return item
+
+    def _removed(self, stored: bytes) -> Item:
+        """Like `_item`, for one that the collection no longer has."""
+        try:
+            return self._item(stored)
+        except Error as error:
+            error.outcome = "applied"
+            error.message += f"; this item was removed: {stored!r:.200}"
+            raise
+
+    def _or_raise(self, name: object, default: Any = Missing.MISSING) -> Any:
+        if default is Missing.MISSING:
+            raise NotFoundError(f"{key_text(self._key)} does not contain {name!r:.60}")
+        return default
+
+    def _empty(self) -> str:
+        return f"{key_text(self._key)} is empty"
+
+
+class Collection:
+    """The value of one key, with blocking methods."""
+
+    _async: AsyncCollection[Any]
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__module__}.{type(self).__name__} {key_text(self._async._key)}>"
+
+    def __len__(self) -> int:
+        return complete(self._async.length())
+
+    def clear(self) -> None:
+        """Deletes the key. Looks at its type first, so this takes two requests."""
+        complete(self._async.clear())
+
+
+# ---- views that need one command instead of one for each item ----
+
+Pairs = Callable[[], Coroutine[Any, Any, list[tuple[Name, Item]]]]
+
+
+class Items(ItemsView[Name, Item]):
+    """The pairs of a hash or a sorted set."""
+
+    def __init__(self, mapping: Any, pairs: Pairs[Name, Item]) -> None:
+        super().__init__(mapping)
+        self._pairs = pairs
+
+    def __iter__(self) -> Iterator[tuple[Name, Item]]:
+        return iter(complete(self._pairs()))
+
+
+class Values(ValuesView[Item]):
+    """The values of a hash, or the scores of a sorted set."""
+
+    def __init__(self, mapping: Any, pairs: Pairs[Any, Item]) -> None:
+        super().__init__(mapping)
+        self._pairs = pairs
+
+    def __iter__(self) -> Iterator[Item]:
+        return (item for _, item in complete(self._pairs()))
+
+    def __contains__(self, value: object) -> bool:
+        return any(value == one for one in self)

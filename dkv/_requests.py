@@ -1,0 +1,76 @@
+"""Commands as Redis takes them: their arguments, their key, and the errors among their answers."""
+
+from collections.abc import Sequence
+from typing import Any, TypeAlias
+
+from dkv import _net
+from dkv._calls import key_text
+from dkv._drivers import Driver
+from dkv._encoding import VALUE_MAX
+from dkv._timeout import Seconds
+from dkv._values import Value, storable
+from dkv.errors import Error, InvalidArgumentError, WrongTypeError
+
+Command: TypeAlias = Sequence[Any]
+
+Watch: TypeAlias = tuple[int, int, int, bool]
+"""The state in which a read has found a key; see dkv_watch in csrc/model/request.h."""
+
+NO_WATCH: Watch = (0, 0, 0, False)
+
+_SCRIPTS = (b"eval", b"eval_ro")
+
+
+def argument(value: Value) -> bytes:
+    """The bytes of an argument, which may be anything that `put` takes."""
+    if type(value) is bytes:
+        return value
+    stored = storable(value)
+    return stored.encode() if isinstance(stored, str) else bytes(stored)
+
+
+def too_large(key: bytes) -> InvalidArgumentError:
+    """The error of a change that the client has not sent."""
+    return InvalidArgumentError(
+        f"key {key_text(key)}: the value would exceed the maximum allowed size of "
+        f"{VALUE_MAX:,} bytes",
+        outcome="not applied",
+    )
+
+
+def checked(key: bytes, answer: Any) -> Any:
+    """Returns the answer to a command, or raises it if it is an error."""
+    if not isinstance(answer, Error):
+        return answer
+    reason = answer.message.removeprefix("ERR ")
+    if isinstance(answer, WrongTypeError):
+        reason = "its value has another type than the command needs (WRONGTYPE)"
+    answer.message = f"key {key_text(key)}: {reason}"
+    answer.outcome = "not applied"
+    raise answer
+
+
+def _key_of(command: list[bytes]) -> bytes:
+    name = key_text(command[0])
+    if not (place := _net.key_position(command[0])):
+        raise InvalidArgumentError(
+            f"there is no command {name} for one key; others need a client of Redis"
+        )
+    if place >= len(command) or (command[0].lower() in _SCRIPTS and command[2] == b"0"):
+        raise InvalidArgumentError(f"the command {name} needs a key as its argument {place}")
+    return command[place]
+
+
+async def run(
+    client: Any, driver: Driver, words: Command, write: str | None, timeout: Seconds | None
+) -> Any:
+    """The work of `Client.command`."""
+    command = [argument(word) for word in words]
+    key = _key_of(command)
+    (answer,), _ = await driver.result(client._commands(key, [command], NO_WATCH, write, timeout))
+    try:
+        return checked(key, answer)
+    except Error as error:
+        if command[0].lower() == b"eval":
+            error.outcome = "unknown"  # the writes of a script before its error stay
+        raise

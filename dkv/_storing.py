@@ -1,0 +1,87 @@
+"""Stores the records of an import."""
+
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING
+
+from dkv import _encoding
+from dkv._calls import Level, level_number
+from dkv._encoding import Type
+from dkv._exports import Record
+from dkv._requests import NO_WATCH, checked
+from dkv._rows import NEW
+from dkv.errors import Error
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+THREADS = 32
+"""Collections that are stored as new writes at once."""
+
+REQUEST_BYTES = (2 << 20) - (64 << 10)
+"""The items in one request: DKV_COMMANDS_BYTES_MAX, less room for the keys and other arguments."""
+
+_ADDS = {Type.HASH: b"HSET", Type.SET: b"SADD", Type.ZSET: b"ZADD", Type.LIST: b"RPUSH"}
+
+
+def store(
+    client: "Client", records: Sequence[Record], write: Level, *, as_new: bool
+) -> list[bool | Error]:
+    """Stores records in the database of the client. Says whether each is now the newest of its key.
+
+    Unless they are stored as new, records keep their versions, so newer ones stay.
+    """
+    if as_new:
+        records = [record._replace(version=NEW) for record in records]
+    # Only the copy of a write can bring a type. A new collection needs commands.
+    by_commands = [bool(record.type) and record.version == NEW for record in records]
+    puts = [record for record, is_new in zip(records, by_commands, strict=True) if not is_new]
+    others = [record for record, is_new in zip(records, by_commands, strict=True) if is_new]
+    copied = iter(
+        client._native.copy_many(
+            [record.key for record in puts],
+            [record.value for record in puts],
+            [(*record.version, record.expires_ms, record.type) for record in puts],
+            level_number(write),
+            client._ms(None),
+        )
+    )
+    with ThreadPoolExecutor(THREADS) as threads:
+        replaced = threads.map(lambda record: _replace(client, record, write), others)
+        results = [next(replaced if is_new else copied) for is_new in by_commands]
+    return [result if isinstance(result, bool | Error) else True for result in results]
+
+
+def _parts(record: Record) -> Iterator[list[bytes]]:
+    """The arguments that add all items. Only scores, which become text, can need two parts."""
+    content = _encoding.decode(record.type, record.value)
+    if isinstance(content, list):
+        yield content
+    elif record.type == Type.HASH:
+        yield [part for pair in content.items() for part in pair]
+    else:
+        part: list[bytes] = []
+        size = 0
+        for member, score in content.items():
+            text = repr(score).encode()
+            size += (length := 8 + len(text) + len(member))
+            if size > REQUEST_BYTES:
+                yield part
+                part, size = [], length
+            part += (text, member)
+        yield part
+
+
+def _replace(client: "Client", record: Record, write: Level) -> bool | Error:
+    key = record.key
+    first = [[b"DEL", key]]
+    last = [[b"PEXPIREAT", key, b"%d" % record.expires_ms]] if record.expires_ms else []
+    try:
+        for part in _parts(record):
+            commands = [*first, [_ADDS[Type(record.type)], key, *part], *last]
+            for answer in client._commands(key, commands, NO_WATCH, write, None)[0]:
+                checked(key, answer)
+            first = []
+    except Error as error:
+        return error
+    return True

@@ -1,0 +1,201 @@
+"""A hash as a dict, made by `Client.hash`."""
+
+from collections.abc import AsyncIterator, ItemsView, Iterator, MutableMapping, ValuesView
+from typing import Any, TypeVar, cast, overload
+
+from dkv._calls import Default, Missing, as_pairs
+from dkv._collection import AsyncCollection, Collection, Items, Values
+from dkv._drivers import complete
+from dkv.errors import NotFoundError
+
+Item = TypeVar("Item")
+
+
+def _field(name: str) -> bytes:
+    if not isinstance(name, str):
+        raise TypeError(f"the fields of a hash are str, not {type(name)!r}")
+    return name.encode(errors="surrogateescape")
+
+
+def _name(field: bytes) -> str:
+    return field.decode(errors="surrogateescape")
+
+
+class AsyncHash(AsyncCollection[Item]):
+    """A `Hash` for asyncio, with awaitable methods in place of operators."""
+
+    _length = "HLEN"
+
+    @overload
+    async def get(self, key: str) -> Item | None: ...
+    @overload
+    async def get(self, key: str, default: Default) -> Item | Default: ...
+    async def get(self, key: str, default: Any = None) -> Any:
+        """The value of a field, or `default` if it does not exist."""
+        stored = await self._ask("HGET", _field(key))
+        return self._or_raise(key, default) if stored is None else self._item(stored)
+
+    async def put(self, key: str, value: Item) -> None:
+        """Sets a field."""
+        await self._ask("HSET", _field(key), self._stored(value))
+
+    async def delete(self, key: str) -> bool:
+        """Deletes a field, and returns whether it existed."""
+        return bool(await self._ask("HDEL", _field(key)))
+
+    async def exists(self, key: str) -> bool:
+        """Whether a field exists."""
+        return bool(await self._ask("HEXISTS", _field(key)))
+
+    @overload
+    async def increment(self, key: str, by: int = ...) -> int: ...
+    @overload
+    async def increment(self, key: str, by: float) -> float: ...
+    async def increment(self, key: str, by: float = 1) -> float:
+        """Adds to the number in a field, and returns the result."""
+        if isinstance(by, float):
+            return float(await self._ask("HINCRBYFLOAT", _field(key), by))
+        return int(await self._ask("HINCRBY", _field(key), by))
+
+    async def setdefault(self, key: str, default: Any = None) -> Item:
+        """The value of a field; stores `default` if there is none."""
+        field = _field(key)
+        _, stored = await self._ask_all(("HSETNX", field, self._stored(default)), ("HGET", field))
+        return self._item(stored)
+
+    @overload
+    async def pop(self, key: str) -> Item: ...
+    @overload
+    async def pop(self, key: str, default: Default) -> Item | Default: ...
+    async def pop(self, key: str, default: Any = Missing.MISSING) -> Any:
+        """Deletes a field and returns its value."""
+        stored = await self._take(_field(key))
+        return self._or_raise(key, default) if stored is None else self._removed(stored)
+
+    async def popitem(self) -> tuple[str, Item]:
+        """Deletes any field, and returns its name and its value."""
+        while (field := await self._ask("HRANDFIELD")) is not None:
+            if (stored := await self._take(field)) is not None:
+                return _name(field), self._removed(stored)
+        raise NotFoundError(self._empty())
+
+    async def _take(self, field: bytes) -> Any:
+        return (await self._ask_all(("HGET", field), ("HDEL", field)))[0]
+
+    async def update(self, other: Any = (), /, **more: Item) -> None:
+        """Sets many fields at once."""
+        pairs = [*as_pairs(other), *more.items()]
+        await self._add(
+            "HSET", [part for name, item in pairs for part in (_field(name), self._stored(item))]
+        )
+
+    async def copy(self) -> dict[str, Item]:
+        """All fields, as they were at one moment."""
+        return dict(await self._pairs())
+
+    async def _names(self) -> list[str]:
+        return [_name(field) for field in await self._ask("HKEYS")]
+
+    async def _pairs(self) -> list[tuple[str, Item]]:
+        fields = await self._ask("HGETALL")
+        return [(_name(field), self._item(stored)) for field, stored in fields.items()]
+
+    def __aiter__(self) -> AsyncIterator[str]:
+        return self.keys()
+
+    async def keys(self) -> AsyncIterator[str]:
+        """The names of the fields, for `async for`."""
+        for name in await self._names():
+            yield name
+
+    async def items(self) -> AsyncIterator[tuple[str, Item]]:
+        """The pairs of name and value, for `async for`."""
+        for pair in await self._pairs():
+            yield pair
+
+    async def values(self) -> AsyncIterator[Item]:
+        """The values, for `async for`."""
+        for _, item in await self._pairs():
+            yield item
+
+
+class Hash(Collection, MutableMapping[str, Item]):
+    """A dict under one key. Its fields have text as names, and are sorted by their bytes.
+
+    >>> user = client.hash("user:7", codec="json")
+    >>> user.update(name="Zoë", tags=["admin"])
+    >>> user.increment("visits")
+    1
+    >>> user.copy()
+    {'name': 'Zoë', 'tags': ['admin'], 'visits': 1}
+
+    Each method is atomic. `dict(user)` reads the fields one by one: use `copy` instead.
+    """
+
+    _async: AsyncHash[Item]
+
+    def __init__(self, work: AsyncHash[Item]) -> None:
+        self._async = work
+
+    def __getitem__(self, key: str) -> Item:
+        return cast(Item, complete(self._async.get(key, Missing.MISSING)))
+
+    def __setitem__(self, key: str, value: Item) -> None:
+        complete(self._async.put(key, value))
+
+    def __delitem__(self, key: str) -> None:
+        if not self.delete(key):
+            self._async._or_raise(key)
+
+    def __contains__(self, key: Any) -> bool:
+        return complete(self._async.exists(key))
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(complete(self._async._names()))
+
+    def delete(self, key: str) -> bool:
+        """Deletes a field, and returns whether it existed."""
+        return complete(self._async.delete(key))
+
+    @overload
+    def increment(self, key: str, by: int = ...) -> int: ...
+    @overload
+    def increment(self, key: str, by: float) -> float: ...
+    def increment(self, key: str, by: float = 1) -> float:
+        """Adds to the number in a field, and returns the result. A missing field counts as 0.
+
+        The number is stored as text, which the codec "json" reads as a number.
+        """
+        return complete(self._async.increment(key, by))
+
+    def setdefault(self, key: str, default: Any = None) -> Item:
+        """The value of a field; stores `default` if there is none. All callers get the same one."""
+        return complete(self._async.setdefault(key, default))
+
+    @overload
+    def pop(self, key: str) -> Item: ...
+    @overload
+    def pop(self, key: str, default: Default) -> Item | Default: ...
+    def pop(self, key: str, default: Any = Missing.MISSING) -> Any:
+        """Deletes a field and returns its value. Of several callers, only one gets it."""
+        return complete(self._async.pop(key, default))
+
+    def popitem(self) -> tuple[str, Item]:
+        """Deletes any field, and returns its name and its value."""
+        return complete(self._async.popitem())
+
+    def update(self, other: Any = (), /, **more: Item) -> None:
+        """Sets many fields at once."""
+        complete(self._async.update(other, **more))
+
+    def copy(self) -> dict[str, Item]:
+        """All fields, as they were at one moment."""
+        return complete(self._async.copy())
+
+    def items(self) -> ItemsView[str, Item]:
+        """The pairs of name and value. An iteration sees those of one moment."""
+        return Items(self, self._async._pairs)
+
+    def values(self) -> ValuesView[Item]:
+        """The values, like `items`."""
+        return Values(self, self._async._pairs)
