@@ -1,13 +1,15 @@
 """The port for clients of Redis in a cluster with TLS and users."""
 
+import asyncio
 import base64
 import contextlib
 import socket
 import ssl
 
 import pytest
-from processes import free_ports, wait_until
+from processes import free_ports, wait_for_success, wait_until
 
+import dkv
 from dkv import tls
 
 NODES = ("n1", "n2", "n3")
@@ -112,6 +114,28 @@ def test_a_user_may_do_what_its_rights_allow(secured):
     assert alice("flushdb") == Refused("NOPERM the user alice may not delete all keys")
     assert alice("get", "app:1") == "1"
     secured.log.await_log("refused alice at 127.0.0.1")
+
+
+def test_the_python_client_logs_in_with_a_url(secured, ports, monkeypatch):
+    monkeypatch.setenv("DKV_USER", "reports")  # the URL wins
+    monkeypatch.setenv("DKV_PASSWORD", "other")
+    authority = {"authority": str(secured.certificates / "authority.pem")}
+
+    async def read(url):
+        async with dkv.aio.connect(url, tls=authority) as db:
+            return await db.get("app:url")
+
+    for scheme, port in (("dkv", ports[0]), ("rediss", secured.port)):
+        url = f"{scheme}://alice:open%20sesame@127.0.0.1:{port}/0"
+        with dkv.connect(url, tls=authority) as alice:
+            wait_for_success(lambda alice=alice, url=url: alice.put("app:url", url))
+            with pytest.raises(dkv.PermissionDeniedError, match="alice"):
+                alice.get("other")
+        assert asyncio.run(read(url)) == url.encode()
+        for wrong in (url.replace("open", "shut"), url.replace("alice", "")):
+            with pytest.raises(dkv.UnauthenticatedError, match="password is wrong") as caught:
+                dkv.connect(wrong, tls=authority)
+            assert "sesame" not in str(caught.value)
 
 
 def test_certificates_log_in_by_themselves(secured):
