@@ -6,12 +6,13 @@ To measure or break nodes, use `dkv.Cluster`, which runs each node in its own pr
 import atexit
 import contextlib
 import os
+import re
 import weakref
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from dkv import _interrupts, _net, settings
+from dkv import _interrupts, _net, _node_config, settings
 from dkv._closing import Closing
 from dkv.errors import InvalidArgumentError
 from dkv.ring import Ring, _fields_of
@@ -27,6 +28,13 @@ def _stop_nodes() -> None:
     with contextlib.ExitStack() as stack:
         for node in list(_nodes):
             stack.callback(node.stop)
+
+
+def _host_of(address: str) -> str:
+    """The host in "host:port", or in an IP address without a port."""
+    if address.count(":") > 1 and "]" not in address:
+        return f"[{address}]"
+    return re.sub(r":\d+$", "", address)
 
 
 class Node(Closing):
@@ -76,7 +84,7 @@ class Node(Closing):
         interval_ms = settings.interval_ms(durability, interval)
         checked = settings.checked(limits)
         self.id = id
-        self._host = (listen or addresses[id]).rpartition(":")[0]
+        self._host = _host_of(listen or addresses[id])
         self._native = _net.Node(
             id,
             os.fsdecode(data),
@@ -97,51 +105,22 @@ class Node(Closing):
     @classmethod
     def from_config(
         cls,
-        config: Mapping[str, Any],
+        config: Mapping[str, Any] | str | os.PathLike[str],
         directory: str | os.PathLike[str] = ".",
         *,
         insecure: bool = False,
+        node: str | None = None,
     ) -> "Node":
-        """Creates a node from the content of a configuration file of dkv-node.
+        """Creates a node from a configuration file of dkv-node: its path, or its content.
 
-        `directory` is the directory of the file: the path of the data is relative to it. All
-        options of such a file are supported except `timing`, and those of `listen` for clients of
-        Redis: these reach the node at the address `plain` of its member.
+        dkv-node itself reads the configuration, so all its spellings work. `node` replaces the key
+        `node`. `directory` is where a relative path of the file begins; for a mapping, it stands
+        for the directory of the file.
+
+        Only dkv-node supports `tls`, `users`, `timing`, `join`, `registry`, and the options of
+        `listen` for clients of Redis: these reach the node at the address `plain` of its member.
         """
-        places = {"node", "data", "cluster", "cluster_id", "replication", "nodes", "listen"}
-        known = places | {"durability", "limits"}
-        listen = config.get("listen")
-        if isinstance(listen, Mapping):
-            unsupported = set(listen) - {"grpc"}
-            if unsupported:
-                raise InvalidArgumentError(
-                    f"listen: only dkv-node supports {', '.join(sorted(unsupported))}"
-                )
-            listen = listen.get("grpc")
-        unknown = set(config) - known
-        if unknown:
-            raise InvalidArgumentError(
-                f"unknown options: {', '.join(sorted(unknown))}; the options are "
-                f"{', '.join(sorted(known))}"
-            )
-        try:
-            durability, interval = settings.read_durability(config.get("durability", "always"))
-            limits = settings.read_limits(config.get("limits", {}))
-            ring = Ring(config["nodes"], config.get("replication", 3))
-            return cls(
-                config["node"],
-                ring,
-                data=Path(directory) / config["data"],
-                cluster=config["cluster"],
-                cluster_id=config.get("cluster_id"),
-                listen=listen,
-                insecure=insecure,
-                durability=durability,
-                interval=interval,
-                limits=limits,
-            )
-        except KeyError as error:
-            raise InvalidArgumentError(f"the configuration lacks {error}") from None
+        return cls(**_node_config.read(config, Path(directory), node), insecure=insecure)
 
     @property
     def address(self) -> str:

@@ -3,7 +3,7 @@
 import re
 import secrets
 from collections.abc import Mapping
-from typing import Any, Literal, TypedDict, cast
+from typing import Any, Literal, TypedDict
 
 from dkv.errors import InvalidArgumentError
 
@@ -14,8 +14,7 @@ on disk within an interval. "memory": it is in memory, and is never written to d
 DURABILITIES: dict[Durability, int] = {"always": 0, "interval": 1, "memory": 2}
 INTERVAL_MAX_S = 60.0
 
-_KIB, _MIB, _GIB = 1 << 10, 1 << 20, 1 << 30
-_UNITS = {"": 1, "B": 1, "KiB": _KIB, "MiB": _MIB, "GiB": _GIB}
+_MIB, _GIB = 1 << 20, 1 << 30
 
 
 class Limits(TypedDict, total=False):
@@ -111,24 +110,3 @@ def checked(limits: Mapping[str, Any] | None) -> dict[str, int]:
                 f"the limit {name} must be {least:,} to {greatest:,}, not {value:,}"
             )
     return dict(limits)
-
-
-def read_durability(value: Any) -> tuple[Durability, float]:
-    """Reads the option `durability` of a configuration file. The interval is in seconds."""
-    if isinstance(value, Mapping) and set(value) == {"interval"}:
-        return "interval", value["interval"] / 1000
-    if value in ("always", "memory"):
-        return value, 0.1
-    raise InvalidArgumentError(
-        f"durability must be always, memory or {{interval: milliseconds}}, not {value!r}"
-    )
-
-
-def read_limits(limits: Mapping[str, Any]) -> Limits:
-    """Reads the limits of a configuration file, where sizes may have units."""
-    return cast(Limits, {name: _bytes(value) for name, value in limits.items()})
-
-
-def _bytes(value: Any) -> Any:
-    found = re.fullmatch(r"(\d+) *([A-Za-z]*)", value) if isinstance(value, str) else None
-    return int(found[1]) * _UNITS[found[2]] if found and found[2] in _UNITS else value

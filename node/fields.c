@@ -558,7 +558,7 @@ static int parse(dkv_fields_file *file, const uint8_t *text, size_t len,
 
 /* Reads the file's bytes; *text is owned by the caller. */
 static int read_file(dkv_fields_file *file, uint8_t **text, size_t *len) {
-    FILE *stream = fopen(file->path, "rb");
+    FILE *stream = fopen(strcmp(file->path, "-") == 0 ? "/dev/stdin" : file->path, "rb");
     if (!stream) return dkv_fields_error(file, NULL, "cannot be read: %s", strerror(errno));
     int err = DKV_OK;
     uint8_t *bytes = malloc(DKV_FIELDS_FILE_MAX + 1);

@@ -51,8 +51,8 @@ typedef struct dkv_field {
     size_t offset; /* of the value in the struct that the mapping describes */
 } dkv_field;
 
-/* Reads and parses the file at `path`, and calls `read` with the root node. On an error, INVALID or
- * what `read` returns, `errors` has at least one sentence. */
+/* Reads and parses the file at `path` ("-": the standard input), and calls `read` with the root
+ * node. On an error, INVALID or what `read` returns, `errors` has at least one sentence. */
 int dkv_fields_load(const char *path, dkv_fields_errors *errors, void *user,
                     int (*read)(dkv_fields_file *file, const yaml_node_t *root));
 

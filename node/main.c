@@ -67,6 +67,19 @@ static int print_nodes(const char *path) {
     return DKV_EXIT_OK;
 }
 
+/* The path comes last, because it may contain line breaks. */
+static void print_config(const dkv_config *config) {
+    printf("  node: %s\n", config->node);
+    if (config->join) {
+        printf("  join: %s\n", config->join);
+    } else {
+        printf("  cluster: %s\n  replication: %u\n", config->map->cluster,
+               config->map->replication);
+    }
+    dkv_report_values(config);
+    printf("  data: %s\n", config->data);
+}
+
 /* Each connection takes a descriptor, and the usual limit is low for programs that use select. */
 static void raise_file_limit(void) {
     struct rlimit limit;
@@ -99,7 +112,7 @@ static int read_config(const dkv_options *options, dkv_config *out) {
         return err;
     }
     dkv_log log = {.node = out->node, .least = options->log_level, .json = options->json};
-    dkv_report_warnings(&errors, options->check ? NULL : &log);
+    dkv_report_warnings(&errors, options->check || options->print_config ? NULL : &log);
     return DKV_OK;
 }
 
@@ -124,6 +137,8 @@ int main(int argc, char **argv) {
     if (!check_joining(&config, &options) ||
         (options.members && !dkv_supervise_check(&config, &options))) {
         status = DKV_EXIT_USAGE;
+    } else if (options.print_config) {
+        print_config(&config);
     } else if (options.check) {
         status = check(&config, &options);
     } else {

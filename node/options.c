@@ -35,6 +35,7 @@ static const char help[] =
     "  --check              check the configuration and the data directory, print the result and\n"
     "                       exit with the status that a start would have; changes nothing\n"
     "  --print-nodes        print the id and the addresses of each node in the file, and exit\n"
+    "  --print-config       print the values of the file as the node understands them, and exit\n"
     "  --insecure           without `tls`: also listen on addresses other than loopback. "
     "Connections\n"
     "                       are neither encrypted nor authenticated, so anyone who can connect "
@@ -164,6 +165,7 @@ enum option_id {
     MEMBERS,
     CHECK,
     PRINT_NODES,
+    PRINT_CONFIG,
     INSECURE,
     NEW_ADDRESSES,
     LOG_LEVEL,
@@ -183,6 +185,7 @@ static bool read_option(int option, dkv_options *options, int *status) {
     case MEMBERS: return read_members(optarg, &options->members);
     case CHECK: options->check = true; return true;
     case PRINT_NODES: options->print_nodes = true; return true;
+    case PRINT_CONFIG: options->print_config = true; return true;
     case INSECURE: options->insecure = true; return true;
     case NEW_ADDRESSES: options->new_addresses = true; return true;
     case LOG_LEVEL: return read_level(optarg, &options->log_level);
@@ -209,6 +212,7 @@ bool dkv_options_read(int argc, char **argv, dkv_options *out, int *status) {
         {"members", required_argument, NULL, MEMBERS},
         {"check", no_argument, NULL, CHECK},
         {"print-nodes", no_argument, NULL, PRINT_NODES},
+        {"print-config", no_argument, NULL, PRINT_CONFIG},
         {"insecure", no_argument, NULL, INSECURE},
         {"new-addresses", no_argument, NULL, NEW_ADDRESSES},
         {"log-level", required_argument, NULL, LOG_LEVEL},
@@ -227,8 +231,9 @@ bool dkv_options_read(int argc, char **argv, dkv_options *out, int *status) {
         fprintf(stderr, "dkv-node: unexpected argument: %s\n", argv[optind]);
     } else if (options.config && (options.join || options.data || options.tls)) {
         fprintf(stderr, "dkv-node: with --config, write join, data and tls into the file\n");
-    } else if (options.print_nodes && !options.config) {
-        fprintf(stderr, "dkv-node: --print-nodes needs --config\n");
+    } else if ((options.print_nodes || options.print_config) && !options.config) {
+        fprintf(stderr, "dkv-node: --print-%s needs --config\n",
+                options.print_nodes ? "nodes" : "config");
     } else {
         *out = options;
         return true;

@@ -6,10 +6,11 @@ import socket
 from pathlib import Path
 
 import pytest
+import yaml
 from processes import free_ports
 
 import dkv
-from dkv import errors
+from dkv import _node_config, errors
 
 
 def test_a_node_serves_and_keeps_its_data(ring: dkv.Ring, tmp_path: Path) -> None:
@@ -84,13 +85,52 @@ def test_a_node_can_be_made_from_a_configuration(ring: dkv.Ring, tmp_path: Path)
     with pytest.raises(errors.InvalidArgumentError, match="colour"):
         dkv.Node.from_config({**config, "colour": "red"}, tmp_path)
     for key in ("cluster", "data"):
-        with pytest.raises(errors.InvalidArgumentError, match=f"lacks '{key}'"):
+        with pytest.raises(errors.InvalidArgumentError, match=f"{key} is missing"):
             dkv.Node.from_config({k: v for k, v in config.items() if k != key}, tmp_path)
-    for wrong in (1234567890123456, "6f1c", "0" * 16):
-        with pytest.raises(errors.InvalidArgumentError, match="16 hexadecimal digits in quotes"):
+    for wrong in (123456789012345, "6f1c", "0" * 16):
+        with pytest.raises(errors.InvalidArgumentError, match="16 hexadecimal digits"):
             dkv.Node.from_config({**config, "cluster_id": wrong}, tmp_path)
     with pytest.raises(errors.PreconditionError, match="another cluster that is also named test"):
         dkv.Node.from_config({**config, "cluster_id": "f" * 16}, tmp_path)
+
+
+def test_a_configuration_is_read_as_dkv_node_reads_it(ring, tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("PLACE", "place")
+    text = f"""
+        x-sizes: &sizes {{segment: 4MB, cache_memory: 1GB}}
+        cluster: test
+        replication: 1
+        data: ~/${{PLACE}}
+        tls: Off
+        listen: 127.0.0.1
+        durability: {{interval: 50}}
+        limits: {{<<: *sizes, requests: 100}}
+        nodes: {{n1: "{ring.members[0].address}"}}
+    """
+    (tmp_path / "dkv.yaml").write_text(text)
+    for config in (tmp_path / "dkv.yaml", "dkv.yaml", yaml.safe_load(text)):
+        read = _node_config.read(config, tmp_path, "n1")
+        assert read["limits"] == {"segment": 4 << 20, "cache_memory": 1 << 30, "requests": 100}
+        assert (read["data"], read["ring"], read["interval"]) == (tmp_path / "place", ring, 0.05)
+    with dkv.Node.from_config(tmp_path / "dkv.yaml", node="n1") as node:
+        assert node.address == ring.members[0].address and (tmp_path / "place").is_dir()
+    for more in ("timing: {ping_ms: 100}", "registry: etcd://127.0.0.1:1"):
+        with pytest.raises(errors.InvalidArgumentError, match=f"only dkv-node supports {more[:6]}"):
+            dkv.Node.from_config(yaml.safe_load(text) | yaml.safe_load(more), node="n1")
+    (tmp_path / "dkv.yaml").write_text(text.replace("4MB", "4 pounds"))
+    with pytest.raises(errors.InvalidArgumentError, match=r"dkv.yaml:2: segment: "):
+        dkv.Node.from_config(tmp_path / "dkv.yaml", node="n1")
+
+
+def test_a_mapping_may_have_paths_and_the_members_of_a_ring(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("below").mkdir()
+    member = dkv.Member("n1", "127.0.0.1:1", token_name="former")
+    config = {"node": "n1", "data": Path("zoë\n1"), "cluster": "test", "replication": 1}
+    for nodes in ([member], {"n1": {"address": member.address, "token_name": "former"}}):
+        read = _node_config.read(config | {"nodes": nodes}, Path("below"), None)
+        assert read["ring"].members == (member,) and read["data"] == Path("below/zoë\n1")
 
 
 def test_a_node_that_is_not_in_the_ring_is_refused(ring: dkv.Ring, tmp_path: Path) -> None:

@@ -64,8 +64,8 @@ def test_a_configuration_can_set_durability_and_limits(ring: dkv.Ring, tmp_path:
     }
     with dkv.Node.from_config(config, tmp_path) as node:
         assert any("interval 50 ms" in text for _, text in node.logs())
-    for key, value in (("durability", "sometimes"), ("limits", {"segment": "4 MB"})):
-        with pytest.raises((errors.InvalidArgumentError, TypeError), match=key[:5]):
+    for key, value in (("durability", "sometimes"), ("limits", {"segment": "4 pounds"})):
+        with pytest.raises(errors.InvalidArgumentError, match=r"^(durability|segment): "):
             dkv.Node.from_config({**config, key: value}, tmp_path)
 
 
