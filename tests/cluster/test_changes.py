@@ -135,8 +135,13 @@ def test_a_node_that_was_removed_while_paused_serves_no_deleted_key(
         client.delete("secret")
         redis.sendall(command)
         cluster.resume("n2")
+        answer = b""
         with contextlib.suppress(ConnectionResetError):  # the node may have ended already
-            assert redis.recv(1000)[:1] in (b"-", b"")
+            while part := redis.recv(65536):
+                answer += part
+        # Before it ends, the node may get the list of keys from another replica.
+        assert answer[:1] in (b"-", b"") or answer.startswith(b"*%d\r\n" % len(KEYS))
+        assert b"secret" not in answer
 
 
 def test_a_cluster_that_has_changed_survives_a_restart(cluster: dkv.Cluster) -> None:

@@ -118,8 +118,9 @@ def test_without_a_majority_the_advice_is_to_recover(cluster):
         for node in ("n3", "n4", "n5"):
             cluster.kill(node)
         assert "dkv recover" in str(client.change()) and "declare-lost" not in str(client.change())
-        with pytest.raises(errors.UnavailableError, match="dkv recover"):
-            client.declare_lost("n5")
+        results = client.declare_lost("n5")  # the living nodes store it, but cannot vote on a map
+        assert [node for node, error in results.items() if error is None] == ["n1", "n2"]
+        assert "dkv recover" in str(client.change())
 
 
 def test_commands_tell_of_a_change_that_waits(cluster):

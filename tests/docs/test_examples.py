@@ -264,7 +264,8 @@ def with_password(text):
 
 def sections(text):
     """Maps each key at the top of a YAML file to its lines."""
-    return {key: lines for lines, key in re.findall(r"^((\w+):.*\n(?: .*\n)*)", text, re.MULTILINE)}
+    found = re.findall(r"^(([\w-]+):.*\n(?: .*\n)*)", text, re.MULTILINE)
+    return {key: lines for lines, key in found}
 
 
 @pytest.mark.parametrize("page", ["docs/configuration.md", "docs/deploy.md", "docs/security.md"])
@@ -276,7 +277,8 @@ def test_the_node_accepts_the_configurations(page, shell, tmp_path):
     (tmp_path / "var").mkdir()
     complete = sections(blocks("docs/configuration.md", "yaml")[0])
     for example in blocks(page, "yaml"):
-        file = "".join((complete | sections(example)).values())
+        part = sections(example)  # comes first, because an anchor must precede its use
+        file = "".join((part | complete | part).values())
         (tmp_path / "dkv.yaml").write_text(with_password(shell.here(file)))
         first = re.search(r"^nodes:\n +(\w+)", file, re.MULTILINE)[1]
         shell.run(f"dkv-node --config dkv.yaml --node {first} --check")
