@@ -94,9 +94,28 @@ class Facts:
         """Whether every key can be read. Time passes."""
         return all(self._works("get", key) for key in self.written_keys())
 
-    def can_write_all(self) -> bool:
-        """Whether every key can be written at level quorum. Time passes."""
-        return all(self._works("put", key) for key in self.written_keys())
+    def can_write_all(self, level: str = "quorum") -> bool:
+        """Whether every key can be written. Time passes."""
+        return all(self._works("put", key, level=level) for key in self.written_keys())
+
+    def writes_fail(self, level: str, nodes: set[str], count: int) -> bool:
+        """Whether there are keys with `count` replicas among `nodes`, and their writes fail.
+
+        Time passes.
+        """
+        ring = self.world.ring
+        keys = [key for key in self.written_keys() if len(nodes & set(ring.replicas(key))) >= count]
+        tried = sorted(keys)[:5]
+        return bool(tried) and not any(self._works("put", key, level=level) for key in tried)
+
+    def has_failed(self, kind: str, seconds: float) -> bool:
+        """Whether a get or put has failed in the last seconds."""
+        return any(
+            operation.kind == kind
+            and operation.error not in (None, "NOT_FOUND")
+            and self.world.time - operation.answered <= seconds
+            for operation in self.world.history
+        )
 
     def quorum_decides(self) -> bool:
         """Whether nodes accept writes at level quorum only if they reach two of the three copies.
@@ -111,12 +130,22 @@ class Facts:
                     return False
         return True
 
-    def _works(self, kind: str, key: bytes, via: str | None = None) -> bool:
+    def all_decides(self) -> bool:
+        """Whether writes at level all succeed only if a replica reaches all others. Time passes."""
+        running = self.nodes("running")
+        for key in sorted(self.written_keys())[:10]:
+            replicas = set(self.world.ring.replicas(key))
+            connected = any(replicas <= running - self.unreachable(node) for node in replicas)
+            if self._works("put", key, level="all") != connected:
+                return False
+        return True
+
+    def _works(self, kind: str, key: bytes, via: str | None = None, level: str = "quorum") -> bool:
         try:
             if kind == "get":
                 self.world.get(key)
             else:
-                self.world.put(key, b"new", write="quorum", via=via)
+                self.world.put(key, b"new", write=level, via=via)
         except errors.Error:
             return False
         return True

@@ -29,6 +29,8 @@ def is_split(facts: Facts, text: str) -> bool:
 def is_catching_up(facts: Facts, text: str) -> bool:
     """They have old copies, or have lost data and were not compared with all others since."""
     old = set().union(*facts.waiting().values())
+    for difference in facts.world.differences():  # after a restart, the latest writes count too
+        old |= {node for node in difference.behind if facts.world.trace.filter("kill", node=node)}
     for node in named(text) - old:
         wiped = facts.world.trace.filter("wipe", node=node)
         synced = facts.world.trace.filter("log", node=node, text="it is in sync")
@@ -65,6 +67,16 @@ def is_changing(facts: Facts, text: str) -> bool:
     return facts.is_changing() and is_new == {"joining" in text}
 
 
+def has_failed(facts: Facts, text: str) -> bool:
+    kinds = [kind for word, kind in {"reads": "get", "writes": "put"}.items() if word in text]
+    return all(facts.has_failed(kind, 5) for kind in kinds)
+
+
+def refusing(facts: Facts) -> set[str]:
+    full = {node for node, disk in facts.disks.items() if disk == "full"}
+    return facts.members - facts.nodes("running") | full
+
+
 Check = Callable[[Facts, str], bool]
 SENTENCES: dict[str, Check] = {
     rf"{NODES} (is|are) down": lambda facts, text: facts.nodes("ended") == named(text),
@@ -84,7 +96,7 @@ SENTENCES: dict[str, Check] = {
     r"all copies are identical": becomes_identical,
     r"all nodes are up": lambda facts, _: facts.nodes("running") == facts.members,
     r"clients still reach all nodes": lambda facts, _: bool(facts.cuts),
-    r"a node refuses writes at level quorum if it reaches fewer than 2 copies": (
+    r"a node refuses writes at level “quorum” if it reaches fewer than 2 copies": (
         lambda facts, _: facts.quorum_decides()
     ),
     r"each key is on \d of \d+ nodes": lambda facts, text: (
@@ -92,11 +104,22 @@ SENTENCES: dict[str, Check] = {
         == [facts.world.ring.replication, len(facts.members)]
     ),
     r"a new value reaches them within a second": becomes_identical,
-    r"the cluster goes on working": lambda facts, _: facts.can_read_all() and facts.can_write_all(),
+    r"the default level “all” needs all 3 copies for a write": lambda facts, _: facts.all_decides(),
+    r"the cluster goes on working": lambda facts, _: (
+        facts.can_read_all() and facts.can_write_all("all")
+    ),
+    r"(some )?(reads|writes|reads and writes) have failed( in the last 5 s)?": has_failed,
     r"every key can still be read": lambda facts, _: facts.can_read_all(),
     rf"writes that are sent to {NODES} get no answer": lambda facts, _: not facts.can_write_all(),
-    r"written at level quorum": lambda facts, _: facts.can_write_all(),
-    r"not every key written at level quorum": lambda facts, _: not facts.can_write_all(),
+    rf"writes to the keys of {NODES} fail at the default level “all”, which needs all 3 copies": (
+        lambda facts, text: (
+            named(text) == refusing(facts) and facts.writes_fail("all", named(text), 1)
+        )
+    ),
+    r"level “quorum” still works": lambda facts, _: facts.can_write_all(),
+    r"level “quorum” fails too where fewer than 2 are left": lambda facts, _: facts.writes_fail(
+        "quorum", refusing(facts), 2
+    ),
     r"some keys may be unreadable for now": lambda facts, _: (
         len({entry.node for entry in facts.world.trace.filter("kill")}) >= 3
     ),
@@ -119,6 +142,7 @@ SENTENCES: dict[str, Check] = {
 SCRIPTS = {
     "nothing": [(3.0, [])],
     "kill": [(0.4, ["kill,1"]), (4.0, []), (0.3, ["start,1"]), (3.0, [])],
+    "default level": [(2.0, ["load,12,all,one", "kill,2"]), (2.5, ["start,2"])],
     "kill two": [(3.0, ["kill,1", "kill,3"]), (5.0, ["start,1", "start,3"])],
     "kill three": [(3.0, ["kill,1", "kill,2", "kill,3"])],
     "pause": [(4.0, ["pause,2"]), (5.0, ["resume,2"])],
@@ -142,17 +166,25 @@ SCRIPTS = {
 
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_each_sentence_is_true(open_page, name: str) -> None:
-    page = open_page("nodes=5&copies=3&seed=3&do=0,load,12,quorum,one")
-    page.get_by_role("button", name="Pause").click()
+    page = open_page("nodes=5&copies=3&seed=3&at=100000&do=0,load,12,quorum,one")
+    act = "async (step) => { await dkv.act(...step.split(',')); dkv.setPlaying(false); }"
     for seconds, steps in SCRIPTS[name]:
         for step in steps:
-            page.evaluate("step => dkv.act(...step.split(','))", step)
+            page.evaluate(act, step)
         page.evaluate("s => { dkv.cluster.run(dkv.cluster.now + s * 1e6); dkv.look(); }", seconds)
         link = page.evaluate("dkv.cluster.link()")
         text = page.inner_text("#verdict h2") + " " + page.inner_text("#verdict p")
         text = re.sub(r", and \d other things are wrong", "", text)
+        if page.locator("#figures .bad").count():
+            assert re.search("fail|refuses", text), f"{text!r} hides failures: {link}"
+        facts = None
         for sentence in filter(None, re.split(r"\.(?: |$)|, and |, but ", text)):
             words = sentence if re.match(r"n\d", sentence) else sentence[0].lower() + sentence[1:]
             checks = [check for form, check in SENTENCES.items() if re.fullmatch(form, words)]
             assert checks, f"no check for {words!r}"
-            assert all(check(Facts(replay(link)), words) for check in checks), f"{words!r}: {link}"
+            for check in checks:
+                facts = facts or Facts(replay(link))
+                before = facts.world.trace_hash, facts.world.time
+                assert check(facts, words), f"{words!r}: {link}"
+                if (facts.world.trace_hash, facts.world.time) != before:
+                    facts = None  # the check has used this world up

@@ -4,6 +4,7 @@ import re
 import shlex
 
 import pytest
+from playwright.sync_api import expect
 
 from dkv.sim import FAULTS, World, campaign, replay
 from dkv.sim.replay import link_to
@@ -28,6 +29,16 @@ def test_the_page_is_one_small_file_that_starts_by_itself(open_page, page_file) 
     page = open_page()
     assert title(page) == "All copies are identical."
     page.wait_for_function("dkv.cluster.now > 100000")
+    header, figures = page.inner_text("header"), page.inner_text("#figures")
+    assert "A key-value store that keeps copies of each key on several servers" in header
+    assert "This page simulates 5 nodes around the world" in header
+    assert "around the world, so each message takes 60 to 120 ms" in figures
+    assert "Other clients write at level “quorum”" in figures
+    assert "A quorum is 2 of 3; writes need all by default" in page.inner_text("#key")
+    page.evaluate("location.hash = 'nodes=4&net=room&key=mine'")
+    expect(page.locator("header")).to_contain_text("simulates 4 nodes in one room")
+    assert "in one room, so each message takes 0.5 ms at most" in page.inner_text("#figures")
+    assert "The value of mine on a node" in page.inner_text("#legend")
 
 
 def test_a_killed_node_is_shown(open_page) -> None:
@@ -36,7 +47,9 @@ def test_a_killed_node_is_shown(open_page) -> None:
     page.get_by_role("button", name="Kill", exact=True).click()
     wait_for_title(page, "n2 is down")
     assert page.get_by_role("button", name="n2, ended").count() == 1
-    assert "n2 is killed" in page.inner_text("#log")
+    page.evaluate("dkv.cluster.run(dkv.cluster.now + 2e6); dkv.look()")
+    log = page.locator("#log span").all_inner_texts()
+    assert {"n2 is killed", "4 nodes have noticed that n2 is down"} <= set(log)
     page.get_by_role("button", name="Repair everything").click()
     wait_for_title(page, "All copies are identical")
 
@@ -77,6 +90,7 @@ def test_nodes_join_and_leave(open_page) -> None:
     wait_for_title(page, "n6 wants to join")
     page.get_by_role("button", name="Faster").click(click_count=3)
     wait_for_title(page, "n6 is joining")
+    expect(page.locator("#legend").get_by_text("how many keys it holds")).to_be_visible()
     wait_for_title(page, "All copies are identical")
     assert "3 of 6 nodes" in page.inner_text("#verdict p")
     page.get_by_role("button", name="n2, running").click()
@@ -125,6 +139,9 @@ def test_the_keyboard_is_enough(open_page) -> None:
     page.keyboard.press("Enter")
     page.keyboard.press("Enter")  # the first button of the menu
     wait_for_title(page, "n1 is down")
+    page.set_viewport_size({"width": 1100, "height": 720})  # a longer verdict moves the nodes too
+    page.wait_for_function("dkv.picture.width < 500")
+    expect(page.get_by_role("button", name="n1, ended")).to_be_focused()
 
 
 def test_a_line_cuts_the_connections_that_it_crosses(open_page) -> None:
@@ -144,6 +161,10 @@ def test_a_line_cuts_the_connections_that_it_crosses(open_page) -> None:
 def test_nothing_is_cut_off_at_any_size(open_page, size: tuple[int, int]) -> None:
     page = open_page(viewport={"width": size[0], "height": size[1]})
     assert page.evaluate("document.documentElement.scrollWidth") <= size[0]
+    guide = page.inner_text("#guide")  # only what is visible
+    for words in ("The ring: each node owns many small", "The value of visits", "A read takes"):
+        assert words in guide
+    assert page.eval_on_selector("#guide", "one => one.scrollHeight <= one.clientHeight")
     for button in page.get_by_role("button").all():
         box = button.bounding_box()
         assert box and box["x"] >= 0 and box["x"] + box["width"] <= size[0] + 1, button

@@ -11,6 +11,8 @@ import pytest
 from playwright.sync_api import Browser, expect
 from processes import Background, Up
 
+from dkv import errors
+
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
 
 
@@ -54,9 +56,16 @@ def test_a_click_kills_a_node_of_dkv_up(browser: Browser, up: Any, tmp_path: Pat
         page.get_by_role("button", name="Kill", exact=True).click()
         up.read_until("node n2 was killed by SIGKILL")
         expect(title).to_have_text("n2 is down.")
+        assert page.inner_text("#verdict p").startswith(
+            "Writes to the keys of n2 fail at the default level “all”, which needs all 3 copies. "
+            "Level “quorum” still works."
+        )
+        assert page.inner_text("#advice").startswith(
+            "What to do: bring n2 back, or write at level “quorum”. That is --write quorum"
+        )
         page.fill("#value", "bye")
         page.get_by_role("button", name="Write").click()
-        expect(page.locator("#answer")).to_contain_text("Written at")
+        expect(page.locator("#answer")).to_contain_text("Written on")
         assert up.run("get", "greeting").stdout == b"bye"
         for node, value in {"n1": "bye", "n2, down": "hello", "n3": "bye"}.items():
             expect(page.locator("#key li", has_text=node)).to_contain_text(value)
@@ -64,6 +73,7 @@ def test_a_click_kills_a_node_of_dkv_up(browser: Browser, up: Any, tmp_path: Pat
         up.read_until("node n2 is back")
         expect(title).to_have_text("All copies are identical.")
         expect(page.locator("#key b")).to_have_text(["bye"] * 3)
+        assert page.locator("#advice").is_hidden()
         page.close()
 
 
@@ -121,6 +131,13 @@ def test_other_clusters_are_only_shown(browser: Browser, cluster3: Any, tmp_path
             assert page.locator(hidden).is_hidden()
         reply = page.evaluate("fetch('do', {method: 'POST', body: 'kill,2'}).then((r) => r.json())")
         assert "only clusters of `dkv up`" in reply["error"]
+        assert "The default level “all” needs all 3 copies" in page.inner_text("#verdict p")
+        with cluster3.client() as client:  # a failure that no state of a node explains
+            client.put("word", "no number")
+            with pytest.raises(errors.Error):
+                client.increment("word")
+        expect(page.locator("#verdict h2")).to_contain_text("writes have failed")
+        assert page.locator("#verdict").get_attribute("class") != "good"
         page.close()
 
 

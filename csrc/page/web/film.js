@@ -49,7 +49,8 @@ export class Film {
     Object.assign(this, record(core, name, campaign, faults ?? -1));
     Object.assign(this, { now: 0, looked: 0, sent: 0, actions: [], agrees: true });
     this.key = this.moments[0].look.key.name;
-    this.about = `Campaign ${campaign}, recorded: random work and random failures, which test dkv.`;
+    this.about = `This page replays campaign ${campaign}: a simulated test with random requests and failures.`;
+    this.times = 'The delays of the network and the disks are simulated.';
   }
 
   close() {}

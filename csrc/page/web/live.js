@@ -20,7 +20,9 @@ export class Live {
     live.page = `${Math.random()}`; // so that each page learns everything that has happened
     await live.readRing();
     Object.assign(live, { queue: [], notices: [], steps: [], answer: null, problem: null });
-    live.about = `A running cluster, live.${live.actions.length ? ' Click a node to break it.' : ''}`;
+    live.about = `This page shows your running cluster, live.${live.actions.length ? ' Click a node to break it: that is not simulated.' : ''}`;
+    live.times =
+      'As the nodes count them: each try is a request, and times omit the way to the client.';
     live.key = live.keys[0] ?? 'greeting';
     await live.follow();
     return live;

@@ -6,7 +6,21 @@ import { Live, isLive } from 'dkv/live.js';
 import { Picture } from 'dkv/picture.js';
 import { STORIES } from 'dkv/stories.js';
 import { Timeline } from 'dkv/timeline.js';
-import { answer, clock, counted, duration, list, told, verdict } from 'dkv/words.js';
+import {
+  NETS,
+  RECENT_S,
+  advice,
+  answer,
+  brief,
+  clock,
+  counted,
+  duration,
+  levelWords,
+  list,
+  noticed,
+  told,
+  verdict,
+} from 'dkv/words.js';
 
 const $ = (selector) => document.querySelector(selector);
 const SPEEDS = [0.001, 0.004, 0.02, 0.1, 0.25, 0.5, 1, 4, 20, 100, 1000];
@@ -16,8 +30,6 @@ const FRAME_MS = 10; // of each frame, for the simulation
 const LOOK_MS = 100; // between two updates of the text
 const EVENTS = 2000; // between two looks at the clock
 const ASKS = ['put', 'get', 'delete'];
-const ABOUT =
-  'A whole cluster in this page, with the code of real servers. Click a node to break it, or draw a line to cut the network.';
 
 let core, cluster, picture, timeline;
 let state; // of the cluster, see csrc/page/scene.h
@@ -34,7 +46,8 @@ let end = 0; // the latest moment that was reached
 let problem = false; // see report
 let looked = 0,
   last = 0,
-  failures = [];
+  wasIdentical = false,
+  samples = []; // of state.counts, see recentCounts
 let selected = 'visits',
   menu = null,
   menuKey = '',
@@ -79,10 +92,10 @@ function open(link, us) {
   cluster = campaign ? new Film(core, { campaign, faults }) : new Cluster(core, link);
   document.body.classList.toggle('fixed', !!campaign);
   $('#name').disabled = !!campaign;
-  show($('header p'), cluster.about ?? ABOUT);
   cluster.select(selected);
   steps = cluster.steps ?? readSteps(link);
   notices = [];
+  samples = [];
   target = us;
   picture.show(cluster);
   if (!campaign) {
@@ -199,17 +212,20 @@ function look() {
     showNodes();
   }
   notices.push(...state.notices);
-  const { title, detail, mood } = cluster.problem ?? verdict(cluster, state);
-  const wasGood = $('#verdict').className === 'good';
+  const recent = recentCounts();
+  const { title, detail, mood, identical } = cluster.problem ?? verdict(cluster, state, recent);
   show($('#verdict h2'), title);
   show($('#verdict p'), detail);
+  show($('#advice'), cluster.live && !cluster.problem ? advice(cluster, state, recent) : '');
   $('#verdict').className = mood;
-  if (mood === 'good' && !wasGood && target === null && cluster.now >= end && end > 0) {
+  if (identical && !wasIdentical && target === null && cluster.now >= end && end > 0) {
     goods.push(end);
   }
+  wasIdentical = identical;
+  showGuide();
   showKey();
   showLog();
-  showFigures();
+  showFigures(recent);
   showStory();
   const broken = state.cuts.length || state.nodes.some(isBroken);
   $('[data-try=repair]').disabled = !broken;
@@ -248,6 +264,23 @@ function marks() {
   return [...done, ...goods.map((us) => ({ us, kind: 'good' }))];
 }
 
+/** What the page shows, and how to read it. */
+function showGuide() {
+  show(
+    $('#about'),
+    cluster.about ??
+      `This page simulates ${members().length} nodes ${NETS[setup.net].where}, with dkv's real code. ` +
+        'Click one to break it, or draw a line to cut the network.',
+  );
+  const name = selected.length > 18 ? `${selected.slice(0, 17)}…` : selected;
+  for (const element of document.querySelectorAll('#legend .name')) show(element, name, 'name');
+  $('#counts').hidden = performance.now() >= picture.countsUntil;
+  show($('#levels'), levelWords(cluster));
+  const load = steps.findLast(({ verb, us }) => verb === 'load' && us <= cluster.now);
+  const others = +load?.args[0] ? ` Other clients write at level “${load.args[1]}”.` : '';
+  show($('#figures p'), cluster.times ?? NETS[setup.net].times + others);
+}
+
 function showKey() {
   const { replicas, settled } = state.key;
   const items = replicas.map(({ node, value, newest }) => {
@@ -257,7 +290,7 @@ function showKey() {
       isDown = state.nodes[node].state === 'ended';
     const old = !newest && settled;
     words.textContent = value ?? '–';
-    const late = !settled ? ', not yet' : value === null ? ', missing' : ', old';
+    const late = !settled ? ', waiting' : value === null ? ', missing' : ', old';
     const mark = isDown ? ', down' : newest ? '' : late;
     small.textContent = cluster.nodes[node] + mark;
     item.className = `${old ? 'old' : ''} ${isDown ? 'down' : ''}`;
@@ -277,17 +310,14 @@ function showKey() {
   } else if (steps.some((one) => one.us <= cluster.now && ASKS.includes(one.verb))) {
     show($('#answer'), playing ? 'Waiting for the answer.' : 'Press play to get the answer.');
   } else {
-    const advice = cluster.actions?.length === 0 ? '' : ' Write something, then break one of them.';
-    show($('#answer'), `These nodes hold the key.${advice}`);
+    const isFixed = cluster.actions?.length === 0,
+      hint = isFixed ? '' : ' Write something, then break one of them.';
+    const holds = replicas.some(({ value }) => value !== null)
+      ? 'These nodes hold the key.'
+      : 'No value is in sight. These nodes are in charge of the key.';
+    show($('#answer'), holds + hint);
   }
 }
-
-/** What a node has noticed. The whole text is for operators of real clusters. */
-const brief = (text) =>
-  text
-    .replace(/^node (?=n\d)/, '')
-    .replace(/^the cluster map has epoch \d+: /, '')
-    .split(/: | \(/)[0];
 
 /** The lines of the log, newest first. Several nodes that notice the same share a line. */
 function lines() {
@@ -299,6 +329,8 @@ function lines() {
     });
   const heard = [];
   for (const { us, node, text, fatal } of notices) {
+    // All nodes of a simulated cluster run the same release.
+    if (!cluster.actions && text.includes('feature level')) continue;
     const words = node === null ? text : brief(text);
     const same = heard.findLast((one) => one.text === words && us - one.last < 3e6);
     if (same) {
@@ -317,10 +349,10 @@ function lines() {
     });
   }
   for (const one of heard) {
-    const names = [...one.nodes].filter((node) => node !== null).map((node) => cluster.nodes[node]);
+    const names = cluster.nodes.filter((_, node) => one.nodes.has(node));
     const times = one.times > 1 ? ` (${one.times} times)` : '';
     one.text = names.length
-      ? `${names.length > 3 ? `${names.length} nodes` : list(names)}: ${one.text}`
+      ? noticed(names, one.text)
       : `A client gets an error${times}: ${one.text}`;
   }
   return [...done, ...heard].sort((a, b) => b.us - a.us).slice(0, 60);
@@ -346,30 +378,34 @@ function showLog() {
   );
 }
 
-function showFigures() {
+/** By how much the counts have grown in the last RECENT_S seconds, and in how many `seconds`. */
+function recentCounts() {
   const { counts } = state,
     now = cluster.now;
-  failures = failures.filter((one) => one.us <= now && now - one.us < 5e6);
-  failures.push({ us: now, ...counts });
-  const since = failures[0],
-    done = (name) => counts[name] - since[name];
-  const took = (name, n) => (n > 0 ? duration(done(name) / n) : '–');
-  const reads = done('reads') - done('failed_reads'),
-    writes = done('writes') - done('failed_writes');
-  const failed = done('failed_reads') + done('failed_writes');
-  const seconds = (now - since.us) / 1e6;
-  const texts = [
-    seconds > 0.2 ? ((done('reads') + done('writes')) / seconds).toFixed(0) : '–',
-    took('read_us', reads),
-    took('write_us', writes),
-    `${failed}`,
+  samples = samples.filter(({ us }) => us < now && now - us <= RECENT_S * 1e6);
+  samples.push({ us: now, counts });
+  const [first] = samples,
+    grown = Object.entries(counts).map(([name, n]) => [name, n - first.counts[name]]);
+  return { ...Object.fromEntries(grown), seconds: (now - first.us) / 1e6 };
+}
+
+function showFigures({ seconds, reads, writes, failed_reads, failed_writes, read_us, write_us }) {
+  const mean = (us, n) => (n > 0 ? duration(us / n) : '–'),
+    failed = (n) => [n.toLocaleString('en'), n ? 'bad' : ''];
+  const figures = [
+    [seconds > 0.2 ? Math.round((reads + writes) / seconds).toLocaleString('en') : '–'],
+    [mean(read_us, reads - failed_reads)],
+    [mean(write_us, writes - failed_writes)],
+    failed(failed_reads),
+    failed(failed_writes),
   ];
-  document.querySelectorAll('#figures dd').forEach((element, i) => show(element, texts[i]));
+  document.querySelectorAll('#figures dd').forEach((element, i) => show(element, ...figures[i]));
 }
 
 // ---- nodes ----
 
 function showNodes() {
+  const focused = [...$('#nodes').children].indexOf(document.activeElement);
   $('#nodes').replaceChildren(
     ...cluster.nodes.map((_, i) => {
       const button = document.createElement('button');
@@ -392,6 +428,7 @@ function showNodes() {
       return button;
     }),
   );
+  $('#nodes').children[focused]?.focus({ preventScroll: true });
 }
 
 /** The buttons for a node that the cluster can obey: [group, [[text, ...step], …]]. */
@@ -413,7 +450,7 @@ function allChoices(i) {
       ['Pause', 'pause', n],
     ],
     paused: [
-      ['Go on', 'resume', n],
+      ['Resume', 'resume', n],
       ['Kill', 'kill', n],
     ],
     ended: [['Start', 'start', n]],
@@ -469,9 +506,12 @@ function openMenu(i) {
     facts = document.createElement('p');
   const node = state.nodes[i],
     dead = node.dead.map((j) => cluster.nodes[j]);
-  title.textContent = `${cluster.nodes[i]} ${STATES[node.state]}`;
+  const isSilent = cluster.live && node.state !== 'running'; // it cannot say what it holds
+  const is = isSilent && node.state === 'paused' ? 'does not answer' : STATES[node.state];
+  title.textContent = `${cluster.nodes[i]} ${is}`;
   facts.textContent =
-    `Holds ${counted(node.held, 'key')}, and owns ${Math.round(cluster.shares[i] * 100)} % of the ring.` +
+    (isSilent ? '' : `It holds ${counted(node.held, 'key')}. `) +
+    `Keys in the blue parts of the ring (${Math.round(cluster.shares[i] * 100)} %) have their first copy here.` +
     (dead.length
       ? ` It cannot reach ${dead.length > 3 ? `${dead.length} nodes` : list(dead)}.`
       : '');
@@ -670,7 +710,7 @@ function connect() {
       () => false,
     );
     const done = isLocal ? 'Copied a command for a terminal' : 'Copied';
-    $('#share').textContent = copied ? done : 'The address has it now';
+    $('#share').textContent = copied ? done : 'The link is in the address bar';
     setTimeout(() => {
       $('#share').textContent = 'Copy link to this moment';
     }, 3000);
@@ -786,7 +826,7 @@ async function openLive() {
   cluster = await Live.open();
   selected = cluster.key;
   document.body.classList.add('live', ...(cluster.actions.length ? [] : ['fixed']));
-  show($('header p'), cluster.about);
+  document.title = 'dkv: a running cluster';
   picture.show(cluster);
   look();
 }
@@ -844,6 +884,9 @@ async function start() {
 }
 
 start().catch((error) => {
-  show($('#verdict h2'), 'This browser cannot run the cluster.');
+  show(
+    $('#verdict h2'),
+    isLive() ? 'The cluster cannot be shown.' : 'This browser cannot run the cluster.',
+  );
   show($('#verdict p'), error.message);
 });

@@ -21,15 +21,18 @@ export const STORIES = [
     chapters: [
       {
         until: 1.5,
-        text: 'You write “hello” to the key greeting, at level all. The answer comes when n4, n1 and n3 have it on disk.',
+        text: 'You write “hello” to the key greeting, at the default level “all”. The answer comes when all three nodes of this key, n4, n1 and n3, have it on disk.',
       },
       { until: 3, text: 'Two of these three nodes are killed. One copy is left, on n3.' },
       { until: 4.3, text: 'You read greeting, and n3 answers “hello”. One copy is enough.' },
       {
         until: 5.4,
-        text: 'You write “bye” at level all. That needs all three copies, so dkv refuses, and nothing is written.',
+        text: 'You write “bye” at level “all”. That needs all three copies, so dkv refuses, and nothing is written.',
       },
-      { until: 6.8, text: 'At level one, the same write succeeds. For now, only n3 has it.' },
+      {
+        until: 6.8,
+        text: 'Level “one” needs only one copy, so there the same write succeeds. For now, only n3 has it.',
+      },
       {
         until: 10,
         text: 'n1 and n4 start again and get what they have missed. Nobody has to do anything.',
@@ -50,23 +53,26 @@ export const STORIES = [
       [17, 'get,price,quorum,1'],
     ),
     chapters: [
-      { until: 1.5, text: 'The price is 10. Three nodes have a copy: n3, n2 and n1.' },
+      {
+        until: 1.5,
+        text: 'The key price has the value 10. Three nodes have a copy: n3, n2 and n1.',
+      },
       { until: 3.5, text: 'The network breaks. n1 runs, but cannot reach the other nodes.' },
       {
         until: 6,
-        text: 'You write 12 at level quorum: two copies of three. n3 and n2 have it; n1 still has 10.',
+        text: 'You write 12 at level “quorum”, which needs a majority: two copies of three. n3 and n2 have it; n1 still has 10.',
       },
       {
         until: 9.5,
-        text: 'You ask n1 at level one. It answers 10, because it cannot know better. One copy can be old.',
+        text: 'You ask n1 at level “one”, so it looks only at its own copy and answers 10. One copy can be old.',
       },
       {
         until: 11.5,
-        text: 'You ask n1 at level quorum. Now it refuses, because it reaches no second copy. Two quorums always share a node, so such a read never misses such a write.',
+        text: 'You ask n1 at level “quorum”. Now it refuses, because it reaches no second copy. Two quorums always share a node, so a quorum read never misses a quorum write.',
       },
       {
         until: 19,
-        text: 'The network is repaired. n1 gets the 12, and a read at level quorum returns it.',
+        text: 'The network is repaired. n1 gets the 12, and a read at level “quorum” returns it.',
       },
     ],
   },
@@ -89,7 +95,7 @@ export const STORIES = [
       },
       {
         until: 5,
-        text: 'The other nodes send back all that was lost. When n1 has compared everything with them, its “no such key” counts again.',
+        text: 'The other nodes send back all that was lost. When n1 has compared everything with them, it may answer “no such key” by itself again.',
       },
     ],
   },
@@ -113,7 +119,7 @@ export const STORIES = [
     chapters: [
       {
         until: 1.5,
-        text: 'Each value has a time stamp, so that all copies agree which one is newest. The price is 10.',
+        text: 'Each value has a time stamp, so that all copies agree which one is newest. The key price has the value 10.',
       },
       {
         until: 2.8,
@@ -121,7 +127,7 @@ export const STORIES = [
       },
       {
         until: 4.5,
-        text: 'You write “alone” through n3. It remembers the clocks of the others and trusts them more than its own, so the stamp is right.',
+        text: 'You send n3 the new value “alone”. It remembers the clocks of the others and trusts them more than its own, so the stamp is right.',
       },
       {
         until: 9.3,

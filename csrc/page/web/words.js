@@ -8,7 +8,14 @@ const verb = (names, one, many) => `${some(names)} ${names.length === 1 ? one : 
 export const counted = (n, one, many = `${one}s`) =>
   `${n.toLocaleString('en')} ${n === 1 ? one : many}`;
 /** Begins a sentence, unless it begins with the name of a node. */
-const capital = (text) => (/^n\d/.test(text) ? text : text[0].toUpperCase() + text.slice(1));
+const capital = ({ nodes }, text) =>
+  nodes.includes(text.split(/,? /)[0]) ? text : text[0].toUpperCase() + text.slice(1);
+const quorumOf = (copies) => Math.floor(copies / 2) + 1;
+const allCopies = (copies) => (copies === 2 ? 'both copies' : `all ${copies} copies`);
+const needsAll = (copies) => `The default level “all” needs ${allCopies(copies)} for a write.`;
+
+/** How far the figures look back. */
+export const RECENT_S = 5;
 
 export function duration(us) {
   if (us < 1000) return `${Math.round(us)} µs`;
@@ -60,6 +67,12 @@ function wrong(ms) {
 /** Whether a node may lack keys. While keys move, only those count that it has to have already. */
 const lacks = (state) => (node) => node.behind > 0 || (!state.change && !node.in_sync);
 
+/** Whether a node is dead and still needed. Nobody needs a dead node that leaves. */
+function isMissed({ change }) {
+  const { removes = [], waits = [] } = change ?? {};
+  return (node, i) => node.state === 'ended' && (!removes.includes(i) || waits.includes(i));
+}
+
 /** What is wrong, the worst first, as parts of a sentence. */
 function problems(ring, state) {
   const of = (test) => named(ring, members(state, test));
@@ -67,12 +80,7 @@ function problems(ring, state) {
     add = (names, text) => {
       if (names.length) found.push(text(names));
     };
-  const { removes = [], waits = [] } = state.change ?? {};
-  add(
-    // Nobody needs a dead node that leaves.
-    of((node, i) => node.state === 'ended' && (!removes.includes(i) || waits.includes(i))),
-    (names) => verb(names, 'is down', 'are down'),
-  );
+  add(of(isMissed(state)), (names) => verb(names, 'is down', 'are down'));
   add(
     of((node) => node.state === 'paused'),
     (names) =>
@@ -104,30 +112,53 @@ function problems(ring, state) {
   return found;
 }
 
-/** What clients can still do if some nodes do not answer, have lost data or have a full disk. */
-function service(ring, state) {
-  const without = (test) => ring.copies - members(state, test).length;
-  const stops = (node) => node.state !== 'running';
-  const readable = without((node) => stops(node) || (!state.change && !node.in_sync)),
-    writable = without((node) => stops(node) || node.disk === 'full'),
-    quorum = Math.floor(ring.copies / 2) + 1;
-  const paused = named(
+const stops = (node) => node.state !== 'running';
+const refuses = (node) => stops(node) || node.disk === 'full';
+
+/** The names of the nodes that prevent writes at level all. */
+const obstacles = (ring, state) =>
+  named(
     ring,
-    members(state, (node) => !ring.live && node.state === 'paused'),
+    members(state, (node, i) =>
+      node.state === 'ended' ? isMissed(state)(node, i) : refuses(node),
+    ),
   );
-  if (readable === ring.copies && writable >= quorum) return '';
-  if (without(stops) <= 0) return 'Keys that only these nodes hold cannot be read.';
-  if (readable <= 0) {
-    return ring.copies === 1
-      ? 'No other node has a copy of them.'
-      : 'Some keys may be unreadable for now.';
+
+/** Whether every key has enough replicas left that take writes. */
+const hasQuorum = ({ copies }, state) =>
+  copies - members(state, refuses).length >= quorumOf(copies);
+
+/** Which writes fail because nodes do not answer or have a full disk. */
+function writeService(ring, state) {
+  const { copies } = ring,
+    names = obstacles(ring, state);
+  // If the vote is about replacing a dead node, writes that begin now may succeed.
+  const votes = !state.change && state.nodes.some((node) => node.state === 'new');
+  if (!names.length || votes) return '';
+  const fail = `Writes to the keys of ${some(names)} fail`;
+  if (copies === 1) return `${fail}.`;
+  const atAll = `${fail} at the default level “all”, which needs ${allCopies(copies)}.`;
+  if (!hasQuorum(ring, state)) {
+    return `${atAll} Level “quorum” fails too where fewer than ${quorumOf(copies)} are left.`;
   }
+  const paused = members(state, (node) => !ring.live && node.state === 'paused');
   if (paused.length) {
-    return `Every key can still be read. Writes that are sent to ${some(paused)} get no answer.`;
+    return `${atAll} Writes that are sent to ${some(named(ring, paused))} get no answer.`;
   }
-  if (state.cuts.length) return 'Every key can still be read.';
-  if (writable >= quorum) return 'Every key can still be read, and written at level quorum.';
-  return 'Every key can still be read, but not every key written at level quorum.';
+  return state.cuts.length ? atAll : `${atAll} Level “quorum” still works.`;
+}
+
+/** What clients can still read if some nodes do not answer or have lost data. */
+function readService({ copies }, state) {
+  const lost = members(state, (node) => stops(node) || (!state.change && !node.in_sync)).length;
+  if (!lost) return '';
+  if (members(state, stops).length >= copies) {
+    return 'Keys that only these nodes hold cannot be read.';
+  }
+  if (lost < copies) return 'Every key can still be read.';
+  return copies === 1
+    ? 'No other node has a copy of them.'
+    : 'Some keys may be unreadable for now.';
 }
 
 /** What clients notice of a cut network. */
@@ -135,8 +166,36 @@ function cutService({ copies }, { cuts }) {
   if (!cuts.length) return '';
   const reach = 'Clients still reach all nodes';
   if (copies === 1) return `${reach}.`;
-  const quorum = Math.floor(copies / 2) + 1;
-  return `${reach}, but a node refuses writes at level quorum if it reaches fewer than ${quorum} copies.`;
+  return (
+    `${reach}, but a node refuses writes at level “quorum” if it reaches fewer than ` +
+    `${quorumOf(copies)} copies. ${needsAll(copies)}`
+  );
+}
+
+/** What has failed lately: "reads", "writes", "reads and writes" or "". */
+const failedKinds = (recent) =>
+  list(['reads', 'writes'].filter((kind) => recent[`failed_${kind}`] > 0));
+
+/** What the operator of a running cluster can do about writes that fail; "" if none do. */
+export function advice(ring, state, recent) {
+  const names = obstacles(ring, state);
+  if (!names.length) {
+    if (!failedKinds(recent)) return '';
+    const harmless =
+      ' A write whose condition does not hold counts too, as for a lock that is taken.';
+    return `The errors that the clients get name the cause.${recent.failed_writes ? harmless : ''}`;
+  }
+  const of = (test) => some(named(ring, members(state, test))),
+    silent = of((node, i) => stops(node) && names.includes(ring.nodes[i])),
+    full = of((node) => node.disk === 'full');
+  const mend = list(
+    [silent && `bring ${silent} back`, full && `free disk space on ${full}`].filter(Boolean),
+  );
+  if (!hasQuorum(ring, state)) return `What to do: ${mend}.`;
+  return (
+    `What to do: ${mend}, or write at level “quorum”. That is --write quorum in the shell, ` +
+    'write="quorum" in Python, and the setting listen.plain_write for Redis clients.'
+  );
 }
 
 /** Which nodes join and leave, as a sentence; "" if none does. */
@@ -149,7 +208,7 @@ function changeWords(ring, state) {
     waiting.length ? verb(named(ring, waiting), 'wants to join', 'want to join') : '',
   ].filter(Boolean);
   if (!parts.length) return state.change ? 'Keys are moving.' : '';
-  return `${capital(parts.join(', and '))}.`;
+  return `${capital(ring, parts.join(', and '))}.`;
 }
 
 /** How far a change is; see csrc/ring/cluster_map.h. */
@@ -170,8 +229,10 @@ function stepWords(ring, { change }) {
   );
 }
 
-/** The state of the cluster: `title` and `detail` are sentences, `mood` is good, busy or bad. */
-export function verdict(ring, state) {
+/** The state of the cluster: `title` and `detail` are sentences, `mood` is good, busy or bad, and
+ * `identical` says that nothing is broken or left to copy. `recent`: by how much `state.counts` has
+ * grown in the last RECENT_S seconds. No verdict reassures without naming what has failed in them. */
+export function verdict(ring, state, recent = {}) {
   const found = problems(ring, state),
     { copies } = ring,
     n = members(state).length,
@@ -180,6 +241,9 @@ export function verdict(ring, state) {
   const waiting = state.differing
     ? `${keys} ${keys === '1 key' ? 'waits' : 'wait'} to be copied.`
     : '';
+  const failed = failedKinds(recent),
+    failure = failed && `Some ${failed} have failed in the last ${RECENT_S} s.`,
+    sentences = (...all) => all.filter(Boolean).join(' ');
   if (found.length) {
     const title =
       found.length > 2
@@ -187,25 +251,88 @@ export function verdict(ring, state) {
         : found.join(', and ');
     const isHealing = found.length === 1 && found[0].includes('catching up');
     const waits = state.change?.waits.length ? stepWords(ring, state) : '';
-    const detail = [service(ring, state), cutService(ring, state), waiting, changing, waits]
-      .filter(Boolean)
-      .join(' ');
+    const writes = writeService(ring, state),
+      cut = cutService(ring, state);
+    const isExplained = failed === 'writes' && (writes || cut);
+    const detail = sentences(
+      !isExplained && failure,
+      writes,
+      cut,
+      readService(ring, state),
+      waiting,
+      changing,
+      waits,
+    );
     return {
-      title: `${capital(title)}.`,
+      title: `${capital(ring, title)}.`,
       detail: detail || 'The cluster goes on working.',
       mood: isHealing ? 'busy' : 'bad',
     };
   }
-  if (changing) return { title: changing, detail: stepWords(ring, state), mood: 'busy' };
-  if (state.differing) return { title: waiting, detail: 'All nodes are up.', mood: 'busy' };
+  if (changing) {
+    return { title: changing, detail: sentences(failure, stepWords(ring, state)), mood: 'busy' };
+  }
+  if (state.differing) {
+    return { title: waiting, detail: sentences(failure, 'All nodes are up.'), mood: 'busy' };
+  }
+  const more = ring.live || failed ? needsAll(copies) : 'A new value reaches them within a second.';
   return {
-    title: 'All copies are identical.',
-    detail:
-      copies === 1
-        ? `Each key is on one of ${n} nodes.`
-        : `Each key is on ${copies} of ${n} nodes. A new value reaches them within a second.`,
-    mood: 'good',
+    title: `All copies are identical${failed && `, but ${failed} have failed`}.`,
+    detail: sentences(
+      failure,
+      `Each key is on ${copies === 1 ? 'one' : copies} of ${counted(n, 'node')}.`,
+      copies > 1 && more,
+    ),
+    mood: failed ? 'busy' : 'good',
+    identical: true,
   };
+}
+
+/** What the levels mean. */
+export const levelWords = ({ copies }) =>
+  copies === 1
+    ? 'With one copy of each key, all levels are the same.'
+    : `The level is how many copies must answer. A quorum is ${quorumOf(copies)} of ${copies}; ` +
+      'writes need all by default.';
+
+/** Where the simulated nodes are, and what that means for the figures; see csrc/page/play.h. */
+export const NETS = {
+  world: {
+    where: 'around the world',
+    times: 'The nodes are around the world, so each message takes 60 to 120 ms.',
+  },
+  room: {
+    where: 'in one room',
+    times: 'The nodes are in one room, so each message takes 0.5 ms at most.',
+  },
+};
+
+/** What nodes log is for operators. These say the same to a visitor, after "n1 has noticed that". */
+const NOTICED = [
+  // It may be running behind a cut.
+  [/^node (\S+) is down: it (does not answer|accepts connections).*/s, '$1 does not answer'],
+  [/^node (\S+) has a different store than before.*/s, '$1 has lost its data'],
+  [/^node (\S+ (is down|is back|restarts))(:.*|$)/s, '$1'],
+  [/^the cluster map has epoch \d+: (.*)/s, '$1'],
+  [/^this node's clock differs .* from most of its peers.*/s, 'the own clock is wrong'],
+  [/^this node's clock agrees.*/s, 'the own clock is right again'],
+  [/^this store was compared with all other replicas.*/s, 'the own copies are complete'],
+  [/^all members have confirmed that this store is new.*/s, 'the own copies are complete'],
+];
+
+/** A line of a node's log in short. `noticed` makes a sentence of it. */
+export function brief(text) {
+  const [form, words] = NOTICED.find(([form]) => form.test(text)) ?? [];
+  return form ? `that ${text.replace(form, words)}` : `“${text.split(/: | \(/)[0]}”`;
+}
+
+/** The sentence about the nodes `names`, which have all logged the same. */
+export function noticed(names, words) {
+  const who = names.length > 3 ? `${names.length} nodes` : list(names),
+    [has, its] = names.length === 1 ? ['has', 'its'] : ['have', 'their'];
+  return words.startsWith('that ')
+    ? `${who} ${has} noticed ${words.replace(/^that the own/, `that ${its}`)}`
+    : `${who} ${has} reported ${words}`;
 }
 
 /** What a step does, and whether it breaks ("fault") or repairs something, or changes the cluster;
@@ -225,7 +352,7 @@ export function told({ verb: name, args, made }, ring) {
     case 'pause':
       return [`${node} is paused`, 'fault'];
     case 'resume':
-      return [`${node} goes on`, 'repair'];
+      return [`${node} resumes`, 'repair'];
     case 'wipe':
       return [`${node} loses its disk and starts with an empty one`, 'fault'];
     case 'disk':
@@ -237,7 +364,7 @@ export function told({ verb: name, args, made }, ring) {
         ? [`The clock of ${node} is ${wrong(second)} now`, 'fault']
         : [`The clock of ${node} is set right`, 'repair'];
     case 'cut':
-      return [`The connection of ${node} and ${ring.nodes[second - 1]} is cut`, 'fault'];
+      return [`The connection between ${node} and ${ring.nodes[second - 1]} is cut`, 'fault'];
     case 'split':
       return ['The network is cut', 'fault'];
     case 'heal':
@@ -255,11 +382,11 @@ export function told({ verb: name, args, made }, ring) {
     case 'left':
       return [`${node} has left`, 'change'];
     case 'put':
-      return [`You write ${second} to ${args[0]} at level ${third}${through(args[3])}`, 'you'];
+      return [`You write “${second}” to ${args[0]} at level “${third}”${through(args[3])}`, 'you'];
     case 'get':
-      return [`You read ${args[0]} at level ${second}${through(third)}`, 'you'];
+      return [`You read ${args[0]} at level “${second}”${through(third)}`, 'you'];
     case 'delete':
-      return [`You delete ${args[0]} at level ${second}${through(third)}`, 'you'];
+      return [`You delete ${args[0]} at level “${second}”${through(third)}`, 'you'];
     default:
       return null;
   }
@@ -274,6 +401,6 @@ export function answer(ring, { op, err, outcome, value, detail, nodes, us }) {
     const done = { put: 'written', get: 'read', delete: 'deleted' }[op];
     return { text: `${outcome === 3 ? 'Perhaps' : 'Not'} ${done}: ${detail}`, good: false };
   }
-  if (op === 'get') return { text: `“${value}”, from ${names}, in ${took}.`, good: true };
-  return { text: `${op === 'put' ? 'Written' : 'Deleted'} at ${names} in ${took}.`, good: true };
+  if (op === 'get') return { text: `Read “${value}” from ${names} in ${took}.`, good: true };
+  return { text: `${op === 'put' ? 'Written' : 'Deleted'} on ${names} in ${took}.`, good: true };
 }
