@@ -59,7 +59,7 @@ PLANTS = {
     "BLAME_PEERS": Plant("FALSE_DOWN", "pause", 12),
     "IGNORE_QUEUE": Plant("FALSE_DOWN", "slow_cpu", 29),
     "TRY_ONCE": Plant("FALSE_DOWN", "power_cut", 12),
-    "IGNORE_ACCEPTED": Plant("TWO_MAPS", "change kill partition pause", 729),
+    "IGNORE_ACCEPTED": Plant("TWO_MAPS", "change kill partition pause", 1087),
     "SKIP_BARRIER": Plant("NOT_CONVERGED", "change", 3),
     "READ_TOO_EARLY": Plant("FALSE_NOT_FOUND READ_ORDER", "change kill", 110),
     "FORGET_TOO_EARLY": Plant("UNAVAILABLE WRONG_LIST", "change", 60),
