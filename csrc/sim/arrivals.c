@@ -40,6 +40,11 @@ static const char *name_of(const dkv_message *message) {
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
+    if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.record.type) return 2;
+    if (message->kind == DKV_MSG_APPLY && message->apply.type) return 2;
+    const dkv_request *asked = &message->forward;
+    bool is_forward = message->kind == DKV_MSG_FORWARD;
+    if (is_forward && (dkv_op_has_commands(asked->op) || asked->type || asked->any_type)) return 2;
     bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
     dkv_cluster_map *map;
     if (message->kind == DKV_MSG_FORWARD_REPLY && message->forward_reply.restarting) {

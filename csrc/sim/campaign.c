@@ -12,6 +12,7 @@
 #define FORGOTTEN_KEYS 60u /* if deletions are soon forgotten */
 #define NODES_MAX 12u
 #define UPDATES_EACH 4u /* each fourth campaign has conditional writes */
+#define TYPED_EACH 8u   /* each eighth one has commands */
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
 #define RESTART_SALT 0xBAC4
@@ -27,6 +28,10 @@ const char *dkv_fault_name(dkv_fault fault) {
 
 static bool has_updates(const campaign *c) {
     return c->seed % UPDATES_EACH == 1 && !only_restarts(c); /* those have their own */
+}
+
+static bool has_commands(const campaign *c) {
+    return c->seed % TYPED_EACH == 4 && !only_restarts(c);
 }
 
 /* ---- the world ---- */
@@ -175,6 +180,9 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         if (only_restarts(c)) make_healthy(&options);
         options.relays = below(c, 2);
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
+        options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;
+        options.run_script =
+            c->options->run_script ? c->options->run_script : dkv_typed_imitate_script;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);
         options.timing = dkv_timing_or_default(options.timing);
@@ -210,7 +218,7 @@ static void choose_work(campaign *c) {
     c->has_short_clients = below(c, 4) == 0;
     c->length_ns = (int64_t)(2 + below(c, 10)) * 1000 * MS;
     if (c->think_ns < 5 * MS) c->length_ns = 2000 * MS;
-    c->uses_ttl = dkv_rand_below(&c->ttl_rand, has_updates(c) ? 2 : 3) == 0;
+    c->uses_ttl = dkv_rand_below(&c->ttl_rand, has_updates(c) || has_commands(c) ? 2 : 3) == 0;
     c->delete_percent = PICK(c, 0, 5, 20);
     c->write_percent = PICK(c, 30, 50, 80);
     for (unsigned i = 0; i < c->n_clients; i++) {
@@ -263,6 +271,10 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     if (!err && has_updates(c)) {
         dkv_updates_init(&c->updates, c->world, seed, c->length_ns, c->uses_ttl);
     }
+    if (!err && has_commands(c)) {
+        c->typed = dkv_typed_new(c->world, seed, c->length_ns, c->uses_ttl);
+        if (!c->typed) err = DKV_ERR_NO_MEMORY;
+    }
     if (!err && has_fault(c, DKV_FAULT_UPGRADE)) {
         dkv_upgrades_init(&c->upgrades, c->world, seed, has_fault(c, DKV_FAULT_WIPE));
     }
@@ -279,6 +291,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
             c->world = NULL;
         }
     }
+    dkv_typed_del(c->typed);
     dkv_chaos_free(&c->chaos);
     dkv_world_del(c->world);
     dkv_check_del(c->check);

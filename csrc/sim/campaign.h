@@ -16,6 +16,9 @@
  * If the disks may be full (CAPACITY), one of them gets full for good after step 3. Most keys are
  * deleted or expire, its node is restarted, and afterwards it must accept values again.
  *
+ * In some campaigns, further clients of step 1 use conditional writes (sim/updates.h), and in
+ * others commands (sim/typed.h).
+ *
  * If planned restarts are the only kind of fault, no request of step 1 may fail.
  *
  * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
@@ -73,6 +76,8 @@ const char *dkv_fault_name(dkv_fault fault);
 typedef struct dkv_campaign_options {
     uint32_t faults; /* a bit 1 << dkv_fault for each kind that the seed may choose */
     bool keep_trace;
+    dkv_command_run
+        *run_script; /* the interpreter; NULL: the one script of campaigns is imitated */
     /* Called again and again while time passes, if it is not NULL. May look at the world, and
      * observe it. */
     void (*passed)(void *user, dkv_world *world);

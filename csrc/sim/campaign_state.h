@@ -14,6 +14,7 @@
 #define DKV_SIM_CAMPAIGN_STATE_H
 
 #include "sim/chaos.h"
+#include "sim/typed.h"
 #include "sim/updates.h"
 #include "sim/upgrades.h"
 
@@ -53,6 +54,7 @@ typedef struct campaign {
     dkv_chaos chaos;
     uint64_t seed;
     dkv_updates updates;
+    dkv_typed *typed; /* may be NULL */
     dkv_upgrades upgrades;
     restarts restarts;
     const dkv_campaign_options *options;

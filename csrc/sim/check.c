@@ -8,7 +8,7 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "sim/check_state.h"
-#include "sim/updates.h"
+#include "sim/typed.h"
 
 const char *dkv_rule_name(dkv_rule rule) {
     static const char *const names[] = {
@@ -208,7 +208,7 @@ bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violat
     uint64_t token = dkv_hash_key(record->key).token;
     uint64_t content = dkv_check_content(token, record->kind, record->value);
     /* Conditional writes can give a key the same value again, with another end. */
-    if (dkv_updates_own_key(record->key)) content ^= mix(record->version);
+    if (dkv_updates_own_key(record->key)) content ^= mix(record->version) + record->type;
     if (!dkv_check_see(check, record->version, token, record->kind, content, NONE, out))
         return false;
     return record->kind != DKV_KIND_VALUE ||
@@ -277,6 +277,7 @@ static key_facts *key_of(dkv_check *check, const dkv_world *world, dkv_slice key
     facts->hash = hash;
     facts->key = key;
     facts->has_updates = dkv_updates_own_key(key);
+    facts->has_commands = dkv_typed_own_key(key);
     if (check->last_key) {
         check->last_key->next = facts;
     } else {

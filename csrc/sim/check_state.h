@@ -52,6 +52,7 @@ typedef struct key_facts {
     dkv_key_hash hash;
     dkv_slice key;           /* owned by the world */
     bool has_updates;        /* the nodes compute its values, see sim/updates.h */
+    bool has_commands;       /* ... and sim/typed.h checks its history */
     confirmation *confirmed; /* [node] */
     arrival *arrivals;       /* [node] */
     role *roles;             /* [node] */
@@ -280,5 +281,8 @@ bool dkv_check_end_of_write(const dkv_check *check, const dkv_world *world, uint
 /* Checks the rule NOT_LINEAR for a key with conditional writes, up to `kept_ns`. */
 bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts *key,
                       dkv_violation *out);
+
+/* Describes the violation for a verdict that is not YES. Always returns false. */
+bool dkv_check_fail_linear(const key_facts *key, dkv_linear_verdict verdict, dkv_violation *out);
 
 #endif

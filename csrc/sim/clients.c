@@ -70,6 +70,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .value = copy_slice(world, reply->value),
         .number = reply->number,
         .was_present = reply->was_present,
+        .watch = reply->watch,
         .expires_ms = reply->expires_ms,
         .holding = copy_names(world, &reply->holding),
         .missing = copy_names(world, &reply->missing),
@@ -430,6 +431,7 @@ static bool is_final(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
     }
     int err = attempt->result.err;
     if (err == DKV_OK || err == DKV_ERR_NOT_FOUND || err == DKV_ERR_INVALID) return true;
+    if (err == DKV_ERR_CONDITION || err == DKV_ERR_WRONGTYPE) return true;
     if (err == DKV_ERR_CANCELLED) return true; /* a violation: the client still waits */
     return op->n_asked == op->n_targets && op->n_waiting == 0;
 }

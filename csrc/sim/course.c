@@ -80,7 +80,7 @@ static bool check_page(const campaign *c, uint16_t node, dkv_key_hash from,
 /* Lists all keys, each page through some replica. A node that is not in sync refuses. */
 static bool check_listing(campaign *c, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
-    dkv_keys_request request = {.with_values = below(c, 2)};
+    dkv_keys_request request = {.with_values = below(c, 2), .any_type = true};
     for (bool ends = false; !ends;) {
         const uint16_t *list = dkv_ring_replicas(ring, request.from.token);
         uint16_t node = list[below(c, dkv_ring_replication(ring))];
@@ -204,6 +204,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */
     if (!dkv_check_history(c->check, c->world, out)) return false;
+    if (!dkv_typed_check(c->typed, c->check, out)) return false;
     if (!dkv_restarts_check(c, out)) return false;
     bool must_upgrade = has_fault(c, DKV_FAULT_UPGRADE);
     if (dkv_check_is_change_stuck(c->check, c->world, must_upgrade)) return check_disks(c, out);
@@ -214,6 +215,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!check_serving(c, err, out)) return false;
     bool good = true;
     if (is_healed(c)) *err = dkv_updates_check_serving(&c->updates, &good, out);
+    if (!*err && good && is_healed(c)) *err = dkv_typed_check_serving(c->typed, &good, out);
     if (*err || !good) return false;
     if (c->silence_ms && !dkv_campaign_check_return(c, err, out)) return false;
     if (!dkv_campaign_check_lasting(c, err, out)) return false;

@@ -39,7 +39,7 @@ bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
                                 const key_facts *key, dkv_version version) {
     uint64_t token = key->hash.token;
     if (version.hlc > dkv_check_horizon(check, token)) return false;
-    if (dkv_check_is_deletion(check, version)) return true;
+    if (dkv_check_is_deletion(check, version) || key->has_commands) return true;
     /* A round may have written the value of a put again, with its ballot and the same end. */
     const dkv_sim_op *put = dkv_check_put_of(check, world, version);
     if (dkv_check_may_count_down(world, put)) return true;
@@ -78,6 +78,7 @@ bool dkv_check_is_expired(const dkv_check *check, const dkv_world *world, const 
     /* A conditional write may have kept the end of any put. */
     uint64_t horizon_ms = dkv_hlc_ms(dkv_check_horizon(check, token));
     bool is_any = key->has_updates && dkv_check_ends_by(check, version, horizon_ms);
+    if (key->has_commands) return is_any;
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
         bool may_fit = is_any || dkv_version_cmp(op->result.version, version) == 0;

@@ -415,7 +415,8 @@ bool dkv_check_history(dkv_check *check, dkv_world *world, dkv_violation *out) {
     if (!dkv_check_learn(check, world, out)) return false;
     for (key_facts *key = check->first_key; key; key = key->next) {
         count_excuses(check, world, key);
-        if (key->has_updates && !dkv_check_linear(check, world, key, out)) return false;
+        bool has_numbers = key->has_updates && !key->has_commands;
+        if (has_numbers && !dkv_check_linear(check, world, key, out)) return false;
         for (size_t i = 0; i < key->ops.n; i++) {
             if (!check_op(check, world, key, key->ops.at[i], out)) return false;
         }

@@ -16,6 +16,7 @@ typedef struct state {
     dkv_version version;
     uint32_t is_later; /* the version is not known, but it is later than `version` */
     uint32_t renewed;  /* the version has changed without a write on the way here */
+    dkv_typed_state typed;
 } state;
 
 typedef struct search {
@@ -87,12 +88,20 @@ static bool change(const dkv_linear_op *op, bool is_present, state *key) {
     return op->is_optional || !op->appends || count_digits(key->value) == op->result;
 }
 
+static bool apply_typed(const dkv_linear_op *op, bool is_present, state *key) {
+    dkv_typed_effect effect = dkv_typed_apply(op->typed, !op->is_optional, is_present, &key->typed);
+    if (effect == DKV_TYPED_LOSES_END) key->lifetime = DKV_FOREVER;
+    if (effect == DKV_TYPED_SETS_END) key->lifetime = op->lifetime;
+    return effect != DKV_TYPED_MISFIT;
+}
+
 /* Whether the operation can take effect now, and find the key present or not. May change the
  * key. */
 static bool apply(const search *s, const dkv_linear_op *op, bool is_present, state *key) {
-    bool has_value = key->value != DKV_LINEAR_ABSENT;
+    bool has_value = key->value != DKV_LINEAR_ABSENT || key->typed.type;
     if (is_present && (!has_value || op->from_ns > key->lifetime.gone_ns)) return false;
     if (!is_present && has_value && op->upto_ns < key->lifetime.sure_ns) return false;
+    if (op->typed) return apply_typed(op, is_present, key);
     if (op->tells_presence && op->was_present != is_present) return false;
     if (op->tells_value && is_present && op->found != key->value) return false;
     if (op->has_failed && !fails(op, is_present)) return false;

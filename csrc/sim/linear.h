@@ -5,8 +5,9 @@
  * the operations that may come next, one after the other, and goes back if none fits. It remembers
  * where it was, as in Lowe's version and in Porcupine.
  *
- * The key has a value, a version and a lifetime. Nodes know the time only roughly, so while the
- * value may or may not have expired, each operation can find either. */
+ * The key has a number with a version, or a value of sim/typed_model.h. And it has a lifetime.
+ * Nodes know the time only roughly, so while the value may or may not have expired, each operation
+ * can find either. */
 #ifndef DKV_SIM_LINEAR_H
 #define DKV_SIM_LINEAR_H
 
@@ -16,6 +17,7 @@
 
 #include "model/op.h"
 #include "model/record.h"
+#include "sim/typed_model.h"
 
 #define DKV_LINEAR_MAX 128u         /* operations in one history */
 #define DKV_LINEAR_ABSENT INT64_MIN /* the key has no value */
@@ -39,7 +41,9 @@ typedef struct dkv_linear_op {
     bool keeps_value, keeps_end;
     bool appends;          /* PUT: `value` is a digit to append */
     int64_t value;         /* PUT: the new value; INCREMENT: to add */
-    dkv_lifetime lifetime; /* PUT */
+    dkv_lifetime lifetime; /* PUT; COMMAND, if it sets an end */
+    const dkv_typed_op
+        *typed; /* COMMAND, also with its answers. Such a history has no other ones */
     /* The answer. */
     bool has_failed;     /* the condition did not hold */
     bool tells_presence; /* `was_present` counts */

@@ -190,6 +190,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
     options.feature_level = sn->highest_level;
     options.hints_max = world->options.hints_max;
     options.repair_bytes_per_s = world->options.repair_bytes_per_s;
+    options.run_script = world->options.run_script;
     options.scatters_updates = world->options.scatters_updates;
     err = dkv_node_new(&options, &sn->node);
     if (err) {

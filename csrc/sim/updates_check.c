@@ -65,6 +65,10 @@ bool dkv_check_linear(const dkv_check *check, const dkv_world *world, key_facts 
     dkv_linear_verdict verdict = dkv_linear_check(history, n, may_renew);
     dkv_excused_note(&key->excused, DKV_EXCUSE_NEW_VERSION, verdict == DKV_LINEAR_RENEWED);
     if (verdict == DKV_LINEAR_YES || verdict == DKV_LINEAR_RENEWED) return true;
+    return dkv_check_fail_linear(key, verdict, out);
+}
+
+bool dkv_check_fail_linear(const key_facts *key, dkv_linear_verdict verdict, dkv_violation *out) {
     return dkv_check_fail(out, DKV_RULE_NOT_LINEAR, key->ops.at[key->ops.n - 1], key->ops.at[0],
                           verdict == DKV_LINEAR_NO
                               ? "no order of the operations explains all answers"

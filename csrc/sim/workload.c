@@ -152,6 +152,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
             return false;
         for (unsigned i = 0; busy && !*err && i < c->n_clients; i++) *err = step_client(c, i);
         if (busy && !*err) *err = dkv_updates_step(&c->updates);
+        if (!*err) *err = dkv_typed_step(c->typed, busy);
         uint64_t slice_us = busy ? 2000 : 50000;
         if (!*err) *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);
         if (*err || !dkv_check_running(c->check, c->world, out)) return false;

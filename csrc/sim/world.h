@@ -69,9 +69,10 @@ typedef struct dkv_world_options {
     uint32_t segment_bytes; /* see dkv_store_options, also for the next three */
     uint64_t unsynced_max_bytes;
     dkv_durability durability;
-    uint32_t interval_ms;  /* 0 = 100 */
-    uint32_t hints_max;    /* of a node, see dkv_node_options */
-    bool scatters_updates; /* likewise */
+    uint32_t interval_ms;        /* 0 = 100 */
+    uint32_t hints_max;          /* of a node, see dkv_node_options */
+    bool scatters_updates;       /* likewise */
+    dkv_command_run *run_script; /* likewise */
     uint64_t repair_bytes_per_s;
     uint64_t scrub_bytes_per_s;
     uint32_t scrub_interval_ms;
@@ -132,6 +133,7 @@ typedef struct dkv_sim_result {
     dkv_slice value; /* owned by the world */
     int64_t number;  /* as in dkv_reply, like `was_present` */
     bool was_present;
+    dkv_watch watch; /* likewise */
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */

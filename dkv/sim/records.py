@@ -4,13 +4,42 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from io import BytesIO
 from typing import Literal, NamedTuple, overload
 
 from dkv import _former
 from dkv.version import Version
 
 Outcome = Literal["applied", "not applied", "unknown"]
-Kind = Literal["get", "put", "delete", "increment", "append"]
+Kind = Literal["get", "put", "delete", "increment", "append", "command", "query"]
+
+
+def _take_number(packed: BytesIO, size: int) -> int:
+    return int.from_bytes(packed.read(size), "little", signed=True)
+
+
+def _take_word(packed: BytesIO) -> str:
+    return repr(packed.read(_take_number(packed, 4))[:24])[2:-1]
+
+
+def _commands_text(commands: bytes) -> str:
+    """csrc/model/commands.h has this format, and that of the answers."""
+    packed, texts = BytesIO(commands), []
+    while count := _take_number(packed, 4):
+        texts.append(" ".join(_take_word(packed) for _ in range(count)))
+    return "; ".join(texts)
+
+
+def _answers_text(answers: bytes) -> str:
+    packed, words = BytesIO(answers), []
+    while kind := packed.read(1):
+        if kind[0] < 2:
+            words.append("nil")
+        elif kind[0] < 4:
+            words.append(str(_take_number(packed, 8)))
+        else:
+            words.append(_take_word(packed) if kind[0] < 7 else f"*{_take_number(packed, 4)}")
+    return " ".join(words)
 
 
 class LogNormal(NamedTuple):
@@ -122,7 +151,7 @@ class Operation:
     kind: Kind
     key: bytes
     value: bytes
-    """The value of a put, or what an append adds."""
+    """The value of a put, what an append adds, or packed commands."""
 
     condition: str
     """The condition of a write; empty: none."""
@@ -154,7 +183,7 @@ class Operation:
     """The version of the value read or of the write."""
 
     result: bytes
-    """The value read."""
+    """The value read, or packed answers."""
 
     holding: tuple[str, ...]
     """The nodes that confirmed the write, or that answered with this version."""
@@ -176,6 +205,8 @@ class Operation:
             details = f" by {self.by} to {self.total}"
         elif self.kind == "append":
             details = f" {self.value!r} to length {self.total}"
+        elif self.kind in ("command", "query"):
+            details = f" [{_commands_text(self.value)}] -> [{_answers_text(self.result)}]"
         return (
             f"{self.invoked:.6f}-{answered} op {self.number} client {self.client}: "
             f"{self.kind} {self.key.decode(errors='backslashreplace')}{details} "

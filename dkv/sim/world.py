@@ -33,6 +33,7 @@ NS = 1_000_000_000
 _KINDS: dict[Kind, int] = {"get": 1, "put": 2, "delete": 3, "increment": 4}
 _CONDITIONS = ("", "if any", "if absent", "if present", "if version")
 _KIND_NAMES: dict[int, Kind] = {number: name for name, number in _KINDS.items()}
+_KIND_NAMES |= {5: "command", 6: "query"}  # only in campaigns
 _LEVELS = {None: 0, "one": 1, "quorum": 2, "all": 3}
 _LEVEL_NAMES = {0: "default", 1: "one", 2: "quorum", 3: "all"}
 _OUTCOMES: dict[int, Outcome | None] = {0: None, 1: "applied", 2: "not applied", 3: "unknown"}

@@ -151,7 +151,7 @@ static void decode_all_ways(const uint8_t *from, size_t len) {
     dkv_wire_each_reply(bytes, each_reply_within_limits, NULL, &(uint64_t){0});
     dkv_wire_each_request(bytes, each_request_is_readable, NULL);
     dkv_wire_get_lane(bytes);
-    for (dkv_op op = DKV_OP_GET; op <= DKV_OP_DELETE; op++) {
+    for (dkv_op op = DKV_OP_GET; op <= DKV_OP_COMMAND; op++) {
         dkv_request request;
         void *scratch = NULL;
         if (dkv_wire_get_unary_request(bytes, op, &request, &scratch) == 0) {
@@ -163,6 +163,22 @@ static void decode_all_ways(const uint8_t *from, size_t len) {
     if (dkv_wire_get_map(bytes, &map) == 0) CHECK(dkv_cluster_map_check(map, NULL, 0) == 0);
     dkv_cluster_map_del(map);
     free(copy);
+}
+
+/* protobuf-c alone would overflow the stack. */
+static void answers_within_answers_have_a_limit(void) {
+    enum { LEVELS = 30000, HEAD = 4 };
+    static uint8_t bytes[LEVELS * HEAD];
+    for (size_t i = 0; i < LEVELS; i++) {
+        size_t len = sizeof bytes - (i + 1) * HEAD;
+        uint8_t field = i == 1 ? 7 : i % 2 ? 6 : 1; /* Reply.command, Answer.array, or an item */
+        memcpy(bytes + i * HEAD,
+               (uint8_t[]){(uint8_t)(field << 3 | 2), (uint8_t)(len | 128),
+                           (uint8_t)(len >> 7 | 128), (uint8_t)(len >> 14)},
+               HEAD);
+    }
+    CHECK(dkv_wire_each_reply((dkv_slice){bytes, sizeof bytes}, each_reply_within_limits, NULL,
+                              &(uint64_t){0}) == DKV_ERR_PROTOCOL);
 }
 
 /* ---- round trips ---- */
@@ -876,6 +892,7 @@ static void damaged_maps_are_harmless(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(answers_within_answers_have_a_limit),
     CHECK_TEST(messages_round_trip),
     CHECK_TEST(requests_round_trip),
     CHECK_TEST(replies_round_trip),

@@ -5,6 +5,7 @@
 
 #include "base/rand.h"
 #include "check.h"
+#include "model/commands.h"
 #include "wire/wire.h"
 
 /* ---- random contents ---- */
@@ -56,12 +57,17 @@ static inline dkv_record any_record(void) {
     dkv_record record = {.version = any_version(), .kind = (dkv_kind)below(2)};
     if (record.kind == DKV_KIND_VALUE) record.value = any_value();
     if (record.kind == DKV_KIND_VALUE && below(2)) record.expires_ms = any_version().hlc;
+    if (record.kind == DKV_KIND_VALUE) record.type = (uint8_t)below(DKV_TYPE_LAST + 1);
     return record;
+}
+
+static inline dkv_watch any_watch(void) {
+    return below(2) ? (dkv_watch){0} : (dkv_watch){any_version(), 1 + below(1000), below(2) == 1};
 }
 
 static inline dkv_request any_request(void) {
     dkv_request request = {
-        .op = (dkv_op)(1 + below(DKV_OP_INCREMENT)),
+        .op = (dkv_op)(1 + below(DKV_OP_COMMAND)),
         .level = (dkv_level)below(4),
         .timeout_ms = (uint32_t)below(DKV_TIMEOUT_MAX_MS + 1),
         .key = any_key(),
@@ -69,6 +75,15 @@ static inline dkv_request any_request(void) {
     if (request.op == DKV_OP_PUT) request.value = any_value();
     if (request.op == DKV_OP_PUT && below(2)) request.ttl_ms = below(1u << 30);
     if (request.op == DKV_OP_PUT && below(2)) request.expires_ms = 1 + below(DKV_EXPIRES_MAX_MS);
+    if (request.op == DKV_OP_COMMAND) {
+        static const uint8_t two[] = {1, 0, 0, 0, 1, 0, 0, 0, 'a', 1, 0, 0, 0, 0, 0, 0, 0};
+        request.commands = (dkv_slice){two, below(2) ? sizeof two : 0};
+        request.watch = any_watch();
+        request.awaits_all = below(2) == 1;
+        request.may_stop = below(2) == 1;
+        return request;
+    }
+    if (request.op == DKV_OP_GET) request.any_type = below(2) == 1;
     if (request.op == DKV_OP_INCREMENT) {
         request.by = (int64_t)dkv_rand_next(&dice);
         return request;
@@ -105,8 +120,17 @@ static inline dkv_reply any_reply(dkv_op op) {
         if (op != DKV_OP_GET) reply.outcome = (dkv_outcome)(2 + below(2));
         if (op != DKV_OP_GET) reply.stale = below(2) == 1;
         reply.restarting = below(2) == 1;
+        if (below(8) == 0) reply.type = (uint8_t)(1 + below(DKV_TYPE_LAST));
+        if (reply.type) reply.err = DKV_ERR_WRONGTYPE;
+    } else if (op == DKV_OP_COMMAND) {
+        static const uint8_t two[] = {DKV_ANSWER_ARRAY, 1, 0, 0, 0, DKV_ANSWER_NIL, DKV_ANSWER_NIL};
+        reply.answers = (dkv_slice){two, below(2) ? sizeof two : 0};
+        reply.has_answers = true;
+        reply.outcome = below(2) ? DKV_OUTCOME_APPLIED : DKV_OUTCOME_NONE;
+        reply.watch = any_watch();
     } else if (op == DKV_OP_GET) {
         reply.value = any_value();
+        reply.type = (uint8_t)below(DKV_TYPE_LAST + 1);
         if (below(2)) reply.expires_ms = any_version().hlc;
         if (below(2)) reply.ttl_ms = dkv_rand_next(&dice) >> 1;
     } else {
@@ -316,7 +340,12 @@ static inline bool same_version(dkv_version a, dkv_version b) {
 static inline bool same_record(const dkv_record *a, const dkv_record *b) {
     return dkv_slice_eq(a->key, b->key) && dkv_slice_eq(a->value, b->value) &&
            same_version(a->version, b->version) && a->kind == b->kind &&
-           a->expires_ms == b->expires_ms;
+           a->expires_ms == b->expires_ms && a->type == b->type;
+}
+
+static inline bool same_watch(const dkv_watch *a, const dkv_watch *b) {
+    return same_version(a->version, b->version) && a->since == b->since &&
+           a->was_present == b->was_present;
 }
 
 static inline bool same_request(const dkv_request *a, const dkv_request *b) {
@@ -327,7 +356,9 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            a->condition == b->condition && same_version(a->if_version, b->if_version) &&
            a->wants_previous == b->wants_previous && a->appends == b->appends &&
            dkv_slice_eq(a->value, b->value) && a->ttl_ms == b->ttl_ms &&
-           a->expires_ms == b->expires_ms;
+           a->expires_ms == b->expires_ms && a->any_type == b->any_type &&
+           a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
+           same_watch(&a->watch, &b->watch);
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {
@@ -344,7 +375,9 @@ static inline bool same_reply(const dkv_reply *a, const dkv_reply *b) {
            same_names(&a->missing, &b->missing) && dkv_slice_eq(a->detail, b->detail) &&
            a->stale == b->stale && a->restarting == b->restarting &&
            same_version(a->lent, b->lent) && a->was_present == b->was_present &&
-           a->number == b->number && a->expires_ms == b->expires_ms && a->ttl_ms == b->ttl_ms;
+           a->number == b->number && a->expires_ms == b->expires_ms && a->ttl_ms == b->ttl_ms &&
+           a->type == b->type && a->has_answers == b->has_answers &&
+           same_watch(&a->watch, &b->watch);
 }
 
 static inline bool same_numbers(const uint64_t *a, const uint64_t *b, size_t n) {

@@ -28,7 +28,7 @@ static void check_reply(const dkv_reply *reply) {
     check_err(reply->err);
     check_names(&reply->holding);
     check_names(&reply->missing);
-    FUZZ_CHECK(reply->value.len <= DKV_VALUE_MAX);
+    FUZZ_CHECK(reply->value.len <= (reply->has_answers ? DKV_ANSWERS_BYTES_MAX : DKV_VALUE_MAX));
     FUZZ_CHECK(reply->detail.len < DKV_DETAIL_MAX);
     FUZZ_CHECK((unsigned)reply->outcome <= DKV_OUTCOME_UNKNOWN);
 }
@@ -115,6 +115,7 @@ static void on_request(void *user, uint64_t id, const dkv_request *request) {
 }
 
 static dkv_op op_of(const dkv_reply *reply) {
+    if (reply->has_answers) return DKV_OP_COMMAND;
     return reply->outcome == DKV_OUTCOME_NONE ? DKV_OP_GET : DKV_OP_PUT;
 }
 
@@ -168,7 +169,7 @@ static void check_batch(unsigned format, dkv_slice batch) {
 /* ---- other formats ---- */
 
 static void check_unary(dkv_slice bytes) {
-    dkv_op op = (dkv_op)(DKV_OP_GET + fuzz_below(&bytes, 3));
+    dkv_op op = (dkv_op)(DKV_OP_GET + fuzz_below(&bytes, DKV_OP_COMMAND));
     dkv_request request;
     void *scratch = NULL;
     int err = dkv_wire_get_unary_request(bytes, op, &request, &scratch);
