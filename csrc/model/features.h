@@ -14,8 +14,9 @@
  *                     records with a type; requests with commands (value/request.h)
  *
  * A new message, record type or field that changes the meaning of data belongs to a level. A node
- * produces it only if dkv_node_feature_level allows that, and a store takes it only if it has
- * promised the level. A new kind of request sets dkv_request.feature_level. */
+ * produces it only if dkv_node_feature_level allows that, when all stores have promised the
+ * level. A replica takes every record that its build knows, because the level of a new cluster can
+ * fall (rule 5 in node/features.c). A new kind of request sets dkv_request.feature_level. */
 #ifndef DKV_MODEL_FEATURES_H
 #define DKV_MODEL_FEATURES_H
 

@@ -16,6 +16,7 @@
 #include "page/scene.h"
 #include "py/args.h"
 #include "ring/map_change.h"
+#include "script/script.h"
 #include "sim/campaign.h"
 
 #define RING_PARTS 1440u  /* of the circle in a picture */
@@ -607,7 +608,7 @@ static PyObject *report_new(const dkv_campaign_report *report) {
 static PyObject *world_campaign(PyObject *class, PyObject *args) {
     unsigned long long seed;
     int keep_trace;
-    dkv_campaign_options options = {0};
+    dkv_campaign_options options = {.run_script = dkv_script_run};
     if (!PyArg_ParseTuple(args, "KIp:campaign", &seed, &options.faults, &keep_trace)) {
         return NULL;
     }

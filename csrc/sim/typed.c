@@ -243,8 +243,17 @@ static int perform(dkv_typed *t, dkv_request *request, uint64_t *out) {
     return err ? err : dkv_world_run_until_done(t->world, *out);
 }
 
+/* Faults can leave a new cluster at level 1 (node/features.c, rules 3 and 5). */
+static bool knows_types(const dkv_world *world) {
+    DKV_EACH_MEMBER(m, dkv_world_map(world)) {
+        const dkv_node *node = dkv_world_node(world, m);
+        if (node && dkv_node_feature_level(node) >= 2) return true;
+    }
+    return false;
+}
+
 int dkv_typed_check_serving(dkv_typed *t, bool *good, dkv_violation *out) {
-    if (!t) return DKV_OK;
+    if (!t || !knows_types(t->world)) return DKV_OK;
     dkv_buf list = {0};
     int err = encode_one(t->keys, (dkv_typed_command){DKV_DO_RPUSH, 'A'}, 0, &list);
     for (unsigned left = ATTEMPTS_MAX; !err; left--) {

@@ -131,7 +131,6 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     dkv_sync_choice_request(&store->append.sync_choice);
     int err = check_record(record);
     if (err) return err;
-    if (record->type && store->meta.features.promised < 2) return DKV_ERR_PRECONDITION;
     uint32_t len = dkv_log_length(record);
     err = check_room(store, record->kind, len, APPLY_SLACK);
     if (err == DKV_ERR_NO_SPACE) dkv_space_ask(&store->space); /* there may be more by now */
