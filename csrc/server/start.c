@@ -11,6 +11,7 @@
 #include "replica/replica.h"
 #include "rpc/boot.h"
 #include "rpc/clock.h"
+#include "script/script.h"
 #include "server/internal.h"
 #include "store/meta.h"
 #include "wire/wire.h"
@@ -266,6 +267,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .seed = dkv_host_random(),
         .timing = options->timing,
         .takes_addresses = options->takes_addresses,
+        .run_script = dkv_script_run,
     };
     err = dkv_node_new(&node_options, &host->node);
     if (!err) return DKV_OK;
