@@ -410,6 +410,7 @@ static const dkv_field listen_fields[] = {
     {"grpc", DKV_OPTIONAL, read_address, offsetof(dkv_config, listen)},
     {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
     {"plain_write", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_level)},
+    {"plain_read", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_read_level)},
 };
 
 static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
@@ -543,6 +544,7 @@ static const dkv_field user_fields[] = {
     {"read", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, read)},
     {"write", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, write)},
     {"admin", DKV_OPTIONAL, read_bool, offsetof(dkv_user, is_admin)},
+    {"scripts", DKV_OPTIONAL, read_bool, offsetof(dkv_user, runs_scripts)},
 };
 
 static int read_user(dkv_fields_file *file, const yaml_node_t *pairs, size_t i, dkv_user *user) {

@@ -66,6 +66,7 @@ static void print_access(const dkv_config *config) {
         printf("  users.%s: ", user->name);
         print_prefixes("read", &user->read);
         print_prefixes("write", &user->write);
+        if (user->runs_scripts) printf("scripts true, ");
         printf("admin %s, %s password\n", user->is_admin ? "true" : "false",
                user->password ? "with" : "no");
     }
@@ -100,6 +101,7 @@ void dkv_report_values(const dkv_config *config) {
     print_text("listen.grpc", config->listen);
     print_text("listen.plain", config->plain);
     print_text("listen.plain_write", levels[config->plain_level]);
+    print_text("listen.plain_read", levels[config->plain_read_level]);
     if (config->durability == DKV_DURABILITY_INTERVAL) {
         print_number("durability.interval", config->interval_ms);
     } else {

@@ -38,6 +38,7 @@ typedef struct dkv_host_options {
     const char *plain;          /* the same for the client port; NULL = the member's `plain` in the
                                    map, which may be "": none */
     dkv_level plain_level;      /* how many replicas confirm its writes; 0: all */
+    dkv_level plain_read_level; /* how many replicas its gets ask; 0: one */
     const char *data_dir;       /* created if missing (mode 0700) */
     dkv_tls_files tls;          /* all NULL: connections are not encrypted */
     const dkv_users *users;     /* borrows; needs `tls`. NULL or empty: every client may do

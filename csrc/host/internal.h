@@ -28,6 +28,7 @@
 #include "host/disk.h"
 #include "host/host.h"
 #include "rpc/rpc.h"
+#include "value/request.h"
 #include "wire/wire.h"
 
 /* ---- connections of streams ---- */
@@ -115,6 +116,9 @@ typedef enum dkv_action {
     DKV_ACTION_READ,
     DKV_ACTION_WRITE,
     DKV_ACTION_UPDATE,
+    DKV_ACTION_SCRIPT, /* without a key */
+    DKV_ACTION_SCRIPT_READ,
+    DKV_ACTION_SCRIPT_UPDATE,
     DKV_ACTION_LIST_KEYS,
     DKV_ACTION_CLEAR,
     DKV_ACTION_MAP,
@@ -125,6 +129,9 @@ typedef enum dkv_action {
     DKV_ACTION_FINISH_UPGRADE,
     DKV_ACTION_CANCEL_UPGRADE,
 } dkv_action;
+
+/* The action of commands that need these rights. */
+dkv_action dkv_action_of(dkv_needs needs);
 
 /* Whether the caller may do this with all keys that begin with `start`, which may also be a whole
  * key. If not, the reason is in `why` (DKV_DETAIL_MAX bytes). Logs refusals, and what operators

@@ -132,8 +132,8 @@ static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_call
 static dkv_action action_of(const dkv_request *request) {
     if (dkv_op_has_commands(request->op)) {
         dkv_needs needs = dkv_commands_needs(request->commands);
-        if (!needs.writes) return DKV_ACTION_READ;
-        return needs.reads || request->watch.since ? DKV_ACTION_UPDATE : DKV_ACTION_WRITE;
+        needs.reads |= request->watch.since != 0;
+        return dkv_action_of(needs);
     }
     const dkv_op_facts *facts = dkv_op_facts_of(request->op);
     if (!facts->writes) return DKV_ACTION_READ;

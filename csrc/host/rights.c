@@ -13,6 +13,7 @@ typedef enum right {
     READ = 1,  /* ... the keys */
     WRITE = 2, /* ... the keys */
     ADMIN = 4, /* these actions are logged */
+    SCRIPTS = 8,
 } right;
 
 static const struct {
@@ -22,6 +23,10 @@ static const struct {
     [DKV_ACTION_READ] = {READ, "read this key"},
     [DKV_ACTION_WRITE] = {WRITE, "write this key"},
     [DKV_ACTION_UPDATE] = {READ | WRITE, "read and write this key"},
+    [DKV_ACTION_SCRIPT] = {SCRIPTS, "run scripts: that needs `scripts: true`"},
+    [DKV_ACTION_SCRIPT_READ] = {SCRIPTS | READ, "run scripts that read this key"},
+    [DKV_ACTION_SCRIPT_UPDATE] = {SCRIPTS | READ | WRITE,
+                                  "run scripts that read and write this key"},
     [DKV_ACTION_LIST_KEYS] = {READ, "list these keys: name a prefix that it may read"},
     [DKV_ACTION_CLEAR] = {READ | WRITE | ADMIN, "delete all keys"},
     [DKV_ACTION_MAP] = {0, "read the cluster map"},
@@ -32,6 +37,13 @@ static const struct {
     [DKV_ACTION_FINISH_UPGRADE] = {ADMIN, "finish an upgrade"},
     [DKV_ACTION_CANCEL_UPGRADE] = {ADMIN, "cancel an upgrade"},
 };
+
+dkv_action dkv_action_of(dkv_needs needs) {
+    if (needs.is_script && needs.writes) return DKV_ACTION_SCRIPT_UPDATE;
+    if (needs.is_script) return needs.reads ? DKV_ACTION_SCRIPT_READ : DKV_ACTION_SCRIPT;
+    if (!needs.writes) return DKV_ACTION_READ;
+    return needs.reads ? DKV_ACTION_UPDATE : DKV_ACTION_WRITE;
+}
 
 /* ---- the log ---- */
 
@@ -72,7 +84,7 @@ static void log_admin(const dkv_host *host, const dkv_caller *caller, const char
 static bool has_rights(const dkv_user *user, unsigned rights, dkv_slice start) {
     return (!(rights & READ) || dkv_prefixes_cover(&user->read, start)) &&
            (!(rights & WRITE) || dkv_prefixes_cover(&user->write, start)) &&
-           (!(rights & ADMIN) || user->is_admin);
+           (!(rights & SCRIPTS) || user->runs_scripts) && (!(rights & ADMIN) || user->is_admin);
 }
 
 /* An authority that was not made by `dkv certificates` may give clients certificates that are also

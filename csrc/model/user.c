@@ -53,6 +53,7 @@ uint64_t dkv_users_sum(const dkv_users *users) {
         sum = sum_of_prefixes(&user->read, sum);
         sum = sum_of_prefixes(&user->write, sum);
         sum = sum_of_text(user->is_admin ? "admin" : "", sum);
+        if (user->runs_scripts) sum = sum_of_text("scripts", sum);
     }
     return users->n && !sum ? 1 : sum;
 }

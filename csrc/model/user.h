@@ -28,8 +28,9 @@ typedef struct dkv_user {
     char *password; /* as stored; NULL: the user needs a certificate */
     dkv_prefixes read;
     dkv_prefixes write;
-    bool is_admin;   /* may change the cluster */
-    bool is_removed; /* since its client has logged in, which now has no rights */
+    bool is_admin;     /* may change the cluster */
+    bool runs_scripts; /* on the keys that it may read and write */
+    bool is_removed;   /* since its client has logged in, which now has no rights */
 } dkv_user;
 
 /* Without users, every client may do everything. */

@@ -12,6 +12,10 @@
  * less often. The answers leave in the order in which the connections were opened, because a
  * client's pool usually opens its connections one after the other.
  *
+ * Many clients send a whole pipeline before they read. So while answers wait for the client, the
+ * connection still receives up to DKV_PLAIN_UNREAD_MAX. Beyond that it is *clogged*: if the client
+ * does not read for CLOGGED_MS, both would wait for ever, so the session refuses the rest.
+ *
  * A connection ends in three steps, so that the client gets the last answer: it sends everything
  * (`closes`), then the end of the stream (`is_shut`), and closes when the client does.
  *
@@ -21,6 +25,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -31,13 +36,14 @@
 #define KEEP_BYTES 131072u   /* a larger buffer is freed as soon as it is empty */
 #define SHORT_BYTES 8192u    /* longer answers leave at once, while the processor has them cached */
 #define SORTED_MAX 128u
+#define CLOGGED_MS 1500
 
 /* The connection begins with a handshake of TLS. Returns false if there is no memory. */
 static bool encrypt(dkv_plain_connection *c) {
     c->socket.tls = dkv_tls_socket_new(c->plain->host->tls, c->socket.fd);
     if (!c->socket.tls) return false;
     c->since_ns = c->plain->host->now_ns;
-    c->is_greeting = c->is_stranger = true;
+    c->is_greeting = c->session.is_stranger = true;
     c->plain->n_strangers++;
     return true;
 }
@@ -53,8 +59,7 @@ void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer) {
     dkv_address_allow_pauses(fd);
     c->plain = plain;
     c->socket.fd = fd;
-    c->number = ++plain->accepted;
-    c->protocol = 2;
+    dkv_redis_session_init(&c->session, &plain->redis, &c->caller);
     c->expected_len = DKV_VALUE_MAX;
     snprintf(c->caller.address, sizeof c->caller.address, "%s", peer);
     c->next = plain->connections;
@@ -78,9 +83,7 @@ static void die(dkv_plain_connection *c) {
         plain->connections = c->next;
     }
     dkv_plain_release(c);
-    dkv_plain_list_del(c->list);
-    free(c->answers);
-    dkv_buf_free(&c->name);
+    dkv_redis_session_free(&c->session);
     free(c->refusal);
     c->is_dead = true;
     c->next_active = plain->dead;
@@ -98,9 +101,44 @@ void dkv_plain_bury(dkv_plain *plain) {
 /* ---- receiving ---- */
 
 /* Reads what the socket has. */
-static void receive(dkv_plain_connection *c) {
-    size_t least = c->is_stranger ? DKV_PLAIN_STRANGER_MAX : RECEIVE_BYTES;
+static void receive(dkv_plain_connection *c, size_t least) {
+    if (c->session.is_stranger) least = DKV_REDIS_STRANGER_MAX;
     if (dkv_socket_receive(&c->socket, &dkv_tls_linked, least, &c->plain->spare)) dkv_plain_end(c);
+}
+
+static size_t unread_len(const dkv_plain_connection *c) {
+    return c->socket.in.len - c->socket.in_at;
+}
+
+/* Whether the client sends more, although it does not take its answers. */
+static bool sends_ahead(const dkv_plain_connection *c) {
+    return c->socket.fd >= 0 && c->waits == DKV_PLAIN_AWAITS_CLIENT && c->socket.is_blocked &&
+           c->socket.is_readable && !c->session.is_stranger && !c->session.closes;
+}
+
+/* Receives such commands if there is room. Returns false if the connection is clogged. */
+static bool receive_ahead(dkv_plain_connection *c) {
+    size_t len = unread_len(c), more = len > DKV_SOCKET_LARGE ? len : DKV_SOCKET_LARGE;
+    if (len >= DKV_PLAIN_UNREAD_MAX) return false;
+    if (more > DKV_PLAIN_UNREAD_MAX - len) more = DKV_PLAIN_UNREAD_MAX - len;
+    if (!dkv_plain_may_receive(c, len + more) || c->socket.fd < 0) return false;
+    receive(c, more);
+    return true;
+}
+
+static void unclog(dkv_plain *plain) {
+    int64_t now_ns = plain->host->now_ns;
+    if (!plain->unclogs_ns || now_ns < plain->unclogs_ns) return;
+    plain->unclogs_ns = 0;
+    for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
+        if (!c->is_clogged || !sends_ahead(c)) continue;
+        if (now_ns - c->turn_ns < dkv_ns_of_ms(CLOGGED_MS)) {
+            plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
+            continue;
+        }
+        dkv_redis_refuse_rest(&c->session);
+        dkv_plain_activate(c);
+    }
 }
 
 /* ---- queues ---- */
@@ -122,121 +160,81 @@ static bool may_read_long(const dkv_plain *plain) {
 static dkv_plain_wait must_wait(const dkv_plain_connection *c) {
     const dkv_host *host = c->plain->host;
     size_t unsent_max = dkv_plain_is_scarce(c->plain) ? DKV_SOCKET_LARGE : DKV_PLAIN_UNSENT_MAX;
-    if (c->is_stranger) unsent_max = DKV_PLAIN_STRANGER_MAX;
-    if (c->out.len - c->out_at > unsent_max) return DKV_PLAIN_AWAITS_CLIENT;
-    uint64_t due = c->next_answer - c->first_answer;
-    bool has_many =
-        due >= DKV_PLAIN_UNANSWERED_MAX || host->request_bytes > host->request_bytes_max / 2;
-    bool may_be_long = c->values_due >= DKV_PLAIN_VALUES_MAX ||
-                       c->held_bytes > DKV_PLAIN_ANSWERS_MAX || dkv_plain_expects_much(c, due);
-    if (c->list || (due && (has_many || may_be_long))) return DKV_PLAIN_AWAITS_ANSWER;
+    if (c->session.is_stranger) unsent_max = DKV_REDIS_STRANGER_MAX;
+    if (c->session.out.len - c->out_at > unsent_max) return DKV_PLAIN_AWAITS_CLIENT;
+    unsigned due = c->session.in_flight;
+    bool is_busy = host->request_bytes > host->request_bytes_max / 2;
+    if (due && (is_busy || dkv_plain_expects_much(c, due))) return DKV_PLAIN_AWAITS_ANSWER;
     return DKV_PLAIN_READY;
 }
 
-/* EXEC: the queued commands come before those that follow. */
-static void insert_queued(dkv_plain_connection *c) {
-    dkv_slice rest = dkv_socket_left(&c->socket);
-    c->runs_queue = false;
-    c->is_broken |= dkv_buf_append(&c->queued, rest) != DKV_OK;
-    dkv_buf_free(&c->socket.in);
-    c->socket.in = c->queued;
-    c->socket.in_at = 0;
-    c->queued = (dkv_buf){0};
+static bool may_go_on(dkv_redis_session *s) {
+    dkv_plain_connection *c = dkv_plain_of(s);
+    c->waits = must_wait(c);
+    return !c->waits && !dkv_plain_delays(c);
 }
 
-/* Refuses the command that plain->reader has found, of which only a part was received. */
-static void begin_skip(dkv_plain_connection *c, const char *error) {
-    c->socket.in_at += c->plain->reader.rest_at;
-    c->rest = c->plain->reader.rest;
-    c->rest_error = error;
+static bool has_arrived(dkv_redis_session *s) {
+    const dkv_socket *socket = &dkv_plain_of(s)->socket;
+    int bytes = 0;
+    if (socket->tls && socket->is_readable) return true;
+    return socket->fd >= 0 && !ioctl(socket->fd, FIONREAD, &bytes) && bytes;
 }
 
-/* Skips the rest of that command. Returns false if more bytes are needed. */
-static bool skip(dkv_plain_connection *c, dkv_slice left) {
-    size_t skipped = dkv_resp_skip(&c->rest, left);
-    if (skipped == SIZE_MAX) {
-        c->is_broken = true;
-        return false;
-    }
-    c->socket.in_at += skipped;
-    if (c->rest.args || c->rest.bytes) return false;
-    dkv_plain_begin(c);
-    dkv_plain_error(c, c->rest_error);
-    return true;
-}
+const dkv_redis_port dkv_plain_port = {
+    .submit = dkv_plain_submit,
+    .now = dkv_plain_now,
+    .may_go_on = may_go_on,
+    .has_more = has_arrived,
+    .may = dkv_plain_may,
+    .log_in = dkv_plain_log_in,
+    .next_page = dkv_plain_next_page,
+    .end_pages = dkv_plain_end_pages,
+    .describe = dkv_plain_describe,
+    .list_servers = dkv_plain_list_servers,
+};
 
-static void end_with_error(dkv_plain_connection *c, const char *text) {
-    dkv_plain_begin(c);
-    dkv_plain_error(c, text);
-    c->closes = true;
-}
-
-/* Whether the client speaks dkv's own protocol. Only its first byte counts: later ones may belong
- * to a value, which must not become a command. */
-static bool is_native(const dkv_plain_connection *c, uint8_t first) {
-    return first == DKV_NATIVE_MAGIC && !c->has_begun;
-}
-
-/* Handles the next command in `in`. Returns false if there is none, or if it must wait. */
-static bool run_next(dkv_plain_connection *c) {
-    dkv_resp_reader *reader = &c->plain->reader;
-    if (c->socket.in_at == c->socket.in.len) return false;
-    dkv_slice left = dkv_socket_left(&c->socket);
-    if (left.len < c->socket.needed) return false;
-    if (is_native(c, left.data[0])) {
+/* Looks at the first byte. Later ones may belong to a value, which must not become a command of
+ * dkv's own protocol. Returns true if the client speaks that of Redis. */
+static bool begin(dkv_plain_connection *c) {
+    if (c->session.closes || !unread_len(c) || unread_len(c) < c->socket.needed) return false;
+    uint8_t first = c->socket.in.data[c->socket.in_at];
+    if (first == DKV_NATIVE_MAGIC) {
         if (!dkv_plain_hand_over(c)) dkv_plain_end(c);
-        return false;
+    } else if (c->plain->host->stopping && first == '*') {
+        c->session.closes = true; /* a Redis client connects again, but would pass an error on */
+    } else {
+        c->has_begun = true;
     }
-    if (!c->has_begun && c->plain->host->stopping && left.data[0] == '*') {
-        c->closes = true; /* a Redis client connects again, but would pass an error on */
-        return false;
-    }
-    c->has_begun = true;
-    c->socket.needed = 0;
-    if (c->rest.args || c->rest.bytes) return skip(c, left);
-    dkv_resp_result result = dkv_resp_read(reader, left);
-    bool is_long = result == DKV_RESP_TOO_LONG ||
-                   (result == DKV_RESP_INCOMPLETE && reader->len > DKV_PLAIN_STRANGER_MAX);
-    if (c->is_stranger && is_long) {
-        end_with_error(c, "NOAUTH this command is too long for a client that has not logged in");
-        return false;
-    }
-    switch (result) {
-    case DKV_RESP_COMMAND:
-        if (reader->n && !dkv_plain_command(c, (dkv_slice){left.data, reader->len})) {
-            if (!c->socket.needed && !c->is_delayed) c->waits = DKV_PLAIN_AWAITS_ANSWER;
-            return false;
-        }
-        c->socket.in_at += reader->len;
-        if (c->runs_queue) insert_queued(c);
+    return c->has_begun;
+}
+
+/* Returns true if the session must run again. */
+static bool run_session(dkv_plain_connection *c) {
+    dkv_redis_session *s = &c->session;
+    c->socket.in_at +=
+        dkv_redis_run(s, unread_len(c) ? dkv_socket_left(&c->socket) : (dkv_slice){0});
+    c->socket.needed = s->needed;
+    switch (s->waits) {
+    case DKV_REDIS_AWAITS_OWNER: break;
+    case DKV_REDIS_AWAITS_ANSWER:
+        if (!c->is_delayed) c->waits = DKV_PLAIN_AWAITS_ANSWER;
+        break;
+    case DKV_REDIS_FOUND_HTTP:
+        if (!dkv_plain_http(c) && !c->socket.needed) c->waits = DKV_PLAIN_AWAITS_ANSWER;
+        break;
+    case DKV_REDIS_AWAITS_BYTES:
+        if (s->closes || dkv_plain_may_receive(c, s->needed) || c->socket.fd < 0) break;
+        c->socket.in_at += dkv_redis_skip(s, dkv_socket_left(&c->socket));
         return true;
-    case DKV_RESP_INCOMPLETE:
-        if (dkv_plain_may_receive(c, reader->len)) {
-            c->socket.needed = reader->len;
-            return false;
-        }
-        begin_skip(c, "TRYAGAIN this node is receiving too many large values; nothing was changed");
-        return true;
-    case DKV_RESP_TOO_LONG:
-        begin_skip(c,
-                   "ERR the command is too long: a value has at most 1,048,576 bytes, and a "
-                   "command 65,536 arguments and 16 MiB; nothing was changed");
-        return true;
-    case DKV_RESP_INVALID:
-        end_with_error(c, "ERR Protocol error: this port speaks the Redis protocol");
-        return false;
     }
     return false;
 }
 
 static void run(dkv_plain_connection *c) {
-    while (c->socket.fd >= 0 && !c->closes && !c->is_broken) {
-        c->waits = must_wait(c);
-        if (c->waits || dkv_plain_delays(c)) return;
-        bool may_continue = run_next(c);
-        dkv_plain_hold_last(c);
-        if (!may_continue) return;
-    }
+    c->waits = DKV_PLAIN_READY;
+    if (c->socket.fd < 0 || (!c->has_begun && !begin(c))) return;
+    while (run_session(c)) continue;
 }
 
 /* ---- sending ---- */
@@ -253,17 +251,17 @@ static void shut(dkv_plain_connection *c) {
 /* Removes what was sent. A busy client may always have answers waiting, so `out` would grow for
  * ever. */
 static void drop_sent(dkv_plain_connection *c) {
-    size_t left = c->out.len - c->out_at;
+    size_t left = c->session.out.len - c->out_at;
     if (c->out_at < left) return; /* so that each byte moves once at most */
-    memmove(c->out.data, c->out.data + c->out_at, left);
-    c->out.len = left;
+    memmove(c->session.out.data, c->session.out.data + c->out_at, left);
+    c->session.out.len = left;
     c->out_at = 0;
 }
 
 static void send_answers(dkv_plain_connection *c) {
-    while (c->socket.fd >= 0 && !c->socket.is_blocked && c->out_at < c->out.len) {
-        const uint8_t *bytes = c->out.data + c->out_at;
-        size_t len = c->out.len - c->out_at;
+    while (c->socket.fd >= 0 && !c->socket.is_blocked && c->out_at < c->session.out.len) {
+        const uint8_t *bytes = c->session.out.data + c->out_at;
+        size_t len = c->session.out.len - c->out_at;
         ssize_t n = c->socket.tls ? dkv_tls_socket_send(c->socket.tls, bytes, len)
                                   : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
         if (n >= 0) {
@@ -274,13 +272,14 @@ static void send_answers(dkv_plain_connection *c) {
             dkv_plain_end(c);
         }
     }
-    if (c->out_at < c->out.len) {
+    if (c->out_at < c->session.out.len) {
         drop_sent(c);
         return;
     }
-    c->out.len = c->out_at = 0;
-    if (c->out.cap > KEEP_BYTES || dkv_plain_is_scarce(c->plain)) dkv_buf_free(&c->out);
-    bool is_last = c->closes && !c->list && c->first_answer == c->next_answer;
+    c->session.out.len = c->out_at = 0;
+    if (c->session.out.cap > KEEP_BYTES || dkv_plain_is_scarce(c->plain))
+        dkv_buf_free(&c->session.out);
+    bool is_last = c->session.closes && dkv_redis_is_idle(&c->session);
     if (is_last && c->socket.fd >= 0) shut(c);
 }
 
@@ -289,35 +288,39 @@ static void send_answers(dkv_plain_connection *c) {
 /* Whether all commands that have arrived have begun. */
 static bool is_between_commands(const dkv_plain_connection *c) {
     bool has_more = c->socket.is_readable || c->socket.in_at < c->socket.in.len;
-    return c->has_begun && !has_more && !c->rest.args && !c->rest.bytes;
+    return c->has_begun && !has_more && !dkv_redis_is_skipping(&c->session);
 }
 
 static void run_commands(dkv_plain_connection *c) {
     c->is_delayed = false;
+    c->is_clogged = false;
     if (c->is_shut && c->socket.is_readable && c->socket.fd >= 0) {
-        receive(c);
+        receive(c, RECEIVE_BYTES);
         c->socket.in.len = 0;
         if (c->socket.is_finished) dkv_plain_end(c);
-    } else if (c->socket.fd >= 0) {
-        dkv_plain_list_continue(c);
+    } else if (c->socket.fd >= 0 && !c->is_shut) {
         run(c);
-        if (c->socket.is_readable && !c->waits && !c->is_delayed && !c->closes &&
+        if (c->socket.is_readable && !c->waits && !c->is_delayed && !c->session.closes &&
             c->socket.fd >= 0) {
-            receive(c);
+            receive(c, RECEIVE_BYTES);
             run(c);
+        } else if (sends_ahead(c)) {
+            c->is_clogged = !receive_ahead(c);
+            if (c->session.refuses) run(c);
         }
     }
-    if (c->is_broken) dkv_plain_end(c);
-    if (c->socket.is_finished && !c->waits && !c->is_delayed) c->closes = true;
-    if (c->plain->is_finishing && is_between_commands(c)) c->closes = true;
+    if (c->is_clogged && !c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
+    if (c->session.is_broken) dkv_plain_end(c);
+    if (c->socket.is_finished && !c->waits && !c->is_delayed) c->session.closes = true;
+    if (c->plain->is_finishing && is_between_commands(c)) c->session.closes = true;
     dkv_socket_release(&c->socket, KEEP_BYTES, &c->plain->spare);
 }
 
 static bool has_more(const dkv_plain_connection *c) {
     if (c->socket.fd < 0) return false;
-    if (c->is_delayed) return true;
+    if (c->is_delayed || (sends_ahead(c) && !c->is_clogged)) return true;
     if (c->waits == DKV_PLAIN_AWAITS_CLIENT) return must_wait(c) != DKV_PLAIN_AWAITS_CLIENT;
-    return c->socket.is_readable && !c->waits && (!c->closes || c->is_shut);
+    return c->socket.is_readable && !c->waits && (!c->session.closes || c->is_shut);
 }
 
 /* The second half of a connection's turn. Another turn may have activated it meanwhile. */
@@ -351,7 +354,7 @@ static void end_turns(dkv_plain_connection *next) {
         size_t n = 0;
         for (; next && n < SORTED_MAX; next = next->next_unsent) {
             size_t at = n++;
-            for (; at > 0 && sorted[at - 1]->number > next->number; at--) {
+            for (; at > 0 && sorted[at - 1]->session.number > next->session.number; at--) {
                 sorted[at] = sorted[at - 1];
             }
             sorted[at] = next;
@@ -374,7 +377,7 @@ static void take_turns(dkv_plain *plain) {
             run_commands(c);
         }
         c->is_active = false;
-        if (c->out.len > SHORT_BYTES) {
+        if (c->session.out.len > SHORT_BYTES) {
             end_turn(c);
         } else {
             dkv_plain_account(c); /* the next connections must know what this one waits for */
@@ -390,9 +393,10 @@ bool dkv_plain_flush(dkv_plain *plain) {
     bool has_run = plain->native.active;
     plain->host->serves_plain = true;
     dkv_native_run(&plain->native);
-    plain->round_bytes = 0;
+    unclog(plain);
+    plain->redis.work_bytes = 0;
     take_postponed_turns(plain);
-    plain->round_bytes = 0; /* a crowd that waits must not keep all others waiting */
+    plain->redis.work_bytes = 0; /* a crowd that waits must not keep all others waiting */
     unsigned looks = 0;
     do {
         take_turns(plain);
@@ -402,16 +406,21 @@ bool dkv_plain_flush(dkv_plain *plain) {
     return some_wait || plain->requests != before || has_run || looks > 1;
 }
 
+static bool has_rest(const dkv_redis_session *s) {
+    return s->many || s->exec || s->batches;
+}
+
 bool dkv_plain_is_closing(const dkv_plain *plain) {
     for (const dkv_plain_connection *c = plain->connections; c; c = c->next) {
-        if (c->socket.fd >= 0 && c->has_begun && (!c->closes || c->list)) return false;
+        if (c->socket.fd >= 0 && c->has_begun && (!c->session.closes || has_rest(&c->session)))
+            return false;
     }
     return true;
 }
 
 bool dkv_plain_is_flushed(const dkv_plain *plain) {
     for (const dkv_plain_connection *c = plain->connections; c; c = c->next) {
-        if (c->socket.fd >= 0 && c->out_at < c->out.len) return false;
+        if (c->socket.fd >= 0 && c->out_at < c->session.out.len) return false;
     }
     return true;
 }

@@ -50,9 +50,9 @@ void dkv_plain_greet(dkv_plain *plain) {
 static void refuse_unencrypted(connection *c) {
     dkv_tls_socket_del(c->socket.tls);
     c->socket.tls = NULL;
-    dkv_plain_begin(c);
-    dkv_plain_error(c, "ERR this port accepts only encrypted connections: connect with TLS");
-    c->closes = true;
+    const char *error = "-ERR this port accepts only encrypted connections: connect with TLS\r\n";
+    c->session.is_broken |= dkv_buf_append(&c->session.out, dkv_slice_of(error)) != DKV_OK;
+    c->session.closes = true;
 }
 
 /* The handshake has ended. */
@@ -86,7 +86,7 @@ void dkv_plain_welcome(dkv_plain *plain) {
 static connection *oldest_stranger(const dkv_plain *plain) {
     connection *oldest = NULL;
     for (connection *c = plain->connections; c; c = c->next) {
-        if (c->is_stranger) oldest = c;
+        if (c->session.is_stranger) oldest = c;
     }
     return oldest;
 }

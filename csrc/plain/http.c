@@ -24,14 +24,6 @@
 
 typedef dkv_plain_connection connection;
 
-bool dkv_plain_is_http(const connection *c) {
-    const dkv_resp_reader *reader = &c->plain->reader;
-    dkv_slice first = reader->args[0], last = reader->args[reader->n - 1];
-    bool is_header = first.data[first.len - 1] == ':';
-    return is_header || dkv_slice_eq(first, dkv_slice_of("POST")) ||
-           (last.len > 5 && memcmp(last.data, "HTTP/", 5) == 0);
-}
-
 /* ---- answers ---- */
 
 /* Whether the request, which need not be complete or valid, has the method HEAD. */
@@ -49,9 +41,9 @@ static void answer(connection *c, const char *status, dkv_slice body) {
                        "Connection: close\r\n\r\n",
                        status, body.len);
     if (wants_only_head(c)) body.len = 0;
-    dkv_plain_begin(c);
-    c->is_broken |= dkv_buf_append(c->to, (dkv_slice){(uint8_t *)head, (size_t)len}) ||
-                    dkv_buf_append(c->to, body);
+    c->session.is_broken |=
+        dkv_buf_append(&c->session.out, (dkv_slice){(uint8_t *)head, (size_t)len}) ||
+        dkv_buf_append(&c->session.out, body);
 }
 
 static void answer_text(connection *c, const char *status, const char *text) {
@@ -82,24 +74,24 @@ static bool is_on_this_machine(const connection *c) {
 }
 
 /* Finds out who sends the request: by its password, or else by the certificate. */
-static dkv_plain_answered log_in(connection *c, const dkv_http_request *request) {
+static dkv_redis_login log_in(connection *c, const dkv_http_request *request) {
     uint8_t text[PASSWORD_MAX];
     const char *why;
     dkv_slice encoded = request->password;
     if (!encoded.len || !c->plain->host->logins) {
-        if (c->is_stranger) dkv_plain_log_refusal(c);
-        return c->is_stranger ? DKV_PLAIN_REFUSED : DKV_PLAIN_ACCEPTED;
+        if (c->session.is_stranger) dkv_plain_log_refusal(c);
+        return c->session.is_stranger ? DKV_REDIS_REFUSED : DKV_REDIS_ACCEPTED;
     }
     bool fits = encoded.len <= PASSWORD_MAX;
     int len = fits ? EVP_DecodeBlock(text, encoded.data, (int)encoded.len) : -1;
     const uint8_t *colon = len > 0 ? memchr(text, ':', (size_t)len) : NULL;
-    if (!colon) return DKV_PLAIN_REFUSED;
+    if (!colon) return DKV_REDIS_REFUSED;
     dkv_slice name = {text, (size_t)(colon - text)};
     dkv_slice password = {colon + 1, (size_t)len - name.len - 1};
     for (size_t i = 1; i <= 2 && password.len && encoded.data[encoded.len - i] == '='; i++) {
         password.len--; /* each '=' stands for a byte that is missing */
     }
-    dkv_plain_answered answered = dkv_plain_check_login(c, name, password, &why);
+    dkv_redis_login answered = dkv_plain_check_login(c, name, password, &why);
     explicit_bzero(text, sizeof text);
     return answered;
 }
@@ -115,7 +107,7 @@ static void answer_metrics(connection *c, const dkv_http_request *request) {
     } else if (!dkv_host_may(c->plain->host, &c->caller, DKV_ACTION_STATUS, (dkv_slice){0}, why)) {
         answer_text(c, "403 Forbidden", why);
     } else if (dkv_metrics_print(c->plain->host, &text)) {
-        c->is_broken = true;
+        c->session.is_broken = true;
     } else {
         answer(c, "200 OK", dkv_buf_slice(&text));
     }
@@ -128,9 +120,9 @@ static bool answer_request(connection *c, const dkv_http_request *request) {
         answer_text(c, "405 Method Not Allowed\r\nAllow: GET, HEAD",
                     "only GET and HEAD work here\n");
     } else if (dkv_slice_eq(request->path, dkv_slice_of("/metrics"))) {
-        dkv_plain_answered answered = log_in(c, request);
-        if (answered == DKV_PLAIN_WAITS) return false;
-        if (answered == DKV_PLAIN_ACCEPTED) {
+        dkv_redis_login answered = log_in(c, request);
+        if (answered == DKV_REDIS_LOGIN_WAITS) return false;
+        if (answered == DKV_REDIS_ACCEPTED) {
             answer_metrics(c, request);
         } else {
             answer_text(c, "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"dkv\"",
@@ -164,6 +156,6 @@ bool dkv_plain_http(connection *c) {
         break;
     case DKV_HTTP_INVALID: answer_text(c, "400 Bad Request", "this is not HTTP/1.1\n"); break;
     }
-    c->closes = true;
+    c->session.closes = true;
     return true;
 }

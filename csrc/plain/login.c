@@ -9,8 +9,8 @@
 typedef dkv_plain_connection connection;
 
 void dkv_plain_set_known(connection *c) {
-    if (c->is_stranger) c->plain->n_strangers--;
-    c->is_stranger = false;
+    if (c->session.is_stranger) c->plain->n_strangers--;
+    c->session.is_stranger = false;
 }
 
 /* ---- passwords ---- */
@@ -60,48 +60,41 @@ static const char *begin_check(connection *c, dkv_slice name, dkv_slice password
     return NULL;
 }
 
-dkv_plain_answered dkv_plain_check_login(connection *c, dkv_slice name, dkv_slice password,
-                                         const char **error) {
+dkv_redis_login dkv_plain_check_login(connection *c, dkv_slice name, dkv_slice password,
+                                      const char **error) {
     if (c->login_state == DKV_PLAIN_NO_LOGIN) {
         *error = begin_check(c, name, password);
-        if (*error) return DKV_PLAIN_REFUSED;
+        if (*error) return DKV_REDIS_REFUSED;
     }
-    if (c->login_state == DKV_PLAIN_CHECKING) return DKV_PLAIN_WAITS;
+    if (c->login_state == DKV_PLAIN_CHECKING) return DKV_REDIS_LOGIN_WAITS;
     c->login_state = DKV_PLAIN_NO_LOGIN;
     if (!c->login.user) {
         dkv_host_refused(c->plain->host, &c->caller, DKV_LOGIN_WRONG);
         *error = "WRONGPASS " DKV_LOGIN_WRONG;
-        return DKV_PLAIN_REFUSED;
+        return DKV_REDIS_REFUSED;
     }
     c->caller.user = c->login.user;
     c->caller.is_node = false; /* whatever its certificate says */
     snprintf(c->caller.name, sizeof c->caller.name, "%s", c->login.user->name);
     dkv_plain_set_known(c);
-    return DKV_PLAIN_ACCEPTED;
-}
-
-dkv_plain_answered dkv_plain_log_in(connection *c, dkv_slice name, dkv_slice password) {
-    const char *error;
-    if (c->is_stranger && !c->plain->host->logins) {
-        dkv_plain_refuse_stranger(c);
-        return DKV_PLAIN_REFUSED;
-    }
-    dkv_plain_answered answered = dkv_plain_check_login(c, name, password, &error);
-    if (answered == DKV_PLAIN_REFUSED) {
-        dkv_plain_begin(c);
-        dkv_plain_error(c, error);
-    }
-    return answered;
+    return DKV_REDIS_ACCEPTED;
 }
 
 void dkv_plain_log_refusal(connection *c) {
     if (c->refusal) dkv_host_refused(c->plain->host, &c->caller, c->refusal);
 }
 
-void dkv_plain_refuse_stranger(connection *c) {
-    char text[DKV_PLAIN_ERROR_MAX];
-    dkv_plain_log_refusal(c);
-    snprintf(text, sizeof text, "NOAUTH %s", c->refusal ? c->refusal : "Authentication required.");
-    dkv_plain_begin(c);
-    dkv_plain_error(c, text);
+dkv_redis_login dkv_plain_log_in(dkv_redis_session *s, const dkv_slice *name,
+                                 const dkv_slice *password, char *error) {
+    connection *c = dkv_plain_of(s);
+    if (!name || (c->session.is_stranger && !c->plain->host->logins)) {
+        dkv_plain_log_refusal(c);
+        snprintf(error, DKV_REDIS_ERROR_MAX, "NOAUTH %s",
+                 c->refusal ? c->refusal : "Authentication required.");
+        return DKV_REDIS_REFUSED;
+    }
+    const char *why;
+    dkv_redis_login login = dkv_plain_check_login(c, *name, *password, &why);
+    if (login == DKV_REDIS_REFUSED) snprintf(error, DKV_REDIS_ERROR_MAX, "%s", why);
+    return login;
 }

@@ -15,11 +15,11 @@
 
 static void count(dkv_plain_connection *c) {
     size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
-    size_t memory = in + c->out.cap + c->queued.cap + c->held_bytes + c->list_bytes;
+    size_t memory = in + dkv_redis_memory(&c->session);
     c->plain->memory += memory - c->memory;
     c->memory = memory;
     size_t expected = c->socket.fd < 0 ? 0 : c->requests * c->expected_len;
-    if (expected > DKV_PLAIN_ANSWERS_MAX) expected = DKV_PLAIN_ANSWERS_MAX;
+    if (expected > DKV_REDIS_ANSWERS_MAX) expected = DKV_REDIS_ANSWERS_MAX;
     c->plain->expected += expected - c->expected;
     c->expected = expected;
     size_t long_due = c->socket.fd < 0 ? 0 : c->fetches_due * c->recent_len;
@@ -39,12 +39,9 @@ void dkv_plain_end(dkv_plain_connection *c) {
 }
 
 void dkv_plain_release(dkv_plain_connection *c) {
-    for (uint32_t i = 0; i < c->cap_answers; i++) dkv_buf_free(&c->answers[i].bytes);
+    dkv_redis_session_end(&c->session);
     dkv_buf_free(&c->socket.in);
-    dkv_buf_free(&c->out);
-    dkv_buf_free(&c->queued);
-    if (c->list) dkv_plain_list_give_up(c->list);
-    c->socket.in_at = c->socket.needed = c->out_at = c->held_bytes = c->list_bytes = 0;
+    c->socket.in_at = c->socket.needed = c->out_at = 0;
     count(c);
 }
 
@@ -58,7 +55,7 @@ static void evict(dkv_plain_connection *c) {
 /* A connection that is merely idle may have kept an empty buffer for its answers. */
 static bool has_stalled(const dkv_plain_connection *c) {
     if (c->is_active || c->is_postponed) return false;
-    size_t used = c->memory - (c->out.len ? 0 : c->out.cap);
+    size_t used = c->memory - (c->session.out.len ? 0 : c->session.out.cap);
     return dkv_socket_has_stalled(used, c->plain->host->now_ns - c->turn_ns);
 }
 

@@ -32,9 +32,8 @@ void dkv_plain_serve(dkv_plain *plain, const dkv_rpc_method *methods, size_t n_m
 
 /* The client remains a stranger, if it is one, until it has read the reason and leaves. */
 static void refuse(dkv_plain_connection *c, int err, const char *why) {
-    dkv_plain_begin(c);
-    c->is_broken |= dkv_native_put_refusal(c->to, err, why) != DKV_OK;
-    c->closes = true;
+    c->session.is_broken |= dkv_native_put_refusal(&c->session.out, err, why) != DKV_OK;
+    c->session.closes = true;
 }
 
 /* Checks the login, if there is one, and otherwise relies on the certificate. Returns false if the
@@ -42,12 +41,12 @@ static void refuse(dkv_plain_connection *c, int err, const char *why) {
 static bool log_in(dkv_plain_connection *c, const dkv_native_hello *hello) {
     const char *error = c->refusal ? c->refusal : DKV_TLS_NO_CERTIFICATE;
     bool has_login = hello->name.data && c->plain->host->logins;
-    if (!has_login && !c->is_stranger) return true;
+    if (!has_login && !c->session.is_stranger) return true;
     if (has_login) {
         switch (dkv_plain_check_login(c, hello->name, hello->password, &error)) {
-        case DKV_PLAIN_WAITS: c->waits = DKV_PLAIN_AWAITS_ANSWER; return false;
-        case DKV_PLAIN_ACCEPTED: return true;
-        case DKV_PLAIN_REFUSED: error = strchr(error, ' ') + 1; break; /* without Redis's code */
+        case DKV_REDIS_LOGIN_WAITS: c->waits = DKV_PLAIN_AWAITS_ANSWER; return false;
+        case DKV_REDIS_ACCEPTED: return true;
+        case DKV_REDIS_REFUSED: error = strchr(error, ' ') + 1; break; /* without Redis's code */
         }
     }
     if (!has_login) dkv_plain_log_refusal(c);

@@ -8,28 +8,19 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "base/grow.h"
 #include "dkv.pb-c.h"
 #include "plain/plain.h"
 
 #define LIST_KEYS "/dkv.v1.KV/ListKeys"
 #define DOUBT_MS 60000u
 
-/* ---- the page ---- */
-
-static int add_key(dkv_plain_pages *pages, dkv_slice key) {
-    uint32_t *lengths = dkv_grow(pages->lengths, pages->n, &pages->cap, sizeof *lengths);
-    if (!lengths) return DKV_ERR_NO_MEMORY;
-    pages->lengths = lengths;
-    int err = dkv_buf_append(&pages->text, key);
-    if (!err) pages->lengths[pages->n++] = (uint32_t)key.len;
-    return err;
-}
-
-static void clear(dkv_plain_pages *pages) {
-    pages->text.len = 0;
-    pages->n = 0;
-}
+/* See dkv_redis_pages.owners. */
+typedef struct listing {
+    dkv_plain_connection *c;
+    dkv_redis_pages *pages;
+    unsigned tried;           /* a bit for each replica that was asked for the next page */
+    dkv_plain_source *source; /* the other node that is being asked */
+} listing;
 
 /* ---- connections to other nodes ---- */
 
@@ -73,85 +64,93 @@ static int open_source(dkv_plain *plain, const char *address, dkv_plain_source *
 
 /* ---- listings ---- */
 
-bool dkv_plain_pages_begin(dkv_plain_pages *pages, dkv_plain_connection *c) {
-    if (c->plain->n_listings == DKV_PLAIN_LISTINGS_MAX) return false;
+/* Returns NULL if too many are running. */
+static listing *begin(dkv_plain_connection *c, dkv_redis_pages *pages) {
+    listing *l = c->plain->n_listings < DKV_PLAIN_LISTINGS_MAX ? malloc(sizeof *l) : NULL;
+    if (!l) return NULL;
+    *l = (listing){.c = c, .pages = pages};
     c->plain->n_listings++;
-    pages->c = c;
-    return true;
+    return pages->owners = l;
 }
 
-void dkv_plain_pages_free(dkv_plain_pages *pages) {
-    if (pages->c && --pages->c->plain->n_listings == 0) dkv_plain_hang_up(pages->c->plain);
-    dkv_buf_free(&pages->text);
-    free(pages->lengths);
+void dkv_plain_end_pages(dkv_redis_session *s, dkv_redis_pages *pages) {
+    dkv_plain *plain = dkv_plain_of(s)->plain;
+    if (--plain->n_listings == 0) dkv_plain_hang_up(plain);
+    free(pages->owners);
 }
 
 /* ---- asking ---- */
 
 /* Call it when a node has answered. If it could not list the page, another node is asked when the
  * connection is handled. */
-static void note(dkv_plain_pages *pages, int err, dkv_slice why) {
-    dkv_plain_connection *c = pages->c;
+static void note(listing *l, int err, dkv_slice why) {
+    dkv_plain_connection *c = l->c;
     c->requests--;
-    pages->is_asking = false;
+    l->pages->is_asking = false;
     if (err) {
         /* The first reason says most: it usually comes from this node. */
-        if (__builtin_popcount(pages->tried) == 1) {
-            snprintf(pages->why, sizeof pages->why, "%.*s", (int)why.len, (const char *)why.data);
+        if (__builtin_popcount(l->tried) == 1) {
+            snprintf(l->pages->why, sizeof l->pages->why, "%.*s", (int)why.len,
+                     (const char *)why.data);
         }
     } else {
-        pages->tried = 0;
-        pages->has_page = true;
+        l->tried = 0;
+        l->pages->has_page = true;
     }
     dkv_plain_activate(c);
 }
 
 static void on_own_page(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
-    dkv_plain_pages *pages = request->client;
+    listing *l = request->client;
     int err = reply->err;
     (void)host;
     for (size_t i = 0; !err && i < reply->page->n; i++) {
-        err = add_key(pages, reply->page->records[i].key);
+        const dkv_record *record = &reply->page->records[i];
+        err = dkv_redis_pages_add(l->pages, record->key, record->type);
     }
     if (!err) {
-        pages->next = reply->page->next;
-        pages->is_last = reply->page->is_last;
+        l->pages->request.from = reply->page->next;
+        l->pages->is_last = reply->page->is_last;
     }
-    note(pages, err, reply->detail);
+    note(l, err, reply->detail);
 }
 
 static void on_other_page(void *user, int err, const char *detail, dkv_slice bytes) {
-    dkv_plain_pages *pages = user;
+    listing *l = user;
     Dkv__V1__ListKeysReply *reply = NULL;
-    int64_t now_ns = pages->c->plain->host->now_ns;
-    pages->source->calls--;
-    pages->source->doubted_until_ns = err ? now_ns + dkv_ns_of_ms(DOUBT_MS) : 0;
+    int64_t now_ns = l->c->plain->host->now_ns;
+    l->source->calls--;
+    l->source->doubted_until_ns = err ? now_ns + dkv_ns_of_ms(DOUBT_MS) : 0;
     if (!err) reply = dkv__v1__list_keys_reply__unpack(NULL, bytes.len, bytes.data);
     if (!err && !reply) err = DKV_ERR_PROTOCOL;
     for (size_t i = 0; !err && i < reply->n_keys; i++) {
-        err = add_key(pages, (dkv_slice){reply->keys[i]->key.data, reply->keys[i]->key.len});
+        const Dkv__V1__ListedKey *one = reply->keys[i];
+        err = dkv_redis_pages_add(l->pages, (dkv_slice){one->key.data, one->key.len},
+                                  (dkv_type)one->type);
     }
     if (!err) {
-        pages->next = (dkv_key_hash){reply->token, reply->tag};
-        pages->is_last = reply->last;
+        l->pages->request.from = (dkv_key_hash){reply->token, reply->tag};
+        l->pages->is_last = reply->last;
     }
     if (reply) dkv__v1__list_keys_reply__free_unpacked(reply, NULL);
-    note(pages, err, dkv_slice_of(detail));
+    note(l, err, dkv_slice_of(detail));
 }
 
-static int ask_other(dkv_plain_pages *pages, const char *address) {
+static int ask_other(listing *l, const char *address) {
     uint8_t bytes[DKV_KEY_MAX + 64];
     Dkv__V1__ListKeysRequest request;
     dkv__v1__list_keys_request__init(&request);
-    request.token = pages->next.token;
-    request.tag = pages->next.tag;
-    request.prefix = (ProtobufCBinaryData){pages->prefix.len, (uint8_t *)pages->prefix.data};
-    int err = open_source(pages->c->plain, address, &pages->source);
+    request.token = l->pages->request.from.token;
+    request.any_type = l->pages->request.any_type;
+    request.tag = l->pages->request.from.tag;
+    request.prefix = (ProtobufCBinaryData){l->pages->request.prefix.len,
+                                           (uint8_t *)l->pages->request.prefix.data};
+    int err = open_source(l->c->plain, address, &l->source);
     if (err) return err;
     size_t len = dkv__v1__list_keys_request__pack(&request, bytes);
-    err = dkv_rpc_unary(pages->source->channel, LIST_KEYS, (dkv_slice){bytes, len},
-                        DKV_PLAIN_TIMEOUT_MS, on_other_page, pages);
-    if (!err) pages->source->calls++;
+    err = dkv_rpc_unary(l->source->channel, LIST_KEYS, (dkv_slice){bytes, len},
+                        DKV_PLAIN_TIMEOUT_MS, on_other_page, l);
+    if (!err) l->source->calls++;
     return err;
 }
 
@@ -166,44 +165,50 @@ static unsigned rank(dkv_plain *plain, uint16_t node) {
 }
 
 /* The next node to ask, of those that reads ask. Returns false if all were asked. */
-static bool choose(dkv_plain_pages *pages, const dkv_placement *placement, uint16_t *node) {
+static bool choose(listing *l, const dkv_placement *placement, uint16_t *node) {
     dkv_replicas replicas;
-    dkv_placement_find(placement, pages->next.token, &replicas);
+    dkv_placement_find(placement, l->pages->request.from.token, &replicas);
     unsigned n = (unsigned)__builtin_popcount(replicas.reads), best = n, best_rank = UINT_MAX;
     for (unsigned i = 0; i < n; i++) {
-        unsigned its = pages->tried & 1u << i ? UINT_MAX : rank(pages->c->plain, replicas.list[i]);
+        unsigned its = l->tried & 1u << i ? UINT_MAX : rank(l->c->plain, replicas.list[i]);
         if (its >= best_rank) continue;
         best = i;
         best_rank = its;
     }
     if (best == n) return false;
-    pages->tried |= 1u << best;
+    l->tried |= 1u << best;
     *node = replicas.list[best];
     return true;
 }
 
-void dkv_plain_pages_ask(dkv_plain_pages *pages) {
+void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
     static const dkv_front_end front_end = {.reply = on_own_page};
-    dkv_plain_connection *c = pages->c;
+    static const dkv_caller node_itself;
+    dkv_plain_connection *c = dkv_plain_of(s);
     dkv_host *host = c->plain->host;
-    const dkv_placement *placement = dkv_node_placement(host->node);
-    uint16_t node;
-    if (!choose(pages, placement, &node)) {
-        pages->err = DKV_ERR_UNAVAILABLE;
+    listing *l = pages->owners ? pages->owners : begin(c, pages);
+    if (!l) {
+        pages->err = DKV_ERR_BUSY;
+        snprintf(pages->why, sizeof pages->why, "too many clients of this node are listing keys");
         return;
     }
-    clear(pages);
-    pages->is_asking = true;
+    const dkv_placement *placement = dkv_node_placement(host->node);
+    uint16_t node;
+    if (!choose(l, placement, &node)) {
+        l->pages->err = DKV_ERR_UNAVAILABLE;
+        return;
+    }
+    l->pages->is_asking = true;
     c->requests++;
     c->plain->requests++;
     if (node == placement->self) {
         /* The node may look at thousands of deleted keys, which takes as long as a round. */
-        c->plain->round_bytes += DKV_PLAIN_ROUND_BYTES;
-        dkv_keys_request request = {.from = pages->next, .prefix = pages->prefix};
-        dkv_running running = {.front_end = &front_end, .client = pages};
-        dkv_host_list_keys(host, running, &c->caller, &request);
+        c->plain->redis.work_bytes += DKV_REDIS_ROUND_BYTES;
+        dkv_running running = {.front_end = &front_end, .client = l};
+        dkv_host_list_keys(host, running, pages->only_counts ? &node_itself : &c->caller,
+                           &pages->request);
         return;
     }
-    int err = ask_other(pages, placement->map->members[node].address);
-    if (err) note(pages, err, dkv_slice_of(dkv_err_sentence(err)));
+    int err = ask_other(l, placement->map->members[node].address);
+    if (err) note(l, err, dkv_slice_of(dkv_err_sentence(err)));
 }

@@ -2,54 +2,41 @@
  * or dkv's own protocol (rpc/native.h). The first byte tells which. With TLS, the port is encrypted
  * like the other one and has the same users.
  *
- *   connection.c   reads commands and sends answers, as far as there is room
+ *   connection.c   passes bytes between a socket and its session (redis/redis.h)
  *   memory.c       keeps the buffers of all connections within a limit, and ends connections
- *   handshake.c     TLS and certificates
+ *   handshake.c    TLS and certificates
  *   login.c        passwords
- *   commands.c     the table of commands, and those for one key
- *   lists.c        commands for many keys, such as MGET and SCAN
+ *   requests.c     passes the requests of sessions to the node
  *   pages.c        the keys of the whole cluster, page by page
- *   facts.c        what clients ask about the node and the cluster, such as CLUSTER SLOTS
+ *   facts.c        what sessions ask about the node and the cluster
  *   http.c         GET /health and GET /metrics
- *   answers.c      brings the answers into the order of the commands
  *   gather.c       lets the writes of many connections wait for each other
  *   native.c       dkv's own protocol
  *
  * The Redis protocol has its own port, thread and parser because a get through gRPC costs three
  * times as much CPU time as in Redis. Through this port it costs about the same.
  *
- * Order: clients send many commands at once and expect the answers in the same order, as if the
- * commands were performed one after the other. In fact they run concurrently, except that a command
- * waits if an earlier one for the same key is unanswered and one of them writes. A command for many
- * keys waits for all earlier ones, and later ones wait for it.
- *
- * Limits: see the constants below. A connection reads no further commands while too many answers
+ * Limits: see the constants below. A connection begins no further commands while too many answers
  * are due or unsent. */
 #ifndef DKV_PLAIN_PLAIN_H
 #define DKV_PLAIN_PLAIN_H
 
 #include <assert.h>
+#include <stddef.h>
 #include <unistd.h>
 
 #include "host/internal.h"
+#include "redis/redis.h"
 #include "rpc/address.h"
 #include "rpc/native.h"
 #include "rpc/socket.h"
 #include "rpc/spin.h"
-#include "wire/resp.h"
 
 #define DKV_PLAIN_CONNECTIONS_MAX 8192u
-#define DKV_PLAIN_UNANSWERED_MAX 256u /* commands of one connection */
-#define DKV_PLAIN_VALUES_MAX 32u      /* ... that wait for a value, which may be unusually long */
-#define DKV_PLAIN_UNSENT_MAX 4194304u /* bytes of answers on one connection */
-/* A round ends when its requests have so many bytes of values. Each request, and each command that
- * is answered at once, counts for some more, so that small ones do not keep the other thread
- * waiting. */
-#define DKV_PLAIN_ROUND_BYTES 4194304u
-#define DKV_PLAIN_REQUEST_BYTES 8192u
+#define DKV_PLAIN_UNSENT_MAX 4194304u  /* bytes of answers on one connection ... */
+#define DKV_PLAIN_UNREAD_MAX 16777216u /* ... and of the commands that wait meanwhile */
 #define DKV_PLAIN_DECIDED 1024u        /* see dkv_plain_decided */
 #define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
-#define DKV_PLAIN_ANSWERS_MAX 8388608u /* bytes of answers due on one connection */
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
 #define DKV_PLAIN_WAIT_MS 4000u        /* instead, for a request that waits for a restart */
 #define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
@@ -66,40 +53,6 @@
 /* What epoll reports about a connection. */
 #define DKV_PLAIN_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
 
-/* Bytes of a command, and of unsent answers, before a login. */
-#define DKV_PLAIN_STRANGER_MAX 4096u
-
-/* How the node's reply to a request becomes an answer. */
-typedef enum dkv_plain_kind {
-    DKV_PLAIN_VALUE,  /* the value, or nil */
-    DKV_PLAIN_OK,     /* "OK" */
-    DKV_PLAIN_LENGTH, /* of the value; 0 without one */
-    DKV_PLAIN_EXISTS, /* 1 or 0 */
-    DKV_PLAIN_TYPE,   /* "string" or "none" */
-    DKV_PLAIN_TTL,    /* seconds until the key expires; −1: never, −2: there is no such key */
-    DKV_PLAIN_PTTL,   /* the same in milliseconds */
-    DKV_PLAIN_END,    /* when it expires, in seconds since 1970; otherwise as for TTL */
-    DKV_PLAIN_PEND,   /* the same in milliseconds */
-    /* Conditional writes: */
-    DKV_PLAIN_IF,         /* "OK", or nil if the condition does not hold */
-    DKV_PLAIN_DONE,       /* 1, or 0 if the condition does not hold */
-    DKV_PLAIN_HAD_END,    /* 1 if the key had an end before, or 0 */
-    DKV_PLAIN_PREVIOUS,   /* the value before the write, or nil */
-    DKV_PLAIN_SUM,        /* the value after INCR */
-    DKV_PLAIN_NEW_LENGTH, /* of the value after APPEND */
-} dkv_plain_kind;
-
-/* A command that is unanswered, or whose answer waits for earlier ones. */
-typedef struct dkv_plain_answer {
-    uint64_t key_sum; /* a checksum of the key */
-    dkv_plain_kind kind;
-    bool writes;
-    bool fetches; /* counted in fetches_due */
-    bool done;
-    dkv_buf bytes; /* the answer, if it is not the next one */
-    size_t held;   /* memory of `bytes`, counted in held_bytes */
-} dkv_plain_answer;
-
 /* Why a connection begins no further command. */
 typedef enum dkv_plain_wait {
     DKV_PLAIN_READY,
@@ -113,7 +66,7 @@ typedef enum dkv_plain_login_state {
     DKV_PLAIN_CHECKED,  /* the result is in `login` */
 } dkv_plain_login_state;
 
-/* A majority of the replicas confirms a conditional write. So this node, which answers gets from
+/* A majority of the replicas may confirm a conditional write. So this node, which answers gets from
  * its own copy, may not have it yet. For some time, it asks a majority for these keys. */
 typedef struct dkv_plain_decided {
     uint64_t key_sum; /* a checksum of the key */
@@ -129,7 +82,6 @@ typedef struct dkv_plain_writers {
 } dkv_plain_writers;
 
 typedef struct dkv_plain dkv_plain;
-typedef struct dkv_plain_list dkv_plain_list;
 
 typedef struct dkv_plain_connection {
     dkv_plain *plain;
@@ -139,22 +91,18 @@ typedef struct dkv_plain_connection {
     struct dkv_plain_connection *next_unsent; /* only within dkv_plain_flush */
     dkv_socket socket;
     dkv_caller caller;
-    uint64_t number;       /* from 1 on */
-    dkv_buf name;          /* the client's, see CLIENT SETNAME */
-    unsigned protocol;     /* of RESP: 2 or 3 */
-    size_t memory;         /* bytes, counted in plain->memory */
-    size_t expected;       /* bytes, counted in plain->expected */
-    size_t long_due;       /* bytes, counted in plain->long_due */
-    int64_t turn_ns;       /* when `memory` was last counted */
-    dkv_version last_seen; /* the newest version in an answer */
-    bool is_active;        /* in plain->active, or being handled */
-    unsigned requests;     /* unanswered by the node, and other uses of this connection */
-    bool is_dead;          /* in plain->dead */
-    bool is_postponed;     /* in plain->postponed or plain->long_readers */
-    bool has_waited;       /* the connection has just left plain->long_readers */
+    dkv_redis_session session; /* `out` is also for the other protocols */
+    size_t memory;             /* bytes, counted in plain->memory */
+    size_t expected;           /* bytes, counted in plain->expected */
+    size_t long_due;           /* bytes, counted in plain->long_due */
+    int64_t turn_ns;           /* when `memory` was last counted */
+    bool is_active;            /* in plain->active, or being handled */
+    unsigned requests;         /* unanswered by the node, and other uses of this connection */
+    bool is_dead;              /* in plain->dead */
+    bool is_postponed;         /* in plain->postponed or plain->long_readers */
+    bool has_waited;           /* the connection has just left plain->long_readers */
     struct dkv_plain_connection *next_postponed;
 
-    bool is_stranger; /* the node does not know the client yet, which may only log in */
     int64_t since_ns; /* a stranger: when it came */
     char *refusal;    /* why its certificate does not help; NULL: there is none */
     bool is_greeting; /* in the handshake; then only the plain thread uses the connection */
@@ -169,40 +117,25 @@ typedef struct dkv_plain_connection {
     unsigned n_writes; /* since its last read; stops growing when there are enough */
     bool is_writer;    /* its socket is in plain->writers.epoll */
 
-    bool has_begun;         /* it speaks the Redis protocol */
-    dkv_resp_rest rest;     /* of a command that is skipped */
-    const char *rest_error; /* its answer */
+    bool has_begun; /* it speaks the Redis protocol */
 
     int64_t passed_ns; /* when its latest request was passed to the node */
     bool is_late;      /* that request was older than DKV_PLAIN_LATE_MS, after a standstill */
 
     dkv_plain_wait waits;
-    dkv_plain_answer *answers; /* a ring buffer: answer i is at i modulo cap_answers */
-    uint32_t cap_answers;      /* 0 or a power of two */
-    uint64_t first_answer;     /* the next one to send */
-    size_t held_bytes;         /* of answers whose turn has not come */
-    uint64_t next_answer;      /* that of the next command */
-    unsigned values_due;       /* requests that the node may answer with a value */
-    unsigned fetches_due;      /* unanswered gets for long values on other nodes */
-    size_t expected_len;       /* upper estimate of the next answer's size, from recent ones */
-    size_t recent_len;         /* the same, but 0 before the first answer */
-    dkv_plain_list *list;      /* a command for many keys that runs, or NULL */
-    size_t list_bytes;         /* its memory */
+    unsigned fetches_due; /* unanswered gets for long values on other nodes */
+    size_t expected_len;  /* upper estimate of the next answer's size, from recent ones */
+    size_t recent_len;    /* the same, but 0 before the first answer */
 
-    dkv_buf *to; /* where the current command writes its answer, see dkv_plain_begin */
-    dkv_buf out; /* answers; sent up to out_at */
-    size_t out_at;
+    size_t out_at;   /* session.out is sent up to here */
+    bool is_clogged; /* see connection.c */
     bool is_delayed; /* it goes on in the next round */
-    bool is_broken;  /* an answer is missing or impossible: the connection must end */
-    bool closes;     /* after the last answer; then `is_shut` */
-    bool is_shut;    /* everything is sent: it waits until the client closes */
-
-    bool is_queueing;  /* between MULTI and EXEC */
-    bool has_failed;   /* one of the commands since MULTI was refused */
-    bool runs_queue;   /* EXEC was handled: the queued commands are next */
-    uint32_t n_queued; /* commands */
-    dkv_buf queued;    /* their bytes */
+    bool is_shut; /* after session.closes, everything is sent: it waits until the client closes */
 } dkv_plain_connection;
+
+static inline dkv_plain_connection *dkv_plain_of(dkv_redis_session *s) {
+    return (dkv_plain_connection *)((char *)s - offsetof(dkv_plain_connection, session));
+}
 
 /* Another node from which listings get pages (pages.c). */
 typedef struct dkv_plain_source {
@@ -220,7 +153,8 @@ typedef struct dkv_plain_queue {
 
 struct dkv_plain {
     dkv_host *host;
-    dkv_level write_level;
+    dkv_redis redis; /* its work_bytes are those of this round */
+    dkv_level write_level, read_level;
     int sockets[DKV_ADDRESS_SOCKETS_MAX];
     size_t n_sockets;
     char address[DKV_ADDRESS_MAX + 1]; /* with the port that was bound */
@@ -233,7 +167,6 @@ struct dkv_plain {
     int *taken;        /* sockets of connections that wait, see dkv_plain_take */
     size_t n_taken;
     size_t cap_taken;
-    uint64_t accepted; /* connections since the start */
     unsigned n_strangers;
     unsigned n_listings; /* commands such as SCAN that are running */
     dkv_plain_source sources[DKV_PLAIN_LISTINGS_MAX];
@@ -241,20 +174,19 @@ struct dkv_plain {
     dkv_plain_connection *arrived; /* handshakes that can go on; only for the plain thread */
     dkv_plain_connection **last_arrived;
     uint64_t requests;                            /* passed to the node since the start */
-    size_t round_bytes;                           /* see DKV_PLAIN_ROUND_BYTES */
     int64_t decided_until_ns;                     /* the latest of those in `decided` */
     dkv_plain_decided decided[DKV_PLAIN_DECIDED]; /* [key_sum % DKV_PLAIN_DECIDED] */
     size_t memory;                                /* bytes of all connections */
     size_t expected;                              /* bytes that their unanswered requests may add */
     int64_t searches_ns;          /* the earliest next search for stalled connections */
+    int64_t unclogs_ns;           /* when to look for clogged connections; 0: there are none */
     dkv_plain_connection *active; /* with something to do at the end of the round */
     dkv_plain_queue postponed;    /* their commands did not fit into a round */
     dkv_plain_queue long_readers; /* they wait until long_due is small enough */
     size_t long_due;              /* bytes of long values that all connections probably wait for */
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
     dkv_plain_writers writers;
-    dkv_spin spin; /* only for the plain thread */
-    dkv_resp_reader reader;
+    dkv_spin spin;     /* only for the plain thread */
     dkv_buf spare;     /* buffer for the next connection that receives */
     dkv_native native; /* connections with dkv's own protocol */
     const dkv_rpc_method *methods;
@@ -271,10 +203,12 @@ static inline void dkv_plain_wake(const dkv_plain *plain) {
 
 /* ---- connection.c ---- */
 
+extern const dkv_redis_port dkv_plain_port;
+
 void dkv_plain_connection_new(dkv_plain *plain, int fd, const char *peer);
 
 static inline bool dkv_plain_is_round_full(const dkv_plain *plain) {
-    return plain->round_bytes > DKV_PLAIN_ROUND_BYTES;
+    return plain->redis.work_bytes > DKV_REDIS_ROUND_BYTES;
 }
 
 /* Whether a connection should leave the rest of its commands for the next round. */
@@ -329,7 +263,7 @@ static inline bool dkv_plain_is_scarce(const dkv_plain *plain) {
 /* Whether `n` answers that are due may be so long that the connection must wait for them. */
 static inline bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_t n) {
     bool may_be_scarce = c->plain->memory + c->plain->expected > DKV_PLAIN_SCARCE_BYTES;
-    return n * c->expected_len > (may_be_scarce ? DKV_SOCKET_LARGE : DKV_PLAIN_ANSWERS_MAX);
+    return n * c->expected_len > (may_be_scarce ? DKV_SOCKET_LARGE : DKV_REDIS_ANSWERS_MAX);
 }
 
 /* Whether there is memory for a command of `len` bytes. May end other connections. */
@@ -388,22 +322,14 @@ bool dkv_plain_make_room(dkv_plain *plain);
 /* The client is no stranger any more, or its connection has ended. */
 void dkv_plain_set_known(dkv_plain_connection *c);
 
-typedef enum dkv_plain_answered {
-    DKV_PLAIN_WAITS,    /* the command must be run again when the connection is active */
-    DKV_PLAIN_ACCEPTED, /* the client is this user now; nothing was answered */
-    DKV_PLAIN_REFUSED,  /* the client got an error */
-} dkv_plain_answered;
+/* Checks a name and a password. If they are refused, *error is the reason. If the check takes time,
+ * call it again when the connection is active. */
+dkv_redis_login dkv_plain_check_login(dkv_plain_connection *c, dkv_slice name, dkv_slice password,
+                                      const char **error);
 
-/* Checks a name and a password. If they are refused, *error is the reason, and nothing is answered.
- */
-dkv_plain_answered dkv_plain_check_login(dkv_plain_connection *c, dkv_slice name,
-                                         dkv_slice password, const char **error);
-
-/* The same, but answers the error in the Redis protocol. */
-dkv_plain_answered dkv_plain_log_in(dkv_plain_connection *c, dkv_slice name, dkv_slice password);
-
-/* Answers a command that needs a login. */
-void dkv_plain_refuse_stranger(dkv_plain_connection *c);
+/* See dkv_redis_port. */
+dkv_redis_login dkv_plain_log_in(dkv_redis_session *s, const dkv_slice *name,
+                                 const dkv_slice *password, char *error);
 
 /* Logs what is wrong with the certificate of a stranger. Call it only when the stranger is refused
  * something: health checks need no certificate, and come every few seconds. */
@@ -419,126 +345,27 @@ void dkv_plain_serve(dkv_plain *plain, const dkv_rpc_method *methods, size_t n_m
  * there is no memory, or because no method of this protocol was called. */
 bool dkv_plain_hand_over(dkv_plain_connection *c);
 
-/* ---- commands.c ---- */
-
-/* Begins the command that plain->reader has found, whose bytes are `raw`. Returns false if it must
- * wait for earlier ones, or for c->socket.needed bytes. */
-bool dkv_plain_command(dkv_plain_connection *c, dkv_slice raw);
-
 /* ---- http.c ---- */
 
-/* Whether the inline command that plain->reader has found is a line of HTTP. */
-bool dkv_plain_is_http(const dkv_plain_connection *c);
-
-/* Answers the HTTP request that begins there, and ends the connection. Returns false if that must
- * wait for c->socket.needed bytes, or for the check of a password. */
+/* Answers the HTTP request that the session has found, and ends the connection. Returns false if
+ * that must wait for c->socket.needed bytes, or for the check of a password. */
 bool dkv_plain_http(dkv_plain_connection *c);
 
-/* ---- facts.c: commands that are answered at once ---- */
+/* ---- requests.c, facts.c, pages.c: see dkv_redis_port ---- */
 
-void dkv_plain_hello(dkv_plain_connection *c);
-void dkv_plain_client(dkv_plain_connection *c);
-void dkv_plain_info(dkv_plain_connection *c);
-void dkv_plain_config(dkv_plain_connection *c);
-void dkv_plain_cluster(dkv_plain_connection *c);
-void dkv_plain_dbsize(dkv_plain_connection *c);
-void dkv_plain_wait_for(dkv_plain_connection *c);
+bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked);
 
-/* ---- lists.c ---- */
+dkv_redis_now dkv_plain_now(dkv_redis_session *s);
+bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char *why);
+void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts);
+dkv_redis_server *dkv_plain_list_servers(dkv_redis_session *s, unsigned *n);
 
-typedef enum dkv_plain_list_kind {
-    DKV_PLAIN_MGET,
-    DKV_PLAIN_MSET,
-    DKV_PLAIN_DEL,   /* the number of keys that existed */
-    DKV_PLAIN_COUNT, /* EXISTS: the number of keys that exist */
-    DKV_PLAIN_SCAN,
-    DKV_PLAIN_KEYS,
-    DKV_PLAIN_CLEAR, /* FLUSHDB */
-} dkv_plain_list_kind;
-
-/* Begins a command for many keys. All earlier ones are answered. */
-void dkv_plain_list_begin(dkv_plain_connection *c, dkv_plain_list_kind kind);
-
-/* Sends the next requests of the list, if there is one, and answers when it is complete. */
-void dkv_plain_list_continue(dkv_plain_connection *c);
-
-void dkv_plain_list_del(dkv_plain_list *list);
-
-/* The connection has ended: frees the keys and values. The list still takes the node's replies. */
-void dkv_plain_list_give_up(dkv_plain_list *list);
-
-/* ---- pages.c ---- */
-
-/* Lists the keys of the cluster. Each page comes from a node that holds that part of the ring, this
- * one if possible. */
-typedef struct dkv_plain_pages {
-    dkv_plain_connection *c;
-    dkv_key_hash next; /* where the next page begins */
-    bool is_last;      /* there is no next page */
-    bool is_asking;
-    bool has_page; /* the answer has come; the user sets this to false */
-    int err;       /* no node that holds the next page can list it now */
-    char why[DKV_DETAIL_MAX];
-    unsigned tried;           /* a bit for each replica that was asked for the next page */
-    dkv_plain_source *source; /* the other node that is being asked */
-    dkv_slice prefix;         /* borrows */
-    dkv_buf text;             /* the keys of the page ... */
-    uint32_t *lengths;        /* ... and their lengths */
-    size_t n;
-    size_t cap;
-} dkv_plain_pages;
-
-/* Begins a listing. Returns false if too many are running. */
-bool dkv_plain_pages_begin(dkv_plain_pages *pages, dkv_plain_connection *c);
-
-/* Asks for the next page. When it has come, or has failed, the connection is active again. */
-void dkv_plain_pages_ask(dkv_plain_pages *pages);
-
-/* Ends the listing, if it has begun. */
-void dkv_plain_pages_free(dkv_plain_pages *pages);
+/* Each page comes from a node that holds that part of the ring, this one if possible. When it has
+ * come, or has failed, the connection is active again. */
+void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages);
+void dkv_plain_end_pages(dkv_redis_session *s, dkv_redis_pages *pages);
 
 /* Closes the connections to other nodes. If calls are running, their callbacks follow. */
 void dkv_plain_hang_up(dkv_plain *plain);
-
-/* ---- answers.c ---- */
-
-/* Sends a request for one key to the node, and answers the client in its turn. Returns false if it
- * must wait for earlier commands, or for other connections. The fields that dkv_plain_pass sets are
- * overwritten. */
-bool dkv_plain_request(dkv_plain_connection *c, dkv_plain_kind kind, const dkv_request *request);
-
-/* Passes a request with this listener's defaults to the node, and counts it in c->requests;
- * `front_end` counts it out. */
-void dkv_plain_pass(dkv_plain_connection *c, const dkv_front_end *front_end, uint64_t id, dkv_op op,
-                    dkv_slice key, dkv_slice value);
-
-/* For the front ends of this listener, see dkv_front_end. */
-bool dkv_plain_is_awaited(const dkv_running *request);
-
-/* Remembers the version that the client has seen. */
-void dkv_plain_note_version(dkv_plain_connection *c, dkv_version version);
-
-/* Remembers the length of an answer in expected_len. */
-void dkv_plain_note_len(dkv_plain_connection *c, size_t len);
-
-/* Begins an answer that is known already. Call it once for each command, before the functions
- * below. Without memory the connection ends. */
-void dkv_plain_begin(dkv_plain_connection *c);
-
-/* Call it after each command: counts the memory of its answer, if that waits for its turn. */
-void dkv_plain_hold_last(dkv_plain_connection *c);
-
-void dkv_plain_status(dkv_plain_connection *c, const char *text);
-void dkv_plain_error(dkv_plain_connection *c, const char *text);
-void dkv_plain_number(dkv_plain_connection *c, int64_t number);
-void dkv_plain_text(dkv_plain_connection *c, const char *text);
-void dkv_plain_bytes(dkv_plain_connection *c, dkv_slice bytes);
-void dkv_plain_null(dkv_plain_connection *c);
-void dkv_plain_array(dkv_plain_connection *c, size_t n);
-void dkv_plain_map(dkv_plain_connection *c, size_t n_pairs); /* RESP 2: an array */
-
-/* The text of an error for a client: "NOREPLICAS ...". `text` has DKV_PLAIN_ERROR_MAX bytes. */
-#define DKV_PLAIN_ERROR_MAX (DKV_DETAIL_MAX + 32u)
-void dkv_plain_describe(const dkv_reply *reply, char *text);
 
 #endif

@@ -25,8 +25,8 @@ bool dkv_host_end_round(dkv_host *host);
 /* ---- plain_thread.c ---- */
 
 /* Listens on `address`. Errors and `why` are those of dkv_host_new. *out is owned by the caller. */
-int dkv_plain_new(dkv_host *host, const char *address, dkv_level write_level, dkv_plain **out,
-                  char *why);
+int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *options,
+                  dkv_plain **out, char *why);
 
 /* Takes over the socket of a client that has connected to the port for gRPC. `user` is the
  * dkv_plain. Any thread, without the lock. */

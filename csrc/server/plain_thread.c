@@ -15,6 +15,7 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "rpc/thread.h"
+#include "script/script.h"
 #include "server/internal.h"
 
 #define EVENTS_MAX 64
@@ -27,7 +28,7 @@
 /* Closes a connection for which there is no room. A client without TLS learns the reason, in its
  * own protocol if it has said hello. What it has sent must be read, or the reason would be lost. */
 static void refuse(const dkv_plain *plain, int fd) {
-    uint8_t received[DKV_PLAIN_STRANGER_MAX];
+    uint8_t received[DKV_REDIS_STRANGER_MAX];
     dkv_buf text = {0};
     ssize_t n = recv(fd, received, sizeof received, MSG_DONTWAIT);
     bool is_native = n > 0 && received[0] == DKV_NATIVE_MAGIC;
@@ -226,14 +227,20 @@ static int open_all(dkv_plain *plain, const char *address) {
     return err;
 }
 
-int dkv_plain_new(dkv_host *host, const char *address, dkv_level write_level, dkv_plain **out,
-                  char *why) {
+static const dkv_redis_interpreter interpreter = {dkv_script_run, dkv_script_check,
+                                                  dkv_script_name};
+
+int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *options,
+                  dkv_plain **out, char *why) {
     int err = dkv_address_try(address, why);
     if (err) return err;
     dkv_plain *plain = calloc(1, sizeof *plain);
     if (plain) {
         plain->host = host;
-        plain->write_level = write_level;
+        plain->redis = (dkv_redis){
+            .port = &dkv_plain_port, .interpreter = &interpreter, .rand = {dkv_host_random()}};
+        plain->write_level = options->plain_level;
+        plain->read_level = options->plain_read_level;
         plain->connections_max = connections_max();
         plain->last_arrived = &plain->arrived;
         plain->epoll = plain->wakes = plain->writers.epoll = -1;
@@ -283,7 +290,7 @@ void dkv_plain_del(dkv_plain *plain) {
     if (plain->writers.epoll >= 0) close(plain->writers.epoll);
     if (plain->wakes >= 0) close(plain->wakes);
     dkv_buf_free(&plain->spare);
-    free(plain->reader.args);
+    dkv_redis_free(&plain->redis);
     free(plain->taken);
     free(plain);
 }

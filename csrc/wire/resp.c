@@ -1,9 +1,11 @@
 #include "wire/resp.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "model/commands.h"
 
 #define HEAD_MAX 16u      /* bytes of "$1048576\r\n" and the like */
 #define ARG_MIN 6u        /* bytes of an argument, which is at least "$0\r\n\r\n" */
@@ -55,12 +57,14 @@ static dkv_resp_result await_rest(dkv_resp_reader *reader, dkv_slice in, size_t 
 static dkv_resp_result read_array(dkv_resp_reader *reader, dkv_slice in) {
     size_t at = 0;
     uint64_t n, len;
+    reader->why = "invalid multibulk length";
     dkv_resp_result result = read_head(in, &at, '*', DKV_RESP_SKIP_ARGS_MAX, &n);
     if (result == DKV_RESP_INCOMPLETE) return await_rest(reader, in, 0, (dkv_resp_rest){0});
     if (result != DKV_RESP_COMMAND) return result;
     if (n > DKV_RESP_ARGS_MAX) return skip_rest(reader, at, (dkv_resp_rest){(uint32_t)n, 0});
     for (uint64_t i = 0; i < n; i++) {
         size_t begin = at;
+        reader->why = at < in.len && in.data[at] != '$' ? "expected '$'" : "invalid bulk length";
         result = read_head(in, &at, '$', DKV_RESP_SKIP_MAX, &len);
         if (result == DKV_RESP_INCOMPLETE) {
             return await_rest(reader, in, begin, (dkv_resp_rest){(uint32_t)(n - i), 0});
@@ -87,33 +91,61 @@ static bool is_space(uint8_t byte) {
     return byte == ' ' || byte == '\t' || byte == '\r';
 }
 
-/* Reads a word of an inline command. Returns false if it has quotes that do not enclose it. */
-static bool read_word(const uint8_t **p, const uint8_t *end, dkv_slice *word) {
-    uint8_t quote = **p == '"' || **p == '\'' ? **p : 0;
-    const uint8_t *from = *p + (quote != 0), *to = from;
-    while (to < end && (quote ? *to != quote : !is_space(*to))) {
-        if (quote ? *to == '\\' : *to == '"' || *to == '\'') return false;
-        to++;
+static int hex_value(uint8_t byte) {
+    if (byte >= '0' && byte <= '9') return byte - '0';
+    return (byte | 32) >= 'a' && (byte | 32) <= 'f' ? (byte | 32) - 'a' + 10 : -1;
+}
+
+/* Reads what follows a backslash between double quotes: at least one byte. */
+static uint8_t read_escape(const uint8_t **p, const uint8_t *end) {
+    const uint8_t *at = (*p)++;
+    if (*at == 'x' && end - at > 2 && hex_value(at[1]) >= 0 && hex_value(at[2]) >= 0) {
+        *p += 2;
+        return (uint8_t)(16 * hex_value(at[1]) + hex_value(at[2]));
     }
-    *word = (dkv_slice){from, (size_t)(to - from)};
-    *p = to + (quote != 0);
-    return !quote || (to < end && (*p == end || is_space(**p)));
+    switch (*at) {
+    case 'n': return '\n';
+    case 'r': return '\r';
+    case 't': return '\t';
+    case 'b': return '\b';
+    case 'a': return '\a';
+    default: return *at;
+    }
+}
+
+/* Copies a word of an inline command to *to. Returns false if its quotes do not end with it. */
+static bool read_word(const uint8_t **p, const uint8_t *end, uint8_t **to) {
+    while (*p < end && !is_space(**p) && **p != '"' && **p != '\'') *(*to)++ = *(*p)++;
+    if (*p == end || is_space(**p)) return true;
+    uint8_t quote = *(*p)++;
+    while (*p < end && **p != quote) {
+        uint8_t byte = *(*p)++;
+        bool escapes = byte == '\\' && *p < end && (quote == '"' || **p == quote);
+        *(*to)++ = escapes ? read_escape(p, end) : byte;
+    }
+    return *p < end && (++*p == end || is_space(**p));
 }
 
 static dkv_resp_result read_line(dkv_resp_reader *reader, dkv_slice in) {
     size_t most = in.len < DKV_RESP_LINE_MAX ? in.len : DKV_RESP_LINE_MAX;
     const uint8_t *p = in.data, *end = memchr(in.data, '\n', most);
-    if (!is_letter(*p) && *p != '\r' && *p != '\n') return DKV_RESP_INVALID;
+    reader->why = "this port speaks the Redis protocol";
+    if (!is_letter(*p) && !is_space(*p) && *p != '\n' && *p != '"' && *p != '\'') {
+        return DKV_RESP_INVALID;
+    }
     if (!end) {
+        reader->why = "too big inline request";
         reader->len = in.len + 1;
         return most < DKV_RESP_LINE_MAX ? DKV_RESP_INCOMPLETE : DKV_RESP_INVALID;
     }
     reader->is_inline = true;
     reader->len = (size_t)(end - in.data) + 1;
+    reader->why = "unbalanced quotes in request";
     while (p < end && is_space(*p)) p++;
-    while (p < end) {
-        dkv_slice word = {p, 0};
-        if (!read_word(&p, end, &word) || !add_arg(reader, word)) return DKV_RESP_INVALID;
+    for (uint8_t *to = reader->words; p < end;) {
+        const uint8_t *word = to;
+        if (!read_word(&p, end, &to)) return DKV_RESP_INVALID;
+        if (!add_arg(reader, (dkv_slice){word, (size_t)(to - word)})) return DKV_RESP_INVALID;
         while (p < end && is_space(*p)) p++;
     }
     return DKV_RESP_COMMAND;
@@ -196,4 +228,62 @@ int dkv_resp_put_string(dkv_buf *out, dkv_slice text) {
 
 int dkv_resp_put_null(dkv_buf *out, unsigned protocol) {
     return dkv_buf_append(out, dkv_slice_of(protocol == 3 ? "_\r\n" : "$-1\r\n"));
+}
+
+int dkv_resp_put_lines(dkv_buf *out, dkv_slice text, unsigned protocol) {
+    if (protocol != 3) return dkv_resp_put_string(out, text);
+    int err = dkv_buf_reserve(out, text.len + NUMBER_DIGITS + 9);
+    if (err) return err;
+    put_head(out, '=', (int64_t)text.len + 4);
+    dkv_buf_append(out, dkv_slice_of("txt:")); /* there is room */
+    dkv_buf_append(out, text);
+    return dkv_buf_append(out, dkv_slice_of("\r\n"));
+}
+
+static int put_double(dkv_buf *out, double real, unsigned protocol) {
+    char text[32];
+    snprintf(text, sizeof text, "%.17g", real);
+    return protocol == 3 ? dkv_resp_put_line(out, ',', dkv_slice_of(text))
+                         : dkv_resp_put_string(out, dkv_slice_of(text));
+}
+
+/* Writes an answer without its items. */
+static int put_one(dkv_buf *out, const dkv_answer *answer, unsigned protocol) {
+    bool is_3 = protocol == 3;
+    switch (answer->kind) {
+    case DKV_ANSWER_NIL: return dkv_resp_put_null(out, protocol);
+    case DKV_ANSWER_NIL_ARRAY: return dkv_buf_append(out, dkv_slice_of(is_3 ? "_\r\n" : "*-1\r\n"));
+    case DKV_ANSWER_INTEGER: return dkv_resp_put_number(out, ':', answer->number);
+    case DKV_ANSWER_DOUBLE: return put_double(out, answer->real, protocol);
+    case DKV_ANSWER_BYTES: return dkv_resp_put_string(out, answer->bytes);
+    case DKV_ANSWER_STATUS: return dkv_resp_put_line(out, '+', answer->bytes);
+    case DKV_ANSWER_ERROR: return dkv_resp_put_line(out, '-', answer->bytes);
+    case DKV_ANSWER_ARRAY: return dkv_resp_put_number(out, '*', answer->n);
+    case DKV_ANSWER_SET: return dkv_resp_put_number(out, is_3 ? '~' : '*', answer->n);
+    case DKV_ANSWER_MAP: return dkv_resp_put_number(out, is_3 ? '%' : '*', answer->n >> is_3);
+    case DKV_ANSWER_PAIRS: return dkv_resp_put_number(out, '*', answer->n >> is_3);
+    }
+    return DKV_ERR_INTERNAL;
+}
+
+int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol) {
+    struct {
+        uint32_t left; /* items */
+        bool has_pairs;
+    } open[DKV_ANSWER_DEPTH_MAX + 1] = {{.left = 1}};
+    for (unsigned depth = 0; depth || open[0].left;) {
+        dkv_answer answer = dkv_answers_next(answers);
+        bool begins_pair = open[depth].has_pairs && open[depth].left % 2 == 0;
+        int err = begins_pair ? dkv_resp_put_number(out, '*', 2) : DKV_OK;
+        if (!err) err = put_one(out, &answer, protocol);
+        if (!err && answer.n && depth == DKV_ANSWER_DEPTH_MAX) err = DKV_ERR_PROTOCOL;
+        if (err) return err;
+        open[depth].left--;
+        if (answer.n) {
+            open[++depth].left = answer.n;
+            open[depth].has_pairs = answer.kind == DKV_ANSWER_PAIRS && protocol == 3;
+        }
+        while (depth && !open[depth].left) depth--;
+    }
+    return DKV_OK;
 }

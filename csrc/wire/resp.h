@@ -6,9 +6,9 @@
  * Valid commands:
  * 1. An array has at most DKV_RESP_ARGS_MAX arguments. Lengths are decimal, without sign. Each
  *    length and each string ends with \r\n.
- * 2. An inline command begins with a letter and has at most DKV_RESP_LINE_MAX bytes. Spaces
- *    separate its arguments. Quotes may enclose an argument that contains spaces, but there are no
- *    escapes.
+ * 2. An inline command begins with a letter, a space or a quote, and has at most DKV_RESP_LINE_MAX
+ *    bytes. Spaces separate its arguments. An argument may end with a part in quotes. Between
+ *    double quotes, \n, \x0a and the like are escapes; between single ones, only \' is.
  * 3. Empty arrays and empty lines are ignored.
  * Everything else is INVALID, and ends the connection: nobody knows where the next command begins.
  *
@@ -41,7 +41,7 @@ typedef struct dkv_resp_rest {
 
 /* All zero is valid. The caller frees `args`. */
 typedef struct dkv_resp_reader {
-    dkv_slice *args; /* of the command that was found last; borrow from its bytes */
+    dkv_slice *args; /* of the command that was found last; borrow from its bytes or `words` */
     size_t n;
     size_t cap;
     bool is_inline;
@@ -50,6 +50,8 @@ typedef struct dkv_resp_reader {
      * the command from byte `rest_at` on. */
     dkv_resp_rest rest;
     size_t rest_at;
+    const char *why;                  /* after INVALID */
+    uint8_t words[DKV_RESP_LINE_MAX]; /* of an inline command, without quotes and escapes */
 } dkv_resp_reader;
 
 /* Looks for a command at the beginning of `in`. Without memory for the arguments the result is
@@ -72,5 +74,12 @@ int dkv_resp_put_string(dkv_buf *out, dkv_slice text);
 
 /* `protocol` is 2 or 3. */
 int dkv_resp_put_null(dkv_buf *out, unsigned protocol);
+
+/* A text of several lines for people: a string, or in RESP 3 a verbatim one. */
+int dkv_resp_put_lines(dkv_buf *out, dkv_slice text, unsigned protocol);
+
+/* Takes the first answer from a list (model/commands.h) that is valid and not empty, and writes it
+ * with its items. After NO_MEMORY, a part may have been written. */
+int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol);
 
 #endif

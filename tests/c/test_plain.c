@@ -198,7 +198,7 @@ static void a_long_command_aborts_its_batch(void) {
     CHECK(receives(fd, "+OK\r\n-ERR the command is too long"));
     skip_line(fd);
     send_text(fd, "EXEC\r\nGET first\r\n");
-    CHECK(receives(fd, "+QUEUED\r\n-EXECABORT nothing was executed"));
+    CHECK(receives(fd, "+QUEUED\r\n-EXECABORT Transaction discarded"));
     skip_line(fd);
     CHECK(receives(fd, "$1\r\nx\r\n"));
     close(fd);
@@ -219,7 +219,7 @@ static void a_client_that_does_not_read_waits(void) {
     dkv_lock_take(&host->lock);
     size_t memory = host->plain->memory;
     dkv_lock_release(&host->lock);
-    CHECK(memory < 2 * (DKV_PLAIN_UNSENT_MAX + DKV_PLAIN_ANSWERS_MAX + LARGE));
+    CHECK(memory < 2 * (DKV_PLAIN_UNSENT_MAX + DKV_REDIS_ANSWERS_MAX + LARGE));
     static char value[LARGE + 12];
     for (int i = 0; i < n; i++) {
         size_t at = 0;
@@ -343,7 +343,7 @@ static void a_write_that_was_given_up_does_not_begin(void) {
     atomic_store(&c->nodes[1].syncs_wait, false);
     CHECK(receives(patient, "+OK\r\n"));
     for (int i = 0; i < 2; i++) {
-        CHECK(receives(gone, "-TRYAGAIN the client closed the connection"));
+        CHECK(receives(gone, "-ERR TRYAGAIN the client closed the connection"));
         skip_line(gone);
     }
     CHECK(receives(gone, "$1\r\nx\r\n") && is_closed(gone));

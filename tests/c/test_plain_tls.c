@@ -152,7 +152,7 @@ static void await_write(const cluster *c) {
     client writer = open_client(c, 0, true);
     char first;
     do {
-        char rest[DKV_PLAIN_ERROR_MAX];
+        char rest[DKV_REDIS_ERROR_MAX];
         send_text(&writer, "SET first x\r\n");
         CHECK(SSL_read(writer.ssl, &first, 1) == 1 && SSL_read(writer.ssl, rest, sizeof rest) > 0);
     } while (first != '+');

@@ -29,12 +29,19 @@ static void lines_are_commands(void) {
     CHECK(read_text("\r\n") == DKV_RESP_COMMAND && reader.n == 0 && reader.len == 2);
 }
 
-/* Quotes enclose a whole argument, or the command is refused. */
+/* Quotes end with their argument, or the command is refused. */
 static void typed_arguments_may_have_quotes(void) {
     CHECK(read_text("set 'a \"b\"' \"it's\" ''\r\n") == DKV_RESP_COMMAND && reader.n == 4);
     CHECK(arg_is(1, "a \"b\"") && arg_is(2, "it's") && arg_is(3, ""));
-    const char *wrong[] = {"set a \"b\n", "set a 'b'c\n", "set a b'c\n", "set a \"b\\n\"\n"};
+    const char *wrong[] = {"set a \"b\n", "set a 'b'c\n", "set a b'c\n", "set a \"b\\\"\n"};
     for (int i = 0; i < 4; i++) CHECK(read_text(wrong[i]) == DKV_RESP_INVALID);
+}
+
+/* Single quotes know only one escape. */
+static void typed_arguments_may_have_escapes(void) {
+    CHECK(read_text(" \tset k\"\\x41\\x4g\\n\\\"\\\\\" 'it\\'s\\n' a\\n\r\n") == DKV_RESP_COMMAND);
+    CHECK(reader.n == 4 && arg_is(0, "set") && arg_is(1, "kAx4g\n\"\\"));
+    CHECK(arg_is(2, "it's\\n") && arg_is(3, "a\\n"));
 }
 
 /* Wherever a command is cut, its beginning is incomplete, and never claims to need more bytes than
@@ -151,6 +158,7 @@ static const check_test tests[] = {
     CHECK_TEST(arrays_are_commands),
     CHECK_TEST(lines_are_commands),
     CHECK_TEST(typed_arguments_may_have_quotes),
+    CHECK_TEST(typed_arguments_may_have_escapes),
     CHECK_TEST(beginnings_are_incomplete),
     CHECK_TEST(other_bytes_are_invalid),
     CHECK_TEST(missing_arguments_are_not_read_again),

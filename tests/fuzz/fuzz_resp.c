@@ -25,7 +25,8 @@ static void check_args(const dkv_resp_reader *reader, dkv_slice in) {
     for (size_t i = 0; i < reader->n; i++) {
         dkv_slice arg = reader->args[i];
         FUZZ_CHECK(arg.len <= DKV_RESP_STRING_MAX);
-        FUZZ_CHECK(arg.data >= in.data && arg.data + arg.len <= in.data + reader->len);
+        const uint8_t *home = reader->is_inline ? reader->words : in.data;
+        FUZZ_CHECK(arg.data >= home && arg.data + arg.len <= home + reader->len);
     }
 }
 

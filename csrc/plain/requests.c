@@ -1,0 +1,118 @@
+/* Passes the requests of Redis clients to the node, with this listener's levels and time limits. */
+#include "base/err.h"
+#include "base/hash.h"
+#include "plain/plain.h"
+
+/* The id of a running request is the session's, and these bits. */
+#define IS_GATHERED (UINT64_C(1) << 63) /* counted in writers.unanswered */
+#define FETCHES (UINT64_C(1) << 62)     /* counted in fetches_due */
+
+static void note_len(dkv_plain_connection *c, size_t len) {
+    c->expected_len -= c->expected_len / 8;
+    if (c->expected_len < len) c->expected_len = len;
+    c->recent_len -= c->recent_len / 8;
+    if (c->recent_len < len) c->recent_len = len;
+}
+
+static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
+    dkv_plain_connection *c = request->client;
+    (void)host;
+    c->requests--;
+    c->plain->writers.unanswered -= (request->id & IS_GATHERED) != 0;
+    c->fetches_due -= (request->id & FETCHES) != 0;
+    note_len(c, reply->value.len);
+    dkv_plain_activate(c);
+    dkv_redis_reply(&c->session, request->id & ~(IS_GATHERED | FETCHES), reply);
+}
+
+/* A client that has closed its side may still read. But it may also have given a write up. */
+static bool is_awaited(const dkv_running *request) {
+    const dkv_plain_connection *c = request->client;
+    return c->socket.fd >= 0 && !(dkv_op_writes(request->op) && dkv_socket_has_hung_up(&c->socket));
+}
+
+/* See dkv_plain_decided. */
+static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
+    int64_t now_ns = plain->host->now_ns;
+    if (dkv_request_is_decided(request)) {
+        uint64_t sum = dkv_checksum(request->key, 0);
+        plain->decided_until_ns = now_ns + dkv_ns_of_ms(DKV_PLAIN_DECIDED_MS);
+        plain->decided[sum % DKV_PLAIN_DECIDED] = (dkv_plain_decided){sum, plain->decided_until_ns};
+    }
+    if (dkv_op_writes(request->op)) return plain->write_level;
+    if (plain->read_level > DKV_LEVEL_ONE) return plain->read_level;
+    if (request->level || now_ns >= plain->decided_until_ns) return request->level;
+    uint64_t sum = dkv_checksum(request->key, 0);
+    const dkv_plain_decided *found = &plain->decided[sum % DKV_PLAIN_DECIDED];
+    return found->key_sum == sum && now_ns < found->until_ns ? DKV_LEVEL_QUORUM : DKV_LEVEL_DEFAULT;
+}
+
+/* Whether the client has probably given the next request up: it has closed the connection while
+ * the request was held up, by an earlier one or because this node was paused. The client may have
+ * written the key again since, so a write must not begin now. A client that closes its side after
+ * a long pipeline gives nothing up, as long as the pipeline moves on. */
+static bool is_given_up(dkv_plain_connection *c) {
+    int64_t now_ns = c->plain->host->now_ns;
+    if (c->is_late || now_ns - c->passed_ns >= dkv_ns_of_ms(DKV_PLAIN_LATE_MS)) {
+        c->is_late = dkv_socket_silence_ms(&c->socket) >= DKV_PLAIN_LATE_MS;
+    }
+    c->passed_ns = now_ns;
+    return c->is_late && dkv_socket_has_hung_up(&c->socket);
+}
+
+/* If the node is paused during a write, the client may give up and write the key again. The time
+ * limit keeps the first write from getting a later version than the second. */
+static uint64_t begin_by_ms(const dkv_host *host) {
+    return dkv_node_time(host->node, host->now_ns, host->wall_ms) + DKV_BEGIN_MS;
+}
+
+/* Whether the request probably gets a long value from another node. */
+static bool fetches_long(const dkv_plain_connection *c, const dkv_request *request) {
+    if (c->recent_len <= DKV_SOCKET_LARGE || request->op != DKV_OP_GET) return false;
+    const dkv_placement *placement = dkv_node_placement(c->plain->host->node);
+    unsigned place = dkv_placement_own_place(placement, dkv_hash_key(request->key).token);
+    return place >= dkv_ring_replication(placement->ring);
+}
+
+/* Puts the connection into plain->long_readers if others come first. Returns true if it did. */
+static bool joins_long_readers(dkv_plain_connection *c) {
+    dkv_plain *plain = c->plain;
+    bool others_come_first = plain->long_readers.first || plain->long_due >= DKV_PLAIN_LONG_DUE_MAX;
+    if (c->has_waited || !others_come_first) return false;
+    dkv_plain_postpone(&plain->long_readers, c);
+    c->is_delayed = true;
+    return true;
+}
+
+bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {
+    static const dkv_front_end front_end = {on_reply, is_awaited};
+    dkv_plain_connection *c = dkv_plain_of(s);
+    dkv_plain *plain = c->plain;
+    bool writes = dkv_op_writes(asked->op), fetches = !s->many && fetches_long(c, asked);
+    if (fetches && joins_long_readers(c)) return false;
+    dkv_request request = *asked;
+    request.level = level_of(plain, asked);
+    request.awaits_all = request.op == DKV_OP_COMMAND && plain->write_level == DKV_LEVEL_DEFAULT;
+    request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
+    request.wait_ms = DKV_PLAIN_WAIT_MS;
+    if (writes) request.begin_by_ms = begin_by_ms(plain->host);
+    request.failover = !writes; /* this node's own copy is the nearest one */
+    if (fetches) id |= FETCHES;
+    if (writes && !s->many) id |= IS_GATHERED;
+    c->fetches_due += fetches;
+    plain->writers.unanswered += writes && !s->many;
+    dkv_plain_writers_note(c, writes);
+    unsigned earlier = c->requests++;
+    plain->requests++;
+    dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};
+    if (is_given_up(c) && writes) {
+        dkv_host_refuse(plain->host, &running, DKV_ERR_BUSY,
+                        "the client closed the connection while this write was held up; "
+                        "nothing was changed");
+        return true;
+    }
+    dkv_host_request(plain->host, running, &c->caller, &request);
+    /* The node may read the value from its disk at the end of this round. */
+    if (!writes && c->requests > earlier) plain->redis.work_bytes += c->expected_len;
+    return true;
+}

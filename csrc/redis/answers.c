@@ -1,0 +1,258 @@
+/* The answers of one session, in the order of its commands. An answer goes into `out` if it is the
+ * next one, and otherwise waits in its slot of the ring buffer, or in its batch. */
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "redis/internal.h"
+
+#define SLOTS_FIRST 8u
+
+typedef dkv_redis_session session;
+
+/* ---- batches ---- */
+
+void dkv_redis_batch_count(session *s, dkv_redis_batch *batch) {
+    size_t memory = sizeof *batch + batch->key.cap + batch->commands.cap + batch->answers.cap;
+    s->batch_bytes += memory - batch->memory;
+    batch->memory = memory;
+}
+
+dkv_redis_batch *dkv_redis_batch_new(session *s, dkv_slice key) {
+    dkv_redis_batch *batch = calloc(1, sizeof *batch);
+    if (!batch || dkv_buf_append(&batch->key, key)) {
+        free(batch);
+        s->is_broken = true;
+        return NULL;
+    }
+    batch->database = s->database;
+    batch->next = s->batches;
+    if (batch->next) batch->next->prev = batch;
+    s->batches = batch;
+    return batch;
+}
+
+void dkv_redis_batch_del(session *s, dkv_redis_batch *batch) {
+    if (batch->next) batch->next->prev = batch->prev;
+    *(batch->prev ? &batch->prev->next : &s->batches) = batch->next;
+    s->batch_bytes -= batch->memory;
+    dkv_buf_free(&batch->key);
+    dkv_buf_free(&batch->commands);
+    dkv_buf_free(&batch->answers);
+    free(batch->error);
+    free(batch);
+}
+
+/* Moves the answers of the next slot from its batch to `out`, as far as they have come. */
+static void take_answers(session *s, dkv_redis_slot *slot) {
+    dkv_redis_batch *batch = slot->batch;
+    dkv_slice left = dkv_buf_slice(&batch->answers);
+    if (batch->answers_at) {
+        left = (dkv_slice){left.data + batch->answers_at, left.len - batch->answers_at};
+    }
+    for (; slot->n && (left.len || batch->error); slot->n--, batch->n_unread--) {
+        dkv_redis_check(s, left.len ? dkv_resp_put_answer(&s->out, &left, slot->protocol)
+                                    : dkv_resp_put_line(&s->out, '-', dkv_slice_of(batch->error)));
+    }
+    batch->answers_at = batch->answers.len - left.len;
+    if (!left.len) batch->answers.len = batch->answers_at = 0;
+    if (slot->done && !batch->n_unread) dkv_redis_batch_del(s, batch);
+}
+
+/* ---- the ring buffer ---- */
+
+bool dkv_redis_has_room(const session *s) {
+    if (!dkv_redis_has_due(s)) return true;
+    return s->next_slot - s->first_slot < DKV_REDIS_UNANSWERED_MAX &&
+           s->values_due < DKV_REDIS_VALUES_MAX &&
+           s->held_bytes + s->batch_bytes - (s->exec ? s->exec->memory : 0) <=
+               DKV_REDIS_ANSWERS_MAX;
+}
+
+static bool grow(session *s) {
+    uint32_t cap = s->cap_slots ? 2 * s->cap_slots : SLOTS_FIRST;
+    dkv_redis_slot *slots = calloc(cap, sizeof *slots);
+    if (!slots) return false;
+    for (uint64_t i = s->first_slot; i < s->next_slot; i++) {
+        slots[i & (cap - 1)] = *dkv_redis_slot_at(s, i);
+    }
+    free(s->slots);
+    s->slots = slots;
+    s->cap_slots = cap;
+    return true;
+}
+
+dkv_redis_slot *dkv_redis_slot_add(session *s, dkv_redis_slot_kind kind) {
+    if (s->next_slot - s->first_slot == s->cap_slots && !grow(s)) {
+        s->is_broken = true;
+        return NULL;
+    }
+    dkv_redis_slot *slot = dkv_redis_slot_at(s, s->next_slot++);
+    *slot = (dkv_redis_slot){.kind = kind, .protocol = s->protocol};
+    return slot;
+}
+
+void dkv_redis_hold(session *s, dkv_redis_slot *slot) {
+    s->held_bytes += slot->bytes.cap - slot->held;
+    slot->held = slot->bytes.cap;
+}
+
+void dkv_redis_hold_last(session *s) {
+    if (dkv_redis_has_due(s)) dkv_redis_hold(s, dkv_redis_slot_at(s, s->next_slot - 1));
+}
+
+void dkv_redis_move_done(session *s) {
+    while (dkv_redis_has_due(s)) {
+        dkv_redis_slot *slot = dkv_redis_slot_at(s, s->first_slot);
+        if (slot->done && slot->bytes.cap) {
+            dkv_redis_check(s, dkv_buf_append(&s->out, dkv_buf_slice(&slot->bytes)));
+            s->held_bytes -= slot->held;
+            dkv_buf_free(&slot->bytes);
+        }
+        if (slot->batch) take_answers(s, slot);
+        if (!slot->done) return;
+        s->first_slot++;
+    }
+}
+
+/* ---- answers that are known already ---- */
+
+void dkv_redis_begin(session *s) {
+    s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES;
+    s->to = &s->out;
+    dkv_redis_slot *slot = dkv_redis_has_due(s) ? dkv_redis_slot_add(s, DKV_REDIS_KNOWN) : NULL;
+    if (!slot) return;
+    slot->done = true;
+    s->to = &slot->bytes;
+}
+
+void dkv_redis_status(session *s, const char *text) {
+    dkv_redis_check(s, dkv_resp_put_line(s->to, '+', dkv_slice_of(text)));
+}
+
+void dkv_redis_error(session *s, const char *text) {
+    dkv_redis_check(s, dkv_resp_put_line(s->to, '-', dkv_slice_of(text)));
+}
+
+void dkv_redis_number(session *s, int64_t number) {
+    dkv_redis_check(s, dkv_resp_put_number(s->to, ':', number));
+}
+
+void dkv_redis_bytes(session *s, dkv_slice bytes) {
+    dkv_redis_check(s, dkv_resp_put_string(s->to, bytes));
+}
+
+void dkv_redis_text(session *s, const char *text) {
+    dkv_redis_bytes(s, dkv_slice_of(text));
+}
+
+void dkv_redis_lines(session *s, dkv_slice text) {
+    dkv_redis_check(s, dkv_resp_put_lines(s->to, text, s->protocol));
+}
+
+void dkv_redis_null(session *s) {
+    dkv_redis_check(s, dkv_resp_put_null(s->to, s->protocol));
+}
+
+void dkv_redis_array(session *s, size_t n) {
+    dkv_redis_check(s, dkv_resp_put_number(s->to, '*', (int64_t)n));
+}
+
+void dkv_redis_set(session *s, size_t n) {
+    dkv_redis_check(s, dkv_resp_put_number(s->to, s->protocol == 3 ? '~' : '*', (int64_t)n));
+}
+
+void dkv_redis_map(session *s, size_t n_pairs) {
+    if (s->protocol == 3) {
+        dkv_redis_check(s, dkv_resp_put_number(s->to, '%', (int64_t)n_pairs));
+    } else {
+        dkv_redis_array(s, 2 * n_pairs);
+    }
+}
+
+void dkv_redis_pair(session *s, const char *name, const char *text) {
+    dkv_redis_text(s, name);
+    dkv_redis_text(s, text);
+}
+
+void dkv_redis_answer(session *s, const dkv_answers *one) {
+    dkv_slice list = dkv_buf_slice(&one->encoded);
+    s->is_broken |= one->lacks_memory || dkv_resp_put_answer(s->to, &list, s->protocol);
+}
+
+bool dkv_redis_say_ok(session *s) {
+    dkv_redis_begin(s);
+    dkv_redis_status(s, "OK");
+    return true;
+}
+
+void dkv_redis_print(session *s, dkv_buf *text, const char *format, ...) {
+    char *line;
+    va_list rest;
+    va_start(rest, format);
+    int len = vasprintf(&line, format, rest);
+    va_end(rest);
+    s->is_broken |= len < 0 || dkv_buf_append(text, (dkv_slice){(uint8_t *)line, (size_t)len});
+    if (len >= 0) free(line);
+}
+
+/* ---- errors ---- */
+
+bool dkv_redis_fail(session *s, const char *format, ...) {
+    char text[2 * DKV_REDIS_ERROR_MAX];
+    va_list rest;
+    va_start(rest, format);
+    vsnprintf(text, sizeof text, format, rest);
+    va_end(rest);
+    s->queue.has_failed |= s->queue.is_open;
+    dkv_redis_begin(s);
+    dkv_redis_error(s, text);
+    return true;
+}
+
+bool dkv_redis_fail_arity(session *s, const char *name) {
+    return dkv_redis_fail(s, "ERR wrong number of arguments for '%s' command", name);
+}
+
+bool dkv_redis_fail_subcommand(session *s, dkv_args args, const char *known) {
+    return dkv_redis_fail(s, "ERR unknown subcommand '%.*s'. %s", DKV_REDIS_QUOTED(args.at[1]),
+                          known);
+}
+
+static const char *word_of(const dkv_reply *reply) {
+    if (reply->outcome == DKV_OUTCOME_UNKNOWN) return "UNKNOWN";
+    switch (reply->err) {
+    case DKV_ERR_UNAVAILABLE:
+    case DKV_ERR_DEADLINE: return "NOREPLICAS";
+    case DKV_ERR_BUSY: return "TRYAGAIN";
+    case DKV_ERR_NO_SPACE:
+    case DKV_ERR_NO_MEMORY: return "OOM";
+    case DKV_ERR_PERMISSION: return "NOPERM";
+    case DKV_ERR_UNAUTHENTICATED: return "NOAUTH";
+    default: return "ERR";
+    }
+}
+
+/* Whether other commands of the pipeline have written, or still may. A pipeline ends when all its
+ * commands are answered and no further byte has come. */
+static bool has_company(session *s, bool writes) {
+    const dkv_redis_port *port = s->redis->port;
+    return s->n_writes > writes || s->has_more || (port->has_more && port->has_more(s));
+}
+
+/* Clients decide by the first word whether to try again. go-redis repeats the whole pipeline after
+ * NOREPLICAS and TRYAGAIN, also the commands that have succeeded. Nobody repeats after ERR, or an
+ * UNKNOWN write. */
+void dkv_redis_describe(session *s, const dkv_reply *reply, bool writes, char *text) {
+    const char *word = word_of(reply);
+    bool invites = strcmp(word, "NOREPLICAS") == 0 || strcmp(word, "TRYAGAIN") == 0;
+    dkv_slice detail = reply->detail;
+    if (!detail.len) detail = dkv_slice_of(dkv_err_sentence(reply->err));
+    if (reply->err == DKV_ERR_WRONGTYPE) {
+        word = "WRONGTYPE";
+        detail = dkv_slice_of("Operation against a key holding the wrong kind of value");
+    }
+    snprintf(text, DKV_REDIS_ERROR_MAX, "%s%s %.*s",
+             invites && has_company(s, writes) ? "ERR " : "", word, (int)detail.len,
+             (const char *)detail.data);
+}

@@ -1,0 +1,238 @@
+/* Commands about the connection: who the client is, and how it wants its answers. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "redis/internal.h"
+
+#define WRONG_NAME "ERR Client names cannot contain spaces, newlines or special characters."
+
+typedef dkv_redis_session session;
+
+bool dkv_redis_echo(session *s, dkv_args args) {
+    dkv_redis_begin(s);
+    dkv_redis_bytes(s, args.at[1]);
+    return true;
+}
+
+bool dkv_redis_ping(session *s, dkv_args args) {
+    if (args.n > 2) return dkv_redis_fail_arity(s, "ping");
+    if (args.n == 2) return dkv_redis_echo(s, args);
+    dkv_redis_begin(s);
+    dkv_redis_status(s, "PONG");
+    return true;
+}
+
+bool dkv_redis_quit(session *s, dkv_args args) {
+    (void)args;
+    s->closes = true;
+    return dkv_redis_say_ok(s);
+}
+
+bool dkv_redis_select(session *s, dkv_args args) {
+    if (dkv_slice_is_word(args.at[1], "0")) return dkv_redis_say_ok(s);
+    return dkv_redis_fail(s,
+                          "ERR dkv has only database 0: let your keys begin with a prefix instead");
+}
+
+/* ---- logins ---- */
+
+/* Answers only if the client is refused. */
+static dkv_redis_login log_in(session *s, const dkv_slice *name, const dkv_slice *password) {
+    char error[DKV_REDIS_ERROR_MAX] = "ERR this cluster has no users: connect without a password";
+    const dkv_redis_port *port = s->redis->port;
+    dkv_redis_login login =
+        port->log_in ? port->log_in(s, name, password, error) : DKV_REDIS_REFUSED;
+    if (login == DKV_REDIS_REFUSED) dkv_redis_fail(s, "%s", error);
+    return login;
+}
+
+bool dkv_redis_refuse_stranger(session *s) {
+    log_in(s, NULL, NULL);
+    return true;
+}
+
+/* AUTH [name] password. */
+bool dkv_redis_auth(session *s, dkv_args args) {
+    if (args.n > 3) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    dkv_slice name = args.n == 3 ? args.at[1] : dkv_slice_of("default");
+    dkv_redis_login login = log_in(s, &name, &args.at[args.n - 1]);
+    if (login == DKV_REDIS_ACCEPTED) dkv_redis_say_ok(s);
+    return login != DKV_REDIS_LOGIN_WAITS;
+}
+
+/* ---- HELLO ---- */
+
+/* A name must be one word in the answer to CLIENT LIST. */
+static bool is_name(dkv_slice name) {
+    for (size_t i = 0; i < name.len; i++) {
+        if (name.data[i] <= ' ' || name.data[i] > '~') return false;
+    }
+    return name.len <= DKV_KEY_MAX;
+}
+
+static void set_text(session *s, dkv_buf *text, dkv_slice to) {
+    text->len = 0;
+    dkv_redis_check(s, dkv_buf_append(text, to));
+}
+
+static bool greet(session *s) {
+    dkv_redis_begin(s);
+    dkv_redis_map(s, 7);
+    dkv_redis_pair(s, "server", "dkv");
+    dkv_redis_pair(s, "version", DKV_REDIS_VERSION);
+    dkv_redis_text(s, "proto");
+    dkv_redis_number(s, s->protocol);
+    dkv_redis_text(s, "id");
+    dkv_redis_number(s, (int64_t)s->number);
+    dkv_redis_pair(s, "mode", "cluster");
+    dkv_redis_pair(s, "role", "master");
+    dkv_redis_text(s, "modules");
+    dkv_redis_array(s, 0);
+    return true;
+}
+
+/* HELLO [version [AUTH name password] [SETNAME name]]. */
+bool dkv_redis_hello(session *s, dkv_args args) {
+    int64_t version = s->protocol;
+    const dkv_slice *user = NULL, *name = NULL;
+    if (args.n > 1 && !dkv_slice_is_number(args.at[1], &version)) {
+        return dkv_redis_fail(s, "ERR Protocol version is not an integer or out of range");
+    }
+    if (version != 2 && version != 3)
+        return dkv_redis_fail(s, "NOPROTO unsupported protocol version");
+    for (size_t i = 2; i < args.n; i += 2) {
+        if (dkv_redis_has(args, i, "AUTH") && i + 2 < args.n) {
+            user = &args.at[++i];
+        } else if (dkv_redis_has(args, i, "SETNAME") && i + 1 < args.n) {
+            name = &args.at[i + 1];
+            if (!is_name(*name)) return dkv_redis_fail(s, WRONG_NAME);
+        } else {
+            return dkv_redis_fail(s, "ERR Syntax error in HELLO option '%.*s'",
+                                  DKV_REDIS_QUOTED(args.at[i]));
+        }
+    }
+    dkv_redis_login login = user ? log_in(s, user, user + 1) : DKV_REDIS_ACCEPTED;
+    if (login != DKV_REDIS_ACCEPTED) return login != DKV_REDIS_LOGIN_WAITS;
+    if (s->is_stranger) return dkv_redis_refuse_stranger(s);
+    if (name) set_text(s, &s->name, *name);
+    s->protocol = (uint8_t)version;
+    return greet(s);
+}
+
+/* ---- CLIENT ---- */
+
+static bool set_name(session *s, dkv_args args) {
+    if (!is_name(args.at[2])) return dkv_redis_fail(s, WRONG_NAME);
+    set_text(s, &s->name, args.at[2]);
+    return dkv_redis_say_ok(s);
+}
+
+static bool get_name(session *s, dkv_args args) {
+    (void)args;
+    dkv_redis_begin(s);
+    if (s->name.len) {
+        dkv_redis_bytes(s, dkv_buf_slice(&s->name));
+    } else {
+        dkv_redis_null(s);
+    }
+    return true;
+}
+
+static bool get_id(session *s, dkv_args args) {
+    (void)args;
+    dkv_redis_begin(s);
+    dkv_redis_number(s, (int64_t)s->number);
+    return true;
+}
+
+static bool set_info(session *s, dkv_args args) {
+    bool is_library = dkv_redis_has(args, 2, "LIB-NAME");
+    if (!is_library && !dkv_redis_has(args, 2, "LIB-VER")) {
+        return dkv_redis_fail(s, "ERR Unrecognized option '%.*s'", DKV_REDIS_QUOTED(args.at[2]));
+    }
+    /* Libraries send this on their own, so a text that cannot be listed is no error. */
+    dkv_slice text = is_name(args.at[3]) ? args.at[3] : (dkv_slice){0};
+    set_text(s, is_library ? &s->library : &s->library_version, text);
+    return dkv_redis_say_ok(s);
+}
+
+static const char *user_of(const session *s) {
+    return s->caller && s->caller->name[0] ? s->caller->name : "default";
+}
+
+#define WHOLE(buf) (int)(buf).len, (buf).len ? (const char *)(buf).data : ""
+
+static void print_client(session *s, dkv_buf *text, const session *one, uint64_t now_ms) {
+    dkv_redis_print(s, text,
+                    "id=%" PRIu64 " addr=%s name=%.*s age=%" PRIu64
+                    " idle=0 flags=%s db=%u sub=0 psub=0 multi=%d qbuf=0 qbuf-free=0 argv-mem=0 "
+                    "obl=0 oll=0 omem=%zu tot-mem=%zu user=%s resp=%u lib-name=%.*s lib-ver=%.*s\n",
+                    one->number, one->caller ? one->caller->address : "", WHOLE(one->name),
+                    now_ms > one->since_ms ? (now_ms - one->since_ms) / 1000 : 0,
+                    one->queue.is_open ? "x" : "N", one->database,
+                    one->queue.is_open ? (int)one->queue.n : -1, one->out.len,
+                    dkv_redis_memory(one), user_of(one), one->protocol, WHOLE(one->library),
+                    WHOLE(one->library_version));
+}
+
+static bool answer_lines(session *s, dkv_buf *text) {
+    dkv_redis_begin(s);
+    dkv_redis_lines(s, dkv_buf_slice(text));
+    dkv_buf_free(text);
+    return true;
+}
+
+static bool get_info(session *s, dkv_args args) {
+    dkv_buf text = {0};
+    (void)args;
+    print_client(s, &text, s, dkv_redis_now_of(s).ms);
+    return answer_lines(s, &text);
+}
+
+/* CLIENT LIST [TYPE type | ID id ...]: whether it asks for this client. */
+static bool is_listed(dkv_args args, const session *one) {
+    int64_t number;
+    if (dkv_redis_has(args, 2, "TYPE")) return dkv_redis_has(args, 3, "normal");
+    for (size_t i = 3; i < args.n; i++) {
+        if (dkv_slice_is_number(args.at[i], &number) && (uint64_t)number == one->number)
+            return true;
+    }
+    return args.n == 2;
+}
+
+/* Only operators see the clients of other users. */
+static bool list(session *s, dkv_args args) {
+    dkv_buf text = {0};
+    bool has_ids = args.n > 3 && args.n <= 3 + 1024 && dkv_redis_has(args, 2, "ID");
+    if (args.n > 2 && !has_ids && !(args.n == 4 && dkv_redis_has(args, 2, "TYPE"))) {
+        return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    }
+    bool sees_all = dkv_redis_facts_of(s).is_operator;
+    uint64_t now_ms = dkv_redis_now_of(s).ms;
+    const session *one = s;
+    while (one->next) one = one->next;
+    for (; one; one = one->prev) {
+        s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES;
+        if (one->is_stranger || !is_listed(args, one)) continue;
+        if (sees_all || strcmp(user_of(one), user_of(s)) == 0) print_client(s, &text, one, now_ms);
+    }
+    return answer_lines(s, &text);
+}
+
+bool dkv_redis_client(session *s, dkv_args args) {
+    static const struct {
+        const char *name;
+        dkv_redis_begin_command *begin;
+        size_t n_args; /* 0: any number */
+    } all[] = {{"setname", set_name, 3}, {"getname", get_name, 2}, {"id", get_id, 2},
+               {"setinfo", set_info, 4}, {"info", get_info, 2},    {"list", list, 0}};
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
+        char name[32];
+        if (!dkv_redis_has(args, 1, all[i].name)) continue;
+        if (!all[i].n_args || args.n == all[i].n_args) return all[i].begin(s, args);
+        snprintf(name, sizeof name, "client|%s", all[i].name);
+        return dkv_redis_fail_arity(s, name);
+    }
+    return dkv_redis_fail_subcommand(s, args,
+                                     "CLIENT has GETNAME, ID, INFO, LIST, SETINFO and SETNAME.");
+}

@@ -1,0 +1,241 @@
+/* The commands that a session performs itself, and how it finds and begins any command. */
+#include "redis/internal.h"
+
+typedef dkv_redis_session session;
+
+static dkv_redis_begin_command command;
+
+static bool accept(session *s, dkv_args args) {
+    (void)args;
+    return dkv_redis_say_ok(s);
+}
+
+enum {
+    WRITE = DKV_REDIS_IS_WRITE,
+    IMMEDIATE = DKV_REDIS_IS_IMMEDIATE,
+    STRANGERS = DKV_REDIS_IS_FOR_STRANGERS,
+    BARRIER = DKV_REDIS_IS_BARRIER,
+    FASTER = DKV_REDIS_IS_FASTER,
+    SCRIPT = DKV_REDIS_NAMES_SCRIPT,
+};
+
+/* Those with a key_step also have a row in value/table.c, which serves if they name only one key.
+ */
+static const dkv_redis_own owns[] = {
+    {"auth", dkv_redis_auth, -2, 0, STRANGERS | BARRIER},
+    {"client", dkv_redis_client, -2, 0, 0},
+    {"cluster", dkv_redis_cluster, -2, 0, 0},
+    {"command", command, -1, 0, 0},
+    {"config", dkv_redis_config, -2, 0, 0},
+    {"dbsize", dkv_redis_dbsize, 1, 0, BARRIER},
+    {"del", dkv_redis_del, -2, 1, WRITE | BARRIER},
+    {"discard", dkv_redis_discard, 1, 0, IMMEDIATE},
+    {"echo", dkv_redis_echo, 2, 0, 0},
+    {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER},
+    {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER},
+    {"exec", dkv_redis_execute, 1, 0, IMMEDIATE},
+    {"exists", dkv_redis_exists, -2, 1, BARRIER},
+    {"flushall", dkv_redis_flush, -1, 0, WRITE | BARRIER},
+    {"flushdb", dkv_redis_flush, -1, 0, WRITE | BARRIER},
+    {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER},
+    {"info", dkv_redis_info, -1, 0, 0},
+    {"keys", dkv_redis_keys, 2, 0, BARRIER},
+    {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER},
+    {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER},
+    {"multi", dkv_redis_multi, 1, 0, IMMEDIATE},
+    {"ping", dkv_redis_ping, -1, 0, 0},
+    {"quit", dkv_redis_quit, -1, 0, IMMEDIATE | STRANGERS},
+    {"readonly", accept, 1, 0, 0},
+    {"readwrite", accept, 1, 0, 0},
+    {"scan", dkv_redis_scan, -2, 0, BARRIER},
+    {"script", dkv_redis_script, -2, 0, BARRIER},
+    {"select", dkv_redis_select, 2, 0, BARRIER},
+    {"time", dkv_redis_time, 1, 0, 0},
+    {"touch", dkv_redis_exists, -2, 1, BARRIER},
+    {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER},
+    {"unwatch", dkv_redis_unwatch, 1, 0, 0},
+    {"wait", dkv_redis_wait_for, 3, 0, 0},
+    {"watch", dkv_redis_watch_key, -2, 1, IMMEDIATE},
+};
+
+#define N_OWNS (sizeof owns / sizeof *owns)
+
+/* ---- finding ---- */
+
+static const dkv_redis_own *find_own(dkv_slice name) {
+    for (size_t i = 0; name.len && i < N_OWNS; i++) {
+        bool may_be = (name.data[0] | 32) == owns[i].name[0];
+        if (may_be && dkv_slice_is_word(name, owns[i].name)) return &owns[i];
+    }
+    return NULL;
+}
+
+/* The keys that a script declares; 0 also if their number is wrong. */
+static size_t count_script_keys(dkv_args args) {
+    int64_t n;
+    return dkv_slice_is_number(args.at[2], &n) && n > 0 && (size_t)n <= args.n - 3 ? (size_t)n : 0;
+}
+
+static bool names_one_key(dkv_args args, size_t step) {
+    for (size_t i = 1 + step; i < args.n; i += step) {
+        if (!dkv_slice_eq(args.at[i], args.at[1])) return false;
+    }
+    return (args.n - 1) % step == 0;
+}
+
+dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
+    dkv_redis_command found = {
+        .args = args, .own = find_own(args.at[0]), .row = dkv_command_find(args.at[0])};
+    if (!found.own && !found.row) return found;
+    int arity = found.own ? found.own->arity : found.row->arity;
+    found.fits = arity < 0 ? args.n >= (size_t)-arity : args.n == (size_t)arity;
+    if (!found.fits) return found;
+    if (found.own && found.own->flags & SCRIPT) {
+        found.source = dkv_redis_script_find(s->redis, args.at[1]);
+        if (!found.source.data) return found;
+        found.row = dkv_command_find(dkv_slice_of(found.own->flags & WRITE ? "eval" : "eval_ro"));
+        found.own = NULL;
+    }
+    if (found.own) {
+        found.has_one_key = found.row && names_one_key(args, found.own->key_step);
+    } else {
+        found.has_one_key = !found.row->is_script || count_script_keys(args);
+    }
+    if (found.has_one_key) found.key = args.at[found.row->key_at];
+    return found;
+}
+
+/* ---- beginning ---- */
+
+bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
+    bool is_for_strangers = found->own && found->own->flags & STRANGERS;
+    if (s->is_stranger && !is_for_strangers) return dkv_redis_refuse_stranger(s);
+    if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
+    return !found->fits &&
+           dkv_redis_fail_arity(s, found->own ? found->own->name : found->row->name);
+}
+
+bool dkv_redis_is_for_batch(const dkv_redis_command *found) {
+    dkv_request request;
+    return found->has_one_key && !(found->own && found->own->flags & FASTER) &&
+           !dkv_redis_is_plain(found->args, &request);
+}
+
+bool dkv_redis_perform(session *s, const dkv_redis_command *found) {
+    dkv_request request;
+    if (dkv_redis_is_plain(found->args, &request)) return dkv_redis_send_plain(s, &request);
+    if (dkv_redis_is_for_batch(found)) {
+        if (dkv_redis_must_wait(s, found->key, dkv_redis_rights_of(found->row))) return false;
+        dkv_redis_batch *batch = dkv_redis_batch_new(s, found->key);
+        if (batch) dkv_redis_batch_add(s, batch, found);
+        dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
+        return true;
+    }
+    if (found->own) return found->own->begin(s, found->args);
+    dkv_redis_script_run(s, found);
+    return true;
+}
+
+/* ---- COMMAND: cluster clients ask where the keys are in each command ---- */
+
+typedef struct description {
+    const char *name; /* NULL: there is no such command */
+    int arity;
+    bool writes;
+    bool is_script; /* an argument says how many keys it has */
+    int first_key, last_key, key_step;
+} description;
+
+static description describe(dkv_slice name) {
+    const dkv_redis_own *own = find_own(name);
+    const dkv_command *row = dkv_command_find(name);
+    if (own) {
+        int many = own->key_step != 0;
+        return (description){own->name, own->arity, own->flags & WRITE, own->flags & SCRIPT,
+                             many,      -many,      own->key_step};
+    }
+    if (!row) return (description){0};
+    int at = row->is_script ? 0 : row->key_at;
+    return (description){row->name, row->arity, row->writes, row->is_script, at, at, at != 0};
+}
+
+static void put_description(session *s, dkv_slice name) {
+    description known = describe(name);
+    if (!known.name) {
+        dkv_redis_null(s);
+        return;
+    }
+    dkv_redis_array(s, 10);
+    dkv_redis_text(s, known.name);
+    dkv_redis_number(s, known.arity);
+    dkv_redis_set(s, 1u + known.is_script);
+    dkv_redis_status(s, known.writes ? "write" : "readonly");
+    if (known.is_script) dkv_redis_status(s, "movablekeys");
+    dkv_redis_number(s, known.first_key);
+    dkv_redis_number(s, known.last_key);
+    dkv_redis_number(s, known.key_step);
+    dkv_redis_set(s, 1);
+    dkv_redis_status(s, known.writes ? "@write" : "@read");
+    for (int i = 0; i < 3; i++) dkv_redis_set(s, 0); /* tips, key specifications, subcommands */
+}
+
+/* Calls `put` for each command, unless it is NULL. Returns their number. */
+static size_t put_all(session *s, void (*put)(session *s, dkv_slice name)) {
+    size_t n = 0;
+    for (size_t i = 0; i < N_OWNS + dkv_commands_n; i++) {
+        dkv_slice name = dkv_slice_of(i < N_OWNS ? owns[i].name : dkv_commands[i - N_OWNS].name);
+        if (i >= N_OWNS && find_own(name)) continue;
+        if (put) put(s, name);
+        n++;
+    }
+    return n;
+}
+
+static bool answer_all(session *s, void (*put)(session *s, dkv_slice name)) {
+    dkv_redis_begin(s);
+    dkv_redis_array(s, put_all(s, NULL));
+    put_all(s, put);
+    return true;
+}
+
+static bool answer_keys(session *s, dkv_args args) {
+    if (!args.n) return dkv_redis_fail_arity(s, "command|getkeys");
+    description known = describe(args.at[0]);
+    if (!known.name) return dkv_redis_fail(s, "ERR Invalid command specified");
+    if (!known.first_key && !known.is_script) {
+        return dkv_redis_fail(s, "ERR The command has no key arguments");
+    }
+    if (!dkv_redis_find(s, args).fits) {
+        return dkv_redis_fail(s, "ERR Invalid number of arguments specified for command");
+    }
+    size_t first = known.is_script ? 3 : (size_t)known.first_key;
+    size_t step = known.is_script ? 1 : (size_t)known.key_step;
+    size_t n = known.last_key < 0 ? (args.n - first + step - 1) / step : 1;
+    if (known.is_script) n = count_script_keys(args);
+    dkv_redis_begin(s);
+    dkv_redis_array(s, n);
+    for (size_t i = 0; i < n; i++) dkv_redis_bytes(s, args.at[first + i * step]);
+    return true;
+}
+
+static bool command(session *s, dkv_args args) {
+    bool is_info = dkv_redis_has(args, 1, "INFO");
+    if (args.n == 1 || (is_info && args.n == 2)) return answer_all(s, put_description);
+    if (dkv_redis_has(args, 1, "LIST") && args.n == 2) return answer_all(s, dkv_redis_bytes);
+    if (dkv_redis_has(args, 1, "GETKEYS"))
+        return answer_keys(s, (dkv_args){args.at + 2, args.n - 2});
+    if (is_info) {
+        dkv_redis_begin(s);
+        dkv_redis_array(s, args.n - 2);
+        for (size_t i = 2; i < args.n; i++) put_description(s, args.at[i]);
+    } else if (dkv_redis_has(args, 1, "COUNT")) {
+        dkv_redis_begin(s);
+        dkv_redis_number(s, (int64_t)put_all(s, NULL));
+    } else if (dkv_redis_has(args, 1, "DOCS")) {
+        dkv_redis_begin(s);
+        dkv_redis_map(s, 0);
+    } else {
+        dkv_redis_fail_subcommand(s, args, "COMMAND has COUNT, DOCS, GETKEYS, INFO and LIST.");
+    }
+    return true;
+}

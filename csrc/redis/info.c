@@ -1,0 +1,135 @@
+/* What clients and tools ask about the node: INFO, CONFIG, TIME and WAIT. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/glob.h"
+#include "dkv_version.h"
+#include "redis/internal.h"
+
+typedef dkv_redis_session session;
+
+/* ---- INFO ---- */
+
+/* Begins the section if the client asks for it. */
+static bool begin_section(session *s, dkv_buf *text, dkv_args args, const char *name) {
+    bool is_wanted = args.n == 1;
+    for (size_t i = 1; i < args.n; i++) {
+        is_wanted |= dkv_redis_has(args, i, name) || dkv_redis_has(args, i, "all") ||
+                     dkv_redis_has(args, i, "default") || dkv_redis_has(args, i, "everything");
+    }
+    if (is_wanted) dkv_redis_print(s, text, "%s# %s\r\n", text->len ? "\r\n" : "", name);
+    return is_wanted;
+}
+
+bool dkv_redis_info(session *s, dkv_args args) {
+    dkv_redis_facts facts = dkv_redis_facts_of(s);
+    dkv_buf text = {0};
+    if (begin_section(s, &text, args, "Server")) {
+        dkv_redis_print(s, &text,
+                        "redis_version:%s\r\nredis_mode:cluster\r\ndkv_version:%s\r\n"
+                        "uptime_in_seconds:%" PRIu64 "\r\n",
+                        DKV_REDIS_VERSION, DKV_VERSION, facts.uptime_s);
+    }
+    if (begin_section(s, &text, args, "Clients")) {
+        dkv_redis_print(s, &text, "connected_clients:%u\r\nblocked_clients:0\r\n",
+                        s->redis->n_sessions);
+    }
+    if (begin_section(s, &text, args, "Memory")) {
+        dkv_redis_print(s, &text,
+                        "used_memory:%" PRIu64
+                        "\r\nused_memory_human:%.2fM\r\nmaxmemory:0\r\n"
+                        "maxmemory_policy:noeviction\r\n",
+                        facts.memory_bytes, (double)facts.memory_bytes / 0x1p20);
+    }
+    if (begin_section(s, &text, args, "Persistence")) dkv_redis_print(s, &text, "loading:0\r\n");
+    if (begin_section(s, &text, args, "Stats")) {
+        dkv_redis_print(s, &text,
+                        "total_connections_received:%" PRIu64
+                        "\r\ntotal_commands_processed:%" PRIu64 "\r\n",
+                        s->redis->n_begun, facts.requests);
+    }
+    if (begin_section(s, &text, args, "Replication")) {
+        dkv_redis_print(s, &text, "role:master\r\nconnected_slaves:0\r\n");
+    }
+    if (begin_section(s, &text, args, "Cluster")) {
+        dkv_redis_print(s, &text, "cluster_enabled:1\r\ndkv_cluster:%s\r\ndkv_node:%s\r\n",
+                        facts.cluster, facts.node);
+    }
+    if (begin_section(s, &text, args, "Keyspace")) {
+        dkv_redis_print(s, &text, "db0:keys=%" PRIu64 ",expires=0,avg_ttl=0\r\n", facts.keys);
+    }
+    dkv_redis_begin(s);
+    dkv_redis_lines(s, dkv_buf_slice(&text));
+    dkv_buf_free(&text);
+    return true;
+}
+
+/* ---- CONFIG: benchmarks and libraries ask how a server stores its data ---- */
+
+static const char *const settings[][2] = {{"save", ""},
+                                          {"appendonly", "yes"},
+                                          {"databases", "1"},
+                                          {"maxmemory", "0"},
+                                          {"maxmemory-policy", "noeviction"}};
+
+#define N_SETTINGS (sizeof settings / sizeof *settings)
+
+static bool is_asked_for(dkv_args args, const char *name) {
+    for (size_t i = 2; i < args.n; i++) {
+        if (dkv_redis_has(args, i, name) || dkv_glob_matches(args.at[i], dkv_slice_of(name))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool dkv_redis_config(session *s, dkv_args args) {
+    bool is_wanted[N_SETTINGS];
+    size_t n = 0;
+    if (!dkv_redis_has(args, 1, "GET")) {
+        return dkv_redis_fail(s, "ERR dkv is configured by its file, see dkv-node(8)");
+    }
+    if (args.n < 3) return dkv_redis_fail_arity(s, "config|get");
+    for (size_t i = 0; i < N_SETTINGS; i++) {
+        is_wanted[i] = is_asked_for(args, settings[i][0]);
+        n += is_wanted[i];
+    }
+    dkv_redis_begin(s);
+    dkv_redis_map(s, n);
+    for (size_t i = 0; i < N_SETTINGS; i++) {
+        if (is_wanted[i]) dkv_redis_pair(s, settings[i][0], settings[i][1]);
+    }
+    return true;
+}
+
+/* ---- TIME and WAIT ---- */
+
+bool dkv_redis_time(session *s, dkv_args args) {
+    uint64_t ms = dkv_redis_now_of(s).ms;
+    char seconds[24], microseconds[24];
+    (void)args;
+    snprintf(seconds, sizeof seconds, "%" PRIu64, ms / 1000);
+    snprintf(microseconds, sizeof microseconds, "%" PRIu64, ms % 1000 * 1000);
+    dkv_redis_begin(s);
+    dkv_redis_array(s, 2);
+    dkv_redis_pair(s, seconds, microseconds);
+    return true;
+}
+
+/* When all earlier writes of this connection are answered, this many replicas besides one have
+ * them. */
+bool dkv_redis_wait_for(session *s, dkv_args args) {
+    int64_t number;
+    if (!dkv_slice_is_number(args.at[1], &number)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
+    if (!dkv_slice_is_number(args.at[2], &number)) {
+        return dkv_redis_fail(s, "ERR timeout is not an integer or out of range");
+    }
+    if (number < 0) return dkv_redis_fail(s, "ERR timeout is negative");
+    if (dkv_redis_has_due(s)) return false;
+    unsigned copies = dkv_redis_facts_of(s).copies;
+    if (s->fewest_copies && s->fewest_copies < copies) copies = s->fewest_copies;
+    s->fewest_copies = 0;
+    dkv_redis_begin(s);
+    dkv_redis_number(s, (int64_t)copies - 1);
+    return true;
+}

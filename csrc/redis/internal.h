@@ -1,0 +1,331 @@
+/* Shared by the files of this folder. Each uses only those above it:
+ *
+ *   answers.c    encodes answers, and brings them into the order of the commands
+ *   scripts.c    the scripts that a node remembers, and those without a key
+ *   requests.c   requests for one key, and their replies
+ *   many.c       commands for many keys, such as MGET and SCAN
+ *   multi.c      MULTI, WATCH and their relatives
+ *   client.c     commands about the connection
+ *   info.c       commands about the node
+ *   cluster.c    CLUSTER
+ *   refused.c    why dkv lacks some commands
+ *   commands.c   the table of the commands above; all others are in value/table.c
+ *   exec.c       runs the commands after EXEC
+ *   session.c    reads commands */
+#ifndef DKV_REDIS_INTERNAL_H
+#define DKV_REDIS_INTERNAL_H
+
+#include "base/err.h"
+#include "redis/redis.h"
+#include "value/request.h"
+
+#define DKV_REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
+#define DKV_REDIS_NO_INTEGER "ERR value is not an integer or out of range"
+#define DKV_REDIS_SYNTAX "ERR syntax error"
+
+/* The arguments of "%.*s" for the beginning of a slice. */
+#define DKV_REDIS_QUOTED(slice) \
+    (int)((slice).len < 128 ? (slice).len : 128), (slice).len ? (const char *)(slice).data : ""
+
+/* Begins a command that has the right number of arguments. Returns false if it must wait; then it
+ * has changed nothing, and is called again. */
+typedef bool dkv_redis_begin_command(dkv_redis_session *s, dkv_args args);
+
+/* A command that the session performs itself; a row of the table in commands.c. */
+typedef struct dkv_redis_own {
+    const char *name;
+    dkv_redis_begin_command *begin;
+    int8_t arity;     /* see dkv_command */
+    uint8_t key_step; /* not 0: from the first argument on, so many belong to each key */
+    uint8_t flags;
+} dkv_redis_own;
+
+enum {
+    DKV_REDIS_IS_WRITE = 1,
+    DKV_REDIS_IS_IMMEDIATE = 2, /* between MULTI and EXEC, too */
+    DKV_REDIS_IS_FOR_STRANGERS = 4,
+    DKV_REDIS_IS_BARRIER = 8, /* after EXEC, no later command may run before it */
+    DKV_REDIS_IS_FASTER = 16, /* than its row in value/table.c, if it is alone */
+    DKV_REDIS_NAMES_SCRIPT = 32,
+};
+
+/* What the session knows about a command. With neither `own` nor `row`, it is unknown. */
+typedef struct dkv_redis_command {
+    dkv_args args;
+    const dkv_redis_own *own;
+    const dkv_command *row;
+    bool fits;        /* the number of its arguments does */
+    bool has_one_key; /* so a request can carry it */
+    dkv_slice key;
+    dkv_slice source; /* EVALSHA: of its script, until the next one is remembered; `row` is EVAL */
+} dkv_redis_command;
+
+/* Commands for one key that travel as one request, and then their answers. One slot waits for the
+ * reply. After EXEC, later slots may take some of the answers. */
+typedef struct dkv_redis_batch {
+    struct dkv_redis_batch *next, *prev;
+    dkv_buf key;
+    uint8_t database;
+    unsigned rights; /* that the commands need */
+    bool may_stop;   /* see dkv_request, like the next one */
+    dkv_watch watch;
+    dkv_buf commands; /* those from `commands_at` on have not run */
+    size_t commands_at;
+    uint32_t n_unrun;
+    bool is_sent;
+    bool is_stopped; /* the rest must be sent again */
+    dkv_buf answers; /* from `answers_at` on */
+    size_t answers_at;
+    char *error;       /* the answer to all further commands; may be NULL */
+    uint32_t n_unread; /* answers that no slot has taken; at 0 the batch ends */
+    size_t memory;     /* counted in batch_bytes */
+} dkv_redis_batch;
+
+typedef enum dkv_redis_slot_kind {
+    DKV_REDIS_KNOWN,      /* there is no request */
+    DKV_REDIS_VALUE,      /* a get */
+    DKV_REDIS_OK,         /* a put */
+    DKV_REDIS_ANSWERS,    /* a batch */
+    DKV_REDIS_WATCHING,   /* WATCH */
+    DKV_REDIS_IF_WATCHED, /* EXEC: the head of its array, if the batch has run */
+} dkv_redis_slot_kind;
+
+/* Commands that are unanswered, or whose answers wait for earlier ones. */
+typedef struct dkv_redis_slot {
+    dkv_redis_slot_kind kind;
+    uint8_t protocol;
+    bool writes;
+    bool has_value; /* counted in values_due */
+    bool done;
+    uint64_t key_sum;       /* a checksum of the key */
+    dkv_buf bytes;          /* the answer, if it is not the next one ... */
+    size_t held;            /* ... and its memory, counted in held_bytes */
+    dkv_redis_batch *batch; /* may be NULL; `n` of its answers follow */
+    uint32_t n;
+} dkv_redis_slot;
+
+/* The commands after EXEC. */
+typedef struct dkv_redis_exec {
+    dkv_buf commands;
+    dkv_slice left; /* those that have not begun */
+    uint32_t n;     /* all */
+    dkv_redis_watch watch;
+    bool has_head;             /* EXEC's own answer has a slot */
+    bool is_cancelled;         /* by the reply to a batch with a watch */
+    dkv_redis_batch **plan;    /* for each of the next commands: its batch, or NULL */
+    size_t n_planned, n_begun; /* of the plan */
+    size_t cap_plan;
+    dkv_buf room;  /* for arguments */
+    size_t memory; /* counted in batch_bytes */
+} dkv_redis_exec;
+
+static inline dkv_redis_now dkv_redis_now_of(dkv_redis_session *s) {
+    return s->redis->port->now(s);
+}
+
+/* Whether a request may carry several commands that are atomic. */
+static inline bool dkv_redis_has_batches(dkv_redis_session *s) {
+    return dkv_redis_now_of(s).feature_level >= 2;
+}
+
+static inline bool dkv_redis_may(dkv_redis_session *s, unsigned rights, dkv_slice start,
+                                 char *why) {
+    return !s->redis->port->may || s->redis->port->may(s, rights, start, why);
+}
+
+static inline dkv_redis_facts dkv_redis_facts_of(dkv_redis_session *s) {
+    dkv_redis_facts facts = {.cluster = "", .node = "", .copies = 1};
+    if (s->redis->port->describe) s->redis->port->describe(s, &facts);
+    return facts;
+}
+
+/* Asks the owner, and sets `waits` if the answer is no. */
+static inline bool dkv_redis_may_go_on(dkv_redis_session *s) {
+    if (!s->redis->port->may_go_on || s->redis->port->may_go_on(s)) return true;
+    s->waits = DKV_REDIS_AWAITS_OWNER;
+    return false;
+}
+
+/* If an answer is missing, the client takes each later one for the answer to another command. */
+static inline void dkv_redis_check(dkv_redis_session *s, int err) {
+    if (err) s->is_broken = true;
+}
+
+static inline bool dkv_redis_has_due(const dkv_redis_session *s) {
+    return s->first_slot < s->next_slot;
+}
+
+static inline dkv_redis_slot *dkv_redis_slot_at(const dkv_redis_session *s, uint64_t i) {
+    return &s->slots[i & (s->cap_slots - 1)];
+}
+
+/* Whether there is an argument at this place, and it is this word. */
+static inline bool dkv_redis_has(dkv_args args, size_t at, const char *word) {
+    return at < args.n && dkv_slice_is_word(args.at[at], word);
+}
+
+/* ---- answers.c ---- */
+
+/* Whether the answers that are due leave room for another command. */
+bool dkv_redis_has_room(const dkv_redis_session *s);
+
+/* Adds an answer that is due. NULL: there is no memory, and the session is broken. */
+dkv_redis_slot *dkv_redis_slot_add(dkv_redis_session *s, dkv_redis_slot_kind kind);
+
+/* Counts the memory of an answer that waits for its turn. */
+void dkv_redis_hold(dkv_redis_session *s, dkv_redis_slot *slot);
+
+/* Call it after each command: the same for its answer, if that is known. */
+void dkv_redis_hold_last(dkv_redis_session *s);
+
+/* Moves answers whose turn has come to `out`. */
+void dkv_redis_move_done(dkv_redis_session *s);
+
+/* NULL: there is no memory, and the session is broken. */
+dkv_redis_batch *dkv_redis_batch_new(dkv_redis_session *s, dkv_slice key);
+
+/* Counts the memory of a batch that has changed. */
+void dkv_redis_batch_count(dkv_redis_session *s, dkv_redis_batch *batch);
+
+void dkv_redis_batch_del(dkv_redis_session *s, dkv_redis_batch *batch);
+
+/* Begins an answer that is known already. Call it once for each command, before the functions
+ * below. */
+void dkv_redis_begin(dkv_redis_session *s);
+
+void dkv_redis_status(dkv_redis_session *s, const char *text);
+void dkv_redis_error(dkv_redis_session *s, const char *text);
+void dkv_redis_number(dkv_redis_session *s, int64_t number);
+void dkv_redis_text(dkv_redis_session *s, const char *text);
+void dkv_redis_bytes(dkv_redis_session *s, dkv_slice bytes);
+void dkv_redis_lines(dkv_redis_session *s, dkv_slice text); /* for people to read */
+void dkv_redis_null(dkv_redis_session *s);
+void dkv_redis_array(dkv_redis_session *s, size_t n);
+void dkv_redis_set(dkv_redis_session *s, size_t n);       /* RESP 2: an array */
+void dkv_redis_map(dkv_redis_session *s, size_t n_pairs); /* RESP 2: an array */
+void dkv_redis_pair(dkv_redis_session *s, const char *name, const char *text);
+void dkv_redis_answer(dkv_redis_session *s, const dkv_answers *one);
+
+/* Whole answers. They return true, for a dkv_redis_begin_command. An error between MULTI and EXEC
+ * makes EXEC fail. */
+bool dkv_redis_say_ok(dkv_redis_session *s);
+bool dkv_redis_fail(dkv_redis_session *s, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+bool dkv_redis_fail_arity(dkv_redis_session *s, const char *name);
+bool dkv_redis_fail_subcommand(dkv_redis_session *s, dkv_args args, const char *known);
+
+/* Appends to a text. */
+void dkv_redis_print(dkv_redis_session *s, dkv_buf *text, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+/* The error for a request that has failed: "NOREPLICAS ...". `text` has DKV_REDIS_ERROR_MAX bytes.
+ * `writes`: the request is counted in n_writes. */
+void dkv_redis_describe(dkv_redis_session *s, const dkv_reply *reply, bool writes, char *text);
+
+/* ---- scripts.c ---- */
+
+/* The source of the script with this name; without data if the node does not know it. */
+dkv_slice dkv_redis_script_find(dkv_redis *redis, dkv_slice name);
+
+/* Appends the command to a list. EVALSHA becomes EVAL, and the script of EVAL is remembered. */
+void dkv_redis_encode(dkv_redis_session *s, const dkv_redis_command *command, dkv_buf *list);
+
+/* Runs a script that has no key, and answers. */
+void dkv_redis_script_run(dkv_redis_session *s, const dkv_redis_command *command);
+
+void dkv_redis_scripts_free(dkv_redis *redis);
+
+dkv_redis_begin_command dkv_redis_script, dkv_redis_no_script;
+
+/* ---- requests.c ---- */
+
+/* Whether the command is a GET or a SET that needs no majority. If so, sets *request. */
+bool dkv_redis_is_plain(dkv_args args, dkv_request *request);
+
+/* Sends that request. Returns false if it must wait. */
+bool dkv_redis_send_plain(dkv_redis_session *s, dkv_request *request);
+
+/* Completes the request with what the session knows, and submits it. */
+bool dkv_redis_submit(dkv_redis_session *s, uint64_t id, dkv_request *request);
+
+/* The bits of dkv_redis_right that a command of value/table.c needs. */
+unsigned dkv_redis_rights_of(const dkv_command *row);
+
+/* Whether a request must wait for an unanswered one with the same key. */
+bool dkv_redis_must_wait(const dkv_redis_session *s, dkv_slice key, unsigned rights);
+
+/* Whether the client has the rights for all commands of a batch that needs `rights`, and for this
+ * one. Otherwise the node would also refuse those that are allowed. */
+bool dkv_redis_may_join(dkv_redis_session *s, unsigned rights, const dkv_redis_command *command);
+
+void dkv_redis_batch_add(dkv_redis_session *s, dkv_redis_batch *batch,
+                         const dkv_redis_command *command);
+
+/* Adds a slot that takes `n` answers of the batch, and sends the batch unless it was sent. The
+ * batch may have ended when this returns. */
+void dkv_redis_send_batch(dkv_redis_session *s, dkv_redis_batch *batch, dkv_redis_slot_kind kind,
+                          uint32_t n);
+
+/* Sends the rest of batches that have stopped, each when its answers are next. Returns true if none
+ * is left. */
+bool dkv_redis_resend(dkv_redis_session *s);
+
+void dkv_redis_slot_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+
+/* ---- many.c ---- */
+
+dkv_redis_begin_command dkv_redis_mget, dkv_redis_mset, dkv_redis_del, dkv_redis_exists,
+    dkv_redis_scan, dkv_redis_keys, dkv_redis_dbsize, dkv_redis_flush;
+
+/* Sends the next requests of s->many, and answers when it is complete. Returns true if it is. */
+bool dkv_redis_many_continue(dkv_redis_session *s);
+
+void dkv_redis_many_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+
+/* The session has ended: frees the keys and values. */
+void dkv_redis_many_give_up(dkv_redis_session *s);
+
+void dkv_redis_many_end(dkv_redis_session *s);
+
+/* ---- multi.c ---- */
+
+dkv_redis_begin_command dkv_redis_multi, dkv_redis_execute, dkv_redis_discard, dkv_redis_watch_key,
+    dkv_redis_unwatch, dkv_redis_enqueue;
+
+/* Forgets the queue and the watch. */
+void dkv_redis_multi_end(dkv_redis_session *s);
+
+/* ---- client.c, info.c, cluster.c, refused.c ---- */
+
+dkv_redis_begin_command dkv_redis_ping, dkv_redis_echo, dkv_redis_quit, dkv_redis_select,
+    dkv_redis_auth, dkv_redis_hello, dkv_redis_client;
+
+/* Answers a command that needs a login. Returns true. */
+bool dkv_redis_refuse_stranger(dkv_redis_session *s);
+
+dkv_redis_begin_command dkv_redis_info, dkv_redis_config, dkv_redis_time, dkv_redis_wait_for;
+dkv_redis_begin_command dkv_redis_cluster;
+dkv_redis_begin_command dkv_redis_refuse_unknown;
+
+/* ---- commands.c ---- */
+
+dkv_redis_command dkv_redis_find(dkv_redis_session *s, dkv_args args);
+
+/* Answers with an error if the command cannot even be queued. Returns true if it did. */
+bool dkv_redis_refuse(dkv_redis_session *s, const dkv_redis_command *command);
+
+/* Whether dkv_redis_perform would send the command as a batch. */
+bool dkv_redis_is_for_batch(const dkv_redis_command *command);
+
+/* Begins a command, on its own. Returns false if it must wait. */
+bool dkv_redis_perform(dkv_redis_session *s, const dkv_redis_command *command);
+
+/* ---- exec.c ---- */
+
+/* Begins the next command of s->exec, or ends it after the last one. Returns false if it must wait.
+ */
+bool dkv_redis_exec_step(dkv_redis_session *s);
+
+void dkv_redis_exec_end(dkv_redis_session *s);
+
+#endif

@@ -1,0 +1,513 @@
+/* Commands for many keys. Each key is a request of its own, so there is no isolation: other clients
+ * may write some of the keys meanwhile.
+ *
+ *   MGET, MSET     gets or puts each key
+ *   DEL, EXISTS    runs this command for each key, and adds the answers
+ *   SCAN, KEYS     fetches one page of keys, or all
+ *   DBSIZE         fetches pages, and counts their keys
+ *   FLUSHDB        fetches a page of keys, then deletes each, and so on
+ *
+ * If a request fails, the whole command fails. The error says how many keys were written. */
+#include <inttypes.h>
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/glob.h"
+#include "redis/internal.h"
+
+#define IN_FLIGHT_MAX 256u
+#define ANSWER_MAX 33554432u /* bytes of values in the answer to MGET, or of keys in that to KEYS \
+                              */
+#define COMPARED_BYTES 4u    /* see keep_matching */
+#define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
+#define COUNTED_MAX 100000   /* DBSIZE counts so many keys ... */
+#define COUNT_MS 1000u       /* ... for so long, and estimates the rest */
+
+typedef dkv_redis_session session;
+
+typedef enum many_kind { MGET, MSET, DEL, EXISTS, SCAN, KEYS, COUNT, CLEAR } many_kind;
+
+typedef struct dkv_redis_many {
+    many_kind kind;
+    bool needs_page; /* the next items come from a page; otherwise: */
+    dkv_op op;       /* what happens to each item */
+    dkv_buf text;    /* the arguments of the command, which the slices below borrow */
+    dkv_slice *args; /* without the name */
+    size_t n_args;
+    size_t n; /* items */
+    size_t begun;
+    dkv_buf command;   /* for the latest item */
+    int64_t found;     /* keys that exist */
+    dkv_slice *values; /* MGET: of each key, owned; without data: it is no string */
+    size_t written;    /* keys, in all passes */
+    bool has_failed;
+    dkv_reply error; /* the first one; `unknown` if the outcome of any write is unknown */
+    char detail[DKV_DETAIL_MAX];
+    dkv_redis_pages pages;
+    uint64_t cursor;       /* SCAN: where the answer begins */
+    dkv_slice pattern;     /* SCAN, KEYS: borrows from `text`, like the next one */
+    dkv_slice type;        /* without data: any */
+    size_t compared_bytes; /* of the page */
+    dkv_buf matching;      /* the keys that match, encoded */
+    uint64_t began_ms;
+} many;
+
+void dkv_redis_many_give_up(session *s) {
+    many *m = s->many;
+    for (size_t i = 0; m->values && i < m->n_args; i++) free((void *)m->values[i].data);
+    free(m->values);
+    m->values = NULL;
+    dkv_buf_free(&m->matching);
+    if (!m->needs_page) dkv_buf_free(&m->text); /* pages borrow their prefix from it */
+}
+
+void dkv_redis_many_end(session *s) {
+    many *m = s->many;
+    if (!m) return;
+    dkv_redis_many_give_up(s);
+    if (m->pages.owners) s->redis->port->end_pages(s, &m->pages);
+    dkv_buf_free(&m->pages.keys);
+    dkv_buf_free(&m->command);
+    dkv_buf_free(&m->text);
+    free(m->args);
+    free(m);
+    s->many = NULL;
+    s->many_bytes = 0;
+}
+
+/* ---- failures ---- */
+
+static bool writes(const many *m) {
+    return m->kind == MSET || m->kind == DEL || m->kind == CLEAR;
+}
+
+static void note_failure(many *m, const dkv_reply *reply) {
+    bool is_first = !m->has_failed;
+    bool is_worse =
+        reply->outcome == DKV_OUTCOME_UNKNOWN && m->error.outcome != DKV_OUTCOME_UNKNOWN;
+    m->has_failed = true;
+    if (!is_first && !is_worse) return;
+    m->error = (dkv_reply){.err = reply->err, .outcome = reply->outcome};
+    snprintf(m->detail, sizeof m->detail, "%.*s", (int)reply->detail.len,
+             reply->detail.len ? (const char *)reply->detail.data : "");
+}
+
+static void note_error(many *m, int err, const char *why) {
+    note_failure(m, &(dkv_reply){.err = err, .detail = dkv_slice_of(why)});
+}
+
+static void answer_failure(session *s) {
+    many *m = s->many;
+    char text[DKV_REDIS_ERROR_MAX];
+    m->error.detail = dkv_slice_of(m->detail);
+    if (m->written) m->error.outcome = DKV_OUTCOME_UNKNOWN;
+    dkv_redis_describe(s, &m->error, writes(m), text);
+    if (m->kind == CLEAR) {
+        dkv_redis_fail(s, "%s (%zu keys were deleted)", text, m->written);
+    } else if (writes(m) && m->n > 1) {
+        dkv_redis_fail(s, "%s (%zu of %zu keys were changed)", text, m->written, m->n);
+    } else {
+        dkv_redis_fail(s, "%s", text);
+    }
+    dkv_redis_many_end(s);
+}
+
+/* ---- items ---- */
+
+static void keep_value(session *s, size_t i, dkv_slice value) {
+    uint8_t *copy = malloc(value.len + 1);
+    if (copy && value.len) memcpy(copy, value.data, value.len);
+    s->many->values[i] = (dkv_slice){copy, value.len};
+    s->many_bytes += value.len;
+    if (copy && s->many_bytes <= ANSWER_MAX) return;
+    note_error(s->many, DKV_ERR_NO_MEMORY,
+               "the values have more than 32 MiB: ask for fewer keys at once");
+}
+
+static void add_answer(many *m, dkv_slice answers) {
+    dkv_answer answer = {0};
+    if (dkv_answers_check(answers) == 1) answer = dkv_answers_next(&answers);
+    if (answer.kind != DKV_ANSWER_INTEGER) {
+        note_failure(m, &(dkv_reply){.err = DKV_ERR_INTERNAL, .detail = answer.bytes});
+        return;
+    }
+    m->found += answer.number;
+    if (m->kind == DEL) m->written += (size_t)answer.number;
+}
+
+void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
+    many *m = s->many;
+    bool is_nil = reply->err == DKV_ERR_NOT_FOUND || reply->err == DKV_ERR_WRONGTYPE;
+    if (reply->err && !is_nil) {
+        note_failure(m, reply);
+    } else if (dkv_op_has_commands(m->op)) {
+        add_answer(m, reply->answers);
+    } else if (writes(m)) {
+        m->written++;
+    } else if (!is_nil && !m->has_failed) {
+        keep_value(s, id, reply->value);
+    }
+}
+
+/* The request for item `i`, without its commands. */
+static dkv_request request_of(const session *s, size_t i) {
+    const many *m = s->many;
+    dkv_request request = {.op = m->op, .database = s->database, .key = m->args[i]};
+    if (m->kind != MSET) return request;
+    request.key = m->args[2 * i];
+    request.value = m->args[2 * i + 1];
+    return request;
+}
+
+static void begin_item(session *s) {
+    many *m = s->many;
+    dkv_request request = request_of(s, m->begun);
+    if (dkv_op_has_commands(m->op)) {
+        dkv_slice args[] = {dkv_slice_of(m->kind == DEL ? "del" : "exists"), request.key};
+        m->command.len = 0;
+        dkv_redis_check(s, dkv_commands_add(&m->command, (dkv_args){args, 2}));
+        request.commands = dkv_buf_slice(&m->command);
+    }
+    if (!s->is_broken) dkv_redis_submit(s, m->begun++, &request);
+}
+
+static void answer_success(session *s) {
+    const many *m = s->many;
+    dkv_redis_begin(s);
+    if (m->kind == MGET) dkv_redis_array(s, m->n);
+    for (size_t i = 0; m->kind == MGET && i < m->n; i++) {
+        if (m->values[i].data) {
+            dkv_redis_bytes(s, m->values[i]);
+        } else {
+            dkv_redis_null(s);
+        }
+    }
+    if (m->kind == MSET || m->kind == CLEAR) dkv_redis_status(s, "OK");
+    if (m->kind == DEL || m->kind == EXISTS || m->kind == COUNT) dkv_redis_number(s, m->found);
+    dkv_redis_many_end(s);
+}
+
+/* Returns false if it must wait. */
+static bool go_on_with_items(session *s) {
+    many *m = s->many;
+    if (m->begun < m->n && !m->has_failed) {
+        if (s->in_flight >= IN_FLIGHT_MAX || !dkv_redis_may_go_on(s)) return false;
+        begin_item(s);
+    } else if (s->in_flight) {
+        return false;
+    } else if (m->has_failed) {
+        answer_failure(s);
+    } else if (m->kind == CLEAR && !m->pages.is_last) {
+        m->needs_page = true;
+    } else {
+        answer_success(s);
+    }
+    return true;
+}
+
+/* ---- pages of keys: for each, 2 bytes length, 1 byte type, the key ---- */
+
+#define KEY_HEAD 3u
+
+int dkv_redis_pages_add(dkv_redis_pages *pages, dkv_slice key, dkv_type type) {
+    uint8_t head[KEY_HEAD] = {[2] = (uint8_t)type};
+    if (key.len > DKV_KEY_MAX || (unsigned)type > DKV_TYPE_LAST) return DKV_ERR_PROTOCOL;
+    if (dkv_buf_reserve(&pages->keys, KEY_HEAD + key.len)) return DKV_ERR_NO_MEMORY;
+    dkv_put_le16(head, (uint16_t)key.len);
+    dkv_buf_append(&pages->keys, (dkv_slice){head, KEY_HEAD}); /* there is room */
+    dkv_buf_append(&pages->keys, key);
+    pages->n++;
+    return DKV_OK;
+}
+
+static dkv_slice key_at(const uint8_t *head) {
+    return (dkv_slice){head + KEY_HEAD, dkv_le16(head)};
+}
+
+/* Compares some more keys of the page, as many as may take a round: each byte of a key may have to
+ * be compared with the whole pattern. Each pair of bytes counts as COMPARED_BYTES of values. */
+static void keep_matching(session *s) {
+    many *m = s->many;
+    size_t pattern_len = m->pattern.len - m->pages.request.prefix.len;
+    size_t bytes = 0, before = m->matching.cap;
+    while (m->compared_bytes < m->pages.keys.len && bytes <= DKV_REDIS_ROUND_BYTES) {
+        const uint8_t *head = m->pages.keys.data + m->compared_bytes;
+        dkv_slice key = key_at(head);
+        m->compared_bytes += KEY_HEAD + key.len;
+        bytes += COMPARED_BYTES * key.len * pattern_len;
+        if (m->type.data && !dkv_slice_is_word(m->type, dkv_type_name(head[2]))) continue;
+        if (!dkv_glob_matches(m->pattern, key)) continue;
+        dkv_redis_check(s, dkv_resp_put_string(&m->matching, key));
+        m->found++;
+    }
+    s->many_bytes += m->matching.cap - before;
+    s->redis->work_bytes += bytes;
+}
+
+static void answer_keys(session *s) {
+    many *m = s->many;
+    char cursor[24];
+    dkv_redis_begin(s);
+    if (m->kind == SCAN) {
+        uint64_t next = m->pages.is_last ? 0 : m->pages.request.from.token >> CURSOR_SHIFT;
+        snprintf(cursor, sizeof cursor, "%" PRIu64, next);
+        dkv_redis_array(s, 2);
+        dkv_redis_text(s, cursor);
+    }
+    dkv_redis_array(s, (size_t)m->found);
+    dkv_redis_check(s, dkv_buf_append(s->to, dkv_buf_slice(&m->matching)));
+    dkv_redis_many_end(s);
+}
+
+static void match_page(session *s) {
+    many *m = s->many;
+    keep_matching(s);
+    if (m->compared_bytes < m->pages.keys.len) return;
+    m->pages.has_page = false;
+    m->compared_bytes = 0;
+    /* The next cursor must be larger than the last one, or the client would get this page again. */
+    bool is_ahead = m->pages.request.from.token >> CURSOR_SHIFT > m->cursor;
+    if (m->matching.len > ANSWER_MAX) {
+        note_error(m, DKV_ERR_INVALID, "KEYS found more than 32 MiB of keys: use SCAN");
+        answer_failure(s);
+    } else if (m->pages.is_last || (m->kind == SCAN && is_ahead)) {
+        answer_keys(s);
+    }
+}
+
+/* The index knows neither keys nor their ends, so only a listing is exact. Hashes spread the keys
+ * evenly, so a part of the ring tells how many there are. If the number in the index fits that
+ * estimate, it is probably exact. */
+static void count_page(session *s) {
+    many *m = s->many;
+    m->pages.has_page = false;
+    m->found += (int64_t)m->pages.n;
+    if (!m->pages.is_last) {
+        if (m->found < COUNTED_MAX && dkv_redis_now_of(s).ms < m->began_ms + COUNT_MS) return;
+        double part = ((double)m->pages.request.from.token + 1) / 0x1p64;
+        double estimate = (double)m->found / part, doubt = 3 * sqrt((double)m->found + 1) / part;
+        double indexed = (double)dkv_redis_facts_of(s).keys;
+        m->found = (int64_t)(indexed <= estimate + doubt ? indexed : estimate);
+    }
+    answer_success(s);
+}
+
+/* Makes the keys of the page the items. */
+static void take_page(session *s) {
+    many *m = s->many;
+    dkv_slice *args = calloc(m->pages.n + 1, sizeof *args);
+    s->is_broken |= !args;
+    if (!args) return;
+    dkv_buf text = m->text;
+    m->text = m->pages.keys;
+    m->pages.keys = text;
+    free(m->args);
+    m->args = args;
+    const uint8_t *head = m->text.data;
+    for (size_t i = 0; i < m->pages.n; i++) {
+        m->args[i] = key_at(head);
+        head += KEY_HEAD + m->args[i].len;
+    }
+    m->pages.has_page = m->needs_page = false;
+    m->n = m->pages.n;
+    m->begun = 0;
+}
+
+static void fail_listing(session *s) {
+    many *m = s->many;
+    if (m->kind == COUNT) { /* monitors ask most of all while nodes are down */
+        m->found = (int64_t)dkv_redis_facts_of(s).keys;
+        answer_success(s);
+        return;
+    }
+    note_error(m, m->pages.err, m->pages.why);
+    answer_failure(s);
+}
+
+/* Returns false if it must wait. */
+static bool go_on_with_pages(session *s) {
+    many *m = s->many;
+    dkv_redis_pages *pages = &m->pages;
+    bool is_new = pages->has_page && !m->compared_bytes;
+    if (pages->is_asking) return false;
+    if (pages->err) {
+        fail_listing(s);
+    } else if (!is_new && !dkv_redis_may_go_on(s)) {
+        return false;
+    } else if (!pages->has_page) {
+        pages->keys.len = pages->n = 0;
+        s->redis->port->next_page(s, pages);
+    } else if (m->kind == CLEAR) {
+        take_page(s);
+    } else if (m->kind == COUNT) {
+        count_page(s);
+    } else {
+        match_page(s);
+    }
+    return true;
+}
+
+bool dkv_redis_many_continue(session *s) {
+    while (s->many && !s->is_broken) {
+        if (!(s->many->needs_page ? go_on_with_pages(s) : go_on_with_items(s))) return false;
+    }
+    return true;
+}
+
+/* ---- the beginning ---- */
+
+/* Copies the arguments, because their buffer is used again. */
+static int copy_args(session *s, dkv_args args) {
+    many *m = s->many;
+    size_t len = 0;
+    for (size_t i = 1; i < args.n; i++) len += args.at[i].len;
+    m->n_args = args.n - 1;
+    m->args = calloc(args.n, sizeof *m->args);
+    int err = dkv_buf_reserve(&m->text, len + 1);
+    if (err || !m->args) return DKV_ERR_NO_MEMORY;
+    for (size_t i = 0; i < m->n_args; i++) {
+        m->args[i] = (dkv_slice){m->text.data + m->text.len, args.at[i + 1].len};
+        dkv_buf_append(&m->text, args.at[i + 1]); /* there is room */
+    }
+    s->many_bytes = m->text.cap + m->n_args * sizeof *m->args;
+    return DKV_OK;
+}
+
+/* Any order will do. */
+static int compare(const void *a, const void *b) {
+    const dkv_slice *one = a, *other = b;
+    if (one->len != other->len) return one->len < other->len ? -1 : 1;
+    return one->len ? memcmp(one->data, other->data, one->len) : 0;
+}
+
+static void remove_duplicates(many *m) {
+    size_t n = 0;
+    qsort(m->args, m->n_args, sizeof *m->args, compare);
+    for (size_t i = 0; i < m->n_args; i++) {
+        if (!n || !dkv_slice_eq(m->args[n - 1], m->args[i])) m->args[n++] = m->args[i];
+    }
+    m->n_args = n;
+}
+
+static bool read_cursor(dkv_slice text, uint64_t *out) {
+    uint64_t number = 0;
+    for (size_t i = 0; i < text.len; i++) {
+        unsigned digit = (unsigned)text.data[i] - '0';
+        number = number * 10 + digit;
+        if (digit > 9 || number > UINT64_MAX >> CURSOR_SHIFT) return false;
+    }
+    *out = number;
+    return text.len > 0;
+}
+
+/* SCAN cursor [MATCH pattern] [COUNT number] [TYPE type]. Returns an error, or NULL. The cursor is
+ * the beginning of the position on the ring; COUNT is only a hint, and a page has a good size. */
+static const char *read_scan(many *m) {
+    if (!read_cursor(m->args[0], &m->cursor)) return "ERR invalid cursor";
+    m->pages.request.from.token = m->cursor << CURSOR_SHIFT;
+    for (size_t i = 1; i < m->n_args; i += 2) {
+        int64_t count;
+        if (i + 1 == m->n_args) return DKV_REDIS_SYNTAX;
+        if (dkv_slice_is_word(m->args[i], "MATCH")) {
+            m->pattern = m->args[i + 1];
+        } else if (dkv_slice_is_word(m->args[i], "TYPE")) {
+            m->type = m->args[i + 1];
+        } else if (dkv_slice_is_word(m->args[i], "COUNT")) {
+            if (!dkv_slice_is_number(m->args[i + 1], &count)) return DKV_REDIS_NO_INTEGER;
+            if (count < 1) return DKV_REDIS_SYNTAX;
+        } else {
+            return DKV_REDIS_SYNTAX;
+        }
+    }
+    return NULL;
+}
+
+/* Returns true if it has answered with an error. Other nodes trust this one and do not know the
+ * client, so this one checks the rights for all pages. */
+static bool prepare_pages(session *s) {
+    many *m = s->many;
+    char why[DKV_DETAIL_MAX];
+    m->needs_page = true;
+    m->pattern = m->kind == KEYS ? m->args[0] : dkv_slice_of("*");
+    m->began_ms = dkv_redis_now_of(s).ms;
+    const char *error = m->kind == SCAN ? read_scan(m) : NULL;
+    if (m->pattern.len > DKV_KEY_MAX) error = "ERR the pattern is longer than any key";
+    if (!s->redis->port->next_page) error = "ERR this node cannot list keys";
+    if (error) return dkv_redis_fail(s, "%s", error);
+    dkv_keys_request *request = &m->pages.request;
+    request->prefix = (dkv_slice){m->pattern.data, dkv_glob_prefix(m->pattern)};
+    request->any_type = true;
+    request->database = s->database;
+    m->pages.only_counts = m->kind == COUNT;
+    unsigned right = m->kind == CLEAR ? DKV_REDIS_CLEARS : DKV_REDIS_LISTS;
+    if (m->pages.only_counts || dkv_redis_may(s, right, request->prefix, why)) return false;
+    return dkv_redis_fail(s, "NOPERM %s", why);
+}
+
+/* The same for items. Nothing is written if one of the keys is invalid, or the user may not write
+ * it. */
+static bool prepare_items(session *s) {
+    many *m = s->many;
+    char why[DKV_DETAIL_MAX];
+    if (m->kind == DEL) remove_duplicates(m);
+    m->n = m->kind == MSET ? m->n_args / 2 : m->n_args;
+    if (m->kind == MGET) {
+        m->values = calloc(m->n_args + 1, sizeof *m->values);
+        s->is_broken |= !m->values;
+    }
+    for (size_t i = 0; writes(m) && i < m->n; i++) {
+        dkv_request request = request_of(s, i);
+        request.op = DKV_OP_PUT;
+        if (dkv_request_check(&request, why)) return dkv_redis_fail(s, "ERR %s", why);
+        if (dkv_redis_may(s, DKV_REDIS_WRITES, request.key, why)) continue;
+        return dkv_redis_fail(s, "NOPERM %s", why);
+    }
+    return false;
+}
+
+static bool begin(session *s, dkv_args args, many_kind kind, dkv_op op) {
+    if (dkv_redis_has_due(s)) return false;
+    s->many = calloc(1, sizeof *s->many);
+    s->is_broken |= !s->many || copy_args(s, args);
+    if (s->is_broken) return true;
+    s->many->kind = kind;
+    s->many->op = op;
+    s->n_writes += writes(s->many);
+    if (kind >= SCAN ? prepare_pages(s) : prepare_items(s)) dkv_redis_many_end(s);
+    return true;
+}
+
+bool dkv_redis_mget(session *s, dkv_args args) {
+    return begin(s, args, MGET, DKV_OP_GET);
+}
+
+bool dkv_redis_mset(session *s, dkv_args args) {
+    return args.n % 2 ? begin(s, args, MSET, DKV_OP_PUT) : dkv_redis_fail_arity(s, "mset");
+}
+
+bool dkv_redis_del(session *s, dkv_args args) {
+    return begin(s, args, DEL, DKV_OP_COMMAND);
+}
+
+bool dkv_redis_exists(session *s, dkv_args args) {
+    return begin(s, args, EXISTS, DKV_OP_QUERY);
+}
+
+bool dkv_redis_scan(session *s, dkv_args args) {
+    return begin(s, args, SCAN, DKV_OP_GET);
+}
+
+bool dkv_redis_keys(session *s, dkv_args args) {
+    return begin(s, args, KEYS, DKV_OP_GET);
+}
+
+bool dkv_redis_dbsize(session *s, dkv_args args) {
+    return begin(s, args, COUNT, DKV_OP_GET);
+}
+
+bool dkv_redis_flush(session *s, dkv_args args) {
+    bool has_mode = dkv_redis_has(args, 1, "ASYNC") || dkv_redis_has(args, 1, "SYNC");
+    if (args.n != 1u + has_mode) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    return begin(s, args, CLEAR, DKV_OP_DELETE);
+}

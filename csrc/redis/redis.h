@@ -1,0 +1,269 @@
+/* One client of the Redis protocol, without I/O: bytes go in, and bytes come out.
+ *
+ * The owner of a session (csrc/plain, the simulator, a fuzz target) does this:
+ *
+ * 1. It calls dkv_redis_run with the bytes that it has received and that are not used yet: when
+ *    more have come, after a reply or a page, and when `may_go_on` may have changed its mind.
+ * 2. It performs the requests that the session submits, and passes on their replies.
+ * 3. It sends what is in `out`, and ends the session if `is_broken` is set, or if `closes` is set
+ *    and the session is idle.
+ *
+ * Order: clients send many commands at once and expect the answers in the same order, as if the
+ * commands were performed one after the other. In fact they run concurrently, except that a command
+ * waits if an earlier one for the same key is unanswered and one of them writes. A command for many
+ * keys waits for all earlier ones, and later ones wait for it. */
+#ifndef DKV_REDIS_REDIS_H
+#define DKV_REDIS_REDIS_H
+
+#include "model/request.h"
+#include "model/user.h"
+#include "value/value.h"
+#include "wire/resp.h"
+
+#define DKV_REDIS_UNANSWERED_MAX 256u  /* answers of one session that are due */
+#define DKV_REDIS_VALUES_MAX 32u       /* ... that may be unusually long */
+#define DKV_REDIS_ANSWERS_MAX 8388608u /* bytes of answers that wait for earlier ones */
+#define DKV_REDIS_STRANGER_MAX 4096u   /* bytes of a command before a login */
+#define DKV_REDIS_ERROR_MAX (DKV_DETAIL_MAX + 32u)
+#define DKV_REDIS_SCRIPT_NAME_LEN 40u
+
+/* Sessions count their work in bytes of values, see dkv_redis.work_bytes. A command counts for some
+ * more, and a task that should have a round of the node to itself counts for a whole one. */
+#define DKV_REDIS_COMMAND_BYTES 8192u
+#define DKV_REDIS_ROUND_BYTES 4194304u
+
+typedef struct dkv_redis_session dkv_redis_session;
+
+/* What a client wants to do with a key, or with the keys that begin with it. */
+typedef enum dkv_redis_right {
+    DKV_REDIS_READS = 1,
+    DKV_REDIS_WRITES = 2,
+    DKV_REDIS_RUNS_SCRIPTS = 4,
+    DKV_REDIS_LISTS = 8,   /* only alone */
+    DKV_REDIS_CLEARS = 16, /* only alone */
+} dkv_redis_right;
+
+typedef enum dkv_redis_login {
+    DKV_REDIS_LOGIN_WAITS, /* ask again in a later dkv_redis_run */
+    DKV_REDIS_ACCEPTED,
+    DKV_REDIS_REFUSED,
+} dkv_redis_login;
+
+typedef struct dkv_redis_now {
+    uint64_t ms; /* since 1970, by the clock that decides when keys expire */
+    uint8_t feature_level;
+} dkv_redis_now;
+
+/* For INFO, WAIT and CLIENT LIST. The texts borrow. */
+typedef struct dkv_redis_facts {
+    const char *cluster, *node;
+    uint64_t uptime_s;
+    uint64_t requests; /* since the start */
+    uint64_t keys;     /* of the cluster: an estimate that includes expired ones */
+    uint64_t memory_bytes;
+    unsigned copies;  /* replicas that confirm a put */
+    bool is_operator; /* this client is */
+} dkv_redis_facts;
+
+/* A node to which clients can connect. */
+typedef struct dkv_redis_server {
+    const char *name; /* borrows */
+    char host[DKV_ADDRESS_MAX + 1];
+    int port;
+    bool is_self;
+    bool is_up; /* for certain; otherwise nothing speaks against it */
+    bool has_tls;
+} dkv_redis_server;
+
+/* A listing of the keys of the cluster, and its latest page. */
+typedef struct dkv_redis_pages {
+    dkv_keys_request request; /* for the next page; the owner moves `from` on */
+    bool only_counts;         /* the client gets no key, so it needs no right */
+    bool is_last;             /* there is no next page */
+    bool is_asking;           /* the owner clears it when it has set `has_page` or `err` */
+    bool has_page;
+    int err;
+    char why[DKV_DETAIL_MAX];
+    dkv_buf keys; /* see dkv_redis_pages_add */
+    size_t n;
+    void *owners; /* NULL at first */
+} dkv_redis_pages;
+
+/* All that sessions need from their owner. Only the first two functions are required. */
+typedef struct dkv_redis_port {
+    /* Passes a request to the node; the slices borrow until it returns. The owner sets the times,
+     * and the level if that is DEFAULT. It calls dkv_redis_reply once, perhaps at once. Only for a
+     * GET outside of `many` it may return false instead: the session submits it again later. */
+    bool (*submit)(dkv_redis_session *s, uint64_t id, const dkv_request *request);
+    dkv_redis_now (*now)(dkv_redis_session *s);
+
+    /* Whether the session may begin more work now. NULL: always. */
+    bool (*may_go_on)(dkv_redis_session *s);
+    /* Whether bytes of the client have arrived that the session has not got yet. NULL: no. */
+    bool (*has_more)(dkv_redis_session *s);
+    /* `rights` are bits of dkv_redis_right; `why` has DKV_DETAIL_MAX bytes. The owner also checks
+     * the requests that it gets. NULL: the client may do everything. */
+    bool (*may)(dkv_redis_session *s, unsigned rights, dkv_slice start, char *why);
+    /* Checks a name and a password, and clears `is_stranger` if they are right. Without them (both
+     * NULL), it refuses a stranger. `error` has DKV_REDIS_ERROR_MAX bytes. NULL: no users. */
+    dkv_redis_login (*log_in)(dkv_redis_session *s, const dkv_slice *name,
+                              const dkv_slice *password, char *error);
+    /* Asks for the next page. NULL: keys cannot be listed. */
+    void (*next_page)(dkv_redis_session *s, dkv_redis_pages *pages);
+    /* The listing ends. Only if `owners` is set. */
+    void (*end_pages)(dkv_redis_session *s, dkv_redis_pages *pages);
+    /* Fills in what it knows. NULL: nothing. */
+    void (*describe)(dkv_redis_session *s, dkv_redis_facts *facts);
+    /* Returns an array that the session frees, with this node among others; NULL without memory.
+     * NULL instead of the function: CLUSTER fails. */
+    dkv_redis_server *(*list_servers)(dkv_redis_session *s, unsigned *n);
+} dkv_redis_port;
+
+/* The functions of script/script.h. The page is built without them. */
+typedef struct dkv_redis_interpreter {
+    dkv_command_run *run;
+    bool (*check)(dkv_slice source, dkv_answers *answers);
+    void (*name)(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 1]);
+} dkv_redis_interpreter;
+
+/* What the sessions of one node share. The owner sets the first three fields and zeroes the rest.
+ */
+typedef struct dkv_redis {
+    const dkv_redis_port *port;
+    const dkv_redis_interpreter *interpreter; /* NULL: scripts fail */
+    dkv_rand rand;                            /* for scripts without a key */
+    size_t work_bytes;                        /* sessions add to it; the owner may reset it */
+
+    dkv_redis_session *sessions; /* that have not ended, the newest first */
+    unsigned n_sessions;
+    uint64_t n_begun; /* sessions since the start */
+    dkv_resp_reader reader;
+    struct dkv_redis_scripts *scripts; /* may be NULL */
+} dkv_redis;
+
+/* Why dkv_redis_run has returned. */
+typedef enum dkv_redis_wait {
+    DKV_REDIS_AWAITS_BYTES,  /* `needed` of them, or more; also after `closes` */
+    DKV_REDIS_AWAITS_ANSWER, /* a reply, a page or the check of a password */
+    DKV_REDIS_AWAITS_OWNER,  /* `may_go_on` has said no */
+    DKV_REDIS_FOUND_HTTP,    /* the next line is no command, and nothing after it may become one */
+} dkv_redis_wait;
+
+typedef enum dkv_redis_watch_state {
+    DKV_REDIS_UNWATCHED,
+    DKV_REDIS_WATCH_ASKED, /* no further command begins */
+    DKV_REDIS_WATCHED,
+    DKV_REDIS_WATCH_FAILED, /* EXEC fails */
+    DKV_REDIS_WATCHES_MANY, /* EXEC fails */
+} dkv_redis_watch_state;
+
+typedef struct dkv_redis_watch {
+    dkv_redis_watch_state state;
+    dkv_watch seen;
+    uint8_t database;
+    dkv_buf key;
+} dkv_redis_watch;
+
+/* The commands since MULTI. */
+typedef struct dkv_redis_queue {
+    bool is_open;
+    bool has_failed; /* one of them was refused */
+    uint32_t n;
+    dkv_buf commands; /* see model/commands.h */
+} dkv_redis_queue;
+
+struct dkv_redis_session {
+    /* The owner may change these. */
+    dkv_buf out;      /* answers; the owner removes what it has sent */
+    bool is_stranger; /* the client may only log in */
+    bool closes;      /* no further command is read */
+    bool is_broken;   /* an answer is missing or impossible: the connection must end */
+
+    /* The owner may read these. */
+    dkv_redis *redis;
+    uint64_t number; /* from 1 on */
+    dkv_redis_wait waits;
+    size_t needed;
+    unsigned in_flight;          /* requests */
+    struct dkv_redis_many *many; /* a command for many keys that runs, or NULL */
+
+    dkv_redis_session *next, *prev;
+    bool has_ended;
+    const dkv_caller *caller;
+    uint64_t since_ms;
+    dkv_buf name, library, library_version; /* see CLIENT */
+    uint8_t protocol;                       /* of RESP: 2 or 3 */
+    uint8_t database;                       /* the selected one */
+    dkv_version last_seen;                  /* the newest version in a reply */
+    unsigned fewest_copies;                 /* of a command's write since WAIT; 0: there was none */
+
+    dkv_resp_rest rest;     /* of a command that is skipped */
+    const char *rest_error; /* its answer */
+    bool refuses;           /* see dkv_redis_refuse_rest */
+    uint64_t n_refused;     /* commands that await this error */
+
+    uint64_t n_writes; /* that have begun in this pipeline, see dkv_redis_describe */
+    bool has_more;     /* bytes that follow the latest command */
+
+    struct dkv_redis_slot *slots; /* a ring buffer: answer i is at i modulo cap_slots */
+    uint32_t cap_slots;           /* 0 or a power of two */
+    uint64_t first_slot;          /* the next answer to send */
+    uint64_t next_slot;           /* that of the next command */
+    size_t held_bytes;            /* of answers whose turn has not come */
+    unsigned values_due;          /* requests that the node may answer with a value */
+    dkv_buf *to;                  /* where the current command writes its answer */
+
+    struct dkv_redis_batch *batches; /* all of them */
+    size_t batch_bytes;              /* their memory, and that of `exec` */
+    unsigned n_stopped;              /* batches of which the node has run only a part */
+    size_t many_bytes;               /* the memory of `many` */
+
+    dkv_redis_watch watch;
+    dkv_redis_queue queue;
+    struct dkv_redis_exec *exec; /* the commands after EXEC that have not begun, or NULL */
+};
+
+/* `caller` borrows until the session is freed, and may be NULL. */
+void dkv_redis_session_init(dkv_redis_session *s, dkv_redis *redis, const dkv_caller *caller);
+
+/* Goes on with the commands that have begun, and begins those in `in`, which may be empty. Returns
+ * how many bytes it has used, and sets `waits`. Never call it during a step of the node. */
+size_t dkv_redis_run(dkv_redis_session *s, dkv_slice in);
+
+/* The reply to a request. Calls only `has_more` of the port, so a step of the node may call it. */
+void dkv_redis_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+
+/* Adds a key to the page. NO_MEMORY. */
+int dkv_redis_pages_add(dkv_redis_pages *pages, dkv_slice key, dkv_type type);
+
+/* The owner has no room for the bytes that are `needed` after `in`: the session skips this command,
+ * and answers it with TRYAGAIN. Returns how many bytes it has used. */
+size_t dkv_redis_skip(dkv_redis_session *s, dkv_slice in);
+
+/* The client sends commands without reading answers, and the owner has no room for more. From now
+ * on, the session uses all bytes, but only counts the commands. When the client reads again, it
+ * gets an error for each of them. After the last one, commands run again. */
+void dkv_redis_refuse_rest(dkv_redis_session *s);
+
+/* Whether all commands that have begun have their answers in `out`. */
+bool dkv_redis_is_idle(const dkv_redis_session *s);
+
+/* Whether a part of a command has been used, and the rest is missing. */
+static inline bool dkv_redis_is_skipping(const dkv_redis_session *s) {
+    return s->rest.args || s->rest.bytes;
+}
+
+/* The bytes that the session has allocated. */
+size_t dkv_redis_memory(const dkv_redis_session *s);
+
+/* The client has gone: frees the large buffers. The session still takes replies and pages, but must
+ * not run. Harmless if it has ended before. */
+void dkv_redis_session_end(dkv_redis_session *s);
+
+/* Ends the session and frees the rest. No request or page is unanswered. */
+void dkv_redis_session_free(dkv_redis_session *s);
+
+/* All sessions are freed. */
+void dkv_redis_free(dkv_redis *redis);
+
+#endif

@@ -1,0 +1,52 @@
+/* Commands of Redis that dkv does not have, and what to use instead. The tables of commands come
+ * first, so a new command need not be removed here to work. */
+#include <stdio.h>
+
+#include "redis/internal.h"
+
+static const struct {
+    const char *names; /* between spaces */
+    const char *why;
+} refused[] = {
+    {" FCALL FCALL_RO FUNCTION ", "dkv stores no functions: use EVAL"},
+    {" SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUNSUBSCRIBE PUBLISH SPUBLISH "
+     "PUBSUB MONITOR ",
+     "dkv passes no messages between clients: use a message broker, such as Redis or NATS"},
+    {" BLPOP BRPOP BLMOVE BLMPOP BRPOPLPUSH BZPOPMIN BZPOPMAX BZMPOP ",
+     "dkv has no commands that block: use the one without the B, and try again later"},
+    {" XADD XREAD XREADGROUP XRANGE XREVRANGE XLEN XACK XDEL XGROUP XTRIM XINFO XPENDING XCLAIM "
+     "XAUTOCLAIM ",
+     "dkv has no streams: use a message broker, such as Redis or NATS"},
+    {" RENAME RENAMENX COPY MOVE ",
+     "dkv works on one key at a time: read one key, and write the other"},
+};
+
+/* The name in upper case between spaces, as `refused` has it; "" if it is no name. */
+static void spaced_name(dkv_slice name, char to[32]) {
+    to[0] = 0;
+    if (!name.len || name.len > 29) return;
+    for (size_t i = 0; i < name.len; i++) {
+        uint8_t letter = name.data[i];
+        if (letter >= 'a' && letter <= 'z') letter = (uint8_t)(letter - 32);
+        to[i + 1] = (char)(letter > ' ' && letter < 127 ? letter : '?');
+    }
+    to[0] = to[name.len + 1] = ' ';
+    to[name.len + 2] = 0;
+}
+
+bool dkv_redis_refuse_unknown(dkv_redis_session *s, dkv_args args) {
+    char spaced[32], quoted[160] = "";
+    spaced_name(args.at[0], spaced);
+    for (size_t i = 0; spaced[0] && i < sizeof refused / sizeof *refused; i++) {
+        if (!strstr(refused[i].names, spaced)) continue;
+        return dkv_redis_fail(s, "ERR%snot supported: %s", spaced, refused[i].why);
+    }
+    for (size_t i = 1, len = 0; i < args.n && len < 128; i++) {
+        dkv_slice shown = {args.at[i].data,
+                           args.at[i].len < 128 - len ? args.at[i].len : 128 - len};
+        len +=
+            (size_t)snprintf(quoted + len, sizeof quoted - len, "'%.*s' ", DKV_REDIS_QUOTED(shown));
+    }
+    return dkv_redis_fail(s, "ERR unknown command '%.*s', with args beginning with: %s",
+                          DKV_REDIS_QUOTED(args.at[0]), quoted);
+}

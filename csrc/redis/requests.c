@@ -1,0 +1,250 @@
+/* Requests for one key. GET and SET travel as gets and puts, which need no round of Paxos. All
+ * other commands travel in batches, and only csrc/value knows what they mean. */
+#include <assert.h>
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "redis/internal.h"
+
+typedef dkv_redis_session session;
+
+bool dkv_redis_submit(session *s, uint64_t id, dkv_request *request) {
+    /* What a client reads after WATCH must not be older than the state that EXEC compares. */
+    bool is_watching = s->watch.state == DKV_REDIS_WATCHED;
+    if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
+    request->last_seen = s->last_seen;
+    s->in_flight++;
+    s->redis->work_bytes += request->value.len + DKV_REDIS_COMMAND_BYTES;
+    if (s->redis->port->submit(s, id, request)) return true;
+    assert(request->op == DKV_OP_GET && !s->many);
+    s->in_flight--;
+    return false;
+}
+
+bool dkv_redis_must_wait(const session *s, dkv_slice key, unsigned rights) {
+    if (!dkv_redis_has_due(s)) return false;
+    uint64_t key_sum = dkv_checksum(key, 0);
+    for (uint64_t i = s->first_slot; i < s->next_slot; i++) {
+        const dkv_redis_slot *slot = dkv_redis_slot_at(s, i);
+        bool one_writes = slot->writes || rights & DKV_REDIS_WRITES;
+        if (!slot->done && slot->key_sum == key_sum && one_writes) return true;
+    }
+    return false;
+}
+
+/* ---- GET and SET ---- */
+
+/* Sets the end of the key. Returns false if that is not possible: csrc/value knows the error. */
+static bool read_end(dkv_slice option, dkv_slice text, dkv_request *put) {
+    static const struct {
+        const char *name;
+        int64_t unit_ms;
+        bool is_absolute;
+    } ends[] = {{"EX", 1000, false}, {"PX", 1, false}, {"EXAT", 1000, true}, {"PXAT", 1, true}};
+    int64_t number;
+    if (!dkv_slice_is_number(text, &number) || number <= 0) return false;
+    for (size_t i = 0; i < sizeof ends / sizeof *ends; i++) {
+        if (!dkv_slice_is_word(option, ends[i].name)) continue;
+        uint64_t most = ends[i].is_absolute ? DKV_EXPIRES_MAX_MS : DKV_TTL_MAX_MS;
+        if (number > (int64_t)most / ends[i].unit_ms) return false;
+        *(ends[i].is_absolute ? &put->expires_ms : &put->ttl_ms) =
+            (uint64_t)(number * ends[i].unit_ms);
+        return true;
+    }
+    return false;
+}
+
+bool dkv_redis_is_plain(dkv_args args, dkv_request *request) {
+    const dkv_slice *arg = args.at;
+    if (args.n == 2 && dkv_slice_is_word(arg[0], "GET")) {
+        *request = (dkv_request){.op = DKV_OP_GET, .key = arg[1]};
+        return true;
+    }
+    if ((args.n == 3 || args.n == 5) && dkv_slice_is_word(arg[0], "SET")) {
+        *request = (dkv_request){.op = DKV_OP_PUT, .key = arg[1], .value = arg[2]};
+        return args.n == 3 || read_end(arg[3], arg[4], request);
+    }
+    if (args.n != 4) return false;
+    bool is_in_ms = dkv_slice_is_word(arg[0], "PSETEX");
+    if (!is_in_ms && !dkv_slice_is_word(arg[0], "SETEX")) return false;
+    *request = (dkv_request){.op = DKV_OP_PUT, .key = arg[1], .value = arg[3]};
+    return read_end(dkv_slice_of(is_in_ms ? "PX" : "EX"), arg[2], request);
+}
+
+bool dkv_redis_send_plain(session *s, dkv_request *request) {
+    bool writes = request->op == DKV_OP_PUT;
+    if (dkv_redis_must_wait(s, request->key, writes ? DKV_REDIS_WRITES : 0)) return false;
+    uint64_t id = s->next_slot;
+    dkv_redis_slot *slot = dkv_redis_slot_add(s, writes ? DKV_REDIS_OK : DKV_REDIS_VALUE);
+    if (!slot) return true;
+    slot->writes = writes;
+    slot->has_value = !writes;
+    s->values_due += !writes;
+    s->n_writes += writes;
+    request->database = s->database;
+    if (!dkv_redis_submit(s, id, request)) {
+        s->values_due--;
+        s->next_slot--;
+        return false;
+    }
+    /* Most gets are answered already, and need no checksum. */
+    if (!slot->done) slot->key_sum = dkv_checksum(request->key, 0);
+    return true;
+}
+
+/* ---- batches ---- */
+
+unsigned dkv_redis_rights_of(const dkv_command *row) {
+    return (row->reads ? DKV_REDIS_READS : 0u) | (row->writes ? DKV_REDIS_WRITES : 0u) |
+           (row->is_script ? DKV_REDIS_RUNS_SCRIPTS : 0u);
+}
+
+bool dkv_redis_may_join(session *s, unsigned rights, const dkv_redis_command *command) {
+    char why[DKV_DETAIL_MAX];
+    return dkv_redis_may(s, rights | dkv_redis_rights_of(command->row), command->key, why);
+}
+
+void dkv_redis_batch_add(session *s, dkv_redis_batch *batch, const dkv_redis_command *command) {
+    dkv_redis_encode(s, command, &batch->commands);
+    batch->rights |= dkv_redis_rights_of(command->row);
+    batch->n_unrun++;
+    batch->n_unread++;
+    dkv_redis_batch_count(s, batch);
+}
+
+static dkv_slice unrun_of(const dkv_redis_batch *batch) {
+    if (!batch->n_unrun) return (dkv_slice){0};
+    return (dkv_slice){batch->commands.data + batch->commands_at,
+                       batch->commands.len - batch->commands_at};
+}
+
+static void submit_batch(session *s, uint64_t id) {
+    dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
+    dkv_redis_batch *batch = slot->batch;
+    dkv_request request = {.op = dkv_commands_op(unrun_of(batch)),
+                           .may_stop = batch->may_stop,
+                           .watch = batch->watch,
+                           .database = batch->database,
+                           .key = dkv_buf_slice(&batch->key),
+                           .commands = unrun_of(batch)};
+    slot->writes = request.op == DKV_OP_COMMAND;
+    slot->has_value = batch->rights & DKV_REDIS_READS;
+    slot->key_sum = dkv_checksum(request.key, 0);
+    s->values_due += slot->has_value;
+    s->n_writes += slot->writes;
+    batch->n_unread++; /* so that a reply that comes at once does not free what `request` borrows */
+    dkv_redis_submit(s, id, &request);
+    if (--batch->n_unread == 0 && s->first_slot > id) dkv_redis_batch_del(s, batch);
+}
+
+void dkv_redis_send_batch(session *s, dkv_redis_batch *batch, dkv_redis_slot_kind kind,
+                          uint32_t n) {
+    dkv_redis_slot *slot = s->is_broken ? NULL : dkv_redis_slot_add(s, kind);
+    if (!slot) return;
+    slot->batch = batch;
+    slot->n = n;
+    if (batch->is_sent) {
+        slot->done = true; /* its turn comes after that of the slot that waits for the reply */
+        dkv_redis_move_done(s);
+    } else {
+        batch->is_sent = true;
+        submit_batch(s, s->next_slot - 1);
+    }
+}
+
+bool dkv_redis_resend(session *s) {
+    while (s->n_stopped) {
+        dkv_redis_batch *batch = dkv_redis_slot_at(s, s->first_slot)->batch;
+        if (!batch || !batch->is_stopped || !dkv_redis_may_go_on(s)) return false;
+        batch->is_stopped = false;
+        s->n_stopped--;
+        submit_batch(s, s->first_slot);
+    }
+    return true;
+}
+
+/* ---- replies ---- */
+
+static int put_failure(session *s, const dkv_redis_slot *slot, const dkv_reply *reply,
+                       dkv_buf *to) {
+    char text[DKV_REDIS_ERROR_MAX];
+    dkv_redis_describe(s, reply, slot->writes, text);
+    return dkv_resp_put_line(to, '-', dkv_slice_of(text));
+}
+
+static int put_value(session *s, const dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+    if (reply->err == DKV_ERR_NOT_FOUND) return dkv_resp_put_null(to, slot->protocol);
+    return reply->err ? put_failure(s, slot, reply, to) : dkv_resp_put_string(to, reply->value);
+}
+
+static int put_ok(session *s, const dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+    if (reply->err) return put_failure(s, slot, reply, to);
+    return dkv_buf_append(to, dkv_slice_of("+OK\r\n"));
+}
+
+static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
+    dkv_redis_batch *batch = slot->batch;
+    char text[DKV_REDIS_ERROR_MAX];
+    if (reply->err) {
+        dkv_redis_describe(s, reply, slot->writes, text);
+        batch->error = strdup(text);
+        return batch->error ? DKV_OK : DKV_ERR_NO_MEMORY;
+    }
+    int n = dkv_answers_check(reply->answers);
+    bool has_stopped = batch->may_stop && n > 0 && (uint32_t)n < batch->n_unrun;
+    if (n != (int)batch->n_unrun && !has_stopped) return DKV_ERR_PROTOCOL;
+    if (has_stopped) {
+        dkv_slice left = unrun_of(batch);
+        for (int i = 0; i < n; i++) dkv_commands_skip(&left);
+        batch->commands_at = batch->commands.len - left.len;
+        batch->is_stopped = true;
+        s->n_stopped++;
+        slot->done = false;
+    }
+    batch->n_unrun -= (uint32_t)n;
+    unsigned copies = slot->writes ? reply->holding.n : 0;
+    if (copies && (!s->fewest_copies || copies < s->fewest_copies)) s->fewest_copies = copies;
+    int err = dkv_buf_append(&batch->answers, reply->answers);
+    dkv_redis_batch_count(s, batch);
+    return err;
+}
+
+static int put_watched(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+    if (!reply->err) {
+        int err = dkv_resp_put_number(to, '*', s->exec->n);
+        return err ? err : keep_answers(s, slot, reply);
+    }
+    s->exec->is_cancelled = true;
+    slot->batch->n_unread -= slot->batch->n_unrun;
+    if (reply->err != DKV_ERR_CONDITION) return put_failure(s, slot, reply, to);
+    return dkv_buf_append(to, dkv_slice_of(slot->protocol == 3 ? "_\r\n" : "*-1\r\n"));
+}
+
+static int put_reply(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+    switch (slot->kind) {
+    case DKV_REDIS_VALUE: return put_value(s, slot, reply, to);
+    case DKV_REDIS_OK: return put_ok(s, slot, reply, to);
+    case DKV_REDIS_ANSWERS: return keep_answers(s, slot, reply);
+    case DKV_REDIS_IF_WATCHED: return put_watched(s, slot, reply, to);
+    case DKV_REDIS_WATCHING:
+        s->watch.state = reply->err ? DKV_REDIS_WATCH_FAILED : DKV_REDIS_WATCHED;
+        s->watch.seen = reply->watch;
+        return put_ok(s, slot, reply, to);
+    case DKV_REDIS_KNOWN: break;
+    }
+    return DKV_ERR_INTERNAL;
+}
+
+void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
+    dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
+    bool is_next = id == s->first_slot;
+    assert(id >= s->first_slot && id < s->next_slot && !slot->done);
+    s->values_due -= slot->has_value;
+    slot->done = true;
+    dkv_redis_check(s, put_reply(s, slot, reply, is_next ? &s->out : &slot->bytes));
+    if (is_next) {
+        dkv_redis_move_done(s);
+    } else {
+        dkv_redis_hold(s, slot);
+    }
+}

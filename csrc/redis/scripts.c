@@ -1,0 +1,210 @@
+/* The scripts that a node remembers for EVALSHA, and scripts without a key.
+ *
+ * Requests carry the source, so only the client's node needs to know a script. It forgets the one
+ * that was unused for longest when it has too many, and all of them when it stops. Clients load a
+ * script again after NOSCRIPT. */
+#include <stdlib.h>
+#include <strings.h>
+
+#include "redis/internal.h"
+
+#define SCRIPTS_MAX 1000u
+#define BYTES_MAX 16777216u
+#define NAME_LEN DKV_REDIS_SCRIPT_NAME_LEN
+
+typedef dkv_redis_session session;
+
+typedef struct script {
+    char name[NAME_LEN + 1];
+    uint64_t used; /* the number of its latest use */
+    dkv_buf source;
+} script;
+
+typedef struct dkv_redis_scripts {
+    size_t n;
+    size_t bytes;
+    uint64_t uses;
+    script all[SCRIPTS_MAX]; /* sorted by name */
+} scripts;
+
+/* ---- the cache ---- */
+
+/* The place of the first script whose name is not before this one. */
+static size_t place_of(const scripts *known, const char *name) {
+    size_t low = 0, high = known->n;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        if (strncasecmp(known->all[middle].name, name, NAME_LEN) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+dkv_slice dkv_redis_script_find(dkv_redis *redis, dkv_slice name) {
+    scripts *known = redis->scripts;
+    if (!known || name.len != NAME_LEN) return (dkv_slice){0};
+    size_t at = place_of(known, (const char *)name.data);
+    if (at == known->n || !dkv_slice_is_word(name, known->all[at].name)) return (dkv_slice){0};
+    known->all[at].used = ++known->uses;
+    return dkv_buf_slice(&known->all[at].source);
+}
+
+static void forget_oldest(scripts *known) {
+    script *oldest = known->all, *end = known->all + known->n;
+    for (script *each = known->all; each < end; each++) {
+        if (each->used < oldest->used) oldest = each;
+    }
+    known->bytes -= oldest->source.len;
+    dkv_buf_free(&oldest->source);
+    memmove(oldest, oldest + 1, (size_t)(end - oldest - 1) * sizeof *oldest);
+    known->n--;
+}
+
+static int remember(dkv_redis *redis, const char *name, dkv_slice source) {
+    script fresh = {0};
+    if (!redis->scripts) redis->scripts = calloc(1, sizeof *redis->scripts);
+    scripts *known = redis->scripts;
+    if (!known || dkv_buf_enlarge(&fresh.source, source.len + 1)) return DKV_ERR_NO_MEMORY;
+    dkv_buf_append(&fresh.source, source); /* there is room */
+    memcpy(fresh.name, name, NAME_LEN);
+    fresh.used = ++known->uses;
+    while (known->n == SCRIPTS_MAX || known->bytes + source.len > BYTES_MAX) forget_oldest(known);
+    size_t at = place_of(known, name);
+    memmove(known->all + at + 1, known->all + at, (known->n++ - at) * sizeof fresh);
+    known->all[at] = fresh;
+    known->bytes += source.len;
+    return DKV_OK;
+}
+
+void dkv_redis_scripts_free(dkv_redis *redis) {
+    scripts *known = redis->scripts;
+    for (size_t i = 0; known && i < known->n; i++) dkv_buf_free(&known->all[i].source);
+    free(known);
+    redis->scripts = NULL;
+}
+
+/* Sets `name`. Returns false if the source does not compile; then `error` has the answer. */
+static bool load(session *s, dkv_slice source, char name[NAME_LEN + 1], dkv_answers *error) {
+    dkv_redis *redis = s->redis;
+    redis->interpreter->name(source, name);
+    if (dkv_redis_script_find(redis, dkv_slice_of(name)).data) return true;
+    redis->work_bytes += 64 * source.len; /* compiling is much slower than copying */
+    if (!redis->interpreter->check(source, error)) return false;
+    dkv_redis_check(s, remember(redis, name, source));
+    return true;
+}
+
+/* Remembers the script of an EVAL, if the client may run it and it compiles. */
+static void note(session *s, dkv_slice source) {
+    char why[DKV_DETAIL_MAX], name[NAME_LEN + 1];
+    dkv_answers ignored = {0};
+    if (!s->redis->interpreter) return;
+    if (!dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, (dkv_slice){0}, why)) return;
+    load(s, source, name, &ignored);
+    dkv_buf_free(&ignored.encoded);
+}
+
+/* ---- EVAL and EVALSHA ---- */
+
+void dkv_redis_encode(session *s, const dkv_redis_command *command, dkv_buf *list) {
+    dkv_args args = command->args;
+    if (!command->source.data) {
+        if (command->row->is_script) note(s, args.at[1]);
+        dkv_redis_check(s, dkv_commands_add(list, args));
+        return;
+    }
+    dkv_slice *at = malloc(args.n * sizeof *at);
+    s->is_broken |= !at;
+    if (!at) return;
+    memcpy(at, args.at, args.n * sizeof *at);
+    at[0] = dkv_slice_of(command->row->name);
+    at[1] = command->source;
+    dkv_redis_check(s, dkv_commands_add(list, (dkv_args){at, args.n}));
+    free(at);
+}
+
+/* Returns true if it has answered with an error. */
+static bool refuse(session *s) {
+    char why[DKV_DETAIL_MAX];
+    if (!s->redis->interpreter) return dkv_redis_fail(s, "ERR this build of dkv runs no scripts");
+    if (dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, (dkv_slice){0}, why)) return false;
+    return dkv_redis_fail(s, "NOPERM %s", why);
+}
+
+void dkv_redis_script_run(session *s, const dkv_redis_command *command) {
+    dkv_buf list = {0}, room = {0};
+    dkv_args args;
+    if (refuse(s)) return;
+    dkv_redis_encode(s, command, &list);
+    dkv_slice left = dkv_buf_slice(&list);
+    if (!s->is_broken) dkv_redis_check(s, dkv_commands_next(&left, &room, &args));
+    if (!s->is_broken) {
+        dkv_context context = {.now_ms = dkv_redis_now_of(s).ms,
+                               .rand = &s->redis->rand,
+                               .run_script = s->redis->interpreter->run};
+        dkv_value none = {0};
+        dkv_answers answer = {0};
+        dkv_value_run(&context, args, &none, &answer);
+        s->redis->work_bytes += DKV_REDIS_ROUND_BYTES;
+        dkv_redis_begin(s);
+        dkv_redis_answer(s, &answer);
+        dkv_buf_free(&answer.encoded);
+        dkv_value_free(&none);
+    }
+    dkv_buf_free(&list);
+    dkv_buf_free(&room);
+}
+
+bool dkv_redis_no_script(session *s, dkv_args args) {
+    (void)args;
+    return refuse(s) || dkv_redis_fail(s, "NOSCRIPT No matching script. Please use EVAL.");
+}
+
+/* ---- SCRIPT ---- */
+
+static bool script_load(session *s, dkv_args args) {
+    char name[NAME_LEN + 1];
+    dkv_answers error = {0};
+    if (args.n != 3) return dkv_redis_fail_arity(s, "script|load");
+    dkv_redis_begin(s);
+    if (load(s, args.at[2], name, &error)) {
+        dkv_redis_text(s, name);
+    } else {
+        dkv_redis_answer(s, &error);
+    }
+    dkv_buf_free(&error.encoded);
+    return true;
+}
+
+static bool script_exists(session *s, dkv_args args) {
+    if (args.n < 3) return dkv_redis_fail_arity(s, "script|exists");
+    dkv_redis_begin(s);
+    dkv_redis_array(s, args.n - 2);
+    for (size_t i = 2; i < args.n; i++) {
+        dkv_redis_number(s, dkv_redis_script_find(s->redis, args.at[i]).data != NULL);
+    }
+    return true;
+}
+
+static bool script_flush(session *s, dkv_args args) {
+    bool has_mode = dkv_redis_has(args, 2, "SYNC") || dkv_redis_has(args, 2, "ASYNC");
+    if (args.n != 2u + has_mode) {
+        return dkv_redis_fail(s, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+    }
+    dkv_redis_scripts_free(s->redis);
+    return dkv_redis_say_ok(s);
+}
+
+bool dkv_redis_script(session *s, dkv_args args) {
+    if (refuse(s)) return true;
+    if (dkv_redis_has(args, 1, "LOAD")) return script_load(s, args);
+    if (dkv_redis_has(args, 1, "EXISTS")) return script_exists(s, args);
+    if (dkv_redis_has(args, 1, "FLUSH")) return script_flush(s, args);
+    if (dkv_redis_has(args, 1, "KILL")) {
+        return dkv_redis_fail(s, "NOTBUSY No scripts in execution right now.");
+    }
+    return dkv_redis_fail_subcommand(s, args, "SCRIPT has LOAD, EXISTS, FLUSH and KILL.");
+}

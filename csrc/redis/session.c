@@ -1,0 +1,298 @@
+/* Reads the commands of one client, and begins them as far as there is room for their answers.
+ *
+ * A session does the first of these things that applies. Each holds up those below it:
+ *
+ *   state               what is true in it                    what it does
+ *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
+ *   many                no slot is due; all replies are its   asks for more keys or pages
+ *   watch is ASKED      the last slot is that of WATCH        waits for the reply
+ *   exec                the queue is closed                   begins the commands after EXEC
+ *   refuses             no command that is read will run      answers with errors
+ *   is_skipping         a part of a command was used          skips the rest, then answers
+ *   otherwise                                                 begins or queues the next command */
+#include <assert.h>
+#include <stdlib.h>
+
+#include "redis/internal.h"
+
+#define GATHERED_MAX 1024u     /* commands of a pipeline in one batch ... */
+#define GATHERED_BYTES 262144u /* ... and their bytes */
+
+typedef dkv_redis_session session;
+
+/* ---- life ---- */
+
+void dkv_redis_session_init(session *s, dkv_redis *redis, const dkv_caller *caller) {
+    *s = (session){.redis = redis,
+                   .number = ++redis->n_begun,
+                   .next = redis->sessions,
+                   .caller = caller,
+                   .protocol = 2};
+    if (s->next) s->next->prev = s;
+    redis->sessions = s;
+    redis->n_sessions++;
+    s->since_ms = dkv_redis_now_of(s).ms;
+}
+
+void dkv_redis_session_end(session *s) {
+    if (s->has_ended) return;
+    s->has_ended = true;
+    if (s->next) s->next->prev = s->prev;
+    *(s->prev ? &s->prev->next : &s->redis->sessions) = s->next;
+    s->redis->n_sessions--;
+    for (uint32_t i = 0; i < s->cap_slots; i++) dkv_buf_free(&s->slots[i].bytes);
+    while (s->batches) dkv_redis_batch_del(s, s->batches);
+    dkv_redis_exec_end(s);
+    dkv_redis_multi_end(s);
+    if (s->many) dkv_redis_many_give_up(s);
+    dkv_buf_free(&s->out);
+    s->held_bytes = s->many_bytes = 0;
+}
+
+void dkv_redis_session_free(session *s) {
+    dkv_redis_session_end(s);
+    dkv_redis_many_end(s);
+    free(s->slots);
+    dkv_buf_free(&s->name);
+    dkv_buf_free(&s->library);
+    dkv_buf_free(&s->library_version);
+}
+
+void dkv_redis_free(dkv_redis *redis) {
+    assert(!redis->sessions);
+    dkv_redis_scripts_free(redis);
+    free(redis->reader.args);
+}
+
+size_t dkv_redis_memory(const session *s) {
+    return s->out.cap + s->queue.commands.cap + s->watch.key.cap + s->held_bytes + s->batch_bytes +
+           s->many_bytes;
+}
+
+bool dkv_redis_is_idle(const session *s) {
+    return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused;
+}
+
+void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
+    assert(s->in_flight);
+    s->in_flight--;
+    if (s->has_ended) return;
+    s->redis->work_bytes += reply->value.len;
+    if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
+    if (s->many) {
+        dkv_redis_many_reply(s, id, reply);
+    } else {
+        dkv_redis_slot_reply(s, id, reply);
+    }
+}
+
+/* ---- commands ---- */
+
+static dkv_args args_of(const dkv_resp_reader *reader) {
+    return (dkv_args){reader->args, reader->n};
+}
+
+static void advance(dkv_slice *in, size_t len) {
+    *in = (dkv_slice){in->data + len, in->len - len};
+}
+
+/* Web pages can make a browser send any text to this port, after the head of an HTTP request. */
+static bool is_http(const dkv_resp_reader *reader) {
+    if (!reader->is_inline || !reader->n) return false;
+    dkv_slice first = reader->args[0], last = reader->args[reader->n - 1];
+    bool is_header = first.len && first.data[first.len - 1] == ':';
+    return is_header || dkv_slice_eq(first, dkv_slice_of("POST")) ||
+           (last.len > 5 && memcmp(last.data, "HTTP/", 5) == 0);
+}
+
+/* Adds the commands for the same key that follow in `in`, and returns their length. */
+static size_t gather(session *s, dkv_redis_batch *batch, dkv_slice in) {
+    dkv_resp_reader *reader = &s->redis->reader;
+    dkv_slice left = in;
+    if (!in.len || !dkv_redis_has_batches(s)) return 0;
+    while (batch->n_unrun < GATHERED_MAX && dkv_resp_read(reader, left) == DKV_RESP_COMMAND &&
+           reader->n && !is_http(reader)) {
+        dkv_redis_command next = dkv_redis_find(s, args_of(reader));
+        bool joins = next.has_one_key && dkv_slice_eq(next.key, dkv_buf_slice(&batch->key)) &&
+                     batch->commands.len + reader->len + next.source.len <= GATHERED_BYTES &&
+                     !dkv_redis_must_wait(s, next.key, dkv_redis_rights_of(next.row)) &&
+                     dkv_redis_may_join(s, batch->rights, &next);
+        if (!joins) break;
+        dkv_redis_batch_add(s, batch, &next);
+        advance(&left, reader->len);
+    }
+    return in.len - left.len;
+}
+
+static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice *rest) {
+    if (dkv_redis_must_wait(s, command->key, dkv_redis_rights_of(command->row))) return false;
+    dkv_redis_batch *batch = dkv_redis_batch_new(s, command->key);
+    if (!batch) return true;
+    dkv_redis_batch_add(s, batch, command);
+    advance(rest, gather(s, batch, *rest));
+    s->has_more = rest->len;
+    batch->may_stop = batch->n_unrun > 1;
+    dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, batch->n_unrun);
+    return true;
+}
+
+/* Returns false if the command must wait. May use further commands in `rest`. */
+static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
+    dkv_request request;
+    s->has_more = rest->len;
+    if (!s->is_stranger && !s->queue.is_open && dkv_redis_is_plain(args, &request)) {
+        return dkv_redis_send_plain(s, &request);
+    }
+    dkv_redis_command command = dkv_redis_find(s, args);
+    if (dkv_redis_refuse(s, &command)) return true;
+    bool is_immediate = command.own && command.own->flags & DKV_REDIS_IS_IMMEDIATE;
+    if (s->queue.is_open && !is_immediate) return dkv_redis_enqueue(s, args);
+    if (dkv_redis_is_for_batch(&command)) return begin_batch(s, &command, rest);
+    return dkv_redis_perform(s, &command);
+}
+
+/* ---- commands that do not run ---- */
+
+/* MULTI and EXEC still begin and end a queue, so that the client and the session agree later. */
+static void count_refused(session *s, dkv_args args) {
+    s->n_refused++;
+    s->queue.is_open |= dkv_redis_has(args, 0, "MULTI");
+    s->queue.has_failed = s->queue.is_open;
+    if (dkv_redis_has(args, 0, "EXEC") || dkv_redis_has(args, 0, "DISCARD")) dkv_redis_multi_end(s);
+    if (dkv_redis_has(args, 0, "WATCH")) s->watch.state = DKV_REDIS_WATCH_FAILED;
+}
+
+static void answer_refused(session *s) {
+    s->refuses = --s->n_refused;
+    dkv_redis_begin(s);
+    dkv_redis_error(s,
+                    "ERR the pipeline is too long: this command has not run, because the client "
+                    "sent 16 MiB of commands without reading the answers");
+}
+
+void dkv_redis_refuse_rest(session *s) {
+    s->refuses = true;
+}
+
+static size_t begin_skip(session *s, const char *error) {
+    s->rest = s->redis->reader.rest;
+    s->rest_error = error;
+    s->needed = 0;
+    return s->redis->reader.rest_at;
+}
+
+size_t dkv_redis_skip(session *s, dkv_slice in) {
+    /* Other sessions may have used the reader, and `in` may have grown, or be complete by now. */
+    s->needed = 0;
+    if (dkv_resp_read(&s->redis->reader, in) != DKV_RESP_INCOMPLETE) return 0;
+    return begin_skip(s, NULL);
+}
+
+static void answer_skipped(session *s) {
+    char text[DKV_REDIS_ERROR_MAX];
+    const char *why = "this node is receiving too many large values; nothing was changed";
+    dkv_redis_describe(s, &(dkv_reply){.err = DKV_ERR_BUSY, .detail = dkv_slice_of(why)}, false,
+                       text);
+    dkv_redis_fail(s, "%s", s->rest_error ? s->rest_error : text);
+}
+
+/* Returns false if more bytes are needed. */
+static bool skip(session *s, dkv_slice *in) {
+    size_t skipped = dkv_resp_skip(&s->rest, *in);
+    s->is_broken |= skipped == SIZE_MAX;
+    if (!s->is_broken) advance(in, skipped);
+    if (dkv_redis_is_skipping(s)) return false;
+    s->has_more = in->len;
+    if (s->refuses) {
+        count_refused(s, (dkv_args){0});
+    } else {
+        answer_skipped(s);
+    }
+    return true;
+}
+
+/* ---- reading ---- */
+
+static bool end_with_error(session *s, const char *text, const char *more) {
+    if (s->refuses) {
+        s->n_refused++;
+    } else {
+        dkv_redis_fail(s, "%s%s", text, more);
+    }
+    s->closes = true;
+    return false;
+}
+
+static bool use_command(session *s, dkv_slice *in) {
+    const dkv_resp_reader *reader = &s->redis->reader;
+    dkv_slice rest = *in;
+    if (is_http(reader)) {
+        if (s->refuses) return end_with_error(s, "", "");
+        s->waits = dkv_redis_is_idle(s) ? DKV_REDIS_FOUND_HTTP : DKV_REDIS_AWAITS_ANSWER;
+        return false;
+    }
+    advance(&rest, reader->len);
+    if (reader->n && s->refuses) {
+        count_refused(s, args_of(reader));
+    } else if (reader->n && !begin_command(s, args_of(reader), &rest)) {
+        s->waits = DKV_REDIS_AWAITS_ANSWER;
+        return false;
+    }
+    *in = rest;
+    return true;
+}
+
+/* Uses the next command. Returns false if there is none, or if it must wait. */
+static bool read_next(session *s, dkv_slice *in) {
+    dkv_resp_reader *reader = &s->redis->reader;
+    s->waits = DKV_REDIS_AWAITS_BYTES;
+    if (s->closes || !in->len || in->len < s->needed) return false;
+    s->needed = 0;
+    if (dkv_redis_is_skipping(s)) return skip(s, in);
+    dkv_resp_result result = dkv_resp_read(reader, *in);
+    bool is_long = result == DKV_RESP_TOO_LONG ||
+                   (result == DKV_RESP_INCOMPLETE && reader->len > DKV_REDIS_STRANGER_MAX);
+    if (s->is_stranger && is_long) {
+        return end_with_error(s, "NOAUTH ",
+                              "this command is too long for a client that has not logged in");
+    }
+    switch (result) {
+    case DKV_RESP_COMMAND: return use_command(s, in);
+    case DKV_RESP_INCOMPLETE: s->needed = reader->len; return false;
+    case DKV_RESP_INVALID: return end_with_error(s, "ERR Protocol error: ", reader->why);
+    case DKV_RESP_TOO_LONG:
+        advance(in, begin_skip(s,
+                               "ERR the command is too long: a value has at most 1,048,576 bytes, "
+                               "and a command 65,536 arguments and 16 MiB; nothing was changed"));
+        return true;
+    }
+    return false;
+}
+
+/* Returns false if the session must wait, see `waits`. */
+static bool step(session *s, dkv_slice *in) {
+    s->waits = DKV_REDIS_AWAITS_ANSWER;
+    if (!dkv_redis_resend(s)) return false;
+    if (s->many) return dkv_redis_many_continue(s);
+    if (s->watch.state == DKV_REDIS_WATCH_ASKED) return false;
+    if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
+    if (s->exec) return dkv_redis_exec_step(s);
+    if (!s->n_refused) return read_next(s, in);
+    answer_refused(s);
+    return true;
+}
+
+size_t dkv_redis_run(session *s, dkv_slice in) {
+    dkv_slice left = in;
+    assert(!s->has_ended);
+    /* The reply to a WATCH must not undo what the refused commands did to it. */
+    bool counts = s->refuses && s->watch.state != DKV_REDIS_WATCH_ASKED;
+    while (counts && !s->is_broken && read_next(s, &left)) continue;
+    for (bool goes_on = true; goes_on && !s->is_broken;) {
+        goes_on = step(s, &left);
+        dkv_redis_hold_last(s);
+    }
+    s->has_more = left.len || dkv_redis_is_skipping(s);
+    if (!s->has_more && dkv_redis_is_idle(s)) s->n_writes = 0;
+    return in.len - left.len;
+}
