@@ -119,8 +119,7 @@ def test_many_keys(client):
     assert set(client.scan_iter("key 1?")) == {f"key 1{i}" for i in range(10)}
     assert set(client.keys("key 2[0-3]")) == {f"key 2{i}" for i in range(4)}
     assert client.dbsize() == 1500
-    with pytest.raises(redis.ResponseError, match="SCAN"):
-        client.keys()
+    assert sorted(client.keys()) == sorted(many)
     with pytest.raises(redis.ResponseError, match="command 65,536 arguments"):
         client.delete(*map(str, range(70000)))
     assert client.flushdb()
@@ -177,8 +176,8 @@ def test_multi_and_exec_are_a_batch(client):
     pipe = client.pipeline(transaction=True)
     assert pipe.set("x", 1).get("x").mget("x", "y").execute() == [True, "1", ["1", None]]
     assert client.pipeline(transaction=True).get("x").execute() == ["1"]
-    pipe.set("x", 2).execute_command("LPUSH", "l", 1)
-    with pytest.raises(redis.ResponseError, match="no lists"):
+    pipe.set("x", 2).execute_command("XADD", "l", 1)
+    with pytest.raises(redis.ResponseError, match="no streams"):
         pipe.execute()
     assert client.get("x") == "1"
 
@@ -199,12 +198,9 @@ def test_a_large_value_and_one_that_is_too_large(client):
 @pytest.mark.parametrize(
     ("command", "advice"),
     [
-        (("SETRANGE", "k", 0, "v"), "GET and SET"),
         (("RENAME", "k", "l"), "one key"),
-        (("EXPIRE", "k", 3, "GT"), "the options NX"),
-        (("EVAL", "return 1", 0), "no scripts"),
-        (("HSET", "h", "f", "v"), "as one value"),
-        (("WATCH", "k"), "no transactions"),
+        (("BLPOP", "k", 0), "without the B"),
+        (("FCALL", "f", 0), "use EVAL"),
         (("SUBSCRIBE", "c"), "message broker"),
         (("AUTH", "secret"), "without a password"),
         (("SELECT", 1), "prefix"),
@@ -251,7 +247,7 @@ def test_keys_expire(client):
         ("SET k v EX", "syntax error"),
         ("SET k v EX 10 PX 10", "syntax error"),
         ("SET k v SOON", "syntax error"),
-        ("SETEX k 10", "wrong number of arguments for 'SETEX' command"),
+        ("SETEX k 10", "wrong number of arguments for 'setex' command"),
     ],
 )
 def test_wrong_expire_times_get_the_errors_of_redis(client, command, error):
@@ -264,7 +260,7 @@ def test_append_returns_the_length_and_keeps_the_end_of_the_key(client):
     assert [client.append("log", text) for text in ("", "ab", "c")] == [0, 2, 3]
     assert client.get("log") == "abc" and client.ttl("log") == -1
     assert client.expire("log", 3600) and client.append("log", "d") == 4 and client.ttl("log") > 0
-    with pytest.raises(redis.ResponseError, match="more than 1,048,576 bytes; nothing"):
+    with pytest.raises(redis.ResponseError, match="size of 1,048,576 bytes"):
         client.append("log", "x" * ((1 << 20) - 3))
     assert client.append("log", "x" * ((1 << 20) - 4)) == 1 << 20
     assert client.set("log", "expired", exat=1) and client.append("log", "new") == 3

@@ -43,8 +43,8 @@ func use(ctx context.Context, client redis.UniversalClient, name string) {
 	check(err == nil && deleted == 1, "DEL", deleted)
 	err = client.Get(ctx, key).Err()
 	check(errors.Is(err, redis.Nil), "GET of a deleted key", err)
-	err = client.LPush(ctx, "list", "value").Err()
-	check(err != nil, "LPUSH must be refused", err)
+	err = client.LPush(ctx, name+" list", "value").Err()
+	check(err == nil, "LPUSH", err)
 	fmt.Println("ok", name)
 }
 
