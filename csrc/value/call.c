@@ -135,7 +135,7 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n) {
 
 bool dkv_call_open_as(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
-    call->items = (dkv_items){.type = type};
+    call->items = dkv_items_of(type, (dkv_slice){0});
     if (call->has_failed || !value->is_present) return !call->has_failed;
     if (value->type != type) {
         return dkv_fail(call, "WRONGTYPE Operation against a key holding the wrong kind of value");

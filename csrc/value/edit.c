@@ -198,7 +198,7 @@ void dkv_edit_apply(dkv_call *call) {
 }
 
 void dkv_edit_store(dkv_call *call, dkv_type type) {
-    call->items = (dkv_items){.type = type};
+    call->items = dkv_items_of(type, (dkv_slice){0});
     if (!call->edits.len) dkv_call_delete(call);
     dkv_edit_apply(call);
     dkv_call_persist(call);

@@ -4,6 +4,8 @@
 #include <stdlib.h>
 
 dkv_items dkv_items_of(dkv_type type, dkv_slice bytes) {
+    static const uint8_t no_items[4];
+    if (!bytes.len) bytes.data = no_items;
     dkv_items items = {.type = type, .n = dkv_le32(bytes.data), .ends = bytes.data + 4};
     items.bytes = items.ends + items.n * dkv_items_width(&items);
     return items;
@@ -31,6 +33,14 @@ int dkv_name_cmp(dkv_slice a, dkv_slice b) {
 int dkv_item_cmp(const dkv_item *a, const dkv_item *b) {
     if (a->score != b->score) return a->score < b->score ? -1 : 1;
     return dkv_name_cmp(a->name, b->name);
+}
+
+static int by_score(const void *a, const void *b) {
+    return dkv_item_cmp(a, b);
+}
+
+void dkv_item_sort(dkv_item *items, size_t n) {
+    qsort(items, n, sizeof *items, by_score);
 }
 
 size_t dkv_items_place(const dkv_items *items, dkv_item item) {

@@ -40,7 +40,7 @@ typedef struct dkv_item {
     double score;    /* in a sorted set */
 } dkv_item;
 
-/* A view of the bytes. With only a type, it is an empty collection. */
+/* A view of the bytes. */
 typedef struct dkv_items {
     dkv_type type;
     uint32_t n;
@@ -54,7 +54,7 @@ bool dkv_items_are_valid(dkv_type type, dkv_slice bytes);
 /* The same in linear time, without rule 3 for sorted sets. Commands are safe on such bytes. */
 bool dkv_items_are_readable(dkv_type type, dkv_slice bytes);
 
-/* Borrows the bytes, which are readable. */
+/* Borrows the bytes, which are readable. Without bytes, the collection is empty. */
 dkv_items dkv_items_of(dkv_type type, dkv_slice bytes);
 
 /* How many bytes the ends of one item have. */
@@ -79,6 +79,8 @@ dkv_item dkv_items_at(const dkv_items *items, size_t at);
 /* The orders of rules 4 and 5: negative, 0 or positive. */
 int dkv_name_cmp(dkv_slice a, dkv_slice b);
 int dkv_item_cmp(const dkv_item *a, const dkv_item *b);
+
+void dkv_item_sort(dkv_item *items, size_t n);
 
 /* How many items come before this one. Not for lists. */
 size_t dkv_items_place(const dkv_items *items, dkv_item item);

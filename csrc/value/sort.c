@@ -1,6 +1,4 @@
 /* SORT and SORT_RO, without patterns for other keys. ALPHA compares bytes, in any locale. */
-#include <stdlib.h>
-
 #include "value/collection.h"
 #include "value/numbers.h"
 
@@ -46,10 +44,6 @@ static bool read_options(dkv_call *call, options *o) {
     return true;
 }
 
-static int by_score(const void *a, const void *b) {
-    return dkv_item_cmp(a, b);
-}
-
 /* The elements in ascending order, or NULL after a failure. */
 static dkv_item *sorted(dkv_call *call, const options *o) {
     dkv_item *items = dkv_call_room(call, call->items.n, sizeof *items);
@@ -62,7 +56,7 @@ static dkv_item *sorted(dkv_call *call, const options *o) {
         dkv_fail(call, "ERR One or more scores can't be converted into double");
         return NULL;
     }
-    if (items && !o->keeps_order) qsort(items, call->items.n, sizeof *items, by_score);
+    if (items && !o->keeps_order) dkv_item_sort(items, call->items.n);
     return items;
 }
 

@@ -1,6 +1,5 @@
 /* Commands for the members of sorted sets. Those for ranges are in ranges.c. */
 #include <math.h>
-#include <stdlib.h>
 
 #include "value/collection.h"
 #include "value/numbers.h"
@@ -72,10 +71,6 @@ static bool add_member(dkv_call *call, adding *a, const dkv_named **named, dkv_i
     return true;
 }
 
-static int by_score(const void *a, const void *b) {
-    return dkv_item_cmp(a, b);
-}
-
 static void add(dkv_call *call, adding a) {
     if (!read_options(call, &a) || !read_scores(call, &a)) return;
     size_t n, moved = 0;
@@ -84,7 +79,7 @@ static void add(dkv_call *call, adding a) {
     if (!items) return;
     for (const dkv_named *next = names; next < names + n;)
         moved += add_member(call, &a, &next, &items[moved]);
-    qsort(items, moved, sizeof *items, by_score);
+    dkv_item_sort(items, moved);
     for (size_t i = 0; i < moved; i++)
         dkv_edit_insert(call, dkv_items_place(&call->items, items[i]), items[i]);
     if (!a.incr) dkv_say_size(call, a.added + (a.ch ? a.updated : 0));
@@ -206,7 +201,7 @@ static void combine(dkv_call *call, bool has_weights) {
         double score = weight * (call->items.type == DKV_TYPE_SET ? 1 : items[i].score);
         items[i].score = isnan(score) || (stores && score == 0) ? 0 : score;
     }
-    qsort(items, n, sizeof *items, by_score);
+    dkv_item_sort(items, n);
     if (stores) {
         for (size_t i = 0; i < n; i++) dkv_edit_insert(call, 0, items[i]);
         dkv_say_size(call, n);
