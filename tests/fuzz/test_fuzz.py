@@ -17,6 +17,7 @@ RUNS = {
     "fuzz_resp": 100_000,
     "fuzz_ring": 2000,
     "fuzz_session": 10_000,
+    "fuzz_script": 20_000,
     "fuzz_store": 350,
     "fuzz_value": 5000,
     "fuzz_wire": 100_000,
