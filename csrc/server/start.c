@@ -252,6 +252,19 @@ static int open_store(dkv_host *host, const dkv_host_options *options, dkv_store
     return DKV_OK;
 }
 
+/* The CPU time of this thread. Asking for it takes a system call, so this happens only once in each
+ * tick of the kernel. */
+static uint64_t script_clock(void) {
+    static _Thread_local struct timespec asked, used;
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
+    if (now.tv_nsec != asked.tv_nsec || now.tv_sec != asked.tv_sec) {
+        asked = now;
+        clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used);
+    }
+    return (uint64_t)used.tv_sec * 1000000 + (uint64_t)used.tv_nsec / 1000;
+}
+
 static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_report *report,
                      char *why) {
     dkv_store *store;
@@ -269,6 +282,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .takes_addresses = options->takes_addresses,
         .run_script = dkv_script_run,
     };
+    dkv_script_use_clock(script_clock);
     err = dkv_node_new(&node_options, &host->node);
     if (!err) return DKV_OK;
     dkv_store_del(store);

@@ -64,8 +64,7 @@ static void a_script_that_touches_a_second_key_changes_nothing(void) {
         "redis.call('append', 'k', 'b') redis.call('get', KEYS[2])",
         "redis.call('del', 'k') redis.pcall('set', 'j', 1) return 1",
         "redis.call('pexpire', 'k', 5) pcall(redis.call, 'del', 'k', 'j') return 1",
-        "redis.call('setrange', 'k', 0, 'b') "
-        "coroutine.resume(coroutine.create(function() redis.call('mget', 'k', 'j') end))",
+        "redis.call('setbit', 'k', 0, 1) coroutine.wrap(function() redis.call('ttl', 'j') end)()",
     };
     dkv_value_free(&stored);
     RUN("SET", "k", "a");

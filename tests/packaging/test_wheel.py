@@ -66,6 +66,8 @@ with dkv.Cluster(nodes=3) as cluster, cluster.client() as client:
     client.put("key", b"value")
     print(client.get("key"))
     client.put_many({f"{i}": b"many" for i in range(1000)})
+    script = "return cjson.encode{redis.call('incrby', KEYS[1], ARGV[1])}"
+    print(client.command("EVAL", script, 1, "counter", 7))
     seeds = ",".join(cluster.addresses.values())
     print(command("get", "key", "--connect", seeds))
     cluster.kill(cluster.ring.owner("key"))
@@ -290,6 +292,7 @@ def test_the_wheel_runs_on_a_machine_with_nothing_but_python(
     done = run_on(machine, environment, USE_ALL_PARTS)
     assert done.stdout.splitlines() == [
         "b'value'",
+        "b'[7]'",
         "b'value'",
         "b'value'",
         "['n1', 'n2', 'n3']",
