@@ -135,7 +135,7 @@ static int unpack(lua_State *lua) {
     while (next_field(&f)) {
         luaL_checkstack(lua, 2, "too many results");
         at += padding(&f, at);
-        if (f.letter == 'c' && !f.size) {
+        if (f.letter == 'c' && !f.size && at <= data.len) {
             if (lua_gettop(lua) == 2 || !lua_isnumber(lua, -1)) {
                 return luaL_error(lua, "format 'c0' needs a previous size");
             }

@@ -42,6 +42,7 @@ LANGUAGES = {
     "docs/operations.md": {"sh", "text"},
     "docs/python.md": {"python"},
     "docs/redis.md": {"sh", "python"},
+    "docs/scripts.md": {"python"},
     "docs/security.md": {"sh", "python", "yaml"},
     "docs/upgrades.md": {"sh", "text"},
 }
@@ -172,7 +173,7 @@ def test_no_example_is_left_out():
 # ---- Python ----
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/failures.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/failures.md", "docs/scripts.md"])
 def test_examples_with_their_own_cluster(page):
     for example in blocks(page, "python"):
         exec(example, {})
