@@ -5,8 +5,7 @@
 #
 # TARGET is a target of Zig's clang: x86_64 or aarch64, linux, and gnu with the oldest glibc
 # version. `dkv` only compiles, into $(TOP)/$(TARGET)/dkv; `wheels` also packs, into
-# $(DIST). WITH names additional targets of csrc/build.mk. `symbols` is `dkv` with the names of its
-# functions, for perf, in a directory of its own.
+# $(DIST). WITH names additional targets of csrc/build.mk.
 #
 # The libraries come from Debian's source packages, with Debian's security fixes. Operations need
 # less CPU time than with Debian's gRPC: gRPC is compiled without its assertions, and
@@ -42,7 +41,7 @@ ifneq ($(shell $(PYTHON) $(HERE)/fetch.py $(SRC) $(PACKAGES) ziglang >&2 && echo
 $(error the sources are not complete)
 endif
 
-.PHONY: wheels dkv symbols page
+.PHONY: wheels dkv page
 wheels: dkv page
 
 include $(HERE)/libraries.mk $(HERE)/lua.mk
@@ -55,17 +54,16 @@ LIBS := $(addprefix $(OUT)/,processor.o libraries.a lua.a openssl/libssl.a opens
     -lc++ -lpthread -lm
 
 # csrc/build.mk does not depend on these files: when they change, dkv is built from scratch.
-$(OUT)/dkv $(OUT)/symbols: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include $(OUT)/lua.a
+$(OUT)/dkv: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include $(OUT)/lua.a
 	@rm -rf $@; mkdir -p $@
 
 # Zig defines NDEBUG, but dkv keeps its assertions. -O2 leaves out a library of Zig's debug mode.
 # Without -ffp-contract=off, ARM processors round otherwise than the page of `dkv play`, and could
 # choose other tokens for a new node.
-dkv: STRIP := -s
-dkv symbols: %: $(OUT)/%
+dkv: $(OUT)/dkv
 	@$(MAKE) -f csrc/build.mk all $(WITH) OUT=$< PYTHON=$(PYTHON) CC="$(CC)" AR="$(AR)" \
 	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -flto -ffunction-sections $(INCLUDES)" \
-	    LDFLAGS="-O2 -flto $(STRIP) -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
+	    LDFLAGS="-O2 -flto -s -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
 	    GRPC_CFLAGS= LUA_CFLAGS="-isystem $(SRC)/lua5.1/src -isystem $(OUT)/lua5.1" \
 	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
 

@@ -131,11 +131,12 @@ static int unpack(lua_State *lua) {
     int64_t position = dkv_lua_truncate(luaL_optnumber(lua, 3, 1));
     luaL_argcheck(lua, position > 0, 3, "offset must be 1 or greater");
     size_t at = (size_t)position - 1;
+    luaL_argcheck(lua, at <= data.len || !*f.rest, 2, "data string too short");
     lua_settop(lua, 2);
     while (next_field(&f)) {
         luaL_checkstack(lua, 2, "too many results");
         at += padding(&f, at);
-        if (f.letter == 'c' && !f.size && at <= data.len) {
+        if (f.letter == 'c' && !f.size) {
             if (lua_gettop(lua) == 2 || !lua_isnumber(lua, -1)) {
                 return luaL_error(lua, "format 'c0' needs a previous size");
             }
