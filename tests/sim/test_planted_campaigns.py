@@ -112,6 +112,13 @@ PLANTS = {
     "SKIP_TOMBSTONE": Plant("NOT_CONVERGED", None, 10, "holds tombstone"),
     "RENEW_LIVE_COPY": Plant("REPEATED_WRITE", "pause", 18),
     "DELETE_AHEAD": Plant("FALSE_DELETION", "partition kill", 123),
+    "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 4),
+    "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 12),
+    "QUERY_ONE_REPLICA": Plant("NOT_LINEAR", "partition", 36),
+    "KEEP_HALF_CHANGE": Plant("NOT_LINEAR", "", 4),
+    "REVIVE_ITEMS": Plant("NOT_LINEAR", "", 12),
+    "KEEP_EMPTY": Plant("NOT_LINEAR", "", 4),
+    "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 4),
 }
 
 # With these bugs, a violation may concern no key.
