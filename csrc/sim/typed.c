@@ -36,11 +36,20 @@ dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, boo
     t->uses_ttl = uses_ttl;
     t->pause_ns = length_ns * DKV_TYPED_CLIENTS / 200;
     for (unsigned i = 0; i < TYPED_SLOTS; i++) t->slots[i] = key_new(t);
-    for (uint8_t i = 0; i < DKV_TYPED_CLIENTS; i++) t->clients[i].number = i;
+    for (uint8_t i = 0; i < DKV_TYPED_CLIENTS; i++) {
+        t->clients[i].number = i;
+        if (i % 2) continue;
+        t->clients[i].session = dkv_typed_session_new(world, TYPED_FIRST_CLIENT + i);
+        if (t->clients[i].session) continue;
+        dkv_typed_del(t);
+        return NULL;
+    }
     return t;
 }
 
 void dkv_typed_del(dkv_typed *t) {
+    for (unsigned i = 0; t && i < DKV_TYPED_CLIENTS; i++)
+        dkv_typed_session_del(t->clients[i].session);
     free(t);
 }
 
@@ -172,7 +181,7 @@ static typed_key *choose_key(dkv_typed *t) {
 
 /* ---- clients without a session ---- */
 
-static int submit(dkv_typed *t, typed_client *c) {
+static int submit(dkv_typed *t, typed_client *c, int via) {
     dkv_buf list = {0};
     int err = dkv_typed_encode(c->key, c->first, &list);
     dkv_request request = {.op = dkv_commands_op(dkv_buf_slice(&list)),
@@ -182,7 +191,6 @@ static int submit(dkv_typed *t, typed_client *c) {
     request.level = below(t, 8) ? DKV_LEVEL_QUORUM : DKV_LEVEL_ALL;
     request.awaits_all = below(t, 4) == 0;
     if (c->first->op.is_watched) request.watch = c->watch;
-    int via = below(t, 2) ? DKV_SIM_ANY : (int)below(t, dkv_world_machines(t->world)->n_numbers);
     if (!err)
         err =
             dkv_world_submit(t->world, TYPED_FIRST_CLIENT + c->number, via, &request, &c->request);
@@ -209,10 +217,14 @@ static bool take_reply(const dkv_typed *t, typed_client *c) {
 static int begin(dkv_typed *t, typed_client *c) {
     if (!c->is_watching) c->key = choose_key(t);
     if (!c->key) return DKV_OK;
-    bool watches = !c->is_watching && below(t, 5) == 0;
-    add_entry(t, c, watches ? 0 : below(t, 2) ? 1 : 2 + (unsigned)below(t, 2));
+    uint16_t via = (uint16_t)below(t, dkv_world_machines(t->world)->n_numbers);
+    bool has_multi = !c->session || c->is_watching || dkv_typed_session_choose(c->session, via);
+    bool watches = has_multi && !c->is_watching && below(t, 5) == 0;
+    unsigned n = watches ? 0 : below(t, 2) ? 1 : 2 + (unsigned)below(t, 2);
+    bool is_pipeline = c->session && !c->is_watching && n && (!has_multi || below(t, 2));
+    for (unsigned i = 0; i < (is_pipeline ? n : 1); i++) add_entry(t, c, is_pipeline ? 1 : n);
     c->is_watching = false;
-    return submit(t, c);
+    return c->session ? dkv_typed_session_send(c) : submit(t, c, below(t, 2) ? DKV_SIM_ANY : via);
 }
 
 static void end(dkv_typed *t, typed_client *c) {
@@ -229,8 +241,8 @@ int dkv_typed_step(dkv_typed *t, bool begins) {
     int err = DKV_OK;
     for (unsigned i = 0; t && !err && i < DKV_TYPED_CLIENTS; i++) {
         typed_client *c = &t->clients[i];
-        if (c->n && take_reply(t, c)) end(t, c);
-        if (begins && !c->n && dkv_world_now(t->world) >= c->next_ns) err = begin(t, c);
+        if (c->n && (c->session ? dkv_typed_session_receive(c, &err) : take_reply(t, c))) end(t, c);
+        if (!err && begins && !c->n && dkv_world_now(t->world) >= c->next_ns) err = begin(t, c);
     }
     return err;
 }

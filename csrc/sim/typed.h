@@ -1,5 +1,6 @@
 /* The typed part of a campaign: a few clients run commands for lists, hashes and strings on keys of
- * their own, alone or several atomically, after WATCH, and as a script. The history of each key
+ * their own, alone or several atomically, after WATCH, and as a script. Half of them use Redis
+ * sessions, also with pipelines. The history of each key
  * must be linearizable (linear.h, typed_model.h).
  *
  * A key is replaced by a new one after some operations, and when some outcomes are unknown. So the

@@ -60,4 +60,21 @@ struct dkv_typed {
 /* Appends the entry's commands to a list. NO_MEMORY. */
 int dkv_typed_encode(const typed_key *key, const typed_entry *entry, dkv_buf *list);
 
+/* ---- typed_redis.c ---- */
+
+/* NULL if there is no memory. */
+struct typed_session *dkv_typed_session_new(dkv_world *world, uint32_t client);
+
+/* Accepts NULL. */
+void dkv_typed_session_del(struct typed_session *session);
+
+/* Lets the next requests go to this node. Returns whether MULTI is atomic there. */
+bool dkv_typed_session_choose(struct typed_session *session, uint16_t via);
+
+/* Sends the client's operations. NO_MEMORY. */
+int dkv_typed_session_send(const typed_client *client);
+
+/* Goes on with them. Returns true when they have their fates. */
+bool dkv_typed_session_receive(const typed_client *client, int *err);
+
 #endif

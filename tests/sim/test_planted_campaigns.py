@@ -50,13 +50,13 @@ PLANTS = {
     "RENEW_COPY": Plant("REPEATED_WRITE"),
     "SKIP_LISTED": Plant("WRONG_LIST", None, 24),
     "DROP_WANTED": Plant("FALSE_ALARM WRONG_LIST"),
-    "REFUSE_STARTED": Plant("REFUSES_HALFWAY", "capacity", 4),
+    "REFUSE_STARTED": Plant("REFUSES_HALFWAY", "capacity", 7),
     "RENEW_RESENT": Plant("REPEATED_WRITE", None, 3),
     "EXPIRE_ALONE": Plant("FALSE_NOT_FOUND WRONG_END", "skew", 2),
     "SHORT_COUNTDOWN": Plant("FALSE_NOT_FOUND LOST_WRITE", "skew", 14),
     "RENEW_END": Plant("WRONG_END", "kill power_cut", 281),
     "TRUST_RELAY": Plant("NOT_CONVERGED", "capacity", 168),
-    "BLAME_PEERS": Plant("FALSE_DOWN", "pause", 12),
+    "BLAME_PEERS": Plant("FALSE_DOWN", "pause", 17),
     "IGNORE_QUEUE": Plant("FALSE_DOWN", "slow_cpu", 29),
     "TRY_ONCE": Plant("FALSE_DOWN", "power_cut", 12),
     "IGNORE_ACCEPTED": Plant("TWO_MAPS", "change kill partition pause", 1087),
@@ -82,7 +82,7 @@ PLANTS = {
     "ALWAYS_RENEW": Plant("NOT_LINEAR", "", 9),
     "EXPIRE_WHEN_WOKEN": Plant("FALSE_NOT_FOUND NOT_LINEAR", "skew pause", 256),
     "ROUND_END_DOWN": Plant("WRONG_END", ""),
-    "RENEW_OLD_COPY": Plant("STALE_READ", "", 84, "this write had replaced"),
+    "RENEW_OLD_COPY": Plant("STALE_READ", "", 154, "this write had replaced"),
     "AWAIT_HORIZON": Plant("STAYS_FULL", "capacity", 5),
     "RECLAIM_BLINDLY": Plant("FALSE_NOT_FOUND LOST_WRITE", "capacity", 24),
     "READ_WHILE_BEHIND": Plant("SERVES_OLD", "", 1, "had not compared"),
@@ -123,7 +123,7 @@ PLANTS = {
 
 # With these bugs, a violation may concern no key.
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
-CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST"}
+CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
 
 
 @pytest.fixture(scope="session")
