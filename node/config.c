@@ -165,6 +165,10 @@ const char *dkv_config_shared_address(const dkv_member *a, const dkv_member *b) 
 
 static int add_member(dkv_fields_file *file, const yaml_node_t *at, const dkv_member *member) {
     dkv_cluster_map *map = reading_of(file)->config->map;
+    if (is_same(member->address, member->plain)) {
+        return dkv_fields_error(file, at, "node %s: plain needs another port than address",
+                                member->id);
+    }
     DKV_EACH_MEMBER(i, map) {
         const dkv_member *other = &map->members[i];
         const char *shared = dkv_config_shared_address(member, other);
@@ -440,7 +444,8 @@ static int read_tls_word(dkv_fields_file *file, const char *key, const yaml_node
                          char **directory) {
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
-    int truth = dkv_fields_is_null(value) ? 0 : dkv_fields_truth(text);
+    int truth =
+        dkv_fields_is_null(value) || strcasecmp(text, "none") == 0 ? 0 : dkv_fields_truth(text);
     if (truth < 0) return read_tls_path(file, key, value, directory);
     char *literal = dkv_fields_resolve(file, text);
     if (!literal) return dkv_fields_no_memory(file);
@@ -488,6 +493,10 @@ static const char *read_prefix(dkv_fields_file *file, const char *key, const yam
         dkv_fields_warn(file, item,
                         "%s: \"%.80s\" matches only keys with a real *; prefixes need no *, and "
                         "\"\" stands for all keys",
+                        key, text);
+    }
+    if (text && strstr(text, "${")) {
+        dkv_fields_warn(file, item, "%s: \"%.80s\" is taken literally; only paths expand variables",
                         key, text);
     }
     return text;

@@ -1,5 +1,6 @@
 #include "fields.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <limits.h>
@@ -235,6 +236,9 @@ static int expand(dkv_fields_file *file, const char *key, const yaml_node_t *val
         piece next = {1, at, 1};
         if (*at == '$') next = variable_piece(at);
         if (*at == '~' && at == text) next = home_piece(at);
+        if (!next.text && memmem(at + 1, next.written - 1, "${", 2)) {
+            return dkv_fields_error(file, value, "%s: a default cannot contain a variable", key);
+        }
         if (!next.text) {
             return dkv_fields_error(file, value, "%s: %.*s %s", key, (int)next.written, at,
                                     *at == '~' ? "is not a known home directory: write it out"
@@ -322,6 +326,10 @@ static int read_field(dkv_fields_file *file, const yaml_node_t *mapping, const c
     }
     bool is_at_top = mapping == yaml_document_get_root_node(&file->document);
     if (is_at_top && strncmp(key, "x-", 2) == 0) return DKV_OK;
+    if (strstr(key, NO_BREAK_SPACE)) {
+        return dkv_fields_error(file, dkv_fields_node(file, pair->key),
+                                "%s: replace the no-break spaces in the key %.80s", what, key);
+    }
     char allowed[200];
     list_keys(fields, n_fields, allowed, sizeof allowed);
     return dkv_fields_error(file, dkv_fields_node(file, pair->key),
@@ -480,11 +488,14 @@ static int check_tokens(dkv_fields_file *file, const uint8_t *text, size_t len) 
 static const char *stray_character(const uint8_t *text, size_t len, size_t line) {
     size_t at = 0;
     for (; at < len && line; at++) line -= text[at] == '\n';
+    size_t begin = at;
     while (at < len && (text[at] == ' ' || text[at] == '-')) at++;
     if (at < len && text[at] == '\t') return "indent with spaces, not with a tab";
     if (at < len && text[at] == '`') return "remove the ``` of Markdown";
     for (; at + 1 < len && text[at] != '\n' && text[at] != '#'; at++) {
         if (memcmp(text + at, NO_BREAK_SPACE, 2) == 0) return "replace the no-break space";
+        bool is_ipv6 = memcmp(text + at, "]:", 2) == 0 && at + 2 < len && isdigit(text[at + 2]);
+        if (is_ipv6 && !memchr(text + begin, '"', at - begin)) return "put the address in quotes";
     }
     return NULL;
 }

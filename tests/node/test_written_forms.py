@@ -94,6 +94,10 @@ def test_other_spellings_mean_the_same(check):
         assert understood(check(text)) == clean, text
 
 
+def test_none_turns_tls_off(check):
+    assert understood(check(BASE + "tls: None")) == understood(check(BASE))
+
+
 def test_check_prints_the_values(check):
     more = "durability: {interval: 50}\nlisten: {plain_write: QUORUM}\ntiming: {idle_ms: 9_000}"
     rights = '    read: ["", "a\\nb"]\n    admin: Yes\n  eve: {admin: OFF}\n'
@@ -125,11 +129,12 @@ def test_an_empty_item_grants_nothing(check, item):
     ("text", "line", "words"),
     [
         (USERS + '    read: ["app:*"]', 11, "prefixes need no *"),
+        (USERS + '    read: ["${APP}:"]', 11, "only paths expand variables"),
         (USERS + "    read: [“app”]", 11, "typographic quotes"),
         (BASE + "  n2: 0.0.0.0:7002", 8, "other machines cannot reach"),
         (BASE.replace("}", ", zone: null}"), 7, "null counts as a name"),
     ],
-    ids=["star", "quotes", "any address", "null"],
+    ids=["star", "variable", "quotes", "any address", "null"],
 )
 def test_doubtful_values_cause_a_warning(check, text, line, words):
     done = check(text)
@@ -143,7 +148,7 @@ def test_paths_are_expanded(check, tmp_path):
     for written, meant in paths.items():
         assert f"data in {meant} (" in understood(check(with_data(written)))
     assert "  tls: certs\n" in understood(check(BASE + "tls: ${CERTS}"))
-    for written in ("${NOT_SET}", "$EMPTY/x", "${DATA_DIR", "${DATA_DIR:?}", "${EMPTY:-${A}}"):
+    for written in ("${NOT_SET}", "$EMPTY/x", "${DATA_DIR", "${DATA_DIR:?}"):
         assert_refused(check(with_data(written)), 5, "is not a variable that is set")
     for written in ("null", "~", "", "${EMPTY:-}"):
         assert_refused(check(with_data(written)), 5, "the value is missing")
@@ -202,6 +207,10 @@ WRONG = {
     "tab": (BASE.replace("  n1", "\tn1"), 7, "not with a tab"),
     "encoding": ((BASE + "# Größe\n").encode("latin-1"), 8, "save the file as UTF-8"),
     "no-break space": (BASE.replace(" demo", "\xa0demo"), 1, "no-break space"),
+    "no-break indentation": (BASE + "limits:\n\xa0\xa0requests: 99", 9, "no-break spaces"),
+    "IPv6": (BASE + "  n2: [::1]:7002", 8, "in quotes"),
+    "nested default": (with_data("${NOPE:-${HOME}}/d"), 5, "cannot contain a variable"),
+    "one port": (BASE.replace("}", ', plain: "127.0.0.1:7001"}'), 7, "another port"),
     "markdown": (f"```yaml\n{BASE}```", 1, "Markdown"),
     "colon": (BASE.replace("node: n1", "node n1"), 4, "expected ':'"),
     "quote": (with_data('"data').replace('"127.0.0.1:7001"', "x"), 5, "quoted scalar"),
