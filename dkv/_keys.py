@@ -419,7 +419,8 @@ class Keys(Collections):
         wait. If that one fails or dies, the next one computes. Exceptions are not kept. Each caller
         gets the result as `codec` returns it, so with "json" a tuple is a list.
 
-        Functions with the same `name` share results. Default: the names of module and function.
+        Functions with the same `name` share results. Default: the names of module and function,
+        and for a closure the values that it has captured by now, as far as they could be arguments.
         Arguments may be numbers, text, bytes, dates, paths, UUIDs, enums, and collections and
         dataclasses of these. For others, such as `self`, pass `key`: a function that gets the same
         arguments, and returns what matters of them.

@@ -101,6 +101,16 @@ def _name_of(function: Callable[..., Any]) -> str:
     return f"{module}.{name}"
 
 
+def _captured(function: Callable[..., Any]) -> list[Any]:
+    """The values of enclosing functions that tell two closures with one name apart."""
+    found = []
+    for cell in getattr(function, "__closure__", None) or ():
+        # The variable may have no value yet, or one that cannot be compared.
+        with contextlib.suppress(ValueError, TypeError, RecursionError):
+            found.append(_described(cell.cell_contents))
+    return found
+
+
 class Memoizer:
     """The decorator, for both kinds of clients."""
 
@@ -141,12 +151,14 @@ class Memoizer:
     def _keys_for(self, function: Callable[..., Any]) -> Callable[..., str]:
         prefix = f"memoize:{self._name or _name_of(function)}:"
         signature = inspect.signature(function)
+        captured = [] if self._name else _captured(function)
 
         def key_of(*args: Any, **kwargs: Any) -> str:
             bound = signature.bind(*args, **kwargs)
             bound.apply_defaults()
             matters = self._key(*bound.args, **bound.kwargs) if self._key else dict(bound.arguments)
-            return prefix + hashlib.sha256(json.dumps(_described(matters)).encode()).hexdigest()
+            text = json.dumps([_described(matters), *captured])
+            return prefix + hashlib.sha256(text.encode()).hexdigest()
 
         return key_of
 

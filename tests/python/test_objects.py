@@ -170,6 +170,18 @@ def test_equal_arguments_share_a_result_and_others_do_not(client3):
     assert len(keys) == len(different) + 1 and all(0 < client3.ttl(key) <= 300 for key in keys)
 
 
+def test_closures_with_other_values_have_their_own_results(client3):
+    def multiplier(factor):
+        @client3.memoize(ttl=60)
+        def times(number):
+            return number * factor
+
+        return times
+
+    assert [multiplier(factor)(5) for factor in (2, 3, 2)] == [10, 15, 10]
+    assert len(list(client3.keys(match="memoize:*.times:*"))) == 2
+
+
 def test_what_memoize_cannot_tell_apart_is_refused(client3):
     class Shop:
         @client3.memoize(key=lambda self, item: item, codec="pickle")
