@@ -250,6 +250,8 @@ def opened(url: str, timeout: float, reading: Reading) -> Iterator[Source]:
         parts = urlsplit(url)
         if not parts.hostname or not re.fullmatch(r"/?[0-9]*", parts.path):
             raise ValueError
+        if "#" in url or "@" in parts.query:  # the host would be a part of the password
+            raise ValueError
         pool: Any = redis.ConnectionPool.from_url(
             url,
             password=os.environ.get("REDISCLI_AUTH"),

@@ -30,6 +30,7 @@ PERCENT = "percent"
 _OPTIONAL = ("ttl", "expires_ms", "escaped")
 _EXPORTED = ("type", "database")
 _TOTALS = re.compile(r"(grand )?(totals?|sum):?", re.IGNORECASE)
+_RULE = re.compile(r":?-+:?")
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 
@@ -100,7 +101,19 @@ def _find_header(head: list[str], reading: Reading) -> tuple[int, str]:
     fitting = [one for one in tries if all(_folded(name) in one[2] for name in wanted)]
     if fitting:
         # A title may consist of the name of the key's column.
-        index, separator, _ = min(fitting, key=lambda one: (len(one[2]) < 2, one[0], -len(one[2])))
+        index, separator, names = min(
+            fitting, key=lambda one: (len(one[2]) < 2, one[0], -len(one[2]))
+        )
+        below = next((at for at in range(index + 1, len(head)) if head[at].strip()), None)
+        rivals = [one for one in fitting if one[0] == below and len(one[2]) > 1]
+        if rivals and below != index + 1:  # a blank line sets a title apart
+            return max(rivals, key=lambda one: len(one[2]))[:2]
+        if rivals and head[index] != head[index + 1] and "escaped" not in names:
+            reading.note(
+                "two headers",
+                f"line {index + 1} was read as the header, but line {index + 2} could be one, too; "
+                "if the first is a title, remove it and import again",
+            )
         return index, separator
     index, separator, _ = max(tries, key=lambda one: len(one[2]))
     cells = ", ".join(map(shown, _cells_of(head[index], separator)[:20]))
@@ -189,6 +202,18 @@ class _Columns:
 # ---- the rows ----
 
 
+def _note_doubts(number: int, lines: list[str], separator: str, reading: Reading) -> None:
+    """Names rows that are valid, but were probably meant otherwise."""
+    if lines[0].startswith("# "):
+        reading.note("comment", f"line {number:,} looks like a comment, but was read as a row")
+    if len(lines) > 1 and separator == "\t":
+        reading.note(
+            "long cell",
+            f"lines {number:,} to {number + len(lines) - 1:,} were read as one row, because a cell "
+            'begins with "',
+        )
+
+
 def _rows(
     lines: Iterator[str], number: int, separator: str, reading: Reading
 ) -> Iterator[tuple[int, list[str]]]:
@@ -222,6 +247,7 @@ def _rows(
                         f"spaces around cells were removed, first in line {number:,}; "
                         "--keep-spaces keeps them",
                     )
+                _note_doubts(number, taken, separator, reading)
                 yield number, kept
             number, size = number + len(taken), 0
             taken.clear()
@@ -230,6 +256,11 @@ def _rows(
             f"line {number:,} begins a row that cannot be read ({error}): a cell that begins with "
             '" must end with one, and each " inside it must be doubled'
         ) from None
+
+
+def _is_rule(cells: list[str]) -> bool:
+    """Whether the row is the second line of a table in Markdown."""
+    return all(_RULE.fullmatch(cell.strip()) for cell in cells if cell)
 
 
 def read(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Record]:
@@ -245,6 +276,8 @@ def read(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Rec
         for number, cells in rows:
             if columns.is_header(cells):
                 reading.note("header", f"line {number:,} repeats the header and was left out")
+            elif separator == "|" and number == above + 2 and _is_rule(cells):
+                reading.note("rule", f"line {number:,} underlines the header and was left out")
             else:
                 yield columns.record(cells)
     except LineError as error:

@@ -114,6 +114,10 @@ def export_command(
         click.echo("dkv: --prefix takes the beginning of the keys, without *", err=True)
     if file.lower().endswith(".csv") and not as_table:
         click.echo("dkv: this file is no table; add --csv for one", err=True)
+    if file.lower().endswith(".gz"):
+        click.echo(
+            "dkv: this file is not compressed; for that, export to - and add | gzip", err=True
+        )
 
 
 # ---- import ----

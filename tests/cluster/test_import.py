@@ -79,6 +79,8 @@ def test_the_way_of_saving_does_not_matter(form):
         (TABLE.replace(",Bob", ", Bob"), "spaces .* line 3"),
         ("Our users,,\n,,\n" + TABLE, "the header is line 3"),
         ("ID\n" + TABLE, "the header is line 2"),
+        ("Sorted by:,id\n\n" + TABLE, "the header is line 3"),
+        ("|id|name|city|\n|:-|--|--:|\n|u1|Zoë|Köln, DE|\n|007|Bob||\n", "line 2 underlines"),
         ("sep=,\n" + TABLE, "the header is line 2"),
         (pandas.read_csv(io.StringIO(TABLE), dtype=str).to_csv(), "the first column has no name"),
     ],
@@ -137,7 +139,10 @@ def test_what_is_left_out_is_named(text, options, noted):
     assert re.match(noted, notes(text, **options))
 
 
-def test_a_row_of_totals_is_named():
+def test_doubtful_rows_are_named():
+    assert "line 2 could be one, too" in notes("Customers,ID,2024\n" + TABLE[:-9], key="id")
+    assert "line 2 looks like a comment" in notes("key,value\n# first, a\na,1\n")
+    assert "lines 2 to 4 were read as one row" in notes('key\tvalue\na\t"x\nb\ty\nc\tz"\n')
     assert "line 4 looks like a row of totals" in notes(TABLE + "Total,,2\n", key="id")
 
 

@@ -143,6 +143,7 @@ def test_errors_name_the_cause_but_not_the_password(source, address, load, monke
             (f"{address}", 5, "refuses the login"),
             (f"127.0.0.1:{closed}", 3, "does not answer"),
             (f"{address}/cache", 2, "write the address of Redis as"),
+            (f"127.0.0.1:{closed}#w/d@{address}", 2, "percent-encode"),
             (f"{address}?colour=red", 2, "write the address of Redis as"),
         ):
             status, output = load(f"redis://:hunter2@{url}")
