@@ -32,6 +32,7 @@ class Client:
         hedge_ms: int,
         tls: tuple[str | None, str | None, str | None],
         login: tuple[str | None, str | None],
+        database: int = 0,
     ) -> Client: ...
     def get(self, key: Key, level: int, timeout_ms: int, /) -> bytes: ...
     def get_versioned(self, key: Key, level: int, timeout_ms: int, /) -> GetResult: ...
@@ -113,12 +114,21 @@ class Client:
         versions: list[tuple[int, int, int]] | list[tuple[int, int, int, int]],
         level: int,
         timeout_ms: int,
+        database: int | None = None,
         /,
     ) -> list[bool | PutResult | Error]: ...
     # Forms: 0 key, 1 (key, value), 2 (key, value, version, expires_ms), 3 the same with the type,
     # 4 (key, type). With 1 and 2, a collection is an error.
     def list_keys(
-        self, node: str, token: int, tag: int, prefix: Key, form: int, timeout_ms: int, /
+        self,
+        node: str,
+        token: int,
+        tag: int,
+        prefix: Key,
+        form: int,
+        timeout_ms: int,
+        database: int | None = None,
+        /,
     ) -> tuple[list[Any], int, int, bool]: ...
     def status(
         self, nodes: tuple[str, ...], timeout_ms: int, /

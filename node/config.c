@@ -525,6 +525,28 @@ static int read_prefixes(dkv_fields_file *file, const char *key, const yaml_node
     return DKV_OK;
 }
 
+/* Reads a list of numbers, or the word "all". */
+static int read_databases(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                          void *to) {
+    uint16_t databases = 0;
+    if (value->type == YAML_SCALAR_NODE && !strcmp((char *)value->data.scalar.value, "all")) {
+        databases = (1u << DKV_DATABASES) - 1;
+    } else if (value->type == YAML_SEQUENCE_NODE) {
+        const yaml_node_item_t *item = value->data.sequence.items.start;
+        for (; item < value->data.sequence.items.top; item++) {
+            uint32_t number;
+            int err = dkv_fields_number(file, key, dkv_fields_node(file, *item), 0,
+                                        DKV_DATABASES - 1, &number);
+            if (err) return err;
+            databases |= (uint16_t)(1u << number);
+        }
+    }
+    memcpy(to, &databases, sizeof databases);
+    if (databases) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: expected a list of numbers such as [0, 1], or all",
+                            key);
+}
+
 static int read_bool(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
@@ -552,6 +574,7 @@ static const dkv_field user_fields[] = {
     {"password", DKV_OPTIONAL, read_password, offsetof(dkv_user, password)},
     {"read", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, read)},
     {"write", DKV_OPTIONAL, read_prefixes, offsetof(dkv_user, write)},
+    {"databases", DKV_OPTIONAL, read_databases, offsetof(dkv_user, databases)},
     {"admin", DKV_OPTIONAL, read_bool, offsetof(dkv_user, is_admin)},
     {"scripts", DKV_OPTIONAL, read_bool, offsetof(dkv_user, runs_scripts)},
 };

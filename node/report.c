@@ -55,6 +55,17 @@ static void print_prefixes(const char *right, const dkv_prefixes *prefixes) {
     printf("], ");
 }
 
+static void print_databases(const dkv_user *user) {
+    const char *separator = "";
+    printf("databases [");
+    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
+        if (!dkv_user_has_database(user, database)) continue;
+        printf("%s%u", separator, database);
+        separator = ", ";
+    }
+    printf("], ");
+}
+
 static void print_access(const dkv_config *config) {
     const dkv_config_tls *tls = &config->tls;
     print_text("tls", tls->directory || tls->certificate ? tls->directory : "false");
@@ -66,6 +77,7 @@ static void print_access(const dkv_config *config) {
         printf("  users.%s: ", user->name);
         print_prefixes("read", &user->read);
         print_prefixes("write", &user->write);
+        print_databases(user);
         if (user->runs_scripts) printf("scripts true, ");
         printf("admin %s, %s password\n", user->is_admin ? "true" : "false",
                user->password ? "with" : "no");

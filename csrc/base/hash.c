@@ -1,6 +1,7 @@
 #include "base/hash.h"
 
 #define XXH_INLINE_ALL
+#include <assert.h>
 #include <stdlib.h>
 #include <xxhash.h>
 
@@ -26,10 +27,19 @@ static void sha256(dkv_slice bytes, uint8_t out[32]) {
 }
 #endif
 
-dkv_key_hash dkv_hash_key(dkv_slice bytes) {
+/* 2^64 divided by the golden ratio: its multiples spread evenly over the ring. */
+#define DATABASE_STEP UINT64_C(0x9E3779B97F4A7C15)
+
+dkv_key_hash dkv_hash_key(uint8_t database, dkv_slice key) {
     uint8_t out[32];
-    sha256(bytes, out);
-    return (dkv_key_hash){dkv_be64(out), dkv_be64(out + 8)};
+    sha256(key, out);
+    dkv_key_hash hash = {dkv_be64(out), dkv_be64(out + 8)};
+    if (!database) return hash;
+    assert(database >> DKV_HASH_DATABASE_BITS == 0);
+    hash.token += database * DATABASE_STEP;
+    hash.tag &= UINT64_MAX >> DKV_HASH_DATABASE_BITS;
+    hash.tag |= (uint64_t)database << (64 - DKV_HASH_DATABASE_BITS);
+    return hash;
 }
 
 uint64_t dkv_checksum(dkv_slice bytes, uint64_t seed) {

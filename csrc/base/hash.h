@@ -10,15 +10,26 @@
 
 /* The first 16 bytes of a key's SHA-256, which identify the key in a store. `token` (bytes 0..7,
  * big-endian) is the position on the ring; `tag` (bytes 8..15) distinguishes keys with equal
- * tokens. Finding two keys with the same 16 bytes would take about 2^64 hashes. Should it happen,
+ * tokens. Finding two keys with the same 16 bytes would take over 2^61 hashes. Should it happen,
  * reads of one of the keys fail with DATA_LOSS, because a read compares the whole key. */
 typedef struct dkv_key_hash {
     uint64_t token;
     uint64_t tag;
 } dkv_key_hash;
 
-/* The truncated SHA-256 of `bytes`. Safe from any thread. */
-dkv_key_hash dkv_hash_key(dkv_slice bytes);
+#define DKV_HASH_DATABASE_BITS 5u
+
+/* The hash of a key. In database 0, this is its truncated SHA-256. Safe from any thread.
+ *
+ * Keys of database 0 can have any bytes, so no prefix is free for the others. Their number changes
+ * the digest instead: a constant of the database is added to the token, and the highest
+ * DKV_HASH_DATABASE_BITS of the tag are replaced by the number. Stores depend on this rule. */
+dkv_key_hash dkv_hash_key(uint8_t database, dkv_slice key);
+
+/* The database of a hash that is known not to belong to database 0. */
+static inline uint8_t dkv_key_hash_database(dkv_key_hash hash) {
+    return (uint8_t)(hash.tag >> (64 - DKV_HASH_DATABASE_BITS));
+}
 
 /* Compares by (token, tag): negative, 0 or positive. */
 static inline int dkv_key_hash_cmp(dkv_key_hash a, dkv_key_hash b) {

@@ -5,129 +5,130 @@
 #define DKV_BASE_PLANT_H
 
 /* X(NAME), and what the bug does. */
-#define DKV_PLANT_MAP(X)                                                                          \
-    X(CONFIRM_BEFORE_SYNC) /* confirms a write when it was passed to the disk, unsynced */        \
-    X(BELIEVE_OLDER)       /* a read returns the older of two records */                          \
-    X(FORGET_HINT)         /* a hint without room does not mark its share dirty */                \
-    X(BELIEVE_EMPTY)       /* a new, empty store claims to be the one that it replaces */         \
-    X(SKIP_LAST_RANGE)     /* repair does not compare the last range of each SUMS request */      \
-    X(REPAIR_WITH_OLDER)   /* repair transfers the older of two records */                        \
-    X(KEEP_DIGEST)         /* replacing a record does not update the digests */                   \
-    X(DROP_BEHIND_DAMAGE)  /* recovery ignores the rest of a segment after damage */              \
-    X(GIVE_UP_ALL)         /* declaring one replica lost gives up all others too */               \
-    X(LEAVE_ROTTEN)        /* scrub ignores the damage that it finds */                           \
-    X(IGNORE_NEWER)        /* a write ignores that replicas have a newer version */               \
-    X(TRUST_OLD_COPY)      /* a store that was restored from an old copy stays in sync */         \
-    X(VOUCH_BLINDLY)       /* a store that has forgotten all peers vouches for them */            \
-    X(REFUSE_FUTURE)       /* a write is refused if its client has seen a time far ahead */       \
-    X(USE_ANY_DISK)        /* a store ignores the cluster id of its directory */                  \
-    X(MEET_ANY_CLUSTER)    /* peers ignore each other's cluster id */                             \
-    X(SHARE_LAST_SPACE)    /* merge and recovery have no space of their own on a full disk */     \
-    X(RENEW_RESENT)        /* a write that a client sends again gets another version */           \
-    X(BEGIN_LATE)          /* a write begins although its client may have given up */             \
-    X(RENEW_COPY)          /* a copy of an earlier write gets a new version */                    \
-    X(SKIP_LISTED)         /* a list leaves out the key that did not fit on a page */             \
-    X(DROP_WANTED)         /* a read that waited for the disk is dropped although it is wanted */ \
-    X(REFUSE_STARTED)      /* a full index refuses a write that other replicas have taken */      \
-    X(TRUST_RELAY)         /* replicas do not compare what a relay has sent them */               \
-    X(BLAME_PEERS)         /* a node that was stopped considers its peers dead */                 \
-    X(IGNORE_QUEUE)        /* a node with a long queue considers its peers dead */                \
-    X(BLAME_ACCEPTING)     /* a slow node counts a peer as silent that accepts its links */       \
-    X(TRY_ONCE)            /* a node considers a peer dead as soon as a link fails */             \
-    X(RETURN_DAMAGED)      /* a record that was given up returns from its catalog */              \
-    X(IGNORE_ACCEPTED)     /* a proposal ignores the maps that voters have accepted */            \
-    X(SKIP_BARRIER)        /* a move goes on while members still work under an earlier map */     \
-    X(SKIP_FENCE)          /* a member that was declared lost still writes under its old map */   \
-    X(READ_TOO_EARLY)      /* reads ask a new replica before it has the records */                \
-    X(FORGET_TOO_EARLY)    /* former replicas forget records that new ones lack */                \
-    X(JOIN_TOO_EARLY)      /* a new replica compares its records with one former replica only */  \
-    X(WRITE_FORMER)        /* writes do not wait for new replicas */                              \
-    X(KEEP_SURPLUS)        /* records of keys that have moved away return after a crash */        \
-    X(RETURN_DROPPED)      /* a range of keys that was dropped returns after a crash */           \
-    X(DROP_GUARDS)         /* the log forgets a deletion while it still has an older value */     \
-    X(AWAIT_LOST)          /* a change goes on waiting for a member that was declared lost */     \
-    X(FILL_LOST)           /* keys still move to a member that was declared lost */               \
-    X(END_ON_LOST)         /* a change ends although only former replicas of a key are left */    \
-    X(RETURN_TO_LOST)      /* a cancelled change gives keys back to lost members only */          \
-    X(PLAN_FOR_LOST)       /* a change begins that moves keys to lost members only */             \
-    X(IGNORE_HEIRS)        /* a new replica ignores what another one has from a lost member */    \
-    X(LOSE_RUNNING)        /* a change gives up a member that can be reached */                   \
-    X(LOSE_AT_ANY_LEVEL)   /* a change gives up a member below feature level 2 */                 \
-    X(RECOVER_HALF)        /* a recovery ignores replicas that reads did not ask */               \
-    X(IGNORE_REGISTRY)     /* a node adopts the map that it has proposed, whatever is decided */  \
-    X(VOTE_TOO_EARLY)      /* a replica that has lost its disk votes before it was compared */    \
-    X(BREAK_PROMISE)       /* a plain write counts in spite of a promise */                       \
-    X(FORGET_PROMISES)     /* a replica forgets its promises in a restart */                      \
-    X(RUN_AGAIN)           /* a conditional write runs again after its record was sent */         \
-    X(EXPIRE_ALONE)        /* a node tells by its own clock whether a key has expired */          \
-    X(KEEP_WRONG_CLOCK)    /* a node works with its own clock although it knows better */         \
-    X(IGNORE_VERDICT)      /* of two clocks, the one that has just jumped counts as much */       \
-    X(TRUST_NEW_CLOCK)     /* a clock that has just jumped outweighs a corrected one */           \
-    X(COUNT_DEAD_CLOCKS)   /* the last clocks of dead peers count like all others */              \
-    X(KEEP_REMOVED_CLOCK)  /* the only member goes on with the slow time of a removed one */      \
-    X(TRUST_OWN_CLOCK)     /* a node that is alone since its start ends keys by its own clock */  \
-    X(WRITE_BY_OWN_CLOCK)  /* a node that is alone issues versions by its own clock */            \
-    X(IGNORE_RECORDS)      /* of two clocks, one that is behind the stored records may count */   \
-    X(FOLLOW_JUMP)         /* a node works with its own clock right after this has jumped */      \
-    X(READ_WHEN_WOKEN)     /* a node that was stopped answers reads without asking a peer */      \
-    X(TRUST_SLOW_CLOCK)    /* a node that is alone serves keys that live by its own clock */      \
-    X(TRUST_FAR_CLOCK)     /* a clock that is a little slow makes a very fast one count */        \
-    X(WAIT_FOR_SLOW_CLOCK) /* an old key lives until a slow clock has reached its end */          \
-    X(NO_COUNTDOWN)        /* a key lives until an end that may come from a fast clock */         \
-    X(SHORT_COUNTDOWN)     /* a countdown ends after at most a second */                          \
-    X(DELETE_ANY_END)      /* a countdown deletes a key that has got another end */               \
-    X(END_BY_EARLIER)      /* the end of a key is computed from a clock that may be slow */       \
-    X(RENEW_END)           /* a write that a client sends again lives longer */                   \
-    X(FORGET_ALONE)        /* nodes forget deletions that a node which is away does not know */   \
-    X(TAKE_FORGOTTEN)      /* a node takes a late record of a key whose deletion it forgot */     \
-    X(COUNT_FORGOTTEN)     /* a comparison fails if only one node has forgotten a deletion */     \
-    X(SKIP_TOMBSTONE)      /* nodes in sync send no deletion of a key that the peer lacks */      \
-    X(DELETE_AHEAD)        /* a repair stores a tombstone with too late a version */              \
-    X(RENEW_LIVE_COPY)     /* an old copy of the present value gets a new version */              \
-    X(FORGET_VOTES)        /* a node that restarts while keys move has forgotten its votes */     \
-    X(COUNT_ANY_LOSS)      /* a round gives a key up if any members were declared lost */         \
-    X(DOUBT_UPDATES)       /* most updates end as unknown, which hides wrong sums */              \
-    X(IGNORE_END)          /* a conditional write finds a value that has expired */               \
-    X(KEEP_FORMER_END)     /* a write of a new end keeps the former one */                        \
-    X(RETURN_NEW_VALUE)    /* a put returns its own value as the one before */                    \
-    X(REFUSE_VERSION)      /* if_version fails for the version of an ordinary write */            \
-    X(ALWAYS_RENEW)        /* a round that changes nothing writes the record again */             \
-    X(EXPIRE_WHEN_WOKEN)   /* a node that was stopped ends keys by its fast clock */              \
-    X(ROUND_END_DOWN)      /* the end of a key is rounded down to a whole second */               \
-    X(KEEP_HALF_CHANGE)    /* a command whose result is too large leaves half of its change */    \
-    X(KEEP_EMPTY)          /* a collection without items stays */                                 \
-    X(RENEW_OLD_COPY)      /* an old copy replaces the newer value of its key */                  \
-    X(AWAIT_HORIZON)       /* a disk that is full of expired values waits for the horizon */      \
-    X(READ_WHILE_BEHIND)   /* a node that was away answers reads from its own store at once */    \
-    X(READY_WHEN_IN_SYNC)  /* a node that has missed writes says that it has caught up */         \
-    X(NEVER_INQUIRE)       /* a write does not ask for versions while a replica is missing */     \
-    X(IGNORE_INQUIRY)      /* a write ignores the versions for which it has asked */              \
-    X(HIDE_PROMISE)        /* a newer ordinary write hides a promise from an older one */         \
-    X(KEEP_COORDINATOR)    /* a client tries no other coordinator for a write at level all */     \
-    X(FORWARD_ONCE)        /* a node tries no other coordinator after a refusal */                \
-    X(FORWARD_UNKNOWN)     /* a node tries another coordinator after an unknown outcome */        \
-    X(KEEP_SLOW)           /* a slow coordinator is not avoided */                                \
-    X(TELL_NO_OTHERS)      /* other replicas do not hear what an unreachable one has missed */    \
-    X(IGNORE_OWN_MISSED)   /* a node that accepts no links ignores what it has missed */          \
-    X(TELL_ANY_BUILD)      /* a node sends MISSED before the cluster has feature level 2 */       \
-    X(LEAVE_AT_ONCE)       /* a node that stops does not wait for the answers of its peers */     \
-    X(RELEASE_AT_ONCE)     /* a peer answers LEAVING while a write is in flight */                \
-    X(RETRY_UNKNOWN)       /* a write whose outcome is unknown is repeated with a new version */  \
-    X(RETRY_WHEN_GONE)     /* a write that waits is tried again after its client has gone */      \
-    X(DECIDE_AT_ONCE)      /* a node that returns coordinates updates at once */                  \
-    X(UPGRADE_ANY_BUILD)   /* a node asks a member with an earlier release for a promise */       \
-    X(SKIP_PROMISES)       /* the feature level rises although no member has promised it */       \
-    X(PROMISE_EARLY)       /* a node reports its promise before that is durable */                \
-    X(KEEP_PROMISE)        /* a node cannot go back after an upgrade was cancelled */             \
-    X(FOUND_WITH_ANYBODY)  /* a node with an empty disk raises the feature level */               \
-    X(MEET_ANY_BUILD)      /* a node accepts a peer that does not support its feature level */    \
-    X(DROP_LEVEL)          /* a change takes the feature level from the operator's map */         \
-    X(REPAIR_WITHOUT_TYPE) /* a read repairs a replica with a collection as a string */           \
-    X(RENEW_WITHOUT_TYPE)  /* a round that changes nothing writes a collection as a string */     \
-    X(QUERY_ONE_REPLICA)   /* commands that only read ask one replica */                          \
-    X(REVIVE_ITEMS)        /* a round finds the items of a collection that has expired */         \
-    X(WATCH_ONLY_VALUES)   /* a watch misses that an absent key was set and deleted */            \
-    X(RECLAIM_BLINDLY)     /* a full node deletes a key whose newer value it has missed */
+#define DKV_PLANT_MAP(X)                                                                           \
+    X(CONFIRM_BEFORE_SYNC)  /* confirms a write when it was passed to the disk, unsynced */        \
+    X(BELIEVE_OLDER)        /* a read returns the older of two records */                          \
+    X(FORGET_HINT)          /* a hint without room does not mark its share dirty */                \
+    X(BELIEVE_EMPTY)        /* a new, empty store claims to be the one that it replaces */         \
+    X(SKIP_LAST_RANGE)      /* repair does not compare the last range of each SUMS request */      \
+    X(REPAIR_WITH_OLDER)    /* repair transfers the older of two records */                        \
+    X(KEEP_DIGEST)          /* replacing a record does not update the digests */                   \
+    X(DROP_BEHIND_DAMAGE)   /* recovery ignores the rest of a segment after damage */              \
+    X(GIVE_UP_ALL)          /* declaring one replica lost gives up all others too */               \
+    X(LEAVE_ROTTEN)         /* scrub ignores the damage that it finds */                           \
+    X(IGNORE_NEWER)         /* a write ignores that replicas have a newer version */               \
+    X(TRUST_OLD_COPY)       /* a store that was restored from an old copy stays in sync */         \
+    X(VOUCH_BLINDLY)        /* a store that has forgotten all peers vouches for them */            \
+    X(REFUSE_FUTURE)        /* a write is refused if its client has seen a time far ahead */       \
+    X(USE_ANY_DISK)         /* a store ignores the cluster id of its directory */                  \
+    X(MEET_ANY_CLUSTER)     /* peers ignore each other's cluster id */                             \
+    X(SHARE_LAST_SPACE)     /* merge and recovery have no space of their own on a full disk */     \
+    X(RENEW_RESENT)         /* a write that a client sends again gets another version */           \
+    X(BEGIN_LATE)           /* a write begins although its client may have given up */             \
+    X(RENEW_COPY)           /* a copy of an earlier write gets a new version */                    \
+    X(SKIP_LISTED)          /* a list leaves out the key that did not fit on a page */             \
+    X(DROP_WANTED)          /* a read that waited for the disk is dropped although it is wanted */ \
+    X(REFUSE_STARTED)       /* a full index refuses a write that other replicas have taken */      \
+    X(TRUST_RELAY)          /* replicas do not compare what a relay has sent them */               \
+    X(BLAME_PEERS)          /* a node that was stopped considers its peers dead */                 \
+    X(IGNORE_QUEUE)         /* a node with a long queue considers its peers dead */                \
+    X(BLAME_ACCEPTING)      /* a slow node counts a peer as silent that accepts its links */       \
+    X(TRY_ONCE)             /* a node considers a peer dead as soon as a link fails */             \
+    X(RETURN_DAMAGED)       /* a record that was given up returns from its catalog */              \
+    X(IGNORE_ACCEPTED)      /* a proposal ignores the maps that voters have accepted */            \
+    X(SKIP_BARRIER)         /* a move goes on while members still work under an earlier map */     \
+    X(SKIP_FENCE)           /* a member that was declared lost still writes under its old map */   \
+    X(READ_TOO_EARLY)       /* reads ask a new replica before it has the records */                \
+    X(FORGET_TOO_EARLY)     /* former replicas forget records that new ones lack */                \
+    X(JOIN_TOO_EARLY)       /* a new replica compares its records with one former replica only */  \
+    X(WRITE_FORMER)         /* writes do not wait for new replicas */                              \
+    X(KEEP_SURPLUS)         /* records of keys that have moved away return after a crash */        \
+    X(RETURN_DROPPED)       /* a range of keys that was dropped returns after a crash */           \
+    X(DROP_GUARDS)          /* the log forgets a deletion while it still has an older value */     \
+    X(AWAIT_LOST)           /* a change goes on waiting for a member that was declared lost */     \
+    X(FILL_LOST)            /* keys still move to a member that was declared lost */               \
+    X(END_ON_LOST)          /* a change ends although only former replicas of a key are left */    \
+    X(RETURN_TO_LOST)       /* a cancelled change gives keys back to lost members only */          \
+    X(PLAN_FOR_LOST)        /* a change begins that moves keys to lost members only */             \
+    X(IGNORE_HEIRS)         /* a new replica ignores what another one has from a lost member */    \
+    X(LOSE_RUNNING)         /* a change gives up a member that can be reached */                   \
+    X(LOSE_AT_ANY_LEVEL)    /* a change gives up a member below feature level 2 */                 \
+    X(RECOVER_HALF)         /* a recovery ignores replicas that reads did not ask */               \
+    X(IGNORE_REGISTRY)      /* a node adopts the map that it has proposed, whatever is decided */  \
+    X(VOTE_TOO_EARLY)       /* a replica that has lost its disk votes before it was compared */    \
+    X(BREAK_PROMISE)        /* a plain write counts in spite of a promise */                       \
+    X(FORGET_PROMISES)      /* a replica forgets its promises in a restart */                      \
+    X(RUN_AGAIN)            /* a conditional write runs again after its record was sent */         \
+    X(EXPIRE_ALONE)         /* a node tells by its own clock whether a key has expired */          \
+    X(KEEP_WRONG_CLOCK)     /* a node works with its own clock although it knows better */         \
+    X(IGNORE_VERDICT)       /* of two clocks, the one that has just jumped counts as much */       \
+    X(TRUST_NEW_CLOCK)      /* a clock that has just jumped outweighs a corrected one */           \
+    X(COUNT_DEAD_CLOCKS)    /* the last clocks of dead peers count like all others */              \
+    X(KEEP_REMOVED_CLOCK)   /* the only member goes on with the slow time of a removed one */      \
+    X(TRUST_OWN_CLOCK)      /* a node that is alone since its start ends keys by its own clock */  \
+    X(WRITE_BY_OWN_CLOCK)   /* a node that is alone issues versions by its own clock */            \
+    X(IGNORE_RECORDS)       /* of two clocks, one that is behind the stored records may count */   \
+    X(FOLLOW_JUMP)          /* a node works with its own clock right after this has jumped */      \
+    X(READ_WHEN_WOKEN)      /* a node that was stopped answers reads without asking a peer */      \
+    X(TRUST_SLOW_CLOCK)     /* a node that is alone serves keys that live by its own clock */      \
+    X(TRUST_FAR_CLOCK)      /* a clock that is a little slow makes a very fast one count */        \
+    X(WAIT_FOR_SLOW_CLOCK)  /* an old key lives until a slow clock has reached its end */          \
+    X(NO_COUNTDOWN)         /* a key lives until an end that may come from a fast clock */         \
+    X(SHORT_COUNTDOWN)      /* a countdown ends after at most a second */                          \
+    X(DELETE_ANY_END)       /* a countdown deletes a key that has got another end */               \
+    X(END_BY_EARLIER)       /* the end of a key is computed from a clock that may be slow */       \
+    X(RENEW_END)            /* a write that a client sends again lives longer */                   \
+    X(FORGET_ALONE)         /* nodes forget deletions that a node which is away does not know */   \
+    X(TAKE_FORGOTTEN)       /* a node takes a late record of a key whose deletion it forgot */     \
+    X(COUNT_FORGOTTEN)      /* a comparison fails if only one node has forgotten a deletion */     \
+    X(SKIP_TOMBSTONE)       /* nodes in sync send no deletion of a key that the peer lacks */      \
+    X(DELETE_AHEAD)         /* a repair stores a tombstone with too late a version */              \
+    X(RENEW_LIVE_COPY)      /* an old copy of the present value gets a new version */              \
+    X(FORGET_VOTES)         /* a node that restarts while keys move has forgotten its votes */     \
+    X(COUNT_ANY_LOSS)       /* a round gives a key up if any members were declared lost */         \
+    X(DOUBT_UPDATES)        /* most updates end as unknown, which hides wrong sums */              \
+    X(IGNORE_END)           /* a conditional write finds a value that has expired */               \
+    X(KEEP_FORMER_END)      /* a write of a new end keeps the former one */                        \
+    X(RETURN_NEW_VALUE)     /* a put returns its own value as the one before */                    \
+    X(REFUSE_VERSION)       /* if_version fails for the version of an ordinary write */            \
+    X(ALWAYS_RENEW)         /* a round that changes nothing writes the record again */             \
+    X(EXPIRE_WHEN_WOKEN)    /* a node that was stopped ends keys by its fast clock */              \
+    X(ROUND_END_DOWN)       /* the end of a key is rounded down to a whole second */               \
+    X(KEEP_HALF_CHANGE)     /* a command whose result is too large leaves half of its change */    \
+    X(KEEP_EMPTY)           /* a collection without items stays */                                 \
+    X(RENEW_OLD_COPY)       /* an old copy replaces the newer value of its key */                  \
+    X(AWAIT_HORIZON)        /* a disk that is full of expired values waits for the horizon */      \
+    X(READ_WHILE_BEHIND)    /* a node that was away answers reads from its own store at once */    \
+    X(READY_WHEN_IN_SYNC)   /* a node that has missed writes says that it has caught up */         \
+    X(NEVER_INQUIRE)        /* a write does not ask for versions while a replica is missing */     \
+    X(IGNORE_INQUIRY)       /* a write ignores the versions for which it has asked */              \
+    X(HIDE_PROMISE)         /* a newer ordinary write hides a promise from an older one */         \
+    X(KEEP_COORDINATOR)     /* a client tries no other coordinator for a write at level all */     \
+    X(FORWARD_ONCE)         /* a node tries no other coordinator after a refusal */                \
+    X(FORWARD_UNKNOWN)      /* a node tries another coordinator after an unknown outcome */        \
+    X(KEEP_SLOW)            /* a slow coordinator is not avoided */                                \
+    X(TELL_NO_OTHERS)       /* other replicas do not hear what an unreachable one has missed */    \
+    X(IGNORE_OWN_MISSED)    /* a node that accepts no links ignores what it has missed */          \
+    X(TELL_ANY_BUILD)       /* a node sends MISSED before the cluster has feature level 2 */       \
+    X(LEAVE_AT_ONCE)        /* a node that stops does not wait for the answers of its peers */     \
+    X(RELEASE_AT_ONCE)      /* a peer answers LEAVING while a write is in flight */                \
+    X(RETRY_UNKNOWN)        /* a write whose outcome is unknown is repeated with a new version */  \
+    X(RETRY_WHEN_GONE)      /* a write that waits is tried again after its client has gone */      \
+    X(DECIDE_AT_ONCE)       /* a node that returns coordinates updates at once */                  \
+    X(UPGRADE_ANY_BUILD)    /* a node asks a member with an earlier release for a promise */       \
+    X(SKIP_PROMISES)        /* the feature level rises although no member has promised it */       \
+    X(PROMISE_EARLY)        /* a node reports its promise before that is durable */                \
+    X(KEEP_PROMISE)         /* a node cannot go back after an upgrade was cancelled */             \
+    X(FOUND_WITH_ANYBODY)   /* a node with an empty disk raises the feature level */               \
+    X(MEET_ANY_BUILD)       /* a node accepts a peer that does not support its feature level */    \
+    X(DROP_LEVEL)           /* a change takes the feature level from the operator's map */         \
+    X(REPAIR_WITHOUT_TYPE)  /* a read repairs a replica with a collection as a string */           \
+    X(RENEW_WITHOUT_TYPE)   /* a round that changes nothing writes a collection as a string */     \
+    X(QUERY_ONE_REPLICA)    /* commands that only read ask one replica */                          \
+    X(REVIVE_ITEMS)         /* a round finds the items of a collection that has expired */         \
+    X(WATCH_ONLY_VALUES)    /* a watch misses that an absent key was set and deleted */            \
+    X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \
+    X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {
     DKV_PLANT_NONE,

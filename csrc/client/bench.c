@@ -66,7 +66,7 @@ static bool is_right(const slot *s, const dkv_client_op *op) {
 static void prepare(slot *s, dkv_client_op *op, bool is_read) {
     const dkv_bench *b = s->bench;
     dkv_request *request = &op->request;
-    *request = (dkv_request){.key = {s->key, DKV_BENCH_KEY_LEN}};
+    *request = (dkv_request){.database = b->options.database, .key = {s->key, DKV_BENCH_KEY_LEN}};
     request->op = is_read ? DKV_OP_GET : DKV_OP_PUT;
     if (!is_read) {
         size_t len = prefix_len(b);

@@ -29,6 +29,7 @@ typedef struct dkv_bench_options {
     bool zipfian;      /* zipfian keys as in base/zipf.h; otherwise all keys are equally likely */
     bool if_absent;    /* writes have this condition; if a key exists, that is a correct answer */
     uint64_t seed;
+    uint8_t database;
 } dkv_bench_options;
 
 typedef struct dkv_bench_stats {

@@ -168,7 +168,7 @@ static void order_replicas(const dkv_client *client, const view *v, flight *f) {
     const dkv_request *request = &f->op->request;
     uint16_t members[DKV_REPLICATION_MAX];
     unsigned n = dkv_ring_replication(v->ring);
-    uint64_t token = dkv_hash_key(request->key).token;
+    uint64_t token = dkv_request_hash(request).token;
     dkv_ring_route(v->ring, token, f->needs_all ? client->number : 0, members);
     for (unsigned i = 0; i < n; i++) f->replicas[i] = v->targets[members[i]];
     f->n_replicas = (uint8_t)n;
@@ -186,7 +186,7 @@ static int choose(flight *f, int64_t now_ns) {
         if (r == REACH_GOOD && !dkv_client_avoids(f, t, now_ns)) return (int)i;
         if (r == REACH_GOOD && avoided < 0) avoided = (int)i;
         if (r == REACH_SUSPECT) {
-            dkv_client_target_probe(t, f->op->request.key, now_ns);
+            dkv_client_target_probe(t, &f->op->request, now_ns);
             if (suspect < 0 && !f->refused) suspect = (int)i;
         }
     }
@@ -417,6 +417,13 @@ static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     copy_names(&reply->holding, &op->n_holding, op->holding);
     copy_names(&reply->missing, &op->n_missing, op->missing);
     copy_detail(reply->detail, op);
+    /* The words of release 0.1.0 for a request that it does not know. */
+    if (reply->err == DKV_ERR_INVALID &&
+        !strcmp(op->detail, "the operation number is 0; at most 4")) {
+        copy_detail(dkv_slice_of("the node is too old for commands and for databases other than 0: "
+                                 "upgrade all nodes, and run `dkv upgrade finish`"),
+                    op);
+    }
 }
 
 /* Records how long the target took, or that it takes at least this long; once per attempt. */

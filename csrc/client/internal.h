@@ -353,8 +353,9 @@ void dkv_client_target_cancel(target *t, const attempt *a);
  * it. */
 void dkv_client_target_suspect(target *t, int64_t since_ns, int64_t now_ns);
 
-/* Sends a suspect target a read that no operation waits for, if the next probe is due. */
-void dkv_client_target_probe(target *t, dkv_slice key, int64_t now_ns);
+/* Sends a suspect target a read that no operation waits for, if the next probe is due. It has
+ * the key of `request`. */
+void dkv_client_target_probe(target *t, const dkv_request *request, int64_t now_ns);
 
 /* Schedules the lanes that have been held long enough. */
 void dkv_client_release_held(dkv_client *client);

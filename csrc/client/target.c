@@ -276,7 +276,7 @@ void dkv_client_target_cancel(target *t, const attempt *a) {
     if (a->sent && l->stream) send_alone(l, a->id, &(dkv_request){.cancels = true});
 }
 
-void dkv_client_target_probe(target *t, dkv_slice key, int64_t now_ns) {
+void dkv_client_target_probe(target *t, const dkv_request *request, int64_t now_ns) {
     lane *l = &t->lanes[SMALL];
     if (!t->suspect || now_ns < t->probe_ns) return;
     t->probe_ns = now_ns + PROBE_NS;
@@ -286,7 +286,10 @@ void dkv_client_target_probe(target *t, dkv_slice key, int64_t now_ns) {
         return;
     }
     if (!l->accepted || dkv_rpc_stream_backlog(l->stream) >= LANE_BACKLOG_MAX) return;
-    dkv_request read = {.op = DKV_OP_GET, .timeout_ms = PROBE_TIMEOUT_MS, .key = key};
+    dkv_request read = {.op = DKV_OP_GET,
+                        .timeout_ms = PROBE_TIMEOUT_MS,
+                        .database = request->database,
+                        .key = request->key};
     send_alone(l, PROBE_ID, &read);
 }
 

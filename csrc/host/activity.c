@@ -49,7 +49,7 @@ typedef struct activity_reply {
 } activity_reply;
 
 static void fill_held(const dkv_host *host, ProtobufCBinaryData key, Dkv__V1__ActivityReply *to) {
-    dkv_key_hash hash = dkv_hash_key((dkv_slice){key.data, key.len});
+    dkv_key_hash hash = dkv_hash_key(0, (dkv_slice){key.data, key.len});
     dkv_store_entry held;
     if (dkv_store_peek(dkv_node_store(host->node), hash, &held)) return;
     to->held_hlc = held.version.hlc;

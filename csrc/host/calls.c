@@ -1,5 +1,5 @@
-/* Unary calls: KV.Get, Put, Delete, Command, ListKeys and Map; Admin.Shares and those that change
- * the cluster. For Admin.Status see status.c, for Admin.Activity activity.c. */
+/* Unary calls: those of KV; Admin.Shares and those that change the cluster. For Admin.Status see
+ * status.c, for Admin.Activity activity.c. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -27,19 +27,23 @@ static uint32_t timeout_of(uint32_t asked_ms, uint32_t deadline_ms) {
     return deadline_ms ? deadline_ms : 1;
 }
 
+/* Without an `op`, the bytes are a DatabaseRequest. */
 static void serve_request(dkv_host *host, dkv_rpc_call *call, dkv_op op, dkv_slice bytes,
                           uint32_t timeout_ms) {
     dkv_host_refresh_clock(host);
     dkv_request request;
     void *scratch;
-    int err = dkv_wire_get_unary_request(bytes, op, &request, &scratch);
+    int err = op ? dkv_wire_get_unary_request(bytes, op, &request, &scratch)
+                 : dkv_wire_get_database_request(bytes, &request, &scratch);
     if (err) {
         dkv_call_refuse(host, call, err, "the request is malformed");
         return;
     }
     request.timeout_ms = timeout_of(request.timeout_ms, timeout_ms);
     request.wait_ms = request.timeout_ms ? request.timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
-    dkv_host_request(host, running_of(call), dkv_rpc_call_caller(call), &request);
+    dkv_running running = running_of(call);
+    running.is_in_database = !op;
+    dkv_host_request(host, running, dkv_rpc_call_caller(call), &request);
     free(scratch);
 }
 
@@ -59,9 +63,11 @@ void dkv_call_kv_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32
     serve_request(user, call, DKV_OP_COMMAND, bytes, timeout_ms);
 }
 
-void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
-    dkv_host *host = user;
-    (void)timeout_ms;
+void dkv_call_in_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    serve_request(user, call, 0, bytes, timeout_ms);
+}
+
+static void serve_listing(dkv_host *host, dkv_rpc_call *call, dkv_slice bytes, bool any_database) {
     if (dkv_call_is_astray(host, call, bytes)) return;
     dkv_host_refresh_clock(host);
     Dkv__V1__ListKeysRequest *request =
@@ -70,12 +76,29 @@ void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_
         dkv_call_refuse(host, call, DKV_ERR_INVALID, "the request is malformed");
         return;
     }
-    dkv_host_list_keys(host, running_of(call), dkv_rpc_call_caller(call),
-                       &(dkv_keys_request){.from = {request->token, request->tag},
-                                           .prefix = {request->prefix.data, request->prefix.len},
-                                           .with_values = request->with_values,
-                                           .any_type = request->any_type});
+    if (request->database && !any_database) {
+        dkv_call_refuse(host, call, DKV_ERR_INVALID,
+                        "ListKeys lists database 0: call ListDatabase");
+    } else {
+        dkv_host_list_keys(
+            host, running_of(call), dkv_rpc_call_caller(call),
+            &(dkv_keys_request){.from = {request->token, request->tag},
+                                .prefix = {request->prefix.data, request->prefix.len},
+                                .with_values = request->with_values,
+                                .any_type = request->any_type,
+                                .database = dkv_wire_read_database(request->database)});
+    }
     dkv__v1__list_keys_request__free_unpacked(request, NULL);
+}
+
+void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    (void)timeout_ms;
+    serve_listing(user, call, bytes, false);
+}
+
+void dkv_call_list_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    (void)timeout_ms;
+    serve_listing(user, call, bytes, true);
 }
 
 /* ---- the cluster map ---- */

@@ -133,11 +133,11 @@ typedef enum dkv_action {
 /* The action of commands that need these rights. */
 dkv_action dkv_action_of(dkv_needs needs);
 
-/* Whether the caller may do this with all keys that begin with `start`, which may also be a whole
- * key. If not, the reason is in `why` (DKV_DETAIL_MAX bytes). Logs refusals, and what operators
- * do. */
-bool dkv_host_may(dkv_host *host, const dkv_caller *caller, dkv_action action, dkv_slice start,
-                  char *why);
+/* Whether the caller may do this with all keys of the database that begin with `start`, which may
+ * also be a whole key. If not, the reason is in `why` (DKV_DETAIL_MAX bytes). Logs refusals, and
+ * what operators do. */
+bool dkv_host_may(dkv_host *host, const dkv_caller *caller, dkv_action action, uint8_t database,
+                  dkv_slice start, char *why);
 
 /* Whether the caller is an operator. Unlike dkv_host_may, this logs nothing. */
 bool dkv_host_is_operator(const dkv_host *host, const dkv_caller *caller);
@@ -175,6 +175,7 @@ struct dkv_running {
     dkv_level level;  /* for dkv_activity_answered, like began_ns */
     int64_t began_ns;
     bool is_spelled_out; /* see dkv_request */
+    bool is_in_database; /* a call of KV.InDatabase, whose answer is a whole Reply */
 };
 
 /* A get that a client has cancelled. */
@@ -449,6 +450,8 @@ void dkv_call_kv_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t t
 void dkv_call_kv_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_in_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_list_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
@@ -473,8 +476,8 @@ static inline bool dkv_host_is_meant(const dkv_host *host, uint64_t cluster_id) 
 /* Refuses a call that was meant for a node of another cluster. Returns true if it has done so. */
 bool dkv_call_is_astray(dkv_host *host, dkv_rpc_call *call, dkv_slice request);
 
-/* For calls that are answered at once and concern no keys. If the caller has no right to this,
- * refuses the call and returns false. */
+/* For calls that are answered at once and concern no keys, or those of database 0. If the caller
+ * has no right to this, refuses the call and returns false. */
 bool dkv_call_may(dkv_host *host, dkv_rpc_call *call, dkv_action action, dkv_slice start);
 
 /* The `client` of a request is its dkv_rpc_call. */

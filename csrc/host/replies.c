@@ -33,7 +33,7 @@ bool dkv_call_is_astray(dkv_host *host, dkv_rpc_call *call, dkv_slice request) {
 
 bool dkv_call_may(dkv_host *host, dkv_rpc_call *call, dkv_action action, dkv_slice start) {
     char why[DKV_DETAIL_MAX];
-    if (dkv_host_may(host, dkv_rpc_call_caller(call), action, start, why)) return true;
+    if (dkv_host_may(host, dkv_rpc_call_caller(call), action, 0, start, why)) return true;
     dkv_call_refuse(host, call, DKV_ERR_PERMISSION, why);
     return false;
 }
@@ -54,7 +54,11 @@ static void answer(dkv_host *host, const dkv_running *request, const dkv_reply *
     }
     int err = DKV_OK; /* a DeclareLostReply is empty */
     host->scratch.len = 0;
-    if (request->op) err = dkv_wire_put_unary_reply(&host->scratch, request->op, reply);
+    if (request->is_in_database) {
+        err = dkv_wire_put_database_reply(&host->scratch, request->op, reply);
+    } else if (request->op) {
+        err = dkv_wire_put_unary_reply(&host->scratch, request->op, reply);
+    }
     if (reply->page) err = dkv_wire_put_page(&host->scratch, reply->page);
     dkv_call_reply_scratch(host, call, err);
 }

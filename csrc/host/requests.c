@@ -108,9 +108,9 @@ void dkv_host_drop_requests(dkv_host *host) {
 /* Adds a request and returns its handle; 0 if the request was refused. `start`: see dkv_host_may.
  */
 static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_caller *caller,
-                      dkv_action action, dkv_slice start) {
+                      dkv_action action, uint8_t database, dkv_slice start) {
     char why[DKV_DETAIL_MAX];
-    if (!dkv_host_may(host, caller, action, start, why)) {
+    if (!dkv_host_may(host, caller, action, database, start, why)) {
         dkv_host_refuse(host, request, DKV_ERR_PERMISSION, why);
         return 0;
     }
@@ -149,7 +149,8 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
     running.len_bytes = request->key.len + request->value.len;
     running.level = request->level;
     running.began_ns = host->now_ns;
-    uint64_t handle = admit(host, &running, caller, action_of(request), request->key);
+    uint64_t handle =
+        admit(host, &running, caller, action_of(request), request->database, request->key);
     if (!handle) return;
     if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
     bool had_only_gets = host->work != DKV_ROUND_MORE;
@@ -160,14 +161,15 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
 
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,
                         const dkv_keys_request *request) {
-    uint64_t handle = admit(host, &running, caller, DKV_ACTION_LIST_KEYS, request->prefix);
+    uint64_t handle =
+        admit(host, &running, caller, DKV_ACTION_LIST_KEYS, request->database, request->prefix);
     if (!handle) return;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_LIST, .list = {handle, request}});
 }
 
 void dkv_host_declare_lost(dkv_host *host, dkv_running running, const dkv_caller *caller,
                            dkv_slice member, bool in_map) {
-    uint64_t handle = admit(host, &running, caller, DKV_ACTION_DECLARE_LOST, (dkv_slice){0});
+    uint64_t handle = admit(host, &running, caller, DKV_ACTION_DECLARE_LOST, 0, (dkv_slice){0});
     if (!handle) return;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_DECLARE_LOST,
                                     .declare_lost = {handle, member, in_map}});
@@ -176,14 +178,14 @@ void dkv_host_declare_lost(dkv_host *host, dkv_running running, const dkv_caller
 void dkv_host_change(dkv_host *host, dkv_running running, const dkv_caller *caller,
                      const dkv_cluster_map *map) {
     dkv_action action = map ? DKV_ACTION_CHANGE : DKV_ACTION_CANCEL_CHANGE;
-    uint64_t handle = admit(host, &running, caller, action, (dkv_slice){0});
+    uint64_t handle = admit(host, &running, caller, action, 0, (dkv_slice){0});
     if (!handle) return;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_CHANGE, .change = {handle, map}});
 }
 
 void dkv_host_upgrade(dkv_host *host, dkv_running running, const dkv_caller *caller, bool cancels) {
     dkv_action action = cancels ? DKV_ACTION_CANCEL_UPGRADE : DKV_ACTION_FINISH_UPGRADE;
-    uint64_t handle = admit(host, &running, caller, action, (dkv_slice){0});
+    uint64_t handle = admit(host, &running, caller, action, 0, (dkv_slice){0});
     if (!handle) return;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_UPGRADE, .upgrade = {handle, cancels}});
 }

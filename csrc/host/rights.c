@@ -97,11 +97,18 @@ bool dkv_host_is_operator(const dkv_host *host, const dkv_caller *caller) {
     return caller->user ? caller->user->is_admin : !is_outsider(host, caller);
 }
 
-bool dkv_host_may(dkv_host *host, const dkv_caller *caller, dkv_action action, dkv_slice start,
-                  char *why) {
+bool dkv_host_may(dkv_host *host, const dkv_caller *caller, dkv_action action, uint8_t database,
+                  dkv_slice start, char *why) {
     assert(action < sizeof actions / sizeof *actions && actions[action].name);
     const dkv_user *user = caller->user;
     unsigned rights = actions[action].rights;
+    if (user && !user->is_removed && rights & (READ | WRITE) &&
+        !dkv_user_has_database(user, database)) {
+        snprintf(why, DKV_DETAIL_MAX, "the user %.64s may not use database %u", user->name,
+                 database);
+        dkv_host_refused(host, caller, why);
+        return false;
+    }
     if (user && (user->is_removed || !has_rights(user, rights, start))) {
         snprintf(why, DKV_DETAIL_MAX, "the user %.64s %smay not %s", user->name,
                  user->is_removed ? "was removed, and " : "", actions[action].name);

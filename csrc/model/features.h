@@ -12,6 +12,7 @@
  *                     maps that declare a member lost while a change runs (dkv_map_lose)
  *                     LEAVING, RETURNED and their replies; Error.restarting (replica/restart.h)
  *                     records with a type; requests with commands (value/request.h)
+ *                     records, requests and FETCH with a database other than 0
  *
  * A new message, record type or field that changes the meaning of data belongs to a level. A node
  * produces it only if dkv_node_feature_level allows that, when all stores have promised the

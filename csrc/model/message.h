@@ -254,6 +254,7 @@ typedef struct dkv_message {
         } apply_reply;
         struct {
             dkv_slice key;      /* empty: the key with this hash */
+            uint8_t database;   /* of `key` */
             dkv_key_hash hash;  /* used only if the key is empty */
             bool version_only;  /* do not send the value */
             dkv_version ballot; /* not none: also promise not to vote for earlier versions of this

@@ -6,10 +6,16 @@
 #include <stdint.h>
 
 #include "base/bytes.h"
+#include "base/hash.h"
 
 #define DKV_KEY_MAX 1024u      /* bytes; a key has at least 1 */
 #define DKV_VALUE_MAX 1048576u /* bytes; a value may be empty */
 #define DKV_DRIFT_MAX_MS 500u  /* how much clocks may differ, see dkv_hlc below */
+
+/* A key is its bytes and the number of its database. Clients have the first DKV_DATABASES. The next
+ * one is for the nodes themselves. All but database 0 need feature level 2. */
+#define DKV_DATABASES 16u
+#define DKV_DATABASE_RESERVED DKV_DATABASES
 
 /* The longest time to live, a hundred years, and the latest end of a key, in the year 10889. */
 #define DKV_TTL_MAX_MS UINT64_C(3155760000000)
@@ -112,6 +118,10 @@ typedef struct dkv_record {
     uint8_t database;    /* of the key */
     uint64_t expires_ms; /* VALUE: the end of the key, see below; 0: never */
 } dkv_record;
+
+static inline dkv_key_hash dkv_record_hash(const dkv_record *record) {
+    return dkv_hash_key(record->database, record->key);
+}
 
 /* The time from which a key with this end counts as absent, in ms since 1970. */
 static inline uint64_t dkv_end_ms(uint64_t end) {

@@ -72,6 +72,10 @@ int dkv_request_check(const dkv_request *request, char *why) {
     if (request->level > DKV_LEVEL_ALL) {
         return refuse(why, "the level number is", request->level, DKV_LEVEL_ALL, "");
     }
+    if (request->database >= DKV_DATABASES) {
+        if (why) snprintf(why, DKV_DETAIL_MAX, DKV_NO_SUCH_DATABASE);
+        return DKV_ERR_INVALID;
+    }
     if (request->key.len == 0) {
         if (why) snprintf(why, DKV_DETAIL_MAX, "the key is empty; it must have 1 to 1,024 bytes");
         return DKV_ERR_INVALID;

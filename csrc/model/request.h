@@ -107,6 +107,12 @@ typedef struct dkv_request {
     };
 } dkv_request;
 
+static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {
+    return dkv_hash_key(request->database, request->key);
+}
+
+#define DKV_NO_SUCH_DATABASE "there is no such database: the databases are 0 to 15"
+
 /* Whether a majority of the replicas has to decide on the request. */
 static inline bool dkv_request_is_decided(const dkv_request *request) {
     return request->condition || request->op == DKV_OP_INCREMENT || request->op == DKV_OP_COMMAND;

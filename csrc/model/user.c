@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "model/record.h"
 
 #define N_MAX 131072u
 #define R_MAX 16u
@@ -54,8 +55,17 @@ uint64_t dkv_users_sum(const dkv_users *users) {
         sum = sum_of_prefixes(&user->write, sum);
         sum = sum_of_text(user->is_admin ? "admin" : "", sum);
         if (user->runs_scripts) sum = sum_of_text("scripts", sum);
+        /* Releases without databases must arrive at the same sum for the same rights. */
+        uint8_t databases[2];
+        dkv_put_le16(databases, user->databases);
+        if (user->databases > 1) sum = dkv_checksum((dkv_slice){databases, 2}, sum);
     }
     return users->n && !sum ? 1 : sum;
+}
+
+bool dkv_user_has_database(const dkv_user *user, uint8_t database) {
+    if (!user->databases) return database == 0;
+    return database < DKV_DATABASES && user->databases >> database & 1;
 }
 
 bool dkv_prefixes_cover(const dkv_prefixes *prefixes, dkv_slice start) {

@@ -28,6 +28,8 @@ typedef struct dkv_user {
     char *password; /* as stored; NULL: the user needs a certificate */
     dkv_prefixes read;
     dkv_prefixes write;
+    /* Bit i: the prefixes apply to database i. 0: the entry names no databases. */
+    uint16_t databases;
     bool is_admin;     /* may change the cluster */
     bool runs_scripts; /* on the keys that it may read and write */
     bool is_removed;   /* since its client has logged in, which now has no rights */
@@ -41,6 +43,10 @@ typedef struct dkv_users {
 
 /* A checksum of all names, passwords and rights; 0 without users. So nodes can compare them. */
 uint64_t dkv_users_sum(const dkv_users *users);
+
+/* Whether the user's prefixes apply to this database. Unless the user's entry names databases, they
+ * apply only to database 0. */
+bool dkv_user_has_database(const dkv_user *user, uint8_t database);
 
 /* Whether all keys that begin with `start` begin with one of the prefixes. A key is the beginning
  * of itself. */

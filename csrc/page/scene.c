@@ -167,7 +167,7 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     switch (m->kind) {
     case DKV_MSG_APPLY:
         key = m->apply.key;
-        if (is_settled(s, dkv_hash_key(key).token)) f.kind = DKV_SCENE_HEAL;
+        if (is_settled(s, dkv_hash_key(0, key).token)) f.kind = DKV_SCENE_HEAL;
         break;
     case DKV_MSG_FETCH:
         key = m->fetch.key;
@@ -293,7 +293,7 @@ static void on_asked(void *user, uint64_t number, int64_t arrives_ns) {
     const dkv_request *request = &op->request;
     if (op->client == YOU) s->answer.len = 0;
     if (attempt->previous || !dkv_op_writes(request->op)) return;
-    key_state *state = state_of(s, dkv_hash_key(request->key).token);
+    key_state *state = state_of(s, dkv_request_hash(request).token);
     if (state) state->writing++;
 }
 
@@ -350,7 +350,7 @@ static void on_finished(void *user, uint64_t number) {
         s->writes++;
         s->failed_writes += failed;
         if (!failed) s->write_us += us;
-        key_state *state = state_of(s, dkv_hash_key(op->request.key).token);
+        key_state *state = state_of(s, dkv_request_hash(&op->request).token);
         if (state && state->writing) state->writing--;
         if (state) state->written_us = now_us(s);
     }
@@ -600,7 +600,7 @@ int dkv_scene_select(dkv_scene *s, const char *key) {
     if (!copy) return DKV_ERR_NO_MEMORY;
     free(s->key);
     s->key = copy;
-    s->key_token = dkv_hash_key(dkv_slice_of(key)).token;
+    s->key_token = dkv_hash_key(0, dkv_slice_of(key)).token;
     return DKV_OK;
 }
 

@@ -19,26 +19,26 @@ bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char 
     dkv_host *host = dkv_plain_of(s)->plain->host;
     if (rights & (DKV_REDIS_LISTS | DKV_REDIS_CLEARS)) {
         dkv_action action = rights & DKV_REDIS_CLEARS ? DKV_ACTION_CLEAR : DKV_ACTION_LIST_KEYS;
-        return dkv_host_may(host, caller, action, start, why);
+        return dkv_host_may(host, caller, action, s->database, start, why);
     }
     dkv_needs needs = {.reads = rights & DKV_REDIS_READS,
                        .writes = rights & DKV_REDIS_WRITES,
                        .is_script = rights & DKV_REDIS_RUNS_SCRIPTS};
-    return dkv_host_may(host, caller, dkv_action_of(needs), start, why);
+    return dkv_host_may(host, caller, dkv_action_of(needs), s->database, start, why);
 }
 
 /* ---- INFO ---- */
 
 /* The keys of the cluster, estimated from those of this node and its part of the ring. */
-static uint64_t count_keys(const dkv_host *host) {
+static void count_keys(const dkv_host *host, uint64_t keys[DKV_DATABASES]) {
     const dkv_shares *own = dkv_node_trust(host->node)->shares;
-    dkv_store_stats stats;
-    dkv_store_stats_get(dkv_node_store(host->node), &stats);
     double part = 0;
     for (uint32_t i = 0; i < own->n; i++) {
         part += (double)(own->all[i].last - own->all[i].first) / 0x1p64;
     }
-    return part > 0 ? (uint64_t)((double)(stats.records - stats.tombstones) / part + 0.5) : 0;
+    for (uint8_t i = 0; part > 0 && i < DKV_DATABASES; i++) {
+        keys[i] = (uint64_t)((double)dkv_store_values(dkv_node_store(host->node), i) / part + 0.5);
+    }
 }
 
 /* The memory of this process that is in RAM; 0 if that is not known. */
@@ -62,11 +62,11 @@ void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
         .node = map->members[status.self].id,
         .uptime_s = (uint64_t)(host->now_ns - host->started_ns) / 1000000000,
         .requests = status.gets + status.puts + status.deletes,
-        .keys = count_keys(host),
         .memory_bytes = resident_bytes(),
         .copies = dkv_level_needs(c->plain->write_level, DKV_OP_PUT, map->replication),
         .is_operator = dkv_host_is_operator(host, &c->caller),
     };
+    count_keys(host, facts->keys);
 }
 
 /* ---- CLUSTER ---- */

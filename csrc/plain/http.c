@@ -104,7 +104,8 @@ static void answer_metrics(connection *c, const dkv_http_request *request) {
     if (may_be_page) {
         answer_text(c, "403 Forbidden",
                     "web pages may not read metrics; on this machine, use the address 127.0.0.1\n");
-    } else if (!dkv_host_may(c->plain->host, &c->caller, DKV_ACTION_STATUS, (dkv_slice){0}, why)) {
+    } else if (!dkv_host_may(c->plain->host, &c->caller, DKV_ACTION_STATUS, 0, (dkv_slice){0},
+                             why)) {
         answer_text(c, "403 Forbidden", why);
     } else if (dkv_metrics_print(c->plain->host, &text)) {
         c->session.is_broken = true;

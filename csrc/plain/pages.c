@@ -10,8 +10,8 @@
 #include "base/err.h"
 #include "dkv.pb-c.h"
 #include "plain/plain.h"
+#include "wire/wire.h"
 
-#define LIST_KEYS "/dkv.v1.KV/ListKeys"
 #define DOUBT_MS 60000u
 
 /* See dkv_redis_pages.owners. */
@@ -140,6 +140,7 @@ static int ask_other(listing *l, const char *address) {
     uint8_t bytes[DKV_KEY_MAX + 64];
     Dkv__V1__ListKeysRequest request;
     dkv__v1__list_keys_request__init(&request);
+    request.database = l->pages->request.database;
     request.token = l->pages->request.from.token;
     request.any_type = l->pages->request.any_type;
     request.tag = l->pages->request.from.tag;
@@ -148,8 +149,8 @@ static int ask_other(listing *l, const char *address) {
     int err = open_source(l->c->plain, address, &l->source);
     if (err) return err;
     size_t len = dkv__v1__list_keys_request__pack(&request, bytes);
-    err = dkv_rpc_unary(l->source->channel, LIST_KEYS, (dkv_slice){bytes, len},
-                        DKV_PLAIN_TIMEOUT_MS, on_other_page, l);
+    err = dkv_rpc_unary(l->source->channel, dkv_wire_list_method(l->pages->request.database),
+                        (dkv_slice){bytes, len}, DKV_PLAIN_TIMEOUT_MS, on_other_page, l);
     if (!err) l->source->calls++;
     return err;
 }

@@ -70,7 +70,7 @@ static uint64_t begin_by_ms(const dkv_host *host) {
 static bool fetches_long(const dkv_plain_connection *c, const dkv_request *request) {
     if (c->recent_len <= DKV_SOCKET_LARGE || request->op != DKV_OP_GET) return false;
     const dkv_placement *placement = dkv_node_placement(c->plain->host->node);
-    unsigned place = dkv_placement_own_place(placement, dkv_hash_key(request->key).token);
+    unsigned place = dkv_placement_own_place(placement, dkv_request_hash(request).token);
     return place >= dkv_ring_replication(placement->ring);
 }
 

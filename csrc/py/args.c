@@ -233,3 +233,16 @@ PyObject *dkv_py_member_new(const dkv_member *member) {
     return Py_BuildValue("(sssssINs)", member->id, member->address, member->host, member->zone,
                          member->token_name, (unsigned)member->weight, indices, member->plain);
 }
+
+int dkv_py_database_get(const dkv_py_errors *errors, PyObject *object, uint8_t *out) {
+    if (!object || object == Py_None) return 0;
+    int overflow;
+    long number = PyLong_AsLongAndOverflow(object, &overflow);
+    if (PyErr_Occurred()) return -1;
+    if (number < 0 || number >= (long)DKV_DATABASES) {
+        dkv_py_raise_invalid(errors, "the database must be 0 to 15, not %R", object);
+        return -1;
+    }
+    *out = (uint8_t)number;
+    return 0;
+}

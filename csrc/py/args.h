@@ -40,4 +40,8 @@ int dkv_py_map_new(const dkv_py_errors *errors, const char *cluster, PyObject *r
 PyObject *dkv_py_member_new(const dkv_member *member);
 PyObject *dkv_py_token_indices_new(const dkv_member *member);
 
+/* Reads the number of a database. NULL and None leave *out as it is. Returns 0, or -1 with an
+ * exception set. */
+int dkv_py_database_get(const dkv_py_errors *errors, PyObject *object, uint8_t *out);
+
 #endif

@@ -77,7 +77,7 @@ static void ring_dealloc(PyObject *object) {
 static int get_position(const dkv_py_errors *errors, PyObject *key, uint64_t *out) {
     dkv_py_bytes bytes;
     if (dkv_py_key_get(errors, key, &bytes)) return -1;
-    *out = dkv_hash_key(bytes.slice).token;
+    *out = dkv_hash_key(0, bytes.slice).token;
     dkv_py_bytes_release(&bytes);
     return 0;
 }
@@ -87,6 +87,21 @@ static PyObject *module_position(PyObject *module, PyObject *key) {
     uint64_t position;
     if (get_position(&state->errors, key, &position)) return NULL;
     return PyLong_FromUnsignedLongLong(position);
+}
+
+static PyObject *module_key_hash(PyObject *module, PyObject *args) {
+    const dkv_core_state *state = PyModule_GetState(module);
+    PyObject *key, *number;
+    uint8_t database = 0;
+    dkv_py_bytes bytes;
+    if (!PyArg_ParseTuple(args, "OO:key_hash", &key, &number) ||
+        dkv_py_database_get(&state->errors, number, &database) ||
+        dkv_py_bytes_get(&state->errors, key, "a key", &bytes)) {
+        return NULL;
+    }
+    dkv_key_hash hash = dkv_hash_key(database, bytes.slice);
+    dkv_py_bytes_release(&bytes);
+    return Py_BuildValue("(KK)", (unsigned long long)hash.token, (unsigned long long)hash.tag);
 }
 
 static PyObject *replicas_at(const ring_object *self, uint64_t position) {
@@ -144,7 +159,7 @@ static int check_rows(const answers *out, Py_ssize_t n_keys) {
 }
 
 static void fill_row(const dkv_ring *ring, dkv_slice key, const answers *out, Py_ssize_t row) {
-    const uint16_t *list = dkv_ring_replicas(ring, dkv_hash_key(key).token);
+    const uint16_t *list = dkv_ring_replicas(ring, dkv_hash_key(0, key).token);
     Py_ssize_t *to = (Py_ssize_t *)out->view.buf + row * (Py_ssize_t)out->places;
     for (unsigned place = 0; place < out->places; place++) to[place] = list[place];
 }
@@ -428,6 +443,9 @@ static PyType_Spec ring_spec = {
 static PyMethodDef ring_functions[] = {
     {"position", module_position, METH_O,
      "position(key, /)\n--\n\nReturns the position of a key on the ring."},
+    {"key_hash", module_key_hash, METH_VARARGS,
+     "key_hash($module, key, database, /)\n--\n\nReturns (token, tag), by which keys are listed. "
+     "The token is the position on the ring."},
     {0},
 };
 

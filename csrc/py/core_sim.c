@@ -414,7 +414,7 @@ static PyObject *world_holding(PyObject *object, PyObject *key_object) {
     if (!world) return NULL;
     dkv_py_bytes key;
     if (dkv_py_key_get(errors_of(object), key_object, &key)) return NULL;
-    dkv_key_hash hash = dkv_hash_key(key.slice);
+    dkv_key_hash hash = dkv_hash_key(0, key.slice);
     dkv_py_bytes_release(&key);
     uint16_t n = map_of((world_object *)object)->n_members;
     PyObject *tuple = PyTuple_New(n);

@@ -40,6 +40,7 @@ typedef struct call {
 struct turns {
     PyObject_HEAD PyObject *client; /* dkv._net.Client; NULL: closed */
     dkv_client *native;
+    uint8_t database; /* of the client */
     PyObject *create_future;
     PyObject *set_result; /* the names of these methods */
     PyObject *set_exception;
@@ -200,8 +201,9 @@ static call *call_new(turns *self, size_t n) {
     return NULL;
 }
 
-static int add_op(const dkv_net_state *state, call *c, const dkv_request *request, PyObject *key,
+static int add_op(PyObject *object, call *c, const dkv_request *request, PyObject *key,
                   PyObject *value) {
+    const dkv_net_state *state = dkv_net_state_of(object);
     dkv_py_bytes *pins = &c->pins[2 * c->n];
     dkv_client_op *op = &c->ops[c->n];
     if (dkv_py_bytes_get(&state->errors, key, "a key", &pins[0])) return -1;
@@ -210,6 +212,7 @@ static int add_op(const dkv_net_state *state, call *c, const dkv_request *reques
         return -1;
     }
     op->request = *request;
+    op->request.database = ((turns *)object)->database;
     op->request.key = pins[0].slice;
     op->request.value = pins[1].slice;
     c->n++;
@@ -268,7 +271,7 @@ static PyObject *turns_start(PyObject *object, PyObject *const *args, Py_ssize_t
     if (!c) return NULL;
     c->form = form;
     if (n_args == 7 && !is_put) c->fallback = Py_NewRef(args[6]);
-    if (add_op(dkv_net_state_of(object), c, &request, args[1], value)) {
+    if (add_op(object, c, &request, args[1], value)) {
         call_free(c);
         return NULL;
     }
@@ -289,7 +292,7 @@ static PyObject *turns_write(PyObject *object, PyObject *args) {
     call *c = call_new(self, 1);
     if (!c) return NULL;
     c->form = DKV_NET_DETAILED;
-    if (add_op(dkv_net_state_of(object), c, &request, key, value == Py_None ? NULL : value)) {
+    if (add_op(object, c, &request, key, value == Py_None ? NULL : value)) {
         call_free(c);
         return NULL;
     }
@@ -311,7 +314,7 @@ static PyObject *turns_command(PyObject *object, PyObject *args) {
     PyObject *packed = dkv_net_commands_new(dkv_net_state_of(object), commands);
     call *c = packed ? call_new(self, 1) : NULL;
     if (c && options) c->form = DKV_NET_WATCHED;
-    if (c && add_op(dkv_net_state_of(object), c, &request, key, packed)) {
+    if (c && add_op(object, c, &request, key, packed)) {
         call_free(c);
         c = NULL;
     }
@@ -348,7 +351,7 @@ static PyObject *turns_start_many(PyObject *object, PyObject *args) {
     for (Py_ssize_t i = 0; i < n; i++) {
         PyObject *value = values == Py_None ? NULL : PyList_GetItem(values, i);
         if (dkv_net_ttl_get(ttls, i, &request) ||
-            add_op(dkv_net_state_of(object), c, &request, PyList_GetItem(keys, i), value)) {
+            add_op(object, c, &request, PyList_GetItem(keys, i), value)) {
             call_free(c);
             return NULL;
         }
@@ -429,6 +432,7 @@ static PyObject *turns_new(PyTypeObject *type, PyObject *args, PyObject *keyword
     }
     self->client = Py_NewRef(client);
     self->native = native;
+    self->database = ((dkv_net_client *)client)->database;
     self->create_future = Py_NewRef(create_future);
     self->schedule = Py_NewRef(schedule);
     self->explain = Py_NewRef(explain);

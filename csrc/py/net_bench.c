@@ -35,6 +35,7 @@ static PyObject *load_new(PyTypeObject *type, PyObject *args, PyObject *keywords
     options.zipfian = zipfian != 0;
     options.if_absent = if_absent != 0;
     options.seed = seed;
+    options.database = ((dkv_net_client *)client)->database;
     dkv_client *entered = dkv_net_client_enter(client);
     if (!entered) return NULL;
     char why[DKV_DETAIL_MAX] = "";

@@ -7,6 +7,7 @@
 #include "dkv.pb-c.h"
 #include "py/args.h"
 #include "py/net_module.h"
+#include "wire/wire.h"
 
 #define SIGNAL_CHECK_MS 200u /* between two checks for signals */
 
@@ -56,14 +57,18 @@ static int connect_client(client_object *self, const char *seeds, uint32_t timeo
 }
 
 static PyObject *client_new(PyTypeObject *type, PyObject *args, PyObject *keywords) {
-    static char *names[] = {"seeds", "timeout_ms", "hedge_ms", "tls", "login", NULL};
+    static char *names[] = {"seeds", "timeout_ms", "hedge_ms", "tls", "login", "database", NULL};
     const char *seeds;
     unsigned timeout_ms, hedge_ms;
     const char *login[2];
     dkv_tls_files tls = {0};
-    if (!PyArg_ParseTupleAndKeywords(args, keywords, "sII(zzz)(zz):Client", names, &seeds,
+    PyObject *number = NULL;
+    uint8_t database = 0;
+    if (!PyArg_ParseTupleAndKeywords(args, keywords, "sII(zzz)(zz)|O:Client", names, &seeds,
                                      &timeout_ms, &hedge_ms, &tls.certificate, &tls.key,
-                                     &tls.authority, &login[0], &login[1])) {
+                                     &tls.authority, &login[0], &login[1], &number) ||
+        dkv_py_database_get(&((dkv_net_state *)PyType_GetModuleState(type))->errors, number,
+                            &database)) {
         return NULL;
     }
     client_object *self = PyObject_New(client_object, type);
@@ -72,6 +77,7 @@ static PyObject *client_new(PyTypeObject *type, PyObject *args, PyObject *keywor
     self->users = 0;
     self->forks = dkv_client_forks();
     self->closed = false;
+    self->database = database;
     if (connect_client(self, seeds, timeout_ms, hedge_ms, &tls, login)) {
         self->closed = true;
         Py_CLEAR(self);
@@ -121,6 +127,7 @@ static PyObject *result_of(client_object *self, dkv_client_op *op, dkv_net_form 
     const dkv_net_state *state = dkv_net_state_of((PyObject *)self);
     if (!dkv_net_client_enter((PyObject *)self)) return NULL;
     PyObject *result = NULL;
+    op->request.database = self->database;
     if (run_op(self, op) == 0) {
         if (!op->err) {
             result = dkv_net_result_new(state, op, form);
@@ -256,10 +263,16 @@ static bool has_error(PyObject *results) {
     return found;
 }
 
+/* `database`: NULL or None for that of the client. */
 static PyObject *run_many(PyObject *object, dkv_op kind, dkv_net_lists lists, unsigned level,
-                          unsigned timeout_ms) {
+                          unsigned timeout_ms, PyObject *database) {
     client_object *self = (client_object *)object;
-    dkv_request request = {.op = kind, .level = (dkv_level)level, .timeout_ms = timeout_ms};
+    dkv_request request = {.op = kind,
+                           .level = (dkv_level)level,
+                           .timeout_ms = timeout_ms,
+                           .database = self->database};
+    if (dkv_py_database_get(&dkv_net_state_of(object)->errors, database, &request.database))
+        return NULL;
     if (!dkv_net_client_enter(object)) return NULL;
     PyObject *results = dkv_net_run_many(dkv_net_state_of(object), self->client, &request, lists);
     if (results && has_error(results)) {
@@ -282,14 +295,16 @@ static PyObject *client_put_many(PyObject *object, PyObject *args) {
         return NULL;
     }
     return run_many(object, DKV_OP_PUT, (dkv_net_lists){keys, values, NULL, ttls}, level,
-                    timeout_ms);
+                    timeout_ms, NULL);
 }
 
 static PyObject *client_copy_many(PyObject *object, PyObject *args) {
     dkv_net_lists lists = {0};
+    PyObject *database = NULL;
     unsigned level, timeout_ms;
-    if (!PyArg_ParseTuple(args, "O!O!O!II:copy_many", &PyList_Type, &lists.keys, &PyList_Type,
-                          &lists.values, &PyList_Type, &lists.versions, &level, &timeout_ms)) {
+    if (!PyArg_ParseTuple(args, "O!O!O!II|O:copy_many", &PyList_Type, &lists.keys, &PyList_Type,
+                          &lists.values, &PyList_Type, &lists.versions, &level, &timeout_ms,
+                          &database)) {
         return NULL;
     }
     Py_ssize_t n = PyList_Size(lists.keys);
@@ -297,14 +312,14 @@ static PyObject *client_copy_many(PyObject *object, PyObject *args) {
         PyErr_SetString(PyExc_ValueError, "keys, values and versions must have the same length");
         return NULL;
     }
-    return run_many(object, DKV_OP_PUT, lists, level, timeout_ms);
+    return run_many(object, DKV_OP_PUT, lists, level, timeout_ms, database);
 }
 
 static PyObject *run_many_keys(PyObject *object, PyObject *args, dkv_op kind) {
     PyObject *keys;
     unsigned level, timeout_ms;
     if (!PyArg_ParseTuple(args, "O!II", &PyList_Type, &keys, &level, &timeout_ms)) return NULL;
-    return run_many(object, kind, (dkv_net_lists){.keys = keys}, level, timeout_ms);
+    return run_many(object, kind, (dkv_net_lists){.keys = keys}, level, timeout_ms, NULL);
 }
 
 static PyObject *client_get_many(PyObject *object, PyObject *args) {
@@ -589,12 +604,19 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     unsigned long long token, tag;
     Py_buffer prefix;
     unsigned form, timeout_ms;
-    if (!PyArg_ParseTuple(args, "sKKy*II:list_keys", &question.node, &token, &tag, &prefix, &form,
-                          &timeout_ms)) {
+    PyObject *number = NULL;
+    uint8_t database = self->database;
+    if (!PyArg_ParseTuple(args, "sKKy*II|O:list_keys", &question.node, &token, &tag, &prefix, &form,
+                          &timeout_ms, &number)) {
+        return NULL;
+    }
+    if (dkv_py_database_get(&state->errors, number, &database)) {
+        PyBuffer_Release(&prefix);
         return NULL;
     }
     Dkv__V1__ListKeysRequest request;
     dkv__v1__list_keys_request__init(&request);
+    request.database = database;
     request.token = token;
     request.tag = tag;
     request.prefix = (ProtobufCBinaryData){(size_t)prefix.len, prefix.buf};
@@ -607,7 +629,7 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     } else if (dkv_net_client_enter(object)) {
         question.request = (dkv_slice){bytes, dkv__v1__list_keys_request__pack(&request, bytes)};
         dkv_net_release_gil();
-        dkv_client_call(self->client, "/dkv.v1.KV/ListKeys", timeout_ms, &question, 1);
+        dkv_client_call(self->client, dkv_wire_list_method(database), timeout_ms, &question, 1);
         dkv_net_take_gil();
         dkv_net_client_leave(object);
         if (PyErr_Occurred()) {
@@ -654,7 +676,8 @@ static PyMethodDef client_methods[] = {
      "PutResult or "
      "Error."},
     {"copy_many", client_copy_many, METH_VARARGS,
-     "copy_many($self, keys, values, versions, level, timeout_ms, /)\n--\n\nThe versions are "
+     "copy_many($self, keys, values, versions, level, timeout_ms, database=None, /)\n--\n\nThe "
+     "versions are "
      "tuples (hlc, origin, expires_ms[, type]). Returns a list of bool or Error: whether the copy "
      "is now "
      "the newest write of its key. Without a version, the result is a PutResult."},
@@ -672,7 +695,8 @@ static PyMethodDef client_methods[] = {
     {"stats", client_stats, METH_NOARGS,
      "stats($self, /)\n--\n\nReturns (reads, hedged, passed_over)."},
     {"list_keys", client_list_keys, METH_VARARGS,
-     "list_keys($self, node, token, tag, prefix, form, timeout_ms, /)\n--\n\nReturns "
+     "list_keys($self, node, token, tag, prefix, form, timeout_ms, database=None, "
+     "/)\n--\n\nReturns "
      "(keys, token, tag, last)."},
     {"status", client_status, METH_VARARGS,
      "status($self, nodes, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
@@ -703,7 +727,8 @@ static PyMethodDef client_methods[] = {
 };
 
 static PyType_Slot client_slots[] = {
-    {Py_tp_doc, "Client(seeds, timeout_ms, hedge_ms, tls, login)\n--\n\nSee dkv.Client."},
+    {Py_tp_doc,
+     "Client(seeds, timeout_ms, hedge_ms, tls, login, database=0)\n--\n\nSee dkv.Client."},
     {Py_tp_new, client_new},
     {Py_tp_dealloc, client_dealloc},
     {Py_tp_methods, client_methods},

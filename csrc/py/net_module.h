@@ -63,6 +63,7 @@ typedef struct dkv_net_client {
     size_t users;
     unsigned forks; /* value of dkv_client_forks for which `users` is right */
     bool closed;
+    uint8_t database; /* of all its keys */
 } dkv_net_client;
 
 /* Returns the client of `object`, a dkv._net.Client. It stays valid until dkv_net_client_leave,

@@ -28,10 +28,28 @@ bool dkv_redis_quit(session *s, dkv_args args) {
     return dkv_redis_say_ok(s);
 }
 
+/* The rights and the feature level are checked for each later command instead: some clients go on
+ * after a SELECT that has failed, and would write to the former database. */
 bool dkv_redis_select(session *s, dkv_args args) {
-    if (dkv_slice_is_word(args.at[1], "0")) return dkv_redis_say_ok(s);
-    return dkv_redis_fail(s,
-                          "ERR dkv has only database 0: let your keys begin with a prefix instead");
+    int64_t number;
+    if (!dkv_slice_is_number(args.at[1], &number)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
+    if (number < 0 || number >= DKV_DATABASES)
+        return dkv_redis_fail(s, "ERR DB index is out of range");
+    s->database = (uint8_t)number;
+    return dkv_redis_say_ok(s);
+}
+
+bool dkv_redis_reset(session *s, dkv_args args) {
+    (void)args;
+    if (s->has_logged_in)
+        return dkv_redis_fail(s, "ERR RESET cannot undo a login: open a new connection instead");
+    dkv_redis_multi_end(s);
+    s->database = 0;
+    s->protocol = 2;
+    s->name.len = 0;
+    dkv_redis_begin(s);
+    dkv_redis_status(s, "RESET");
+    return true;
 }
 
 /* ---- logins ---- */
@@ -43,6 +61,7 @@ static dkv_redis_login log_in(session *s, const dkv_slice *name, const dkv_slice
     dkv_redis_login login =
         port->log_in ? port->log_in(s, name, password, error) : DKV_REDIS_REFUSED;
     if (login == DKV_REDIS_REFUSED) dkv_redis_fail(s, "%s", error);
+    s->has_logged_in |= login == DKV_REDIS_ACCEPTED;
     return login;
 }
 

@@ -23,7 +23,7 @@ typedef dkv_redis_server server;
 
 /* Redis has random ids. These are derived from the names, so that all nodes say the same. */
 static const char *id_of(const server *one, char id[ID_DIGITS + 1]) {
-    dkv_key_hash hash = dkv_hash_key(dkv_slice_of(one->name));
+    dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(one->name));
     snprintf(id, ID_DIGITS + 1, "%016" PRIx64 "%016" PRIx64 "%08" PRIx32, hash.token, hash.tag,
              (uint32_t)(hash.token ^ hash.tag));
     return id;

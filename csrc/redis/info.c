@@ -56,7 +56,11 @@ bool dkv_redis_info(session *s, dkv_args args) {
                         facts.cluster, facts.node);
     }
     if (begin_section(s, &text, args, "Keyspace")) {
-        dkv_redis_print(s, &text, "db0:keys=%" PRIu64 ",expires=0,avg_ttl=0\r\n", facts.keys);
+        for (uint8_t i = 0; i < DKV_DATABASES; i++) {
+            if (i && (!facts.keys[i] || !dkv_redis_may_count(s, i))) continue;
+            dkv_redis_print(s, &text, "db%u:keys=%" PRIu64 ",expires=0,avg_ttl=0\r\n", i,
+                            facts.keys[i]);
+        }
     }
     dkv_redis_begin(s);
     dkv_redis_lines(s, dkv_buf_slice(&text));
@@ -68,7 +72,7 @@ bool dkv_redis_info(session *s, dkv_args args) {
 
 static const char *const settings[][2] = {{"save", ""},
                                           {"appendonly", "yes"},
-                                          {"databases", "1"},
+                                          {"databases", "16"},
                                           {"maxmemory", "0"},
                                           {"maxmemory-policy", "noeviction"}};
 

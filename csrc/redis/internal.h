@@ -133,6 +133,16 @@ static inline bool dkv_redis_may(dkv_redis_session *s, unsigned rights, dkv_slic
     return !s->redis->port->may || s->redis->port->may(s, rights, start, why);
 }
 
+/* Whether the client's rights apply to this database. */
+static inline bool dkv_redis_has_database(const dkv_redis_session *s, uint8_t database) {
+    return !s->caller || !s->caller->user || dkv_user_has_database(s->caller->user, database);
+}
+
+/* Whether the client may know how many keys it has. */
+static inline bool dkv_redis_may_count(const dkv_redis_session *s, uint8_t database) {
+    return database == 0 || dkv_redis_has_database(s, database);
+}
+
 static inline dkv_redis_facts dkv_redis_facts_of(dkv_redis_session *s) {
     dkv_redis_facts facts = {.cluster = "", .node = "", .copies = 1};
     if (s->redis->port->describe) s->redis->port->describe(s, &facts);
@@ -275,7 +285,7 @@ void dkv_redis_slot_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *re
 /* ---- many.c ---- */
 
 dkv_redis_begin_command dkv_redis_mget, dkv_redis_mset, dkv_redis_del, dkv_redis_exists,
-    dkv_redis_scan, dkv_redis_keys, dkv_redis_dbsize, dkv_redis_flush;
+    dkv_redis_scan, dkv_redis_keys, dkv_redis_dbsize, dkv_redis_flush, dkv_redis_flush_all;
 
 /* Sends the next requests of s->many, and answers when it is complete. Returns true if it is. */
 bool dkv_redis_many_continue(dkv_redis_session *s);
@@ -298,7 +308,7 @@ void dkv_redis_multi_end(dkv_redis_session *s);
 /* ---- client.c, info.c, cluster.c, refused.c ---- */
 
 dkv_redis_begin_command dkv_redis_ping, dkv_redis_echo, dkv_redis_quit, dkv_redis_select,
-    dkv_redis_auth, dkv_redis_hello, dkv_redis_client;
+    dkv_redis_reset, dkv_redis_auth, dkv_redis_hello, dkv_redis_client;
 
 /* Answers a command that needs a login. Returns true. */
 bool dkv_redis_refuse_stranger(dkv_redis_session *s);

@@ -6,6 +6,7 @@
  *   SCAN, KEYS     fetches one page of keys, or all
  *   DBSIZE         fetches pages, and counts their keys
  *   FLUSHDB        fetches a page of keys, then deletes each, and so on
+ *   FLUSHALL       does that for one database after the other
  *
  * If a request fails, the whole command fails. The error says how many keys were written. */
 #include <inttypes.h>
@@ -17,12 +18,13 @@
 #include "redis/internal.h"
 
 #define IN_FLIGHT_MAX 256u
-#define ANSWER_MAX 33554432u /* bytes of values in the answer to MGET, or of keys in that to KEYS \
-                              */
-#define COMPARED_BYTES 4u    /* see keep_matching */
-#define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
-#define COUNTED_MAX 100000   /* DBSIZE counts so many keys ... */
-#define COUNT_MS 1000u       /* ... for so long, and estimates the rest */
+#define ANSWER_MAX                                                                              \
+    33554432u              /* bytes of values in the answer to MGET, or of keys in that to KEYS \
+                            */
+#define COMPARED_BYTES 4u  /* see keep_matching */
+#define CURSOR_SHIFT 11    /* some clients store a cursor as a double, which has 53 bits */
+#define COUNTED_MAX 100000 /* DBSIZE counts so many keys ... */
+#define COUNT_MS 1000u     /* ... for so long, and estimates the rest */
 
 typedef dkv_redis_session session;
 
@@ -51,6 +53,8 @@ typedef struct dkv_redis_many {
     size_t compared_bytes; /* of the page */
     dkv_buf matching;      /* the keys that match, encoded */
     uint64_t began_ms;
+    uint8_t database;     /* of the items */
+    uint8_t end_database; /* CLEAR goes on with those below this one */
 } many;
 
 void dkv_redis_many_give_up(session *s) {
@@ -153,7 +157,7 @@ void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
 /* The request for item `i`, without its commands. */
 static dkv_request request_of(const session *s, size_t i) {
     const many *m = s->many;
-    dkv_request request = {.op = m->op, .database = s->database, .key = m->args[i]};
+    dkv_request request = {.op = m->op, .database = m->database, .key = m->args[i]};
     if (m->kind != MSET) return request;
     request.key = m->args[2 * i];
     request.value = m->args[2 * i + 1];
@@ -188,6 +192,18 @@ static void answer_success(session *s) {
     dkv_redis_many_end(s);
 }
 
+/* Lets the listing begin again, in the next database of the client. False if there is none. */
+static bool turn_to_next_database(session *s) {
+    many *m = s->many;
+    do {
+        if (++m->database >= m->end_database) return false;
+    } while (!dkv_redis_has_database(s, m->database));
+    m->pages.request.database = m->database;
+    m->pages.request.from = (dkv_key_hash){0};
+    m->pages.is_last = false;
+    return true;
+}
+
 /* Returns false if it must wait. */
 static bool go_on_with_items(session *s) {
     many *m = s->many;
@@ -198,7 +214,7 @@ static bool go_on_with_items(session *s) {
         return false;
     } else if (m->has_failed) {
         answer_failure(s);
-    } else if (m->kind == CLEAR && !m->pages.is_last) {
+    } else if (m->kind == CLEAR && (!m->pages.is_last || turn_to_next_database(s))) {
         m->needs_page = true;
     } else {
         answer_success(s);
@@ -287,7 +303,7 @@ static void count_page(session *s) {
         if (m->found < COUNTED_MAX && dkv_redis_now_of(s).ms < m->began_ms + COUNT_MS) return;
         double part = ((double)m->pages.request.from.token + 1) / 0x1p64;
         double estimate = (double)m->found / part, doubt = 3 * sqrt((double)m->found + 1) / part;
-        double indexed = (double)dkv_redis_facts_of(s).keys;
+        double indexed = (double)dkv_redis_facts_of(s).keys[m->database];
         m->found = (int64_t)(indexed <= estimate + doubt ? indexed : estimate);
     }
     answer_success(s);
@@ -317,7 +333,7 @@ static void take_page(session *s) {
 static void fail_listing(session *s) {
     many *m = s->many;
     if (m->kind == COUNT) { /* monitors ask most of all while nodes are down */
-        m->found = (int64_t)dkv_redis_facts_of(s).keys;
+        m->found = (int64_t)dkv_redis_facts_of(s).keys[m->database];
         answer_success(s);
         return;
     }
@@ -441,7 +457,8 @@ static bool prepare_pages(session *s) {
     request->database = s->database;
     m->pages.only_counts = m->kind == COUNT;
     unsigned right = m->kind == CLEAR ? DKV_REDIS_CLEARS : DKV_REDIS_LISTS;
-    if (m->pages.only_counts || dkv_redis_may(s, right, request->prefix, why)) return false;
+    if (m->pages.only_counts && dkv_redis_may_count(s, m->database)) return false;
+    if (dkv_redis_may(s, right, request->prefix, why)) return false;
     return dkv_redis_fail(s, "NOPERM %s", why);
 }
 
@@ -473,6 +490,7 @@ static bool begin(session *s, dkv_args args, many_kind kind, dkv_op op) {
     if (s->is_broken) return true;
     s->many->kind = kind;
     s->many->op = op;
+    s->many->database = s->database;
     s->n_writes += writes(s->many);
     if (kind >= SCAN ? prepare_pages(s) : prepare_items(s)) dkv_redis_many_end(s);
     return true;
@@ -510,4 +528,17 @@ bool dkv_redis_flush(session *s, dkv_args args) {
     bool has_mode = dkv_redis_has(args, 1, "ASYNC") || dkv_redis_has(args, 1, "SYNC");
     if (args.n != 1u + has_mode) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
     return begin(s, args, CLEAR, DKV_OP_DELETE);
+}
+
+/* Prefixes are the same in all databases of a user, so the rights for the selected one decide. */
+bool dkv_redis_flush_all(session *s, dkv_args args) {
+    if (!dkv_redis_flush(s, args)) return false;
+    many *m = s->many;
+    if (!m || s->is_broken) return true;
+    m->database = 0;
+    while (m->database < s->database && !dkv_redis_has_database(s, m->database)) m->database++;
+    m->pages.request.database = m->database;
+    bool has_others = dkv_redis_now_of(s).feature_level >= 2;
+    m->end_database = has_others ? DKV_DATABASES : 1;
+    return true;
 }

@@ -34,7 +34,7 @@
 
 typedef struct dkv_redis_session dkv_redis_session;
 
-/* What a client wants to do with a key, or with the keys that begin with it. */
+/* What a client wants to do with a key of its database, or with the keys that begin with it. */
 typedef enum dkv_redis_right {
     DKV_REDIS_READS = 1,
     DKV_REDIS_WRITES = 2,
@@ -59,7 +59,8 @@ typedef struct dkv_redis_facts {
     const char *cluster, *node;
     uint64_t uptime_s;
     uint64_t requests; /* since the start */
-    uint64_t keys;     /* of the cluster: an estimate that includes expired ones */
+    /* The keys of the cluster in each database: estimates that include expired ones. */
+    uint64_t keys[DKV_DATABASES];
     uint64_t memory_bytes;
     unsigned copies;  /* replicas that confirm a put */
     bool is_operator; /* this client is */
@@ -194,6 +195,7 @@ struct dkv_redis_session {
     dkv_buf name, library, library_version; /* see CLIENT */
     uint8_t protocol;                       /* of RESP: 2 or 3 */
     uint8_t database;                       /* the selected one */
+    bool has_logged_in;                     /* with a password */
     dkv_version last_seen;                  /* the newest version in a reply */
     unsigned fewest_copies;                 /* of a command's write since WAIT; 0: there was none */
 

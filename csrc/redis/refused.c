@@ -19,6 +19,7 @@ static const struct {
      "dkv has no streams: use a message broker, such as Redis or NATS"},
     {" RENAME RENAMENX COPY MOVE ",
      "dkv works on one key at a time: read one key, and write the other"},
+    {" SWAPDB ", "dkv cannot change many keys at once: let the clients SELECT the other database"},
 };
 
 /* The name in upper case between spaces, as `refused` has it; "" if it is no name. */

@@ -39,7 +39,8 @@ static void begin(dkv_countdowns *all, dkv_key_hash hash, const dkv_record *reco
     if (!c) return;
     memcpy(c->key, record->key.data, record->key.len);
     c->hash = hash;
-    c->record = (dkv_record){.key = {c->key, record->key.len},
+    c->record = (dkv_record){.database = record->database,
+                             .key = {c->key, record->key.len},
                              .version = record->version,
                              .expires_ms = record->expires_ms};
     if (dkv_map_set(&all->by_token, hash.token, c) ||
@@ -51,7 +52,7 @@ static void begin(dkv_countdowns *all, dkv_key_hash hash, const dkv_record *reco
 void dkv_countdowns_note(dkv_countdowns *all, dkv_key_hash hash, const dkv_record *record,
                          int64_t due_ns) {
     countdown *c = dkv_map_get(&all->by_token, hash.token);
-    if (c && dkv_slice_eq(c->record.key, record->key)) {
+    if (c && c->record.database == record->database && dkv_slice_eq(c->record.key, record->key)) {
         if (dkv_version_cmp(record->version, c->record.version) <= 0) return;
         c->record.version = record->version;
         if (dkv_end_ms(record->expires_ms) == dkv_end_ms(c->record.expires_ms)) return;

@@ -66,7 +66,7 @@ static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const
     if (edit->changes || edit->value.is_present != watch->was_present) return false;
     if (!dkv_version_is_none(version) && !dkv_version_cmp(version, watch->version)) return true;
     if (watch->was_present) return false;
-    dkv_hlc horizon = dkv_horizon_at(replica, dkv_hash_key(edit->before.key).token);
+    dkv_hlc horizon = dkv_horizon_at(replica, dkv_record_hash(&edit->before).token);
     return (version.hlc <= watch->since && horizon <= watch->since) ||
            DKV_PLANTED(WATCH_ONLY_VALUES);
 }

@@ -69,7 +69,7 @@ void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_
         dkv_end_ttl_ms(dkv_replica_end_to_keep(replica, at, record->version, record->expires_ms));
     if (!ms) return;
     if (DKV_PLANTED(SHORT_COUNTDOWN) && ms > 1000) ms = 1000;
-    dkv_key_hash hash = dkv_hash_key(record->key);
+    dkv_key_hash hash = dkv_record_hash(record);
     ms += TURN_MS * dkv_placement_own_place(replica->options.placement, hash.token);
     dkv_countdowns_note(&replica->countdowns, hash, record, at->now_ns + dkv_ns_of_ms(ms));
 }

@@ -27,7 +27,7 @@ dkv_verdict dkv_horizon_judge(const dkv_replica *replica, dkv_key_hash hash,
 
 int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late late,
                       uint64_t cookie, dkv_verdict *verdict, dkv_store_applied *out) {
-    dkv_key_hash hash = dkv_hash_key(record->key);
+    dkv_key_hash hash = dkv_record_hash(record);
     *verdict = dkv_horizon_judge(replica, hash, record, late);
     *out = (dkv_store_applied){.hash = hash};
     if (*verdict == DKV_FORGET) {
@@ -68,5 +68,8 @@ dkv_version dkv_horizon_renew(dkv_replica *replica) {
 
 dkv_record dkv_horizon_tombstone(const dkv_record *forgotten) {
     dkv_version version = dkv_version_of_erasure(forgotten->version);
-    return (dkv_record){.key = forgotten->key, .version = version, .kind = DKV_KIND_TOMBSTONE};
+    return (dkv_record){.database = forgotten->database,
+                        .key = forgotten->key,
+                        .version = version,
+                        .kind = DKV_KIND_TOMBSTONE};
 }

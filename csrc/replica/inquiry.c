@@ -52,6 +52,7 @@ static void begin(const dkv_moment *at, write_request *w) {
 /* Asks the replicas that can take the write, and were not asked yet. */
 static void ask(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_message message = {.kind = DKV_MSG_FETCH, .id = w->r.task.id};
+    message.fetch.database = w->r.database;
     message.fetch.key = w->r.key;
     message.fetch.version_only = true;
     unsigned left = w->r.quotas[0].places & ~(unsigned)(w->inquiry.asked | w->inquiry.answered);

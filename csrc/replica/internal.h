@@ -177,6 +177,7 @@ typedef struct request {
     int64_t deadline_ns;
     int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
     dkv_key_hash hash;
+    uint8_t database;         /* of the key */
     dkv_slice key;            /* stored after the struct */
     size_t forwarded_bytes;   /* this request's part of replica.forwarded_bytes */
     dkv_placement *placement; /* held until the request ends */

@@ -1,7 +1,8 @@
 /* Lists the keys that this node holds, for clients.
  *
  * The index knows only the hashes of the keys, so each key costs a read of its record. One request
- * returns a page: the keys from `from` on, in the order of their hashes. A page ends
+ * returns a page: the keys of one database from `from` on, in the order of their hashes. A page
+ * ends
  *
  * - after LIST_RECORDS_MAX records or LIST_BYTES_MAX bytes,
  * - where this node is no longer a replica, or not in sync: it could miss keys there.
@@ -47,6 +48,7 @@ typedef struct listing {
     bool has_ends; /* at least one of them expires */
     dkv_buf text;  /* keys and values */
     bool with_values, any_type;
+    uint8_t database;
     size_t prefix_len;
     uint8_t prefix[];
 } listing;
@@ -159,13 +161,14 @@ static void step(dkv_replica *replica, listing *l) {
     dkv_key_hash hash;
     dkv_store_entry entry;
     int err = dkv_store_next(replica->options.store, l->next, &hash, &entry);
-    if (err || hash.token > l->last) {
+    if (err || hash.token > l->last || !dkv_store_values(replica->options.store, l->database)) {
         l->next = (dkv_key_hash){l->last + 1, 0};
         l->is_full = true;
         return;
     }
     bool fits = l->steps++ < LIST_STEPS_MAX;
-    if (fits && entry.kind == DKV_KIND_VALUE) fits = read_entry(replica, l, hash, &entry);
+    bool is_wanted = entry.kind == DKV_KIND_VALUE && entry.database == l->database;
+    if (fits && is_wanted) fits = read_entry(replica, l, hash, &entry);
     l->next = hash;
     l->is_full = !fits;
     if (fits || DKV_PLANTED(SKIP_LISTED)) l->is_full |= !dkv_key_hash_next(&l->next);
@@ -184,7 +187,7 @@ static int add(listing *l, const dkv_record *record) {
     if (!all) return DKV_ERR_NO_MEMORY;
     l->all = all;
     listed *one = &l->all[l->n];
-    *one = (listed){dkv_hash_key(record->key), l->text.len, *record};
+    *one = (listed){dkv_record_hash(record), l->text.len, *record};
     one->record.value.len = value.len;
     one->record.expires_ms = dkv_end_ms(record->expires_ms);
     l->has_ends |= record->expires_ms != 0;
@@ -226,6 +229,16 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
         refuse(at, handle, DKV_ERR_INVALID, "the prefix is longer than any key");
         return;
     }
+    if (asked->database >= DKV_DATABASES) {
+        refuse(at, handle, DKV_ERR_INVALID, DKV_NO_SUCH_DATABASE);
+        return;
+    }
+    if (asked->database && replica->options.features->promised < 2) {
+        refuse(at, handle, DKV_ERR_PRECONDITION,
+               "databases other than 0 need feature level 2: upgrade all nodes, and run `dkv "
+               "upgrade finish`");
+        return;
+    }
     if (share < 0) {
         refuse(at, handle, DKV_ERR_PRECONDITION,
                "this node does not hold this part of the ring: ask one of its replicas");
@@ -255,6 +268,7 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->last = last_complete(replica, (uint32_t)share);
     l->with_values = asked->with_values;
     l->any_type = asked->any_type;
+    l->database = asked->database;
     l->prefix_len = asked->prefix.len;
     if (l->prefix_len) memcpy(l->prefix, asked->prefix.data, l->prefix_len);
     replica->counts.requests++;

@@ -77,7 +77,8 @@ static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
 /* The answers to a query, given the reply to its get. */
 static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
                          const dkv_reply *got) {
-    dkv_record record = {.key = q->asked.key,
+    dkv_record record = {.database = q->asked.database,
+                         .key = q->asked.key,
                          .value = got->value,
                          .version = got->err ? got->watch.version : got->version,
                          .kind = got->err ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
@@ -101,10 +102,10 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
 
 /* ---- commands that write, at feature level 1 ---- */
 
-static bool are_all_up(dkv_replica *replica, const dkv_moment *at, dkv_slice key) {
+static bool are_all_up(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
     dkv_replicas replicas;
     const dkv_placement *placement = replica->options.placement;
-    dkv_placement_find(placement, dkv_hash_key(key).token, &replicas);
+    dkv_placement_find(placement, dkv_request_hash(asked).token, &replicas);
     for (unsigned i = 0; i < replicas.n; i++) {
         uint16_t m = replicas.list[i];
         if (m != placement->self && dkv_restart_want(replica, at, m) == DKV_REACH_DOWN)
@@ -118,7 +119,7 @@ static void write_as_before(dkv_replica *replica, const dkv_moment *at, dkv_quer
     dkv_buf room = {0};
     int err = dkv_former_request(&q->asked, at->wall_ms, &room, &next);
     bool may_await = q->asked.awaits_all && !err && next.op != DKV_OP_GET;
-    if (may_await && are_all_up(replica, at, next.key)) next.level = DKV_LEVEL_ALL;
+    if (may_await && are_all_up(replica, at, &next)) next.level = DKV_LEVEL_ALL;
     if (err) {
         dkv_query_reply(replica, at, q, &(dkv_reply){.err = err});
     } else {
@@ -160,10 +161,10 @@ void dkv_query_reply(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
 /* ---- at a replica ---- */
 
 /* The first replica with a link; −1 if there is none, or if this node is a replica. */
-static int find_replica(dkv_replica *replica, const dkv_moment *at, dkv_slice key) {
+static int find_replica(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
     dkv_replicas replicas;
     const dkv_placement *placement = replica->options.placement;
-    dkv_placement_find(placement, dkv_hash_key(key).token, &replicas);
+    dkv_placement_find(placement, dkv_request_hash(asked).token, &replicas);
     for (unsigned i = 0; i < replicas.n; i++) {
         if (replicas.list[i] == placement->self) return -1;
     }
@@ -177,7 +178,7 @@ static int find_replica(dkv_replica *replica, const dkv_moment *at, dkv_slice ke
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     bool may = !q->to.link && replica->options.features->level >= 2 &&
                replica->counts.requests < DKV_REQUESTS_MAX;
-    int peer = may ? find_replica(replica, at, q->asked.key) : -1;
+    int peer = may ? find_replica(replica, at, &q->asked) : -1;
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (peer < 0 || until_ns >= q->deadline_ns) return false;
     if (dkv_timers_set(&replica->timers, &q->timed.timer, until_ns)) return false;

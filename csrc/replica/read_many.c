@@ -77,7 +77,8 @@ static void repair_one(dkv_replica *replica, const dkv_moment *at, read_request 
 static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     unsigned lacking = DKV_SET(HAS_OLDER) | DKV_SET(HAS_NONE) | DKV_SET(NOT_IN_SYNC);
     dkv_message apply = {.kind = DKV_MSG_APPLY, .id = q->r.task.id};
-    apply.apply = (dkv_record){.key = q->r.key,
+    apply.apply = (dkv_record){.database = DKV_PLANTED(REPAIR_IN_DATABASE_0) ? 0 : q->r.database,
+                               .key = q->r.key,
                                .value = dkv_buf_slice(&q->value),
                                .version = q->version,
                                .kind = q->kind,

@@ -107,6 +107,7 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
                              .level = q->r.level,
                              .failover = q->failover,
                              .any_type = q->any_type,
+                             .database = q->r.database,
                              .key = q->r.key};
         dkv_retry_later(replica, at, &q->r, &again);
     }
@@ -300,7 +301,9 @@ static void ask_own_store(dkv_replica *replica, const dkv_moment *at, read_reque
 
 static void ask_peer(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                      bool with_value) {
-    dkv_message message = {.kind = DKV_MSG_FETCH, .id = q->r.task.id, .fetch.key = q->r.key};
+    dkv_message message = {.kind = DKV_MSG_FETCH,
+                           .id = q->r.task.id,
+                           .fetch = {.database = q->r.database, .key = q->r.key}};
     switch (dkv_peers_want(replica->options.peers, at, q->r.list[i])) {
     case DKV_REACH_UP:
         message.fetch.version_only = !with_value;

@@ -697,7 +697,7 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
     dkv_store_applied applied;
     int err = message->fetch_reply.err;
     note_serves(rep, at, message->fetch_reply.serves);
-    if (!err && dkv_key_hash_cmp(dkv_hash_key(record->key), w->transfer.hash)) {
+    if (!err && dkv_key_hash_cmp(dkv_record_hash(record), w->transfer.hash)) {
         err = DKV_ERR_PROTOCOL;
     }
     if (!err) {

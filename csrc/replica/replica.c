@@ -109,6 +109,7 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     r->to = to;
     r->op = asked->op;
     r->level = dkv_request_is_decided(asked) ? dkv_request_level(asked) : asked->level;
+    r->database = asked->database;
     r->key = (dkv_slice){key, asked->key.len};
     r->hash = hash;
     r->deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms);
@@ -142,7 +143,7 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
         return;
     }
     replica->served_ns = at->now_ns;
-    dkv_key_hash hash = dkv_hash_key(asked->key);
+    dkv_key_hash hash = dkv_request_hash(asked);
     if (dkv_read_at_once(replica, at, to, asked, hash)) return;
     request *r = request_new(replica, at, to, asked, hash);
     if (r) replica->forwarded_bytes += r->forwarded_bytes = forwarded_bytes;
@@ -204,7 +205,7 @@ static void refuse_for_level(dkv_replica *replica, const dkv_moment *at, reply_t
 }
 
 static unsigned needed_level(const dkv_request *asked, unsigned level) {
-    bool is_new = asked->type || (level < 2 && !dkv_former_knows(asked));
+    bool is_new = asked->type || asked->database || (level < 2 && !dkv_former_knows(asked));
     return is_new && asked->feature_level < 2 ? 2 : asked->feature_level;
 }
 
@@ -257,9 +258,12 @@ void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t 
  * deletion is never forwarded. The caller repeats a failed deletion. */
 static void delete_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record,
                          dkv_condition condition) {
-    dkv_request asked = {.op = DKV_OP_DELETE, .condition = condition, .key = record->key};
+    dkv_request asked = {.op = DKV_OP_DELETE,
+                         .condition = condition,
+                         .database = record->database,
+                         .key = record->key};
     request *r =
-        request_new(replica, at, (reply_to){.link = NOBODY}, &asked, dkv_hash_key(asked.key));
+        request_new(replica, at, (reply_to){.link = NOBODY}, &asked, dkv_request_hash(&asked));
     write_request *w = (write_request *)r;
     if (!r) return;
     if (r->own_place < 0 || !dkv_write_let_decide(w, &asked)) {
@@ -296,6 +300,7 @@ static void decide(dkv_replica *replica, const dkv_moment *at, read_request *q) 
                          .timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1,
                          .condition = DKV_IF_ANY,
                          .any_type = q->any_type,
+                         .database = q->r.database,
                          .key = q->r.key};
     if (q->r.waits_until_ns) asked.wait_ms = asked.timeout_ms;
     begin(replica, at, q->r.to, &asked);

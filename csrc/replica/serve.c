@@ -91,7 +91,7 @@ static void serve_end(dkv_replica *replica, serve *s) {
 /* Gives the record to the store, unless this node has forgotten its key: then *needs is false. */
 static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *message, serve *s,
                  bool *needs) {
-    dkv_key_hash hash = dkv_hash_key(message->apply.key);
+    dkv_key_hash hash = dkv_record_hash(&message->apply);
     dkv_verdict verdict = DKV_TAKE;
     *needs = true;
     if (!message->late) {
@@ -111,7 +111,7 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
     serve *s = serve_new(replica, link, message->id, false);
     int err = s ? DKV_OK : DKV_ERR_BUSY;
     if (!err && DKV_PLANTED(REFUSE_STARTED)) {
-        err = dkv_store_admits_key(replica->options.store, dkv_hash_key(message->apply.key));
+        err = dkv_store_admits_key(replica->options.store, dkv_record_hash(&message->apply));
     }
     bool needs = true;
     if (!err) err = apply(replica, at, message, s, &needs);
@@ -205,7 +205,8 @@ void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                      const dkv_message *message) {
     bool named = message->fetch.key.len > 0; /* not for a repair */
     if (named) replica->served_ns = at->now_ns;
-    dkv_key_hash hash = named ? dkv_hash_key(message->fetch.key) : message->fetch.hash;
+    dkv_key_hash hash =
+        named ? dkv_hash_key(message->fetch.database, message->fetch.key) : message->fetch.hash;
     if (!dkv_version_is_none(message->fetch.ballot)) {
         dkv_clock_observe(&replica->clock, at->wall_ms, message->fetch.ballot.hlc);
         serve_promise(replica, at, link, message, hash);
@@ -317,7 +318,10 @@ void dkv_serve_stored(dkv_replica *replica, const dkv_moment *at, task *t,
         reply_fetch_error(replica, at, done.link, done.message_id, done.hash, event->err);
     } else if (done.is_fetch) {
         dkv_fetched fetched = dkv_replica_fetched_record(replica, done.hash, &event->record);
-        if (!done.sends_key) fetched.record.key = (dkv_slice){0}; /* the peer knows it */
+        if (!done.sends_key) { /* the peer knows it */
+            fetched.record.database = 0;
+            fetched.record.key = (dkv_slice){0};
+        }
         if (!dkv_version_is_none(done.ballot)) {
             bool is_same = dkv_version_cmp(event->record.version, done.version) == 0;
             dkv_store_entry entry = {0};

@@ -99,7 +99,8 @@ typedef struct dkv_round {
 /* The round that an update can join. After a change of the cluster map, it begins a new one. */
 static dkv_round *current_round(const dkv_replica *replica, const write_request *w) {
     dkv_round *round = dkv_map_get(&replica->current_rounds, w->r.hash.token);
-    bool fits = round && round->r.placement == replica->options.placement;
+    bool fits = round && round->r.placement == replica->options.placement &&
+                round->r.database == w->r.database;
     return fits && dkv_slice_eq(round->r.key, w->r.key) ? round : NULL;
 }
 
@@ -128,6 +129,7 @@ static dkv_round *round_new(dkv_replica *replica, const write_request *w) {
     request *r = &round->r;
     uint8_t *key = (uint8_t *)(round + 1);
     memcpy(key, w->r.key.data, w->r.key.len);
+    r->database = w->r.database;
     r->key = (dkv_slice){key, w->r.key.len};
     r->hash = w->r.hash;
     r->op = DKV_OP_PUT;
@@ -277,6 +279,7 @@ static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *
 static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i) {
     uint16_t peer = round->r.list[i];
     dkv_message ask = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
+    ask.fetch.database = round->r.database;
     ask.fetch.key = round->r.key;
     ask.fetch.version_only = !round->fetches_all;
     ask.fetch.ballot = round->proposer.ballot;
@@ -314,6 +317,7 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
         if (!dkv_replica_is_own(&round->r, i)) ask_one(replica, at, round, i);
     }
     dkv_message own = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
+    own.fetch.database = round->r.database;
     own.fetch.key = round->r.key;
     own.fetch.ballot = round->proposer.ballot;
     round->r.progress[round->r.own_place] = ASKED;
@@ -567,7 +571,10 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
     assert_majority(round, UINT_MAX);
     dkv_version newest = round->proposer.accepted;
-    dkv_record record = {.key = round->r.key, .version = newest, .kind = DKV_KIND_TOMBSTONE};
+    dkv_record record = {.database = round->r.database,
+                         .key = round->r.key,
+                         .version = newest,
+                         .kind = DKV_KIND_TOMBSTONE};
     bool is_lost =
         DKV_PLANTED(COUNT_ANY_LOSS) && 2 * count_declared_lost(replica) > round->r.quotas[0].n;
     if (has_record(round) && round->kind == DKV_KIND_VALUE && !is_lost) {

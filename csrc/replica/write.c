@@ -383,6 +383,7 @@ static bool is_late(const dkv_moment *at, const write_request *w) {
 
 static dkv_record record_of(const write_request *w) {
     return (dkv_record){
+        .database = w->r.database,
         .key = w->r.key,
         .value = w->value,
         .version = w->version,

@@ -50,6 +50,7 @@ dkv_request dkv_write_request(const write_request *w) {
     asked.type = w->type;
     asked.ttl_ms = w->ttl_ms;
     asked.expires_ms = w->expires_ms;
+    asked.database = w->r.database;
     asked.key = w->r.key;
     asked.value = w->value;
     return asked;

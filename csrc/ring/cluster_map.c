@@ -111,7 +111,7 @@ uint64_t dkv_member_token(const dkv_member *member, uint32_t i) {
     char text[DKV_NAME_MAX + 12]; /* ':', ten digits, NUL */
     uint32_t index = member->token_indices ? member->token_indices[i] : i;
     snprintf(text, sizeof text, "%s:%" PRIu32, member->token_name, index);
-    return dkv_hash_key(dkv_slice_of(text)).token;
+    return dkv_hash_key(0, dkv_slice_of(text)).token;
 }
 
 static void member_free(dkv_member *member) {

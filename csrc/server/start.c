@@ -26,6 +26,8 @@ static const dkv_rpc_method methods[] = {
     {.path = "/dkv.v1.KV/Delete", .unary = dkv_call_kv_delete, .writes = true},
     {.path = "/dkv.v1.KV/Command", .unary = dkv_call_kv_command, .writes = true},
     {.path = "/dkv.v1.KV/ListKeys", .unary = dkv_call_list_keys},
+    {.path = "/dkv.v1.KV/InDatabase", .unary = dkv_call_in_database, .writes = true},
+    {.path = "/dkv.v1.KV/ListDatabase", .unary = dkv_call_list_database},
     {.path = "/dkv.v1.KV/Map", .unary = dkv_call_map},
     {.path = "/dkv.v1.KV/Session", .accept = dkv_session_accept, .events = &dkv_session_events},
     {.path = "/dkv.v1.Peer/Exchange",

@@ -28,7 +28,7 @@ static bool check_read(campaign *c, uint16_t node, unsigned key, uint64_t writte
 
 static bool check_holds(const campaign *c, uint16_t node, uint64_t written, dkv_violation *out) {
     const dkv_sim_op *write = dkv_world_op(c->world, written);
-    dkv_key_hash hash = dkv_hash_key(write->request.key);
+    dkv_key_hash hash = dkv_request_hash(&write->request);
     const dkv_node *running = dkv_world_node(c->world, node);
     dkv_store_entry entry = {0};
     if (dkv_shares_find(&dkv_node_placement(running)->shares, hash.token) < 0) return true;

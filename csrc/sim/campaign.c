@@ -11,8 +11,9 @@
 #define KEYS_MAX 12u
 #define FORGOTTEN_KEYS 60u /* if deletions are soon forgotten */
 #define NODES_MAX 12u
-#define UPDATES_EACH 4u /* each fourth campaign has conditional writes */
-#define TYPED_EACH 8u   /* each eighth one has commands */
+#define UPDATES_EACH 4u   /* each fourth campaign has conditional writes */
+#define TYPED_EACH 8u     /* each eighth one has commands */
+#define DATABASES_EACH 7u /* each seventh one has two databases */
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
 #define RESTART_SALT 0xBAC4
@@ -214,6 +215,8 @@ static void choose_work(campaign *c) {
     c->n_clients = 1 + (unsigned)below(c, CLIENTS_MAX);
     c->n_keys = 1 + (unsigned)below(c, below(c, 4) ? KEYS_MAX : MANY_KEYS_MAX);
     c->think_ns = (int64_t)PICK(c, 1, 10, 50, 200) * MS;
+    bool has_databases = c->seed % DATABASES_EACH == 6 && !has_fault(c, DKV_FAULT_UPGRADE);
+    if (has_databases) c->database = (uint8_t)(1 + c->seed % (DKV_DATABASES - 1));
     c->rival_via = DKV_SIM_ANY;
     c->has_short_clients = below(c, 4) == 0;
     c->length_ns = (int64_t)(2 + below(c, 10)) * 1000 * MS;
@@ -270,9 +273,10 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     if (!err && c->wrong_ms) dkv_chaos_skew_first(&c->chaos, c->wrong_ms, c->length_ns);
     if (!err && has_updates(c)) {
         dkv_updates_init(&c->updates, c->world, seed, c->length_ns, c->uses_ttl);
+        c->updates.database = c->database;
     }
     if (!err && has_commands(c)) {
-        c->typed = dkv_typed_new(c->world, seed, c->length_ns, c->uses_ttl);
+        c->typed = dkv_typed_new(c->world, seed, c->length_ns, c->uses_ttl, c->database);
         if (!c->typed) err = DKV_ERR_NO_MEMORY;
     }
     if (!err && has_fault(c, DKV_FAULT_UPGRADE)) {

@@ -62,6 +62,7 @@ typedef struct campaign {
     client clients[CLIENTS_MAX];
     unsigned n_clients;
     unsigned n_keys;
+    uint8_t database; /* of every second one of these keys, and those of updates.h and typed.h */
     int64_t think_ns;
     int64_t length_ns;
     unsigned delete_percent;

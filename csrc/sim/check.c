@@ -205,7 +205,7 @@ bool dkv_check_see(dkv_check *check, dkv_version version, uint64_t token, dkv_ki
 }
 
 bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violation *out) {
-    uint64_t token = dkv_hash_key(record->key).token;
+    uint64_t token = dkv_record_hash(record).token;
     uint64_t content = dkv_check_content(token, record->kind, record->value);
     /* Conditional writes can give a key the same value again, with another end. */
     if (dkv_updates_own_key(record->key)) content ^= mix(record->version) + record->type;
@@ -256,8 +256,8 @@ static bool make_room(dkv_check *check, void **items, size_t n, size_t *cap, siz
     return grown != NULL;
 }
 
-static key_facts *key_of(dkv_check *check, const dkv_world *world, dkv_slice key) {
-    dkv_key_hash hash = dkv_hash_key(key);
+static key_facts *key_of(dkv_check *check, const dkv_world *world, const dkv_request *request) {
+    dkv_key_hash hash = dkv_request_hash(request);
     key_facts *facts = dkv_map_get(&check->keys, hash.token);
     if (facts) return facts;
     facts = calloc(1, sizeof *facts);
@@ -275,9 +275,10 @@ static key_facts *key_of(dkv_check *check, const dkv_world *world, dkv_slice key
         facts->roles[dkv_ring_replicas(ring, hash.token)[i]].was_replica = true;
     }
     facts->hash = hash;
-    facts->key = key;
-    facts->has_updates = dkv_updates_own_key(key);
-    facts->has_commands = dkv_typed_own_key(key);
+    facts->database = request->database;
+    facts->key = request->key;
+    facts->has_updates = dkv_updates_own_key(request->key);
+    facts->has_commands = dkv_typed_own_key(request->key);
     if (check->last_key) {
         check->last_key->next = facts;
     } else {
@@ -290,7 +291,7 @@ static key_facts *key_of(dkv_check *check, const dkv_world *world, dkv_slice key
 
 static void learn_op(dkv_check *check, const dkv_world *world, uint64_t number) {
     const dkv_sim_op *op = dkv_world_op(world, number);
-    key_facts *key = key_of(check, world, op->request.key);
+    key_facts *key = key_of(check, world, &op->request);
     if (!key) return;
     op_list *list = op->request.copies ? &key->copies : &key->ops;
     if (!make_room(check, (void **)&list->at, list->n, &list->cap, sizeof *list->at)) return;
@@ -308,7 +309,7 @@ static void learn_op(dkv_check *check, const dkv_world *world, uint64_t number) 
 static void learn_confirmed(dkv_check *check, const dkv_world *world,
                             const dkv_sim_attempt *attempt) {
     const dkv_sim_op *op = dkv_world_op(world, attempt->op);
-    key_facts *key = key_of(check, world, op->request.key);
+    key_facts *key = key_of(check, world, &op->request);
     if (!key || dkv_version_is_none(attempt->result.version)) return;
     for (uint8_t i = 0; i < attempt->result.holding.n; i++) {
         confirmation *p = &key->confirmed[attempt->result.holding.nodes[i]];

@@ -50,6 +50,7 @@ typedef struct op_list {
 typedef struct key_facts {
     struct key_facts *next; /* in order of first use */
     dkv_key_hash hash;
+    uint8_t database;        /* of the key */
     dkv_slice key;           /* owned by the world */
     bool has_updates;        /* the nodes compute its values, see sim/updates.h */
     bool has_commands;       /* ... and sim/typed.h checks its history */

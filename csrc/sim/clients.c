@@ -104,9 +104,11 @@ static void note_op(dkv_world *world, uint64_t op, uint16_t node, dkv_trace_kind
     uint64_t sum = dkv_checksum(request->key, dkv_checksum(request->value, request->op));
     dkv_trace_entry entry = {world->now, node, DKV_TRACE_NOBODY, kind, op, sum, NULL};
     int key_len = request->key.len < 40 ? (int)request->key.len : 40;
-    dkv_trace_add(&world->trace, &entry, "op %" PRIu64 " client %" PRIu32 ": %s %.*s level %s", op,
-                  dkv_sim_op_at(world, op)->client, dkv_ops[request->op].name, key_len,
-                  (const char *)request->key.data, level_names[request->level]);
+    char place[24] = "";
+    if (request->database) snprintf(place, sizeof place, " in database %u", request->database);
+    dkv_trace_add(&world->trace, &entry, "op %" PRIu64 " client %" PRIu32 ": %s %.*s%s level %s",
+                  op, dkv_sim_op_at(world, op)->client, dkv_ops[request->op].name, key_len,
+                  (const char *)request->key.data, place, level_names[request->level]);
 }
 
 static void note_result(dkv_world *world, uint64_t op, uint16_t node, dkv_trace_kind kind,
@@ -260,7 +262,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
         dkv_level level = dkv_request_level(request);
         bool needs_all = dkv_op_writes(request->op) && !dkv_request_is_decided(request) &&
                          dkv_level_needs(level, request->op, n) == n;
-        uint64_t token = dkv_hash_key(request->key).token;
+        uint64_t token = dkv_request_hash(request).token;
         op->n_targets = (uint8_t)n;
         uint64_t order = needs_all ? client + UINT64_C(1) : 0;
         dkv_ring_route(world->ring, token, order, op->targets);

@@ -45,24 +45,25 @@ static uint64_t last_op_of(const campaign *c, uint64_t token) {
     uint64_t number = dkv_world_ops(c->world);
     while (number-- > 0) {
         const dkv_sim_op *op = dkv_world_op(c->world, number);
-        if (dkv_hash_key(op->request.key).token == token) return number;
+        if (dkv_request_hash(&op->request).token == token) return number;
     }
     return NO_OP;
 }
 
 /* Compares a page with the index of the node that has listed it. */
-static bool check_page(const campaign *c, uint16_t node, dkv_key_hash from,
+static bool check_page(const campaign *c, uint16_t node, const dkv_keys_request *request,
                        const dkv_sim_page *page, dkv_violation *out) {
     const dkv_store *store = dkv_node_store(dkv_world_node(c->world, node));
-    dkv_key_hash hash;
+    dkv_key_hash from = request->from, hash;
     dkv_store_entry entry;
     size_t n = 0;
     while (dkv_store_next(store, from, &hash, &entry) == DKV_OK) {
         if (!page->is_last && dkv_key_hash_cmp(hash, page->next) >= 0) break;
-        if (entry.kind == DKV_KIND_VALUE &&
+        if (entry.kind == DKV_KIND_VALUE && entry.database == request->database &&
             !dkv_check_has_ended(c->check, c->world, entry.version)) {
             bool is_listed =
-                n < page->n && dkv_key_hash_cmp(dkv_hash_key(page->keys[n]), hash) == 0;
+                n < page->n &&
+                dkv_key_hash_cmp(dkv_hash_key(request->database, page->keys[n]), hash) == 0;
             if (!is_listed) {
                 return dkv_check_fail(out, DKV_RULE_WRONG_LIST, last_op_of(c, hash.token), NO_OP,
                                       "node %u left out this key", node);
@@ -77,17 +78,17 @@ static bool check_page(const campaign *c, uint16_t node, dkv_key_hash from,
                           "node %u listed %zu keys, but it has %zu there", node, page->n, n);
 }
 
-/* Lists all keys, each page through some replica. A node that is not in sync refuses. */
-static bool check_listing(campaign *c, int *err, dkv_violation *out) {
+/* Lists a database, each page through some replica. A node that is not in sync refuses. */
+static bool check_listing(campaign *c, uint8_t database, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
-    dkv_keys_request request = {.with_values = below(c, 2), .any_type = true};
+    dkv_keys_request request = {.with_values = below(c, 2), .any_type = true, .database = database};
     for (bool ends = false; !ends;) {
         const uint16_t *list = dkv_ring_replicas(ring, request.from.token);
         uint16_t node = list[below(c, dkv_ring_replication(ring))];
         dkv_sim_page page;
         *err = dkv_world_list_keys(c->world, node, &request, &page);
         bool good = !*err;
-        if (good && !page.err) good = check_page(c, node, request.from, &page, out);
+        if (good && !page.err) good = check_page(c, node, &request, &page, out);
         if (good && page.err && is_healed(c) && !dkv_campaign_is_temporary(c, page.err)) {
             good = dkv_check_fail(out, DKV_RULE_WRONG_LIST, NO_OP, NO_OP, "node %u: %s", node,
                                   dkv_err_name(page.err));
@@ -197,6 +198,15 @@ static bool finish_upgrade(campaign *c, int *err, dkv_violation *out) {
     return true;
 }
 
+/* A cluster stays at feature level 1 if it is changed before all its nodes have met. */
+static void keep_to_level(campaign *c) {
+    for (uint16_t i = 0; i < c->chaos.n_nodes; i++) {
+        const dkv_node *running =
+            dkv_world_is_member(c->world, i) ? dkv_world_node(c->world, i) : NULL;
+        if (running && dkv_node_feature_level(running) < 2) c->database = c->updates.database = 0;
+    }
+}
+
 bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
     dkv_chaos_end(&c->chaos);
@@ -212,6 +222,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!wait_for_scrub(c, err, out) || !check_converged(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+    keep_to_level(c);
     if (!check_serving(c, err, out)) return false;
     bool good = true;
     if (is_healed(c)) *err = dkv_updates_check_serving(&c->updates, &good, out);
@@ -227,6 +238,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!check_converged(c, err, out)) return false;
     if (is_healed(c) && !check_forgotten(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out)) return false;
-    if (!check_listing(c, err, out)) return false;
+    if (!check_listing(c, 0, err, out)) return false;
+    if (c->database && !check_listing(c, c->database, err, out)) return false;
     return dkv_check_history(c->check, c->world, out) && check_disks(c, out);
 }

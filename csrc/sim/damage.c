@@ -83,7 +83,7 @@ static int add_record(scan_result *result, const dkv_scan *scan, const dkv_log_r
     if (record->synced_upto > result->synced) result->synced = record->synced_upto;
     bool touches = result->from < scan->item_end && scan->item_at < result->to;
     if (!touches || record->record.key.len == 0) return DKV_OK;
-    dkv_sim_loss loss = {.token = dkv_hash_key(record->record.key).token,
+    dkv_sim_loss loss = {.token = dkv_record_hash(&record->record).token,
                          .version = record->record.version};
     return dkv_buf_append(&result->found, (dkv_slice){(const uint8_t *)&loss, sizeof loss});
 }

@@ -192,7 +192,8 @@ static bool settle(dkv_check *check, const dkv_world *world, key_facts *key,
     }
     dkv_excused_note(&key->excused, DKV_EXCUSE_UNPROVEN_HORIZON, may_lack_settled(world, key));
     /* A node makes some tombstones for itself, and never sends them. */
-    dkv_record record = {.key = key->key, .version = held->version, .kind = held->kind};
+    dkv_record record = {
+        .database = key->database, .key = key->key, .version = held->version, .kind = held->kind};
     return held->kind == DKV_KIND_VALUE || dkv_check_see_record(check, &record, out);
 }
 

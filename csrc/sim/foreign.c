@@ -20,7 +20,9 @@ static int fill(const dkv_sim_node *sn, dkv_store *store, dkv_sim_disk *disk) {
     const dkv_world *world = sn->world;
     dkv_store_event event;
     for (size_t i = 0; i < world->n_ops && i < RECORDS_MAX; i++) {
-        dkv_record record = {.key = world->ops[world->n_ops - 1 - i].request.key,
+        const dkv_request *used = &world->ops[world->n_ops - 1 - i].request;
+        dkv_record record = {.database = used->database,
+                             .key = used->key,
                              .value = dkv_slice_of("of another cluster"),
                              .version = {dkv_hlc_of_ms(dkv_sim_wall_ms(sn)), i + 1}};
         int err = dkv_store_apply(store, &record, i, NULL);

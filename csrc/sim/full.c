@@ -24,7 +24,7 @@ static unsigned next_key_of(campaign *c, uint16_t node, unsigned number) {
     for (;; number++) {
         char text[DKV_KEY_MAX + 1];
         const uint16_t *list =
-            dkv_ring_replicas(ring, dkv_hash_key(dkv_campaign_make_key(number, text)).token);
+            dkv_ring_replicas(ring, dkv_hash_key(0, dkv_campaign_make_key(number, text)).token);
         for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
             if (list[i] == node) return number;
         }

@@ -8,17 +8,20 @@
 
 /* ---- one disk ---- */
 
-static int inspect_key(dkv_store *store, dkv_sim_disk *disk, dkv_slice key, size_t number,
+static int inspect_key(dkv_store *store, dkv_sim_disk *disk, dkv_sim_key key, size_t number,
                        dkv_sim_on_key each, void *user) {
-    dkv_key_hash hash = dkv_hash_key(key);
+    dkv_key_hash hash = dkv_hash_key(key.database, key.bytes);
     dkv_store_entry entry;
     int err = dkv_store_peek(store, hash, &entry);
     if (!err && entry.kind == DKV_KIND_TOMBSTONE) {
-        dkv_record tombstone = {.key = key, .version = entry.version, .kind = entry.kind};
+        dkv_record tombstone = {.database = key.database,
+                                .key = key.bytes,
+                                .version = entry.version,
+                                .kind = entry.kind};
         each(user, number, DKV_OK, &tombstone);
         return DKV_OK;
     }
-    if (!err) err = dkv_store_read(store, key, hash, number + 1);
+    if (!err) err = dkv_store_read(store, key.bytes, hash, number + 1);
     if (err == DKV_ERR_NOT_FOUND) {
         each(user, number, err, NULL);
         return DKV_OK;
@@ -32,7 +35,7 @@ static int inspect_key(dkv_store *store, dkv_sim_disk *disk, dkv_slice key, size
     return DKV_OK;
 }
 
-int dkv_world_inspect(dkv_world *world, uint16_t node, const dkv_slice *keys, size_t n,
+int dkv_world_inspect(dkv_world *world, uint16_t node, const dkv_sim_key *keys, size_t n,
                       dkv_sim_on_key each, void *user) {
     dkv_sim_node *sn = &world->nodes[node];
     if (sn->node) return DKV_ERR_PRECONDITION;
@@ -64,7 +67,7 @@ int dkv_world_look(dkv_world *world, uint16_t node, dkv_slice key, dkv_sim_on_ke
     int err = sn->node ? DKV_OK : open_copy(sn, &copy, &opened);
     if (!err) {
         const dkv_store *store = sn->node ? dkv_node_store(sn->node) : opened;
-        int found = dkv_store_read_now(store, dkv_hash_key(key), dkv_sim_disk_run,
+        int found = dkv_store_read_now(store, dkv_hash_key(0, key), dkv_sim_disk_run,
                                        copy ? copy : sn->disk, &bytes, &record);
         each(user, 0, found, found ? NULL : &record);
     }
@@ -192,7 +195,7 @@ static bool agree(const comparison *s, const dkv_sim_held *held, size_t n) {
 static dkv_slice find_key(comparison *s, uint64_t token) {
     const dkv_world *world = s->world;
     for (size_t i = s->keys.len ? world->n_ops : 0; i < world->n_ops; i++) {
-        dkv_map_set(&s->keys, dkv_hash_key(world->ops[i].request.key).token,
+        dkv_map_set(&s->keys, dkv_request_hash(&world->ops[i].request).token,
                     (void *)(uintptr_t)(i + 1));
     }
     uintptr_t op = (uintptr_t)dkv_map_get(&s->keys, token);

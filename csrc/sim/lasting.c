@@ -29,7 +29,7 @@ static step begin(campaign *c, unsigned number, int *err, dkv_violation *out) {
     step s = {c, c->world, number, dkv_ring_replication(ring), {0}, DKV_SIM_ANY, NULL, out, {0}};
     s.err = err;
     char text[DKV_KEY_MAX + 1];
-    uint64_t token = dkv_hash_key(dkv_campaign_make_key(FIRST_KEY + number, text)).token;
+    uint64_t token = dkv_hash_key(0, dkv_campaign_make_key(FIRST_KEY + number, text)).token;
     dkv_ring_route(ring, token, 0, s.list);
     DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
         bool is_replica = false;
@@ -96,7 +96,7 @@ static bool reaches(const step *s, uint64_t write, uint16_t node) {
         const dkv_sim_op *op = dkv_world_op(s->world, write);
         const dkv_store *store = dkv_node_store(dkv_world_node(s->world, node));
         dkv_store_entry entry = {0};
-        dkv_store_peek(store, dkv_hash_key(op->request.key), &entry);
+        dkv_store_peek(store, dkv_request_hash(&op->request), &entry);
         if (dkv_version_cmp(entry.version, op->result.version) >= 0) return true;
         uint64_t read;
         if (!submit(&other, DKV_OP_GET, DKV_LEVEL_ALL, node, &read) || !run_for(s, 500 * MS)) {

@@ -49,7 +49,7 @@ static void begin_burst(campaign *c) {
     r->burst_left = BURST_OPS;
     for (unsigned i = 0; i < KEYS_TRIED; i++) {
         r->burst_key++;
-        uint64_t token = dkv_hash_key(burst_key(c, text)).token;
+        uint64_t token = dkv_hash_key(0, burst_key(c, text)).token;
         if (dkv_ring_replicas(dkv_world_ring(c->world), token)[0] == r->node) return;
     }
 }

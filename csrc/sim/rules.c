@@ -295,13 +295,13 @@ static void inspect_key(void *user, size_t i, int err, const dkv_record *record)
 bool dkv_check_disk(dkv_check *check, dkv_world *world, uint16_t node, dkv_violation *out) {
     if (!dkv_check_learn(check, world, out)) return false;
     record_check d = {check, world, node, NULL, out, true};
-    dkv_slice *keys = calloc(check->n_keys + 1, sizeof *keys);
+    dkv_sim_key *keys = calloc(check->n_keys + 1, sizeof *keys);
     d.keys = calloc(check->n_keys + 1, sizeof *d.keys);
     int err = keys && d.keys ? DKV_OK : DKV_ERR_NO_MEMORY;
     size_t n = 0;
     for (const key_facts *key = check->first_key; !err && key; key = key->next) {
         d.keys[n] = key;
-        keys[n++] = key->key;
+        keys[n++] = (dkv_sim_key){key->database, key->key};
     }
     if (!err) err = dkv_world_inspect(world, node, keys, n, inspect_key, &d);
     bool is_ruined = err == DKV_ERR_DATA_LOSS && dkv_world_damaged_at(world, node) >= 0;
@@ -373,9 +373,9 @@ static void append_text(dkv_violation *out, const char *format, ...) {
 }
 
 /* The last operation on a key; naming it makes the report show the key's history. */
-static uint64_t last_op(const dkv_world *world, dkv_slice key) {
+static uint64_t last_op(const dkv_world *world, dkv_key_hash hash) {
     for (uint64_t op = dkv_world_ops(world); op-- > 0;) {
-        if (dkv_slice_eq(dkv_world_op(world, op)->request.key, key)) return op;
+        if (dkv_request_hash(&dkv_world_op(world, op)->request).token == hash.token) return op;
     }
     return NONE;
 }
@@ -402,7 +402,7 @@ static void describe_first(void *user, const dkv_sim_difference *what) {
         return;
     }
     if (d->out->text[0]) return;
-    d->out->ops[0] = last_op(d->world, what->key);
+    d->out->ops[0] = last_op(d->world, what->hash);
     append_text(d->out, "of %.*s", KEY_ARGS(what->key));
     for (unsigned i = 0; i < what->n; i++) {
         const dkv_store_entry *held = &what->held[i];

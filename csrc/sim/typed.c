@@ -28,10 +28,12 @@ static typed_key *key_new(dkv_typed *t) {
     return key;
 }
 
-dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, bool uses_ttl) {
+dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, bool uses_ttl,
+                         uint8_t database) {
     dkv_typed *t = calloc(1, sizeof *t);
     if (!t) return NULL;
     t->world = world;
+    t->database = database;
     t->rand.state = seed ^ SALT;
     t->uses_ttl = uses_ttl;
     t->pause_ns = length_ns * DKV_TYPED_CLIENTS / 200;
@@ -39,7 +41,7 @@ dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, boo
     for (uint8_t i = 0; i < DKV_TYPED_CLIENTS; i++) {
         t->clients[i].number = i;
         if (i % 2) continue;
-        t->clients[i].session = dkv_typed_session_new(world, TYPED_FIRST_CLIENT + i);
+        t->clients[i].session = dkv_typed_session_new(world, TYPED_FIRST_CLIENT + i, database);
         if (t->clients[i].session) continue;
         dkv_typed_del(t);
         return NULL;
@@ -186,6 +188,7 @@ static int submit(dkv_typed *t, typed_client *c, int via) {
     int err = dkv_typed_encode(c->key, c->first, &list);
     dkv_request request = {.op = dkv_commands_op(dkv_buf_slice(&list)),
                            .timeout_ms = 500 + (uint32_t)below(t, 3000),
+                           .database = t->database,
                            .key = dkv_slice_of(c->key->name),
                            .commands = dkv_buf_slice(&list)};
     request.level = below(t, 8) ? DKV_LEVEL_QUORUM : DKV_LEVEL_ALL;
@@ -269,7 +272,7 @@ int dkv_typed_check_serving(dkv_typed *t, bool *good, dkv_violation *out) {
     dkv_buf list = {0};
     int err = encode_one(t->keys, (dkv_typed_command){DKV_DO_RPUSH, 'A'}, 0, &list);
     for (unsigned left = ATTEMPTS_MAX; !err; left--) {
-        dkv_request request = {.key = dkv_slice_of(t->keys->name)};
+        dkv_request request = {.database = t->database, .key = dkv_slice_of(t->keys->name)};
         uint64_t number;
         err = perform(t, &request, &number);
         if (!err && !dkv_world_op(t->world, number)->result.err) {

@@ -15,7 +15,8 @@
 typedef struct dkv_typed dkv_typed;
 
 /* `length_ns`: how long clients will work. NULL if there is no memory. */
-dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, bool uses_ttl);
+dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, bool uses_ttl,
+                         uint8_t database);
 
 /* All further functions accept NULL. */
 void dkv_typed_del(dkv_typed *typed);

@@ -36,7 +36,8 @@ static bool check_key(const dkv_check *check, const dkv_world *world, const type
 bool dkv_typed_check(const dkv_typed *typed, dkv_check *check, dkv_violation *out) {
     for (unsigned i = 0; typed && i < typed->n_keys; i++) {
         const typed_key *key = &typed->keys[i];
-        key_facts *facts = dkv_map_get(&check->keys, dkv_hash_key(dkv_slice_of(key->name)).token);
+        key_facts *facts =
+            dkv_map_get(&check->keys, dkv_hash_key(typed->database, dkv_slice_of(key->name)).token);
         if (facts && !check_key(check, typed->world, key, facts, out)) return false;
     }
     return true;

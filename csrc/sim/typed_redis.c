@@ -63,13 +63,14 @@ static void name_script(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 
 
 static const dkv_redis_interpreter interpreter = {dkv_typed_imitate_script, compiles, name_script};
 
-typed_session *dkv_typed_session_new(dkv_world *world, uint32_t client) {
+typed_session *dkv_typed_session_new(dkv_world *world, uint32_t client, uint8_t database) {
     typed_session *self = calloc(1, sizeof *self);
     if (!self) return NULL;
     self->redis = (dkv_redis){.port = &port, .interpreter = &interpreter};
     self->world = world;
     self->client = client;
     dkv_redis_session_init(&self->s, &self->redis, NULL);
+    self->s.database = database; /* as after SELECT */
     return self;
 }
 

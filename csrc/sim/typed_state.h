@@ -48,6 +48,7 @@ typedef struct typed_client {
 
 struct dkv_typed {
     dkv_world *world;
+    uint8_t database; /* of all keys */
     dkv_rand rand;
     bool uses_ttl;
     int64_t pause_ns; /* mean time between two operations of a client */
@@ -63,7 +64,7 @@ int dkv_typed_encode(const typed_key *key, const typed_entry *entry, dkv_buf *li
 /* ---- typed_redis.c ---- */
 
 /* NULL if there is no memory. */
-struct typed_session *dkv_typed_session_new(dkv_world *world, uint32_t client);
+struct typed_session *dkv_typed_session_new(dkv_world *world, uint32_t client, uint8_t database);
 
 /* Accepts NULL. */
 void dkv_typed_session_del(struct typed_session *session);

@@ -102,6 +102,7 @@ static int submit_via(dkv_updates *u, unsigned client, unsigned key, int via, dk
     char name[16], value[24];
     snprintf(name, sizeof name, DKV_UPDATES_PREFIX "%u", key);
     snprintf(value, sizeof value, "%lld", (long long)new_number(u));
+    request.database = u->database;
     request.key = dkv_slice_of(name);
     bool has_value = request.op == DKV_OP_PUT && !request.appends && !request.keeps_value;
     if (has_value) request.value = dkv_slice_of(value);

@@ -17,6 +17,7 @@ typedef struct dkv_updates {
     dkv_world *world; /* NULL: the campaign has none */
     dkv_rand rand;
     bool uses_ttl;    /* some puts have a time to live */
+    uint8_t database; /* of all keys */
     int64_t pause_ns; /* mean time between two operations of a client */
     struct {
         uint64_t op; /* in flight; DKV_CHECK_NO_OP: none */

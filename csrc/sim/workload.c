@@ -41,7 +41,9 @@ static int submit(campaign *c, unsigned number, dkv_request request, int via, un
     client *self = &c->clients[number];
     char key[DKV_KEY_MAX + 1];
     self->key = key_number;
-    request.key = dkv_campaign_make_key(key_number, key);
+    bool is_twin = c->database && key_number < c->n_keys && key_number % 2 == 0;
+    request.database = is_twin ? c->database : 0; /* with the bytes of the next key */
+    request.key = dkv_campaign_make_key(key_number + is_twin, key);
     if (request.op == DKV_OP_PUT) request.value = make_value(c);
     if (dkv_op_writes(request.op) && self->sends_last_seen) request.last_seen = self->seen;
     dkv_restarts_choose_edge(c, &request, via);
@@ -77,6 +79,7 @@ static int submit_copy(campaign *c, unsigned number) {
                            .timeout_ms = 2000,
                            .copies = true,
                            .version = found->result.version,
+                           .database = found->request.database,
                            .key = found->request.key,
                            .value = found->result.value,
                            .expires_ms = found->result.expires_ms};

@@ -430,12 +430,17 @@ dkv_node *dkv_world_node(const dkv_world *world, uint16_t node);
  * borrows for the call. */
 typedef void (*dkv_sim_on_key)(void *user, size_t key, int err, const dkv_record *record);
 
+typedef struct dkv_sim_key {
+    uint8_t database;
+    dkv_slice bytes;
+} dkv_sim_key;
+
 /* Opens the store of a stopped node, as a start would, and calls `each` for each of the `n` keys.
  * PRECONDITION if the process runs. Other errors: see dkv_store_open. */
-int dkv_world_inspect(dkv_world *world, uint16_t node, const dkv_slice *keys, size_t n,
+int dkv_world_inspect(dkv_world *world, uint16_t node, const dkv_sim_key *keys, size_t n,
                       dkv_sim_on_key each, void *user);
 
-/* Calls `each` for the newest record of one key in the store of a node, running or not, as `key` 0.
+/* Calls `each` for the newest record of a key of database 0 on a node, running or not, as `key` 0.
  * This does not change the course of events. Errors: see dkv_store_open. */
 int dkv_world_look(dkv_world *world, uint16_t node, dkv_slice key, dkv_sim_on_key each, void *user);
 

@@ -44,6 +44,14 @@ static void add_above(dkv_index *index, const tree_path *path, dkv_index_sum mor
     dkv_sum_sub(&index->total, less);
 }
 
+/* Counts the row of `path` in its database (1), or no longer (-1). */
+static void count_value(dkv_index *index, const tree_path *path, int change) {
+    dkv_index_entry entry = {.hash.tag = path->leaf->tag[path->row],
+                             .location = path->leaf->location[path->row]};
+    if (dkv_index_is_tombstone(&entry)) return;
+    index->values[dkv_index_database(&entry)] += (uint64_t)change;
+}
+
 /* ---- lookup ---- */
 
 bool dkv_index_get(const dkv_index *index, dkv_key_hash hash, dkv_index_entry *out) {
@@ -227,11 +235,14 @@ int dkv_index_put(dkv_index *index, const dkv_index_entry *entry) {
             dkv_index_sum less = dkv_leaf_sum(index, path.leaf, at, at + 1);
             if (DKV_PLANTED(KEEP_DIGEST)) more.digest = less.digest;
             add_above(index, &path, more, less);
+            count_value(index, &path, -1);
             dkv_leaf_set(path.leaf, at, &row);
+            count_value(index, &path, 1);
             return DKV_OK;
         }
         if (path.leaf->len < LEAF_CAP) {
             dkv_leaf_insert(path.leaf, at, &row);
+            count_value(index, &path, 1);
             add_above(index, &path, more, (dkv_index_sum){0});
             return DKV_OK;
         }
@@ -302,6 +313,7 @@ bool dkv_index_remove(dkv_index *index, dkv_key_hash hash) {
     uint32_t at = path.row;
     if (!dkv_leaf_holds(path.leaf, at, hash)) return false;
     add_above(index, &path, (dkv_index_sum){0}, dkv_leaf_sum(index, path.leaf, at, at + 1));
+    count_value(index, &path, -1);
     dkv_leaf_delete(path.leaf, at);
     if (path.leaf->len == 0) {
         drop_empty(index, &path);

@@ -44,6 +44,8 @@ typedef struct dkv_index {
     void *root;      /* NULL: empty */
     unsigned height; /* number of inner levels above the leaves */
     dkv_index_sum total;
+    /* The entries that are no tombstones, by database. */
+    uint64_t values[1u << DKV_HASH_DATABASE_BITS];
     dkv_hlc newest;    /* of all entries so far, except those with DKV_HLC_FAR */
     size_t node_bytes; /* memory of all nodes */
     dkv_origins origins;
@@ -81,6 +83,10 @@ static inline bool dkv_index_is_tombstone(const dkv_index_entry *entry) {
     return entry->location & 1;
 }
 
+static inline uint8_t dkv_index_database(const dkv_index_entry *entry) {
+    return entry->location & DKV_LOCATION_HAS_DATABASE ? dkv_key_hash_database(entry->hash) : 0;
+}
+
 /* ---- bulk load: entries in ascending order into an empty index ---- */
 
 typedef struct dkv_index_load {
@@ -88,7 +94,8 @@ typedef struct dkv_index_load {
     struct dkv_index_child *children; /* the level that is being built */
     size_t len;
     size_t cap;
-    unsigned height; /* height of the children's nodes */
+    unsigned height;                               /* height of the children's nodes */
+    uint64_t values[1u << DKV_HASH_DATABASE_BITS]; /* see dkv_index */
 } dkv_index_load;
 
 void dkv_index_load_init(dkv_index_load *load, dkv_index *index);

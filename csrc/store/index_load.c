@@ -1,4 +1,5 @@
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "base/grow.h"
@@ -45,6 +46,7 @@ int dkv_index_load_add(dkv_index_load *load, const dkv_index_entry *entry) {
     }
     dkv_leaf_set(leaf, leaf->len++, &row);
     dkv_sum_add(&load->children[load->len - 1].sum, dkv_sum_of(entry));
+    load->values[dkv_index_database(entry)] += !dkv_index_is_tombstone(entry);
     return DKV_OK;
 }
 
@@ -85,6 +87,7 @@ int dkv_index_load_finish(dkv_index_load *load) {
         load->index->root = load->children[0].node;
         load->index->height = load->height;
         load->index->total = load->children[0].sum;
+        memcpy(load->index->values, load->values, sizeof load->values);
     }
     load->len = 0;
     return DKV_OK;

@@ -1,7 +1,8 @@
 /* The location of a record in the log, packed into 64 bits for the index:
  *
  *     bit  63..48  slot of the segment (a small number that the store gives to each segment file)
- *     bit  47..19  offset in the segment, in units of 8 bytes (29 bits: up to 4 GiB)
+ *     bit  47      1: the key is not in database 0, so its hash contains the number (base/hash.h)
+ *     bit  46..19  offset in the segment, in units of 8 bytes (28 bits: up to 2 GiB)
  *     bit  18..1   length of the record in the log, in units of 8 bytes (18 bits: up to 2 MiB)
  *     bit  0       1: a tombstone
  *
@@ -16,25 +17,29 @@
 #define DKV_SLOTS_MAX 65535u             /* segments in one store */
 #define DKV_SEGMENT_BYTES_MAX (1u << 30) /* the largest size at which a segment is sealed */
 #define DKV_LOCATION_LENGTH_MAX (0x3FFFFu << 3)
+#define DKV_LOCATION_HAS_DATABASE (UINT64_C(1) << 47)
 
 typedef struct dkv_location {
     uint32_t slot;
     uint32_t offset;
     uint32_t len_bytes;
     bool tombstone;
+    bool has_database;
 } dkv_location;
 
 static inline uint64_t dkv_location_pack(dkv_location location) {
     return (uint64_t)location.slot << 48 | (uint64_t)(location.offset >> 3) << 19 |
-           (uint64_t)(location.len_bytes >> 3) << 1 | (location.tombstone ? 1u : 0u);
+           (uint64_t)(location.len_bytes >> 3) << 1 | (location.tombstone ? 1u : 0u) |
+           (location.has_database ? DKV_LOCATION_HAS_DATABASE : 0u);
 }
 
 static inline dkv_location dkv_location_unpack(uint64_t packed) {
     return (dkv_location){
         .slot = (uint32_t)(packed >> 48),
-        .offset = (uint32_t)(packed >> 19 & 0x1FFFFFFFu) << 3,
+        .offset = (uint32_t)(packed >> 19 & 0xFFFFFFFu) << 3,
         .len_bytes = (uint32_t)(packed >> 1 & 0x3FFFFu) << 3,
         .tombstone = packed & 1,
+        .has_database = (packed & DKV_LOCATION_HAS_DATABASE) != 0,
     };
 }
 

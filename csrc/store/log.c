@@ -9,7 +9,8 @@
 #define RECORD_MAGIC 0x72766B64u /* "dkvr" */
 #define FLAG_EXPIRES 1u
 #define FLAG_TYPE 2u
-#define FLAGS_KNOWN (FLAG_EXPIRES | FLAG_TYPE)
+#define FLAG_DATABASE 4u
+#define FLAGS_KNOWN (FLAG_EXPIRES | FLAG_TYPE | FLAG_DATABASE)
 #define CLAIMED_VALUE_MAX (1u << 30) /* the largest segment; keeps lengths within 32 bits */
 #define HEADER_SEED 1u
 #define HEADER_CLUSTER_ID_AT 240u
@@ -22,11 +23,13 @@ static uint64_t seed_of(dkv_log_at at) {
 }
 
 static uint8_t flags_of(const dkv_record *record) {
-    return (uint8_t)((record->expires_ms ? FLAG_EXPIRES : 0) | (record->type ? FLAG_TYPE : 0));
+    return (uint8_t)((record->expires_ms ? FLAG_EXPIRES : 0) | (record->type ? FLAG_TYPE : 0) |
+                     (record->database ? FLAG_DATABASE : 0));
 }
 
 static uint32_t extras_len(uint8_t flags) {
-    return (flags & FLAG_EXPIRES ? 8u : 0) + (flags & FLAG_TYPE ? 1u : 0);
+    return (flags & FLAG_EXPIRES ? 8u : 0) + (flags & FLAG_TYPE ? 1u : 0) +
+           (flags & FLAG_DATABASE ? 1u : 0);
 }
 
 static void put_extras(uint8_t *to, const dkv_record *record) {
@@ -34,7 +37,8 @@ static void put_extras(uint8_t *to, const dkv_record *record) {
         dkv_put_le64(to, record->expires_ms);
         to += 8;
     }
-    if (record->type) *to = record->type;
+    if (record->type) *to++ = record->type;
+    if (record->database) *to = record->database;
 }
 
 static void get_extras(const uint8_t *from, uint8_t flags, dkv_record *out) {
@@ -42,7 +46,8 @@ static void get_extras(const uint8_t *from, uint8_t flags, dkv_record *out) {
         out->expires_ms = dkv_le64(from);
         from += 8;
     }
-    if (flags & FLAG_TYPE) out->type = *from;
+    if (flags & FLAG_TYPE) out->type = *from++;
+    if (flags & FLAG_DATABASE) out->database = *from;
 }
 
 /* `body_len`: of key, extras and value together. */
@@ -100,6 +105,7 @@ static bool is_known_size(dkv_log_kind kind, uint32_t extras, uint32_t value_len
     return value_len - extras <= DKV_VALUE_MAX;
 }
 
+/* The rest of the record follows `header`. */
 static inline dkv_unknown find_unknown(const uint8_t *header) {
     uint32_t value_len = dkv_le32(header + 24);
     uint16_t key_len = dkv_le16(header + 32);
@@ -107,8 +113,13 @@ static inline dkv_unknown find_unknown(const uint8_t *header) {
     if (kind > DKV_LOG_DROPPED) return (dkv_unknown){DKV_UNKNOWN_RECORD_KIND, .found = kind};
     if (flags & ~FLAGS_KNOWN) return (dkv_unknown){DKV_UNKNOWN_RECORD_FLAGS, .found = flags};
     if (key_len > DKV_KEY_MAX) return (dkv_unknown){DKV_UNKNOWN_KEY_SIZE, .found = key_len};
-    if (is_known_size(kind, extras_len(flags), value_len)) return (dkv_unknown){0};
-    return (dkv_unknown){DKV_UNKNOWN_VALUE_SIZE, .found = value_len};
+    if (!is_known_size(kind, extras_len(flags), value_len))
+        return (dkv_unknown){DKV_UNKNOWN_VALUE_SIZE, .found = value_len};
+    if (!(flags & FLAG_DATABASE)) return (dkv_unknown){0};
+    dkv_record extras = {0};
+    get_extras(header + DKV_LOG_RECORD_HEADER_BYTES + key_len, flags, &extras);
+    if (extras.database && extras.database <= DKV_DATABASE_RESERVED) return (dkv_unknown){0};
+    return (dkv_unknown){DKV_UNKNOWN_DATABASE, .found = extras.database};
 }
 
 dkv_unknown dkv_log_unknown(const uint8_t *header, dkv_log_at at) {

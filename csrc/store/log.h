@@ -35,6 +35,7 @@
  * Extras:
  *     flag 1: expires_ms         8   see dkv_end_ms and dkv_end_in_doubt
  *     flag 2: type               1   a dkv_type other than STRING; feature level 2
+ *     flag 4: database           1   of the key, if it is not 0; feature level 2
  *
  * The value of a tombstone is empty, except in guards that merge has copied (guards.h): 4 bytes,
  * the number of the last segment that may have an older value of the key.
@@ -73,7 +74,7 @@
 #define DKV_LOG_VERSION_FIRST 1u
 #define DKV_LOG_HEADER_BYTES 256u
 #define DKV_LOG_RECORD_HEADER_BYTES 40u
-#define DKV_LOG_EXTRAS_MAX 9u
+#define DKV_LOG_EXTRAS_MAX 10u
 #define DKV_LOG_RECORD_MAX \
     (DKV_LOG_RECORD_HEADER_BYTES + DKV_KEY_MAX + DKV_LOG_EXTRAS_MAX + DKV_VALUE_MAX)
 #define DKV_LOG_PRESENT_BYTES 8u /* size of one segment's entry in PRESENT */
@@ -142,7 +143,7 @@ uint32_t dkv_log_claimed_length(const uint8_t *header);
  * from `data`. DATA_LOSS: not valid; PROTOCOL: valid, but unknown. */
 int dkv_log_decode(const uint8_t *data, dkv_log_at at, dkv_log_record *out);
 
-/* Why dkv_log_decode has returned PROTOCOL for the record with this header. */
+/* Why dkv_log_decode has returned PROTOCOL for the record that begins with this header. */
 dkv_unknown dkv_log_unknown(const uint8_t *header, dkv_log_at at);
 
 void dkv_log_dropped_encode(uint8_t to[DKV_LOG_DROPPED_BYTES], const dkv_log_dropped *dropped);

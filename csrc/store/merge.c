@@ -364,7 +364,7 @@ static int copy_if_needed(dkv_store *store, const dkv_log_record *record) {
         return merge->expired_ms ? DKV_OK : copy_dropped(store, record);
     if (record->kind != DKV_LOG_VALUE && record->kind != DKV_LOG_TOMBSTONE) return DKV_OK;
     dkv_index_entry entry;
-    dkv_key_hash hash = dkv_hash_key(record->record.key);
+    dkv_key_hash hash = dkv_record_hash(&record->record);
     bool known = dkv_index_get(&store->index, hash, &entry);
     dkv_location location = known ? dkv_location_unpack(entry.location) : (dkv_location){0};
     bool is_live =

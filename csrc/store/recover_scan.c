@@ -28,7 +28,8 @@ static int found_present(dkv_recovery *r, const dkv_found_segment *in, dkv_slice
 static int found_record(dkv_recovery *r, dkv_location location, const dkv_log_record *record) {
     dkv_index_entry old;
     location.tombstone = record->kind == DKV_LOG_TOMBSTONE;
-    dkv_index_entry entry = {dkv_hash_key(record->record.key), record->record.version,
+    location.has_database = record->record.database != 0;
+    dkv_index_entry entry = {dkv_record_hash(&record->record), record->record.version,
                              dkv_location_pack(location)};
     bool known = dkv_index_get(&r->store->index, entry.hash, &old);
     dkv_catalogs_add(&r->store->catalogs, &entry);
@@ -68,7 +69,8 @@ static int found_gap(dkv_recovery *r, dkv_found_segment *found, const dkv_scan *
 static int found_item(dkv_recovery *r, dkv_found_segment *found, const dkv_scan *scan, int item,
                       const dkv_log_record *record) {
     if (item == DKV_SCAN_GAP) return found_gap(r, found, scan);
-    dkv_location location = {found->segment->slot, scan->item_at, record->len_bytes, false};
+    dkv_location location = {
+        .slot = found->segment->slot, .offset = scan->item_at, .len_bytes = record->len_bytes};
     /* No version of the program writes a number above the record's own offset. If recovery believed
      * one, it would find damage at each start. */
     if (record->synced_upto <= scan->item_at) dkv_recovery_confirm(found, record->synced_upto);

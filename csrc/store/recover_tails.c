@@ -44,7 +44,7 @@ static int save_tail(dkv_recovery *r, const dkv_found_segment *found) {
                    dkv_log_dropped_decode(record.record.value, &dropped)) {
             err = dkv_store_log_dropped(r->store, &dropped);
         } else if (item == DKV_SCAN_RECORD && record.record.key.len > 0 &&
-                   dkv_index_get(&r->store->index, dkv_hash_key(record.record.key), &entry)) {
+                   dkv_index_get(&r->store->index, dkv_record_hash(&record.record), &entry)) {
             dkv_location location = dkv_location_unpack(entry.location);
             bool live = location.slot == found->segment->slot && location.offset == scan.item_at;
             if (live) err = dkv_store_append(r->store, entry.hash, &record, &entry);

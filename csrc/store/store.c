@@ -1,5 +1,6 @@
 #include "store/store.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -50,6 +51,7 @@ void dkv_store_accept_loss(dkv_store *store, dkv_position position) {
 
 static int check_record(const dkv_record *record) {
     if (record->key.len == 0 || record->key.len > DKV_KEY_MAX) return DKV_ERR_INVALID;
+    if (record->database > DKV_DATABASE_RESERVED) return DKV_ERR_INVALID;
     if (record->value.len > DKV_VALUE_MAX || record->type > DKV_TYPE_LAST) return DKV_ERR_INVALID;
     if (record->kind != DKV_KIND_VALUE && record->kind != DKV_KIND_TOMBSTONE) {
         return DKV_ERR_INVALID;
@@ -137,7 +139,7 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     if (err) return err;
     err = dkv_append_reserve_waiter(&store->append);
     if (err) return err;
-    dkv_key_hash hash = dkv_hash_key(record->key);
+    dkv_key_hash hash = dkv_record_hash(record);
     dkv_replaced_prefetch(&store->replaced, hash);
     dkv_index_entry old = {0};
     bool known = dkv_index_get(&store->index, hash, &old);
@@ -202,6 +204,7 @@ static dkv_store_entry public_entry(const dkv_store *store, const dkv_index_entr
     return (dkv_store_entry){
         .version = entry->version,
         .kind = location.tombstone ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
+        .database = dkv_index_database(entry),
         .len_bytes = location.len_bytes,
         .durable =
             location.offset + location.len_bytes <= dkv_append_confirmed(&store->append, segment),
@@ -506,6 +509,11 @@ bool dkv_store_next_event(dkv_store *store, dkv_store_event *out) {
     }
     *out = event;
     return true;
+}
+
+uint64_t dkv_store_values(const dkv_store *store, uint8_t database) {
+    assert(database <= DKV_DATABASE_RESERVED);
+    return store->index.values[database];
 }
 
 void dkv_store_stats_get(const dkv_store *store, dkv_store_stats *out) {

@@ -200,6 +200,7 @@ dkv_hlc dkv_store_newest(const dkv_store *store);
 typedef struct dkv_store_entry {
     dkv_version version;
     dkv_kind kind;
+    uint8_t database;
     uint32_t len_bytes; /* length of the record in the log */
     bool durable;       /* the record is confirmed, or would be if it were applied again */
 } dkv_store_entry;
@@ -340,5 +341,8 @@ typedef struct dkv_store_stats {
 } dkv_store_stats;
 
 void dkv_store_stats_get(const dkv_store *store, dkv_store_stats *out);
+
+/* The live records of a database without its tombstones, expired or not. Takes constant time. */
+uint64_t dkv_store_values(const dkv_store *store, uint8_t database);
 
 #endif

@@ -1,5 +1,7 @@
 #include "store/store_impl.h"
 
+#include <assert.h>
+
 #include "base/err.h"
 
 uint64_t dkv_store_id(const dkv_store *store) {
@@ -109,7 +111,9 @@ int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *
     int err = dkv_append_reserve(&store->append, len, &location);
     if (err) return err;
     location.tombstone = record->kind == DKV_LOG_TOMBSTONE;
+    location.has_database = record->record.database != 0;
     dkv_index_entry entry = {hash, record->record.version, dkv_location_pack(location)};
+    assert(dkv_index_database(&entry) == record->record.database);
     err = dkv_store_index_put(store, &entry, old, store->append.appended + len);
     if (err) return err;
     dkv_append_commit(&store->append, record);
@@ -122,7 +126,8 @@ int dkv_store_append_guard(dkv_store *store, dkv_key_hash hash, const dkv_record
                            uint32_t upto) {
     uint8_t value[DKV_LOG_GUARD_BYTES];
     dkv_put_le32(value, upto);
-    dkv_record tombstone = {.key = record->key,
+    dkv_record tombstone = {.database = record->database,
+                            .key = record->key,
                             .value = {value, sizeof value},
                             .version = record->version,
                             .kind = DKV_KIND_TOMBSTONE};
@@ -130,6 +135,7 @@ int dkv_store_append_guard(dkv_store *store, dkv_key_hash hash, const dkv_record
     int err = dkv_append_reserve(&store->append, dkv_log_length(&tombstone), &location);
     if (err) return err;
     location.tombstone = true;
+    location.has_database = tombstone.database != 0;
     dkv_index_entry entry = {hash, record->version, dkv_location_pack(location)};
     dkv_append_commit(&store->append,
                       &(dkv_log_record){.kind = DKV_LOG_TOMBSTONE, .record = tombstone});

@@ -17,6 +17,7 @@ static const struct {
     [DKV_UNKNOWN_RECORD_FLAGS] = {"has a record with the flags ", ""},
     [DKV_UNKNOWN_KEY_SIZE] = {"has a record with a key of ", " bytes, a size"},
     [DKV_UNKNOWN_VALUE_SIZE] = {"has a record with a value of ", " bytes, a size"},
+    [DKV_UNKNOWN_DATABASE] = {"has a record in database ", ", a number"},
 };
 
 void dkv_unknown_describe(const dkv_unknown *unknown, char *to, size_t size) {

@@ -17,6 +17,7 @@ typedef enum dkv_unknown_kind {
     DKV_UNKNOWN_RECORD_FLAGS,    /* `found` are the flags */
     DKV_UNKNOWN_KEY_SIZE,        /* `found` is the size in bytes, like the next one */
     DKV_UNKNOWN_VALUE_SIZE,
+    DKV_UNKNOWN_DATABASE, /* `found` is its number */
 } dkv_unknown_kind;
 
 /* All zero: nothing unknown was found. */

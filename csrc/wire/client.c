@@ -1,4 +1,5 @@
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "dkv.pb-c.h"
@@ -37,7 +38,10 @@ static int deliver_request(void *user, const ProtobufCMessage *item) {
     dkv_wire_read_request(packed, &request);
     if (dkv_op_writes(request.op)) request.unknown = dkv_wire_find_unknown(item, 0);
     dkv_buf list = {0};
-    int err = request.is_spelled_out ? dkv_wire_pack_commands(packed->command, &list) : DKV_OK;
+    bool is_inside = packed->body_case == DKV__V1__REQUEST__BODY_IN_DATABASE;
+    const Dkv__V1__CommandRequest *command =
+        is_inside ? packed->in_database->command : packed->command;
+    int err = request.is_spelled_out ? dkv_wire_pack_commands(command, &list) : DKV_OK;
     if (request.is_spelled_out) request.commands = dkv_buf_slice(&list);
     if (!err) sink->each(sink->user, packed->id, &request);
     dkv_buf_free(&list);
@@ -92,20 +96,32 @@ int dkv_wire_each_reply(dkv_slice batch,
                               deliver_reply, &sink, epoch);
 }
 
-/* *scratch gets the key and the list. */
-static int get_commands(dkv_slice bytes, dkv_request *request, void **scratch) {
+/* Decodes a CommandRequest or a DatabaseRequest. *scratch gets the key, and the value or the list
+ * of commands. */
+static int get_copy(const ProtobufCMessageDescriptor *type, dkv_slice bytes, dkv_request *request,
+                    void **scratch) {
     dkv_wire_arena arena;
     dkv_wire_arena_init(&arena, NULL, 0, DKV_WIRE_ITEM_MEMORY);
     ProtobufCMessage *packed;
     dkv_buf kept = {0};
-    int err = dkv_wire_unpack(&arena, dkv_wire_request_type(DKV_OP_COMMAND), bytes, &packed);
-    if (!err) {
+    const Dkv__V1__CommandRequest *command = NULL;
+    int err = dkv_wire_unpack(&arena, type, bytes, &packed);
+    if (!err && type == &dkv__v1__database_request__descriptor) {
+        dkv_wire_read_in_database((const Dkv__V1__DatabaseRequest *)packed, request);
+        command = ((const Dkv__V1__DatabaseRequest *)packed)->command;
+    } else if (!err) {
         dkv_wire_read_body(packed, DKV_OP_COMMAND, request);
-        request->unknown = dkv_wire_find_unknown(packed, 0);
+        command = (const Dkv__V1__CommandRequest *)packed;
+    }
+    if (!err) {
+        if (dkv_op_writes(request->op)) request->unknown = dkv_wire_find_unknown(packed, 0);
         err = dkv_buf_reserve(&kept, request->key.len + 1);
     }
     if (!err) err = dkv_buf_append(&kept, request->key);
-    if (!err) err = dkv_wire_pack_commands((const Dkv__V1__CommandRequest *)packed, &kept);
+    if (!err) {
+        err = dkv_op_has_commands(request->op) ? dkv_wire_pack_commands(command, &kept)
+                                               : dkv_buf_append(&kept, request->value);
+    }
     dkv_wire_arena_reset(&arena);
     if (err) {
         dkv_buf_free(&kept);
@@ -118,7 +134,8 @@ static int get_commands(dkv_slice bytes, dkv_request *request, void **scratch) {
 }
 
 int dkv_wire_get_unary_request(dkv_slice bytes, dkv_op op, dkv_request *request, void **scratch) {
-    if (dkv_op_has_commands(op)) return get_commands(bytes, request, scratch);
+    if (dkv_op_has_commands(op))
+        return get_copy(dkv_wire_request_type(op), bytes, request, scratch);
     /* One chunk holds everything, so the caller frees only one pointer. A decoded request is at
      * most a few structs larger than its bytes, unless the sender abuses the format; then decoding
      * fails. */
@@ -144,6 +161,23 @@ int dkv_wire_put_unary_reply(dkv_buf *out, dkv_op op, const dkv_reply *reply) {
     dkv_wire_reply parts;
     dkv_wire_fill_reply(0, op, reply, &parts);
     return dkv_wire_append(out, &parts.body);
+}
+
+int dkv_wire_get_database_request(dkv_slice bytes, dkv_request *request, void **scratch) {
+    return get_copy(&dkv__v1__database_request__descriptor, bytes, request, scratch);
+}
+
+/* Encodes a batch with the reply, and removes what is around the reply. */
+int dkv_wire_put_database_reply(dkv_buf *out, dkv_op op, const dkv_reply *reply) {
+    size_t at = out->len;
+    int err = dkv_wire_put_reply(out, 0, op, reply);
+    if (err) return err;
+    uint64_t key;
+    dkv_slice batch = {out->data + at, out->len - at}, item;
+    err = dkv_wire_take_field(&batch, &key, &item);
+    if (!err) memmove(out->data + at, item.data, item.len);
+    out->len = err ? at : at + item.len;
+    return err;
 }
 
 int dkv_wire_put_error(dkv_buf *out, const dkv_reply *reply) {

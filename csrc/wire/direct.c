@@ -136,6 +136,7 @@ static const field record[] = {
     FIELD(4, NUMBER, kind, .max = DKV_KIND_TOMBSTONE),
     FIELD(5, FIXED, expires_ms),
     FIELD(6, SMALL, type, .max = DKV_TYPE_LAST),
+    FIELD(7, SMALL, database, .max = DKV_DATABASE_RESERVED),
     {0},
 };
 #undef AT
@@ -295,7 +296,7 @@ static bool append(dkv_buf *out, const field *fields, const void *item) {
 
 bool dkv_direct_put_request(dkv_buf *out, uint64_t id, const dkv_request *request) {
     bool is_plain = request->op == DKV_OP_GET || request->op == DKV_OP_PUT;
-    if (!is_plain || request->condition || request->type) return false;
+    if (!is_plain || request->condition || request->type || request->database) return false;
     return append(out, request_fields, &(request_item){id, *request});
 }
 

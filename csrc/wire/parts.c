@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "model/commands.h"
+#include "wire/wire.h"
 
 dkv_version dkv_wire_read_version(const Dkv__V1__Version *from) {
     return from ? (dkv_version){from->hlc, from->origin} : (dkv_version){0};
@@ -143,6 +144,25 @@ static void fill_command(const dkv_request *from, dkv_wire_request *to) {
     to->request.command = &to->command;
 }
 
+/* Moves the body of the request into a DatabaseRequest. */
+static void fill_database(const dkv_request *from, dkv_wire_request *to) {
+    static const Dkv__V1__DatabaseRequest__BodyCase cases[] = {
+        [DKV_OP_GET] = DKV__V1__DATABASE_REQUEST__BODY_GET,
+        [DKV_OP_PUT] = DKV__V1__DATABASE_REQUEST__BODY_PUT,
+        [DKV_OP_DELETE] = DKV__V1__DATABASE_REQUEST__BODY_DELETE,
+        [DKV_OP_INCREMENT] = DKV__V1__DATABASE_REQUEST__BODY_INCREMENT,
+        [DKV_OP_COMMAND] = DKV__V1__DATABASE_REQUEST__BODY_COMMAND,
+        [DKV_OP_QUERY] = DKV__V1__DATABASE_REQUEST__BODY_COMMAND,
+    };
+    assert(dkv_op_is_known(from->op));
+    dkv__v1__database_request__init(&to->in_database);
+    to->in_database.database = from->database;
+    to->in_database.body_case = cases[from->op];
+    to->in_database.get = &to->get; /* both are unions */
+    to->request.body_case = DKV__V1__REQUEST__BODY_IN_DATABASE;
+    to->request.in_database = &to->in_database;
+}
+
 void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_request *to) {
     dkv__v1__request__init(&to->request);
     to->request.id = id;
@@ -165,6 +185,7 @@ void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_reques
     case DKV_OP_COMMAND:
     case DKV_OP_QUERY: fill_command(from, to); break;
     }
+    if (from->database) fill_database(from, to);
 }
 
 static void read_command(const Dkv__V1__CommandRequest *from, dkv_request *out) {
@@ -233,6 +254,18 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
     }
 }
 
+void dkv_wire_read_in_database(const Dkv__V1__DatabaseRequest *from, dkv_request *out) {
+    static const dkv_op ops[] = {
+        [DKV__V1__DATABASE_REQUEST__BODY_GET] = DKV_OP_GET,
+        [DKV__V1__DATABASE_REQUEST__BODY_PUT] = DKV_OP_PUT,
+        [DKV__V1__DATABASE_REQUEST__BODY_DELETE] = DKV_OP_DELETE,
+        [DKV__V1__DATABASE_REQUEST__BODY_INCREMENT] = DKV_OP_INCREMENT,
+        [DKV__V1__DATABASE_REQUEST__BODY_COMMAND] = DKV_OP_COMMAND,
+    };
+    dkv_wire_read_body((const ProtobufCMessage *)from->get, ops[from->body_case], out);
+    out->database = dkv_wire_read_database(from->database);
+}
+
 void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out) {
     switch (from->body_case) {
     case DKV__V1__REQUEST__BODY_GET: dkv_wire_read_body(&from->get->base, DKV_OP_GET, out); return;
@@ -246,6 +279,10 @@ void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out) {
         break;
     case DKV__V1__REQUEST__BODY_COMMAND:
         dkv_wire_read_body(&from->command->base, DKV_OP_COMMAND, out);
+        break;
+    case DKV__V1__REQUEST__BODY_IN_DATABASE:
+        dkv_wire_read_in_database(from->in_database, out);
+        if (!dkv_op_writes(out->op)) return;
         break;
     case DKV__V1__REQUEST__BODY_CANCEL: *out = (dkv_request){.cancels = true}; return;
     default: *out = (dkv_request){0}; return;

@@ -31,6 +31,7 @@ int dkv_wire_read_err(int32_t from, int *out);
 /* A request and the structs that it points to. */
 typedef struct dkv_wire_request {
     Dkv__V1__Request request;
+    Dkv__V1__DatabaseRequest in_database;
     Dkv__V1__Version last_seen;
     Dkv__V1__Version chosen;
     Dkv__V1__Version if_version; /* or that of the watch */
@@ -55,6 +56,9 @@ void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out);
 /* `body` has the type dkv_wire_request_type(op). Commands that are spelled out are left to
  * wire/spelled.h. */
 void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *out);
+
+/* Likewise. An unknown body gives the operation 0. */
+void dkv_wire_read_in_database(const Dkv__V1__DatabaseRequest *from, dkv_request *out);
 
 /* The protobuf type of a request of `op`. */
 const ProtobufCMessageDescriptor *dkv_wire_request_type(dkv_op op);

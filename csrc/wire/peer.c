@@ -112,6 +112,7 @@ static void fill_hello(const dkv_hello *from, parts *to) {
 
 static void fill_record(const dkv_record *from, parts *to) {
     dkv__v1__record__init(&to->record);
+    to->record.database = from->database;
     to->record.key = dkv_wire_fill_bytes(from->key);
     to->record.value = dkv_wire_fill_bytes(from->value);
     to->record.version = dkv_wire_fill_version(from->version, &to->version);
@@ -170,6 +171,7 @@ static void fill_forward_reply(const dkv_message *from, parts *to) {
 
 static void fill_fetch(const dkv_message *from, parts *to) {
     dkv__v1__fetch__init(&to->fetch);
+    to->fetch.database = from->fetch.database;
     to->fetch.key = dkv_wire_fill_bytes(from->fetch.key);
     if (from->fetch.key.len == 0) {
         to->fetch.token = from->fetch.hash.token;
@@ -398,9 +400,11 @@ static int read_record(const Dkv__V1__Record *from, dkv_record *out) {
     if (from->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
     if ((uint32_t)from->kind > DKV_KIND_TOMBSTONE) return DKV_ERR_PROTOCOL;
     if ((uint32_t)from->type > DKV_TYPE_LAST) return DKV_ERR_PROTOCOL;
+    if (from->database > DKV_DATABASE_RESERVED) return DKV_ERR_PROTOCOL;
     bool has_life = from->value.len || from->expires_ms || from->type;
     if (from->kind == DKV__V1__KIND__KIND_TOMBSTONE && has_life) return DKV_ERR_PROTOCOL;
     *out = (dkv_record){
+        .database = (uint8_t)from->database,
         .key = dkv_wire_read_bytes(from->key),
         .value = dkv_wire_read_bytes(from->value),
         .version = dkv_wire_read_version(from->version),
@@ -452,6 +456,8 @@ static int read_forward(const Dkv__V1__Forward *from, dkv_request *out) {
 }
 
 static int read_fetch(const Dkv__V1__Fetch *from, dkv_message *out) {
+    if (from->database > DKV_DATABASE_RESERVED) return DKV_ERR_PROTOCOL;
+    out->fetch.database = (uint8_t)from->database;
     out->fetch.key = dkv_wire_read_bytes(from->key);
     out->fetch.hash = (dkv_key_hash){from->token, from->tag};
     out->fetch.version_only = from->version_only;

@@ -83,6 +83,20 @@ int dkv_wire_put_epoch(dkv_buf *out, uint64_t epoch);
 int dkv_wire_get_unary_request(dkv_slice bytes, dkv_op op, dkv_request *request, void **scratch);
 int dkv_wire_put_unary_reply(dkv_buf *out, dkv_op op, const dkv_reply *reply);
 
+/* The same for KV.InDatabase: a DatabaseRequest and a Reply. */
+int dkv_wire_get_database_request(dkv_slice bytes, dkv_request *request, void **scratch);
+int dkv_wire_put_database_reply(dkv_buf *out, dkv_op op, const dkv_reply *reply);
+
+/* A number that does not fit stays one that is no database. */
+static inline uint8_t dkv_wire_read_database(uint32_t number) {
+    return number > UINT8_MAX ? UINT8_MAX : (uint8_t)number;
+}
+
+/* The gRPC method that lists the keys of this database. */
+static inline const char *dkv_wire_list_method(uint8_t database) {
+    return database ? "/dkv.v1.KV/ListDatabase" : "/dkv.v1.KV/ListKeys";
+}
+
 /* The dkv.v1.Error in the trailer "dkv-error-bin". */
 int dkv_wire_put_error(dkv_buf *out, const dkv_reply *reply);
 

@@ -50,7 +50,7 @@ static void hash_keys(bed *b, unsigned n) {
     char key[32];
     for (unsigned i = 0; i < n; i++) {
         int len = snprintf(key, sizeof key, "bench:%08u", i);
-        dkv_key_hash hash = dkv_hash_key((dkv_slice){(const uint8_t *)key, (size_t)len});
+        dkv_key_hash hash = dkv_hash_key(0, (dkv_slice){(const uint8_t *)key, (size_t)len});
         b->sum += dkv_ring_replicas(b->ring, hash.token)[0];
     }
 }

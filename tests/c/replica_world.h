@@ -467,7 +467,7 @@ static inline void teardown(void) {
 
 /* The node at place `i` of the preference list of `key`; place 0 is the owner. */
 static inline int place(const char *key, int i) {
-    dkv_key_hash hash = dkv_hash_key(dkv_slice_of(key));
+    dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(key));
     return dkv_ring_replicas(ring, hash.token)[i];
 }
 
@@ -558,8 +558,8 @@ static inline void plant(int i, const char *key, const char *value, dkv_hlc hlc)
 
 static inline bool holds(int i, const char *key) {
     dkv_store_entry entry;
-    return dkv_store_peek(dkv_node_store(nodes[i].node), dkv_hash_key(dkv_slice_of(key)), &entry) ==
-           DKV_OK;
+    return dkv_store_peek(dkv_node_store(nodes[i].node), dkv_hash_key(0, dkv_slice_of(key)),
+                          &entry) == DKV_OK;
 }
 
 #endif

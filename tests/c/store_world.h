@@ -71,14 +71,23 @@ static inline bool is_deletion(uint64_t number) {
     return mix(number, 2) % 8 == 0;
 }
 
+/* A test can give every fourth key the bytes of the one before it, in another database. */
+#ifndef WORLD_HAS_DATABASES
+#define WORLD_HAS_DATABASES false
+#endif
+
+static inline uint8_t database_of(uint32_t key) {
+    return WORLD_HAS_DATABASES && key % 4 == 3 ? (uint8_t)(1 + key / 4 % DKV_DATABASE_RESERVED) : 0;
+}
+
 static inline dkv_slice key_bytes(uint32_t key, char text[16]) {
-    snprintf(text, 16, "key-%u", key);
+    snprintf(text, 16, "key-%u", database_of(key) ? key - 1 : key);
     return dkv_slice_of(text);
 }
 
 static inline dkv_key_hash hash_of(uint32_t key) {
     char text[16];
-    return dkv_hash_key(key_bytes(key, text));
+    return dkv_hash_key(database_of(key), key_bytes(key, text));
 }
 
 static inline uint32_t value_len(const world *w, uint64_t number) {
@@ -163,6 +172,7 @@ static inline void check_record(const world *w, const dkv_record *record) {
     CHECK(number >= 1 && number <= w->writes);
     CHECK(record->version.origin == version_of(number).origin);
     CHECK(dkv_slice_eq(record->key, key_bytes(key_of_write(number), text)));
+    CHECK(record->database == database_of(key_of_write(number)));
     if (record->kind == DKV_KIND_TOMBSTONE && is_gone(w, number)) return;
     CHECK((record->kind == DKV_KIND_TOMBSTONE) == is_deletion(number));
     CHECK(record->expires_ms == expires_ms(w, number));
@@ -250,7 +260,8 @@ static inline int world_apply(world *w, uint64_t number) {
     char text[16];
     uint32_t key = key_of_write(number), len = value_len(w, number);
     fill_value(number, value, len);
-    dkv_record record = {.key = key_bytes(key, text),
+    dkv_record record = {.database = database_of(key),
+                         .key = key_bytes(key, text),
                          .value = {value, len},
                          .version = version_of(number),
                          .expires_ms = expires_ms(w, number),
@@ -358,7 +369,7 @@ static inline void check_facts(world *w) {
  * or expired key, it may be missing, or an earlier deletion may be there. The model continues with
  * the content found. Returns the number of confirmed writes that are lost. */
 static inline uint64_t world_compare(world *w) {
-    uint64_t lost = 0, present = 0;
+    uint64_t lost = 0, present = 0, values[DKV_DATABASE_RESERVED + 1] = {0};
     for (uint32_t key = 0; key < WORLD_KEYS; key++) {
         dkv_store_entry entry = {0};
         int err = dkv_store_peek(w->store, hash_of(key), &entry);
@@ -366,13 +377,18 @@ static inline uint64_t world_compare(world *w) {
         uint64_t number = err ? 0 : number_of(entry.version);
         CHECK(number <= w->writes && (err || key_of_write(number) == key));
         CHECK(err || number > w->dropped[key] || is_gone(w, number));
+        CHECK(err || entry.database == database_of(key));
         present += number > 0;
+        values[database_of(key)] += !err && entry.kind == DKV_KIND_VALUE;
         w->current[key] = w->confirmed[key];
         if ((err || is_gone(w, number)) && is_gone(w, w->current[key])) continue;
         lost += number < w->confirmed[key];
         w->current[key] = w->confirmed[key] = number;
     }
     CHECK(dkv_store_digest(w->store, 0, UINT64_MAX).records == present);
+    for (uint8_t database = 0; database <= DKV_DATABASE_RESERVED; database++) {
+        CHECK(dkv_store_values(w->store, database) == values[database]);
+    }
     CHECK(w->may_lose || dkv_store_has_reached(w->store, w->reached));
     check_facts(w);
     return lost;

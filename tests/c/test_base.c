@@ -64,7 +64,7 @@ static void integers_round_trip(void) {
 
 /* SHA-256("abc") from FIPS 180-4's example: BA7816BF 8F01CFEA 414140DE 5DAE2223 ... */
 static void key_hash_is_sha256(void) {
-    dkv_key_hash hash = dkv_hash_key(dkv_slice_of("abc"));
+    dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of("abc"));
     CHECK(hash.token == UINT64_C(0xBA7816BF8F01CFEA));
     CHECK(hash.tag == UINT64_C(0x414140DE5DAE2223));
 }
@@ -77,7 +77,7 @@ static void own_sha256_agrees_with_openssl(void) {
         for (size_t i = 0; i < len; i++) bytes[i] = (uint8_t)(i * 31 + len);
         dkv_slice slice = {bytes, len};
         dkv_sha256(slice, own);
-        dkv_key_hash hash = dkv_hash_key(slice);
+        dkv_key_hash hash = dkv_hash_key(0, slice);
         CHECK(dkv_be64(own) == hash.token && dkv_be64(own + 8) == hash.tag);
     }
     static const uint8_t end[8] = {0xB4, 0x10, 0xFF, 0x61, 0xF2, 0x00, 0x15, 0xAD};

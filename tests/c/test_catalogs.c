@@ -1,5 +1,7 @@
 /* Catalogs make opening fast and change nothing else: the store opens as if it had scanned its
  * whole log. */
+#define WORLD_HAS_DATABASES true
+
 #include "base/plant.h"
 #include "store/catalogs.h"
 #include "store_world.h"

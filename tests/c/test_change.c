@@ -69,7 +69,7 @@ static uint64_t ask_paused_lost_node(unsigned key) {
     char name[16];
     snprintf(name, sizeof name, "key%u", key);
     dkv_request get = {.op = DKV_OP_GET, .key = dkv_slice_of(name)};
-    CHECK(dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(get.key).token)[0] == 0);
+    CHECK(dkv_ring_replicas(dkv_world_ring(world), dkv_hash_key(0, get.key).token)[0] == 0);
     CHECK(run_op(DKV_OP_PUT, key, 1, DKV_LEVEL_ALL)->err == DKV_OK);
     dkv_world_pause(world, 0);
     for (uint16_t i = 1; i < 6; i++) dkv_world_cut(world, i, 0); /* so the get arrives first */
@@ -478,7 +478,7 @@ static void check_moved_keys_are_gone(void) {
     for (unsigned key = 0; key < KEYS; key++) {
         char name[16];
         snprintf(name, sizeof name, "key%u", key);
-        uint64_t token = dkv_hash_key(dkv_slice_of(name)).token;
+        uint64_t token = dkv_hash_key(0, dkv_slice_of(name)).token;
         for (uint16_t i = 0; i < 4; i++) {
             CHECK(dkv_node_is_replica(dkv_world_node(world, i), token) || !number_at(i, name));
         }
@@ -509,7 +509,7 @@ static unsigned expect_survivors(void) {
     for (unsigned key = 0; key < KEYS; key++) {
         char name[16];
         snprintf(name, sizeof name, "key%u", key);
-        uint64_t token = dkv_hash_key(dkv_slice_of(name)).token, newest = 0;
+        uint64_t token = dkv_hash_key(0, dkv_slice_of(name)).token, newest = 0;
         for (uint16_t i = 0; i < dkv_world_machines(world)->n_numbers; i++) {
             const dkv_node *node = dkv_world_node(world, i);
             if (!node || !dkv_node_is_replica(node, token)) continue;

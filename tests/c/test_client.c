@@ -11,14 +11,14 @@
 
 /* Returns the fake node at `place` in the key's preference list. */
 static int replica_of(const char *key, unsigned place) {
-    uint64_t token = dkv_hash_key(dkv_slice_of(key)).token;
+    uint64_t token = dkv_hash_key(0, dkv_slice_of(key)).token;
     return dkv_ring_replicas(dkv_client_ring(client), token)[place];
 }
 
 /* Returns the fake node that the client asks at `place` to coordinate a write of the key. */
 static int coordinator_of(const char *key, unsigned place) {
     uint16_t list[DKV_REPLICATION_MAX];
-    uint64_t token = dkv_hash_key(dkv_slice_of(key)).token;
+    uint64_t token = dkv_hash_key(0, dkv_slice_of(key)).token;
     dkv_ring_route(dkv_client_ring(client), token, CLIENT_NUMBER, list);
     return list[place];
 }

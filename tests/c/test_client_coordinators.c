@@ -7,7 +7,7 @@
 /* The fake node at `place` for the key "a": for writes at level ALL, or in ring order. */
 static int node_at(unsigned place, bool needs_all) {
     uint16_t list[DKV_REPLICATION_MAX];
-    uint64_t token = dkv_hash_key(dkv_slice_of("a")).token;
+    uint64_t token = dkv_hash_key(0, dkv_slice_of("a")).token;
     dkv_ring_route(dkv_client_ring(client), token, needs_all ? CLIENT_NUMBER : 0, list);
     return list[place];
 }

@@ -331,7 +331,7 @@ static void new_replicas_share_what_a_lost_member_has_sent(void) {
         char name[16];
         dkv_store_entry entry;
         snprintf(name, sizeof name, "key%u", key);
-        dkv_key_hash hash = dkv_hash_key(dkv_slice_of(name));
+        dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(name));
         for (uint16_t i = 1; is_written[key] && i < 5; i++) {
             dkv_node *node = dkv_world_node(world, i);
             if (!dkv_node_is_replica(node, hash.token)) continue;

@@ -32,7 +32,7 @@ static void requests_are_like_protobuf(void) {
         dkv_request request = any_request(), back;
         uint64_t id = dkv_rand_next(&dice), back_id;
         batch.len = 0;
-        bool is_plain = request.op <= DKV_OP_PUT && !request.condition;
+        bool is_plain = request.op <= DKV_OP_PUT && !request.condition && !request.database;
         CHECK(dkv_direct_put_request(&batch, id, &request) == is_plain);
         if (!is_plain) continue;
         check_like_protobuf(&batch, &dkv__v1__request__descriptor);
@@ -85,7 +85,7 @@ static void damaged_items_are_decoded_alike(void) {
     seed_dice();
     for (uint64_t run = 0; run < 20 * check_runs; run++) {
         dkv_request request = any_request();
-        if (request.op > DKV_OP_PUT || request.condition) continue;
+        if (request.op > DKV_OP_PUT || request.condition || request.database) continue;
         if (request.value.len > 300) request.value.len = 300;
         batch.len = 0;
         CHECK(dkv_direct_put_request(&batch, run + 1, &request));

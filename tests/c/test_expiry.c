@@ -43,7 +43,7 @@ static void plant_ending(int i, const char *value, dkv_hlc hlc, uint64_t expires
 
 static bool holds_value(int i, dkv_version version) {
     dkv_store_entry entry = {0};
-    dkv_store_peek(dkv_node_store(nodes[i].node), dkv_hash_key(dkv_slice_of(KEY)), &entry);
+    dkv_store_peek(dkv_node_store(nodes[i].node), dkv_hash_key(0, dkv_slice_of(KEY)), &entry);
     return entry.kind == DKV_KIND_VALUE && dkv_version_cmp(entry.version, version) == 0;
 }
 
@@ -485,7 +485,7 @@ static void countdowns_are_bounded(void) {
     for (uint32_t i = 0; i <= DKV_COUNTDOWNS_MAX + 10; i++) {
         uint64_t ttl_ms = i < DKV_COUNTDOWNS_MAX + 10 ? HOUR_MS : 1000;
         dkv_record record = {.key = {(const uint8_t *)&i, sizeof i}, .expires_ms = 1};
-        dkv_countdowns_note(&all, dkv_hash_key(record.key), &record, dkv_ns_of_ms(ttl_ms));
+        dkv_countdowns_note(&all, dkv_record_hash(&record), &record, dkv_ns_of_ms(ttl_ms));
     }
     CHECK(all.by_token.len == DKV_COUNTDOWNS_MAX);
     CHECK(dkv_timers_next(&all.timers) == dkv_ns_of_ms(1000));

@@ -222,7 +222,7 @@ static void copied_deletions_are_the_same(void) {
         dkv_record deletion = {.key = dkv_slice_of(numbered(i)), .version = {hlc, 7}};
         plant(0, numbered(i), NULL, hlc);
         plant(1, numbered(i), NULL, hlc);
-        CHECK(dkv_store_append_guard(store, dkv_hash_key(deletion.key), &deletion, 1) == DKV_OK);
+        CHECK(dkv_store_append_guard(store, dkv_hash_key(0, deletion.key), &deletion, 1) == DKV_OK);
         plant(1, numbered(i + 1), "v", hlc); /* a difference nearby */
     }
     kill(1);
@@ -365,8 +365,8 @@ static void send_bad_answer(bad_answer what, const dkv_message *asked) {
         break;
     default:
         m.kind = DKV_MSG_FETCH_REPLY;
-        m.fetch_reply.record =
-            (dkv_record){dkv_slice_of("other"), dkv_slice_of("v"), {5, 7}, DKV_KIND_VALUE, 0};
+        m.fetch_reply.record = (dkv_record){
+            .key = dkv_slice_of("other"), .value = dkv_slice_of("v"), .version = {5, 7}};
         if (what == RECORD_DAMAGED) m.fetch_reply.err = DKV_ERR_DATA_LOSS;
         if (what == RECORD_GONE) m.fetch_reply.err = DKV_ERR_NOT_FOUND;
         break;

@@ -956,9 +956,10 @@ static void a_request_needs_its_right(void) {
     CHECK(err == DKV_ERR_PERMISSION);
     dkv_host_list_keys(host, running, &admin, &(dkv_keys_request){.prefix = dkv_slice_of("")});
     CHECK(err == DKV_ERR_PERMISSION && host->n_requests == 1);
-    CHECK(!dkv_host_may(host, &admin, DKV_ACTION_CLEAR, dkv_slice_of(""), why));
-    CHECK(dkv_host_may(host, &admin, DKV_ACTION_CHANGE, dkv_slice_of(""), why));
-    CHECK(dkv_host_may(host, &reader, DKV_ACTION_WRITE, dkv_slice_of("app:1"), why));
+    CHECK(!dkv_host_may(host, &admin, DKV_ACTION_CLEAR, 0, dkv_slice_of(""), why));
+    CHECK(dkv_host_may(host, &admin, DKV_ACTION_CHANGE, 0, dkv_slice_of(""), why));
+    CHECK(dkv_host_may(host, &reader, DKV_ACTION_WRITE, 0, dkv_slice_of("app:1"), why));
+    CHECK(!dkv_host_may(host, &reader, DKV_ACTION_WRITE, 1, dkv_slice_of("app:1"), why));
     dkv_host_del(host);
     CHECK(err == DKV_ERR_UNAVAILABLE);
     end_cluster(c);

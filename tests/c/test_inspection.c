@@ -74,11 +74,11 @@ static void unknown_records_are_refused(void) {
     for (unsigned i = 0; i < 4; i++) {
         world *w = stored(20);
         CHECK(inspect(w) == DKV_OK);
-        uint32_t offset = edit_first_record(w, i & 1 ? 35 : 34, 6);
+        uint32_t offset = edit_first_record(w, i & 1 ? 35 : 34, 8);
         if (i & 2) world_remove_catalogs(w->disk);
         CHECK(inspect(w) == DKV_ERR_PROTOCOL);
         CHECK(unknown.kind == (i & 1 ? DKV_UNKNOWN_RECORD_FLAGS : DKV_UNKNOWN_RECORD_KIND));
-        CHECK(unknown.number == 1 && unknown.offset == offset && unknown.found == 6);
+        CHECK(unknown.number == 1 && unknown.offset == offset && unknown.found == 8);
     }
 }
 
@@ -175,7 +175,7 @@ static void old_records_are_read_only_without_a_catalog(void) {
     close_store(w);
     bytes_read = 0;
     CHECK(inspect(w) == DKV_OK && bytes_read < DKV_SURVEY_RECENT_BYTES + (2u << 20));
-    edit_first_record(w, 35, 2);
+    edit_first_record(w, 35, 8);
     world_remove_catalogs(w->disk);
     CHECK(inspect(w) == DKV_ERR_PROTOCOL && unknown.number == 1);
 }
@@ -184,7 +184,7 @@ static void old_records_are_read_only_without_a_catalog(void) {
 static void a_running_store_stops_at_an_unknown_record(void) {
     for (unsigned finder = 0; finder < 3; finder++) {
         world *w = stored(1);
-        uint32_t offset = edit_first_record(w, 35, 2), key = key_of_write(1);
+        uint32_t offset = edit_first_record(w, 35, 8), key = key_of_write(1);
         w->options.scrub_interval_ms = finder == 1 ? 1000 : 0;
         CHECK(world_open(w) == DKV_OK);
         if (finder == 0) world_read(w, key);
@@ -199,7 +199,7 @@ static void a_running_store_stops_at_an_unknown_record(void) {
         dkv_store_entry entry;
         CHECK(dkv_store_peek(w->store, hash_of(key), &entry) == DKV_OK);
         CHECK(world_stats(w).damaged_records == 0 && !dkv_store_next_job(w->store));
-        CHECK(dkv_sim_disk_durable(w->disk, first_segment).data[offset + 35] == 2);
+        CHECK(dkv_sim_disk_durable(w->disk, first_segment).data[offset + 35] == 8);
     }
 }
 

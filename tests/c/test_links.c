@@ -14,7 +14,7 @@ static bool is_applied(const answer *a) {
 
 static dkv_version stored_version(int i) {
     dkv_store_entry entry = {0};
-    dkv_store_peek(dkv_node_store(nodes[i].node), dkv_hash_key(dkv_slice_of(KEY)), &entry);
+    dkv_store_peek(dkv_node_store(nodes[i].node), dkv_hash_key(0, dkv_slice_of(KEY)), &entry);
     return entry.version;
 }
 

@@ -163,7 +163,7 @@ static uint64_t count_keys(uint16_t one, uint16_t other, uint64_t items) {
     for (uint64_t i = 0; i < items; i++) {
         char key[32];
         snprintf(key, sizeof key, "item %" PRIu64, i);
-        uint64_t token = dkv_hash_key(dkv_slice_of(key)).token;
+        uint64_t token = dkv_hash_key(0, dkv_slice_of(key)).token;
         const uint16_t *list = dkv_ring_replicas(dkv_world_ring(world), token);
         bool has_one = false, has_other = false;
         for (unsigned k = 0; k < dkv_ring_replication(dkv_world_ring(world)); k++) {

@@ -110,7 +110,7 @@ static dkv_version version_now(void) {
 
 static bool has_version(int i, dkv_version version) {
     dkv_store_entry entry = {0};
-    dkv_key_hash hash = dkv_hash_key(dkv_slice_of(KEY));
+    dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(KEY));
     return dkv_store_peek(dkv_node_store(nodes[i].node), hash, &entry) == DKV_OK &&
            dkv_version_cmp(entry.version, version) == 0;
 }

@@ -30,7 +30,7 @@ static naive_ring naive_new(const dkv_cluster_map *map) {
             char text[128];
             snprintf(text, sizeof text, "%s:%u", member->token_name,
                      member->token_indices ? member->token_indices[i] : i);
-            naive.tokens[naive.n++] = (naive_token){dkv_hash_key(dkv_slice_of(text)).token, m};
+            naive.tokens[naive.n++] = (naive_token){dkv_hash_key(0, dkv_slice_of(text)).token, m};
         }
     }
     return naive;

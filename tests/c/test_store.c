@@ -1,4 +1,6 @@
 /* The store on a simulated disk: confirmed data survives all failures that a disk may have. */
+#define WORLD_HAS_DATABASES true
+
 #include "store/append.h"
 #include "store/cache.h"
 #include "store/log.h"
@@ -271,7 +273,10 @@ static void records_are_readable_at_every_stage(void) {
 
 static int apply_raw(world *w, size_t key_len, size_t len, dkv_kind kind, uint64_t hlc) {
     static uint8_t bytes[DKV_VALUE_MAX + 1];
-    dkv_record record = {{bytes, key_len}, {bytes, len}, {hlc, hlc ? 1 : 0}, kind, 0};
+    dkv_record record = {.key = {bytes, key_len},
+                         .value = {bytes, len},
+                         .version = {hlc, hlc ? 1 : 0},
+                         .kind = kind};
     return dkv_store_apply(w->store, &record, 1, NULL);
 }
 

@@ -229,7 +229,7 @@ static bool verify_key(real_store *s, uint64_t key, uint64_t least) {
     char text[32];
     dkv_store_event event;
     dkv_slice bytes = key_bytes(key, text);
-    dkv_key_hash hash = dkv_hash_key(bytes);
+    dkv_key_hash hash = dkv_hash_key(0, bytes);
     int err = dkv_store_read(s->store, bytes, hash, 0);
     if (err) return err == DKV_ERR_NOT_FOUND && least == 0;
     dkv_disk_job *job = dkv_store_next_job(s->store);
@@ -309,7 +309,7 @@ static void measure_gets(real_store *s, uint64_t records, uint64_t gets) {
     stopwatch watch = watch_start();
     for (uint64_t i = 0; i < gets; i++) {
         dkv_slice key = key_bytes(dkv_rand_below(&rand, records), text);
-        dkv_store_read(s->store, key, dkv_hash_key(key), i);
+        dkv_store_read(s->store, key, dkv_hash_key(0, key), i);
         poll_disk(s);
     }
     settle(s);
@@ -317,7 +317,7 @@ static void measure_gets(real_store *s, uint64_t records, uint64_t gets) {
     watch = watch_start();
     for (uint64_t i = 0; i < gets; i++) {
         dkv_slice key = key_bytes(records + i, text);
-        dkv_store_read(s->store, key, dkv_hash_key(key), i);
+        dkv_store_read(s->store, key, dkv_hash_key(0, key), i);
     }
     watch_stop(watch, "get, miss", gets);
 }
@@ -637,7 +637,7 @@ static void reads_by_the_disk_thread_return_the_right_bytes(void) {
         int err = apply_number(s, number);
         CHECK(err == DKV_OK || err == DKV_ERR_BUSY);
         dkv_slice key = key_bytes(number * 31 % n_keys, text);
-        if (dkv_store_read(s->store, key, dkv_hash_key(key), number) == DKV_OK) reads++;
+        if (dkv_store_read(s->store, key, dkv_hash_key(0, key), number) == DKV_OK) reads++;
         if (number % 8 == 0) poll_disk(s);
         if (number % 512 == 0) settle(s);
     }

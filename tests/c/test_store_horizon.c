@@ -1,5 +1,7 @@
 /* The store forgets deleted keys up to the horizon, in memory and on disk, and no old value ever
  * returns. */
+#define WORLD_HAS_DATABASES true
+
 #include "base/plant.h"
 #include "store/log.h"
 #include "store_world.h"
@@ -246,7 +248,7 @@ static void a_damaged_deletion_is_noticed(void) {
     apply_other(w, 'x', 1, value);
     run_queue(w, 2 * QUEUE_LEN, 3 * QUEUE_LEN + 1);
     w->may_lose = true;
-    CHECK(dkv_store_peek(w->store, dkv_hash_key(dkv_slice_of("x-1")), &entry) != DKV_OK);
+    CHECK(dkv_store_peek(w->store, dkv_hash_key(0, dkv_slice_of("x-1")), &entry) != DKV_OK);
     CHECK(damage_record(w, "x-1", value.version.hlc) == 1);
     uint64_t merged = world_stats(w).merged_bytes;
     run_queue(w, 3 * QUEUE_LEN + 1, 6 * QUEUE_LEN);
@@ -254,7 +256,7 @@ static void a_damaged_deletion_is_noticed(void) {
     world_stop(w, STOP_KILL);
     world_remove_catalogs(w->disk);
     CHECK(world_open(w) == DKV_OK);
-    bool is_back = dkv_store_peek(w->store, dkv_hash_key(dkv_slice_of("x-1")), &entry) == DKV_OK;
+    bool is_back = dkv_store_peek(w->store, dkv_hash_key(0, dkv_slice_of("x-1")), &entry) == DKV_OK;
     CHECK(!is_back || w->report.damaged_records > 0);
 }
 
@@ -283,7 +285,7 @@ static void a_damaged_expired_value_hides_older_ones(void) {
     CHECK(damage_record(w, "x-1", value.version.hlc) == 1);
     w->may_lose = true;
     w->reads_in_flight++;
-    CHECK(dkv_store_read(w->store, key, dkv_hash_key(key), WORLD_READ_COOKIE) == DKV_OK);
+    CHECK(dkv_store_read(w->store, key, dkv_hash_key(0, key), WORLD_READ_COOKIE) == DKV_OK);
     world_settle(w);
     CHECK(w->damaged_events == 1);
     world_set_facts(w); /* the node knows about the damage */
@@ -292,7 +294,7 @@ static void a_damaged_expired_value_hides_older_ones(void) {
     world_wait(w, w->now_ns + WAIT_NS);
     world_stop(w, STOP_KILL);
     CHECK(world_open(w) == DKV_OK && w->report.damaged_records == 0);
-    CHECK(dkv_store_peek(w->store, dkv_hash_key(key), &entry) == DKV_ERR_NOT_FOUND);
+    CHECK(dkv_store_peek(w->store, dkv_hash_key(0, key), &entry) == DKV_ERR_NOT_FOUND);
 }
 
 static void write_large(world *w, uint64_t key, uint32_t len, uint64_t ms) {
@@ -312,7 +314,7 @@ static void an_older_value_is_deleted_for_good(void) {
     for (int scans = 0; scans < 2; scans++) {
         world *w = new_world(check_seed);
         dkv_store_entry entry;
-        dkv_key_hash hash = dkv_hash_key(dkv_slice_of("x-1"));
+        dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of("x-1"));
         dkv_record deletion = {.kind = DKV_KIND_TOMBSTONE, .version.hlc = dkv_hlc_of_ms(9)};
         apply_other(w, 'x', 1, deletion);
         write_large(w, 1, 60000, 10);
@@ -357,7 +359,7 @@ static void write_x(world *w, dkv_kind kind, uint64_t ms) {
 
 static bool has_x(const world *w) {
     dkv_store_entry entry;
-    dkv_key_hash hash = dkv_hash_key(dkv_slice_of("x-1"));
+    dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of("x-1"));
     return dkv_store_peek(w->store, hash, &entry) == DKV_OK && entry.kind == DKV_KIND_VALUE;
 }
 
@@ -501,7 +503,7 @@ static void earlier_version_counts_after_a_drop(void) {
         for (int lives = 0; lives < 3; lives++) {
             world_stop(w, stops[i]);
             CHECK(world_open(w) == DKV_OK);
-            CHECK(dkv_store_peek(w->store, dkv_hash_key(record.key), &entry) == DKV_OK);
+            CHECK(dkv_store_peek(w->store, dkv_record_hash(&record), &entry) == DKV_OK);
             CHECK(entry.version.hlc == 5);
         }
     }

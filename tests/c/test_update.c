@@ -114,7 +114,7 @@ static void appends_share_a_round_with_other_updates(void) {
 static dkv_key_hash hash_of(int i) {
     char key[16];
     snprintf(key, sizeof key, "other%d", i);
-    return dkv_hash_key(dkv_slice_of(key));
+    return dkv_hash_key(0, dkv_slice_of(key));
 }
 
 /* When the table is full, the oldest promise is forgotten. The replica still votes for no version

@@ -302,7 +302,9 @@ static void unary_requests_round_trip(void) {
         dkv_request back;
         void *scratch = NULL;
         dkv_slice slice = {bytes, len};
-        CHECK(dkv_wire_get_unary_request(slice, request.op, &back, &scratch) == 0);
+        CHECK((request.database
+                   ? dkv_wire_get_database_request(slice, &back, &scratch)
+                   : dkv_wire_get_unary_request(slice, request.op, &back, &scratch)) == 0);
         CHECK(same_request(&request, &back));
         free(scratch);
         free(bytes);

@@ -55,6 +55,7 @@ static inline int any_err(void) {
 
 static inline dkv_record any_record(void) {
     dkv_record record = {.version = any_version(), .kind = (dkv_kind)below(2)};
+    if (!below(4)) record.database = (uint8_t)below(DKV_DATABASE_RESERVED + 1);
     if (record.kind == DKV_KIND_VALUE) record.value = any_value();
     if (record.kind == DKV_KIND_VALUE && below(2)) record.expires_ms = any_version().hlc;
     if (record.kind == DKV_KIND_VALUE) record.type = (uint8_t)below(DKV_TYPE_LAST + 1);
@@ -72,6 +73,7 @@ static inline dkv_request any_request(void) {
         .timeout_ms = (uint32_t)below(DKV_TIMEOUT_MAX_MS + 1),
         .key = any_key(),
     };
+    if (!below(4)) request.database = (uint8_t)below(DKV_DATABASES);
     if (request.op == DKV_OP_PUT) request.value = any_value();
     if (request.op == DKV_OP_PUT && below(2)) request.ttl_ms = below(1u << 30);
     if (request.op == DKV_OP_PUT && below(2)) request.expires_ms = 1 + below(DKV_EXPIRES_MAX_MS);
@@ -280,6 +282,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         break;
     case DKV_MSG_FETCH:
         if (below(2)) {
+            m.fetch.database = (uint8_t)below(DKV_DATABASE_RESERVED + 1);
             m.fetch.key = any_key();
         } else {
             m.fetch.hash = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
@@ -340,7 +343,7 @@ static inline bool same_version(dkv_version a, dkv_version b) {
 static inline bool same_record(const dkv_record *a, const dkv_record *b) {
     return dkv_slice_eq(a->key, b->key) && dkv_slice_eq(a->value, b->value) &&
            same_version(a->version, b->version) && a->kind == b->kind &&
-           a->expires_ms == b->expires_ms && a->type == b->type;
+           a->expires_ms == b->expires_ms && a->type == b->type && a->database == b->database;
 }
 
 static inline bool same_watch(const dkv_watch *a, const dkv_watch *b) {
@@ -358,7 +361,7 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            dkv_slice_eq(a->value, b->value) && a->ttl_ms == b->ttl_ms &&
            a->expires_ms == b->expires_ms && a->any_type == b->any_type &&
            a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
-           same_watch(&a->watch, &b->watch);
+           same_watch(&a->watch, &b->watch) && a->database == b->database;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {
@@ -425,7 +428,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
                a->apply_reply.held == b->apply_reply.held &&
                dkv_version_cmp(a->apply_reply.newer, b->apply_reply.newer) == 0;
     case DKV_MSG_FETCH:
-        return dkv_slice_eq(a->fetch.key, b->fetch.key) &&
+        return dkv_slice_eq(a->fetch.key, b->fetch.key) && a->fetch.database == b->fetch.database &&
                dkv_key_hash_cmp(a->fetch.hash, b->fetch.hash) == 0 &&
                a->fetch.version_only == b->fetch.version_only &&
                same_version(a->fetch.ballot, b->fetch.ballot);

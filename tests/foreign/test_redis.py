@@ -203,7 +203,7 @@ def test_a_large_value_and_one_that_is_too_large(client):
         (("FCALL", "f", 0), "use EVAL"),
         (("SUBSCRIBE", "c"), "message broker"),
         (("AUTH", "secret"), "without a password"),
-        (("SELECT", 1), "prefix"),
+        (("SWAPDB", 0, 1), "SELECT the other"),
         (("GET",), "number of arguments"),
         (("NONSENSE",), "unknown command"),
     ],

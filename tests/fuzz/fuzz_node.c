@@ -155,7 +155,7 @@ static bool holds_here(const dkv_node_names *names) {
 
 static bool is_replica(unsigned key) {
     const dkv_ring *ring = dkv_node_placement(node)->ring;
-    uint64_t token = dkv_hash_key(dkv_slice_of(keys[key])).token;
+    uint64_t token = dkv_hash_key(0, dkv_slice_of(keys[key])).token;
     const uint16_t *list = dkv_ring_replicas(ring, token);
     for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
         if (list[i] == 0) return true;
@@ -651,7 +651,7 @@ static void check_confirmed_records(void) {
     for (unsigned key = 0; key < KEYS; key++) {
         dkv_store_entry entry;
         if (dkv_version_is_none(confirmed[key])) continue;
-        dkv_key_hash hash = dkv_hash_key(dkv_slice_of(keys[key]));
+        dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(keys[key]));
         FUZZ_CHECK(dkv_store_peek(store, hash, &entry) == DKV_OK);
         FUZZ_CHECK(dkv_version_cmp(entry.version, confirmed[key]) >= 0);
     }

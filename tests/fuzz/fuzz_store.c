@@ -84,7 +84,11 @@ static dkv_slice value_of(const written_record *k) {
 }
 
 static dkv_record record_of(const written_record *k, char text[16]) {
-    return (dkv_record){key_of(k->key, text), value_of(k), k->version, k->kind, k->expires_ms};
+    return (dkv_record){.key = key_of(k->key, text),
+                        .value = value_of(k),
+                        .version = k->version,
+                        .kind = k->kind,
+                        .expires_ms = k->expires_ms};
 }
 
 /* Adds a write with a unique version. Returns NULL if there are too many. */
@@ -304,7 +308,7 @@ static void forge_catalog(dkv_slice *in) {
     if (fuzz_byte(in) & 1) block.to = (uint32_t)fuzz_number(in, 3);
     for (unsigned i = 0; i < block.n_entries; i++) {
         char text[16];
-        dkv_key_hash hash = dkv_hash_key(key_of(fuzz_below(in, KEYS), text));
+        dkv_key_hash hash = dkv_hash_key(0, key_of(fuzz_below(in, KEYS), text));
         dkv_version version = {fuzz_number(in, 2), fuzz_byte(in) % 8};
         uint64_t location = fuzz_number(in, 4) << (fuzz_byte(in) & 1 ? 18 : 0);
         dkv_index_entry entry = {hash, version, location};
@@ -377,7 +381,7 @@ static void lose_key(uint64_t token) {
     char text[16];
     damaged = true;
     for (uint32_t i = 0; i < n_written; i++) {
-        if (dkv_hash_key(key_of(written[i].key, text)).token == token)
+        if (dkv_hash_key(0, key_of(written[i].key, text)).token == token)
             written[i].must_exist = false;
     }
 }
@@ -425,7 +429,7 @@ static const written_record *find_written(dkv_version version) {
 static void check_expected_key(uint32_t key, const written_record *newest) {
     char text[16];
     dkv_store_entry entry;
-    int err = dkv_store_peek(store, dkv_hash_key(key_of(key, text)), &entry);
+    int err = dkv_store_peek(store, dkv_hash_key(0, key_of(key, text)), &entry);
     const written_record *found = err ? NULL : find_written(entry.version);
     if (found) FUZZ_CHECK(!found->dropped || is_gone(found));
     if (!newest || (is_gone(newest) && (err || (found && is_gone(found))))) return;
@@ -510,7 +514,7 @@ static void drop_range(unsigned quarter) {
     settle();
     base_ms = latest_ms();
     for (uint32_t i = 0; i < n_written; i++) {
-        uint64_t token = dkv_hash_key(key_of(written[i].key, text)).token;
+        uint64_t token = dkv_hash_key(0, key_of(written[i].key, text)).token;
         if (token / part != quarter % 4) continue;
         written[i].dropped = true;
         written[i].must_exist = false;

@@ -59,7 +59,9 @@ class Secured:
     def __init__(self, launch, ports, plain_ports, directory):
         self.port = plain_ports[0]
         self.certificates = directory / "certs"
-        tls.issue(self.certificates, {id: ["127.0.0.1"] for id in NODES}, ["reports", "unknown"])
+        tls.issue(
+            self.certificates, {id: ["127.0.0.1"] for id in NODES}, ["reports", "cache", "unknown"]
+        )
         stored = tls.stored_password("open sesame")
         nodes = [
             f'  {id}: {{address: "127.0.0.1:{port}", plain: "127.0.0.1:{plain}", host: m1}}'
@@ -68,6 +70,7 @@ class Secured:
         lines = ["cluster: demo", "cluster_id: 6f1c2e07d3b9a845", "replication: 1", "node: n1"]
         lines += ["data: data", "tls: certs", "users:"]
         lines += [f'  alice: {{password: "{stored}", read: ["app:"], write: ["app:"]}}']
+        lines += ['  cache: {read: [""], write: [""], databases: [1, 3], admin: true}']
         lines += ['  reports: {read: [""]}', "nodes:", *nodes, ""]
         config = directory / "dkv.yaml"
         config.write_text("\n".join(lines))
@@ -136,6 +139,26 @@ def test_the_python_client_logs_in_with_a_url(secured, ports, monkeypatch):
             with pytest.raises(dkv.UnauthenticatedError, match="password is wrong") as caught:
                 dkv.connect(wrong, tls=authority)
             assert "sesame" not in str(caught.value)
+
+
+def test_rights_apply_only_in_the_databases_of_a_user(secured):
+    node, reports, cache = (secured.connect(name) for name in ("n2", "reports", "cache"))
+    for database in "0123":
+        assert node("select", database) == "OK"
+        wait_until(lambda: node("set", "key", "value") == "OK", "a write succeeds")
+    for client, name, database in ((reports, "reports", 1), (cache, "cache", 2)):
+        assert client("select", str(database)) == "OK"
+        for command in ("get key", "set key 1", "ttl key", "keys *", "dbsize", "flushall"):
+            refused = client(*command.split())
+            assert refused == f"NOPERM the user {name} may not use database {database}"
+    assert reports("reset") == "RESET" and reports("get", "key") == "value"
+    assert cache("select", "0") == "OK" and "NOPERM" in cache("get", "key")
+    assert cache("select", "3") == "OK" and cache("get", "key") == "value"
+    assert cache("flushall") == "OK"
+    left = [node("select", database) and node("dbsize") for database in "0123"]
+    assert left == [1, 0, 1, 0]
+    assert reports("auth", "alice", "open sesame") == "OK"
+    assert "cannot undo a login" in reports("reset")
 
 
 def test_certificates_log_in_by_themselves(secured):

@@ -100,15 +100,16 @@ def test_none_turns_tls_off(check):
 
 def test_check_prints_the_values(check):
     more = "durability: {interval: 50}\nlisten: {plain_write: QUORUM}\ntiming: {idle_ms: 9_000}"
-    rights = '    read: ["", "a\\nb"]\n    admin: Yes\n  eve: {admin: OFF}\n'
+    rights = '    read: ["", "a\\nb"]\n    admin: Yes\n  eve: {admin: OFF, databases: [15, 1]}\n'
     assert understood(check(USERS + rights + more)).splitlines()[1:] == [
         "  cluster_id: 6f1c2e07d3b9a845",
         "  nodes.n1: address 127.0.0.1:7001, host n1, weight 1",
         "  listen.plain_write: quorum",
         "  durability.interval: 50",
         "  tls: certs",
-        '  users.web: read ["" (all keys), "a\\x0ab"], write [], admin true, no password',
-        "  users.eve: read [], write [], admin false, no password",
+        '  users.web: read ["" (all keys), "a\\x0ab"], write [], databases [0], admin true, '
+        "no password",
+        "  users.eve: read [], write [], databases [1, 15], admin false, no password",
         "  timing.idle_ms: 9000",
     ]
 
@@ -117,6 +118,16 @@ def test_own_keys_count_before_merged_ones_and_earlier_before_later(check):
     shared = "x-a: &a {zone: a, weight: 2}\nx-b: &b {<<: *a, zone: b, host: h}\n"
     shown = understood(check(shared + BASE.replace("{", "{<<: [*b, *a], weight: 3, ")))
     assert "address 127.0.0.1:7001, host h, zone b, weight 3\n" in shown
+
+
+def test_a_user_can_have_all_databases(check):
+    shown = understood(check(f"{USERS}    databases: all\n"))
+    assert f"databases {list(range(16))}, " in shown
+
+
+@pytest.mark.parametrize("value", ["[]", "1", "[16]", "[-1]", "[one]", "[[1]]", "{1: a}", "none"])
+def test_other_values_name_no_databases(check, value):
+    assert_refused(check(f"{USERS}    databases: {value}\n"), 11, "databases: ")
 
 
 @pytest.mark.parametrize("item", ['# "shared:"', "", "~", "null", "|"])
