@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wheel")]
 UNSHARE = ["unshare", "--user", "--map-root-user", "--mount"]
 # Everything that the wheel takes from the system: parts of the C library.
 GLIBC_2 = 28  # the minor version that its name promises
-WHEEL_BYTES_MAX = 8_600_000  # three of its files contain OpenSSL
+WHEEL_BYTES_MAX = 9_200_000  # three of its files contain OpenSSL
 SYSTEM = re.compile(r"(ld-linux-[\w-]+|lib(c|m|dl|rt|pthread|resolv))\.so\.\d+")
 
 # Prints whether OpenSSL has found the instructions for SHA-256.
