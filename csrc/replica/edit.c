@@ -150,7 +150,8 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
         value = (dkv_value){.is_present = true,
                             .type = edit->value.type,
                             .bytes = edit->value.bytes,
-                            .expires_ms = told_end_ms(edit->end, now)};
+                            .expires_ms = told_end_ms(edit->end, now),
+                            .checked = edit->value.checked};
     }
     dkv_answers made = {0};
     int err = run_list(&context, asked, &value, &made, why);

@@ -5,7 +5,7 @@
 /* The options of SET and GETEX. */
 typedef struct options {
     bool nx, xx, get;
-    const char *end; /* the word of the option that concerns the end, or NULL */
+    const char *end; /* the option that concerns the end, or NULL */
     unsigned unit;
     size_t time_at; /* the place of its argument, or 0 */
 } options;

@@ -211,6 +211,25 @@ static void bytes_that_are_not_valid_give_an_error(void) {
     CHECK(!dkv_value_is_valid(DKV_TYPE_LAST + 1, value.bytes));
 }
 
+static void encodings_and_sizes_are_told(void) {
+    static const char *const cases[][2] = {
+        {"SET k -12", "int"},         {"SET k *44", "embstr"},       {"SET k *45", "raw"},
+        {"SADD k 1 2", "intset"},     {"SADD k 1 a", "hashtable"},   {"RPUSH k a", "quicklist"},
+        {"HSET k a *64", "listpack"}, {"HSET k a *65", "hashtable"}, {"ZADD k 1 a", "listpack"},
+        {"ZADD k 1 *65", "skiplist"},
+    };
+    EACH(c, cases) {
+        begin((*c)[0]);
+        CHECK(dkv_slice_is_word(run("OBJECT ENCODING k").bytes, (*c)[1]));
+    }
+    CHECK(run("MEMORY USAGE k SAMPLES 0").number == 1 + 4 + 4 + 65 + 8);
+    check_fails("MEMORY USAGE k SAMPLES -1", "syntax error");
+    check_fails("OBJECT FREQ k", "unknown subcommand");
+    begin("DEL k");
+    CHECK(run("MEMORY USAGE k").kind == DKV_ANSWER_NIL);
+    CHECK(run("OBJECT ENCODING k").kind == DKV_ANSWER_NIL);
+}
+
 static void random_commands_reach_every_item(void) {
     const char *texts[] = {"SPOP k", "SPOP k 2", "SRANDMEMBER k", "SRANDMEMBER k 3",
                            "SRANDMEMBER k -5"};
@@ -268,6 +287,7 @@ static const check_test tests[] = {
     CHECK_TEST(answers_and_patterns_have_limits),
     CHECK_TEST(the_bytes_are_as_documented),
     CHECK_TEST(bytes_that_are_not_valid_give_an_error),
+    CHECK_TEST(encodings_and_sizes_are_told),
     CHECK_TEST(random_commands_reach_every_item),
     CHECK_TEST(one_command_takes_many_items),
 };

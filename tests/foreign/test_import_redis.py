@@ -1,38 +1,26 @@
 """`dkv import redis://...` with a real Redis."""
 
 import math
-import shutil
-import subprocess
 import sys
 
 import pytest
+import real_redis
 import redis
 from click.testing import CliRunner
-from processes import free_ports, wait_until
+from processes import free_ports
 
 from dkv import _from_redis, cli
 from dkv._rows import Reading
 
-# Debian's redis-server is a link to this program of redis-tools, and comes with a system service.
-SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
 PASSWORD = "open-sesame"
 
-pytestmark = pytest.mark.skipif(not SERVER, reason="needs redis-tools")
+pytestmark = real_redis.needed
 
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("redis")
-    log = directory / "log"
-    with free_ports(1) as (port,), log.open("w") as output:
-        options = ["--port", str(port), "--bind", "127.0.0.1", "--requirepass", PASSWORD]
-        command = ["redis-server", *options, "--save", ""]
-        with subprocess.Popen(command, executable=SERVER, cwd=directory, stdout=output) as process:
-            try:
-                wait_until(lambda: "Ready to accept" in log.read_text(), "Redis listens")
-                yield f"127.0.0.1:{port}"
-            finally:
-                process.kill()
+    with real_redis.running(tmp_path_factory.mktemp("redis"), "--requirepass", PASSWORD) as port:
+        yield f"127.0.0.1:{port}"
 
 
 @pytest.fixture

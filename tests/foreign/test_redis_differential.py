@@ -1,0 +1,126 @@
+"""dkv and a real Redis 7.0 give the same answers to random commands, down to the error texts.
+
+DKV_DIFFERENTIAL_SEED and DKV_DIFFERENTIAL_EPISODES choose other commands, and more of them.
+"""
+
+import os
+import random
+import re
+import socket
+
+import pytest
+import real_redis
+from random_commands import ANY_TYPE, FAMILIES, Episode
+
+import support
+
+SEED = int(os.environ.get("DKV_DIFFERENTIAL_SEED", "1"))
+EPISODES = int(os.environ.get("DKV_DIFFERENTIAL_EPISODES", "12"))  # for each family and protocol
+LENGTH = 30
+
+UNORDERED = {"HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
+UNORDERED |= {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
+TOLERANCE = {"TTL": 120, "EXPIRETIME": 120, "PTTL": 120_000, "PEXPIRETIME": 120_000}
+
+pytestmark = real_redis.needed
+
+
+class Connection:
+    """Returns replies as they are: pairs of the type's character and the content."""
+
+    def __init__(self, port, protocol):
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
+        self.file = self.socket.makefile("rb")
+        self.run([["HELLO", str(protocol)]])
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.file.close()
+        self.socket.close()
+
+    def read(self):
+        line = self.file.readline().decode("latin1")
+        kind, text = line[0], line[1:-2]
+        if kind == "$" and text != "-1":
+            return kind, self.file.read(int(text) + 2)[:-2].decode("latin1")
+        if kind in "*~%" and text != "-1":
+            return kind, [self.read() for _ in range(int(text) * (2 if kind == "%" else 1))]
+        return kind, text
+
+    def run(self, commands):
+        text = "".join(
+            f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)
+            for words in commands
+        )
+        self.socket.sendall(text.encode("latin1"))
+        return [self.read() for _ in commands]
+
+
+def in_order(items, width):
+    return sorted(items[i : i + width] for i in range(0, len(items), width))
+
+
+def without_negative_zero(reply):
+    kind, content = reply
+    if isinstance(content, list):
+        return kind, [without_negative_zero(item) for item in content]
+    return kind, "0" if content == "-0" else content
+
+
+def normal(words, reply):
+    """Hides what depends on Redis's encoding of a value: some orders, and the sign of a score 0."""
+    name = words[0].upper()
+    kind, items = reply = without_negative_zero(reply) if name[0] == "Z" else reply
+    if not isinstance(items, list) or not items:
+        return reply
+    if name.endswith("SCAN"):
+        return items[0], in_order(items[1][1], 1 if name == "SSCAN" else 2)
+    has_pairs = (name == "HGETALL" or words[-1].upper().startswith("WITH")) and items[0][0] == "$"
+    return (kind, in_order(items, 1 + has_pairs)) if name in UNORDERED else reply
+
+
+def agree(words, ours, theirs):
+    if ours[0] == theirs[0] == ":" and min(int(ours[1]), int(theirs[1])) > 0:
+        return abs(int(ours[1]) - int(theirs[1])) <= TOLERANCE.get(words[0].upper(), 0)
+    return normal(words, ours) == normal(words, theirs)
+
+
+def first_difference(commands, ours, theirs):
+    for i, (words, our, their) in enumerate(zip(commands, ours, theirs, strict=True)):
+        if not agree(words, our, their):
+            return "\n".join([*map(str, commands[: i + 1]), f"dkv:   {our}", f"Redis: {their}"])
+    return None
+
+
+@pytest.fixture(scope="module")
+def redis_port(tmp_path_factory):
+    with real_redis.running(tmp_path_factory.mktemp("redis")) as port:
+        with Connection(port, 2) as connection:
+            if "redis_version:7.0." not in connection.run([["INFO"]])[0][1]:
+                pytest.skip("other versions of Redis answer differently")
+        yield port
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("family", FAMILIES)
+def test_the_answers_are_those_of_redis(family, protocol, cluster3, redis_port):
+    print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
+    port = int(cluster3.plain_address("n1").rpartition(":")[2])
+    with Connection(port, protocol) as dkv, Connection(redis_port, protocol) as redis:
+        for number in range(EPISODES):
+            key = f"{SEED}/{family}/{protocol}/{number}"
+            commands = Episode(random.Random(key), key).commands(family, LENGTH)
+            # In a pipeline, the commands share a round. Otherwise each one reads the stored value.
+            batches = [commands] if number % 12 else [[words] for words in commands]
+            ours = [reply for batch in batches for reply in dkv.run(batch)]
+            difference = first_difference(commands, ours, redis.run(commands))
+            assert not difference, difference
+
+
+def test_every_command_of_the_table_has_a_template():
+    table = (support.ROOT / "csrc/value/table.c").read_text()
+    names = {name.upper() for name in re.findall(r'X\("(\w+)"', table)}
+    words = set(re.findall(r"[A-Z_]+", str([FAMILIES, ANY_TYPE])))
+    assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests

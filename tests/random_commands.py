@@ -1,0 +1,201 @@
+"""Random commands for one key, whose answers depend neither on chance nor on the moment.
+
+In a template, `a|b` is one of the two, and `a,b` are two words. A term that ends in `?` is
+optional, one with `*` occurs up to three times, and one with `+` at least once. Words in small
+letters are drawn from WORDS. Commands are sometimes damaged, unless their template begins with `!`.
+"""
+
+import random
+
+MOST, LEAST = 2**63 - 1, -(2**63)
+NO_INTEGERS = ["", " 1", "1 ", "+1", "01", "-0", "1.0", "1e3", "0x10", "x", MOST + 1, LEAST - 1]
+REALS = ["inf", "-inf", "nan", "1e3", "1e300", "1e-310", "1e5000", "0x1p3", "-0", ".1", "1.", "x"]
+NO_TIMES = [0, -1, LEAST, "x", "1.5", ""]
+
+# The usual words, and the odd ones.
+WORDS = {
+    "value": (
+        ["v", "word", 0, 1, -1, 10],
+        ["\0", "a\r\nb", "\xff" * 20, "v" * 300, MOST, "1.5", ""],
+    ),
+    "member": (["f", "g", "h", "gh", 1, 10, 2], ["", "\xff\0", "01", "-1.5", "m" * 100]),
+    "integer": ([0, 1, -1, 2, 7, 200, -200], [MOST, LEAST, LEAST + 1, *NO_INTEGERS]),
+    "index": ([0, 1, 2, 3, -1, -2, -3], [100, -100, 9, MOST, LEAST, "x", "", "1.5"]),
+    "offset": ([0, 1, 2, 7, 8, 30], [100, 1000, -1, "x", "", "#1", "#5", "#-1"]),
+    "rank": ([1, 2, -1, -2], [0, 100, MOST, -MOST, "x"]),
+    "field": ([0, 1, -1, 7, 200, -200], [MOST, -(2**62), "x"]),
+    "bit": ([0, 1], [2, -1, "x"]),
+    "width": (
+        ["u1", "u4", "i4", "u8", "i8", "i13"],
+        ["i64", "u63", "u64", "i0", "i1", "U8", "x", ""],
+    ),
+    "real": ([0, 1, 2, -1, "1.5", "-0.25", "0.1"], [*REALS, "", " 1", "1 ", MOST]),
+    "score": ([0, 1, 2, -1, "1.5", "-0.25", "0.1"], [*REALS[:4], "1e999", "1e-999", "-0", "x", ""]),
+    "bound": (
+        ["-inf", "+inf", 0, 1, "(1", 2, "(0"],
+        ["(", "x", "nan", "(inf", "", " 1", "[1", "1e999"],
+    ),
+    "name": (["-", "+", "[f", "(f", "[h", "(h", "[1"], ["(", "[", "f", "", "+f", "[\xff"]),
+    "pattern": (["*", "f", "[gh]*", "?", "1*"], ["", "\\f", "[^f]", "*h"]),
+    "cursor": ([0], [0, "x", " 0", 2**64]),
+    "all": ([0, 1000], ["x", "", LEAST]),
+    "one": ([1], [0, -1, "x", 99]),
+}
+ENDS = "EX,seconds|PX,ms|EXAT,at|PXAT,atms"
+SCAN = "key cursor COUNT,1000 MATCH,pattern|MATCH,pattern|COUNT,all*"
+PAGE = "WITHSCORES|LIMIT,index,index*"
+
+FAMILIES = {
+    "strings": [
+        "SET|SETNX|GETSET|APPEND key value",
+        f"SET key value NX|XX|GET|KEEPTTL|{ENDS}*",
+        "GET|STRLEN|GETDEL key",
+        "GETRANGE|SUBSTR key index index",
+        "SETRANGE key offset value",
+        "!MSET|MSETNX key,value",
+        "!MGET|EXISTS|TOUCH key+",
+    ],
+    "counters": [
+        "SET key integer|real",
+        "INCR|DECR|GET key",
+        "INCRBY|DECRBY key integer",
+        "INCRBYFLOAT key real",
+    ],
+    "ends": [
+        f"SET key value KEEPTTL|{ENDS}?",
+        "!SETEX,key,seconds|PSETEX,key,ms value",
+        "EXPIRE,key,seconds|PEXPIRE,key,ms|EXPIREAT,key,at|PEXPIREAT,key,atms NX|XX|GT|LT*",
+        f"!EXPIRE|PEXPIRE|EXPIREAT key {MOST}|{LEAST}",
+        "TTL|PTTL|EXPIRETIME|PEXPIRETIME|PERSIST key",
+        f"GETEX key PERSIST|KEEPTTL|{ENDS}*",
+        "APPEND|INCRBY key 1",
+    ],
+    "bits": [
+        "SET key value",
+        "SETBIT key offset bit",
+        "GETBIT key offset",
+        "BITCOUNT key index,index? BIT|BYTE?",
+        "BITPOS key bit index? index? BIT|BYTE?",
+        "BITFIELD key OVERFLOW,SAT|OVERFLOW,FAIL|OVERFLOW,WRAP? "
+        "GET,width,offset|SET,width,offset,field|INCRBY,width,offset,integer+",
+        "BITFIELD_RO key GET,width,offset|GET,width,offset|SET,width,offset,1*",
+    ],
+    "hashes": [
+        "HSET|HMSET key member,value+",
+        "HSETNX key member value",
+        "HGET|HEXISTS|HSTRLEN key member",
+        "HMGET|HDEL key member+",
+        "HGETALL|HKEYS|HVALS|HLEN key",
+        "HINCRBY key member integer",
+        "HINCRBYFLOAT key member real",
+        "!HRANDFIELD key all WITHVALUES|WITHVALUES|X?",
+        f"HSCAN {SCAN}",
+    ],
+    "sets": [
+        "SADD key member+ member*",
+        "SADD|SREM|SMISMEMBER key member+",
+        "SISMEMBER key member",
+        "SMEMBERS|SCARD key",
+        "!SPOP|SRANDMEMBER key all X?",
+        "!SINTER|SUNION|SDIFF key+",
+        "!SINTERSTORE|SUNIONSTORE|SDIFFSTORE key key+",
+        "!SINTERCARD one key LIMIT,index?",
+        "!SMOVE key key member",
+        "!ZUNION|ZINTER 1 key WEIGHTS,score? WITHSCORES?",
+        "SORT key ALPHA|DESC|LIMIT,index,index*",
+        f"SSCAN {SCAN}",
+    ],
+    "sorted sets": [
+        "ZADD key score,member+ score,member*",
+        "ZADD key NX|XX|GT|LT|CH|INCR* score,member score,member?",
+        "ZINCRBY key score member",
+        "ZSCORE|ZRANK|ZREVRANK key member",
+        "ZREM|ZMSCORE key member+",
+        "ZPOPMIN|ZPOPMAX|ZCARD key index?",
+        "!ZMPOP one key MIN|MAX|X COUNT,index?",
+        "!ZRANDMEMBER key all WITHSCORES|WITHSCORES|X?",
+        "ZRANGE|ZREVRANGE key index index WITHSCORES|WITHSCORES|REV|LIMIT,index,index*",
+        f"ZRANGEBYSCORE|ZREVRANGEBYSCORE key bound bound {PAGE}",
+        f"ZRANGE key bound bound BYSCORE REV? {PAGE}",
+        "ZCOUNT|ZREMRANGEBYSCORE key bound bound",
+        "ZREMRANGEBYRANK key index index",
+        "!ZRANGESTORE key key index,index|bound,bound,BYSCORE REV|LIMIT,index,index?",
+        "!ZUNION|ZINTER|ZDIFF one key WEIGHTS,score|AGGREGATE,MIN|AGGREGATE,X|WITHSCORES*",
+        "!ZUNIONSTORE|ZINTERSTORE|ZDIFFSTORE key 1 key WEIGHTS,score|WITHSCORES?",
+        "!ZINTERCARD one key LIMIT,index?",
+        "SORT key BY,NOSORT|ALPHA|DESC|LIMIT,index,index*",
+        f"ZSCAN {SCAN}",
+    ],
+    "names": [
+        "!ZADD key 0,member+ 0,member*",
+        "ZRANGEBYLEX|ZREVRANGEBYLEX key name name LIMIT,index,index?",
+        f"ZRANGE key name name BYLEX REV? {PAGE}",
+        "ZLEXCOUNT|ZREMRANGEBYLEX key name name",
+    ],
+    "lists": [
+        "LPUSH|RPUSH key member+ member*",
+        "LPUSH|RPUSH|LPUSHX|RPUSHX key member+",
+        "LPOP|RPOP|LLEN key index?",
+        "!LMPOP one key LEFT|RIGHT|X COUNT,index*",
+        "LRANGE|LRANGE|LTRIM key index index",
+        "LINDEX key index",
+        "LSET|LREM key index member",
+        "LINSERT key BEFORE|AFTER member member",
+        "LPOS key member RANK,rank|COUNT,index|MAXLEN,index*",
+        "!RPOPLPUSH key key",
+        "!LMOVE key key LEFT|RIGHT LEFT|RIGHT|X",
+        "!SORT|SORT_RO key ALPHA? BY,NOSORT|DESC|ASC|LIMIT,index,index|GET,#|GET,X|STORE,key*",
+    ],
+}
+ANY_TYPE = ["TYPE|TTL|GET key", "EXPIRE key seconds", "EXPIRE key seconds", "!DEL|UNLINK key"]
+FIRST = "!SET,key,1|HSET,key,f,1|SADD,key,f|ZADD,key,0,f|RPUSH,key,f"
+LAST = ["TTL", "GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCORES"]
+
+
+class Episode:
+    def __init__(self, rng: random.Random, key: str):
+        self.rng, self.key = rng, key
+        self.hours = rng.sample(range(1, 2000), 200)
+
+    def time(self, word):
+        """No two ends are close, so that GT and LT do not depend on the moment."""
+        if self.rng.random() < 0.15:
+            return self.rng.choice(NO_TIMES + [1000] * word.startswith("at"))
+        seconds = 3600 * self.hours.pop() + 8_000_000_000 * word.startswith("at")
+        return seconds * 1000 + 700 if word.endswith("ms") else seconds
+
+    def word(self, word):
+        if word in WORDS:
+            return self.rng.choice(WORDS[word][self.rng.random() < 0.15])
+        if word in ("seconds", "ms", "at", "atms"):
+            return self.time(word)
+        if word == "key":
+            return self.key
+        return word.lower() if self.rng.random() < 0.2 else word
+
+    def command(self, template):
+        words = []
+        for term in template.lstrip("!").split():
+            counts = {"?": [0, 1], "*": [0, 0, 1, 1, 2, 3], "+": [1, 2, 3]}.get(term[-1], [1])
+            for _ in range(self.rng.choice(counts)):
+                words += map(self.word, self.rng.choice(term.rstrip("?*+").split("|")).split(","))
+        if template[0] != "!" and self.rng.random() < 0.1:
+            at = self.rng.randint(2, len(words))
+            words[at : at + self.rng.randint(0, 1)] = self.rng.choice([[], ["x"]])
+        return [str(word) for word in words]
+
+    def commands(self, family, n):
+        """Some episodes begin with a key of another type. All end by reading the whole value."""
+        templates = [FIRST] * (self.rng.random() < 0.2)
+        for _ in range(n):
+            templates.append(
+                self.rng.choice(ANY_TYPE if self.rng.random() < 0.1 else FAMILIES[family])
+            )
+        commands = []
+        for words in map(self.command, templates):
+            # Redis's SORT fails if an earlier command has left ERANGE in errno. A scan clears it.
+            commands += [["ZSCAN", self.key, "0", "COUNT", "1000"]] * words[0].upper().startswith(
+                "SORT"
+            ) + [words]
+        reads = [[name, self.key, *rest] for name, *rest in map(str.split, LAST)]
+        return [*commands, *reads, ["DEL", self.key]]
