@@ -200,7 +200,7 @@ static bool answer_all(session *s, void (*put)(session *s, dkv_slice name)) {
 }
 
 static bool answer_keys(session *s, dkv_args args) {
-    if (!args.n) return dkv_redis_fail_arity(s, "command|getkeys");
+    if (args.n < 2) return dkv_redis_fail_arity(s, "command|getkeys");
     description known = describe(args.at[0]);
     if (!known.name) return dkv_redis_fail(s, "ERR Invalid command specified");
     if (!known.first_key && !known.is_script) {

@@ -467,6 +467,7 @@ static bool prepare_pages(session *s) {
 static bool prepare_items(session *s) {
     many *m = s->many;
     char why[DKV_DETAIL_MAX];
+    unsigned rights = DKV_REDIS_WRITES | (m->kind == DEL ? DKV_REDIS_READS : 0);
     if (m->kind == DEL) remove_duplicates(m);
     m->n = m->kind == MSET ? m->n_args / 2 : m->n_args;
     if (m->kind == MGET) {
@@ -477,7 +478,7 @@ static bool prepare_items(session *s) {
         dkv_request request = request_of(s, i);
         request.op = DKV_OP_PUT;
         if (dkv_request_check(&request, why)) return dkv_redis_fail(s, "ERR %s", why);
-        if (dkv_redis_may(s, DKV_REDIS_WRITES, request.key, why)) continue;
+        if (dkv_redis_may(s, rights, request.key, why)) continue;
         return dkv_redis_fail(s, "NOPERM %s", why);
     }
     return false;

@@ -13,7 +13,10 @@ import sys
 from pathlib import Path
 
 import pytest
+import redis
+from processes import wait_until
 
+import dkv
 import support
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("go")]
@@ -93,12 +96,31 @@ def test_a_go_client_stores_reads_and_deletes_through_every_node(client, cluster
         assert done.stdout.splitlines()[-1] == "ok health", done.stdout
 
 
-def test_go_redis_works_with_one_node_and_as_a_cluster_client(go, cluster3):
+@pytest.fixture(scope="module")
+def go_redis(go) -> Path:
     directory, run = go
     build = run("build", "-o", "bin/redis", "./redis")
     assert build.returncode == 0, build.stdout
+    return directory / "bin/redis"
+
+
+def test_go_redis_works_with_one_node_and_as_a_cluster_client(go_redis, cluster3):
     addresses = [cluster3.plain_address(node) for node in cluster3.nodes]
-    done = subprocess.run(
-        [directory / "bin/redis", *addresses], stdout=subprocess.PIPE, stderr=subprocess.STDOUT
-    )
+    done = subprocess.run([go_redis, *addresses], stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     assert done.returncode == 0, done.stdout.decode()
+
+
+def test_go_redis_repeats_no_increment_while_a_node_is_down(go_redis):
+    def knows_that_n3_is_dead():
+        try:
+            return not client.set("other", "value")
+        except redis.ResponseError as error:
+            return str(error).startswith("NOREPLICAS")
+
+    with dkv.Cluster(3) as cluster:
+        address = cluster.plain_address("n1")
+        with redis.Redis.from_url(f"redis://{address}") as client:
+            cluster.kill("n3")
+            wait_until(knows_that_n3_is_dead, lambda: cluster.logs("n1"))
+        done = subprocess.run([go_redis, address], env={"A_NODE_IS_DOWN": "1"}, capture_output=True)
+        assert done.returncode == 0, done.stdout.decode()

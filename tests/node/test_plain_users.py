@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import contextlib
+import re
 import socket
 import ssl
 
@@ -60,7 +61,9 @@ class Secured:
         self.port = plain_ports[0]
         self.certificates = directory / "certs"
         tls.issue(
-            self.certificates, {id: ["127.0.0.1"] for id in NODES}, ["reports", "cache", "unknown"]
+            self.certificates,
+            {id: ["127.0.0.1"] for id in NODES},
+            ["reports", "cache", "jobs", "unknown"],
         )
         stored = tls.stored_password("open sesame")
         nodes = [
@@ -71,6 +74,7 @@ class Secured:
         lines += ["data: data", "tls: certs", "users:"]
         lines += [f'  alice: {{password: "{stored}", read: ["app:"], write: ["app:"]}}']
         lines += ['  cache: {read: [""], write: [""], databases: [1, 3], admin: true}']
+        lines += ['  jobs: {read: [""], write: ["app:"], scripts: true}']
         lines += ['  reports: {read: [""]}', "nodes:", *nodes, ""]
         config = directory / "dkv.yaml"
         config.write_text("\n".join(lines))
@@ -117,6 +121,43 @@ def test_a_user_may_do_what_its_rights_allow(secured):
     assert alice("flushdb") == Refused("NOPERM the user alice may not delete all keys")
     assert alice("get", "app:1") == "1"
     secured.log.await_log("refused alice at 127.0.0.1")
+
+
+def test_scripts_need_a_right_of_their_own_on_all_ports(secured, ports):
+    alice, jobs = secured.connect(), secured.connect("jobs")
+    assert alice("auth", "alice", "open sesame") == "OK"
+    source = "return redis.call('exists', KEYS[1])"
+    wait_until(lambda: jobs("eval", source, "1", "app:1") == 0, "a script runs")
+    name = jobs("script", "load", source)
+    for command in (
+        ("eval", source, "1", "app:1"),
+        ("evalsha_ro", name, "1", "app:1"),
+        ("eval", "return 1", "0"),
+        ("script", "flush"),
+    ):
+        assert alice(*command).startswith("NOPERM the user alice may not run scripts")
+    assert jobs("evalsha", name, "1", "other").startswith("NOPERM")
+    wait_until(lambda: jobs("evalsha_ro", name, "1", "other") == 0, "a script reads")
+    login = {"user": "alice", "password": "open sesame"}
+    authority = {"authority": str(secured.certificates / "authority.pem")}
+    with (
+        dkv.connect(f"127.0.0.1:{ports[0]}", tls=authority, **login) as client,
+        pytest.raises(dkv.PermissionDeniedError, match="run scripts"),
+    ):
+        client.command("eval", source, "1", "app:1")
+
+
+def test_a_refused_command_takes_no_allowed_one_with_it(secured):
+    reports, alice = secured.connect("reports"), secured.connect()
+    wait_until(lambda: reports("hlen", "h") == 0, "a read succeeds")
+    reports.socket.sendall(b"hlen h\r\nhset h f v\r\nhlen h\r\n")
+    refused = "NOPERM the user reports may not read and write this key"
+    assert [reports.read() for _ in range(3)] == [0, refused, 0]
+    reports.socket.sendall(b"multi\r\nhlen h\r\nhset h f v\r\nexec\r\n")
+    assert [reports.read() for _ in range(4)][-1] == [0, refused]
+    assert alice("auth", "alice", "open sesame") == "OK"
+    assert re.findall(r"user=(\w+)", alice("client", "list")) == ["alice"]
+    assert alice("dbsize") == 0
 
 
 def test_the_python_client_logs_in_with_a_url(secured, ports, monkeypatch):

@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import isolation
 import pytest
+import redis
 from click.testing import CliRunner
 from processes import PATIENCE_S, wait_for_success, wait_until
 from rolling import JSON_LOG, NODES, configure
@@ -160,6 +162,24 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
     user["name"] = "Ada"
     for file in export():
         assert old_import(file).returncode == 2
+
+
+def test_redis_clients_keep_their_commands_until_the_upgrade_is_finished(machines):
+    machines.start("new", "n1")
+    machines.write()
+    plain = re.search(r"Redis protocol: ([^)]+)", machines.events("n1", "listening")[-1])[1]
+    with redis.Redis.from_url(f"redis://{plain}", decode_responses=True) as client:
+        for transaction in (False, True):
+            for key in map(str, range(6)):  # old nodes coordinate some of them
+                pipe = client.pipeline(transaction=transaction)
+                pipe.set(key, 1, nx=True).incr(key).append(key, 0).expire(key, 3600).persist(key)
+                pipe.ttl(key).strlen(key).type(key).exists(key, key).getset(key, 2)
+                pipe.set("other", 1).exists(key, "other").delete(key, "other").delete(key)
+                assert pipe.execute() == [1, 2, 2, 1, 1, -1, 2, "string", 2, "20", 1, 2, 2, 0]
+        assert client.dbsize() == len(client.keys()) == 50
+        for command in ("HSET h f v", "SETRANGE k 0 v", "WATCH k"):
+            with pytest.raises(redis.ResponseError, match="dkv upgrade finish"):
+                client.execute_command(*command.split())
 
 
 def test_after_finish_the_last_release_is_refused(machines):

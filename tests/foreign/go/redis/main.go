@@ -48,13 +48,34 @@ func use(ctx context.Context, client redis.UniversalClient, name string) {
 	fmt.Println("ok", name)
 }
 
+// countOnce sends pipelines whose SET fails, because a node is down. go-redis repeats a whole
+// pipeline after some errors.
+func countOnce(ctx context.Context, client *redis.Client) {
+	for name, pipe := range map[string]redis.Pipeliner{
+		"pipeline": client.Pipeline(), "transaction": client.TxPipeline(),
+	} {
+		set := pipe.Set(ctx, "last visit", "now", 0)
+		pipe.Incr(ctx, name)
+		_, _ = pipe.Exec(ctx)
+		check(set.Err() != nil, "SET must fail", name)
+		count, err := client.Get(ctx, name).Int()
+		check(err == nil && count == 1, "the counter of the "+name, count)
+	}
+}
+
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	single := redis.NewClient(&redis.Options{Addr: os.Args[1]})
 	defer single.Close()
+	if os.Getenv("A_NODE_IS_DOWN") != "" {
+		countOnce(ctx, single)
+		return
+	}
 	use(ctx, single, "single")
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: os.Args[1:]})
 	defer cluster.Close()
 	use(ctx, cluster, "cluster")
+	size, err := cluster.DBSize(ctx).Result()
+	check(err == nil && size == single.DBSize(ctx).Val(), "DBSIZE of the cluster client", size)
 }

@@ -1,0 +1,146 @@
+/* Tests of csrc/redis: which requests a session sends, and when. */
+#include "check.h"
+#include "redis_owner.h"
+
+static void send_text(redis_owner *o, const char *text) {
+    owner_send(o, dkv_slice_of(text));
+}
+
+/* Whether the answers since the last call begin with this text, and end there if `is_all`. */
+static bool begins(redis_owner *o, const char *expected, bool is_all) {
+    dkv_buf *out = &o->session.out;
+    size_t len = strlen(expected);
+    bool fits = (is_all ? out->len == len : out->len >= len) &&
+                (!len || memcmp(out->data, expected, len) == 0);
+    if (!fits) fprintf(stderr, "answers: %.*s\n", (int)out->len, (const char *)out->data);
+    out->len = 0;
+    return fits && !o->session.is_broken;
+}
+
+static bool said(redis_owner *o, const char *expected) {
+    return begins(o, expected, true);
+}
+
+static void commands_for_one_key_share_a_request(void) {
+    redis_owner *o = owner_new();
+    send_text(o, "INCR a\nINCR a\nGET a\nINCR b\n");
+    CHECK(said(o, ":1\r\n:2\r\n$1\r\n2\r\n:1\r\n") && o->submits == 2);
+    send_text(o, "GET a\n");
+    CHECK(o->latest.op == DKV_OP_GET);
+    send_text(o, "SET a 1 PX 5\n");
+    CHECK(o->latest.op == DKV_OP_PUT && o->latest.ttl_ms == 5);
+    send_text(o, "STRLEN a\n");
+    CHECK(o->latest.op == DKV_OP_QUERY);
+    owner_del(o);
+}
+
+/* Its rest stays ahead of later commands. */
+static void a_request_that_has_stopped_is_continued(void) {
+    redis_owner *o = owner_new();
+    o->runs = 2;
+    o->defers = true;
+    send_text(o, "INCR b\nINCR a\nINCR a\nINCR a\nPING\nGET a\n");
+    owner_answer(o, 1);
+    CHECK(said(o, "") && o->n_waiting == 1);
+    owner_answer(o, 0);
+    CHECK(said(o, ":1\r\n:1\r\n:2\r\n") && o->n_waiting == 1);
+    while (o->n_waiting) owner_answer(o, 0);
+    CHECK(said(o, ":3\r\n+PONG\r\n$1\r\n3\r\n"));
+    owner_del(o);
+}
+
+static void exec_sends_one_request_for_each_key_between_barriers(void) {
+    redis_owner *o = owner_new();
+    send_text(o, "MULTI\nSET a 1\nINCR b\nPING\nINCR a\nINCR b\nMGET a b\nINCR a\nDEL a\n");
+    CHECK(begins(o, "+OK\r\n+QUEUED", false) && o->submits == 0);
+    send_text(o, "EXEC\n");
+    CHECK(said(o,
+               "*8\r\n+OK\r\n:1\r\n+PONG\r\n:2\r\n:2\r\n*2\r\n$1\r\n2\r\n$1\r\n2\r\n:3\r\n:1\r\n"));
+    CHECK(o->submits == 2 + 2 + 1 && !o->latest.may_stop);
+    owner_del(o);
+}
+
+/* A get at level ONE could return a value from before the state that WATCH has seen. */
+static void gets_after_watch_ask_a_majority(void) {
+    redis_owner *o = owner_new();
+    o->defers = true;
+    send_text(o, "WATCH a\nGET a\n");
+    CHECK(o->n_waiting == 1);
+    owner_answer(o, 0);
+    CHECK(o->latest.op == DKV_OP_GET && o->latest.level == DKV_LEVEL_QUORUM);
+    owner_del(o);
+}
+
+static void exec_fails_after_a_watch_that_has_failed(void) {
+    redis_owner *o = owner_new();
+    o->err = DKV_ERR_UNAVAILABLE;
+    send_text(o, "WATCH a\n");
+    CHECK(begins(o, "-NOREPLICAS", false));
+    o->err = DKV_OK;
+    send_text(o, "MULTI\nSET a 1\nEXEC\n");
+    CHECK(begins(o, "+OK\r\n+QUEUED\r\n-EXECABORT", false) && o->submits == 1);
+    owner_del(o);
+}
+
+static void at_feature_level_1_each_command_is_a_request(void) {
+    redis_owner *o = owner_new();
+    o->feature_level = 1;
+    send_text(o, "INCR a\nINCR a\nMULTI\nINCR a\nSET a 7\nEXEC\n");
+    CHECK(said(o, ":1\r\n:2\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:3\r\n+OK\r\n"));
+    CHECK(o->submits == 4 && o->latest.op == DKV_OP_PUT);
+    send_text(o, "WATCH a\n");
+    CHECK(said(o, "-ERR WATCH needs feature level 2: run `dkv upgrade finish`\r\n"));
+    owner_del(o);
+}
+
+/* Whether the other write comes before the one that fails, after it, or has only begun to arrive.
+ */
+static void only_an_error_without_company_invites_a_repeat(void) {
+    const char *pipelines[] = {"SET a 1\nINCR b\n", "SET a 1\nIN", "INCR b\nSET a 1\n"};
+    for (size_t i = 0; i < 3; i++) {
+        redis_owner *o = owner_new();
+        o->defers = true;
+        send_text(o, pipelines[i]);
+        if (i == 2) owner_answer(o, 0);
+        o->session.out.len = 0;
+        o->err = DKV_ERR_UNAVAILABLE;
+        owner_answer(o, 0);
+        CHECK(begins(o, "-ERR NOREPLICAS", false));
+        send_text(o, i == 1 ? "CR b\n" : "");
+        while (o->n_waiting) owner_answer(o, 0);
+        o->session.out.len = 0;
+        send_text(o, "SET a 1\n");
+        owner_answer(o, 0);
+        CHECK(begins(o, "-NOREPLICAS", false));
+        owner_del(o);
+    }
+}
+
+static void the_script_that_was_unused_for_longest_is_forgotten(void) {
+    redis_owner *o = owner_new();
+    char text[160], first[DKV_SCRIPT_NAME_LEN + 1], second[DKV_SCRIPT_NAME_LEN + 1];
+    dkv_script_name(dkv_slice_of("return 0"), first);
+    dkv_script_name(dkv_slice_of("return 1"), second);
+    for (int i = 0; i <= 1000; i++) {
+        snprintf(text, sizeof text, "SCRIPT LOAD 'return %d'\nEVALSHA %s 0\n", i, first);
+        send_text(o, text);
+    }
+    o->session.out.len = 0;
+    snprintf(text, sizeof text, "SCRIPT EXISTS %s %s\n", first, second);
+    send_text(o, text);
+    CHECK(said(o, "*2\r\n:1\r\n:0\r\n"));
+    owner_del(o);
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(commands_for_one_key_share_a_request),
+    CHECK_TEST(a_request_that_has_stopped_is_continued),
+    CHECK_TEST(exec_sends_one_request_for_each_key_between_barriers),
+    CHECK_TEST(gets_after_watch_ask_a_majority),
+    CHECK_TEST(exec_fails_after_a_watch_that_has_failed),
+    CHECK_TEST(at_feature_level_1_each_command_is_a_request),
+    CHECK_TEST(only_an_error_without_company_invites_a_repeat),
+    CHECK_TEST(the_script_that_was_unused_for_longest_is_forgotten),
+};
+
+CHECK_MAIN(tests)

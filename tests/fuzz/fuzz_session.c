@@ -1,0 +1,71 @@
+/* Runs any bytes through a Redis session (csrc/redis), three times:
+ *
+ * 1. at once, with a node that answers at once;
+ * 2. in pieces, with a node that answers in any order and runs only parts of pipelines. The client
+ *    must get the same bytes;
+ * 3. like that, but requests fail, the session refuses the rest, or the client leaves. */
+#include "../c/redis_owner.h"
+#include "fuzz.h"
+
+/* Answers about the session's memory may differ. */
+static bool is_comparable(const dkv_redis_session *s) {
+    return !s->is_broken && !(s->out.len && memmem(s->out.data, s->out.len, "tot-mem=", 8));
+}
+
+static void disturb(redis_owner *o, dkv_rand *rand) {
+    static const int errors[] = {0, 0, DKV_ERR_BUSY, DKV_ERR_UNAVAILABLE, DKV_ERR_CONDITION};
+    o->err = errors[dkv_rand_below(rand, sizeof errors / sizeof *errors)];
+    if (!dkv_rand_below(rand, 16)) dkv_redis_refuse_rest(&o->session);
+}
+
+static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool disturbs) {
+    o->runs = (unsigned)dkv_rand_below(rand, 3);
+    while ((in.len || o->n_waiting) && !o->session.is_broken) {
+        o->defers = dkv_rand_below(rand, 8);
+        if (disturbs && !dkv_rand_below(rand, 40)) return;
+        if (disturbs) disturb(o, rand);
+        if (o->n_waiting && (!in.len || dkv_rand_below(rand, 2))) {
+            owner_answer(o, dkv_rand_below(rand, o->n_waiting));
+        } else {
+            owner_send(o, fuzz_slice(&in, 1 + dkv_rand_below(rand, 60)));
+        }
+    }
+    if (o->session.is_broken) return;
+    FUZZ_CHECK(dkv_redis_is_idle(&o->session) && !o->session.batches);
+    FUZZ_CHECK(!o->session.batch_bytes && !o->session.held_bytes && !o->session.values_due);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
+    dkv_slice in = {data, size};
+    dkv_rand rand = {fuzz_byte(&in)};
+    redis_owner *whole = owner_new(), *pieces = owner_new(), *disturbed = owner_new();
+    if (rand.state % 8 == 0) whole->feature_level = pieces->feature_level = 1;
+    owner_send(whole, in);
+    run_in_pieces(pieces, in, &rand, false);
+    run_in_pieces(disturbed, in, &rand, true);
+    dkv_slice one = dkv_buf_slice(&whole->session.out), other = dkv_buf_slice(&pieces->session.out);
+    FUZZ_TRACE("%.*s\n----\n%.*s\n", (int)one.len, one.data, (int)other.len, other.data);
+    if (is_comparable(&whole->session)) FUZZ_CHECK(dkv_slice_eq(one, other));
+    owner_del(whole);
+    owner_del(pieces);
+    owner_del(disturbed);
+    return 0;
+}
+
+static void seeds(void) {
+    const char *texts[] = {
+        "\1SET a 1\nINCR a\nINCR a\nGET a\nHSET h f v\nHGETALL h\nGET h\nDEL a h\nEXISTS a a b\n",
+        "\2MULTI\nINCR a\nINCR b\nPING\nGET a\nMGET a b\nSET b 2 EX 9\nDEL b\nEXEC\nGET b\n",
+        "\3WATCH a\nGET a\nMULTI\nSET a 1\nECHO x\nINCR a\nEXEC\nWATCH a\nDEL a\nMULTI\nEXEC\n",
+        "\4WATCH a b\nMULTI\nEXEC\nWATCH a\nMULTI\nGET b\nEXEC\nMULTI\nNO\nDISCARD\nUNWATCH\n",
+        "\5HELLO 3 SETNAME me\nZADD z 1 a 2 b\nZRANGE z 0 -1 WITHSCORES\nHELLO 2\nZPOPMIN z\n",
+        "\6EVAL 'return 1' 1 k\nEVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0\nSCRIPT FLUSH\n",
+        "\7MSET a 1 b 2\nSCAN 0 MATCH a* TYPE string\nKEYS *\nDBSIZE\nFLUSHDB\nWAIT 0 0\nQUIT\n",
+        "\10MULTI\nSET a 1\nINCR a\nEXEC\nCOMMAND GETKEYS mset a 1\nINFO memory\nCLIENT LIST\n",
+        "\11*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*3\r\n$3\r\nSET\r\n$1048577\r\nab",
+        "\12SCRIPT LOAD 'return 1'\nCONFIG GET *\nAUTH a b\nTIME\nSELECT 0\nPOST / HTTP/1.1\n",
+    };
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) fuzz_seed(dkv_slice_of(texts[i]));
+}
+
+FUZZ_TARGET
