@@ -1,7 +1,7 @@
 """The ways to name a cluster: addresses, URLs, or a host and a port."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from urllib.parse import unquote
 
@@ -28,6 +28,7 @@ class Target(NamedTuple):
     seeds: str
     files: tls.Files
     login: Login
+    database: int
 
 
 def of_host(seeds: Seeds | None, host: str | None, port: int | None) -> Seeds | None:
@@ -48,14 +49,17 @@ def of_host(seeds: Seeds | None, host: str | None, port: int | None) -> Seeds | 
 
 
 def target(
-    seeds: Seeds, files: tls.Tls | None = None, user: str | None = None, password: str | None = None
+    seeds: Seeds,
+    files: tls.Tls | None = None,
+    user: str | None = None,
+    password: str | None = None,
+    database: int | None = None,
 ) -> Target:
     """Reads the arguments of `dkv.connect`. No error repeats a URL, which may hold a password."""
     text = _joined(seeds)
     addresses, schemes = [], set()
-    for part in re.split(r",\s*(?=\w+://)", text):
-        url = _URL.fullmatch(part.strip())
-        if not url or url["scheme"] == "etcd":
+    for part, url in _parts(text):
+        if not url:
             addresses.append(part)
             continue
         schemes.add(url["scheme"].lower())
@@ -69,7 +73,39 @@ def target(
     found = tls.files(files, joined)
     if "rediss" in schemes and not any(found):
         raise InvalidArgumentError("rediss:// needs the certificates: pass tls, or set DKV_TLS")
-    return Target(joined, found, tls.login(user, password))
+    return Target(joined, found, tls.login(user, password), database_of(text, database) or 0)
+
+
+def database_of(seeds: str, given: int | None = None) -> int | None:
+    """The database that the URLs or `given` name; None if they name none."""
+    if isinstance(given, bool) or not (given is None or hasattr(given, "__index__")):
+        raise TypeError(f"database must be a whole number, not {given!r}")
+    named = set() if given is None else {int(given)}
+    for _, url in _parts(seeds):
+        if url and url["rest"] not in ("", "/"):
+            if not re.fullmatch("/[0-9]{1,9}", url["rest"]):
+                raise InvalidArgumentError("a URL can end only with a database, such as /1")
+            named.add(int(url["rest"][1:]))
+    if len(named) > 1:
+        raise InvalidArgumentError("the URLs and arguments name different databases")
+    for number in named:
+        if not 0 <= number < DATABASES:
+            raise InvalidArgumentError(f"the database must be 0 to {DATABASES - 1}, not {number}")
+    return named.pop() if named else None
+
+
+def without_database(seeds: str) -> str:
+    """The same addresses, for any database."""
+    return ",".join(
+        part.strip()[: url.start("rest")] if url else part for part, url in _parts(seeds)
+    )
+
+
+def _parts(seeds: str) -> Iterator[tuple[str, re.Match[str] | None]]:
+    """Each URL of nodes with its parts, and the other addresses."""
+    for part in re.split(r",\s*(?=\w+://)", seeds):
+        url = _URL.fullmatch(part.strip())
+        yield part, url if url and url["scheme"] != "etcd" else None
 
 
 def _joined(seeds: Seeds) -> str:
@@ -92,10 +128,6 @@ def _hosts(url: re.Match[str]) -> list[str]:
         )
     if "?" in url["rest"] or "#" in url["rest"]:
         raise InvalidArgumentError("a URL cannot have options: pass them as arguments")
-    if url["rest"] not in ("", "/", "/0"):
-        raise InvalidArgumentError(
-            "a URL can end only with /0, because dkv has one database: separate keys by prefixes"
-        )
     hosts = (host.strip() for host in url["hosts"].split(","))
     return [host if ":" in host.rpartition("]")[2] else f"{host}:{port}" for host in hosts]
 

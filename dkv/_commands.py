@@ -8,6 +8,7 @@ from click.core import ParameterSource
 
 import dkv
 from dkv import errors, running
+from dkv._addresses import DATABASES, without_database
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -62,11 +63,20 @@ def _with_connection(command: Command, *, expose_value: bool) -> Command:
     return command
 
 
-def connected(connect: str | None, timeout: float) -> "dkv.Client":
-    """Connects a client according to the options of `connection_options`."""
+def database_option(
+    text: str = "[default: that in the URL of the cluster, or 0]",
+) -> Callable[[Command], Command]:
+    """The option --database. `text` is its help."""
+    return click.option("--database", type=click.IntRange(0, DATABASES - 1), metavar="N", help=text)
+
+
+def connected(connect: str | None, timeout: float, database: int | None = None) -> "dkv.Client":
+    """Connects a client according to the options. `database` replaces that of a URL."""
     addresses = connect or running.addresses(CONNECT_EXAMPLE)
+    if database is not None:
+        addresses = without_database(addresses)
     try:
-        return dkv.connect(addresses, timeout=timeout)
+        return dkv.connect(addresses, timeout=timeout, database=database)
     except errors.UnavailableError as error:
         add_hint(error, "is the cluster running? `dkv up` starts one, --connect selects another")
         raise

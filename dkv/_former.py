@@ -34,7 +34,12 @@ STATUS_KEYWORDS = (
     *("heal_sessions", "heal_fetched", "heal_sent", "round_age_ms", "shares", "shares_in_sync"),
     "scrubbed_ms",
 )
-STATUS_ADDITIONS = {"registry": "", "registry_state": "unknown", "deletions_wait_for": ""}
+STATUS_ADDITIONS = {
+    "registry": "",
+    "registry_state": "unknown",
+    "deletions_wait_for": "",
+    "databases": (),
+}
 
 DICT_METHODS = (
     *("clear", "copy", "pop", "popitem", "setdefault", "update"),

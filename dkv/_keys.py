@@ -66,6 +66,12 @@ class Keys(Collections):
     _read: int
     _write: int
     _timeout: Seconds
+    _database: int
+
+    @property
+    def database(self) -> int:
+        """The number of the database whose keys this client uses."""
+        return self._database
 
     @property
     def ring(self) -> Ring:
@@ -620,16 +626,27 @@ class Keys(Collections):
     def _listed(
         self, form: Form, prefix: bytes, after: Key | None = None, timeout: Seconds | None = None
     ) -> Generator[Any, None, None]:
-        return self._pages(form, prefix, timeout).items(_start(after))
+        start = START if after is None else place_after(key_bytes(after), self._database)
+        return self._pages(form, prefix, timeout).items(start)
 
-    def _pages(self, form: Form, prefix: Key = b"", timeout: Seconds | None = None) -> Pages:
+    def _pages(
+        self,
+        form: Form,
+        prefix: Key = b"",
+        timeout: Seconds | None = None,
+        database: int | None = None,
+    ) -> Pages:
         text = key_bytes(prefix)
         timeout_ms = self._ms(timeout)
 
         def fetch(node: str, place: Place) -> Page:
             try:
-                found = self._native.list_keys(node, *place, text, form.native, timeout_ms)
+                found = self._native.list_keys(
+                    node, *place, text, form.native, timeout_ms, database
+                )
             except (PreconditionError, NotFoundError) as error:  # the keys have moved
+                if "feature level" in error.message:  # or the cluster has no databases yet
+                    raise
                 with contextlib.suppress(NotFoundError):  # the node has left the cluster
                     self._native.update(node, timeout_ms)
                 raise UnavailableError(str(error)) from None
@@ -637,7 +654,3 @@ class Keys(Collections):
             return Page(form.of(items), None if last else Place(token, tag))
 
         return Pages(fetch, lambda token: self.ring.list_at(token), timeout_ms / 1000)
-
-
-def _start(after: Key | None) -> Place | None:
-    return START if after is None else place_after(key_bytes(after))

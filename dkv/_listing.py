@@ -6,13 +6,13 @@ while the caller works on the current one.
 """
 
 import contextlib
-import hashlib
 import time
 import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from dkv import _core
 from dkv.errors import BusyError, DataLossError, Error, UnavailableError
 from dkv.errors import TimeoutError as DkvTimeoutError
 
@@ -26,7 +26,7 @@ _TRY_ANOTHER = (UnavailableError, DkvTimeoutError, BusyError, DataLossError)
 
 
 class Place(NamedTuple):
-    """The position of a key on the ring: the first 16 bytes of its SHA-256."""
+    """The position of a key on the ring: its hash, see csrc/base/hash.h."""
 
     token: int
     tag: int
@@ -35,9 +35,10 @@ class Place(NamedTuple):
 START = Place(0, 0)
 
 
-def place_after(key: bytes) -> Place | None:
+def place_after(key: bytes, database: int = 0) -> Place | None:
     """The place that follows `key`, whether or not the key exists. None at the end of the ring."""
-    number = int.from_bytes(hashlib.sha256(key).digest()[:16], "big") + 1
+    token, tag = _core.key_hash(key, database)
+    number = (token << 64 | tag) + 1
     return None if number >> 128 else Place(number >> 64, number & (1 << 64) - 1)
 
 

@@ -137,6 +137,7 @@ def connect(
     password: str | None = None,
     host: str | None = None,
     port: int | None = None,
+    database: int | None = None,
 ) -> Connecting:
     """Connects to a running cluster. Arguments and errors are those of `dkv.connect`.
 
@@ -155,6 +156,7 @@ def connect(
             password=password,
             host=host,
             port=port,
+            database=database,
         )
 
     return Connecting(open_client)
@@ -629,6 +631,11 @@ class Client(AsyncCollections):
     def ring(self) -> Ring:
         """Which nodes hold which key."""
         return self._client.ring
+
+    @property
+    def database(self) -> int:
+        """The number of the database whose keys this client uses."""
+        return self._client.database
 
     @property
     def nodes(self) -> tuple[str, ...]:

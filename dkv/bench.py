@@ -243,8 +243,8 @@ def _check(workload: Workload, seconds: float, warmup: float) -> None:
 
 
 def _open(seeds: str, workload: Workload) -> _net.Client:
-    joined, files, login = _addresses.target(seeds)
-    return _net.Client(joined, int(workload.timeout * 1000), 0, files, login)
+    joined, files, login, database = _addresses.target(seeds)
+    return _net.Client(joined, int(workload.timeout * 1000), 0, files, login, database)
 
 
 def _load(client: _net.Client, workload: Workload, outstanding: int, seed: int) -> _net.Load:

@@ -43,6 +43,7 @@ def connect(
     password: str | None = None,
     host: str | None = None,
     port: int | None = None,
+    database: int | None = None,
 ) -> "Client":
     """Connects to a running cluster.
 
@@ -54,6 +55,9 @@ def connect(
 
     URLs work too: "dkv://user:password@host:port,host:port", "redis://host:port/0", and
     "rediss://...", which needs `tls`. Or pass `host` (default 127.0.0.1) and `port` (default 7001).
+
+    `database` is 0 (the default) to 15. The same key has another value in each. A URL can name it,
+    too: "redis://host:port/1".
 
     `write`, `read` and `timeout` (seconds, up to 60) are the defaults for all calls of this client.
     With `write="quorum"`, puts succeed while fewer than half of a key's replicas are down.
@@ -78,7 +82,14 @@ def connect(
     if seeds is None:
         seeds = running.addresses()
     return Client(
-        seeds, write=write, read=read, timeout=timeout, tls=tls, user=user, password=password
+        seeds,
+        write=write,
+        read=read,
+        timeout=timeout,
+        tls=tls,
+        user=user,
+        password=password,
+        database=database,
     )
 
 
@@ -122,11 +133,16 @@ class Client(Admin, Closing, _display.Tabular):
         tls: Tls | None = None,
         user: str | None = None,
         password: str | None = None,
+        database: int | None = None,
     ) -> None:
         self._write = level_number(write)
         self._read = level_number(read)
-        joined, files, login = _addresses.target(seeds, tls, user, password)
-        self._native = _gevent.connect(joined, milliseconds(timeout), 0, files, login)
+        joined, files, login, self._database = _addresses.target(
+            seeds, tls, user, password, database
+        )
+        self._native = _gevent.connect(
+            joined, milliseconds(timeout), 0, files, login, self._database
+        )
         self._timeout = timeout
         self._known = None
 

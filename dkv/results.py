@@ -132,6 +132,9 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
     """The node that keeps the others from forgetting deleted keys, usually because it is down. Only
     one node names it; `deletions_delay_ms` says for how long."""
 
+    databases: tuple[int, ...]
+    """The databases in which it holds keys. Empty for version 0.1.0, which has only database 0."""
+
     peers: tuple[PeerStatus, ...]
 
     def __init__(self, fields: Mapping[str, Any]) -> None:
@@ -142,6 +145,8 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         """Creates it from a node's reply to Admin.Status."""
         metrics = reply.pop("metrics")
         reply |= {name: f"{reply[name]:016x}" for name in ("cluster_id", "store_id")}
+        used = reply["databases"]
+        reply["databases"] = tuple(bit for bit in range(used.bit_length()) if used >> bit & 1)
         reply["peers"] = tuple(PeerStatus(**peer) for peer in reply["peers"])
         return cls(reply | {metric["name"]: _value_of(metric) for metric in metrics})
 

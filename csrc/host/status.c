@@ -30,6 +30,9 @@ static void fill_identity(const dkv_host *host, const dkv_node_status *status,
         to->deletions_wait_for = map->members[status->deletions_wait_for].id;
     }
     to->registry_state = (Dkv__V1__Registry)status->registry;
+    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
+        if (dkv_store_values(dkv_node_store(host->node), database)) to->databases |= 1u << database;
+    }
 }
 
 static int fill_peers(const dkv_host *host, status_reply *r) {

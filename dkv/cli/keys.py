@@ -11,7 +11,7 @@ import click
 
 from dkv import errors
 from dkv._calls import level_number, no_such_key
-from dkv._commands import connected, connection_options
+from dkv._commands import connected, connection_options, database_option
 from dkv._exports import Record, value_fields
 from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
 from dkv.cli.ls import for_terminal
@@ -51,9 +51,16 @@ def seconds_of(text: str) -> float:
     metavar="TIME",
     help="The key expires after this time: seconds, or 10m, 1h30m, 7d.",
 )
+@database_option()
 @connection_options
 def put(
-    key: str, value: str, write: Level, ttl: float | None, connect: str | None, timeout: float
+    key: str,
+    value: str,
+    write: Level,
+    ttl: float | None,
+    database: int | None,
+    connect: str | None,
+    timeout: float,
 ) -> None:
     """Store VALUE under KEY. `dkv set` does the same.
 
@@ -61,7 +68,7 @@ def put(
     1 to 1,024 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
     """
     data = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
-    with connected(connect, timeout) as client, writing(client, write):
+    with connected(connect, timeout, database) as client, writing(client, write):
         client.put(os.fsencode(key), data, ttl=ttl, write=write)
 
 
@@ -74,14 +81,15 @@ def put(
     show_default=True,
     help="How many replicas must answer.",
 )
+@database_option()
 @connection_options
-def get(key: str, read: Level, connect: str | None, timeout: float) -> None:
+def get(key: str, read: Level, database: int | None, connect: str | None, timeout: float) -> None:
     """Print the value of KEY, byte for byte.
 
     A hash, set, sorted set or list is a line of JSON: {"type": "hash", "items": {"name": "Ada"}}
     """
     name = os.fsencode(key)
-    with connected(connect, timeout) as client:
+    with connected(connect, timeout, database) as client:
         try:
             found = client._native.get_record(name, level_number(read), client._ms(None))
         except errors.NotFoundError as error:
@@ -106,9 +114,15 @@ def get(key: str, read: Level, connect: str | None, timeout: float) -> None:
     show_default=True,
     help="How many replicas must confirm the deletion.",
 )
+@database_option()
 @connection_options
 def delete(
-    key: str, more: tuple[str, ...], write: Level, connect: str | None, timeout: float
+    key: str,
+    more: tuple[str, ...],
+    write: Level,
+    database: int | None,
+    connect: str | None,
+    timeout: float,
 ) -> None:
     """Delete one or more keys. `dkv rm` does the same.
 
@@ -116,7 +130,7 @@ def delete(
     they are named, and the exit status is 4 or 5.
     """
     keys = [os.fsencode(one) for one in (key, *more)]
-    with connected(connect, timeout) as client, writing(client, write):
+    with connected(connect, timeout, database) as client, writing(client, write):
         if not more:
             client.delete(keys[0], write=write)
             return
@@ -142,13 +156,16 @@ def delete(
     metavar="TIME",
     help="A key that does not expire yet expires after this time: seconds, or 10m, 1h30m, 7d.",
 )
+@database_option()
 @connection_options
-def incr(key: str, by: int, ttl: float | None, connect: str | None, timeout: float) -> None:
+def incr(
+    key: str, by: int, ttl: float | None, database: int | None, connect: str | None, timeout: float
+) -> None:
     """Add to the number under KEY, and print the result.
 
     A key that does not exist counts as 0. Any number of clients may do this at once.
     """
-    with connected(connect, timeout) as client:
+    with connected(connect, timeout, database) as client:
         click.echo(client.increment(os.fsencode(key), by, ttl=ttl))
 
 
@@ -157,12 +174,15 @@ def incr(key: str, by: int, ttl: float | None, connect: str | None, timeout: flo
 @click.option(
     "--read", type=LEVELS, default="one", show_default=True, help="How many replicas must answer."
 )
+@database_option()
 @connection_options
-def time_to_live(key: str, read: Level, connect: str | None, timeout: float) -> None:
+def time_to_live(
+    key: str, read: Level, database: int | None, connect: str | None, timeout: float
+) -> None:
     """Print the seconds until KEY expires, or "never".
 
     The seconds are rounded up. The exit status is 1 if the key does not exist.
     """
-    with connected(connect, timeout) as client:
+    with connected(connect, timeout, database) as client:
         left = client.ttl(os.fsencode(key), read=read)
     click.echo("never" if left is None else math.ceil(left))

@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from dkv._commands import connected, connection_options
+from dkv._commands import connected, connection_options, database_option
 from dkv._encoding import NAMES
 from dkv._exports import text_fields
 from dkv._listing import Form
@@ -41,6 +41,7 @@ def _as_json(key: bytes, kind: str) -> bytes:
 @click.option("-l", "--long", is_flag=True, help="Print the type before each key.")
 @click.option("-0", "--null", is_flag=True, help="End each key with a zero byte, not a new line.")
 @click.option("--json", "as_json", is_flag=True, help='Print lines {"key": ..., "type": ...}.')
+@database_option()
 @connection_options
 def ls_command(
     prefix: str,
@@ -50,6 +51,7 @@ def ls_command(
     long: bool,
     null: bool,
     as_json: bool,
+    database: int | None,
     connect: str | None,
     timeout: float,
 ) -> None:
@@ -68,7 +70,7 @@ def ls_command(
     pattern = b"*" if match is None else os.fsencode(match)
     start = None if after is None else os.fsencode(after)
     is_empty = True
-    with connected(connect, timeout) as client:
+    with connected(connect, timeout, database) as client:
         for key, number in client._chosen(Form.TYPES, given, pattern, start, None):
             kind, is_empty = NAMES[number], False
             if only in (None, kind):

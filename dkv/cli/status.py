@@ -13,8 +13,8 @@ from rich.filesize import decimal
 from rich.table import Table
 
 import dkv
-from dkv import upgrade
-from dkv._commands import connected, connection_options
+from dkv import _core, upgrade
+from dkv._commands import connected, connection_options, database_option
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv.certificate import Certificate
 from dkv.cli.common import EXIT_DIFFERENT, EXIT_NOT_DONE, console, counted
@@ -78,6 +78,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       registry             decides on changes of the cluster; empty: the nodes vote
       registry_state       agrees, silent, older (restored from a backup), foreign or unknown
       deletions_wait_for   the node that keeps the others from forgetting deleted keys
+      databases            those in which it holds keys
       peers                id, address, reach (up, down, connecting or unknown), declared_lost
     """
     with connected(connect, timeout) as client:
@@ -179,11 +180,13 @@ def share_in_sync(answer: NodeStatus) -> str:
     show_default=True,
     help="Copies of each value, with --nodes.",
 )
+@database_option("The database of KEYS. [default: that in the URL of the cluster, or 0]")
 @connection_options
 def ring(
     keys: tuple[str, ...],
     nodes: int | None,
     replication: int,
+    database: int | None,
     connect: str | None,
     timeout: float,
 ) -> None:
@@ -194,11 +197,15 @@ def ring(
     if nodes:
         shown = dkv.Ring([f"n{i + 1}" for i in range(nodes)], replication)
     else:
-        with connected(connect, timeout) as client:
-            shown = client.ring
+        with connected(connect, timeout, database) as client:
+            shown, database = client.ring, client.database
     if keys:
         for key in keys:
-            click.echo(f"{key}: {' '.join(shown.replicas(os.fsencode(key)))}")
+            name = os.fsencode(key)
+            replicas = shown.replicas(name)  # checks the key, too
+            if database:
+                replicas = shown.list_at(_core.key_hash(name, database)[0])
+            click.echo(f"{key}: {' '.join(replicas)}")
         return
     table = Table(box=None, padding=(0, 2, 0, 0))
     table.add_column("node")

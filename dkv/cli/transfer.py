@@ -1,6 +1,7 @@
 """The commands `dkv export` and `dkv import`."""
 
 import contextlib
+import functools
 import io
 import itertools
 import os
@@ -18,7 +19,8 @@ import click
 
 import dkv
 from dkv import _exports, _from_redis, _imports, _storing, _tables, errors
-from dkv._commands import connected, connection_options
+from dkv._addresses import DATABASES, database_of
+from dkv._commands import connected, connection_options, database_option
 from dkv._exports import Record
 from dkv._listing import START, Form
 from dkv._rows import NEW, Reading, now_ms, shown
@@ -73,12 +75,44 @@ def _output(path: str) -> Iterator[BinaryIO]:
         raise
 
 
-def _records(client: "dkv.Client", prefix: bytes, report: Report) -> Iterator[Record]:
-    done = 0
-    for page in client._pages(Form.RECORDS, prefix).pages(START):
-        yield from itertools.starmap(Record, page.items)
-        done += len(page.items)
-        report("exporting", page.next.token / CIRCLE if page.next else 1.0, done)
+class _Export:
+    """Lists the records of one database, or of all that the user may read."""
+
+    def __init__(self, client: "dkv.Client", database: int | None) -> None:
+        self.client = client
+        self.databases = [database or 0]
+        self.used: set[int] = set()
+        self.denied: list[int] = []
+        """Databases with keys that the user may not read."""
+
+        if database is None:
+            self._find_databases()
+
+    def _find_databases(self) -> None:
+        """A listing goes around the whole ring, so this leaves out what no node has."""
+        answers = self.client.status()
+        known = [status for status in answers.values() if status]
+        self.used = {number for status in known for number in status.databases}
+        self.databases = sorted(self.used | {0})
+        if len(known) < len(answers) and any(one.get("feature_level", 1) > 1 for one in known):
+            self.databases = list(range(DATABASES))
+
+    def records(self, prefix: bytes, report: Report) -> Iterator[Record]:
+        """Raises `PermissionDeniedError` only if the user may read none of the databases."""
+        done = refusals = 0
+        for place, database in enumerate(self.databases):
+            before = done
+            try:
+                for page in self.client._pages(Form.RECORDS, prefix, None, database).pages(START):
+                    yield from (Record._make((*item, database)) for item in page.items)
+                    done += len(page.items)
+                    share = place + (page.next.token / CIRCLE if page.next else 1.0)
+                    report("exporting", share / len(self.databases), done)
+            except errors.PermissionDeniedError:
+                refusals += 1
+                if refusals == len(self.databases) or done > before:
+                    raise
+                self.denied += [database] * (database in self.used)
 
 
 @click.command("export")
@@ -88,15 +122,25 @@ def _records(client: "dkv.Client", prefix: bytes, report: Report) -> Iterator[Re
 )
 @click.option("--csv", "as_table", is_flag=True, help="Write a table, for spreadsheets.")
 @click.option("--prefix", default="", metavar="PREFIX", help="Only the keys that begin with this.")
+@database_option("Only this database. [default: all]")
 @connection_options
 def export_command(
-    file: str, readable: bool, as_table: bool, prefix: str, connect: str | None, timeout: float
+    file: str,
+    readable: bool,
+    as_table: bool,
+    prefix: str,
+    database: int | None,
+    connect: str | None,
+    timeout: float,
 ) -> None:
-    """Back up all keys and values to FILE, which only you can read if it is new.
+    """Back up all databases to FILE, which only you can read if it is new.
 
     FILE "-" is the standard output. The cluster may be in use: each value is one that its key had
     during the export. If a write was confirmed at level quorum only, it may be missing until all
     replicas have it; `dkv verify` says whether they do.
+
+    If a database has keys that your user may not read, the others are exported, and the exit
+    status is 5.
 
     A table is no backup: it has no versions, and an import cannot notice that rows are missing.
     Rows that a spreadsheet would run as formulas, or that are no text, are percent-encoded.
@@ -108,7 +152,8 @@ def export_command(
     if readable or as_table:
         write = _exports.write_readable if readable else _tables.write
     with connected(connect, timeout) as client, progress("keys") as report, _output(file) as out:
-        count = write(_records(client, os.fsencode(prefix), report), out.write)
+        job = _Export(client, database)
+        count = write(job.records(os.fsencode(prefix), report), out.write)
     click.echo(f"{counted(count, 'key', 'keys')} exported", err=True)
     if not count and "*" in prefix:
         click.echo("dkv: --prefix takes the beginning of the keys, without *", err=True)
@@ -118,22 +163,31 @@ def export_command(
         click.echo(
             "dkv: this file is not compressed; for that, export to - and add | gzip", err=True
         )
+    if job.denied:
+        numbers = ", ".join(map(str, job.denied))
+        click.echo(
+            f"dkv: the export lacks the keys of these databases, which this user may not read: "
+            f"{numbers}; give it the right, or choose one with --database",
+            err=True,
+        )
+        raise SystemExit(EXIT_OTHER)
 
 
 # ---- import ----
 
 
 def _batches(records: Iterable[Record]) -> Iterator[list[Record]]:
-    batch: list[Record] = []
-    size = 0
+    """Each batch has the records of one database."""
+    batches: dict[int, list[Record]] = {}
+    count = size = 0
     for record in records:
-        batch.append(record)
+        batches.setdefault(record.database, []).append(record)
+        count += 1
         size += len(record.key) + len(record.value)
-        if len(batch) == BATCH_RECORDS or size >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch
+        if count == BATCH_RECORDS or size >= BATCH_BYTES:
+            yield from batches.values()
+            batches, count, size = {}, 0, 0
+    yield from batches.values()
 
 
 def _store(client: "dkv.Client", batch: list[Record], write: Level, as_new: bool) -> int:
@@ -161,13 +215,20 @@ def _store(client: "dkv.Client", batch: list[Record], write: Level, as_new: bool
 class _Import:
     """Stores records, and counts what becomes of them."""
 
-    def __init__(self, client: "dkv.Client", write: Level, restore: bool, reading: Reading) -> None:
-        self.client, self.write, self.restore, self.reading = client, write, restore, reading
+    def __init__(
+        self,
+        client_of: Callable[[int], "dkv.Client"],
+        write: Level,
+        restore: bool,
+        reading: Reading,
+    ) -> None:
+        self.client_of, self.write, self.restore, self.reading = client_of, write, restore, reading
         self.imported = self.outdated = self.expired = 0
 
     def run(self, records: Iterable[Record], share: Callable[[], float], report: Report) -> None:
         """Stores all records. Of several new writes of a key, the last one stays."""
         for batch in _batches(records):
+            client = self.client_of(batch[0].database)
             now = now_ms()
             # A batch is written in any order, so it may have only one new write of each key.
             alive: dict[object, Record] = {}
@@ -181,9 +242,9 @@ class _Import:
                 if record.version != NEW:  # from a backup: it replaces older values of its key
                     ended.append(record)
             if ended:
-                _store(self.client, ended, self.write, self.restore)
+                _store(client, ended, self.write, self.restore)
             if alive:
-                newest = _store(self.client, list(alive.values()), self.write, self.restore)
+                newest = _store(client, list(alive.values()), self.write, self.restore)
                 self.imported += len(alive)
                 self.outdated += len(alive) - newest
             report("importing", share(), self.imported)
@@ -212,7 +273,7 @@ def _noting_keys(records: Iterable[Record], reading: Reading) -> Iterator[Record
     """Notes keys that come twice, and keys that nobody would find by typing them."""
     hashes = array("q", [-1]) * RECENT_KEYS
     for record in records:
-        code = hash(record.key)
+        code = hash(record.key) ^ record.database
         if hashes[code % RECENT_KEYS] == code and "repeats" not in reading.notes:
             reading.note(
                 "repeats", f"keys such as {shown(record.key)} come more than once; the last stays"
@@ -227,8 +288,33 @@ def _noting_keys(records: Iterable[Record], reading: Reading) -> Iterator[Record
         yield record
 
 
+def _mixing(database: int) -> errors.Error:
+    return errors.InvalidArgumentError(
+        f"the source has several databases, which would be mixed in database {database}: import it "
+        "without naming a database, or one database at a time"
+    )
+
+
+def _into(database: int | None, records: Iterable[Record]) -> Iterator[Record]:
+    """Moves the records of one database to another; with None, each stays in its own."""
+    if database is None:
+        yield from records
+        return
+    for place, (_, some) in enumerate(itertools.groupby(records, lambda one: one.database)):
+        if place:
+            raise _mixing(database)
+        yield from (record._replace(database=database) for record in some)
+
+
+def _target(connect: str | None, database: int | None) -> int | None:
+    """The database for all keys. Many URLs end with /0, which therefore names none."""
+    if database is not None:
+        return database
+    return database_of(connect or os.environ.get("DKV_CONNECT", "")) or None
+
+
 def _file_records(
-    file: BinaryIO, reading: Reading, report: Report
+    file: BinaryIO, reading: Reading, database: int | None, report: Report
 ) -> tuple[Iterator[Record], Callable[[], float]]:
     """The records, and which share of them was read. Checks all first, unless this is a pipe."""
     start = size = 0
@@ -239,11 +325,11 @@ def _file_records(
     if file.seekable():
         start, size = file.tell(), file.seek(0, os.SEEK_END)
         file.seek(start)
-        for count, _ in enumerate(_imports.read(file, reading)):
+        for count, _ in enumerate(_into(database, _imports.read(file, reading))):
             if count % BATCH_RECORDS == 0:
                 report("checking", share(), count)
         file.seek(start)
-    return _noting_keys(_imports.read(file, reading), reading), share
+    return _noting_keys(_into(database, _imports.read(file, reading)), reading), share
 
 
 def _encoding(name: str) -> str:
@@ -277,6 +363,7 @@ def _encoding(name: str) -> str:
     show_default=True,
     help="How many replicas must confirm each value: quorum or all.",
 )
+@database_option("Store all keys in this database. [default: each in that of its source]")
 @connection_options
 def import_command(
     file: str,
@@ -286,6 +373,7 @@ def import_command(
     keep_spaces: bool,
     restore: bool,
     write: Level,
+    database: int | None,
     connect: str | None,
     timeout: float,
 ) -> None:
@@ -296,7 +384,7 @@ def import_command(
     dkv import data.jsonl               lines such as {"key": "a", "value": 1, "ttl": 60}
     dkv import users.csv --key id       each row becomes a JSON object
     dkv import prices.tsv.gz --key item --value price
-    dkv import redis://host:6379/0      its keys, with their times to live
+    dkv import redis://host:6379        all its databases; with /1 only that one
 
     SOURCE "-" is the standard input. Keys that are not in SOURCE do not change. An import can be
     repeated, for example after an error.
@@ -313,17 +401,25 @@ def import_command(
     redis = job = None
     if _from_redis.is_url(file) and reading != Reading():
         raise click.UsageError("--key, --value, --encoding and --keep-spaces are only for files")
+    database = _target(connect, database)
     try:
         with progress("keys") as report, contextlib.ExitStack() as stack:
             if _from_redis.is_url(file):
                 redis = stack.enter_context(_from_redis.opened(file, timeout, reading))
-                records, share = redis.records(), redis.share
+                if database is not None and len(redis.databases) > 1:
+                    raise _mixing(database)
+                records = _into(database, redis.records(any_database=database is not None))
+                share = redis.share
             else:
                 data = (
                     sys.stdin.buffer if file == "-" else stack.enter_context(Path(file).open("rb"))
                 )
-                records, share = _file_records(data, reading, report)
-            job = _Import(stack.enter_context(connected(connect, timeout)), write, restore, reading)
+                records, share = _file_records(data, reading, database, report)
+            client_of = functools.cache(
+                lambda number: stack.enter_context(connected(connect, timeout, number))
+            )
+            client_of(database or 0)  # so that a missing cluster is an error for any source
+            job = _Import(client_of, write, restore, reading)
             job.run(records, share, report)
     except errors.Error as error:
         if job:

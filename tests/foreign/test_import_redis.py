@@ -19,7 +19,8 @@ pytestmark = real_redis.needed
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):
-    with real_redis.running(tmp_path_factory.mktemp("redis"), "--requirepass", PASSWORD) as port:
+    options = ("--requirepass", PASSWORD, "--databases", "20")
+    with real_redis.running(tmp_path_factory.mktemp("redis"), *options) as port:
         yield f"127.0.0.1:{port}"
 
 
@@ -58,7 +59,7 @@ def test_strings_are_copied_with_their_times_to_live(source, address, load, clie
 
 @pytest.mark.parametrize("user", ["", "limited:word@"])
 def test_collections_are_copied_with_their_times_to_live(user, source, address, load, client3):
-    source.execute_command("ACL SETUSER limited on >word ~* +@all -memory -info")
+    source.execute_command("ACL SETUSER limited reset on >word ~* +@read -memory")
     fields = {b"b": b"\xff", b"": b"", b"a": b"1"}
     scores = {b"b": 0.1, b"a": 0.1, b"low": -math.inf, b"\xff": 1e300}
     source.hset("hash", mapping=fields)
@@ -105,12 +106,30 @@ def test_keys_that_the_user_may_not_read_are_reported(source, address, load, cli
     assert list(client3.keys()) == [b"app:1"]
 
 
-def test_other_databases_are_named(source, address, load, client3):
-    source.set("a", 1)
+@pytest.mark.parametrize("user", ["", "limited:word@"])
+def test_each_database_goes_to_the_same_number(user, source, address, load, cluster3, client3):
+    source.execute_command("ACL SETUSER limited on >word ~* +@read +select")
+    source.sadd("a", "three")
     source.move("a", 3)
-    status, output = load(f"redis://{address}")
-    assert status == 0 and "end the address with /3" in output and "a" not in client3
-    assert load(f"redis://{address}/3?decode_responses=True") == (0, "1 key imported\n")
+    source.set("a", "zero")
+    assert load(f"redis://{user}{address}") == (0, "2 keys imported\n")
+    with cluster3.client(database=3) as three:
+        assert three.set("a") == {b"three"} and client3["a"] == b"zero"
+        three.delete("a")
+
+
+def test_one_database_is_chosen_and_moved(source, address, load, client3):
+    for database in (3, 19):
+        source.set("a", database)
+        source.move("a", database)
+    status, output = load(f"redis://{address}/0")
+    assert status == 0 and "have keys, too: 3, 19" in output and "a" not in client3
+    status, output = load(f"redis://{address}", "--database", "0")
+    assert status == 2 and "would be mixed" in output and "a" not in client3
+    status, output = load(f"redis://{address}/19")
+    assert status == 5 and '1 in database 19, which dkv does not have: "a"' in output
+    assert load(f"redis://{address}/19?decode_responses=True", "--database", "0")[0] == 0
+    assert client3["a"] == b"19"
 
 
 def test_large_values_are_fetched_in_parts(source, address, monkeypatch):

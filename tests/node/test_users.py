@@ -92,6 +92,28 @@ def test_users_may_do_only_what_their_rights_allow(secured):
         node.put("other", "nodes may do everything")
 
 
+def test_an_export_names_the_databases_that_its_user_may_not_read(secured, tmp_path):
+    def export(*options):
+        command = [sys.executable, "-m", "dkv", "export", tmp_path / "backup", "--prefix", "app:"]
+        login = {"DKV_USER": "alice", "DKV_PASSWORD": "open sesame"}
+        environment = os.environ | login | {"DKV_TLS": secured.certificates}
+        command += ["--connect", secured.address, *options]
+        done = subprocess.run(command, env=environment, capture_output=True, text=True)
+        return done.returncode, done.stderr
+
+    def put(database):
+        with dkv.connect(secured.address, tls=files_of(secured, "n2"), database=database) as node:
+            wait_for_success(lambda: node.put("app:1", "value"))
+
+    put(0)
+    assert export() == (0, "1 key exported\n")
+    put(3)
+    status, said = export()
+    assert status == 5 and said.startswith("1 key exported\n") and "may not read: 3;" in said
+    status, said = export("--database", "3")
+    assert status == 5 and "alice" in said and "exported" not in said
+
+
 def test_a_node_reads_the_new_map_of_a_change_only_for_operators(secured):
     authority = Path(secured.authority["authority"]).read_bytes()
     options = [("grpc.ssl_target_name_override", "dkv-node")]

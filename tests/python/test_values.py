@@ -304,7 +304,7 @@ def test_urls_and_host_and_port_name_a_cluster(cluster3):
 def test_the_parts_of_a_url(url, seeds, login, monkeypatch):
     for name in ("DKV_USER", "DKV_PASSWORD"):
         monkeypatch.delenv(name, raising=False)
-    assert _addresses.target(url, "") == (seeds, (None, None, None), login)
+    assert _addresses.target(url, "") == (seeds, (None, None, None), login, 0)
 
 
 def test_host_and_port_have_defaults():
@@ -314,7 +314,10 @@ def test_host_and_port_have_defaults():
 @pytest.mark.parametrize(
     ("where", "cause"),
     [
-        ({"seeds": "redis://:secret@{}/3"}, "one database"),
+        ({"seeds": "redis://:secret@{}/16"}, "0 to 15, not 16"),
+        ({"seeds": "redis://:secret@{}/cache"}, "only with a database"),
+        ({"seeds": "redis://:secret@{}/3", "database": 0}, "different databases"),
+        ({"seeds": "{}", "database": -1}, "0 to 15, not -1"),
         ({"seeds": "redis://:secret@{}?ssl=true"}, "options"),
         ({"seeds": "rediss://:secret@{}", "tls": ""}, "needs the certificates"),
         ({"seeds": "http://web:secret@{}"}, "not http://"),

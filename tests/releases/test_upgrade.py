@@ -155,6 +155,8 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
         with pytest.raises(dkv.PreconditionError, match="dkv upgrade finish") as caught:
             user["name"] = "Ada"
         assert caught.value.outcome == "not applied"
+        for words in (("put", "key", "value"), ("get", "key"), ("ls",)):
+            assert "dkv upgrade finish" in machines.dkv(*words, "--database", "1", status=5)
         assert len(dict(machines.client.scan())) == 50 and machines.dkv("get", "key 1") == "value"
     upgrade.finish(machines.client)
     for file in export():
