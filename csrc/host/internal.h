@@ -225,13 +225,6 @@ void dkv_activity_noticed(dkv_host *host, const dkv_notice *notice);
 
 typedef struct dkv_health_watch dkv_health_watch;
 
-/* What the node has done in a round. */
-typedef enum dkv_round_work {
-    DKV_ROUND_NOTHING,
-    DKV_ROUND_GETS, /* it has only answered gets, each at once and with a value */
-    DKV_ROUND_MORE,
-} dkv_round_work;
-
 typedef struct dkv_disk_state {
     int64_t checks_ns;      /* the earliest next check */
     unsigned syncs;         /* in flight */
@@ -307,10 +300,6 @@ struct dkv_host {
     dkv_cancelled cancelled[DKV_CANCELLED_MAX];
 
     dkv_activity activity;
-
-    dkv_round_work work; /* in this round, see server/round.c */
-    int64_t ticked_ns;   /* the time of the latest TICK */
-    uint64_t got_value;  /* the handle of the get that was last answered with a value */
 
     bool was_stopped; /* for the next event, see dkv_event */
     bool is_behind;   /* more completions of gRPC are probably waiting */

@@ -65,7 +65,6 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     if (host->failure) return;
     dkv_running request = take(host, handle);
     dkv_activity_answered(host, &request, reply->err);
-    if (request.op == DKV_OP_GET && !reply->err) host->got_value = handle;
     if (request.is_spelled_out && !reply->err) {
         reply_spelled_out(host, &request, *reply);
     } else {
@@ -153,10 +152,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
         admit(host, &running, caller, action_of(request), request->database, request->key);
     if (!handle) return;
     if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
-    bool had_only_gets = host->work != DKV_ROUND_MORE;
-    host->got_value = 0;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
-    if (had_only_gets && host->got_value == handle) host->work = DKV_ROUND_GETS;
 }
 
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,

@@ -29,7 +29,6 @@ void dkv_host_step(dkv_host *host, dkv_event event) {
     event.wall_ms = host->wall_ms;
     event.was_stopped = host->was_stopped;
     host->was_stopped = false;
-    host->work = DKV_ROUND_MORE;
     dkv_node_step(host->node, &event, &host->effects);
 }
 

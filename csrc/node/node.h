@@ -28,8 +28,7 @@ typedef struct dkv_node dkv_node;
 
 typedef enum dkv_event_kind {
     /* Time has passed, or a batch of other events has ended: fires due timers and hands out disk
-     * jobs. The host sends a TICK after each batch, and at the latest at dkv_node_next_timer. A
-     * batch needs none if it has only gets, each of which was answered with a value in its step. */
+     * jobs. The host sends a TICK after each batch, and at the latest at dkv_node_next_timer. */
     DKV_EVENT_TICK,
     DKV_EVENT_REQUEST,     /* a client's request; answered by exactly one `reply` with its handle */
     DKV_EVENT_LIST,        /* a client's request for a list of keys; likewise */

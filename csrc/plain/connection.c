@@ -9,8 +9,7 @@
  *
  * A round first reads from all connections, and then sends all short answers in a row. A client
  * with many connections then finds several answers each time it wakes up, and the node wakes it
- * less often. The answers leave in the order in which the connections were opened, because a
- * client's pool usually opens its connections one after the other.
+ * less often.
  *
  * Many clients send a whole pipeline before they read. So while answers wait for the client, the
  * connection still receives up to DKV_PLAIN_UNREAD_MAX. Beyond that it is *clogged*: if the client
@@ -35,7 +34,6 @@
 #define RECEIVE_BYTES 16384u /* at once, unless a command needs more */
 #define KEEP_BYTES 131072u   /* a larger buffer is freed as soon as it is empty */
 #define SHORT_BYTES 8192u    /* longer answers leave at once, while the processor has them cached */
-#define SORTED_MAX 128u
 #define CLOGGED_MS 1500
 
 /* The connection begins with a handshake of TLS. Returns false if there is no memory. */
@@ -347,22 +345,6 @@ static void take_postponed_turns(dkv_plain *plain) {
     }
 }
 
-/* Ends the turns in the order in which the connections were opened, SORTED_MAX at a time. */
-static void end_turns(dkv_plain_connection *next) {
-    dkv_plain_connection *sorted[SORTED_MAX];
-    while (next) {
-        size_t n = 0;
-        for (; next && n < SORTED_MAX; next = next->next_unsent) {
-            size_t at = n++;
-            for (; at > 0 && sorted[at - 1]->session.number > next->session.number; at--) {
-                sorted[at] = sorted[at - 1];
-            }
-            sorted[at] = next;
-        }
-        for (size_t i = 0; i < n; i++) end_turn(sorted[i]);
-    }
-}
-
 /* Gives each active connection a turn. If the round is full, it only sends its answers. */
 static void take_turns(dkv_plain *plain) {
     dkv_plain_connection *next = plain->active;
@@ -385,7 +367,10 @@ static void take_turns(dkv_plain *plain) {
             unsent = c;
         }
     }
-    end_turns(unsent);
+    for (; unsent; unsent = next) {
+        next = unsent->next_unsent;
+        end_turn(unsent);
+    }
 }
 
 bool dkv_plain_flush(dkv_plain *plain) {

@@ -16,9 +16,6 @@
 
 /* ---- round.c ---- */
 
-/* Sends the answers now if the round has only answered gets from memory: nothing will join them. */
-void dkv_host_send_gets(dkv_host *host);
-
 /* Ends a round. Returns true if the next one must not wait. */
 bool dkv_host_end_round(dkv_host *host);
 

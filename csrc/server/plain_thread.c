@@ -138,15 +138,6 @@ static void handle_event(dkv_plain *plain, const struct epoll_event *event) {
     }
 }
 
-/* If the event is all that dkv's own clients have sent, handles it before the rest of the round: a
- * client that sends one get after the other waits for each answer. Returns whether it did. */
-static bool handle_first(dkv_plain *plain, const struct epoll_event *event) {
-    if (plain->native.active || !dkv_native_note(event)) return false;
-    dkv_native_run(&plain->native); /* sessions and calls read the clock themselves */
-    dkv_host_send_gets(plain->host);
-    return true;
-}
-
 /* How long the thread may wait. The owner thread takes care of timers that were set before it began
  * to wait; this one of those that it has set since then, and of writers that wait. */
 static int timer_ms(const dkv_host *host) {
@@ -169,11 +160,10 @@ static void *run(void *user) {
         dkv_plain_greet(plain);
         dkv_lock_take(&host->lock);
         if (!plain->host->plain_runs) break;
-        bool is_handled = n == 1 && handle_first(plain, events);
         dkv_host_refresh_clock(host);
         uint64_t before = plain->requests;
         dkv_plain_welcome(plain);
-        for (int i = 0; i < n && !is_handled; i++) handle_event(plain, &events[i]);
+        for (int i = 0; i < n; i++) handle_event(plain, &events[i]);
         int pause_ms = accept_some(plain);
         dkv_plain_flush(plain);
         bool more = dkv_host_end_round(host);

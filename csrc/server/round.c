@@ -8,24 +8,14 @@
 #include "server/internal.h"
 
 #define DISK_MAX_NS 2000000 /* in one round: merges and large reads must not delay other events */
-#define TICK_NS 1000000     /* from one TICK to the next, while the node only answers gets */
-
-/* A get that was answered at once leaves nothing for a TICK to do. A timer that is due is not
- * forgotten: the thread then begins further rounds at once, until one of them has a TICK. */
-static bool needs_tick(const dkv_host *host) {
-    return host->work != DKV_ROUND_GETS || host->now_ns - host->ticked_ns >= TICK_NS;
-}
 
 /* Returns true if disk jobs are left for the next round. */
 static bool run_disk(dkv_host *host) {
-    if (!needs_tick(host)) dkv_host_finish_jobs(host); /* a finished job needs a TICK */
-    if (!needs_tick(host)) return false;
     dkv_host_refresh_clock(host);
     int64_t until_ns = host->now_ns + DISK_MAX_NS;
     while (host->now_ns < until_ns) {
         dkv_host_finish_jobs(host);
         dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_TICK, .is_behind = host->is_behind});
-        host->ticked_ns = host->now_ns;
         if (host->failure) return false;
         if (!host->n_inline_done) return false;
         dkv_host_refresh_clock(host);
@@ -33,14 +23,8 @@ static bool run_disk(dkv_host *host) {
     return true;
 }
 
-void dkv_host_send_gets(dkv_host *host) {
-    if (host->work == DKV_ROUND_GETS && !host->failure) dkv_connections_flush(host);
-}
-
 bool dkv_host_end_round(dkv_host *host) {
-    dkv_host_send_gets(host);
     bool jobs_left = run_disk(host);
-    host->work = DKV_ROUND_NOTHING;
     if (host->failure) return false;
     dkv_host_check_disk(host);
     dkv_watches_check(host);
