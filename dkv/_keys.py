@@ -37,11 +37,12 @@ from dkv.errors import (
     Error,
     NotFoundError,
     PreconditionError,
+    ProtocolError,
     UnavailableError,
     WrongTypeError,
 )
 from dkv.mappings import TypedMapping
-from dkv.results import GetResult, PutResult
+from dkv.results import GetResult, NodeStatus, PutResult
 from dkv.ring import Key, Ring
 from dkv.updates import (
     DELETE,
@@ -57,6 +58,9 @@ from dkv.updates import (
     step,
 )
 from dkv.version import Version
+
+STATUS_MS = 500
+"""How long a listing waits to learn why a node has failed."""
 
 
 class Keys(Collections):
@@ -629,6 +633,16 @@ class Keys(Collections):
         start = START if after is None else place_after(key_bytes(after), self._database)
         return self._pages(form, prefix, timeout).items(start)
 
+    def _check_databases(self, node: str) -> None:
+        """Version 0.1.0 gives no reason when it refuses to list another database than 0."""
+        (status,) = self._native.status((node,), STATUS_MS)
+        if isinstance(status, dict) and "feature_level" not in NodeStatus._of(status):
+            raise PreconditionError(
+                f"{node} is too old for databases other than 0: upgrade all nodes, and run "
+                "`dkv upgrade finish`",
+                nodes=[node],
+            )
+
     def _pages(
         self,
         form: Form,
@@ -644,6 +658,10 @@ class Keys(Collections):
                 found = self._native.list_keys(
                     node, *place, text, form.native, timeout_ms, database
                 )
+            except (UnavailableError, ProtocolError):
+                if self._database if database is None else database:
+                    self._check_databases(node)
+                raise
             except (PreconditionError, NotFoundError) as error:  # the keys have moved
                 if "feature level" in error.message:  # or the cluster has no databases yet
                     raise

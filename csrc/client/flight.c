@@ -420,6 +420,7 @@ static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     /* The words of release 0.1.0 for a request that it does not know. */
     if (reply->err == DKV_ERR_INVALID &&
         !strcmp(op->detail, "the operation number is 0; at most 4")) {
+        op->err = DKV_ERR_PRECONDITION; /* as from a later release at feature level 1 */
         copy_detail(dkv_slice_of("the node is too old for commands and for databases other than 0: "
                                  "upgrade all nodes, and run `dkv upgrade finish`"),
                     op);

@@ -138,14 +138,14 @@ def test_status_leads_through_an_upgrade(machines):
 
 
 def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(machines, old_tree):
-    def old_import(file):
-        command = [sys.executable, "-m", "dkv", "import", machines.home / file]
+    def run(tree, name, file, *options):
+        command = [sys.executable, "-m", "dkv", name, machines.home / file, *options]
         command += ["--connect", machines.addresses["n1"]]
-        return subprocess.run(command, cwd=old_tree, capture_output=True, text=True)
+        return subprocess.run(command, cwd=tree, capture_output=True, text=True)
 
     def export():
         for file, *form in (("compact",), ("readable", "--json")):
-            machines.dkv("export", str(machines.home / file), *form)
+            assert run(support.ROOT, "export", file, *form).returncode == 0
             yield file
 
     user = machines.client.hash("user")
@@ -158,12 +158,13 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
         for words in (("put", "key", "value"), ("get", "key"), ("ls",)):
             assert "dkv upgrade finish" in machines.dkv(*words, "--database", "1", status=5)
         assert len(dict(machines.client.scan())) == 50 and machines.dkv("get", "key 1") == "value"
+        assert run(support.ROOT, "export", build).stderr == "50 keys exported\n"
     upgrade.finish(machines.client)
     for file in export():
-        assert old_import(file).stderr == "50 keys imported\n"
+        assert run(old_tree, "import", file).stderr == "50 keys imported\n"
     user["name"] = "Ada"
     for file in export():
-        assert old_import(file).returncode == 2
+        assert run(old_tree, "import", file).returncode == 2
 
 
 def test_redis_clients_keep_their_commands_until_the_upgrade_is_finished(machines):
