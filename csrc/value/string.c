@@ -2,6 +2,8 @@
 #include "value/ends.h"
 #include "value/numbers.h"
 
+#define REDIS_STRING_MAX (512u << 20) /* beyond it, dkv gives the same error as Redis */
+
 /* The options of SET and GETEX. */
 typedef struct options {
     bool nx, xx, get;
@@ -181,6 +183,9 @@ void dkv_run_setrange(dkv_call *call) {
     if (!dkv_arg_integer(call, 2, &offset)) return;
     if (offset < 0) dkv_fail(call, "ERR offset is out of range");
     if (!dkv_call_open(call)) return;
+    if (call->arg[3].len && (uint64_t)offset + call->arg[3].len > REDIS_STRING_MAX) {
+        dkv_fail(call, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+    }
     if (call->arg[3].len) write_at(call, (uint64_t)offset, call->arg[3]);
     dkv_say_size(call, call->value->bytes.len);
 }
