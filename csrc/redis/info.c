@@ -76,10 +76,12 @@ static const char *const settings[][2] = {{"save", ""},
                                           {"maxmemory", "0"},
                                           {"maxmemory-policy", "noeviction"}};
 
+#define PATTERN_MAX 32u /* bytes: matching takes time */
 #define N_SETTINGS (sizeof settings / sizeof *settings)
 
 static bool is_asked_for(dkv_args args, const char *name) {
     for (size_t i = 2; i < args.n; i++) {
+        if (args.at[i].len > PATTERN_MAX) continue;
         if (dkv_redis_has(args, i, name) || dkv_glob_matches(args.at[i], dkv_slice_of(name))) {
             return true;
         }

@@ -18,13 +18,16 @@
 #include "redis/internal.h"
 
 #define IN_FLIGHT_MAX 256u
-#define ANSWER_MAX                                                                              \
-    33554432u              /* bytes of values in the answer to MGET, or of keys in that to KEYS \
-                            */
-#define COMPARED_BYTES 4u  /* see keep_matching */
-#define CURSOR_SHIFT 11    /* some clients store a cursor as a double, which has 53 bits */
-#define COUNTED_MAX 100000 /* DBSIZE counts so many keys ... */
-#define COUNT_MS 1000u     /* ... for so long, and estimates the rest */
+#define ANSWER_MAX 33554432u /* bytes of values for MGET, or of keys for KEYS */
+#define COMPARED_BYTES 4u    /* see keep_matching */
+#define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
+#define SEARCH_MS 100u       /* SCAN skips pages without a match for so long */
+
+/* DBSIZE estimates the rest when it has counted so many keys, for so long. */
+static const struct {
+    int64_t keys;
+    uint64_t ms;
+} samples[] = {{100000, 0}, {5000, 1000}, {0, 3000}};
 
 typedef dkv_redis_session session;
 
@@ -284,12 +287,22 @@ static void match_page(session *s) {
     m->compared_bytes = 0;
     /* The next cursor must be larger than the last one, or the client would get this page again. */
     bool is_ahead = m->pages.request.from.token >> CURSOR_SHIFT > m->cursor;
+    bool has_searched = m->found || dkv_redis_now_of(s).ms >= m->began_ms + SEARCH_MS;
     if (m->matching.len > ANSWER_MAX) {
         note_error(m, DKV_ERR_INVALID, "KEYS found more than 32 MiB of keys: use SCAN");
         answer_failure(s);
-    } else if (m->pages.is_last || (m->kind == SCAN && is_ahead)) {
+    } else if (m->pages.is_last || (m->kind == SCAN && is_ahead && has_searched)) {
         answer_keys(s);
     }
+}
+
+static bool has_sample(session *s) {
+    const many *m = s->many;
+    uint64_t now_ms = dkv_redis_now_of(s).ms;
+    for (size_t i = 0; i < sizeof samples / sizeof *samples; i++) {
+        if (m->found >= samples[i].keys && now_ms >= m->began_ms + samples[i].ms) return true;
+    }
+    return false;
 }
 
 /* The index knows neither keys nor their ends, so only a listing is exact. Hashes spread the keys
@@ -300,7 +313,7 @@ static void count_page(session *s) {
     m->pages.has_page = false;
     m->found += (int64_t)m->pages.n;
     if (!m->pages.is_last) {
-        if (m->found < COUNTED_MAX && dkv_redis_now_of(s).ms < m->began_ms + COUNT_MS) return;
+        if (!has_sample(s)) return;
         double part = ((double)m->pages.request.from.token + 1) / 0x1p64;
         double estimate = (double)m->found / part, doubt = 3 * sqrt((double)m->found + 1) / part;
         double indexed = (double)dkv_redis_facts_of(s).keys[m->database];
