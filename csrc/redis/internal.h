@@ -67,6 +67,7 @@ typedef struct dkv_redis_batch {
     dkv_buf key;
     uint8_t database;
     unsigned rights; /* that the commands need */
+    bool has_value;  /* an answer may be long */
     bool may_stop;   /* see dkv_request, like the next one */
     dkv_watch watch;
     dkv_buf commands; /* those from `commands_at` on have not run */

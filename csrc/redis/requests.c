@@ -107,6 +107,7 @@ bool dkv_redis_may_join(session *s, unsigned rights, const dkv_redis_command *co
 void dkv_redis_batch_add(session *s, dkv_redis_batch *batch, const dkv_redis_command *command) {
     dkv_redis_encode(s, command, &batch->commands);
     batch->rights |= dkv_redis_rights_of(command->row);
+    batch->has_value |= command->row->reads && !command->row->is_short;
     batch->n_unrun++;
     batch->n_unread++;
     dkv_redis_batch_count(s, batch);
@@ -128,7 +129,7 @@ static void submit_batch(session *s, uint64_t id) {
                            .key = dkv_buf_slice(&batch->key),
                            .commands = unrun_of(batch)};
     slot->writes = request.op == DKV_OP_COMMAND;
-    slot->has_value = batch->rights & DKV_REDIS_READS;
+    slot->has_value = batch->has_value;
     slot->key_sum = dkv_checksum(request.key, 0);
     s->values_due += slot->has_value;
     s->n_writes += slot->writes;

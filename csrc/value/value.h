@@ -68,6 +68,7 @@ typedef struct dkv_command {
     bool reads;     /* the answer tells of the value, so the user needs the right to read */
     bool writes;    /* the key may change */
     bool is_script; /* the user needs the right to run scripts */
+    bool is_short;  /* its answer always is, so many may be in flight */
 } dkv_command;
 
 extern const dkv_command dkv_commands[];

@@ -34,6 +34,22 @@ static void commands_for_one_key_share_a_request(void) {
     owner_del(o);
 }
 
+static void few_requests_with_long_answers_are_in_flight(void) {
+    const char *names[] = {"INCR", "GETDEL"};
+    const size_t most[] = {DKV_REDIS_UNANSWERED_MAX, DKV_REDIS_VALUES_MAX};
+    for (size_t i = 0; i < 2; i++) {
+        redis_owner *o = owner_new();
+        char text[32];
+        o->defers = true;
+        for (int key = 0; key < 300; key++) {
+            snprintf(text, sizeof text, "%s %d\n", names[i], key);
+            send_text(o, text);
+        }
+        CHECK(o->n_waiting == most[i]);
+        owner_del(o);
+    }
+}
+
 /* Its rest stays ahead of later commands. */
 static void a_request_that_has_stopped_is_continued(void) {
     redis_owner *o = owner_new();
@@ -134,6 +150,7 @@ static void the_script_that_was_unused_for_longest_is_forgotten(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(commands_for_one_key_share_a_request),
+    CHECK_TEST(few_requests_with_long_answers_are_in_flight),
     CHECK_TEST(a_request_that_has_stopped_is_continued),
     CHECK_TEST(exec_sends_one_request_for_each_key_between_barriers),
     CHECK_TEST(gets_after_watch_ask_a_majority),
