@@ -12,11 +12,14 @@ shift
 
 missing() {
     command -v dpkg-query >/dev/null || return 0
+    # A package also counts if another one provides it: the nodejs of NodeSource contains npm, and
+    # conflicts with Debian's.
+    installed=$(dpkg-query -W -f '${db:Status-Status} ${Package} ${Provides}\n' |
+        sed -n 's/ ([^)]*)//g; s/^installed //p' | tr -s ', ' '\n')
     for set in "$@"; do
         awk -v set="$set" '$1 == set { print $2 }' "$list"
     done | while read -r name; do
-        status=$(dpkg-query -W -f '${db:Status-Status}' "$name" 2>/dev/null || true)
-        [ "$status" = installed ] || echo "$name"
+        echo "$installed" | grep -qxF "$name" || echo "$name"
     done
 }
 

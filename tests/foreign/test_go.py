@@ -1,5 +1,5 @@
-"""Clients written in Go work with a real cluster: one made from proto/dkv.proto alone, and one that
-uses go-redis.
+"""Clients written in Go work with a real cluster: one made from proto/dkv.proto alone, and two that
+use go-redis and redsync.
 
 Their code is in tests/foreign/go. Stubs and programs are built in a temporary directory. The
 modules that go.mod pins come from Go's module cache or proxy.
@@ -27,10 +27,6 @@ PLUGINS = {
     "protoc-gen-go-grpc": "google.golang.org/grpc/cmd/protoc-gen-go-grpc",
 }
 STUBS = "dkv.example/foreign/dkvpb"
-# Go's messages if the module proxy cannot be reached. The test fails on any other message.
-NO_PROXY = re.compile(
-    r"dial tcp|i/o timeout|connection (refused|reset)|proxyconnect|TLS handshake|GOPROXY=off"
-)
 
 
 @pytest.fixture(scope="module")
@@ -59,8 +55,6 @@ def go(tmp_path_factory):
     if numbers(found) < numbers(needed):
         pytest.skip(f"the Go toolchain is {found}, but {needed} is needed")
     download = run("mod", "download")
-    if download.returncode != 0 and NO_PROXY.search(download.stdout):
-        pytest.skip(f"cannot download the Go modules: {download.stdout.splitlines()[-1]}")
     assert download.returncode == 0, download.stdout
     return directory, run
 
@@ -124,3 +118,12 @@ def test_go_redis_repeats_no_increment_while_a_node_is_down(go_redis):
             wait_until(knows_that_n3_is_dead, lambda: cluster.logs("n1"))
         done = subprocess.run([go_redis, address], env={"A_NODE_IS_DOWN": "1"}, capture_output=True)
         assert done.returncode == 0, done.stdout.decode()
+
+
+def test_redsync_excludes_clients_of_all_nodes(go, cluster3):
+    directory, run = go
+    build = run("build", "-o", "bin/redsync", "./redsync")
+    assert build.returncode == 0, build.stdout
+    command = [directory / "bin/redsync", *map(cluster3.plain_address, cluster3.nodes)]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr

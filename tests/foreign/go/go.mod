@@ -3,6 +3,7 @@ module dkv.example/foreign
 go 1.26.0
 
 require (
+	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/redis/go-redis/v9 v9.24.1
 	google.golang.org/grpc v1.72.2
 	google.golang.org/protobuf v1.36.6

@@ -1,0 +1,86 @@
+// Uses one library through all nodes of a cluster: node libraries.js LIBRARY ADDRESS...
+'use strict';
+
+const assert = require('node:assert/strict');
+const { setTimeout: sleep } = require('node:timers/promises');
+const Redis = require('ioredis');
+
+const HOUR_S = 3600;
+const HOUR_MS = 1000 * HOUR_S;
+const [library, ...addresses] = process.argv.slice(2);
+const clients = addresses.map((address) => new Redis(`redis://${address}`));
+
+async function rateLimiter() {
+  const { RateLimiterRedis, RateLimiterRes } = require('rate-limiter-flexible');
+  const limiters = clients.map(
+    (storeClient) => new RateLimiterRedis({ storeClient, points: 10, duration: HOUR_S }),
+  );
+  const [a, b, c] = limiters;
+  const tries = await Promise.allSettled(
+    Array.from({ length: 30 }, (_, i) => limiters[i % 3].consume('ann')),
+  );
+  const left = tries.filter((t) => t.value).map((t) => t.value.remainingPoints);
+  assert.deepEqual(left.sort(), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+  assert.equal(tries.filter((t) => t.reason instanceof RateLimiterRes).length, 20);
+
+  const state = await b.get('ann');
+  assert.equal(state.consumedPoints, 30);
+  assert.ok(state.msBeforeNext > 0 && state.msBeforeNext <= HOUR_MS);
+  assert.equal((await c.reward('ann', 25)).remainingPoints, 5);
+  assert.equal(await a.delete('ann'), true);
+  assert.equal(await b.get('ann'), null);
+
+  await a.block('bob', HOUR_S);
+  await assert.rejects(b.consume('bob'), RateLimiterRes);
+  await a.block('bob', 1);
+  while (await c.get('bob')) await sleep(20);
+  assert.equal((await b.consume('bob')).remainingPoints, 9);
+}
+
+// Versions 4 and 5 differ only in names. One cluster is one server for Redlock.
+async function redlock(Redlock, release, refusal) {
+  const patient = (client) => new Redlock([client], { retryCount: -1, retryDelay: 5, retryJitter: 5 });
+  const [a, b, c] = clients;
+
+  // Increments by GET and SET get lost unless only one client at a time has the lock.
+  await Promise.all(
+    [...clients, ...clients].map(async (client) => {
+      for (let i = 0; i < 5; i++) {
+        const lock = await patient(client).acquire(['lock'], HOUR_MS);
+        const seen = Number(await client.get('count'));
+        await sleep(2);
+        await client.set('count', seen + 1);
+        await lock[release]();
+      }
+    }),
+  );
+  assert.equal(await a.get('count'), '30');
+  assert.equal(await a.exists('lock'), 0);
+
+  const impatient = (client) => new Redlock([client], { retryCount: 0 });
+  let first = await impatient(a).acquire(['lock'], HOUR_MS);
+  await assert.rejects(impatient(b).acquire(['lock'], HOUR_MS), { name: refusal });
+  first = await first.extend(2 * HOUR_MS);
+  assert.ok((await c.pttl('lock')) > HOUR_MS);
+  first = await first.extend(100);
+  const second = await patient(b).acquire(['lock'], HOUR_MS);
+  await assert.rejects(first[release](), { name: refusal });
+  assert.equal(await c.get('lock'), second.value);
+  await second[release]();
+  assert.equal(await c.exists('lock'), 0);
+}
+
+const checks = {
+  'rate-limiter-flexible': rateLimiter,
+  'redlock-4': () => redlock(require('redlock'), 'unlock', 'LockError'),
+  'redlock-5': () => redlock(require('redlock-5').default, 'release', 'ExecutionError'),
+};
+
+async function main() {
+  await clients[0].flushall();
+  await checks[library]();
+  await Promise.all(clients.map((client) => client.quit()));
+  console.log(`ok ${library}`);
+}
+
+main();

@@ -1,0 +1,57 @@
+"""LangChain's cache works unchanged.
+
+LangChain is large, and brings a plugin for pytest. So it is installed into build/langchain instead
+of .venv, and runs in its own process. Delete that folder to get a newer version.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+import redis
+
+import support
+
+pytestmark = pytest.mark.long
+
+HOME = support.ROOT / "build/langchain"
+PROGRAM = """
+import sys
+import redis
+from langchain_community.cache import RedisCache
+from langchain_core.language_models import FakeListLLM
+
+def model(url):
+    cache = RedisCache(redis.Redis.from_url(url), ttl=3600)
+    return FakeListLLM(responses=["first", "second", "third"], cache=cache)
+
+a, b, c = map(model, sys.argv[1:])
+print(a.invoke("one?"), a.invoke("one?"), a.invoke("two?"), b.invoke("two?"))
+c.cache.clear()
+print(a.invoke("one?"), c.invoke("one?"))
+"""
+
+
+@pytest.fixture(scope="module")
+def langchain():
+    """The environment of a process that can import LangChain."""
+    if not HOME.exists():
+        partial = HOME.with_suffix(".partial")
+        shutil.rmtree(partial, ignore_errors=True)
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
+        subprocess.run([*pip, "--target", partial, "langchain-community"], check=True)
+        partial.rename(HOME)
+    ours = {k: v for k, v in os.environ.items() if not k.startswith(("LANGCHAIN_", "LANGSMITH_"))}
+    return ours | {"PYTHONPATH": str(HOME)}
+
+
+def test_langchain_asks_the_model_once_for_each_prompt(langchain, cluster3):
+    urls = [f"redis://{cluster3.plain_address(node)}" for node in cluster3.nodes]
+    command = [sys.executable, "-c", PROGRAM, *urls]
+    done = subprocess.run(command, env=langchain, capture_output=True, text=True)
+    assert done.stdout == "first first second second\nthird third\n", done.stderr
+    with redis.Redis.from_url(urls[1]) as client:
+        (key,) = client.keys()
+        assert client.type(key) == b"hash" and 0 < client.ttl(key) <= 3600
