@@ -45,7 +45,15 @@ CASES = [
     Case("get", 100, 64, 10_000),
     Case("put", 1 << 20, 8, 50),
     Case("get", 1 << 20, 8, 50),
+    Case("HSET", 1000, 64, 10_000),
+    Case("HGET", 1000, 64, 10_000),
+    Case("ZADD", 1000, 64, 10_000),
+    Case("LPUSH", 1000, 64, 10_000),
+    Case("lock", 32, 64, 10_000),
+    Case("INCR", 8, 64, 1),
+    Case("INCR", 8, 1000, 1),
 ]
+WITHOUT_KEYS = ("create", "lock", "INCR")  # these need no keys in advance
 
 NOTES = """\
 When a put is confirmed, the value is
@@ -62,6 +70,11 @@ When a put is confirmed, the value is
 "create" is a put that succeeds only if the key does not exist: if_absent in dkv, SET NX in Redis,
 a transaction in etcd.
 
+The rows "command" go through the Redis protocol. Each hash, sorted set and list has ten items of
+100 bytes. HSET and ZADD change one of them, and HGET reads one. An LPUSH includes an LTRIM, which
+keeps the list at ten items. A lock is two steps, as in redis-py's Lock: SET NX PX, and then a script
+that releases the lock. INCR is a pipeline for one key.
+
 One server answers a get. For a linearizable get, etcd's leader first asks the other members whether
 it is still the leader.
 
@@ -74,11 +87,12 @@ Clients
                          puts); its latencies are those of whole batches
 
 "CPU µs/op" is the CPU time per operation of the client and all servers together. They all run on
-this machine. "CPU / Redis" and "p50 / Redis" compare with the first row of "Redis, synced"."""
+this machine. "CPU / Redis" and "p50 / Redis" compare with the first row of "Redis, synced";
+for a command, with the row that has the same connections."""
 
 
-def stores(stack, disk, fast, nodes):
-    """Starts all stores."""
+def stores(stack, disk, fast, nodes, cases):
+    """Starts the stores that take part in one of the cases."""
     started = [
         peers.Dkv("dkv, synced", disk / "dkv", nodes),
         peers.DkvPlain("dkv, Redis port", disk / "plain", nodes),
@@ -90,7 +104,7 @@ def stores(stack, disk, fast, nodes):
         peers.Redis("Redis, in memory", fast / "redis", synced=False),
         peers.Memcached("memcached, 3 copies", fast / "memcached"),
     ]
-    return [stack.enter_context(store) for store in started]
+    return [stack.enter_context(store) for store in started if any(map(store.layouts, cases))]
 
 
 def median(runs):
@@ -102,6 +116,9 @@ def median(runs):
 def title(case):
     """Describes a case in words."""
     size = f"{case.size >> 20} MiB" if case.size >= 1 << 20 else f"{case.size:,} B"
+    if case.op in peers.COMMANDS:
+        on = "" if case.op in WITHOUT_KEYS else f" on {size}"
+        return f"command {case.op}{on}, {case.outstanding:,} outstanding"
     if case.threads > 1:
         return f"{case.op} {size}, {case.threads} threads × 1 outstanding"
     many = f"{case.processes} processes × " if case.processes > 1 else ""
@@ -129,10 +146,12 @@ def ratio(runs, others, name):
 
 def add_rows(table, case, rows):
     """Adds one case to the table."""
-    redis = next((runs for store, _, runs in rows if store == REDIS), [])
+    of_redis = {layout: runs for store, layout, runs in rows if store == REDIS}
+    first = next(iter(of_redis.values()), [])
     table.add_row(f"[bold]{title(case)}")
     for store, layout, runs in rows:
         run = median(runs)
+        redis = of_redis[layout] if case.op in peers.COMMANDS else first
         table.add_row(
             f"  {store}",
             layout,
@@ -190,12 +209,16 @@ def main():
         stack.callback(shutil.rmtree, disk, ignore_errors=True)
         stack.callback(shutil.rmtree, fast, ignore_errors=True)
         with console.status("starting the stores"):
-            running = stores(stack, disk, fast, arguments.nodes)
+            running = stores(stack, disk, fast, arguments.nodes, cases)
         filled = None
         for case in cases:
-            if case.op != "create" and filled != case.size:
-                filled = case.size
+            is_command = case.op in peers.COMMANDS
+            needed = peers.COMMANDS[case.op][0] if is_command else "string", case.size
+            if case.op not in WITHOUT_KEYS and filled != needed:
+                filled = needed
                 for store in running:
+                    if is_command and not store.layouts(case):
+                        continue
                     with console.status(f"writing {case.keys:,} keys: {store.name}"):
                         store.fill(case)
             found.append((case, measure(case, running, arguments, console)))

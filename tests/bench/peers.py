@@ -24,13 +24,22 @@ HOST = "127.0.0.1"
 START_TIMEOUT_S = 30
 STOP_TIMEOUT_S = 10
 LOADS = Path(__file__).resolve().parents[2] / "build/bench/loads"
+# The operations that only the Redis protocol has, each with its protocol and operation in tcp_load.
+COMMANDS = {
+    "HSET": ("hash", "put"),
+    "HGET": ("hash", "get"),
+    "ZADD": ("zset", "put"),
+    "LPUSH": ("list", "put"),
+    "lock": ("lock", "put"),
+    "INCR": ("counter", "put"),
+}
 
 
 @dataclass(frozen=True)
 class Case:
     """One kind of load, the same for every store."""
 
-    op: str  # put, get, or create: a put of a key that must not exist
+    op: str  # put, get, create (a put of a key that must not exist), or one of COMMANDS
     size: int
     outstanding: int  # operations in flight per thread
     keys: int
@@ -73,6 +82,8 @@ class Dkv:
 
     def layouts(self, case):
         """Ways to keep the required number of operations in flight; dkv has only one."""
+        if case.op in COMMANDS:
+            return []
         if case.threads > 1:
             return [("1 client, shared", None)]
         return [("1 client" if case.processes == 1 else f"{case.processes} clients", None)]
@@ -155,11 +166,15 @@ class Peer:
             return []  # the load programs have only one thread
         if case.op == "create" and self.protocol == "memcached":
             return []  # three servers without a common decision
+        if case.op in COMMANDS and self.protocol != "redis":
+            return []
         ways = [(case.outstanding, 1)]
         if case.outstanding == 64:
             ways.append((4, 16))
         if case.outstanding == 1024:
             ways = [(64, 16)]
+        if case.op == "INCR":
+            ways = [(1, case.outstanding)]
         return [(_named(*way), (*way, self.protocol)) for way in ways]
 
     def port(self):
@@ -244,6 +259,9 @@ class Peer:
 
     def _load(self, op, case, layout, warmup, seconds):
         connections, depth, protocol = layout
+        if case.op in COMMANDS:
+            protocol, command = COMMANDS[case.op]
+            op = op if op == "fill" else command
         arguments = [LOADS / self.program, protocol, op, ",".join(self.addresses), case.size]
         arguments += [case.keys, connections, depth, warmup, seconds]
         return subprocess.Popen(
@@ -353,7 +371,7 @@ class Etcd(Peer):
         return False
 
     def layouts(self, case):
-        if case.threads > 1:
+        if case.threads > 1 or case.op in COMMANDS:
             return []
         name = _named(1, case.outstanding)
         ways = [(name, (1, case.outstanding, "etcd"))]

@@ -7,7 +7,17 @@
  *   redis      Writes and reads go to the first server, the primary. A batch of writes ends with
  *              WAIT 2 0, which the primary answers when both replicas have the writes.
  *   memcached  A write goes to all servers and ends when all have stored it. A read goes to one
- *              server, which depends on the key. */
+ *              server, which depends on the key.
+ *
+ * The other protocols are those of redis, with other commands. A collection always has ITEMS items
+ * with SIZE bytes in all, and each put changes one of them.
+ *
+ *   hash       HSET and HGET of one field
+ *   zset       ZADD, which gives one member the highest score
+ *   list       LPUSH, and an LTRIM that drops the oldest item
+ *   lock       SET NX PX; after its answer, EVALSHA of a script that releases the lock. These are
+ * the steps of redis-py's Lock. No two operations in flight have the same key. counter    INCR.
+ * With one key and one connection, each answer is the one before plus 1. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -20,6 +30,13 @@
 #include "load.h"
 
 #define READ_BYTES 65536u
+#define ITEMS 10u
+#define STAMP_LEN 16u /* see item_of */
+#define SHA_LEN 40u
+#define TOKEN "0123456789abcdef0123456789abcdef"
+#define RELEASE                                 \
+    "local owner = redis.call('GET', KEYS[1]) " \
+    "if owner and owner == ARGV[1] then redis.call('DEL', KEYS[1]) return 1 end return 0"
 
 typedef struct lane lane;
 
@@ -42,6 +59,7 @@ struct lane {
     unsigned n_keys;
     int64_t begun_ns;
     bool resting;
+    bool is_releasing; /* the batch is in its second step */
 };
 
 typedef struct protocol {
@@ -53,12 +71,16 @@ typedef struct protocol {
     /* Both return the length of the first answer in `in`, or 0 if it is not complete. */
     size_t (*stored)(dkv_slice in);
     size_t (*read)(dkv_slice in, dkv_slice *value);
+    /* A second step for each key, after all answers to the first one; or NULL. Its answer is 1. */
+    void (*release)(dkv_buf *out, dkv_slice key);
 } protocol;
 
 static load the_load;
 static const protocol *spoken;
 static lane *lanes;
 static int epoll;
+static char key_prefix[32]; /* keeps the keys of each type apart */
+static char release_sha[SHA_LEN + 1];
 
 /* ---- text ----------------------------------------------------------------------------------- */
 
@@ -165,9 +187,143 @@ static size_t memcached_read(dkv_slice in, dkv_slice *value) {
     return take_value(in, line, len, "\r\nEND\r\n", value);
 }
 
+/* ---- other commands of Redis ---------------------------------------------------------------- */
+
+static void append_bulk(dkv_buf *out, dkv_slice word) {
+    append_number(out, "$%zu\r\n", word.len);
+    append_slice(out, word);
+    append_text(out, "\r\n");
+}
+
+static void append_word(dkv_buf *out, const char *word) {
+    append_bulk(out, (dkv_slice){(const uint8_t *)word, strlen(word)});
+}
+
+static void append_field(dkv_buf *out, unsigned number) {
+    append_word(out, (char[]){'f', (char)('0' + number), 0});
+}
+
+/* Begins a command that has `n_more` words after its key. */
+static void begin_command(dkv_buf *out, const char *name, dkv_slice key, size_t n_more) {
+    append_number(out, "*%zu\r\n", 2 + n_more);
+    append_word(out, name);
+    append_number(out, "$%zu\r\n", strlen(key_prefix) + key.len);
+    append_text(out, key_prefix);
+    append_slice(out, key);
+    append_text(out, "\r\n");
+}
+
+static unsigned items_per_put(void) {
+    return the_load.kind == LOAD_FILL ? ITEMS : 1;
+}
+
+/* Chooses the item number `i` of a command. */
+static unsigned choose_item(unsigned i) {
+    return the_load.kind == LOAD_FILL ? i : (unsigned)dkv_rand_below(&the_load.rand, ITEMS);
+}
+
+/* Returns a number above all earlier ones, also those of earlier runs, so that every put changes
+ * its collection. A double holds it exactly. */
+static uint64_t next_stamp(void) {
+    static uint64_t stamp;
+    if (!stamp) stamp = (uint64_t)load_now() / 100;
+    return ++stamp;
+}
+
+/* Returns an item: the key, which begins `value`, then `stamp`, then the filler. */
+static dkv_slice item_of(dkv_slice value, uint64_t stamp) {
+    if (value.len / ITEMS < DKV_BENCH_KEY_LEN + STAMP_LEN) load_fail("SIZE", "too small");
+    for (unsigned i = 0; i < STAMP_LEN; i++) {
+        the_load.value[DKV_BENCH_KEY_LEN + i] = (uint8_t)('a' + ((stamp >> 4 * i) & 15));
+    }
+    return (dkv_slice){value.data, value.len / ITEMS};
+}
+
+static void hash_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    begin_command(out, "HSET", key, 2 * (size_t)items_per_put());
+    for (unsigned i = 0; i < items_per_put(); i++) {
+        append_field(out, choose_item(i));
+        append_bulk(out, item_of(value, next_stamp()));
+    }
+}
+
+static void hash_get(dkv_buf *out, dkv_slice key) {
+    begin_command(out, "HGET", key, 1);
+    append_field(out, choose_item(0));
+}
+
+/* HSET and ZADD answer with the number of new items. */
+static size_t item_stored(dkv_slice in) {
+    return expect_line(in, the_load.kind == LOAD_FILL ? ":" : ":0\r\n");
+}
+
+static void zset_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    begin_command(out, "ZADD", key, 2 * (size_t)items_per_put());
+    for (unsigned i = 0; i < items_per_put(); i++) {
+        char score[24];
+        snprintf(score, sizeof score, "%" PRIu64, next_stamp());
+        append_word(out, score);
+        append_bulk(out, item_of(value, choose_item(i)));
+    }
+}
+
+static void list_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    begin_command(out, "LPUSH", key, items_per_put());
+    for (unsigned i = 0; i < items_per_put(); i++) append_bulk(out, item_of(value, next_stamp()));
+    begin_command(out, "LTRIM", key, 2);
+    append_word(out, "0");
+    append_word(out, "9");
+    _Static_assert(ITEMS == 10, "LTRIM keeps ITEMS items, and LPUSH finds one more");
+}
+
+static size_t list_stored(dkv_slice in) {
+    size_t first = expect_line(in, the_load.kind == LOAD_FILL ? ":" : ":11\r\n");
+    if (!first) return 0;
+    size_t second = expect_line((dkv_slice){in.data + first, in.len - first}, "+OK\r\n");
+    return second ? first + second : 0;
+}
+
+static void lock_acquire(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    (void)value;
+    begin_command(out, "SET", key, 4);
+    append_word(out, TOKEN);
+    append_text(out, "$2\r\nNX\r\n$2\r\nPX\r\n$5\r\n30000\r\n");
+}
+
+static void lock_release(dkv_buf *out, dkv_slice key) {
+    append_text(out, "*5\r\n$7\r\nEVALSHA\r\n");
+    append_word(out, release_sha);
+    append_number(out, "$1\r\n1\r\n$%zu\r\n", strlen(key_prefix) + key.len);
+    append_text(out, key_prefix);
+    append_slice(out, key);
+    append_text(out, "\r\n");
+    append_word(out, TOKEN);
+}
+
+static void counter_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    (void)value;
+    begin_command(out, "INCR", key, 0);
+}
+
+static size_t counter_stored(dkv_slice in) {
+    static uint64_t last;
+    size_t len = expect_line(in, ":");
+    if (len && the_load.keys == 1 && the_load.connections == 1 &&
+        strtoull((const char *)in.data + 1, NULL, 10) != ++last) {
+        load_fail("INCR", "a wrong count");
+    }
+    return len;
+}
+
 static const protocol protocols[] = {
-    {"redis", false, true, redis_put, redis_get, redis_stored, redis_read},
-    {"memcached", true, false, memcached_put, memcached_get, memcached_stored, memcached_read},
+    {"redis", false, true, redis_put, redis_get, redis_stored, redis_read, NULL},
+    {"memcached", true, false, memcached_put, memcached_get, memcached_stored, memcached_read,
+     NULL},
+    {"hash", false, true, hash_put, hash_get, item_stored, redis_read, NULL},
+    {"zset", false, true, zset_put, NULL, item_stored, NULL, NULL},
+    {"list", false, true, list_put, NULL, list_stored, NULL, NULL},
+    {"lock", false, true, lock_acquire, NULL, redis_stored, NULL, lock_release},
+    {"counter", false, true, counter_put, NULL, counter_stored, NULL, NULL},
 };
 
 /* ---- batches -------------------------------------------------------------------------------- */
@@ -207,14 +363,30 @@ static void send_out(conn *c) {
     set_full(c, false);
 }
 
+static void send_batch(lane *l) {
+    if (spoken->has_wait && the_load.kind != LOAD_GET) {
+        append_text(&l->conns[0].out, "*3\r\n$4\r\nWAIT\r\n$1\r\n2\r\n$1\r\n0\r\n");
+        l->conns[0].awaits_replicas = true;
+    }
+    for (unsigned i = 0; i < the_load.n_servers; i++) send_out(&l->conns[i]);
+}
+
+/* Returns a key near `index` that only the lane's next operation can have. */
+static uint64_t own_key(const lane *l, uint64_t index) {
+    uint64_t in_flight = (uint64_t)the_load.connections * the_load.depth;
+    return index - index % in_flight + (uint64_t)(l - lanes) * the_load.depth + l->n_keys;
+}
+
 static void begin_batch(lane *l) {
     uint64_t index;
     l->n_keys = 0;
+    l->is_releasing = false;
     for (unsigned i = 0; i < the_load.n_servers; i++) {
         l->conns[i].n_keys = 0;
         l->conns[i].n_answered = 0;
     }
     while (l->n_keys < the_load.depth && load_next(&the_load, &index)) {
+        if (spoken->release) index = own_key(l, index);
         bool everywhere = spoken->writes_everywhere && the_load.kind != LOAD_GET;
         if (everywhere) {
             for (unsigned i = 0; i < the_load.n_servers; i++) add(&l->conns[i], index);
@@ -226,11 +398,19 @@ static void begin_batch(lane *l) {
     l->resting = l->n_keys == 0;
     if (l->resting) return;
     l->begun_ns = load_now();
-    if (spoken->has_wait && the_load.kind != LOAD_GET) {
-        append_text(&l->conns[0].out, "*3\r\n$4\r\nWAIT\r\n$1\r\n2\r\n$1\r\n0\r\n");
-        l->conns[0].awaits_replicas = true;
+    send_batch(l);
+}
+
+static void release_batch(lane *l) {
+    conn *c = &l->conns[0];
+    l->is_releasing = true;
+    c->n_answered = 0;
+    for (unsigned i = 0; i < c->n_keys; i++) {
+        uint8_t key[DKV_BENCH_KEY_LEN];
+        dkv_bench_key(c->keys[i], key);
+        spoken->release(&c->out, (dkv_slice){key, sizeof key});
     }
-    for (unsigned i = 0; i < the_load.n_servers; i++) send_out(&l->conns[i]);
+    send_batch(l);
 }
 
 static bool is_over(const lane *l) {
@@ -252,9 +432,10 @@ static bool take_answer(conn *c) {
         c->awaits_replicas = len == 0;
     } else if (the_load.kind == LOAD_GET) {
         len = spoken->read(in, &value);
-        if (len) load_check(&the_load, c->keys[c->n_answered++], value);
+        size_t size = spoken->get == hash_get ? the_load.size / ITEMS : the_load.size;
+        if (len) load_check_part(&the_load, c->keys[c->n_answered++], value, size);
     } else {
-        len = spoken->stored(in);
+        len = c->lane->is_releasing ? expect_line(in, ":1\r\n") : spoken->stored(in);
         c->n_answered += len > 0;
     }
     c->parsed += len;
@@ -272,6 +453,10 @@ static void on_readable(conn *c) {
     if (c->parsed == c->in.len) c->in.len = c->parsed = 0;
     lane *l = c->lane;
     if (l->resting || !is_over(l)) return;
+    if (spoken->release && !l->is_releasing) {
+        release_batch(l);
+        return;
+    }
     for (unsigned i = 0; i < l->n_keys; i++) load_ended(&the_load, l->begun_ns);
     begin_batch(l);
 }
@@ -295,6 +480,27 @@ static void connect_to(conn *c, lane *l, const char *server) {
     if (epoll_ctl(epoll, EPOLL_CTL_ADD, c->fd, &event)) load_fail("epoll_ctl", strerror(errno));
 }
 
+/* Sends SCRIPT LOAD, and waits for the name of the script. */
+static void load_script(conn *c) {
+    append_text(&c->out, "*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n");
+    append_word(&c->out, RELEASE);
+    fcntl(c->fd, F_SETFL, 0);
+    send_out(c);
+    uint8_t answer[sizeof "$40\r\n\r\n" - 1 + SHA_LEN];
+    ssize_t n = recv(c->fd, answer, sizeof answer, MSG_WAITALL);
+    if (n != (ssize_t)sizeof answer) load_fail("SCRIPT LOAD", "no answer");
+    expect((dkv_slice){answer, sizeof answer}, "$40\r\n");
+    memcpy(release_sha, answer + strlen("$40\r\n"), SHA_LEN);
+    fcntl(c->fd, F_SETFL, O_NONBLOCK);
+}
+
+/* A run ends while it holds locks, so each run has its own locks, and its own counters. */
+static void choose_key_prefix(void) {
+    bool is_per_run = spoken->put == lock_acquire || spoken->put == counter_put;
+    snprintf(key_prefix, sizeof key_prefix, "%s%" PRIx64 ":", spoken->name,
+             is_per_run ? next_stamp() : 0);
+}
+
 static void run(void) {
     struct epoll_event events[256];
     for (unsigned i = 0; i < the_load.connections; i++) begin_batch(&lanes[i]);
@@ -315,6 +521,8 @@ int main(int argc, char **argv) {
         if (strcmp(protocols[i].name, the_load.protocol) == 0) spoken = &protocols[i];
     }
     if (!spoken) load_fail(the_load.protocol, "unknown protocol");
+    if (the_load.kind == LOAD_GET && !spoken->get) load_fail(spoken->name, "has no get");
+    choose_key_prefix();
     lanes = calloc(the_load.connections, sizeof *lanes);
     epoll = epoll_create1(0);
     if (!lanes || epoll < 0) load_fail(argv[0], "no memory");
@@ -323,6 +531,7 @@ int main(int argc, char **argv) {
             connect_to(&lanes[i].conns[j], &lanes[i], the_load.servers[j]);
         }
     }
+    if (spoken->release) load_script(&lanes[0].conns[0]);
     run();
     return 0; /* the kernel closes the sockets and frees the memory */
 }
