@@ -198,6 +198,8 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
             if (!(round->votes >> i & 1)) seen.progress[i] = FAILED;
         }
         reply.holding = dkv_replica_names(&seen, CONFIRMED);
+        /* WAIT of Redis counts these copies, but only of writes. */
+        if (!err && u->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
         if (err) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
     }
     if (w->borrows) reply.lent = dkv_replica_lend(replica, at);

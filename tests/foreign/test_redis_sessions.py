@@ -97,6 +97,13 @@ def test_a_get_through_another_node_sees_an_increment(client, other):
         assert (client.incr("n"), other.get("n")) == (number, str(number))
 
 
+def test_wait_ignores_commands_that_wrote_nothing(client):
+    client.set("lock", "mine")
+    for _ in range(20):
+        assert not client.set("lock", "yours", nx=True) and client.hdel("absent", "field") == 0
+        assert client.wait(2, 0) == 2
+
+
 def test_with_plain_read_quorum_a_node_that_was_away_returns_no_old_value():
     keys = [f"key {i}" for i in range(200)]
     with dkv.Cluster(3, 3) as cluster, cluster.client(write="quorum") as writer:
