@@ -10,6 +10,11 @@
 
 typedef dkv_redis_session session;
 
+size_t dkv_redis_memory(const session *s) {
+    return s->out.cap + s->queue.commands.cap + s->watch.key.cap + s->held_bytes + s->batch_bytes +
+           s->many_bytes;
+}
+
 /* ---- batches ---- */
 
 void dkv_redis_batch_count(session *s, dkv_redis_batch *batch) {

@@ -64,11 +64,6 @@ void dkv_redis_free(dkv_redis *redis) {
     free(redis->reader.args);
 }
 
-size_t dkv_redis_memory(const session *s) {
-    return s->out.cap + s->queue.commands.cap + s->watch.key.cap + s->held_bytes + s->batch_bytes +
-           s->many_bytes;
-}
-
 bool dkv_redis_is_idle(const session *s) {
     return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused;
 }
