@@ -61,7 +61,8 @@ def test_every_kind_of_answer_arrives(kv, d, request_of):
     assert batch.replies[0].id == 7
     for reply in batch.replies[0].command, kv.Command(request):
         assert [plain(answer) for answer in reply.answers] == [answer for _, answer in steps]
-        assert [reply.answers[i].WhichOneof("kind") for i in (5, 6, 7)] == ["error", "status", "data"]
+        kinds = [answer.WhichOneof("kind") for answer in reply.answers[5:8]]
+        assert kinds == ["error", "status", "data"]
         assert reply.is_write and len(reply.replicas) >= 2
 
 
@@ -76,7 +77,8 @@ def test_commands_run_only_if_a_watched_key_has_not_changed(kv, d, request_of, e
 def test_a_client_without_types_gets_known_errors_and_no_collection(kv, d, request_of, error_of):
     kv.Command(request_of(b"typed:set", [b"SADD", b"a"], awaits_all=True))
     status, error = error_of(kv.Get, d.GetRequest(key=b"typed:set"))
-    assert (status, error.code, error.type) == (grpc.StatusCode.INVALID_ARGUMENT, INVALID, d.TYPE_SET)
+    assert status == grpc.StatusCode.INVALID_ARGUMENT
+    assert (error.code, error.type) == (INVALID, d.TYPE_SET)
     listing = d.ListKeysRequest(prefix=b"typed:", with_values=True)
 
     def list_all(request):
