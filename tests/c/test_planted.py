@@ -53,7 +53,6 @@ pytestmark = pytest.mark.long
         ("RETURN_TO_LOST", "test_deaths", "keys_do_not_return_to_a_lost_member"),
         ("IGNORE_HEIRS", "test_deaths", "new_replicas_share_what_a_lost_member_has_sent"),
         ("PLAN_FOR_LOST", "test_deaths", "no_change_leaves_keys_to_a_lost_member"),
-        ("REPAIR_IN_DATABASE_0", "test_databases", "a_read_repairs_the_key_in_its_database"),
         ("KEEP_DIGEST", "test_index", "agrees_with_a_sorted_array"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),
         ("VOUCH_BLINDLY", "test_trust", "store_without_facts_does_not_vouch"),

@@ -113,6 +113,7 @@ PLANTS = {
     "RENEW_LIVE_COPY": Plant("REPEATED_WRITE", "pause", 18),
     "DELETE_AHEAD": Plant("FALSE_DELETION", "partition kill", 123),
     "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 4),
+    "REPAIR_IN_DATABASE_0": Plant("REUSED_VERSION INVENTED_VALUE", "partition", 13),
     "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 12),
     "QUERY_ONE_REPLICA": Plant("NOT_LINEAR", "partition", 36),
     "KEEP_HALF_CHANGE": Plant("NOT_LINEAR", "", 4),
@@ -124,6 +125,7 @@ PLANTS = {
 # With these bugs, a violation may concern no key.
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
 CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
+CONCERN_NO_KEY |= {"REPAIR_IN_DATABASE_0"}
 
 
 @pytest.fixture(scope="session")
