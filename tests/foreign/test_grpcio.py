@@ -406,6 +406,8 @@ def test_reflection_describes_all_services(channel):
         "Put",
         "Delete",
         "ListKeys",
+        "InDatabase",
+        "ListDatabase",
         "Session",
         "Map",
     }
