@@ -406,6 +406,7 @@ def test_reflection_describes_all_services(channel):
         "Put",
         "Delete",
         "ListKeys",
+        "Command",
         "InDatabase",
         "ListDatabase",
         "Session",
