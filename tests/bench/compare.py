@@ -72,8 +72,8 @@ a transaction in etcd.
 
 The rows "command" go through the Redis protocol. Each hash, sorted set and list has ten items of
 100 bytes. HSET and ZADD change one of them, and HGET reads one. An LPUSH includes an LTRIM, which
-keeps the list at ten items. A lock is two steps, as in redis-py's Lock: SET NX PX, and then a script
-that releases the lock. INCR is a pipeline for one key.
+keeps the list at ten items. A lock is two steps, as in redis-py's Lock: SET NX PX, and then a
+script that releases the lock. INCR is a pipeline for one key.
 
 One server answers a get. For a linearizable get, etcd's leader first asks the other members whether
 it is still the leader.

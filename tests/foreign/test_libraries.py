@@ -173,7 +173,7 @@ def test_flask_limiter_shares_a_limit_between_servers(clients, urls, strategy):
     found = at_once(lambda app: status(app, "/yearly?user=ann"), apps * 6)
     assert sorted(found) == [200] * 10 + [429] * 8
     assert status(apps[0], "/yearly?user=bob") == 200
-    assert [clients[1].ttl(key) > HOUR_S for key in clients[0].keys()] == [True, True]
+    assert [clients[1].ttl(key) > HOUR_S for key in clients[0].keys("*")] == [True, True]
     wait_until(lambda: status(apps[0], "/often?user=ann") == 429, "the limit is reached")
     wait_until(lambda: status(apps[1], "/often?user=ann") == 200, "the window has passed")
 
@@ -246,7 +246,7 @@ def test_requests_cache_shares_responses(clients, website):
     assert [session.get(f"{website}/a").text for session in sessions] == ["1"] * 3
     assert second.get(f"{website}/b").text == "2"
     assert third.cache.urls() == [f"{website}/a", f"{website}/b"]
-    assert [clients[1].ttl(key) > 0 for key in clients[0].keys()] == [True, True]
+    assert [clients[1].ttl(key) > 0 for key in clients[0].keys("*")] == [True, True]
     third.cache.redirects["moved"] = "there"  # a hash
     assert dict(first.cache.redirects) == {"moved": "there"}
     second.cache.delete(urls=[f"{website}/a"])

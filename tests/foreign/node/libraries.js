@@ -39,7 +39,8 @@ async function rateLimiter() {
 
 // Versions 4 and 5 differ only in names. One cluster is one server for Redlock.
 async function redlock(Redlock, release, refusal) {
-  const patient = (client) => new Redlock([client], { retryCount: -1, retryDelay: 5, retryJitter: 5 });
+  const patient = (client) =>
+    new Redlock([client], { retryCount: -1, retryDelay: 5, retryJitter: 5 });
   const [a, b, c] = clients;
 
   // Increments by GET and SET get lost unless only one client at a time has the lock.
