@@ -14,12 +14,12 @@ missing() {
     command -v dpkg-query >/dev/null || return 0
     # A package also counts if another one provides it: the nodejs of NodeSource contains npm, and
     # conflicts with Debian's.
-    installed=$(dpkg-query -W -f '${db:Status-Status} ${Package} ${Provides}\n' |
-        sed -n 's/ ([^)]*)//g; s/^installed //p' | tr -s ', ' '\n')
+    installed=$(dpkg-query -W -f '${db:Status-Status} ${Package} ${Provides}\n' 2>/dev/null |
+        awk '$1 == "installed" { gsub(/\([^)]*\)|,/, ""); $1 = ""; printf "%s ", $0 }')
     for set in "$@"; do
         awk -v set="$set" '$1 == set { print $2 }' "$list"
     done | while read -r name; do
-        echo "$installed" | grep -qxF "$name" || echo "$name"
+        case $installed in *" $name "*) ;; *) echo "$name" ;; esac
     done
 }
 
