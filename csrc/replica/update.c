@@ -598,11 +598,10 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
     }
-    if (now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present)) {
-        write_record(replica, at, round, &now);
-    } else if (is_chosen(round, 0)) {
+    bool must_write = now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
+    if (!must_write && is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
-    } else if (!await_votes(replica, at, round)) {
+    } else if (must_write || !await_votes(replica, at, round)) {
         write_record(replica, at, round, &now);
     }
     dkv_edit_free(&now);
