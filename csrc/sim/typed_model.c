@@ -124,7 +124,7 @@ static void run_any(run *r, dkv_typed_command c) {
 }
 
 static void run_one(run *r, dkv_typed_command c) {
-    char needs = c.verb < DKV_DO_HSET ? 'l' : c.verb < DKV_DO_APPEND ? 'h' : 's';
+    int needs = c.verb < DKV_DO_HSET ? 'l' : c.verb < DKV_DO_APPEND ? 'h' : 's';
     if (c.verb >= DKV_DO_SETNX) {
         run_any(r, c);
     } else if (r->key.type && r->key.type != needs) {
