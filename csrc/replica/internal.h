@@ -83,6 +83,9 @@ struct dkv_replica {
     void (*answer_self)(dkv_replica *replica, const dkv_moment *at, const dkv_message *reply);
     /* Begins a request in the place of a query. */
     void (*go_on)(dkv_replica *replica, const dkv_moment *at, reply_to to, const dkv_request *next);
+    /* dkv_query_reply, for the reply to that request. */
+    void (*answer_query)(dkv_replica *replica, const dkv_moment *at, struct dkv_query *query,
+                         const dkv_reply *reply);
     struct request *rounds; /* all rounds of update.c, as a list */
     size_t n_rounds;
     dkv_map current_rounds; /* by token: the round that new updates of this key join */

@@ -29,6 +29,7 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     replica->commands_rand.state = dkv_checksum(dkv_slice_of("commands"), options->seed);
     replica->answer_self = answer_self;
     replica->go_on = go_on;
+    replica->answer_query = dkv_query_reply;
     int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_restart_grow(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
@@ -198,6 +199,7 @@ static void refuse_for_level(dkv_replica *replica, const dkv_moment *at, reply_t
     dkv_reply reply = {.err = DKV_ERR_PRECONDITION, .detail = dkv_slice_of(why)};
     if (dkv_op_writes(asked->op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
     reply.restarting = features->founds && needed <= features->promised;
+    if (reply.restarting) reply.err = DKV_ERR_UNAVAILABLE;
     request r = {.to = to};
     if (asked->wait_ms) r.waits_until_ns = at->now_ns + dkv_ns_of_ms(asked->wait_ms);
     if (reply.restarting) dkv_retry_later(replica, at, &r, asked);

@@ -239,7 +239,7 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
                        const dkv_reply *reply) {
     if (to.link == NOBODY) return;
     if (to.query) {
-        dkv_query_reply(replica, at, to.query, reply);
+        replica->answer_query(replica, at, to.query, reply);
     } else if (to.link) {
         dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
         at->effects->send(at->effects->user, to.link, &message);

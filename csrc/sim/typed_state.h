@@ -1,4 +1,5 @@
-/* Shared by typed.c (the clients), typed_redis.c (those with a session) and typed_check.c. */
+/* Shared by typed.c (the clients), typed_redis.c (those with a session), typed_commands.c and
+ * typed_check.c. */
 #ifndef DKV_SIM_TYPED_STATE_H
 #define DKV_SIM_TYPED_STATE_H
 
@@ -57,6 +58,8 @@ struct dkv_typed {
     unsigned n_keys;
     typed_key keys[TYPED_KEYS_MAX];
 };
+
+/* ---- typed_commands.c ---- */
 
 /* Appends the entry's commands to a list. NO_MEMORY. */
 int dkv_typed_encode(const typed_key *key, const typed_entry *entry, dkv_buf *list);

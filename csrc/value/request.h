@@ -9,7 +9,8 @@
  *                    watch is older than the horizon, this can also happen without a change
  *     INVALID        the request is beyond the limits in model/request.h, or its commands would
  *                    keep the node busy for too long. Nothing has changed
- *     PRECONDITION   the feature level is too low
+ *     PRECONDITION   the feature level is too low. While the nodes of a new cluster meet, the error
+ *                    is UNAVAILABLE instead, and `restarting` lets clients try again
  *
  * A majority decides on a COMMAND (replica/update.c). A QUERY is a read at level QUORUM or ALL,
  * which a replica performs. Both are linearizable.
