@@ -15,14 +15,15 @@
 
 /* Every code has its own name and sentence. Unknown numbers have neither. */
 static void errors_have_names(void) {
-    for (int err = 0; err >= -19; err--) {
+    for (int err = 0; err >= DKV_ERR_WRONGTYPE; err--) {
         CHECK(strcmp(dkv_err_name(err), "?") != 0);
         for (int other = 0; other > err; other--) {
             CHECK(strcmp(dkv_err_name(err), dkv_err_name(other)) != 0);
             CHECK(strcmp(dkv_err_sentence(err), dkv_err_sentence(other)) != 0);
         }
     }
-    CHECK(strcmp(dkv_err_name(-20), "?") == 0 && strcmp(dkv_err_name(1), "?") == 0);
+    CHECK(strcmp(dkv_err_name(DKV_ERR_WRONGTYPE - 1), "?") == 0 &&
+          strcmp(dkv_err_name(1), "?") == 0);
 }
 
 /* A buffer keeps its content when it grows. */

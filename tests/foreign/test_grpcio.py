@@ -121,7 +121,8 @@ def test_status_counts_requests(channel, stubs, kv, d):
 def test_the_example_in_the_manual_works(cluster3, tmp_path):
     chapter = (support.ROOT / "docs/grpc.md").read_text()
     shell = re.search(r"^python (-m grpc_tools.*)$", chapter, re.MULTILINE)[1]
-    (example,) = re.findall(r"```python\n(.*?)```", chapter, re.DOTALL)
+    example = "".join(re.findall(r"```python\n(.*?)```", chapter, re.DOTALL))
+    assert "kv.Put(" in example and "kv.Command(" in example
     (tmp_path / "proto").symlink_to(support.ROOT / "proto")
     (tmp_path / "example.py").write_text(example.replace("127.0.0.1:7001", cluster3.address("n2")))
     for command in (shlex.split(shell), ["example.py"]):
