@@ -99,7 +99,8 @@ class _Export:
 
     def records(self, prefix: bytes, report: Report) -> Iterator[Record]:
         """Raises `PermissionDeniedError` only if the user may read none of the databases."""
-        done = refusals = 0
+        done = 0
+        refusals: list[errors.PermissionDeniedError] = []
         for place, database in enumerate(self.databases):
             before = done
             try:
@@ -108,11 +109,23 @@ class _Export:
                     done += len(page.items)
                     share = place + (page.next.token / CIRCLE if page.next else 1.0)
                     report("exporting", share / len(self.databases), done)
-            except errors.PermissionDeniedError:
-                refusals += 1
-                if refusals == len(self.databases) or done > before:
+            except errors.PermissionDeniedError as error:
+                if done > before:
                     raise
+                refusals.append(error)
                 self.denied += [database] * (database in self.used)
+        if len(refusals) == len(self.databases):
+            raise self._explained(refusals)
+
+    def _explained(self, refusals: list[errors.PermissionDeniedError]) -> errors.Error:
+        """The refusal in one of the user's own databases says most."""
+        error = min(refusals, key=lambda one: "may not use database" in one.message)
+        if error.message.endswith("name a prefix that it may read"):
+            error.message += " with --prefix"
+        if len(refusals) > 1 and self.denied:
+            numbers = ", ".join(map(str, self.denied))
+            error.message += f"; these databases have keys: {numbers}; choose one with --database"
+        return error
 
 
 @click.command("export")

@@ -112,6 +112,9 @@ def test_an_export_names_the_databases_that_its_user_may_not_read(secured, tmp_p
     assert status == 5 and said.startswith("1 key exported\n") and "may not read: 3;" in said
     status, said = export("--database", "3")
     assert status == 5 and "alice" in said and "exported" not in said
+    status, said = export("--prefix", "")
+    assert status == 5 and "alice may not list" in said and "with --prefix" in said
+    assert "have keys: 0, 3; choose one with --database" in said
 
 
 def test_a_node_reads_the_new_map_of_a_change_only_for_operators(secured):
