@@ -1,4 +1,5 @@
 /* The commands that a session performs itself, and how it finds and begins any command. */
+#include "base/glob.h"
 #include "redis/internal.h"
 
 typedef dkv_redis_session session;
@@ -114,6 +115,64 @@ bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
     return !found->fits &&
            dkv_redis_fail_arity(s, found->own ? found->own->name : found->row->name);
+}
+
+/* KEYS and SCAN. */
+static bool may_list(session *s, dkv_args args, char *why) {
+    dkv_slice pattern = dkv_redis_has(args, 0, "KEYS") ? args.at[1] : dkv_slice_of("*");
+    for (size_t i = 2; i + 1 < args.n; i += 2) {
+        if (dkv_redis_has(args, i, "MATCH")) pattern = args.at[i + 1];
+    }
+    pattern.len = dkv_glob_prefix(pattern);
+    return dkv_redis_may(s, DKV_REDIS_LISTS, pattern, why);
+}
+
+static bool may_run_own(session *s, const dkv_redis_command *found, char *why) {
+    const dkv_redis_own *own = found->own;
+    dkv_args args = found->args;
+    dkv_slice all = {0};
+    if (own->begin == dkv_redis_keys || own->begin == dkv_redis_scan) return may_list(s, args, why);
+    if (own->begin == dkv_redis_dbsize) {
+        return dkv_redis_may_count(s, s->database) || dkv_redis_may(s, DKV_REDIS_LISTS, all, why);
+    }
+    if (own->begin == dkv_redis_flush || own->begin == dkv_redis_flush_all) {
+        return dkv_redis_may(s, DKV_REDIS_CLEARS, all, why);
+    }
+    if (own->flags & SCRIPT && count_script_keys(args)) {
+        unsigned rights = DKV_REDIS_RUNS_SCRIPTS | DKV_REDIS_READS;
+        if (own->flags & WRITE) rights |= DKV_REDIS_WRITES;
+        return dkv_redis_may(s, rights, args.at[3], why);
+    }
+    if (own->flags & SCRIPT || own->begin == dkv_redis_script) {
+        return dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, all, why);
+    }
+    if (!own->key_step || !found->row) return true;
+    unsigned rights =
+        own->begin == dkv_redis_mset ? DKV_REDIS_WRITES : dkv_redis_rights_of(found->row);
+    for (size_t i = 1; i < args.n; i += own->key_step) {
+        if (!dkv_redis_may(s, rights, args.at[i], why)) return false;
+    }
+    return true;
+}
+
+static bool may_run(session *s, const dkv_redis_command *found, char *why) {
+    dkv_request plain;
+    if (dkv_redis_is_plain(found->args, &plain)) {
+        unsigned right = plain.op == DKV_OP_PUT ? DKV_REDIS_WRITES : DKV_REDIS_READS;
+        return dkv_redis_may(s, right, plain.key, why);
+    }
+    if (found->own) return may_run_own(s, found, why);
+    unsigned rights = found->has_one_key ? dkv_redis_rights_of(found->row) : DKV_REDIS_RUNS_SCRIPTS;
+    return dkv_redis_may(s, rights, found->key, why);
+}
+
+bool dkv_redis_refuse_forbidden(session *s, const dkv_redis_command *found) {
+    char why[DKV_DETAIL_MAX];
+    uint8_t selected = s->database;
+    s->database = s->queue.database; /* the owner checks the rights for this one */
+    bool may = may_run(s, found, why);
+    s->database = selected;
+    return !may && dkv_redis_fail(s, "NOPERM %s", why);
 }
 
 bool dkv_redis_is_for_batch(const dkv_redis_command *found) {

@@ -325,6 +325,10 @@ dkv_redis_command dkv_redis_find(dkv_redis_session *s, dkv_args args);
 /* Answers with an error if the command cannot even be queued. Returns true if it did. */
 bool dkv_redis_refuse(dkv_redis_session *s, const dkv_redis_command *command);
 
+/* The same if the client lacks a right for a command between MULTI and EXEC. Rights are checked
+ * again when it runs. */
+bool dkv_redis_refuse_forbidden(dkv_redis_session *s, const dkv_redis_command *command);
+
 /* Whether dkv_redis_perform would send the command as a batch. */
 bool dkv_redis_is_for_batch(const dkv_redis_command *command);
 

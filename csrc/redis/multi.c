@@ -30,6 +30,7 @@ bool dkv_redis_multi(session *s, dkv_args args) {
     (void)args;
     if (s->queue.is_open) return object(s, "ERR MULTI calls can not be nested");
     s->queue.is_open = true;
+    s->queue.database = s->database;
     return dkv_redis_say_ok(s);
 }
 
@@ -42,6 +43,11 @@ bool dkv_redis_enqueue(session *s, dkv_args args) {
     }
     dkv_redis_check(s, dkv_commands_add(&s->queue.commands, args));
     s->queue.n++;
+    int64_t number;
+    if (dkv_redis_has(args, 0, "SELECT") && dkv_slice_is_number(args.at[1], &number) &&
+        number >= 0 && number < DKV_DATABASES && dkv_redis_has_batches(s)) {
+        s->queue.database = (uint8_t)number;
+    }
     dkv_redis_begin(s);
     dkv_redis_status(s, "QUEUED");
     return true;

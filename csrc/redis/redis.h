@@ -93,8 +93,9 @@ typedef struct dkv_redis_pages {
 /* All that sessions need from their owner. Only the first two functions are required. */
 typedef struct dkv_redis_port {
     /* Passes a request to the node; the slices borrow until it returns. The owner sets the times,
-     * and the level if that is DEFAULT. It calls dkv_redis_reply once, perhaps at once. Only for a
-     * GET outside of `many` it may return false instead: the session submits it again later. */
+     * and the level if that is DEFAULT. A QUERY at level ONE may be read like a GET. The owner
+     * calls dkv_redis_reply once, perhaps at once. Only for a GET outside of `many` it may return
+     * false instead: the session submits it again later. */
     bool (*submit)(dkv_redis_session *s, uint64_t id, const dkv_request *request);
     dkv_redis_now (*now)(dkv_redis_session *s);
 
@@ -168,7 +169,8 @@ typedef struct dkv_redis_watch {
 /* The commands since MULTI. */
 typedef struct dkv_redis_queue {
     bool is_open;
-    bool has_failed; /* one of them was refused */
+    bool has_failed;  /* one of them was refused */
+    uint8_t database; /* that will be selected after them */
     uint32_t n;
     dkv_buf commands; /* see model/commands.h */
 } dkv_redis_queue;

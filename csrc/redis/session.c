@@ -141,7 +141,9 @@ static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
     dkv_redis_command command = dkv_redis_find(s, args);
     if (dkv_redis_refuse(s, &command)) return true;
     bool is_immediate = command.own && command.own->flags & DKV_REDIS_IS_IMMEDIATE;
-    if (s->queue.is_open && !is_immediate) return dkv_redis_enqueue(s, args);
+    if (s->queue.is_open && !is_immediate) {
+        return dkv_redis_refuse_forbidden(s, &command) || dkv_redis_enqueue(s, args);
+    }
     if (dkv_redis_is_for_batch(&command)) return begin_batch(s, &command, rest);
     return dkv_redis_perform(s, &command);
 }

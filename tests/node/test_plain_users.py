@@ -153,11 +153,38 @@ def test_a_refused_command_takes_no_allowed_one_with_it(secured):
     reports.socket.sendall(b"hlen h\r\nhset h f v\r\nhlen h\r\n")
     refused = "NOPERM the user reports may not read and write this key"
     assert [reports.read() for _ in range(3)] == [0, refused, 0]
-    reports.socket.sendall(b"multi\r\nhlen h\r\nhset h f v\r\nexec\r\n")
-    assert [reports.read() for _ in range(4)][-1] == [0, refused]
     assert alice("auth", "alice", "open sesame") == "OK"
     assert re.findall(r"user=(\w+)", alice("client", "list")) == ["alice"]
     assert alice("dbsize") == 0
+
+
+def test_a_forbidden_command_discards_its_transaction(secured):
+    alice = secured.connect()
+    assert alice("auth", "alice", "open sesame") == "OK"
+    wait_until(lambda: alice("set", "app:1", "old") == "OK", "a write succeeds")
+    for commands in (
+        "eval return 1 app:1",
+        "eval return 0",
+        f"evalsha {'0' * 40} 1 app:1",
+        "script flush",
+        "get other",
+        "set other 1",
+        "hset other f v",
+        "mset app:2 1 other 1",
+        "del app:2 other",
+        "keys *",
+        "scan 0 match other*",
+        "flushdb",
+        "select 1; get app:1",
+        "select 1; dbsize",
+    ):
+        queue = ["multi", "del app:1", *commands.split(";"), "exec"]
+        *allowed, forbidden, executed = (alice(*command.split()) for command in queue)
+        assert set(allowed) == {"OK", "QUEUED"} and forbidden.startswith("NOPERM"), commands
+        assert executed.startswith("EXECABORT") and alice("get", "app:1") == "old"
+    queue = "multi; select 1; select 0; keys app:*; mset app:2 other; del app:1 app:2; exec"
+    answers = [alice(*command.split()) for command in queue.split(";")]
+    assert answers[-1] == ["OK", "OK", ["app:1"], "OK", 2]
 
 
 def test_the_python_client_logs_in_with_a_url(secured, ports, monkeypatch):
