@@ -115,8 +115,8 @@ class Client(Admin, Closing, _display.Tabular):
 
     An error of a write has an `outcome`. "not applied": no replica holds the write, and none will.
     "unknown": some replicas may hold the write (`holding` names those that confirmed it), others
-    not. To settle this, read the key or write it again. The client never retries such a write
-    automatically.
+    not. To settle this, read the key. A plain put or delete can also be repeated, but an increment
+    might count twice. The client never retries such a write automatically.
 
     After `os.fork()` the child may use the client as well; it opens its own connections. Only if
     the client uses gRPC, because a node has no plain address, its methods raise `PreconditionError`

@@ -25,7 +25,7 @@ typedef enum dkv_outcome {
 } dkv_outcome;
 
 /* The advice after an unknown outcome, shared by node and client. */
-#define DKV_ADVICE_UNKNOWN "read the key, or write it again; dkv does not retry it automatically"
+#define DKV_ADVICE_UNKNOWN "read the key before you repeat it; dkv does not retry it automatically"
 
 /* A client that chooses the version of a write can send the same write to another node when it has
  * lost the connection to the first one: replicas that have this version already only confirm it.

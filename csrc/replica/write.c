@@ -269,12 +269,14 @@ static void end_unknown(dkv_replica *replica, const dkv_moment *at, write_reques
     char names[NAMES_TEXT], detail[DKV_DETAIL_MAX];
     const quota *q = dkv_replica_short(&w->r, CONFIRMED);
     if (!q) q = w->r.quotas;
+    const char *why = err == DKV_ERR_DEADLINE      ? "the deadline passed"
+                      : err == DKV_ERR_UNAVAILABLE ? "a node has failed or stopped answering"
+                                                   : dkv_err_sentence(err);
     dkv_replica_list(names, sizeof names, dkv_replica_names(&w->r, DKV_SET_ALL & ~CONFIRMED));
     snprintf(detail, sizeof detail,
              "the outcome of the %s is unknown: %u of %u required replicas confirmed it (%s); "
              "not confirmed by: %s; %s",
-             verb(w), dkv_replica_count_in(&w->r, q, CONFIRMED), q->needs,
-             err == DKV_ERR_DEADLINE ? "the deadline passed" : dkv_err_sentence(err), names,
+             verb(w), dkv_replica_count_in(&w->r, q, CONFIRMED), q->needs, why, names,
              DKV_ADVICE_UNKNOWN);
     reply_and_end(replica, at, w, err, DKV_OUTCOME_UNKNOWN, detail);
 }

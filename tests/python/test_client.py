@@ -317,7 +317,9 @@ def test_if_the_coordinator_dies_the_write_is_unknown_and_the_error_gives_advice
         assert caught.value.outcome == "unknown"
         text = str(caught.value)
         assert text.startswith(f"the outcome of the put is unknown: {owner}: it was sent")
-        assert text.endswith("read the key, or write it again; dkv does not retry it automatically")
+        assert text.endswith(
+            "read the key before you repeat it; dkv does not retry it automatically"
+        )
         for node in set(cluster.nodes) - {owner}:
             cluster.kill(node)
         with pytest.raises(errors.UnavailableError, match=r"^the get failed: ") as caught:
