@@ -116,7 +116,8 @@ int dkv_request_check(const dkv_request *request, char *why) {
 }
 
 dkv_level dkv_request_level(const dkv_request *request) {
-    bool needs_majority = dkv_request_is_decided(request) || request->op == DKV_OP_QUERY;
+    bool needs_majority =
+        dkv_request_is_decided(request) || (request->op == DKV_OP_QUERY && !request->trusts_one);
     if (needs_majority && request->level <= DKV_LEVEL_ONE) return DKV_LEVEL_QUORUM;
     return dkv_op_level(request->op, request->level);
 }

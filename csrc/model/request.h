@@ -94,6 +94,7 @@ typedef struct dkv_request {
     bool any_type;   /* GET: a collection is returned as it is stored. Otherwise it is WRONGTYPE */
     bool awaits_all; /* COMMAND: the reply waits for every replica that is up, so that a get at
                         level ONE finds the result. Only `level` decides on success */
+    bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
                         run only the first ones, at least one. The others get no answer */
     dkv_watch watch; /* COMMAND, QUERY: from the reply to a query. If the key has changed since,

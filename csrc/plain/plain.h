@@ -66,8 +66,9 @@ typedef enum dkv_plain_login_state {
     DKV_PLAIN_CHECKED,  /* the result is in `login` */
 } dkv_plain_login_state;
 
-/* A majority of the replicas may confirm a conditional write. So this node, which answers gets from
- * its own copy, may not have it yet. For some time, it asks a majority for these keys. */
+/* With `plain_write: quorum`, or at feature level 1, a conditional write may not wait for all
+ * replicas that are up. So this node, which answers gets from its own copy, may not have it yet.
+ * For some time, it asks a majority for these keys. */
 typedef struct dkv_plain_decided {
     uint64_t key_sum; /* a checksum of the key */
     int64_t until_ns;

@@ -34,17 +34,19 @@ static bool is_awaited(const dkv_running *request) {
 /* See dkv_plain_decided. */
 static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
     int64_t now_ns = plain->host->now_ns;
-    if (dkv_request_is_decided(request)) {
+    bool reach_all = plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
+    if (dkv_request_is_decided(request) &&
+        (!reach_all || dkv_node_feature_level(plain->host->node) < 2)) {
         uint64_t sum = dkv_checksum(request->key, 0);
         plain->decided_until_ns = now_ns + dkv_ns_of_ms(DKV_PLAIN_DECIDED_MS);
         plain->decided[sum % DKV_PLAIN_DECIDED] = (dkv_plain_decided){sum, plain->decided_until_ns};
     }
     if (dkv_op_writes(request->op)) return plain->write_level;
     if (plain->read_level > DKV_LEVEL_ONE) return plain->read_level;
-    if (request->level || now_ns >= plain->decided_until_ns) return request->level;
+    if (request->level > DKV_LEVEL_ONE || now_ns >= plain->decided_until_ns) return request->level;
     uint64_t sum = dkv_checksum(request->key, 0);
     const dkv_plain_decided *found = &plain->decided[sum % DKV_PLAIN_DECIDED];
-    return found->key_sum == sum && now_ns < found->until_ns ? DKV_LEVEL_QUORUM : DKV_LEVEL_DEFAULT;
+    return found->key_sum == sum && now_ns < found->until_ns ? DKV_LEVEL_QUORUM : request->level;
 }
 
 /* Whether the client has probably given the next request up: it has closed the connection while
@@ -93,6 +95,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     dkv_request request = *asked;
     request.level = level_of(plain, asked);
     request.awaits_all = request.op == DKV_OP_COMMAND && plain->write_level == DKV_LEVEL_DEFAULT;
+    request.trusts_one = request.op == DKV_OP_QUERY && request.level == DKV_LEVEL_ONE;
     request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
     request.wait_ms = DKV_PLAIN_WAIT_MS;
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);

@@ -22,8 +22,10 @@
 #define COMPARED_BYTES 4u    /* see keep_matching */
 #define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
 #define SEARCH_MS 100u       /* SCAN skips pages without a match for so long */
+#define PAGE_MS 200u /* a page that takes longer has waited for a node that does not answer */
 
-/* DBSIZE estimates the rest when it has counted so many keys, for so long. */
+/* DBSIZE estimates the rest when it has counted so many keys, for so long. A page counts for at
+ * most PAGE_MS: waiting makes no sample larger. */
 static const struct {
     int64_t keys;
     uint64_t ms;
@@ -55,9 +57,10 @@ typedef struct dkv_redis_many {
     dkv_slice type;        /* without data: any */
     size_t compared_bytes; /* of the page */
     dkv_buf matching;      /* the keys that match, encoded */
-    uint64_t began_ms;
-    uint8_t database;     /* of the items */
-    uint8_t end_database; /* CLEAR goes on with those below this one */
+    uint64_t began_ms;     /* COUNT: the latest page */
+    uint64_t counted_ms;   /* see `samples` */
+    uint8_t database;      /* of the items */
+    uint8_t end_database;  /* CLEAR goes on with those below this one */
 } many;
 
 void dkv_redis_many_give_up(session *s) {
@@ -297,10 +300,13 @@ static void match_page(session *s) {
 }
 
 static bool has_sample(session *s) {
-    const many *m = s->many;
+    many *m = s->many;
     uint64_t now_ms = dkv_redis_now_of(s).ms;
+    uint64_t page_ms = now_ms > m->began_ms ? now_ms - m->began_ms : 0;
+    m->counted_ms += page_ms < PAGE_MS ? page_ms : PAGE_MS;
+    m->began_ms = now_ms;
     for (size_t i = 0; i < sizeof samples / sizeof *samples; i++) {
-        if (m->found >= samples[i].keys && now_ms >= m->began_ms + samples[i].ms) return true;
+        if (m->found >= samples[i].keys && m->counted_ms >= samples[i].ms) return true;
     }
     return false;
 }
@@ -345,7 +351,7 @@ static void take_page(session *s) {
 
 static void fail_listing(session *s) {
     many *m = s->many;
-    if (m->kind == COUNT) { /* monitors ask most of all while nodes are down */
+    if (m->kind == COUNT) { /* as in release 0.1.0, there is always an answer */
         m->found = (int64_t)dkv_redis_facts_of(s).keys[m->database];
         answer_success(s);
         return;

@@ -104,6 +104,24 @@ def test_wait_ignores_commands_that_wrote_nothing(client):
         assert client.wait(2, 0) == 2
 
 
+@pytest.mark.parametrize("nodes", [3, 4])
+def test_the_reads_of_the_first_release_need_only_one_replica(nodes):
+    with dkv.Cluster(nodes, 3) as cluster:
+        *dead, last = cluster.ring.replicas("key")
+        via = next((node for node in cluster.ring.nodes if node not in (*dead, last)), last)
+        with connect(cluster, via) as client:
+            assert client.set("key", "value", nx=True, exat=4_000_000_000)
+            for node in dead:
+                cluster.kill(node)
+            assert (client.get("key"), client.type("key")) == ("value", "string")
+            assert (client.exists("key", "key"), client.touch("key")) == (2, 1)
+            assert 0 < client.ttl("key") < client.pttl("key")
+            assert client.expiretime("key") * 1000 == client.pexpiretime("key") == 4 * 10**12
+            assert client.pipeline().strlen("key").get("key").execute() == [5, "value"]
+            with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
+                client.pipeline().strlen("key").getrange("key", 0, 1).execute()
+
+
 def test_with_plain_read_quorum_a_node_that_was_away_returns_no_old_value():
     keys = [f"key {i}" for i in range(200)]
     with dkv.Cluster(3, 3) as cluster, cluster.client(write="quorum") as writer:
@@ -216,6 +234,15 @@ def test_dbsize_counts_no_expired_key(client):
         pipe.set(f"key {i}", "", exat=1 if i % 3 else None)
     pipe.execute()
     assert client.dbsize() == 1000
+
+
+def test_dbsize_goes_on_at_another_replica_if_a_node_hangs():
+    with dkv.Cluster(5, 3) as cluster, connect(cluster) as client:
+        for i in range(105):
+            client.set(f"key {i}", "", exat=1 if i >= 5 else None)
+        cluster.pause("n3")
+        assert client.dbsize() == 5
+        cluster.resume("n3")
 
 
 def test_collections_have_types_for_commands_with_many_keys(client):
