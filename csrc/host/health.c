@@ -131,8 +131,10 @@ static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
         return;
     }
     watch->has_request = true;
+    /* Before the answer: another thread may ask for the stop at any moment. */
+    bool is_last = !dkv_host_serves(watch->host);
     send_status(watch);
-    if (!dkv_host_serves(watch->host)) dkv_rpc_stream_finish(stream);
+    if (is_last) dkv_rpc_stream_finish(stream);
 }
 
 /* The client sends nothing more, but stays to receive changes. */
