@@ -6,12 +6,10 @@
 #include "base/err.h"
 #include "replica/horizon.h"
 
-/* The whole node waits for a request's commands. Each counts with the length of the value. */
-#define WORK_MAX (512u << 20)
-#define SCRIPT_WORK (8u << 20)
+/* The whole node waits for a request's commands. None begins after so much work (dkv_value). */
+#define WORK_MAX 300000000u
 
-/* A request with `may_stop` stops after so much. */
-#define STOP_WORK (64u << 20)
+/* A request with `may_stop` stops after so much, or when the edit has had its turn. */
 #define STOP_ANSWERS_BYTES (256u << 10)
 
 dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired) {
@@ -73,25 +71,19 @@ static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const
 
 /* ---- commands ---- */
 
-static size_t work_of(dkv_args args, const dkv_value *value) {
-    bool is_script =
-        dkv_slice_is_word(args.at[0], "EVAL") || dkv_slice_is_word(args.at[0], "EVAL_RO");
-    return value->bytes.len + (is_script ? SCRIPT_WORK : 0);
-}
-
-static int run_list(const dkv_context *context, const dkv_request *asked, dkv_value *value,
-                    dkv_answers *answers, const char **why) {
+static int run_list(const dkv_context *context, const dkv_request *asked, uint64_t earlier_work,
+                    dkv_value *value, dkv_answers *answers, const char **why) {
     dkv_slice list = asked->commands;
     dkv_buf room = {0};
     dkv_args args;
-    size_t work = 0;
-    while (list.len && work <= WORK_MAX && answers->encoded.len <= DKV_ANSWERS_BYTES_MAX) {
-        if (asked->may_stop && (work > STOP_WORK || answers->encoded.len > STOP_ANSWERS_BYTES))
-            break;
+    bool stops = false;
+    while (list.len && !stops && value->work <= WORK_MAX &&
+           answers->encoded.len <= DKV_ANSWERS_BYTES_MAX) {
         answers->lacks_memory |= dkv_commands_next(&list, &room, &args) != DKV_OK;
         if (answers->lacks_memory) break;
-        work += work_of(args, value);
         dkv_value_run(context, args, value, answers);
+        stops = asked->may_stop && (earlier_work + value->work > DKV_EDIT_TURN_WORK ||
+                                    answers->encoded.len > STOP_ANSWERS_BYTES);
     }
     dkv_buf_free(&room);
     if (answers->lacks_memory) {
@@ -104,8 +96,8 @@ static int run_list(const dkv_context *context, const dkv_request *asked, dkv_va
     }
     *why =
         "the commands would keep the node busy for too long; nothing was changed; send fewer "
-        "at once";
-    return work > WORK_MAX && list.len ? DKV_ERR_INVALID : DKV_OK;
+        "at once, or use a pipeline without MULTI";
+    return list.len && !stops ? DKV_ERR_INVALID : DKV_OK;
 }
 
 /* The end as commands see it: a time to live never grows (see dkv_replica_tell_end). */
@@ -154,7 +146,9 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
                             .checked = edit->value.checked};
     }
     dkv_answers made = {0};
-    int err = run_list(&context, asked, &value, &made, why);
+    int err = run_list(&context, asked, edit->work, &value, &made, why);
+    edit->work += value.work;
+    if (!value.has_changed) edit->value.checked = value.checked;
     if (!err && now.is_guess && value.has_new_end && value.expires_ms) {
         err = DKV_ERR_UNAVAILABLE;
         *why = TIME_IS_UNKNOWN "; nothing was written";

@@ -14,7 +14,11 @@ typedef struct dkv_edit {
     dkv_value value;
     uint64_t end;     /* of the value, as records have it (dkv_end_in_doubt) */
     uint32_t changes; /* updates that have changed the key */
+    uint64_t work;    /* of all commands so far, see dkv_value */
 } dkv_edit;
+
+/* After so much work, commands that can wait let the node do something else. */
+#define DKV_EDIT_TURN_WORK 20000000u
 
 dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired);
 void dkv_edit_free(dkv_edit *edit);

@@ -89,6 +89,7 @@ struct dkv_replica {
     struct request *rounds; /* all rounds of update.c, as a list */
     size_t n_rounds;
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
+    dkv_map leaders;        /* by dkv_query.line: the latest query with a get of its own */
     dkv_countdowns countdowns;
     int64_t deletes_ns;  /* no key whose countdown is over is deleted before this time */
     int64_t reclaims_ns; /* no pass of reclaim.c begins before this time */

@@ -6,9 +6,17 @@
  * fails or is slow, the node does the work itself. At feature level 1 it always does. There, a
  * command that writes takes the same way, with another request in the place of the get (former.h).
  *
- *   forwarded -> end     dkv_query_answered: the replica's reply
- *   forwarded -> runs    take_back: an error of that replica, or the timer
- *   runs -> end          dkv_query_reply */
+ * Each get holds a copy of the value. So when a key has many queries, the next one waits for the
+ * get before its own, and those that come meanwhile ride with it: they use the result of its get.
+ * That get begins after all of them have come, so each sees all writes that it must see.
+ *
+ *   FORWARDED -> end     dkv_query_answered: the replica's reply
+ *   FORWARDED -> others  line_up: an error of that replica, or the timer
+ *   WAITS -> RUNS        dkv_query_timer: the get before has ended, or is slow
+ *   RUNS -> end          dkv_query_reply
+ *   RIDES -> end         answer_all, or dkv_query_timer at the deadline
+ *   RIDES -> WAITS       answer_all: the result is of no use, or the node has worked for long; it
+ *                        may also ride again */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -16,12 +24,21 @@
 #include "replica/former.h"
 #include "replica/restart.h"
 
+#define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
+
+/* While a query RUNS, its get counts as a request. Otherwise it does itself, and has a timer. */
+typedef enum query_phase { RUNS, FORWARDED, WAITS, RIDES } query_phase;
+
 typedef struct dkv_query {
     timed_task timed; /* first: a task is cast to its query */
     reply_to to;
     int64_t deadline_ns;
-    bool is_forwarded; /* then it counts as a request; otherwise the get does */
-    dkv_request asked; /* its key and commands are stored after the struct */
+    query_phase phase;
+    uint64_t line;         /* equal for queries that need the same get */
+    unsigned ahead;        /* overlapping gets of the key before its own, up to SINGLE_GETS */
+    uint64_t successor_id; /* of the query that waits for its get; 0: none */
+    struct dkv_query *next, *previous; /* a ring of a leader and its riders, in their order */
+    dkv_request asked;                 /* its key and commands are stored after the struct */
 } dkv_query;
 
 static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -33,12 +50,14 @@ static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to
     uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     *q = (dkv_query){
         .to = to, .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms), .asked = *asked};
+    q->next = q->previous = q;
     uint8_t *bytes = (uint8_t *)(q + 1);
     memcpy(bytes, asked->key.data, key_len);
     if (len) memcpy(bytes + key_len, asked->commands.data, len);
     q->asked.key.data = bytes;
     q->asked.commands.data = bytes + key_len;
     q->asked.level = dkv_request_level(asked);
+    q->line = dkv_request_hash(asked).token + UINT64_C(2) * q->asked.level + !asked->wait_ms;
     q->asked.timeout_ms = timeout_ms;
     q->asked.is_spelled_out = false;
     if (dkv_replica_task_add(replica, &q->timed.task, TASK_QUERY)) {
@@ -54,6 +73,29 @@ static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const 
     dkv_map_remove(&replica->tasks, q->timed.task.id);
     replica->kept_bytes -= q->asked.commands.len;
     free(q);
+}
+
+/* Leaves the phase RUNS until this time at most. Returns false if it cannot. */
+static bool suspend(dkv_replica *replica, dkv_query *q, query_phase phase, int64_t until_ns) {
+    if (replica->counts.requests >= DKV_REQUESTS_MAX) return false;
+    if (dkv_timers_set(&replica->timers, &q->timed.timer, until_ns)) return false;
+    q->phase = phase;
+    replica->counts.requests++;
+    return true;
+}
+
+static void resume(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    int64_t left_ms = (q->deadline_ns - at->now_ns) / DKV_NS_PER_MS;
+    dkv_timers_cancel(&replica->timers, &q->timed.timer);
+    if (q->phase == RIDES) {
+        q->previous->next = q->next;
+        q->next->previous = q->previous;
+        q->next = q->previous = q;
+    }
+    q->phase = RUNS;
+    replica->counts.requests--;
+    q->asked.timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1;
+    if (q->asked.wait_ms) q->asked.wait_ms = q->asked.timeout_ms;
 }
 
 /* ---- at this node ---- */
@@ -74,9 +116,47 @@ static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     go_on(replica, at, q, &next);
 }
 
-/* The answers to a query, given the reply to its get. */
-static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
-                         const dkv_reply *got) {
+static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
+    return a->database == b->database && a->level == b->level && !a->wait_ms == !b->wait_ms &&
+           dkv_slice_eq(a->key, b->key);
+}
+
+/* Lets the query ride, wait, or begin its get. */
+static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    dkv_query *leader = dkv_map_get(&replica->leaders, q->line);
+    if (leader && leader->phase == WAITS && needs_same_get(&leader->asked, &q->asked) &&
+        suspend(replica, q, RIDES, q->deadline_ns)) {
+        q->next = leader;
+        q->previous = leader->previous;
+        q->previous->next = leader->previous = q;
+        return;
+    }
+    if (leader && leader->phase == WAITS) { /* a collision, or no room for riders */
+        get(replica, at, q);
+        return;
+    }
+    if (leader && q->ahead < SINGLE_GETS) q->ahead = leader->ahead + (leader->ahead < SINGLE_GETS);
+    int64_t until_ns = at->now_ns + (leader ? dkv_ns_of_ms(replica->options.timing.attempt_ms) : 1);
+    bool waits = !dkv_map_set(&replica->leaders, q->line, q) && q->ahead == SINGLE_GETS &&
+                 until_ns < q->deadline_ns && suspend(replica, q, WAITS, until_ns);
+    if (waits && leader) leader->successor_id = q->timed.task.id;
+    if (!waits) get(replica, at, q);
+}
+
+/* The get of this query has ended. */
+static void make_way(dkv_replica *replica, const dkv_moment *at, const dkv_query *q) {
+    if (dkv_map_get(&replica->leaders, q->line) == q) dkv_map_remove(&replica->leaders, q->line);
+    dkv_query *next = q->successor_id ? dkv_map_get(&replica->tasks, q->successor_id) : NULL;
+    if (next && next->phase == WAITS) { /* moving a timer cannot fail */
+        (void)dkv_timers_set(&replica->timers, &next->timed.timer, at->now_ns + 1);
+    }
+}
+
+static bool has_failed(const dkv_reply *got) {
+    return got->err && got->err != DKV_ERR_NOT_FOUND;
+}
+
+static dkv_edit edit_of(const dkv_query *q, const dkv_reply *got) {
     dkv_record record = {.database = q->asked.database,
                          .key = q->asked.key,
                          .value = got->value,
@@ -84,19 +164,48 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
                          .kind = got->err ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
                          .type = got->type,
                          .expires_ms = got->expires_ms};
+    return dkv_edit_begin(&record, false);
+}
+
+/* Ends a query, given the reply to a get. */
+static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
+                         const dkv_reply *got, dkv_edit *edit) {
+    if (has_failed(got)) {
+        end(replica, at, q, got);
+        return;
+    }
     uint64_t now_ms = got->expires_ms ? got->expires_ms - got->ttl_ms : at->wall_ms;
     dkv_time now = {.earliest_ms = now_ms, .latest_ms = now_ms};
-    dkv_edit edit = dkv_edit_begin(&record, false);
     dkv_buf answers = {0};
     const char *why = "";
     dkv_reply reply = {.version = got->version, .holding = got->holding};
-    reply.err = dkv_edit_commands(replica, &edit, &q->asked, now, &answers, &why);
+    reply.err = dkv_edit_commands(replica, edit, &q->asked, now, &answers, &why);
     if (reply.err) reply.detail = dkv_slice_of(why);
-    if (!reply.err) reply.watch = dkv_watch_of(replica, record.version, !got->err);
+    if (!reply.err) reply.watch = dkv_watch_of(replica, edit->before.version, !got->err);
     reply.answers = dkv_buf_slice(&answers);
     reply.has_answers = !reply.err;
     end(replica, at, q, &reply);
     dkv_replica_drop(replica, &answers);
+}
+
+/* Answers the riders, and last their leader, because the edit borrows its key. */
+static void answer_all(dkv_replica *replica, const dkv_moment *at, dkv_query *leader,
+                       const dkv_reply *got) {
+    bool concerns_leader = got->err == DKV_ERR_DEADLINE || got->err == DKV_ERR_CANCELLED ||
+                           (got->restarting && leader->asked.wait_ms);
+    dkv_edit edit = edit_of(leader, got);
+    make_way(replica, at, leader);
+    for (dkv_query *q = leader->next, *next; q != leader; q = next) {
+        next = q->next;
+        resume(replica, at, q);
+        if (concerns_leader || edit.work > DKV_EDIT_TURN_WORK) {
+            q->ahead = SINGLE_GETS;
+            line_up(replica, at, q);
+        } else {
+            answer_query(replica, at, q, got, &edit);
+        }
+    }
+    answer_query(replica, at, leader, got, &edit);
     dkv_edit_free(&edit);
 }
 
@@ -151,10 +260,8 @@ void dkv_query_reply(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
                      const dkv_reply *reply) {
     if (q->asked.op == DKV_OP_COMMAND) {
         answer_command(replica, at, q, reply);
-    } else if (!reply->err || reply->err == DKV_ERR_NOT_FOUND) {
-        answer_query(replica, at, q, reply);
     } else {
-        end(replica, at, q, reply);
+        answer_all(replica, at, q, reply);
     }
 }
 
@@ -176,51 +283,44 @@ static int find_replica(dkv_replica *replica, const dkv_moment *at, const dkv_re
 }
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    bool may = !q->to.link && replica->options.features->level >= 2 &&
-               replica->counts.requests < DKV_REQUESTS_MAX;
+    bool may = !q->to.link && replica->options.features->level >= 2;
     int peer = may ? find_replica(replica, at, &q->asked) : -1;
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (peer < 0 || until_ns >= q->deadline_ns) return false;
-    if (dkv_timers_set(&replica->timers, &q->timed.timer, until_ns)) return false;
+    if (!suspend(replica, q, FORWARDED, until_ns)) return false;
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = q->timed.task.id, .forward = q->asked};
     message.forward.wait_ms = 0;
     message.forward.borrows = false;
     dkv_peers_send(replica->options.peers, at, (uint16_t)peer, &message);
-    q->is_forwarded = true;
-    replica->counts.requests++;
     return true;
-}
-
-static void end_forwarding(dkv_replica *replica, dkv_query *q) {
-    dkv_timers_cancel(&replica->timers, &q->timed.timer);
-    q->is_forwarded = false;
-    replica->counts.requests--;
-}
-
-static void take_back(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    int64_t left_ms = (q->deadline_ns - at->now_ns) / DKV_NS_PER_MS;
-    end_forwarding(replica, q);
-    q->asked.timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1;
-    if (q->asked.wait_ms) q->asked.wait_ms = q->asked.timeout_ms;
-    get(replica, at, q);
 }
 
 void dkv_query_answered(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_message *message) {
     dkv_query *q = (dkv_query *)t;
-    if (!q->is_forwarded || message->kind != DKV_MSG_FORWARD_REPLY) return;
+    if (q->phase != FORWARDED || message->kind != DKV_MSG_FORWARD_REPLY) return;
     const dkv_reply *reply = &message->forward_reply;
     bool is_final = !reply->err || reply->err == DKV_ERR_CONDITION || reply->err == DKV_ERR_INVALID;
+    resume(replica, at, q);
     if (is_final && reply->outcome == DKV_OUTCOME_NONE && (reply->err || reply->has_answers)) {
-        end_forwarding(replica, q);
         end(replica, at, q, reply);
     } else {
-        take_back(replica, at, q);
+        line_up(replica, at, q);
     }
 }
 
 void dkv_query_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
-    take_back(replica, at, (dkv_query *)t);
+    dkv_query *q = (dkv_query *)t;
+    query_phase was = q->phase;
+    resume(replica, at, q);
+    if (was == FORWARDED) {
+        line_up(replica, at, q);
+    } else if (was == WAITS) {
+        get(replica, at, q);
+    } else {
+        const char *why = "the deadline passed before enough replicas answered";
+        end(replica, at, q, &(dkv_reply){.err = DKV_ERR_DEADLINE, .detail = dkv_slice_of(why)});
+    }
 }
 
 void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -231,6 +331,6 @@ void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
     } else if (asked->op == DKV_OP_COMMAND) {
         write_as_before(replica, at, q);
     } else if (!forward(replica, at, q)) {
-        get(replica, at, q);
+        line_up(replica, at, q);
     }
 }

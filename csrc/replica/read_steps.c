@@ -275,7 +275,7 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
     if (newer < 0 || answer->version_only || q->has_value || q->has_expired) return false;
     q->has_value = true;
     int err = dkv_replica_keep(replica, &q->value, answer->record.value);
-    if (err) dkv_read_fail(replica, at, q, err, dkv_err_sentence(err));
+    if (err) dkv_read_fail(replica, at, q, err, TOO_MANY_VALUES);
     return err != DKV_OK;
 }
 

@@ -55,6 +55,7 @@ void dkv_replica_del(dkv_replica *replica) {
     if (!replica) return;
     dkv_heal_del(replica->heal);
     dkv_rounds_free(replica);
+    dkv_map_free(&replica->leaders);
     dkv_countdowns_free(&replica->countdowns);
     free(replica->promises);
     while (replica->requests) {

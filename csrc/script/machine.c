@@ -47,7 +47,7 @@ void dkv_machine_stop_without_memory(dkv_machine *machine) {
 }
 
 void dkv_machine_refill(dkv_machine *machine) {
-    machine->steps = 0;
+    machine->steps = machine->used_us = 0;
     machine->next_check = CHECK_STEPS;
     machine->is_timed = false;
 }
@@ -61,7 +61,8 @@ void dkv_machine_check(dkv_machine *machine) {
     uint64_t now_us = machine->clock();
     if (!machine->is_timed) machine->start_us = now_us;
     machine->is_timed = true;
-    if (now_us - machine->start_us > DKV_SCRIPT_CPU_MAX_US) {
+    machine->used_us = now_us - machine->start_us;
+    if (machine->used_us > DKV_SCRIPT_CPU_MAX_US) {
         dkv_machine_stop_at_limit(machine, DKV_SCRIPT_CPU_MAX_US / 1000, "ms of CPU time");
     }
 }

@@ -20,6 +20,7 @@
 #include "script/script.h"
 
 #define DKV_BYTES_PER_STEP 16u /* for copying and hashing */
+#define DKV_WORK_PER_STEP 10u  /* see dkv_value.work */
 #define DKV_NUMBER_STEPS 20u   /* for writing a number as text */
 #define DKV_NESTING_MAX 1000   /* of JSON and MessagePack, which use the C stack */
 
@@ -44,6 +45,7 @@ typedef struct dkv_machine {
     dkv_script_clock *clock;
     bool is_timed;
     uint64_t start_us; /* if is_timed */
+    uint64_t used_us;  /* until the last check */
     jmp_buf stop;
     char why[400]; /* the error after a jump to `stop` */
 

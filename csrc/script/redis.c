@@ -5,10 +5,7 @@
 #include "script/convert.h"
 #include "script/libraries.h"
 
-/* A command may read or move the whole value. It walks over the items of a collection. */
-#define COMMAND_STEPS 30u
-#define STRING_BYTES_PER_STEP 512u
-#define COLLECTION_BYTES_PER_STEP 64u
+#define COMMAND_STEPS 10u /* besides the work that the command counts */
 
 #define WRONG_COUNT "ERR Wrong number of args calling Redis command from script"
 
@@ -118,14 +115,13 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
         return "ERR Write commands are not allowed from read-only scripts.";
     }
     if (!run->context->key.len) stop_at_other_key(machine, command);
+    run->value.work = 0;
     dkv_value_run(run->context, args, &run->value, &machine->answers);
     if (machine->answers.lacks_memory) return NULL;
     if (reports_other_key(dkv_buf_slice(&machine->answers.encoded))) {
         stop_at_other_key(machine, command);
     }
-    bool is_string = run->value.type == DKV_TYPE_STRING;
-    dkv_machine_charge(machine, run->value.bytes.len / (is_string ? STRING_BYTES_PER_STEP
-                                                                  : COLLECTION_BYTES_PER_STEP));
+    dkv_machine_charge(machine, run->value.work / DKV_WORK_PER_STEP);
     return NULL;
 }
 

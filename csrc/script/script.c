@@ -132,11 +132,20 @@ static void adopt(dkv_value *value, dkv_value *result) {
     *value = *result;
 }
 
+/* What the run has cost. Its time counts only if its steps were far slower than usual. */
+static uint64_t work_of(const dkv_machine *machine) {
+    uint64_t counted = machine->steps * DKV_WORK_PER_STEP + machine->used / 8;
+    uint64_t timed = machine->used_us * 1000 / 2;
+    return counted > timed ? counted : timed;
+}
+
 void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
                     dkv_answers *answers) {
     size_t n_keys = 0, answer_at = answers->encoded.len;
     dkv_machine *machine = read_key_count(args, &n_keys, answers) ? take_machine(answers) : NULL;
     if (!machine) return;
+    uint64_t work = value->work;
+    dkv_machine_refill(machine);
     machine->run = (dkv_run){.context = context, .value = *value};
     machine->run.value.own = (dkv_buf){0}; /* so the first change copies the bytes */
     if (try_to_execute(machine, args, n_keys, answers)) {
@@ -146,6 +155,7 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
         answers->encoded.len = answer_at;
         fail(answers, machine->why);
     }
+    value->work = work + work_of(machine);
     return_machine(machine);
 }
 

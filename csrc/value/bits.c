@@ -78,6 +78,7 @@ void dkv_run_bitcount(dkv_call *call) {
         bool is_word = read_word(call->value->bytes, at, last, &word);
         count += __builtin_popcountll(is_word ? word : bit_at(call->value->bytes, (uint64_t)at));
         at += is_word ? 64 : 1;
+        call->work += DKV_WORK_VISIT;
     }
     dkv_say_integer(call, count);
 }
@@ -101,6 +102,7 @@ void dkv_run_bitpos(dkv_call *call) {
     while (has_bits && at <= last && bit_at(bytes, (uint64_t)at) != bit) {
         uint64_t word;
         at += read_word(bytes, at, last, &word) && word == (bit ? 0 : UINT64_MAX) ? 64 : 1;
+        call->work += DKV_WORK_VISIT;
     }
     bool ends_with_zeros = !bit && call->n <= 4; /* without a last place, zeros follow the string */
     dkv_say_integer(call, has_bits && (at <= last || ends_with_zeros) ? at : -1);

@@ -94,7 +94,9 @@ bool dkv_arg_keys(dkv_call *call, size_t from, size_t to) {
 
 void dkv_say(dkv_call *call, dkv_answer answer) {
     if (call->has_failed) return;
+    size_t before = call->answers->encoded.len;
     dkv_answers_add(call->answers, answer);
+    call->work += DKV_WORK_ITEM + (call->answers->encoded.len - before) / DKV_BYTES_PER_WORK;
     if (call->answers->lacks_memory) dkv_fail_memory(call);
     if (call->answers->encoded.len - call->answer_at > DKV_ANSWER_MAX) dkv_fail_answer_size(call);
 }
@@ -144,10 +146,12 @@ bool dkv_call_open_as(dkv_call *call, dkv_type type) {
     bool is_checked = value->checked.len && value->checked.data == value->bytes.data &&
                       value->checked.len == value->bytes.len;
     if (!is_checked && !dkv_items_are_readable(type, value->bytes)) {
+        call->work += value->bytes.len;
         return dkv_fail(call, "ERR the stored value is not valid: delete the key or replace it");
     }
     value->checked = value->bytes;
     call->items = dkv_items_of(type, value->bytes);
+    if (!is_checked) call->work += call->items.n * DKV_WORK_ITEM;
     return true;
 }
 
@@ -176,6 +180,7 @@ static uint8_t *own_string(dkv_call *call, uint64_t len, size_t kept) {
         return NULL;
     }
     if (kept && !is_own) memcpy(value->own.data, value->bytes.data, kept);
+    call->work += (len - (is_own ? kept : 0)) / DKV_BYTES_PER_WORK;
     value->own.len = (size_t)len;
     dkv_call_changed(call, DKV_TYPE_STRING);
     return value->own.data;

@@ -22,6 +22,14 @@ enum {
     DKV_STORES = 64, /* the result replaces the value */
 };
 
+/* The work of common steps. */
+#define DKV_WORK_COMMAND 200u
+#define DKV_WORK_VISIT 5u      /* a look at an item, or at a word of a string */
+#define DKV_WORK_ITEM 20u      /* checking an item, or answering with it */
+#define DKV_WORK_EDIT 100u     /* inserting or removing an item, without moving the others */
+#define DKV_WORK_SORT 500u     /* sorting an item, or converting its number */
+#define DKV_BYTES_PER_WORK 16u /* copying or comparing */
+
 struct dkv_call {
     const dkv_context *context;
     const dkv_command *command;
@@ -32,6 +40,7 @@ struct dkv_call {
     dkv_answers *answers;
     size_t answer_at; /* where the answer of this command begins */
     bool has_failed;
+    uint64_t work;  /* see dkv_value. Each loop over the value adds to it */
     dkv_buf edits;  /* see value/edit.h */
     void *rooms[4]; /* from dkv_call_room */
 };

@@ -51,15 +51,19 @@ static uint8_t fingerprint(dkv_slice name) {
 }
 
 /* A sorted set has no order by name, so one pass over its items serves all names. */
-static void find_members(const dkv_items *items, dkv_named *names, size_t n) {
+static void find_members(dkv_call *call, dkv_named *names, size_t n) {
+    const dkv_items *items = &call->items;
+    uint64_t visits = 0;
     bool is_wanted[256] = {0};
     for (size_t i = 0; i < n; i++) is_wanted[fingerprint(names[i].name)] = true;
     for (size_t at = 0, left = n; at < items->n && left; at++) {
         dkv_slice name = dkv_items_name(items, at);
+        visits++;
         if (!is_wanted[fingerprint(name)]) continue;
         size_t low = 0, high = n;
         while (low < high) {
             size_t middle = low + (high - low) / 2;
+            visits += 2 + name.len / 64;
             if (dkv_name_cmp(names[middle].name, name) < 0) {
                 low = middle + 1;
             } else {
@@ -72,6 +76,7 @@ static void find_members(const dkv_items *items, dkv_named *names, size_t n) {
             left--;
         }
     }
+    call->work += visits * DKV_WORK_VISIT;
 }
 
 dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size_t *n) {
@@ -88,7 +93,7 @@ dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size
         named->is_last = i + 1 == *n || !dkv_slice_eq(named->name, named[1].name);
         if (is_by_name) named->is_present = dkv_items_find(&call->items, named->name, &named->at);
     }
-    if (!is_by_name) find_members(&call->items, names, *n);
+    if (!is_by_name) find_members(call, names, *n);
     return names;
 }
 
@@ -114,6 +119,7 @@ void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bo
     size_t n = call->items.n, wanted = dkv_span_at_side(false, count, n).n;
     dkv_say_many(call, kind, wanted << has_pairs(kind));
     for (size_t at = 0; wanted; at++) {
+        call->work += DKV_WORK_ITEM;
         if (dkv_rand_below(call->context->rand, n - at) >= wanted) continue;
         wanted--;
         dkv_say_item(call, dkv_items_at(&call->items, at), has_pairs(kind));

@@ -25,6 +25,7 @@ static void note(dkv_call *call, edit e) {
     e.turn = call->edits.len / sizeof e;
     if (e.turn > call->items.n + DKV_VALUE_MAX / 4) dkv_fail_size(call);
     if (call->has_failed) return;
+    call->work += DKV_WORK_EDIT;
     if (dkv_buf_append(&call->edits, (dkv_slice){(const uint8_t *)&e, sizeof e}))
         dkv_fail_memory(call);
 }
@@ -174,6 +175,7 @@ static void carry_out(dkv_call *call, const plan *p) {
         dkv_fail_memory(call);
         return;
     }
+    call->work += p->len / DKV_BYTES_PER_WORK + p->n / 2;
     own->len = (size_t)p->len;
     dkv_put_le32(own->data, (uint32_t)p->n);
     dkv_call_changed(call, call->items.type);

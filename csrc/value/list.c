@@ -7,8 +7,10 @@ static void insert(dkv_call *call, size_t at, dkv_slice element) {
     dkv_edit_insert(call, at, (dkv_item){.name = element});
 }
 
-static bool is_at(const dkv_call *call, size_t at, dkv_slice element) {
-    return dkv_slice_eq(dkv_items_name(&call->items, at), element);
+static bool is_at(dkv_call *call, size_t at, dkv_slice element) {
+    dkv_slice name = dkv_items_name(&call->items, at);
+    call->work += DKV_WORK_VISIT + name.len / DKV_BYTES_PER_WORK;
+    return dkv_slice_eq(name, element);
 }
 
 void dkv_run_push(dkv_call *call) {

@@ -59,6 +59,7 @@ bool dkv_number_add_real(dkv_call *call, long double number, long double by,
         return false;
     }
     int len = snprintf(text, DKV_NUMBER_TEXT, "%.17Lf", number);
+    call->work += DKV_WORK_SORT + (uint64_t)len * DKV_WORK_EDIT;
     while (text[len - 1] == '0') len--;
     text[text[len - 1] == '.' ? len - 1 : len] = 0;
     if (strcmp(text, "-0") == 0) memcpy(text, "0", 2);

@@ -34,6 +34,7 @@ static bool read_options(dkv_call *call, dkv_slice *pattern) {
     for (size_t i = 0; i < call->items.n; i++) {
         steps += (uint64_t)pattern->len * (dkv_items_name(&call->items, i).len + 1);
     }
+    call->work += call->items.n * DKV_WORK_ITEM + (steps <= MATCH_STEPS_MAX ? steps : 0);
     if (steps <= MATCH_STEPS_MAX) return true;
     return dkv_fail(call, "ERR the pattern is too long for this collection: 128 bytes always work");
 }
@@ -46,6 +47,7 @@ static size_t say_item(dkv_call *call, dkv_item item) {
     if (call->items.type == DKV_TYPE_SORTED_SET) {
         snprintf(score, sizeof score, "%.17g", item.score);
         item.value = dkv_slice_of(score);
+        call->work += DKV_WORK_SORT;
     }
     dkv_say_bytes(call, item.value);
     return 2;

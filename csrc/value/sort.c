@@ -47,6 +47,7 @@ static bool read_options(dkv_call *call, options *o) {
 /* The elements in ascending order, or NULL after a failure. */
 static dkv_item *sorted(dkv_call *call, const options *o) {
     dkv_item *items = dkv_call_room(call, call->items.n, sizeof *items);
+    call->work += call->items.n * DKV_WORK_SORT + call->value->bytes.len;
     for (size_t i = 0; items && i < call->items.n; i++) {
         items[i].name = dkv_items_name(&call->items, i);
         bool is_in_range;

@@ -202,6 +202,7 @@ static void combine(dkv_call *call, bool has_weights) {
         items[i].score = isnan(score) || (stores && score == 0) ? 0 : score;
     }
     dkv_item_sort(items, n);
+    call->work += n * DKV_WORK_SORT + call->value->bytes.len;
     if (stores) {
         for (size_t i = 0; i < n; i++) dkv_edit_insert(call, 0, items[i]);
         dkv_say_size(call, n);

@@ -198,7 +198,9 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
                      .n = args.n,
                      .value = value,
                      .answers = answers,
-                     .answer_at = answers->encoded.len};
+                     .answer_at = answers->encoded.len,
+                     .work = value->work + DKV_WORK_COMMAND};
+    value->work = 0; /* a script adds its own */
     if (!value->is_present) value->bytes = (dkv_slice){0};
     if (!command) {
         dkv_fail(&call, "ERR unknown command '%.*s'", DKV_QUOTED(args.at[0]));
@@ -207,6 +209,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
     } else if (command->is_script || dkv_arg_keys(&call, command->key_at, command->key_at + 1u)) {
         command->run(&call);
     }
+    value->work += call.work;
     dkv_call_end(&call);
 }
 

@@ -25,6 +25,7 @@ typedef struct dkv_value {
     bool has_new_end;    /* a command has set or removed the end, or deleted the key */
     dkv_buf own;         /* commands change these bytes in place */
     dkv_slice checked;   /* private: the bytes that are known to be a valid collection */
+    uint64_t work;       /* commands add what they have cost. A unit takes about a nanosecond */
 } dkv_value;
 
 void dkv_value_free(dkv_value *value);
