@@ -271,6 +271,7 @@ typedef struct read_request {
     int64_t asks_until_ns; /* not later than this */
     bool in_sync_answered; /* a replica in sync has answered, so NOT_FOUND may be returned */
     bool damaged;
+    bool met_shortage;   /* a replica had no room for the answer */
     bool value_asked;    /* a replica was asked for its value; the others need only send versions */
     bool is_doubtful;    /* a replica that is not in sync has sent an old record, see horizon.h */
     bool may_be_old;     /* the newest record is from a replica that is behind, see catch_up.c */

@@ -86,6 +86,10 @@ static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request
 void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, int err,
                    const char *why) {
     char names[NAMES_TEXT], detail[DKV_DETAIL_MAX];
+    if (err == DKV_ERR_UNAVAILABLE && q->met_shortage && q->r.to.query) {
+        err = DKV_ERR_BUSY;
+        why = "replicas lack the memory to send so many values at the moment: try again";
+    }
     /* Name the replicas that prevented the answer. At the deadline these are all that have not
      * answered. */
     unsigned stuck = DKV_SET(FAILED) | DKV_SET(NOT_IN_SYNC);
@@ -195,6 +199,7 @@ void dkv_read_note_absence(read_request *q, unsigned i, bool in_sync) {
 
 void dkv_read_note_error(read_request *q, unsigned i, int err) {
     q->r.progress[i] = FAILED;
+    q->met_shortage |= err == DKV_ERR_BUSY || err == DKV_ERR_NO_MEMORY;
     if (err != DKV_ERR_DATA_LOSS) return;
     q->damaged = true;
     note_miss(q);

@@ -196,6 +196,40 @@ static void replica_performs_a_query(void) {
     teardown();
 }
 
+static void queries_share_only_a_get_that_begins_after_them(void) {
+    begin(2);
+    run(owner, "SET old");
+    park_all_to(second, DKV_MSG_FETCH_REPLY, true);
+    const answer *early[12], *late[12];
+    for (int i = 0; i < 12; i++) early[i] = run(second, "EXISTS");
+    CHECK(n_parked == 2 * 8 && says(run(owner, "SET new"), "OK"));
+    for (int i = 0; i < 12; i++) late[i] = run(second, "GET");
+    const answer *hasty = run_with(second, (dkv_request){.timeout_ms = 2}, "GET");
+    advance(3);
+    CHECK(hasty->times == 1 && hasty->err == DKV_ERR_DEADLINE);
+    unsigned fetches = delivered[third][DKV_MSG_FETCH];
+    park_all_to(second, DKV_MSG_FETCH_REPLY, false);
+    release_parked();
+    advance(2);
+    for (int i = 0; i < 12; i++) CHECK(says(early[i], "1") && says(late[i], "new"));
+    CHECK(delivered[third][DKV_MSG_FETCH] == fetches + 1 && dkv_node_idle(nodes[second].node));
+    teardown();
+}
+
+static void query_tells_that_a_replica_lacks_memory(void) {
+    begin(2);
+    run(owner, "SET a");
+    park(owner, second, DKV_MSG_FETCH, true);
+    const answer *a = run_with(owner, (dkv_request){.level = DKV_LEVEL_ALL}, "GET");
+    dkv_message fetch, refusal = {.kind = DKV_MSG_FETCH_REPLY, .fetch_reply.err = DKV_ERR_BUSY};
+    CHECK(take_parked(DKV_MSG_FETCH, &fetch));
+    refusal.id = fetch.id;
+    send_reply_as(second, owner, &refusal);
+    settle();
+    CHECK(a->times == 1 && a->err == DKV_ERR_BUSY && strstr(last_detail, "lack the memory"));
+    teardown();
+}
+
 static void answer_waits_for_replicas_that_are_up(void) {
     begin(2);
     dkv_request awaits = {.awaits_all = true};
@@ -265,9 +299,9 @@ static void request_beyond_a_limit_changes_nothing(void) {
           says(after, "1000001 xz"));
     const answer *part = run_with(second, (dkv_request){.may_stop = true}, "APPEND y;GET;DEL");
     CHECK(!part->err && part->len == 9 + 5 + 1000002);
-    static char many[600 * sizeof "APPEND y"];
-    for (size_t at = 0; at < sizeof many; at += sizeof "APPEND y")
-        memcpy(many + at, "APPEND y;", sizeof "APPEND y");
+    static char many[600 * sizeof "BITCOUNT"];
+    for (size_t at = 0; at < sizeof many; at += sizeof "BITCOUNT")
+        memcpy(many + at, at ? "BITCOUNT;" : "APPEND y;", sizeof "BITCOUNT");
     many[sizeof many - 1] = 0;
     CHECK(has_failed(run(second, many), DKV_ERR_INVALID));
     CHECK(says(run(second, "STRLEN"), "1000002"));
@@ -366,6 +400,8 @@ static const check_test tests[] = {
     CHECK_TEST(type_survives_repairs_and_restarts),
     CHECK_TEST(expired_collection_passes_nothing_on),
     CHECK_TEST(replica_performs_a_query),
+    CHECK_TEST(queries_share_only_a_get_that_begins_after_them),
+    CHECK_TEST(query_tells_that_a_replica_lacks_memory),
     CHECK_TEST(answer_waits_for_replicas_that_are_up),
     CHECK_TEST(watch_notices_every_change),
     CHECK_TEST(watch_is_no_proof_beyond_the_horizon),
