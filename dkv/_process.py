@@ -151,6 +151,15 @@ class Process:
             )
         return False
 
+    def await_plain_port(self) -> None:
+        """A node opens this port a moment after the other one, unless its file was edited."""
+        deadline = time.monotonic() + 1
+        while self.plain_port and self.pid is not None and time.monotonic() < deadline:
+            with contextlib.suppress(OSError):
+                socket.create_connection((HOST, self.plain_port), timeout=1).close()
+                return
+            time.sleep(POLL_S)
+
     def log_length(self) -> int:
         return self.log.stat().st_size if self.log.exists() else 0
 

@@ -440,6 +440,8 @@ class Cluster(Closing, _display.Tabular):
         expected = started - self._joining
         wait_listening([self._processes[id] for id in expected], timeout)
         if len(expected) < 2:
+            for id in expected:
+                self._processes[id].await_plain_port()
             return
         deadline = time.monotonic() + timeout
         with self.client(timeout=min(timeout, 60.0)) as client:
