@@ -27,7 +27,10 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
         if (o->n_waiting && (!in.len || dkv_rand_below(rand, 2))) {
             owner_answer(o, dkv_rand_below(rand, o->n_waiting));
         } else {
-            owner_send(o, fuzz_slice(&in, 1 + dkv_rand_below(rand, 60)));
+            dkv_slice piece = fuzz_slice(&in, 1 + dkv_rand_below(rand, 60));
+            /* Otherwise the session would find an error in an unfinished command only later. */
+            if (!in.len) o->session.needed = 0;
+            owner_send(o, piece);
         }
     }
     if (o->session.is_broken) return;
