@@ -4,9 +4,9 @@
 #define SUB_BUCKETS (1u << SUB_BITS)
 
 static size_t index_of(uint64_t value) {
-    if (value < 2 * SUB_BUCKETS) return value;
+    if (value < 2 * SUB_BUCKETS) return (size_t)value;
     unsigned shift = 63u - (unsigned)__builtin_clzll(value) - SUB_BITS;
-    return (size_t)shift * SUB_BUCKETS + (value >> shift);
+    return (size_t)shift * SUB_BUCKETS + (size_t)(value >> shift);
 }
 
 void dkv_histogram_add(dkv_histogram *histogram, uint64_t value) {

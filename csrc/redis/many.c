@@ -156,7 +156,7 @@ void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
     } else if (writes(m)) {
         m->written++;
     } else if (!is_nil && !m->has_failed) {
-        keep_value(s, id, reply->value);
+        keep_value(s, (size_t)id, reply->value);
     }
 }
 

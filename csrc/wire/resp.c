@@ -76,7 +76,7 @@ static dkv_resp_result read_array(dkv_resp_reader *reader, dkv_slice in) {
         }
         if (in.len - at < len + 2) return await_rest(reader, in, at, rest);
         if (in.data[at + len] != '\r' || in.data[at + len + 1] != '\n') return DKV_RESP_INVALID;
-        if (!add_arg(reader, (dkv_slice){in.data + at, len})) return DKV_RESP_INVALID;
+        if (!add_arg(reader, (dkv_slice){in.data + at, (size_t)len})) return DKV_RESP_INVALID;
         at += len + 2;
     }
     reader->len = at;
