@@ -9,11 +9,12 @@ import gzip
 import json
 import sys
 from pathlib import Path
+from urllib.parse import quote
 
 
 def data_url(module: Path) -> str:
-    """The module as an address."""
-    return "data:text/javascript;base64," + base64.b64encode(module.read_bytes()).decode()
+    """The module as an address. Base64 would make it a third longer."""
+    return "data:text/javascript," + quote(module.read_bytes(), safe=" !$&'()*+,/:;=>@[]^`{|}")
 
 
 def bundle(web: Path, wasm: Path) -> str:
