@@ -205,6 +205,9 @@ bool dkv_check_settled(dkv_check *check, const dkv_world *world, key_facts *key,
         dkv_store_entry held;
         if (!peek_replica(world, key, node, &held) || held.version.hlc > horizon) continue;
         int newer = dkv_version_cmp(held.version, key->settled);
+        /* The only replica may still lose an unconfirmed write: then it is on none (P4). */
+        if (newer > 0 && !held.durable && dkv_ring_replication(dkv_world_ring(world)) == 1)
+            continue;
         if (newer > 0 && !settle(check, world, key, &held, out)) return false;
         if (newer >= 0) continue;
         bool is_absent = dkv_version_is_none(held.version) || held.kind == DKV_KIND_TOMBSTONE ||
