@@ -138,9 +138,3 @@ dkv_answer dkv_answers_next(dkv_slice *list) {
     if (answer.kind == DKV_ANSWER_DOUBLE) memcpy(&answer.real, &bits, sizeof bits);
     return answer;
 }
-
-dkv_slice dkv_answers_skip(dkv_slice *list) {
-    dkv_slice before = *list;
-    for (uint64_t left = 1; left; left--) left += dkv_answers_next(list).n;
-    return (dkv_slice){before.data, before.len - list->len};
-}

@@ -81,7 +81,4 @@ int dkv_answers_check(dkv_slice list);
 /* Takes the first answer from a list that is not empty, and leaves its items there. */
 dkv_answer dkv_answers_next(dkv_slice *list);
 
-/* Takes the first answer with all its items, and returns their bytes. */
-dkv_slice dkv_answers_skip(dkv_slice *list);
-
 #endif
