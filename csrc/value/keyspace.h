@@ -1,0 +1,51 @@
+/* Commands on the values of several keys, for transactions.
+ *
+ * A keyspace has copies of some values. A list of commands runs on them one after the other, as
+ * between MULTI and EXEC: a command that fails has an error as its answer, and the others go on.
+ * SELECT changes the database for the rest of the list. Like the commands for one key, all this is
+ * a pure function, so a transaction may run it again on new copies. */
+#ifndef DKV_VALUE_KEYSPACE_H
+#define DKV_VALUE_KEYSPACE_H
+
+#include "value/value.h"
+
+/* A key that a list of commands names, and what the commands may do with it. */
+typedef struct dkv_named_key {
+    uint8_t database;
+    dkv_slice key;                 /* borrows from the list */
+    bool reads, writes, is_script; /* see dkv_command */
+} dkv_named_key;
+
+/* Returns 0 to go on. */
+typedef int dkv_key_visit(void *user, const dkv_named_key *key);
+
+/* Visits each key that a valid list names, as often as it does. The list begins in `database`.
+ * Scripts may touch further keys. Returns 0, NO_MEMORY, or the first other result of `visit`. */
+int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit, void *user);
+
+typedef struct dkv_copy {
+    uint8_t database;
+    dkv_slice key; /* borrows */
+    dkv_value *value;
+} dkv_copy;
+
+typedef struct dkv_keyspace {
+    const dkv_copy *copies; /* of different keys */
+    size_t n;
+    uint64_t work; /* commands add to it, see dkv_value */
+
+    /* The first key that a command has touched although it has no copy. The caller frees it. */
+    bool lacks_key;
+    uint8_t lacking_database;
+    dkv_buf lacking_key;
+} dkv_keyspace;
+
+/* Runs a valid list that begins in `database`, and adds one answer for each command. context->key
+ * does not matter. A value that has changed owns its bytes, or borrows them from the list.
+ *
+ * It stops as soon as it sets `lacks_key`, or `work` exceeds `work_max`. Then it returns false, and
+ * the values and the answers are useless. */
+bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,
+                      dkv_slice commands, uint64_t work_max, dkv_answers *answers);
+
+#endif
