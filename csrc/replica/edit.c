@@ -136,7 +136,8 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
     dkv_context context = {.key = edit->before.key,
                            .now_ms = now.earliest_ms,
                            .rand = &replica->commands_rand,
-                           .run_script = replica->options.run_script};
+                           .run_script = replica->options.run_script,
+                           .database = edit->before.database};
     dkv_value value = {0};
     if (edit->value.is_present) {
         value = (dkv_value){.is_present = true,

@@ -48,7 +48,8 @@ static void try_out(const dkv_request *asked, uint64_t now_ms, dkv_value *value,
     dkv_buf room = {0};
     dkv_args args;
     dkv_rand rand = {now_ms};
-    dkv_context context = {.key = asked->key, .now_ms = now_ms, .rand = &rand};
+    dkv_context context = {
+        .key = asked->key, .now_ms = now_ms, .rand = &rand, .database = asked->database};
     answers->lacks_memory |= dkv_commands_next(&list, &room, &args) != DKV_OK;
     if (!answers->lacks_memory) dkv_value_run(&context, args, value, answers);
     dkv_buf_free(&room);

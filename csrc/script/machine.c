@@ -136,6 +136,7 @@ void dkv_machine_free(dkv_machine *machine) {
         ASAN_UNPOISON_MEMORY_REGION(machine->arena, DKV_SCRIPT_MEMORY_MAX);
         munmap(machine->arena, MAPPED_BYTES);
     }
+    dkv_buf_free(&machine->drafts);
     dkv_buf_free(&machine->texts);
     dkv_buf_free(&machine->args);
     dkv_buf_free(&machine->answers.encoded);

@@ -18,6 +18,7 @@
 
 #include "base/map.h"
 #include "script/script.h"
+#include "value/keyspace.h"
 
 #define DKV_BYTES_PER_STEP 16u /* for copying and hashing */
 #define DKV_WORK_PER_STEP 10u  /* see dkv_value.work */
@@ -26,8 +27,7 @@
 
 /* What the functions of the libraries know of the current run. */
 typedef struct dkv_run {
-    const dkv_context *context;
-    dkv_value value; /* a copy, which replaces the caller's value at the end */
+    const dkv_context *context; /* its keyspace has drafts, which replace the values at the end */
     bool is_read_only;
     bool has_resp3; /* after redis.setresp(3) */
     bool is_seeded;
@@ -50,6 +50,7 @@ typedef struct dkv_machine {
     char why[400]; /* the error after a jump to `stop` */
 
     dkv_run run;
+    dkv_buf drafts;      /* of the values, see script.c */
     dkv_buf texts;       /* see dkv_text */
     dkv_buf args;        /* of redis.call */
     dkv_answers answers; /* of redis.call */

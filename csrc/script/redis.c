@@ -89,23 +89,6 @@ static const char *run_keyless(dkv_machine *machine, dkv_args args) {
     return NULL;
 }
 
-static _Noreturn void stop_at_other_key(dkv_machine *machine, const dkv_command *command) {
-    dkv_machine_stop(
-        machine,
-        "ERR the script calls '%s' with %s, so it changes nothing: in dkv, a script "
-        "works on one key, KEYS[1]",
-        command->name,
-        machine->run.context->key.len ? "a second key" : "a key that it does not declare");
-}
-
-/* Only the command knows which of its further arguments are keys. */
-static bool reports_other_key(dkv_slice answers) {
-    static const char words[] = "names a second key";
-    dkv_answer answer = dkv_answers_next(&answers);
-    return answer.kind == DKV_ANSWER_ERROR &&
-           memmem(answer.bytes.data, answer.bytes.len, words, sizeof words - 1);
-}
-
 static const char *run_command(dkv_machine *machine, dkv_args args) {
     dkv_run *run = &machine->run;
     const dkv_command *command = dkv_command_find(args.at[0]);
@@ -114,14 +97,17 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
     if (command->writes && run->is_read_only) {
         return "ERR Write commands are not allowed from read-only scripts.";
     }
-    if (!run->context->key.len) stop_at_other_key(machine, command);
-    run->value.work = 0;
-    dkv_value_run(run->context, args, &run->value, &machine->answers);
+    dkv_keyspace *keyspace = run->context->keyspace;
+    keyspace->work = 0;
+    dkv_keyspace_run_one(run->context, args, &machine->answers);
     if (machine->answers.lacks_memory) return NULL;
-    if (reports_other_key(dkv_buf_slice(&machine->answers.encoded))) {
-        stop_at_other_key(machine, command);
+    if (keyspace->lacks_key) {
+        dkv_machine_stop(machine,
+                         "ERR the script calls '%s' with a further key, which needs a transaction; "
+                         "it has changed nothing",
+                         command->name);
     }
-    dkv_machine_charge(machine, run->value.work / DKV_WORK_PER_STEP);
+    dkv_machine_charge(machine, keyspace->work / DKV_WORK_PER_STEP);
     return NULL;
 }
 
@@ -160,10 +146,7 @@ static int may_run(lua_State *lua) {
     if (!command && !is_one_of(args.at[0], keyless)) {
         return raise_error(lua, "ERR Invalid command passed to redis.acl_check_cmd()");
     }
-    lua_pushboolean(
-        lua,
-        !command || (command->key_at < args.n && !(command->writes && machine->run.is_read_only) &&
-                     dkv_slice_eq(args.at[command->key_at], machine->run.context->key)));
+    lua_pushboolean(lua, !command || !(command->writes && machine->run.is_read_only));
     return 1;
 }
 

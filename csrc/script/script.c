@@ -5,6 +5,8 @@
 #include "script/convert.h"
 #include "script/program.h"
 
+#define NO_MEMORY "OOM the node has no memory for this script"
+
 /* The machine that waits for the next script. A thread that finds none makes another one. As a run
  * does not depend on earlier ones, all nodes of a process can share it. */
 static _Atomic(dkv_machine *) idle;
@@ -26,7 +28,7 @@ static dkv_machine *take_machine(dkv_answers *answers) {
     if (machine) {
         machine->clock = cpu_clock;
     } else {
-        fail(answers, "OOM the node has no memory for this script");
+        fail(answers, NO_MEMORY);
     }
     return machine;
 }
@@ -139,23 +141,62 @@ static uint64_t work_of(const dkv_machine *machine) {
     return counted > timed ? counted : timed;
 }
 
-void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
-                    dkv_answers *answers) {
-    size_t n_keys = 0, answer_at = answers->encoded.len;
-    dkv_machine *machine = read_key_count(args, &n_keys, answers) ? take_machine(answers) : NULL;
-    if (!machine) return;
-    uint64_t work = value->work;
+/* A keyspace with the same keys, whose values the script can change without harm. */
+static bool make_drafts(dkv_machine *machine, const dkv_keyspace *real, dkv_keyspace *drafts) {
+    if (dkv_buf_reserve(&machine->drafts, (real->n + 1) * (sizeof(dkv_value) + sizeof(dkv_copy))))
+        return false;
+    dkv_value *values = (dkv_value *)machine->drafts.data;
+    dkv_copy *copies = (dkv_copy *)(values + real->n);
+    for (size_t i = 0; i < real->n; i++) {
+        values[i] = *real->copies[i].value;
+        values[i].own = (dkv_buf){0}; /* so the first change copies the bytes */
+        copies[i] = real->copies[i];
+        copies[i].value = &values[i];
+    }
+    *drafts = (dkv_keyspace){.copies = copies, .n = real->n};
+    return true;
+}
+
+static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args args, size_t n_keys,
+                   dkv_answers *answers) {
+    dkv_keyspace *real = context->keyspace, drafts;
+    if (!make_drafts(machine, real, &drafts)) {
+        fail(answers, NO_MEMORY);
+        return;
+    }
+    dkv_context inner = *context;
+    inner.keyspace = &drafts;
+    size_t answer_at = answers->encoded.len;
     dkv_machine_refill(machine);
-    machine->run = (dkv_run){.context = context, .value = *value};
-    machine->run.value.own = (dkv_buf){0}; /* so the first change copies the bytes */
-    if (try_to_execute(machine, args, n_keys, answers)) {
-        adopt(value, &machine->run.value);
-    } else {
-        dkv_value_free(&machine->run.value);
+    machine->run = (dkv_run){.context = &inner};
+    bool has_ended = try_to_execute(machine, args, n_keys, answers);
+    for (size_t i = 0; i < real->n; i++) {
+        if (has_ended) adopt(real->copies[i].value, drafts.copies[i].value);
+        if (!has_ended) dkv_value_free(drafts.copies[i].value);
+    }
+    if (!has_ended) {
         answers->encoded.len = answer_at;
         fail(answers, machine->why);
     }
-    value->work = work + work_of(machine);
+    if (drafts.lacks_key)
+        dkv_keyspace_find(real, drafts.lacking_database, dkv_buf_slice(&drafts.lacking_key));
+    dkv_buf_free(&drafts.lacking_key);
+    real->work += work_of(machine) + real->n * DKV_WORK_PER_STEP;
+}
+
+void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
+                    dkv_answers *answers) {
+    size_t n_keys = 0;
+    dkv_machine *machine = read_key_count(args, &n_keys, answers) ? take_machine(answers) : NULL;
+    if (!machine) return;
+    dkv_copy only = {context->database, context->key, value};
+    dkv_keyspace alone = {.copies = &only, .n = context->key.len != 0};
+    dkv_context with_keys = *context;
+    if (!context->keyspace) with_keys.keyspace = &alone;
+    run_on(machine, &with_keys, args, n_keys, answers);
+    value->work += alone.work;
+    value->needs_other_key |= alone.lacks_key;
+    dkv_buf_free(&alone.lacking_key);
     return_machine(machine);
 }
 

@@ -1,4 +1,4 @@
-/* Lua scripts on the value of one key, as in Redis 7.0. No I/O.
+/* Lua scripts on the values of keys, as in Redis 7.0. No I/O.
  *
  * A script is one more pure function of its arguments, the value and the context, so a round may
  * run it again. Callers keep no state for it, and any thread may call these functions. The page has
@@ -20,9 +20,10 @@
 #define DKV_SCRIPT_CPU_MAX_US 1000000u
 
 /* EVAL and EVAL_RO. The arguments are those of Redis: the name of the command, the source, the
- * number of keys, the keys, and further arguments. context->key is the one key that the script may
- * touch; it is empty if the script declares none. Adds one answer. A script that touches another
- * key or exceeds a limit leaves `value` as it was. After other errors, its earlier writes stay. */
+ * number of keys, the keys, and further arguments. The script may touch the keys of
+ * context->keyspace. Without one, it may touch context->key unless that is empty. Adds one answer.
+ * A script that touches another key or exceeds a limit changes nothing. After other errors, its
+ * earlier writes stay. */
 dkv_command_run dkv_script_run;
 
 /* Whether the source compiles, for SCRIPT LOAD. If not, it adds one answer, the error. */

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "base/text.h"
+#include "value/keyspace.h"
 
 #define ROOMS (sizeof((dkv_call *)0)->rooms / sizeof(void *))
 
@@ -64,7 +65,8 @@ bool dkv_fail_answer_size(dkv_call *call) {
 }
 
 bool dkv_fail_other_key(dkv_call *call) {
-    return dkv_fail(call, "ERR '%s' names a second key, but dkv works on one key at a time",
+    call->value->needs_other_key |= !call->has_failed;
+    return dkv_fail(call, "ERR '%s' names a second key, which needs a transaction",
                     call->command->name);
 }
 
@@ -87,7 +89,7 @@ bool dkv_arg_negatable(dkv_call *call, size_t at, int64_t *out) {
 
 bool dkv_arg_keys(dkv_call *call, size_t from, size_t to) {
     for (size_t i = from; i < to; i++) {
-        if (!dkv_slice_eq(call->arg[i], call->context->key)) return dkv_fail_other_key(call);
+        if (!dkv_slice_eq(call->arg[i], call->key)) return dkv_fail_other_key(call);
     }
     return true;
 }
@@ -133,6 +135,27 @@ size_t dkv_say_many(dkv_call *call, dkv_answer_kind kind, size_t n) {
 
 void dkv_say_count(dkv_call *call, size_t place, size_t n) {
     if (!call->has_failed) dkv_put_le32(call->answers->encoded.data + place + 1, (uint32_t)n);
+}
+
+bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
+    const dkv_context *context = call->context;
+    if (call->has_failed) return false;
+    if (!dkv_key_is_valid(key)) return dkv_fail(call, "%s", DKV_INVALID_KEY);
+    if (context->keyspace) {
+        dkv_value *value = dkv_keyspace_find(context->keyspace, database, key);
+        if (!value) return dkv_fail(call, "ERR the transaction lacks a key");
+        call->value = value;
+    } else if (database != context->database || !dkv_slice_eq(key, context->key)) {
+        return dkv_fail_other_key(call);
+    }
+    if (!call->value->is_present) call->value->bytes = (dkv_slice){0};
+    call->key = key;
+    call->edits.len = 0;
+    return true;
+}
+
+bool dkv_call_turn(dkv_call *call, size_t at) {
+    return dkv_call_turn_to(call, call->context->database, call->arg[at]);
 }
 
 bool dkv_call_open_as(dkv_call *call, dkv_type type) {

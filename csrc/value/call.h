@@ -18,7 +18,7 @@ enum {
     DKV_REVERSE = 4,  /* from the last item to the first; numbers: downwards */
     DKV_BY_SCORE = 8, /* ranges: not by place */
     DKV_BY_NAME = 16, /* ranges: not by place */
-    DKV_IF_PRESENT = 32,
+    DKV_ONLY_EXISTING = 32,
     DKV_STORES = 64, /* the result replaces the value */
 };
 
@@ -35,6 +35,7 @@ struct dkv_call {
     const dkv_command *command;
     const dkv_slice *arg; /* arg[0] is the name */
     size_t n;             /* of arguments */
+    dkv_slice key;        /* whose value this is: the first one, until dkv_call_turn */
     dkv_value *value;
     dkv_items items; /* after dkv_call_open of a collection */
     dkv_answers *answers;
@@ -103,6 +104,10 @@ size_t dkv_say_many(dkv_call *call, dkv_answer_kind kind, size_t n);
 void dkv_say_count(dkv_call *call, size_t place, size_t n);
 
 /* ---- the value ---- */
+
+/* Turns to the value of the key in this argument, without opening it. Noted edits are dropped. */
+bool dkv_call_turn(dkv_call *call, size_t at);
+bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key);
 
 /* Fails if the key has another type than the command's row, or bytes that are not valid. Also
  * returns false if the command has failed before. */

@@ -158,7 +158,7 @@ bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char
     }
     *span = dkv_span_at_side(*is_end, count, call->items.n);
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
-    dkv_say_bytes(call, call->context->key);
+    dkv_say_bytes(call, call->key);
     return true;
 }
 

@@ -125,7 +125,7 @@ void dkv_run_memory(dkv_call *call) {
         }
     }
     if (call->value->is_present) {
-        dkv_say_size(call, call->context->key.len + call->value->bytes.len);
+        dkv_say_size(call, call->key.len + call->value->bytes.len);
     } else {
         dkv_say_nil(call);
     }

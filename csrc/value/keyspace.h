@@ -23,13 +23,27 @@ typedef int dkv_key_visit(void *user, const dkv_named_key *key);
  * Scripts may touch further keys. Returns 0, NO_MEMORY, or the first other result of `visit`. */
 int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit, void *user);
 
+/* The same for one command, which fits its row. Like dkv_commands_keys, it leaves out keys that
+ * cannot exist: the command fails if it touches them. */
+int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args,
+                     dkv_key_visit *visit, void *user);
+
+static inline bool dkv_key_is_valid(dkv_slice key) {
+    return key.len && key.len <= DKV_KEY_MAX;
+}
+
+#define DKV_INVALID_KEY "ERR a key must have 1 to 1,024 bytes"
+
+/* Reads the number of a database. Returns an error for the client, or NULL. */
+const char *dkv_database_read(dkv_slice text, uint8_t *database);
+
 typedef struct dkv_copy {
     uint8_t database;
     dkv_slice key; /* borrows */
     dkv_value *value;
 } dkv_copy;
 
-typedef struct dkv_keyspace {
+struct dkv_keyspace {
     const dkv_copy *copies; /* of different keys */
     size_t n;
     uint64_t work; /* commands add to it, see dkv_value */
@@ -38,12 +52,20 @@ typedef struct dkv_keyspace {
     bool lacks_key;
     uint8_t lacking_database;
     dkv_buf lacking_key;
-} dkv_keyspace;
+    bool lacks_memory; /* for lacking_key */
+};
+
+/* The copy of a key. If there is none, it notes the key as lacking, and returns NULL. */
+dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key);
+
+/* Runs one command on context->keyspace, in context->database. */
+void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers);
 
 /* Runs a valid list that begins in `database`, and adds one answer for each command. context->key
  * does not matter. A value that has changed owns its bytes, or borrows them from the list.
  *
- * It stops as soon as it sets `lacks_key`, or `work` exceeds `work_max`. Then it returns false, and
+ * It stops as soon as it sets `lacks_key` or answers->lacks_memory, or if commands are left when
+ * `work` exceeds `work_max` or the answers exceed DKV_ANSWERS_BYTES_MAX. Then it returns false, and
  * the values and the answers are useless. */
 bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,
                       dkv_slice commands, uint64_t work_max, dkv_answers *answers);

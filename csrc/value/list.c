@@ -15,7 +15,7 @@ static bool is_at(dkv_call *call, size_t at, dkv_slice element) {
 
 void dkv_run_push(dkv_call *call) {
     if (!dkv_call_open(call)) return;
-    size_t n = call->items.n || !dkv_call_is(call, DKV_IF_PRESENT) ? call->n - 2 : 0;
+    size_t n = call->items.n || !dkv_call_is(call, DKV_ONLY_EXISTING) ? call->n - 2 : 0;
     bool is_right = dkv_call_is(call, DKV_REVERSE);
     for (size_t i = 0; i < n; i++) {
         size_t arg = dkv_span_place((dkv_span){2, n}, i, !is_right);

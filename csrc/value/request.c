@@ -1,10 +1,5 @@
 #include "value/request.h"
 
-static bool only_deletes(const dkv_command *command) {
-    return !strcmp(command->name, "del") || !strcmp(command->name, "unlink") ||
-           !strcmp(command->name, "getdel");
-}
-
 dkv_needs dkv_commands_needs(dkv_slice commands) {
     if (dkv_commands_check(commands) < 0) return (dkv_needs){true, true, true, true};
     dkv_needs needs = {0};
@@ -13,7 +8,7 @@ dkv_needs dkv_commands_needs(dkv_slice commands) {
         if (!command) continue;
         needs.reads |= command->reads;
         needs.writes |= command->writes;
-        needs.space |= command->writes && !only_deletes(command);
+        needs.space |= command->writes && !command->only_deletes;
         needs.is_script |= command->is_script;
     }
     needs.reads |= !needs.writes;

@@ -1,4 +1,4 @@
-/* Commands on the value of one key, with the names, arguments and answers of Redis 7.0.
+/* Commands on the values of keys, with the names, arguments and answers of Redis 7.0.
  *
  * A command is a pure function of its arguments, the value, and the context. It knows nothing of
  * replicas, rounds or connections, so a round may run it again before it sends its record. A
@@ -18,14 +18,15 @@
 typedef struct dkv_value {
     bool is_present;
     dkv_type type;
-    dkv_slice bytes;     /* borrows from the caller or from `own` */
-    uint64_t expires_ms; /* in ms since 1970; 0: never */
-    uint64_t ttl_ms;     /* not 0: a command has computed expires_ms from this time to live */
-    bool has_changed;    /* commands only set this and the next field; the caller resets them */
-    bool has_new_end;    /* a command has set or removed the end, or deleted the key */
-    dkv_buf own;         /* commands change these bytes in place */
-    dkv_slice checked;   /* private: the bytes that are known to be a valid collection */
-    uint64_t work;       /* commands add what they have cost. A unit takes about a nanosecond */
+    dkv_slice bytes;      /* borrows from the caller or from `own` */
+    uint64_t expires_ms;  /* in ms since 1970; 0: never */
+    uint64_t ttl_ms;      /* not 0: a command has computed expires_ms from this time to live */
+    bool has_changed;     /* commands only set this and the next field; the caller resets them */
+    bool has_new_end;     /* a command has set or removed the end, or deleted the key */
+    bool needs_other_key; /* without a keyspace: a command has failed because it touches one */
+    dkv_buf own;          /* commands change these bytes in place */
+    dkv_slice checked;    /* private: the bytes that are known to be a valid collection */
+    uint64_t work;        /* commands add what they have cost. A unit takes about a nanosecond */
 } dkv_value;
 
 void dkv_value_free(dkv_value *value);
@@ -38,6 +39,7 @@ bool dkv_value_is_valid(dkv_type type, dkv_slice bytes);
 const char *dkv_type_name(dkv_type type);
 
 typedef struct dkv_context dkv_context;
+typedef struct dkv_keyspace dkv_keyspace;
 
 /* Runs a command, and adds one answer. */
 typedef void dkv_command_run(const dkv_context *context, dkv_args args, dkv_value *value,
@@ -49,6 +51,8 @@ struct dkv_context {
     uint64_t now_ms;
     dkv_rand *rand;
     dkv_command_run *run_script; /* for EVAL and EVAL_RO; NULL: this build has no interpreter */
+    uint8_t database;            /* of the key */
+    dkv_keyspace *keyspace;      /* the other keys, see value/keyspace.h; NULL: there are none */
 };
 
 #define DKV_ANY_TYPE (-1)
@@ -58,6 +62,20 @@ struct dkv_context {
 
 typedef struct dkv_call dkv_call;
 
+/* Which arguments are keys. The first one is at dkv_command.key_at. */
+typedef enum dkv_key_places {
+    DKV_KEYS_ONE,
+    DKV_KEYS_TWO,
+    DKV_KEYS_REST,
+    DKV_KEYS_PAIRS,    /* every other argument */
+    DKV_KEYS_BUT_LAST, /* the last argument is a timeout */
+    DKV_KEYS_COUNTED,  /* their number is before the first one */
+    DKV_KEYS_TARGET,   /* one key, a number, and so many further keys */
+    DKV_KEYS_SORT,     /* one key, and that after STORE */
+    DKV_KEYS_COPY,     /* two keys; the option DB concerns the second one */
+    DKV_KEYS_MOVE,     /* one key, also in the database that follows it */
+} dkv_key_places;
+
 /* A row of the table in table.c. */
 typedef struct dkv_command {
     const char *name;            /* in small letters */
@@ -66,10 +84,12 @@ typedef struct dkv_command {
     int8_t type;                 /* the dkv_type that a present key must have, or DKV_ANY_TYPE */
     int8_t arity;                /* as in Redis: arguments with the name; -n: at least n */
     uint8_t key_at;              /* the place of the first key among the arguments */
-    bool reads;     /* the answer tells of the value, so the user needs the right to read */
-    bool writes;    /* the key may change */
-    bool is_script; /* the user needs the right to run scripts */
-    bool is_short;  /* its answer always is, so many may be in flight */
+    uint8_t keys;                /* a dkv_key_places */
+    bool reads;        /* the answer tells of the value, so the user needs the right to read */
+    bool writes;       /* the key may change */
+    bool is_script;    /* the user needs the right to run scripts */
+    bool is_short;     /* its answer always is, so many may be in flight */
+    bool only_deletes; /* it stores no value, so a full disk allows it */
 } dkv_command;
 
 extern const dkv_command dkv_commands[];
@@ -83,8 +103,8 @@ const dkv_command *dkv_command_find(dkv_slice name);
 bool dkv_command_fits(const dkv_command *command, dkv_args args);
 
 /* Finds the command, checks the number of its arguments, its key and the type, and runs it. Any
- * failure is an answer of the kind ERROR. A command that names another key than context->key
- * fails; for a script, run_script checks that. */
+ * failure is an answer of the kind ERROR. Without a keyspace, a command that touches another key
+ * than context->key fails, and sets `needs_other_key`. */
 dkv_command_run dkv_value_run;
 
 #endif

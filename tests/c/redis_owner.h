@@ -55,7 +55,10 @@ static inline owner_key *owner_find(redis_owner *o, dkv_slice name) {
 
 static inline void owner_run(owner_key *key, dkv_args args, dkv_answers *answers) {
     dkv_rand rand = {1};
-    dkv_context context = {dkv_buf_slice(&key->name), OWNER_NOW_MS, &rand, dkv_script_run};
+    dkv_context context = {.key = dkv_buf_slice(&key->name),
+                           .now_ms = OWNER_NOW_MS,
+                           .rand = &rand,
+                           .run_script = dkv_script_run};
     dkv_value_run(&context, args, &key->value, answers);
     key->changes += key->value.has_changed;
     key->value.has_changed = false;

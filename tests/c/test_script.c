@@ -70,11 +70,11 @@ static void a_script_that_touches_a_second_key_changes_nothing(void) {
     RUN("SET", "k", "a");
     stored.has_changed = stored.has_new_end = false;
     for (size_t i = 0; i < sizeof sources / sizeof *sources; i++) {
-        CHECK(is(RUN("EVAL", sources[i], "2", "k", "j"), "-a second key, so it changes nothing"));
+        CHECK(is(RUN("EVAL", sources[i], "2", "k", "j"), "-a further key"));
         CHECK(is(RUN("GET", "k"), "'a'") && !stored.has_changed && !stored.expires_ms);
     }
     const char *const undeclared[] = {"EVAL", "return redis.call('set', '', 1)", "0", NULL};
-    CHECK(is(run_words("", undeclared), "-a key that it does not declare") && !stored.has_changed);
+    CHECK(is(run_words("", undeclared), "-a further key") && !stored.has_changed);
 }
 
 static void read_only_scripts_cannot_write(void) {

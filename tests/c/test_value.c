@@ -11,7 +11,7 @@ static dkv_value value;
 static dkv_answers answers;
 static dkv_slice rest; /* the items of the last answer */
 static dkv_rand dice;
-static dkv_context context = {{(const uint8_t *)"k", 1}, NOW_MS, &dice, NULL};
+static dkv_context context = {.key = {(const uint8_t *)"k", 1}, .now_ms = NOW_MS, .rand = &dice};
 static const uint8_t zeros[DKV_VALUE_MAX + 1];
 
 static dkv_answer run_args(const dkv_slice *at, size_t n) {

@@ -106,7 +106,7 @@ static bool are_equal(const dkv_value *a, const dkv_value *b) {
 
 static dkv_answers run(dkv_args args, dkv_value *value, uint64_t seed) {
     dkv_rand rand = {seed};
-    dkv_context context = {dkv_slice_of("k"), 1700000000000, &rand, NULL};
+    dkv_context context = {.key = dkv_slice_of("k"), .now_ms = 1700000000000, .rand = &rand};
     dkv_answers answers = {0};
     value->has_changed = value->has_new_end = false;
     dkv_value_run(&context, args, value, &answers);

@@ -1,0 +1,161 @@
+#include "value/keyspace.h"
+
+#include "base/err.h"
+#include "model/request.h"
+#include "value/call.h"
+
+const char *dkv_database_read(dkv_slice text, uint8_t *database) {
+    int64_t number;
+    if (!dkv_slice_is_number(text, &number)) return "ERR value is not an integer or out of range";
+    if (number < INT32_MIN || number > INT32_MAX) {
+        return "ERR value is out of range, value must between -2147483648 and 2147483647";
+    }
+    if (number < 0 || number >= DKV_DATABASES) return "ERR DB index is out of range";
+    *database = (uint8_t)number;
+    return NULL;
+}
+
+/* ---- the keys that commands name ---- */
+
+typedef struct walk {
+    dkv_args args;
+    dkv_named_key named;
+    dkv_key_visit *visit;
+    void *user;
+    int result;
+} walk;
+
+static void visit_range(walk *w, size_t from, size_t to, size_t step) {
+    for (size_t at = from; at < to && !w->result; at += step) {
+        w->named.key = w->args.at[at];
+        if (dkv_key_is_valid(w->named.key)) w->result = w->visit(w->user, &w->named);
+    }
+}
+
+static void visit_one(walk *w, size_t at) {
+    visit_range(w, at, at + 1, 1);
+}
+
+/* Returns false if the number before the keys is wrong, so that the command fails. */
+static bool visit_counted(walk *w, size_t from) {
+    int64_t n;
+    if (!dkv_slice_is_number(w->args.at[from - 1], &n) || n < 1 || (uint64_t)n > w->args.n - from)
+        return false;
+    visit_range(w, from, from + (size_t)n, 1);
+    return true;
+}
+
+static void visit_sort(walk *w) {
+    size_t store_at = 0;
+    for (size_t at = 2; at + 1 < w->args.n; at++) {
+        dkv_slice word = w->args.at[at];
+        if (dkv_slice_is_word(word, "store")) {
+            store_at = ++at;
+        } else if (dkv_slice_is_word(word, "by") || dkv_slice_is_word(word, "get")) {
+            at++;
+        }
+    }
+    if (store_at) visit_one(w, store_at);
+}
+
+static void visit_copy(walk *w) {
+    for (size_t at = 3; at + 1 < w->args.n; at++) {
+        if (dkv_slice_is_word(w->args.at[at], "db"))
+            dkv_database_read(w->args.at[++at], &w->named.database);
+    }
+    visit_one(w, 2);
+}
+
+int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args,
+                     dkv_key_visit *visit, void *user) {
+    walk w = {
+        args, {database, {0}, command->reads, command->writes, command->is_script}, visit, user, 0};
+    size_t first = command->key_at;
+    if (command->keys == DKV_KEYS_COUNTED) {
+        if (!visit_counted(&w, first) && !command->is_script) visit_one(&w, first);
+        return w.result;
+    }
+    visit_one(&w, first);
+    switch ((dkv_key_places)command->keys) {
+    case DKV_KEYS_TWO: visit_one(&w, first + 1); break;
+    case DKV_KEYS_REST: visit_range(&w, first + 1, args.n, 1); break;
+    case DKV_KEYS_PAIRS: visit_range(&w, first + 2, args.n, 2); break;
+    case DKV_KEYS_BUT_LAST: visit_range(&w, first + 1, args.n - 1, 1); break;
+    case DKV_KEYS_TARGET: visit_counted(&w, first + 2); break;
+    case DKV_KEYS_SORT: visit_sort(&w); break;
+    case DKV_KEYS_COPY: visit_copy(&w); break;
+    case DKV_KEYS_MOVE:
+        if (!dkv_database_read(args.at[2], &w.named.database)) visit_one(&w, first);
+        break;
+    default: break;
+    }
+    return w.result;
+}
+
+static bool is_select(dkv_args args) {
+    return args.n == 2 && dkv_slice_is_word(args.at[0], "select");
+}
+
+int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit, void *user) {
+    dkv_buf room = {0};
+    dkv_args args;
+    int result = 0;
+    while (commands.len && !result && !(result = dkv_commands_next(&commands, &room, &args))) {
+        const dkv_command *command = dkv_command_find(args.at[0]);
+        if (is_select(args)) dkv_database_read(args.at[1], &database);
+        if (command && dkv_command_fits(command, args))
+            result = dkv_command_keys(command, database, args, visit, user);
+    }
+    dkv_buf_free(&room);
+    return result;
+}
+
+/* ---- running ---- */
+
+dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key) {
+    for (const dkv_copy *copy = keyspace->copies; copy < keyspace->copies + keyspace->n; copy++) {
+        keyspace->work += DKV_WORK_VISIT + key.len / 64;
+        if (copy->database == database && dkv_slice_eq(copy->key, key)) return copy->value;
+    }
+    if (keyspace->lacks_key) return NULL;
+    keyspace->lacking_database = database;
+    keyspace->lacking_key.len = 0;
+    keyspace->lacks_memory = dkv_buf_append(&keyspace->lacking_key, key) != DKV_OK;
+    keyspace->lacks_key = !keyspace->lacks_memory;
+    return NULL;
+}
+
+void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers) {
+    dkv_value none = {0}; /* the command turns to its keys itself */
+    dkv_value_run(context, args, &none, answers);
+    context->keyspace->work += none.work;
+    answers->lacks_memory |= context->keyspace->lacks_memory;
+}
+
+static void run_select(dkv_context *context, dkv_slice number, dkv_answers *answers) {
+    const char *error = dkv_database_read(number, &context->database);
+    dkv_answers_add(answers, (dkv_answer){.kind = error ? DKV_ANSWER_ERROR : DKV_ANSWER_STATUS,
+                                          .bytes = dkv_slice_of(error ? error : "OK")});
+}
+
+bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,
+                      dkv_slice commands, uint64_t work_max, dkv_answers *answers) {
+    dkv_context inner = *context;
+    inner.database = database;
+    inner.keyspace = keyspace;
+    dkv_buf room = {0};
+    dkv_args args;
+    size_t before = answers->encoded.len;
+    while (commands.len && !keyspace->lacks_key && !answers->lacks_memory &&
+           keyspace->work <= work_max && answers->encoded.len - before <= DKV_ANSWERS_BYTES_MAX) {
+        if (dkv_commands_next(&commands, &room, &args)) {
+            answers->lacks_memory = true;
+        } else if (is_select(args)) {
+            run_select(&inner, args.at[1], answers);
+        } else {
+            dkv_keyspace_run_one(&inner, args, answers);
+        }
+    }
+    dkv_buf_free(&room);
+    return !commands.len && !keyspace->lacks_key && !answers->lacks_memory;
+}
