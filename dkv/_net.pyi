@@ -205,6 +205,7 @@ class Load:
         read_share: float,
         zipfian: bool,
         if_absent: bool,
+        missing: bool,
         seed: int,
     ) -> Load: ...
     def fill(self, wait_ms: int, /) -> bool: ...

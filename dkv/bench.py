@@ -91,6 +91,8 @@ class Workload:
     many, so that hardly any put meets an existing one."""
     timeout: float = 5.0
     """The timeout of each operation in seconds."""
+    missing: bool = False
+    """Gets ask for keys that do not exist, and "not found" is the correct answer."""
 
 
 def default_keys(size: int) -> int:
@@ -257,6 +259,7 @@ def _load(client: _net.Client, workload: Workload, outstanding: int, seed: int) 
         workload.read_share,
         workload.distribution == "zipfian",
         workload.if_absent,
+        workload.missing,
         seed,
     )
 

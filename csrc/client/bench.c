@@ -57,6 +57,7 @@ static size_t prefix_len(const dkv_bench *b) {
 
 static bool is_right(const slot *s, const dkv_client_op *op) {
     size_t len = prefix_len(s->bench);
+    if (s->bench->options.missing) return op->err == DKV_ERR_NOT_FOUND;
     if (op->value_len != s->bench->options.value_len) return false;
     return len == 0 || memcmp(op->value, s->key, len) == 0;
 }
@@ -95,15 +96,20 @@ static bool prepare_next(slot *s, dkv_client_op *op) {
     uint64_t index =
         b->options.zipfian ? dkv_zipf_key(&b->rand, keys) : dkv_rand_below(&b->rand, keys);
     dkv_bench_key(index, s->key);
+    if (is_read && b->options.missing) s->key[sizeof "bench" - 1] = '-';
     prepare(s, op, is_read);
     return true;
+}
+
+static bool has_failed(const slot *s, const dkv_client_op *op) {
+    return op->err && !(op->err == DKV_ERR_NOT_FOUND && s->bench->options.missing);
 }
 
 static void count(const slot *s, const dkv_client_op *op) {
     dkv_bench_stats *stats = &s->bench->stats;
     bool is_read = !dkv_op_writes(op->request.op);
     stats->done++;
-    if (op->err) {
+    if (has_failed(s, op)) {
         unsigned index = (unsigned)-op->err;
         stats->errors[index < DKV_BENCH_ERRORS_MAX ? index : 0]++;
     } else if (is_read && !is_right(s, op)) {
@@ -134,7 +140,7 @@ static void finish_op(slot *s, dkv_client_op *op) {
 static bool next_op(void *user, dkv_client_op *op) {
     slot *s = user;
     finish_op(s, op);
-    s->active = !op->err && prepare_next(s, op);
+    s->active = !has_failed(s, op) && prepare_next(s, op);
     return s->active;
 }
 
@@ -175,7 +181,7 @@ static bool run_one(dkv_bench *b, uint32_t wait_ms) {
     if (!done) return false;
     finish_op(s, op);
     s->active = false;
-    return !op->err;
+    return !has_failed(s, op);
 }
 
 static void run_blocking(dkv_bench *b, int64_t until_ns) {

@@ -3,8 +3,9 @@
  * operation at a time and sleeps until it is done, as the threads of a server do; many such loads,
  * each on its own thread, then share one client.
  *
- * Keys are "bench:00000000" and so on. A value begins with its key, cut to the length of the value,
- * followed by bytes that do not compress. A reply is correct if its length and this prefix are.
+ * Keys are "bench:00000000" and so on, and missing ones "bench-00000000". A value begins with its
+ * key, cut to the length of the value, followed by bytes that do not compress. A reply is correct
+ * if its length and this prefix are.
  * After a failed operation its slot is idle until the next call of dkv_bench_run, so that a cluster
  * that refuses everything at once is not asked in a busy loop. */
 #ifndef DKV_CLIENT_BENCH_H
@@ -28,6 +29,7 @@ typedef struct dkv_bench_options {
     double read_share; /* 0: writes only, 1: reads only */
     bool zipfian;      /* zipfian keys as in base/zipf.h; otherwise all keys are equally likely */
     bool if_absent;    /* writes have this condition; if a key exists, that is a correct answer */
+    bool missing;      /* reads ask for keys that are never written, and NOT_FOUND is correct */
     uint64_t seed;
     uint8_t database;
 } dkv_bench_options;

@@ -15,17 +15,18 @@ typedef struct load_object {
 /* ---- lifecycle ------------------------------------------------------------------------------ */
 
 static PyObject *load_new(PyTypeObject *type, PyObject *args, PyObject *keywords) {
-    static char *names[] = {"client",     "keys",    "size",      "outstanding", "blocking",
-                            "read_share", "zipfian", "if_absent", "seed",        NULL};
+    static char *names[] = {"client",   "keys",       "size",    "outstanding",
+                            "blocking", "read_share", "zipfian", "if_absent",
+                            "missing",  "seed",       NULL};
     const dkv_net_state *state = PyType_GetModuleState(type);
     PyObject *client;
     unsigned long long keys, size, seed;
     unsigned outstanding;
-    int blocking, zipfian, if_absent;
+    int blocking, zipfian, if_absent, missing;
     dkv_bench_options options = {0};
-    if (!PyArg_ParseTupleAndKeywords(args, keywords, "O!KKIpdppK:Load", names, state->client_type,
+    if (!PyArg_ParseTupleAndKeywords(args, keywords, "O!KKIpdpppK:Load", names, state->client_type,
                                      &client, &keys, &size, &outstanding, &blocking,
-                                     &options.read_share, &zipfian, &if_absent, &seed)) {
+                                     &options.read_share, &zipfian, &if_absent, &missing, &seed)) {
         return NULL;
     }
     options.keys = keys;
@@ -34,6 +35,7 @@ static PyObject *load_new(PyTypeObject *type, PyObject *args, PyObject *keywords
     options.blocking = blocking != 0;
     options.zipfian = zipfian != 0;
     options.if_absent = if_absent != 0;
+    options.missing = missing != 0;
     options.seed = seed;
     options.database = ((dkv_net_client *)client)->database;
     dkv_client *entered = dkv_net_client_enter(client);
@@ -205,7 +207,7 @@ static PyMethodDef load_methods[] = {
 static PyType_Slot load_slots[] = {
     {Py_tp_doc,
      "Load(client, keys, size, outstanding, blocking, read_share, zipfian, if_absent, "
-     "seed)\n--\n"
+     "missing, seed)\n--\n"
      "\nSee dkv.bench."},
     {Py_tp_new, load_new},
     {Py_tp_dealloc, load_dealloc},

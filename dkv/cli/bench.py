@@ -62,6 +62,11 @@ def size_of(text: str) -> int:
     help="Fraction of gets; the rest are puts. [default: 0]",
 )
 @click.option(
+    "--missing",
+    is_flag=True,
+    help="Gets ask for keys that do not exist; --read-share defaults to 1.",
+)
+@click.option(
     "--keys", type=int, help="Number of keys. [default: 10,000, or fewer if above 256 MB]"
 )
 @click.option(
@@ -132,7 +137,7 @@ def bench(
         raise click.UsageError(
             "--workload sets --read-share and --distribution: do not give them as well"
         )
-    reads, popular = benchmark.YCSB.get(workload or "", (0.0, "uniform"))
+    reads, popular = benchmark.YCSB.get(workload or "", (float(options["missing"]), "uniform"))
     load = benchmark.Workload(
         size=size,
         outstanding=(64 if threads == 1 else 1) if outstanding is None else outstanding,
@@ -142,6 +147,7 @@ def bench(
         distribution=distribution or popular,
         timeout=timeout,
         processes=options["processes"],
+        missing=bool(options["missing"]),
     )
     with contextlib.ExitStack() as stack:
         if connect is None:

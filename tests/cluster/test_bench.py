@@ -48,6 +48,17 @@ def test_the_json_report_is_consistent_and_has_no_errors(cluster3):
     assert result["workload"]["size"] == 1024 and result["workload"]["keys"] == 500
 
 
+def test_gets_of_missing_keys_count_as_correct_reads_and_a_value_as_wrong(cluster3):
+    options = ("--connect", seeds(cluster3), "--json", "--seconds", "0.1", "--warmup", "0")
+    result = json.loads(run(*options, "--missing", "--keys", "1").stdout)
+    assert result["errors"] == {} and result["reads"]["count"] == result["operations"] > 0
+    with cluster3.client() as client:
+        client.put("bench-00000000", b"there")
+        result = json.loads(run(*options, "--missing", "--keys", "1").stdout)
+        client.delete("bench-00000000")
+    assert result["errors"] and result["reads"]["count"] == 0
+
+
 def test_a_cluster_without_plain_addresses_serves_and_grows_through_grpc():
     with dkv.Cluster(3, plain=False) as cluster:
         cluster.add()
