@@ -2,9 +2,11 @@
  * They put the same load on other stores as csrc/client/bench.c on dkv: the same keys and values,
  * the same number of operations in flight, and a check of every reply.
  *
- *   X_load PROTOCOL fill|put|create|get ADDRESS,... SIZE KEYS CONNECTIONS DEPTH WARMUP SECONDS
+ *   X_load PROTOCOL KIND ADDRESS,... SIZE KEYS CONNECTIONS DEPTH WARMUP SECONDS
  *
- * "create" stores a key only if it does not exist. Both answers count as correct.
+ * KIND is one of `load_kinds`. "create" stores a key only if it does not exist; both answers count
+ * as correct. "miss" gets keys that nobody has stored. "transfer" reads two keys, and changes both
+ * if nobody else has done so meanwhile.
  * Prints "measuring" after the warm-up and one line of JSON at the end. The program that starts
  * this one reads the CPU time of the servers at these two moments. */
 #ifndef DKV_TESTS_LOAD_H
@@ -19,11 +21,23 @@
 
 #include "client/bench.h"
 
-#define LOAD_SERVERS_MAX 3u
+#define LOAD_SERVERS_MAX 4u
 #define LOAD_CONNECTIONS_MAX 1024u
 #define LOAD_DEPTH_MAX 4096u /* operations in flight on one connection */
 
-typedef enum load_kind { LOAD_FILL, LOAD_PUT, LOAD_CREATE, LOAD_GET } load_kind;
+#define LOAD_MISSING 50000000u /* keys from this number on are never stored before a "miss" */
+
+typedef enum load_kind {
+    LOAD_FILL,
+    LOAD_PUT,
+    LOAD_CREATE,
+    LOAD_GET,
+    LOAD_MISS,
+    LOAD_TRANSFER,
+    LOAD_KINDS
+} load_kind;
+static const char *const load_kinds[] = {"fill", "put", "create", "get", "miss", "transfer"};
+
 typedef enum load_phase { LOAD_WARMING, LOAD_MEASURING, LOAD_OVER } load_phase;
 
 typedef struct load {
@@ -66,11 +80,15 @@ static inline int64_t load_cpu(void) {
     return (int64_t)used.tv_sec * 1000000000 + used.tv_nsec;
 }
 
+static inline bool load_reads(const load *l) {
+    return l->kind == LOAD_GET || l->kind == LOAD_MISS;
+}
+
 /* Chooses the key of the next operation; returns false if the load is over. */
 static inline bool load_next(load *l, uint64_t *index) {
     if (l->phase == LOAD_OVER) return false;
     if (l->kind != LOAD_FILL) {
-        *index = dkv_rand_below(&l->rand, l->keys);
+        *index = dkv_rand_below(&l->rand, l->keys) + (l->kind == LOAD_MISS ? LOAD_MISSING : 0);
         return true;
     }
     *index = l->n_filled;
@@ -140,15 +158,11 @@ static inline void load_tick(load *l) {
 
 static inline void load_parse(load *l, int argc, char **argv) {
     if (argc != 10) {
-        load_fail(
-            argv[0],
-            "PROTOCOL fill|put|create|get ADDRESS,... SIZE KEYS CONNECTIONS DEPTH WARMUP SECONDS");
+        load_fail(argv[0], "PROTOCOL KIND ADDRESS,... SIZE KEYS CONNECTIONS DEPTH WARMUP SECONDS");
     }
     *l = (load){.protocol = argv[1]};
-    l->kind = strcmp(argv[2], "fill") == 0     ? LOAD_FILL
-              : strcmp(argv[2], "put") == 0    ? LOAD_PUT
-              : strcmp(argv[2], "create") == 0 ? LOAD_CREATE
-                                               : LOAD_GET;
+    while (l->kind < LOAD_KINDS && strcmp(argv[2], load_kinds[l->kind]) != 0) l->kind++;
+    if (l->kind == LOAD_KINDS) load_fail(argv[2], "unknown kind of load");
     for (char *server = strtok(argv[3], ","); server; server = strtok(NULL, ",")) {
         if (l->n_servers == LOAD_SERVERS_MAX) load_fail(server, "too many servers");
         l->servers[l->n_servers++] = server;

@@ -17,7 +17,7 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from dkv import bench
+from dkv import bench, tls
 from dkv.cluster import Cluster
 
 HOST = "127.0.0.1"
@@ -39,12 +39,13 @@ COMMANDS = {
 class Case:
     """One kind of load, the same for every store."""
 
-    op: str  # put, get, create (a put of a key that must not exist), or one of COMMANDS
+    op: str  # one of COMMANDS, or a kind of load in load.h: put, get, miss, create, transfer
     size: int
     outstanding: int  # operations in flight per thread
     keys: int
     processes: int = 1  # client processes
     threads: int = 1  # per process; several threads share one client
+    nodes: int = 3  # server processes; each key has three copies
 
 
 @dataclass(frozen=True)
@@ -66,6 +67,8 @@ class Measured:
 
 class Dkv:
     """A dkv cluster, measured by dkv's own client."""
+
+    protocol = "dkv"
 
     def __init__(self, name, directory, nodes, tls=False, plain=True):
         self.name = name
@@ -97,21 +100,23 @@ class Dkv:
         return self._run(case, seconds, warmup, fill=False)
 
     def _run(self, case, seconds, warmup, fill):
+        reads = case.op in ("get", "miss")
+        kinds = {"create": "if_absent", "miss": "missing", "transfer": "transfer"}
         load = bench.Workload(
             size=case.size,
             outstanding=case.outstanding,
             keys=case.keys,
-            read_share=float(case.op == "get"),
-            if_absent=case.op == "create",
+            read_share=float(reads),
             processes=case.processes,
             threads=case.threads,
+            **({kinds[case.op]: True} if case.op in kinds and not fill else {}),
         )
         addresses = self._cluster.addresses.values()
         os.environ["DKV_TLS"] = str(self._cluster.tls or "")
         result = bench.run(addresses, load, seconds=seconds, warmup=warmup, fill=fill)
         if result.errors:
             raise RuntimeError(f"{self.name}: operations failed: {result.errors}")
-        times = result.reads if case.op == "get" else result.writes
+        times = result.reads if reads else result.writes
         return Measured(
             times.count,
             result.per_second,
@@ -133,6 +138,7 @@ class Peer:
         self.directory = Path(directory)
         self.processes = []
         self.addresses = []
+        self.tls = None  # the directory with the certificates
         self._holders = []
 
     def __enter__(self):
@@ -166,7 +172,7 @@ class Peer:
             return []  # the load programs have only one thread
         if case.op == "create" and self.protocol == "memcached":
             return []  # three servers without a common decision
-        if case.op in COMMANDS and self.protocol != "redis":
+        if case.op == "transfer" or (case.op in COMMANDS and self.protocol != "redis"):
             return []
         ways = [(case.outstanding, 1)]
         if case.outstanding == 64:
@@ -223,9 +229,14 @@ class Peer:
 
     def fill(self, case):
         """Stores all keys."""
-        load = self._load("fill", case, (16, 1, self.protocol), 0, 0)
-        if load.wait() != 0:
-            raise RuntimeError(f"{self.name}: cannot store the keys")
+        for addresses in self.separate_parts():
+            load = self._load("fill", case, (16, 1, self.protocol), 0, 0, addresses)
+            if load.wait() != 0:
+                raise RuntimeError(f"{self.name}: cannot store the keys")
+
+    def separate_parts(self):
+        """The addresses of each group of servers that has keys of its own."""
+        return [self.addresses]
 
     def run(self, case, layout, warmup, seconds):
         """Runs one case once and returns its results."""
@@ -257,30 +268,35 @@ class Peer:
             (after - before) / times.count * 1e6,
         )
 
-    def _load(self, op, case, layout, warmup, seconds):
+    def _load(self, op, case, layout, warmup, seconds, addresses=None):
         connections, depth, protocol = layout
         if case.op in COMMANDS:
             protocol, command = COMMANDS[case.op]
             op = op if op == "fill" else command
-        arguments = [LOADS / self.program, protocol, op, ",".join(self.addresses), case.size]
-        arguments += [case.keys, connections, depth, warmup, seconds]
+        arguments = [LOADS / self.program, protocol, op, ",".join(addresses or self.addresses)]
+        arguments += [case.size, case.keys, connections, depth, warmup, seconds]
+        environment = os.environ | ({"LOAD_TLS": str(self.tls)} if self.tls else {})
         return subprocess.Popen(
-            [str(word) for word in arguments], stdout=subprocess.PIPE, text=True
+            [str(word) for word in arguments], stdout=subprocess.PIPE, text=True, env=environment
         )
 
 
 class DkvPlain(Peer):
-    """A dkv cluster whose first node is used like Redis. A put waits for all replicas anyway."""
+    """A dkv cluster that is used like Redis. Clients connect to as many nodes as Redis has
+    primaries. A put waits for all replicas anyway."""
 
     protocol = "redis"
 
-    def __init__(self, name, directory, nodes):
+    def __init__(self, name, directory, nodes, encrypted=False):
         super().__init__(name, directory)
         self._nodes = nodes
+        self._encrypted = encrypted
 
     def start(self):
-        self._cluster = Cluster(self._nodes, 3, directory=self.directory)
-        self.addresses = [self._cluster.plain_address("n1")]
+        self._cluster = Cluster(self._nodes, 3, directory=self.directory, tls=self._encrypted)
+        self.tls = self._cluster.tls
+        entries = self._cluster.nodes[: self._nodes // 3]
+        self.addresses = [self._cluster.plain_address(node) for node in entries]
 
     def __exit__(self, *error):
         self._cluster.close()
@@ -290,28 +306,48 @@ class DkvPlain(Peer):
 
 
 class Redis(Peer):
-    """A primary and two replicas. A put waits for both replicas."""
+    """Primaries with two replicas each, of Redis or Valkey. A put waits for both replicas."""
 
     protocol = "redis"
 
-    def __init__(self, name, directory, synced):
+    def __init__(self, name, directory, synced, nodes=3, encrypted=False, server="redis-server"):
         super().__init__(name, directory)
         self._synced = synced
+        self._nodes = nodes
+        self._server = server
+        self.tls = self.directory / "tls" if encrypted else None
 
     def start(self):
-        ports = [self.port() for _ in range(3)]
-        for port in ports:
-            data = self.directory / str(port)
-            data.mkdir()
-            command = ["redis-server", "--port", port, "--bind", HOST, "--dir", data, "--save", ""]
-            command += ["--appendonly", "yes" if self._synced else "no"]
-            command += ["--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"]
-            command += ["--repl-diskless-sync-delay", "0"]
-            if port != ports[0]:
-                command += ["--replicaof", f"{HOST} {ports[0]}"]
-            self.spawn(*command)
-        self.addresses = [f"{HOST}:{ports[0]}"]
-        self.wait_until(lambda: self._replicas_online(ports[0]) == 2)
+        if self.tls:
+            tls.issue(self.tls, {"server": [HOST]})
+        primaries = [self._start_server(None) for _ in range(self._nodes // 3)]
+        for _, port in primaries * 2:
+            self._start_server(port)
+        self.addresses = [f"{HOST}:{port}" for _, port in primaries]
+        self.wait_until(lambda: all(self._replicas_online(port) == 2 for port, _ in primaries))
+
+    def _start_server(self, primary):
+        """Returns its port without TLS, and that for the load and for replicas."""
+        port = used = self.port()
+        data = self.directory / str(port)
+        data.mkdir()
+        command = [self._server, "--port", port, "--bind", HOST, "--dir", data, "--save", ""]
+        command += ["--appendonly", "yes" if self._synced else "no"]
+        command += ["--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"]
+        command += ["--repl-diskless-sync-delay", "0"]
+        if self.tls:
+            used = self.port()
+            command += ["--tls-port", used, "--tls-replication", "yes"]
+            command += ["--tls-cert-file", self.tls / "server.pem"]
+            command += ["--tls-key-file", self.tls / "server.key"]
+            command += ["--tls-ca-cert-file", self.tls / "authority.pem"]
+        if primary:
+            command += ["--replicaof", f"{HOST} {primary}"]
+        self.spawn(*command)
+        return port, used
+
+    def separate_parts(self):
+        return [[address] for address in self.addresses]
 
     @staticmethod
     def _replicas_online(port):
@@ -371,7 +407,7 @@ class Etcd(Peer):
         return False
 
     def layouts(self, case):
-        if case.threads > 1 or case.op in COMMANDS:
+        if case.threads > 1 or case.op in (*COMMANDS, "miss"):
             return []
         name = _named(1, case.outstanding)
         ways = [(name, (1, case.outstanding, "etcd"))]

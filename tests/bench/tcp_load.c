@@ -1,13 +1,13 @@
 /* Load for Redis (RESP protocol) and memcached (text protocol), in one thread with one epoll loop.
  *
- * There are CONNECTIONS lanes, each with a socket to every server. A lane sends a batch of DEPTH
- * operations, waits until all of them are answered, and sends the next batch. With a depth of 1, a
- * lane is a client that waits for each operation.
+ * There are CONNECTIONS lanes. A lane sends a batch of DEPTH operations, waits until all of them
+ * are answered, and sends the next batch. With a depth of 1, a lane is a client that waits for each
+ * operation. For TLS, see load_socket.h.
  *
- *   redis      Writes and reads go to the first server, the primary. A batch of writes ends with
- *              WAIT 2 0, which the primary answers when both replicas have the writes.
- *   memcached  A write goes to all servers and ends when all have stored it. A read goes to one
- *              server, which depends on the key.
+ *   redis      The servers are primaries, and the lanes are divided among them. A batch of writes
+ *              ends with WAIT 2 0, which a primary answers when both replicas have the writes.
+ *   memcached  Each lane has a socket to every server. A write goes to all of them, and ends when
+ *              all have stored it. A read goes to one server, which depends on the key.
  *
  * The other protocols are those of redis, with other commands. A collection always has ITEMS items
  * with SIZE bytes in all, and each put changes one of them.
@@ -15,21 +15,13 @@
  *   hash       HSET and HGET of one field
  *   zset       ZADD, which gives one member the highest score
  *   list       LPUSH, and an LTRIM that drops the oldest item
- *   lock       SET NX PX; after its answer, EVALSHA of a script that releases the lock. These are
- * the steps of redis-py's Lock. No two operations in flight have the same key. counter    INCR.
- * With one key and one connection, each answer is the one before plus 1. */
-#include <arpa/inet.h>
-#include <errno.h>
-#include <fcntl.h>
-#include <netinet/in.h>
-#include <netinet/tcp.h>
+ *   lock       SET NX PX; after its answer, EVALSHA of a script that releases the lock. These
+ *              are the steps of redis-py's Lock. No two operations in flight have the same key.
+ *   counter    INCR. With one key and one connection, each answer is the one before plus 1. */
 #include <sys/epoll.h>
-#include <sys/socket.h>
-#include <unistd.h>
 
-#include "load.h"
+#include "load_socket.h"
 
-#define READ_BYTES 65536u
 #define ITEMS 10u
 #define STAMP_LEN 16u /* see item_of */
 #define SHA_LEN 40u
@@ -41,7 +33,7 @@
 typedef struct lane lane;
 
 typedef struct conn {
-    int fd;
+    load_socket socket;
     lane *lane;
     dkv_buf out;
     size_t sent;
@@ -78,6 +70,7 @@ typedef struct protocol {
 static load the_load;
 static const protocol *spoken;
 static lane *lanes;
+static unsigned n_conns; /* of each lane */
 static int epoll;
 static char key_prefix[32]; /* keeps the keys of each type apart */
 static char release_sha[SHA_LEN + 1];
@@ -332,7 +325,7 @@ static void add(conn *c, uint64_t index) {
     uint8_t bytes[DKV_BENCH_KEY_LEN];
     dkv_slice key = {bytes, sizeof bytes};
     dkv_bench_key(index, bytes);
-    if (the_load.kind == LOAD_GET) {
+    if (load_reads(&the_load)) {
         spoken->get(&c->out, key);
     } else {
         spoken->put(&c->out, key, load_value(&the_load, index));
@@ -345,18 +338,17 @@ static void set_full(conn *c, bool is_full) {
     c->is_full = is_full;
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = c};
     if (is_full) event.events |= EPOLLOUT;
-    if (epoll_ctl(epoll, EPOLL_CTL_MOD, c->fd, &event)) load_fail("epoll_ctl", strerror(errno));
+    if (epoll_ctl(epoll, EPOLL_CTL_MOD, c->socket.fd, &event)) load_fail("epoll", strerror(errno));
 }
 
 static void send_out(conn *c) {
     while (c->sent < c->out.len) {
-        ssize_t n = send(c->fd, c->out.data + c->sent, c->out.len - c->sent, MSG_NOSIGNAL);
-        if (n < 0 && errno == EAGAIN) {
+        size_t n = load_send(&c->socket, c->out.data + c->sent, c->out.len - c->sent);
+        if (!n) {
             set_full(c, true);
             return;
         }
-        if (n < 0) load_fail("send", strerror(errno));
-        c->sent += (size_t)n;
+        c->sent += n;
     }
     c->out.len = 0;
     c->sent = 0;
@@ -364,11 +356,11 @@ static void send_out(conn *c) {
 }
 
 static void send_batch(lane *l) {
-    if (spoken->has_wait && the_load.kind != LOAD_GET) {
+    if (spoken->has_wait && !load_reads(&the_load)) {
         append_text(&l->conns[0].out, "*3\r\n$4\r\nWAIT\r\n$1\r\n2\r\n$1\r\n0\r\n");
         l->conns[0].awaits_replicas = true;
     }
-    for (unsigned i = 0; i < the_load.n_servers; i++) send_out(&l->conns[i]);
+    for (unsigned i = 0; i < n_conns; i++) send_out(&l->conns[i]);
 }
 
 /* Returns a key near `index` that only the lane's next operation can have. */
@@ -381,17 +373,17 @@ static void begin_batch(lane *l) {
     uint64_t index;
     l->n_keys = 0;
     l->is_releasing = false;
-    for (unsigned i = 0; i < the_load.n_servers; i++) {
+    for (unsigned i = 0; i < n_conns; i++) {
         l->conns[i].n_keys = 0;
         l->conns[i].n_answered = 0;
     }
     while (l->n_keys < the_load.depth && load_next(&the_load, &index)) {
         if (spoken->release) index = own_key(l, index);
-        bool everywhere = spoken->writes_everywhere && the_load.kind != LOAD_GET;
+        bool everywhere = spoken->writes_everywhere && !load_reads(&the_load);
         if (everywhere) {
-            for (unsigned i = 0; i < the_load.n_servers; i++) add(&l->conns[i], index);
+            for (unsigned i = 0; i < n_conns; i++) add(&l->conns[i], index);
         } else {
-            add(&l->conns[spoken->has_wait ? 0 : index % the_load.n_servers], index);
+            add(&l->conns[index % n_conns], index);
         }
         l->n_keys++;
     }
@@ -414,7 +406,7 @@ static void release_batch(lane *l) {
 }
 
 static bool is_over(const lane *l) {
-    for (unsigned i = 0; i < the_load.n_servers; i++) {
+    for (unsigned i = 0; i < n_conns; i++) {
         const conn *c = &l->conns[i];
         if (c->n_answered < c->n_keys || c->awaits_replicas) return false;
     }
@@ -430,6 +422,9 @@ static bool take_answer(conn *c) {
         if (!c->awaits_replicas) return false;
         len = expect_line(in, ":2\r\n");
         c->awaits_replicas = len == 0;
+    } else if (the_load.kind == LOAD_MISS) {
+        len = expect_line(in, spoken->get == redis_get ? "$-1\r\n" : "END\r\n");
+        c->n_answered += len > 0;
     } else if (the_load.kind == LOAD_GET) {
         len = spoken->read(in, &value);
         size_t size = spoken->get == hash_get ? the_load.size / ITEMS : the_load.size;
@@ -443,11 +438,7 @@ static bool take_answer(conn *c) {
 }
 
 static void on_readable(conn *c) {
-    if (dkv_buf_reserve(&c->in, READ_BYTES)) load_fail("recv", "no memory");
-    ssize_t n = recv(c->fd, c->in.data + c->in.len, c->in.cap - c->in.len, 0);
-    if (n < 0 && errno == EAGAIN) return;
-    if (n <= 0) load_fail("recv", n ? strerror(errno) : "the server closed the connection");
-    c->in.len += (size_t)n;
+    load_receive(&c->socket, &c->in);
     while (take_answer(c)) {
     }
     if (c->parsed == c->in.len) c->in.len = c->parsed = 0;
@@ -464,34 +455,25 @@ static void on_readable(conn *c) {
 /* ---- main ----------------------------------------------------------------------------------- */
 
 static void connect_to(conn *c, lane *l, const char *server) {
-    const char *colon = strrchr(server, ':');
-    struct sockaddr_in address = {.sin_family = AF_INET};
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    address.sin_port = htons((uint16_t)(colon ? atoi(colon + 1) : 0));
-    int one = 1;
     c->lane = l;
-    c->fd = socket(AF_INET, SOCK_STREAM, 0);
-    if (connect(c->fd, (struct sockaddr *)&address, sizeof address)) {
-        load_fail(server, strerror(errno));
-    }
-    fcntl(c->fd, F_SETFL, O_NONBLOCK);
-    setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+    c->socket = load_connect(server);
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = c};
-    if (epoll_ctl(epoll, EPOLL_CTL_ADD, c->fd, &event)) load_fail("epoll_ctl", strerror(errno));
+    if (epoll_ctl(epoll, EPOLL_CTL_ADD, c->socket.fd, &event)) load_fail("epoll", strerror(errno));
 }
 
 /* Sends SCRIPT LOAD, and waits for the name of the script. */
 static void load_script(conn *c) {
     append_text(&c->out, "*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n");
     append_word(&c->out, RELEASE);
-    fcntl(c->fd, F_SETFL, 0);
     send_out(c);
-    uint8_t answer[sizeof "$40\r\n\r\n" - 1 + SHA_LEN];
-    ssize_t n = recv(c->fd, answer, sizeof answer, MSG_WAITALL);
-    if (n != (ssize_t)sizeof answer) load_fail("SCRIPT LOAD", "no answer");
-    expect((dkv_slice){answer, sizeof answer}, "$40\r\n");
-    memcpy(release_sha, answer + strlen("$40\r\n"), SHA_LEN);
-    fcntl(c->fd, F_SETFL, O_NONBLOCK);
+    while (c->in.len < strlen("$40\r\n\r\n") + SHA_LEN) {
+        struct epoll_event event;
+        if (epoll_wait(epoll, &event, 1, 10000) != 1) load_fail("SCRIPT LOAD", "no answer");
+        load_receive(&c->socket, &c->in);
+    }
+    expect(dkv_buf_slice(&c->in), "$40\r\n");
+    memcpy(release_sha, c->in.data + strlen("$40\r\n"), SHA_LEN);
+    c->in.len = 0;
 }
 
 /* A run ends while it holds locks, so each run has its own locks, and its own counters. */
@@ -521,14 +503,17 @@ int main(int argc, char **argv) {
         if (strcmp(protocols[i].name, the_load.protocol) == 0) spoken = &protocols[i];
     }
     if (!spoken) load_fail(the_load.protocol, "unknown protocol");
-    if (the_load.kind == LOAD_GET && !spoken->get) load_fail(spoken->name, "has no get");
+    if (load_reads(&the_load) && !spoken->get) load_fail(spoken->name, "has no get");
+    if (the_load.kind == LOAD_TRANSFER) load_fail(spoken->name, "has no transfer");
+    n_conns = spoken->writes_everywhere ? the_load.n_servers : 1;
     choose_key_prefix();
     lanes = calloc(the_load.connections, sizeof *lanes);
     epoll = epoll_create1(0);
     if (!lanes || epoll < 0) load_fail(argv[0], "no memory");
     for (unsigned i = 0; i < the_load.connections; i++) {
-        for (unsigned j = 0; j < the_load.n_servers; j++) {
-            connect_to(&lanes[i].conns[j], &lanes[i], the_load.servers[j]);
+        for (unsigned j = 0; j < n_conns; j++) {
+            unsigned server = spoken->writes_everywhere ? j : i % the_load.n_servers;
+            connect_to(&lanes[i].conns[j], &lanes[i], the_load.servers[server]);
         }
     }
     if (spoken->release) load_script(&lanes[0].conns[0]);

@@ -9,6 +9,8 @@ For each pair (`a`, `b`) in which `a` connects to `b`, the relay listens on an a
              sender gets no error. Attempts to connect get no answer
     refuse   existing connections are reset, and so is every new one
 
+A relay can also delay all data, in each direction by the same time.
+
 A new connection needs both directions, so the worse of the two modes applies to it.
 
 The relay is a separate process, so that the load of a test does not slow it down. `Relay` starts it
@@ -18,6 +20,7 @@ and sends it commands as lines of JSON. It ends with the test.
 import asyncio
 import contextlib
 import json
+import selectors
 import socket
 import struct
 import subprocess
@@ -37,11 +40,11 @@ Pair = tuple[str, str]
 class Relay:
     """Starts and controls the relay process; a context manager. Any thread may use it."""
 
-    def __init__(self, ports: Mapping[Pair, int]):
+    def __init__(self, ports: Mapping[Pair, int], delay_s: float = 0.0):
         """`ports` has an entry for each pair (a, b): the port on which b listens."""
         links = [[*pair, port] for pair, port in ports.items()]
         self._process = subprocess.Popen(
-            [sys.executable, __file__],
+            [sys.executable, __file__, str(delay_s)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             start_new_session=True,  # Ctrl-C is meant for the test
@@ -85,7 +88,8 @@ class Relay:
 class Direction:
     """The mode for data from one sender to one receiver."""
 
-    def __init__(self):
+    def __init__(self, delay_s):
+        self.delay_s = delay_s
         self.mode = "pass"
         self.is_open = asyncio.Event()
         self.is_open.set()
@@ -159,7 +163,7 @@ class Link:
             if "refuse" in (self.forward.mode, self.backward.mode):
                 self.reset()
             await asyncio.gather(
-                copy(near_in, far, self.forward.is_open), copy(far_in, near, self.backward.is_open)
+                copy(near_in, far, self.forward), copy(far_in, near, self.backward)
             )
             far.close()
             self.writers.remove(far)
@@ -173,13 +177,19 @@ class Link:
             abort(writer)
 
 
-async def copy(reader, writer, is_open):
-    """Copies data and the end of one direction, but only while `is_open` is set."""
+async def copy(reader, writer, direction):
+    """Copies data and the end of one direction, but only while that is open."""
+    is_open, delay_s = direction.is_open, direction.delay_s
     try:
         while chunk := await reader.read(CHUNK_BYTES):
             await is_open.wait()
-            writer.write(chunk)
+            if delay_s:
+                asyncio.get_running_loop().call_later(delay_s, writer.write, chunk)
+            else:
+                writer.write(chunk)
             await writer.drain()
+        if delay_s:
+            await asyncio.sleep(delay_s)
         await is_open.wait()
         writer.write_eof()
     except OSError:
@@ -209,13 +219,13 @@ def execute(command, directions, links):
             links[a, b].reset()
 
 
-async def serve():
+async def serve(delay_s):
     """Reads the list of links from the first line, then a command from each further line."""
     commands = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(
         lambda: asyncio.StreamReaderProtocol(commands), sys.stdin
     )
-    directions = defaultdict(Direction)
+    directions = defaultdict(lambda: Direction(delay_s))
     links = {
         (a, b): Link(port, directions[a, b], directions[b, a])
         for a, b, port in json.loads(await commands.readline())
@@ -227,4 +237,7 @@ async def serve():
 
 
 if __name__ == "__main__":
-    asyncio.run(serve())
+    delay = float(sys.argv[1])
+    # epoll rounds each wait up to whole milliseconds.
+    selector = selectors.SelectSelector() if delay else selectors.DefaultSelector()
+    asyncio.SelectorEventLoop(selector).run_until_complete(serve(delay))

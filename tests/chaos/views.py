@@ -20,11 +20,11 @@ MAP = "/dkv.v1.KV/Map"
 
 
 @contextlib.contextmanager
-def relayed(cluster: dkv.Cluster, clients: tuple[str, ...]) -> Iterator[Relay]:
+def relayed(cluster: dkv.Cluster, clients: tuple[str, ...], delay_s=0.0) -> Iterator[Relay]:
     """Restarts the nodes of `cluster` with a relay between them and `clients`."""
     ports = {node: int(address.split(":")[1]) for node, address in cluster.addresses.items()}
     ends = itertools.product(cluster.nodes + clients, cluster.nodes)
-    with Relay({(a, b): ports[b] for a, b in ends if a != b}) as relay:
+    with Relay({(a, b): ports[b] for a, b in ends if a != b}, delay_s) as relay:
         for node in cluster.nodes:
             cluster.stop(node)
             file = cluster.configuration(node)

@@ -1,0 +1,136 @@
+"""The measurements of `make bench` that are no steady load.
+
+Each is a function that gets an empty directory, and returns its figures by their labels.
+"""
+
+import socket
+import statistics
+import sys
+import time
+from pathlib import Path
+
+import peers
+import redis
+
+import dkv
+from dkv import bench
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from chaos import views
+from chaos.relay import HOST, Relay
+
+VALUE = bytes(1000)
+
+
+def median_s(call, times):
+    """The median duration of a call."""
+    durations = []
+    for _ in range(times):
+        start = time.perf_counter()
+        call()
+        durations.append(time.perf_counter() - start)
+    return statistics.median(durations)
+
+
+def prefixes(directory):
+    """Lists 100 keys among many others, right after these were written."""
+    figures = {}
+    wanted = {f"wanted:{i}".encode() for i in range(100)}
+
+    def check(keys):
+        assert set(keys) == wanted
+
+    with (
+        dkv.Cluster(3, directory=directory) as cluster,
+        cluster.client() as client,
+        redis.Redis(*cluster.plain_address("n1").split(":")) as port,
+    ):
+        client.put_many(dict.fromkeys(wanted, VALUE))
+        listings = {
+            "dkv's client": lambda: check(client.keys("wanted:")),
+            "SCAN MATCH": lambda: check(port.scan_iter("wanted:*")),
+        }
+        for others in (200_000, 2_000_000):
+            load = bench.Workload(size=100, keys=others, read_share=1)
+            bench.run(cluster.addresses.values(), load, seconds=0.1, warmup=0)
+            for name, listing in listings.items():
+                figures[f"among {others:,} others, {name}, s"] = median_s(listing, 3)
+    return figures
+
+
+def python_program(directory):
+    """One thread gets and puts one value of 1,000 bytes after the other."""
+    with (
+        dkv.Cluster(3, directory=directory / "dkv") as cluster,
+        cluster.client() as client,
+        redis.Redis(*cluster.plain_address("n1").split(":")) as port,
+        peers.Redis("Redis", directory / "redis", synced=True) as server,
+        redis.Redis(*server.addresses[0].split(":")) as other,
+    ):
+
+        def put_and_wait():
+            other.pipeline(transaction=False).set("key", VALUE).wait(2, 0).execute()
+
+        calls = {
+            "put, dkv's client": lambda: client.put("key", VALUE),
+            "put, redis-py with dkv": lambda: port.set("key", VALUE),
+            "put, redis-py with Redis": put_and_wait,
+            "get, dkv's client": lambda: client.get("key"),
+            "get, redis-py with dkv": lambda: port.get("key"),
+            "get, redis-py with Redis": lambda: other.get("key"),
+        }
+        rounds = [{name: median_s(call, 300) for name, call in calls.items()} for _ in range(5)]
+    return {f"{name}, µs": 1e6 * statistics.median(one[name] for one in rounds) for name in calls}
+
+
+def round_trip_s(delay_s):
+    """The time that a byte and its answer need through a relay."""
+    with (
+        socket.create_server((HOST, 0)) as listener,
+        Relay({("a", "b"): listener.getsockname()[1]}, delay_s) as relay,
+        socket.create_connection(relay.address("a", "b").split(":")) as a,
+        listener.accept()[0] as b,
+    ):
+
+        def there_and_back():
+            a.sendall(b"x")
+            b.sendall(b.recv(1))
+            a.recv(1)
+
+        return median_s(there_and_back, 30)
+
+
+def latencies_s(directory, delay_s):
+    """The median latencies of a client that is next to all nodes, which are apart."""
+    with (
+        dkv.Cluster(3, directory=directory) as cluster,
+        views.relayed(cluster, (), delay_s) as relay,
+    ):
+        cluster.wait_ready()
+        with views.connect(cluster, relay, None) as client:
+            calls = {
+                "put": lambda: client.put("key", VALUE),
+                "get": lambda: client.get("key"),
+                "get of a missing key": lambda: client.get("missing", None),
+                "increment": lambda: client.increment("counter"),
+            }
+            return {name: median_s(call, 41) for name, call in calls.items()}
+
+
+def distance(directory):
+    """Counts latencies in round trips between the nodes."""
+    figures = {}
+    for ms in (1, 20):
+        delay_s = ms / 2000
+        trip_s = round_trip_s(delay_s)
+        figures[f"{ms} ms: a round trip with the relay, ms"] = 1000 * trip_s
+        for name, latency_s in latencies_s(directory / str(ms), delay_s).items():
+            figures[f"{ms} ms: {name}, round trips"] = latency_s / trip_s
+    return figures
+
+
+ALL = {
+    "listing 100 keys with a prefix": prefixes,
+    "a Python program": python_program,
+    "distant nodes": distance,
+}
