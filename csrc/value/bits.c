@@ -224,3 +224,42 @@ void dkv_run_bitfield(dkv_call *call) {
     dkv_say_many(call, DKV_ANSWER_ARRAY, n);
     for (size_t i = 0; i < n && !call->has_failed; i++) run_field(call, &fields[i], bytes);
 }
+
+/* ---- BITOP ---- */
+
+typedef enum logic { AND, OR, XOR, NOT } logic;
+
+/* A shorter input counts as padded with zeros. */
+static void apply(logic how, uint8_t *result, size_t len, dkv_slice input) {
+    const uint8_t *bytes = input.data;
+    for (size_t i = 0; how == AND && i < input.len; i++) result[i] &= bytes[i];
+    for (size_t i = 0; how == OR && i < input.len; i++) result[i] |= bytes[i];
+    for (size_t i = 0; how >= XOR && i < input.len; i++) result[i] ^= bytes[i];
+    if (how == AND) memset(result + input.len, 0, len - input.len);
+}
+
+void dkv_run_bitop(dkv_call *call) {
+    static const char *const words[] = {"and", "or", "xor", "not"};
+    unsigned how = AND;
+    size_t len = 0;
+    while (how <= NOT && !dkv_call_has(call, 1, words[how])) how++;
+    if (how > NOT) dkv_fail_syntax(call);
+    if (how == NOT && call->n != 4)
+        dkv_fail(call, "ERR BITOP NOT must be called with a single source key.");
+    for (size_t i = 3; i < call->n && dkv_call_turn(call, i) && dkv_call_open(call); i++) {
+        if (call->value->bytes.len > len) len = call->value->bytes.len;
+    }
+    call->work += (uint64_t)len * (call->n - 3);
+    uint8_t *result = dkv_call_has_time(call) ? dkv_call_room(call, len, 1) : NULL;
+    if (!result) return;
+    if (how == AND || how == NOT) memset(result, 0xFF, len);
+    for (size_t i = 3; i < call->n && dkv_call_turn(call, i); i++)
+        apply((logic)how, result, len, call->value->bytes);
+    dkv_say_size(call, len);
+    dkv_call_turn(call, 2);
+    if (!len) {
+        dkv_call_delete(call);
+    } else if (dkv_call_put(call, (dkv_slice){result, len})) {
+        dkv_call_persist(call);
+    }
+}

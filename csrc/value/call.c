@@ -49,6 +49,8 @@ bool dkv_fail_arity(dkv_call *call) {
 }
 
 bool dkv_fail_memory(dkv_call *call) {
+    if (call->context->keyspace)
+        call->answers->lacks_memory = true; /* another key may have changed */
     return dkv_fail(call, "OOM the node has no memory for this command");
 }
 
@@ -64,8 +66,14 @@ bool dkv_fail_answer_size(dkv_call *call) {
                     dkv_count_text(DKV_ANSWER_MAX, limit));
 }
 
-bool dkv_fail_other_key(dkv_call *call) {
-    call->value->needs_other_key |= !call->has_failed;
+bool dkv_call_has_time(dkv_call *call) {
+    if (call->work - call->earlier_work <= DKV_WORK_KEYS_MAX) return !call->has_failed;
+    return dkv_fail(call, "ERR '%s' would keep the node busy for too long: name fewer keys",
+                    call->command->name);
+}
+
+static bool fail_other_key(dkv_call *call) {
+    call->value->needs_other_key = true;
     return dkv_fail(call, "ERR '%s' names a second key, which needs a transaction",
                     call->command->name);
 }
@@ -87,11 +95,9 @@ bool dkv_arg_negatable(dkv_call *call, size_t at, int64_t *out) {
                     -INT64_MAX, INT64_MAX);
 }
 
-bool dkv_arg_keys(dkv_call *call, size_t from, size_t to) {
-    for (size_t i = from; i < to; i++) {
-        if (!dkv_slice_eq(call->arg[i], call->key)) return dkv_fail_other_key(call);
-    }
-    return true;
+bool dkv_arg_keys(dkv_call *call, size_t from, size_t step) {
+    while (from < call->n && dkv_call_turn(call, from)) from += step;
+    return !call->has_failed;
 }
 
 void dkv_say(dkv_call *call, dkv_answer answer) {
@@ -146,7 +152,7 @@ bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
         if (!value) return dkv_fail(call, "ERR the transaction lacks a key");
         call->value = value;
     } else if (database != context->database || !dkv_slice_eq(key, context->key)) {
-        return dkv_fail_other_key(call);
+        return fail_other_key(call);
     }
     if (!call->value->is_present) call->value->bytes = (dkv_slice){0};
     call->key = key;
@@ -220,6 +226,14 @@ uint8_t *dkv_call_widen(dkv_call *call, uint64_t len) {
     uint8_t *to = own_string(call, len > kept ? len : kept, kept);
     if (to && len > kept) memset(to + kept, 0, (size_t)len - kept);
     return to;
+}
+
+void dkv_call_assign(dkv_call *call, const dkv_value *other) {
+    if (!dkv_call_put(call, other->bytes)) return;
+    dkv_call_changed(call, other->type);
+    call->value->expires_ms = other->expires_ms;
+    call->value->ttl_ms = other->ttl_ms;
+    call->value->has_new_end = true;
 }
 
 void dkv_call_delete(dkv_call *call) {

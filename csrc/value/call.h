@@ -1,7 +1,8 @@
 /* What the function of a command works with: its arguments, the value, and its answer.
  *
  * The function checks its arguments and opens the value in the same order as Redis, so that it
- * gives the same error if several things are wrong. It changes the value last, in one step.
+ * gives the same error if several things are wrong. It changes the value last, in one step. If it
+ * changes several values, only the first change may fail, except for lack of memory.
  *
  * The first failure replaces all that the command has answered. From then on, the functions of this
  * header neither answer nor change anything. Those that return a bool return false if they fail. */
@@ -19,7 +20,8 @@ enum {
     DKV_BY_SCORE = 8, /* ranges: not by place */
     DKV_BY_NAME = 16, /* ranges: not by place */
     DKV_ONLY_EXISTING = 32,
-    DKV_STORES = 64, /* the result replaces the value */
+    DKV_STORES = 64,       /* the result replaces the value of the first key */
+    DKV_HAS_TIMEOUT = 128, /* which is only checked: waiting is up to the session */
 };
 
 /* The work of common steps. */
@@ -29,6 +31,9 @@ enum {
 #define DKV_WORK_EDIT 100u     /* inserting or removing an item, without moving the others */
 #define DKV_WORK_SORT 500u     /* sorting an item, or converting its number */
 #define DKV_BYTES_PER_WORK 16u /* copying or comparing */
+
+/* A command whose work grows with the number of its keys fails after so much. */
+#define DKV_WORK_KEYS_MAX 300000000u
 
 struct dkv_call {
     const dkv_context *context;
@@ -41,9 +46,10 @@ struct dkv_call {
     dkv_answers *answers;
     size_t answer_at; /* where the answer of this command begins */
     bool has_failed;
-    uint64_t work;  /* see dkv_value. Each loop over the value adds to it */
-    dkv_buf edits;  /* see value/edit.h */
-    void *rooms[4]; /* from dkv_call_room */
+    uint64_t earlier_work; /* the part of `work` that other commands have done */
+    uint64_t work;         /* see dkv_value. Each loop over the value adds to it */
+    dkv_buf edits;         /* see value/edit.h */
+    void *rooms[4];        /* from dkv_call_room */
 };
 
 static inline bool dkv_call_is(const dkv_call *call, unsigned variant) {
@@ -68,7 +74,9 @@ bool dkv_fail_arity(dkv_call *call);
 bool dkv_fail_memory(dkv_call *call);
 bool dkv_fail_size(dkv_call *call);
 bool dkv_fail_answer_size(dkv_call *call);
-bool dkv_fail_other_key(dkv_call *call);
+
+/* Fails if the command has done more than DKV_WORK_KEYS_MAX. */
+bool dkv_call_has_time(dkv_call *call);
 
 /* The arguments of "%.*s" for the beginning of a slice. */
 #define DKV_QUOTED(slice) \
@@ -84,8 +92,8 @@ bool dkv_arg_negatable(dkv_call *call, size_t at, int64_t *out);
 /* Fails with this error if the argument is no integer, or is below `least`. */
 bool dkv_arg_at_least(dkv_call *call, size_t at, int64_t least, const char *error, int64_t *out);
 
-/* Whether the arguments from `from` to before `to` all name the key of the value. */
-bool dkv_arg_keys(dkv_call *call, size_t from, size_t to);
+/* Whether the command can turn to the keys from `from` on, in steps of `step`. */
+bool dkv_arg_keys(dkv_call *call, size_t from, size_t step);
 
 /* ---- answers ---- */
 
@@ -123,6 +131,9 @@ bool dkv_call_put(dkv_call *call, dkv_slice bytes);
 /* Pads the opened string with zeros if it has fewer than `len` bytes. Returns its bytes, which the
  * command may change, or NULL after a failure. */
 uint8_t *dkv_call_widen(dkv_call *call, uint64_t len);
+
+/* Replaces the value and its end with those of another key, which the command has opened. */
+void dkv_call_assign(dkv_call *call, const dkv_value *other);
 
 void dkv_call_delete(dkv_call *call);
 

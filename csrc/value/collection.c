@@ -2,6 +2,8 @@
 
 #include <stdlib.h>
 
+#include "value/numbers.h"
+
 dkv_span dkv_span_of(int64_t first, int64_t last, size_t n) {
     int64_t len = (int64_t)n;
     if (first < 0) first = first < -len ? 0 : first + len;
@@ -140,22 +142,40 @@ bool dkv_arg_side(dkv_call *call, size_t at, const char *beginning, const char *
     return *is_end || dkv_call_has(call, at, beginning) || dkv_fail_syntax(call);
 }
 
+bool dkv_arg_timeout(dkv_call *call, size_t at) {
+    long double seconds;
+    if (!dkv_number_is_long_double(call->arg[at], &seconds))
+        return dkv_fail(call, "ERR timeout is not a float or out of range");
+    long double ms = seconds * 1000;
+    if (ms <= -1 || ms >= 0x1p63L) return dkv_fail(call, "ERR timeout is negative");
+    return ms < 0x1p63L - (long double)call->context->now_ms ||
+           dkv_fail(call, "ERR timeout is out of range");
+}
+
+/* Opens the first of these keys that is present. If there is none, it answers and returns false. */
+static bool open_first(dkv_call *call, size_t from, size_t to) {
+    for (size_t i = from; i < to && dkv_call_turn(call, i) && dkv_call_open(call); i++) {
+        if (call->items.n) return true;
+    }
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_NIL_ARRAY});
+    return false;
+}
+
 bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char *end,
                                dkv_span *span, bool *is_end) {
     int64_t keys, count = 1;
-    if (!dkv_arg_at_least(call, 1, 1, "numkeys should be greater than 0", &keys)) return false;
-    size_t side_at = (uint64_t)keys < call->n ? 2 + (size_t)keys : call->n, next = side_at + 1;
+    size_t first = call->command->key_at;
+    if (!dkv_arg_at_least(call, first - 1, 1, "numkeys should be greater than 0", &keys))
+        return false;
+    size_t side_at = (uint64_t)keys < call->n ? first + (size_t)keys : call->n, next = side_at + 1;
     if (!dkv_arg_side(call, side_at, beginning, end, is_end)) return false;
     if (dkv_call_has(call, next, "count") && next + 1 < call->n) {
         dkv_arg_at_least(call, next + 1, 1, "count should be greater than 0", &count);
         next += 2;
     }
     if (next < call->n) dkv_fail_syntax(call);
-    if (!dkv_arg_keys(call, 2, side_at) || !dkv_call_open(call)) return false;
-    if (!call->items.n) {
-        dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_NIL_ARRAY});
-        return false;
-    }
+    if (dkv_call_is(call, DKV_HAS_TIMEOUT)) dkv_arg_timeout(call, 1);
+    if (!open_first(call, first, side_at)) return false;
     *span = dkv_span_at_side(*is_end, count, call->items.n);
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
     dkv_say_bytes(call, call->key);
@@ -163,6 +183,18 @@ bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char
 }
 
 /* ---- commands that are the same for several types ---- */
+
+/* BLPOP, BRPOP, BZPOPMIN and BZPOPMAX. */
+void dkv_run_bpop(dkv_call *call) {
+    if (!dkv_arg_timeout(call, call->n - 1) || !open_first(call, 1, call->n - 1)) return;
+    bool has_score = call->command->type == DKV_TYPE_SORTED_SET;
+    size_t at = dkv_call_is(call, DKV_REVERSE) ? call->items.n - 1 : 0;
+    dkv_say_many(call, DKV_ANSWER_ARRAY, 2u + has_score);
+    dkv_say_bytes(call, call->key);
+    dkv_say_item(call, dkv_items_at(&call->items, at), has_score);
+    dkv_edit_remove(call, at, 1);
+    dkv_edit_apply(call);
+}
 
 void dkv_run_count(dkv_call *call) {
     if (dkv_call_open(call)) dkv_say_size(call, call->items.n);

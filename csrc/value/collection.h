@@ -56,8 +56,11 @@ bool dkv_arg_pop_count(dkv_call *call, int64_t *count);
 /* Reads one of two words. Sets *is_end if it is the second one. */
 bool dkv_arg_side(dkv_call *call, size_t at, const char *beginning, const char *end, bool *is_end);
 
-/* Begins LMPOP or ZMPOP: reads the arguments, opens the value, and answers up to the array of the
- * items. Returns false if there is nothing more to do. */
+/* Checks the timeout of a blocking pop. */
+bool dkv_arg_timeout(dkv_call *call, size_t at);
+
+/* Begins LMPOP or ZMPOP: reads the arguments, opens the first value that has items, and answers up
+ * to the array of the items. Returns false if there is nothing more to do. */
 bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char *end,
                                dkv_span *span, bool *is_end);
 

@@ -1,5 +1,6 @@
 /* Commands for keys of any type. */
 #include "value/ends.h"
+#include "value/keyspace.h"
 
 static bool fail_time(dkv_call *call, const char *reason) {
     dkv_fail(call, "ERR invalid expire time in '%s' command%s", call->command->name, reason);
@@ -91,14 +92,82 @@ void dkv_run_persist(dkv_call *call) {
 }
 
 void dkv_run_del(dkv_call *call) {
-    if (!dkv_arg_keys(call, 2, call->n)) return;
-    dkv_say_integer(call, call->value->is_present);
-    dkv_call_delete(call);
+    size_t n = 0;
+    dkv_arg_keys(call, 2, 1);
+    for (size_t i = 1; i < call->n && dkv_call_turn(call, i); i++) {
+        n += call->value->is_present;
+        dkv_call_delete(call);
+    }
+    dkv_say_size(call, n);
 }
 
 void dkv_run_exists(dkv_call *call) {
-    if (dkv_arg_keys(call, 2, call->n))
-        dkv_say_size(call, call->value->is_present ? call->n - 1 : 0);
+    size_t n = 0;
+    for (size_t i = 1; i < call->n && dkv_call_turn(call, i); i++) n += call->value->is_present;
+    dkv_say_size(call, n);
+}
+
+/* Copies the value of the first key to another one. Returns whether it did. */
+static bool copy_to(dkv_call *call, uint8_t database, dkv_slice key, bool replaces) {
+    const dkv_value *source = call->value;
+    if (!source->is_present || !dkv_call_open_as(call, source->type)) return false;
+    if (!dkv_call_turn_to(call, database, key) || call->value == source) return false;
+    if (call->value->is_present && !replaces) return false;
+    dkv_call_assign(call, source);
+    return !call->has_failed;
+}
+
+static bool move_to(dkv_call *call, uint8_t database, dkv_slice key, bool replaces) {
+    if (!copy_to(call, database, key, replaces) || !dkv_call_turn(call, 1)) return false;
+    dkv_call_delete(call);
+    return true;
+}
+
+static bool rename_key(dkv_call *call, bool replaces) {
+    if (!call->value->is_present) return dkv_fail(call, "ERR no such key");
+    return move_to(call, call->context->database, call->arg[2], replaces);
+}
+
+void dkv_run_rename(dkv_call *call) {
+    rename_key(call, true);
+    dkv_say_ok(call);
+}
+
+void dkv_run_renamenx(dkv_call *call) {
+    dkv_say_integer(call, rename_key(call, false));
+}
+
+static void read_database(dkv_call *call, size_t at, uint8_t *database) {
+    const char *error = dkv_database_read(call->arg[at], database);
+    if (error) dkv_fail(call, "%s", error);
+}
+
+static bool is_elsewhere(dkv_call *call, uint8_t database, dkv_slice key) {
+    if (database != call->context->database || !dkv_slice_eq(key, call->key)) return true;
+    return dkv_fail(call, "ERR source and destination objects are the same");
+}
+
+void dkv_run_move(dkv_call *call) {
+    uint8_t database = call->context->database;
+    read_database(call, 2, &database);
+    if (is_elsewhere(call, database, call->key))
+        dkv_say_integer(call, move_to(call, database, call->key, false));
+}
+
+void dkv_run_copy(dkv_call *call) {
+    uint8_t database = call->context->database;
+    bool replaces = false;
+    for (size_t i = 3; i < call->n; i++) {
+        if (dkv_call_has(call, i, "replace")) {
+            replaces = true;
+        } else if (dkv_call_has(call, i, "db") && i + 1 < call->n) {
+            read_database(call, ++i, &database);
+        } else {
+            dkv_fail_syntax(call);
+        }
+    }
+    if (is_elsewhere(call, database, call->arg[2]))
+        dkv_say_integer(call, copy_to(call, database, call->arg[2], replaces));
 }
 
 const char *dkv_type_name(dkv_type type) {

@@ -51,17 +51,24 @@ void dkv_run_lmpop(dkv_call *call) {
     dkv_edit_apply(call);
 }
 
-static void rotate(dkv_call *call, bool from_right, bool to_right) {
-    if (!dkv_arg_keys(call, 2, 3) || !dkv_call_open(call)) return;
-    if (!call->items.n) {
+/* The target changes first, because it may be full. */
+static void move(dkv_call *call, bool from_right, bool to_right) {
+    if (dkv_call_is(call, DKV_HAS_TIMEOUT)) dkv_arg_timeout(call, call->n - 1);
+    if (!dkv_call_open(call) || !call->items.n) {
         dkv_say_nil(call);
         return;
     }
+    const dkv_value *source = call->value;
     size_t from = from_right ? call->items.n - 1 : 0;
     dkv_slice element = dkv_items_name(&call->items, from);
     dkv_say_bytes(call, element);
-    dkv_edit_remove(call, from, 1);
+    if (!dkv_call_turn(call, 2) || !dkv_call_open(call)) return;
     insert(call, to_right ? call->items.n : 0, element);
+    if (call->value != source) {
+        dkv_edit_apply(call);
+        if (!dkv_call_turn(call, 1) || !dkv_call_open(call)) return;
+    }
+    dkv_edit_remove(call, from, 1);
     dkv_edit_apply(call);
 }
 
@@ -69,12 +76,12 @@ void dkv_run_lmove(dkv_call *call) {
     bool from_right, to_right;
     if (dkv_arg_side(call, 3, "left", "right", &from_right) &&
         dkv_arg_side(call, 4, "left", "right", &to_right)) {
-        rotate(call, from_right, to_right);
+        move(call, from_right, to_right);
     }
 }
 
 void dkv_run_rpoplpush(dkv_call *call) {
-    rotate(call, true, false);
+    move(call, true, false);
 }
 
 /* Whether the list has an item at the index in argument 2. */

@@ -120,7 +120,7 @@ void dkv_run_zrange(dkv_call *call) {
     options o = {.how = call->command->variant, .count = -1};
     size_t at = o.how & DKV_STORES ? 3 : 2;
     dkv_span span;
-    if (!dkv_arg_keys(call, 2, at) || !read_options(call, at + 2, &o) ||
+    if (!read_options(call, at + 2, &o) || (at == 3 && !dkv_call_turn(call, 2)) ||
         !open_range(call, o.how, at, &span))
         return;
     bool is_reverse = o.how & DKV_REVERSE;
@@ -129,6 +129,7 @@ void dkv_run_zrange(dkv_call *call) {
         dkv_say_span(call, o.has_scores ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY, span, is_reverse);
         return;
     }
+    dkv_call_turn(call, 1);
     for (size_t i = 0; i < span.n; i++)
         dkv_edit_insert(call, 0, dkv_items_at(&call->items, span.at + i));
     dkv_say_size(call, span.n);

@@ -3,7 +3,8 @@
 #include "value/numbers.h"
 
 typedef struct options {
-    bool is_reverse, is_alpha, keeps_order, stores;
+    bool is_reverse, is_alpha, keeps_order;
+    size_t store_at; /* the place of the target among the arguments, or 0 */
     int64_t offset, count;
     bool *gets; /* for each GET: whether it means the element, and not a key that cannot exist */
     size_t gets_n;
@@ -12,7 +13,9 @@ typedef struct options {
 /* Returns the pattern. Without a star, it names no key. */
 static dkv_slice read_pattern(dkv_call *call, size_t at) {
     dkv_slice pattern = call->arg[at];
-    if (pattern.len && memchr(pattern.data, '*', pattern.len)) dkv_fail_other_key(call);
+    if (pattern.len && memchr(pattern.data, '*', pattern.len))
+        dkv_fail(call,
+                 "ERR dkv does not sort by other keys: BY and GET take no pattern with a star");
     return pattern;
 }
 
@@ -28,8 +31,7 @@ static bool read_options(dkv_call *call, options *o) {
             dkv_arg_integer(call, ++i, &o->offset);
             dkv_arg_integer(call, ++i, &o->count);
         } else if (dkv_call_has(call, i, "store") && left && call->command->writes) {
-            i++;
-            o->stores = dkv_arg_keys(call, i, i + 1);
+            o->store_at = ++i;
         } else if (dkv_call_has(call, i, "by") && left) {
             read_pattern(call, ++i);
             o->keeps_order = true;
@@ -70,13 +72,14 @@ void dkv_run_sort(dkv_call *call) {
     if (!items) return;
     uint64_t offset = o.offset < 0 ? 0 : (uint64_t)o.offset;
     dkv_span span = dkv_span_limit((dkv_span){0, call->items.n}, offset, o.count, o.is_reverse);
-    dkv_answer_kind kind = o.stores ? DKV_ANSWER_INTEGER : DKV_ANSWER_ARRAY;
+    if (o.store_at) dkv_call_turn(call, o.store_at);
+    dkv_answer_kind kind = o.store_at ? DKV_ANSWER_INTEGER : DKV_ANSWER_ARRAY;
     uint64_t n = (uint64_t)span.n * o.gets_n;
     dkv_say(call, (dkv_answer){.kind = kind, .number = (int64_t)n, .n = (uint32_t)n});
     for (uint64_t i = 0; i < n && !call->has_failed; i++) {
         size_t at = dkv_span_place(span, (size_t)(i / o.gets_n), o.is_reverse);
         bool is_element = o.gets[i % o.gets_n];
-        if (o.stores) {
+        if (o.store_at) {
             dkv_edit_insert(call, 0, is_element ? items[at] : (dkv_item){0});
         } else if (is_element) {
             dkv_say_bytes(call, items[at].name);
@@ -84,5 +87,5 @@ void dkv_run_sort(dkv_call *call) {
             dkv_say_nil(call);
         }
     }
-    if (o.stores) dkv_edit_store(call, DKV_TYPE_LIST);
+    if (o.store_at) dkv_edit_store(call, DKV_TYPE_LIST);
 }

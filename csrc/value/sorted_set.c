@@ -1,4 +1,4 @@
-/* Commands for the members of sorted sets. Those for ranges are in ranges.c. */
+/* Commands for the members of sorted sets. See also ranges.c and combine.c. */
 #include <math.h>
 
 #include "value/collection.h"
@@ -155,80 +155,4 @@ void dkv_run_zmpop(dkv_call *call) {
     }
     dkv_edit_remove(call, span.at, span.n);
     dkv_edit_apply(call);
-}
-
-/* ---- ZUNION and its relatives, for a single set or sorted set ---- */
-
-/* Returns the place of the first option, or 0 after a failure. */
-static size_t open_input(dkv_call *call) {
-    size_t at = dkv_call_is(call, DKV_STORES) ? 2 : 1;
-    int64_t keys;
-    if (!dkv_arg_integer(call, at, &keys)) return 0;
-    if (keys < 1)
-        dkv_fail(call, "ERR at least 1 input key is needed for '%s' command", call->command->name);
-    if (keys > (int64_t)(call->n - at - 1)) dkv_fail_syntax(call);
-    if (keys > 1) dkv_fail_other_key(call);
-    dkv_arg_keys(call, at + 1, at + 2);
-    bool is_set = call->value->type == DKV_TYPE_SET;
-    return dkv_call_open_as(call, is_set ? DKV_TYPE_SET : DKV_TYPE_SORTED_SET) ? at + 2 : 0;
-}
-
-static bool is_aggregate(const dkv_call *call, size_t at) {
-    return dkv_call_has(call, at, "sum") || dkv_call_has(call, at, "min") ||
-           dkv_call_has(call, at, "max");
-}
-
-static void combine(dkv_call *call, bool has_weights) {
-    bool stores = dkv_call_is(call, DKV_STORES), has_scores = false;
-    double weight = 1;
-    for (size_t i = open_input(call); !call->has_failed && i < call->n; i++) {
-        if (has_weights && dkv_call_has(call, i, "weights") && i + 1 < call->n) {
-            if (!dkv_number_is_double(call->arg[++i], &weight))
-                dkv_fail(call, "ERR weight value is not a float");
-        } else if (has_weights && dkv_call_has(call, i, "aggregate") && is_aggregate(call, i + 1)) {
-            i++;
-        } else if (!stores && dkv_call_has(call, i, "withscores")) {
-            has_scores = true;
-        } else {
-            dkv_fail_syntax(call);
-        }
-    }
-    size_t n = call->items.n;
-    dkv_item *items = call->has_failed ? NULL : dkv_call_room(call, n, sizeof *items);
-    if (!items) return;
-    for (size_t i = 0; i < n; i++) {
-        items[i] = dkv_items_at(&call->items, i);
-        double score = weight * (call->items.type == DKV_TYPE_SET ? 1 : items[i].score);
-        items[i].score = isnan(score) || (stores && score == 0) ? 0 : score;
-    }
-    dkv_item_sort(items, n);
-    call->work += n * DKV_WORK_SORT + call->value->bytes.len;
-    if (stores) {
-        for (size_t i = 0; i < n; i++) dkv_edit_insert(call, 0, items[i]);
-        dkv_say_size(call, n);
-        dkv_edit_store(call, DKV_TYPE_SORTED_SET);
-    } else {
-        dkv_say_many(call, has_scores ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY, n << has_scores);
-        for (size_t i = 0; i < n; i++) dkv_say_item(call, items[i], has_scores);
-    }
-}
-
-void dkv_run_zunion(dkv_call *call) {
-    combine(call, true);
-}
-
-void dkv_run_zdiff(dkv_call *call) {
-    combine(call, false);
-}
-
-void dkv_run_zintercard(dkv_call *call) {
-    int64_t limit = 0;
-    for (size_t i = open_input(call); !call->has_failed && i < call->n; i += 2) {
-        if (!dkv_call_has(call, i, "limit") || i + 1 == call->n) {
-            dkv_fail_syntax(call);
-        } else {
-            dkv_arg_at_least(call, i + 1, 0, "LIMIT can't be negative", &limit);
-        }
-    }
-    dkv_say_integer(call, limit && limit < call->items.n ? limit : call->items.n);
 }

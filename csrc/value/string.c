@@ -85,21 +85,32 @@ void dkv_run_getset(dkv_call *call) {
     set(call, call->arg[2], (options){.get = true});
 }
 
-/* Whether the arguments are pairs of the key and a value. */
+/* Whether the arguments are pairs of a key and a value that can all be stored. */
 static bool has_pairs(dkv_call *call) {
     if (call->n % 2 == 0) return dkv_fail_arity(call);
-    for (size_t i = 3; i < call->n; i += 2) dkv_arg_keys(call, i, i + 1);
-    return !call->has_failed;
+    for (size_t i = 2; i < call->n; i += 2) {
+        if (call->arg[i].len > DKV_VALUE_MAX) return dkv_fail_size(call);
+    }
+    return dkv_arg_keys(call, 3, 2);
+}
+
+static void set_pairs(dkv_call *call) {
+    for (size_t i = 1; i < call->n && dkv_call_turn(call, i); i += 2)
+        replace(call, call->arg[i + 1]);
 }
 
 void dkv_run_mset(dkv_call *call) {
-    if (has_pairs(call)) set(call, call->arg[call->n - 1], (options){0});
+    if (!has_pairs(call)) return;
+    dkv_say_ok(call);
+    set_pairs(call);
 }
 
 void dkv_run_setnx(dkv_call *call) {
-    if (!has_pairs(call)) return;
-    dkv_say_integer(call, !call->value->is_present);
-    if (!call->value->is_present) replace(call, call->arg[call->n - 1]);
+    bool are_absent = has_pairs(call);
+    for (size_t i = 1; are_absent && i < call->n && dkv_call_turn(call, i); i += 2)
+        are_absent = !call->value->is_present;
+    dkv_say_integer(call, are_absent);
+    if (are_absent) set_pairs(call);
 }
 
 void dkv_run_get(dkv_call *call) {
@@ -107,9 +118,8 @@ void dkv_run_get(dkv_call *call) {
 }
 
 void dkv_run_mget(dkv_call *call) {
-    if (!dkv_arg_keys(call, 2, call->n)) return;
     dkv_say_many(call, DKV_ANSWER_ARRAY, call->n - 1);
-    for (size_t i = 1; i < call->n; i++) {
+    for (size_t i = 1; i < call->n && dkv_call_turn(call, i); i++) {
         if (call->value->type == DKV_TYPE_STRING) {
             say_string(call);
         } else {

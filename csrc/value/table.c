@@ -17,7 +17,17 @@ enum {
     X("bitcount", bitcount, STRING, -2, 1, ONE, R, 0)                                \
     X("bitfield", bitfield, STRING, -2, 1, ONE, RW, 0)                               \
     X("bitfield_ro", bitfield, STRING, -2, 1, ONE, R, 0)                             \
+    X("bitop", bitop, STRING, -4, 2, REST, RW | SHORT, 0)                            \
     X("bitpos", bitpos, STRING, -3, 1, ONE, R, 0)                                    \
+    X("blmove", lmove, LIST, 6, 1, TWO, RW, DKV_HAS_TIMEOUT)                         \
+    X("blmpop", lmpop, LIST, -5, 3, COUNTED, RW, DKV_HAS_TIMEOUT)                    \
+    X("blpop", bpop, LIST, -3, 1, BUT_LAST, RW, 0)                                   \
+    X("brpop", bpop, LIST, -3, 1, BUT_LAST, RW, DKV_REVERSE)                         \
+    X("brpoplpush", rpoplpush, LIST, 4, 1, TWO, RW, DKV_HAS_TIMEOUT)                 \
+    X("bzmpop", zmpop, ZSET, -5, 3, COUNTED, RW, DKV_HAS_TIMEOUT)                    \
+    X("bzpopmax", bpop, ZSET, -3, 1, BUT_LAST, RW, DKV_REVERSE)                      \
+    X("bzpopmin", bpop, ZSET, -3, 1, BUT_LAST, RW, 0)                                \
+    X("copy", copy, ANY, -3, 1, COPY, RW | SHORT, 0)                                 \
     X("decr", incr, STRING, 2, 1, ONE, RW | SHORT, DKV_REVERSE)                      \
     X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT, DKV_REVERSE)                    \
     X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES, 0)                         \
@@ -52,6 +62,7 @@ enum {
     X("incr", incr, STRING, 2, 1, ONE, RW | SHORT, 0)                                \
     X("incrby", incr, STRING, 3, 1, ONE, RW | SHORT, 0)                              \
     X("incrbyfloat", incrbyfloat, STRING, 3, 1, ONE, RW, 0)                          \
+    X("lcs", lcs, STRING, -3, 1, TWO, R, 0)                                          \
     X("lindex", lindex, LIST, 3, 1, ONE, R, 0)                                       \
     X("linsert", linsert, LIST, 5, 1, ONE, RW | SHORT, 0)                            \
     X("llen", count, LIST, 2, 1, ONE, R, 0)                                          \
@@ -67,6 +78,7 @@ enum {
     X("ltrim", ltrim, LIST, 4, 1, ONE, RW | SHORT, 0)                                \
     X("memory", memory, ANY, -3, 2, ONE, R, 0)                                       \
     X("mget", mget, ANY, -2, 1, REST, R, 0)                                          \
+    X("move", move, ANY, 3, 1, MOVE, RW | SHORT, 0)                                  \
     X("mset", mset, ANY, -3, 1, PAIRS, W, 0)                                         \
     X("msetnx", setnx, ANY, -3, 1, PAIRS, RW | SHORT, 0)                             \
     X("object", object, ANY, -3, 2, ONE, R, 0)                                       \
@@ -76,6 +88,8 @@ enum {
     X("pexpiretime", ttl, ANY, 2, 1, ONE, R | SHORT, DKV_ABSOLUTE | DKV_IN_MS)       \
     X("psetex", setex, ANY, 4, 1, ONE, W, DKV_IN_MS)                                 \
     X("pttl", ttl, ANY, 2, 1, ONE, R | SHORT, DKV_IN_MS)                             \
+    X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0)                               \
+    X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0)                           \
     X("rpop", pop, LIST, -2, 1, ONE, RW, DKV_REVERSE)                                \
     X("rpoplpush", rpoplpush, LIST, 3, 1, TWO, RW, 0)                                \
     X("rpush", push, LIST, -3, 1, ONE, RW | SHORT, DKV_REVERSE)                      \
@@ -89,11 +103,11 @@ enum {
     X("setex", setex, ANY, 4, 1, ONE, W, 0)                                          \
     X("setnx", setnx, ANY, 3, 1, ONE, RW | SHORT, 0)                                 \
     X("setrange", setrange, STRING, 4, 1, ONE, RW | SHORT, 0)                        \
-    X("sinter", sunion, SET, -2, 1, REST, R, 0)                                      \
+    X("sinter", sinter, SET, -2, 1, REST, R, 0)                                      \
     X("sintercard", sintercard, SET, -3, 2, COUNTED, R, 0)                           \
-    X("sinterstore", sunion, SET, -3, 1, REST, RW, DKV_STORES)                       \
+    X("sinterstore", sinter, SET, -3, 1, REST, RW, DKV_STORES)                       \
     X("sismember", has_name, SET, 3, 1, ONE, R, 0)                                   \
-    X("smembers", sunion, SET, 2, 1, ONE, R, 0)                                      \
+    X("smembers", smembers, SET, 2, 1, ONE, R, 0)                                    \
     X("smismember", smismember, SET, -3, 1, ONE, R, 0)                               \
     X("smove", smove, SET, 4, 1, TWO, RW, 0)                                         \
     X("sort", sort, ANY, -2, 1, SORT, RW, 0)                                         \
@@ -116,9 +130,9 @@ enum {
     X("zdiff", zdiff, ANY, -3, 2, COUNTED, R, 0)                                     \
     X("zdiffstore", zdiff, ANY, -4, 1, TARGET, RW, DKV_STORES)                       \
     X("zincrby", zincrby, ZSET, 4, 1, ONE, RW | SHORT, 0)                            \
-    X("zinter", zunion, ANY, -3, 2, COUNTED, R, 0)                                   \
+    X("zinter", zinter, ANY, -3, 2, COUNTED, R, 0)                                   \
     X("zintercard", zintercard, ANY, -3, 2, COUNTED, R, 0)                           \
-    X("zinterstore", zunion, ANY, -4, 1, TARGET, RW, DKV_STORES)                     \
+    X("zinterstore", zinter, ANY, -4, 1, TARGET, RW, DKV_STORES)                     \
     X("zlexcount", zcount, ZSET, 4, 1, ONE, R, DKV_BY_NAME)                          \
     X("zmpop", zmpop, ZSET, -4, 2, COUNTED, RW, 0)                                   \
     X("zmscore", zmscore, ZSET, -3, 1, ONE, R, 0)                                    \
@@ -202,6 +216,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
                      .value = value,
                      .answers = answers,
                      .answer_at = answers->encoded.len,
+                     .earlier_work = value->work,
                      .work = value->work + DKV_WORK_COMMAND};
     value->work = 0; /* a script adds its own */
     if (!value->is_present) value->bytes = (dkv_slice){0};

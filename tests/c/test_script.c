@@ -73,7 +73,7 @@ static void a_script_that_touches_a_second_key_changes_nothing(void) {
         CHECK(is(RUN("EVAL", sources[i], "2", "k", "j"), "-a further key"));
         CHECK(is(RUN("GET", "k"), "'a'") && !stored.has_changed && !stored.expires_ms);
     }
-    const char *const undeclared[] = {"EVAL", "return redis.call('set', '', 1)", "0", NULL};
+    const char *const undeclared[] = {"EVAL", "return redis.call('set', 'k', 1)", "0", NULL};
     CHECK(is(run_words("", undeclared), "-a further key") && !stored.has_changed);
 }
 
