@@ -127,6 +127,17 @@
     X(QUERY_ONE_REPLICA)    /* commands that only read ask one replica */                          \
     X(REVIVE_ITEMS)         /* a round finds the items of a collection that has expired */         \
     X(WATCH_ONLY_VALUES)    /* a watch misses that an absent key was set and deleted */            \
+    X(SUBSCRIBE_BLINDLY)    /* a replica does not report the newer record that it has already */   \
+    X(CLEAR_AFTER_GET)      /* a node ignores what replicas report while it reads the key */       \
+    X(SUBSCRIBE_AT_OWNER)   /* a node subscribes only at the owner of a key */                     \
+    X(WAIT_AT_LEVEL_ONE)    /* a waiting read asks one replica */                                  \
+    X(MISS_FORGOTTEN)       /* a key without any record is no news for a waiting read */           \
+    X(SILENT_REPAIR)        /* a replica does not report the records of repairs */                 \
+    X(RESUME_AT_LATEST)     /* a node subscribes from the latest version of any key on */          \
+    X(JOIN_EARLIER_GET)     /* a wait gets the result of a get that began before it */             \
+    X(SUBSCRIBE_ONCE)       /* a node does not subscribe again on a new link */                    \
+    X(WAIT_PAST_END)        /* a waiting read does not notice that its key expires */              \
+    X(REVIVE_FOR_WATCHER)   /* a slow clock shows a watcher a value that it saw expire */          \
     X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 

@@ -11,6 +11,7 @@
 #include "wire/wire.h"
 
 #define SHARES_MAX 4096u /* in one reply: 200 KB, and some milliseconds of the owner thread */
+#define WAITING_CALLS_MAX 4096u /* a third of the unanswered calls that the server takes */
 
 static dkv_running running_of(dkv_rpc_call *call) {
     return (dkv_running){.front_end = &dkv_call_front_end, .client = call};
@@ -27,6 +28,12 @@ static uint32_t timeout_of(uint32_t asked_ms, uint32_t deadline_ms) {
     return deadline_ms ? deadline_ms : 1;
 }
 
+/* A wait that ends without a change is no error, so its reply must come before the deadline. */
+static uint32_t deadline_of_wait(uint32_t deadline_ms) {
+    if (deadline_ms == DKV_RPC_NO_TIMEOUT) return deadline_ms;
+    return deadline_ms - (deadline_ms < 4000 ? deadline_ms / 4 : 1000);
+}
+
 /* Without an `op`, the bytes are a DatabaseRequest. */
 static void serve_request(dkv_host *host, dkv_rpc_call *call, dkv_op op, dkv_slice bytes,
                           uint32_t timeout_ms) {
@@ -38,6 +45,17 @@ static void serve_request(dkv_host *host, dkv_rpc_call *call, dkv_op op, dkv_sli
     if (err) {
         dkv_call_refuse(host, call, err, "the request is malformed");
         return;
+    }
+    if (request.op == DKV_OP_WAIT && host->waiting_calls >= WAITING_CALLS_MAX) {
+        dkv_call_refuse(host, call, DKV_ERR_BUSY,
+                        "too many watches in this node: it takes 4,096 calls of Wait; a Session "
+                        "can have more");
+        free(scratch);
+        return;
+    }
+    if (request.op == DKV_OP_WAIT) {
+        host->waiting_calls++;
+        timeout_ms = deadline_of_wait(timeout_ms);
     }
     request.timeout_ms = timeout_of(request.timeout_ms, timeout_ms);
     request.wait_ms = request.timeout_ms ? request.timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
@@ -61,6 +79,10 @@ void dkv_call_kv_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_
 
 void dkv_call_kv_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     serve_request(user, call, DKV_OP_COMMAND, bytes, timeout_ms);
+}
+
+void dkv_call_kv_wait(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    serve_request(user, call, DKV_OP_WAIT, bytes, timeout_ms);
 }
 
 void dkv_call_in_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {

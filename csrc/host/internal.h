@@ -49,7 +49,8 @@ struct dkv_connection {
     dkv_rpc_stream *large;                   /* NULL: not opened, or closed */
     uint64_t lane;       /* the number that both lanes announce; 0: a single stream */
     unsigned refs;       /* references: from lanes, lists and unanswered requests */
-    unsigned unanswered; /* client requests from this connection */
+    unsigned unanswered; /* client requests from this connection, without ... */
+    unsigned waits;      /* ... its waiting reads */
     size_t expected_len; /* upper estimate of the next item's size, from recent ones */
     bool is_session;     /* a client's session, not a link */
     bool attached;       /* the first message was checked for a lane number */
@@ -253,6 +254,7 @@ struct dkv_host {
 
     dkv_users *users;                /* of dkv_host_set_users; NULL: those of the options count */
     _Atomic(dkv_users *) next_users; /* not adopted yet */
+    int64_t users_ns;                /* when the latest ones were adopted; 0: never */
 
     dkv_lock lock;           /* the owner thread releases it while it waits in gRPC or syncs */
     int64_t waits_until_ns;  /* when it will wake; 0: it does not wait */
@@ -290,10 +292,11 @@ struct dkv_host {
     dkv_running *running; /* the handle of a request is its index + 1 */
     size_t n_running;
     size_t free_running; /* index of the first free entry; n_running: none */
-    size_t n_requests;   /* entries in use */
+    size_t n_requests;   /* entries in use, without those of waiting reads */
     size_t request_bytes;
     size_t requests_max;
     size_t request_bytes_max; /* sessions are paused at half of it */
+    unsigned waiting_calls;   /* unary calls among the waiting reads */
     uint64_t n_sessions;      /* accepted since the start */
     /* A later cancellation may replace an earlier one. That get is then performed although nobody
      * needs it. */
@@ -439,6 +442,7 @@ void dkv_call_kv_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t t
 void dkv_call_kv_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_kv_wait(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_in_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_list_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);

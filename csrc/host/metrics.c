@@ -53,6 +53,12 @@ const dkv_metric dkv_metrics[] = {
     {"deletes", DKV_METRIC_COUNTER, "requests", "deletions that it has answered", OF(node.deletes)},
     {"failed", DKV_METRIC_COUNTER, "requests",
      "gets, puts and deletions that failed; a missing key is no failure", OF(node.failed)},
+    {"waits", DKV_METRIC_GAUGE, "requests", "requests of clients that wait for a change of a key",
+     OF(node.waits)},
+    {"watched_keys", DKV_METRIC_GAUGE, "keys", "different keys of these requests",
+     OF(node.waited_keys)},
+    {"key_subscriptions", DKV_METRIC_GAUGE, "subscriptions",
+     "its keys that other nodes watch, once for each node", OF(node.subscriptions)},
     {"request_duration_us", DKV_METRIC_HISTOGRAM, "us",
      "how long successful requests took in the node, by operation and level", 0, 0},
 
@@ -214,6 +220,7 @@ static void print_durations(printer *p, const char *name, const char *labels,
 static void print_histogram(printer *p, const char *name, const dkv_activity *activity) {
     char labels[sizeof p->labels + 48];
     for (dkv_op op = DKV_OP_GET; op <= DKV_OP_LAST; op++) {
+        if (op == DKV_OP_WAIT) continue;
         for (dkv_level level = DKV_LEVEL_ONE; level <= DKV_LEVEL_ALL; level++) {
             snprintf(labels, sizeof labels, "%s,operation=\"%s\",level=\"%s\"", p->labels,
                      dkv_ops[op].name, dkv_metric_levels[level]);

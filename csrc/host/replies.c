@@ -48,6 +48,7 @@ void dkv_call_reply_scratch(dkv_host *host, dkv_rpc_call *call, int err) {
 
 static void answer(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
     dkv_rpc_call *call = request->client;
+    host->waiting_calls -= request->op == DKV_OP_WAIT;
     if (reply->err) {
         reply_error(host, call, reply);
         return;
@@ -64,7 +65,8 @@ static void answer(dkv_host *host, const dkv_running *request, const dkv_reply *
 }
 
 static bool is_awaited(const dkv_running *request) {
-    return !dkv_op_writes(request->op) || dkv_rpc_call_is_awaited(request->client);
+    bool may_last = dkv_op_writes(request->op) || request->op == DKV_OP_WAIT;
+    return !may_last || dkv_rpc_call_is_awaited(request->client);
 }
 
 const dkv_front_end dkv_call_front_end = {answer, is_awaited};

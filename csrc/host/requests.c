@@ -16,7 +16,7 @@
 
 static bool grow(dkv_host *host) {
     size_t n = host->n_running ? 2 * host->n_running : RUNNING_FIRST;
-    if (n > DKV_REQUESTS_MAX) return false;
+    if (n > 2 * (size_t)DKV_REQUESTS_MAX) return false; /* the node limits its waits */
     dkv_running *running = realloc(host->running, n * sizeof *running);
     if (!running) return false;
     for (size_t i = host->n_running; i < n; i++) running[i] = (dkv_running){.id = i + 1};
@@ -27,9 +27,10 @@ static bool grow(dkv_host *host) {
 
 /* Returns the request's handle, or 0 if there is no room. */
 static uint64_t add(dkv_host *host, const dkv_running *request) {
-    if (host->n_requests == host->requests_max) return 0;
+    bool counts = request->op != DKV_OP_WAIT;
+    if (counts && host->n_requests == host->requests_max) return 0;
     if (host->free_running == host->n_running && !grow(host)) return 0;
-    host->n_requests++;
+    host->n_requests += counts;
     size_t at = host->free_running;
     host->free_running = (size_t)host->running[at].id;
     host->running[at] = *request;
@@ -42,7 +43,7 @@ static dkv_running take(dkv_host *host, uint64_t handle) {
     dkv_running request = host->running[at];
     host->running[at] = (dkv_running){.id = host->free_running};
     host->free_running = at;
-    host->n_requests--;
+    host->n_requests -= request.op != DKV_OP_WAIT;
     host->request_bytes -= request.len_bytes;
     return request;
 }
@@ -60,10 +61,24 @@ static void reply_spelled_out(dkv_host *host, const dkv_running *request, dkv_re
     request->front_end->reply(host, request, &reply);
 }
 
+/* The rights of a wait were checked when it began, which may be a minute ago. */
+static void reply_to_wait(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
+    if (reply->has_changed && request->began_ns < host->users_ns) {
+        dkv_host_refuse(host, request, DKV_ERR_UNAVAILABLE,
+                        "the users have changed while the request waited: send it again");
+    } else {
+        request->front_end->reply(host, request, reply);
+    }
+}
+
 void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     dkv_host *host = user;
     if (host->failure) return;
     dkv_running request = take(host, handle);
+    if (request.op == DKV_OP_WAIT) { /* its duration says nothing about the node */
+        reply_to_wait(host, &request, reply);
+        return;
+    }
     dkv_activity_answered(host, &request, reply->err);
     if (request.is_spelled_out && !reply->err) {
         reply_spelled_out(host, &request, *reply);
@@ -145,7 +160,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
     running.op =
         dkv_op_has_commands(request->op) ? dkv_commands_op(request->commands) : request->op;
     running.is_spelled_out = request->is_spelled_out;
-    running.len_bytes = request->key.len + request->value.len;
+    running.len_bytes = running.op == DKV_OP_WAIT ? 0 : request->key.len + request->value.len;
     running.level = request->level;
     running.began_ns = host->now_ns;
     uint64_t handle =

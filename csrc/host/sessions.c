@@ -21,7 +21,7 @@ static session *session_of(dkv_connection *conn) {
 #define SLOW_TEXT "the client reads its answers too slowly; try again later"
 
 static void finish_if_answered(session *s) {
-    if (!s->finishing || s->conn.unanswered || s->conn.paused) return;
+    if (!s->finishing || s->conn.unanswered || s->conn.waits || s->conn.paused) return;
     if (s->conn.small) dkv_rpc_stream_finish(s->conn.small);
     if (s->conn.large) dkv_rpc_stream_finish(s->conn.large);
 }
@@ -50,7 +50,7 @@ static void answer(dkv_host *host, const dkv_running *request, const dkv_reply *
     } else {
         dkv_connection_send(conn, &host->scratch);
     }
-    conn->unanswered--;
+    --*(request->op == DKV_OP_WAIT ? &conn->waits : &conn->unanswered);
     finish_if_answered(session_of(conn));
     dkv_connection_release(conn);
 }
@@ -82,7 +82,7 @@ static void each_request(void *user, uint64_t id, const dkv_request *request) {
         return;
     }
     dkv_connection_retain(conn);
-    conn->unanswered++;
+    ++*(request->op == DKV_OP_WAIT ? &conn->waits : &conn->unanswered);
     dkv_running running = {.front_end = &session_front_end, .client = conn, .id = id};
     dkv_host_request(conn->host, running, &session_of(conn)->caller, request);
 }

@@ -34,6 +34,8 @@ void dkv_host_adopt_users(dkv_host *host) {
     }
     del(host->users);
     host->users = users;
+    dkv_host_refresh_clock(host);
+    host->users_ns = host->now_ns;
     host->users_sum = dkv_users_sum(users);
     snprintf(text, sizeof text, "the users were read again: there are %zu now", users->n);
     dkv_host_log(host, DKV_LOG_INFO, "users_loaded", text);

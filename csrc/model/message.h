@@ -50,8 +50,11 @@ typedef enum dkv_message_kind {
     DKV_MSG_LEAVING_REPLY = 27,  /* reply, sent when the earlier ones have ended */
     DKV_MSG_RETURNED = 31,       /* request: leave the updates of my keys to me again */
     DKV_MSG_RETURNED_REPLY = 32, /* reply, sent when your rounds for them have ended */
-    DKV_MSG_MISSED = 34, /* without a reply, on any link: I cannot reach this member, which may
-                            lack records in these shares (replica/missed.c) */
+    DKV_MSG_MISSED = 34,  /* without a reply, on any link: I cannot reach this member, which may
+                             lack records in these shares (replica/missed.c) */
+    DKV_MSG_WATCH = 40,   /* request without a reply: tell me of a newer record of this key
+                             (replica/subscriptions.h) */
+    DKV_MSG_CHANGED = 41, /* on the link of that request, at any time: I have one */
 } dkv_message_kind;
 
 /* True for requests to a replica or coordinator; false for handshakes and pings. */
@@ -59,7 +62,12 @@ static inline bool dkv_message_is_request(dkv_message_kind kind) {
     return kind == DKV_MSG_APPLY || kind == DKV_MSG_FETCH || kind == DKV_MSG_FORWARD ||
            kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST || kind == DKV_MSG_CANCEL ||
            kind == DKV_MSG_VOTE || kind == DKV_MSG_MOVE || kind == DKV_MSG_CLOSE ||
-           kind == DKV_MSG_UPGRADE || kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED;
+           kind == DKV_MSG_UPGRADE || kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED ||
+           kind == DKV_MSG_WATCH;
+}
+
+static inline bool dkv_message_is_about_waits(dkv_message_kind kind) {
+    return kind == DKV_MSG_WATCH || kind == DKV_MSG_CHANGED;
 }
 
 static inline bool dkv_message_is_about_restart(dkv_message_kind kind) {
@@ -205,6 +213,12 @@ typedef struct dkv_missed {
     const uint64_t *tokens; /* one in each share */
 } dkv_missed;
 
+typedef struct dkv_subscription {
+    dkv_key_hash hash;
+    dkv_version version; /* WATCH: only newer records matter; CHANGED: of the record */
+    bool ends;           /* WATCH: no record matters any more; CHANGED: the replica has no room */
+} dkv_subscription;
+
 /* Whether an APPLY comes from a client's write, or repairs the receiver. */
 typedef enum dkv_late {
     DKV_LATE_NOT = 0,       /* a client's write */
@@ -268,12 +282,13 @@ typedef struct dkv_message {
         dkv_list_request list;
         dkv_list list_reply;
         dkv_missed missed;
-        dkv_slice map;             /* encoded by dkv_wire_put_map */
-        dkv_vote vote;             /* VOTE, VOTE_REPLY */
-        dkv_progress move;         /* MOVE, MOVE_REPLY */
-        dkv_closing close;         /* CLOSE, CLOSE_REPLY */
-        dkv_level_promise upgrade; /* UPGRADE, UPGRADE_REPLY */
-        dkv_leaving leaving;       /* LEAVING; never DKV_LEAVING_NOT */
+        dkv_subscription subscription; /* WATCH, CHANGED */
+        dkv_slice map;                 /* encoded by dkv_wire_put_map */
+        dkv_vote vote;                 /* VOTE, VOTE_REPLY */
+        dkv_progress move;             /* MOVE, MOVE_REPLY */
+        dkv_closing close;             /* CLOSE, CLOSE_REPLY */
+        dkv_level_promise upgrade;     /* UPGRADE, UPGRADE_REPLY */
+        dkv_leaving leaving;           /* LEAVING; never DKV_LEAVING_NOT */
     };
 } dkv_message;
 

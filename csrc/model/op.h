@@ -13,9 +13,10 @@ typedef enum dkv_op {
     DKV_OP_INCREMENT = 4, /* adds to a whole number */
     DKV_OP_COMMAND = 5,   /* runs a list of commands, of which some may write (value/request.h) */
     DKV_OP_QUERY = 6,     /* the same, if all of them only read. On the wire it is a COMMAND */
+    DKV_OP_WAIT = 7,      /* reads the key when it has changed (model/wait.h) */
 } dkv_op;
 
-#define DKV_OP_LAST DKV_OP_QUERY
+#define DKV_OP_LAST DKV_OP_WAIT
 
 static inline bool dkv_op_has_commands(dkv_op op) {
     return op == DKV_OP_COMMAND || op == DKV_OP_QUERY;

@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "model/op.h"
 #include "model/record.h"
+#include "model/wait.h"
 #include "ring/cluster_map.h"
 
 #define DKV_TIMEOUT_DEFAULT_MS 5000u
@@ -97,8 +98,12 @@ typedef struct dkv_request {
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
                         run only the first ones, at least one. The others get no answer */
-    dkv_watch watch; /* COMMAND, QUERY: from the reply to a query. If the key has changed since,
-                        nothing runs, and the error is CONDITION */
+    union {
+        dkv_watch watch; /* COMMAND, QUERY: from the reply to a query. If the key has changed since,
+                            nothing runs, and the error is CONDITION */
+        dkv_seen seen;   /* WAIT: the state that the client knows */
+    };
+    bool omits_value;    /* WAIT: the reply has the state without the value */
     bool is_spelled_out; /* COMMAND, QUERY: the client wants the answers as protobuf messages */
     uint8_t database;    /* of the key */
     dkv_slice key;
@@ -150,10 +155,14 @@ typedef struct dkv_reply {
         dkv_slice value;   /* GET with err 0; otherwise see `was_present` */
         dkv_slice answers; /* COMMAND, QUERY with err 0: one for each command that has run */
     };
-    uint8_t type;           /* GET with err 0, and any WRONGTYPE: the dkv_type of the value */
-    bool has_answers;       /* err is 0, and `answers` is a valid list */
-    bool is_spelled_out;    /* as in the request; set by the host */
-    dkv_watch watch;        /* QUERY with err 0. Within a node, a NOT_FOUND may have its version */
+    uint8_t type;        /* GET with err 0, and any WRONGTYPE: the dkv_type of the value */
+    bool has_answers;    /* err is 0, and `answers` is a valid list */
+    bool is_spelled_out; /* as in the request; set by the host */
+    bool has_changed;    /* WAIT with err 0, see model/wait.h */
+    union {
+        dkv_watch watch; /* QUERY with err 0. Within a node, a NOT_FOUND may have its version */
+        dkv_seen seen;   /* WAIT with err 0 */
+    };
     uint64_t expires_ms;    /* GET with err 0: see dkv_record */
     uint64_t ttl_ms;        /* the time that is left until then; 0: it never ends */
     dkv_node_names holding; /* replicas that confirmed the write or returned the value */

@@ -514,7 +514,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     if (peer < 0) return;
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
     if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
-        dkv_message_is_about_restart(message->kind)) {
+        dkv_message_is_about_restart(message->kind) || dkv_message_is_about_waits(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
@@ -658,6 +658,9 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .in_sync = dkv_trust_in_sync(&node->trust) && !node->trust.n_unconsulted,
         .clock_off = dkv_peers_clock_off(node->peers),
         .requests = counts.requests,
+        .waits = counts.waits,
+        .waited_keys = counts.waited_keys,
+        .subscriptions = counts.subscriptions,
         .gets = counts.gets,
         .puts = counts.puts,
         .deletes = counts.deletes,

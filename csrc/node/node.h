@@ -185,8 +185,9 @@ typedef struct dkv_node_status {
     bool in_sync;      /* this store has lost nothing that it confirmed */
     bool clock_off;    /* more than DKV_DRIFT_MAX_MS off most peers, whose time it uses instead */
     uint32_t requests; /* client requests in flight */
-    uint64_t gets, puts, deletes; /* client requests answered since the start */
-    uint64_t failed;              /* of these, answered with an error other than NOT_FOUND */
+    uint32_t waits, waited_keys, subscriptions; /* see dkv_replica_counts */
+    uint64_t gets, puts, deletes;               /* client requests answered since the start */
+    uint64_t failed;   /* of these, answered with an error other than NOT_FOUND */
     uint64_t scrub_ms; /* end of the last scrub pass, since 1970; 0: none since the start */
     dkv_store_stats store;
     dkv_heal_status heal;

@@ -180,6 +180,8 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_SUMS:
     case DKV_MSG_LIST: f.kind = DKV_SCENE_HEAL; break;
     case DKV_MSG_MISSED:
+    case DKV_MSG_WATCH:
+    case DKV_MSG_CHANGED:
     case DKV_MSG_MOVE:
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_UPGRADE:

@@ -44,6 +44,7 @@ int dkv_horizon_apply(dkv_replica *replica, const dkv_record *record, dkv_late l
     }
     int err = dkv_store_apply(replica->options.store, record, cookie, out);
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
+    if (!err && !DKV_PLANTED(SILENT_REPAIR)) dkv_replica_note_stored(replica, hash);
     if (!err && *verdict == DKV_TAKE_ALSO) {
         dkv_trust_mark_lost(replica->options.trust, hash.token);
         dkv_heal_doubt(replica->heal, hash.token);

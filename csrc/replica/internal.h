@@ -10,6 +10,7 @@
  *   replicas need for them
  * - edit.h: what these writes, and commands, do to a value
  * - query.c: commands that only read; former.c: commands at feature level 1
+ * - waits.h: reads that wait for a change; subscriptions.h: what the replicas need for them
  * - listing.c: one client's request for a list of keys
  * - expiry.c: whether a record has expired; countdown.h: for records whose end may be too late
  * - reclaim.c: frees a disk that is full of expired values
@@ -39,7 +40,8 @@
 typedef struct reply_to {
     dkv_link link;
     uint64_t id;
-    struct dkv_query *query; /* not NULL: the reply first becomes the answers to its commands */
+    struct dkv_query *query;   /* not NULL: the reply first becomes the answers to its commands */
+    struct dkv_waited *waited; /* not NULL: the reply goes to the waits for this key instead */
 } reply_to;
 
 /* In place of a link: this node has made the request, and needs no answer. */
@@ -86,7 +88,12 @@ struct dkv_replica {
     /* dkv_query_reply, for the reply to that request. */
     void (*answer_query)(dkv_replica *replica, const dkv_moment *at, struct dkv_query *query,
                          const dkv_reply *reply);
-    struct request *rounds; /* all rounds of update.c, as a list */
+    /* dkv_waits_reply and dkv_waits_stored. */
+    void (*answer_waits)(dkv_replica *replica, const dkv_moment *at, struct dkv_waited *key,
+                         const dkv_reply *reply);
+    void (*tell_waits)(dkv_replica *replica, dkv_key_hash hash);
+    struct dkv_waits *waits; /* NULL: nobody waits for a key here */
+    struct request *rounds;  /* all rounds of update.c, as a list */
     size_t n_rounds;
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
     dkv_map leaders;        /* by dkv_query.line: the latest query with a get of its own */
@@ -386,6 +393,11 @@ void dkv_replica_refuse(dkv_replica *replica, const dkv_moment *at, reply_to to,
  * versions from that time the answer becomes DKV_NOT_HELD_SINCE_START. */
 int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_record *record,
                       uint64_t cookie, dkv_store_applied *out);
+
+/* Every dkv_store_apply that succeeds must be followed by this call (waits.h, rule 5). */
+static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash) {
+    if (replica->waits) replica->tell_waits(replica, hash);
+}
 
 /* How often a request that waits for clocks checks whether they are known. */
 #define CLOCKS_MS 5u

@@ -743,6 +743,7 @@ static void erase(work *w, const dkv_moment *at, const dkv_record *record) {
     if (may && is_old && record->kind == DKV_KIND_VALUE) {
         dkv_record tombstone = dkv_horizon_tombstone(record);
         err = dkv_store_apply(store_of(rep), &tombstone, w->task.id, NULL);
+        if (!err) dkv_replica_note_stored(replica_of(rep), w->transfer.hash);
     }
     if (err) transfer_failed(w, at, err);
 }

@@ -10,6 +10,7 @@
 #include "replica/heal.h"
 #include "replica/internal.h"
 #include "replica/restart.h"
+#include "replica/waits.h"
 #include "store/log.h"
 #include "value/request.h"
 
@@ -30,6 +31,8 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     replica->answer_self = answer_self;
     replica->go_on = go_on;
     replica->answer_query = dkv_query_reply;
+    replica->answer_waits = dkv_waits_reply;
+    replica->tell_waits = dkv_waits_stored;
     int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_restart_grow(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
@@ -55,6 +58,7 @@ void dkv_replica_del(dkv_replica *replica) {
     if (!replica) return;
     dkv_heal_del(replica->heal);
     dkv_rounds_free(replica);
+    dkv_waits_free(replica);
     dkv_map_free(&replica->leaders);
     dkv_countdowns_free(&replica->countdowns);
     free(replica->promises);
@@ -209,6 +213,7 @@ static void refuse_for_level(dkv_replica *replica, const dkv_moment *at, reply_t
 
 static unsigned needed_level(const dkv_request *asked, unsigned level) {
     bool is_new = asked->type || asked->database || (level < 2 && !dkv_former_knows(asked));
+    is_new |= asked->op == DKV_OP_WAIT;
     return is_new && asked->feature_level < 2 ? 2 : asked->feature_level;
 }
 
@@ -224,6 +229,10 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, why);
     } else if (needed_level(asked, level) > level) {
         refuse_for_level(replica, at, to, asked, needed_level(asked, level));
+    } else if (asked->op == DKV_OP_WAIT && to.link) {
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, "waits are not forwarded");
+    } else if (asked->op == DKV_OP_WAIT) {
+        dkv_waits_begin(replica, at, to.id, asked);
     } else if (asked->op == DKV_OP_QUERY || (asked->op == DKV_OP_COMMAND && level < 2)) {
         dkv_query_begin(replica, at, to, asked);
     } else {
@@ -365,6 +374,8 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_LIST: dkv_serve_list(replica, at, link, message); break;
     case DKV_MSG_CANCEL: dkv_serve_cancel(replica, link, message); break;
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
+    case DKV_MSG_WATCH:
+    case DKV_MSG_CHANGED: dkv_waits_message(replica, at, link, peer, message); break;
     case DKV_MSG_FORWARD:
         begin_new(replica, at, (reply_to){.link = link, .id = message->id}, &message->forward);
         break;
@@ -384,7 +395,7 @@ bool dkv_replica_wants(const dkv_replica *replica, const dkv_moment *at, uint64_
     if (t && t->kind == TASK_SERVE) return dkv_serve_is_awaited(replica, t);
     if (!t || t->kind != TASK_READ) return t != NULL;
     reply_to to = ((const request *)t)->to;
-    return to.link || at->effects->is_awaited(at->effects->user, to.id);
+    return to.link || to.waited || at->effects->is_awaited(at->effects->user, to.id);
 }
 
 void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_store_event *event) {
@@ -427,6 +438,7 @@ void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16
         }
     }
     dkv_rounds_peer_changed(replica, at, peer);
+    dkv_waits_peer_changed(replica, peer);
     dkv_heal_peer_changed(replica->heal, at, peer);
 }
 
@@ -456,6 +468,7 @@ void dkv_replica_ready(dkv_replica *replica, const dkv_moment *at) {
 int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement *placement) {
     dkv_heal *former = replica->heal;
     replica->options.placement = placement;
+    dkv_waits_adopt(replica);
     int err = dkv_restart_grow(replica);
     if (err) return err;
     err = dkv_heal_new(replica, dkv_heal_seed(former), replica->options.hints_max, &replica->heal);
@@ -498,13 +511,14 @@ void dkv_replica_give_up(dkv_replica *replica) {
     replica->is_given_up = true;
 }
 
-static void stop_own_work(dkv_replica *replica) {
+static void stop_own_work(dkv_replica *replica, const dkv_moment *at) {
+    dkv_waits_stop(replica, at);
     dkv_heal_stop(replica->heal);
     replica->deletes_ns = INT64_MAX;
 }
 
 void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at) {
-    stop_own_work(replica);
+    stop_own_work(replica, at);
     for (request *r = replica->requests, *next; r; r = next) {
         next = r->next;
         if (r->task.kind == TASK_WRITE) dkv_write_stop(replica, at, (write_request *)r);
@@ -513,7 +527,7 @@ void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at) {
 
 void dkv_replica_leave(dkv_replica *replica, const dkv_moment *at, bool returns) {
     if (dkv_restart_leave(replica, at, returns)) {
-        stop_own_work(replica);
+        stop_own_work(replica, at);
     } else {
         dkv_replica_stop(replica, at);
     }
@@ -578,6 +592,7 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
         }
     }
     if (at->now_ns >= countdowns_due(replica)) end_countdowns(replica, at);
+    dkv_waits_tick(replica, at);
     dkv_heal_tick(replica->heal, at);
     tick_restart(replica, at);
 }
@@ -589,6 +604,8 @@ int64_t dkv_replica_next_timer(const dkv_replica *replica) {
     if (countdown_ns < request_ns) request_ns = countdown_ns;
     int64_t restart_ns = dkv_restart_next_timer(replica);
     if (restart_ns < request_ns) request_ns = restart_ns;
+    int64_t waits_ns = dkv_waits_next_timer(replica);
+    if (waits_ns < request_ns) request_ns = waits_ns;
     return request_ns < heal_ns ? request_ns : heal_ns;
 }
 

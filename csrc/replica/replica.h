@@ -159,6 +159,8 @@ typedef struct dkv_replica_counts {
     uint32_t serves;              /* peers' requests in flight */
     uint64_t gets, puts, deletes; /* client requests answered */
     uint64_t failed;              /* of these, answered with an error other than NOT_FOUND */
+    uint32_t waits, waited_keys;  /* waiting reads, and their different keys (model/wait.h) */
+    uint32_t subscriptions;       /* of peers, for their waiting reads */
 } dkv_replica_counts;
 
 dkv_replica_counts dkv_replica_counts_get(const dkv_replica *replica);

@@ -191,6 +191,7 @@ int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_reco
     if (!err && out->held == DKV_NOT_HELD && was_before) out->held = DKV_NOT_HELD_SINCE_START;
     if (!err && replica->promises) dkv_promises_check(replica->promises, record->version, out);
     if (!err) dkv_replica_note_end(replica, at, record);
+    if (!err) dkv_replica_note_stored(replica, out->hash);
     return err;
 }
 
@@ -240,6 +241,8 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
     if (to.link == NOBODY) return;
     if (to.query) {
         replica->answer_query(replica, at, to.query, reply);
+    } else if (to.waited) {
+        replica->answer_waits(replica, at, to.waited, reply);
     } else if (to.link) {
         dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
         at->effects->send(at->effects->user, to.link, &message);

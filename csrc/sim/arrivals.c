@@ -31,7 +31,8 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_UPGRADE] = "upgrade",   [DKV_MSG_UPGRADE_REPLY] = "upgrade_reply",
         [DKV_MSG_LEAVING] = "leaving",   [DKV_MSG_LEAVING_REPLY] = "leaving_reply",
         [DKV_MSG_RETURNED] = "returned", [DKV_MSG_RETURNED_REPLY] = "returned_reply",
-        [DKV_MSG_MISSED] = "missed",
+        [DKV_MSG_MISSED] = "missed",     [DKV_MSG_WATCH] = "watch",
+        [DKV_MSG_CHANGED] = "changed",
     };
     return names[message->kind];
 }

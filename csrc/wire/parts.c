@@ -68,6 +68,20 @@ static dkv_watch read_watch(const Dkv__V1__Watch *from) {
                        from->was_present != 0};
 }
 
+static Dkv__V1__KeyState *fill_seen(const dkv_seen *from, Dkv__V1__KeyState *to,
+                                    Dkv__V1__Version *version) {
+    if (!from->is_known) return NULL;
+    dkv__v1__key_state__init(to);
+    to->version = dkv_wire_fill_version(from->version, version);
+    to->digest = from->digest;
+    return to;
+}
+
+static dkv_seen read_seen(const Dkv__V1__KeyState *from) {
+    if (!from) return (dkv_seen){0};
+    return (dkv_seen){dkv_wire_read_version(from->version), from->digest, true};
+}
+
 /* A number that does not fit stays one that is no type. */
 static uint8_t read_type(Dkv__V1__Type from) {
     return (uint32_t)from > UINT8_MAX ? UINT8_MAX : (uint8_t)from;
@@ -144,6 +158,16 @@ static void fill_command(const dkv_request *from, dkv_wire_request *to) {
     to->request.command = &to->command;
 }
 
+static void fill_wait(const dkv_request *from, dkv_wire_request *to) {
+    dkv__v1__wait_request__init(&to->wait);
+    to->wait.key = dkv_wire_fill_bytes(from->key);
+    to->wait.known = fill_seen(&from->seen, &to->known, &to->if_version);
+    to->wait.timeout_ms = from->timeout_ms;
+    to->wait.omits_value = from->omits_value;
+    to->request.body_case = DKV__V1__REQUEST__BODY_WAIT;
+    to->request.wait = &to->wait;
+}
+
 /* Moves the body of the request into a DatabaseRequest. */
 static void fill_database(const dkv_request *from, dkv_wire_request *to) {
     static const Dkv__V1__DatabaseRequest__BodyCase cases[] = {
@@ -153,6 +177,7 @@ static void fill_database(const dkv_request *from, dkv_wire_request *to) {
         [DKV_OP_INCREMENT] = DKV__V1__DATABASE_REQUEST__BODY_INCREMENT,
         [DKV_OP_COMMAND] = DKV__V1__DATABASE_REQUEST__BODY_COMMAND,
         [DKV_OP_QUERY] = DKV__V1__DATABASE_REQUEST__BODY_COMMAND,
+        [DKV_OP_WAIT] = DKV__V1__DATABASE_REQUEST__BODY_WAIT,
     };
     assert(dkv_op_is_known(from->op));
     dkv__v1__database_request__init(&to->in_database);
@@ -184,6 +209,7 @@ void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_reques
     case DKV_OP_INCREMENT: fill_increment(from, to); break;
     case DKV_OP_COMMAND:
     case DKV_OP_QUERY: fill_command(from, to); break;
+    case DKV_OP_WAIT: fill_wait(from, to); break;
     }
     if (from->database) fill_database(from, to);
 }
@@ -198,6 +224,13 @@ static void read_command(const Dkv__V1__CommandRequest *from, dkv_request *out) 
     out->watch = read_watch(from->watch);
     out->awaits_all = from->awaits_all != 0;
     out->may_stop = from->may_stop != 0;
+}
+
+static void read_wait(const Dkv__V1__WaitRequest *from, dkv_request *out) {
+    out->key = dkv_wire_read_bytes(from->key);
+    out->seen = read_seen(from->known);
+    out->timeout_ms = from->timeout_ms;
+    out->omits_value = from->omits_value != 0;
 }
 
 void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *out) {
@@ -251,6 +284,7 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
     }
     case DKV_OP_COMMAND:
     case DKV_OP_QUERY: read_command((const Dkv__V1__CommandRequest *)body, out); break;
+    case DKV_OP_WAIT: read_wait((const Dkv__V1__WaitRequest *)body, out); break;
     }
 }
 
@@ -261,6 +295,7 @@ void dkv_wire_read_in_database(const Dkv__V1__DatabaseRequest *from, dkv_request
         [DKV__V1__DATABASE_REQUEST__BODY_DELETE] = DKV_OP_DELETE,
         [DKV__V1__DATABASE_REQUEST__BODY_INCREMENT] = DKV_OP_INCREMENT,
         [DKV__V1__DATABASE_REQUEST__BODY_COMMAND] = DKV_OP_COMMAND,
+        [DKV__V1__DATABASE_REQUEST__BODY_WAIT] = DKV_OP_WAIT,
     };
     dkv_wire_read_body((const ProtobufCMessage *)from->get, ops[from->body_case], out);
     out->database = dkv_wire_read_database(from->database);
@@ -280,6 +315,9 @@ void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out) {
     case DKV__V1__REQUEST__BODY_COMMAND:
         dkv_wire_read_body(&from->command->base, DKV_OP_COMMAND, out);
         break;
+    case DKV__V1__REQUEST__BODY_WAIT:
+        dkv_wire_read_body(&from->wait->base, DKV_OP_WAIT, out);
+        return;
     case DKV__V1__REQUEST__BODY_IN_DATABASE:
         dkv_wire_read_in_database(from->in_database, out);
         if (!dkv_op_writes(out->op)) return;
@@ -302,6 +340,7 @@ const ProtobufCMessageDescriptor *dkv_wire_request_type(dkv_op op) {
         [DKV_OP_INCREMENT] = &dkv__v1__increment_request__descriptor,
         [DKV_OP_COMMAND] = &dkv__v1__command_request__descriptor,
         [DKV_OP_QUERY] = &dkv__v1__command_request__descriptor,
+        [DKV_OP_WAIT] = &dkv__v1__wait_request__descriptor,
     };
     return types[op];
 }
@@ -398,6 +437,19 @@ static void fill_command_reply(const dkv_reply *from, dkv_wire_reply *to) {
     to->reply.command = &to->command;
 }
 
+static void fill_wait_reply(const dkv_reply *from, dkv_wire_reply *to) {
+    dkv__v1__wait_reply__init(&to->wait);
+    to->wait.changed = from->has_changed;
+    to->wait.state = fill_seen(&from->seen, &to->state, &to->watched);
+    to->wait.present = dkv_seen_is_present(&from->seen);
+    to->wait.value = dkv_wire_fill_bytes(from->value);
+    to->wait.type = (Dkv__V1__Type)from->type;
+    to->wait.expires_ms = from->expires_ms;
+    to->wait.ttl_ms = from->ttl_ms;
+    to->reply.body_case = DKV__V1__REPLY__BODY_WAIT;
+    to->reply.wait = &to->wait;
+}
+
 void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire_reply *to) {
     dkv__v1__reply__init(&to->reply);
     to->reply.id = id;
@@ -413,6 +465,7 @@ void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire
     case DKV_OP_DELETE: fill_delete_reply(from, to); break;
     case DKV_OP_COMMAND:
     case DKV_OP_QUERY: fill_command_reply(from, to); break;
+    case DKV_OP_WAIT: fill_wait_reply(from, to); break;
     }
 }
 
@@ -446,6 +499,18 @@ static int read_command_reply(const Dkv__V1__CommandReply *from, dkv_reply *out)
     return read_names(from->n_replicas, from->replicas, &out->holding);
 }
 
+static int read_wait_reply(const Dkv__V1__WaitReply *from, dkv_reply *out) {
+    if (!from->state || from->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
+    out->has_changed = from->changed != 0;
+    out->seen = read_seen(from->state);
+    if (out->has_changed && dkv_seen_is_present(&out->seen)) out->version = out->seen.version;
+    out->value = dkv_wire_read_bytes(from->value);
+    out->type = read_type(from->type);
+    out->expires_ms = from->expires_ms;
+    out->ttl_ms = from->ttl_ms;
+    return DKV_OK;
+}
+
 int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
     *out = (dkv_reply){.lent = dkv_wire_read_version(from->lent)};
     switch (from->body_case) {
@@ -475,6 +540,7 @@ int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
         if (out->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
         return read_names(from->delete_->n_replicas, from->delete_->replicas, &out->holding);
     case DKV__V1__REPLY__BODY_COMMAND: return read_command_reply(from->command, out);
+    case DKV__V1__REPLY__BODY_WAIT: return read_wait_reply(from->wait, out);
     case DKV__V1__REPLY__BODY_ERROR: return read_error(from->error, out);
     default: return DKV_ERR_PROTOCOL;
     }

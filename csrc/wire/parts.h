@@ -36,6 +36,7 @@ typedef struct dkv_wire_request {
     Dkv__V1__Version chosen;
     Dkv__V1__Version if_version; /* or that of the watch */
     Dkv__V1__Watch watch;
+    Dkv__V1__KeyState known;
     union {
         ProtobufCMessage body;
         Dkv__V1__GetRequest get;
@@ -44,6 +45,7 @@ typedef struct dkv_wire_request {
         Dkv__V1__CancelRequest cancel;
         Dkv__V1__IncrementRequest increment;
         Dkv__V1__CommandRequest command;
+        Dkv__V1__WaitRequest wait;
     };
 } dkv_wire_request;
 
@@ -71,6 +73,7 @@ typedef struct dkv_wire_reply {
     Dkv__V1__Version version;
     Dkv__V1__Version lent;
     Dkv__V1__Version watched;
+    Dkv__V1__KeyState state;
     Dkv__V1__Watch watch;
     union {
         ProtobufCMessage body;
@@ -78,6 +81,7 @@ typedef struct dkv_wire_reply {
         Dkv__V1__PutReply put;
         Dkv__V1__DeleteReply delete_;
         Dkv__V1__CommandReply command;
+        Dkv__V1__WaitReply wait;
         Dkv__V1__Error error;
     };
     char *holding[DKV_REPLICAS_MAX];

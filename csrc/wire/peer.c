@@ -48,6 +48,10 @@ typedef struct parts {
         Dkv__V1__List list;
         Dkv__V1__ListReply list_reply;
         Dkv__V1__Missed missed;
+        struct {
+            Dkv__V1__Subscription subscription;
+            Dkv__V1__Version subscribed;
+        };
         Dkv__V1__Cancel cancel;
         Dkv__V1__Map map;
         Dkv__V1__Vote vote;
@@ -234,6 +238,15 @@ static void fill_missed(const dkv_missed *from, parts *to) {
     to->message.missed = &to->missed;
 }
 
+static void fill_subscription(const dkv_subscription *from, parts *to) {
+    dkv__v1__subscription__init(&to->subscription);
+    to->subscription.token = from->hash.token;
+    to->subscription.tag = from->hash.tag;
+    to->subscription.version = dkv_wire_fill_version(from->version, &to->subscribed);
+    to->subscription.ends = from->ends;
+    to->message.watch = &to->subscription;
+}
+
 static void fill_vote(const dkv_vote *from, parts *to) {
     dkv__v1__vote__init(&to->vote);
     to->vote.epoch = from->epoch;
@@ -311,6 +324,8 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_SUMS_REPLY: fill_sums_reply(&from->sums_reply, to); break;
     case DKV_MSG_LIST: fill_list(&from->list, to); break;
     case DKV_MSG_LIST_REPLY: fill_list_reply(&from->list_reply, to); break;
+    case DKV_MSG_WATCH:
+    case DKV_MSG_CHANGED: fill_subscription(&from->subscription, to); break;
     case DKV_MSG_MISSED: fill_missed(&from->missed, to); break;
     case DKV_MSG_CANCEL:
         dkv__v1__cancel__init(&to->cancel);
@@ -514,6 +529,12 @@ static int read_missed(const Dkv__V1__Missed *from, dkv_missed *out) {
     return DKV_OK;
 }
 
+static int read_subscription(const Dkv__V1__Subscription *from, dkv_subscription *out) {
+    *out = (dkv_subscription){
+        {from->token, from->tag}, dkv_wire_read_version(from->version), from->ends != 0};
+    return DKV_OK;
+}
+
 static int read_vote(const Dkv__V1__Vote *from, dkv_vote *out) {
     *out = (dkv_vote){.epoch = from->epoch,
                       .ballot = from->ballot,
@@ -579,6 +600,8 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
         return DKV_OK;
     case DKV__V1__MESSAGE__BODY_LIST_REPLY:
         return read_list_reply(from->list_reply, &out->list_reply);
+    case DKV__V1__MESSAGE__BODY_WATCH:
+    case DKV__V1__MESSAGE__BODY_CHANGED: return read_subscription(from->watch, &out->subscription);
     case DKV__V1__MESSAGE__BODY_MISSED: return read_missed(from->missed, &out->missed);
     case DKV__V1__MESSAGE__BODY_CANCEL: return DKV_OK;
     case DKV__V1__MESSAGE__BODY_MAP: out->map = dkv_wire_read_bytes(from->map->map); return DKV_OK;

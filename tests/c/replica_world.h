@@ -28,7 +28,7 @@ enum {
     LINKS_MAX = 256,
     QUEUE_MAX = 65536,
     ANSWERS_MAX = 70000,
-    KINDS = DKV_MSG_MISSED + 1,
+    KINDS = 64, /* more than any dkv_message_kind */
 };
 
 /* A link between two nodes, with the number that each end has for it. */
@@ -75,6 +75,8 @@ typedef struct answer {
     size_t len;
     uint8_t type;
     dkv_watch watch;
+    dkv_seen seen;
+    bool has_changed;
     unsigned holding, missing; /* bit i: node i */
     bool stale;
 } answer;
@@ -188,6 +190,8 @@ static inline void fx_reply(void *user, uint64_t handle, const dkv_reply *reply)
     a->len = reply->value.len;
     a->type = reply->type;
     a->watch = reply->watch;
+    a->seen = reply->seen;
+    a->has_changed = reply->has_changed;
     if (a->len && a->len < sizeof a->value) memcpy(a->value, reply->value.data, a->len);
     a->value[a->len < sizeof a->value ? a->len : 0] = 0;
     if (reply->detail.len) memcpy(last_detail, reply->detail.data, reply->detail.len);

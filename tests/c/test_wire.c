@@ -15,7 +15,7 @@ static const dkv_message_kind kinds[] = {
     DKV_MSG_VOTE,    DKV_MSG_VOTE_REPLY,    DKV_MSG_MOVE,     DKV_MSG_MOVE_REPLY,
     DKV_MSG_CLOSE,   DKV_MSG_CLOSE_REPLY,   DKV_MSG_UPGRADE,  DKV_MSG_UPGRADE_REPLY,
     DKV_MSG_LEAVING, DKV_MSG_LEAVING_REPLY, DKV_MSG_RETURNED, DKV_MSG_RETURNED_REPLY,
-    DKV_MSG_MISSED,
+    DKV_MSG_MISSED,  DKV_MSG_WATCH,         DKV_MSG_CHANGED,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
 
@@ -103,6 +103,8 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         CHECK(m->missed.member < DKV_NUMBERS_MAX && m->missed.n <= DKV_MISSED_MAX);
         touched = touch((dkv_slice){(const void *)m->missed.tokens, 8u * m->missed.n});
         return;
+    case DKV_MSG_WATCH:
+    case DKV_MSG_CHANGED:
     case DKV_MSG_LIST:
     case DKV_MSG_CANCEL: return;
     case DKV_MSG_MAP: check_bytes(m->map, 0, SIZE_MAX); return;

@@ -307,6 +307,12 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         fill_numbers();
         m.list_reply = any_list();
         break;
+    case DKV_MSG_WATCH:
+    case DKV_MSG_CHANGED:
+        m.subscription.hash = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
+        if (below(2)) m.subscription.version = any_version();
+        m.subscription.ends = below(2) == 1;
+        break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
     case DKV_MSG_LEAVING_REPLY:
@@ -457,6 +463,11 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_LIST:
         return dkv_key_hash_cmp(a->list.from, b->list.from) == 0 && a->list.last == b->list.last;
     case DKV_MSG_LIST_REPLY: return same_list(&a->list_reply, &b->list_reply);
+    case DKV_MSG_WATCH:
+    case DKV_MSG_CHANGED:
+        return dkv_key_hash_cmp(a->subscription.hash, b->subscription.hash) == 0 &&
+               same_version(a->subscription.version, b->subscription.version) &&
+               a->subscription.ends == b->subscription.ends;
     case DKV_MSG_MISSED:
         return a->missed.member == b->missed.member && a->missed.n == b->missed.n &&
                (!a->missed.n || !memcmp(a->missed.tokens, b->missed.tokens, 8u * a->missed.n));

@@ -74,6 +74,8 @@ static void check_message(const dkv_message *message) {
         FUZZ_CHECK(message->sums_reply.n <= DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
         return;
     case DKV_MSG_MISSED: FUZZ_CHECK(message->missed.n <= DKV_MISSED_MAX); return;
+    case DKV_MSG_WATCH:
+    case DKV_MSG_CHANGED:
     case DKV_MSG_LIST:
     case DKV_MSG_CANCEL:
     case DKV_MSG_MAP:
@@ -116,6 +118,7 @@ static void on_request(void *user, uint64_t id, const dkv_request *request) {
 
 static dkv_op op_of(const dkv_reply *reply) {
     if (reply->has_answers) return DKV_OP_COMMAND;
+    if (reply->seen.is_known) return DKV_OP_WAIT;
     return reply->outcome == DKV_OUTCOME_NONE ? DKV_OP_GET : DKV_OP_PUT;
 }
 
