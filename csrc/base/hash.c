@@ -6,9 +6,7 @@
 #include <xxhash.h>
 
 #ifdef DKV_WITHOUT_OPENSSL
-#include "base/sha256.h"
-
-static void sha256(dkv_slice bytes, uint8_t out[32]) {
+void dkv_hash_bytes(dkv_slice bytes, uint8_t out[DKV_SHA256_BYTES]) {
     dkv_sha256(bytes, out);
 }
 #else
@@ -18,7 +16,7 @@ static void sha256(dkv_slice bytes, uint8_t out[32]) {
 #define OPENSSL_SUPPRESS_DEPRECATED
 #include <openssl/sha.h>
 
-static void sha256(dkv_slice bytes, uint8_t out[32]) {
+void dkv_hash_bytes(dkv_slice bytes, uint8_t out[DKV_SHA256_BYTES]) {
     SHA256_CTX context;
     if (!SHA256_Init(&context) || !SHA256_Update(&context, bytes.data, bytes.len) ||
         !SHA256_Final(out, &context)) {
@@ -32,7 +30,7 @@ static void sha256(dkv_slice bytes, uint8_t out[32]) {
 
 dkv_key_hash dkv_hash_key(uint8_t database, dkv_slice key) {
     uint8_t out[32];
-    sha256(key, out);
+    dkv_hash_bytes(key, out);
     dkv_key_hash hash = {dkv_be64(out), dkv_be64(out + 8)};
     if (!database) return hash;
     assert(database >> DKV_HASH_DATABASE_BITS == 0);

@@ -7,6 +7,7 @@
 #include <stdint.h>
 
 #include "base/bytes.h"
+#include "base/sha256.h"
 
 /* The first 16 bytes of a key's SHA-256, which identify the key in a store. `token` (bytes 0..7,
  * big-endian) is the position on the ring; `tag` (bytes 8..15) distinguishes keys with equal
@@ -42,6 +43,9 @@ static inline int dkv_key_hash_cmp(dkv_key_hash a, dkv_key_hash b) {
 static inline bool dkv_key_hash_next(dkv_key_hash *hash) {
     return ++hash->tag != 0 || ++hash->token != 0;
 }
+
+/* The whole SHA-256. */
+void dkv_hash_bytes(dkv_slice bytes, uint8_t out[DKV_SHA256_BYTES]);
 
 /* XXH3 64-bit of `bytes` with `seed`. Detects damage, not deliberate changes. */
 uint64_t dkv_checksum(dkv_slice bytes, uint64_t seed);

@@ -76,6 +76,7 @@ typedef struct dkv_client_op {
     int64_t number;              /* INCREMENT: the value afterwards */
     uint8_t type;                /* see dkv_reply, like the next one */
     dkv_watch watch;
+    bool is_repeated, is_too_large; /* TRANSACTION, see model/transaction.h */
     uint8_t *value; /* GET; or the answers to commands. malloc'd, the caller frees it; may be NULL
                        when value_len is 0 */
     size_t value_len;

@@ -24,6 +24,7 @@
  * it stays one write. If the client had no version to choose, the outcome is unknown, and the write
  * is not sent again. If a node refuses the write because of itself, the next replica gets it. So it
  * does if the node cannot reach enough others: only a link may be broken.
+ * A transaction needs no version to be sent again if it has an id, or only reads.
  *
  * If a node says that only a restart is in the way, the operation begins again after a pause
  * (model/retry.h). A write then gets a new version, unless an earlier attempt may have reached some
@@ -40,6 +41,7 @@
 #include "client/internal.h"
 #include "model/retry.h"
 #include "value/request.h"
+#include "value/transaction.h"
 #include "wire/wire.h"
 
 /* Longest text before and after the list of reasons. */
@@ -168,7 +170,8 @@ static void order_replicas(const dkv_client *client, const view *v, flight *f) {
     const dkv_request *request = &f->op->request;
     uint16_t members[DKV_REPLICATION_MAX];
     unsigned n = dkv_ring_replication(v->ring);
-    uint64_t token = dkv_request_hash(request).token;
+    uint64_t token = request->op == DKV_OP_TRANSACTION ? dkv_transaction_token(request)
+                                                       : dkv_request_hash(request).token;
     dkv_ring_route(v->ring, token, f->needs_all ? client->number : 0, members);
     for (unsigned i = 0; i < n; i++) f->replicas[i] = v->targets[members[i]];
     f->n_replicas = (uint8_t)n;
@@ -332,7 +335,8 @@ static void end_pause(dkv_client *client, flight *f, int64_t now_ns) {
 /* An attempt has failed: sends the operation to the next replica, unless it is a write that may
  * have reached some replicas and has no version of its own. */
 static void go_on(dkv_client *client, flight *f) {
-    if (f->is_in_doubt && dkv_version_is_none(f->version) && !f->meets_restart) {
+    if (f->is_in_doubt && dkv_version_is_none(f->version) && !f->meets_restart &&
+        !dkv_transaction_may_repeat(&f->op->request)) {
         fail_with(client, f, f->err, DKV_OUTCOME_UNKNOWN);
     } else {
         try_next(client, f, dkv_monotonic_ns());
@@ -409,6 +413,8 @@ static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     op->outcome = reply->outcome;
     op->version = reply->version;
     op->has_newer = reply->has_newer;
+    op->is_repeated = reply->is_repeated;
+    op->is_too_large = reply->is_too_large;
     op->number = reply->number;
     op->type = reply->type;
     op->watch = reply->watch;
@@ -451,7 +457,14 @@ static void note_absence(flight *f, const dkv_reply *reply) {
 /* Another replica may apply a write that this one has refused. If an earlier attempt may have
  * reached some replicas, such a refusal does not settle the outcome. */
 static bool is_unsettled(const flight *f, const dkv_reply *reply) {
-    return f->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED;
+    bool goes_on = reply->err == DKV_ERR_CONDITION && f->op->request.op == DKV_OP_TRANSACTION;
+    return f->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !goes_on;
+}
+
+/* The node's answer, or the values of a transaction whose condition does not hold. */
+static bool has_value(const flight *f, const dkv_reply *reply) {
+    if (reply->err != DKV_ERR_CONDITION) return !reply->err;
+    return f->op->request.op == DKV_OP_TRANSACTION && dkv_answers_check(reply->answers) >= 0;
 }
 
 /* The version that the client has chosen cannot be used, or the write had none and came too late:
@@ -499,7 +512,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     target *t = a->target;
     bool is_write = !is_read(f);
     bool fits = is_write == (reply->outcome == DKV_OUTCOME_APPLIED) &&
-                reply->has_answers == dkv_op_has_commands(op->request.op);
+                reply->has_answers == dkv_op_has_answers(op->request.op);
     if (!reply->err && !fits) {
         return; /* an answer to another kind of request counts as no answer */
     }
@@ -520,6 +533,9 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
         is_write ? is_unsettled(f, reply) || is_own_refusal(reply) : is_node_specific(reply->err);
     f->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
     if (f->meets_restart && reply->missing.n) f->tried = UINT8_MAX; /* all would say the same */
+    if (reply->outcome == DKV_OUTCOME_UNKNOWN && dkv_transaction_may_repeat(&op->request)) {
+        f->is_in_doubt = other_may_succeed = true;
+    }
     if (other_may_succeed || f->meets_restart) {
         try_next_after(client, f, a, reply);
         return;
@@ -533,7 +549,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     }
     copy_reply(reply, op);
     if (is_write && op->outcome == DKV_OUTCOME_NONE) op->outcome = DKV_OUTCOME_UNKNOWN;
-    if (!op->err && copy_value(reply->value, op)) op->err = DKV_ERR_NO_MEMORY;
+    if (has_value(f, reply) && copy_value(reply->value, op)) op->err = DKV_ERR_NO_MEMORY;
     dkv_client_target_forget(t, a); /* finish cancels the others */
     finish(client, f);
 }
@@ -651,7 +667,7 @@ static void reset(dkv_client_op *op, flight *f) {
     op->err = DKV_OK;
     op->outcome = DKV_OUTCOME_NONE;
     op->version = (dkv_version){0};
-    op->has_newer = false;
+    op->has_newer = op->is_repeated = op->is_too_large = false;
     op->value = NULL;
     op->value_len = 0;
     op->n_holding = 0;
@@ -668,6 +684,7 @@ void dkv_client_flight_init(const dkv_client *client, const view *v, batch *b, f
     dkv_request *request = &op->request;
     if (dkv_op_has_commands(request->op)) request->op = dkv_commands_op(request->commands);
     f->err = dkv_request_check(&op->request, op->detail);
+    if (f->err) op->is_too_large = dkv_request_is_too_large(request);
     if (f->err) return;
     unsigned n = dkv_ring_replication(v->ring);
     f->needs_all = !is_read(f) && !dkv_request_is_decided(&op->request) &&

@@ -85,6 +85,10 @@ void dkv_call_kv_wait(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t 
     serve_request(user, call, DKV_OP_WAIT, bytes, timeout_ms);
 }
 
+void dkv_call_transaction(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    serve_request(user, call, DKV_OP_TRANSACTION, bytes, timeout_ms);
+}
+
 void dkv_call_in_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     serve_request(user, call, 0, bytes, timeout_ms);
 }

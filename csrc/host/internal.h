@@ -120,6 +120,7 @@ typedef enum dkv_action {
     DKV_ACTION_SCRIPT, /* without a key */
     DKV_ACTION_SCRIPT_READ,
     DKV_ACTION_SCRIPT_UPDATE,
+    DKV_ACTION_TRANSACTION, /* each of its keys needs one of the actions above */
     DKV_ACTION_LIST_KEYS,
     DKV_ACTION_CLEAR,
     DKV_ACTION_MAP,
@@ -441,6 +442,7 @@ void dkv_host_drop_requests(dkv_host *host);
 void dkv_call_kv_get(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_put(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_command(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_transaction(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_delete(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_kv_wait(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_in_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);

@@ -8,6 +8,7 @@
 #include "host/internal.h"
 #include "replica/replica.h"
 #include "value/request.h"
+#include "value/transaction.h"
 #include "wire/spelled.h"
 
 /* ---- the table ---- */
@@ -155,6 +156,59 @@ static dkv_action action_of(const dkv_request *request) {
     return tells ? DKV_ACTION_UPDATE : DKV_ACTION_WRITE;
 }
 
+typedef struct key_check {
+    dkv_host *host;
+    const dkv_caller *caller;
+    char why[DKV_DETAIL_MAX];
+    bool has_script; /* which may read all keys of its transaction */
+} key_check;
+
+static int check_key(void *user, const dkv_named_key *key) {
+    key_check *check = user;
+    dkv_needs needs = {.reads = key->reads || check->has_script,
+                       .writes = key->writes,
+                       .is_script = key->is_script};
+    bool may = dkv_host_may(check->host, check->caller, dkv_action_of(needs), key->database,
+                            key->key, check->why);
+    return may ? DKV_OK : DKV_ERR_PERMISSION;
+}
+
+/* Checks the rights for the keys that a valid transaction names. The grant is for the others. */
+static int check_rights(key_check *check, const dkv_request *request, dkv_buf *grant) {
+    const dkv_user *user = check->caller->user;
+    check->has_script = dkv_commands_needs(request->commands).is_script;
+    dkv_action action = check->has_script ? DKV_ACTION_SCRIPT : DKV_ACTION_TRANSACTION;
+    if (!dkv_host_may(check->host, check->caller, action, request->database, (dkv_slice){0},
+                      check->why)) {
+        return DKV_ERR_PERMISSION;
+    }
+    if (!user) return DKV_OK;
+    int err = dkv_transaction_keys(request, check_key, check);
+    return err ? err : dkv_grant_write(grant, user);
+}
+
+static void request_transaction(dkv_host *host, dkv_running *running, const dkv_caller *caller,
+                                dkv_request request) {
+    key_check check = {host, caller, .why = "the node is out of memory"};
+    dkv_buf grant = {0};
+    int err = dkv_request_check(&request, check.why);
+    if (!err) err = check_rights(&check, &request, &grant);
+    request.grant = dkv_buf_slice(&grant);
+    running->len_bytes += request.conditions.len + grant.len;
+    if (err) {
+        refuse_with(host, running,
+                    (dkv_reply){.err = err,
+                                .detail = dkv_slice_of(check.why),
+                                .is_too_large = dkv_request_is_too_large(&request)});
+    }
+    uint64_t handle =
+        err ? 0 : admit(host, running, caller, DKV_ACTION_TRANSACTION, 0, request.key);
+    if (handle && dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
+    if (handle)
+        dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, &request}});
+    dkv_buf_free(&grant);
+}
+
 void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *caller,
                       const dkv_request *request) {
     running.op =
@@ -163,6 +217,10 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
     running.len_bytes = running.op == DKV_OP_WAIT ? 0 : request->key.len + request->value.len;
     running.level = request->level;
     running.began_ns = host->now_ns;
+    if (request->op == DKV_OP_TRANSACTION) {
+        request_transaction(host, &running, caller, *request);
+        return;
+    }
     uint64_t handle =
         admit(host, &running, caller, action_of(request), request->database, request->key);
     if (!handle) return;

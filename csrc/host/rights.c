@@ -14,6 +14,7 @@ typedef enum right {
     WRITE = 2, /* ... the keys */
     ADMIN = 4, /* these actions are logged */
     SCRIPTS = 8,
+    LOGIN = 16, /* every user has it, but no former member */
 } right;
 
 static const struct {
@@ -27,6 +28,7 @@ static const struct {
     [DKV_ACTION_SCRIPT_READ] = {SCRIPTS | READ, "run scripts that read this key"},
     [DKV_ACTION_SCRIPT_UPDATE] = {SCRIPTS | READ | WRITE,
                                   "run scripts that read and write this key"},
+    [DKV_ACTION_TRANSACTION] = {LOGIN, "run transactions"},
     [DKV_ACTION_LIST_KEYS] = {READ, "list these keys: name a prefix that it may read"},
     [DKV_ACTION_CLEAR] = {READ | WRITE | ADMIN, "delete all keys"},
     [DKV_ACTION_MAP] = {0, "read the cluster map"},

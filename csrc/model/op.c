@@ -9,4 +9,6 @@ const dkv_op_facts dkv_ops[] = {
     [DKV_OP_COMMAND] = {"command", .reads = true, .writes = true, .level = DKV_LEVEL_QUORUM},
     [DKV_OP_QUERY] = {"query", .reads = true, .level = DKV_LEVEL_QUORUM},
     [DKV_OP_WAIT] = {"wait", .reads = true, .level = DKV_LEVEL_QUORUM},
+    [DKV_OP_TRANSACTION] = {"transaction", .reads = true, .writes = true,
+                            .level = DKV_LEVEL_QUORUM},
 };

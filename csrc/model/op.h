@@ -1,4 +1,4 @@
-/* What clients can ask about one key. The table in op.c is the only list of these operations: the
+/* What clients can ask about keys. The table in op.c is the only list of these operations: the
  * node, the clients, the simulator and the metrics take their properties from it. */
 #ifndef DKV_MODEL_OP_H
 #define DKV_MODEL_OP_H
@@ -10,16 +10,21 @@ typedef enum dkv_op {
     DKV_OP_GET = 1,
     DKV_OP_PUT = 2,
     DKV_OP_DELETE = 3,
-    DKV_OP_INCREMENT = 4, /* adds to a whole number */
-    DKV_OP_COMMAND = 5,   /* runs a list of commands, of which some may write (value/request.h) */
-    DKV_OP_QUERY = 6,     /* the same, if all of them only read. On the wire it is a COMMAND */
-    DKV_OP_WAIT = 7,      /* reads the key when it has changed (model/wait.h) */
+    DKV_OP_INCREMENT = 4,   /* adds to a whole number */
+    DKV_OP_COMMAND = 5,     /* runs a list of commands, of which some may write (value/request.h) */
+    DKV_OP_QUERY = 6,       /* the same, if all of them only read. On the wire it is a COMMAND */
+    DKV_OP_WAIT = 7,        /* reads the key when it has changed (model/wait.h) */
+    DKV_OP_TRANSACTION = 8, /* runs commands on several keys (model/transaction.h) */
 } dkv_op;
 
-#define DKV_OP_LAST DKV_OP_WAIT
+#define DKV_OP_LAST DKV_OP_TRANSACTION
 
 static inline bool dkv_op_has_commands(dkv_op op) {
     return op == DKV_OP_COMMAND || op == DKV_OP_QUERY;
+}
+
+static inline bool dkv_op_has_answers(dkv_op op) {
+    return dkv_op_has_commands(op) || op == DKV_OP_TRANSACTION;
 }
 
 /* What must be true before a write changes the key. Such writes are decided by a majority of the

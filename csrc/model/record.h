@@ -108,6 +108,22 @@ typedef enum dkv_type {
 
 #define DKV_TYPE_LAST DKV_TYPE_LIST
 
+/* Records of transactions that have not ended (replica/steps.h). Clients never see them. Their
+ * values may be longer than those of clients. */
+#define DKV_TYPE_LOCK 126u
+#define DKV_TYPE_COMMIT 127u
+#define DKV_UNFINISHED_MAX (DKV_VALUE_MAX / 4 * 7)
+
+static inline bool dkv_type_is_unfinished(uint32_t type) {
+    return type == DKV_TYPE_LOCK || type == DKV_TYPE_COMMIT;
+}
+
+/* Whether a record can have this type, and a value of this length. */
+static inline bool dkv_type_fits(uint32_t type, size_t len) {
+    if (type <= DKV_TYPE_LAST) return len <= DKV_VALUE_MAX;
+    return dkv_type_is_unfinished(type) && len <= DKV_UNFINISHED_MAX;
+}
+
 /* One write of one key. The slices borrow; copy a record to keep it longer. */
 typedef struct dkv_record {
     dkv_slice key;

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/text.h"
 #include "model/commands.h"
+#include "model/transaction.h"
 
 static int refuse(char *why, const char *what, uint64_t is, uint64_t most, const char *unit) {
     char is_text[DKV_COUNT_TEXT], most_text[DKV_COUNT_TEXT];
@@ -21,6 +22,7 @@ static int check_condition(const dkv_request *request, char *why) {
                 has_version == (request->condition >= DKV_IF_VERSION) &&
                 !(request->condition && request->op == DKV_OP_INCREMENT) &&
                 !(request->condition && request->op == DKV_OP_COMMAND) &&
+                !(request->condition && request->op == DKV_OP_TRANSACTION) &&
                 (!request->keeps_value || request->condition == DKV_IF_PRESENT) &&
                 (!request->keeps_end || request->condition) &&
                 (!request->appends || (request->condition && !request->keeps_value));
@@ -30,7 +32,7 @@ static int check_condition(const dkv_request *request, char *why) {
 }
 
 static int check_commands(const dkv_request *request, char *why) {
-    size_t len = request->commands.len;
+    size_t len = request->commands.len + request->conditions.len;
     if (len > DKV_COMMANDS_BYTES_MAX) {
         return refuse(why, "the commands have", len, DKV_COMMANDS_BYTES_MAX, " bytes");
     }
@@ -43,6 +45,29 @@ static int check_commands(const dkv_request *request, char *why) {
     return DKV_ERR_INVALID;
 }
 
+bool dkv_request_is_too_large(const dkv_request *request) {
+    return request->op == DKV_OP_TRANSACTION &&
+           (request->commands.len + request->conditions.len > DKV_COMMANDS_BYTES_MAX ||
+            dkv_commands_check(request->commands) > (int)DKV_COMMANDS_MAX);
+}
+
+static int check_transaction(const dkv_request *request, char *why) {
+    size_t id_len = request->transaction_id.len;
+    if (check_commands(request, why)) return DKV_ERR_INVALID;
+    if (id_len > DKV_TRANSACTION_ID_MAX) {
+        return refuse(why, "the id has", id_len, DKV_TRANSACTION_ID_MAX, " bytes");
+    }
+    if (dkv_conditions_check(request->conditions) >= 0 && dkv_commands_check(request->grant) >= 0) {
+        return DKV_OK;
+    }
+    if (why) {
+        snprintf(why, DKV_DETAIL_MAX,
+                 "a condition is malformed: it needs a key of 1 to 1,024 bytes, and a value, a "
+                 "hash of 32 bytes, a watch or `absent`");
+    }
+    return DKV_ERR_INVALID;
+}
+
 static int check_value(const dkv_request *request, char *why) {
     if (request->type > DKV_TYPE_LAST) {
         return refuse(why, "the number of the type is", request->type, DKV_TYPE_LAST, "");
@@ -52,6 +77,7 @@ static int check_value(const dkv_request *request, char *why) {
         return DKV_ERR_INVALID;
     }
     if (dkv_op_has_commands(request->op)) return check_commands(request, why);
+    if (request->op == DKV_OP_TRANSACTION) return check_transaction(request, why);
     if (request->value.len <= DKV_VALUE_MAX) return DKV_OK;
     return refuse(why, "the value has", request->value.len, DKV_VALUE_MAX, " bytes");
 }
@@ -72,11 +98,11 @@ int dkv_request_check(const dkv_request *request, char *why) {
     if (request->level > DKV_LEVEL_ALL) {
         return refuse(why, "the level number is", request->level, DKV_LEVEL_ALL, "");
     }
-    if (request->database >= DKV_DATABASES) {
+    if (request->database >= DKV_DATABASES + request->is_step) {
         if (why) snprintf(why, DKV_DETAIL_MAX, DKV_NO_SUCH_DATABASE);
         return DKV_ERR_INVALID;
     }
-    if (request->key.len == 0) {
+    if (request->key.len == 0 && request->op != DKV_OP_TRANSACTION) {
         if (why) snprintf(why, DKV_DETAIL_MAX, "the key is empty; it must have 1 to 1,024 bytes");
         return DKV_ERR_INVALID;
     }

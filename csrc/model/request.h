@@ -109,8 +109,14 @@ typedef struct dkv_request {
     dkv_slice key;
     union {
         dkv_slice value;    /* PUT */
-        dkv_slice commands; /* COMMAND, QUERY: see model/commands.h. The list may be empty */
+        dkv_slice commands; /* see model/commands.h. The list may be empty */
     };
+    /* TRANSACTION, see model/transaction.h: */
+    dkv_slice conditions;
+    dkv_slice transaction_id;
+    dkv_slice grant; /* only between nodes; the host sets it */
+    uint32_t conflicts;
+    bool is_step; /* COMMAND, only between nodes: a step of a transaction (replica/steps.h) */
 } dkv_request;
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {
@@ -121,7 +127,8 @@ static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {
 
 /* Whether a majority of the replicas has to decide on the request. */
 static inline bool dkv_request_is_decided(const dkv_request *request) {
-    return request->condition || request->op == DKV_OP_INCREMENT || request->op == DKV_OP_COMMAND;
+    return request->condition || request->op == DKV_OP_INCREMENT || request->op == DKV_OP_COMMAND ||
+           request->op == DKV_OP_TRANSACTION;
 }
 
 /* Asks a node for the keys that it holds, in the order of their hashes; see replica/listing.c. */
@@ -158,7 +165,9 @@ typedef struct dkv_reply {
     uint8_t type;        /* GET with err 0, and any WRONGTYPE: the dkv_type of the value */
     bool has_answers;    /* err is 0, and `answers` is a valid list */
     bool is_spelled_out; /* as in the request; set by the host */
-    bool has_changed;    /* WAIT with err 0, see model/wait.h */
+    bool is_repeated;    /* TRANSACTION, see model/transaction.h, like the next one */
+    bool is_too_large;
+    bool has_changed; /* WAIT with err 0, see model/wait.h */
     union {
         dkv_watch watch; /* QUERY with err 0. Within a node, a NOT_FOUND may have its version */
         dkv_seen seen;   /* WAIT with err 0 */
@@ -200,6 +209,9 @@ dkv_level dkv_request_level(const dkv_request *request);
 /* 0 if the request is within its limits, else INVALID with the reason in `why` (at least
  * DKV_DETAIL_MAX bytes; may be NULL). */
 int dkv_request_check(const dkv_request *request, char *why);
+
+/* Whether a transaction is invalid because of its size. */
+bool dkv_request_is_too_large(const dkv_request *request);
 
 /* The number of replicas out of n that must answer for `level`. */
 unsigned dkv_level_needs(dkv_level level, dkv_op op, unsigned n);

@@ -213,7 +213,7 @@ static void refuse_for_level(dkv_replica *replica, const dkv_moment *at, reply_t
 
 static unsigned needed_level(const dkv_request *asked, unsigned level) {
     bool is_new = asked->type || asked->database || (level < 2 && !dkv_former_knows(asked));
-    is_new |= asked->op == DKV_OP_WAIT;
+    is_new |= asked->op == DKV_OP_WAIT || asked->op == DKV_OP_TRANSACTION;
     return is_new && asked->feature_level < 2 ? 2 : asked->feature_level;
 }
 
@@ -233,6 +233,8 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, "waits are not forwarded");
     } else if (asked->op == DKV_OP_WAIT) {
         dkv_waits_begin(replica, at, to.id, asked);
+    } else if (asked->op == DKV_OP_TRANSACTION) {
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, "no transactions yet");
     } else if (asked->op == DKV_OP_QUERY || (asked->op == DKV_OP_COMMAND && level < 2)) {
         dkv_query_begin(replica, at, to, asked);
     } else {

@@ -26,6 +26,7 @@ static const dkv_rpc_method methods[] = {
     {.path = "/dkv.v1.KV/Delete", .unary = dkv_call_kv_delete, .writes = true},
     {.path = "/dkv.v1.KV/Command", .unary = dkv_call_kv_command, .writes = true},
     {.path = "/dkv.v1.KV/Wait", .unary = dkv_call_kv_wait},
+    {.path = "/dkv.v1.KV/Transaction", .unary = dkv_call_transaction, .writes = true},
     {.path = "/dkv.v1.KV/ListKeys", .unary = dkv_call_list_keys},
     {.path = "/dkv.v1.KV/InDatabase", .unary = dkv_call_in_database, .writes = true},
     {.path = "/dkv.v1.KV/ListDatabase", .unary = dkv_call_list_database},

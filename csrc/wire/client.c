@@ -41,8 +41,13 @@ static int deliver_request(void *user, const ProtobufCMessage *item) {
     bool is_inside = packed->body_case == DKV__V1__REQUEST__BODY_IN_DATABASE;
     const Dkv__V1__CommandRequest *command =
         is_inside ? packed->in_database->command : packed->command;
-    int err = request.is_spelled_out ? dkv_wire_pack_commands(command, &list) : DKV_OK;
-    if (request.is_spelled_out) request.commands = dkv_buf_slice(&list);
+    int err = DKV_OK;
+    if (request.is_spelled_out && request.op == DKV_OP_TRANSACTION) {
+        err = dkv_wire_pack_transaction(packed->transaction, &request, &list);
+    } else if (request.is_spelled_out) {
+        err = dkv_wire_pack_commands(command, &list);
+        request.commands = dkv_buf_slice(&list);
+    }
     if (!err) sink->each(sink->user, packed->id, &request);
     dkv_buf_free(&list);
     return err;
@@ -133,7 +138,27 @@ static int get_copy(const ProtobufCMessageDescriptor *type, dkv_slice bytes, dkv
     return DKV_OK;
 }
 
+static int get_transaction(dkv_slice bytes, dkv_request *request, void **scratch) {
+    dkv_wire_arena arena;
+    dkv_wire_arena_init(&arena, NULL, 0, DKV_WIRE_ITEM_MEMORY);
+    ProtobufCMessage *packed;
+    dkv_buf kept = {0};
+    int err = dkv_wire_unpack(&arena, dkv_wire_request_type(DKV_OP_TRANSACTION), bytes, &packed);
+    if (!err) {
+        dkv_wire_read_body(packed, DKV_OP_TRANSACTION, request);
+        request->unknown = dkv_wire_find_unknown(packed, 0);
+        request->wants_previous = false; /* a trailer has no room for values */
+        err =
+            dkv_wire_pack_transaction((const Dkv__V1__TransactionRequest *)packed, request, &kept);
+    }
+    dkv_wire_arena_reset(&arena);
+    if (err) dkv_buf_free(&kept);
+    if (!err) *scratch = kept.data;
+    return err;
+}
+
 int dkv_wire_get_unary_request(dkv_slice bytes, dkv_op op, dkv_request *request, void **scratch) {
+    if (op == DKV_OP_TRANSACTION) return get_transaction(bytes, request, scratch);
     if (dkv_op_has_commands(op))
         return get_copy(dkv_wire_request_type(op), bytes, request, scratch);
     /* One chunk holds everything, so the caller frees only one pointer. A decoded request is at

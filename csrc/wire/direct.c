@@ -131,11 +131,11 @@ static const field reply_fields[] = {
 #define AT(member) offsetof(dkv_record, member)
 static const field record[] = {
     FIELD(1, SLICE, key, .max = DKV_KEY_MAX),
-    FIELD(2, SLICE, value, .max = DKV_VALUE_MAX),
+    FIELD(2, SLICE, value, .max = DKV_UNFINISHED_MAX),
     FIELD(3, PART, version, .fields = version),
     FIELD(4, NUMBER, kind, .max = DKV_KIND_TOMBSTONE),
     FIELD(5, FIXED, expires_ms),
-    FIELD(6, SMALL, type, .max = DKV_TYPE_LAST),
+    FIELD(6, SMALL, type, .max = UINT8_MAX),
     FIELD(7, SMALL, database, .max = DKV_DATABASE_RESERVED),
     {0},
 };
@@ -406,6 +406,7 @@ bool dkv_direct_get_reply(dkv_slice item, uint64_t *id, dkv_reply *out) {
 
 static bool is_valid_record(const dkv_record *r) {
     return r->key.len > 0 && !dkv_version_is_none(r->version) &&
+           dkv_type_fits(r->type, r->value.len) &&
            (r->kind == DKV_KIND_VALUE || (r->value.len == 0 && r->expires_ms == 0 && r->type == 0));
 }
 

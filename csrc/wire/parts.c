@@ -62,7 +62,7 @@ static Dkv__V1__Watch *fill_watch(const dkv_watch *from, Dkv__V1__Watch *to,
 }
 
 /* A watch whose time is missing must still be one. */
-static dkv_watch read_watch(const Dkv__V1__Watch *from) {
+dkv_watch dkv_wire_read_watch(const Dkv__V1__Watch *from) {
     if (!from) return (dkv_watch){0};
     return (dkv_watch){dkv_wire_read_version(from->version), from->since ? from->since : 1,
                        from->was_present != 0};
@@ -168,6 +168,22 @@ static void fill_wait(const dkv_request *from, dkv_wire_request *to) {
     to->request.wait = &to->wait;
 }
 
+static void fill_transaction(const dkv_request *from, dkv_wire_request *to) {
+    dkv__v1__transaction_request__init(&to->transaction);
+    to->transaction.packed_conditions = dkv_wire_fill_bytes(from->conditions);
+    to->transaction.packed_commands = dkv_wire_fill_bytes(from->commands);
+    to->transaction.id = dkv_wire_fill_bytes(from->transaction_id);
+    to->transaction.id_ttl_ms = from->ttl_ms;
+    to->transaction.database = from->database;
+    to->transaction.level = (Dkv__V1__Level)from->level;
+    to->transaction.timeout_ms = from->timeout_ms;
+    to->transaction.conflicts = from->conflicts;
+    to->transaction.awaits_all = from->awaits_all;
+    to->transaction.wants_previous = from->wants_previous;
+    to->request.body_case = DKV__V1__REQUEST__BODY_TRANSACTION;
+    to->request.transaction = &to->transaction;
+}
+
 /* Moves the body of the request into a DatabaseRequest. */
 static void fill_database(const dkv_request *from, dkv_wire_request *to) {
     static const Dkv__V1__DatabaseRequest__BodyCase cases[] = {
@@ -210,6 +226,7 @@ void dkv_wire_fill_request(uint64_t id, const dkv_request *from, dkv_wire_reques
     case DKV_OP_COMMAND:
     case DKV_OP_QUERY: fill_command(from, to); break;
     case DKV_OP_WAIT: fill_wait(from, to); break;
+    case DKV_OP_TRANSACTION: fill_transaction(from, to); return;
     }
     if (from->database) fill_database(from, to);
 }
@@ -221,7 +238,7 @@ static void read_command(const Dkv__V1__CommandRequest *from, dkv_request *out) 
     out->level = (dkv_level)from->level;
     out->timeout_ms = from->timeout_ms;
     out->last_seen = dkv_wire_read_version(from->last_seen);
-    out->watch = read_watch(from->watch);
+    out->watch = dkv_wire_read_watch(from->watch);
     out->awaits_all = from->awaits_all != 0;
     out->may_stop = from->may_stop != 0;
 }
@@ -231,6 +248,20 @@ static void read_wait(const Dkv__V1__WaitRequest *from, dkv_request *out) {
     out->seen = read_seen(from->known);
     out->timeout_ms = from->timeout_ms;
     out->omits_value = from->omits_value != 0;
+}
+
+static void read_transaction(const Dkv__V1__TransactionRequest *from, dkv_request *out) {
+    out->conditions = dkv_wire_read_bytes(from->packed_conditions);
+    out->commands = dkv_wire_read_bytes(from->packed_commands);
+    out->is_spelled_out = from->n_commands || from->n_conditions;
+    out->transaction_id = dkv_wire_read_bytes(from->id);
+    out->ttl_ms = from->id_ttl_ms;
+    out->database = dkv_wire_read_database(from->database);
+    out->level = (dkv_level)from->level;
+    out->timeout_ms = from->timeout_ms;
+    out->conflicts = from->conflicts;
+    out->awaits_all = from->awaits_all != 0;
+    out->wants_previous = from->wants_previous != 0;
 }
 
 void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *out) {
@@ -285,6 +316,9 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
     case DKV_OP_COMMAND:
     case DKV_OP_QUERY: read_command((const Dkv__V1__CommandRequest *)body, out); break;
     case DKV_OP_WAIT: read_wait((const Dkv__V1__WaitRequest *)body, out); break;
+    case DKV_OP_TRANSACTION:
+        read_transaction((const Dkv__V1__TransactionRequest *)body, out);
+        break;
     }
 }
 
@@ -318,6 +352,10 @@ void dkv_wire_read_request(const Dkv__V1__Request *from, dkv_request *out) {
     case DKV__V1__REQUEST__BODY_WAIT:
         dkv_wire_read_body(&from->wait->base, DKV_OP_WAIT, out);
         return;
+    case DKV__V1__REQUEST__BODY_TRANSACTION:
+        dkv_wire_read_body(&from->transaction->base, DKV_OP_TRANSACTION, out);
+        out->begin_by_ms = from->begin_by_ms;
+        return;
     case DKV__V1__REQUEST__BODY_IN_DATABASE:
         dkv_wire_read_in_database(from->in_database, out);
         if (!dkv_op_writes(out->op)) return;
@@ -341,6 +379,7 @@ const ProtobufCMessageDescriptor *dkv_wire_request_type(dkv_op op) {
         [DKV_OP_COMMAND] = &dkv__v1__command_request__descriptor,
         [DKV_OP_QUERY] = &dkv__v1__command_request__descriptor,
         [DKV_OP_WAIT] = &dkv__v1__wait_request__descriptor,
+        [DKV_OP_TRANSACTION] = &dkv__v1__transaction_request__descriptor,
     };
     return types[op];
 }
@@ -381,6 +420,7 @@ static void fill_error(const dkv_reply *from, dkv_wire_reply *to) {
     to->error.missing = to->missing;
     to->error.stale = from->stale;
     to->error.restarting = from->restarting;
+    to->error.too_large = from->is_too_large;
     to->error.previous = dkv_wire_fill_bytes(from->value);
     to->error.was_present = from->was_present;
     to->reply.body_case = DKV__V1__REPLY__BODY_ERROR;
@@ -433,6 +473,7 @@ static void fill_command_reply(const dkv_reply *from, dkv_wire_reply *to) {
     to->command.replicas = to->holding;
     to->command.watch = fill_watch(&from->watch, &to->watch, &to->watched);
     to->command.is_write = from->outcome == DKV_OUTCOME_APPLIED;
+    to->command.is_repeated = from->is_repeated;
     to->reply.body_case = DKV__V1__REPLY__BODY_COMMAND;
     to->reply.command = &to->command;
 }
@@ -464,6 +505,7 @@ void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire
     case DKV_OP_INCREMENT: fill_put_reply(from, to); break;
     case DKV_OP_DELETE: fill_delete_reply(from, to); break;
     case DKV_OP_COMMAND:
+    case DKV_OP_TRANSACTION:
     case DKV_OP_QUERY: fill_command_reply(from, to); break;
     case DKV_OP_WAIT: fill_wait_reply(from, to); break;
     }
@@ -480,6 +522,7 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     out->version = dkv_wire_read_version(from->version);
     out->stale = from->stale != 0;
     out->restarting = from->restarting != 0;
+    out->is_too_large = from->too_large != 0;
     out->value = dkv_wire_read_bytes(from->previous);
     out->was_present = from->was_present != 0;
     if (from->previous.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
@@ -491,9 +534,10 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
 static int read_command_reply(const Dkv__V1__CommandReply *from, dkv_reply *out) {
     out->outcome = from->is_write ? DKV_OUTCOME_APPLIED : DKV_OUTCOME_NONE;
     out->version = dkv_wire_read_version(from->version);
-    out->watch = read_watch(from->watch);
+    out->watch = dkv_wire_read_watch(from->watch);
     out->answers = dkv_wire_read_bytes(from->packed_answers);
     out->has_answers = true;
+    out->is_repeated = from->is_repeated != 0;
     if (from->n_answers || out->answers.len > DKV_ANSWERS_BYTES_MAX) return DKV_ERR_PROTOCOL;
     if (dkv_answers_check(out->answers) < 0) return DKV_ERR_PROTOCOL;
     return read_names(from->n_replicas, from->replicas, &out->holding);

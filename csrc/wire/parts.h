@@ -26,6 +26,9 @@ int dkv_wire_read_name(const char *from, dkv_slice *out);
 /* PROTOCOL unless `from` is 0 or a code of base/err.h. */
 int dkv_wire_read_err(int32_t from, int *out);
 
+/* NULL means no watch. */
+dkv_watch dkv_wire_read_watch(const Dkv__V1__Watch *from);
+
 /* ---- requests ---- */
 
 /* A request and the structs that it points to. */
@@ -46,6 +49,7 @@ typedef struct dkv_wire_request {
         Dkv__V1__IncrementRequest increment;
         Dkv__V1__CommandRequest command;
         Dkv__V1__WaitRequest wait;
+        Dkv__V1__TransactionRequest transaction;
     };
 } dkv_wire_request;
 

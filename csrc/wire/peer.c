@@ -160,6 +160,8 @@ static void fill_forward(const dkv_message *from, parts *to) {
     dkv_wire_fill_request(0, &from->forward, &to->request);
     to->forward.request = &to->request.request;
     to->forward.decides = from->forward.op == DKV_OP_GET && from->forward.condition;
+    to->forward.grant = dkv_wire_fill_bytes(from->forward.grant);
+    to->forward.is_step = from->forward.is_step;
     to->message.forward = &to->forward;
 }
 
@@ -412,9 +414,8 @@ static int read_hello(const Dkv__V1__Hello *from, dkv_hello *out) {
 
 /* Reads a record without checking its key; only some messages must have one. */
 static int read_record(const Dkv__V1__Record *from, dkv_record *out) {
-    if (from->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;
     if ((uint32_t)from->kind > DKV_KIND_TOMBSTONE) return DKV_ERR_PROTOCOL;
-    if ((uint32_t)from->type > DKV_TYPE_LAST) return DKV_ERR_PROTOCOL;
+    if (!dkv_type_fits((uint32_t)from->type, from->value.len)) return DKV_ERR_PROTOCOL;
     if (from->database > DKV_DATABASE_RESERVED) return DKV_ERR_PROTOCOL;
     bool has_life = from->value.len || from->expires_ms || from->type;
     if (from->kind == DKV__V1__KIND__KIND_TOMBSTONE && has_life) return DKV_ERR_PROTOCOL;
@@ -467,6 +468,8 @@ static int read_forward(const Dkv__V1__Forward *from, dkv_request *out) {
     if (!from->request) return DKV_ERR_PROTOCOL;
     dkv_wire_read_request(from->request, out);
     if (from->decides && out->op == DKV_OP_GET) out->condition = DKV_IF_ANY;
+    out->grant = dkv_wire_read_bytes(from->grant);
+    out->is_step = from->is_step && out->op == DKV_OP_COMMAND;
     return out->is_spelled_out || dkv_request_check(out, NULL) ? DKV_ERR_PROTOCOL : DKV_OK;
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "model/commands.h"
+#include "model/transaction.h"
 #include "wire/frame.h"
 
 #define SPELLED_MAX (DKV_ANSWERS_BYTES_MAX + 262144u) /* less than a message can have */
@@ -27,19 +28,64 @@ static const uint8_t keys[] = {
     [DKV_ANSWER_PAIRS] = 9 << 3 | DKV_WIRE_BYTES,
 };
 
-int dkv_wire_pack_commands(const Dkv__V1__CommandRequest *from, dkv_buf *list) {
+static int pack(ProtobufCBinaryData packed, Dkv__V1__Command *const *commands, size_t n_commands,
+                dkv_buf *list) {
     dkv_buf room = {0};
-    int err = dkv_buf_append(list, dkv_wire_read_bytes(from->packed_commands));
-    for (size_t i = 0; !err && i < from->n_commands; i++) {
-        size_t n = from->commands[i]->n_arguments;
+    int err = dkv_buf_append(list, dkv_wire_read_bytes(packed));
+    for (size_t i = 0; !err && i < n_commands; i++) {
+        size_t n = commands[i]->n_arguments;
         err = dkv_buf_reserve(&room, n * sizeof(dkv_slice));
         dkv_slice *at = (dkv_slice *)room.data;
         for (size_t k = 0; !err && k < n; k++)
-            at[k] = dkv_wire_read_bytes(from->commands[i]->arguments[k]);
+            at[k] = dkv_wire_read_bytes(commands[i]->arguments[k]);
         if (!err) err = dkv_commands_add(list, (dkv_args){at, n});
     }
     dkv_buf_free(&room);
     return err;
+}
+
+int dkv_wire_pack_commands(const Dkv__V1__CommandRequest *from, dkv_buf *list) {
+    return pack(from->packed_commands, from->commands, from->n_commands, list);
+}
+
+/* One without a state gets the kind 0, which makes the request invalid. */
+static dkv_expectation read_expectation(const Dkv__V1__Expectation *from, uint8_t database) {
+    dkv_expectation to = {.database = database, .key = dkv_wire_read_bytes(from->key)};
+    switch (from->state_case) {
+    case DKV__V1__EXPECTATION__STATE_VALUE:
+        to.kind = DKV_EXPECT_VALUE;
+        to.bytes = dkv_wire_read_bytes(from->value);
+        break;
+    case DKV__V1__EXPECTATION__STATE_SHA256:
+        to.kind = DKV_EXPECT_SHA256;
+        to.bytes = dkv_wire_read_bytes(from->sha256);
+        break;
+    case DKV__V1__EXPECTATION__STATE_ABSENT: to.kind = from->absent ? DKV_EXPECT_ABSENT : 0; break;
+    case DKV__V1__EXPECTATION__STATE_WATCH:
+        to.kind = DKV_EXPECT_WATCH;
+        to.watch = dkv_wire_read_watch(from->watch);
+        break;
+    default: break;
+    }
+    return to;
+}
+
+int dkv_wire_pack_transaction(const Dkv__V1__TransactionRequest *from, dkv_request *request,
+                              dkv_buf *kept) {
+    int err = dkv_buf_reserve(kept, from->id.len + 1);
+    if (!err) err = dkv_buf_append(kept, request->transaction_id);
+    if (!err) err = dkv_buf_append(kept, request->conditions);
+    for (size_t i = 0; !err && i < from->n_conditions; i++) {
+        dkv_expectation condition = read_expectation(from->conditions[i], request->database);
+        err = dkv_conditions_add(kept, &condition);
+    }
+    size_t commands_at = kept->len;
+    if (!err) err = pack(from->packed_commands, from->commands, from->n_commands, kept);
+    if (err) return err;
+    request->transaction_id.data = kept->data;
+    request->conditions = (dkv_slice){kept->data + from->id.len, commands_at - from->id.len};
+    request->commands = (dkv_slice){kept->data + commands_at, kept->len - commands_at};
+    return DKV_OK;
 }
 
 static size_t varint_len(uint64_t value) {

@@ -8,6 +8,11 @@
 /* Appends all commands of the request to a list. NO_MEMORY. */
 int dkv_wire_pack_commands(const Dkv__V1__CommandRequest *from, dkv_buf *list);
 
+/* Packs the lists of a transaction that `request` was read from, and copies its id. These slices
+ * of the request then borrow from `kept`, which was empty. NO_MEMORY. */
+int dkv_wire_pack_transaction(const Dkv__V1__TransactionRequest *from, dkv_request *request,
+                              dkv_buf *kept);
+
 /* Whether a reply with this valid list of answers fits into one message. */
 bool dkv_wire_can_spell(dkv_slice answers);
 

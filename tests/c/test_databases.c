@@ -83,7 +83,7 @@ static void the_log_names_other_databases_than_0(void) {
 
 /* Earlier releases refuse a body that they do not know, but would ignore a field. */
 static void a_request_has_a_body_that_earlier_releases_refuse(void) {
-    for (dkv_op op = DKV_OP_GET; op <= DKV_OP_LAST; op++) {
+    for (dkv_op op = DKV_OP_GET; op <= DKV_OP_QUERY; op++) {
         dkv_buf bytes = {0};
         dkv_request request = {.op = op, .database = 1, .key = dkv_slice_of(KEY)};
         CHECK(dkv_wire_put_request(&bytes, 1, &request) == DKV_OK);
