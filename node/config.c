@@ -410,11 +410,21 @@ static int read_level(dkv_fields_file *file, const char *key, const yaml_node_t 
                             text);
 }
 
+static int read_multi(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    bool *is_batch = to;
+    *is_batch = strcasecmp(text, "batch") == 0;
+    if (*is_batch || strcasecmp(text, "atomic") == 0) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: atomic, batch", key, text);
+}
+
 static const dkv_field listen_fields[] = {
     {"grpc", DKV_OPTIONAL, read_address, offsetof(dkv_config, listen)},
     {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
     {"plain_write", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_level)},
     {"plain_read", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_read_level)},
+    {"plain_multi", DKV_OPTIONAL, read_multi, offsetof(dkv_config, plain_batches)},
 };
 
 static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {

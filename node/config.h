@@ -49,6 +49,7 @@ typedef struct dkv_config {
     char *listen; /* NULL: the node's address */
     char *plain;  /* to bind for the Redis protocol; NULL: the node's `plain` */
     dkv_level plain_level, plain_read_level;
+    bool plain_batches; /* plain_multi: batch */
     dkv_config_tls tls;
     dkv_users users; /* empty: every client may do everything */
     dkv_durability durability;

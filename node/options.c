@@ -86,7 +86,7 @@ static const char help[] =
     "                             # and password, from `dkv password`\n"
     "  listen: 0.0.0.0            # what both ports bind, instead of the node's addresses; or\n"
     "                             # {grpc: 0.0.0.0:7001, plain: 0.0.0.0:8001,\n"
-    "                             #  plain_write: quorum, plain_read: quorum}\n"
+    "                             #  plain_write: quorum, plain_read: quorum, plain_multi: batch}\n"
     "  durability: always         # confirm writes when they are on disk; or memory; or\n"
     "                             # {interval: 100}: confirm first, sync within 100 ms\n"
     "  limits:                    # of each node; requests beyond them fail with BUSY\n"

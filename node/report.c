@@ -114,6 +114,7 @@ void dkv_report_values(const dkv_config *config) {
     print_text("listen.plain", config->plain);
     print_text("listen.plain_write", levels[config->plain_level]);
     print_text("listen.plain_read", levels[config->plain_read_level]);
+    if (config->plain_batches) print_text("listen.plain_multi", "batch");
     if (config->durability == DKV_DURABILITY_INTERVAL) {
         print_number("durability.interval", config->interval_ms);
     } else {

@@ -1,8 +1,9 @@
-"""Random commands for one key, whose answers depend neither on chance nor on the moment.
+"""Random commands for one key or a few, whose answers depend neither on chance nor on the moment.
 
 In a template, `a|b` is one of the two, and `a,b` are two words. A term that ends in `?` is
 optional, one with `*` occurs up to three times, and one with `+` at least once. Words in small
 letters are drawn from WORDS. Commands are sometimes damaged, unless their template begins with `!`.
+`any` is one of three keys, and `counted` is a number followed by so many of them.
 """
 
 import random
@@ -40,6 +41,9 @@ WORDS = {
     "cursor": ([0], [0, "x", " 0", 2**64]),
     "all": ([0, 1000], ["x", "", LEAST]),
     "one": ([1], [0, -1, "x", 99]),
+    "database": ([0, 1], [16, -1, "x", 2**31]),
+    "timeout": ([0, 1, "0.01"], [-1, "x", "", "1e300", "-0.0001", "inf", 9223372036854775]),
+    "text": (["ohmytext", "mynewtext", "abcabc", "cbacba"], ["", "\xff" * 20, 10]),
 }
 ENDS = "EX,seconds|PX,ms|EXAT,at|PXAT,atms"
 SCAN = "key cursor COUNT,1000 MATCH,pattern|MATCH,pattern|COUNT,all*"
@@ -147,6 +151,62 @@ FAMILIES = {
         "!SORT|SORT_RO key ALPHA? BY,NOSORT|DESC|ASC|LIMIT,index,index|GET,#|GET,X|STORE,key*",
     ],
 }
+SEVERAL = {
+    "keys": [
+        f"!SET any value {ENDS}?",
+        "!HSET,any,member,value|RPUSH,any,member",
+        "!RENAME|RENAMENX any any",
+        "!COPY any any REPLACE|DB,database|DB,database|X*",
+        "!MOVE any database",
+        "!SELECT database",
+        "!MSET|MSETNX any,value+",
+        "!MSETNX any value any",
+        "!MGET|EXISTS|TOUCH|DEL|UNLINK any+",
+    ],
+    "strings": [
+        "!SET any text",
+        "!MSET any,text+",
+        "!BITOP AND|OR|XOR|NOT|X any any+",
+        "!LCS any any LEN|IDX|IDX|WITHMATCHLEN|MINMATCHLEN,index|X*",
+    ],
+    "sets": [
+        "!SADD any member+ member*",
+        "!SADD any member+ member*",
+        "!SMOVE any any member",
+        "!SINTER|SUNION|SDIFF any+",
+        "!SINTERSTORE|SUNIONSTORE|SDIFFSTORE any any+",
+        "!SINTERCARD counted LIMIT,index?",
+    ],
+    "sorted sets": [
+        "!ZADD any score,member+ score,member*",
+        "!ZADD,any,score,member,score,member|SADD,any,member,member",
+        "!ZUNION|ZINTER|ZDIFF counted AGGREGATE,MIN|AGGREGATE,MAX|AGGREGATE,SUM? WITHSCORES?",
+        "!ZUNION|ZINTER 3 any any any WEIGHTS,score,score,score|WEIGHTS,score WITHSCORES",
+        "!ZUNIONSTORE|ZINTERSTORE|ZDIFFSTORE any counted",
+        "!ZUNIONSTORE|ZINTERSTORE any 2 any any WEIGHTS,score,score AGGREGATE,MIN|AGGREGATE,MAX?",
+        "!ZINTERCARD counted LIMIT,index?",
+        "!ZRANGESTORE any any index,index|bound,bound,BYSCORE REV|LIMIT,index,index?",
+        "!ZMPOP counted MIN|MAX|X COUNT,index?",
+        "!BZMPOP timeout counted MIN|MAX|X COUNT,index?",
+        "!BZPOPMIN|BZPOPMAX any+ timeout",
+    ],
+    "lists": [
+        "!LPUSH|RPUSH any member+ member*",
+        "!LPUSH|RPUSH any member+ member*",
+        "!RPOPLPUSH any any",
+        "!LMOVE any any LEFT|RIGHT LEFT|RIGHT|X",
+        "!LMPOP counted LEFT|RIGHT|X COUNT,index?",
+        "!SORT any ALPHA DESC|LIMIT,index,index? STORE,any+",
+        "!BLPOP|BRPOP any+ timeout",
+        "!BRPOPLPUSH any any timeout",
+        "!BLMOVE any any LEFT|RIGHT LEFT|RIGHT|X timeout",
+        "!BLMPOP timeout counted LEFT|RIGHT|X COUNT,index?",
+    ],
+}
+BLOCKING = ("BL", "BR", "BZ")
+OF_ANY_KEY = ["!EXPIRE any seconds", "!DEL|TTL any", "!SET,any,1|SADD,any,f|RPUSH,any,f"]
+# They run the command that is their arguments, and declare no key, one or two.
+SCRIPT = "local answer = redis.pcall(unpack(ARGV)) return type(answer) ~= 'table' and answer"
 ANY_TYPE = ["TYPE|TTL|GET key", "EXPIRE key seconds", "EXPIRE key seconds", "!DEL|UNLINK key"]
 FIRST = "!SET,key,1|HSET,key,f,1|SADD,key,f|ZADD,key,0,f|RPUSH,key,f"
 LAST = ["TTL", "GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCORES"]
@@ -155,6 +215,7 @@ LAST = ["TTL", "GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCO
 class Episode:
     def __init__(self, rng: random.Random, key: str):
         self.rng, self.key = rng, key
+        self.keys = [key, key + "/2", key + "/3"]
         self.hours = rng.sample(range(1, 2000), 200)
 
     def time(self, word):
@@ -171,10 +232,16 @@ class Episode:
             return self.time(word)
         if word == "key":
             return self.key
+        if word == "any":
+            return self.rng.choice(self.keys)
         return word.lower() if self.rng.random() < 0.2 else word
 
     def command(self, template):
         words = []
+        if "counted" in template:
+            n = self.rng.randint(1, 3)
+            count = n if self.rng.random() < 0.9 else self.rng.choice([0, -1, "x", 99])
+            template = template.replace("counted", f"{count}" + ",any" * n)
         for term in template.lstrip("!").split():
             counts = {"?": [0, 1], "*": [0, 0, 1, 1, 2, 3], "+": [1, 2, 3]}.get(term[-1], [1])
             for _ in range(self.rng.choice(counts)):
@@ -199,3 +266,27 @@ class Episode:
             ) + [words]
         reads = [[name, self.key, *rest] for name, *rest in map(str.split, LAST)]
         return [*commands, *reads, ["DEL", self.key]]
+
+    def on_several(self, family):
+        templates = OF_ANY_KEY if self.rng.random() < 0.15 else SEVERAL[family]
+        words = self.command(self.rng.choice(templates))
+        if self.rng.random() < 0.9 or words[0].upper() == "SELECT":
+            return words
+        declared = self.rng.sample(self.keys, self.rng.randint(0, 2))
+        return ["EVAL", SCRIPT, str(len(declared)), *declared, *words]
+
+    def transactions(self, family, n):
+        """Commands alone, and between MULTI and EXEC. Those that would block are never alone."""
+        commands = []
+        while len(commands) < n:
+            group = [self.on_several(family) for _ in range(self.rng.choice([1, 1, 1, 2, 4]))]
+            is_alone = len(group) == 1 and not group[0][0].upper().startswith(BLOCKING)
+            if not is_alone and self.rng.random() < 0.3:
+                commands.append(self.command("!WATCH any+"))
+                commands += [self.command("!SET any 1")] * (self.rng.random() < 0.3)
+            group += [["PING"]] * (self.rng.random() < 0.2 and not is_alone)
+            commands += group if is_alone else [["MULTI"], *group, ["EXEC"]]
+        reads = [[name, key, *rest] for key in self.keys for name, *rest in map(str.split, LAST)]
+        for database in "10":
+            commands += [["SELECT", database], *reads, ["DEL", *self.keys]]
+        return commands

@@ -264,6 +264,7 @@ struct dkv_host {
     bool plain_runs;            /* its thread does */
     bool serves_plain;          /* a thread is in dkv_plain_flush */
     unsigned plain_connections; /* open, without those that speak dkv's own protocol */
+    uint64_t plain_batches;     /* MULTIs that were not atomic */
 
     int64_t now_ns; /* read once per callback, so that all its steps see the same time */
     uint64_t wall_ms;

@@ -45,6 +45,8 @@ const dkv_metric dkv_metrics[] = {
      OF(unreachable)},
     {"redis_clients", DKV_METRIC_GAUGE, "connections", "connections to the port for Redis clients",
      OF(redis_clients)},
+    {"redis_batches", DKV_METRIC_COUNTER, "transactions", "MULTIs of Redis clients that were not atomic",
+     OF(redis_batches)},
 
     {"requests", DKV_METRIC_GAUGE, "requests", "requests of clients in progress",
      OF(node.requests)},
@@ -137,6 +139,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
         .uptime_ms = (uint64_t)(host->now_ns - host->started_ns) / 1000000,
         .cpu_ms = cpu_ms(),
         .redis_clients = host->plain_connections,
+        .redis_batches = host->plain_batches,
     };
     dkv_node_status_get(host->node, &out->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);

@@ -21,6 +21,7 @@ typedef struct dkv_metric_facts {
     uint64_t opening_ms;
     uint64_t cpu_ms;
     uint64_t round_age_ms;
+    uint64_t redis_batches;
     uint32_t unreachable;
     uint32_t redis_clients;
 } dkv_metric_facts;

@@ -190,6 +190,7 @@ const dkv_redis_port dkv_plain_port = {
     .end_pages = dkv_plain_end_pages,
     .describe = dkv_plain_describe,
     .list_servers = dkv_plain_list_servers,
+    .count_batch = dkv_plain_count_batch,
 };
 
 /* Looks at the first byte. Later ones may belong to a value, which must not become a command of

@@ -27,6 +27,10 @@ bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char 
     return dkv_host_may(host, caller, dkv_action_of(needs), s->database, start, why);
 }
 
+void dkv_plain_count_batch(dkv_redis_session *s) {
+    dkv_plain_of(s)->plain->host->plain_batches++;
+}
+
 /* ---- INFO ---- */
 
 /* The keys of the cluster, estimated from those of this node and its part of the ring. */

@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "plain/plain.h"
+#include "value/keyspace.h"
 
 /* The id of a running request is the session's, and these bits. */
 #define IS_GATHERED (UINT64_C(1) << 63) /* counted in writers.unanswered */
@@ -31,15 +32,25 @@ static bool is_awaited(const dkv_running *request) {
     return c->socket.fd >= 0 && !(dkv_op_writes(request->op) && dkv_socket_has_hung_up(&c->socket));
 }
 
+static int note_decided(void *user, const dkv_named_key *key) {
+    dkv_plain *plain = user;
+    uint64_t sum = dkv_checksum(key->key, 0);
+    plain->decided_until_ns = plain->host->now_ns + dkv_ns_of_ms(DKV_PLAIN_DECIDED_MS);
+    plain->decided[sum % DKV_PLAIN_DECIDED] = (dkv_plain_decided){sum, plain->decided_until_ns};
+    return 0;
+}
+
 /* See dkv_plain_decided. */
 static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
     int64_t now_ns = plain->host->now_ns;
     bool reach_all = plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
     if (dkv_request_is_decided(request) &&
         (!reach_all || dkv_node_feature_level(plain->host->node) < 2)) {
-        uint64_t sum = dkv_checksum(request->key, 0);
-        plain->decided_until_ns = now_ns + dkv_ns_of_ms(DKV_PLAIN_DECIDED_MS);
-        plain->decided[sum % DKV_PLAIN_DECIDED] = (dkv_plain_decided){sum, plain->decided_until_ns};
+        if (request->op == DKV_OP_TRANSACTION) {
+            dkv_commands_keys(request->database, request->commands, note_decided, plain);
+        } else {
+            note_decided(plain, &(dkv_named_key){.key = request->key});
+        }
     }
     if (dkv_op_writes(request->op)) return plain->write_level;
     if (plain->read_level > DKV_LEVEL_ONE) return plain->read_level;
@@ -94,7 +105,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     if (fetches && joins_long_readers(c)) return false;
     dkv_request request = *asked;
     request.level = level_of(plain, asked);
-    request.awaits_all = request.op == DKV_OP_COMMAND && plain->write_level == DKV_LEVEL_DEFAULT;
+    request.awaits_all = (request.op == DKV_OP_COMMAND || request.op == DKV_OP_TRANSACTION) && plain->write_level == DKV_LEVEL_DEFAULT;
     request.trusts_one = request.op == DKV_OP_QUERY && request.level == DKV_LEVEL_ONE;
     request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
     request.wait_ms = DKV_PLAIN_WAIT_MS;

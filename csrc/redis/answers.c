@@ -11,14 +11,14 @@
 typedef dkv_redis_session session;
 
 size_t dkv_redis_memory(const session *s) {
-    return s->out.cap + s->queue.commands.cap + s->watch.key.cap + s->held_bytes + s->batch_bytes +
+    return s->out.cap + s->queue.commands.cap + s->watch.memory + s->held_bytes + s->batch_bytes +
            s->many_bytes;
 }
 
 /* ---- batches ---- */
 
 void dkv_redis_batch_count(session *s, dkv_redis_batch *batch) {
-    size_t memory = sizeof *batch + batch->key.cap + batch->commands.cap + batch->answers.cap;
+    size_t memory = sizeof *batch + batch->key.cap + batch->commands.cap + batch->conditions.cap + batch->answers.cap;
     s->batch_bytes += memory - batch->memory;
     batch->memory = memory;
 }
@@ -43,6 +43,7 @@ void dkv_redis_batch_del(session *s, dkv_redis_batch *batch) {
     s->batch_bytes -= batch->memory;
     dkv_buf_free(&batch->key);
     dkv_buf_free(&batch->commands);
+    dkv_buf_free(&batch->conditions);
     dkv_buf_free(&batch->answers);
     free(batch->error);
     free(batch);

@@ -31,12 +31,8 @@ bool dkv_redis_quit(session *s, dkv_args args) {
 /* The rights and the feature level are checked for each later command instead: some clients go on
  * after a SELECT that has failed, and would write to the former database. */
 bool dkv_redis_select(session *s, dkv_args args) {
-    int64_t number;
-    if (!dkv_slice_is_number(args.at[1], &number)) return dkv_redis_fail(s, DKV_REDIS_NO_INTEGER);
-    if (number < 0 || number >= DKV_DATABASES)
-        return dkv_redis_fail(s, "ERR DB index is out of range");
-    s->database = (uint8_t)number;
-    return dkv_redis_say_ok(s);
+    const char *error = dkv_database_read(args.at[1], &s->database);
+    return error ? dkv_redis_fail(s, "%s", error) : dkv_redis_say_ok(s);
 }
 
 bool dkv_redis_reset(session *s, dkv_args args) {

@@ -20,8 +20,8 @@ enum {
     SCRIPT = DKV_REDIS_NAMES_SCRIPT,
 };
 
-/* Those with a key_step also have a row in value/table.c, which serves if they name only one key.
- */
+/* Those with a key_step also have a row in value/table.c, which serves if they name only one key,
+ * and in transactions. If another one has a row, that serves between MULTI and EXEC. */
 static const dkv_redis_own owns[] = {
     {"auth", dkv_redis_auth, -2, 0, STRANGERS | BARRIER},
     {"client", dkv_redis_client, -2, 0, 0},
@@ -72,17 +72,30 @@ static const dkv_redis_own *find_own(dkv_slice name) {
     return NULL;
 }
 
-/* The keys that a script declares; 0 also if their number is wrong. */
-static size_t count_script_keys(dkv_args args) {
-    int64_t n;
-    return dkv_slice_is_number(args.at[2], &n) && n > 0 && (size_t)n <= args.n - 3 ? (size_t)n : 0;
+static const dkv_command *row_of_script(const dkv_redis_own *own) {
+    return dkv_command_find(dkv_slice_of(own->flags & WRITE ? "eval" : "eval_ro"));
 }
 
-static bool names_one_key(dkv_args args, size_t step) {
-    for (size_t i = 1 + step; i < args.n; i += step) {
-        if (!dkv_slice_eq(args.at[i], args.at[1])) return false;
+/* Stops at the second key. */
+static int note_key(void *user, const dkv_named_key *key) {
+    dkv_named_key *first = user;
+    if (!first->key.len) *first = *key;
+    return first->database != key->database || !dkv_slice_eq(first->key, key->key);
+}
+
+static void find_keys(session *s, dkv_redis_command *found) {
+    const dkv_command *row = found->row;
+    dkv_named_key first = {0};
+    found->key = row->is_script ? first.key : found->args.at[row->key_at];
+    if (row->keys != DKV_KEYS_ONE) {
+        found->has_several_keys = dkv_command_keys(row, s->database, found->args, note_key, &first);
+        if (first.key.len) found->key = first.key;
     }
-    return (args.n - 1) % step == 0;
+    if (row->is_script && !found->has_several_keys) {
+        found->habit = dkv_redis_script_habit(s, found);
+        found->has_several_keys = found->habit == DKV_REDIS_STRAYS;
+    }
+    found->has_one_key = !found->has_several_keys && (!row->is_script || found->key.len);
 }
 
 dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
@@ -95,15 +108,13 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
     if (found.own && found.own->flags & SCRIPT) {
         found.source = dkv_redis_script_find(s->redis, args.at[1]);
         if (!found.source.data) return found;
-        found.row = dkv_command_find(dkv_slice_of(found.own->flags & WRITE ? "eval" : "eval_ro"));
+        found.row = row_of_script(found.own);
         found.own = NULL;
     }
-    if (found.own) {
-        found.has_one_key = found.row && names_one_key(args, found.own->key_step);
-    } else {
-        found.has_one_key = !found.row->is_script || count_script_keys(args);
-    }
-    if (found.has_one_key) found.key = args.at[found.row->key_at];
+    bool blocks = found.own && found.row && !found.own->key_step;
+    if (blocks && !s->queue.is_open && !s->exec) return found;
+    if (blocks) found.own = NULL;
+    if (found.row) find_keys(s, &found);
     return found;
 }
 
@@ -127,6 +138,23 @@ static bool may_list(session *s, dkv_args args, char *why) {
     return dkv_redis_may(s, DKV_REDIS_LISTS, pattern, why);
 }
 
+typedef struct permit {
+    session *s;
+    unsigned rights;
+    char *why;
+} permit;
+
+static int forbids(void *user, const dkv_named_key *key) {
+    const permit *asked = user;
+    return !dkv_redis_may_in(asked->s, key->database, asked->rights, key->key, asked->why);
+}
+
+static bool may_use_keys(session *s, const dkv_command *row, dkv_args args, char *why) {
+    permit asked = {s, dkv_redis_rights_of(row), why};
+    if (row->is_script && !dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, (dkv_slice){0}, why)) return false;
+    return !dkv_command_keys(row, s->database, args, forbids, &asked);
+}
+
 static bool may_run_own(session *s, const dkv_redis_command *found, char *why) {
     const dkv_redis_own *own = found->own;
     dkv_args args = found->args;
@@ -138,20 +166,8 @@ static bool may_run_own(session *s, const dkv_redis_command *found, char *why) {
     if (own->begin == dkv_redis_flush || own->begin == dkv_redis_flush_all) {
         return dkv_redis_may(s, DKV_REDIS_CLEARS, all, why);
     }
-    if (own->flags & SCRIPT && count_script_keys(args)) {
-        unsigned rights = DKV_REDIS_RUNS_SCRIPTS | DKV_REDIS_READS;
-        if (own->flags & WRITE) rights |= DKV_REDIS_WRITES;
-        return dkv_redis_may(s, rights, args.at[3], why);
-    }
-    if (own->flags & SCRIPT || own->begin == dkv_redis_script) {
-        return dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, all, why);
-    }
-    if (!own->key_step || !found->row) return true;
-    unsigned rights =
-        own->begin == dkv_redis_mset ? DKV_REDIS_WRITES : dkv_redis_rights_of(found->row);
-    for (size_t i = 1; i < args.n; i += own->key_step) {
-        if (!dkv_redis_may(s, rights, args.at[i], why)) return false;
-    }
+    if (own->flags & SCRIPT) return may_use_keys(s, row_of_script(own), args, why);
+    if (own->begin == dkv_redis_script) return dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, all, why);
     return true;
 }
 
@@ -161,9 +177,7 @@ static bool may_run(session *s, const dkv_redis_command *found, char *why) {
         unsigned right = plain.op == DKV_OP_PUT ? DKV_REDIS_WRITES : DKV_REDIS_READS;
         return dkv_redis_may(s, right, plain.key, why);
     }
-    if (found->own) return may_run_own(s, found, why);
-    unsigned rights = found->has_one_key ? dkv_redis_rights_of(found->row) : DKV_REDIS_RUNS_SCRIPTS;
-    return dkv_redis_may(s, rights, found->key, why);
+    return found->row ? may_use_keys(s, found->row, found->args, why) : may_run_own(s, found, why);
 }
 
 bool dkv_redis_refuse_forbidden(session *s, const dkv_redis_command *found) {
@@ -192,8 +206,8 @@ bool dkv_redis_perform(session *s, const dkv_redis_command *found) {
         return true;
     }
     if (found->own) return found->own->begin(s, found->args);
-    dkv_redis_script_run(s, found);
-    return true;
+    if (!found->has_several_keys && dkv_redis_script_run(s, found)) return true;
+    return dkv_redis_transact(s, found);
 }
 
 /* ---- COMMAND: cluster clients ask where the keys are in each command ---- */
@@ -202,21 +216,33 @@ typedef struct description {
     const char *name; /* NULL: there is no such command */
     int arity;
     bool writes;
-    bool is_script; /* an argument says how many keys it has */
+    bool has_movable_keys; /* its arguments say where they are */
     int first_key, last_key, key_step;
+    const dkv_command *row; /* may be NULL */
 } description;
+
+static void describe_keys(description *known) {
+    dkv_key_places keys = known->row->keys;
+    known->has_movable_keys = keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_TARGET || keys == DKV_KEYS_SORT;
+    if (keys == DKV_KEYS_COUNTED) return;
+    known->first_key = known->last_key = known->row->key_at;
+    known->key_step = keys == DKV_KEYS_PAIRS ? 2 : 1;
+    if (keys == DKV_KEYS_TWO || keys == DKV_KEYS_COPY) known->last_key++;
+    if (keys == DKV_KEYS_REST || keys == DKV_KEYS_PAIRS) known->last_key = -1;
+    if (keys == DKV_KEYS_BUT_LAST) known->last_key = -2;
+}
 
 static description describe(dkv_slice name) {
     const dkv_redis_own *own = find_own(name);
-    const dkv_command *row = dkv_command_find(name);
-    if (own) {
+    const dkv_command *row = own && own->flags & SCRIPT ? row_of_script(own) : dkv_command_find(name);
+    if (!row && !own) return (description){0};
+    if (!row) {
         int many = own->key_step != 0;
-        return (description){own->name, own->arity, own->flags & WRITE, own->flags & SCRIPT,
-                             many,      -many,      own->key_step};
+        return (description){own->name, own->arity, own->flags & WRITE, false, many, -many, own->key_step, NULL};
     }
-    if (!row) return (description){0};
-    int at = row->is_script ? 0 : row->key_at;
-    return (description){row->name, row->arity, row->writes, row->is_script, at, at, at != 0};
+    description known = {own ? own->name : row->name, row->arity, row->writes, .row = row};
+    describe_keys(&known);
+    return known;
 }
 
 static void put_description(session *s, dkv_slice name) {
@@ -228,9 +254,9 @@ static void put_description(session *s, dkv_slice name) {
     dkv_redis_array(s, 10);
     dkv_redis_text(s, known.name);
     dkv_redis_number(s, known.arity);
-    dkv_redis_set(s, 1u + known.is_script);
+    dkv_redis_set(s, 1u + known.has_movable_keys);
     dkv_redis_status(s, known.writes ? "write" : "readonly");
-    if (known.is_script) dkv_redis_status(s, "movablekeys");
+    if (known.has_movable_keys) dkv_redis_status(s, "movablekeys");
     dkv_redis_number(s, known.first_key);
     dkv_redis_number(s, known.last_key);
     dkv_redis_number(s, known.key_step);
@@ -258,23 +284,40 @@ static bool answer_all(session *s, void (*put)(session *s, dkv_slice name)) {
     return true;
 }
 
+typedef struct key_list {
+    session *to; /* NULL: only counts */
+    size_t n;
+} key_list;
+
+static int put_key(void *user, const dkv_named_key *key) {
+    key_list *list = user;
+    if (list->to) dkv_redis_bytes(list->to, key->key);
+    list->n++;
+    return 0;
+}
+
+/* WATCH has no row, and keys like DEL. */
+static size_t put_keys(session *to, const dkv_command *row, dkv_args args) {
+    key_list list = {.to = to};
+    dkv_command same = row ? *row : *dkv_command_find(dkv_slice_of("del"));
+    if (same.keys == DKV_KEYS_MOVE) same.keys = DKV_KEYS_ONE;
+    dkv_command_keys(&same, 0, args, put_key, &list);
+    return list.n;
+}
+
 static bool answer_keys(session *s, dkv_args args) {
     if (args.n < 2) return dkv_redis_fail_arity(s, "command|getkeys");
     description known = describe(args.at[0]);
     if (!known.name) return dkv_redis_fail(s, "ERR Invalid command specified");
-    if (!known.first_key && !known.is_script) {
+    if (!known.first_key && !known.row) {
         return dkv_redis_fail(s, "ERR The command has no key arguments");
     }
     if (!dkv_redis_find(s, args).fits) {
         return dkv_redis_fail(s, "ERR Invalid number of arguments specified for command");
     }
-    size_t first = known.is_script ? 3 : (size_t)known.first_key;
-    size_t step = known.is_script ? 1 : (size_t)known.key_step;
-    size_t n = known.last_key < 0 ? (args.n - first + step - 1) / step : 1;
-    if (known.is_script) n = count_script_keys(args);
     dkv_redis_begin(s);
-    dkv_redis_array(s, n);
-    for (size_t i = 0; i < n; i++) dkv_redis_bytes(s, args.at[first + i * step]);
+    dkv_redis_array(s, put_keys(NULL, known.row, args));
+    put_keys(s, known.row, args);
     return true;
 }
 

@@ -2,7 +2,7 @@
  *
  *   answers.c    encodes answers, and brings them into the order of the commands
  *   scripts.c    the scripts that a node remembers, and those without a key
- *   requests.c   requests for one key, and their replies
+ *   requests.c   requests for one key, transactions, and their replies
  *   many.c       commands for many keys, such as MGET and SCAN
  *   multi.c      MULTI, WATCH and their relatives
  *   client.c     commands about the connection
@@ -10,6 +10,7 @@
  *   cluster.c    CLUSTER
  *   refused.c    why dkv lacks some commands
  *   commands.c   the table of the commands above; all others are in value/table.c
+ *   survey.c     decides how the commands after EXEC run
  *   exec.c       runs the commands after EXEC
  *   session.c    reads commands */
 #ifndef DKV_REDIS_INTERNAL_H
@@ -17,6 +18,7 @@
 
 #include "base/err.h"
 #include "redis/redis.h"
+#include "value/keyspace.h"
 #include "value/request.h"
 
 #define DKV_REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
@@ -44,10 +46,18 @@ enum {
     DKV_REDIS_IS_WRITE = 1,
     DKV_REDIS_IS_IMMEDIATE = 2, /* between MULTI and EXEC, too */
     DKV_REDIS_IS_FOR_STRANGERS = 4,
-    DKV_REDIS_IS_BARRIER = 8, /* after EXEC, no later command may run before it */
+    DKV_REDIS_IS_BARRIER = 8, /* after EXEC, no later command may run before it. Unless it
+ has a row in value/table.c, or is SELECT, its MULTI is not atomic */
     DKV_REDIS_IS_FASTER = 16, /* than its row in value/table.c, if it is alone */
     DKV_REDIS_NAMES_SCRIPT = 32,
 };
+
+/* What a node has seen of a script that declares at most one key. */
+typedef enum dkv_redis_habit {
+    DKV_REDIS_STAYS,   /* it has touched no other key; also any command that is no script */
+    DKV_REDIS_UNTRIED, /* later commands wait for it */
+    DKV_REDIS_STRAYS,  /* it has touched another key, so it runs as a transaction */
+} dkv_redis_habit;
 
 /* What the session knows about a command. With neither `own` nor `row`, it is unknown. */
 typedef struct dkv_redis_command {
@@ -56,11 +66,13 @@ typedef struct dkv_redis_command {
     const dkv_command *row;
     bool fits;        /* the number of its arguments does */
     bool has_one_key; /* so a request can carry it */
+    bool has_several_keys; /* only a transaction makes it atomic */
+    dkv_redis_habit habit;
     dkv_slice key;
     dkv_slice source; /* EVALSHA: of its script, until the next one is remembered; `row` is EVAL */
 } dkv_redis_command;
 
-/* Commands for one key that travel as one request, and then their answers. One slot waits for the
+/* Commands that travel as one request, and then their answers. One slot waits for the
  * reply. After EXEC, later slots may take some of the answers. */
 typedef struct dkv_redis_batch {
     struct dkv_redis_batch *next, *prev;
@@ -70,6 +82,9 @@ typedef struct dkv_redis_batch {
     bool has_value;  /* an answer may be long */
     bool may_stop;   /* see dkv_request, like the next one */
     dkv_watch watch;
+    dkv_buf conditions;  /* the watches, for a transaction */
+    bool is_transaction; /* with `may_stop`: only the next command is one */
+    bool has_untried;    /* script */
     dkv_buf commands; /* those from `commands_at` on have not run */
     size_t commands_at;
     uint32_t n_unrun;
@@ -87,8 +102,8 @@ typedef enum dkv_redis_slot_kind {
     DKV_REDIS_VALUE,      /* a get */
     DKV_REDIS_OK,         /* a put */
     DKV_REDIS_ANSWERS,    /* a batch */
-    DKV_REDIS_WATCHING,   /* WATCH */
-    DKV_REDIS_IF_WATCHED, /* EXEC: the head of its array, if the batch has run */
+    DKV_REDIS_WATCHING,   /* one key of a WATCH */
+    DKV_REDIS_HEAD, /* EXEC: the head of its array, if the batch has run */
 } dkv_redis_slot_kind;
 
 /* Commands that are unanswered, or whose answers wait for earlier ones. */
@@ -97,6 +112,7 @@ typedef struct dkv_redis_slot {
     uint8_t protocol;
     bool writes;
     bool has_value; /* counted in values_due */
+    bool holds;     /* counted in n_holding */
     bool done;
     uint64_t key_sum;       /* a checksum of the key */
     dkv_buf bytes;          /* the answer, if it is not the next one ... */
@@ -105,14 +121,25 @@ typedef struct dkv_redis_slot {
     uint32_t n;
 } dkv_redis_slot;
 
+/* How the commands after EXEC run, see exec.c. */
+typedef enum dkv_redis_way {
+    DKV_REDIS_UNDECIDED,
+    DKV_REDIS_ALONG,       /* at most one key, and nothing else: like a pipeline for that key */
+    DKV_REDIS_FIRST,       /* one request for one key, whose reply decides whether anything runs */
+    DKV_REDIS_TRANSACTION, /* the same for several keys */
+    DKV_REDIS_IN_PARTS,    /* not atomic */
+} dkv_redis_way;
+
 /* The commands after EXEC. */
 typedef struct dkv_redis_exec {
     dkv_buf commands;
     dkv_slice left; /* those that have not begun */
     uint32_t n;     /* all */
     dkv_redis_watch watch;
+    dkv_redis_way way;
+    dkv_slice key; /* see dkv_redis_survey */
     bool has_head;             /* EXEC's own answer has a slot */
-    bool is_cancelled;         /* by the reply to a batch with a watch */
+    bool is_cancelled;         /* by the reply to the request that was sent first */
     dkv_redis_batch **plan;    /* for each of the next commands: its batch, or NULL */
     size_t n_planned, n_begun; /* of the plan */
     size_t cap_plan;
@@ -132,6 +159,15 @@ static inline bool dkv_redis_has_batches(dkv_redis_session *s) {
 static inline bool dkv_redis_may(dkv_redis_session *s, unsigned rights, dkv_slice start,
                                  char *why) {
     return !s->redis->port->may || s->redis->port->may(s, rights, start, why);
+}
+
+static inline bool dkv_redis_may_in(dkv_redis_session *s, uint8_t database, unsigned rights,
+                                    dkv_slice start, char *why) {
+    uint8_t selected = s->database;
+    s->database = database; /* the owner checks the rights for this one */
+    bool may = dkv_redis_may(s, rights, start, why);
+    s->database = selected;
+    return may;
 }
 
 /* Whether the client's rights apply to this database. */
@@ -238,11 +274,16 @@ void dkv_redis_describe(dkv_redis_session *s, const dkv_reply *reply, bool write
 /* The source of the script with this name; without data if the node does not know it. */
 dkv_slice dkv_redis_script_find(dkv_redis *redis, dkv_slice name);
 
+dkv_redis_habit dkv_redis_script_habit(dkv_redis_session *s, const dkv_redis_command *script);
+
+/* Notes the habit of the scripts among the first `n` commands of a list. */
+void dkv_redis_scripts_learn(dkv_redis_session *s, dkv_slice list, size_t n, dkv_redis_habit habit);
+
 /* Appends the command to a list. EVALSHA becomes EVAL, and the script of EVAL is remembered. */
 void dkv_redis_encode(dkv_redis_session *s, const dkv_redis_command *command, dkv_buf *list);
 
-/* Runs a script that has no key, and answers. */
-void dkv_redis_script_run(dkv_redis_session *s, const dkv_redis_command *command);
+/* Runs a script that declares no key, and answers. Returns false instead if it touches one. */
+bool dkv_redis_script_run(dkv_redis_session *s, const dkv_redis_command *command);
 
 void dkv_redis_scripts_free(dkv_redis *redis);
 
@@ -277,9 +318,15 @@ void dkv_redis_batch_add(dkv_redis_session *s, dkv_redis_batch *batch,
 void dkv_redis_send_batch(dkv_redis_session *s, dkv_redis_batch *batch, dkv_redis_slot_kind kind,
                           uint32_t n);
 
+/* Sends the command as a transaction of its own. Returns false if it must wait. */
+bool dkv_redis_transact(dkv_redis_session *s, const dkv_redis_command *command);
+
 /* Sends the rest of batches that have stopped, each when its answers are next. Returns true if none
  * is left. */
 bool dkv_redis_resend(dkv_redis_session *s);
+
+/* The entry of a key in s->watch, or NULL. */
+dkv_redis_watched *dkv_redis_watched_of(const dkv_redis_session *s, dkv_slice key);
 
 void dkv_redis_slot_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
 
@@ -302,6 +349,10 @@ void dkv_redis_many_end(dkv_redis_session *s);
 
 dkv_redis_begin_command dkv_redis_multi, dkv_redis_execute, dkv_redis_discard, dkv_redis_watch_key,
     dkv_redis_unwatch, dkv_redis_enqueue;
+
+#define DKV_REDIS_WATCH_FAILED "WATCH has failed"
+
+void dkv_redis_watch_free(dkv_redis_watch *watch);
 
 /* Forgets the queue and the watch. */
 void dkv_redis_multi_end(dkv_redis_session *s);
@@ -334,6 +385,16 @@ bool dkv_redis_is_for_batch(const dkv_redis_command *command);
 
 /* Begins a command, on its own. Returns false if it must wait. */
 bool dkv_redis_perform(dkv_redis_session *s, const dkv_redis_command *command);
+
+/* ---- survey.c ---- */
+
+/* Whether the command belongs into the request of an atomic MULTI. */
+static inline bool dkv_redis_is_sent(const dkv_redis_command *command) {
+    return command->row || command->own->begin == dkv_redis_select;
+}
+
+/* Chooses the way for s->exec. For DKV_REDIS_FIRST, `key` is the one key, and borrows from it. */
+dkv_redis_way dkv_redis_survey(dkv_redis_session *s, dkv_slice *key);
 
 /* ---- exec.c ---- */
 

@@ -1,22 +1,26 @@
-/* MULTI collects commands, and EXEC hands them to exec.c. WATCH remembers the state of one key.
+/* MULTI collects commands, and EXEC hands them to exec.c. WATCH remembers the state of keys.
  *
- * A WATCH that dkv cannot honour makes EXEC fail with an error. If it concerns several keys, WATCH
+ * A WATCH that dkv cannot honour makes EXEC fail with an error. If it names too many keys, WATCH
  * itself succeeds: after an error, clients return the connection to their pool without UNWATCH. */
 #include <stdlib.h>
 
+#include "base/grow.h"
+#include "model/transaction.h"
 #include "redis/internal.h"
 
 typedef dkv_redis_session session;
 
-static void forget_watch(session *s) {
-    dkv_buf_free(&s->watch.key);
-    s->watch = (dkv_redis_watch){0};
+void dkv_redis_watch_free(dkv_redis_watch *watch) {
+    for (size_t i = 0; i < watch->n; i++) dkv_buf_free(&watch->keys[i].key);
+    free(watch->keys);
+    free(watch->error);
+    *watch = (dkv_redis_watch){0};
 }
 
 void dkv_redis_multi_end(session *s) {
     dkv_buf_free(&s->queue.commands);
     s->queue = (dkv_redis_queue){0};
-    forget_watch(s);
+    dkv_redis_watch_free(&s->watch);
 }
 
 /* An error that does not make EXEC fail. */
@@ -43,11 +47,8 @@ bool dkv_redis_enqueue(session *s, dkv_args args) {
     }
     dkv_redis_check(s, dkv_commands_add(&s->queue.commands, args));
     s->queue.n++;
-    int64_t number;
-    if (dkv_redis_has(args, 0, "SELECT") && dkv_slice_is_number(args.at[1], &number) &&
-        number >= 0 && number < DKV_DATABASES && dkv_redis_has_batches(s)) {
-        s->queue.database = (uint8_t)number;
-    }
+    if (dkv_redis_has(args, 0, "SELECT") && dkv_redis_has_batches(s))
+        dkv_database_read(args.at[1], &s->queue.database);
     dkv_redis_begin(s);
     dkv_redis_status(s, "QUEUED");
     return true;
@@ -62,12 +63,11 @@ bool dkv_redis_discard(session *s, dkv_args args) {
 
 /* NULL if the commands may run. */
 static const char *why_aborted(const session *s) {
-    if (s->queue.has_failed) return "EXECABORT Transaction discarded because of previous errors.";
-    if (s->watch.state == DKV_REDIS_WATCH_FAILED) {
-        return "EXECABORT Transaction discarded because WATCH has failed.";
+    if (s->queue.has_failed) return "of previous errors";
+    for (size_t i = 0; !s->watch.refusal && i < s->watch.n; i++) {
+        if (!s->watch.keys[i].seen.since) return DKV_REDIS_WATCH_FAILED;
     }
-    if (s->watch.state != DKV_REDIS_WATCHES_MANY) return NULL;
-    return "EXECABORT Transaction discarded because dkv can watch only one key.";
+    return s->watch.refusal;
 }
 
 bool dkv_redis_execute(session *s, dkv_args args) {
@@ -76,7 +76,7 @@ bool dkv_redis_execute(session *s, dkv_args args) {
     const char *error = why_aborted(s);
     if (error) {
         dkv_redis_multi_end(s);
-        return object(s, error);
+        return dkv_redis_fail(s, "EXECABORT Transaction discarded because %s.", error);
     }
     s->exec = malloc(sizeof *s->exec);
     s->is_broken |= !s->exec;
@@ -93,39 +93,55 @@ bool dkv_redis_execute(session *s, dkv_args args) {
 
 /* ---- WATCH ---- */
 
-static bool are_all(dkv_args args, dkv_slice key) {
-    for (size_t i = 1; i < args.n; i++) {
-        if (!dkv_slice_eq(args.at[i], key)) return false;
+/* The entry of the key, or NULL if it can have none. */
+static dkv_redis_watched *enter(session *s, dkv_slice key) {
+    dkv_redis_watch *watch = &s->watch;
+    dkv_redis_watched *entry = dkv_redis_watched_of(s, key);
+    if (entry) return entry;
+    if (watch->n == DKV_TRANSACTION_KEYS_MAX) {
+        watch->refusal = "dkv can watch at most 100 keys";
+        return NULL;
     }
-    return true;
+    dkv_redis_watched *grown = dkv_grow(watch->keys, watch->n, &watch->cap, sizeof *grown);
+    s->is_broken |= !grown;
+    if (!grown) return NULL;
+    watch->keys = grown;
+    entry = &watch->keys[watch->n++];
+    *entry = (dkv_redis_watched){.database = s->database};
+    dkv_redis_check(s, dkv_buf_append(&entry->key, key));
+    watch->memory += sizeof *entry + entry->key.cap;
+    return entry;
 }
 
 /* After a WATCH that has failed, the client may try the same key again. */
 bool dkv_redis_watch_key(session *s, dkv_args args) {
     dkv_redis_watch *watch = &s->watch;
+    bool asks[DKV_TRANSACTION_KEYS_MAX] = {0};
     if (s->queue.is_open) return object(s, "ERR WATCH inside MULTI is not allowed");
-    if (dkv_redis_must_wait(s, args.at[1], DKV_REDIS_READS)) return false;
-    if (watch->state == DKV_REDIS_UNWATCHED) {
-        watch->database = s->database;
-        dkv_redis_check(s, dkv_buf_append(&watch->key, args.at[1]));
+    if (args.n > 2 ? dkv_redis_has_due(s) : dkv_redis_must_wait(s, args.at[1], DKV_REDIS_READS))
+        return false;
+    for (size_t i = 1; i < args.n && !watch->refusal; i++) {
+        if (!dkv_key_is_valid(args.at[i])) {
+            watch->refusal = DKV_REDIS_WATCH_FAILED;
+            return object(s, DKV_INVALID_KEY);
+        }
+        const dkv_redis_watched *entry = enter(s, args.at[i]);
+        if (entry) asks[entry - watch->keys] = !entry->seen.since;
     }
     if (!dkv_redis_has_batches(s)) {
-        watch->state = DKV_REDIS_WATCH_FAILED;
         return object(s, "ERR WATCH needs feature level 2: run `dkv upgrade finish`");
     }
-    if (watch->database != s->database || !are_all(args, dkv_buf_slice(&watch->key))) {
-        watch->state = DKV_REDIS_WATCHES_MANY;
+    for (size_t i = 0; i < watch->n && !watch->refusal; i++) watch->n_asked += asks[i];
+    if (!watch->n_asked) return dkv_redis_say_ok(s);
+    for (size_t i = 0; i < watch->n; i++) {
+        dkv_slice key = dkv_buf_slice(&watch->keys[i].key);
+        if (asks[i]) dkv_redis_send_batch(s, dkv_redis_batch_new(s, key), DKV_REDIS_WATCHING, 0);
     }
-    if (watch->state == DKV_REDIS_WATCHED || watch->state == DKV_REDIS_WATCHES_MANY) {
-        return dkv_redis_say_ok(s);
-    }
-    watch->state = DKV_REDIS_WATCH_ASKED;
-    dkv_redis_send_batch(s, dkv_redis_batch_new(s, args.at[1]), DKV_REDIS_WATCHING, 0);
     return true;
 }
 
 bool dkv_redis_unwatch(session *s, dkv_args args) {
     (void)args;
-    forget_watch(s);
+    dkv_redis_watch_free(&s->watch);
     return dkv_redis_say_ok(s);
 }

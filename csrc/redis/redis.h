@@ -11,7 +11,7 @@
  * Order: clients send many commands at once and expect the answers in the same order, as if the
  * commands were performed one after the other. In fact they run concurrently, except that a command
  * waits if an earlier one for the same key is unanswered and one of them writes. A command for many
- * keys waits for all earlier ones, and later ones wait for it. */
+ * keys, or a transaction, waits for all earlier ones, and later ones wait for it. */
 #ifndef DKV_REDIS_REDIS_H
 #define DKV_REDIS_REDIS_H
 
@@ -119,6 +119,8 @@ typedef struct dkv_redis_port {
     /* Returns an array that the session frees, with this node among others; NULL without memory.
      * NULL instead of the function: CLUSTER fails. */
     dkv_redis_server *(*list_servers)(dkv_redis_session *s, unsigned *n);
+    /* Counts a MULTI that is not atomic. NULL: nobody does. */
+    void (*count_batch)(dkv_redis_session *s);
 } dkv_redis_port;
 
 /* The functions of script/script.h. The page is built without them. */
@@ -128,13 +130,13 @@ typedef struct dkv_redis_interpreter {
     void (*name)(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 1]);
 } dkv_redis_interpreter;
 
-/* What the sessions of one node share. The owner sets the first three fields and zeroes the rest.
- */
+/* What the sessions of one node share. The owner sets the first four fields and zeroes the rest. */
 typedef struct dkv_redis {
     const dkv_redis_port *port;
     const dkv_redis_interpreter *interpreter; /* NULL: scripts fail */
     dkv_rand rand;                            /* for scripts without a key */
-    size_t work_bytes;                        /* sessions add to it; the owner may reset it */
+    bool prefers_batches; /* a MULTI for several keys is atomic only after WATCH */
+    size_t work_bytes;    /* sessions add to it; the owner may reset it */
 
     dkv_redis_session *sessions; /* that have not ended, the newest first */
     unsigned n_sessions;
@@ -151,19 +153,20 @@ typedef enum dkv_redis_wait {
     DKV_REDIS_FOUND_HTTP,    /* the next line is no command, and nothing after it may become one */
 } dkv_redis_wait;
 
-typedef enum dkv_redis_watch_state {
-    DKV_REDIS_UNWATCHED,
-    DKV_REDIS_WATCH_ASKED, /* no further command begins */
-    DKV_REDIS_WATCHED,
-    DKV_REDIS_WATCH_FAILED, /* EXEC fails */
-    DKV_REDIS_WATCHES_MANY, /* EXEC fails */
-} dkv_redis_watch_state;
-
-typedef struct dkv_redis_watch {
-    dkv_redis_watch_state state;
-    dkv_watch seen;
-    uint8_t database;
+typedef struct dkv_redis_watched {
     dkv_buf key;
+    uint8_t database;
+    dkv_watch seen; /* all zero: its WATCH has failed, or is unanswered */
+} dkv_redis_watched;
+
+/* The keys that WATCH has named. */
+typedef struct dkv_redis_watch {
+    dkv_redis_watched *keys;
+    size_t n, cap;
+    size_t memory;
+    unsigned n_asked;    /* unanswered requests; no further command begins */
+    char *error;         /* of the first of them that has failed; may be NULL */
+    const char *refusal; /* not NULL: why EXEC fails */
 } dkv_redis_watch;
 
 /* The commands since MULTI. */
@@ -220,6 +223,7 @@ struct dkv_redis_session {
     struct dkv_redis_batch *batches; /* all of them */
     size_t batch_bytes;              /* their memory, and that of `exec` */
     unsigned n_stopped;              /* batches of which the node has run only a part */
+    unsigned n_holding;              /* batches for whose reply all later commands wait */
     size_t many_bytes;               /* the memory of `many` */
 
     dkv_redis_watch watch;

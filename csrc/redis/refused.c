@@ -17,8 +17,6 @@ static const struct {
     {" XADD XREAD XREADGROUP XRANGE XREVRANGE XLEN XACK XDEL XGROUP XTRIM XINFO XPENDING XCLAIM "
      "XAUTOCLAIM ",
      "dkv has no streams: use a message broker, such as Redis or NATS"},
-    {" RENAME RENAMENX COPY MOVE ",
-     "dkv works on one key at a time: read one key, and write the other"},
     {" SWAPDB ", "dkv cannot change many keys at once: let the clients SELECT the other database"},
 };
 

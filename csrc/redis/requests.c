@@ -1,5 +1,8 @@
-/* Requests for one key. GET and SET travel as gets and puts, which need no round of Paxos. All
- * other commands travel in batches, and only csrc/value knows what they mean. */
+/* Requests and their replies. GET and SET travel as gets and puts, which need no round of Paxos. All
+ * other commands travel in batches, and only csrc/value knows what they mean.
+ *
+ * A batch is for one key, or is a transaction. One for a key becomes a transaction if the node finds
+ * that a script in it touches another key. */
 #include <assert.h>
 #include <stdlib.h>
 
@@ -29,7 +32,7 @@ static bool is_like_get(session *s, const dkv_request *request) {
 
 bool dkv_redis_submit(session *s, uint64_t id, dkv_request *request) {
     /* What a client reads after WATCH must not be older than the state that EXEC compares. */
-    bool is_watching = s->watch.state == DKV_REDIS_WATCHED;
+    bool is_watching = s->watch.n;
     if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
     if (!is_watching && is_like_get(s, request)) request->level = DKV_LEVEL_ONE;
     request->last_seen = s->last_seen;
@@ -126,8 +129,11 @@ bool dkv_redis_may_join(session *s, unsigned rights, const dkv_redis_command *co
 
 void dkv_redis_batch_add(session *s, dkv_redis_batch *batch, const dkv_redis_command *command) {
     dkv_redis_encode(s, command, &batch->commands);
-    batch->rights |= dkv_redis_rights_of(command->row);
-    batch->has_value |= command->row->reads && !command->row->is_short;
+    if (command->row) {
+        batch->rights |= dkv_redis_rights_of(command->row);
+        batch->has_value |= command->row->reads && !command->row->is_short;
+    }
+    batch->has_untried |= command->habit == DKV_REDIS_UNTRIED;
     batch->n_unrun++;
     batch->n_unread++;
     dkv_redis_batch_count(s, batch);
@@ -139,18 +145,34 @@ static dkv_slice unrun_of(const dkv_redis_batch *batch) {
                        batch->commands.len - batch->commands_at};
 }
 
+static dkv_request request_of(const dkv_redis_batch *batch) {
+    dkv_request request = {.database = batch->database, .commands = unrun_of(batch)};
+    if (!batch->is_transaction) {
+        request.op = dkv_commands_op(request.commands);
+        request.may_stop = batch->may_stop;
+        request.watch = batch->watch;
+        request.key = dkv_buf_slice(&batch->key);
+        return request;
+    }
+    request.op = DKV_OP_TRANSACTION;
+    request.conditions = dkv_buf_slice(&batch->conditions);
+    if (batch->may_stop) {
+        dkv_slice later = request.commands;
+        dkv_commands_skip(&later);
+        request.commands.len -= later.len;
+    }
+    return request;
+}
+
 static void submit_batch(session *s, uint64_t id) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     dkv_redis_batch *batch = slot->batch;
-    dkv_request request = {.op = dkv_commands_op(unrun_of(batch)),
-                           .may_stop = batch->may_stop,
-                           .watch = batch->watch,
-                           .database = batch->database,
-                           .key = dkv_buf_slice(&batch->key),
-                           .commands = unrun_of(batch)};
-    slot->writes = request.op == DKV_OP_COMMAND;
+    dkv_request request = request_of(batch);
+    slot->writes = batch->rights & DKV_REDIS_WRITES;
+    slot->holds = batch->is_transaction || batch->has_untried;
+    s->n_holding += slot->holds;
     slot->has_value = batch->has_value;
-    slot->key_sum = dkv_checksum(request.key, 0);
+    slot->key_sum = dkv_checksum(dkv_buf_slice(&batch->key), 0);
     s->values_due += slot->has_value;
     s->n_writes += slot->writes;
     batch->n_unread++; /* so that a reply that comes at once does not free what `request` borrows */
@@ -171,6 +193,16 @@ void dkv_redis_send_batch(session *s, dkv_redis_batch *batch, dkv_redis_slot_kin
         batch->is_sent = true;
         submit_batch(s, s->next_slot - 1);
     }
+}
+
+bool dkv_redis_transact(session *s, const dkv_redis_command *command) {
+    if (dkv_redis_has_due(s)) return false;
+    dkv_redis_batch *batch = dkv_redis_batch_new(s, (dkv_slice){0});
+    if (!batch) return true;
+    batch->is_transaction = true;
+    dkv_redis_batch_add(s, batch, command);
+    dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
+    return true;
 }
 
 bool dkv_redis_resend(session *s) {
@@ -203,6 +235,25 @@ static int put_ok(session *s, const dkv_redis_slot *slot, const dkv_reply *reply
     return dkv_buf_append(to, dkv_slice_of("+OK\r\n"));
 }
 
+static void stop(session *s, dkv_redis_slot *slot) {
+    slot->batch->is_stopped = true;
+    s->n_stopped++;
+    slot->done = false;
+}
+
+/* Lets the batch be sent again if the node asks for a transaction. Returns whether it does. */
+static bool becomes_transaction(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
+    dkv_redis_batch *batch = slot->batch;
+    if (!batch || batch->is_transaction || !batch->n_unrun || !dkv_reply_needs_transaction(reply))
+        return false;
+    size_t n = batch->may_stop ? 1 : batch->n_unrun;
+    dkv_redis_scripts_learn(s, unrun_of(batch), n, DKV_REDIS_STRAYS);
+    batch->is_transaction = true;
+    s->n_writes -= slot->writes;
+    stop(s, slot);
+    return true;
+}
+
 static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     char text[DKV_REDIS_ERROR_MAX];
@@ -214,13 +265,14 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
     int n = dkv_answers_check(reply->answers);
     bool has_stopped = batch->may_stop && n > 0 && (uint32_t)n < batch->n_unrun;
     if (n != (int)batch->n_unrun && !has_stopped) return DKV_ERR_PROTOCOL;
+    if (batch->has_untried && !batch->is_transaction)
+        dkv_redis_scripts_learn(s, unrun_of(batch), (size_t)n, DKV_REDIS_STAYS);
     if (has_stopped) {
         dkv_slice left = unrun_of(batch);
         for (int i = 0; i < n; i++) dkv_commands_skip(&left);
         batch->commands_at = batch->commands.len - left.len;
-        batch->is_stopped = true;
-        s->n_stopped++;
-        slot->done = false;
+        batch->is_transaction = false;
+        stop(s, slot);
     }
     batch->n_unrun -= (uint32_t)n;
     unsigned copies = slot->writes ? reply->holding.n : 0;
@@ -230,15 +282,47 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
     return err;
 }
 
-static int put_watched(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+    dkv_redis_exec *exec = s->exec;
     if (!reply->err) {
-        int err = dkv_resp_put_number(to, '*', s->exec->n);
+        int err = dkv_resp_put_number(to, '*', exec->n);
         return err ? err : keep_answers(s, slot, reply);
     }
-    s->exec->is_cancelled = true;
     slot->batch->n_unread -= slot->batch->n_unrun;
+    if (reply->is_too_large && reply->outcome != DKV_OUTCOME_UNKNOWN && !exec->watch.n) {
+        exec->way = DKV_REDIS_IN_PARTS;
+        exec->has_head = false;
+        return DKV_OK;
+    }
+    exec->is_cancelled = true;
     if (reply->err != DKV_ERR_CONDITION) return put_failure(s, slot, reply, to);
     return dkv_buf_append(to, dkv_slice_of(slot->protocol == 3 ? "_\r\n" : "*-1\r\n"));
+}
+
+dkv_redis_watched *dkv_redis_watched_of(const session *s, dkv_slice key) {
+    for (size_t i = 0; i < s->watch.n; i++) {
+        dkv_redis_watched *each = &s->watch.keys[i];
+        if (each->database == s->database && dkv_slice_eq(dkv_buf_slice(&each->key), key)) return each;
+    }
+    return NULL;
+}
+
+/* The slots of a WATCH follow each other, so the one that ends last can answer for all. */
+static int put_watching(session *s, const dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+    dkv_redis_watch *watch = &s->watch;
+    char text[DKV_REDIS_ERROR_MAX];
+    if (!reply->err) {
+        dkv_redis_watched_of(s, dkv_buf_slice(&slot->batch->key))->seen = reply->watch;
+    } else if (!watch->error) {
+        dkv_redis_describe(s, reply, false, text);
+        watch->error = strdup(text);
+        if (!watch->error) return DKV_ERR_NO_MEMORY;
+    }
+    if (--watch->n_asked) return DKV_OK;
+    int err = dkv_resp_put_line(to, watch->error ? '-' : '+', dkv_slice_of(watch->error ? watch->error : "OK"));
+    free(watch->error);
+    watch->error = NULL;
+    return err;
 }
 
 static int put_reply(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
@@ -246,11 +330,8 @@ static int put_reply(session *s, dkv_redis_slot *slot, const dkv_reply *reply, d
     case DKV_REDIS_VALUE: return put_value(s, slot, reply, to);
     case DKV_REDIS_OK: return put_ok(s, slot, reply, to);
     case DKV_REDIS_ANSWERS: return keep_answers(s, slot, reply);
-    case DKV_REDIS_IF_WATCHED: return put_watched(s, slot, reply, to);
-    case DKV_REDIS_WATCHING:
-        s->watch.state = reply->err ? DKV_REDIS_WATCH_FAILED : DKV_REDIS_WATCHED;
-        s->watch.seen = reply->watch;
-        return put_ok(s, slot, reply, to);
+    case DKV_REDIS_HEAD: return put_head(s, slot, reply, to);
+    case DKV_REDIS_WATCHING: return put_watching(s, slot, reply, to);
     case DKV_REDIS_KNOWN: break;
     }
     return DKV_ERR_INTERNAL;
@@ -261,6 +342,8 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     bool is_next = id == s->first_slot;
     assert(id >= s->first_slot && id < s->next_slot && !slot->done);
     s->values_due -= slot->has_value;
+    s->n_holding -= slot->holds;
+    if (becomes_transaction(s, slot, reply)) return;
     slot->done = true;
     dkv_redis_check(s, put_reply(s, slot, reply, is_next ? &s->out : &slot->bytes));
     if (is_next) {

@@ -2,7 +2,10 @@
  *
  * Requests carry the source, so only the client's node needs to know a script. It forgets the one
  * that was unused for longest when it has too many, and all of them when it stops. Clients load a
- * script again after NOSCRIPT. */
+ * script again after NOSCRIPT.
+ *
+ * Only a run shows whether a script keeps to the one key that it declares. If it does not, the run
+ * changes nothing, and is repeated as a transaction. The node remembers that as a habit. */
 #include <stdlib.h>
 #include <strings.h>
 
@@ -18,6 +21,7 @@ typedef struct script {
     char name[NAME_LEN + 1];
     uint64_t used; /* the number of its latest use */
     dkv_buf source;
+    dkv_redis_habit habit;
 } script;
 
 typedef struct dkv_redis_scripts {
@@ -43,13 +47,43 @@ static size_t place_of(const scripts *known, const char *name) {
     return low;
 }
 
-dkv_slice dkv_redis_script_find(dkv_redis *redis, dkv_slice name) {
-    scripts *known = redis->scripts;
-    if (!known || name.len != NAME_LEN) return (dkv_slice){0};
+static script *find(scripts *known, dkv_slice name) {
+    if (!known || name.len != NAME_LEN) return NULL;
     size_t at = place_of(known, (const char *)name.data);
-    if (at == known->n || !dkv_slice_is_word(name, known->all[at].name)) return (dkv_slice){0};
+    if (at == known->n || !dkv_slice_is_word(name, known->all[at].name)) return NULL;
     known->all[at].used = ++known->uses;
-    return dkv_buf_slice(&known->all[at].source);
+    return &known->all[at];
+}
+
+dkv_slice dkv_redis_script_find(dkv_redis *redis, dkv_slice name) {
+    const script *found = find(redis->scripts, name);
+    return found ? dkv_buf_slice(&found->source) : (dkv_slice){0};
+}
+
+static script *find_source(dkv_redis *redis, dkv_slice source) {
+    char name[NAME_LEN + 1];
+    if (!redis->scripts) return NULL;
+    redis->interpreter->name(source, name);
+    redis->work_bytes += source.len;
+    return find(redis->scripts, dkv_slice_of(name));
+}
+
+dkv_redis_habit dkv_redis_script_habit(session *s, const dkv_redis_command *command) {
+    dkv_slice text = command->args.at[1];
+    const script *found =
+        command->source.data ? find(s->redis->scripts, text) : find_source(s->redis, text);
+    return found ? found->habit : DKV_REDIS_UNTRIED;
+}
+
+void dkv_redis_scripts_learn(session *s, dkv_slice list, size_t n, dkv_redis_habit habit) {
+    dkv_buf room = {0};
+    dkv_args args;
+    for (; n && !dkv_commands_next(&list, &room, &args); n--) {
+        const dkv_command *row = dkv_command_find(args.at[0]);
+        script *found = row && row->is_script ? find_source(s->redis, args.at[1]) : NULL;
+        if (found && found->habit != DKV_REDIS_STRAYS) found->habit = habit;
+    }
+    dkv_buf_free(&room);
 }
 
 static void forget_oldest(scripts *known) {
@@ -64,7 +98,7 @@ static void forget_oldest(scripts *known) {
 }
 
 static int remember(dkv_redis *redis, const char *name, dkv_slice source) {
-    script fresh = {0};
+    script fresh = {.habit = DKV_REDIS_UNTRIED};
     if (!redis->scripts) redis->scripts = calloc(1, sizeof *redis->scripts);
     scripts *known = redis->scripts;
     if (!known || dkv_buf_enlarge(&fresh.source, source.len + 1)) return DKV_ERR_NO_MEMORY;
@@ -112,7 +146,7 @@ static void note(session *s, dkv_slice source) {
 void dkv_redis_encode(session *s, const dkv_redis_command *command, dkv_buf *list) {
     dkv_args args = command->args;
     if (!command->source.data) {
-        if (command->row->is_script) note(s, args.at[1]);
+        if (command->row && command->row->is_script) note(s, args.at[1]);
         dkv_redis_check(s, dkv_commands_add(list, args));
         return;
     }
@@ -134,10 +168,11 @@ static bool refuse(session *s) {
     return dkv_redis_fail(s, "NOPERM %s", why);
 }
 
-void dkv_redis_script_run(session *s, const dkv_redis_command *command) {
+bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
     dkv_buf list = {0}, room = {0};
     dkv_args args;
-    if (refuse(s)) return;
+    dkv_value none = {0};
+    if (refuse(s)) return true;
     dkv_redis_encode(s, command, &list);
     dkv_slice left = dkv_buf_slice(&list);
     if (!s->is_broken) dkv_redis_check(s, dkv_commands_next(&left, &room, &args));
@@ -145,17 +180,20 @@ void dkv_redis_script_run(session *s, const dkv_redis_command *command) {
         dkv_context context = {.now_ms = dkv_redis_now_of(s).ms,
                                .rand = &s->redis->rand,
                                .run_script = s->redis->interpreter->run};
-        dkv_value none = {0};
         dkv_answers answer = {0};
         dkv_value_run(&context, args, &none, &answer);
         s->redis->work_bytes += DKV_REDIS_ROUND_BYTES;
-        dkv_redis_begin(s);
-        dkv_redis_answer(s, &answer);
+        if (none.needs_other_key) {
+            dkv_redis_scripts_learn(s, dkv_buf_slice(&list), 1, DKV_REDIS_STRAYS);
+        } else {
+            dkv_redis_begin(s);
+            dkv_redis_answer(s, &answer);
+        }
         dkv_buf_free(&answer.encoded);
-        dkv_value_free(&none);
     }
     dkv_buf_free(&list);
     dkv_buf_free(&room);
+    return !none.needs_other_key;
 }
 
 bool dkv_redis_no_script(session *s, dkv_args args) {

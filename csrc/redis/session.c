@@ -5,7 +5,8 @@
  *   state               what is true in it                    what it does
  *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
  *   many                no slot is due; all replies are its   asks for more keys or pages
- *   watch is ASKED      the last slot is that of WATCH        waits for the reply
+ *   watch.n_asked > 0   the last slots are those of WATCH     waits for the replies
+ *   n_holding > 0       a request may touch any key           waits for the reply
  *   exec                the queue is closed                   begins the commands after EXEC
  *   refuses             no command that is read will run      answers with errors
  *   is_skipping         a part of a command was used          skips the rest, then answers
@@ -156,7 +157,7 @@ static void count_refused(session *s, dkv_args args) {
     s->queue.is_open |= dkv_redis_has(args, 0, "MULTI");
     s->queue.has_failed = s->queue.is_open;
     if (dkv_redis_has(args, 0, "EXEC") || dkv_redis_has(args, 0, "DISCARD")) dkv_redis_multi_end(s);
-    if (dkv_redis_has(args, 0, "WATCH")) s->watch.state = DKV_REDIS_WATCH_FAILED;
+    if (dkv_redis_has(args, 0, "WATCH")) s->watch.refusal = DKV_REDIS_WATCH_FAILED;
 }
 
 static void answer_refused(session *s) {
@@ -271,7 +272,7 @@ static bool step(session *s, dkv_slice *in) {
     s->waits = DKV_REDIS_AWAITS_ANSWER;
     if (!dkv_redis_resend(s)) return false;
     if (s->many) return dkv_redis_many_continue(s);
-    if (s->watch.state == DKV_REDIS_WATCH_ASKED) return false;
+    if (s->watch.n_asked || s->n_holding) return false;
     if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
     if (s->exec) return dkv_redis_exec_step(s);
     if (!s->n_refused) return read_next(s, in);
@@ -283,7 +284,7 @@ size_t dkv_redis_run(session *s, dkv_slice in) {
     dkv_slice left = in;
     assert(!s->has_ended);
     /* The reply to a WATCH must not undo what the refused commands did to it. */
-    bool counts = s->refuses && s->watch.state != DKV_REDIS_WATCH_ASKED;
+    bool counts = s->refuses && !s->watch.n_asked;
     while (counts && !s->is_broken && read_next(s, &left)) continue;
     for (bool goes_on = true; goes_on && !s->is_broken;) {
         goes_on = step(s, &left);

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "replica/horizon.h"
+#include "value/request.h"
 
 /* The whole node waits for a request's commands. None begins after so much work (dkv_value). */
 #define WORK_MAX 300000000u
@@ -81,7 +82,12 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
            answers->encoded.len <= DKV_ANSWERS_BYTES_MAX) {
         answers->lacks_memory |= dkv_commands_next(&list, &room, &args) != DKV_OK;
         if (answers->lacks_memory) break;
+        size_t before = answers->encoded.len;
         dkv_value_run(context, args, value, answers);
+        if (value->needs_other_key) {
+            answers->encoded.len = before;
+            break;
+        }
         stops = asked->may_stop && (earlier_work + value->work > DKV_EDIT_TURN_WORK ||
                                     answers->encoded.len > STOP_ANSWERS_BYTES);
     }
@@ -93,6 +99,11 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
     if (answers->encoded.len > DKV_ANSWERS_BYTES_MAX) {
         *why = "the answers would have more than 2 MiB; nothing was changed; ask for less at once";
         return DKV_ERR_INVALID;
+    }
+    if (value->needs_other_key) {
+        value->needs_other_key = false;
+        *why = DKV_NEEDS_TRANSACTION;
+        return asked->may_stop && answers->encoded.len ? DKV_OK : DKV_ERR_INVALID;
     }
     *why =
         "the commands would keep the node busy for too long; nothing was changed; send fewer "

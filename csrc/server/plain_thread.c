@@ -229,6 +229,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->host = host;
         plain->redis = (dkv_redis){
             .port = &dkv_plain_port, .interpreter = &interpreter, .rand = {dkv_host_random()}};
+        plain->redis.prefers_batches = options->plain_batches;
         plain->write_level = options->plain_level;
         plain->read_level = options->plain_read_level;
         plain->connections_max = connections_max();

@@ -8,7 +8,8 @@
  *     CONDITION      the key has changed since `watch`. After a failure in the cluster, or if the
  *                    watch is older than the horizon, this can also happen without a change
  *     INVALID        the request is beyond the limits in model/request.h, or its commands would
- *                    keep the node busy for too long. Nothing has changed
+ *                    keep the node busy for too long, or one of them touches a second key
+ *                    (DKV_NEEDS_TRANSACTION). Nothing has changed
  *     PRECONDITION   the feature level is too low. While the nodes of a new cluster meet, the error
  *                    is UNAVAILABLE instead, and `restarting` lets clients try again
  *
@@ -19,9 +20,8 @@
  *
  *     GET, SET without NX, XX, GET and KEEPTTL      DKV_OP_GET and DKV_OP_PUT, which are faster
  *     commands that follow each other in a pipeline one request with `may_stop`
- *     MULTI ... EXEC                                one request without it
- *     WATCH                                         a QUERY without commands; EXEC passes `watch`
- * on
+ *     MULTI ... EXEC                                one request without it, if it concerns one key
+ *     WATCH                                         a QUERY without commands, for each key
  *
  * At feature level 1, other nodes may know no commands. A session still sends them, but only one in
  * each request, or several with `may_stop`, of which the first one runs. So MULTI cannot be atomic,
@@ -30,8 +30,18 @@
 #ifndef DKV_VALUE_REQUEST_H
 #define DKV_VALUE_REQUEST_H
 
+#include "base/err.h"
 #include "model/request.h"
 #include "value/value.h"
+
+/* The detail of that error. A request with `may_stop` stops before such a command instead, unless it
+ * is the first one. */
+#define DKV_NEEDS_TRANSACTION "a command touches a second key, which needs a transaction; nothing was changed"
+
+static inline bool dkv_reply_needs_transaction(const dkv_reply *reply) {
+    return reply->err == DKV_ERR_INVALID && reply->outcome != DKV_OUTCOME_UNKNOWN &&
+           dkv_slice_eq(reply->detail, dkv_slice_of(DKV_NEEDS_TRANSACTION));
+}
 
 /* What a list of commands needs, above all rights; see dkv_command. */
 typedef struct dkv_needs {

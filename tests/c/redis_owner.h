@@ -6,8 +6,11 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "model/transaction.h"
 #include "redis/redis.h"
 #include "script/script.h"
+#include "value/keyspace.h"
+#include "value/request.h"
 
 #define OWNER_KEYS_MAX 2048u
 #define OWNER_WAITING_MAX 512u
@@ -15,6 +18,7 @@
 
 typedef struct owner_key {
     dkv_buf name;
+    uint8_t database;
     dkv_value value; /* its bytes are its own */
     uint64_t changes;
 } owner_key;
@@ -33,6 +37,8 @@ typedef struct redis_owner {
     unsigned runs;      /* not 0: so many commands of a request with `may_stop` run */
     int err;            /* of all further replies */
     unsigned submits;   /* since the start */
+    unsigned batches;   /* MULTIs that were not atomic */
+    size_t keys_max;    /* of a transaction */
     dkv_request latest; /* its slices are not valid */
     dkv_buf in;         /* not used yet */
     owner_key keys[OWNER_KEYS_MAX];
@@ -45,35 +51,100 @@ static inline void owner_need(bool holds) {
     if (!holds) abort();
 }
 
-static inline owner_key *owner_find(redis_owner *o, dkv_slice name) {
-    for (size_t i = 0; i < o->n_keys; i++) {
-        if (dkv_slice_eq(dkv_buf_slice(&o->keys[i].name), name)) return &o->keys[i];
+static inline owner_key *owner_find(redis_owner *o, uint8_t database, dkv_slice name) {
+    for (owner_key *key = o->keys; key < o->keys + o->n_keys; key++) {
+        if (key->database == database && dkv_slice_eq(dkv_buf_slice(&key->name), name)) return key;
     }
     owner_need(o->n_keys < OWNER_KEYS_MAX && !dkv_buf_append(&o->keys[o->n_keys].name, name));
+    o->keys[o->n_keys].database = database;
     return &o->keys[o->n_keys++];
 }
 
-static inline void owner_run(owner_key *key, dkv_args args, dkv_answers *answers) {
-    dkv_rand rand = {1};
+/* A copy that commands can change without harm. */
+static inline dkv_value owner_draft(const owner_key *key) {
+    dkv_value draft = key->value;
+    draft.own = (dkv_buf){0};
+    return draft;
+}
+
+static inline void owner_adopt(owner_key *key, const dkv_value *draft) {
+    dkv_buf bytes = {0};
+    if (!draft->has_changed) return;
+    owner_need(!dkv_buf_append(&bytes, draft->bytes));
+    dkv_value_free(&key->value);
+    key->value = (dkv_value){draft->is_present, draft->type, dkv_buf_slice(&bytes),
+                             draft->expires_ms, .own = bytes};
+    key->changes++;
+}
+
+static inline void owner_run(const owner_key *key, dkv_value *draft, dkv_args args,
+                             dkv_answers *answers) {
     dkv_context context = {.key = dkv_buf_slice(&key->name),
                            .now_ms = OWNER_NOW_MS,
-                           .rand = &rand,
-                           .run_script = dkv_script_run};
-    dkv_value_run(&context, args, &key->value, answers);
-    key->changes += key->value.has_changed;
-    key->value.has_changed = false;
+                           .rand = &(dkv_rand){1},
+                           .run_script = dkv_script_run,
+                           .database = key->database};
+    dkv_value_run(&context, args, draft, answers);
 }
 
 static inline void owner_run_all(const redis_owner *o, owner_key *key, const dkv_request *request,
-                                 dkv_answers *answers) {
+                                 dkv_answers *answers, dkv_reply *reply) {
     dkv_slice list = request->commands;
+    dkv_value draft = owner_draft(key);
     dkv_buf room = {0};
     dkv_args args;
+    size_t len = 0;
     for (unsigned n = 0; list.len && !(request->may_stop && o->runs && n == o->runs); n++) {
         owner_need(!dkv_commands_next(&list, &room, &args));
-        owner_run(key, args, answers);
+        owner_run(key, &draft, args, answers);
+        if (draft.needs_other_key) break;
+        len = answers->encoded.len;
     }
+    answers->encoded.len = len;
+    if (draft.needs_other_key && !(request->may_stop && len)) {
+        *reply = (dkv_reply){.err = DKV_ERR_INVALID, .detail = dkv_slice_of(DKV_NEEDS_TRANSACTION)};
+    } else {
+        owner_adopt(key, &draft);
+    }
+    dkv_value_free(&draft);
     dkv_buf_free(&room);
+}
+
+/* Begins without keys, and runs the commands again with each one that they lack. */
+static inline void owner_transact(redis_owner *o, const dkv_request *request, dkv_answers *answers,
+                                  dkv_reply *reply) {
+    for (dkv_slice list = request->conditions; list.len;) {
+        dkv_expectation seen = dkv_conditions_next(&list);
+        if (seen.watch.since != owner_find(o, seen.database, seen.key)->changes + 1)
+            reply->err = DKV_ERR_CONDITION;
+    }
+    owner_key *keys[DKV_TRANSACTION_KEYS_MAX];
+    dkv_value drafts[DKV_TRANSACTION_KEYS_MAX];
+    dkv_copy copies[DKV_TRANSACTION_KEYS_MAX];
+    dkv_keyspace keyspace = {.lacks_key = true};
+    for (size_t n = 0; keyspace.lacks_key && !reply->err; n++) {
+        dkv_context context = {
+            .now_ms = OWNER_NOW_MS, .rand = &(dkv_rand){1}, .run_script = dkv_script_run};
+        for (size_t i = 0; i < n; i++) {
+            drafts[i] = owner_draft(keys[i]);
+            copies[i] = (dkv_copy){keys[i]->database, dkv_buf_slice(&keys[i]->name), &drafts[i]};
+        }
+        keyspace = (dkv_keyspace){.copies = copies, .n = n};
+        answers->encoded.len = 0;
+        bool has_run = dkv_keyspace_run(&keyspace, &context, request->database, request->commands,
+                                        UINT64_MAX, answers);
+        for (size_t i = 0; i < n; i++) {
+            if (has_run) owner_adopt(keys[i], &drafts[i]);
+            dkv_value_free(&drafts[i]);
+        }
+        if (keyspace.lacks_key && n < o->keys_max) {
+            keys[n] =
+                owner_find(o, keyspace.lacking_database, dkv_buf_slice(&keyspace.lacking_key));
+        } else if (!has_run) {
+            *reply = (dkv_reply){.err = DKV_ERR_INVALID, .is_too_large = true};
+        }
+        dkv_buf_free(&keyspace.lacking_key);
+    }
 }
 
 /* Gets, puts and deletes. */
@@ -83,7 +154,10 @@ static inline void owner_run_plain(owner_key *key, const dkv_request *request, d
     bool stays = request->op == DKV_OP_PUT && (!end_ms || end_ms > OWNER_NOW_MS);
     dkv_slice args[] = {dkv_slice_of(stays ? "set" : "del"), request->key, request->value};
     if (request->op != DKV_OP_GET) {
-        owner_run(key, (dkv_args){args, 2u + stays}, &ignored);
+        dkv_value draft = owner_draft(key);
+        owner_run(key, &draft, (dkv_args){args, 2u + stays}, &ignored);
+        owner_adopt(key, &draft);
+        dkv_value_free(&draft);
         if (stays) key->value.expires_ms = end_ms;
     } else if (!key->value.is_present || key->value.type != DKV_TYPE_STRING) {
         reply->err = key->value.is_present ? DKV_ERR_WRONGTYPE : DKV_ERR_NOT_FOUND;
@@ -96,12 +170,15 @@ static inline void owner_run_plain(owner_key *key, const dkv_request *request, d
 static inline void owner_perform(redis_owner *o, uint64_t id, const dkv_request *request) {
     dkv_reply reply = {.err = o->err};
     dkv_answers answers = {0};
-    owner_key *key = owner_find(o, request->key);
+    owner_key *key = owner_find(o, request->database, request->key);
     if (!reply.err && request->watch.since && request->watch.since != key->changes + 1) {
         reply.err = DKV_ERR_CONDITION;
     }
-    if (!reply.err && dkv_op_has_commands(request->op)) {
-        owner_run_all(o, key, request, &answers);
+    if (!reply.err && request->op == DKV_OP_TRANSACTION) {
+        owner_transact(o, request, &answers, &reply);
+        reply.answers = dkv_buf_slice(&answers.encoded);
+    } else if (!reply.err && dkv_op_has_commands(request->op)) {
+        owner_run_all(o, key, request, &answers, &reply);
         reply.answers = dkv_buf_slice(&answers.encoded);
         reply.watch.since = key->changes + 1;
     } else if (!reply.err) {
@@ -123,7 +200,9 @@ static inline bool owner_submit(dkv_redis_session *s, uint64_t id, const dkv_req
     owner_request *kept = &o->waiting[o->n_waiting++];
     *kept = (owner_request){.id = id, .request = *request};
     owner_need(!dkv_buf_reserve(&kept->bytes, 1) && !dkv_buf_append(&kept->bytes, request->key) &&
-               !dkv_buf_append(&kept->bytes, request->value));
+               !dkv_buf_append(&kept->bytes, request->value) &&
+               !dkv_buf_append(&kept->bytes, request->conditions));
+    kept->request.conditions.data = kept->bytes.data + request->key.len + request->value.len;
     kept->request.key.data = kept->bytes.data;
     kept->request.value.data = kept->bytes.data + request->key.len;
     return true;
@@ -145,14 +224,21 @@ static inline void owner_next_page(dkv_redis_session *s, dkv_redis_pages *pages)
     qsort(o->keys, o->n_keys, sizeof *o->keys, owner_compare);
     for (const owner_key *key = o->keys; key < o->keys + o->n_keys; key++) {
         if (!key->value.is_present || key->name.len > DKV_KEY_MAX) continue;
+        if (key->database != pages->request.database) continue;
         owner_need(!dkv_redis_pages_add(pages, dkv_buf_slice(&key->name), key->value.type));
     }
     pages->has_page = pages->is_last = true;
 }
 
+static inline void owner_count_batch(dkv_redis_session *s) {
+    ((redis_owner *)s)->batches++;
+}
+
 static inline redis_owner *owner_new(void) {
-    static const dkv_redis_port port = {
-        .submit = owner_submit, .now = owner_now, .next_page = owner_next_page};
+    static const dkv_redis_port port = {.submit = owner_submit,
+                                        .now = owner_now,
+                                        .next_page = owner_next_page,
+                                        .count_batch = owner_count_batch};
     static const dkv_redis_interpreter interpreter = {dkv_script_run, dkv_script_check,
                                                       dkv_script_name};
     redis_owner *o = calloc(1, sizeof *o);
@@ -160,6 +246,7 @@ static inline redis_owner *owner_new(void) {
     o->redis.port = &port;
     o->redis.interpreter = &interpreter;
     o->feature_level = 2;
+    o->keys_max = DKV_TRANSACTION_KEYS_MAX;
     dkv_redis_session_init(&o->session, &o->redis, NULL);
     return o;
 }

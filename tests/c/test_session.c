@@ -65,14 +65,121 @@ static void a_request_that_has_stopped_is_continued(void) {
     owner_del(o);
 }
 
-static void exec_sends_one_request_for_each_key_between_barriers(void) {
+static void a_batch_sends_one_request_for_each_key_between_barriers(void) {
     redis_owner *o = owner_new();
+    o->redis.prefers_batches = true;
     send_text(o, "MULTI\nSET a 1\nINCR b\nPING\nINCR a\nINCR b\nMGET a b\nINCR a\nDEL a\n");
     CHECK(begins(o, "+OK\r\n+QUEUED", false) && o->submits == 0);
     send_text(o, "EXEC\n");
     CHECK(said(o,
                "*8\r\n+OK\r\n:1\r\n+PONG\r\n:2\r\n:2\r\n*2\r\n$1\r\n2\r\n$1\r\n2\r\n:3\r\n:1\r\n"));
-    CHECK(o->submits == 2 + 2 + 1 && !o->latest.may_stop);
+    CHECK(o->submits == 2 + 2 + 1 && !o->latest.may_stop && o->batches == 1);
+    owner_del(o);
+}
+
+#define STRAYS "EVAL 'return redis.call(ARGV[1], ARGV[2])' 1 a "
+
+static void each_multi_takes_the_cheapest_atomic_way(void) {
+    static const struct {
+        const char *commands;
+        dkv_op op; /* of the last request */
+        unsigned submits, batches;
+    } cases[] = {
+        {"MULTI\nSET a 1\n", DKV_OP_PUT, 1, 0},
+        {"MULTI\nSET a 1\nINCR a\nDEL a a\n", DKV_OP_COMMAND, 1, 0},
+        {"MULTI\nSETEX a 9 1\nPING\n", DKV_OP_COMMAND, 1, 0},
+        {"WATCH a a\nWATCH a\nMULTI\nINCR a\n", DKV_OP_COMMAND, 2, 0},
+        {"MULTI\nSET a 1\nSET b 1\n", DKV_OP_TRANSACTION, 1, 0},
+        {"MULTI\nMGET a b\n", DKV_OP_TRANSACTION, 1, 0},
+        {"MULTI\nINCR a\nSELECT 1\nINCR a\n", DKV_OP_TRANSACTION, 1, 0},
+        {"WATCH b\nMULTI\nINCR a\n", DKV_OP_TRANSACTION, 2, 0},
+        {"WATCH a\nSELECT 1\nMULTI\nINCR a\n", DKV_OP_TRANSACTION, 2, 0},
+        {"WATCH a b c\nMULTI\n", DKV_OP_TRANSACTION, 4, 0},
+        {"MULTI\nINCR a\n" STRAYS "incr b\n", DKV_OP_TRANSACTION, 2, 0},
+        {"MULTI\nINCR a\nDBSIZE\nRENAME a b\n", DKV_OP_TRANSACTION, 2, 1},
+        {"MULTI\nPING\nSELECT 1\n", 0, 0, 0},
+    };
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        redis_owner *o = owner_new();
+        send_text(o, cases[i].commands);
+        o->session.out.len = 0;
+        send_text(o, "EXEC\n");
+        CHECK(!memchr(o->session.out.data, '-', o->session.out.len) && begins(o, "*", false));
+        CHECK(o->latest.op == cases[i].op && o->submits == cases[i].submits);
+        CHECK(o->batches == cases[i].batches && !o->session.batch_bytes);
+        owner_del(o);
+    }
+}
+
+static void commands_without_keys_run_only_after_the_commit(void) {
+    const char *multis[] = {"MULTI\nCLIENT SETNAME x\nINCR a\n",
+                            "MULTI\nCLIENT SETNAME x\nMSET a 1 b 2\nSELECT 3\n"};
+    for (unsigned i = 0; i < 4; i++) {
+        redis_owner *o = owner_new();
+        bool fails = i >= 2;
+        o->defers = true;
+        send_text(o, multis[i % 2]);
+        o->session.out.len = 0;
+        send_text(o, "EXEC\n");
+        CHECK(!o->session.name.len && !o->session.database && said(o, ""));
+        o->err = fails ? DKV_ERR_UNAVAILABLE : DKV_OK;
+        owner_answer(o, 0);
+        CHECK(begins(o, fails ? "-ERR NOREPLICAS" : "*", false) && dkv_redis_is_idle(&o->session));
+        CHECK(o->session.name.len == !fails && o->session.database == (i == 1 ? 3 : 0));
+        owner_del(o);
+    }
+}
+
+static void a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watched(void) {
+    redis_owner *o = owner_new();
+    o->keys_max = 1;
+    send_text(o, "MULTI\nINCR a\nPING\nINCR b\nEXEC\n");
+    CHECK(said(o, "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n:1\r\n+PONG\r\n:1\r\n"));
+    send_text(o, "WATCH a\nMULTI\nINCR a\nINCR b\nEXEC\n");
+    CHECK(begins(o, "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n-ERR", false));
+    send_text(o, "WATCH a\nMULTI\nINCR a\nFLUSHDB\nEXEC\n");
+    CHECK(begins(o, "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n-EXECABORT", false));
+    send_text(o, "GET a\n");
+    CHECK(said(o, "$1\r\n1\r\n") && o->batches == 1);
+    owner_del(o);
+}
+
+static void a_script_that_touches_another_key_keeps_its_place_in_a_pipeline(void) {
+    redis_owner *o = owner_new();
+    o->defers = true;
+    send_text(o, "INCR b\nINCR a\n" STRAYS "incr b\nINCR a\nINCR b\n");
+    while (o->n_waiting) owner_answer(o, o->n_waiting - 1);
+    CHECK(said(o, ":1\r\n:1\r\n:2\r\n:2\r\n:3\r\n"));
+    o->submits = 0;
+    send_text(o, STRAYS "incr b\nINCR b\n");
+    CHECK(o->submits == 1 && o->latest.op == DKV_OP_TRANSACTION);
+    owner_del(o);
+}
+
+static void scripts_that_keep_to_their_key_run_at_the_same_time(void) {
+    redis_owner *o = owner_new();
+    o->defers = true;
+    send_text(o, "EVAL 'return 1' 1 a\nEVAL 'return 1' 1 b\nEVAL 'return 1' 1 c\n");
+    CHECK(o->n_waiting == 1);
+    owner_answer(o, 0);
+    CHECK(o->n_waiting == 2 && o->latest.op == DKV_OP_COMMAND);
+    owner_del(o);
+}
+
+static void exec_needs_a_successful_watch_of_each_key(void) {
+    redis_owner *o = owner_new();
+    o->defers = true;
+    for (unsigned repeats = 0; repeats < 2; repeats++) {
+        send_text(o, "WATCH a b\n");
+        o->err = DKV_ERR_UNAVAILABLE;
+        owner_answer(o, 1);
+        o->err = DKV_OK;
+        owner_answer(o, 0);
+        CHECK(begins(o, "-NOREPLICAS", false));
+        send_text(o, repeats ? "WATCH b\nMULTI\nEXEC\n" : "WATCH a c\nMULTI\nEXEC\n");
+        while (o->n_waiting) owner_answer(o, 0);
+        CHECK(begins(o, repeats ? "+OK\r\n+OK\r\n*0" : "+OK\r\n+OK\r\n-EXECABORT", false));
+    }
     owner_del(o);
 }
 
@@ -152,7 +259,13 @@ static const check_test tests[] = {
     CHECK_TEST(commands_for_one_key_share_a_request),
     CHECK_TEST(few_requests_with_long_answers_are_in_flight),
     CHECK_TEST(a_request_that_has_stopped_is_continued),
-    CHECK_TEST(exec_sends_one_request_for_each_key_between_barriers),
+    CHECK_TEST(a_batch_sends_one_request_for_each_key_between_barriers),
+    CHECK_TEST(each_multi_takes_the_cheapest_atomic_way),
+    CHECK_TEST(commands_without_keys_run_only_after_the_commit),
+    CHECK_TEST(a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watched),
+    CHECK_TEST(a_script_that_touches_another_key_keeps_its_place_in_a_pipeline),
+    CHECK_TEST(scripts_that_keep_to_their_key_run_at_the_same_time),
+    CHECK_TEST(exec_needs_a_successful_watch_of_each_key),
     CHECK_TEST(gets_after_watch_ask_a_majority),
     CHECK_TEST(exec_fails_after_a_watch_that_has_failed),
     CHECK_TEST(at_feature_level_1_each_command_is_a_request),

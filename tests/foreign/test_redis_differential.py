@@ -10,7 +10,7 @@ import socket
 
 import pytest
 import real_redis
-from random_commands import ANY_TYPE, FAMILIES, Episode
+from random_commands import ANY_TYPE, FAMILIES, SEVERAL, Episode
 
 import support
 
@@ -72,7 +72,7 @@ def without_negative_zero(reply):
 def normal(words, reply):
     """Hides what depends on Redis's encoding of a value: some orders, and the sign of a score 0."""
     name = words[0].upper()
-    kind, items = reply = without_negative_zero(reply) if name[0] == "Z" else reply
+    kind, items = reply = without_negative_zero(reply) if "Z" in name[:2] else reply
     if not isinstance(items, list) or not items:
         return reply
     if name.endswith("SCAN"):
@@ -82,14 +82,21 @@ def normal(words, reply):
 
 
 def agree(words, ours, theirs):
+    if words[0] == "EVAL":
+        words = words[3 + int(words[2]) :]
     if ours[0] == theirs[0] == ":" and min(int(ours[1]), int(theirs[1])) > 0:
         return abs(int(ours[1]) - int(theirs[1])) <= TOLERANCE.get(words[0].upper(), 0)
     return normal(words, ours) == normal(words, theirs)
 
 
 def first_difference(commands, ours, theirs):
+    queued = []
     for i, (words, our, their) in enumerate(zip(commands, ours, theirs, strict=True)):
-        if not agree(words, our, their):
+        answers = [(words, our, their)]
+        if words == ["EXEC"] and isinstance(our[1], list) and isinstance(their[1], list):
+            answers = zip(queued, our[1], their[1], strict=True)
+        queued = [*queued, words] if their == ("+", "QUEUED") else []
+        if not all(agree(*each) for each in answers):
             return "\n".join([*map(str, commands[: i + 1]), f"dkv:   {our}", f"Redis: {their}"])
     return None
 
@@ -119,8 +126,21 @@ def test_the_answers_are_those_of_redis(family, protocol, cluster3, redis_port):
             assert not difference, difference
 
 
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("family", SEVERAL)
+def test_so_are_those_for_several_keys(family, protocol, cluster3, redis_port):
+    print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
+    port = int(cluster3.plain_address("n1").rpartition(":")[2])
+    with Connection(port, protocol) as dkv, Connection(redis_port, protocol) as redis:
+        for number in range(EPISODES // 2):
+            key = f"{SEED}/several {family}/{protocol}/{number}"
+            commands = Episode(random.Random(key), key).transactions(family, 2 * LENGTH)
+            difference = first_difference(commands, dkv.run(commands), redis.run(commands))
+            assert not difference, difference
+
+
 def test_every_command_of_the_table_has_a_template():
     table = (support.ROOT / "csrc/value/table.c").read_text()
     names = {name.upper() for name in re.findall(r'X\("(\w+)"', table)}
-    words = set(re.findall(r"[A-Z_]+", str([FAMILIES, ANY_TYPE])))
+    words = set(re.findall(r"[A-Z_]+", str([FAMILIES, SEVERAL, ANY_TYPE])))
     assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests

@@ -34,7 +34,7 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
         }
     }
     if (o->session.is_broken) return;
-    FUZZ_CHECK(dkv_redis_is_idle(&o->session) && !o->session.batches);
+    FUZZ_CHECK(dkv_redis_is_idle(&o->session) && !o->session.batches && !o->session.n_holding);
     FUZZ_CHECK(!o->session.batch_bytes && !o->session.held_bytes && !o->session.values_due);
 }
 
@@ -43,6 +43,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     dkv_rand rand = {fuzz_byte(&in)};
     redis_owner *whole = owner_new(), *pieces = owner_new(), *disturbed = owner_new();
     if (rand.state % 8 == 0) whole->feature_level = pieces->feature_level = 1;
+    if (rand.state % 8 == 7) whole->redis.prefers_batches = pieces->redis.prefers_batches = true;
+    if (rand.state % 8 == 6) whole->keys_max = pieces->keys_max = disturbed->keys_max = 1;
     owner_send(whole, in);
     run_in_pieces(pieces, in, &rand, false);
     run_in_pieces(disturbed, in, &rand, true);
@@ -67,6 +69,9 @@ static void seeds(void) {
         "\10MULTI\nSET a 1\nINCR a\nEXEC\nCOMMAND GETKEYS mset a 1\nINFO memory\nCLIENT LIST\n",
         "\11*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*3\r\n$3\r\nSET\r\n$1048577\r\nab",
         "\12SCRIPT LOAD 'return 1'\nCONFIG GET *\nAUTH a b\nTIME\nSELECT 0\nPOST / HTTP/1.1\n",
+        "\13SET a 1\nRENAME a b\nMOVE b 1\nWATCH a b\nMULTI\nSELECT 1\nCOPY b c\nBLPOP l m "
+        "0\nEXEC\n",
+        "\14INCR a\nEVAL 'return redis.call(\"incr\", \"b\")' 1 a\nINCR a\nMSETNX b 1 c 2\n",
     };
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) fuzz_seed(dkv_slice_of(texts[i]));
 }

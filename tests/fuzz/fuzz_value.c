@@ -1,11 +1,11 @@
 /* Runs any commands on any stored bytes. Each command gives one answer. It changes nothing if it
  * fails or only reads, keeps a valid value valid, and does the same to a borrowed copy of the
- * value.
+ * value. In a keyspace, it touches only the keys that the table finds among its arguments.
  *
  * The input is a type, the length of the stored value, and its bytes. Then each command is its
  * place in the table, the number of further arguments, and these arguments. */
 #include "fuzz.h"
-#include "value/value.h"
+#include "value/keyspace.h"
 
 #define ARGS_MAX 16u
 
@@ -88,7 +88,13 @@ static const char *const words[] = {"k",
                                     "store",
                                     "usage",
                                     "samples",
-                                    "encoding"};
+                                    "encoding",
+                                    "db",
+                                    "replace",
+                                    "and",
+                                    "not",
+                                    "idx",
+                                    "len"};
 
 #define WORDS (sizeof words / sizeof *words)
 
@@ -137,7 +143,52 @@ static void check_command(const dkv_command *command, dkv_args args, dkv_value *
     free((void *)before.bytes.data);
 }
 
-static void step(dkv_slice *in, dkv_value *value) {
+#define KEYS_MAX (ARGS_MAX + 1)
+
+typedef struct several {
+    dkv_copy copies[KEYS_MAX];
+    dkv_value values[KEYS_MAX], before[KEYS_MAX];
+    size_t n;
+    const dkv_value *models; /* two */
+} several;
+
+/* Each key that the command names is absent, or has one of two values. */
+static int add_copy(void *user, const dkv_named_key *key) {
+    several *all = user;
+    for (const dkv_copy *copy = all->copies; copy < all->copies + all->n; copy++) {
+        if (copy->database == key->database && dkv_slice_eq(copy->key, key->key)) return 0;
+    }
+    size_t i = all->n++, model = (key->key.data[0] + key->database + 1u) % 3;
+    if (model < 2) all->values[i] = all->before[i] = all->models[model];
+    all->copies[i] = (dkv_copy){key->database, key->key, &all->values[i]};
+    return 0;
+}
+
+static void check_several(const dkv_command *command, dkv_args args, const dkv_value models[2]) {
+    several all = {.models = models};
+    bool are_valid = true;
+    dkv_command_keys(command, 0, args, add_copy, &all);
+    dkv_keyspace keyspace = {.copies = all.copies, .n = all.n};
+    dkv_context context = {.now_ms = 1700000000000, .rand = &(dkv_rand){1}, .keyspace = &keyspace};
+    dkv_answers answers = {0};
+    dkv_keyspace_run_one(&context, args, &answers);
+    FUZZ_CHECK(!keyspace.lacks_key && dkv_answers_check(dkv_buf_slice(&answers.encoded)) == 1);
+    for (const dkv_value *was = all.before; was < all.before + all.n; was++)
+        are_valid &= !was->is_present || dkv_value_is_valid(was->type, was->bytes);
+    for (size_t i = 0; i < all.n; i++) {
+        dkv_value *value = &all.values[i];
+        if (answers.encoded.data[0] == DKV_ANSWER_ERROR || !command->writes)
+            FUZZ_CHECK(!value->has_changed);
+        FUZZ_CHECK(value->has_changed || are_equal(value, &all.before[i]));
+        FUZZ_CHECK(value->has_new_end || value->expires_ms == all.before[i].expires_ms);
+        FUZZ_CHECK(!are_valid || !value->is_present ||
+                   dkv_value_is_valid(value->type, value->bytes));
+        dkv_value_free(value);
+    }
+    dkv_buf_free(&answers.encoded);
+}
+
+static void step(dkv_slice *in, dkv_value *value, dkv_value first) {
     const dkv_command *command = &dkv_commands[fuzz_byte(in) % dkv_commands_n];
     dkv_slice at[ARGS_MAX] = {dkv_slice_of(command->name)};
     size_t n = (size_t)abs(command->arity) + (command->arity < 0 ? fuzz_below(in, 10) : 0);
@@ -148,6 +199,9 @@ static void step(dkv_slice *in, dkv_value *value) {
             copy_of(choice < WORDS ? dkv_slice_of(words[choice]) : fuzz_slice(in, choice - WORDS));
         FUZZ_TRACE(" '%.*s'", (int)at[i].len, at[i].len ? (const char *)at[i].data : "");
     }
+    dkv_value models[] = {
+        {value->is_present, value->type, value->bytes, .expires_ms = value->expires_ms}, first};
+    if (command->keys != DKV_KEYS_ONE) check_several(command, (dkv_args){at, n}, models);
     check_command(command, (dkv_args){at, n}, value, in->len);
     for (size_t i = 1; i < n; i++) free((void *)at[i].data);
 }
@@ -157,7 +211,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     dkv_type type = fuzz_below(&in, DKV_TYPE_LAST + 1);
     dkv_slice stored = copy_of(fuzz_slice(&in, fuzz_byte(&in)));
     dkv_value value = stored.len ? (dkv_value){true, type, .bytes = stored} : (dkv_value){0};
-    for (int i = 0; in.len && i < 20; i++) step(&in, &value);
+    const dkv_value first = value;
+    for (int i = 0; in.len && i < 20; i++) step(&in, &value, first);
     dkv_value_free(&value);
     free((void *)stored.data);
     return 0;

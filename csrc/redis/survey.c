@@ -1,0 +1,93 @@
+/* Looks at the commands after EXEC, and chooses the cheapest way that makes them atomic. */
+#include "base/hash.h"
+#include "base/map.h"
+#include "model/transaction.h"
+#include "redis/internal.h"
+
+#define CONDITION_BYTES 64u /* at most, besides the key */
+
+typedef dkv_redis_session session;
+
+typedef struct survey {
+    session *s;
+    uint8_t database;    /* that the commands so far have selected */
+    dkv_named_key first; /* its key is empty if there is none */
+    dkv_map others;      /* the checksums of all other keys */
+    size_t bytes;        /* of the request */
+    size_t n_sent;       /* commands with keys, and scripts */
+    bool needs_transaction; /* even for one key */
+    bool must_wait;         /* a command may begin only after the request has succeeded */
+    bool is_divided;        /* no single request can do it */
+} survey;
+
+static int note_key(void *user, const dkv_named_key *key) {
+    survey *found = user;
+    if (!found->first.key.len) found->first = *key;
+    if (found->first.database == key->database && dkv_slice_eq(found->first.key, key->key)) return 0;
+    dkv_redis_check(found->s, dkv_map_set(&found->others, dkv_checksum(key->key, key->database), found));
+    found->is_divided |= found->others.len >= DKV_TRANSACTION_KEYS_MAX;
+    return found->is_divided;
+}
+
+/* A plain SET was queued with the right to write. In a request with others, it also reads. */
+static void note_plain(survey *found, const dkv_redis_command *command) {
+    char why[DKV_DETAIL_MAX];
+    dkv_request plain;
+    if (!dkv_redis_is_plain(command->args, &plain) || plain.op != DKV_OP_PUT) return;
+    unsigned rights = dkv_redis_rights_of(command->row);
+    found->is_divided |= !dkv_redis_may_in(found->s, found->database, rights, plain.key, why);
+}
+
+static void note_command(survey *found, const dkv_redis_command *command) {
+    const dkv_redis_own *own = command->own;
+    if (command->row) {
+        dkv_command_keys(command->row, found->database, command->args, note_key, found);
+        note_plain(found, command);
+        found->n_sent++;
+        found->needs_transaction |= !command->has_one_key || !dkv_key_is_valid(command->key);
+        found->must_wait |= command->habit == DKV_REDIS_UNTRIED;
+    } else if (own->begin == dkv_redis_select) {
+        dkv_database_read(command->args.at[1], &found->database);
+        found->needs_transaction = true;
+    } else {
+        found->must_wait = true;
+        found->is_divided |= own->flags & DKV_REDIS_IS_BARRIER && !(own->flags & DKV_REDIS_NAMES_SCRIPT);
+    }
+}
+
+static void look(survey *found, dkv_redis_exec *exec) {
+    session *s = found->s;
+    for (size_t i = 0; i < exec->watch.n; i++) {
+        const dkv_redis_watched *each = &exec->watch.keys[i];
+        note_key(found, &(dkv_named_key){.database = each->database, .key = dkv_buf_slice(&each->key)});
+        found->bytes += CONDITION_BYTES + each->key.len;
+        found->needs_transaction |= each->database != s->database;
+    }
+    found->is_divided |= exec->n > DKV_COMMANDS_MAX;
+    for (dkv_slice left = exec->left; left.len && !found->is_divided;) {
+        dkv_args args;
+        size_t before = left.len;
+        dkv_redis_check(s, dkv_commands_next(&left, &exec->room, &args));
+        if (s->is_broken) return;
+        dkv_redis_command command = dkv_redis_find(s, args);
+        note_command(found, &command);
+        if (dkv_redis_is_sent(&command)) found->bytes += before - left.len + command.source.len;
+        found->is_divided |= found->bytes > DKV_COMMANDS_BYTES_MAX;
+        s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES / 8;
+    }
+}
+
+dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
+    survey found = {.s = s, .database = s->database};
+    look(&found, s->exec);
+    bool has_several = found.others.len || found.needs_transaction, is_watched = s->exec->watch.n;
+    dkv_map_free(&found.others);
+    *key = found.first.key;
+    if (found.is_divided && (is_watched || s->exec->n > 1 || !found.n_sent || has_several))
+        return DKV_REDIS_IN_PARTS;
+    if (is_watched) return has_several ? DKV_REDIS_TRANSACTION : DKV_REDIS_FIRST;
+    if (!found.n_sent || (s->exec->n == 1 && !has_several)) return DKV_REDIS_ALONG;
+    if (!dkv_redis_has_batches(s)) return DKV_REDIS_IN_PARTS;
+    if (has_several) return s->redis->prefers_batches ? DKV_REDIS_IN_PARTS : DKV_REDIS_TRANSACTION;
+    return found.must_wait ? DKV_REDIS_FIRST : DKV_REDIS_ALONG;
+}

@@ -1,0 +1,136 @@
+/* The rules for commands and scripts on several keys that a comparison with Redis cannot show. */
+#include "base/err.h"
+#include "script_world.h"
+#include "value/keyspace.h"
+
+#define WORDS_MAX 4100u
+
+static dkv_value values[4];
+static const dkv_copy copies[] = {{0, {(const uint8_t *)"a", 1}, &values[0]},
+                                  {0, {(const uint8_t *)"b", 1}, &values[1]},
+                                  {0, {(const uint8_t *)"c", 1}, &values[2]},
+                                  {1, {(const uint8_t *)"a", 1}, &values[3]}};
+static dkv_keyspace keyspace;
+static dkv_buf list;
+static const uint8_t zeros[DKV_VALUE_MAX + 1];
+
+/* Commands end with a semicolon. *N is a word of N zero bytes, and Nxw is N times the word w. */
+static dkv_slice encode(const char *text) {
+    static dkv_slice at[WORDS_MAX];
+    list.len = 0;
+    for (size_t n = 0, len; *text; text += len + (text[len] != 0)) {
+        len = strcspn(text, " ;");
+        char *end;
+        size_t number = strtoul(text + (*text == '*'), &end, 10);
+        dkv_slice word = {(const uint8_t *)text, len};
+        if (*text == '*') word = (dkv_slice){zeros, number};
+        if (*end == 'x') word = (dkv_slice){(const uint8_t *)end + 1, 1};
+        for (size_t i = 0; i < (*end == 'x' ? number : 1); i++) at[n++] = word;
+        if (text[len] == ' ') continue;
+        CHECK(dkv_commands_add(&list, (dkv_args){at, n}) == DKV_OK);
+        n = 0;
+    }
+    return dkv_buf_slice(&list);
+}
+
+/* The last answer, or NULL if the run has stopped. */
+static const char *run_within(const char *text, uint64_t work_max) {
+    dkv_context context = {.now_ms = NOW_MS, .rand = &(dkv_rand){1}, .run_script = dkv_script_run};
+    dkv_answers answers = {0};
+    dkv_buf_free(&keyspace.lacking_key);
+    keyspace = (dkv_keyspace){.copies = copies, .n = 4};
+    for (size_t i = 0; i < 4; i++) values[i].has_changed = values[i].has_new_end = false;
+    bool has_run = dkv_keyspace_run(&keyspace, &context, 0, encode(text), work_max, &answers);
+    for (dkv_slice left = dkv_buf_slice(&answers.encoded); left.len;) {
+        FILE *to = fmemopen(shown, sizeof shown - 1, "w");
+        show(to, &left);
+        fclose(to);
+    }
+    dkv_buf_free(&answers.encoded);
+    return has_run ? shown : NULL;
+}
+
+static const char *run(const char *text) {
+    return run_within(text, UINT64_MAX);
+}
+
+static void begin(const char *text) {
+    for (size_t i = 0; i < 4; i++) dkv_value_free(&values[i]);
+    CHECK(*run(text) != '-');
+}
+
+static int note(void *user, const dkv_named_key *key) {
+    char *text = user;
+    snprintf(text + strlen(text), 8, "%.*s%u", (int)key->key.len, key->key.data, key->database);
+    return 0;
+}
+
+static void the_keys_of_commands_are_found(void) {
+    static const char *const cases[][2] = {
+        {"GET a;SELECT 2;MSET b v c v;SELECT 99;DEL d e", "a0b2c2d2e2"},
+        {"ZUNIONSTORE a 2 b c WEIGHTS 1 2;ZDIFF 1 d WITHSCORES", "a0b0c0d0"},
+        {"BLPOP a b 0;BLMPOP 0 2 c d LEFT;BITOP AND e f", "a0b0c0d0e0f0"},
+        {"COPY a b REPLACE DB 3;MOVE c 4", "a0b3c0c4"},
+        {"SORT a BY store GET store STORE b STORE c", "a0c0"},
+        {"EVAL s 2 a b c;EVAL s 0 d;EVAL s 2 e", "a0b0"},
+        {"GET;NOTHING a;RENAME b;MGET *0 c *1025", "c0"},
+    };
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        char text[64] = "";
+        CHECK(dkv_commands_keys(0, encode(cases[i][0]), note, text) == 0 && is(text, cases[i][1]));
+    }
+}
+
+static void a_command_that_fails_at_one_key_changes_no_other(void) {
+    static const char *const cases[][3] = {
+        {"RPUSH a item;RPUSH b *1048565", "LMOVE a b LEFT LEFT", "-maximum allowed size"},
+        {"SADD a item;SADD b *1048565", "SMOVE a b item", "-maximum allowed size"},
+        {"SADD a *600000;SADD b *600001;SET c v", "SUNIONSTORE c a b", "-maximum allowed size"},
+        {"SADD a *1000000;SADD b *1000001;SADD c *100000", "ZUNION 3 a b c", "-the answer would"},
+        {"SET a v", "MSET a w b *1048577", "-maximum allowed size"},
+        {"SET a v", "DEL a *0", "-1 to 1,024 bytes"},
+        {"SET a v", "RENAME a *1025", "-1 to 1,024 bytes"},
+        {"SET a *1000000", "BITOP OR b 4000xa", "-busy for too long"},
+        {"SADD a *1000000", "SINTER 4000xa", "-busy for too long"},
+        {"SET a *3000", "LCS a a", "-too long for LCS"},
+        {"SET a v", "EVAL redis.call('del','a')redis.call('set','b',1)repeat\tuntil\tfalse 0",
+         "-limit"},
+    };
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        begin(cases[i][0]);
+        CHECK(is(run(cases[i][1]), cases[i][2]));
+        for (size_t j = 0; j < 4; j++) CHECK(!values[j].has_changed);
+    }
+}
+
+static void a_run_stops_at_the_first_key_that_it_lacks(void) {
+    begin("SET a v");
+    CHECK(!run("SELECT 1;EVAL pcall(redis.call,'mget','a','d','e') 0;GET f") && keyspace.lacks_key);
+    CHECK(keyspace.lacking_database == 1);
+    CHECK(dkv_slice_eq(dkv_buf_slice(&keyspace.lacking_key), dkv_slice_of("d")));
+}
+
+static void a_run_stops_after_too_much_work_or_too_many_answers(void) {
+    begin("SET a *1000000");
+    CHECK(run_within("GET b;GET b", 10000) && !run_within("COPY a b;GET b", 10000));
+    CHECK(!run("GET a;GET a;GET a;GET a") && !keyspace.lacks_key);
+}
+
+static void a_value_moves_with_its_type_and_its_end(void) {
+    begin("HSET a f v;PEXPIRE a 5000;SET b w EX 9");
+    CHECK(is(run("EVAL redis.call('rename','a','b')redis.call('copy','b','a','db',1) 0;PTTL b"),
+             "5000"));
+    CHECK(!values[0].is_present && values[0].has_changed && !values[2].has_changed);
+    CHECK(values[3].type == DKV_TYPE_HASH && values[3].has_new_end && values[3].ttl_ms == 5000);
+    CHECK(is(run("HSET b f x;SELECT 1;HGET a f"), "'v'"));
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(the_keys_of_commands_are_found),
+    CHECK_TEST(a_command_that_fails_at_one_key_changes_no_other),
+    CHECK_TEST(a_run_stops_at_the_first_key_that_it_lacks),
+    CHECK_TEST(a_run_stops_after_too_much_work_or_too_many_answers),
+    CHECK_TEST(a_value_moves_with_its_type_and_its_end),
+};
+
+CHECK_MAIN(tests)
