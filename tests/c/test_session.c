@@ -104,7 +104,7 @@ static void each_multi_takes_the_cheapest_atomic_way(void) {
         send_text(o, cases[i].commands);
         o->session.out.len = 0;
         send_text(o, "EXEC\n");
-        CHECK(!memchr(o->session.out.data, '-', o->session.out.len) && begins(o, "*", false));
+        CHECK(!memmem(o->session.out.data, o->session.out.len, "\n-", 2) && begins(o, "*", false));
         CHECK(o->latest.op == cases[i].op && o->submits == cases[i].submits);
         CHECK(o->batches == cases[i].batches && !o->session.batch_bytes);
         owner_del(o);

@@ -198,7 +198,6 @@ def test_a_large_value_and_one_that_is_too_large(client):
 @pytest.mark.parametrize(
     ("command", "advice"),
     [
-        (("RENAME", "k", "l"), "one key"),
         (("BLPOP", "k", 0), "without the B"),
         (("FCALL", "f", 0), "use EVAL"),
         (("SUBSCRIBE", "c"), "message broker"),

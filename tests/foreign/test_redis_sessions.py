@@ -164,9 +164,9 @@ def test_exec_notices_that_an_absent_key_was_set_and_deleted(client, other, comm
 @pytest.mark.parametrize(
     ("watched", "command", "reason"),
     [
-        (["a", "b"], ("SET", "a", 1), "watch only one key"),
-        (["a"], ("SET", "b", 1), "only commands for the watched key"),
-        (["a"], ("MSET", "a", 1, "b", 1), "only commands for the watched key"),
+        (range(101), ("SET", "b", 1), "watch at most 100 keys"),
+        (["a"], ("DEL", *range(100)), "after WATCH it must be atomic"),
+        (["a"], ("DBSIZE",), "after WATCH it must be atomic"),
     ],
 )
 def test_a_watch_that_cannot_be_honoured_changes_nothing(client, watched, command, reason):

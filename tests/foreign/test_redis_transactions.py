@@ -1,0 +1,116 @@
+"""MULTI, WATCH, scripts and commands for several keys, with redis-py and real nodes."""
+
+import itertools
+import random
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+import dkv
+
+ACCOUNTS = [f"account:{i}" for i in range(4)]
+DECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', KEYS[2], 7)"
+UNDECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', ARGV[1], 7)"
+
+
+def connect(cluster, node="n1", **options):
+    port = int(cluster.plain_address(node).rpartition(":")[2])
+    return redis.Redis(port=port, decode_responses=True, socket_timeout=60, **options)
+
+
+def batches(cluster):
+    with urllib.request.urlopen(f"http://{cluster.plain_address('n1')}/metrics") as answer:
+        lines = answer.read().decode().splitlines()
+    return next(int(x.split()[-1]) for x in lines if x.startswith("dkv_redis_batches_total"))
+
+
+@pytest.fixture
+def client(cluster3):
+    with connect(cluster3) as client:
+        client.flushall()
+        yield client
+
+
+def after_watch(client, a, b):
+    def transfer(pipe):
+        old_a, old_b = map(int, pipe.mget(a, b))
+        pipe.multi()
+        pipe.set(a, old_a - 7).set(b, old_b + 7)
+
+    client.transaction(transfer, a, b)
+
+
+WAYS = [
+    after_watch,
+    lambda client, a, b: client.pipeline().decrby(a, 7).incrby(b, 7).execute(),
+    lambda client, a, b: client.eval(DECLARED, 2, a, b),
+    lambda client, a, b: client.eval(UNDECLARED, 1, a, b),
+]
+
+
+def test_concurrent_transfers_keep_the_sum_and_count_once(cluster3, client):
+    client.mset(dict.fromkeys(ACCOUNTS, 0))
+    plans = [[random.Random(f"{i}/{j}").sample(ACCOUNTS, 2) for j in range(20)] for i in range(4)]
+
+    def work(i):
+        with connect(cluster3, f"n{i % 3 + 1}") as own:
+            for (a, b), transfer in zip(plans[i], itertools.cycle(WAYS)):
+                transfer(own, a, b)
+                assert sum(map(int, own.pipeline().mget(ACCOUNTS).execute()[0])) == 0
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(work, range(4)))
+    pairs = [pair for plan in plans for pair in plan]
+    expected = [str(sum(7 * (b == key) - 7 * (a == key) for a, b in pairs)) for key in ACCOUNTS]
+    assert client.mget(ACCOUNTS) == expected
+
+
+def test_each_item_is_moved_by_one_client(cluster3, client):
+    client.rpush("jobs", *range(30))
+
+    def take(node):
+        with connect(cluster3, node) as own:
+            return list(iter(lambda: own.lmove("jobs", node), None))
+
+    with ThreadPoolExecutor(3) as threads:
+        taken = list(threads.map(take, ["n1", "n2", "n3"]))
+    assert taken == [client.lrange(node, 0, -1) for node in ("n1", "n2", "n3")]
+    assert sorted(map(int, itertools.chain(*taken))) == list(range(30))
+
+
+@pytest.mark.parametrize(
+    ("keys", "size", "is_batch"),
+    [(100, 1, False), (101, 1, True), (3000, 1, True), (2, 900_000, True)],
+)
+def test_a_multi_beyond_the_limits_is_a_batch_and_is_counted(
+    cluster3, client, keys, size, is_batch
+):
+    before, pipe = batches(cluster3), client.pipeline()
+    for key in range(keys):
+        pipe.set(key, "v" * size)
+    assert pipe.execute() == [True] * keys
+    assert client.mget(range(keys)) == ["v" * size] * keys
+    assert batches(cluster3) - before == is_batch
+
+
+def test_a_script_or_a_command_beyond_the_limits_changes_nothing(client):
+    with pytest.raises(redis.ResponseError, match="100 keys"):
+        client.eval("for i = 0, 100 do redis.call('set', i, 1) end", 0)
+    with pytest.raises(redis.ResponseError, match="100 keys"):
+        client.msetnx(dict.fromkeys(range(101), 1))
+    assert client.dbsize() == 0
+
+
+def test_the_setting_for_batches_does_not_apply_after_watch():
+    with dkv.Cluster(1) as cluster:
+        cluster.stop("n1")
+        with cluster.configuration("n1").open("a") as file:
+            file.write("listen: {plain_multi: batch}\n")
+        cluster.start("n1")
+        with connect(cluster) as client:
+            assert client.pipeline().incr("a").incr("b").execute() == [1, 1]
+            assert client.pipeline().incr("a").decr("a").execute() == [2, 1]
+            after_watch(client, "a", "b")
+            assert client.mget("a", "b") == ["-6", "8"] and batches(cluster) == 1
