@@ -15,7 +15,8 @@
 #   make test-grpc       builds and tests with the newest gRPC of conda-forge (needs micromamba)
 #   make check-pins      tells whether the libraries of the wheels have newer versions
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
-#   make bench    dkv beside Redis, etcd and memcached, in one run (some minutes)
+#   make bench    dkv beside Redis, Valkey, etcd and memcached, in one run (a quarter of an hour)
+#   make bench-report    turns its results into the tables and the chart of docs/benchmarks.md
 #   make bench-micro     the cost of hash, index and codec alone
 #   make bench-stages    where the CPU time of a put and a get goes (needs Linux's perf)
 #   make bench-open      how long a store with many records takes to open and to close
@@ -140,7 +141,7 @@ test-grpc: test-packages build
 	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m 'not long' $(GRPC_TESTS) $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
-    bench-restarts bench-thousand bench-wear
+    bench-report bench-restarts bench-thousand bench-wear
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench: build
 	@csrc/apt.sh install bench
@@ -149,6 +150,9 @@ bench: build
 	@$(PY) -m pip install -q --no-deps --no-index --find-links build/bench --upgrade \
 	    --target build/bench/site dkv
 	@PYTHONPATH=build/bench/site $(PY) tests/bench/compare.py $(BENCH_ARGS)
+
+bench-report: build
+	@$(PY) tests/bench/report.py
 
 bench-micro: build
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk loads

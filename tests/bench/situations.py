@@ -9,6 +9,7 @@ import sys
 import time
 from pathlib import Path
 
+import changes
 import peers
 import redis
 
@@ -129,8 +130,29 @@ def distance(directory):
     return figures
 
 
+def hundred_nodes(directory):
+    """Writes 10,000 keys to a cluster that has just started, five times."""
+    runs = [changes.new_cluster(directory / str(run)) for run in range(5)]
+    return {
+        "failed puts in five runs": sum(run.failed for run in runs),
+        "longest put_many, s": max(run.seconds for run in runs),
+    }
+
+
+def join(directory):
+    """Adds a node while four threads write."""
+    found = changes.join_under_writes(directory)
+    return {
+        "duration, s": found.seconds,
+        "p99 of puts before, ms": 1000 * found.p99_before,
+        "p99 of puts meanwhile, ms": 1000 * found.p99_during,
+    }
+
+
 ALL = {
     "listing 100 keys with a prefix": prefixes,
+    "100 new nodes": hundred_nodes,
+    "a fourth node joins": join,
     "a Python program": python_program,
     "distant nodes": distance,
 }
