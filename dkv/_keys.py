@@ -2,9 +2,9 @@
 
 import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import Any, Literal, overload
+from typing import Any, Literal, TypeVar, overload
 
-from dkv import _net, _patterns, _requests
+from dkv import _net, _patterns, _requests, transactions
 from dkv._calls import (
     DELETE_NAME,
     GET_NAME,
@@ -58,6 +58,8 @@ from dkv.updates import (
     step,
 )
 from dkv.version import Version
+
+Result = TypeVar("Result")
 
 STATUS_MS = 500
 """How long a listing waits to learn why a node has failed."""
@@ -283,7 +285,7 @@ class Keys(Collections):
         write: Level | None = None,
         timeout: Seconds | None = None,
     ) -> Any:
-        """Runs a command of Redis that concerns one key, or a script with one key, atomically.
+        """Runs a command of Redis on its keys, or a script, atomically.
 
         Arguments are those of Redis, and may be anything that `put` takes. The answer is None, a
         number, bytes, text for a status such as "OK", a list, a set, a dict, or a list of pairs.
@@ -310,6 +312,44 @@ class Keys(Collections):
         """Returns the answers, and the state of the key for a later `watch`."""
         options = (awaits_all(write, self._write), watch)
         return self._native.command(key, commands, level_or(write, 0), self._ms(timeout), options)
+
+    def transaction(
+        self,
+        function: Callable[[transactions.Transaction], Result],
+        *,
+        id: Key | None = None,
+        remember: Seconds = transactions.REMEMBER_S,
+        write: Level | None = None,
+        timeout: Seconds | None = None,
+    ) -> Result:
+        """Reads and writes up to 100 keys at once, all or nothing. Returns the function's result.
+
+        >>> def transfer(tx):
+        ...     tx.put("account:a", int(tx.get("account:a", 100)) - 10)
+        ...     tx.put("account:b", int(tx.get("account:b", 0)) + 10)
+        >>> client.transaction(transfer, id="payment-17")
+        >>> client.get_many(["account:a", "account:b"])
+        [b'90', b'10']
+
+        If another client changes a key that the function has read, the function runs again, so it
+        should have no other effects. With a `timeout`, no new run begins after so many seconds,
+        and the call raises `ConditionError`. If the function raises an exception, nothing changes.
+
+        With an `id` the transaction counts once, so you may repeat it after an error whose outcome
+        is "unknown". For `remember` seconds, the same id changes nothing, and returns the first
+        result. That must be something that JSON can hold.
+        """
+        result: Result = complete(
+            transactions.perform(self, BLOCKING, function, id, remember, write, timeout)
+        )
+        return result
+
+    def _transaction(
+        self, proposal: _requests.Proposal, write: Level | None, timeout: Seconds | None
+    ) -> Any:
+        """Returns the answers, and whether they are those of an earlier transaction."""
+        level, waits = level_or(write, 0), awaits_all(write, self._write)
+        return self._native.transaction(proposal, level, self._ms(timeout), waits)
 
     def counter(self, key: Key) -> Counter:
         """The number under `key` as a `Counter`, which has the methods `add` and `value`."""

@@ -2,6 +2,7 @@ from asyncio import Future
 from collections.abc import Callable, Sequence
 from typing import Any, final
 
+from dkv._requests import Proposal
 from dkv.errors import Error
 from dkv.results import GetResult, PutResult
 from dkv.ring import Key
@@ -16,6 +17,7 @@ _Commands = Sequence[Sequence[Key]]
 _Options = tuple[bool, tuple[int, int, int, bool]]
 
 def certificate_hosts(directory: str, name: str, /) -> str: ...
+def command_keys(commands: _Commands, database: int, /) -> tuple[list[tuple[int, bytes]], bool]: ...
 def ending() -> None: ...
 def issue_certificate(
     directory: str, name: str, hosts: str | None, is_node: bool, valid_days: int, /
@@ -41,6 +43,9 @@ class Client:
     def get_record(
         self, key: Key, level: int, timeout_ms: int, /
     ) -> tuple[bytes, Version, int, int]: ...
+    def transaction(
+        self, proposal: Proposal, level: int, timeout_ms: int, awaits_all: bool, /
+    ) -> tuple[list[Any], bool]: ...
     def command(
         self, key: Key, commands: _Commands, level: int, timeout_ms: int, options: _Options = ..., /
     ) -> Any: ...
@@ -176,6 +181,9 @@ class Turns:
         timeout_ms: int,
         /,
     ) -> Any: ...
+    def transaction(
+        self, proposal: Proposal, level: int, timeout_ms: int, awaits_all: bool, /
+    ) -> Future[Any]: ...
     def command(
         self, key: Key, commands: _Commands, level: int, timeout_ms: int, options: _Options = ..., /
     ) -> Future[Any]: ...

@@ -1,7 +1,7 @@
 """Commands as Redis takes them: their arguments, their key, and the errors among their answers."""
 
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from dkv import _net
 from dkv._calls import key_text
@@ -18,7 +18,21 @@ Watch: TypeAlias = tuple[int, int, int, bool]
 
 NO_WATCH: Watch = (0, 0, 0, False)
 
+Conditions: TypeAlias = tuple[tuple[int, bytes, bytes, Watch], ...]
+"""Each has a kind, a key, and its operands; see dkv_expectation in csrc/model/transaction.h."""
+
 _SCRIPTS = (b"eval", b"eval_ro")
+
+
+class Proposal(NamedTuple):
+    """The request for a transaction; see csrc/model/transaction.h."""
+
+    commands: list[list[bytes]]
+    conditions: Conditions = ()
+    id: bytes = b""
+    ttl_ms: int = 0
+    conflicts: int = 0
+    is_strict: bool = False
 
 
 def argument(value: Value) -> bytes:
@@ -50,11 +64,12 @@ def checked(key: bytes, answer: Any) -> Any:
     raise answer
 
 
-def _key_of(command: list[bytes]) -> bytes:
+def key_of(command: list[bytes]) -> bytes:
+    """The first key of a command."""
     name = key_text(command[0])
     if not (place := _net.key_position(command[0])):
         raise InvalidArgumentError(
-            f"there is no command {name} for one key; others need a client of Redis"
+            f"there is no command {name} for keys; others need a client of Redis"
         )
     if place >= len(command) or (command[0].lower() in _SCRIPTS and command[2] == b"0"):
         raise InvalidArgumentError(f"the command {name} needs a key as its argument {place}")
@@ -66,8 +81,13 @@ async def run(
 ) -> Any:
     """The work of `Client.command`."""
     command = [argument(word) for word in words]
-    key = _key_of(command)
-    (answer,), _ = await driver.result(client._commands(key, [command], NO_WATCH, write, timeout))
+    key = key_of(command)
+    places, _ = _net.command_keys([command], client.database)
+    if len(set(places)) > 1:
+        call = client._transaction(Proposal([command]), write, timeout)
+    else:
+        call = client._commands(key, [command], NO_WATCH, write, timeout)
+    (answer,), _ = await driver.result(call)
     try:
         return checked(key, answer)
     except Error as error:

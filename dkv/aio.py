@@ -8,7 +8,7 @@ Calls that run at the same time share messages, so many of them cost little more
 is cancelled, so is its call. A cancelled write may or may not take effect.
 
 A read or a write of one key begins when you call it, not when you await it. `exists`, `expire`,
-`command` and `increment` with `ttl` begin with the next turn of the event loop.
+`command`, `transaction` and `increment` with `ttl` begin with the next turn of the event loop.
 
 Methods take the place of operators: `get`, `put`, `delete` and `exists`.
 
@@ -22,6 +22,7 @@ import functools
 import itertools
 from collections.abc import (
     AsyncIterator,
+    Awaitable,
     Callable,
     Coroutine,
     Generator,
@@ -31,7 +32,7 @@ from collections.abc import (
 from types import TracebackType
 from typing import Any, Literal, TypeVar, overload
 
-from dkv import _gevent, _net, _requests
+from dkv import _gevent, _net, _requests, transactions
 from dkv import client as blocking
 from dkv._calls import (
     DELETE_NAME,
@@ -381,7 +382,7 @@ class Client(AsyncCollections):
         write: Level | None = None,
         timeout: Seconds | None = None,
     ) -> "Call[Any]":
-        """Runs a command of Redis that concerns one key; see `dkv.Client.command`."""
+        """Runs a command of Redis on its keys; see `dkv.Client.command`."""
         return self._begin(_requests.run(self, ASYNC, (name, *arguments), write, timeout))
 
     def _commands(
@@ -395,6 +396,25 @@ class Client(AsyncCollections):
         level, timeout_ms = level_or(write, 0), self._client._ms(timeout)
         options = (awaits_all(write, self._write), watch)
         return self._turns.command(key, commands, level, timeout_ms, options)
+
+    def transaction(
+        self,
+        function: Callable[[transactions.AsyncTransaction], Awaitable[Result]],
+        *,
+        id: Key | None = None,
+        remember: Seconds = transactions.REMEMBER_S,
+        write: Level | None = None,
+        timeout: Seconds | None = None,
+    ) -> "Call[Result]":
+        """Runs an async function as a transaction; see `dkv.Client.transaction`."""
+        work = transactions.perform(self, ASYNC, function, id, remember, write, timeout)
+        return self._begin(work)
+
+    def _transaction(
+        self, proposal: _requests.Proposal, write: Level | None, timeout: Seconds | None
+    ) -> "asyncio.Future[Any]":
+        level, waits = level_or(write, 0), awaits_all(write, self._write)
+        return self._turns.transaction(proposal, level, self._client._ms(timeout), waits)
 
     def counter(self, key: Key) -> AsyncCounter:
         """The number under `key`, with the methods `add` and `value`."""

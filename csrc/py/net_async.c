@@ -322,6 +322,24 @@ static PyObject *turns_command(PyObject *object, PyObject *args) {
     return c ? call_start(self, c) : NULL;
 }
 
+/* As dkv._net.Client.transaction. */
+static PyObject *turns_transaction(PyObject *object, PyObject *args) {
+    turns *self = (turns *)object;
+    dkv_request request;
+    if (is_closed(self)) return NULL;
+    PyObject *packed =
+        dkv_net_transaction_get(dkv_net_state_of(object), args, self->database, &request);
+    call *c = packed ? call_new(self, 1) : NULL;
+    if (c && add_op(object, c, &request, packed, NULL)) { /* only to keep `packed` alive */
+        call_free(c);
+        c = NULL;
+    }
+    Py_XDECREF(packed);
+    if (!c) return NULL;
+    c->ops[0].request = request;
+    return call_start(self, c);
+}
+
 static PyObject *turns_check(PyObject *object, PyObject *args) {
     PyObject *items;
     const char *what;
@@ -472,6 +490,7 @@ static PyMethodDef turns_methods[] = {
     {"write", turns_write, METH_VARARGS,
      "write($self, op, key, value, condition, level, timeout_ms, /)\n--\n\nReturns a future. See "
      "Client.write."},
+    {"transaction", turns_transaction, METH_VARARGS, DKV_NET_TRANSACTION_DOC},
     {"command", turns_command, METH_VARARGS,
      "command($self, key, commands, level, timeout_ms, options=..., /)\n--\n\nReturns a future. "
      "See Client.command."},

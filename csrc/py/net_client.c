@@ -253,6 +253,16 @@ static PyObject *client_command(PyObject *object, PyObject *args) {
     return result;
 }
 
+static PyObject *client_transaction(PyObject *object, PyObject *args) {
+    client_object *self = (client_object *)object;
+    dkv_client_op op = {0};
+    PyObject *packed =
+        dkv_net_transaction_get(dkv_net_state_of(object), args, self->database, &op.request);
+    PyObject *result = packed ? result_of(self, &op, DKV_NET_DETAILED) : NULL;
+    Py_XDECREF(packed);
+    return result;
+}
+
 /* ---- many operations ------------------------------------------------------------------------ */
 
 static bool has_error(PyObject *results) {
@@ -656,6 +666,7 @@ static PyMethodDef client_methods[] = {
     {"get_record", client_get_record, METH_VARARGS,
      "get_record($self, key, level, timeout_ms, /)\n--\n\nReturns (value, version, expires_ms, "
      "type). A collection is returned as it is stored."},
+    {"transaction", client_transaction, METH_VARARGS, DKV_NET_TRANSACTION_DOC},
     {"command", client_command, METH_VARARGS,
      "command($self, key, commands, level, timeout_ms, options=..., /)\n--\n\nRuns the commands "
      "atomically, and returns a list with their answers. That of a failed command is an Error. "

@@ -128,3 +128,14 @@ static PyObject *answer_new(const dkv_net_state *state, dkv_slice *list) {
 PyObject *dkv_net_answers_new(const dkv_net_state *state, dkv_slice list) {
     return items_new(state, &list, (uint32_t)dkv_answers_check(list), false);
 }
+
+PyObject *dkv_net_previous_new(const dkv_net_state *state, dkv_slice list) {
+    PyObject *items = PyList_New(dkv_answers_check(list));
+    for (Py_ssize_t i = 0; items && i < PyList_Size(items); i++) {
+        bool is_left_out = list.data[0] == DKV_ANSWER_NIL_ARRAY;
+        if (is_left_out) dkv_answers_next(&list);
+        PyObject *item = is_left_out ? Py_NewRef(Py_NotImplemented) : answer_new(state, &list);
+        if (!item || PyList_SetItem(items, i, item)) Py_CLEAR(items);
+    }
+    return items;
+}

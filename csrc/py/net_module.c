@@ -90,6 +90,9 @@ static PyMethodDef net_methods[] = {
     {"ending", net_ending, METH_NOARGS,
      "ending()\n--\n\nCall it from the thread that shuts the interpreter down: from now on an "
      "error in another thread ends that thread silently."},
+    {"command_keys", dkv_net_command_keys, METH_VARARGS,
+     "command_keys($module, commands, database, /)\n--\n\nThe keys that the commands name, each "
+     "after its database, and whether they may change."},
     {"key_position", dkv_net_key_position, METH_VARARGS,
      "key_position($module, name, /)\n--\n\nThe place of the key among the arguments of a command; "
      "0 if there is no such command."},

@@ -114,6 +114,24 @@ PyObject *dkv_net_key_position(PyObject *module, PyObject *args);
 /* A Python list of these answers, which are valid. */
 PyObject *dkv_net_answers_new(const dkv_net_state *state, dkv_slice list);
 
+/* The same for the values with which a transaction was refused; NotImplemented stands for one that
+ * the node has not sent. */
+PyObject *dkv_net_previous_new(const dkv_net_state *state, dkv_slice list);
+
+/* ---- net_transactions.c: new references, or NULL with an exception set ---- */
+
+#define DKV_NET_TRANSACTION_DOC                                                     \
+    "transaction($self, proposal, level, timeout_ms, awaits_all, /)\n--\n\nRuns a " \
+    "dkv._requests.Proposal. The result is its answers, and whether they are from a receipt."
+
+/* Fills in a request from the arguments of the method `transaction`. Returns the bytes object from
+ * which the request borrows. */
+PyObject *dkv_net_transaction_get(const dkv_net_state *state, PyObject *args, uint8_t database,
+                                  dkv_request *to);
+
+/* The function dkv._net.command_keys. */
+PyObject *dkv_net_command_keys(PyObject *module, PyObject *args);
+
 /* ---- net_results.c ---- */
 
 typedef enum dkv_net_form {

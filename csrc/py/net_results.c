@@ -37,6 +37,10 @@ static PyObject *value_new(const dkv_client_op *op) {
 PyObject *dkv_net_result_new(const dkv_net_state *state, const dkv_client_op *op,
                              dkv_net_form form) {
     bool is_read = !dkv_op_writes(op->request.op);
+    if (op->request.op == DKV_OP_TRANSACTION) {
+        PyObject *answers = dkv_net_answers_new(state, (dkv_slice){op->value, op->value_len});
+        return Py_BuildValue("(NN)", answers, PyBool_FromLong(op->is_repeated));
+    }
     if (dkv_op_has_commands(op->request.op)) {
         PyObject *answers = dkv_net_answers_new(state, (dkv_slice){op->value, op->value_len});
         if (form != DKV_NET_WATCHED) return answers;
@@ -90,9 +94,11 @@ PyObject *dkv_net_error_new(const dkv_net_state *state, const dkv_client_op *op)
     PyObject *error = dkv_py_error_new(&state->errors, op->err, op->detail);
     if (!error) return NULL;
     bool has_version = !dkv_version_is_none(op->version);
+    dkv_slice previous = {op->value, op->request.op == DKV_OP_TRANSACTION ? op->value_len : 0};
     if (set(error, "outcome", outcome_new(op->outcome)) ||
         set(error, "nodes", names_new(op->n_missing, op->missing)) ||
         set(error, "holding", names_new(op->n_holding, op->holding)) ||
+        (previous.len && set(error, "_values", dkv_net_previous_new(state, previous))) ||
         (has_version && set(error, "version", dkv_net_version_new(state, op->version)))) {
         Py_CLEAR(error);
     }

@@ -152,6 +152,8 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
             answers->lacks_memory = true;
         } else if (is_select(args)) {
             run_select(&inner, args.at[1], answers);
+        } else if (args.n == 2 && dkv_slice_is_word(args.at[0], "echo")) {
+            dkv_answers_add(answers, (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = args.at[1]});
         } else {
             dkv_keyspace_run_one(&inner, args, answers);
         }

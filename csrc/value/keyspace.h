@@ -2,8 +2,9 @@
  *
  * A keyspace has copies of some values. A list of commands runs on them one after the other, as
  * between MULTI and EXEC: a command that fails has an error as its answer, and the others go on.
- * SELECT changes the database for the rest of the list. Like the commands for one key, all this is
- * a pure function, so a transaction may run it again on new copies. */
+ * SELECT changes the database for the rest of the list. ECHO lets a client put bytes of its own
+ * into the answers, and so into a receipt (model/transaction.h). Like the commands for one key, all
+ * this is a pure function, so a transaction may run it again on new copies. */
 #ifndef DKV_VALUE_KEYSPACE_H
 #define DKV_VALUE_KEYSPACE_H
 

@@ -7,6 +7,7 @@ import socket
 import statistics
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import changes
@@ -149,10 +150,63 @@ def join(directory):
     }
 
 
+def hot_transfers(directory, clients=16, seconds=4):
+    """Many clients move money between the same two keys."""
+
+    def transfer(tx):
+        a, b = tx.get_many(["a", "b"])
+        tx.put("a", int(a) - 1)
+        tx.put("b", int(b) + 1)
+
+    def work(_):
+        durations = []
+        with cluster.client() as client:
+            while time.monotonic() < end:
+                durations.append(median_s(lambda: client.transaction(transfer), 1))
+        return durations
+
+    with dkv.Cluster(3, directory=directory) as cluster, cluster.client() as control:
+        control.put_many({"a": 0, "b": 0})
+        end = time.monotonic() + seconds
+        with ThreadPoolExecutor(clients) as pool:
+            done = list(pool.map(work, range(clients)))
+        counts = [len(durations) for durations in done]
+        assert int(control.get("b", read="quorum")) == sum(counts)
+    return {
+        "transfers per second": sum(counts) / seconds,
+        "transfers of the slowest client / the fastest": min(counts) / max(counts),
+        "longest transfer, ms": 1000 * max(map(max, done)),
+    }
+
+
+def watcher(directory):
+    """Measures from the beginning of a put until another client's watch returns it."""
+    with (
+        dkv.Cluster(3, directory=directory) as cluster,
+        cluster.client() as writer,
+        cluster.client() as client,
+        client.watch("key") as changes,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        next(changes)
+        durations = []
+        for number in range(200):
+            heard = pool.submit(lambda: (next(changes).value, time.perf_counter()))
+            time.sleep(0.01)
+            start = time.perf_counter()
+            writer.put("key", number)
+            value, end = heard.result()
+            assert int(value) == number
+            durations.append(1000 * (end - start))
+    return {"median, ms": statistics.median(durations), "longest of 200, ms": max(durations)}
+
+
 ALL = {
     "listing 100 keys with a prefix": prefixes,
     "100 new nodes": hundred_nodes,
     "a fourth node joins": join,
     "a Python program": python_program,
     "distant nodes": distance,
+    "16 clients transfer between two keys": hot_transfers,
+    "a watcher hears of a put": watcher,
 }

@@ -6,7 +6,8 @@
 the faults, and chaos/load.py checks reads during the faults. chaos/updates.py does the same for
 conditional writes and for keys that expire. In the first test, chaos/crowd.py adds a
 hundred clients that come and go. In the second one, chaos/changes.py adds, replaces and removes
-nodes. This file checks the cluster afterwards.
+nodes. This file checks the cluster afterwards. The third test has transactions and watches
+(chaos/bank.py), and blocking pops (chaos/jobs.py).
 """
 
 import contextlib
@@ -17,7 +18,7 @@ import time
 from collections import Counter
 
 import pytest
-from chaos import changes, crowd, faults, load, updates, views
+from chaos import bank, changes, crowd, faults, jobs, load, updates, views
 from processes import run_dkv, wait_until
 
 import dkv
@@ -185,3 +186,35 @@ def test_changes_of_the_cluster_lose_no_confirmed_write(tmp_path):
         forget_moved_keys(control)
         check_everything(control, state)
     report(injector, state, took_s, tmp_path)
+
+
+@pytest.mark.parametrize("trouble", ["partitions", "changes"])
+def test_transfers_watches_and_jobs_keep_their_promises(tmp_path, trouble):
+    print(f"seed {SEED}, {SECONDS:g} s, logs in {tmp_path}")
+    rand = random.Random(SEED)
+    with dkv.Cluster(NODES, 3, directory=tmp_path) as cluster, contextlib.ExitStack() as stack:
+        relay = None
+        if trouble == "partitions":
+            relay = stack.enter_context(views.relayed(cluster, CLIENTS))
+        control, *clients = (
+            stack.enter_context(views.connect(cluster, relay, name) if relay else cluster.client())
+            for name in (None, *CLIENTS)
+        )
+        ports = [cluster.plain_address(node) for node in NODES]
+        injector = faults.FaultInjector(cluster, relay, control)
+        accounts, queue = bank.Bank(control, clients, ports), jobs.Queue(ports)
+        with accounts.watching():
+            with accounts.working(), queue.working():
+                if relay:
+                    injector.run(faults.schedule(rand, PLAN))
+                else:
+                    with changes.working(cluster, control, rand) as operator:
+                        injector.run(faults.processes(rand, PLAN_FOR_CHANGES))
+                    assert operator.error is None and operator.counts, repr(operator.error)
+                seconds_to_converge(cluster, control)
+            accounts.check()
+        queue.check()
+    print(f"faults: {dict(injector.counts)}\n{dict(accounts.counts)}\n{dict(queue.counts)}")
+    problems = "\n".join((injector.failures + accounts.violations + queue.violations)[:20])
+    assert not problems, f"seed {SEED}, logs in {tmp_path}:\n{problems}"
+    assert accounts.counts["transfers"] and accounts.counts["audits"] and queue.counts["popped"]

@@ -293,12 +293,11 @@ def test_commands_take_and_return_python_objects(client3):
     assert client3.command("GET", "nothing") is None
     assert client3.command("MEMORY", "USAGE", "key") > 0
     for words, said in (
-        (("FLUSHALL",), "no command 'FLUSHALL' for one key"),
+        (("FLUSHALL",), "no command 'FLUSHALL' for keys"),
         (("HLEN",), "needs a key"),
         (("EVAL", "return 1", 0, "argument"), "needs a key"),
         (("HGET", "user:42"), "wrong number of arguments"),
         (("INCR", "key"), "not an integer"),
-        (("DEL", "key", "zset"), "key"),
     ):
         with pytest.raises(dkv.InvalidArgumentError, match=said):
             client3.command(*words)

@@ -1,0 +1,310 @@
+"""Transactions: the objects that the function of `client.transaction` gets.
+
+The function reads without locks, and its writes stay in the client. Then one request asks the
+cluster to apply them if everything that the function has read is still the same. Otherwise the
+function runs again. Strings are compared by their values, so a write of the same value is no
+conflict, and neither is another transaction that has only read the key.
+"""
+
+import hashlib
+import inspect
+import json
+import math
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, overload
+
+from dkv import _net, _requests
+from dkv._calls import Default, Level, Missing, as_list, key_bytes, key_text, no_such_key
+from dkv._drivers import BLOCKING, Driver, complete
+from dkv._requests import NO_WATCH, Conditions, Proposal, Watch, argument, checked
+from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
+from dkv._values import Value
+from dkv.errors import (
+    ConditionError,
+    Error,
+    InvalidArgumentError,
+    NotFoundError,
+    PreconditionError,
+    WrongTypeError,
+)
+from dkv.ring import Key
+
+__all__ = ["AsyncTransaction", "Transaction"]
+
+KEYS_MAX = 100
+ID_MAX = 256
+REMEMBER_S = 86_400
+
+_ABSENT, _VALUE, _SHA256, _WATCH = 1, 2, 3, 4  # see dkv_expect
+_HASH_BYTES = 32
+
+
+def __dir__() -> list[str]:
+    return __all__
+
+
+class _Run:
+    """One run of the function: what it has read, and what it wants to write."""
+
+    def __init__(self, client: Any, driver: Driver, known: dict[bytes, bytes | None] | None):
+        """`known` has the values with which the run before has failed, if there was one."""
+        self._client, self._driver = client, driver
+        self._known = known or {}
+        self._level: Level = "one" if known is None else "quorum"
+        self._keys: set[bytes] = set()
+        self._read: dict[bytes, bytes | None] = {}
+        self._watches: dict[bytes, Watch] = {}
+        self._written: dict[bytes, bytes | None] = {}
+        self._changed: set[bytes] = set()  # by commands, whose results nobody knows yet
+        self.commands: list[list[bytes]] = []
+        self.is_over = False
+
+    def _use(self, key: Key) -> bytes:
+        if self.is_over:
+            raise PreconditionError("this transaction is over: use it only inside its function")
+        name = key_bytes(key)
+        if name not in self._keys and len(self._keys) == KEYS_MAX:
+            raise InvalidArgumentError(
+                f"a transaction has at most {KEYS_MAX} keys", outcome="not applied"
+            )
+        self._keys.add(name)
+        return name
+
+    async def get_many(self, keys: Iterable[Key]) -> list[bytes | None]:
+        names = [self._use(key) for key in as_list(keys, "keys")]
+        for name in self._changed.intersection(names):
+            raise _too_late(name)
+        new = {name for name in names if name not in self._written and name not in self._read}
+        found = {name: self._known[name] for name in new if name in self._known}
+        if asked := list(new - found.keys()):
+            call = self._client.get_many(asked, read=self._level, errors="return")
+            found.update(zip(asked, await self._driver.result(call), strict=True))
+        for name, value in found.items():
+            if isinstance(value, Error):
+                value.outcome = "not applied"
+                raise value
+            self._read.setdefault(name, value)  # another task may have been faster
+        return [(self._written if name in self._written else self._read)[name] for name in names]
+
+    async def get(self, key: Key, default: Any) -> Any:
+        (value,) = await self.get_many([key])
+        if value is None and default is Missing.MISSING:
+            raise NotFoundError(no_such_key(key))
+        return default if value is None else value
+
+    def put(self, key: Key, value: Value, ttl: Seconds | None) -> None:
+        stored, ttl_ms = argument(value), ttl_milliseconds(ttl)
+        name = self._set(key, stored)
+        self.commands.append([b"SET", name, stored, *([b"PX", b"%d" % ttl_ms] if ttl_ms else [])])
+
+    def delete(self, key: Key) -> None:
+        self.commands.append([b"DEL", self._set(key, None)])
+
+    def _set(self, key: Key, value: bytes | None) -> bytes:
+        name = self._use(key)
+        self._written[name] = value
+        self._changed.discard(name)
+        return name
+
+    async def command(self, words: _requests.Command) -> Any:
+        command = [argument(word) for word in words]
+        places, writes = _net.command_keys([command], self._client.database)
+        names = {self._use(key) for _, key in places} or {self._use(_requests.key_of(command))}
+        if writes or not places:
+            self.commands.append(command)
+            self._changed |= names
+            return None
+        if len(names) > 1:
+            raise InvalidArgumentError("in a transaction, a command that only reads has one key")
+        (name,) = names
+        if name in self._changed or name in self._written:
+            raise _too_late(name)
+        call = self._client._commands(name, [command], NO_WATCH, None, None)
+        (answer,), watch = await self._driver.result(call)
+        self._watches.setdefault(name, watch)
+        return checked(name, answer)
+
+    def conditions(self) -> Conditions:
+        """They hold if everything that the run has read is still the same."""
+        watches = [(_WATCH, key, b"", watch) for key, watch in self._watches.items()]
+        return (*(_expected(key, value) for key, value in self._read.items()), *watches)
+
+    def present_values(self, conflict: ConditionError) -> dict[bytes, bytes | None]:
+        """The values that the cluster has sent with its refusal."""
+        pairs = zip(self._read, getattr(conflict, "_values", ()), strict=False)
+        return {key: value for key, value in pairs if value is not NotImplemented}
+
+
+def _too_late(key: bytes) -> PreconditionError:
+    return PreconditionError(
+        f"key {key_text(key)}: a transaction cannot mix commands with reads of its own writes; "
+        "read the key first",
+        outcome="not applied",
+    )
+
+
+def _expected(key: bytes, value: bytes | None) -> tuple[int, bytes, bytes, Watch]:
+    if value is None:
+        return _ABSENT, key, b"", NO_WATCH
+    if len(value) <= _HASH_BYTES:
+        return _VALUE, key, value, NO_WATCH
+    return _SHA256, key, hashlib.sha256(value).digest(), NO_WATCH
+
+
+class _Writes:
+    """The calls that never wait."""
+
+    def __init__(self, run: _Run) -> None:
+        self._run = run
+
+    def put(self, key: Key, value: Value, *, ttl: Seconds | None = None) -> None:
+        """Stores a value when the transaction commits; see `dkv.Client.put`."""
+        self._run.put(key, value, ttl)
+
+    def delete(self, key: Key) -> None:
+        """Deletes a key when the transaction commits. It need not exist."""
+        self._run.delete(key)
+
+    def __setitem__(self, key: Key, value: Value) -> None:
+        self.put(key, value)
+
+    def __delitem__(self, key: Key) -> None:
+        self.delete(key)
+
+
+class Transaction(_Writes):
+    """What the function of `dkv.Client.transaction` reads and writes with."""
+
+    @overload
+    def get(self, key: Key) -> bytes: ...
+    @overload
+    def get(self, key: Key, default: Default) -> bytes | Default: ...
+    def get(self, key: Key, default: Default | Missing = Missing.MISSING) -> Any:
+        """The value of `key`, with this transaction's writes; see `dkv.Client.get`."""
+        return complete(self._run.get(key, default))
+
+    def get_many(self, keys: Iterable[Key]) -> list[bytes | None]:
+        """The values of several keys, read at once. None stands for a key that does not exist."""
+        return complete(self._run.get_many(keys))
+
+    def command(self, name: str, /, *arguments: Value) -> Any:
+        """A command of Redis, for collections; see `dkv.Client.command`.
+
+        One that only reads returns its answer. One that may write returns None, and runs when the
+        transaction commits; if it fails then, so does the whole transaction.
+        """
+        return complete(self._run.command((name, *arguments)))
+
+    def __getitem__(self, key: Key) -> bytes:
+        return self.get(key)
+
+    def __contains__(self, key: Key) -> bool:
+        try:
+            return self.get(key, None) is not None
+        except WrongTypeError:
+            return bool(self.command("EXISTS", key))
+
+
+class AsyncTransaction(_Writes):
+    """A `Transaction` for asyncio. Await reads and commands, but not `put` and `delete`."""
+
+    @overload
+    async def get(self, key: Key) -> bytes: ...
+    @overload
+    async def get(self, key: Key, default: Default) -> bytes | Default: ...
+    async def get(self, key: Key, default: Default | Missing = Missing.MISSING) -> Any:
+        """See `Transaction.get`."""
+        return await self._run.get(key, default)
+
+    async def get_many(self, keys: Iterable[Key]) -> list[bytes | None]:
+        """See `Transaction.get_many`."""
+        return await self._run.get_many(keys)
+
+    async def command(self, name: str, /, *arguments: Value) -> Any:
+        """See `Transaction.command`."""
+        return await self._run.command((name, *arguments))
+
+
+async def _call(function: Callable[[Any], Any], run: _Run, driver: Driver) -> Any:
+    try:
+        if driver is not BLOCKING:
+            result = function(AsyncTransaction(run))
+            return await result if inspect.isawaitable(result) else result
+        result = function(Transaction(run))
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError("an async function needs the client of dkv.aio")
+        return result
+    finally:
+        run.is_over = True
+
+
+def _as_json(result: Any) -> bytes:
+    """The result of a function, for the receipt of its transaction."""
+    try:
+        return json.dumps(result).encode()
+    except (TypeError, ValueError) as error:
+        raise TypeError(
+            f"with an id, the cluster keeps the function's result as JSON: {error}"
+        ) from None
+
+
+def _from_receipt(answers: list[Any]) -> Any:
+    """A receipt that another kind of client has left has no result."""
+    try:
+        return json.loads(answers[-1])
+    except (TypeError, ValueError, IndexError):
+        return None
+
+
+def _checked_id(id: Key | None) -> bytes:
+    if id is None:
+        return b""
+    if not isinstance(id, str | bytes | bytearray | memoryview):
+        raise TypeError(f"the id of a transaction must be str or bytes, not {type(id).__name__}")
+    name = key_bytes(id)
+    if not 1 <= len(name) <= ID_MAX:
+        raise InvalidArgumentError(f"an id has 1 to {ID_MAX} bytes, not {len(name):,}")
+    return name
+
+
+async def perform(
+    client: Any,
+    driver: Driver,
+    function: Callable[[Any], Any],
+    id: Key | None,
+    remember: Seconds,
+    write: Level | None,
+    timeout: Seconds | None,
+) -> Any:
+    """The work of `Client.transaction`."""
+    name, ttl_ms = _checked_id(id), ttl_milliseconds(remember)
+    deadline = time.monotonic() + (math.inf if timeout is None else wait_seconds(timeout))
+    known, conflicts = None, 0
+    while True:
+        run, result, failure = _Run(client, driver, known), None, None
+        try:
+            result = await _call(function, run, driver)
+        except Exception as error:
+            # Perhaps the function has seen values that never existed together, or the effects of
+            # the same transaction. A request without commands finds that out.
+            failure, run.commands = error, []
+        if name and not failure:
+            run.commands.append([b"ECHO", _as_json(result)])
+        asked = Proposal(run.commands, run.conditions(), name, ttl_ms * bool(name), conflicts, True)
+        try:
+            if asked.commands or asked.conditions or name:
+                call = client._transaction(asked, write, None)
+                answers, is_repeated = await driver.result(call)
+                if is_repeated:
+                    return _from_receipt(answers)
+        except ConditionError as conflict:
+            known, conflicts = run.present_values(conflict), conflicts + 1
+            if time.monotonic() < deadline:
+                continue
+            conflict.message = f"other clients have changed its keys in all {conflicts} runs"
+            raise
+        if failure:
+            raise failure
+        return result

@@ -1,0 +1,205 @@
+"""`client.transaction` changes several keys at once, all or nothing, and with an id only once."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from processes import wait_until
+
+import dkv
+
+
+def transfer(tx):
+    a, b = int(tx.get("account:a")), int(tx.get("account:b"))
+    tx.put("account:a", a - 10)
+    tx.put("account:b", b + 10)
+    return a - 10
+
+
+@pytest.fixture
+def bank(client3):
+    client3.put_many({"account:a": 1000, "account:b": 0})
+    return client3
+
+
+def balances(client):
+    return [int(value) for value in client.get_many(["account:a", "account:b"])]
+
+
+def test_a_transfer_returns_its_result_and_a_get_finds_both_changes(bank):
+    for left in range(990, 790, -10):
+        assert bank.transaction(transfer) == left
+        assert balances(bank) == [left, 1000 - left]
+
+
+def test_concurrent_transfers_all_count_and_auditors_see_the_whole_sum(bank):
+    def work(number):
+        for _ in range(10):
+            if number < 6:
+                bank.transaction(transfer)
+            else:
+                found = bank.transaction(lambda tx: [tx["account:a"], tx["account:b"]])
+                assert sum(map(int, found)) == 1000
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(work, range(8)))
+    assert balances(bank) == [400, 600]
+
+
+@pytest.mark.parametrize("size", [1, 33, 1 << 20])
+@pytest.mark.parametrize("before", [None, b"a"])
+def test_the_function_runs_again_if_a_key_that_it_has_read_changes(client3, size, before):
+    key, seen = f"changes {size} {before}", []
+    if before:
+        client3.put(key, before * size)
+
+    def copy(tx):
+        seen.append(tx.get(key, None))
+        client3.put(key, b"b" * size)
+        tx.put("copy", seen[-1] or b"")
+
+    client3.transaction(copy)
+    assert seen == [before and before * size, b"b" * size] and client3["copy"] == b"b" * size
+
+
+def test_a_timeout_ends_the_repetitions(bank):
+    def disturbed(tx):
+        transfer(tx)
+        bank.increment("account:a")
+
+    with pytest.raises(dkv.ConditionError, match="in all 1 runs") as caught:
+        bank.transaction(disturbed, timeout=0)
+    assert caught.value.outcome == "not applied" and balances(bank) == [1001, 0]
+
+
+def test_an_exception_changes_nothing(bank):
+    def fails(tx):
+        transfer(tx)
+        tx.get("no such key")
+
+    with pytest.raises(dkv.NotFoundError):
+        bank.transaction(fails, id="fails")
+    assert balances(bank) == [1000, 0]
+    assert bank.transaction(transfer, id="fails") == 990
+
+
+def test_an_exception_that_comes_from_a_state_that_never_existed_is_not_raised(bank):
+    runs = []
+
+    def audit(tx):
+        a = int(tx.get("account:a"))
+        if not runs:
+            runs.append(bank.transaction(transfer))
+        assert a + int(tx.get("account:b")) == 1000
+        return a
+
+    assert bank.transaction(audit) == 990
+
+
+def test_an_id_counts_once_and_returns_the_first_result(bank):
+    def careful(tx):
+        if int(tx.get("account:a")) < 1000:
+            raise ValueError("not enough money")
+        return {"left": transfer(tx)}
+
+    for function in (careful, careful, transfer):
+        assert bank.transaction(function, id="payment-17") == {"left": 990}
+    assert bank.transaction(transfer, id="payment-18") == 980
+    assert balances(bank) == [980, 20]
+
+
+def test_an_id_is_forgotten_after_its_time(bank):
+    assert bank.transaction(transfer, id="brief", remember=0.2) == 990
+    wait_until(lambda: bank.transaction(transfer, id="brief") == 980, "the id is still known")
+
+
+def test_a_transaction_reads_its_own_writes(client3):
+    def work(tx):
+        tx["own:a"] = "one"
+        tx.put("own:b", 2.5, ttl=100)
+        del tx["own:c"]
+        return tx["own:a"], "own:c" in tx, tx.get_many(["own:b", "own:c", "own:d"])
+
+    client3.put("own:c", "old")
+    assert client3.transaction(work) == (b"one", False, [b"2.5", None, None])
+    assert client3.get_many(["own:a", "own:c"]) == [b"one", None]
+    assert 90 < client3.ttl("own:b") <= 100.5
+
+
+def test_commands_read_and_change_collections(bank):
+    runs = []
+
+    def pay(tx):
+        runs.append(tx.command("LLEN", "outbox"))
+        if len(runs) == 1:
+            bank.list("outbox").append("other")
+        transfer(tx)
+        tx.command("RPUSH", "outbox", f"number {runs[-1]}")
+
+    bank.transaction(pay)
+    assert runs == [0, 1] and bank.list("outbox") == [b"other", b"number 1"]
+    assert bank.command("LMOVE", "outbox", "sent", "LEFT", "LEFT") == b"other"
+    assert bank.command("DEL", "outbox", "sent", "nothing") == 2
+
+
+def test_a_command_that_fails_undoes_the_whole_transaction(bank):
+    def wrong(tx):
+        transfer(tx)
+        tx.command("RPUSH", "account:b", "item")
+
+    with pytest.raises(dkv.WrongTypeError) as caught:
+        bank.transaction(wrong, id="wrong")
+    assert caught.value.outcome == "not applied" and balances(bank) == [1000, 0]
+    assert bank.transaction(transfer, id="wrong") == 990
+
+
+def test_mistakes_get_clear_errors_and_change_nothing(bank):
+    async def asynchronous(tx):
+        transfer(tx)
+
+    def with_transfer(more):
+        return lambda tx: (transfer(tx), more(tx))
+
+    many = with_transfer(lambda tx: [tx.put(f"many:{i}", i) for i in range(99)])
+    large = with_transfer(lambda tx: [tx.put(f"many:{i}", bytes(900_000)) for i in range(2)])
+    for function, options, kind, said in (
+        (many, {}, dkv.InvalidArgumentError, "at most 100 keys"),
+        (large, {}, dkv.InvalidArgumentError, "bytes|MiB"),
+        (with_transfer(lambda tx: tx.put("", 1)), {}, dkv.InvalidArgumentError, "key"),
+        (with_transfer(lambda tx: tx.put("k", None)), {}, TypeError, "None"),
+        (with_transfer(lambda tx: tx.command("STRLEN", "account:a")), {}, dkv.Error, "read the"),
+        (with_transfer(lambda tx: tx.command("HSET", "h")), {}, dkv.Error, "number of arguments"),
+        (with_transfer(lambda tx: b"bytes"), {"id": "json"}, TypeError, "as JSON"),
+        (transfer, {"id": ""}, dkv.InvalidArgumentError, "1 to 256 bytes"),
+        (transfer, {"id": 17}, TypeError, "str or bytes"),
+        (asynchronous, {}, TypeError, "dkv.aio"),
+    ):
+        with pytest.raises(kind, match=said):
+            bank.transaction(function, **options)
+    assert balances(bank) == [1000, 0] and not list(bank.keys("many:"))
+    with pytest.raises(dkv.PreconditionError, match="is over"):
+        bank.transaction(lambda tx: tx).put("late", 1)
+
+
+def test_asyncio(bank, cluster3):
+    async def move(tx):
+        a, b = await asyncio.gather(tx.get("account:a"), tx.get("account:b"))
+        tx.put("account:a", int(a) - 10)
+        tx.put("account:b", int(b) + 10)
+        await tx.command("SADD", "balances", a)
+        return int(b)
+
+    async def main():
+        async with dkv.aio.connect(cluster3.addresses.values()) as db:
+            ids = [f"async {i % 10}" for i in range(20)]
+            return await asyncio.gather(*(db.transaction(move, id=id) for id in ids))
+
+    results = asyncio.run(main())
+    assert results[:10] == results[10:] and sorted(results[:10]) == list(range(0, 100, 10))
+    assert balances(bank) == [900, 100] and len(bank.set("balances")) == 10
+
+
+def test_transfers_go_on_while_a_node_is_down(dkv_cluster, dkv_client):
+    dkv_client.put_many({"account:a": 1000, "account:b": 0})
+    dkv_cluster.kill(dkv_cluster.ring.owner("account:a"))
+    assert [dkv_client.transaction(transfer, id=f"{i}") for i in (1, 2, 2)] == [990, 980, 980]
