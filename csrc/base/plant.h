@@ -110,6 +110,21 @@
     X(TELL_NO_OTHERS)       /* other replicas do not hear what an unreachable one has missed */    \
     X(IGNORE_OWN_MISSED)    /* a node that accepts no links ignores what it has missed */          \
     X(TELL_ANY_BUILD)       /* a node sends MISSED before the cluster has feature level 2 */       \
+    X(CONFIRM_IN_LEASE)     /* a write is confirmed without a replica that holds a lease */        \
+    X(DECIDE_IN_LEASE)      /* the same for a conditional write */                                 \
+    X(KEEP_TERM)            /* a holder does not hear that it has missed a write */                \
+    X(FORGET_GRANTS)        /* a node that has restarted ignores its earlier leases */             \
+    X(LEASE_TO_SLOW)        /* a replica that delays writes gets a new lease at once */            \
+    X(COORDINATE_WHEN_NEW)  /* a new replica confirms writes while old leases last */              \
+    X(LEASE_WITHOUT_DIGEST) /* a holder answers alone without a comparison */                      \
+    X(TAKE_EARLY_DIGEST)    /* a digest from before a new term counts */                           \
+    X(LEASE_FROM_ANSWER)    /* a lease begins when the grant arrives */                            \
+    X(TAKE_REVOKED)         /* a grant counts although REVOKE has overtaken it */                  \
+    X(LEASE_AFTER_LOSS)     /* a holder answers alone after it has lost a record */                \
+    X(LEASE_WHEN_FULL)      /* a holder ignores that its store has refused a write */              \
+    X(LEASE_WHILE_LEAVING)  /* a node uses its leases after LEAVING */                             \
+    X(LEASE_IN_SLEEP)       /* a lease outlasts the sleep of its machine */                        \
+    X(LEASE_AT_ANY_LEVEL)   /* a node asks for a lease below feature level 2 */                    \
     X(LEAVE_AT_ONCE)        /* a node that stops does not wait for the answers of its peers */     \
     X(RELEASE_AT_ONCE)      /* a peer answers LEAVING while a write is in flight */                \
     X(RETRY_UNKNOWN)        /* a write whose outcome is unknown is repeated with a new version */  \

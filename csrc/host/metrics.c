@@ -45,8 +45,8 @@ const dkv_metric dkv_metrics[] = {
      OF(unreachable)},
     {"redis_clients", DKV_METRIC_GAUGE, "connections", "connections to the port for Redis clients",
      OF(redis_clients)},
-    {"redis_batches", DKV_METRIC_COUNTER, "transactions", "MULTIs of Redis clients that were not atomic",
-     OF(redis_batches)},
+    {"redis_batches", DKV_METRIC_COUNTER, "transactions",
+     "MULTIs of Redis clients that were not atomic", OF(redis_batches)},
 
     {"requests", DKV_METRIC_GAUGE, "requests", "requests of clients in progress",
      OF(node.requests)},
@@ -61,6 +61,11 @@ const dkv_metric dkv_metrics[] = {
      OF(node.waited_keys)},
     {"key_subscriptions", DKV_METRIC_GAUGE, "subscriptions",
      "its keys that other nodes watch, once for each node", OF(node.subscriptions)},
+    {"misses_alone", DKV_METRIC_COUNTER, "requests",
+     "gets of missing, deleted or expired keys that needed only one replica",
+     OF(node.misses_alone)},
+    {"leases_revoked", DKV_METRIC_COUNTER, "leases",
+     "leases that it has revoked, because their holder delayed a write", OF(node.leases_revoked)},
     {"request_duration_us", DKV_METRIC_HISTOGRAM, "us",
      "how long successful requests took in the node, by operation and level", 0, 0},
 

@@ -241,6 +241,8 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     case DKV_MSG_MOVE_REPLY:
     case DKV_MSG_CLOSE_REPLY:
     case DKV_MSG_UPGRADE_REPLY:
+    case DKV_MSG_LEASE_REPLY:
+    case DKV_MSG_REVOKE_REPLY:
     case DKV_MSG_LEAVING_REPLY:
     case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_LIST_REPLY: return index;

@@ -50,11 +50,15 @@ typedef enum dkv_message_kind {
     DKV_MSG_LEAVING_REPLY = 27,  /* reply, sent when the earlier ones have ended */
     DKV_MSG_RETURNED = 31,       /* request: leave the updates of my keys to me again */
     DKV_MSG_RETURNED_REPLY = 32, /* reply, sent when your rounds for them have ended */
-    DKV_MSG_MISSED = 34,  /* without a reply, on any link: I cannot reach this member, which may
-                             lack records in these shares (replica/missed.c) */
-    DKV_MSG_WATCH = 40,   /* request without a reply: tell me of a newer record of this key
-                             (replica/subscriptions.h) */
-    DKV_MSG_CHANGED = 41, /* on the link of that request, at any time: I have one */
+    DKV_MSG_MISSED = 34,      /* without a reply, on any link: I cannot reach this member, which may
+                                 lack records in these shares (replica/missed.c) */
+    DKV_MSG_WATCH = 40,       /* request without a reply: tell me of a newer record of this key
+                                 (replica/subscriptions.h) */
+    DKV_MSG_CHANGED = 41,     /* on the link of that request, at any time: I have one */
+    DKV_MSG_LEASE = 50,       /* request: confirm no value without me (replica/leases.h) */
+    DKV_MSG_LEASE_REPLY = 51, /* reply */
+    DKV_MSG_REVOKE = 52,      /* request: stop using my lease */
+    DKV_MSG_REVOKE_REPLY = 53, /* reply */
 } dkv_message_kind;
 
 /* True for requests to a replica or coordinator; false for handshakes and pings. */
@@ -62,8 +66,8 @@ static inline bool dkv_message_is_request(dkv_message_kind kind) {
     return kind == DKV_MSG_APPLY || kind == DKV_MSG_FETCH || kind == DKV_MSG_FORWARD ||
            kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST || kind == DKV_MSG_CANCEL ||
            kind == DKV_MSG_VOTE || kind == DKV_MSG_MOVE || kind == DKV_MSG_CLOSE ||
-           kind == DKV_MSG_UPGRADE || kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED ||
-           kind == DKV_MSG_WATCH;
+           kind == DKV_MSG_LEASE || kind == DKV_MSG_REVOKE || kind == DKV_MSG_UPGRADE ||
+           kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED || kind == DKV_MSG_WATCH;
 }
 
 static inline bool dkv_message_is_about_waits(dkv_message_kind kind) {
@@ -73,6 +77,10 @@ static inline bool dkv_message_is_about_waits(dkv_message_kind kind) {
 static inline bool dkv_message_is_about_restart(dkv_message_kind kind) {
     return kind == DKV_MSG_LEAVING || kind == DKV_MSG_LEAVING_REPLY || kind == DKV_MSG_RETURNED ||
            kind == DKV_MSG_RETURNED_REPLY;
+}
+
+static inline bool dkv_message_is_about_lease(dkv_message_kind kind) {
+    return kind >= DKV_MSG_LEASE && kind <= DKV_MSG_REVOKE_REPLY;
 }
 
 /* The feature level that the receiver's build must support. */
@@ -219,6 +227,16 @@ typedef struct dkv_subscription {
     bool ends;           /* WATCH: no record matters any more; CHANGED: the replica has no room */
 } dkv_subscription;
 
+/* A question for a lease. The grant repeats its fields. */
+typedef struct dkv_lease {
+    uint64_t epoch;
+    int64_t asked_ns;  /* by the holder's monotonic clock */
+    bool compares;     /* it also asks for the digest of the share ... */
+    uint64_t last;     /* ... that ends with this token */
+    uint64_t term;     /* reply; 0: the lease is refused */
+    dkv_digest digest; /* reply */
+} dkv_lease;
+
 /* Whether an APPLY comes from a client's write, or repairs the receiver. */
 typedef enum dkv_late {
     DKV_LATE_NOT = 0,       /* a client's write */
@@ -234,6 +252,7 @@ typedef struct dkv_fetched {
     bool version_only; /* the record is a value, left out because it was not requested */
     bool serves;       /* see dkv_list */
     bool is_behind; /* it may have missed a newer record, see replica/catch_up.c. Feature level 2 */
+    bool is_final;  /* a miss, and no other replica need be asked (replica/leases.h) */
     dkv_hlc horizon;      /* of the key; 0: it is the same everywhere */
     uint32_t len_bytes;   /* of the whole record in the log */
     dkv_version promised; /* with err PRECONDITION: the replica has no promise to give, because it
@@ -271,6 +290,7 @@ typedef struct dkv_message {
             uint8_t database;   /* of `key` */
             dkv_key_hash hash;  /* used only if the key is empty */
             bool version_only;  /* do not send the value */
+            bool is_first;      /* a read at level ONE that has met no miss yet. Feature level 2 */
             dkv_version ballot; /* not none: also promise not to vote for earlier versions of this
                                    key, see replica/promises.h */
         } fetch;
@@ -282,6 +302,7 @@ typedef struct dkv_message {
         dkv_list_request list;
         dkv_list list_reply;
         dkv_missed missed;
+        dkv_lease lease;               /* LEASE, LEASE_REPLY */
         dkv_subscription subscription; /* WATCH, CHANGED */
         dkv_slice map;                 /* encoded by dkv_wire_put_map */
         dkv_vote vote;                 /* VOTE, VOTE_REPLY */

@@ -514,7 +514,8 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     if (peer < 0) return;
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
     if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
-        dkv_message_is_about_restart(message->kind) || dkv_message_is_about_waits(message->kind)) {
+        dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
+        dkv_message_is_about_waits(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
@@ -665,6 +666,8 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .puts = counts.puts,
         .deletes = counts.deletes,
         .failed = counts.failed,
+        .misses_alone = counts.misses_alone,
+        .leases_revoked = counts.revoked,
         .shares = node->placement->shares.n,
         .shares_in_sync = node->trust.n_in_sync,
         .scrub_ms = node->scrub_ms,
@@ -678,6 +681,10 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     dkv_replica_heal_status(node->replica, &out->heal);
     out->caught_up = out->heal.has_caught_up && !out->is_cut_off;
     dkv_horizon_status(node, out);
+}
+
+uint64_t dkv_node_misses_alone(const dkv_node *node) {
+    return dkv_replica_counts_get(node->replica).misses_alone;
 }
 
 const dkv_trust *dkv_node_trust(const dkv_node *node) {

@@ -58,7 +58,7 @@ typedef struct dkv_registry_answer {
 
 typedef struct dkv_event {
     dkv_event_kind kind;
-    int64_t now_ns;   /* monotonic */
+    int64_t now_ns;   /* monotonic; read after the request or message has arrived */
     uint64_t wall_ms; /* since 1970; may jump */
     bool was_stopped; /* the process has not run for DKV_STOPPED_MS before this event */
     union {
@@ -187,7 +187,8 @@ typedef struct dkv_node_status {
     uint32_t requests; /* client requests in flight */
     uint32_t waits, waited_keys, subscriptions; /* see dkv_replica_counts */
     uint64_t gets, puts, deletes;               /* client requests answered since the start */
-    uint64_t failed;   /* of these, answered with an error other than NOT_FOUND */
+    uint64_t failed; /* of these, answered with an error other than NOT_FOUND */
+    uint64_t misses_alone, leases_revoked; /* see dkv_replica_counts */
     uint64_t scrub_ms; /* end of the last scrub pass, since 1970; 0: none since the start */
     dkv_store_stats store;
     dkv_heal_status heal;
@@ -207,6 +208,9 @@ typedef struct dkv_node_status {
 } dkv_node_status;
 
 void dkv_node_status_get(const dkv_node *node, dkv_node_status *out);
+
+/* This field of the status. */
+uint64_t dkv_node_misses_alone(const dkv_node *node);
 
 /* This node's shares and which of them are in sync; borrows from the node. */
 const dkv_trust *dkv_node_trust(const dkv_node *node);

@@ -188,6 +188,10 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_UPGRADE_REPLY:
     case DKV_MSG_LEAVING:
     case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_LEASE:
+    case DKV_MSG_LEASE_REPLY:
+    case DKV_MSG_REVOKE:
+    case DKV_MSG_REVOKE_REPLY:
     case DKV_MSG_RETURNED:
     case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_CLOSE:

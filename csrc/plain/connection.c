@@ -102,6 +102,7 @@ void dkv_plain_bury(dkv_plain *plain) {
 static void receive(dkv_plain_connection *c, size_t least) {
     if (c->session.is_stranger) least = DKV_REDIS_STRANGER_MAX;
     if (dkv_socket_receive(&c->socket, &dkv_tls_linked, least, &c->plain->spare)) dkv_plain_end(c);
+    dkv_host_refresh_clock(c->plain->host); /* a lease may have ended before these bytes came */
 }
 
 static size_t unread_len(const dkv_plain_connection *c) {

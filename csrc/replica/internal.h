@@ -5,6 +5,7 @@
  *   forward.c: lets another replica coordinate it
  * - read.c: one client's get; read_many.c: the part for the levels QUORUM and ALL; read_steps.c:
  *   what both use
+ * - leases.h: lets a replica answer alone that it has no value
  * - write_end.c: what writes and updates have in common
  * - update.c: conditional writes, which a majority of the replicas decides on; promises.c: what the
  *   replicas need for them
@@ -57,6 +58,13 @@ typedef struct dkv_restart {
     bool owes; /* some peer waits for an answer */
 } dkv_restart;
 
+/* The leases that this node has granted, see leases.h. */
+typedef struct dkv_grants {
+    struct dkv_grant *to; /* by member number */
+    uint16_t n;
+    bool has_settled; /* no member works under an earlier map */
+} dkv_grants;
+
 struct dkv_replica {
     dkv_replica_options options;
     dkv_clock clock;
@@ -70,6 +78,8 @@ struct dkv_replica {
     bool ready;
     bool is_given_up; /* see dkv_replica_give_up */
     dkv_restart restart;
+    dkv_grants grants;
+    struct dkv_leases *leases; /* those that this node holds; NULL: none */
     dkv_lender lender;
     dkv_origins relayed; /* unknown to the own store, see can_relay in write.c */
     dkv_hlc renewed;     /* time of the last version by dkv_horizon_renew */
@@ -244,6 +254,7 @@ typedef struct dkv_forwarding {
 typedef struct write_request {
     request r;
     int64_t begun_ns;
+    int64_t held_ns; /* since then it waits for holders of leases; 0: it does not */
     dkv_version last_seen;
     dkv_version chosen;   /* the version that the client has chosen; none: this node issues one */
     uint64_t begin_by_ms; /* see dkv_request, like the next two */
@@ -277,6 +288,7 @@ typedef struct read_request {
     bool asks_again;       /* the timer is set to ask replicas again that were not in sync */
     int64_t asks_until_ns; /* not later than this */
     bool in_sync_answered; /* a replica in sync has answered, so NOT_FOUND may be returned */
+    bool is_final;         /* a replica has answered with a miss that needs no other replica */
     bool damaged;
     bool met_shortage;   /* a replica had no room for the answer */
     bool value_asked;    /* a replica was asked for its value; the others need only send versions */
@@ -628,6 +640,10 @@ static inline bool dkv_read_has_found_value(const read_request *q) {
 /* Asks replica `i` for its record. A peer leaves out the value unless `with_value` is set. */
 void dkv_read_ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                   bool with_value);
+
+/* Sets q->is_final if the answer of the own store is a miss that needs no other replica. */
+void dkv_read_prove(dkv_replica *replica, const dkv_moment *at, read_request *q,
+                    const dkv_fetched *own);
 
 /* Sends a value, or WRONGTYPE; sets reply->ttl_ms. */
 void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, bool any_type,

@@ -6,7 +6,8 @@
  *
  *   SEARCHING -> end          dkv_read_note_record: a replica has answered with the value
  *   SEARCHING -> MISSED       note_miss: a replica has answered without it, or is behind
- *   MISSED -> end             dkv_read_note_record, or proceed_one: all have answered or failed
+ *   MISSED -> end             dkv_read_note_record, or proceed_one: all have answered or failed,
+ *                             or one that holds leases has answered (leases.h)
  *   COLLECTING -> FETCHING    dkv_read_proceed_many: enough answers, but not the newest value
  *   COLLECTING -> REPAIRING   dkv_read_proceed_many: enough answers, and the newest value
  *   FETCHING <-> REPAIRING    dkv_read_proceed_many: the value came, or a newer record was found
@@ -30,6 +31,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "replica/horizon.h"
+#include "replica/leases.h"
 
 /* Asks replica `i`. At QUORUM and ALL, only one replica needs to send the value. */
 static void ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i) {
@@ -55,15 +57,17 @@ static int next_to_ask(const read_request *q) {
 }
 
 /* Level ONE: waits for one replica at a time; if it is slow, dkv_read_timer asks the next one as
- * well. As soon as one has answered without a value, asks all the others. */
+ * well. As soon as one has answered without a value, asks all the others, unless its answer is
+ * final. */
 static void proceed_one(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     int i;
     while (q->r.phase == READ_SEARCHING && !dkv_replica_count(&q->r, PENDING) &&
            (i = next_to_ask(q)) >= 0) {
         ask(replica, at, q, (unsigned)i);
     }
-    if (q->r.phase == READ_MISSED) ask_all(replica, at, q);
-    if (!dkv_replica_count(&q->r, PENDING)) {
+    bool is_final = q->is_final && !dkv_read_has_found_value(q);
+    if (q->r.phase == READ_MISSED && !is_final) ask_all(replica, at, q);
+    if (is_final || !dkv_replica_count(&q->r, PENDING)) {
         bool is_certain = dkv_read_has_found_value(q) || q->in_sync_answered || q->damaged;
         if (!is_certain && dkv_read_ask_again(replica, at, q)) return;
         dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
@@ -88,8 +92,21 @@ static bool comes_first(const dkv_placement *placement, uint64_t token, bool fai
     return dkv_placement_own_place(placement, token) < n;
 }
 
-/* At level ONE, the answer of the first replica is enough if it has the value. While keys move,
- * another node may be the one to ask. */
+/* The own store has no living value, but a record with this version, or none. */
+static bool miss_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to, uint64_t token,
+                         dkv_version version) {
+    if (!dkv_leases_cover(replica, at, token)) return false;
+    dkv_clock_observe(&replica->clock, at->wall_ms, version.hlc);
+    dkv_reply reply = {.err = DKV_ERR_NOT_FOUND,
+                       .detail = dkv_slice_of(dkv_err_sentence(DKV_ERR_NOT_FOUND)),
+                       .watch.version = version};
+    replica->counts.misses_alone++;
+    dkv_replica_reply(replica, at, to, DKV_OP_GET, &reply);
+    return true;
+}
+
+/* At level ONE, the answer of the first replica is enough if it has the value, or holds leases.
+ * While keys move, another node may be the one to ask. */
 bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked, dkv_key_hash hash) {
     const dkv_placement *placement = replica->options.placement;
@@ -100,12 +117,19 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     if (!asks_one || placement->former || dkv_replica_may_be_lost(replica)) return false;
     if (!comes_first(placement, hash.token, asked->failover)) return false;
     if (dkv_heal_is_behind(replica->heal, at, hash.token)) return false;
-    if (!dkv_store_find(replica->options.store, asked->key, hash, &record)) return false;
-    if (record.kind != DKV_KIND_VALUE) return false;
+    if (!dkv_store_find(replica->options.store, asked->key, hash, &record) ||
+        record.kind != DKV_KIND_VALUE) {
+        dkv_store_entry entry = {.kind = DKV_KIND_TOMBSTONE};
+        dkv_store_peek(replica->options.store, hash, &entry);
+        return entry.kind == DKV_KIND_TOMBSTONE &&
+               miss_at_once(replica, at, to, hash.token, entry.version);
+    }
     dkv_replica_note_end(replica, at, &record);
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);
     if (may_be_gone && !dkv_trust_proves_absence(trust, hash.token)) return false;
-    if (dkv_replica_life(replica, at, INT64_MAX, record.expires_ms) != LIVES) return false;
+    life found = dkv_replica_life(replica, at, INT64_MAX, record.expires_ms);
+    if (found == EXPIRED) return miss_at_once(replica, at, to, hash.token, record.version);
+    if (found != LIVES) return false;
     dkv_clock_observe(&replica->clock, at->wall_ms, record.version.hlc);
     dkv_reply reply = {
         .version = record.version,
@@ -146,6 +170,7 @@ bool dkv_read_stored(dkv_replica *replica, const dkv_moment *at, read_request *q
         dkv_fetched answer = dkv_replica_fetched_record(replica, q->r.hash, &event->record);
         answer.in_sync = dkv_trust_proves_absence(replica->options.trust, q->r.hash.token);
         answer.is_behind = dkv_heal_is_behind(replica->heal, at, q->r.hash.token);
+        dkv_read_prove(replica, at, q, &answer);
         if (dkv_read_note_record(replica, at, q, i, &answer)) return true;
     }
     proceed(replica, at, q);
@@ -156,6 +181,7 @@ void dkv_read_answered(dkv_replica *replica, const dkv_moment *at, read_request 
                        const dkv_message *message) {
     int i = dkv_replica_place(&q->r, peer);
     if (i < 0 || q->r.progress[i] != ASKED) return;
+    q->is_final |= message->fetch_reply.is_final;
     switch (message->fetch_reply.err) {
     case DKV_OK:
         if (dkv_read_note_record(replica, at, q, (unsigned)i, &message->fetch_reply)) return;

@@ -7,6 +7,7 @@
 #include "replica/edit.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
+#include "replica/leases.h"
 #include "replica/restart.h"
 
 #define ASK_AGAIN_MS 10u
@@ -96,6 +97,10 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
     if (err == DKV_ERR_DEADLINE) stuck = DKV_SET_ALL & ~ANSWERED;
     /* With NOT_FOUND, name the replicas that have not answered: they may hold the key. */
     if (err == DKV_ERR_NOT_FOUND) stuck = DKV_SET_ALL & ~(ANSWERED | DKV_SET(NOT_IN_SYNC));
+    if (err == DKV_ERR_NOT_FOUND && q->is_final) {
+        stuck = 0;
+        replica->counts.misses_alone++;
+    }
     dkv_node_names missing = dkv_replica_names(&q->r, stuck);
     dkv_replica_list(names, sizeof names, missing);
     if (err == DKV_ERR_NOT_FOUND || missing.n == 0) {
@@ -286,16 +291,23 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
 
 /* ---- asking ---- */
 
+void dkv_read_prove(dkv_replica *replica, const dkv_moment *at, read_request *q,
+                    const dkv_fetched *own) {
+    if (q->r.phase == READ_SEARCHING) q->is_final |= dkv_leases_prove(replica, at, q->r.hash, own);
+}
+
 static void ask_own_store(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     unsigned i = (unsigned)q->r.own_place;
     dkv_store_entry entry;
     bool in_sync = dkv_trust_proves_absence(replica->options.trust, q->r.hash.token);
     q->value_asked = true;
     if (dkv_store_peek(replica->options.store, q->r.hash, &entry)) {
+        dkv_read_prove(replica, at, q, &(dkv_fetched){.err = DKV_ERR_NOT_FOUND});
         dkv_read_note_absence(q, i, in_sync);
     } else if (entry.kind == DKV_KIND_TOMBSTONE) {
         dkv_fetched answer = dkv_replica_fetched_entry(replica, q->r.hash, &entry);
         answer.in_sync = in_sync;
+        dkv_read_prove(replica, at, q, &answer);
         dkv_read_note_record(replica, at, q, i,
                              &answer); /* a tombstone never ends the request here */
     } else {
@@ -312,6 +324,8 @@ static void ask_peer(dkv_replica *replica, const dkv_moment *at, read_request *q
     switch (dkv_peers_want(replica->options.peers, at, q->r.list[i])) {
     case DKV_REACH_UP:
         message.fetch.version_only = !with_value;
+        message.fetch.is_first =
+            q->r.phase == READ_SEARCHING && replica->options.features->level >= 2;
         dkv_peers_send(replica->options.peers, at, q->r.list[i], &message);
         q->value_asked |= with_value;
         q->r.progress[i] = ASKED;

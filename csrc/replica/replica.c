@@ -9,6 +9,7 @@
 #include "replica/former.h"
 #include "replica/heal.h"
 #include "replica/internal.h"
+#include "replica/leases.h"
 #include "replica/restart.h"
 #include "replica/waits.h"
 #include "store/log.h"
@@ -35,9 +36,11 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     replica->tell_waits = dkv_waits_stored;
     int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_restart_grow(replica);
+    if (!err) err = dkv_grants_adopt(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
     if (err) {
         free(replica->restart.peers);
+        free(replica->grants.to);
         free(replica->promises);
         free(replica);
         return err;
@@ -78,6 +81,8 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_map_free(&replica->tasks);
     dkv_origins_free(&replica->relayed);
     dkv_timers_free(&replica->timers);
+    dkv_leases_drop(replica);
+    free(replica->grants.to);
     free(replica->restart.peers);
     free(replica);
 }
@@ -381,7 +386,14 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_FORWARD:
         begin_new(replica, at, (reply_to){.link = link, .id = message->id}, &message->forward);
         break;
+    case DKV_MSG_LEASE:
+    case DKV_MSG_REVOKE_REPLY: dkv_grants_message(replica, at, link, peer, message); break;
+    case DKV_MSG_LEASE_REPLY:
+    case DKV_MSG_REVOKE: dkv_leases_message(replica, at, link, peer, message); break;
     case DKV_MSG_LEAVING:
+        dkv_grants_message(replica, at, link, peer, message);
+        dkv_restart_message(replica, at, link, peer, message);
+        break;
     case DKV_MSG_LEAVING_REPLY:
     case DKV_MSG_RETURNED: dkv_restart_message(replica, at, link, peer, message); break;
     case DKV_MSG_RETURNED_REPLY:
@@ -430,6 +442,7 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
 
 void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     dkv_restart_peer_changed(replica, peer);
+    dkv_grants_peer_changed(replica, at, peer);
     for (request *r = replica->requests, *next; r; r = next) {
         next = r->next; /* the call may end this request, but no other one */
         if (dkv_replica_place(r, peer) < 0) continue;
@@ -458,6 +471,7 @@ void dkv_replica_declared_lost(dkv_replica *replica, const dkv_moment *at, uint1
 }
 
 void dkv_replica_ready(dkv_replica *replica, const dkv_moment *at) {
+    if (!replica->ready) dkv_grants_begin(replica, at);
     replica->ready = true;
     for (request *r = replica->requests, *next; r; r = next) {
         next = r->next;
@@ -471,7 +485,9 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
     dkv_heal *former = replica->heal;
     replica->options.placement = placement;
     dkv_waits_adopt(replica);
+    dkv_leases_drop(replica);
     int err = dkv_restart_grow(replica);
+    if (!err) err = dkv_grants_adopt(replica);
     if (err) return err;
     err = dkv_heal_new(replica, dkv_heal_seed(former), replica->options.hints_max, &replica->heal);
     if (!err) dkv_heal_inherit(replica->heal, at, former);
@@ -480,6 +496,7 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
 }
 
 void dkv_replica_settle(dkv_replica *replica, const dkv_moment *at) {
+    replica->grants.has_settled = true;
     dkv_heal_settle(replica->heal, at);
 }
 

@@ -11,7 +11,7 @@
  *
  * Reads at level ONE (read.c): the coordinator asks the owner. If the owner does not answer in
  * time, it also asks the next replica in ring order, and so on. If a replica answers that it has no
- * value, the coordinator asks all the others at once.
+ * value, the coordinator asks all the others at once, unless that replica holds leases (leases.h).
  *
  * Reads at QUORUM and ALL (read_many.c): the coordinator asks all replicas, and takes the newest
  * record from as many answers as the level asks for. Before it answers, it makes sure that as many
@@ -161,6 +161,8 @@ typedef struct dkv_replica_counts {
     uint64_t failed;              /* of these, answered with an error other than NOT_FOUND */
     uint32_t waits, waited_keys;  /* waiting reads, and their different keys (model/wait.h) */
     uint32_t subscriptions;       /* of peers, for their waiting reads */
+    uint64_t misses_alone;        /* reads that ended with the miss of one replica (leases.h) */
+    uint64_t revoked;             /* leases that this node has revoked */
 } dkv_replica_counts;
 
 dkv_replica_counts dkv_replica_counts_get(const dkv_replica *replica);

@@ -6,12 +6,14 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "replica/horizon.h"
+#include "replica/leases.h"
 
 typedef struct serve {
     task task; /* first: a task is cast to its serve */
     dkv_link link;
     uint64_t message_id;
     bool is_fetch;
+    bool is_first;  /* see dkv_message.fetch */
     bool sends_key; /* a fetch by hash: the peer does not know the key, so the answer contains it */
     dkv_key_hash hash;         /* FETCH only */
     dkv_version ballot;        /* the peer asks for this promise too; none: it does not */
@@ -64,6 +66,13 @@ static void reply_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link lin
 static void reply_fetch_error(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                               uint64_t message_id, dkv_key_hash hash, int err) {
     reply_fetch(replica, at, link, message_id, hash, (dkv_fetched){.err = err});
+}
+
+/* Answers a read or a repair. `is_first`: see dkv_message.fetch. */
+static void reply_read(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                       uint64_t message_id, dkv_key_hash hash, bool is_first, dkv_fetched fetched) {
+    fetched.is_final = is_first && dkv_leases_prove(replica, at, hash, &fetched);
+    reply_fetch(replica, at, link, message_id, hash, fetched);
 }
 
 /* Returns NULL if there are too many already, or no memory. */
@@ -214,18 +223,20 @@ void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
     }
     dkv_store_entry entry;
     if (dkv_store_peek(replica->options.store, hash, &entry)) {
-        reply_fetch_error(replica, at, link, message->id, hash, DKV_ERR_NOT_FOUND);
+        reply_read(replica, at, link, message->id, hash, message->fetch.is_first,
+                   (dkv_fetched){.err = DKV_ERR_NOT_FOUND});
         return;
     }
     bool is_short = entry.kind == DKV_KIND_TOMBSTONE || message->fetch.version_only;
     if (named && is_short) {
-        reply_fetch(replica, at, link, message->id, hash,
-                    dkv_replica_fetched_entry(replica, hash, &entry));
+        reply_read(replica, at, link, message->id, hash, message->fetch.is_first,
+                   dkv_replica_fetched_entry(replica, hash, &entry));
         return;
     }
     serve *s = serve_new(replica, link, message->id, true);
     if (s) s->hash = hash;
     if (s) s->sends_key = !named;
+    if (s) s->is_first = message->fetch.is_first;
     int err = s ? dkv_store_read(replica->options.store, message->fetch.key, hash, s->task.id)
                 : DKV_ERR_BUSY;
     if (!err) return;
@@ -328,7 +339,7 @@ void dkv_serve_stored(dkv_replica *replica, const dkv_moment *at, task *t,
             dkv_store_peek(replica->options.store, done.hash, &entry);
             fetched.durable = is_same && entry.durable && done.is_vote;
         }
-        reply_fetch(replica, at, done.link, done.message_id, done.hash, fetched);
+        reply_read(replica, at, done.link, done.message_id, done.hash, done.is_first, fetched);
     } else {
         reply_apply(replica, at, done.link, done.message_id, event->err, &done.applied);
     }

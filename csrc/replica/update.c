@@ -65,6 +65,7 @@
 #include "replica/heal.h"
 #include "replica/horizon.h"
 #include "replica/internal.h"
+#include "replica/leases.h"
 #include "replica/restart.h"
 
 #define PAUSE_MAX_MS 64u /* before the next attempt */
@@ -647,6 +648,13 @@ static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_ro
     return true;
 }
 
+/* Whether the update, which has reached its level, waits for a replica that holds a lease. */
+static bool is_held_up(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
+                       write_request *w) {
+    if (!w->update->has_changed || w->update->is_decided) return false;
+    return !DKV_PLANTED(DECIDE_IN_LEASE) && dkv_grants_hold_up(replica, at, w, &round->r);
+}
+
 /* Answers all updates whose outcome is certain. May end the round. */
 static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     bool is_decided = has_majority(round, DKV_SET(HAS));
@@ -656,6 +664,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         next = w->update->next;
         bool may_reach = reaches_level(round, w, CONFIRMED | DKV_SET(ASKED));
         if (!reaches_level(round, w, CONFIRMED) && may_reach) continue;
+        if (may_reach && is_held_up(replica, at, round, w)) continue;
         if (may_reach && awaits_rest(replica, at, round, w)) continue;
         take_out(w);
         if (may_reach || w->update->err) {
@@ -671,6 +680,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
     }
     if (is_decided) begin_next(replica, at, round);
     bool is_needed = round->first || round->later;
+    if (round->first && round->first->held_ns) return;
     if (is_pending && (is_needed || replica->n_rounds <= DKV_REQUESTS_MAX)) return;
     dkv_write_leave_hints(replica, &round->r);
     round_free(replica, round);
@@ -713,7 +723,11 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
 
 void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_round *round = w->update->round;
-    bool has_voted = w->r.phase == WRITE_VOTED;
+    bool has_voted = w->r.phase == WRITE_VOTED, is_held = w->held_ns;
+    if (is_held && at->now_ns < w->r.deadline_ns) {
+        settle(replica, at, round);
+        return;
+    }
     take_out(w);
     if (w->update->is_decided) {
         answer_result(replica, at, w, round);
@@ -726,7 +740,11 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
                  "write: its outcome is unknown; read the key"
                : "the deadline passed before a majority of the replicas could decide; nothing "
                  "was written");
-    if (!round->first && round->r.phase != ROUND_WRITES) round_free(replica, round);
+    if (is_held) {
+        settle(replica, at, round);
+    } else if (!round->first && round->r.phase != ROUND_WRITES) {
+        round_free(replica, round);
+    }
 }
 
 void dkv_round_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,

@@ -14,7 +14,7 @@
  *   SENT -> SENT_LATER       write_later: replicas have a newer version, see below
  *   SENT, SENT_LATER         ask_majority: it decides whether this is still the newest write
  *     -> STARTING
- *   SENT, SENT_LATER         settle
+ *   SENT, SENT_LATER         settle, when no lease holds the write up (leases.h)
  *     -> LINGERING             linger: the client gets APPLIED, some replicas have not confirmed
  *     -> end                   APPLIED, or UNKNOWN if too few confirmations can come
  *     -> end                 dkv_write_timer: UNKNOWN
@@ -95,6 +95,7 @@
 #include "base/plant.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
+#include "replica/leases.h"
 #include "replica/restart.h"
 
 /* Every origin of versions takes a place in the index until the process ends. So clients can bring
@@ -269,7 +270,8 @@ static void end_unknown(dkv_replica *replica, const dkv_moment *at, write_reques
     char names[NAMES_TEXT], detail[DKV_DETAIL_MAX];
     const quota *q = dkv_replica_short(&w->r, CONFIRMED);
     if (!q) q = w->r.quotas;
-    const char *why = err == DKV_ERR_DEADLINE      ? "the deadline passed"
+    const char *why = w->held_ns ? "the deadline passed while another one held a lease"
+                      : err == DKV_ERR_DEADLINE    ? "the deadline passed"
                       : err == DKV_ERR_UNAVAILABLE ? "a node has failed or stopped answering"
                                                    : dkv_err_sentence(err);
     dkv_replica_list(names, sizeof names, dkv_replica_names(&w->r, DKV_SET_ALL & ~CONFIRMED));
@@ -685,10 +687,17 @@ static bool is_proved(const write_request *w) {
            dkv_replica_count_in(&w->r, q, DKV_SET(HAS)) >= needed_proof(w);
 }
 
+static bool is_held_up(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (w->r.quotas[0].needs == w->r.quotas[0].n || DKV_PLANTED(CONFIRM_IN_LEASE)) return false;
+    return dkv_replica_reaches(&w->r, CONFIRMED) && dkv_grants_hold_up(replica, at, w, &w->r);
+}
+
 /* Ends the write as soon as its outcome is certain. */
 static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (w->r.phase == WRITE_LINGERING) {
         if (!dkv_replica_count(&w->r, DKV_SET(ASKED))) finish(replica, w);
+    } else if (is_held_up(replica, at, w)) {
+        return;
     } else if (w->r.phase == WRITE_SENT) {
         settle_first_version(replica, at, w);
     } else if (dkv_replica_reaches(&w->r, CONFIRMED) && is_proved(w)) {
@@ -812,6 +821,9 @@ static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
             "the deadline passed before the replicas could be reached; nothing was written");
+    } else if (dkv_grants_are_elsewhere(replica, w)) {
+        w->forwarding.tried |= (uint16_t)~w->r.quotas[0].places;
+        forward(replica, at, w);
     } else if (w->update) {
         meet(replica, at, w);
     } else if (w->r.own_place < 0 && !can_relay(replica, at, w)) {
@@ -946,10 +958,14 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
 void dkv_write_timer(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     bool is_sent = w->r.phase == WRITE_SENT || w->r.phase == WRITE_SENT_LATER;
     assert((!is_sent || dkv_replica_reaches(&w->r, CONFIRMED | DKV_SET(ASKED))) && "invariant 3");
+    if (is_sent && at->now_ns < w->r.deadline_ns) { /* it has waited for a lease */
+        settle(replica, at, w);
+        return;
+    }
     switch ((write_phase)w->r.phase) {
     case WRITE_STARTING: attempt(replica, at, w); break;
     case WRITE_SENT:
-        if (is_confirmed_alone(w)) {
+        if (is_confirmed_alone(w) && !w->held_ns) {
             reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
             break;
         }

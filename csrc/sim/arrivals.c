@@ -17,22 +17,41 @@ typedef struct delivery {
 
 static const char *name_of(const dkv_message *message) {
     static const char *const names[] = {
-        [DKV_MSG_HELLO] = "hello",       [DKV_MSG_HELLO_REPLY] = "hello_reply",
-        [DKV_MSG_PING] = "ping",         [DKV_MSG_PONG] = "pong",
-        [DKV_MSG_APPLY] = "apply",       [DKV_MSG_APPLY_REPLY] = "apply_reply",
-        [DKV_MSG_FETCH] = "fetch",       [DKV_MSG_FETCH_REPLY] = "fetch_reply",
-        [DKV_MSG_FORWARD] = "forward",   [DKV_MSG_FORWARD_REPLY] = "forward_reply",
-        [DKV_MSG_SUMS] = "sums",         [DKV_MSG_SUMS_REPLY] = "sums_reply",
-        [DKV_MSG_LIST] = "list",         [DKV_MSG_LIST_REPLY] = "list_reply",
-        [DKV_MSG_CANCEL] = "cancel",     [DKV_MSG_MAP] = "map",
-        [DKV_MSG_VOTE] = "vote",         [DKV_MSG_VOTE_REPLY] = "vote_reply",
-        [DKV_MSG_MOVE] = "move",         [DKV_MSG_MOVE_REPLY] = "move_reply",
-        [DKV_MSG_CLOSE] = "close",       [DKV_MSG_CLOSE_REPLY] = "close_reply",
-        [DKV_MSG_UPGRADE] = "upgrade",   [DKV_MSG_UPGRADE_REPLY] = "upgrade_reply",
-        [DKV_MSG_LEAVING] = "leaving",   [DKV_MSG_LEAVING_REPLY] = "leaving_reply",
-        [DKV_MSG_RETURNED] = "returned", [DKV_MSG_RETURNED_REPLY] = "returned_reply",
-        [DKV_MSG_MISSED] = "missed",     [DKV_MSG_WATCH] = "watch",
+        [DKV_MSG_HELLO] = "hello",
+        [DKV_MSG_HELLO_REPLY] = "hello_reply",
+        [DKV_MSG_PING] = "ping",
+        [DKV_MSG_PONG] = "pong",
+        [DKV_MSG_APPLY] = "apply",
+        [DKV_MSG_APPLY_REPLY] = "apply_reply",
+        [DKV_MSG_FETCH] = "fetch",
+        [DKV_MSG_FETCH_REPLY] = "fetch_reply",
+        [DKV_MSG_FORWARD] = "forward",
+        [DKV_MSG_FORWARD_REPLY] = "forward_reply",
+        [DKV_MSG_SUMS] = "sums",
+        [DKV_MSG_SUMS_REPLY] = "sums_reply",
+        [DKV_MSG_LIST] = "list",
+        [DKV_MSG_LIST_REPLY] = "list_reply",
+        [DKV_MSG_CANCEL] = "cancel",
+        [DKV_MSG_MAP] = "map",
+        [DKV_MSG_VOTE] = "vote",
+        [DKV_MSG_VOTE_REPLY] = "vote_reply",
+        [DKV_MSG_MOVE] = "move",
+        [DKV_MSG_MOVE_REPLY] = "move_reply",
+        [DKV_MSG_CLOSE] = "close",
+        [DKV_MSG_CLOSE_REPLY] = "close_reply",
+        [DKV_MSG_UPGRADE] = "upgrade",
+        [DKV_MSG_UPGRADE_REPLY] = "upgrade_reply",
+        [DKV_MSG_LEAVING] = "leaving",
+        [DKV_MSG_LEAVING_REPLY] = "leaving_reply",
+        [DKV_MSG_RETURNED] = "returned",
+        [DKV_MSG_RETURNED_REPLY] = "returned_reply",
+        [DKV_MSG_MISSED] = "missed",
+        [DKV_MSG_WATCH] = "watch",
         [DKV_MSG_CHANGED] = "changed",
+        [DKV_MSG_LEASE] = "lease",
+        [DKV_MSG_LEASE_REPLY] = "lease_reply",
+        [DKV_MSG_REVOKE] = "revoke",
+        [DKV_MSG_REVOKE_REPLY] = "revoke_reply",
     };
     return names[message->kind];
 }
@@ -41,6 +60,7 @@ static const char *name_of(const dkv_message *message) {
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
+    if (message->kind == DKV_MSG_FETCH && message->fetch.is_first) return 2;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.record.type) return 2;
     if (message->kind == DKV_MSG_APPLY && message->apply.type) return 2;
     const dkv_request *asked = &message->forward;

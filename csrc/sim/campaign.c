@@ -14,6 +14,7 @@
 #define UPDATES_EACH 4u   /* each fourth campaign has conditional writes */
 #define TYPED_EACH 8u     /* each eighth one has commands */
 #define DATABASES_EACH 7u /* each seventh one has two databases */
+#define MISSES_EACH 3u    /* each third one has clients that read missing keys */
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
 #define RESTART_SALT 0xBAC4
@@ -249,6 +250,7 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     report->n_faults[DKV_FAULT_UPGRADE] = c->upgrades.n_actions;
     report->n_faults[DKV_FAULT_RESTART] = c->restarts.count;
     report->messages = counts.messages;
+    report->misses_alone = counts.misses_alone;
     report->events = counts.events;
     report->trace_hash = dkv_world_trace(world)->hash;
     report->ns = dkv_world_now(world);
@@ -282,6 +284,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     if (!err && has_fault(c, DKV_FAULT_UPGRADE)) {
         dkv_upgrades_init(&c->upgrades, c->world, seed, has_fault(c, DKV_FAULT_WIPE));
     }
+    if (!err && seed % MISSES_EACH == 2) dkv_misses_begin(c);
     c->chaos.has_one_clock = c->uses_ttl;
     if (!err) {
         result.ok = dkv_campaign_run(c, &err, &result.violation);

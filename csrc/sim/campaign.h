@@ -93,8 +93,9 @@ typedef struct dkv_campaign_report {
     uint16_t n_nodes;
     uint8_t replication;
     uint64_t ops;
-    uint64_t applied; /* successful writes */
-    uint64_t found;   /* reads that returned a value */
+    uint64_t applied;      /* successful writes */
+    uint64_t found;        /* reads that returned a value */
+    uint64_t misses_alone; /* see dkv_sim_counts */
     uint64_t messages;
     uint64_t events;
     uint64_t trace_hash;

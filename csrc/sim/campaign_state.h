@@ -2,6 +2,7 @@
  *
  * - campaign.c: chooses the cluster, the faults and the workload from the seed
  * - workload.c: the clients
+ * - misses.c: clients that read missing keys
  * - restarts.c: planned restarts
  * - course.c: the steps that campaign.h lists
  * - away.c: the step with a node that has missed writes
@@ -47,6 +48,17 @@ typedef struct restarts {
     uint64_t burst_ops[BURST_CLIENTS]; /* in flight, plus one; 0: none */
 } restarts;
 
+/* See misses.c. */
+typedef struct misses {
+    dkv_rand rand;
+    char key[16];
+    unsigned number;           /* in the next key */
+    unsigned n_keys;           /* so far; 0: the campaign has no such clients */
+    uint64_t n_ops;            /* so far */
+    uint64_t read, write;      /* the latest operations; NO_OP: none */
+    int64_t read_ns, write_ns; /* of the next ones */
+} misses;
+
 typedef struct campaign {
     dkv_rand rand;
     dkv_world *world;
@@ -57,6 +69,7 @@ typedef struct campaign {
     dkv_typed *typed; /* may be NULL */
     dkv_upgrades upgrades;
     restarts restarts;
+    misses misses;
     const dkv_campaign_options *options;
     uint32_t faults;
     client clients[CLIENTS_MAX];
@@ -113,6 +126,13 @@ int dkv_restarts_act(campaign *c);
 
 /* Checks NOTICED_RESTART for all operations so far. */
 bool dkv_restarts_check(const campaign *c, dkv_violation *out);
+
+/* ---- misses.c ---- */
+
+void dkv_misses_begin(campaign *c);
+
+/* Submits the operations that are due. NO_MEMORY. */
+int dkv_misses_step(campaign *c);
 
 /* ---- workload.c ---- */
 

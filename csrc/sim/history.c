@@ -188,6 +188,21 @@ static bool check_read_after(const dkv_check *check, const dkv_world *world, con
     return true;
 }
 
+/* Checks a read that began after `write` was confirmed, when their levels do not overlap. NOT_FOUND
+ * names the replicas that could not be asked. If it names none, no replica may have a value. */
+static bool check_miss_after(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                             uint64_t write_number, uint64_t read_number, dkv_violation *out) {
+    const dkv_sim_op *write = dkv_world_op(world, write_number);
+    const dkv_sim_op *read = dkv_world_op(world, read_number);
+    dkv_version version = write->result.version;
+    if (read->result.err != DKV_ERR_NOT_FOUND || read->result.missing.n) return true;
+    if (write->request.op != DKV_OP_PUT || read->request.level > DKV_LEVEL_ONE) return true;
+    if (dkv_check_is_gone(check, world, key, write)) return true;
+    if (dkv_check_may_be_deleted(check, world, key, version, read->answered_ns)) return true;
+    return dkv_check_fail(out, DKV_RULE_FALSE_NOT_FOUND, read_number, write_number,
+                          "the key was reported as not found, and no replica as unreachable");
+}
+
 /* Whether the value, which had this version, may have got another one by `by_ns`. That needs a
  * client's copy of it, after the key was deleted or lost, and the horizon has passed the version.
  */
@@ -329,6 +344,8 @@ static bool check_after_writes(const dkv_check *check, const dkv_world *world, c
             if (!check_write_after(world, key, key->ops.at[i], number, out)) return false;
         } else if (needs(world, write) + needs(world, op) > all) {
             if (!check_read_after(check, world, key, key->ops.at[i], number, out)) return false;
+        } else if (!check_miss_after(check, world, key, key->ops.at[i], number, out)) {
+            return false;
         }
     }
     return true;

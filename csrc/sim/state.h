@@ -164,6 +164,7 @@ struct dkv_world {
     dkv_trace trace;
     dkv_sim_observer observer;
     uint64_t n_messages, n_events, n_broken, n_disturbed;
+    uint64_t n_misses_alone; /* of the processes that have ended */
 
     dkv_sim_node *nodes;
     uint16_t n_nodes;

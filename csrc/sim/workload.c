@@ -142,7 +142,7 @@ static int step_client(campaign *c, unsigned number) {
         self->op = NO_OP;
         self->next_ns = now + (int64_t)below(c, 2 * (uint64_t)c->think_ns);
     }
-    if (dkv_world_ops(c->world) >= OPS_MAX) return DKV_OK;
+    if (dkv_world_ops(c->world) >= OPS_MAX + c->misses.n_ops) return DKV_OK;
     if (c->rival_via != DKV_SIM_ANY) return submit_rival(c, number);
     return now >= self->next_ns ? submit_random(c, number) : DKV_OK;
 }
@@ -155,6 +155,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
             return false;
         for (unsigned i = 0; busy && !*err && i < c->n_clients; i++) *err = step_client(c, i);
         if (busy && !*err) *err = dkv_updates_step(&c->updates);
+        if (busy && !*err) *err = dkv_misses_step(c);
         if (!*err) *err = dkv_typed_step(c->typed, busy);
         uint64_t slice_us = busy ? 2000 : 50000;
         if (!*err) *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);

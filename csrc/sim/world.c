@@ -120,6 +120,10 @@ dkv_trace *dkv_world_trace(dkv_world *world) {
 }
 
 dkv_sim_counts dkv_world_counts(const dkv_world *world) {
-    return (dkv_sim_counts){world->n_messages, world->n_events, world->n_broken,
-                            world->n_disturbed};
+    uint64_t alone = world->n_misses_alone;
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        if (world->nodes[m].node) alone += dkv_node_misses_alone(world->nodes[m].node);
+    }
+    return (dkv_sim_counts){world->n_messages, world->n_events, world->n_broken, world->n_disturbed,
+                            alone};
 }

@@ -533,10 +533,11 @@ uint64_t dkv_world_seed(const dkv_world *world);
 
 /* Counts since the world began. */
 typedef struct dkv_sim_counts {
-    uint64_t messages;  /* delivered to nodes */
-    uint64_t events;    /* processed */
-    uint64_t broken;    /* links that break_ppm broke */
-    uint64_t disturbed; /* batches that were lost, duplicated or overtaken */
+    uint64_t messages;     /* delivered to nodes */
+    uint64_t events;       /* processed */
+    uint64_t broken;       /* links that break_ppm broke */
+    uint64_t disturbed;    /* batches that were lost, duplicated or overtaken */
+    uint64_t misses_alone; /* reads that ended with the miss of one replica (replica/leases.h) */
 } dkv_sim_counts;
 
 dkv_sim_counts dkv_world_counts(const dkv_world *world);

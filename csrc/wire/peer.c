@@ -52,6 +52,7 @@ typedef struct parts {
             Dkv__V1__Subscription subscription;
             Dkv__V1__Version subscribed;
         };
+        Dkv__V1__Lease lease;
         Dkv__V1__Cancel cancel;
         Dkv__V1__Map map;
         Dkv__V1__Vote vote;
@@ -145,6 +146,7 @@ static void fill_fetch_reply(const dkv_message *from, parts *to) {
     to->fetch_reply.version_only = from->fetch_reply.version_only;
     to->fetch_reply.serves = from->fetch_reply.serves;
     to->fetch_reply.is_behind = from->fetch_reply.is_behind;
+    to->fetch_reply.is_final = from->fetch_reply.is_final;
     to->fetch_reply.len_bytes = from->fetch_reply.len_bytes;
     to->fetch_reply.horizon = from->fetch_reply.horizon;
     to->fetch_reply.promised = dkv_wire_fill_version(from->fetch_reply.promised, &to->promised);
@@ -184,6 +186,7 @@ static void fill_fetch(const dkv_message *from, parts *to) {
         to->fetch.tag = from->fetch.hash.tag;
     }
     to->fetch.version_only = from->fetch.version_only;
+    to->fetch.is_first = from->fetch.is_first;
     to->fetch.ballot = dkv_wire_fill_version(from->fetch.ballot, &to->ballot);
     to->message.fetch = &to->fetch;
 }
@@ -249,6 +252,18 @@ static void fill_subscription(const dkv_subscription *from, parts *to) {
     to->message.watch = &to->subscription;
 }
 
+static void fill_lease(const dkv_lease *from, parts *to) {
+    dkv__v1__lease__init(&to->lease);
+    to->lease.epoch = from->epoch;
+    to->lease.asked_ns = from->asked_ns;
+    to->lease.compares = from->compares;
+    to->lease.last = from->last;
+    to->lease.term = from->term;
+    to->lease.digest_low = from->digest.lo;
+    to->lease.digest_high = from->digest.hi;
+    to->message.lease = &to->lease;
+}
+
 static void fill_vote(const dkv_vote *from, parts *to) {
     dkv__v1__vote__init(&to->vote);
     to->vote.epoch = from->epoch;
@@ -279,7 +294,8 @@ static void fill_close(const dkv_closing *from, parts *to) {
     to->message.close = &to->close;
 }
 
-static void fill_restart(const dkv_message *from, parts *to) {
+/* LEAVING, or a message without fields. */
+static void fill_short(const dkv_message *from, parts *to) {
     if (from->kind == DKV_MSG_LEAVING) {
         dkv__v1__leaving__init(&to->leaving);
         to->leaving.returns = from->leaving == DKV_LEAVING_RESTARTS;
@@ -354,7 +370,11 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_LEAVING:
     case DKV_MSG_LEAVING_REPLY:
     case DKV_MSG_RETURNED:
-    case DKV_MSG_RETURNED_REPLY: fill_restart(from, to); break;
+    case DKV_MSG_RETURNED_REPLY:
+    case DKV_MSG_REVOKE:
+    case DKV_MSG_REVOKE_REPLY: fill_short(from, to); break;
+    case DKV_MSG_LEASE:
+    case DKV_MSG_LEASE_REPLY: fill_lease(&from->lease, to); break;
     }
 }
 
@@ -452,6 +472,7 @@ static int read_fetch_reply(const Dkv__V1__FetchReply *from, dkv_message *out) {
     out->fetch_reply.version_only = from->version_only;
     out->fetch_reply.serves = from->serves;
     out->fetch_reply.is_behind = from->is_behind;
+    out->fetch_reply.is_final = from->is_final;
     out->fetch_reply.len_bytes = from->len_bytes;
     out->fetch_reply.horizon = from->horizon;
     out->fetch_reply.promised = dkv_wire_read_version(from->promised);
@@ -479,6 +500,7 @@ static int read_fetch(const Dkv__V1__Fetch *from, dkv_message *out) {
     out->fetch.key = dkv_wire_read_bytes(from->key);
     out->fetch.hash = (dkv_key_hash){from->token, from->tag};
     out->fetch.version_only = from->version_only;
+    out->fetch.is_first = from->is_first;
     out->fetch.ballot = dkv_wire_read_version(from->ballot);
     return from->key.len <= DKV_KEY_MAX ? DKV_OK : DKV_ERR_PROTOCOL;
 }
@@ -535,6 +557,16 @@ static int read_missed(const Dkv__V1__Missed *from, dkv_missed *out) {
 static int read_subscription(const Dkv__V1__Subscription *from, dkv_subscription *out) {
     *out = (dkv_subscription){
         {from->token, from->tag}, dkv_wire_read_version(from->version), from->ends != 0};
+    return DKV_OK;
+}
+
+static int read_lease(const Dkv__V1__Lease *from, dkv_lease *out) {
+    *out = (dkv_lease){.epoch = from->epoch,
+                       .asked_ns = from->asked_ns,
+                       .compares = from->compares,
+                       .last = from->last,
+                       .term = from->term,
+                       .digest = {.lo = from->digest_low, .hi = from->digest_high}};
     return DKV_OK;
 }
 
@@ -621,6 +653,10 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     case DKV__V1__MESSAGE__BODY_LEAVING:
         out->leaving = read_leaving(from->leaving->returns);
         return DKV_OK;
+    case DKV__V1__MESSAGE__BODY_LEASE:
+    case DKV__V1__MESSAGE__BODY_LEASE_REPLY: return read_lease(from->lease, &out->lease);
+    case DKV__V1__MESSAGE__BODY_REVOKE:
+    case DKV__V1__MESSAGE__BODY_REVOKE_REPLY:
     case DKV__V1__MESSAGE__BODY_LEAVING_REPLY:
     case DKV__V1__MESSAGE__BODY_RETURNED:
     case DKV__V1__MESSAGE__BODY_RETURNED_REPLY: return DKV_OK;

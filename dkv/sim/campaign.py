@@ -89,6 +89,9 @@ class Campaign:
     excuses: tuple[Excuse, ...] = ()
     """What was not checked."""
 
+    misses_alone: int = 0
+    """Reads of missing keys that needed only one replica."""
+
 
 def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False) -> Campaign:
     """Runs the campaign of `seed`. The seed chooses some of the kinds in `faults`, and at least
@@ -119,6 +122,7 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
         operations=report["ops"],
         applied=report["applied"],
         found=report["found"],
+        misses_alone=report["misses_alone"],
         messages=report["messages"],
         events=report["events"],
         trace_hash=report["trace_hash"],
@@ -209,7 +213,8 @@ def describe(run: Campaign) -> Iterator[str]:
     faults = ", ".join(f"{count} {fault}" for fault, count in run.faults.items())
     yield (
         f"seed {run.seed}: {run.nodes} nodes, {run.replication} replicas; "
-        f"{run.operations} operations ({run.applied} applied, {run.found} found), "
+        f"{run.operations} operations ({run.applied} applied, {run.found} found, "
+        f"{run.misses_alone} missed alone), "
         f"{run.messages} messages, faults: {faults or 'none'}; "
         f"{run.seconds:.1f} s; trace {run.trace_hash:016x}"
     )

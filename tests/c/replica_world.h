@@ -28,7 +28,7 @@ enum {
     LINKS_MAX = 256,
     QUEUE_MAX = 65536,
     ANSWERS_MAX = 70000,
-    KINDS = 64, /* more than any dkv_message_kind */
+    KINDS = 64, /* above every dkv_message_kind */
 };
 
 /* A link between two nodes, with the number that each end has for it. */

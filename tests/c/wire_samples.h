@@ -222,6 +222,7 @@ static inline dkv_fetched any_fetched(void) {
         .version_only = below(2),
         .serves = below(2),
         .is_behind = below(2),
+        .is_final = below(2),
         .len_bytes = (uint32_t)below(1 << 20),
         .horizon = below(1000),
         .err = below(2) ? any_err() : 0,
@@ -288,6 +289,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
             m.fetch.hash = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
         }
         m.fetch.version_only = below(2);
+        m.fetch.is_first = below(2);
         if (below(2)) m.fetch.ballot = any_version();
         break;
     case DKV_MSG_FETCH_REPLY: m.fetch_reply = any_fetched(); break;
@@ -313,11 +315,19 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         if (below(2)) m.subscription.version = any_version();
         m.subscription.ends = below(2) == 1;
         break;
+    case DKV_MSG_LEASE:
+    case DKV_MSG_LEASE_REPLY:
+        m.lease =
+            (dkv_lease){below(1000),          (int64_t)below(1000) - 500, below(2),
+                        dkv_rand_next(&dice), dkv_rand_next(&dice),       {below(9), below(9)}};
+        break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
     case DKV_MSG_LEAVING_REPLY:
     case DKV_MSG_RETURNED:
     case DKV_MSG_RETURNED_REPLY:
+    case DKV_MSG_REVOKE:
+    case DKV_MSG_REVOKE_REPLY:
     case DKV_MSG_CANCEL: break;
     case DKV_MSG_MAP: m.map = any_key(); break;
     case DKV_MSG_VOTE:
@@ -437,6 +447,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
         return dkv_slice_eq(a->fetch.key, b->fetch.key) && a->fetch.database == b->fetch.database &&
                dkv_key_hash_cmp(a->fetch.hash, b->fetch.hash) == 0 &&
                a->fetch.version_only == b->fetch.version_only &&
+               a->fetch.is_first == b->fetch.is_first &&
                same_version(a->fetch.ballot, b->fetch.ballot);
     case DKV_MSG_FETCH_REPLY:
         return a->fetch_reply.err == b->fetch_reply.err &&
@@ -446,6 +457,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
                a->fetch_reply.horizon == b->fetch_reply.horizon &&
                a->fetch_reply.serves == b->fetch_reply.serves &&
                a->fetch_reply.is_behind == b->fetch_reply.is_behind &&
+               a->fetch_reply.is_final == b->fetch_reply.is_final &&
                a->fetch_reply.len_bytes == b->fetch_reply.len_bytes &&
                same_version(a->fetch_reply.promised, b->fetch_reply.promised) &&
                same_record(&a->fetch_reply.record, &b->fetch_reply.record);
@@ -471,6 +483,14 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_MISSED:
         return a->missed.member == b->missed.member && a->missed.n == b->missed.n &&
                (!a->missed.n || !memcmp(a->missed.tokens, b->missed.tokens, 8u * a->missed.n));
+    case DKV_MSG_LEASE:
+    case DKV_MSG_LEASE_REPLY:
+        return a->lease.epoch == b->lease.epoch && a->lease.asked_ns == b->lease.asked_ns &&
+               a->lease.compares == b->lease.compares && a->lease.last == b->lease.last &&
+               a->lease.term == b->lease.term && a->lease.digest.lo == b->lease.digest.lo &&
+               a->lease.digest.hi == b->lease.digest.hi;
+    case DKV_MSG_REVOKE:
+    case DKV_MSG_REVOKE_REPLY:
     case DKV_MSG_CANCEL: return true;
     case DKV_MSG_MAP: return dkv_slice_eq(a->map, b->map);
     case DKV_MSG_VOTE:

@@ -87,6 +87,10 @@ static void check_message(const dkv_message *message) {
     case DKV_MSG_UPGRADE_REPLY:
     case DKV_MSG_LEAVING:
     case DKV_MSG_LEAVING_REPLY:
+    case DKV_MSG_LEASE:
+    case DKV_MSG_LEASE_REPLY:
+    case DKV_MSG_REVOKE:
+    case DKV_MSG_REVOKE_REPLY:
     case DKV_MSG_RETURNED:
     case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_CLOSE:
