@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "replica/internal.h"
 #include "replica/leases.h"
 
 #define PAUSE_MS 1000u /* rule 11; longer than DKV_GRANT_MS */

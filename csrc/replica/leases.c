@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "replica/internal.h"
 
 #define MISSES_MIN 4u                /* within DKV_LEASE_MS, for one question */
 #define AGAIN_MS (DKV_LEASE_MS / 2u) /* from a question to the next one of its kind */

@@ -53,11 +53,14 @@
 #ifndef DKV_REPLICA_LEASES_H
 #define DKV_REPLICA_LEASES_H
 
-#include "replica/internal.h"
+#include "replica/replica.h"
 
 #define DKV_LEASE_MS 500u
 #define DKV_GRANT_MS 550u
 #define DKV_REVOKE_MS 10u
+
+struct request;
+struct write_request;
 
 /* ---- leases.c: the holder ---- */
 
@@ -90,11 +93,11 @@ void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at);
 /* The write `w` has reached its level, with the progress in `sent`: its own request, or its round.
  * Returns true if it has to wait (rule 9). Then its timer is set, and `w->held_ns` is not 0; call
  * this again at the timer, and after each answer. */
-bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                        const request *sent);
+bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, struct write_request *w,
+                        const struct request *sent);
 
 /* Whether this node is a replica of the write, but must not coordinate it (rule 13). */
-bool dkv_grants_are_elsewhere(const dkv_replica *replica, const write_request *w);
+bool dkv_grants_are_elsewhere(const dkv_replica *replica, const struct write_request *w);
 
 /* LEASE, REVOKE_REPLY or LEAVING. */
 void dkv_grants_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,

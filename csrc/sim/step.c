@@ -110,7 +110,7 @@ void dkv_sim_schedule_deferred(dkv_sim_node *sn) {
 void dkv_sim_process_died(dkv_sim_node *sn) {
     if (!sn->node) return;
     sn->disturbed_at = sn->world->now;
-    if (sn->node) sn->world->n_misses_alone += dkv_node_misses_alone(sn->node);
+    sn->world->n_misses_alone += dkv_node_misses_alone(sn->node);
     dkv_node_del(sn->node);
     sn->node = NULL;
     sn->must_stop = false;

@@ -26,7 +26,7 @@ static inline void setup(uint16_t machines, uint16_t spares, uint8_t replication
     CHECK(dkv_cluster_map_new("test", replication, &map) == DKV_OK);
     for (unsigned i = 0; i < machines; i++) {
         uint32_t indices[] = {0, 1, 2, 3, 4, 5, 6, 7};
-        char id[8];
+        char id[16];
         snprintf(id, sizeof id, "n%u", i + 1);
         dkv_member member = {.id = id, .token_indices = indices, .n_token_indices = 8};
         CHECK(dkv_cluster_map_add(map, &member) == DKV_OK);
@@ -124,7 +124,7 @@ static inline dkv_cluster_map *copy_map(void) {
 /* Adds machine `index` to the map, with the tokens of node `heir_of`; NULL: with its own. */
 static inline void add_heir(dkv_cluster_map *map, uint16_t index, char *heir_of) {
     uint32_t indices[] = {0, 1, 2, 3, 4, 5, 6, 7};
-    char id[8];
+    char id[16];
     snprintf(id, sizeof id, "n%u", index + 1u);
     dkv_member member = {
         .id = id, .token_name = heir_of, .token_indices = indices, .n_token_indices = 8};

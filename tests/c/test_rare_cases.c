@@ -1,5 +1,6 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
  * campaigns (csrc/sim/check.h). */
+#include "base/plant.h"
 #include "change_world.h"
 #include "sim/check.h"
 
@@ -11,6 +12,7 @@
 static dkv_check *judge;
 
 static void begin(uint16_t machines, uint16_t spares, uint8_t replication) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     forget_ms = 200;
     setup(machines, spares, replication);
     CHECK(dkv_check_new(&(dkv_check_options){0}, &judge) == DKV_OK);
@@ -168,11 +170,39 @@ static void the_check_believes_no_tombstone_without_a_cause(void) {
     expect_false_deletion(0); /* stores make such tombstones, but only for expired values */
 }
 
+/* A member leaves, so the change begins with writes to the new replicas. A replica has not heard of
+ * it, and holds leases from the former replicas only. */
+static void a_new_replica_confirms_no_write_behind_a_lease(void) {
+    const dkv_request get = {.op = DKV_OP_GET, .failover = true};
+    uint16_t list[3];
+    begin(4, 0, 3);
+    uint64_t token = dkv_hash_key(0, dkv_slice_of("key0")).token;
+    memcpy(list, dkv_ring_replicas(dkv_world_ring(world), token), sizeof list);
+    uint16_t heir = (uint16_t)(6 - list[0] - list[1] - list[2]);
+    CHECK(run_request(heir, (dkv_request){.op = DKV_OP_GET, .level = DKV_LEVEL_ALL})->err);
+    for (int i = 0; i < 8; i++) CHECK(run_request(list[2], get)->err == DKV_ERR_NOT_FOUND);
+    CHECK(dkv_world_counts(world).misses_alone > 0);
+    for (uint16_t i = 0; i < 4; i++) {
+        if (i != list[2]) dkv_world_cut(world, i, list[2]);
+    }
+    dkv_cluster_map *map = copy_map();
+    CHECK(dkv_cluster_map_remove(map, dkv_world_map(world)->members[list[1]].id) == DKV_OK);
+    change(heir, map);
+    dkv_cluster_map_del(map);
+    dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ONE, .value = dkv_slice_of("new")};
+    CHECK(run_request(heir, put)->err == DKV_OK);
+    advance(50);
+    run_request(list[2], get);
+    dkv_world_heal(world);
+    end();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
     CHECK_TEST(a_round_writes_a_value_with_an_end_again),
     CHECK_TEST(a_relayed_put_replaces_a_conditional_write_that_is_far_ahead),
+    CHECK_TEST(a_new_replica_confirms_no_write_behind_a_lease),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
 };
 
