@@ -47,7 +47,11 @@ pytestmark = pytest.mark.long
         ("KEEP_HALF_CHANGE", "test_value", "a_value_cannot_grow_beyond_the_limit"),
         ("KEEP_EMPTY", "test_value", "an_empty_collection_is_absent"),
         # Most of these need a fault at one moment of a lease.
-        ("COORDINATE_WHEN_NEW", "test_rare_cases", "a_new_replica_confirms_no_write_behind_a_lease"),
+        (
+            "COORDINATE_WHEN_NEW",
+            "test_rare_cases",
+            "a_new_replica_confirms_no_write_behind_a_lease",
+        ),
         ("CONFIRM_IN_LEASE", "test_leases", "writes_wait_once_for_a_holder_that_is_cut_off"),
         ("DECIDE_IN_LEASE", "test_leases", "conditional_writes_wait_for_a_holder"),
         ("KEEP_TERM", "test_leases", "a_new_lease_does_not_cover_a_missed_write"),
@@ -60,7 +64,7 @@ pytestmark = pytest.mark.long
         ("LEASE_AFTER_LOSS", "test_leases", "a_holder_that_has_lost_a_record_asks_the_others"),
         ("LEASE_WHEN_FULL", "test_leases", "a_holder_knows_what_its_store_has_refused"),
         ("LEASE_WHILE_LEAVING", "test_leases", "a_holder_that_leaves_gives_its_leases_back"),
-        ("LEASE_WHILE_SUSPENDED", "test_leases", "a_machine_that_was_suspended_has_no_leases"),
+        ("LEASE_IN_SLEEP", "test_leases", "a_machine_that_was_suspended_has_no_leases"),
         ("LEASE_AT_ANY_LEVEL", "test_leases", "level_1_has_no_leases"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
