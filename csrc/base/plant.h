@@ -130,6 +130,16 @@
     X(RETRY_UNKNOWN)        /* a write whose outcome is unknown is repeated with a new version */  \
     X(RETRY_WHEN_GONE)      /* a write that waits is tried again after its client has gone */      \
     X(DECIDE_AT_ONCE)       /* a node that returns coordinates updates at once */                  \
+    X(PUBLISH_AGAIN)        /* a publication is sent again after its link has broken */            \
+    X(COUNT_NO_LOSS)        /* a node does not count the publications that a member has missed */  \
+    X(DELIVER_OVERTAKEN)    /* a publication is delivered after a later one */                     \
+    X(NEVER_POLL)           /* a node with subscribers does not ask for losses */                  \
+    X(TRUST_NEW_RUN)        /* subscribers stay although a node has crashed */                     \
+    X(TRUST_ANY_SUCCESSOR)  /* a final ledger also excuses a run that nobody has met */            \
+    X(TRUST_GONE_MEMBER)    /* subscribers stay although a member has gone without a word */       \
+    X(FAREWELL_EARLY)       /* a node sends its final ledger while it still publishes */           \
+    X(SAY_NO_FAREWELL)      /* a planned restart closes the subscribers of other nodes */          \
+    X(LISTEN_AT_ONCE)       /* losses from before a subscription close its connection */           \
     X(UPGRADE_ANY_BUILD)    /* a node asks a member with an earlier release for a promise */       \
     X(SKIP_PROMISES)        /* the feature level rises although no member has promised it */       \
     X(PROMISE_EARLY)        /* a node reports its promise before that is durable */                \

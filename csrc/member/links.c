@@ -116,7 +116,7 @@ void dkv_peers_go_down(dkv_peers *peers, const dkv_moment *at, uint16_t index, c
 static void count(peer *p, dkv_message_kind kind) {
     bool compares = kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST;
     p->sent_comparisons += compares;
-    p->sent_requests += !compares && dkv_message_is_request(kind);
+    p->sent_requests += !compares && dkv_message_is_request(kind) && kind != DKV_MSG_BROADCAST;
 }
 
 /* Whether a message states the horizon: those that compare and repair records. */

@@ -236,6 +236,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
         return index;
     case DKV_MSG_FETCH_REPLY:
     case DKV_MSG_FORWARD_REPLY:
+    case DKV_MSG_BROADCAST_REPLY:
     case DKV_MSG_SUMS_REPLY:
     case DKV_MSG_VOTE_REPLY:
     case DKV_MSG_MOVE_REPLY:

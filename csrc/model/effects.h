@@ -37,7 +37,7 @@ typedef struct dkv_notice {
 } dkv_notice;
 
 /* dkv_node_step calls these functions; they must not call the node. Their arguments borrow for the
- * call. All functions are required. */
+ * call. All functions but the last three are required. */
 typedef struct dkv_effects {
     void *user;
     /* Open `link` to member `peer` of the map. LINK_OPENED or LINK_CLOSED follows. */
@@ -60,6 +60,11 @@ typedef struct dkv_effects {
     /* The store can no longer keep its promises: log `text` and stop the process at once. With OK,
      * the node has left the cluster, and may answer the requests in flight first. */
     void (*fatal)(void *user, int err, const char *text);
+    /* Pass a publication to the subscribers of this node, and return their number. */
+    uint32_t (*deliver)(void *user, const dkv_publication *publication);
+    /* They may have missed one: close the connections of all whose subscription is confirmed. */
+    void (*miss)(void *user);
+    bool (*has_subscribers)(void *user);
 } dkv_effects;
 
 /* The context of one step: its time and its effects. */

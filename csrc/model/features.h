@@ -15,6 +15,7 @@
  *                     records with a type; requests with commands (value/request.h)
  *                     records, requests and FETCH with a database other than 0
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED
+ *                     BROADCAST and its reply (node/broadcast.h)
  *
  * A new message, record type or field that changes the meaning of data belongs to a level. A node
  * produces it only if dkv_node_feature_level allows that, when all stores have promised the

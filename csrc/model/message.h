@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "model/features.h"
 #include "model/horizons.h"
+#include "model/publication.h"
 #include "model/record.h"
 #include "model/request.h"
 
@@ -50,15 +51,17 @@ typedef enum dkv_message_kind {
     DKV_MSG_LEAVING_REPLY = 27,  /* reply, sent when the earlier ones have ended */
     DKV_MSG_RETURNED = 31,       /* request: leave the updates of my keys to me again */
     DKV_MSG_RETURNED_REPLY = 32, /* reply, sent when your rounds for them have ended */
-    DKV_MSG_MISSED = 34,      /* without a reply, on any link: I cannot reach this member, which may
-                                 lack records in these shares (replica/missed.c) */
-    DKV_MSG_WATCH = 40,       /* request without a reply: tell me of a newer record of this key
-                                 (replica/subscriptions.h) */
-    DKV_MSG_CHANGED = 41,     /* on the link of that request, at any time: I have one */
-    DKV_MSG_LEASE = 50,       /* request: confirm no value without me (replica/leases.h) */
-    DKV_MSG_LEASE_REPLY = 51, /* reply */
-    DKV_MSG_REVOKE = 52,      /* request: stop using my lease */
-    DKV_MSG_REVOKE_REPLY = 53, /* reply */
+    DKV_MSG_MISSED = 34,    /* without a reply, on any link: I cannot reach this member, which may
+                               lack records in these shares (replica/missed.c) */
+    DKV_MSG_WATCH = 40,     /* request without a reply: tell me of a newer record of this key
+                               (replica/subscriptions.h) */
+    DKV_MSG_CHANGED = 41,   /* on the link of that request, at any time: I have one */
+    DKV_MSG_BROADCAST = 44, /* request: a publication, or only my ledger (node/broadcast.h) */
+    DKV_MSG_BROADCAST_REPLY = 45, /* reply */
+    DKV_MSG_LEASE = 50,           /* request: confirm no value without me (replica/leases.h) */
+    DKV_MSG_LEASE_REPLY = 51,     /* reply */
+    DKV_MSG_REVOKE = 52,          /* request: stop using my lease */
+    DKV_MSG_REVOKE_REPLY = 53,    /* reply */
 } dkv_message_kind;
 
 /* True for requests to a replica or coordinator; false for handshakes and pings. */
@@ -67,7 +70,8 @@ static inline bool dkv_message_is_request(dkv_message_kind kind) {
            kind == DKV_MSG_SUMS || kind == DKV_MSG_LIST || kind == DKV_MSG_CANCEL ||
            kind == DKV_MSG_VOTE || kind == DKV_MSG_MOVE || kind == DKV_MSG_CLOSE ||
            kind == DKV_MSG_LEASE || kind == DKV_MSG_REVOKE || kind == DKV_MSG_UPGRADE ||
-           kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED || kind == DKV_MSG_WATCH;
+           kind == DKV_MSG_LEAVING || kind == DKV_MSG_RETURNED || kind == DKV_MSG_WATCH ||
+           kind == DKV_MSG_BROADCAST;
 }
 
 static inline bool dkv_message_is_about_waits(dkv_message_kind kind) {
@@ -303,6 +307,7 @@ typedef struct dkv_message {
         dkv_list list_reply;
         dkv_missed missed;
         dkv_lease lease;               /* LEASE, LEASE_REPLY */
+        dkv_broadcast_body broadcast;  /* BROADCAST, BROADCAST_REPLY */
         dkv_subscription subscription; /* WATCH, CHANGED */
         dkv_slice map;                 /* encoded by dkv_wire_put_map */
         dkv_vote vote;                 /* VOTE, VOTE_REPLY */

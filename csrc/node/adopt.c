@@ -53,6 +53,7 @@ static int adopt(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *ma
     if (!err) dkv_features_adopt(node, at, former_epoch);
     if (!err) err = dkv_peers_adopt(node->peers, at, placement->map);
     if (!err) err = dkv_replica_adopt(node->replica, at, placement);
+    if (!err) err = dkv_broadcast_adopt(node->broadcast, at, placement->map);
     if (!err) dkv_peers_report_gone(node->peers, at);
     dkv_placement_release(former);
     if (err) return err;

@@ -12,7 +12,7 @@
  * - surplus.c: removes records that have moved to other nodes
  * - horizon.c: agrees on the time up to which deletions are forgotten
  *
- * facts.h and register.h do not use this header. */
+ * broadcast.h, facts.h and register.h do not use this header. */
 #ifndef DKV_NODE_INTERNAL_H
 #define DKV_NODE_INTERNAL_H
 
@@ -153,6 +153,7 @@ struct dkv_node {
     dkv_trust trust;
     dkv_peers *peers;
     dkv_replica *replica;
+    dkv_broadcast *broadcast;
     uint64_t facts_submitted; /* changes of the trust that the store was given */
     int64_t facts_due_ns;     /* when to give it the rest: later, after it has refused */
     uint64_t moves_submitted; /* the same for the positions of peers' logs */

@@ -30,6 +30,7 @@ static void peer_changed(void *user, const dkv_moment *at, uint16_t peer) {
     dkv_moment now = dkv_peers_correct(node->peers, at); /* the peer may have told the time */
     dkv_replica_peer_changed(node->replica, &now, peer);
     dkv_change_peer_changed(node, &now, peer);
+    dkv_broadcast_peer_changed(node->broadcast, &now, peer);
     check_ready(node, &now);
 }
 
@@ -100,6 +101,18 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
             .scatters_updates = options->scatters_updates,
         },
         &node->replica);
+}
+
+static int make_broadcast(dkv_node *node) {
+    return dkv_broadcast_new(
+        &(dkv_broadcast_options){
+            .map = node->placement->map,
+            .self = node->placement->self,
+            .peers = node->peers,
+            .run = dkv_store_position(node->store).run,
+            .former_run = dkv_store_former_run(node->store),
+        },
+        &node->broadcast);
 }
 
 /* Uses the map in the store, to which its facts belong. A store that has none uses the given map.
@@ -190,6 +203,7 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     err = make_peers(node, options, timing);
     if (err) goto fail;
     err = make_replica(node, options, timing);
+    if (!err) err = make_broadcast(node);
     if (err) goto fail;
     dkv_store_set_is_wanted(node->store, is_wanted, node);
     *out = node;
@@ -209,6 +223,7 @@ int dkv_node_close(dkv_node *node, dkv_disk_run run, void *disk) {
 
 void dkv_node_del(dkv_node *node) {
     if (!node) return;
+    dkv_broadcast_del(node->broadcast);
     dkv_replica_del(node->replica);
     dkv_peers_del(node->peers);
     dkv_trust_free(&node->trust);
@@ -484,6 +499,7 @@ static void retry_when_full(dkv_node *node, const dkv_moment *at) {
 
 static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     dkv_peers_tick(node->peers, at, is_behind);
+    dkv_broadcast_tick(node->broadcast, at);
     dkv_replica_tick(node->replica, at);
     dkv_features_tick(node, at);
     dkv_upgrade_tick(node, at);
@@ -512,6 +528,10 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
         dkv_replica_compare_all(node->replica);
     }
     if (peer < 0) return;
+    if (message->kind == DKV_MSG_BROADCAST || message->kind == DKV_MSG_BROADCAST_REPLY) {
+        dkv_broadcast_message(node->broadcast, at, link, (uint16_t)peer, message);
+        return;
+    }
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
     if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
         dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
@@ -528,6 +548,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
 
 /* The others have closed their links to a node that is no longer a member. */
 static void stop(dkv_node *node, const dkv_moment *at, bool returns) {
+    dkv_broadcast_stop(node->broadcast, at);
     if (node->has_left) {
         dkv_replica_stop(node->replica, at);
     } else {
@@ -548,6 +569,10 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         break;
     case DKV_EVENT_LIST:
         dkv_replica_list_keys(node->replica, &at, event->list.handle, event->list.request);
+        break;
+    case DKV_EVENT_BROADCAST:
+        dkv_broadcast_request(node->broadcast, &at, event->broadcast.handle,
+                              event->broadcast.publication);
         break;
     case DKV_EVENT_LINK_OPENED: dkv_peers_link_opened(node->peers, &at, event->link); break;
     case DKV_EVENT_LINK_ACCEPTED: dkv_peers_link_accepted(node->peers, &at, event->link); break;
@@ -593,6 +618,8 @@ int64_t dkv_node_next_timer(const dkv_node *node) {
     int64_t features_ns = dkv_features_next_timer(node), upgrade_ns = dkv_upgrade_next_timer(node);
     if (features_ns < next_ns) next_ns = features_ns;
     if (upgrade_ns < next_ns) next_ns = upgrade_ns;
+    int64_t broadcast_ns = dkv_broadcast_next_timer(node->broadcast);
+    if (broadcast_ns < next_ns) next_ns = broadcast_ns;
     int64_t horizon_ns = dkv_horizon_next_timer(node);
     if (horizon_ns < next_ns) next_ns = horizon_ns;
     if (has_new_facts(node) && node->facts_due_ns < next_ns) next_ns = node->facts_due_ns;
@@ -645,11 +672,13 @@ bool dkv_node_idle(const dkv_node *node) {
     dkv_store_stats stats;
     dkv_store_stats_get(node->store, &stats);
     return counts.requests == 0 && counts.serves == 0 && node->jobs_in_flight == 0 &&
-           stats.unconfirmed_bytes == 0;
+           stats.unconfirmed_bytes == 0 && dkv_broadcast_is_idle(node->broadcast);
 }
 
 dkv_leave_phase dkv_node_leave_phase(const dkv_node *node) {
-    return dkv_replica_leave_phase(node->replica);
+    dkv_leave_phase phase = dkv_replica_leave_phase(node->replica);
+    bool needs_links = phase == DKV_LEAVE_LEFT && !dkv_broadcast_is_idle(node->broadcast);
+    return needs_links ? DKV_LEAVE_ANNOUNCES : phase;
 }
 
 void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
@@ -676,6 +705,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .features = node->feature.kept,
         .highest_feature_level = node->feature.highest,
         .registry = node->registry.state,
+        .broadcast = dkv_broadcast_counts_get(node->broadcast),
     };
     dkv_store_stats_get(node->store, &out->store);
     dkv_replica_heal_status(node->replica, &out->heal);

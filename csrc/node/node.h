@@ -15,6 +15,7 @@
 #include "model/effects.h"
 #include "model/message.h"
 #include "model/request.h"
+#include "node/broadcast.h"
 #include "replica/heal.h"
 #include "replica/replica.h"
 #include "ring/rings.h"
@@ -30,9 +31,13 @@ typedef enum dkv_event_kind {
     /* Time has passed, or a batch of other events has ended: fires due timers and hands out disk
      * jobs. The host sends a TICK after each batch, and at the latest at dkv_node_next_timer. */
     DKV_EVENT_TICK,
-    DKV_EVENT_REQUEST,     /* a client's request; answered by exactly one `reply` with its handle */
-    DKV_EVENT_LIST,        /* a client's request for a list of keys; likewise */
-    DKV_EVENT_LINK_OPENED, /* a link opened with `connect` is ready */
+    DKV_EVENT_REQUEST, /* a client's request; answered by exactly one `reply` with its handle */
+    DKV_EVENT_LIST,    /* a client's request for a list of keys; likewise */
+    /* A client publishes, or wants to subscribe. Answered by one `reply` with its handle: with the
+     * receivers in `number`, or when the subscription may be confirmed. After an error, nothing was
+     * sent. */
+    DKV_EVENT_BROADCAST,
+    DKV_EVENT_LINK_OPENED,   /* a link opened with `connect` is ready */
     DKV_EVENT_LINK_ACCEPTED, /* a peer opened `link` */
     DKV_EVENT_LINK_CLOSED,   /* `link`, of either kind, was closed or could not be opened */
     DKV_EVENT_MESSAGE,       /* `message` arrived on `link` */
@@ -70,6 +75,10 @@ typedef struct dkv_event {
             uint64_t handle;                 /* as for a request */
             const dkv_keys_request *request; /* borrows for the step */
         } list;
+        struct {
+            uint64_t handle;                    /* as for a request */
+            const dkv_publication *publication; /* borrows for the step; NULL: subscribes */
+        } broadcast;
         struct {
             dkv_link link;            /* LINK_* */
             const char *link_trouble; /* LINK_CLOSED: see dkv_peers_link_closed */
@@ -192,6 +201,7 @@ typedef struct dkv_node_status {
     uint64_t scrub_ms; /* end of the last scrub pass, since 1970; 0: none since the start */
     dkv_store_stats store;
     dkv_heal_status heal;
+    dkv_broadcast_counts broadcast;
     uint32_t shares;         /* shares of this node */
     uint32_t shares_in_sync; /* of these, in sync */
     bool

@@ -179,6 +179,8 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_FORWARD: key = m->forward.key; break;
     case DKV_MSG_SUMS:
     case DKV_MSG_LIST: f.kind = DKV_SCENE_HEAL; break;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY:
     case DKV_MSG_MISSED:
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED:

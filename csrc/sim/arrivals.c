@@ -52,6 +52,8 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_LEASE_REPLY] = "lease_reply",
         [DKV_MSG_REVOKE] = "revoke",
         [DKV_MSG_REVOKE_REPLY] = "revoke_reply",
+        [DKV_MSG_BROADCAST] = "broadcast",
+        [DKV_MSG_BROADCAST_REPLY] = "broadcast_reply",
     };
     return names[message->kind];
 }

@@ -248,7 +248,7 @@ void dkv_sim_link_send(dkv_sim_node *sn, dkv_link number, const dkv_message *mes
         link->refs++;
     }
     int err = dkv_wire_put_message(&pipe->out, message);
-    pipe->no_duplicate |= message->kind == DKV_MSG_FORWARD;
+    pipe->no_duplicate |= message->kind == DKV_MSG_FORWARD || message->kind == DKV_MSG_BROADCAST;
     if (err) world->err = err;
 }
 

@@ -15,8 +15,8 @@
  *
  * A *datagram* network has drop_ppm, duplicate_ppm or reorder_ppm: batches of one link get lost,
  * arrive twice or overtake each other. TCP never does that; such a network shows that a node
- * survives it. But a batch with a forwarded client request never arrives twice, because each copy
- * would be a request with its own outcome. */
+ * survives it. But a batch with a forwarded request or a publication never arrives twice, because
+ * each copy would be a request with its own outcome. */
 #ifndef DKV_SIM_NET_H
 #define DKV_SIM_NET_H
 

@@ -349,6 +349,17 @@ void dkv_world_resume(dkv_world *world, uint16_t node) {
     dkv_sim_schedule_deferred(sn);
 }
 
+bool dkv_world_broadcast(dkv_world *world, uint16_t node, uint32_t id,
+                         const dkv_publication *publication) {
+    dkv_sim_node *sn = &world->nodes[node];
+    if (!sn->node || sn->paused || sn->own_disk) return false;
+    dkv_event event = {.kind = DKV_EVENT_BROADCAST,
+                       .broadcast = {DKV_SIM_BROADCAST | id, publication}};
+    dkv_sim_step(sn, &event);
+    dkv_sim_end_step(sn);
+    return true;
+}
+
 int dkv_world_list_keys(dkv_world *world, uint16_t node, const dkv_keys_request *request,
                         dkv_sim_page *out) {
     dkv_sim_node *sn = &world->nodes[node];

@@ -63,9 +63,10 @@ typedef struct dkv_sim_link {
     uint32_t refs; /* held by open ends and events; the last one frees the link */
 } dkv_sim_link;
 
-#define DKV_SIM_DECLARATION UINT64_MAX   /* the request handle of dkv_world_declare_lost */
-#define DKV_SIM_LISTING (UINT64_MAX - 1) /* the same for dkv_world_list_keys */
-#define DKV_SIM_CHANGE (UINT64_MAX - 2)  /* and for changes and upgrades */
+#define DKV_SIM_DECLARATION UINT64_MAX        /* the request handle of dkv_world_declare_lost */
+#define DKV_SIM_BROADCAST (UINT64_C(1) << 62) /* in the handles of dkv_world_broadcast */
+#define DKV_SIM_LISTING (UINT64_MAX - 1)      /* the same for dkv_world_list_keys */
+#define DKV_SIM_CHANGE (UINT64_MAX - 2)       /* and for changes and upgrades */
 
 /* A record destroyed by a flipped bit or an unreadable page. */
 typedef struct dkv_sim_loss {

@@ -38,6 +38,9 @@ static void on_reply(void *user, uint64_t handle, const dkv_reply *reply) {
         sn->world->change_why = NULL;
     } else if (handle == DKV_SIM_LISTING) {
         dkv_sim_page_answered(sn->world, reply);
+    } else if (handle >> 32 == DKV_SIM_BROADCAST >> 32) {
+        const dkv_sim_observer *observer = &sn->world->observer;
+        observer->broadcast_ended(observer->user, (uint32_t)handle, reply);
     } else {
         dkv_sim_client_reply(user, handle, reply);
     }
@@ -87,6 +90,24 @@ static void on_fatal(void *user, int err, const char *text) {
     sn->must_stop = true;
     sn->fatals++;
     observe_notice(sn, text, true);
+}
+
+static uint32_t on_deliver(void *user, const dkv_publication *publication) {
+    const dkv_sim_node *sn = user;
+    const dkv_sim_observer *observer = &sn->world->observer;
+    return observer->deliver ? observer->deliver(observer->user, sn->index, publication) : 0;
+}
+
+static void on_miss(void *user) {
+    const dkv_sim_node *sn = user;
+    const dkv_sim_observer *observer = &sn->world->observer;
+    if (observer->miss) observer->miss(observer->user, sn->index);
+}
+
+static bool on_has_subscribers(void *user) {
+    const dkv_sim_node *sn = user;
+    const dkv_sim_observer *observer = &sn->world->observer;
+    return observer->has_subscribers && observer->has_subscribers(observer->user, sn->index);
 }
 
 /* ---- the end of a process ---- */
@@ -157,7 +178,10 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
                                  .disk = on_disk,
                                  .ask_registry = on_ask_registry,
                                  .log = on_log,
-                                 .fatal = on_fatal};
+                                 .fatal = on_fatal,
+                                 .deliver = on_deliver,
+                                 .miss = on_miss,
+                                 .has_subscribers = on_has_subscribers};
     event->now_ns = sn->world->now + sn->origin_ns;
     event->wall_ms = dkv_sim_wall_ms(sn);
     event->was_stopped = sn->was_stopped;

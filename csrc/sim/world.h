@@ -53,6 +53,11 @@ typedef struct dkv_sim_observer {
     void (*finished)(void *user, uint64_t op);
     /* A node writes a line to its log. `fatal`: the last one, since the process now ends itself. */
     void (*noticed)(void *user, uint16_t node, const char *text, bool fatal);
+    /* The observer plays the subscribers of all nodes: see dkv_effects and dkv_world_broadcast. */
+    uint32_t (*deliver)(void *user, uint16_t node, const dkv_publication *publication);
+    void (*miss)(void *user, uint16_t node);
+    bool (*has_subscribers)(void *user, uint16_t node);
+    void (*broadcast_ended)(void *user, uint32_t id, const dkv_reply *reply);
 } dkv_sim_observer;
 
 typedef struct dkv_world_options {
@@ -265,6 +270,11 @@ typedef struct dkv_sim_page {
 int dkv_world_list_keys(dkv_world *world, uint16_t node, const dkv_keys_request *request,
                         dkv_sim_page *out);
 void dkv_sim_page_free(dkv_sim_page *page);
+
+/* Gives `node` a DKV_EVENT_BROADCAST. Its reply goes to the observer's `broadcast_ended`, perhaps
+ * at once. Returns false if the node does not run, or is paused. */
+bool dkv_world_broadcast(dkv_world *world, uint16_t node, uint32_t id,
+                         const dkv_publication *publication);
 
 /* SIGSTOP and SIGCONT. A paused process does nothing, but its machine still receives messages. */
 void dkv_world_pause(dkv_world *world, uint16_t node);

@@ -37,6 +37,10 @@ dkv_position dkv_store_position(const dkv_store *store) {
     return position;
 }
 
+uint64_t dkv_store_former_run(const dkv_store *store) {
+    return store->meta.n_past ? store->meta.past[store->meta.n_past - 1].run : 0;
+}
+
 bool dkv_store_has_reached(const dkv_store *store, dkv_position position) {
     dkv_position own = dkv_store_position(store);
     if (position.run == own.run) return position.end <= own.end;

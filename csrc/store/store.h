@@ -100,6 +100,9 @@ uint64_t dkv_store_id(const dkv_store *store);
 /* How far the durable log has come. While the store is open, this never goes back. */
 dkv_position dkv_store_position(const dkv_store *store);
 
+/* The run before this one; 0: there was none. Call it before any dkv_store_accept_loss. */
+uint64_t dkv_store_former_run(const dkv_store *store);
+
 /* Whether the log still reaches this position, which a peer remembers. If not, the store was
  * restored from an old copy, or its end was lost. */
 bool dkv_store_has_reached(const dkv_store *store, dkv_position position);

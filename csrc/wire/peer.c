@@ -53,6 +53,7 @@ typedef struct parts {
             Dkv__V1__Version subscribed;
         };
         Dkv__V1__Lease lease;
+        Dkv__V1__Broadcast broadcast;
         Dkv__V1__Cancel cancel;
         Dkv__V1__Map map;
         Dkv__V1__Vote vote;
@@ -264,6 +265,22 @@ static void fill_lease(const dkv_lease *from, parts *to) {
     to->message.lease = &to->lease;
 }
 
+static void fill_broadcast(const dkv_broadcast_body *from, parts *to) {
+    Dkv__V1__Broadcast *body = to->message.broadcast = &to->broadcast;
+    dkv__v1__broadcast__init(body);
+    body->run = from->ledger.run;
+    body->former_run = from->ledger.former_run;
+    body->losses = from->ledger.losses;
+    body->is_final = from->ledger.is_final;
+    body->has_publication = from->has_publication;
+    body->channel = dkv_wire_fill_bytes(from->publication.channel);
+    body->payload = dkv_wire_fill_bytes(from->publication.payload);
+    body->database = from->publication.database;
+    body->is_sharded = from->publication.is_sharded;
+    body->receivers = from->receivers;
+    body->is_unreached = from->is_unreached;
+}
+
 static void fill_vote(const dkv_vote *from, parts *to) {
     dkv__v1__vote__init(&to->vote);
     to->vote.epoch = from->epoch;
@@ -345,6 +362,8 @@ static void fill_message(const dkv_message *from, parts *to) {
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: fill_subscription(&from->subscription, to); break;
     case DKV_MSG_MISSED: fill_missed(&from->missed, to); break;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY: fill_broadcast(&from->broadcast, to); break;
     case DKV_MSG_CANCEL:
         dkv__v1__cancel__init(&to->cancel);
         to->message.cancel = &to->cancel;
@@ -570,6 +589,21 @@ static int read_lease(const Dkv__V1__Lease *from, dkv_lease *out) {
     return DKV_OK;
 }
 
+static int read_broadcast(const Dkv__V1__Broadcast *from, dkv_broadcast_body *out) {
+    if (from->channel.len > DKV_KEY_MAX || from->payload.len > DKV_VALUE_MAX ||
+        from->database >= DKV_DATABASES) {
+        return DKV_ERR_PROTOCOL;
+    }
+    *out = (dkv_broadcast_body){
+        .ledger = {from->run, from->former_run, from->losses, from->is_final},
+        .has_publication = from->has_publication,
+        .publication = {dkv_wire_read_bytes(from->channel), dkv_wire_read_bytes(from->payload),
+                        (uint8_t)from->database, from->is_sharded},
+        .receivers = from->receivers,
+        .is_unreached = from->is_unreached};
+    return DKV_OK;
+}
+
 static int read_vote(const Dkv__V1__Vote *from, dkv_vote *out) {
     *out = (dkv_vote){.epoch = from->epoch,
                       .ballot = from->ballot,
@@ -638,6 +672,9 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     case DKV__V1__MESSAGE__BODY_WATCH:
     case DKV__V1__MESSAGE__BODY_CHANGED: return read_subscription(from->watch, &out->subscription);
     case DKV__V1__MESSAGE__BODY_MISSED: return read_missed(from->missed, &out->missed);
+    case DKV__V1__MESSAGE__BODY_BROADCAST:
+    case DKV__V1__MESSAGE__BODY_BROADCAST_REPLY:
+        return read_broadcast(from->broadcast, &out->broadcast);
     case DKV__V1__MESSAGE__BODY_CANCEL: return DKV_OK;
     case DKV__V1__MESSAGE__BODY_MAP: out->map = dkv_wire_read_bytes(from->map->map); return DKV_OK;
     case DKV__V1__MESSAGE__BODY_VOTE: return read_vote(from->vote, &out->vote);

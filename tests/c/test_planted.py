@@ -66,6 +66,18 @@ pytestmark = pytest.mark.long
         ("LEASE_WHILE_LEAVING", "test_leases", "a_holder_that_leaves_gives_its_leases_back"),
         ("LEASE_IN_SLEEP", "test_leases", "a_machine_that_was_suspended_has_no_leases"),
         ("LEASE_AT_ANY_LEVEL", "test_leases", "level_1_has_no_leases"),
+        # Campaigns publish nothing.
+        ("PUBLISH_AGAIN", "test_broadcast", "a_broken_link_repeats_nothing"),
+        ("COUNT_NO_LOSS", "test_broadcast", "a_loss_closes_before_the_next_publication"),
+        ("COUNT_NO_LOSS", "test_broadcast_faults", "subscribers_get_everything_or_are_closed"),
+        ("DELIVER_OVERTAKEN", "test_broadcast", "an_overtaken_publication_is_ignored"),
+        ("NEVER_POLL", "test_broadcast", "the_last_loss_is_noticed"),
+        ("TRUST_NEW_RUN", "test_broadcast", "a_crash_hides_no_loss"),
+        ("TRUST_GONE_MEMBER", "test_broadcast_faults", "a_member_that_has_gone_hides_no_loss"),
+        ("SAY_NO_FAREWELL", "test_broadcast", "planned_restarts_close_nobody"),
+        ("FAREWELL_EARLY", "test_broadcast", "a_stop_hides_no_loss"),
+        ("TRUST_ANY_SUCCESSOR", "test_broadcast", "a_run_that_nobody_met_hides_no_loss"),
+        ("LISTEN_AT_ONCE", "test_broadcast", "earlier_losses_close_nobody"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),

@@ -8,15 +8,43 @@
 #define ITEMS_MAX 8u
 
 static const dkv_message_kind kinds[] = {
-    DKV_MSG_HELLO,       DKV_MSG_HELLO_REPLY,   DKV_MSG_PING,         DKV_MSG_PONG,
-    DKV_MSG_APPLY,       DKV_MSG_APPLY_REPLY,   DKV_MSG_FETCH,        DKV_MSG_FETCH_REPLY,
-    DKV_MSG_FORWARD,     DKV_MSG_FORWARD_REPLY, DKV_MSG_SUMS,         DKV_MSG_SUMS_REPLY,
-    DKV_MSG_LIST,        DKV_MSG_LIST_REPLY,    DKV_MSG_CANCEL,       DKV_MSG_MAP,
-    DKV_MSG_VOTE,        DKV_MSG_VOTE_REPLY,    DKV_MSG_MOVE,         DKV_MSG_MOVE_REPLY,
-    DKV_MSG_CLOSE,       DKV_MSG_CLOSE_REPLY,   DKV_MSG_UPGRADE,      DKV_MSG_UPGRADE_REPLY,
-    DKV_MSG_LEAVING,     DKV_MSG_LEAVING_REPLY, DKV_MSG_RETURNED,     DKV_MSG_RETURNED_REPLY,
-    DKV_MSG_MISSED,      DKV_MSG_WATCH,         DKV_MSG_CHANGED,      DKV_MSG_LEASE,
-    DKV_MSG_LEASE_REPLY, DKV_MSG_REVOKE,        DKV_MSG_REVOKE_REPLY,
+    DKV_MSG_HELLO,
+    DKV_MSG_HELLO_REPLY,
+    DKV_MSG_PING,
+    DKV_MSG_PONG,
+    DKV_MSG_APPLY,
+    DKV_MSG_APPLY_REPLY,
+    DKV_MSG_FETCH,
+    DKV_MSG_FETCH_REPLY,
+    DKV_MSG_FORWARD,
+    DKV_MSG_FORWARD_REPLY,
+    DKV_MSG_SUMS,
+    DKV_MSG_SUMS_REPLY,
+    DKV_MSG_LIST,
+    DKV_MSG_LIST_REPLY,
+    DKV_MSG_CANCEL,
+    DKV_MSG_MAP,
+    DKV_MSG_VOTE,
+    DKV_MSG_VOTE_REPLY,
+    DKV_MSG_MOVE,
+    DKV_MSG_MOVE_REPLY,
+    DKV_MSG_CLOSE,
+    DKV_MSG_CLOSE_REPLY,
+    DKV_MSG_UPGRADE,
+    DKV_MSG_UPGRADE_REPLY,
+    DKV_MSG_LEAVING,
+    DKV_MSG_LEAVING_REPLY,
+    DKV_MSG_RETURNED,
+    DKV_MSG_RETURNED_REPLY,
+    DKV_MSG_MISSED,
+    DKV_MSG_WATCH,
+    DKV_MSG_CHANGED,
+    DKV_MSG_LEASE,
+    DKV_MSG_LEASE_REPLY,
+    DKV_MSG_REVOKE,
+    DKV_MSG_REVOKE_REPLY,
+    DKV_MSG_BROADCAST,
+    DKV_MSG_BROADCAST_REPLY,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
 
@@ -99,6 +127,11 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         CHECK(m->sums_reply.n <= DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
         touched = touch((dkv_slice){(const void *)m->sums_reply.counts, 8u * m->sums_reply.n}) ^
                   touch((dkv_slice){(const void *)m->sums_reply.digests, 8u * m->sums_reply.n});
+        return;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY:
+        check_bytes(m->broadcast.publication.channel, 0, DKV_KEY_MAX);
+        check_bytes(m->broadcast.publication.payload, 0, DKV_VALUE_MAX);
         return;
     case DKV_MSG_MISSED:
         CHECK(m->missed.member < DKV_NUMBERS_MAX && m->missed.n <= DKV_MISSED_MAX);

@@ -245,6 +245,24 @@ static inline dkv_closing any_closing(void) {
     return close;
 }
 
+static inline dkv_broadcast_body any_broadcast(void) {
+    dkv_broadcast_body body = {.has_publication = below(2), .is_unreached = below(2)};
+    body.ledger = (dkv_ledger){dkv_rand_next(&dice), dkv_rand_next(&dice), below(1000), below(2)};
+    body.publication = (dkv_publication){any_key(), any_key(), (uint8_t)below(16), below(2)};
+    body.receivers = (uint32_t)below(1000);
+    return body;
+}
+
+static inline bool same_broadcast(const dkv_broadcast_body *a, const dkv_broadcast_body *b) {
+    const dkv_publication *one = &a->publication, *other = &b->publication;
+    return a->ledger.run == b->ledger.run && a->ledger.former_run == b->ledger.former_run &&
+           a->ledger.losses == b->ledger.losses && a->ledger.is_final == b->ledger.is_final &&
+           a->has_publication == b->has_publication && a->receivers == b->receivers &&
+           a->is_unreached == b->is_unreached && dkv_slice_eq(one->channel, other->channel) &&
+           dkv_slice_eq(one->payload, other->payload) && one->database == other->database &&
+           one->is_sharded == other->is_sharded;
+}
+
 static inline dkv_missed any_missed(void) {
     fill_numbers();
     dkv_list list = any_list();
@@ -321,6 +339,8 @@ static inline dkv_message any_message(dkv_message_kind kind) {
             (dkv_lease){below(1000),          (int64_t)below(1000) - 500, below(2),
                         dkv_rand_next(&dice), dkv_rand_next(&dice),       {below(9), below(9)}};
         break;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY: m.broadcast = any_broadcast(); break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
     case DKV_MSG_LEAVING_REPLY:
@@ -480,6 +500,8 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
         return dkv_key_hash_cmp(a->subscription.hash, b->subscription.hash) == 0 &&
                same_version(a->subscription.version, b->subscription.version) &&
                a->subscription.ends == b->subscription.ends;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY: return same_broadcast(&a->broadcast, &b->broadcast);
     case DKV_MSG_MISSED:
         return a->missed.member == b->missed.member && a->missed.n == b->missed.n &&
                (!a->missed.n || !memcmp(a->missed.tokens, b->missed.tokens, 8u * a->missed.n));

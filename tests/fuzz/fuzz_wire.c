@@ -73,6 +73,11 @@ static void check_message(const dkv_message *message) {
     case DKV_MSG_SUMS_REPLY:
         FUZZ_CHECK(message->sums_reply.n <= DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
         return;
+    case DKV_MSG_BROADCAST:
+    case DKV_MSG_BROADCAST_REPLY:
+        FUZZ_CHECK(message->broadcast.publication.channel.len <= DKV_KEY_MAX);
+        FUZZ_CHECK(message->broadcast.publication.database < DKV_DATABASES);
+        return;
     case DKV_MSG_MISSED: FUZZ_CHECK(message->missed.n <= DKV_MISSED_MAX); return;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED:

@@ -1,0 +1,33 @@
+/* What a client publishes, and how nodes pass it on (node/broadcast.h). The manual says "message",
+ * as Redis does; in the code, that word belongs to what nodes send each other. */
+#ifndef DKV_MODEL_PUBLICATION_H
+#define DKV_MODEL_PUBLICATION_H
+
+#include "base/bytes.h"
+
+/* The slices borrow. */
+typedef struct dkv_publication {
+    dkv_slice channel; /* at most DKV_KEY_MAX bytes; may be empty */
+    dkv_slice payload; /* at most DKV_VALUE_MAX bytes */
+    uint8_t database;  /* of the publisher; it matters only for the rights of subscribers */
+    bool is_sharded;   /* SPUBLISH: such channels are separate, and match no pattern */
+} dkv_publication;
+
+/* What one node tells another about the publications that it had for this one. */
+typedef struct dkv_ledger {
+    uint64_t run;        /* of the sender, see dkv_position */
+    uint64_t former_run; /* the one before; 0: its store has had none */
+    uint64_t losses;     /* publications of this run that the receiver has not confirmed */
+    bool is_final;       /* this run has no publication in flight, and begins no further one */
+} dkv_ledger;
+
+/* The body of BROADCAST and of its reply. */
+typedef struct dkv_broadcast_body {
+    dkv_ledger ledger;
+    bool has_publication; /* request; otherwise the nodes only exchange their ledgers */
+    dkv_publication publication;
+    uint32_t receivers; /* reply: subscribers that have got the publication */
+    bool is_unreached;  /* reply: the sender considers the receiver DOWN */
+} dkv_broadcast_body;
+
+#endif

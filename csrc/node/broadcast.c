@@ -1,0 +1,389 @@
+/* A *flight* sends one BROADCAST to each of several members. Its steps with one member:
+ *
+ *   UNSENT -> SENT      go_on_with: the member is UP
+ *   SENT -> UNSENT      on_reply: the member does not reach this node yet (rule 7)
+ *   any -> SETTLED      settle: the member has answered or is DOWN, its link has broken, or the
+ *                       time is over */
+#include "node/broadcast.h"
+
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "base/map.h"
+#include "base/plant.h"
+
+#define POLL_MS 1000u           /* rule 4: from one question to the next ... */
+#define POLL_MS_PER_MEMBER 100u /* ... and in large clusters */
+#define LINGER_MS 60000u        /* a node listens for so long without subscribers */
+#define UNREACHED_PAUSE_MS 20u  /* rule 7: before a member is asked again */
+
+typedef enum purpose { PUBLISHES, LISTENS, POLLS, SAYS_FAREWELL } purpose;
+typedef enum progress { SETTLED, UNSENT, SENT } progress;
+
+typedef struct flight {
+    struct flight *next, *prev; /* by their deadlines */
+    uint64_t id;
+    purpose purpose;
+    uint64_t handle; /* PUBLISHES, LISTENS */
+    int64_t deadline_ns;
+    dkv_publication publication; /* PUBLISHES; its bytes follow `progress` */
+    int64_t receivers;
+    unsigned n_unsettled;
+    uint16_t n_numbers;
+    uint8_t progress[]; /* by member */
+} flight;
+
+typedef struct member {
+    bool is_member;   /* of the map, and not lost */
+    bool has_asked;   /* it may listen */
+    uint64_t losses;  /* rule 2 */
+    dkv_ledger heard; /* its latest one; all zero: none */
+} member;
+
+struct dkv_broadcast {
+    dkv_broadcast_options options;
+    member *members;
+    uint16_t n_numbers;
+    flight *first, *last;
+    dkv_map flights; /* by id */
+    uint64_t last_id;
+    unsigned n_publishing, n_awaited; /* flights; the latter are all but polls */
+    bool listens;
+    int64_t needed_ns; /* when this node last had subscribers, or was asked to listen */
+    int64_t poll_ns;   /* while it listens: when to ask the members */
+    int64_t again_ns;  /* when to go on with members that are UNSENT */
+    bool is_ending;    /* this run begins no further publication */
+    bool has_said_farewell;
+    dkv_broadcast_counts counts;
+};
+
+/* ---- ledgers ---- */
+
+static void close_subscribers(const dkv_moment *at) {
+    if (at->effects->miss) at->effects->miss(at->effects->user);
+}
+
+static uint32_t deliver(const dkv_moment *at, const dkv_publication *publication) {
+    return at->effects->deliver ? at->effects->deliver(at->effects->user, publication) : 0;
+}
+
+static dkv_ledger ledger_for(const dkv_broadcast *b, uint16_t peer) {
+    bool has_ended = !b->n_publishing || DKV_PLANTED(FAREWELL_EARLY);
+    return (dkv_ledger){b->options.run, b->options.former_run, b->members[peer].losses,
+                        b->is_ending && has_ended};
+}
+
+/* Rules 5 and 6. */
+static bool follows_without_loss(dkv_ledger known, dkv_ledger told) {
+    if (told.losses) return false;
+    if (DKV_PLANTED(TRUST_NEW_RUN)) return true;
+    return known.is_final && (told.former_run == known.run || DKV_PLANTED(TRUST_ANY_SUCCESSOR));
+}
+
+/* Rule 3. Returns false if the ledger is out of date. */
+static bool hear(dkv_broadcast *b, const dkv_moment *at, uint16_t peer, dkv_ledger told) {
+    dkv_ledger *known = &b->members[peer].heard;
+    bool is_same_run = told.run == known->run;
+    if (is_same_run && told.losses < known->losses) return DKV_PLANTED(DELIVER_OVERTAKEN);
+    bool has_missed =
+        is_same_run ? told.losses > known->losses : !follows_without_loss(*known, told);
+    told.is_final |= is_same_run && known->is_final;
+    *known = told;
+    if (has_missed) close_subscribers(at);
+    return true;
+}
+
+/* ---- flights ---- */
+
+static void reply(const dkv_moment *at, uint64_t handle, int err, const char *detail) {
+    at->effects->reply(at->effects->user, handle,
+                       &(dkv_reply){.err = err, .detail = dkv_slice_of(detail)});
+}
+
+static dkv_slice copy_to(uint8_t *to, dkv_slice from) {
+    if (from.len) memcpy(to, from.data, from.len);
+    return (dkv_slice){to, from.len};
+}
+
+static void settle(dkv_broadcast *b, flight *f, uint16_t peer, bool has_answered) {
+    f->progress[peer] = SETTLED;
+    f->n_unsettled--;
+    if (has_answered || f->purpose != PUBLISHES) return;
+    b->members[peer].losses += !DKV_PLANTED(COUNT_NO_LOSS);
+    b->counts.lost++;
+}
+
+static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16_t peer) {
+    dkv_reach reach = dkv_peers_want(b->options.peers, at, peer);
+    dkv_message message = {
+        .kind = DKV_MSG_BROADCAST,
+        .id = f->id,
+        .broadcast = {ledger_for(b, peer), f->purpose == PUBLISHES, f->publication}};
+    if (dkv_peers_send(b->options.peers, at, peer, &message)) {
+        f->progress[peer] = SENT;
+    } else if (reach == DKV_REACH_DOWN) {
+        settle(b, f, peer, false);
+    }
+}
+
+/* Frees the flight if no member is left. */
+static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    if (f->n_unsettled) return;
+    *(f->prev ? &f->prev->next : &b->first) = f->next;
+    *(f->next ? &f->next->prev : &b->last) = f->prev;
+    dkv_map_remove(&b->flights, f->id);
+    b->n_publishing -= f->purpose == PUBLISHES;
+    b->n_awaited -= f->purpose != POLLS;
+    b->listens |= f->purpose == LISTENS;
+    if (f->purpose == PUBLISHES || f->purpose == LISTENS) {
+        at->effects->reply(at->effects->user, f->handle, &(dkv_reply){.number = f->receivers});
+    }
+    free(f);
+}
+
+static void go_on(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    for (uint16_t m = 0; m < f->n_numbers; m++) {
+        if (f->progress[m] == UNSENT) go_on_with(b, at, f, m);
+    }
+    end_if_settled(b, at, f);
+}
+
+/* The caller goes on with the flight. NULL: there is no memory. */
+static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, size_t more_bytes) {
+    flight *f = malloc(sizeof *f + b->n_numbers + more_bytes);
+    if (!f || dkv_map_set(&b->flights, ++b->last_id, f)) {
+        free(f);
+        return NULL;
+    }
+    *f = (flight){.prev = b->last,
+                  .id = b->last_id,
+                  .purpose = why,
+                  .deadline_ns = at->now_ns + dkv_ns_of_ms(DKV_BROADCAST_MS),
+                  .n_numbers = b->n_numbers};
+    *(b->last ? &b->last->next : &b->first) = f;
+    b->last = f;
+    b->n_publishing += why == PUBLISHES;
+    b->n_awaited += why != POLLS;
+    for (uint16_t m = 0; m < b->n_numbers; m++) {
+        const member *other = &b->members[m];
+        bool is_meant =
+            other->is_member && m != b->options.self && (why != SAYS_FAREWELL || other->has_asked);
+        f->progress[m] = is_meant ? UNSENT : SETTLED;
+        f->n_unsettled += is_meant;
+    }
+    return f;
+}
+
+/* Without memory, the others close their subscribers later than they could, or needlessly. */
+static void exchange_ledgers(dkv_broadcast *b, const dkv_moment *at, purpose why) {
+    flight *f = dkv_peers_feature_level(b->options.peers) < 2 ? NULL : flight_new(b, at, why, 0);
+    if (f) go_on(b, at, f);
+}
+
+/* Rule 6. */
+static void say_farewell_if_due(dkv_broadcast *b, const dkv_moment *at) {
+    if (b->has_said_farewell || !ledger_for(b, b->options.self).is_final) return;
+    b->has_said_farewell = true;
+    if (!DKV_PLANTED(SAY_NO_FAREWELL)) exchange_ledgers(b, at, SAYS_FAREWELL);
+}
+
+/* ---- life ---- */
+
+/* A member that is added later has had no run that this node could have missed. */
+static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
+    member *members = realloc(b->members, map->n_numbers * sizeof *members);
+    if (!members) return DKV_ERR_NO_MEMORY;
+    for (uint16_t m = b->n_numbers; m < map->n_numbers; m++) {
+        members[m] = (member){.heard.is_final = b->n_numbers != 0};
+    }
+    for (uint16_t m = 0; m < map->n_numbers; m++) {
+        members[m].is_member = map->members[m].id && !map->members[m].lost;
+    }
+    b->members = members;
+    b->n_numbers = map->n_numbers;
+    b->options.map = map;
+    /* This step cannot be cancelled. After it, the others no longer ask this node. */
+    b->is_ending |= map->move == DKV_MOVE_ENDS && map->members[b->options.self].leaves;
+    return DKV_OK;
+}
+
+int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out) {
+    dkv_broadcast *b = malloc(sizeof *b);
+    if (b) *b = (dkv_broadcast){.options = *options, .again_ns = INT64_MAX};
+    if (!b || note_members(b, options->map)) {
+        free(b);
+        return DKV_ERR_NO_MEMORY;
+    }
+    *out = b;
+    return DKV_OK;
+}
+
+void dkv_broadcast_del(dkv_broadcast *b) {
+    if (!b) return;
+    for (flight *f = b->first, *next; f; f = next) {
+        next = f->next;
+        free(f);
+    }
+    dkv_map_free(&b->flights);
+    free(b->members);
+    free(b);
+}
+
+int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluster_map *map) {
+    bool has_missed = false;
+    for (uint16_t m = 0; m < map->n_numbers; m++) {
+        if (map->members[m].id && !map->members[m].lost) continue;
+        has_missed |= m >= b->n_numbers || b->members[m].is_member;
+    }
+    if (has_missed && !DKV_PLANTED(TRUST_GONE_MEMBER)) close_subscribers(at);
+    return note_members(b, map);
+}
+
+void dkv_broadcast_stop(dkv_broadcast *b, const dkv_moment *at) {
+    b->is_ending = true;
+    say_farewell_if_due(b, at);
+}
+
+bool dkv_broadcast_is_idle(const dkv_broadcast *b) {
+    return !b->n_awaited;
+}
+
+dkv_broadcast_counts dkv_broadcast_counts_get(const dkv_broadcast *b) {
+    return b->counts;
+}
+
+/* ---- events ---- */
+
+static int64_t poll_pause_ns(const dkv_broadcast *b) {
+    uint32_t ms = POLL_MS_PER_MEMBER * b->options.map->n_members;
+    return dkv_ns_of_ms(ms > POLL_MS ? ms : POLL_MS);
+}
+
+static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
+                                 const dkv_publication *asked) {
+    flight *f = flight_new(b, at, PUBLISHES, asked->channel.len + asked->payload.len);
+    if (!f) return NULL;
+    uint8_t *bytes = f->progress + f->n_numbers;
+    f->publication = *asked;
+    f->publication.channel = copy_to(bytes, asked->channel);
+    f->publication.payload = copy_to(bytes + asked->channel.len, asked->payload);
+    f->receivers = deliver(at, asked);
+    b->counts.published++;
+    return f;
+}
+
+void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
+                           const dkv_publication *publication) {
+    if (dkv_peers_feature_level(b->options.peers) < 2) {
+        reply(at, handle, DKV_ERR_PRECONDITION,
+              "messages need feature level 2: run `dkv upgrade finish`");
+        return;
+    }
+    if (b->is_ending) {
+        reply(at, handle, DKV_ERR_UNAVAILABLE, "the node is stopping");
+        return;
+    }
+    if (!publication) {
+        b->needed_ns = at->now_ns;
+        if (!b->listens) b->poll_ns = at->now_ns + poll_pause_ns(b);
+        b->listens |= DKV_PLANTED(LISTEN_AT_ONCE);
+    }
+    if (!publication && b->listens) {
+        reply(at, handle, DKV_OK, "");
+        return;
+    }
+    flight *f = publication ? begin_publication(b, at, publication) : flight_new(b, at, LISTENS, 0);
+    if (!f) {
+        reply(at, handle, DKV_ERR_NO_MEMORY, "");
+        return;
+    }
+    f->handle = handle;
+    go_on(b, at, f);
+}
+
+static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, uint16_t peer,
+                       const dkv_message *message) {
+    const dkv_broadcast_body *body = &message->broadcast;
+    dkv_message answer = {.kind = DKV_MSG_BROADCAST_REPLY, .id = message->id};
+    if (hear(b, at, peer, body->ledger) && body->has_publication) {
+        answer.broadcast.receivers = deliver(at, &body->publication);
+    }
+    b->members[peer].has_asked |= !body->has_publication;
+    answer.broadcast.ledger = ledger_for(b, peer);
+    if (dkv_peers_reach(b->options.peers, peer) == DKV_REACH_DOWN) {
+        answer.broadcast.is_unreached = dkv_peers_want(b->options.peers, at, peer) != DKV_REACH_UP;
+    }
+    at->effects->send(at->effects->user, link, &answer);
+}
+
+static void on_reply(dkv_broadcast *b, const dkv_moment *at, uint16_t peer,
+                     const dkv_message *message) {
+    flight *f = dkv_map_get(&b->flights, message->id);
+    hear(b, at, peer, message->broadcast.ledger);
+    if (!f || peer >= f->n_numbers || f->progress[peer] != SENT) return;
+    if (f->purpose == LISTENS && message->broadcast.is_unreached) {
+        f->progress[peer] = UNSENT;
+        if (b->again_ns == INT64_MAX) b->again_ns = at->now_ns + dkv_ns_of_ms(UNREACHED_PAUSE_MS);
+        return;
+    }
+    f->receivers += message->broadcast.receivers;
+    settle(b, f, peer, true);
+    end_if_settled(b, at, f);
+}
+
+void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link, uint16_t peer,
+                           const dkv_message *message) {
+    if (message->kind == DKV_MSG_BROADCAST) {
+        on_request(b, at, link, peer, message);
+    } else {
+        on_reply(b, at, peer, message);
+    }
+    say_farewell_if_due(b, at);
+}
+
+void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t peer) {
+    for (flight *f = b->first, *next; f; f = next) {
+        next = f->next;
+        if (peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
+        if (f->progress[peer] == SENT && f->purpose == PUBLISHES && !DKV_PLANTED(PUBLISH_AGAIN)) {
+            settle(b, f, peer, false);
+        } else {
+            f->progress[peer] = UNSENT;
+            go_on_with(b, at, f, peer);
+        }
+        end_if_settled(b, at, f);
+    }
+    say_farewell_if_due(b, at);
+}
+
+/* Rule 4. */
+static void poll_members(dkv_broadcast *b, const dkv_moment *at) {
+    const dkv_effects *effects = at->effects;
+    if (effects->has_subscribers && effects->has_subscribers(effects->user)) {
+        b->needed_ns = at->now_ns;
+    }
+    b->listens = at->now_ns - b->needed_ns < dkv_ns_of_ms(LINGER_MS);
+    b->poll_ns = at->now_ns + poll_pause_ns(b);
+    if (b->listens && !DKV_PLANTED(NEVER_POLL)) exchange_ledgers(b, at, POLLS);
+}
+
+void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
+    if (at->now_ns < dkv_broadcast_next_timer(b)) return;
+    bool goes_on = at->now_ns >= b->again_ns;
+    if (goes_on) b->again_ns = INT64_MAX;
+    for (flight *f = b->first, *next; f && (goes_on || f->deadline_ns <= at->now_ns); f = next) {
+        next = f->next;
+        for (uint16_t m = 0; f->deadline_ns <= at->now_ns && m < f->n_numbers; m++) {
+            if (f->progress[m] != SETTLED) settle(b, f, m, false);
+        }
+        go_on(b, at, f);
+    }
+    if (b->listens && at->now_ns >= b->poll_ns) poll_members(b, at);
+    say_farewell_if_due(b, at);
+}
+
+int64_t dkv_broadcast_next_timer(const dkv_broadcast *b) {
+    int64_t next_ns = b->again_ns;
+    if (b->first && b->first->deadline_ns < next_ns) next_ns = b->first->deadline_ns;
+    return b->listens && b->poll_ns < next_ns ? b->poll_ns : next_ns;
+}

@@ -1,0 +1,85 @@
+/* Publish and subscribe between nodes. Nothing here touches the store. It needs feature level 2.
+ *
+ * The promise: a publication that begins after a subscription was confirmed, and that succeeds,
+ * reaches the subscriber once and in the order of its publisher. Otherwise the subscriber's
+ * connection is closed: before it gets a later publication of this publisher, and at the latest
+ * soon after the two nodes can talk again, or one of them has left the cluster.
+ *
+ * Only the node of a subscriber knows the subscription (redis/channels.c). So each publication goes
+ * to all members, as in Redis Cluster. A node *listens* while it has subscribers, and for a while
+ * after that.
+ *
+ * Rules:
+ * 1. A publication ends when each member has confirmed it, is DOWN, or has had its time. A client
+ *    publishes nothing further before that. Nothing is sent twice.
+ * 2. The publisher's node counts for each member what that one has not confirmed. Each message and
+ *    each reply carries this count, in a dkv_ledger.
+ * 3. A node that finds a higher count closes all its subscribers. It ignores a publication with a
+ *    lower count, which a later one has overtaken.
+ * 4. A node that listens asks all members for their ledgers regularly. So it also notices a loss
+ *    after which nothing is published.
+ * 5. A run may have ended with losses that nobody has heard of. So a node closes its subscribers
+ *    when it meets an unknown run, and when a member leaves the map.
+ * 6. Exception: a node that stops in order sends a final ledger to those that have asked it. Then
+ *    the run that directly follows counts as known. So does the first run of a new member.
+ * 7. A node that begins to listen confirms no subscription until each member has told its ledger
+ * and reaches this node, or is DOWN, or has had its time. Otherwise earlier losses would close the
+ *    new subscribers.
+ *
+ * The alternative is to register each subscription with the replicas of the channel's name. A
+ * publication then costs N messages in a cluster of any size, but takes two hops, each SUBSCRIBE
+ * costs a round trip, nodes keep the subscriptions of others, and these must move with the keys.
+ * Patterns would need all nodes anyway. */
+#ifndef DKV_NODE_BROADCAST_H
+#define DKV_NODE_BROADCAST_H
+
+#include "member/peers.h"
+
+#define DKV_BROADCAST_MS 2000u /* the time that members have for an answer */
+
+typedef struct dkv_broadcast dkv_broadcast;
+
+typedef struct dkv_broadcast_options {
+    const dkv_cluster_map *map; /* borrows until dkv_broadcast_adopt */
+    uint16_t self;
+    dkv_peers *peers;         /* borrows */
+    uint64_t run, former_run; /* see dkv_ledger */
+} dkv_broadcast_options;
+
+/* Since the start. */
+typedef struct dkv_broadcast_counts {
+    uint64_t published; /* by clients of this node */
+    uint64_t lost;      /* pairs of such a publication and a member that has not confirmed it */
+} dkv_broadcast_counts;
+
+/* *out is owned by the caller. NO_MEMORY. */
+int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out);
+
+/* Accepts NULL. */
+void dkv_broadcast_del(dkv_broadcast *b);
+
+/* Continues with a later map. NO_MEMORY. */
+int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluster_map *map);
+
+/* See DKV_EVENT_BROADCAST. */
+void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
+                           const dkv_publication *publication);
+
+/* BROADCAST, or the reply to it. */
+void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link, uint16_t peer,
+                           const dkv_message *message);
+
+void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t peer);
+
+/* The node stops: it refuses further requests, and sends its final ledgers. */
+void dkv_broadcast_stop(dkv_broadcast *b, const dkv_moment *at);
+
+/* Whether no client waits for an answer, and no final ledger is on its way. */
+bool dkv_broadcast_is_idle(const dkv_broadcast *b);
+
+void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at);
+int64_t dkv_broadcast_next_timer(const dkv_broadcast *b);
+
+dkv_broadcast_counts dkv_broadcast_counts_get(const dkv_broadcast *b);
+
+#endif
