@@ -5,12 +5,30 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "host/internal.h"
+#include "redis/redis.h"
 #include "store/sync_choice.h"
 
 static void on_log(void *user, const dkv_notice *notice) {
     dkv_host *host = user;
     dkv_activity_noticed(host, notice);
     host->log(host->log_user, notice);
+}
+
+/* ---- subscribers ---- */
+
+static uint32_t on_deliver(void *user, const dkv_publication *publication) {
+    const dkv_host *host = user;
+    return host->redis ? dkv_redis_deliver(host->redis, publication) : 0;
+}
+
+static void on_miss(void *user) {
+    const dkv_host *host = user;
+    if (host->redis) dkv_redis_miss(host->redis);
+}
+
+static bool has_subscribers(void *user) {
+    const dkv_host *host = user;
+    return host->redis && host->redis->channels.n_subscriptions;
 }
 
 /* ---- disk jobs ---- */
@@ -85,5 +103,8 @@ dkv_effects dkv_host_effects(dkv_host *host) {
         .ask_registry = dkv_host_ask_registry,
         .log = on_log,
         .fatal = dkv_host_fatal,
+        .deliver = on_deliver,
+        .miss = on_miss,
+        .has_subscribers = has_subscribers,
     };
 }

@@ -121,6 +121,8 @@ typedef enum dkv_action {
     DKV_ACTION_SCRIPT_READ,
     DKV_ACTION_SCRIPT_UPDATE,
     DKV_ACTION_TRANSACTION, /* each of its keys needs one of the actions above */
+    DKV_ACTION_SUBSCRIBE,
+    DKV_ACTION_PUBLISH,
     DKV_ACTION_LIST_KEYS,
     DKV_ACTION_CLEAR,
     DKV_ACTION_MAP,
@@ -260,6 +262,7 @@ struct dkv_host {
     dkv_lock lock;           /* the owner thread releases it while it waits in gRPC or syncs */
     int64_t waits_until_ns;  /* when it will wake; 0: it does not wait */
     struct dkv_plain *plain; /* NULL: no plain listener */
+    struct dkv_redis *redis; /* its sessions; likewise */
     pthread_t plain_thread;
     bool plain_runs;            /* its thread does */
     bool serves_plain;          /* a thread is in dkv_plain_flush */
@@ -417,6 +420,10 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
 /* As dkv_host_request, for a list of keys. */
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,
                         const dkv_keys_request *request);
+
+/* The same for a DKV_EVENT_BROADCAST. The caller checks the rights of a subscriber. */
+void dkv_host_broadcast(dkv_host *host, dkv_running running, const dkv_caller *caller,
+                        const dkv_publication *publication);
 
 /* The same for an operator's change of the cluster map; NULL: cancels a change. */
 void dkv_host_change(dkv_host *host, dkv_running running, const dkv_caller *caller,

@@ -47,6 +47,19 @@ const dkv_metric dkv_metrics[] = {
      OF(redis_clients)},
     {"redis_batches", DKV_METRIC_COUNTER, "transactions",
      "MULTIs of Redis clients that were not atomic", OF(redis_batches)},
+    {"blocked_clients", DKV_METRIC_GAUGE, "connections",
+     "Redis clients that wait in a blocking pop", OF(pops.n_sleepers)},
+    {"subscriptions", DKV_METRIC_GAUGE, "subscriptions",
+     "channels and patterns of its Redis clients", OF(channels.n_subscriptions)},
+    {"published", DKV_METRIC_COUNTER, "messages", "messages that its clients have published",
+     OF(node.published)},
+    {"delivered", DKV_METRIC_COUNTER, "messages", "messages that it has passed to subscribers",
+     OF(channels.n_delivered)},
+    {"slow_subscribers", DKV_METRIC_COUNTER, "connections",
+     "subscribers that it has closed because they did not read", OF(channels.n_slow)},
+    {"interrupted_subscribers", DKV_METRIC_COUNTER, "connections",
+     "subscribers that it has closed because they might have missed a message",
+     OF(channels.n_missing)},
 
     {"requests", DKV_METRIC_GAUGE, "requests", "requests of clients in progress",
      OF(node.requests)},
@@ -146,6 +159,8 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
         .redis_clients = host->plain_connections,
         .redis_batches = host->plain_batches,
     };
+    if (host->redis) out->channels = host->redis->channels;
+    if (host->redis) out->pops = host->redis->pops;
     dkv_node_status_get(host->node, &out->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);
     DKV_EACH_MEMBER(i, map) out->unreachable += dkv_node_reach(host->node, i) == DKV_REACH_DOWN;

@@ -4,6 +4,7 @@
 #define DKV_HOST_METRICS_H
 
 #include "host/host.h"
+#include "redis/redis.h"
 
 /* The numbers are the same as in proto/admin.proto. */
 typedef enum dkv_metric_type {
@@ -24,6 +25,8 @@ typedef struct dkv_metric_facts {
     uint64_t redis_batches;
     uint32_t unreachable;
     uint32_t redis_clients;
+    dkv_redis_channels channels;
+    dkv_redis_pops pops;
 } dkv_metric_facts;
 
 typedef struct dkv_metric {

@@ -236,6 +236,17 @@ void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *c
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_LIST, .list = {handle, request}});
 }
 
+void dkv_host_broadcast(dkv_host *host, dkv_running running, const dkv_caller *caller,
+                        const dkv_publication *publication) {
+    dkv_publication asked = publication ? *publication : (dkv_publication){0};
+    running.len_bytes = asked.channel.len + asked.payload.len;
+    dkv_action action = publication ? DKV_ACTION_PUBLISH : DKV_ACTION_STATUS;
+    uint64_t handle = admit(host, &running, caller, action, asked.database, asked.channel);
+    if (!handle) return;
+    dkv_host_step(host,
+                  (dkv_event){.kind = DKV_EVENT_BROADCAST, .broadcast = {handle, publication}});
+}
+
 void dkv_host_declare_lost(dkv_host *host, dkv_running running, const dkv_caller *caller,
                            dkv_slice member, bool in_map) {
     uint64_t handle = admit(host, &running, caller, DKV_ACTION_DECLARE_LOST, 0, (dkv_slice){0});

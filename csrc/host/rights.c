@@ -29,6 +29,8 @@ static const struct {
     [DKV_ACTION_SCRIPT_UPDATE] = {SCRIPTS | READ | WRITE,
                                   "run scripts that read and write this key"},
     [DKV_ACTION_TRANSACTION] = {LOGIN, "run transactions"},
+    [DKV_ACTION_SUBSCRIBE] = {READ, "listen to these channels: name a prefix that it may read"},
+    [DKV_ACTION_PUBLISH] = {WRITE, "publish to this channel: name one that it may write"},
     [DKV_ACTION_LIST_KEYS] = {READ, "list these keys: name a prefix that it may read"},
     [DKV_ACTION_CLEAR] = {READ | WRITE | ADMIN, "delete all keys"},
     [DKV_ACTION_MAP] = {0, "read the cluster map"},

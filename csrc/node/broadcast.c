@@ -54,7 +54,7 @@ struct dkv_broadcast {
     int64_t again_ns;  /* when to go on with members that are UNSENT */
     bool is_ending;    /* this run begins no further publication */
     bool has_said_farewell;
-    dkv_broadcast_counts counts;
+    uint64_t n_published;
 };
 
 /* ---- ledgers ---- */
@@ -110,7 +110,6 @@ static void settle(dkv_broadcast *b, flight *f, uint16_t peer, bool has_answered
     f->n_unsettled--;
     if (has_answered || f->purpose != PUBLISHES) return;
     b->members[peer].losses += !DKV_PLANTED(COUNT_NO_LOSS);
-    b->counts.lost++;
 }
 
 static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16_t peer) {
@@ -248,8 +247,8 @@ bool dkv_broadcast_is_idle(const dkv_broadcast *b) {
     return !b->n_awaited;
 }
 
-dkv_broadcast_counts dkv_broadcast_counts_get(const dkv_broadcast *b) {
-    return b->counts;
+uint64_t dkv_broadcast_published(const dkv_broadcast *b) {
+    return b->n_published;
 }
 
 /* ---- events ---- */
@@ -268,7 +267,7 @@ static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
     f->publication.channel = copy_to(bytes, asked->channel);
     f->publication.payload = copy_to(bytes + asked->channel.len, asked->payload);
     f->receivers = deliver(at, asked);
-    b->counts.published++;
+    b->n_published++;
     return f;
 }
 

@@ -46,12 +46,6 @@ typedef struct dkv_broadcast_options {
     uint64_t run, former_run; /* see dkv_ledger */
 } dkv_broadcast_options;
 
-/* Since the start. */
-typedef struct dkv_broadcast_counts {
-    uint64_t published; /* by clients of this node */
-    uint64_t lost;      /* pairs of such a publication and a member that has not confirmed it */
-} dkv_broadcast_counts;
-
 /* *out is owned by the caller. NO_MEMORY. */
 int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out);
 
@@ -80,6 +74,7 @@ bool dkv_broadcast_is_idle(const dkv_broadcast *b);
 void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at);
 int64_t dkv_broadcast_next_timer(const dkv_broadcast *b);
 
-dkv_broadcast_counts dkv_broadcast_counts_get(const dkv_broadcast *b);
+/* The publications of this run. */
+uint64_t dkv_broadcast_published(const dkv_broadcast *b);
 
 #endif

@@ -16,6 +16,7 @@
 #ifndef DKV_NODE_INTERNAL_H
 #define DKV_NODE_INTERNAL_H
 
+#include "node/broadcast.h"
 #include "node/facts.h"
 #include "node/node.h"
 #include "node/register.h"

@@ -705,7 +705,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .features = node->feature.kept,
         .highest_feature_level = node->feature.highest,
         .registry = node->registry.state,
-        .broadcast = dkv_broadcast_counts_get(node->broadcast),
+        .published = dkv_broadcast_published(node->broadcast),
     };
     dkv_store_stats_get(node->store, &out->store);
     dkv_replica_heal_status(node->replica, &out->heal);

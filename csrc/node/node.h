@@ -15,7 +15,6 @@
 #include "model/effects.h"
 #include "model/message.h"
 #include "model/request.h"
-#include "node/broadcast.h"
 #include "replica/heal.h"
 #include "replica/replica.h"
 #include "ring/rings.h"
@@ -201,7 +200,7 @@ typedef struct dkv_node_status {
     uint64_t scrub_ms; /* end of the last scrub pass, since 1970; 0: none since the start */
     dkv_store_stats store;
     dkv_heal_status heal;
-    dkv_broadcast_counts broadcast;
+    uint64_t published;      /* by its clients, since the start */
     uint32_t shares;         /* shares of this node */
     uint32_t shares_in_sync; /* of these, in sync */
     bool

@@ -192,6 +192,12 @@ const dkv_redis_port dkv_plain_port = {
     .describe = dkv_plain_describe,
     .list_servers = dkv_plain_list_servers,
     .count_batch = dkv_plain_count_batch,
+    .broadcast = dkv_plain_broadcast,
+    .may_push = dkv_plain_may_push,
+    .wake = dkv_plain_wake_session,
+    .look_out = dkv_plain_look_out,
+    .set_alarm = dkv_plain_set_alarm,
+    .is_ending = dkv_plain_is_ending,
 };
 
 /* Looks at the first byte. Later ones may belong to a value, which must not become a command of
@@ -381,6 +387,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     plain->host->serves_plain = true;
     dkv_native_run(&plain->native);
     unclog(plain);
+    dkv_plain_ring_alarms(plain);
     plain->redis.work_bytes = 0;
     take_postponed_turns(plain);
     plain->redis.work_bytes = 0; /* a crowd that waits must not keep all others waiting */
@@ -394,7 +401,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
 }
 
 static bool has_rest(const dkv_redis_session *s) {
-    return s->many || s->exec || s->batches;
+    return s->many || s->exec || s->batches || s->pop;
 }
 
 bool dkv_plain_is_closing(const dkv_plain *plain) {

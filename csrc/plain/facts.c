@@ -21,6 +21,11 @@ bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char 
         dkv_action action = rights & DKV_REDIS_CLEARS ? DKV_ACTION_CLEAR : DKV_ACTION_LIST_KEYS;
         return dkv_host_may(host, caller, action, s->database, start, why);
     }
+    if (rights & (DKV_REDIS_SUBSCRIBES | DKV_REDIS_PUBLISHES)) {
+        dkv_action action =
+            rights & DKV_REDIS_PUBLISHES ? DKV_ACTION_PUBLISH : DKV_ACTION_SUBSCRIBE;
+        return dkv_host_may(host, caller, action, s->database, start, why);
+    }
     dkv_needs needs = {.reads = rights & DKV_REDIS_READS,
                        .writes = rights & DKV_REDIS_WRITES,
                        .is_script = rights & DKV_REDIS_RUNS_SCRIPTS};

@@ -7,13 +7,15 @@
  * 2. Beyond three quarters, connections end that have large buffers and have stalled.
  * 3. If that does not help, long commands are refused with TRYAGAIN.
  * 4. Beyond all of it, connections end that use more than their share. Then very many clients read
- *    long answers slowly. */
+ *    long answers slowly.
+ * 5. Publications cannot wait. So a subscriber ends if it has too many unsent, if it is behind
+ * while more than three quarters are used, or if there is no room for the next one. */
 #include "plain/plain.h"
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
 #define SEARCH_MS 100 /* from one search for stalled connections to the next, at least */
 
-static void count(dkv_plain_connection *c) {
+void dkv_plain_count(dkv_plain_connection *c) {
     size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
     size_t memory = in + dkv_redis_memory(&c->session);
     c->plain->memory += memory - c->memory;
@@ -42,7 +44,7 @@ void dkv_plain_release(dkv_plain_connection *c) {
     dkv_redis_session_end(&c->session);
     dkv_buf_free(&c->socket.in);
     c->socket.in_at = c->socket.needed = c->out_at = 0;
-    count(c);
+    dkv_plain_count(c);
 }
 
 static void evict(dkv_plain_connection *c) {
@@ -76,6 +78,18 @@ bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len) {
     return len <= DKV_SOCKET_LARGE || len <= cap || find_room(c->plain, len - cap);
 }
 
+/* Rule 5. A buffer doubles when it grows. */
+bool dkv_plain_may_push(dkv_redis_session *s, size_t len) {
+    const dkv_plain_connection *c = dkv_plain_of(s);
+    size_t unsent = s->out.len - c->out_at + s->subscriber.inbox.len;
+    size_t most = c->socket.is_blocked ? CROWDED_BYTES : DKV_PLAIN_MEMORY_MAX;
+    bool is_little = unsent + len <= DKV_REDIS_STRANGER_MAX;
+    bool has_room = is_little || c->plain->memory + 2 * (unsent + len) <= most;
+    if (has_room && unsent + len <= DKV_PLAIN_PUSHED_MAX) return true;
+    dkv_host_log_slow_client(c->plain->host);
+    return false;
+}
+
 void dkv_plain_account(dkv_plain_connection *c) {
     dkv_plain *plain = c->plain;
     if (c->socket.fd < 0) {
@@ -83,7 +97,7 @@ void dkv_plain_account(dkv_plain_connection *c) {
         return;
     }
     c->turn_ns = plain->host->now_ns;
-    count(c);
+    dkv_plain_count(c);
     if (find_room(plain, 0) || plain->memory <= DKV_PLAIN_MEMORY_MAX) return;
     if (c->memory > DKV_PLAIN_MEMORY_MAX / (plain->host->plain_connections + 1u)) evict(c);
 }

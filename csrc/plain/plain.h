@@ -7,6 +7,7 @@
  *   handshake.c    TLS and certificates
  *   login.c        passwords
  *   requests.c     passes the requests of sessions to the node
+ *   waiting.c      subscribers and blocking pops
  *   pages.c        the keys of the whole cluster, page by page
  *   facts.c        what sessions ask about the node and the cluster
  *   http.c         GET /health and GET /metrics
@@ -25,6 +26,7 @@
 #include <stddef.h>
 #include <unistd.h>
 
+#include "base/timers.h"
 #include "host/internal.h"
 #include "redis/redis.h"
 #include "rpc/address.h"
@@ -35,6 +37,7 @@
 #define DKV_PLAIN_CONNECTIONS_MAX 8192u
 #define DKV_PLAIN_UNSENT_MAX 4194304u  /* bytes of answers on one connection ... */
 #define DKV_PLAIN_UNREAD_MAX 16777216u /* ... and of the commands that wait meanwhile */
+#define DKV_PLAIN_PUSHED_MAX 8388608u  /* unsent bytes with which a subscriber is closed */
 #define DKV_PLAIN_DECIDED 1024u        /* see dkv_plain_decided */
 #define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
@@ -118,7 +121,8 @@ typedef struct dkv_plain_connection {
     unsigned n_writes; /* since its last read; stops growing when there are enough */
     bool is_writer;    /* its socket is in plain->writers.epoll */
 
-    bool has_begun; /* it speaks the Redis protocol */
+    bool has_begun;  /* it speaks the Redis protocol */
+    dkv_timer alarm; /* in plain->alarms */
 
     int64_t passed_ns; /* when its latest request was passed to the node */
     bool is_late;      /* that request was older than DKV_PLAIN_LATE_MS, after a standstill */
@@ -187,9 +191,12 @@ struct dkv_plain {
     size_t long_due;              /* bytes of long values that all connections probably wait for */
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
     dkv_plain_writers writers;
-    dkv_spin spin;     /* only for the plain thread */
-    dkv_buf spare;     /* buffer for the next connection that receives */
-    dkv_native native; /* connections with dkv's own protocol */
+    dkv_timers alarms;      /* the timeouts of blocking pops */
+    uint64_t n_taken_items; /* by these pops, at the latest look */
+    int64_t stays_until_ns; /* the node does not close its connections earlier, see waiting.c */
+    dkv_spin spin;          /* only for the plain thread */
+    dkv_buf spare;          /* buffer for the next connection that receives */
+    dkv_native native;      /* connections with dkv's own protocol */
     const dkv_rpc_method *methods;
     size_t n_methods;
 };
@@ -270,7 +277,13 @@ static inline bool dkv_plain_expects_much(const dkv_plain_connection *c, uint64_
 /* Whether there is memory for a command of `len` bytes. May end other connections. */
 bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len);
 
-/* Counts the buffers of the connection; call it between commands. May end any connection. */
+/* See dkv_redis_port. */
+bool dkv_plain_may_push(dkv_redis_session *s, size_t len);
+
+/* Counts the buffers of the connection. */
+void dkv_plain_count(dkv_plain_connection *c);
+
+/* The same, and applies the rules; call it between commands. May end any connection. */
 void dkv_plain_account(dkv_plain_connection *c);
 
 /* Closes the connection. The next dkv_plain_flush frees it, if it is active. */
@@ -352,9 +365,22 @@ bool dkv_plain_hand_over(dkv_plain_connection *c);
  * that must wait for c->socket.needed bytes, or for the check of a password. */
 bool dkv_plain_http(dkv_plain_connection *c);
 
+/* ---- waiting.c ---- */
+
+/* See dkv_redis_port. */
+void dkv_plain_wake_session(dkv_redis_session *s);
+void dkv_plain_look_out(dkv_redis_session *s, dkv_redis_lookout *lookout,
+                        const dkv_request *request);
+void dkv_plain_set_alarm(dkv_redis_session *s, uint64_t ms);
+bool dkv_plain_is_ending(dkv_redis_session *s);
+
+/* Activates the connections whose pop has timed out, and notes when a pop last got an item. */
+void dkv_plain_ring_alarms(dkv_plain *plain);
+
 /* ---- requests.c, facts.c, pages.c: see dkv_redis_port ---- */
 
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked);
+void dkv_plain_broadcast(dkv_redis_session *s, uint64_t id, const dkv_publication *publication);
 
 dkv_redis_now dkv_plain_now(dkv_redis_session *s);
 bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char *why);

@@ -130,3 +130,14 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     if (!writes && c->requests > earlier) plain->redis.work_bytes += c->expected_len;
     return true;
 }
+
+void dkv_plain_broadcast(dkv_redis_session *s, uint64_t id, const dkv_publication *publication) {
+    static const dkv_front_end front_end = {.reply = on_reply};
+    dkv_plain_connection *c = dkv_plain_of(s);
+    dkv_plain_writers_note(c, false);
+    c->requests++;
+    c->plain->requests++;
+    dkv_host_broadcast(c->plain->host,
+                       (dkv_running){.front_end = &front_end, .client = c, .id = id}, &c->caller,
+                       publication);
+}

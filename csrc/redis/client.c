@@ -16,6 +16,13 @@ bool dkv_redis_echo(session *s, dkv_args args) {
 
 bool dkv_redis_ping(session *s, dkv_args args) {
     if (args.n > 2) return dkv_redis_fail_arity(s, "ping");
+    if (dkv_redis_only_listens(s)) {
+        dkv_redis_begin(s);
+        dkv_redis_array(s, 2);
+        dkv_redis_text(s, "pong");
+        dkv_redis_bytes(s, args.n == 2 ? args.at[1] : (dkv_slice){0});
+        return true;
+    }
     if (args.n == 2) return dkv_redis_echo(s, args);
     dkv_redis_begin(s);
     dkv_redis_status(s, "PONG");
@@ -40,6 +47,7 @@ bool dkv_redis_reset(session *s, dkv_args args) {
     if (s->has_logged_in)
         return dkv_redis_fail(s, "ERR RESET cannot undo a login: open a new connection instead");
     dkv_redis_multi_end(s);
+    dkv_redis_channels_end(s);
     s->database = 0;
     s->protocol = 2;
     s->name.len = 0;
@@ -175,19 +183,23 @@ static const char *user_of(const session *s) {
     return s->caller && s->caller->name[0] ? s->caller->name : "default";
 }
 
+static const char *flag_of(const session *s) {
+    return s->queue.is_open ? "x" : s->pop ? "b" : s->subscriber.bytes ? "P" : "N";
+}
+
 #define WHOLE(buf) (int)(buf).len, (buf).len ? (const char *)(buf).data : ""
 
 static void print_client(session *s, dkv_buf *text, const session *one, uint64_t now_ms) {
-    dkv_redis_print(s, text,
-                    "id=%" PRIu64 " addr=%s name=%.*s age=%" PRIu64
-                    " idle=0 flags=%s db=%u sub=0 psub=0 multi=%d qbuf=0 qbuf-free=0 argv-mem=0 "
-                    "obl=0 oll=0 omem=%zu tot-mem=%zu user=%s resp=%u lib-name=%.*s lib-ver=%.*s\n",
-                    one->number, one->caller ? one->caller->address : "", WHOLE(one->name),
-                    now_ms > one->since_ms ? (now_ms - one->since_ms) / 1000 : 0,
-                    one->queue.is_open ? "x" : "N", one->database,
-                    one->queue.is_open ? (int)one->queue.n : -1, one->out.len,
-                    dkv_redis_memory(one), user_of(one), one->protocol, WHOLE(one->library),
-                    WHOLE(one->library_version));
+    dkv_redis_print(
+        s, text,
+        "id=%" PRIu64 " addr=%s name=%.*s age=%" PRIu64
+        " idle=0 flags=%s db=%u sub=%zu psub=%zu multi=%d qbuf=0 qbuf-free=0 argv-mem=0 "
+        "obl=0 oll=0 omem=%zu tot-mem=%zu user=%s resp=%u lib-name=%.*s lib-ver=%.*s\n",
+        one->number, one->caller ? one->caller->address : "", WHOLE(one->name),
+        now_ms > one->since_ms ? (now_ms - one->since_ms) / 1000 : 0, flag_of(one), one->database,
+        one->subscriber.entries[DKV_CHANNEL].len, one->subscriber.entries[DKV_CHANNEL_PATTERN].len,
+        one->queue.is_open ? (int)one->queue.n : -1, one->out.len, dkv_redis_memory(one),
+        user_of(one), one->protocol, WHOLE(one->library), WHOLE(one->library_version));
 }
 
 static bool answer_lines(session *s, dkv_buf *text) {
@@ -207,7 +219,8 @@ static bool get_info(session *s, dkv_args args) {
 /* CLIENT LIST [TYPE type | ID id ...]: whether it asks for this client. */
 static bool is_listed(dkv_args args, const session *one) {
     int64_t number;
-    if (dkv_redis_has(args, 2, "TYPE")) return dkv_redis_has(args, 3, "normal");
+    const char *type = one->subscriber.bytes ? "pubsub" : "normal";
+    if (dkv_redis_has(args, 2, "TYPE")) return dkv_redis_has(args, 3, type);
     for (size_t i = 3; i < args.n; i++) {
         if (dkv_slice_is_number(args.at[i], &number) && (uint64_t)number == one->number)
             return true;

@@ -18,6 +18,7 @@ enum {
     BARRIER = DKV_REDIS_IS_BARRIER,
     FASTER = DKV_REDIS_IS_FASTER,
     SCRIPT = DKV_REDIS_NAMES_SCRIPT,
+    SUBSCRIBERS = DKV_REDIS_IS_FOR_SUBSCRIBERS,
 };
 
 /* Those with a key_step also have a row in value/table.c, which serves if they name only one key,
@@ -44,17 +45,26 @@ static const dkv_redis_own owns[] = {
     {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER},
     {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER},
     {"multi", dkv_redis_multi, 1, 0, IMMEDIATE},
-    {"ping", dkv_redis_ping, -1, 0, 0},
-    {"quit", dkv_redis_quit, -1, 0, IMMEDIATE | STRANGERS},
+    {"ping", dkv_redis_ping, -1, 0, SUBSCRIBERS},
+    {"psubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS},
+    {"publish", dkv_redis_publish, 3, 0, 0},
+    {"pubsub", dkv_redis_pubsub, -2, 0, 0},
+    {"punsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS},
+    {"quit", dkv_redis_quit, -1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS},
     {"readonly", accept, 1, 0, 0},
     {"readwrite", accept, 1, 0, 0},
-    {"reset", dkv_redis_reset, 1, 0, IMMEDIATE | STRANGERS},
+    {"reset", dkv_redis_reset, 1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS},
     {"scan", dkv_redis_scan, -2, 0, BARRIER},
     {"script", dkv_redis_script, -2, 0, BARRIER},
     {"select", dkv_redis_select, 2, 0, BARRIER},
+    {"spublish", dkv_redis_publish, 3, 0, 0},
+    {"ssubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS},
+    {"subscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS},
+    {"sunsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS},
     {"time", dkv_redis_time, 1, 0, 0},
     {"touch", dkv_redis_exists, -2, 1, BARRIER},
     {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER},
+    {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS},
     {"unwatch", dkv_redis_unwatch, 1, 0, 0},
     {"wait", dkv_redis_wait_for, 3, 0, 0},
     {"watch", dkv_redis_watch_key, -2, 1, IMMEDIATE},
@@ -124,8 +134,13 @@ bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     bool is_for_strangers = found->own && found->own->flags & STRANGERS;
     if (s->is_stranger && !is_for_strangers) return dkv_redis_refuse_stranger(s);
     if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
-    return !found->fits &&
-           dkv_redis_fail_arity(s, found->own ? found->own->name : found->row->name);
+    const char *name = found->own ? found->own->name : found->row->name;
+    if (!found->fits) return dkv_redis_fail_arity(s, name);
+    return dkv_redis_only_listens(s) && !(found->own && found->own->flags & SUBSCRIBERS) &&
+           dkv_redis_fail(s,
+                          "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / "
+                          "QUIT / RESET are allowed in this context",
+                          name);
 }
 
 /* KEYS and SCAN. */
@@ -160,6 +175,8 @@ static bool may_run_own(session *s, const dkv_redis_command *found, char *why) {
     dkv_args args = found->args;
     dkv_slice all = {0};
     if (own->begin == dkv_redis_keys || own->begin == dkv_redis_scan) return may_list(s, args, why);
+    if (own->begin == dkv_redis_publish)
+        return dkv_redis_may(s, DKV_REDIS_PUBLISHES, args.at[1], why);
     if (own->begin == dkv_redis_dbsize) {
         return dkv_redis_may_count(s, s->database) || dkv_redis_may(s, DKV_REDIS_LISTS, all, why);
     }

@@ -31,8 +31,8 @@ bool dkv_redis_info(session *s, dkv_args args) {
                         DKV_REDIS_VERSION, DKV_VERSION, facts.uptime_s);
     }
     if (begin_section(s, &text, args, "Clients")) {
-        dkv_redis_print(s, &text, "connected_clients:%u\r\nblocked_clients:0\r\n",
-                        s->redis->n_sessions);
+        dkv_redis_print(s, &text, "connected_clients:%u\r\nblocked_clients:%" PRIu64 "\r\n",
+                        s->redis->n_sessions, s->redis->pops.n_sleepers);
     }
     if (begin_section(s, &text, args, "Memory")) {
         dkv_redis_print(s, &text,

@@ -2,6 +2,7 @@
  *
  *   answers.c    encodes answers, and brings them into the order of the commands
  *   scripts.c    the scripts that a node remembers, and those without a key
+ *   roster.c     sessions that wait for something with a name
  *   requests.c   requests for one key, transactions, and their replies
  *   many.c       commands for many keys, such as MGET and SCAN
  *   multi.c      MULTI, WATCH and their relatives
@@ -9,6 +10,8 @@
  *   info.c       commands about the node
  *   cluster.c    CLUSTER
  *   refused.c    why dkv lacks some commands
+ *   channels.c   SUBSCRIBE, PUBLISH and their relatives
+ *   pops.c       BLPOP and its relatives
  *   commands.c   the table of the commands above; all others are in value/table.c
  *   survey.c     decides how the commands after EXEC run
  *   exec.c       runs the commands after EXEC
@@ -24,6 +27,10 @@
 #define DKV_REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
 #define DKV_REDIS_NO_INTEGER "ERR value is not an integer or out of range"
 #define DKV_REDIS_SYNTAX "ERR syntax error"
+
+/* Bits in the ids of requests that have no slot. */
+#define DKV_REDIS_LISTENS (UINT64_C(1) << 56)
+#define DKV_REDIS_POPS (UINT64_C(1) << 57)
 
 /* The arguments of "%.*s" for the beginning of a slice. */
 #define DKV_REDIS_QUOTED(slice) \
@@ -50,6 +57,7 @@ enum {
  has a row in value/table.c, or is SELECT, its MULTI is not atomic */
     DKV_REDIS_IS_FASTER = 16, /* than its row in value/table.c, if it is alone */
     DKV_REDIS_NAMES_SCRIPT = 32,
+    DKV_REDIS_IS_FOR_SUBSCRIBERS = 128, /* also in RESP 2 */
 };
 
 /* What a node has seen of a script that declares at most one key. */
@@ -101,6 +109,7 @@ typedef enum dkv_redis_slot_kind {
     DKV_REDIS_KNOWN,      /* there is no request */
     DKV_REDIS_VALUE,      /* a get */
     DKV_REDIS_OK,         /* a put */
+    DKV_REDIS_RECEIVERS,  /* a publication */
     DKV_REDIS_ANSWERS,    /* a batch */
     DKV_REDIS_WATCHING,   /* one key of a WATCH */
     DKV_REDIS_HEAD, /* EXEC: the head of its array, if the batch has run */
@@ -191,6 +200,10 @@ static inline bool dkv_redis_may_go_on(dkv_redis_session *s) {
     if (!s->redis->port->may_go_on || s->redis->port->may_go_on(s)) return true;
     s->waits = DKV_REDIS_AWAITS_OWNER;
     return false;
+}
+
+static inline void dkv_redis_wake(dkv_redis_session *s) {
+    if (s->redis->port->wake) s->redis->port->wake(s);
 }
 
 /* If an answer is missing, the client takes each later one for the answer to another command. */
@@ -368,6 +381,38 @@ bool dkv_redis_refuse_stranger(dkv_redis_session *s);
 dkv_redis_begin_command dkv_redis_info, dkv_redis_config, dkv_redis_time, dkv_redis_wait_for;
 dkv_redis_begin_command dkv_redis_cluster;
 dkv_redis_begin_command dkv_redis_refuse_unknown;
+
+/* ---- channels.c ---- */
+
+dkv_redis_begin_command dkv_redis_subscribe, dkv_redis_unsubscribe, dkv_redis_publish,
+    dkv_redis_pubsub;
+
+/* Whether the client takes every array for a publication, so that few commands are allowed. */
+static inline bool dkv_redis_only_listens(const dkv_redis_session *s) {
+    return s->subscriber.bytes && s->protocol == 2;
+}
+
+void dkv_redis_listen_reply(dkv_redis_session *s, const dkv_reply *reply);
+
+/* Moves the publications that have waited to `out`, if the answers before them are complete. */
+void dkv_redis_empty_inbox(dkv_redis_session *s);
+
+/* Ends all subscriptions. */
+void dkv_redis_channels_end(dkv_redis_session *s);
+
+/* ---- pops.c ---- */
+
+/* Whether the command is one of these. After EXEC, it does not block all the same. */
+bool dkv_redis_is_blocking(const dkv_redis_command *command);
+
+/* Returns false if the command must wait. */
+bool dkv_redis_pop_begin(dkv_redis_session *s, const dkv_redis_command *command);
+
+/* Goes on with s->pop, or ends it. Returns false if it must wait. */
+bool dkv_redis_pop_continue(dkv_redis_session *s);
+
+void dkv_redis_pop_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+void dkv_redis_pop_end(dkv_redis_session *s);
 
 /* ---- commands.c ---- */
 

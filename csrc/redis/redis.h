@@ -17,6 +17,8 @@
 
 #include "model/request.h"
 #include "model/user.h"
+#include "redis/channels.h"
+#include "redis/pops.h"
 #include "value/value.h"
 #include "wire/resp.h"
 
@@ -39,8 +41,10 @@ typedef enum dkv_redis_right {
     DKV_REDIS_READS = 1,
     DKV_REDIS_WRITES = 2,
     DKV_REDIS_RUNS_SCRIPTS = 4,
-    DKV_REDIS_LISTS = 8,   /* only alone */
-    DKV_REDIS_CLEARS = 16, /* only alone */
+    DKV_REDIS_LISTS = 8,       /* only alone */
+    DKV_REDIS_CLEARS = 16,     /* only alone */
+    DKV_REDIS_SUBSCRIBES = 32, /* only alone, like the next one; the key is a channel */
+    DKV_REDIS_PUBLISHES = 64,
 } dkv_redis_right;
 
 typedef enum dkv_redis_login {
@@ -121,6 +125,21 @@ typedef struct dkv_redis_port {
     dkv_redis_server *(*list_servers)(dkv_redis_session *s, unsigned *n);
     /* Counts a MULTI that is not atomic. NULL: nobody does. */
     void (*count_batch)(dkv_redis_session *s);
+
+    /* Passes a DKV_EVENT_BROADCAST to the node, like `submit`. NULL: there are no channels. */
+    void (*broadcast)(dkv_redis_session *s, uint64_t id, const dkv_publication *publication);
+    /* Whether there is room for a publication of `len` bytes. If not, the session is broken. A step
+     * of the node may call this and the next function. NULL: always. */
+    bool (*may_push)(dkv_redis_session *s, size_t len);
+    /* The session has something to send, or must run, although its client has done nothing. */
+    void (*wake)(dkv_redis_session *s);
+    /* Passes a WAIT to the node, which outlasts the session. The owner calls
+     * dkv_redis_lookout_reply once, perhaps at once. NULL, with the next one: pops do not block. */
+    void (*look_out)(dkv_redis_session *s, dkv_redis_lookout *lookout, const dkv_request *request);
+    /* The owner calls dkv_redis_alarm after this time. 0: it does not. */
+    void (*set_alarm)(dkv_redis_session *s, uint64_t ms);
+    /* Whether the client has closed its side, or the node stops. NULL: no. */
+    bool (*is_ending)(dkv_redis_session *s);
 } dkv_redis_port;
 
 /* The functions of script/script.h. The page is built without them. */
@@ -143,6 +162,8 @@ typedef struct dkv_redis {
     uint64_t n_begun; /* sessions since the start */
     dkv_resp_reader reader;
     struct dkv_redis_scripts *scripts; /* may be NULL */
+    dkv_redis_channels channels;
+    dkv_redis_pops pops;
 } dkv_redis;
 
 /* Why dkv_redis_run has returned. */
@@ -225,6 +246,10 @@ struct dkv_redis_session {
     unsigned n_stopped;              /* batches of which the node has run only a part */
     unsigned n_holding;              /* batches for whose reply all later commands wait */
     size_t many_bytes;               /* the memory of `many` */
+
+    dkv_redis_subscriber subscriber;
+    struct dkv_redis_pop *pop; /* a blocking pop that runs, or NULL */
+    size_t pop_bytes;          /* its memory */
 
     dkv_redis_watch watch;
     dkv_redis_queue queue;

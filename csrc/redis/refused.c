@@ -9,11 +9,7 @@ static const struct {
     const char *why;
 } refused[] = {
     {" FCALL FCALL_RO FUNCTION ", "dkv stores no functions: use EVAL"},
-    {" SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUNSUBSCRIBE PUBLISH SPUBLISH "
-     "PUBSUB MONITOR ",
-     "dkv passes no messages between clients: use a message broker, such as Redis or NATS"},
-    {" BLPOP BRPOP BLMOVE BLMPOP BRPOPLPUSH BZPOPMIN BZPOPMAX BZMPOP ",
-     "dkv has no commands that block: use the one without the B, and try again later"},
+    {" MONITOR ", "no node sees all commands: `dkv watch` shows what the cluster does"},
     {" XADD XREAD XREADGROUP XRANGE XREVRANGE XLEN XACK XDEL XGROUP XTRIM XINFO XPENDING XCLAIM "
      "XAUTOCLAIM ",
      "dkv has no streams: use a message broker, such as Redis or NATS"},

@@ -329,6 +329,9 @@ static int put_reply(session *s, dkv_redis_slot *slot, const dkv_reply *reply, d
     switch (slot->kind) {
     case DKV_REDIS_VALUE: return put_value(s, slot, reply, to);
     case DKV_REDIS_OK: return put_ok(s, slot, reply, to);
+    case DKV_REDIS_RECEIVERS:
+        return reply->err ? put_failure(s, slot, reply, to)
+                          : dkv_resp_put_number(to, ':', reply->number);
     case DKV_REDIS_ANSWERS: return keep_answers(s, slot, reply);
     case DKV_REDIS_HEAD: return put_head(s, slot, reply, to);
     case DKV_REDIS_WATCHING: return put_watching(s, slot, reply, to);

@@ -4,10 +4,12 @@
  *
  *   state               what is true in it                    what it does
  *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
- *   many                no slot is due; all replies are its   asks for more keys or pages
+ *   pop                 no slot is due; all replies are its   takes an item, or sleeps
+ *   many                the same                              asks for more keys or pages
  *   watch.n_asked > 0   the last slots are those of WATCH     waits for the replies
  *   n_holding > 0       a request may touch any key           waits for the reply
  *   exec                the queue is closed                   begins the commands after EXEC
+ *   inbox has bytes     answers are due                       waits for them
  *   refuses             no command that is read will run      answers with errors
  *   is_skipping         a part of a command was used          skips the rest, then answers
  *   otherwise                                                 begins or queues the next command */
@@ -46,6 +48,8 @@ void dkv_redis_session_end(session *s) {
     dkv_redis_exec_end(s);
     dkv_redis_multi_end(s);
     if (s->many) dkv_redis_many_give_up(s);
+    dkv_redis_pop_end(s);
+    dkv_redis_channels_end(s);
     dkv_buf_free(&s->out);
     s->held_bytes = s->many_bytes = 0;
 }
@@ -66,7 +70,8 @@ void dkv_redis_free(dkv_redis *redis) {
 }
 
 bool dkv_redis_is_idle(const session *s) {
-    return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused;
+    return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused && !s->pop &&
+           !s->subscriber.inbox.len;
 }
 
 void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
@@ -75,7 +80,11 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     if (s->has_ended) return;
     s->redis->work_bytes += reply->value.len;
     if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
-    if (s->many) {
+    if (id & DKV_REDIS_LISTENS) {
+        dkv_redis_listen_reply(s, reply);
+    } else if (id & DKV_REDIS_POPS) {
+        dkv_redis_pop_reply(s, id, reply);
+    } else if (s->many) {
         dkv_redis_many_reply(s, id, reply);
     } else {
         dkv_redis_slot_reply(s, id, reply);
@@ -113,7 +122,7 @@ static size_t gather(session *s, dkv_redis_batch *batch, dkv_slice in) {
                      batch->commands.len + reader->len + next.source.len <= GATHERED_BYTES &&
                      !dkv_redis_must_wait(s, next.key, dkv_redis_rights_of(next.row)) &&
                      dkv_redis_may_join(s, batch->rights, &next);
-        if (!joins) break;
+        if (!joins || dkv_redis_is_blocking(&next)) break;
         dkv_redis_batch_add(s, batch, &next);
         advance(&left, reader->len);
     }
@@ -136,7 +145,8 @@ static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice 
 static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
     dkv_request request;
     s->has_more = rest->len;
-    if (!s->is_stranger && !s->queue.is_open && dkv_redis_is_plain(args, &request)) {
+    bool is_free = !s->is_stranger && !s->queue.is_open && !dkv_redis_only_listens(s);
+    if (is_free && dkv_redis_is_plain(args, &request)) {
         return dkv_redis_send_plain(s, &request);
     }
     dkv_redis_command command = dkv_redis_find(s, args);
@@ -144,6 +154,9 @@ static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
     bool is_immediate = command.own && command.own->flags & DKV_REDIS_IS_IMMEDIATE;
     if (s->queue.is_open && !is_immediate) {
         return dkv_redis_refuse_forbidden(s, &command) || dkv_redis_enqueue(s, args);
+    }
+    if (dkv_redis_is_blocking(&command) && s->redis->port->look_out) {
+        return dkv_redis_pop_begin(s, &command);
     }
     if (dkv_redis_is_for_batch(&command)) return begin_batch(s, &command, rest);
     return dkv_redis_perform(s, &command);
@@ -271,10 +284,13 @@ static bool read_next(session *s, dkv_slice *in) {
 static bool step(session *s, dkv_slice *in) {
     s->waits = DKV_REDIS_AWAITS_ANSWER;
     if (!dkv_redis_resend(s)) return false;
+    if (s->subscriber.inbox.len) dkv_redis_empty_inbox(s);
+    if (s->pop) return dkv_redis_pop_continue(s);
     if (s->many) return dkv_redis_many_continue(s);
     if (s->watch.n_asked || s->n_holding) return false;
     if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
     if (s->exec) return dkv_redis_exec_step(s);
+    if (s->subscriber.inbox.len) return false;
     if (!s->n_refused) return read_next(s, in);
     answer_refused(s);
     return true;

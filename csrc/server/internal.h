@@ -19,6 +19,9 @@
 /* Ends a round. Returns true if the next one must not wait. */
 bool dkv_host_end_round(dkv_host *host);
 
+/* When the next round is due at the latest. */
+int64_t dkv_host_next_timer(const dkv_host *host);
+
 /* ---- plain_thread.c ---- */
 
 /* Listens on `address`. Errors and `why` are those of dkv_host_new. *out is owned by the caller. */

@@ -40,8 +40,7 @@ static int64_t min(int64_t a, int64_t b) {
 static bool run_until(dkv_host *host, bool (*done)(const dkv_host *), int64_t until_ns) {
     bool more = true;
     while (!host->failure && !done(host) && host->now_ns < until_ns) {
-        int64_t next_ns =
-            min(dkv_node_next_timer(host->node), host->now_ns + dkv_ns_of_ms(WAIT_MS));
+        int64_t next_ns = min(dkv_host_next_timer(host), host->now_ns + dkv_ns_of_ms(WAIT_MS));
         more = run_round(host, more ? 0 : min(until_ns, next_ns));
     }
     return !host->failure && done(host);
@@ -53,6 +52,22 @@ static bool is_stop_requested(const dkv_host *host) {
 
 static bool is_idle(const dkv_host *host) {
     return dkv_node_idle(host->node) && host->jobs_in_flight == 0 && !host->paused;
+}
+
+static bool has_taken_items(const dkv_host *host) {
+    return !host->redis->pops.n_taking && host->redis->pops.n_taken == host->plain->n_taken_items;
+}
+
+static bool has_stayed(const dkv_host *host) {
+    return host->now_ns >= host->plain->stays_until_ns;
+}
+
+/* Blocking pops take no more items, and their clients get time to note those that they have. */
+static void pause_pops(dkv_host *host) {
+    host->redis->pops.is_paused = true;
+    dkv_host_refresh_clock(host);
+    run_until(host, has_taken_items, host->now_ns + dkv_ns_of_ms(STOP_REDIS_MS));
+    run_until(host, has_stayed, host->plain->stays_until_ns);
 }
 
 static bool has_served_redis(const dkv_host *host) {
@@ -88,6 +103,7 @@ static void close_store(dkv_host *host) {
 static void shut_down(dkv_host *host) {
     dkv_host_log(host, DKV_LOG_INFO, "stopping", "stopping: answering the requests in flight");
     dkv_watches_finish(host);
+    if (host->plain) pause_pops(host);
     if (host->plain) dkv_plain_finish(host->plain);
     dkv_host_refresh_clock(host);
     run_until(host, has_served_redis, host->now_ns + dkv_ns_of_ms(STOP_REDIS_MS));

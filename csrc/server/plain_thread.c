@@ -141,7 +141,7 @@ static void handle_event(dkv_plain *plain, const struct epoll_event *event) {
 /* How long the thread may wait. The owner thread takes care of timers that were set before it began
  * to wait; this one of those that it has set since then, and of writers that wait. */
 static int timer_ms(const dkv_host *host) {
-    int64_t next_ns = dkv_node_next_timer(host->node);
+    int64_t next_ns = dkv_host_next_timer(host);
     const dkv_plain_writers *writers = &host->plain->writers;
     if (next_ns >= host->waits_until_ns) next_ns = INT64_MAX;
     if (!writers->is_watched && writers->due_ns < next_ns) next_ns = writers->due_ns;
@@ -237,6 +237,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->epoll = plain->wakes = plain->writers.epoll = -1;
         err = open_all(plain, address);
         if (!err) {
+            host->redis = &plain->redis;
             *out = plain;
             return DKV_OK;
         }
@@ -280,6 +281,8 @@ void dkv_plain_del(dkv_plain *plain) {
     if (plain->epoll >= 0) close(plain->epoll);
     if (plain->writers.epoll >= 0) close(plain->writers.epoll);
     if (plain->wakes >= 0) close(plain->wakes);
+    plain->host->redis = NULL;
+    dkv_timers_free(&plain->alarms);
     dkv_buf_free(&plain->spare);
     dkv_redis_free(&plain->redis);
     free(plain->taken);

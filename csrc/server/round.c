@@ -36,3 +36,9 @@ bool dkv_host_end_round(dkv_host *host) {
     bool ended = host->plain && host->plain->native.active;
     return resumed || ended || jobs_left || synced || answered;
 }
+
+int64_t dkv_host_next_timer(const dkv_host *host) {
+    int64_t node_ns = dkv_node_next_timer(host->node);
+    int64_t alarm_ns = host->plain ? dkv_timers_next(&host->plain->alarms) : INT64_MAX;
+    return alarm_ns < node_ns ? alarm_ns : node_ns;
+}

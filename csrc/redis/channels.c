@@ -1,0 +1,364 @@
+/* SUBSCRIBE, PUBLISH and their relatives, see channels.h. */
+#include <stdlib.h>
+
+#include "base/glob.h"
+#include "redis/internal.h"
+
+#define LONG_NAME "ERR the name of a channel or a pattern has at most 1,024 bytes"
+#define NO_CHANNELS "ERR this port has no channels"
+#define PUSH_BYTES 96u /* of a publication for a client, without its three strings */
+
+typedef dkv_redis_session session;
+
+static const struct {
+    const char *subscribe, *unsubscribe, *message;
+} words[] = {
+    [DKV_CHANNEL] = {"subscribe", "unsubscribe", "message"},
+    [DKV_CHANNEL_PATTERN] = {"psubscribe", "punsubscribe", "pmessage"},
+    [DKV_CHANNEL_SHARDED] = {"ssubscribe", "sunsubscribe", "smessage"},
+};
+
+static dkv_channel_kind kind_of(dkv_args args) {
+    dkv_channel_kind kind = DKV_CHANNEL;
+    while (!dkv_redis_has(args, 0, words[kind].subscribe) &&
+           !dkv_redis_has(args, 0, words[kind].unsubscribe)) {
+        kind++;
+    }
+    return kind;
+}
+
+static dkv_rosters *table_of(const session *s, dkv_channel_kind kind) {
+    return &s->redis->channels.tables[kind];
+}
+
+/* The beginning of all channels that the name stands for. */
+static dkv_slice start_of(dkv_channel_kind kind, dkv_slice name) {
+    if (kind == DKV_CHANNEL_PATTERN) name.len = dkv_glob_prefix(name);
+    return name;
+}
+
+static int put_head(const session *s, dkv_buf *to, int64_t n, const char *word) {
+    int err = dkv_resp_put_number(to, s->protocol == 3 ? '>' : '*', n);
+    return err ? err : dkv_resp_put_string(to, dkv_slice_of(word));
+}
+
+/* ---- subscriptions ---- */
+
+static dkv_roster_entry *find(const session *s, dkv_channel_kind kind, dkv_slice name) {
+    const dkv_roster *roster = dkv_rosters_find(table_of(s, kind), name);
+    return roster ? dkv_map_get(&s->subscriber.entries[kind], roster->number) : NULL;
+}
+
+static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
+    dkv_roster_entry *entry = calloc(1, sizeof *entry);
+    if (!entry || dkv_rosters_add(table_of(s, kind), name, entry, s->redis->rand) ||
+        dkv_map_set(&s->subscriber.entries[kind], entry->roster->number, entry)) {
+        if (entry) dkv_rosters_remove(table_of(s, kind), entry);
+        free(entry);
+        s->is_broken = true;
+        return;
+    }
+    entry->session = s;
+    s->subscriber.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
+    s->redis->channels.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
+    s->redis->channels.n_subscriptions++;
+}
+
+static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {
+    dkv_map *entries = &s->subscriber.entries[kind];
+    s->subscriber.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
+    s->redis->channels.bytes -= DKV_ROSTER_ENTRY_BYTES + entry->roster->name.len;
+    s->redis->channels.n_subscriptions--;
+    dkv_map_remove(entries, entry->roster->number);
+    if (!entries->len) dkv_map_free(entries);
+    dkv_rosters_remove(table_of(s, kind), entry);
+    free(entry);
+}
+
+/* `name` is NULL if there is none. `ending`: subscriptions that no longer count. */
+static void confirm(session *s, dkv_channel_kind kind, const char *word, const dkv_slice *name,
+                    size_t ending) {
+    const dkv_map *entries = s->subscriber.entries;
+    size_t n = entries[DKV_CHANNEL].len + entries[DKV_CHANNEL_PATTERN].len;
+    if (kind == DKV_CHANNEL_SHARDED) n = entries[kind].len;
+    s->redis->work_bytes += DKV_ROSTER_ENTRY_BYTES;
+    dkv_redis_check(s, put_head(s, s->to, 3, word));
+    if (name) {
+        dkv_redis_bytes(s, *name);
+    } else {
+        dkv_redis_null(s);
+    }
+    dkv_redis_number(s, (int64_t)(n - ending));
+}
+
+static void drop_all(session *s, dkv_channel_kind kind, bool confirms) {
+    const dkv_map *entries = &s->subscriber.entries[kind];
+    for (size_t i = 0; entries->len;) {
+        dkv_roster_entry *entry = entries->slots[i].value;
+        if (entry && confirms) confirm(s, kind, words[kind].unsubscribe, &entry->roster->name, 1);
+        if (entry) drop(s, kind, entry); /* another one may take this slot */
+        i += !entry;
+    }
+}
+
+void dkv_redis_channels_end(session *s) {
+    for (dkv_channel_kind kind = 0; kind < DKV_CHANNEL_KINDS; kind++) drop_all(s, kind, false);
+    dkv_buf_free(&s->subscriber.inbox);
+    dkv_buf_free(&s->subscriber.refusal);
+}
+
+/* Answers with an error unless the client may have all these subscriptions. Returns true if it did.
+ */
+static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
+    char why[DKV_DETAIL_MAX];
+    size_t bytes = 0, pattern_bytes = table_of(s, DKV_CHANNEL_PATTERN)->name_bytes;
+    for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
+        if (name->len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
+        if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, *name), why)) {
+            return dkv_redis_fail(s, "NOPERM %s", why);
+        }
+        if (!find(s, kind, *name)) bytes += DKV_ROSTER_ENTRY_BYTES + name->len;
+        if (kind == DKV_CHANNEL_PATTERN && !dkv_rosters_find(table_of(s, kind), *name)) {
+            pattern_bytes += name->len;
+        }
+    }
+    const char *excess = NULL;
+    if (pattern_bytes > DKV_PATTERN_BYTES_MAX) excess = "the patterns of this node need 64 KiB";
+    if (s->redis->channels.bytes + bytes > DKV_SUBSCRIBED_NODE_MAX) {
+        excess = "those of this node need 24 MiB";
+    }
+    if (s->subscriber.bytes + bytes > DKV_SUBSCRIBED_MAX) {
+        excess = "those of this connection need 16 MiB";
+    }
+    return excess && dkv_redis_fail(s, "OOM too many subscriptions: %s or more", excess);
+}
+
+/* Whether the node has said in this very call that it listens, or has refused. An earlier yes may
+ * be out of date. */
+static bool ask_to_listen(session *s) {
+    dkv_redis_subscriber *self = &s->subscriber;
+    if (!self->is_asking && !self->refusal.len) {
+        self->is_asking = true;
+        s->in_flight++;
+        s->redis->port->broadcast(s, DKV_REDIS_LISTENS, NULL);
+    }
+    return !self->is_asking;
+}
+
+void dkv_redis_listen_reply(session *s, const dkv_reply *reply) {
+    char text[DKV_REDIS_ERROR_MAX];
+    s->subscriber.is_asking = false;
+    if (!reply->err) return;
+    dkv_redis_describe(s, reply, false, text);
+    dkv_redis_check(s, dkv_buf_append(&s->subscriber.refusal, dkv_slice_of(text)));
+}
+
+static bool refuse_in_queue(session *s) {
+    return s->queue.is_open && dkv_redis_fail(s, "ERR Command not allowed inside a transaction");
+}
+
+bool dkv_redis_subscribe(session *s, dkv_args args) {
+    dkv_channel_kind kind = kind_of(args);
+    dkv_buf *refusal = &s->subscriber.refusal;
+    if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
+    if (refuse_in_queue(s)) return true;
+    if (!ask_to_listen(s)) return false;
+    if (refusal->len) {
+        dkv_redis_fail(s, "%.*s", (int)refusal->len, (const char *)refusal->data);
+        dkv_buf_free(refusal);
+    } else if (!refuse(s, kind, args)) {
+        dkv_redis_begin(s);
+        for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
+            if (!find(s, kind, *name)) add(s, kind, *name);
+            confirm(s, kind, words[kind].subscribe, name, 0);
+        }
+    }
+    return true;
+}
+
+bool dkv_redis_unsubscribe(session *s, dkv_args args) {
+    dkv_channel_kind kind = kind_of(args);
+    if (refuse_in_queue(s)) return true;
+    dkv_redis_begin(s);
+    if (args.n == 1 && !s->subscriber.entries[kind].len) {
+        confirm(s, kind, words[kind].unsubscribe, NULL, 0);
+    }
+    if (args.n == 1) drop_all(s, kind, true);
+    for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
+        dkv_roster_entry *entry = find(s, kind, *name);
+        if (entry) drop(s, kind, entry);
+        confirm(s, kind, words[kind].unsubscribe, name, 0);
+    }
+    return true;
+}
+
+/* ---- publishing ---- */
+
+/* It waits for all earlier commands. So subscribers find what the client has written before, and
+ * get its publications in order. */
+bool dkv_redis_publish(session *s, dkv_args args) {
+    dkv_publication publication = {args.at[1], args.at[2], s->database,
+                                   dkv_redis_has(args, 0, "SPUBLISH")};
+    if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
+    if (publication.channel.len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
+    if (dkv_redis_has_due(s)) return false;
+    uint64_t id = s->next_slot;
+    dkv_redis_slot *slot = dkv_redis_slot_add(s, DKV_REDIS_RECEIVERS);
+    if (!slot) return true;
+    slot->writes = true; /* no client may repeat the pipeline on its own */
+    s->n_writes++;
+    s->in_flight++;
+    s->redis->work_bytes += publication.payload.len + DKV_REDIS_COMMAND_BYTES;
+    s->redis->port->broadcast(s, id, &publication);
+    return true;
+}
+
+/* ---- delivering ---- */
+
+/* Whether `out` may end in the middle of an answer, or earlier answers are still to come. */
+static bool is_answering(const session *s) {
+    return dkv_redis_has_due(s) || s->many || s->exec || s->subscriber.inbox.len;
+}
+
+void dkv_redis_empty_inbox(session *s) {
+    if (!s->subscriber.inbox.len || s->many || s->exec || dkv_redis_has_due(s)) return;
+    dkv_redis_check(s, dkv_buf_append(&s->out, dkv_buf_slice(&s->subscriber.inbox)));
+    dkv_buf_free(&s->subscriber.inbox);
+}
+
+/* Returns false if the session does not get the publication. */
+static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_publication *p) {
+    const dkv_redis_port *port = s->redis->port;
+    char why[DKV_DETAIL_MAX];
+    size_t len = PUSH_BYTES + name.len + p->channel.len + p->payload.len;
+    if (s->closes || s->is_broken || !dkv_redis_has_database(s, p->database)) return false;
+    if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
+        s->closes = true;
+    } else if (port->may_push && !port->may_push(s, len)) {
+        s->redis->channels.n_slow++;
+        s->is_broken = true;
+    } else {
+        dkv_buf *to = is_answering(s) ? &s->subscriber.inbox : &s->out;
+        bool is_pattern = kind == DKV_CHANNEL_PATTERN;
+        s->is_broken = dkv_buf_reserve(to, len) ||
+                       put_head(s, to, 3 + is_pattern, words[kind].message) ||
+                       (is_pattern && dkv_resp_put_string(to, name)) ||
+                       dkv_resp_put_string(to, p->channel) || dkv_resp_put_string(to, p->payload);
+        s->redis->work_bytes += len;
+    }
+    dkv_redis_wake(s);
+    return !s->closes && !s->is_broken;
+}
+
+static uint32_t push_to_all(const dkv_roster *roster, dkv_channel_kind kind,
+                            const dkv_publication *publication) {
+    uint32_t n = 0;
+    for (const dkv_roster_entry *entry = roster ? roster->first : NULL; entry;
+         entry = entry->next) {
+        n += push(entry->session, kind, roster->name, publication);
+    }
+    return n;
+}
+
+uint32_t dkv_redis_deliver(dkv_redis *redis, const dkv_publication *publication) {
+    const dkv_rosters *tables = redis->channels.tables, *patterns = &tables[DKV_CHANNEL_PATTERN];
+    dkv_channel_kind kind = publication->is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL;
+    dkv_slice channel = publication->channel;
+    uint32_t n = push_to_all(dkv_rosters_find(&tables[kind], channel), kind, publication);
+    const dkv_roster *one = NULL;
+    for (size_t at = 0; kind == DKV_CHANNEL && (one = dkv_rosters_next(patterns, one, &at));) {
+        redis->work_bytes += one->name.len * channel.len;
+        if (dkv_glob_matches(one->name, channel)) {
+            n += push_to_all(one, DKV_CHANNEL_PATTERN, publication);
+        }
+    }
+    redis->channels.n_delivered += n;
+    return n;
+}
+
+void dkv_redis_miss(dkv_redis *redis) {
+    for (session *s = redis->sessions; s && redis->channels.bytes; s = s->next) {
+        if (!s->subscriber.bytes || s->closes) continue;
+        s->closes = true;
+        redis->channels.n_missing++;
+        dkv_redis_wake(s);
+    }
+}
+
+/* ---- PUBSUB: only about this node, as in Redis Cluster ---- */
+
+/* The subscribers in databases that this client may use. */
+static int64_t count_visible(session *s, const dkv_roster *roster) {
+    int64_t n = 0;
+    for (const dkv_roster_entry *entry = roster ? roster->first : NULL; entry;
+         entry = entry->next) {
+        n += dkv_redis_has_database(s, entry->session->database);
+        s->redis->work_bytes += sizeof *entry;
+    }
+    return n;
+}
+
+/* Returns the number of the names that match, and appends them to `list` unless it is NULL. */
+static size_t find_names(session *s, dkv_channel_kind kind, dkv_slice pattern, dkv_buf *list) {
+    const dkv_roster *one = NULL;
+    size_t n = 0;
+    for (size_t at = 0; (one = dkv_rosters_next(table_of(s, kind), one, &at));) {
+        s->redis->work_bytes += pattern.len * one->name.len;
+        if (!dkv_glob_matches(pattern, one->name) || !count_visible(s, one)) continue;
+        if (list) dkv_redis_check(s, dkv_resp_put_string(list, one->name));
+        n++;
+    }
+    return n;
+}
+
+static bool list_channels(session *s, dkv_channel_kind kind, dkv_args args) {
+    char why[DKV_DETAIL_MAX];
+    dkv_slice pattern = args.n == 3 ? args.at[2] : dkv_slice_of("*");
+    if (pattern.len > 64) return dkv_redis_fail(s, "ERR this pattern has at most 64 bytes");
+    if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(DKV_CHANNEL_PATTERN, pattern), why)) {
+        return dkv_redis_fail(s, "NOPERM %s", why);
+    }
+    dkv_buf list = {0};
+    size_t n = find_names(s, kind, pattern, &list);
+    dkv_redis_begin(s);
+    dkv_redis_array(s, n);
+    dkv_redis_check(s, dkv_buf_append(s->to, dkv_buf_slice(&list)));
+    dkv_buf_free(&list);
+    return true;
+}
+
+static bool count_subscribers(session *s, dkv_channel_kind kind, dkv_args args) {
+    char why[DKV_DETAIL_MAX];
+    for (size_t i = 2; i < args.n; i++) {
+        if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, args.at[i], why)) {
+            return dkv_redis_fail(s, "NOPERM %s", why);
+        }
+    }
+    dkv_redis_begin(s);
+    dkv_redis_array(s, 2 * (args.n - 2));
+    for (size_t i = 2; i < args.n; i++) {
+        dkv_redis_bytes(s, args.at[i]);
+        dkv_redis_number(s, count_visible(s, dkv_rosters_find(table_of(s, kind), args.at[i])));
+    }
+    return true;
+}
+
+bool dkv_redis_pubsub(session *s, dkv_args args) {
+    if (dkv_redis_has(args, 1, "NUMSUB")) return count_subscribers(s, DKV_CHANNEL, args);
+    if (dkv_redis_has(args, 1, "SHARDNUMSUB")) {
+        return count_subscribers(s, DKV_CHANNEL_SHARDED, args);
+    }
+    bool is_sharded = dkv_redis_has(args, 1, "SHARDCHANNELS");
+    if (is_sharded || dkv_redis_has(args, 1, "CHANNELS")) {
+        if (args.n > 3) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+        return list_channels(s, is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL, args);
+    }
+    if (!dkv_redis_has(args, 1, "NUMPAT")) {
+        return dkv_redis_fail_subcommand(
+            s, args, "PUBSUB has CHANNELS, NUMPAT, NUMSUB, SHARDCHANNELS and SHARDNUMSUB.");
+    }
+    if (args.n > 2) return dkv_redis_fail_arity(s, "pubsub|numpat");
+    dkv_redis_begin(s);
+    dkv_redis_number(s, (int64_t)find_names(s, DKV_CHANNEL_PATTERN, dkv_slice_of("*"), NULL));
+    return true;
+}
