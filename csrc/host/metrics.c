@@ -49,7 +49,7 @@ const dkv_metric dkv_metrics[] = {
      "MULTIs of Redis clients that were not atomic", OF(redis_batches)},
     {"blocked_clients", DKV_METRIC_GAUGE, "connections",
      "Redis clients that wait in a blocking pop", OF(pops.n_sleepers)},
-    {"subscriptions", DKV_METRIC_GAUGE, "subscriptions",
+    {"channel_subscriptions", DKV_METRIC_GAUGE, "subscriptions",
      "channels and patterns of its Redis clients", OF(channels.n_subscriptions)},
     {"published", DKV_METRIC_COUNTER, "messages", "messages that its clients have published",
      OF(node.published)},

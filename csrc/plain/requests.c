@@ -105,7 +105,8 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     if (fetches && joins_long_readers(c)) return false;
     dkv_request request = *asked;
     request.level = level_of(plain, asked);
-    request.awaits_all = (request.op == DKV_OP_COMMAND || request.op == DKV_OP_TRANSACTION) && plain->write_level == DKV_LEVEL_DEFAULT;
+    request.awaits_all = (request.op == DKV_OP_COMMAND || request.op == DKV_OP_TRANSACTION) &&
+                         plain->write_level == DKV_LEVEL_DEFAULT;
     request.trusts_one = request.op == DKV_OP_QUERY && request.level == DKV_LEVEL_ONE;
     request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
     request.wait_ms = DKV_PLAIN_WAIT_MS;

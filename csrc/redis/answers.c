@@ -18,7 +18,8 @@ size_t dkv_redis_memory(const session *s) {
 /* ---- batches ---- */
 
 void dkv_redis_batch_count(session *s, dkv_redis_batch *batch) {
-    size_t memory = sizeof *batch + batch->key.cap + batch->commands.cap + batch->conditions.cap + batch->answers.cap;
+    size_t memory = sizeof *batch + batch->key.cap + batch->commands.cap + batch->conditions.cap +
+                    batch->answers.cap;
     s->batch_bytes += memory - batch->memory;
     batch->memory = memory;
 }

@@ -166,7 +166,8 @@ static int forbids(void *user, const dkv_named_key *key) {
 
 static bool may_use_keys(session *s, const dkv_command *row, dkv_args args, char *why) {
     permit asked = {s, dkv_redis_rights_of(row), why};
-    if (row->is_script && !dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, (dkv_slice){0}, why)) return false;
+    if (row->is_script && !dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, (dkv_slice){0}, why))
+        return false;
     return !dkv_command_keys(row, s->database, args, forbids, &asked);
 }
 
@@ -240,7 +241,8 @@ typedef struct description {
 
 static void describe_keys(description *known) {
     dkv_key_places keys = known->row->keys;
-    known->has_movable_keys = keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_TARGET || keys == DKV_KEYS_SORT;
+    known->has_movable_keys =
+        keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_TARGET || keys == DKV_KEYS_SORT;
     if (keys == DKV_KEYS_COUNTED) return;
     known->first_key = known->last_key = known->row->key_at;
     known->key_step = keys == DKV_KEYS_PAIRS ? 2 : 1;
@@ -251,11 +253,13 @@ static void describe_keys(description *known) {
 
 static description describe(dkv_slice name) {
     const dkv_redis_own *own = find_own(name);
-    const dkv_command *row = own && own->flags & SCRIPT ? row_of_script(own) : dkv_command_find(name);
+    const dkv_command *row =
+        own && own->flags & SCRIPT ? row_of_script(own) : dkv_command_find(name);
     if (!row && !own) return (description){0};
     if (!row) {
         int many = own->key_step != 0;
-        return (description){own->name, own->arity, own->flags & WRITE, false, many, -many, own->key_step, NULL};
+        return (description){own->name, own->arity, own->flags & WRITE, false,
+                             many,      -many,      own->key_step,      NULL};
     }
     description known = {own ? own->name : row->name, row->arity, row->writes, .row = row};
     describe_keys(&known);

@@ -72,8 +72,8 @@ typedef struct dkv_redis_command {
     dkv_args args;
     const dkv_redis_own *own;
     const dkv_command *row;
-    bool fits;        /* the number of its arguments does */
-    bool has_one_key; /* so a request can carry it */
+    bool fits;             /* the number of its arguments does */
+    bool has_one_key;      /* so a request can carry it */
     bool has_several_keys; /* only a transaction makes it atomic */
     dkv_redis_habit habit;
     dkv_slice key;
@@ -93,7 +93,7 @@ typedef struct dkv_redis_batch {
     dkv_buf conditions;  /* the watches, for a transaction */
     bool is_transaction; /* with `may_stop`: only the next command is one */
     bool has_untried;    /* script */
-    dkv_buf commands; /* those from `commands_at` on have not run */
+    dkv_buf commands;    /* those from `commands_at` on have not run */
     size_t commands_at;
     uint32_t n_unrun;
     bool is_sent;
@@ -106,13 +106,13 @@ typedef struct dkv_redis_batch {
 } dkv_redis_batch;
 
 typedef enum dkv_redis_slot_kind {
-    DKV_REDIS_KNOWN,      /* there is no request */
-    DKV_REDIS_VALUE,      /* a get */
-    DKV_REDIS_OK,         /* a put */
-    DKV_REDIS_RECEIVERS,  /* a publication */
-    DKV_REDIS_ANSWERS,    /* a batch */
-    DKV_REDIS_WATCHING,   /* one key of a WATCH */
-    DKV_REDIS_HEAD, /* EXEC: the head of its array, if the batch has run */
+    DKV_REDIS_KNOWN,     /* there is no request */
+    DKV_REDIS_VALUE,     /* a get */
+    DKV_REDIS_OK,        /* a put */
+    DKV_REDIS_RECEIVERS, /* a publication */
+    DKV_REDIS_ANSWERS,   /* a batch */
+    DKV_REDIS_WATCHING,  /* one key of a WATCH */
+    DKV_REDIS_HEAD,      /* EXEC: the head of its array, if the batch has run */
 } dkv_redis_slot_kind;
 
 /* Commands that are unanswered, or whose answers wait for earlier ones. */
@@ -146,7 +146,7 @@ typedef struct dkv_redis_exec {
     uint32_t n;     /* all */
     dkv_redis_watch watch;
     dkv_redis_way way;
-    dkv_slice key; /* see dkv_redis_survey */
+    dkv_slice key;             /* see dkv_redis_survey */
     bool has_head;             /* EXEC's own answer has a slot */
     bool is_cancelled;         /* by the reply to the request that was sent first */
     dkv_redis_batch **plan;    /* for each of the next commands: its batch, or NULL */

@@ -1,8 +1,8 @@
-/* Requests and their replies. GET and SET travel as gets and puts, which need no round of Paxos. All
- * other commands travel in batches, and only csrc/value knows what they mean.
+/* Requests and their replies. GET and SET travel as gets and puts, which need no round of Paxos.
+ * All other commands travel in batches, and only csrc/value knows what they mean.
  *
- * A batch is for one key, or is a transaction. One for a key becomes a transaction if the node finds
- * that a script in it touches another key. */
+ * A batch is for one key, or is a transaction. One for a key becomes a transaction if the node
+ * finds that a script in it touches another key. */
 #include <assert.h>
 #include <stdlib.h>
 
@@ -302,13 +302,15 @@ static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dk
 dkv_redis_watched *dkv_redis_watched_of(const session *s, dkv_slice key) {
     for (size_t i = 0; i < s->watch.n; i++) {
         dkv_redis_watched *each = &s->watch.keys[i];
-        if (each->database == s->database && dkv_slice_eq(dkv_buf_slice(&each->key), key)) return each;
+        if (each->database == s->database && dkv_slice_eq(dkv_buf_slice(&each->key), key))
+            return each;
     }
     return NULL;
 }
 
 /* The slots of a WATCH follow each other, so the one that ends last can answer for all. */
-static int put_watching(session *s, const dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
+static int put_watching(session *s, const dkv_redis_slot *slot, const dkv_reply *reply,
+                        dkv_buf *to) {
     dkv_redis_watch *watch = &s->watch;
     char text[DKV_REDIS_ERROR_MAX];
     if (!reply->err) {
@@ -319,7 +321,8 @@ static int put_watching(session *s, const dkv_redis_slot *slot, const dkv_reply 
         if (!watch->error) return DKV_ERR_NO_MEMORY;
     }
     if (--watch->n_asked) return DKV_OK;
-    int err = dkv_resp_put_line(to, watch->error ? '-' : '+', dkv_slice_of(watch->error ? watch->error : "OK"));
+    int err = dkv_resp_put_line(to, watch->error ? '-' : '+',
+                                dkv_slice_of(watch->error ? watch->error : "OK"));
     free(watch->error);
     watch->error = NULL;
     return err;

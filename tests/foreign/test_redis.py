@@ -198,9 +198,8 @@ def test_a_large_value_and_one_that_is_too_large(client):
 @pytest.mark.parametrize(
     ("command", "advice"),
     [
-        (("BLPOP", "k", 0), "without the B"),
         (("FCALL", "f", 0), "use EVAL"),
-        (("SUBSCRIBE", "c"), "message broker"),
+        (("XADD", "s", "*", "f", "v"), "message broker"),
         (("AUTH", "secret"), "without a password"),
         (("SWAPDB", 0, 1), "SELECT the other"),
         (("GET",), "number of arguments"),

@@ -10,6 +10,7 @@ import socket
 
 import pytest
 import real_redis
+from processes import wait_until
 from random_commands import ANY_TYPE, FAMILIES, SEVERAL, Episode
 
 import support
@@ -45,7 +46,7 @@ class Connection:
         kind, text = line[0], line[1:-2]
         if kind == "$" and text != "-1":
             return kind, self.file.read(int(text) + 2)[:-2].decode("latin1")
-        if kind in "*~%" and text != "-1":
+        if kind in "*~%>" and text != "-1":
             return kind, [self.read() for _ in range(int(text) * (2 if kind == "%" else 1))]
         return kind, text
 
@@ -144,3 +145,90 @@ def test_every_command_of_the_table_has_a_template():
     names = {name.upper() for name in re.findall(r'X\("(\w+)"', table)}
     words = set(re.findall(r"[A-Z_]+", str([FAMILIES, SEVERAL, ANY_TYPE])))
     assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests
+
+
+# ---- clients that wait ----
+
+
+def both(cluster, redis_port, protocol, scenario):
+    """Runs a scenario on both servers. In dkv, its two connections use different nodes."""
+    ours = [int(cluster.plain_address(node).rpartition(":")[2]) for node in ("n1", "n2")]
+    results = []
+    for ports in (ours, [redis_port] * 2):
+        with Connection(ports[0], protocol) as one, Connection(ports[1], protocol) as other:
+            results.append(list(scenario(one, other)))
+    return results
+
+
+def split(text):
+    return [line.split() for line in text.split(";")]
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_so_are_the_errors_and_timeouts_of_blocking_pops(protocol, cluster3, redis_port):
+    commands = split(
+        "DEL l z s e; BLPOP e -1; BLPOP e x; BLPOP e; BLPOP e 1e300; BLMOVE e l UP LEFT 0;"
+        "BLMOVE e l LEFT LEFT x; BLMPOP 0 0 e LEFT; BLMPOP 0 2 e LEFT; BLMPOP x 1 e LEFT;"
+        "BZMPOP 0 1 e MIN COUNT 0; BZMPOP 0 1 e LEFT; BLPOP e l .01; BRPOPLPUSH e l .01;"
+        "BLMOVE e e LEFT LEFT .01; BLMPOP .01 2 e l RIGHT; BZPOPMIN e .01; BZMPOP .01 1 e MAX;"
+        "SET s 1; BLMOVE e s LEFT LEFT .01; RPUSH l a b c d e f g; ZADD z 1 a 2.5 b 3 c 4 d;"
+        "BLPOP e s l 0; BLPOP e l s 0; BRPOP l l 0; BZPOPMIN l 0; BLMOVE l s LEFT LEFT 0;"
+        "BLMOVE l l LEFT RIGHT 0; BRPOPLPUSH l e 0; BLMPOP 0 2 x l RIGHT COUNT 2; BZPOPMAX x z 0;"
+        "BZMPOP 0 2 x z MIN COUNT 2; BZPOPMIN z 0; LRANGE l 0 -1; LRANGE e 0 -1; EXISTS z"
+    )
+    ours, theirs = both(cluster3, redis_port, protocol, lambda one, _: one.run(commands))
+    difference = first_difference(commands, ours, theirs)
+    assert not difference, difference
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_so_are_their_wake_ups(protocol, cluster3, redis_port):
+    def scenario(one, other):
+        for wait, wake in [
+            ("BLPOP a b 0", "RPUSH b 1 2"),
+            ("BRPOP a 0", "SET a 1; DEL a; ZADD a 1 x; DEL a; RPUSH a 1 2"),
+            ("BLPOP a 0", "MULTI; RPUSH a 1; DEL a; EXEC; RPUSH b 2; RENAME b a"),
+            ("BLMOVE a b RIGHT LEFT 0", "RPUSH a 1 2"),
+            ("BRPOPLPUSH a b 0", "SET b 1; RPUSH a 1"),
+            ("BLMPOP 0 2 a b LEFT COUNT 2", "RPUSH b 1 2 3"),
+            ("BZPOPMAX a b 0", "ZADD b 1 x 2.5 y"),
+            ("BZMPOP 0 1 a MIN COUNT 5", "ZADD a 1 x 2 y"),
+        ]:
+            other.run(split("DEL a b"))
+            one.socket.sendall(f"{wait}\r\n".encode())
+            with Connection(one.socket.getpeername()[1], 2) as asks:
+                wait_until(lambda: "blocked_clients:1" in asks.run([["INFO"]])[0][1], "it waits")
+            other.run(split(wake))
+            yield wait, one.read(), one.run(split("LRANGE a 0 -1; TYPE b"))
+
+    ours, theirs = both(cluster3, redis_port, protocol, scenario)
+    assert ours == theirs
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_so_are_those_for_subscribers(protocol, cluster3, redis_port):
+    def scenario(one, other):
+        chance = random.Random(SEED)
+        for _ in range(25 * EPISODES):
+            kind, name = chance.choice(["", "P", "S"]), chance.choice(["a", "ab", "a*", "?b"])
+            listens = [f"{kind}SUBSCRIBE {name} {name}", f"{kind}UNSUBSCRIBE {name}"] * 4
+            listens += [f"{kind}UNSUBSCRIBE", f"{kind}SUBSCRIBE", "PING", "PING x", "GET absent"]
+            listens += [f"PUBSUB NUMSUB a {name}", "PUBSUB NUMPAT", "PUBSUB CHANNELS ab"]
+            listens += ["PUBSUB SHARDNUMSUB a", "PUBSUB SHARDCHANNELS a", f"PUBLISH {name} own"]
+            listens += ["NONSENSE", "PUBLISH a", f"RESET\r\nHELLO {protocol}"]
+            line = chance.choice(listens)
+            yield other.run([[chance.choice(["PUBLISH", "SPUBLISH"]), name, "text"]])
+            one.socket.sendall(f"{line}\r\nPING end\r\n".encode())
+            replies = []
+            while "'end'" not in (reply := str(one.read())):
+                replies.append("HELLO" if "'proto'" in reply else reply)
+            # Redis goes through patterns and subscriptions in the order of a hash table.
+            yield (
+                line,
+                sorted(
+                    re.sub(r", \(':', '\d'\)", "", r) if " " not in line else r for r in replies
+                ),
+            )
+
+    ours, theirs = both(cluster3, redis_port, protocol, scenario)
+    assert ours == theirs
