@@ -275,7 +275,8 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
                            const dkv_publication *publication) {
     if (dkv_peers_feature_level(b->options.peers) < 2) {
         reply(at, handle, DKV_ERR_PRECONDITION,
-              "messages need feature level 2: run `dkv upgrade finish`");
+              "messages need feature level 2: start all nodes; if they run, see `dkv upgrade "
+              "finish`");
         return;
     }
     if (b->is_ending) {

@@ -20,7 +20,8 @@ struct dkv_redis_lookout {
     dkv_roster_entry entry; /* first, here and in its roster; without a session */
     dkv_seen seen;
     bool is_asking;
-    bool has_items; /* probably */
+    bool is_submitting; /* a reply now comes at once */
+    bool has_items;     /* probably */
 };
 
 typedef struct place {
@@ -92,16 +93,18 @@ static void look_out(session *s, dkv_redis_lookout *lookout) {
                            .omits_value = true,
                            .database = name.data[0],
                            .key = {name.data + NAME_HEAD, name.len - NAME_HEAD}};
-    lookout->is_asking = true;
+    lookout->is_asking = lookout->is_submitting = true;
     s->redis->port->look_out(s, lookout, &request);
+    lookout->is_submitting = false;
 }
 
 /* Sleepers outlast a time in which their key cannot be read. */
 void dkv_redis_lookout_reply(dkv_redis *redis, dkv_redis_lookout *lookout, const dkv_reply *reply) {
     char text[DKV_REDIS_ERROR_MAX];
     int err = reply->err;
-    bool fails =
-        err && err != DKV_ERR_CANCELLED && err != DKV_ERR_UNAVAILABLE && err != DKV_ERR_DEADLINE;
+    bool has_lasted =
+        err == DKV_ERR_CANCELLED || err == DKV_ERR_UNAVAILABLE || err == DKV_ERR_DEADLINE;
+    bool fails = err && (lookout->is_submitting || !has_lasted);
     lookout->is_asking = false;
     if (!err && reply->has_changed) {
         lookout->seen = reply->seen;
@@ -292,8 +295,7 @@ static bool use_lookouts(session *s) {
         }
         if (lookout->is_asking || p->is_time_up) continue;
         look_out(s, lookout);
-        if (lookout->has_items || p->phase == ANSWERED) return true;
-        if (!lookout->is_asking) i--; /* the key has a value of another type */
+        if (!lookout->is_asking) return true;
     }
     return false;
 }
@@ -376,8 +378,7 @@ static bool refuse_keys(session *s, const dkv_redis_command *command, size_t n_k
             return dkv_redis_fail(s, "NOPERM %s", why);
         }
     }
-    return !dkv_redis_has_batches(s) &&
-           dkv_redis_fail(s, "ERR blocking pops need feature level 2: run `dkv upgrade finish`");
+    return false;
 }
 
 /* Returns false if there is no memory. */

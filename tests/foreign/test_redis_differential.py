@@ -223,12 +223,8 @@ def test_so_are_those_for_subscribers(protocol, cluster3, redis_port):
             while "'end'" not in (reply := str(one.read())):
                 replies.append("HELLO" if "'proto'" in reply else reply)
             # Redis goes through patterns and subscriptions in the order of a hash table.
-            yield (
-                line,
-                sorted(
-                    re.sub(r", \(':', '\d'\)", "", r) if " " not in line else r for r in replies
-                ),
-            )
+            counts = re.findall(r"':', '(\d)'", str(replies))
+            yield line, counts, sorted(re.sub(r"':', '\d'", "", reply) for reply in replies)
 
     ours, theirs = both(cluster3, redis_port, protocol, scenario)
     assert ours == theirs

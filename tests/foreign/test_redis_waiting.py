@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 import redis.cluster
-from processes import peak_mib, wait_for_success, wait_until
+from processes import peak_mib, wait_until
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -30,15 +30,13 @@ def connect(cluster, node="n1", **options):
     )
 
 
-def metric(cluster, name, nodes=None):
-    with cluster.client() as client:
-        return sum(getattr(client.node_status(node), name) for node in nodes or cluster.nodes)
+def metric(cluster, name):
+    return sum(status[name] for status in cluster.status().values())
 
 
 @pytest.fixture
 def clients(cluster3):
     with connect(cluster3) as a, connect(cluster3, "n2") as b, connect(cluster3, "n3") as c:
-        wait_for_success(lambda: a.publish("", ""))  # the new cluster has reached its feature level
         yield a, b, c
 
 
@@ -142,12 +140,11 @@ def test_subscribers_that_do_not_read_are_closed_within_the_memory_of_the_node()
 
 def test_a_restart_closes_only_the_subscribers_of_its_node_and_a_crash_all():
     with dkv.Cluster(3, 3) as cluster, connect(cluster, "n2") as b, connect(cluster, "n3") as c:
-        wait_for_success(lambda: b.publish("", ""))
         with subscriber(cluster, "n1", "c") as stays, subscriber(cluster, "n2", "c") as goes:
             assert b.publish("c", "1") == 2
             cluster.restart("n2")
             assert goes.file.read().decode() == array("message", "c", "1")
-            assert (wait_for_success(lambda: b.publish("c", "2")), c.publish("c", "3")) == (1, 1)
+            assert (b.publish("c", "2"), c.publish("c", "3")) == (1, 1)
             cluster.kill("n3")
             assert b.publish("c", "4") == 1
             cluster.start("n3")
@@ -206,7 +203,7 @@ def test_each_item_reaches_one_of_many_clients(clients):
 
 def test_a_client_that_only_waits_writes_nothing():
     with dkv.Cluster(3, 3) as cluster, connect(cluster) as client:
-        wait_for_success(lambda: client.rpush("celery", "job"))
+        client.rpush("celery", "job")
         keys = ["celery", "celery3", "celery6", "celery9"]
         assert client.brpop(keys, 1) == ("celery", "job")
         before = metric(cluster, "syncs"), metric(cluster, "log_bytes")
@@ -216,7 +213,6 @@ def test_a_client_that_only_waits_writes_nothing():
 
 def test_waiters_outlast_the_restart_of_another_node_and_do_not_hold_up_their_own():
     with dkv.Cluster(3, 3) as cluster, connect(cluster) as a, connect(cluster, "n2") as b:
-        wait_for_success(lambda: a.publish("", ""))
         with Raw(cluster, "n1", "BLPOP k 0") as stays, Raw(cluster, "n2", "BLPOP k 0") as goes:
             await_blocked(a, 1)
             await_blocked(b, 1)
@@ -224,7 +220,7 @@ def test_waiters_outlast_the_restart_of_another_node_and_do_not_hold_up_their_ow
             assert goes.file.read() == b""
             assert "not_closed" not in cluster.logs("n2")
             cluster.kill("n3")
-            wait_for_success(lambda: b.rpush("k", "item"))
+            b.rpush("k", "item")
             stays.expect(array("k", "item"))
 
 
