@@ -27,6 +27,15 @@
     X(BEGIN_LATE)           /* a write begins although its client may have given up */             \
     X(RENEW_COPY)           /* a copy of an earlier write gets a new version */                    \
     X(SKIP_LISTED)          /* a list leaves out the key that did not fit on a page */             \
+    X(MISS_RECENT_KEYS)     /* a search ignores the keys that are in no list yet */                \
+    X(MISS_WAITING_LIST)    /* a search ignores the key lists that wait for the disk */            \
+    X(MISS_NEW_KEY)         /* a search lacks the keys that were written after it */               \
+    X(SKIP_FIRST_BLOCK)     /* a search skips the block in which its prefix begins */              \
+    X(IGNORE_UNLISTED)      /* a search ignores that a segment lacks key lists */                  \
+    X(IGNORE_MISSING_LIST)  /* a gap between two key lists counts as covered */                    \
+    X(IGNORE_DAMAGED_LIST)  /* a search goes on without a list that is damaged */                  \
+    X(LIST_HALF_A_RUN)      /* the first key list lacks keys from before the upgrade */            \
+    X(LIST_AROUND_DAMAGE)   /* backfill makes a list without a damaged record's key */             \
     X(DROP_WANTED)          /* a read that waited for the disk is dropped although it is wanted */ \
     X(REFUSE_STARTED)       /* a full index refuses a write that other replicas have taken */      \
     X(TRUST_RELAY)          /* replicas do not compare what a relay has sent them */               \

@@ -388,6 +388,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     dkv_native_run(&plain->native);
     unclog(plain);
     dkv_plain_ring_alarms(plain);
+    if (plain->hangs_up_ns && plain->host->now_ns >= plain->hangs_up_ns) dkv_plain_hang_up(plain);
     plain->redis.work_bytes = 0;
     take_postponed_turns(plain);
     plain->redis.work_bytes = 0; /* a crowd that waits must not keep all others waiting */

@@ -1,7 +1,7 @@
 /* The keys of the whole cluster, page by page, in the order of their hashes (replica/listing.c).
  *
- * Pages of other nodes come through gRPC. All listings share these connections, and the last one
- * closes them. */
+ * Pages of other nodes come through gRPC. All listings share these connections. They stay open for
+ * LINGER_MS after the last one, for the next call of a SCAN loop. */
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,6 +13,7 @@
 #include "wire/wire.h"
 
 #define DOUBT_MS 60000u
+#define LINGER_MS 1000u
 
 /* See dkv_redis_pages.owners. */
 typedef struct listing {
@@ -30,6 +31,7 @@ static void close_source(dkv_plain_source *source) {
 }
 
 void dkv_plain_hang_up(dkv_plain *plain) {
+    plain->hangs_up_ns = 0;
     for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) close_source(&plain->sources[i]);
 }
 
@@ -70,13 +72,19 @@ static listing *begin(dkv_plain_connection *c, dkv_redis_pages *pages) {
     if (!l) return NULL;
     *l = (listing){.c = c, .pages = pages};
     c->plain->n_listings++;
+    c->plain->hangs_up_ns = 0;
     return pages->owners = l;
 }
 
 void dkv_plain_end_pages(dkv_redis_session *s, dkv_redis_pages *pages) {
     dkv_plain *plain = dkv_plain_of(s)->plain;
-    if (--plain->n_listings == 0) dkv_plain_hang_up(plain);
     free(pages->owners);
+    if (--plain->n_listings > 0) return;
+    plain->hangs_up_ns = plain->host->now_ns + dkv_ns_of_ms(LINGER_MS);
+    /* After a failure, gRPC would wait before it connects again. */
+    for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) {
+        if (plain->sources[i].doubted_until_ns) close_source(&plain->sources[i]);
+    }
 }
 
 /* ---- asking ---- */

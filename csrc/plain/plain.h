@@ -176,6 +176,7 @@ struct dkv_plain {
     unsigned n_listings; /* commands such as SCAN that are running */
     dkv_plain_source sources[DKV_PLAIN_LISTINGS_MAX];
     unsigned next_source;
+    int64_t hangs_up_ns;           /* when to close the sources; 0: never */
     dkv_plain_connection *arrived; /* handshakes that can go on; only for the plain thread */
     dkv_plain_connection **last_arrived;
     uint64_t requests;                            /* passed to the node since the start */

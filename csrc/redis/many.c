@@ -21,7 +21,8 @@
 #define ANSWER_MAX 33554432u /* bytes of values for MGET, or of keys for KEYS */
 #define COMPARED_BYTES 4u    /* see keep_matching */
 #define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
-#define SEARCH_MS 100u       /* SCAN skips pages without a match for so long */
+#define SEARCH_KEYS 500      /* SCAN joins pages until it has so many keys ... */
+#define SEARCH_MS 100u       /* ... or for so long */
 #define PAGE_MS 200u /* a page that takes longer has waited for a node that does not answer */
 
 /* DBSIZE estimates the rest when it has counted so many keys, for so long. A page counts for at
@@ -290,7 +291,8 @@ static void match_page(session *s) {
     m->compared_bytes = 0;
     /* The next cursor must be larger than the last one, or the client would get this page again. */
     bool is_ahead = m->pages.request.from.token >> CURSOR_SHIFT > m->cursor;
-    bool has_searched = m->found || dkv_redis_now_of(s).ms >= m->began_ms + SEARCH_MS;
+    bool has_searched =
+        m->found >= SEARCH_KEYS || dkv_redis_now_of(s).ms >= m->began_ms + SEARCH_MS;
     if (m->matching.len > ANSWER_MAX) {
         note_error(m, DKV_ERR_INVALID, "KEYS found more than 32 MiB of keys: use SCAN");
         answer_failure(s);

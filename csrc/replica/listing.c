@@ -1,8 +1,8 @@
 /* Lists the keys that this node holds, for clients.
  *
- * The index knows only the hashes of the keys, so each key costs a read of its record. One request
- * returns a page: the keys of one database from `from` on, in the order of their hashes. A page
- * ends
+ * The index knows only the hashes of the keys, so each key costs a read of its record. A search
+ * (store/search.h) tells which hashes may have the prefix. One request returns a page: the keys of
+ * one database from `from` on, in the order of their hashes. A page ends
  *
  * - after LIST_RECORDS_MAX records or LIST_BYTES_MAX bytes,
  * - where this node is no longer a replica, or not in sync: it could miss keys there.
@@ -18,6 +18,7 @@
 #include "base/grow.h"
 #include "base/plant.h"
 #include "replica/internal.h"
+#include "store/search.h"
 
 #define LIST_RECORDS_MAX 2000u
 #define LIST_BYTES_MAX (1u << 20) /* of the records; a larger one gets a page of its own */
@@ -35,12 +36,13 @@ typedef struct listing {
     timed_task timed; /* first: a task is cast to its listing */
     uint64_t handle;
     int64_t begun_ns;
-    dkv_key_hash next; /* the first entry that was not looked at */
-    uint64_t last;     /* the last token that this page may contain */
-    bool is_full;      /* no more entries are looked at */
-    int err;           /* of a read */
-    uint64_t damaged;  /* damaged records that the store had found before */
-    uint64_t epoch;    /* of the cluster map at the beginning */
+    dkv_search *search; /* borrows from the store; may be NULL */
+    dkv_key_hash next;  /* the first entry that was not looked at */
+    uint64_t last;      /* the last token that this page may contain */
+    bool is_full;       /* no more entries are looked at */
+    int err;            /* of a read */
+    uint64_t damaged;   /* damaged records that the store had found before */
+    uint64_t epoch;     /* of the cluster map at the beginning */
     uint32_t reads_in_flight, reads, steps;
     uint64_t read_bytes;
     listed *all;
@@ -131,6 +133,7 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
         int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);
         if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
     }
+    dkv_search_release(l->search);
     dkv_map_remove(&replica->tasks, l->timed.task.id);
     replica->counts.requests--;
     dkv_listing_del(&l->timed.task);
@@ -160,14 +163,19 @@ static bool read_entry(dkv_replica *replica, listing *l, dkv_key_hash hash,
 static void step(dkv_replica *replica, listing *l) {
     dkv_key_hash hash;
     dkv_store_entry entry;
-    int err = dkv_store_next(replica->options.store, l->next, &hash, &entry);
+    dkv_key_hash from = l->next;
+    bool has_more = dkv_search_next(l->search, &from.token);
+    if (from.token != l->next.token) from.tag = 0;
+    int err =
+        has_more ? dkv_store_next(replica->options.store, from, &hash, &entry) : DKV_ERR_NOT_FOUND;
     if (err || hash.token > l->last || !dkv_store_values(replica->options.store, l->database)) {
         l->next = (dkv_key_hash){l->last + 1, 0};
         l->is_full = true;
         return;
     }
     bool fits = l->steps++ < LIST_STEPS_MAX;
-    bool is_wanted = entry.kind == DKV_KIND_VALUE && entry.database == l->database;
+    bool is_wanted = entry.kind == DKV_KIND_VALUE && entry.database == l->database &&
+                     dkv_search_has(l->search, hash.token);
     if (fits && is_wanted) fits = read_entry(replica, l, hash, &entry);
     l->next = hash;
     l->is_full = !fits;
@@ -200,6 +208,10 @@ static int add(listing *l, const dkv_record *record) {
 void dkv_listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_store_event *event) {
     listing *l = (listing *)t;
+    if (event->kind == DKV_STORE_SEARCHED) {
+        proceed(replica, at, l);
+        return;
+    }
     l->reads_in_flight--;
     int err = event->err ? event->err : add(l, &event->record);
     if (err == DKV_ERR_IO) err = DKV_ERR_UNAVAILABLE; /* another replica can read the record */
@@ -272,5 +284,7 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->prefix_len = asked->prefix.len;
     if (l->prefix_len) memcpy(l->prefix, asked->prefix.data, l->prefix_len);
     replica->counts.requests++;
-    proceed(replica, at, l);
+    l->search =
+        dkv_store_search(replica->options.store, l->database, asked->prefix, l->timed.task.id);
+    if (!dkv_search_is_running(l->search)) proceed(replica, at, l);
 }

@@ -50,9 +50,22 @@ static uint64_t last_op_of(const campaign *c, uint64_t token) {
     return NO_OP;
 }
 
-/* Compares a page with the index of the node that has listed it. */
+/* Whether the key with this hash is on the page `all`, and has the prefix. */
+static bool has_prefix(const dkv_keys_request *request, const dkv_sim_page *all,
+                       dkv_key_hash hash) {
+    for (size_t i = 0; i < all->n; i++) {
+        dkv_slice key = all->keys[i];
+        if (dkv_key_hash_cmp(dkv_hash_key(request->database, key), hash) != 0) continue;
+        return key.len >= request->prefix.len &&
+               dkv_slice_eq((dkv_slice){key.data, request->prefix.len}, request->prefix);
+    }
+    return false;
+}
+
+/* Compares a page with the index of the node that has listed it. The index has no keys, so a
+ * request with a prefix needs `all`: the page without that prefix, which ends no earlier. */
 static bool check_page(const campaign *c, uint16_t node, const dkv_keys_request *request,
-                       const dkv_sim_page *page, dkv_violation *out) {
+                       const dkv_sim_page *page, const dkv_sim_page *all, dkv_violation *out) {
     const dkv_store *store = dkv_node_store(dkv_world_node(c->world, node));
     dkv_key_hash from = request->from, hash;
     dkv_store_entry entry;
@@ -60,6 +73,7 @@ static bool check_page(const campaign *c, uint16_t node, const dkv_keys_request 
     while (dkv_store_next(store, from, &hash, &entry) == DKV_OK) {
         if (!page->is_last && dkv_key_hash_cmp(hash, page->next) >= 0) break;
         if (entry.kind == DKV_KIND_VALUE && entry.database == request->database &&
+            (!all || has_prefix(request, all, hash)) &&
             !dkv_check_has_ended(c->check, c->world, entry.version)) {
             bool is_listed =
                 n < page->n &&
@@ -78,6 +92,27 @@ static bool check_page(const campaign *c, uint16_t node, const dkv_keys_request 
                           "node %u listed %zu keys, but it has %zu there", node, page->n, n);
 }
 
+/* Asks for the page `all` again, with the beginning of one of its keys as the prefix. */
+static bool check_prefix(campaign *c, uint16_t node, dkv_keys_request request,
+                         const dkv_sim_page *all, int *err, dkv_violation *out) {
+    dkv_sim_page page;
+    request.prefix = all->keys[below(c, all->n)];
+    size_t len = 1 + below(c, 6);
+    if (len < request.prefix.len) request.prefix.len = len;
+    *err = dkv_world_list_keys(c->world, node, &request, &page);
+    bool is_longer = !all->is_last && (page.is_last || dkv_key_hash_cmp(page.next, all->next) > 0);
+    if (is_longer) {
+        page.next = all->next;
+        page.is_last = false;
+        while (page.n && dkv_key_hash_cmp(dkv_hash_key(request.database, page.keys[page.n - 1]),
+                                          page.next) >= 0)
+            page.n--;
+    }
+    bool good = !*err && (page.err || check_page(c, node, &request, &page, all, out));
+    dkv_sim_page_free(&page);
+    return good;
+}
+
 /* Lists a database, each page through some replica. A node that is not in sync refuses. */
 static bool check_listing(campaign *c, uint8_t database, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
@@ -88,7 +123,8 @@ static bool check_listing(campaign *c, uint8_t database, int *err, dkv_violation
         dkv_sim_page page;
         *err = dkv_world_list_keys(c->world, node, &request, &page);
         bool good = !*err;
-        if (good && !page.err) good = check_page(c, node, &request, &page, out);
+        if (good && !page.err) good = check_page(c, node, &request, &page, NULL, out);
+        if (good && !page.err && page.n) good = check_prefix(c, node, request, &page, err, out);
         if (good && page.err && is_healed(c) && !dkv_campaign_is_temporary(c, page.err)) {
             good = dkv_check_fail(out, DKV_RULE_WRONG_LIST, NO_OP, NO_OP, "node %u: %s", node,
                                   dkv_err_name(page.err));

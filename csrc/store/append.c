@@ -178,7 +178,7 @@ fail:
 
 int dkv_append_open_next(dkv_append *append) {
     int err = open_segment(append);
-    if (!err) append->active_first = append->active->end;
+    if (!err) append->active_first = append->active->first = append->active->end;
     return err;
 }
 

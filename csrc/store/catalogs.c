@@ -21,10 +21,13 @@ static void put_entries(const dkv_index_entry *records, uint32_t n, uint8_t *blo
     }
 }
 
+static uint64_t seed_of(const dkv_catalogs *catalogs, const dkv_segment *segment) {
+    return dkv_catalog_seed(catalogs->append->identity->store_id, segment->number);
+}
+
 /* Encodes the collected records for a run that ends at `end`. NO_MEMORY. */
 static int encode(const dkv_catalogs *catalogs, uint32_t end, dkv_buf *to) {
-    uint64_t seed =
-        dkv_catalog_seed(catalogs->append->identity->store_id, catalogs->segment->number);
+    uint64_t seed = seed_of(catalogs, catalogs->segment);
     uint32_t left = catalogs->len;
     dkv_catalog_block block = {.from = catalogs->from, .to = end, .more = true};
     int err = dkv_buf_reserve(to, (left / DKV_CATALOG_BLOCK_ENTRIES + 1) * DKV_CATALOG_BLOCK_MAX);
@@ -40,11 +43,29 @@ static int encode(const dkv_catalogs *catalogs, uint32_t end, dkv_buf *to) {
     return DKV_OK;
 }
 
+/* Appends a key list from `from` to the end of the run. NO_MEMORY. */
+static int encode_list(const dkv_catalogs *catalogs, dkv_catalog_run *run, const dkv_names *names,
+                       uint32_t from) {
+    uint64_t seed = seed_of(catalogs, run->segment);
+    uint32_t at = (uint32_t)run->bytes.len;
+    int err = dkv_key_list_encode(names, from, run->to, seed, &run->bytes);
+    if (err) return err;
+    dkv_key_list_decode((dkv_slice){run->bytes.data + at, run->bytes.len - at}, at, seed,
+                        &run->list);
+    return DKV_OK;
+}
+
 /* ---- collecting records ---- */
+
+/* Where the list of the collected keys begins. */
+static uint32_t list_from(const dkv_catalogs *catalogs) {
+    return catalogs->from == catalogs->segment->first ? 0 : catalogs->from;
+}
 
 static void stop_collecting(dkv_catalogs *catalogs) {
     catalogs->len = 0;
     catalogs->ends.n = 0;
+    dkv_names_clear(&catalogs->names);
     catalogs->segment = NULL;
 }
 
@@ -56,6 +77,12 @@ static void enqueue(dkv_catalogs *catalogs, dkv_catalog_run *run) {
     }
     catalogs->last = run;
     catalogs->n_runs++;
+    catalogs->waiting_bytes += run->bytes.len;
+}
+
+static void run_del(dkv_catalog_run *run) {
+    dkv_buf_free(&run->bytes);
+    free(run);
 }
 
 /* Drops the collected records that begin at `end` or later. */
@@ -68,6 +95,7 @@ static void drop_after(dkv_catalogs *catalogs, uint32_t end) {
 
 /* Adds an entry to the collected ones. False if there is no memory for it. */
 static bool collect(dkv_catalogs *catalogs, const dkv_index_entry *entry) {
+    if (catalogs->in_memory) return true;
     dkv_index_entry *records =
         dkv_grow(catalogs->records, catalogs->len, &catalogs->cap, sizeof *records);
     if (!records) return false;
@@ -87,27 +115,68 @@ static void collect_ends(dkv_catalogs *catalogs) {
     }
 }
 
+/* Without memory, there is no run. */
+static void add_run(dkv_catalogs *catalogs, uint32_t end) {
+    dkv_catalog_run *run = malloc(sizeof *run);
+    if (!run) return;
+    *run = (dkv_catalog_run){.segment = catalogs->segment, .to = end};
+    int err = catalogs->in_memory ? DKV_OK : encode(catalogs, end, &run->bytes);
+    if (!err && catalogs->has_lists) {
+        err = encode_list(catalogs, run, &catalogs->names, list_from(catalogs));
+    }
+    if (err) {
+        run_del(run);
+    } else {
+        enqueue(catalogs, run);
+    }
+}
+
 void dkv_catalogs_end_run(dkv_catalogs *catalogs, uint32_t end) {
     if (!catalogs->segment) return;
     if (end > catalogs->to) end = catalogs->to;
     drop_after(catalogs, end);
     collect_ends(catalogs);
-    bool wanted = catalogs->from < end && catalogs->n_runs < DKV_CATALOG_RUNS_MAX;
-    dkv_catalog_run *run = wanted ? calloc(1, sizeof *run) : NULL;
-    if (run && encode(catalogs, end, &run->bytes) == DKV_OK) {
-        run->segment = catalogs->segment;
-        run->to = end;
-        enqueue(catalogs, run);
-    } else {
-        free(run);
-    }
+    bool has_room = catalogs->n_runs < DKV_CATALOG_RUNS_MAX &&
+                    catalogs->waiting_bytes < DKV_CATALOG_WAITING_MAX;
+    if (catalogs->from < end && has_room) add_run(catalogs, end);
     stop_collecting(catalogs);
 }
 
+void dkv_catalogs_want_lists(dkv_catalogs *catalogs, bool has_lists) {
+    if (has_lists != catalogs->has_lists && !DKV_PLANTED(LIST_HALF_A_RUN))
+        dkv_catalogs_end_run(catalogs, UINT32_MAX);
+    catalogs->has_lists = has_lists;
+}
+
+int dkv_catalogs_add_list(dkv_catalogs *catalogs, dkv_segment *segment, const dkv_names *names,
+                          uint32_t from, uint32_t to) {
+    dkv_catalog_run *run = malloc(sizeof *run);
+    if (!run) return DKV_ERR_NO_MEMORY;
+    *run = (dkv_catalog_run){.segment = segment, .to = to, .is_backfill = true};
+    int err = encode_list(catalogs, run, names, from);
+    if (err) {
+        run_del(run);
+    } else {
+        enqueue(catalogs, run);
+    }
+    return err;
+}
+
+uint32_t dkv_catalogs_listed_to(const dkv_catalogs *catalogs, const dkv_segment *segment) {
+    uint32_t to = segment->lists.to;
+    for (const dkv_catalog_run *run = catalogs->first; run; run = run->next) {
+        if (run->segment == segment) to = dkv_key_list_extends(&run->list, to);
+    }
+    if (catalogs->segment != segment || !catalogs->has_lists) return to;
+    return dkv_key_list_extends(&(dkv_key_list){.from = list_from(catalogs), .to = catalogs->to},
+                                to);
+}
+
 void dkv_catalogs_cover(dkv_catalogs *catalogs, dkv_segment *segment, uint32_t from, uint32_t to) {
-    if (catalogs->disabled || segment->catalog > DKV_CATALOG_TRUE) return;
+    if ((catalogs->in_memory && !catalogs->has_lists) || segment->catalog > DKV_CATALOG_TRUE)
+        return;
     bool follows = segment == catalogs->segment && from == catalogs->to;
-    bool is_full = catalogs->len >= DKV_CATALOG_RUN_RECORDS;
+    bool is_full = catalogs->len >= DKV_CATALOG_RUN_RECORDS || dkv_names_are_full(&catalogs->names);
     if (!follows || is_full) {
         dkv_catalogs_end_run(catalogs, UINT32_MAX);
         catalogs->segment = segment;
@@ -116,12 +185,14 @@ void dkv_catalogs_cover(dkv_catalogs *catalogs, dkv_segment *segment, uint32_t f
     catalogs->to = to;
 }
 
-void dkv_catalogs_add(dkv_catalogs *catalogs, const dkv_index_entry *entry) {
+void dkv_catalogs_add(dkv_catalogs *catalogs, const dkv_index_entry *entry, dkv_slice key) {
     dkv_location location = dkv_location_unpack(entry->location);
     dkv_segment *segment = dkv_segments_at(catalogs->append->segments, location.slot);
     dkv_catalogs_cover(catalogs, segment, location.offset, location.offset + location.len_bytes);
     if (catalogs->segment != segment) return; /* the segment has no catalog */
-    if (!collect(catalogs, entry)) stop_collecting(catalogs);
+    bool is_listed = catalogs->has_lists && key.len > 0 && !location.tombstone;
+    int err = is_listed ? dkv_names_add(&catalogs->names, dkv_index_database(entry), key) : DKV_OK;
+    if (err || !collect(catalogs, entry)) stop_collecting(catalogs);
 }
 
 void dkv_catalogs_add_dropped(dkv_catalogs *catalogs, dkv_location location,
@@ -129,7 +200,7 @@ void dkv_catalogs_add_dropped(dkv_catalogs *catalogs, dkv_location location,
     dkv_index_entry entry = {.hash = {dropped->first, dropped->last},
                              .version.origin = dropped->before,
                              .location = dkv_location_pack(location)};
-    dkv_catalogs_add(catalogs, &entry);
+    dkv_catalogs_add(catalogs, &entry, (dkv_slice){0});
 }
 
 void dkv_catalogs_add_end(dkv_catalogs *catalogs, uint64_t at_ms, uint32_t bytes) {
@@ -138,7 +209,7 @@ void dkv_catalogs_add_end(dkv_catalogs *catalogs, uint64_t at_ms, uint32_t bytes
 
 void dkv_catalogs_add_removed(dkv_catalogs *catalogs, dkv_location location, uint32_t number) {
     dkv_index_entry entry = {.hash = {0, number}, .location = dkv_location_pack(location)};
-    dkv_catalogs_add(catalogs, &entry);
+    dkv_catalogs_add(catalogs, &entry, (dkv_slice){0});
 }
 
 /* ---- runs that wait ---- */
@@ -148,13 +219,21 @@ static void drop_first(dkv_catalogs *catalogs) {
     catalogs->first = run->next;
     if (!catalogs->first) catalogs->last = NULL;
     catalogs->n_runs--;
-    dkv_buf_free(&run->bytes);
-    free(run);
+    catalogs->waiting_bytes -= run->bytes.len;
+    run_del(run);
+}
+
+/* Drops a run that could not be written. */
+static void lose_first(dkv_catalogs *catalogs) {
+    const dkv_catalog_run *run = catalogs->first;
+    if (run->segment && run->is_backfill) run->segment->lists.failures++;
+    drop_first(catalogs);
 }
 
 void dkv_catalogs_free(dkv_catalogs *catalogs) {
     while (catalogs->first) drop_first(catalogs);
     free(catalogs->records);
+    dkv_buf_free(&catalogs->names.bytes);
     *catalogs = (dkv_catalogs){0};
 }
 
@@ -175,7 +254,7 @@ static dkv_catalog_run *next_run(dkv_catalogs *catalogs) {
         if (segment && catalogs->space->in_flight) return NULL;
         uint64_t end = catalogs->append->appended + run->bytes.len;
         if (segment && !dkv_space_is_low(catalogs->space, end, DKV_SPACE_NEW_VALUE)) return run;
-        drop_first(catalogs);
+        lose_first(catalogs);
     }
     return NULL;
 }
@@ -200,6 +279,7 @@ void dkv_catalogs_give_up(dkv_catalogs *catalogs, uint32_t slot) {
     bool has_file = segment->catalog == DKV_CATALOG_TRUE || is_in_flight(catalogs, segment);
     segment->catalog = has_file ? DKV_CATALOG_FALSE : DKV_CATALOG_EMPTY;
     catalogs->n_false += has_file;
+    dkv_key_lists_clear(&segment->lists);
     dkv_catalogs_forget(catalogs, segment);
 }
 
@@ -260,8 +340,15 @@ static void write_done(dkv_catalogs *catalogs, dkv_segment *segment) {
         if (segment->catalog == DKV_CATALOG_NONE) segment->catalog = DKV_CATALOG_TRUE;
         return;
     }
-    if (!job->err) segment->catalog_bytes += job->len_bytes;
     dkv_space_use(catalogs->space, job->len_bytes);
+    if (job->err) {
+        lose_first(catalogs);
+        return;
+    }
+    dkv_key_list list = catalogs->first->list;
+    list.directory.offset += segment->catalog_bytes;
+    if (list.len_bytes && catalogs->first->segment) dkv_key_lists_add(&segment->lists, &list);
+    segment->catalog_bytes += job->len_bytes;
     drop_first(catalogs);
 }
 

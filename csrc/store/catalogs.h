@@ -21,6 +21,11 @@
  * - If values of the run expire, entries in the first stripe say when (ends.h): tag is the time,
  *   and origin the number of bytes, below 2^32.
  *
+ * If the store has promised feature level 2, a key list (key_list.h) follows each run, in the same
+ * write. Backfill appends lists without runs, and a store in memory has nothing but lists. The
+ * invariants hold for lists as for runs. Release 0.1.0 takes a list for damage, so it would empty
+ * the catalog and scan the segment.
+ *
  * Invariants:
  * 1. A run is written only after its part of the segment is durable. So a complete run with correct
  *    checksums is true, even if the machine has stopped since. Catalogs are never synced.
@@ -46,8 +51,9 @@
 #include "store/space.h"
 
 #define DKV_CATALOG_STRIPES 512u
-#define DKV_CATALOG_RUN_RECORDS 8192u /* 16 of each stripe, so that they are read together */
-#define DKV_CATALOG_RUNS_MAX 128u     /* runs that wait: at most 40 MiB. More are dropped */
+#define DKV_CATALOG_RUN_RECORDS 8192u       /* 16 of each stripe, so that they are read together */
+#define DKV_CATALOG_RUNS_MAX 128u           /* runs that wait; more are dropped ... */
+#define DKV_CATALOG_WAITING_MAX (40u << 20) /* ... as they are beyond so many bytes */
 
 /* A run that waits until it can be written. */
 typedef struct dkv_catalog_run {
@@ -55,24 +61,29 @@ typedef struct dkv_catalog_run {
     dkv_segment *segment; /* NULL: it was removed */
     uint32_t to;          /* end of the part that it covers */
     dkv_buf bytes;
+    dkv_key_list list; /* at the end of `bytes`, to which it refers; len_bytes 0: none */
+    bool is_backfill;
 } dkv_catalog_run;
 
 /* Collects the records that are appended, and writes the runs. */
 typedef struct dkv_catalogs {
     dkv_append *append;   /* borrows */
     dkv_space *space;     /* borrows */
-    bool disabled;        /* the store is in memory */
+    bool in_memory;       /* the store is never opened again, so it needs no runs */
+    bool has_lists;       /* new runs get key lists */
     dkv_segment *segment; /* the records are in this segment; NULL: none are collected ... */
     uint32_t from;        /* ... and in this part of it */
     uint32_t to;
     dkv_index_entry *records;
     uint32_t len;
     size_t cap;
-    dkv_ends ends; /* of these records */
+    dkv_ends ends;   /* of these records */
+    dkv_names names; /* of their values, if has_lists */
 
     dkv_catalog_run *first; /* the oldest run that waits */
     dkv_catalog_run *last;
     uint32_t n_runs;
+    size_t waiting_bytes;
     dkv_disk_job job;
     bool in_flight;
     uint32_t slot;    /* of the segment that the job is about */
@@ -82,8 +93,8 @@ typedef struct dkv_catalogs {
 void dkv_catalogs_free(dkv_catalogs *catalogs);
 
 /* Adds a record that was appended to the log or found there. The records of a segment are added in
- * order. */
-void dkv_catalogs_add(dkv_catalogs *catalogs, const dkv_index_entry *entry);
+ * order. `key` is only needed for values. */
+void dkv_catalogs_add(dkv_catalogs *catalogs, const dkv_index_entry *entry, dkv_slice key);
 
 /* Likewise for the REMOVED record at `location`, which is about the segment `number`. */
 void dkv_catalogs_add_removed(dkv_catalogs *catalogs, dkv_location location, uint32_t number);
@@ -100,6 +111,17 @@ void dkv_catalogs_cover(dkv_catalogs *catalogs, dkv_segment *segment, uint32_t f
 
 /* Makes a run of the records collected so far, except those that begin at `end` or later. */
 void dkv_catalogs_end_run(dkv_catalogs *catalogs, uint32_t end);
+
+/* Sets has_lists. */
+void dkv_catalogs_want_lists(dkv_catalogs *catalogs, bool has_lists);
+
+/* Queues a list of the durable part [from, to) of a segment. NO_MEMORY. */
+int dkv_catalogs_add_list(dkv_catalogs *catalogs, dkv_segment *segment, const dkv_names *names,
+                          uint32_t from, uint32_t to);
+
+/* All values of the segment before this offset have their keys in its lists, in the lists of runs
+ * that wait, or in `names`. */
+uint32_t dkv_catalogs_listed_to(const dkv_catalogs *catalogs, const dkv_segment *segment);
 
 /* Drops the runs of a segment that wait. */
 void dkv_catalogs_forget(dkv_catalogs *catalogs, const dkv_segment *segment);

@@ -93,7 +93,7 @@ static dkv_store *store_new(const dkv_store_options *options) {
     store->sweep.due_ns = store->merge.due_ns = INT64_MAX;
     store->catalogs.append = &store->append;
     store->catalogs.space = &store->space;
-    store->catalogs.disabled = options->durability == DKV_DURABILITY_MEMORY;
+    store->catalogs.in_memory = options->durability == DKV_DURABILITY_MEMORY;
     dkv_scrub_init(&store->scrub, options->scrub_bytes_per_s, options->scrub_interval_ms);
     store->reads.jobs_max = options->read_jobs_max ? options->read_jobs_max : DKV_READ_JOBS_MAX;
     store->unsynced_max_bytes =
@@ -214,6 +214,7 @@ static int recover_store(dkv_store *store, const dkv_directory *dir,
                          const dkv_store_options *options, dkv_store_report *report) {
     store->segments.last_number = store->meta.newest_segment; /* no lower number is used again */
     store->sweep.horizons.least = store->sweep.horizons.latest = store->meta.horizon;
+    dkv_store_set_features(store, store->meta.features);
     check_newest_segment(store, dir, report);
     check_machine_stop(store, options, report);
     bool is_damaged = report->damaged_records > 0 || has_lost_end(dir);
@@ -294,6 +295,7 @@ int dkv_store_close_clean(dkv_store *store, dkv_disk_run run, void *disk) {
     assert(!store->merge.read_in_flight && !store->merge.removing &&
            store->reads.jobs_in_flight == 0);
     assert(!store->scrub.read_in_flight && !store->catalogs.in_flight);
+    assert(!store->backfill.in_flight && store->searches.n_reads == 0);
     store->append.interval_ns = 0; /* sync without waiting */
     store->append.closing = true;
     dkv_store_retry(store);

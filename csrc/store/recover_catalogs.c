@@ -11,6 +11,14 @@ static uint32_t room_for_block(const dkv_found_run *run) {
     return len < DKV_CATALOG_BLOCK_MAX ? (uint32_t)len : DKV_CATALOG_BLOCK_MAX;
 }
 
+static int read_catalog(dkv_recovery *r, dkv_disk_job *job) {
+    int err;
+    unsigned tries = 0;
+    do err = r->run(r->disk, job);
+    while (err == DKV_ERR_IO && ++tries < DKV_BAD_RANGE_TRIES);
+    return err;
+}
+
 /* Reads the block at `offset` of a run. DATA_LOSS: there is no valid block. IO: unreadable. */
 static int read_block(dkv_recovery *r, const dkv_found_run *run, uint64_t offset, uint8_t *to,
                       dkv_catalog_block *out) {
@@ -19,10 +27,7 @@ static int read_block(dkv_recovery *r, const dkv_found_run *run, uint64_t offset
                         .offset = offset,
                         .len_bytes = room_for_block(run),
                         .data = to};
-    int err;
-    unsigned tries = 0;
-    do err = r->run(r->disk, &job);
-    while (err == DKV_ERR_IO && ++tries < DKV_BAD_RANGE_TRIES);
+    int err = read_catalog(r, &job);
     if (err) return err;
     uint64_t seed = dkv_catalog_seed(dkv_store_id(r->store), run->number);
     if (!dkv_catalog_block_decode(to, job.done_bytes, seed, out)) return DKV_ERR_DATA_LOSS;
@@ -79,13 +84,37 @@ static int add_run(dkv_recovery *r, const dkv_found_run *run) {
     return DKV_OK;
 }
 
+/* Adds the key list at run->offset to the segment, and sets run->end to its end. Searches check the
+ * rest of it. NOT_FOUND: there is no list. DATA_LOSS, IO: the store cannot use it. */
+static int add_list(dkv_recovery *r, dkv_segment *segment, dkv_found_run *run) {
+    uint8_t header[DKV_KEY_LIST_HEADER_BYTES];
+    dkv_disk_job job = {.op = DKV_DISK_READ,
+                        .file = dkv_catalog_file(segment),
+                        .offset = run->offset,
+                        .len_bytes = sizeof header,
+                        .data = header};
+    int err = read_catalog(r, &job);
+    if (err) return err;
+    dkv_key_list list;
+    uint64_t seed = dkv_catalog_seed(dkv_store_id(r->store), segment->number);
+    if (!dkv_key_list_decode((dkv_slice){header, job.done_bytes}, (uint32_t)run->offset, seed,
+                             &list))
+        return DKV_ERR_NOT_FOUND;
+    if (list.to > segment->end || list.len_bytes > run->end - run->offset) return DKV_ERR_DATA_LOSS;
+    dkv_key_lists_add(&segment->lists, &list);
+    run->end = run->offset + list.len_bytes;
+    dkv_recovery_progress(r, 2 * (uint64_t)list.len_bytes); /* it is not loaded later */
+    return DKV_OK;
+}
+
 /* Adds the runs in the catalog of a segment, a file of `size_bytes`, to r->runs. */
-static int add_runs(dkv_recovery *r, const dkv_segment *segment, uint64_t size_bytes,
-                    uint8_t *bytes) {
+static int add_runs(dkv_recovery *r, dkv_segment *segment, uint64_t size_bytes, uint8_t *bytes) {
     dkv_found_run run = {.slot = segment->slot, .number = segment->number};
     int err = DKV_OK;
     for (; run.offset < size_bytes && !err; run.offset = run.end) {
         run.end = size_bytes;
+        err = add_list(r, segment, &run);
+        if (err != DKV_ERR_NOT_FOUND) continue;
         err = check_run(r, segment, bytes, &run);
         if (!err) err = add_run(r, &run);
     }
@@ -111,6 +140,7 @@ static int check_catalog(dkv_recovery *r, dkv_segment *segment, uint64_t size_by
     segment->catalog_bytes = is_usable ? (uint32_t)size_bytes : 0;
     if (is_usable) return DKV_OK;
     r->n_runs = n_before;
+    dkv_key_lists_clear(&segment->lists);
     return empty_catalog(r, segment);
 }
 

@@ -32,7 +32,7 @@ static int found_record(dkv_recovery *r, dkv_location location, const dkv_log_re
     dkv_index_entry entry = {dkv_record_hash(&record->record), record->record.version,
                              dkv_location_pack(location)};
     bool known = dkv_index_get(&r->store->index, entry.hash, &old);
-    dkv_catalogs_add(&r->store->catalogs, &entry);
+    dkv_catalogs_add(&r->store->catalogs, &entry, record->record.key);
     dkv_store_note_end(r->store, entry.location, &record->record);
     bool replaces = true;
     int err = known ? dkv_recovery_choose(r, &entry, &old, &replaces) : DKV_OK;
@@ -77,8 +77,9 @@ static int found_item(dkv_recovery *r, dkv_found_segment *found, const dkv_scan 
     if (scan->item_end > found->valid_end) found->valid_end = scan->item_end;
     if (record->kind == DKV_LOG_REMOVED) return found_removed(r, location, record->record.value);
     if (record->kind == DKV_LOG_DROPPED) return found_dropped(r, location, record->record.value);
-    if (record->kind == DKV_LOG_PRESENT) return found_present(r, found, record->record.value);
-    return found_record(r, location, record);
+    if (record->kind != DKV_LOG_PRESENT) return found_record(r, location, record);
+    if (scan->item_at == DKV_LOG_HEADER_BYTES) found->segment->first = scan->item_end;
+    return found_present(r, found, record->record.value);
 }
 
 /* Notes damage in META, before a catalog covers it. */

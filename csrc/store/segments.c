@@ -64,11 +64,15 @@ void dkv_segments_drop(dkv_segments *segments, dkv_segment *segment) {
     segments->by_slot[segment->slot] = NULL;
     segments->count--;
     segments->log_bytes -= segment->end;
+    free(segment->lists.directories);
     free(segment);
 }
 
 void dkv_segments_free(dkv_segments *segments) {
-    for (uint32_t i = 0; i < segments->slots; i++) free(segments->by_slot[i]);
+    for (uint32_t i = 0; i < segments->slots; i++) {
+        if (segments->by_slot[i]) free(segments->by_slot[i]->lists.directories);
+        free(segments->by_slot[i]);
+    }
     free(segments->by_slot);
     *segments = (dkv_segments){0};
 }

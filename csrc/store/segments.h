@@ -7,6 +7,7 @@
 
 #include "model/disk.h"
 #include "store/ends.h"
+#include "store/key_list.h"
 #include "store/location.h"
 #include "store/log.h"
 
@@ -39,6 +40,8 @@ typedef struct dkv_segment {
                          does not know: kept until the next start */
     dkv_catalog_state catalog; /* see catalogs.h */
     uint32_t catalog_bytes;    /* of complete runs in the file */
+    dkv_key_lists lists;       /* in the catalog */
+    uint32_t first;            /* where its PRESENT record ends; 0: unknown */
     uint64_t base;             /* log position of its first byte, see append.h */
     struct dkv_segment *next;  /* the segment after this one, while this one is not durable */
 

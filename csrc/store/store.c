@@ -20,6 +20,8 @@ void dkv_store_del(dkv_store *store) {
     dkv_merge_free(&store->merge);
     dkv_horizons_free(&store->sweep.horizons);
     dkv_scrub_free(&store->scrub);
+    dkv_searches_free(&store->searches);
+    dkv_backfill_free(&store->backfill);
     dkv_segments_free(&store->segments);
     dkv_buf_free(&store->damaged_tokens);
     free(store);
@@ -154,6 +156,8 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
         err = dkv_store_append(store, hash, &logged, known ? &old : NULL);
         if (err) return err;
         if (known) dkv_replaced_add(&store->replaced, hash, old.version);
+        bool is_new = record->kind == DKV_KIND_VALUE && (!known || dkv_index_is_tombstone(&old));
+        if (is_new) dkv_searches_note(&store->searches, record, hash.token);
         dkv_merge_add_credit(&store->merge, len);
     }
     dkv_append_wait(&store->append, cookie);
@@ -179,6 +183,9 @@ dkv_features dkv_store_features(const dkv_store *store) {
 }
 
 void dkv_store_set_features(dkv_store *store, dkv_features features) {
+    bool has_lists = features.promised >= 2;
+    if (has_lists && !store->catalogs.has_lists) dkv_backfill_wake(&store->backfill);
+    dkv_catalogs_want_lists(&store->catalogs, has_lists);
     store->meta.features = features;
 }
 
@@ -377,6 +384,7 @@ size_t dkv_store_forget(dkv_store *store, uint64_t first, uint64_t last, size_t 
 void dkv_store_tick(dkv_store *store, int64_t now_ns) {
     store->append.now_ns = now_ns;
     dkv_scrub_tick(&store->scrub, now_ns);
+    dkv_searches_tick(&store->searches, now_ns);
 }
 
 int64_t dkv_store_next_timer(const dkv_store *store) {
@@ -384,6 +392,10 @@ int64_t dkv_store_next_timer(const dkv_store *store) {
     int64_t scrub_ns = dkv_scrub_next_timer(store);
     int64_t next_ns = append_ns < scrub_ns ? append_ns : scrub_ns;
     if (store->sweep.due_ns < next_ns) next_ns = store->sweep.due_ns;
+    int64_t search_ns = store->searches.resume_ns;
+    if (search_ns && search_ns < next_ns) next_ns = search_ns;
+    int64_t backfill_ns = dkv_backfill_next_timer(&store->backfill);
+    if (backfill_ns < next_ns) next_ns = backfill_ns;
     int64_t merge_ns = dkv_merge_next_timer(&store->merge);
     return merge_ns < next_ns ? merge_ns : next_ns;
 }
@@ -402,6 +414,8 @@ dkv_disk_job *dkv_store_next_job(dkv_store *store) {
     /* Merge may just have appended records: write them now. */
     if (!job) job = dkv_store_next_log_job(store);
     if (!job) job = dkv_catalogs_next_job(&store->catalogs);
+    if (!job) job = dkv_searches_next_job(store);
+    if (!job) job = dkv_backfill_next_job(store);
     if (!job) job = dkv_scrub_next_job(store);
     return job;
 }
@@ -457,7 +471,9 @@ void dkv_store_job_done(dkv_store *store, dkv_disk_job *job) {
         dkv_merge_job_done(store, job);
     } else if (job == &store->scrub.read_job) {
         dkv_scrub_job_done(store);
-    } else {
+    } else if (job == &store->backfill.job) {
+        dkv_backfill_job_done(store);
+    } else if (!dkv_searches_job_done(store, job)) {
         read_done(store, job);
     }
 }
@@ -497,6 +513,11 @@ bool dkv_store_next_event(dkv_store *store, dkv_store_event *out) {
         return true;
     }
     if (next_damaged(store, out)) return true;
+    uint64_t cookie;
+    if (dkv_searches_next_result(&store->searches, &cookie)) {
+        *out = (dkv_store_event){.kind = DKV_STORE_SEARCHED, .cookie = cookie};
+        return true;
+    }
     if (dkv_scrub_next_pass(&store->scrub)) {
         *out = (dkv_store_event){.kind = DKV_STORE_SCRUBBED};
         return true;

@@ -300,6 +300,7 @@ void dkv_store_job_done(dkv_store *store, dkv_disk_job *job);
 typedef enum dkv_store_event_kind {
     DKV_STORE_DURABLE,  /* the apply or set_facts with `cookie` is confirmed, or failed with err */
     DKV_STORE_READ,     /* the read with `cookie` has ended */
+    DKV_STORE_SEARCHED, /* the search with `cookie` has ended, see search.h */
     DKV_STORE_FAILED,   /* the process must exit. IO: a write or SYNC failed, and nothing is
                            guaranteed. PROTOCOL: see dkv_store_unknown */
     DKV_STORE_DAMAGED,  /* a damaged record was lost; `cookie` is the token of its key, or 0 if

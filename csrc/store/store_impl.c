@@ -117,7 +117,7 @@ int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *
     err = dkv_store_index_put(store, &entry, old, store->append.appended + len);
     if (err) return err;
     dkv_append_commit(&store->append, record);
-    dkv_catalogs_add(&store->catalogs, &entry);
+    dkv_catalogs_add(&store->catalogs, &entry, record->record.key);
     dkv_store_note_end(store, entry.location, &record->record);
     return DKV_OK;
 }
@@ -139,7 +139,7 @@ int dkv_store_append_guard(dkv_store *store, dkv_key_hash hash, const dkv_record
     dkv_index_entry entry = {hash, record->version, dkv_location_pack(location)};
     dkv_append_commit(&store->append,
                       &(dkv_log_record){.kind = DKV_LOG_TOMBSTONE, .record = tombstone});
-    dkv_catalogs_add(&store->catalogs, &entry);
+    dkv_catalogs_add(&store->catalogs, &entry, tombstone.key);
     dkv_segments_add_guard(&store->segments, entry.location, upto);
     return DKV_OK;
 }

@@ -5,6 +5,7 @@
 #define DKV_STORE_STORE_IMPL_H
 
 #include "store/append.h"
+#include "store/backfill.h"
 #include "store/bad_ranges.h"
 #include "store/cache.h"
 #include "store/catalogs.h"
@@ -15,6 +16,7 @@
 #include "store/reads.h"
 #include "store/replaced.h"
 #include "store/scrub.h"
+#include "store/search.h"
 #include "store/space.h"
 #include "store/store.h"
 #include "store/sweep.h"
@@ -29,6 +31,8 @@ struct dkv_store {
     dkv_cache cache;
     dkv_merge merge;
     dkv_scrub scrub;
+    dkv_searches searches;
+    dkv_backfill backfill;
     dkv_bad_ranges bad_ranges;
     dkv_space space;
     dkv_replaced replaced;

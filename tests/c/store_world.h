@@ -44,6 +44,7 @@ typedef struct world {
     uint64_t reads_in_flight;
     uint64_t damaged_events;
     uint64_t scrub_events;
+    uint64_t search_events;
     uint64_t unreadable_events;
     bool failed;   /* DKV_STORE_FAILED was seen */
     bool may_lose; /* a test has damaged the disk, so keys may be missing */
@@ -212,6 +213,7 @@ static inline void world_events(world *w) {
         switch (event.kind) {
         case DKV_STORE_DURABLE: on_durable(w, &event); break;
         case DKV_STORE_READ: on_read(w, &event); break;
+        case DKV_STORE_SEARCHED: w->search_events++; break;
         case DKV_STORE_FAILED: w->failed = true; break;
         case DKV_STORE_DAMAGED:
             CHECK(w->may_lose);

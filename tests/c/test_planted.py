@@ -78,6 +78,16 @@ pytestmark = pytest.mark.long
         ("FAREWELL_EARLY", "test_broadcast", "a_stop_hides_no_loss"),
         ("TRUST_ANY_SUCCESSOR", "test_broadcast", "a_run_that_nobody_met_hides_no_loss"),
         ("LISTEN_AT_ONCE", "test_broadcast", "earlier_losses_close_nobody"),
+        # Campaigns have few keys, and list them only at their end.
+        ("MISS_WAITING_LIST", "test_search", "keys_are_found_at_every_stage"),
+        ("MISS_RECENT_KEYS", "test_search", "keys_are_found_at_every_stage"),
+        ("MISS_NEW_KEY", "test_search", "keys_are_found_at_every_stage"),
+        ("SKIP_FIRST_BLOCK", "test_search", "keys_are_found_at_every_stage"),
+        ("IGNORE_UNLISTED", "test_search", "no_key_is_hidden"),
+        ("IGNORE_MISSING_LIST", "test_search", "old_records_get_lists"),
+        ("IGNORE_DAMAGED_LIST", "test_search", "a_damaged_list_is_replaced"),
+        ("LIST_HALF_A_RUN", "test_search", "a_run_from_before_the_promise_gets_a_list"),
+        ("LIST_AROUND_DAMAGE", "test_search", "a_damaged_record_is_not_left_out"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
