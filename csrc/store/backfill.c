@@ -16,26 +16,34 @@ static bool can_have_lists(const dkv_store *store, const dkv_segment *segment) {
            segment->catalog <= DKV_CATALOG_TRUE && segment->lists.failures < DKV_BACKFILL_TRIES;
 }
 
-/* Begins with the first part of a segment that lacks a list. False if there is none. */
-static bool begin(dkv_store *store) {
+static bool lacks_list(const dkv_store *store, const dkv_segment *segment) {
+    return segment && can_have_lists(store, segment) &&
+           dkv_catalogs_listed_to(&store->catalogs, segment) < segment->end;
+}
+
+/* Begins with the first part of the segment that lacks a list, if that is durable. */
+static void begin(dkv_store *store, dkv_segment *segment) {
     dkv_backfill *backfill = &store->backfill;
     const dkv_catalogs *catalogs = &store->catalogs;
-    if (dkv_store_space_is_low(store)) return false;
-    for (uint32_t i = 0; i < store->segments.slots; i++) {
-        dkv_segment *segment = store->segments.by_slot[i];
-        if (!segment || !can_have_lists(store, segment)) continue;
-        uint32_t listed = dkv_catalogs_listed_to(catalogs, segment), to = segment->synced;
-        uint32_t from = listed ? listed : DKV_LOG_HEADER_BYTES;
-        if (segment == catalogs->segment && catalogs->from < to) to = catalogs->from;
-        if (from >= to) continue;
-        backfill->segment = segment;
-        backfill->from = listed;
-        segment->reads_in_flight++;
-        dkv_scan_init(&backfill->scan, (dkv_log_at){dkv_store_id(store), segment->number, from},
-                      to);
-        return true;
+    uint32_t listed = dkv_catalogs_listed_to(catalogs, segment), to = segment->synced;
+    uint32_t from = listed ? listed : DKV_LOG_HEADER_BYTES;
+    if (segment == catalogs->segment && catalogs->from < to) to = catalogs->from;
+    if (from >= to) return;
+    backfill->segment = segment;
+    backfill->from = listed;
+    segment->reads_in_flight++;
+    dkv_scan_init(&backfill->scan, (dkv_log_at){dkv_store_id(store), segment->number, from}, to);
+}
+
+/* Backfill stays awake while a list is missing, even if it cannot begin yet. */
+static void choose(dkv_store *store) {
+    dkv_backfill *backfill = &store->backfill;
+    backfill->is_awake = false;
+    for (uint32_t i = 0; i < store->segments.slots && !backfill->segment; i++) {
+        if (!lacks_list(store, store->segments.by_slot[i])) continue;
+        backfill->is_awake = true;
+        if (!dkv_store_space_is_low(store)) begin(store, store->segments.by_slot[i]);
     }
-    return false;
 }
 
 static void stop(dkv_store *store, int err) {
@@ -80,10 +88,11 @@ static int take_keys(dkv_store *store) {
 dkv_disk_job *dkv_backfill_next_job(dkv_store *store) {
     dkv_backfill *backfill = &store->backfill;
     if (store->append.now_ns < dkv_backfill_next_timer(backfill)) return NULL;
-    backfill->due_ns = store->append.now_ns + dkv_ns_of_ms(DKV_BACKFILL_REST_MS);
-    if (store->catalogs.n_runs >= DKV_CATALOG_RUNS_MAX / 8) return NULL;
-    backfill->is_awake = backfill->segment || begin(store);
-    if (!backfill->is_awake) return NULL;
+    if (!backfill->segment) choose(store);
+    bool can_read = backfill->segment && store->catalogs.n_runs < DKV_CATALOG_RUNS_MAX / 2;
+    uint32_t rest_ms = can_read ? DKV_BACKFILL_REST_MS : DKV_BACKFILL_WAIT_MS;
+    backfill->due_ns = store->append.now_ns + dkv_ns_of_ms(rest_ms);
+    if (!can_read) return NULL;
     dkv_disk_job *job = &backfill->job;
     uint32_t offset;
     *job = (dkv_disk_job){.op = DKV_DISK_READ, .file = dkv_segment_file(backfill->segment)};

@@ -4,7 +4,8 @@
  *
  * Rules:
  * 1. It looks for work when the store begins to have lists, and when a search misses one.
- * 2. It reads only durable records, one piece every DKV_BACKFILL_REST_MS.
+ * 2. It reads only durable records, one piece every DKV_BACKFILL_REST_MS, and only while the disk
+ *    has enough space.
  * 3. It makes no list of a part with a damaged record, because the index may still refer to that.
  * 4. It leaves a segment alone after DKV_BACKFILL_TRIES failures, until the next start. */
 #ifndef DKV_STORE_BACKFILL_H
@@ -15,6 +16,7 @@
 
 #define DKV_BACKFILL_PIECE_BYTES 262144u
 #define DKV_BACKFILL_REST_MS 4u
+#define DKV_BACKFILL_WAIT_MS 1000u /* for a sync, or for space */
 #define DKV_BACKFILL_TRIES 3u
 
 struct dkv_store;

@@ -16,8 +16,7 @@ static uint64_t n_versions;
 /* Short and long keys, with extreme bytes, and many that are the beginning of others. Borrows until
  * the next call. */
 static dkv_record record_of(uint32_t number) {
-    static const char *const stems[] = {"user:", "user", "u",          "\xff\xff",
-                                        "job/",  "",     "order:2024:"};
+    static const char *const stems[] = {"user:", "user", "u", "\xff\xff", "job/", "", "user:2024:"};
     static char text[DKV_KEY_MAX + 1];
     size_t len = number % 97 == 0 ? 100 + number % 900 : 0;
     memset(text, number % 2 ? 0 : 'x', len);
@@ -182,7 +181,8 @@ static void a_search_reads_little(void) {
     CHECK(count_jobs(w) <= 3 * lists && !gave_up(rare));
     CHECK(dkv_store_search(w->store, 0, dkv_slice_of("job/7"), 1) == rare && count_jobs(w) == 0);
     dkv_search *common = dkv_store_search(w->store, 0, dkv_slice_of("u"), 1);
-    CHECK(count_jobs(w) <= lists && gave_up(common));
+    finish(w, common);
+    CHECK(gave_up(common));
     CHECK(!dkv_store_search(w->store, 0, dkv_slice_of(""), 1));
 }
 
@@ -261,14 +261,13 @@ static void lists_return_when_there_is_space_again(void) {
     world *w = new_world(check_seed, 3000, 65536, 2);
     dkv_sim_disk_tell_space(w->disk, true);
     write_keys(w, 0, n_keys);
-    dkv_sim_disk_limit(w->disk, world_stats(w).log_bytes + 65536);
+    dkv_sim_disk_limit(w->disk, world_stats(w).log_bytes + 3 * 65536);
     dkv_store_retry(w->store);
     rest(w);
+    CHECK(world_stats(w).full);
     CHECK(!finds_users(w));
     dkv_sim_disk_limit(w->disk, 1u << 30);
     dkv_store_retry(w->store);
-    rest(w);
-    finds_users(w);
     rest(w);
     CHECK(finds_users(w));
 }

@@ -1,9 +1,15 @@
 """Listing the keys of real clusters, while nodes fail and clients write."""
 
 import itertools
+import os
+import re
+import subprocess
+import sys
 import threading
+from pathlib import Path
 
 import pytest
+import redis
 
 import dkv
 from dkv._listing import START, Form
@@ -142,3 +148,50 @@ def test_a_node_that_lacks_data_does_not_list_it():
         cluster.start("n2", wait=False)
         for _ in range(5):
             assert set(client.keys()) == set(items)
+
+
+def bytes_read(cluster) -> int:
+    """By all nodes, from files and sockets."""
+    texts = [Path(f"/proc/{cluster.pid(node)}/io").read_text() for node in cluster.nodes]
+    return sum(int(text.split()[1]) for text in texts)
+
+
+@pytest.mark.parametrize("durability", ["always", "memory"])
+def test_a_prefix_is_found_without_reading_the_other_keys(durability):
+    """Each way has its own prefix, so none profits from the search of another."""
+    others = numbered(20_000, bytes(500))
+    with dkv.Cluster(2, durability=durability) as cluster, cluster.client() as client:
+        port = redis.Redis(*cluster.plain_address("n1").split(":"))
+        export = [sys.executable, "-m", "dkv", "export", "-", "--json", "--prefix", "f:"]
+        environment = os.environ | {"DKV_CONNECT": cluster.address("n1")}
+        ways = {
+            b"a:": lambda: list(client.keys("a:")),
+            b"b:": lambda: list(client.keys(match="b:*")),
+            b"c:": lambda: [b"c:" + name.encode() for name in client.mapping("c:")],
+            b"d:": lambda: port.keys("d:*"),
+            b"e:": lambda: list(port.scan_iter("e:*")),
+            b"f:": lambda: re.findall(rb"f:\d+", subprocess.check_output(export, env=environment)),
+        }
+        wanted = {prefix: [prefix + b"%d" % i for i in range(20)] for prefix in ways}
+        client.put_many({key: b"1" for keys in wanted.values() for key in keys[:10]} | others)
+        client.put_many({key: b"1" for keys in wanted.values() for key in keys[10:]})
+        for prefix, way in ways.items():
+            before = bytes_read(cluster)
+            assert sorted(way()) == sorted(wanted[prefix])
+            assert bytes_read(cluster) - before < 500_000, prefix
+        before = bytes_read(cluster)
+        assert set(client.keys("key")) == set(others)
+        assert bytes_read(cluster) - before > 5_000_000
+        port.close()
+
+
+def test_a_scan_with_few_matches_joins_the_pages_of_many_nodes(five, client):
+    items = numbered(100)
+    client.put_many(items)
+    with redis.Redis(*five.plain_address("n1").split(":")) as port:
+        cursor, answers = None, []
+        while cursor != 0:
+            cursor, keys = port.scan(cursor or 0, "key *")
+            answers.append(keys)
+    assert sorted(itertools.chain(*answers)) == sorted(items)
+    assert max(map(len, answers)) > 5
