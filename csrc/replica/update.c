@@ -735,7 +735,9 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
     }
     answer(replica, at, w, round, DKV_ERR_DEADLINE,
            has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
-           has_voted
+           is_held ? "the deadline passed while a replica without the write held a lease: its "
+                     "outcome is unknown; read the key"
+           : has_voted
                ? "the deadline passed before a majority of the replicas had voted for the "
                  "write: its outcome is unknown; read the key"
                : "the deadline passed before a majority of the replicas could decide; nothing "

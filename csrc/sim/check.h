@@ -31,7 +31,8 @@
  * a flipped bit) excuses a node from what it confirmed before, see dkv_world_lost_at.
  * FALSE_NOT_FOUND and STALE_READ still hold while one of the nodes that confirmed the write is
  * undamaged, with two exceptions: a read at level one may return an older value, and silent damage
- * excuses everything (dkv_world_lost_silently_at). */
+ * excuses everything (dkv_world_lost_silently_at). If the levels do not overlap, FALSE_NOT_FOUND
+ * holds for answers that name no replica as unreachable. */
 #define DKV_RULE_MAP(X)                                                                            \
     X(LOST_WRITE,                                                                                  \
       "a node holds each write that it confirmed, or a newer one, unless its disk was damaged")    \

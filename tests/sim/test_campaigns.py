@@ -89,6 +89,7 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
     assert set().union(*(run.faults for run in runs)) == set(sim.FAULTS)
     assert sum(run.applied for run in runs) > 5000
     assert sum(run.found for run in runs) > 5000
+    assert sum(run.misses_alone > 20 for run in runs if run.replication > 1) >= 5
     outcomes = {operation.outcome for run in runs for operation in run.world.history}
     assert outcomes == {None, "applied", "not applied", "unknown"}
 

@@ -95,6 +95,7 @@ PLANTS = {
     "FORWARD_UNKNOWN": Plant("NOT_LINEAR REPEATED_WRITE", "kill break", 17),
     "KEEP_SLOW": Plant("HELD_UP", "pause", 1, "waited for the slow node"),
     "TELL_NO_OTHERS": Plant("NOT_CONVERGED", "one_way", 1, "although a link to it exists"),
+    "CONFIRM_IN_LEASE": Plant("FALSE_NOT_FOUND", "partition", 5, "no replica as unreachable"),
     "IGNORE_OWN_MISSED": Plant("NOT_CONVERGED", "one_way", 1, "although a link to it exists"),
     "TELL_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade one_way", 9, "missed"),
     "LEAVE_AT_ONCE": Plant("NOTICED_RESTART", "restart"),
