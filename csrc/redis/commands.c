@@ -251,11 +251,21 @@ static void describe_keys(description *known) {
     if (keys == DKV_KEYS_BUT_LAST) known->last_key = -2;
 }
 
+static bool is_about_channels(const dkv_redis_own *own) {
+    return own->begin == dkv_redis_publish || own->begin == dkv_redis_subscribe ||
+           own->begin == dkv_redis_unsubscribe;
+}
+
 static description describe(dkv_slice name) {
     const dkv_redis_own *own = find_own(name);
     const dkv_command *row =
         own && own->flags & SCRIPT ? row_of_script(own) : dkv_command_find(name);
     if (!row && !own) return (description){0};
+    if (!row && is_about_channels(own)) { /* cluster clients take a sharded channel for a key */
+        int sharded = own->name[0] == 's' && strcmp(own->name, "subscribe") != 0;
+        return (description){own->name, own->arity, .first_key = sharded, .key_step = sharded,
+                             .last_key = own->arity < 0 ? -sharded : sharded};
+    }
     if (!row) {
         int many = own->key_step != 0;
         return (description){own->name, own->arity, own->flags & WRITE, false,

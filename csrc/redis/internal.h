@@ -2,6 +2,7 @@
  *
  *   answers.c    encodes answers, and brings them into the order of the commands
  *   scripts.c    the scripts that a node remembers, and those without a key
+ *   listing.c    KEYS in a script
  *   roster.c     sessions that wait for something with a name
  *   requests.c   requests for one key, transactions, and their replies
  *   many.c       commands for many keys, such as MGET and SCAN
@@ -27,6 +28,9 @@
 #define DKV_REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
 #define DKV_REDIS_NO_INTEGER "ERR value is not an integer or out of range"
 #define DKV_REDIS_SYNTAX "ERR syntax error"
+
+/* Before each key of dkv_redis_pages: 2 bytes length, 1 byte type. */
+#define DKV_REDIS_KEY_HEAD 3u
 
 /* Bits in the ids of requests that have no slot. */
 #define DKV_REDIS_LISTENS (UINT64_C(1) << 56)
@@ -301,6 +305,17 @@ bool dkv_redis_script_run(dkv_redis_session *s, const dkv_redis_command *command
 void dkv_redis_scripts_free(dkv_redis *redis);
 
 dkv_redis_begin_command dkv_redis_script, dkv_redis_no_script;
+
+/* ---- listing.c ---- */
+
+/* Begins s->listing if the reply to this transaction asks for one. Returns whether it has. */
+bool dkv_redis_listing_begin(dkv_redis_session *s, const dkv_redis_batch *batch,
+                             const dkv_reply *reply);
+
+/* Returns true when the listing has ended, and the batch has its result. */
+bool dkv_redis_listing_continue(dkv_redis_session *s, dkv_redis_batch *batch);
+
+void dkv_redis_listing_end(dkv_redis_session *s);
 
 /* ---- requests.c ---- */
 

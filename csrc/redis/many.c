@@ -229,23 +229,21 @@ static bool go_on_with_items(session *s) {
     return true;
 }
 
-/* ---- pages of keys: for each, 2 bytes length, 1 byte type, the key ---- */
-
-#define KEY_HEAD 3u
+/* ---- pages of keys ---- */
 
 int dkv_redis_pages_add(dkv_redis_pages *pages, dkv_slice key, dkv_type type) {
-    uint8_t head[KEY_HEAD] = {[2] = (uint8_t)type};
+    uint8_t head[DKV_REDIS_KEY_HEAD] = {[2] = (uint8_t)type};
     if (key.len > DKV_KEY_MAX || (unsigned)type > DKV_TYPE_LAST) return DKV_ERR_PROTOCOL;
-    if (dkv_buf_reserve(&pages->keys, KEY_HEAD + key.len)) return DKV_ERR_NO_MEMORY;
+    if (dkv_buf_reserve(&pages->keys, DKV_REDIS_KEY_HEAD + key.len)) return DKV_ERR_NO_MEMORY;
     dkv_put_le16(head, (uint16_t)key.len);
-    dkv_buf_append(&pages->keys, (dkv_slice){head, KEY_HEAD}); /* there is room */
+    dkv_buf_append(&pages->keys, (dkv_slice){head, DKV_REDIS_KEY_HEAD}); /* there is room */
     dkv_buf_append(&pages->keys, key);
     pages->n++;
     return DKV_OK;
 }
 
 static dkv_slice key_at(const uint8_t *head) {
-    return (dkv_slice){head + KEY_HEAD, dkv_le16(head)};
+    return (dkv_slice){head + DKV_REDIS_KEY_HEAD, dkv_le16(head)};
 }
 
 /* Compares some more keys of the page, as many as may take a round: each byte of a key may have to
@@ -257,7 +255,7 @@ static void keep_matching(session *s) {
     while (m->compared_bytes < m->pages.keys.len && bytes <= DKV_REDIS_ROUND_BYTES) {
         const uint8_t *head = m->pages.keys.data + m->compared_bytes;
         dkv_slice key = key_at(head);
-        m->compared_bytes += KEY_HEAD + key.len;
+        m->compared_bytes += DKV_REDIS_KEY_HEAD + key.len;
         bytes += COMPARED_BYTES * key.len * pattern_len;
         if (m->type.data && !dkv_slice_is_word(m->type, dkv_type_name(head[2]))) continue;
         if (!dkv_glob_matches(m->pattern, key)) continue;
@@ -344,7 +342,7 @@ static void take_page(session *s) {
     const uint8_t *head = m->text.data;
     for (size_t i = 0; i < m->pages.n; i++) {
         m->args[i] = key_at(head);
-        head += KEY_HEAD + m->args[i].len;
+        head += DKV_REDIS_KEY_HEAD + m->args[i].len;
     }
     m->pages.has_page = m->needs_page = false;
     m->n = m->pages.n;

@@ -248,8 +248,9 @@ struct dkv_redis_session {
     size_t many_bytes;               /* the memory of `many` */
 
     dkv_redis_subscriber subscriber;
-    struct dkv_redis_pop *pop; /* a blocking pop that runs, or NULL */
-    size_t pop_bytes;          /* its memory */
+    struct dkv_redis_listing *listing; /* for the script in the first slot, or NULL */
+    struct dkv_redis_pop *pop;         /* a blocking pop that runs, or NULL */
+    size_t pop_bytes;                  /* its memory */
 
     dkv_redis_watch watch;
     dkv_redis_queue queue;

@@ -209,6 +209,7 @@ bool dkv_redis_resend(session *s) {
     while (s->n_stopped) {
         dkv_redis_batch *batch = dkv_redis_slot_at(s, s->first_slot)->batch;
         if (!batch || !batch->is_stopped || !dkv_redis_may_go_on(s)) return false;
+        if (s->listing && !dkv_redis_listing_continue(s, batch)) return false;
         batch->is_stopped = false;
         s->n_stopped--;
         submit_batch(s, s->first_slot);
@@ -249,6 +250,16 @@ static bool becomes_transaction(session *s, dkv_redis_slot *slot, const dkv_repl
     size_t n = batch->may_stop ? 1 : batch->n_unrun;
     dkv_redis_scripts_learn(s, unrun_of(batch), n, DKV_REDIS_STRAYS);
     batch->is_transaction = true;
+    s->n_writes -= slot->writes;
+    stop(s, slot);
+    return true;
+}
+
+/* The same if a script needs a listing. A transaction leaves only from the first slot. */
+static bool awaits_listing(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
+    if (slot->kind != DKV_REDIS_ANSWERS || !slot->batch->is_transaction ||
+        !dkv_redis_listing_begin(s, slot->batch, reply))
+        return false;
     s->n_writes -= slot->writes;
     stop(s, slot);
     return true;
@@ -349,7 +360,7 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     assert(id >= s->first_slot && id < s->next_slot && !slot->done);
     s->values_due -= slot->has_value;
     s->n_holding -= slot->holds;
-    if (becomes_transaction(s, slot, reply)) return;
+    if (becomes_transaction(s, slot, reply) || awaits_listing(s, slot, reply)) return;
     slot->done = true;
     dkv_redis_check(s, put_reply(s, slot, reply, is_next ? &s->out : &slot->bytes));
     if (is_next) {

@@ -57,6 +57,7 @@ void dkv_redis_session_end(session *s) {
 void dkv_redis_session_free(session *s) {
     dkv_redis_session_end(s);
     dkv_redis_many_end(s);
+    dkv_redis_listing_end(s);
     free(s->slots);
     dkv_buf_free(&s->name);
     dkv_buf_free(&s->library);

@@ -18,6 +18,13 @@ void dkv_lua_open_cmsgpack(lua_State *lua);
 void dkv_lua_open_struct(lua_State *lua);
 void dkv_lua_open_bit(lua_State *lua);
 
+/* Runs KEYS, and adds its answer to machine->answers. Returns an error instead, or NULL. Stops the
+ * machine if run.listings lacks the pattern, and leaves the pattern in machine->answers. */
+const char *dkv_script_list_keys(dkv_machine *machine, dkv_slice pattern);
+
+/* Adds the answer of a script that has stopped for this reason. */
+void dkv_script_ask_for_listing(const dkv_machine *machine, dkv_answers *answers);
+
 /* From now on, it is an error to read or to set a global that does not exist. */
 void dkv_lua_close_globals(lua_State *lua);
 

@@ -33,6 +33,8 @@ typedef struct dkv_run {
     bool is_seeded;
     uint64_t random; /* of math.random, if is_seeded */
     int error_line;
+    dkv_slice listings; /* see value/listings.h */
+    bool needs_listing;
 } dkv_run;
 
 typedef struct dkv_machine {

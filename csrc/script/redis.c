@@ -92,6 +92,8 @@ static const char *run_keyless(dkv_machine *machine, dkv_args args) {
 static const char *run_command(dkv_machine *machine, dkv_args args) {
     dkv_run *run = &machine->run;
     const dkv_command *command = dkv_command_find(args.at[0]);
+    if (dkv_slice_is_word(args.at[0], "keys"))
+        return args.n == 2 ? dkv_script_list_keys(machine, args.at[1]) : WRONG_COUNT;
     if (!command || command->is_script) return run_keyless(machine, args);
     if (!dkv_command_fits(command, args)) return WRONG_COUNT;
     if (command->writes && run->is_read_only) {

@@ -3,7 +3,9 @@
 #include <stdatomic.h>
 
 #include "script/convert.h"
+#include "script/libraries.h"
 #include "script/program.h"
+#include "value/listings.h"
 
 #define NO_MEMORY "OOM the node has no memory for this script"
 
@@ -168,14 +170,18 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     inner.keyspace = &drafts;
     size_t answer_at = answers->encoded.len;
     dkv_machine_refill(machine);
-    machine->run = (dkv_run){.context = &inner};
+    machine->run.context = &inner;
+    if (args.n > 3 + n_keys)
+        args.n -= dkv_is_marked(args.at[args.n - 1], DKV_LISTINGS, &machine->run.listings);
     bool has_ended = try_to_execute(machine, args, n_keys, answers);
     for (size_t i = 0; i < real->n; i++) {
         if (has_ended) adopt(real->copies[i].value, drafts.copies[i].value);
         if (!has_ended) dkv_value_free(drafts.copies[i].value);
     }
-    if (!has_ended) {
-        answers->encoded.len = answer_at;
+    if (!has_ended) answers->encoded.len = answer_at;
+    if (machine->run.needs_listing) {
+        dkv_script_ask_for_listing(machine, answers);
+    } else if (!has_ended) {
         fail(answers, machine->why);
     }
     if (drafts.lacks_key)
@@ -193,9 +199,10 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
     dkv_keyspace alone = {.copies = &only, .n = context->key.len != 0};
     dkv_context with_keys = *context;
     if (!context->keyspace) with_keys.keyspace = &alone;
+    machine->run = (dkv_run){0};
     run_on(machine, &with_keys, args, n_keys, answers);
     value->work += alone.work;
-    value->needs_other_key |= alone.lacks_key;
+    value->needs_other_key |= alone.lacks_key || (machine->run.needs_listing && !context->keyspace);
     dkv_buf_free(&alone.lacking_key);
     return_machine(machine);
 }

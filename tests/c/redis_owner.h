@@ -29,6 +29,12 @@ typedef struct owner_request {
     dkv_buf bytes;
 } owner_request;
 
+typedef struct owner_wait {
+    dkv_redis_lookout *lookout;
+    owner_key *key;
+    dkv_seen seen;
+} owner_wait;
+
 typedef struct redis_owner {
     dkv_redis_session session; /* first, so that it leads to its owner */
     dkv_redis redis;
@@ -45,6 +51,15 @@ typedef struct redis_owner {
     size_t n_keys;
     owner_request waiting[OWNER_WAITING_MAX];
     size_t n_waiting;
+
+    struct redis_owner *first; /* whose `redis`, keys and waits this one uses */
+    owner_wait waits[OWNER_WAITING_MAX];
+    size_t n_waits;
+    bool listens;      /* for subscribers */
+    bool is_patient;   /* otherwise a pop that sleeps has its timeout at once */
+    bool is_woken;     /* the session must run */
+    bool is_ending;    /* see dkv_redis_port */
+    uint64_t alarm_ms; /* likewise */
 } redis_owner;
 
 static inline void owner_need(bool holds) {
@@ -52,6 +67,7 @@ static inline void owner_need(bool holds) {
 }
 
 static inline owner_key *owner_find(redis_owner *o, uint8_t database, dkv_slice name) {
+    o = o->first;
     for (owner_key *key = o->keys; key < o->keys + o->n_keys; key++) {
         if (key->database == database && dkv_slice_eq(dkv_buf_slice(&key->name), name)) return key;
     }
@@ -169,6 +185,11 @@ static inline void owner_run_plain(owner_key *key, const dkv_request *request, d
 
 static inline void owner_perform(redis_owner *o, uint64_t id, const dkv_request *request) {
     dkv_reply reply = {.err = o->err};
+    if (!request->op) { /* see owner_broadcast */
+        reply.number = request->by;
+        dkv_redis_reply(&o->session, id, &reply);
+        return;
+    }
     dkv_answers answers = {0};
     owner_key *key = owner_find(o, request->database, request->key);
     if (!reply.err && request->watch.since && request->watch.since != key->changes + 1) {
@@ -208,6 +229,61 @@ static inline bool owner_submit(dkv_redis_session *s, uint64_t id, const dkv_req
     return true;
 }
 
+static inline void owner_broadcast(dkv_redis_session *s, uint64_t id, const dkv_publication *p) {
+    redis_owner *o = (redis_owner *)s;
+    dkv_request ended = {.by = p && !o->err ? dkv_redis_deliver(s->redis, p) : 0};
+    if (p || !o->first->listens) {
+        o->first->listens = !o->err;
+        owner_submit(s, id, &ended);
+    } else {
+        owner_perform(o, id, &ended);
+    }
+}
+
+/* Answers the waits whose key has changed, or that nobody needs. */
+static inline void owner_end_waits(redis_owner *o) {
+    for (size_t i = 0; i < o->n_waits;) {
+        owner_wait one = o->waits[i];
+        const dkv_value *value = &one.key->value;
+        dkv_reply reply = {
+            .has_changed = true, .type = (uint8_t)value->type, .seen = DKV_SEEN_ABSENT};
+        if (value->is_present) reply.seen.digest = dkv_seen_digest(reply.type, value->bytes);
+        if (!dkv_redis_lookout_is_needed(one.lookout))
+            reply = (dkv_reply){.err = DKV_ERR_CANCELLED};
+        if (!reply.err && reply.seen.digest == one.seen.digest) {
+            i++;
+            continue;
+        }
+        o->waits[i] = o->waits[--o->n_waits];
+        dkv_redis_lookout_reply(&o->redis, one.lookout, &reply);
+    }
+}
+
+static inline void owner_look_out(dkv_redis_session *s, dkv_redis_lookout *lookout,
+                                  const dkv_request *request) {
+    redis_owner *o = ((redis_owner *)s)->first;
+    if (o->err || o->feature_level < 2) {
+        dkv_reply refusal = {.err = o->err ? o->err : DKV_ERR_PRECONDITION};
+        dkv_redis_lookout_reply(&o->redis, lookout, &refusal);
+        return;
+    }
+    owner_need(o->n_waits < OWNER_WAITING_MAX);
+    o->waits[o->n_waits++] =
+        (owner_wait){lookout, owner_find(o, request->database, request->key), request->seen};
+}
+
+static inline void owner_wake(dkv_redis_session *s) {
+    ((redis_owner *)s)->is_woken = true;
+}
+
+static inline void owner_set_alarm(dkv_redis_session *s, uint64_t ms) {
+    ((redis_owner *)s)->alarm_ms = ms;
+}
+
+static inline bool owner_is_ending(dkv_redis_session *s) {
+    return ((redis_owner *)s)->is_ending;
+}
+
 static inline dkv_redis_now owner_now(dkv_redis_session *s) {
     return (dkv_redis_now){OWNER_NOW_MS, ((redis_owner *)s)->feature_level};
 }
@@ -238,12 +314,18 @@ static inline redis_owner *owner_new(void) {
     static const dkv_redis_port port = {.submit = owner_submit,
                                         .now = owner_now,
                                         .next_page = owner_next_page,
-                                        .count_batch = owner_count_batch};
+                                        .count_batch = owner_count_batch,
+                                        .broadcast = owner_broadcast,
+                                        .wake = owner_wake,
+                                        .look_out = owner_look_out,
+                                        .set_alarm = owner_set_alarm,
+                                        .is_ending = owner_is_ending};
     static const dkv_redis_interpreter interpreter = {dkv_script_run, dkv_script_check,
                                                       dkv_script_name};
     redis_owner *o = calloc(1, sizeof *o);
     owner_need(o);
     o->redis.port = &port;
+    o->first = o;
     o->redis.interpreter = &interpreter;
     o->feature_level = 2;
     o->keys_max = DKV_TRANSACTION_KEYS_MAX;
@@ -251,12 +333,27 @@ static inline redis_owner *owner_new(void) {
     return o;
 }
 
+/* Another client of the same node. Delete it before the first one. */
+static inline redis_owner *owner_new_beside(redis_owner *first) {
+    redis_owner *o = owner_new();
+    dkv_redis_session_free(&o->session);
+    o->first = first;
+    dkv_redis_session_init(&o->session, &first->redis, NULL);
+    return o;
+}
+
 /* Passes more bytes to the session, and lets it run. */
 static inline void owner_send(redis_owner *o, dkv_slice bytes) {
     owner_need(!dkv_buf_reserve(&o->in, 1) && !dkv_buf_append(&o->in, bytes));
-    size_t used = dkv_redis_run(&o->session, dkv_buf_slice(&o->in));
-    o->in.len -= used;
-    memmove(o->in.data, o->in.data + used, o->in.len);
+    for (bool runs = true; runs;) {
+        o->is_woken = false;
+        size_t used = dkv_redis_run(&o->session, dkv_buf_slice(&o->in));
+        o->in.len -= used;
+        memmove(o->in.data, o->in.data + used, o->in.len);
+        owner_end_waits(o->first);
+        runs = o->session.pop && !o->is_patient && !o->n_waiting && !o->session.is_broken;
+        if (runs) dkv_redis_alarm(&o->session);
+    }
 }
 
 /* Answers the request that waits at this place, and lets the session run unless it has ended. */
@@ -271,6 +368,7 @@ static inline void owner_answer(redis_owner *o, size_t at) {
 static inline void owner_del(redis_owner *o) {
     dkv_redis_session_end(&o->session);
     while (o->n_waiting) owner_answer(o, 0);
+    owner_end_waits(o->first);
     dkv_redis_session_free(&o->session);
     dkv_redis_free(&o->redis);
     for (size_t i = 0; i < o->n_keys; i++) {

@@ -213,7 +213,8 @@ def test_a_client_that_only_waits_writes_nothing():
 
 def test_waiters_outlast_the_restart_of_another_node_and_do_not_hold_up_their_own():
     with dkv.Cluster(3, 3) as cluster, connect(cluster) as a, connect(cluster, "n2") as b:
-        with Raw(cluster, "n1", "BLPOP k 0") as stays, Raw(cluster, "n2", "BLPOP k 0") as goes:
+        stays, goes = (Raw(cluster, node, "BLPOP k 0") for node in ("n1", "n2"))
+        with stays, goes:
             await_blocked(a, 1)
             await_blocked(b, 1)
             cluster.restart("n2")
@@ -228,14 +229,13 @@ def test_a_full_queue_refuses_jobs_and_loses_none(clients):
     a, b, _ = clients
     jobs = [f"{i:1024}" for i in range(1021)]
     a.lpush("full", *jobs[:1015])
-    with pytest.raises(redis.ResponseError, match=r"1,048,576|1 MiB") as refused:
+    with pytest.raises(redis.ResponseError, match="1,048,576 bytes"):
         for job in jobs[1015:]:
             a.lpush("full", job)
-    print(refused.value)
     assert (job, b.llen("full")) == (jobs[1020], 1020)
     assert b.blmove("full", "working", TIMEOUT_S, "RIGHT", "LEFT") == jobs[0]
     assert a.lpush("full", job) == 1020
-    with pytest.raises(redis.ResponseError, match=r"1,048,576|1 MiB"):
+    with pytest.raises(redis.ResponseError, match="1,048,576 bytes"):
         b.brpoplpush("working", "full", TIMEOUT_S)
     assert b.lrange("working", 0, -1) == jobs[:1]
     assert [b.brpop("full", TIMEOUT_S)[1], *b.rpop("full", 2000)] == jobs[1:]

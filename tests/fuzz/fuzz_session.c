@@ -36,6 +36,9 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
     if (o->session.is_broken) return;
     FUZZ_CHECK(dkv_redis_is_idle(&o->session) && !o->session.batches && !o->session.n_holding);
     FUZZ_CHECK(!o->session.batch_bytes && !o->session.held_bytes && !o->session.values_due);
+    FUZZ_CHECK(!o->redis.pops.bytes && !o->redis.pops.n_taking &&
+               !o->redis.pops.rosters.name_bytes);
+    FUZZ_CHECK(o->redis.channels.bytes == o->session.subscriber.bytes && !o->session.listing);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
@@ -72,6 +75,11 @@ static void seeds(void) {
         "\13SET a 1\nRENAME a b\nMOVE b 1\nWATCH a b\nMULTI\nSELECT 1\nCOPY b c\nBLPOP l m "
         "0\nEXEC\n",
         "\14INCR a\nEVAL 'return redis.call(\"incr\", \"b\")' 1 a\nINCR a\nMSETNX b 1 c 2\n",
+        "\16SUBSCRIBE a b\nPING\nGET a\nPSUBSCRIBE *\nUNSUBSCRIBE\nPUNSUBSCRIBE *\nPUBLISH a x\n",
+        "\17HELLO 3\nSSUBSCRIBE a\nMULTI\nSPUBLISH a x\nINCR a\nEXEC\nPUBSUB "
+        "SHARDCHANNELS\nRESET\n",
+        "\21RPUSH l a b c\nBLPOP e l 1\nBLMOVE l m LEFT LEFT 0\nBZMPOP 1 2 y z MIN\nBRPOP e 0\n",
+        "\22SET a 1\nEVAL \"return redis.call('keys', ARGV[1])\" 1 b [ab]\nBLMPOP 0 1 a LEFT\n",
     };
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) fuzz_seed(dkv_slice_of(texts[i]));
 }

@@ -1,0 +1,122 @@
+/* Lists the keys for a script that calls KEYS, see value/listings.h. The script is the first
+ * command of a batch that has stopped. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/glob.h"
+#include "redis/internal.h"
+#include "value/listings.h"
+
+typedef dkv_redis_session session;
+
+typedef struct dkv_redis_listing {
+    dkv_redis_pages pages;
+    size_t compared_bytes; /* of the page */
+    dkv_buf keys;          /* that match, each encoded as an argument */
+    uint32_t n_keys;
+    char error[DKV_REDIS_ERROR_MAX]; /* "": none */
+    dkv_slice pattern;               /* its bytes follow the struct */
+} listing;
+
+bool dkv_redis_listing_begin(session *s, const dkv_redis_batch *batch, const dkv_reply *reply) {
+    char why[DKV_DETAIL_MAX];
+    dkv_slice answers = reply->answers, pattern;
+    if (reply->err || !answers.len || answers.data[0] != DKV_ANSWER_ERROR) return false;
+    if (s->exec || !s->redis->port->next_page || dkv_answers_check(answers) != 1) return false;
+    if (!dkv_is_marked(dkv_answers_next(&answers).bytes, DKV_NEEDS_LISTING, &pattern)) return false;
+    listing *l = s->listing = calloc(1, sizeof *l + pattern.len);
+    if (!l) return false;
+    memcpy(l + 1, pattern.data, pattern.len);
+    l->pattern = (dkv_slice){(uint8_t *)(l + 1), pattern.len};
+    l->pages.request = (dkv_keys_request){.prefix = {l->pattern.data, dkv_glob_prefix(pattern)},
+                                          .any_type = true,
+                                          .database = batch->database};
+    if (!dkv_redis_may_in(s, batch->database, DKV_REDIS_LISTS, l->pages.request.prefix, why))
+        snprintf(l->error, sizeof l->error, "NOPERM %s", why);
+    return true;
+}
+
+void dkv_redis_listing_end(session *s) {
+    listing *l = s->listing;
+    if (!l) return;
+    if (l->pages.owners) s->redis->port->end_pages(s, &l->pages);
+    dkv_buf_free(&l->pages.keys);
+    dkv_buf_free(&l->keys);
+    free(l);
+    s->listing = NULL;
+}
+
+static void put_count(session *s, dkv_buf *to, size_t n) {
+    uint8_t bytes[4];
+    dkv_put_le32(bytes, (uint32_t)n);
+    dkv_redis_check(s, dkv_buf_append(to, (dkv_slice){bytes, sizeof bytes}));
+}
+
+static void put_arg(session *s, dkv_buf *to, dkv_slice arg) {
+    put_count(s, to, arg.len);
+    dkv_redis_check(s, dkv_buf_append(to, arg));
+}
+
+static void compare_key(session *s) {
+    listing *l = s->listing;
+    const uint8_t *head = l->pages.keys.data + l->compared_bytes;
+    dkv_slice key = {head + DKV_REDIS_KEY_HEAD, dkv_le16(head)};
+    l->compared_bytes += DKV_REDIS_KEY_HEAD + key.len;
+    s->redis->work_bytes += 4 * key.len * (l->pattern.len - l->pages.request.prefix.len);
+    if (!dkv_glob_matches(l->pattern, key)) return;
+    put_arg(s, &l->keys, key);
+    l->n_keys++;
+}
+
+/* Adds the result to the last argument of the script. */
+static void attach(session *s, dkv_redis_batch *batch) {
+    listing *l = s->listing;
+    dkv_slice later = {batch->commands.data + batch->commands_at,
+                       batch->commands.len - batch->commands_at},
+              earlier = {0};
+    dkv_buf room = {0}, last = {0}, commands = {0};
+    dkv_args args = {0};
+    dkv_redis_check(s, dkv_commands_next(&later, &room, &args) || dkv_mark(&last, DKV_LISTINGS));
+    if (args.n > 3) args.n -= dkv_is_marked(args.at[args.n - 1], DKV_LISTINGS, &earlier);
+    if (earlier.len + l->keys.len > DKV_LISTINGS_BYTES_MAX)
+        snprintf(l->error, sizeof l->error, "ERR KEYS has found more than 256 KiB for a script");
+    if (l->error[0]) l->keys.len = l->n_keys = 0;
+    dkv_redis_check(s, dkv_buf_append(&last, earlier));
+    put_count(s, &last, 2u + l->n_keys);
+    put_arg(s, &last, l->pattern);
+    put_arg(s, &last, dkv_slice_of(l->error));
+    dkv_redis_check(s, dkv_buf_append(&last, dkv_buf_slice(&l->keys)));
+    put_count(s, &commands, args.n + 1);
+    for (size_t i = 0; i < args.n; i++) put_arg(s, &commands, args.at[i]);
+    put_arg(s, &commands, dkv_buf_slice(&last));
+    dkv_redis_check(s, dkv_buf_append(&commands, later));
+    dkv_buf_free(&batch->commands);
+    batch->commands = commands;
+    batch->commands_at = 0;
+    dkv_redis_batch_count(s, batch);
+    dkv_buf_free(&room);
+    dkv_buf_free(&last);
+}
+
+bool dkv_redis_listing_continue(session *s, dkv_redis_batch *batch) {
+    listing *l = s->listing;
+    dkv_redis_pages *pages = &l->pages;
+    while (!l->error[0] && l->keys.len <= DKV_LISTINGS_BYTES_MAX) {
+        if (pages->is_asking || s->is_broken || !dkv_redis_may_go_on(s)) return false;
+        if (pages->err) {
+            dkv_reply failure = {.err = pages->err, .detail = dkv_slice_of(pages->why)};
+            dkv_redis_describe(s, &failure, false, l->error);
+        } else if (pages->has_page && l->compared_bytes < pages->keys.len) {
+            compare_key(s);
+        } else if (pages->has_page && pages->is_last) {
+            break;
+        } else {
+            pages->has_page = false;
+            pages->keys.len = pages->n = l->compared_bytes = 0;
+            s->redis->port->next_page(s, pages);
+        }
+    }
+    attach(s, batch);
+    dkv_redis_listing_end(s);
+    return !s->is_broken;
+}

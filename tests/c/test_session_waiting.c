@@ -1,0 +1,317 @@
+/* Tests of csrc/redis: subscribers, blocking pops, and KEYS in scripts. */
+#include "check.h"
+#include "redis_owner.h"
+
+#define NIL "*-1\r\n"
+#define ITEM(key, item) "*2\r\n$1\r\n" key "\r\n$1\r\n" item "\r\n"
+#define PUSHED(payload) ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\n" payload "\r\n"
+
+enum { CLIENTS = 4 };
+static redis_owner *all[CLIENTS], *a, *b, *c, *d;
+
+static void begin(void) {
+    for (int i = 0; i < CLIENTS; i++) {
+        all[i] = i ? owner_new_beside(all[0]) : owner_new();
+        all[i]->is_patient = true;
+    }
+    a = all[0], b = all[1], c = all[2], d = all[3];
+}
+
+static void end(void) {
+    for (int i = CLIENTS - 1; i > 0; i--) owner_del(all[i]);
+    dkv_redis_session_end(&a->session);
+    owner_end_waits(a);
+    const dkv_redis *redis = &a->redis;
+    CHECK(!redis->pops.bytes && !redis->pops.n_sleepers && !redis->pops.rosters.by_sum.cap);
+    CHECK(!redis->channels.bytes && !redis->channels.n_subscriptions);
+    owner_del(a);
+}
+
+/* Runs the sessions that were woken, the latest client first. */
+static void settle(void) {
+    for (int i = CLIENTS - 1; i >= 0; i--) {
+        if (!all[i]->is_woken || all[i]->session.has_ended) continue;
+        owner_send(all[i], (dkv_slice){0});
+        i = CLIENTS;
+    }
+}
+
+static void send_text(redis_owner *o, const char *text) {
+    owner_send(o, dkv_slice_of(text));
+    settle();
+}
+
+static void answer_all(redis_owner *o) {
+    while (o->n_waiting) owner_answer(o, 0);
+    settle();
+}
+
+/* Whether the answers since the last call begin with this text, and end there if `is_all`. */
+static bool begins(redis_owner *o, const char *expected, bool is_all) {
+    dkv_buf *out = &o->session.out;
+    size_t len = strlen(expected);
+    bool fits = (is_all ? out->len == len : out->len >= len) &&
+                (!len || memcmp(out->data, expected, len) == 0);
+    if (!fits) fprintf(stderr, "answers: %.*s\n", (int)out->len, (const char *)out->data);
+    out->len = 0;
+    return fits && !o->session.is_broken;
+}
+
+static bool said(redis_owner *o, const char *expected) {
+    return begins(o, expected, true);
+}
+
+/* Sends `head`, `n` different names of `len` bytes, and `tail` unless it is NULL. */
+static void send_names(redis_owner *o, const char *head, int n, int len, const char *tail) {
+    static int count;
+    char name[2048];
+    dkv_buf text = {0};
+    CHECK(!dkv_resp_put_number(&text, '*', n + 1 + (tail != NULL)));
+    CHECK(!dkv_resp_put_string(&text, dkv_slice_of(head)));
+    for (int i = 0; i < n; i++) {
+        snprintf(name, sizeof name, "%0*d", len, ++count);
+        CHECK(!dkv_resp_put_string(&text, dkv_slice_of(name)));
+    }
+    CHECK(!tail || !dkv_resp_put_string(&text, dkv_slice_of(tail)));
+    o->session.out.len = 0;
+    owner_send(o, dkv_buf_slice(&text));
+    dkv_buf_free(&text);
+}
+
+/* ---- pops ---- */
+
+static void sleepers_only_read_and_share_a_wait(void) {
+    begin();
+    send_text(a, "BLPOP k l 1.5\nPING\n");
+    send_text(b, "BRPOP k 0\n");
+    CHECK(a->submits == 2 && a->latest.op == DKV_OP_QUERY && a->n_waits == 2);
+    CHECK(a->alarm_ms == 1500 && b->alarm_ms == 0 && said(a, ""));
+    CHECK(dkv_redis_memory(&a->session) > 2 * (size_t)DKV_ROSTER_ENTRY_BYTES);
+    dkv_redis_alarm(&a->session);
+    send_text(a, "");
+    CHECK(said(a, NIL "+PONG\r\n") && a->submits == 2 && a->n_waits == 1);
+    send_text(c, "RPUSH k x\n");
+    CHECK(said(b, ITEM("k", "x")));
+    end();
+}
+
+static void a_newcomer_does_not_overtake_a_sleeper(void) {
+    begin();
+    send_text(a, "BLPOP k 0\n");
+    send_text(b, "BLPOP k 0\n");
+    send_text(c, "RPUSH k x y\nBLPOP k 0\n");
+    CHECK(said(a, ITEM("k", "x")) && said(b, ITEM("k", "y")) && said(c, ":2\r\n"));
+    send_text(d, "RPUSH k x y\n"); /* the same value as before */
+    CHECK(said(c, ITEM("k", "x")));
+    end();
+}
+
+static void a_sleeper_that_finds_nothing_keeps_its_place(void) {
+    begin();
+    send_text(a, "BLPOP k 0\n");
+    send_text(b, "BLPOP k 0\n");
+    a->defers = true;
+    send_text(c, "RPUSH k x\n");
+    send_text(c, "LPOP k\n");
+    answer_all(a);
+    a->defers = false;
+    send_text(c, "RPUSH k x\n");
+    CHECK(said(a, ITEM("k", "x")) && said(b, ""));
+    end();
+}
+
+static void sleepers_for_other_types_and_databases_hold_up_nobody(void) {
+    begin();
+    send_text(a, "BZPOPMIN k 0\n");
+    send_text(b, "SELECT 1\nBLPOP k 0\n");
+    send_text(c, "BLPOP k 0\n");
+    send_text(d, "RPUSH k x y\n");
+    CHECK(said(a, "") && said(b, "+OK\r\n") && said(c, ITEM("k", "x")));
+    end();
+}
+
+static void no_item_is_taken_for_a_client_that_has_gone(void) {
+    begin();
+    send_text(a, "BLPOP k 0\nDEL k\n");
+    send_text(b, "BLPOP k 0\n");
+    send_text(c, "BLPOP k 0\n");
+    a->is_ending = true;
+    dkv_redis_session_end(&b->session);
+    send_text(d, "RPUSH k x\n");
+    CHECK(said(a, "") && a->session.closes && a->submits == 1 && said(c, ITEM("k", "x")));
+    end();
+}
+
+static void a_pop_that_has_begun_is_answered_and_not_repeated(void) {
+    begin();
+    send_text(a, "BLPOP k 1\nBLPOP k 1\n");
+    a->defers = true;
+    send_text(b, "RPUSH k x y\n");
+    dkv_redis_alarm(&a->session);
+    send_text(a, "");
+    CHECK(said(a, "") && a->redis.pops.n_taking == 1);
+    owner_answer(a, 0);
+    CHECK(said(a, ITEM("k", "x")));
+    owner_answer(a, 0);
+    CHECK(a->n_waiting == 1 && a->latest.op == DKV_OP_COMMAND);
+    a->err = DKV_ERR_DEADLINE;
+    owner_answer(a, 0);
+    CHECK(begins(a, "-ERR NOREPLICAS", false) && !a->n_waiting && dkv_redis_is_idle(&a->session));
+    end();
+}
+
+static void a_node_that_stops_takes_no_item(void) {
+    begin();
+    send_text(a, "BLPOP k 0\n");
+    a->redis.pops.is_paused = true;
+    send_text(b, "RPUSH k x\nRPUSH l x\nBLPOP l 0\n");
+    CHECK(said(a, "") && said(b, ":1\r\n:1\r\n") && a->redis.pops.n_taken == 0);
+    end();
+}
+
+static void a_wait_that_is_refused_ends_the_pop(void) {
+    begin();
+    a->err = DKV_ERR_UNAVAILABLE; /* of waits, but not of the reads of another session */
+    send_text(b, "BLPOP k 0\n");
+    CHECK(begins(b, "-NOREPLICAS", false) && dkv_redis_is_idle(&b->session));
+    end();
+}
+
+static void pops_have_limits(void) {
+    begin();
+    send_names(a, "BLPOP", DKV_POP_KEYS_MAX + 1, 8, "0");
+    CHECK(begins(a, "-ERR a blocking pop has at most 100 keys", false));
+    send_names(a, "BLPOP", 1, DKV_KEY_MAX + 1, "0");
+    CHECK(begins(a, "-ERR", false) && a->submits == 0);
+    send_names(a, "BLPOP", DKV_POP_KEYS_MAX, DKV_KEY_MAX, "0");
+    CHECK(said(a, "") && a->redis.pops.bytes > (size_t)2 * DKV_POP_KEYS_MAX * DKV_KEY_MAX);
+    a->redis.pops.bytes += DKV_SLEEPERS_BYTES_MAX;
+    send_text(b, "BLPOP k 0\n");
+    CHECK(begins(b, "-TRYAGAIN this node has too many blocking pops", false));
+    a->redis.pops.bytes -= DKV_SLEEPERS_BYTES_MAX;
+    end();
+}
+
+/* ---- channels ---- */
+
+static void subscribe_in_resp3(redis_owner *o) {
+    send_text(o, "HELLO 3\nSUBSCRIBE c\n");
+    o->session.out.len = 0;
+}
+
+static void a_subscription_is_confirmed_when_the_node_listens(void) {
+    begin();
+    a->defers = true;
+    send_text(a, "SUBSCRIBE c\n");
+    send_text(b, "PUBLISH c x\n");
+    CHECK(said(a, "") && said(b, ":0\r\n"));
+    answer_all(a);
+    CHECK(said(a, "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n"));
+    c->err = DKV_ERR_PRECONDITION;
+    send_text(c, "SUBSCRIBE c\n");
+    CHECK(begins(c, "-ERR", false) && !c->session.subscriber.bytes);
+    end();
+}
+
+static void a_publication_waits_for_earlier_commands(void) {
+    begin();
+    subscribe_in_resp3(b);
+    a->defers = true;
+    send_text(a, "SET k v\nPUBLISH c 1\nPUBLISH c 2\n");
+    CHECK(said(b, ""));
+    owner_answer(a, 0);
+    CHECK(said(b, PUSHED("1")));
+    answer_all(a);
+    CHECK(said(b, PUSHED("2")) && said(a, "+OK\r\n:1\r\n:1\r\n"));
+    a->defers = false;
+    a->err = DKV_ERR_UNAVAILABLE;
+    send_text(a, "MULTI\nPUBLISH c 3\nSET k v\nEXEC\n");
+    CHECK(said(b, "") && a->latest.op == DKV_OP_COMMAND);
+    end();
+}
+
+static void a_publication_interrupts_no_answer(void) {
+    begin();
+    subscribe_in_resp3(a);
+    send_text(a, "MULTI\nINCR k\nINCR k\n");
+    a->session.out.len = 0;
+    a->defers = true;
+    send_text(a, "EXEC\n");
+    send_text(b, "PUBLISH c 1\n");
+    send_text(a, "BLPOP l 0\n");
+    answer_all(a);
+    send_text(b, "PUBLISH c 2\n");
+    CHECK(said(a, "*2\r\n:1\r\n:2\r\n" PUSHED("1") PUSHED("2")));
+    end();
+}
+
+static void after_a_loss_only_subscribers_are_closed(void) {
+    begin();
+    subscribe_in_resp3(a);
+    send_text(b, "SUBSCRIBE c\nUNSUBSCRIBE\n");
+    dkv_redis_miss(&a->redis);
+    send_text(c, "PUBLISH c x\n");
+    CHECK(said(a, "") && a->session.closes && !b->session.closes && said(c, ":0\r\n"));
+    end();
+}
+
+static void subscriptions_have_limits(void) {
+    enum { LEN = 1024 - DKV_ROSTER_ENTRY_BYTES };
+    begin();
+    send_text(a, "MULTI\nSUBSCRIBE c\nEXEC\n");
+    CHECK(begins(a, "+OK\r\n-ERR Command not allowed inside a transaction\r\n-EXECABORT", false));
+    send_names(a, "SUBSCRIBE", 1, DKV_KEY_MAX + 1, NULL);
+    CHECK(begins(a, "-ERR the name", false));
+    send_names(a, "SUBSCRIBE", DKV_SUBSCRIBED_MAX / 1024, LEN, NULL);
+    CHECK(begins(a, "*3", false) && dkv_redis_memory(&a->session) >= DKV_SUBSCRIBED_MAX);
+    send_text(a, "SUBSCRIBE c\n");
+    CHECK(begins(a, "-OOM too many subscriptions: those of this connection", false));
+    send_names(b, "SUBSCRIBE", (DKV_SUBSCRIBED_NODE_MAX - DKV_SUBSCRIBED_MAX) / 1024 + 1, LEN,
+               NULL);
+    CHECK(begins(b, "-OOM too many subscriptions: those of this node", false));
+    send_names(b, "PSUBSCRIBE", DKV_PATTERN_BYTES_MAX / 1024, 1024, NULL);
+    CHECK(begins(b, "*3", false));
+    send_text(c, "PSUBSCRIBE *\n");
+    CHECK(begins(c, "-OOM too many subscriptions: the patterns", false));
+    end();
+}
+
+/* ---- KEYS in scripts ---- */
+
+static void a_script_lists_keys_with_its_own_changes_and_runs_once(void) {
+    begin();
+    send_text(a, "MSET a1 v a2 v b1 v\n");
+    a->session.out.len = 0;
+    send_text(a,
+              "EVAL \"redis.call('incr', KEYS[1]) redis.call('del', 'a1') "
+              "local found = redis.call('keys', 'a*') table.sort(found) "
+              "return {found, redis.call('keys', 'b?'), #ARGV}\" 1 a3 x\nGET a3\n");
+    CHECK(said(a, "*3\r\n*2\r\n$2\r\na2\r\n$2\r\na3\r\n*1\r\n$2\r\nb1\r\n:1\r\n$1\r\n1\r\n"));
+    send_text(a, "EVAL \"for i = 1, 101 do redis.call('keys', i) end\" 0\n");
+    CHECK(begins(a, "-ERR a script can call KEYS with 100 patterns", false));
+    send_text(a, "MULTI\nEVAL \"return redis.call('keys', '*')\" 0\nEXEC\n");
+    CHECK(begins(a, "+OK\r\n+QUEUED\r\n*1\r\n-ERR a script can call KEYS only", false));
+    for (int i = 0; i < 300; i++) send_names(a, "SET", 1, 1000, "v");
+    send_text(a, "EVAL \"return redis.call('keys', '*')\" 0\n");
+    CHECK(begins(a, "+OK\r\n-ERR KEYS has found more than 256 KiB", false));
+    end();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(sleepers_only_read_and_share_a_wait),
+    CHECK_TEST(a_newcomer_does_not_overtake_a_sleeper),
+    CHECK_TEST(a_sleeper_that_finds_nothing_keeps_its_place),
+    CHECK_TEST(sleepers_for_other_types_and_databases_hold_up_nobody),
+    CHECK_TEST(no_item_is_taken_for_a_client_that_has_gone),
+    CHECK_TEST(a_pop_that_has_begun_is_answered_and_not_repeated),
+    CHECK_TEST(a_node_that_stops_takes_no_item),
+    CHECK_TEST(a_wait_that_is_refused_ends_the_pop),
+    CHECK_TEST(pops_have_limits),
+    CHECK_TEST(a_subscription_is_confirmed_when_the_node_listens),
+    CHECK_TEST(a_publication_waits_for_earlier_commands),
+    CHECK_TEST(a_publication_interrupts_no_answer),
+    CHECK_TEST(after_a_loss_only_subscribers_are_closed),
+    CHECK_TEST(subscriptions_have_limits),
+    CHECK_TEST(a_script_lists_keys_with_its_own_changes_and_runs_once),
+};
+CHECK_MAIN(tests)

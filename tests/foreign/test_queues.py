@@ -1,0 +1,301 @@
+"""Task queues and Django Channels work unchanged. Producers and workers use different nodes.
+
+arq needs an older redis-py than the other libraries. So it is installed into build/arq instead of
+.venv. Delete that folder to get a newer version.
+"""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import sys
+import textwrap
+import threading
+
+import pytest
+import redis
+from processes import PATIENCE_S, wait_until
+
+import dkv
+import support
+
+
+class Application:
+    """The module `jobs` of a user, which gets the address of its node in URL."""
+
+    def __init__(self, cluster, directory, source, path=""):
+        self.cluster, self.directory, self.path = cluster, directory, path
+        prelude = "import os\nURL = os.environ['URL']\n"
+        (directory / "jobs.py").write_text(prelude + textwrap.dedent(source))
+
+    def options(self, node):
+        url = f"redis://{self.cluster.plain_address(node)}"
+        environment = os.environ | {"URL": url, "PYTHONPATH": f"{self.directory}:{self.path}"}
+        return {"cwd": self.directory, "env": environment, "text": True}
+
+    def run(self, node, code):
+        """Returns the lines that the code prints."""
+        command = [sys.executable, "-c", "from jobs import *\n" + textwrap.dedent(code)]
+        done = subprocess.run(
+            command, capture_output=True, timeout=5 * PATIENCE_S, **self.options(node)
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout.splitlines()
+
+    @contextlib.contextmanager
+    def worker(self, node, arguments):
+        with (self.directory / "worker.log").open("a") as log:
+            command = [sys.executable, "-m", *arguments.split()]
+            with subprocess.Popen(command, stdout=log, stderr=log, **self.options(node)) as process:
+                try:
+                    yield process
+                finally:
+                    process.terminate()
+                    killer = threading.Timer(PATIENCE_S, process.kill)
+                    killer.start()
+                    process.wait()
+                    killer.cancel()
+
+
+@pytest.fixture
+def client(cluster3):
+    with redis.Redis.from_url(f"redis://{cluster3.plain_address('n3')}") as client:
+        client.flushall()
+        yield client
+
+
+# ---- Celery ----
+
+CELERY = """
+    import time
+    from celery import Celery, chord
+
+    app = Celery("jobs", broker=URL, backend=URL)
+
+    @app.task
+    def add(a, b):
+        return a + b
+
+    @app.task
+    def total(numbers):
+        return sum(numbers)
+
+    @app.task(ignore_result=True)
+    def note(number, pause=0, padding=""):
+        time.sleep(pause)
+        with open("done", "a") as file:
+            print(number, file=file)
+"""
+CELERY_WORKER = "celery -A jobs worker --concurrency 2"
+
+
+def noted(directory):
+    file = directory / "done"
+    return [int(line) for line in file.read_text().split()] if file.exists() else []
+
+
+@pytest.mark.long
+def test_celery_as_broker_and_result_backend(cluster3, client, tmp_path):
+    application = Application(cluster3, tmp_path, CELERY)
+    with application.worker("n1", CELERY_WORKER):
+        printed = application.run(
+            "n2",
+            """
+            print(add.delay(1, 2).get())
+            print((add.s(1, 1) | add.s(5)).delay().get())
+            print(chord(add.s(i, i) for i in range(10))(total.s()).get())
+            print(add.apply_async((2, 2), countdown=0.2, priority=6).get())
+            print(type(add.delay(1, "text").get(propagate=False)).__name__)
+            print(len(app.control.ping(timeout=60, limit=1)))
+            """,
+        )
+    assert printed == ["3", "7", "90", "4", "TypeError", "1"]
+    assert "Traceback" not in (tmp_path / "worker.log").read_text().partition("TypeError")[0]
+
+
+@pytest.mark.long
+def test_a_celery_worker_finishes_all_jobs_during_a_rolling_restart(tmp_path):
+    with dkv.Cluster(3, 3, directory=tmp_path / "cluster") as cluster:
+        application = Application(cluster, tmp_path, CELERY)
+        application.run("n2", "for i in range(500): note.delay(i, 0.02)")
+        with application.worker("n1", CELERY_WORKER):
+            for i, node in enumerate(cluster.nodes):
+                wait_until(lambda i=i: len(noted(tmp_path)) > 20 + 100 * i, "the worker goes on")
+                assert len(set(noted(tmp_path))) < 500 or i > 0
+                cluster.restart(node)
+            wait_until(
+                lambda: set(noted(tmp_path)) == set(range(500)),
+                lambda: f"missing: {set(range(500)) - set(noted(tmp_path))}",
+            )
+            print(len(noted(tmp_path)) - 500, "jobs ran twice")
+
+
+@pytest.mark.long
+def test_a_full_celery_queue_refuses_jobs_and_loses_none(cluster3, client, tmp_path):
+    application = Application(cluster3, tmp_path, CELERY)
+    count, error = application.run(
+        "n2",
+        """
+        try:
+            for i in range(10_000):
+                note.delay(i, padding="x" * 5000)
+        except Exception as error:
+            print(i, repr(error), sep="\\n")
+        """,
+    )
+    assert "OperationalError" in error and "1,048,576 bytes" in error
+    assert 100 < client.llen("celery") == int(count)
+    with application.worker("n1", CELERY_WORKER):
+        wait_until(lambda: len(noted(tmp_path)) == int(count), "the queue is drained")
+    assert sorted(noted(tmp_path)) == list(range(int(count)))
+
+
+# ---- the others ----
+
+
+@pytest.mark.long
+def test_huey(cluster3, client, tmp_path):
+    source = """
+        from huey import PriorityRedisHuey, RedisHuey
+
+        huey = (PriorityRedisHuey if os.path.exists("priorities") else RedisHuey)("jobs", url=URL)
+
+        @huey.task()
+        @huey.lock_task("one at a time")
+        def add(a, b):
+            return a + b
+    """
+    application = Application(cluster3, tmp_path, source)
+    for _ in range(2):
+        with application.worker("n1", "huey.bin.huey_consumer jobs.huey"):
+            printed = application.run(
+                "n2",
+                """
+                results = [add(i, i) for i in range(20)] + [add.schedule((5, 6), delay=0.5)]
+                print(sum(result.get(blocking=True) for result in results), huey.pending_count())
+                """,
+            )
+        assert printed == ["391 0"]
+        (tmp_path / "priorities").touch()
+
+
+@pytest.mark.long
+def test_dramatiq_also_with_the_jobs_of_a_dead_worker(cluster3, client, tmp_path):
+    source = """
+        import dramatiq
+        from dramatiq.brokers.redis import RedisBroker
+        from dramatiq.results import Results
+        from dramatiq.results.backends import RedisBackend
+
+        broker = RedisBroker(url=URL, heartbeat_timeout=3000, maintenance_chance=200_000)
+        broker.add_middleware(Results(backend=RedisBackend(url=URL)))
+        dramatiq.set_broker(broker)
+
+        @dramatiq.actor(store_results=True)
+        def add(a, b):
+            return a + b
+    """
+    application = Application(cluster3, tmp_path, source)
+    taken, worker = application.run(
+        "n3",
+        """
+        add.send(40, 2)
+        print(next(broker.consume("default")).encode().decode(), broker.broker_id, sep="\\n")
+        """,
+    )
+    with application.worker("n1", "dramatiq jobs --processes 1 --threads 2"):
+        printed = application.run(
+            "n2",
+            f"""
+            sent = [add.send(i, i) for i in range(20)]
+            sent += [add.send_with_options(args=(5, 6), delay=200)]
+            sent += [dramatiq.Message.decode({taken!r}.encode())]
+            print(sum(one.get_result(block=True, timeout=120_000) for one in sent))
+            """,
+        )
+        wait_until(lambda: not client.zscore("dramatiq:__heartbeats__", worker), "it is forgotten")
+    assert printed == ["433"]
+    assert "Traceback" not in (tmp_path / "worker.log").read_text()
+
+
+@pytest.mark.long
+def test_arq(cluster3, client, tmp_path):
+    home = support.ROOT / "build/arq"
+    if not home.exists():
+        partial = home.with_suffix(".partial")
+        shutil.rmtree(partial, ignore_errors=True)
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
+        subprocess.run([*pip, "--target", partial, "arq"], check=True)
+        partial.rename(home)
+    source = """
+        import asyncio
+        import arq
+
+        async def add(context, a, b):
+            if a == 3 and context["job_try"] == 1:
+                raise arq.Retry()
+            return a + b
+
+        class Settings:
+            functions = [add]
+            redis_settings = arq.connections.RedisSettings.from_dsn(URL)
+            poll_delay = 0.1
+    """
+    application = Application(cluster3, tmp_path, source, home)
+    with (
+        application.worker("n1", "arq jobs.Settings"),
+        application.worker("n3", "arq jobs.Settings"),
+    ):
+        printed = application.run(
+            "n2",
+            """
+            async def main():
+                pool = await arq.create_pool(Settings.redis_settings)
+                jobs = [await pool.enqueue_job("add", i, i, _job_id=f"j{i}") for i in range(20)]
+                jobs += [await pool.enqueue_job("add", 5, 6, _defer_by=0.2)]
+                print(await pool.enqueue_job("add", 0, 0, _job_id="j0"))
+                print(sum([await job.result(poll_delay=0.05) for job in jobs]))
+
+            asyncio.run(main())
+            """,
+        )
+    assert printed == ["None", "391"]
+
+
+@pytest.mark.parametrize("layer", ["core.RedisChannelLayer", "pubsub.RedisPubSubChannelLayer"])
+def test_channels_redis(layer, cluster3, client, tmp_path):
+    source = f"""
+        import asyncio
+        import channels_redis.core, channels_redis.pubsub
+
+        one = channels_redis.{layer}(hosts=[URL])
+        other = channels_redis.{layer}(hosts=["redis://{cluster3.plain_address("n2")}"])
+    """
+    printed = Application(cluster3, tmp_path, source).run(
+        "n1",
+        """
+        async def main():
+            a, b = await one.new_channel(), await other.new_channel()
+            await one.group_add("room", a)
+            await other.group_add("room", b)
+            waiting = asyncio.gather(one.receive(a), other.receive(b))
+            # The layer for publish/subscribe does not wait for the confirmation of SUBSCRIBE.
+            while "PubSub" in type(one).__name__ and await listeners() < 2:
+                await asyncio.sleep(0.02)
+            await other.group_send("room", {"type": "hello"})
+            print([message["type"] for message in await waiting])
+            for i in range(10):
+                await other.send(a, {"type": "count", "i": i})
+            print([(await one.receive(a))["i"] for _ in range(10)])
+            await one.flush()
+            await other.flush()
+
+        async def listeners():
+            clients = [layer._get_layer()._shards[0]._redis for layer in (one, other)]
+            return sum([len(await each.pubsub_channels("*room")) for each in clients])
+
+        asyncio.run(main())
+        """,
+    )
+    assert printed == ["['hello', 'hello']", str(list(range(10)))]
+    assert client.keys() == []
