@@ -172,6 +172,24 @@
     X(SUBSCRIBE_ONCE)       /* a node does not subscribe again on a new link */                    \
     X(WAIT_PAST_END)        /* a waiting read does not notice that its key expires */              \
     X(REVIVE_FOR_WATCHER)   /* a slow clock shows a watcher a value that it saw expire */          \
+    X(SKIP_CHECK)           /* a transaction does not check that it still has its locks */         \
+    X(CHECK_EARLY)          /* a transaction checks a key before it has locked all others */       \
+    X(DECIDE_IN_KEY)        /* a write that replaces a lock also erases its decision */            \
+    X(READ_THROUGH)         /* a get returns the value that a lock contains */                     \
+    X(UNLOCK_BLINDLY)       /* an unlock writes its value although the lock has gone */            \
+    X(ABORT_BY_READ)        /* no decision counts as an abort, without a write */                  \
+    X(NO_FENCE)             /* a slow coordinator commits after the abort was forgotten */         \
+    X(END_DECISION_EARLY)   /* a commit is forgotten while its keys are locked */                  \
+    X(BELIEVE_LATE_ABORT)   /* a coordinator takes a forgotten commit for an abort */              \
+    X(CHECK_ONLY_LOCKS)     /* a transaction does not check the keys that it only reads */         \
+    X(UNDO_UNKNOWN)         /* a coordinator unlocks the old values if its commit is in doubt */   \
+    X(FINISH_EARLY)         /* a commit is finished although an unlock has failed */               \
+    X(LOCK_WITH_END)        /* a lock expires with the value that it contains */                   \
+    X(UNLOCK_EXPIRED)       /* an update finds a value that has expired under a lock */            \
+    X(IGNORE_RECEIPT)       /* a transaction runs again although its id has a receipt */           \
+    X(KEEP_LEFTOVERS)       /* a lock stays until somebody needs its key */                        \
+    X(NEVER_YIELD)          /* transactions wait for each other until they are aborted */          \
+    X(FAVOUR_FAST)          /* a slow client of a hot key never gets its turn */                   \
     X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 

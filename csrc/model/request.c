@@ -141,6 +141,21 @@ int dkv_request_check(const dkv_request *request, char *why) {
     return check_condition(request, why);
 }
 
+size_t dkv_request_bytes(const dkv_request *request) {
+    return request->key.len + request->value.len + request->conditions.len +
+           request->transaction_id.len + request->grant.len;
+}
+
+void dkv_request_move(dkv_request *request, uint8_t *room) {
+    dkv_slice *all[] = {&request->key, &request->value, &request->conditions,
+                        &request->transaction_id, &request->grant};
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
+        if (all[i]->len) memcpy(room, all[i]->data, all[i]->len);
+        all[i]->data = room;
+        room += all[i]->len;
+    }
+}
+
 dkv_level dkv_request_level(const dkv_request *request) {
     bool needs_majority =
         dkv_request_is_decided(request) || (request->op == DKV_OP_QUERY && !request->trusts_one);

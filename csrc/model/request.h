@@ -116,6 +116,7 @@ typedef struct dkv_request {
     dkv_slice transaction_id;
     dkv_slice grant; /* only between nodes; the host sets it */
     uint32_t conflicts;
+    bool is_strict;
     bool is_step; /* COMMAND, only between nodes: a step of a transaction (replica/steps.h) */
 } dkv_request;
 
@@ -209,6 +210,12 @@ dkv_level dkv_request_level(const dkv_request *request);
 /* 0 if the request is within its limits, else INVALID with the reason in `why` (at least
  * DKV_DETAIL_MAX bytes; may be NULL). */
 int dkv_request_check(const dkv_request *request, char *why);
+
+/* The length of all its slices. */
+size_t dkv_request_bytes(const dkv_request *request);
+
+/* Copies the slices to `room`, which has this length. The request borrows from there afterwards. */
+void dkv_request_move(dkv_request *request, uint8_t *room);
 
 /* Whether a transaction is invalid because of its size. */
 bool dkv_request_is_too_large(const dkv_request *request);

@@ -14,6 +14,8 @@
  *                      answers and `is_repeated`. One without commands only asks for the receipt
  *     conflicts        how often the client has got CONDITION for this piece of work. Of the
  *                      transactions that wait for the same keys, those with more go first
+ *     is_strict        if a command fails, nothing changes. The error is WRONGTYPE or INVALID, with
+ *                      the command's error as its detail. Otherwise that is one of the answers
  *     wants_previous   `answers` of a CONDITION has an item for each condition: BYTES, the key's
  *                      value; NIL, it is absent; NIL_ARRAY, it is a collection or too long to tell
  *     level            QUORUM or ALL, and awaits_all: as for DKV_OP_COMMAND

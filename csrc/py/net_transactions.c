@@ -70,7 +70,8 @@ PyObject *dkv_net_transaction_get(const dkv_net_state *state, PyObject *args, ui
                         .awaits_all = awaits_all != 0,
                         .database = database,
                         .transaction_id = slice_of(id, id_len),
-                        .conflicts = conflicts};
+                        .conflicts = conflicts,
+                        .is_strict = is_strict != 0};
     PyObject *packed = packed_new(state, commands, conditions, to);
     if (!packed) return NULL;
     const char *bytes = PyBytes_AsString(packed);

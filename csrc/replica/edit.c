@@ -7,9 +7,6 @@
 #include "replica/horizon.h"
 #include "value/request.h"
 
-/* The whole node waits for a request's commands. None begins after so much work (dkv_value). */
-#define WORK_MAX 300000000u
-
 /* A request with `may_stop` stops after so much, or when the edit has had its turn. */
 #define STOP_ANSWERS_BYTES (256u << 10)
 
@@ -60,14 +57,18 @@ dkv_watch dkv_watch_of(const dkv_replica *replica, dkv_version version, bool is_
 /* An absent key may have been set and deleted, and its tombstone forgotten. But later writes have
  * versions after the time that was closed at the watch (horizon.h). So there was none if neither
  * the record nor the horizon is later. */
-static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const dkv_watch *watch) {
+bool dkv_edit_is_unchanged(const dkv_edit *edit, const dkv_watch *watch, dkv_hlc horizon) {
     dkv_version version = edit->before.version;
     if (edit->changes || edit->value.is_present != watch->was_present) return false;
     if (!dkv_version_is_none(version) && !dkv_version_cmp(version, watch->version)) return true;
     if (watch->was_present) return false;
-    dkv_hlc horizon = dkv_horizon_at(replica, dkv_record_hash(&edit->before).token);
     return (version.hlc <= watch->since && horizon <= watch->since) ||
            DKV_PLANTED(WATCH_ONLY_VALUES);
+}
+
+static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const dkv_watch *watch) {
+    uint64_t token = dkv_record_hash(&edit->before).token;
+    return dkv_edit_is_unchanged(edit, watch, dkv_horizon_at(replica, token));
 }
 
 /* ---- commands ---- */
@@ -78,7 +79,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
     dkv_buf room = {0};
     dkv_args args;
     bool stops = false;
-    while (list.len && !stops && value->work <= WORK_MAX &&
+    while (list.len && !stops && value->work <= DKV_EDIT_WORK_MAX &&
            answers->encoded.len <= DKV_ANSWERS_BYTES_MAX) {
         answers->lacks_memory |= dkv_commands_next(&list, &room, &args) != DKV_OK;
         if (answers->lacks_memory) break;
@@ -117,12 +118,20 @@ static uint64_t told_end_ms(uint64_t end, dkv_time now) {
     return dkv_end_ms(end) < most_ms ? dkv_end_ms(end) : most_ms;
 }
 
+dkv_value dkv_edit_copy(const dkv_edit *edit, dkv_time now) {
+    if (!edit->value.is_present) return (dkv_value){0};
+    return (dkv_value){.is_present = true,
+                       .type = edit->value.type,
+                       .bytes = edit->value.bytes,
+                       .expires_ms = told_end_ms(edit->end, now),
+                       .checked = edit->value.checked};
+}
+
 static bool borrows_from(dkv_slice bytes, const dkv_buf *buf) {
     return buf->data && (uintptr_t)bytes.data - (uintptr_t)buf->data <= buf->cap;
 }
 
-/* Takes the value that commands have made from a copy of the edit's value. */
-static void adopt(dkv_edit *edit, dkv_value *made, dkv_time now) {
+void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now) {
     if (borrows_from(made->bytes, &edit->value.own)) {
         dkv_buf_free(&made->own);
         made->own = edit->value.own;
@@ -149,14 +158,7 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
                            .rand = &replica->commands_rand,
                            .run_script = replica->options.run_script,
                            .database = edit->before.database};
-    dkv_value value = {0};
-    if (edit->value.is_present) {
-        value = (dkv_value){.is_present = true,
-                            .type = edit->value.type,
-                            .bytes = edit->value.bytes,
-                            .expires_ms = told_end_ms(edit->end, now),
-                            .checked = edit->value.checked};
-    }
+    dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
     int err = run_list(&context, asked, edit->work, &value, &made, why);
     edit->work += value.work;
@@ -171,7 +173,7 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
     }
     dkv_buf_free(&made.encoded);
     if (!err && value.has_changed) {
-        adopt(edit, &value, now);
+        dkv_edit_adopt(edit, &value, now);
     } else {
         dkv_value_free(&value);
     }

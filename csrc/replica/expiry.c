@@ -67,7 +67,7 @@ uint64_t dkv_replica_end_to_keep(const dkv_replica *replica, const dkv_moment *a
 void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
     uint64_t ms =
         dkv_end_ttl_ms(dkv_replica_end_to_keep(replica, at, record->version, record->expires_ms));
-    if (!ms) return;
+    if (!ms || record->database == DKV_DATABASE_RESERVED) return; /* these may live longer */
     if (DKV_PLANTED(SHORT_COUNTDOWN) && ms > 1000) ms = 1000;
     dkv_key_hash hash = dkv_record_hash(record);
     ms += TURN_MS * dkv_placement_own_place(replica->options.placement, hash.token);

@@ -12,6 +12,7 @@
  * - edit.h: what these writes, and commands, do to a value
  * - query.c: commands that only read; former.c: commands at feature level 1
  * - waits.h: reads that wait for a change; subscriptions.h: what the replicas need for them
+ * - transaction.h: transactions over several keys; steps.h: what they do to each key
  * - listing.c: one client's request for a list of keys
  * - expiry.c: whether a record has expired; countdown.h: for records whose end may be too late
  * - reclaim.c: frees a disk that is full of expired values
@@ -37,12 +38,19 @@
 
 #define CANCELLED_MAX 1024u
 
+/* A part of this node that has made a request. `reply` must neither begin nor end another one. */
+typedef struct dkv_callee {
+    void (*reply)(dkv_replica *replica, const dkv_moment *at, struct dkv_callee *callee,
+                  const dkv_reply *reply);
+} dkv_callee;
+
 /* Where an answer goes: to a client (link 0, id = handle), or to the peer that has asked. */
 typedef struct reply_to {
     dkv_link link;
     uint64_t id;
     struct dkv_query *query;   /* not NULL: the reply first becomes the answers to its commands */
     struct dkv_waited *waited; /* not NULL: the reply goes to the waits for this key instead */
+    dkv_callee *callee;        /* not NULL: the reply goes there instead */
 } reply_to;
 
 /* In place of a link: this node has made the request, and needs no answer. */
@@ -105,8 +113,13 @@ struct dkv_replica {
     struct dkv_waits *waits; /* NULL: nobody waits for a key here */
     struct request *rounds;  /* all rounds of update.c, as a list */
     size_t n_rounds;
-    dkv_map current_rounds; /* by token: the round that new updates of this key join */
-    dkv_map leaders;        /* by dkv_query.line: the latest query with a get of its own */
+    dkv_map current_rounds;          /* by token: the round that new updates of this key join */
+    dkv_map leaders;                 /* by dkv_query.line: the latest query with a get of its own */
+    struct dkv_actor *actors;        /* of transaction.h, as a list */
+    dkv_map lines;                   /* by token */
+    dkv_map resolvers;               /* by the id of their attempt */
+    dkv_map blocked;                 /* by token: the first update that waits for a lock */
+    struct dkv_leftovers *leftovers; /* NULL: no pass */
     dkv_countdowns countdowns;
     int64_t deletes_ns;  /* no key whose countdown is over is deleted before this time */
     int64_t reclaims_ns; /* no pass of reclaim.c begins before this time */
@@ -125,6 +138,7 @@ typedef enum task_kind {
     TASK_LISTING,
     TASK_ROUND,
     TASK_RECLAIM,
+    TASK_ACTOR,
     TASK_RETRY,
     TASK_QUERY
 } task_kind;
@@ -214,10 +228,16 @@ typedef struct request {
 typedef struct dkv_update {
     dkv_request asked;       /* for its condition and what edit.c needs. See dkv_write_request */
     bool needs_space;        /* its result may be a value */
+    uint8_t step;            /* a dkv_step_kind */
     uint64_t if_end_ms;      /* with DKV_IF_PRESENT: the key must have this end; 0: any */
     struct dkv_round *round; /* NULL: not in a round yet */
     struct write_request *next;
     int64_t joined_ns; /* when it joined the round */
+    /* See blocked.c: */
+    bool is_blocked;     /* in the latest round */
+    dkv_version blocker; /* the id in the lock that it has met last */
+    int64_t blocked_ns;  /* since when */
+    struct write_request *next_blocked, *previous_blocked; /* a ring; NULL: it is in none */
     /* The result, once its function has run: */
     int err;
     const char *why;  /* a sentence about err */
@@ -655,8 +675,9 @@ void dkv_read_conclude(dkv_replica *replica, const dkv_moment *at, read_request 
 void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, int err,
                    const char *why);
 
-/* Ends the read without an answer: another request goes on. */
-void dkv_read_abandon(dkv_replica *replica, const dkv_moment *at, read_request *q);
+/* Ends the read, and lets a majority decide on the value instead: a replica has promised not to
+ * vote for the newest record, or the record is a lock. */
+void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_request *q);
 
 /* Returns true if the read will soon ask those replicas again that were not in sync, instead of
  * ending with an error. */

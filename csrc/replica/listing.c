@@ -191,6 +191,8 @@ static int add(listing *l, const dkv_record *record) {
     if (record->kind != DKV_KIND_VALUE || record->key.len < l->prefix_len) return DKV_OK;
     if (l->prefix_len && memcmp(record->key.data, l->prefix, l->prefix_len) != 0) return DKV_OK;
     dkv_slice value = l->with_values ? record->value : (dkv_slice){0};
+    /* Transactions may have replaced short locks by long values (blocked.c). */
+    if (l->text.len + value.len > 2 * LIST_BYTES_MAX) return DKV_ERR_UNAVAILABLE;
     listed *all = dkv_grow(l->all, l->n, &l->cap, sizeof *all);
     if (!all) return DKV_ERR_NO_MEMORY;
     l->all = all;

@@ -56,7 +56,17 @@ static void end(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     dkv_read_del(q);
 }
 
-void dkv_read_abandon(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    int64_t left_ns = q->r.deadline_ns - at->now_ns;
+    dkv_request asked = {.op = DKV_OP_GET,
+                         .level = q->r.level,
+                         .timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1,
+                         .condition = DKV_IF_ANY,
+                         .any_type = q->any_type,
+                         .database = q->r.database,
+                         .key = q->r.key};
+    if (q->r.waits_until_ns) asked.wait_ms = asked.timeout_ms;
+    replica->go_on(replica, at, q->r.to, &asked);
     end(replica, at, q);
 }
 
@@ -73,6 +83,10 @@ void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, boo
 
 static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request *q,
                         dkv_slice value) {
+    if (q->type == DKV_TYPE_LOCK && !DKV_PLANTED(READ_THROUGH)) {
+        dkv_read_let_decide(replica, at, q);
+        return;
+    }
     dkv_reply reply = {
         .version = q->version,
         .value = value,

@@ -11,6 +11,7 @@
 #include "replica/internal.h"
 #include "replica/leases.h"
 #include "replica/restart.h"
+#include "replica/transaction.h"
 #include "replica/waits.h"
 #include "store/log.h"
 #include "value/request.h"
@@ -62,6 +63,10 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_heal_del(replica->heal);
     dkv_rounds_free(replica);
     dkv_waits_free(replica);
+    while (replica->actors) replica->actors->del(replica, replica->actors);
+    dkv_map_free(&replica->lines);
+    dkv_map_free(&replica->resolvers);
+    dkv_map_free(&replica->blocked);
     dkv_map_free(&replica->leaders);
     dkv_countdowns_free(&replica->countdowns);
     free(replica->promises);
@@ -182,6 +187,7 @@ static void begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
             dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
             return;
         }
+        if (asked->is_step) dkv_step_prepare(w->update, dkv_step_kind_of(asked));
         dkv_write_begin(replica, at, w);
     }
 }
@@ -239,7 +245,7 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
     } else if (asked->op == DKV_OP_WAIT) {
         dkv_waits_begin(replica, at, to.id, asked);
     } else if (asked->op == DKV_OP_TRANSACTION) {
-        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, "no transactions yet");
+        dkv_transaction_begin(replica, at, to, asked);
     } else if (asked->op == DKV_OP_QUERY || (asked->op == DKV_OP_COMMAND && level < 2)) {
         dkv_query_begin(replica, at, to, asked);
     } else {
@@ -250,12 +256,14 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
 static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked) {
     dkv_request sorted;
-    if (dkv_op_has_commands(asked->op)) {
+    if (dkv_op_has_commands(asked->op) && !asked->is_step) {
         sorted = *asked;
         sorted.op = dkv_commands_op(asked->commands);
         asked = &sorted;
     }
-    if (replica->restart.phase == DKV_LEAVE_STAYS) {
+    /* The requests that a node still has may wait for an UNLOCK. */
+    if (replica->restart.phase == DKV_LEAVE_STAYS || (replica->restart.phase == DKV_LEAVE_DRAINS &&
+                                                      dkv_step_kind_of(asked) == DKV_STEP_UNLOCK)) {
         admit(replica, at, to, asked);
     } else {
         refuse_while_leaving(replica, at, to, asked->op);
@@ -310,22 +318,6 @@ static int64_t countdowns_due(const dkv_replica *replica) {
 
 /* ---- events ---- */
 
-/* A replica has promised not to vote for the newest record that this read has found: lets a
- * majority decide on the value. */
-static void decide(dkv_replica *replica, const dkv_moment *at, read_request *q) {
-    int64_t left_ns = q->r.deadline_ns - at->now_ns;
-    dkv_request asked = {.op = DKV_OP_GET,
-                         .level = q->r.level,
-                         .timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1,
-                         .condition = DKV_IF_ANY,
-                         .any_type = q->any_type,
-                         .database = q->r.database,
-                         .key = q->r.key};
-    if (q->r.waits_until_ns) asked.wait_ms = asked.timeout_ms;
-    begin(replica, at, q->r.to, &asked);
-    dkv_read_abandon(replica, at, q);
-}
-
 static void answered(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
                      const dkv_message *message) {
     task *t = dkv_map_get(&replica->tasks, message->id);
@@ -341,10 +333,12 @@ static void answered(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
         if (message->apply_reply.held == DKV_FORGOTTEN) err = DKV_ERR_UNAVAILABLE;
         if (!dkv_read_repaired(replica, at, (read_request *)t, peer, err,
                                message->apply_reply.held)) {
-            decide(replica, at, (read_request *)t);
+            dkv_read_let_decide(replica, at, (read_request *)t);
         }
     } else if (t->kind == TASK_QUERY) {
         dkv_query_answered(replica, at, t, message);
+    } else if (t->kind == TASK_ACTOR && t != (task *)replica->leftovers) {
+        dkv_transaction_answered(replica, at, t, peer, message);
     } else if (t->kind == TASK_HEAL) {
         dkv_heal_answered(replica->heal, at, t, peer, message);
     }
@@ -409,7 +403,7 @@ bool dkv_replica_wants(const dkv_replica *replica, const dkv_moment *at, uint64_
     if (t && t->kind == TASK_SERVE) return dkv_serve_is_awaited(replica, t);
     if (!t || t->kind != TASK_READ) return t != NULL;
     reply_to to = ((const request *)t)->to;
-    return to.link || to.waited || at->effects->is_awaited(at->effects->user, to.id);
+    return to.link || to.waited || to.callee || at->effects->is_awaited(at->effects->user, to.id);
 }
 
 void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_store_event *event) {
@@ -422,12 +416,19 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
     case TASK_WRITE: dkv_write_stored(replica, at, (write_request *)t, event->err); break;
     case TASK_READ:
         if (!dkv_read_stored(replica, at, (read_request *)t, event)) {
-            decide(replica, at, (read_request *)t);
+            dkv_read_let_decide(replica, at, (read_request *)t);
         }
         break;
     case TASK_SERVE: dkv_serve_stored(replica, at, t, event); break;
     case TASK_HEAL: dkv_heal_stored(replica->heal, at, t, event); break;
-    case TASK_LISTING: dkv_listing_stored(replica, at, t, event); break;
+    case TASK_LISTING:
+        if (!event->err && event->record.type == DKV_TYPE_LOCK) {
+            dkv_blocked_list(replica, at, event);
+        } else {
+            dkv_listing_stored(replica, at, t, event);
+        }
+        break;
+    case TASK_ACTOR: dkv_leftovers_stored(replica, at, t, event); break;
     case TASK_ROUND: dkv_round_stored(replica, at, t, event->err); break;
     case TASK_RETRY:
     case TASK_QUERY: break;
@@ -453,6 +454,7 @@ void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16
         }
     }
     dkv_rounds_peer_changed(replica, at, peer);
+    dkv_transactions_peer_changed(replica, at, peer);
     dkv_waits_peer_changed(replica, peer);
     dkv_heal_peer_changed(replica->heal, at, peer);
 }
@@ -582,6 +584,12 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
     dkv_timer *timer;
     while ((timer = dkv_timers_pop(&replica->timers, at->now_ns))) {
         timed_task *timed = (timed_task *)(void *)((char *)timer - offsetof(timed_task, timer));
+        if (timed->task.kind == TASK_ACTOR) {
+            dkv_actor *actor = (dkv_actor *)timed;
+            dkv_actor_wake(replica, actor, INT64_MAX);
+            actor->due(replica, at, actor);
+            continue;
+        }
         if (timed->task.kind == TASK_LISTING) {
             dkv_listing_timer(replica, at, &timed->task);
             continue;
@@ -612,6 +620,7 @@ void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
     }
     if (at->now_ns >= countdowns_due(replica)) end_countdowns(replica, at);
     dkv_waits_tick(replica, at);
+    dkv_leftovers_tick(replica, at);
     dkv_heal_tick(replica->heal, at);
     tick_restart(replica, at);
 }
@@ -625,6 +634,7 @@ int64_t dkv_replica_next_timer(const dkv_replica *replica) {
     if (restart_ns < request_ns) request_ns = restart_ns;
     int64_t waits_ns = dkv_waits_next_timer(replica);
     if (waits_ns < request_ns) request_ns = waits_ns;
+    if (dkv_leftovers_are_due(replica)) return 0;
     return request_ns < heal_ns ? request_ns : heal_ns;
 }
 

@@ -163,6 +163,10 @@ typedef struct dkv_replica_counts {
     uint32_t subscriptions;       /* of peers, for their waiting reads */
     uint64_t misses_alone;        /* reads that ended with the miss of one replica (leases.h) */
     uint64_t revoked;             /* leases that this node has revoked */
+    /* See transaction.h: */
+    uint64_t transactions, conflicts; /* of clients: applied, and answered with CONDITION */
+    uint64_t aborted_attempts, resolved_attempts;
+    uint64_t lock_waits; /* how often a request has found a key locked */
 } dkv_replica_counts;
 
 dkv_replica_counts dkv_replica_counts_get(const dkv_replica *replica);

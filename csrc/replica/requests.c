@@ -233,6 +233,11 @@ static void count_reply(dkv_replica *replica, dkv_op op, int err) {
     replica->counts.gets += op == DKV_OP_GET || op == DKV_OP_QUERY;
     replica->counts.puts += op == DKV_OP_PUT || op == DKV_OP_INCREMENT || op == DKV_OP_COMMAND;
     replica->counts.deletes += op == DKV_OP_DELETE;
+    if (op == DKV_OP_TRANSACTION) {
+        replica->counts.transactions += !err;
+        replica->counts.conflicts += err == DKV_ERR_CONDITION;
+        if (err == DKV_ERR_CONDITION) return;
+    }
     replica->counts.failed += err && err != DKV_ERR_NOT_FOUND && err != DKV_ERR_CANCELLED;
 }
 
@@ -241,6 +246,8 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
     if (to.link == NOBODY) return;
     if (to.query) {
         replica->answer_query(replica, at, to.query, reply);
+    } else if (to.callee) {
+        to.callee->reply(replica, at, to.callee, reply);
     } else if (to.waited) {
         replica->answer_waits(replica, at, to.waited, reply);
     } else if (to.link) {

@@ -4,7 +4,6 @@
  * Each try is a new request, with the current cluster map, and a new version and end. A request
  * that waits counts as one in flight. */
 #include <stdlib.h>
-#include <string.h>
 
 #include "base/err.h"
 #include "model/retry.h"
@@ -14,13 +13,8 @@ typedef struct retry {
     timed_task timed; /* first: a task is cast to its retry */
     reply_to to;
     int64_t until_ns;
-    dkv_request request; /* its key and value are stored after the struct */
+    dkv_request request; /* its slices are stored after the struct */
 } retry;
-
-static dkv_slice copy_to(uint8_t *to, dkv_slice from) {
-    if (from.len) memcpy(to, from.data, from.len);
-    return (dkv_slice){to, from.len};
-}
 
 static bool is_awaited(const dkv_moment *at, reply_to to) {
     return at->effects->is_awaited(at->effects->user, to.id) || DKV_PLANTED(RETRY_WHEN_GONE);
@@ -32,12 +26,10 @@ bool dkv_retry_later(dkv_replica *replica, const dkv_moment *at, request *r,
     int64_t pause_ns =
         dkv_retry_pause_ns(r->waits_until_ns - at->now_ns, dkv_rand_next(&replica->rand));
     if (!pause_ns || !is_awaited(at, r->to)) return false;
-    retry *later = malloc(sizeof *later + asked->key.len + asked->value.len);
+    retry *later = malloc(sizeof *later + dkv_request_bytes(asked));
     if (!later) return false;
     *later = (retry){.to = r->to, .until_ns = r->waits_until_ns, .request = *asked};
-    uint8_t *bytes = (uint8_t *)(later + 1);
-    later->request.key = copy_to(bytes, asked->key);
-    later->request.value = copy_to(bytes + asked->key.len, asked->value);
+    dkv_request_move(&later->request, (uint8_t *)(later + 1));
     if (dkv_timers_set(&replica->timers, &later->timed.timer, at->now_ns + pause_ns) ||
         dkv_replica_task_add(replica, &later->timed.task, TASK_RETRY)) {
         dkv_timers_cancel(&replica->timers, &later->timed.timer);

@@ -36,7 +36,8 @@
  *    the version of a key can change although its value does not, and then a write with
  *    DKV_IF_VERSION fails.
  *
- * What an update does to the value is the matter of edit.c. Replicas get only the result.
+ * What an update does to the value is the matter of edit.c and steps.c. Replicas get only the
+ * result. An update that finds the lock of a transaction leaves its round, and waits (blocked.c).
  *
  * All updates of a key meet at one coordinator if possible (`meet` in write.c), and those that wait
  * there share the next round. Only the last change in a round has the ballot as its version. The
@@ -67,6 +68,7 @@
 #include "replica/internal.h"
 #include "replica/leases.h"
 #include "replica/restart.h"
+#include "replica/transaction.h"
 
 #define PAUSE_MAX_MS 64u /* before the next attempt */
 #define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
@@ -587,9 +589,14 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         record.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
     }
     dkv_edit now = dkv_edit_begin(&record, has_expired && !DKV_PLANTED(IGNORE_END));
-    for (write_request *w = round->first; w; w = w->update->next) {
+    now.ballot = round->proposer.ballot.hlc;
+    for (write_request *w = round->first, *next; w; w = next) {
+        next = w->update->next;
         assert(w->r.phase == WRITE_IN_ROUND && "rule a");
-        dkv_edit_update(replica, at, &now, w);
+        if (!dkv_steps_intercept(replica, at, &now, w)) dkv_edit_update(replica, at, &now, w);
+        if (!w->update->is_blocked) continue;
+        take_out(w);
+        dkv_blocked_add(replica, at, w);
     }
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
@@ -600,7 +607,9 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         u->version.origin -= now.changes - u->change;
     }
     bool must_write = now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
-    if (!must_write && is_chosen(round, 0)) {
+    if (!round->first) {
+        round_free(replica, round);
+    } else if (!must_write && is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
     } else if (must_write || !await_votes(replica, at, round)) {
         write_record(replica, at, round, &now);
@@ -714,8 +723,15 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     bool is_later = round->r.phase == ROUND_WRITES;
     write_request **first = is_later ? &round->later : &round->first;
     write_request **last = is_later ? &round->latest : &round->last;
-    *(*last ? &(*last)->update->next : first) = w;
-    *last = w;
+    bool unlocks = w->update->step == DKV_STEP_UNLOCK;
+    if (unlocks) dkv_blocked_wake(replica, at, w->r.hash.token);
+    if (unlocks && *first) { /* the others would have to wait for it */
+        w->update->next = *first;
+        *first = w;
+    } else {
+        *(*last ? &(*last)->update->next : first) = w;
+        *last = w;
+    }
     dkv_hlc seen = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms); /* only a hint */
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
     if (is_new) ask_all(replica, at, round);

@@ -97,6 +97,7 @@
 #include "replica/horizon.h"
 #include "replica/leases.h"
 #include "replica/restart.h"
+#include "replica/transaction.h"
 
 /* Every origin of versions takes a place in the index until the process ends. So clients can bring
  * new ones only while the store has fewer than BROUGHT_MAX, and a relay lets only RELAYED_MAX pass
@@ -106,6 +107,7 @@
 #define OBSTACLES_TEXT 184u /* room for a list of replicas with reasons */
 
 static void end(dkv_replica *replica, write_request *w) {
+    dkv_blocked_remove(replica, w);
     dkv_replica_forget(replica, &w->r);
     dkv_write_del(w);
 }
@@ -335,6 +337,9 @@ static progress check_replica(dkv_replica *replica, const dkv_moment *at, write_
         if (reach != DKV_REACH_UP) return CONNECTING;
     }
     int err = expected_err(replica, w, i);
+    /* A full index must not keep a transaction from being aborted. */
+    if (err == DKV_ERR_NO_MEMORY && w->update && w->update->step && !w->update->needs_space)
+        err = DKV_OK;
     if (err) w->replica_err = err;
     return err ? FAILED : NOT_ASKED;
 }
@@ -817,7 +822,12 @@ static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
 /* Starts the write, or tries again after waiting. If the process was paused, the deadline may have
  * passed. */
 static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (at->now_ns >= w->r.deadline_ns) {
+    dkv_blocked_remove(replica, w);
+    if (at->now_ns >= w->r.deadline_ns && w->update && w->update->is_blocked) {
+        dkv_write_refuse(
+            replica, at, w, DKV_ERR_DEADLINE,
+            "the deadline passed while a transaction had locked the key; nothing was written");
+    } else if (at->now_ns >= w->r.deadline_ns) {
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
             "the deadline passed before the replicas could be reached; nothing was written");

@@ -68,7 +68,7 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
 }
 
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {
-    if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see `decide` in replica.c */
+    if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see dkv_read_let_decide */
     bool was_sent = w->update && w->update->asked.condition == DKV_IF_WRITTEN;
     if (!was_sent || outcome != DKV_OUTCOME_NOT_APPLIED) return outcome;
     *detail = dkv_slice_of(

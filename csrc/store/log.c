@@ -91,18 +91,23 @@ uint32_t dkv_log_claimed_length(const uint8_t *header) {
     return padded_length(dkv_le16(header + 32) + value_len);
 }
 
+static uint32_t value_max(uint8_t flags) {
+    return flags & FLAG_TYPE ? DKV_UNFINISHED_MAX : DKV_VALUE_MAX;
+}
+
 uint32_t dkv_log_plausible_length(const uint8_t *header) {
-    bool fits = dkv_le32(header + 24) <= DKV_LOG_EXTRAS_MAX + DKV_VALUE_MAX &&
+    bool fits = dkv_le32(header + 24) <= DKV_LOG_EXTRAS_MAX + value_max(header[35]) &&
                 dkv_le16(header + 32) <= DKV_KEY_MAX;
     return fits ? dkv_log_claimed_length(header) : 0;
 }
 
 /* `value_len` includes the extras. */
-static bool is_known_size(dkv_log_kind kind, uint32_t extras, uint32_t value_len) {
+static bool is_known_size(dkv_log_kind kind, uint8_t flags, uint32_t value_len) {
+    uint32_t extras = extras_len(flags);
     if (value_len < extras) return false;
     if (kind == DKV_LOG_REMOVED) return value_len - extras == DKV_LOG_REMOVED_BYTES;
     if (kind == DKV_LOG_DROPPED) return value_len - extras == DKV_LOG_DROPPED_BYTES;
-    return value_len - extras <= DKV_VALUE_MAX;
+    return value_len - extras <= value_max(flags);
 }
 
 /* The rest of the record follows `header`. */
@@ -113,7 +118,7 @@ static inline dkv_unknown find_unknown(const uint8_t *header) {
     if (kind > DKV_LOG_DROPPED) return (dkv_unknown){DKV_UNKNOWN_RECORD_KIND, .found = kind};
     if (flags & ~FLAGS_KNOWN) return (dkv_unknown){DKV_UNKNOWN_RECORD_FLAGS, .found = flags};
     if (key_len > DKV_KEY_MAX) return (dkv_unknown){DKV_UNKNOWN_KEY_SIZE, .found = key_len};
-    if (!is_known_size(kind, extras_len(flags), value_len))
+    if (!is_known_size(kind, flags, value_len))
         return (dkv_unknown){DKV_UNKNOWN_VALUE_SIZE, .found = value_len};
     if (!(flags & FLAG_DATABASE)) return (dkv_unknown){0};
     dkv_record extras = {0};

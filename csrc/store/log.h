@@ -34,7 +34,8 @@
  *
  * Extras:
  *     flag 1: expires_ms         8   see dkv_end_ms and dkv_end_in_doubt
- *     flag 2: type               1   a dkv_type other than STRING; feature level 2
+ *     flag 2: type               1   a dkv_type other than STRING, or that of a lock or a commit,
+ *                                    whose value may be longer; feature level 2
  *     flag 4: database           1   of the key, if it is not 0; feature level 2
  *
  * The value of a tombstone is empty, except in guards that merge has copied (guards.h): 4 bytes,
@@ -75,6 +76,7 @@
 #define DKV_LOG_HEADER_BYTES 256u
 #define DKV_LOG_RECORD_HEADER_BYTES 40u
 #define DKV_LOG_EXTRAS_MAX 10u
+/* Of a client's value; see DKV_UNFINISHED_MAX. */
 #define DKV_LOG_RECORD_MAX \
     (DKV_LOG_RECORD_HEADER_BYTES + DKV_KEY_MAX + DKV_LOG_EXTRAS_MAX + DKV_VALUE_MAX)
 #define DKV_LOG_PRESENT_BYTES 8u /* size of one segment's entry in PRESENT */

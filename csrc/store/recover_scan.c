@@ -77,6 +77,10 @@ static int found_item(dkv_recovery *r, dkv_found_segment *found, const dkv_scan 
     if (scan->item_end > found->valid_end) found->valid_end = scan->item_end;
     if (record->kind == DKV_LOG_REMOVED) return found_removed(r, location, record->record.value);
     if (record->kind == DKV_LOG_DROPPED) return found_dropped(r, location, record->record.value);
+    if (dkv_type_is_unfinished(record->record.type)) {
+        dkv_unfinished one = {dkv_record_hash(&record->record), record->record.version};
+        dkv_store_list_unfinished(r->store, one);
+    }
     if (record->kind != DKV_LOG_PRESENT) return found_record(r, location, record);
     if (scan->item_at == DKV_LOG_HEADER_BYTES) found->segment->first = scan->item_end;
     return found_present(r, found, record->record.value);

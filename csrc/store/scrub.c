@@ -250,6 +250,9 @@ static dkv_disk_job *check_records(dkv_store *store, dkv_segment *segment) {
         } else if (item == DKV_SCAN_GAP && !DKV_PLANTED(LEAVE_ROTTEN)) {
             note_gap(store, segment, scrub->scan.item_at, scrub->scan.item_end);
             if (scrub->n_gaps == DKV_SCRUB_GAPS_MAX) begin_search(scrub);
+        } else if (item == DKV_SCAN_RECORD && dkv_type_is_unfinished(record.record.type)) {
+            dkv_unfinished found = {dkv_record_hash(&record.record), record.record.version};
+            dkv_store_note_unfinished(store, found);
         }
     }
     return NULL;

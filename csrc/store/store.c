@@ -24,6 +24,7 @@ void dkv_store_del(dkv_store *store) {
     dkv_backfill_free(&store->backfill);
     dkv_segments_free(&store->segments);
     dkv_buf_free(&store->damaged_tokens);
+    dkv_buf_free(&store->unfinished);
     free(store);
 }
 
@@ -58,7 +59,7 @@ void dkv_store_accept_loss(dkv_store *store, dkv_position position) {
 static int check_record(const dkv_record *record) {
     if (record->key.len == 0 || record->key.len > DKV_KEY_MAX) return DKV_ERR_INVALID;
     if (record->database > DKV_DATABASE_RESERVED) return DKV_ERR_INVALID;
-    if (record->value.len > DKV_VALUE_MAX || record->type > DKV_TYPE_LAST) return DKV_ERR_INVALID;
+    if (!dkv_type_fits(record->type, record->value.len)) return DKV_ERR_INVALID;
     if (record->kind != DKV_KIND_VALUE && record->kind != DKV_KIND_TOMBSTONE) {
         return DKV_ERR_INVALID;
     }
@@ -159,6 +160,9 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
         bool is_new = record->kind == DKV_KIND_VALUE && (!known || dkv_index_is_tombstone(&old));
         if (is_new) dkv_searches_note(&store->searches, record, hash.token);
         dkv_merge_add_credit(&store->merge, len);
+        if (dkv_type_is_unfinished(record->type)) {
+            dkv_store_list_unfinished(store, (dkv_unfinished){hash, record->version});
+        }
     }
     dkv_append_wait(&store->append, cookie);
     if (out) *out = compare(store, hash, record->version, &old, order);

@@ -280,6 +280,21 @@ bool dkv_store_has_expired(const dkv_store *store, uint64_t time_ms);
 /* Whether the store has tombstones, or values that expire after the earliest horizon. */
 bool dkv_store_awaits_horizon(const dkv_store *store);
 
+/* ---- records of transactions that have not ended (dkv_type_is_unfinished) ---- */
+
+typedef struct dkv_unfinished {
+    dkv_key_hash hash;
+    dkv_version version;
+} dkv_unfinished;
+
+/* Returns owned an array of those that were applied since the last call, or that recovery or scrub
+ * has read. They may have been replaced since. */
+dkv_buf dkv_store_take_unfinished(dkv_store *store);
+bool dkv_store_has_unfinished(const dkv_store *store);
+
+/* If this is still the newest record of its key, lists it for the next call, and returns true. */
+bool dkv_store_note_unfinished(dkv_store *store, dkv_unfinished record);
+
 /* ---- disk and events ---- */
 
 /* Tells the store the current time. Call it before dkv_store_next_job; DKV_DURABILITY_INTERVAL and

@@ -45,6 +45,7 @@ struct dkv_store {
     bool damage_unreported; /* a token could not be added to them for lack of memory */
     dkv_unknown unknown;    /* a record of a later version: the store hands out no more jobs */
     bool failure_reported;
+    dkv_buf unfinished; /* see dkv_store_take_unfinished */
 };
 
 /* Puts the index entry of a record into the index and updates the statistics. `old` is the previous
@@ -92,6 +93,9 @@ int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *
  * does not get. It covers older values in segments up to `upto`. NO_MEMORY, NO_SPACE. */
 int dkv_store_append_guard(dkv_store *store, dkv_key_hash hash, const dkv_record *record,
                            uint32_t upto);
+
+/* Lists a record for dkv_store_take_unfinished, if there is room. */
+void dkv_store_list_unfinished(dkv_store *store, dkv_unfinished record);
 
 /* True while the disk has so little space that new values are refused. */
 bool dkv_store_space_is_low(const dkv_store *store);

@@ -178,6 +178,7 @@ static void fill_transaction(const dkv_request *from, dkv_wire_request *to) {
     to->transaction.level = (Dkv__V1__Level)from->level;
     to->transaction.timeout_ms = from->timeout_ms;
     to->transaction.conflicts = from->conflicts;
+    to->transaction.strict = from->is_strict;
     to->transaction.awaits_all = from->awaits_all;
     to->transaction.wants_previous = from->wants_previous;
     to->request.body_case = DKV__V1__REQUEST__BODY_TRANSACTION;
@@ -260,6 +261,7 @@ static void read_transaction(const Dkv__V1__TransactionRequest *from, dkv_reques
     out->level = (dkv_level)from->level;
     out->timeout_ms = from->timeout_ms;
     out->conflicts = from->conflicts;
+    out->is_strict = from->strict != 0;
     out->awaits_all = from->awaits_all != 0;
     out->wants_previous = from->wants_previous != 0;
 }
@@ -407,7 +409,7 @@ static int read_names(size_t n, char **from, dkv_node_names *out) {
 static void fill_error(const dkv_reply *from, dkv_wire_reply *to) {
     dkv__v1__error__init(&to->error);
     to->error.code = from->err;
-    if (from->err == DKV_ERR_WRONGTYPE) { /* old clients do not know this code */
+    if (from->err == DKV_ERR_WRONGTYPE && from->type) { /* old clients do not know this code */
         to->error.code = DKV_ERR_INVALID;
         to->error.type = (Dkv__V1__Type)from->type;
     }
