@@ -46,7 +46,7 @@ class Waiter:
 
     def __init__(self, client: Any, driver: Driver, lock: Key) -> None:
         self._client, self._driver = client, driver
-        self._key = _key_for(key_bytes(lock))
+        self.key = _key_for(key_bytes(lock))
         self._name = secrets.token_bytes(_NAME_BYTES)
         self._began = time.monotonic()
         self._has_claim = False
@@ -65,7 +65,7 @@ class Waiter:
     async def has_turn(self) -> bool:
         """Whether this waiter may try to take the lock now. Claims it when the time has come."""
         with contextlib.suppress(Error):
-            call = self._client.get(self._key, b"", read="quorum", timeout=CLAIM_S)
+            call = self._client.get(self.key, b"", read="quorum", timeout=CLAIM_S)
             claim: bytes = await self._driver.result(call)
             name, number = claim[:_NAME_BYTES], claim[_NAME_BYTES:]
             claimed_s = int(number) / 1000 if number.isdigit() else 0.0
@@ -76,7 +76,7 @@ class Waiter:
                 return self._has_claim or not claim
             self._has_claim = True
             claim = b"%s%d" % (self._name, self.waited_s * 1000)
-            call = self._client.put(self._key, claim, ttl=CLAIM_S, write="quorum", timeout=CLAIM_S)
+            call = self._client.put(self.key, claim, ttl=CLAIM_S, write="quorum", timeout=CLAIM_S)
             await self._driver.finished(call)
         return True
 
@@ -85,5 +85,5 @@ class Waiter:
         if self._has_claim:
             self._has_claim = False
             with contextlib.suppress(Error):
-                call = self._client.delete(self._key, write="quorum", timeout=CLAIM_S)
+                call = self._client.delete(self.key, write="quorum", timeout=CLAIM_S)
                 await self._driver.finished(call)

@@ -32,6 +32,19 @@ def unwrapped(client: _net.Client) -> _net.Client:
     return getattr(client, "wrapped", client)
 
 
+def is_in_greenlet() -> bool:
+    """Whether other greenlets of this thread could run while the caller waits."""
+    if "gevent" not in sys.modules:
+        return False
+    hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
+    return hub is not None and hub is not sys.modules["gevent"].getcurrent()
+
+
+def sleep(seconds: float) -> None:
+    """Lets these greenlets run."""
+    sys.modules["gevent"].sleep(seconds)
+
+
 class _Cooperative:
     """Has the methods of `_net.Client`."""
 
@@ -47,9 +60,9 @@ class _Cooperative:
 
 
 def _call(function: Callable[..., Any], *arguments: Any) -> Any:
-    hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
-    if hub is None or hub is sys.modules["gevent"].getcurrent():
-        return function(*arguments)  # this thread has no greenlets, or cannot switch to them
+    if not is_in_greenlet():
+        return function(*arguments)
+    hub = sys.modules["gevent"].get_hub()
     # The hub's own few threads also resolve names. After a fork, gevent replaces the threads of a
     # pool only in its next turn, and forgets the calls that wait.
     if not hasattr(hub, "dkv_threads") or hub.dkv_threads.pid != os.getpid():

@@ -31,7 +31,8 @@ from dkv._memoize import Decorator, Memoizer
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv._typed import Collections
 from dkv._values import Bytes, Value, storable
-from dkv.codecs import AnyCodec, Codec, Item
+from dkv._waiting import BlockingWaits
+from dkv.codecs import AnyCodec, Codec, Item, codec_of
 from dkv.errors import (
     ConditionError,
     Error,
@@ -58,6 +59,7 @@ from dkv.updates import (
     step,
 )
 from dkv.version import Version
+from dkv.watches import Watch, _decoder
 
 Result = TypeVar("Result")
 
@@ -384,6 +386,26 @@ class Keys(Collections):
         requests with a lower one.
         """
         return Lock(self, name, ttl, timeout, renew)
+
+    def watch(self, *keys: Key, codec: AnyCodec = "bytes", timeout: Seconds | None = None) -> Watch:
+        """Follows up to 1,000 keys: first their current states in this order, then later ones.
+
+        >>> with client.watch("colour") as changes:
+        ...     first = next(changes)
+        ...     _ = client.put("colour", "red")
+        ...     first.value, next(changes).value
+        (None, b'red')
+
+        A watch always reaches the latest state of a key and never goes back, also through failures
+        of nodes. It may skip states. `codec` is as for `mapping`.
+
+        The loop runs until `close` is called. If `timeout` seconds pass without a change, it raises
+        `TimeoutError`. After any error, the watch can go on. It needs feature level 2.
+        """
+        return Watch(self, keys, _decoder(codec_of(codec)), timeout)
+
+    def _waits(self, keys: tuple[bytes, ...]) -> BlockingWaits:
+        return BlockingWaits(self._native, keys)
 
     def exists(
         self, key: Key, *, read: Level | None = None, timeout: Seconds | None = None

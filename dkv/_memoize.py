@@ -16,6 +16,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar, cast
 from uuid import UUID
 
 from dkv._drivers import ASYNC, Driver, complete
+from dkv._lookout import Lookout
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import Error, InvalidArgumentError
@@ -29,7 +30,7 @@ LOCK_S = 5.0
 """If a caller dies while it computes, another one takes over after this time."""
 
 PAUSE_MIN_S, PAUSE_MAX_S = 0.005, 0.1
-"""Between two looks for the result of another caller."""
+"""Between two looks for the result of another caller, if the cluster has no watches."""
 
 _NAMED_BY_TEXT = (numbers.Number, datetime.date, datetime.time, datetime.timedelta, UUID, PurePath)
 
@@ -165,6 +166,7 @@ class Memoizer:
     async def _stored(self, key: str, compute: Callable[[], Any]) -> bytes:
         """The bytes of the result. Waiters look for the result, so they need not get the lock."""
         result, pause = self._driver.result, PAUSE_MIN_S
+        lookout = Lookout(self._client, self._driver)
         while (stored := await result(self._client.get(key, None))) is None:
             lock = self._client.lock(f"{key}.lock", ttl=LOCK_S, renew=True)
             if await result(lock.acquire()):
@@ -173,7 +175,7 @@ class Memoizer:
                 finally:
                     with contextlib.suppress(Error):  # the lock expires
                         await result(lock.release())
-            await self._driver.sleep(pause)
+            await lookout.wait({key.encode(): True, f"{key}.lock".encode(): False}, LOCK_S, pause)
             pause = min(2 * pause, PAUSE_MAX_S)
         return cast(bytes, stored)
 

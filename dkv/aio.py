@@ -59,8 +59,9 @@ from dkv._memoize import AsyncDecorator, Memoizer
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv._typed import AsyncCollections
 from dkv._values import Bytes, Value, storable
+from dkv._waiting import AsyncWaits
 from dkv.certificate import Certificate
-from dkv.codecs import AnyCodec, Codec, Item
+from dkv.codecs import AnyCodec, Codec, Item, codec_of
 from dkv.errors import Error, WrongTypeError
 from dkv.mappings import AsyncTypedMapping
 from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
@@ -79,6 +80,7 @@ from dkv.updates import (
     step,
 )
 from dkv.version import Version
+from dkv.watches import AsyncWatch, _decoder
 
 __all__ = ["Client", "connect"]
 
@@ -434,6 +436,18 @@ class Client(AsyncCollections):
             await write_report(lock.token)
         """
         return AsyncLock(self, name, ttl, timeout, renew)
+
+    def watch(
+        self, *keys: Key, codec: AnyCodec = "bytes", timeout: Seconds | None = None
+    ) -> AsyncWatch:
+        """Follows keys, for `async for`; see `dkv.Client.watch`."""
+        return AsyncWatch(self, keys, _decoder(codec_of(codec)), timeout)
+
+    def _waits(self, keys: tuple[bytes, ...]) -> AsyncWaits:
+        return AsyncWaits(self._turns, keys)
+
+    def _ms(self, timeout: Seconds | None) -> int:
+        return self._client._ms(timeout)
 
     # ---- objects ----
 

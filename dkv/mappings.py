@@ -25,6 +25,7 @@ from dkv.errors import ConditionError, NotFoundError, WrongTypeError
 from dkv.ring import Key
 from dkv.updates import DELETE, IF_PRESENT, PUT, replacement
 from dkv.version import Version
+from dkv.watches import AsyncWatch, Watch, _decoder
 
 if TYPE_CHECKING:
     from dkv import aio
@@ -239,6 +240,10 @@ class TypedMapping(_Shared[Item], MutableMapping[str, Item]):
         """Stores many values, in batches like `Client.put_many`."""
         self._put_many(other, more)
 
+    def watch(self, *keys: str, timeout: Seconds | None = None) -> Watch:
+        """Follows these keys of the mapping; see `Client.watch`."""
+        return Watch(self._client, keys, _decoder(self._codec), timeout, self._key)
+
     def clear(self) -> None:
         """Deletes all keys with the prefix, except collections."""
         keys = self._listed(Form.STRING_KEYS)
@@ -335,6 +340,10 @@ class AsyncTypedMapping(_Shared[Item]):
     ) -> None:
         """Stores many values, in batches like `Client.put_many`."""
         await self._put_many(other, more)
+
+    def watch(self, *keys: str, timeout: Seconds | None = None) -> AsyncWatch:
+        """Follows these keys of the mapping; see `dkv.Client.watch`."""
+        return AsyncWatch(self._client, keys, _decoder(self._codec), timeout, self._key)
 
     async def clear(self) -> None:
         """Deletes all keys with the prefix, except collections."""

@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dkv._calls import Level, key_text
-from dkv._claims import Waiter
+from dkv._calls import Level, key_bytes, key_text
+from dkv._claims import PATIENCE_S, Waiter
 from dkv._drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._lookout import Lookout
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
 from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError
 from dkv.errors import TimeoutError as DkvTimeoutError
@@ -42,7 +43,7 @@ whether the key keeps its value, and its end."""
 IF_PRESENT: Condition = (_PRESENT, 0, 0, 0, 0, False, False)
 
 PAUSE_S = 0.05
-"""Between two attempts to get a lock."""
+"""Between two attempts to get a lock, if the cluster has no watches."""
 
 HURRIED_PAUSE_S = 0.01
 
@@ -257,12 +258,15 @@ class _Owned:
     async def _wait(self, seconds: float) -> bool:
         """Tries until this object has the lock, in turn with other waiters."""
         waiter = Waiter(self._client, self._driver, self._name)
+        lookout = Lookout(self._client, self._driver)
         try:
-            while not (await waiter.has_turn() and await self._try()):
+            while not ((has_turn := await waiter.has_turn()) and await self._try()):
                 if (left := seconds - waiter.waited_s) <= 0:
                     return False
-                await self._driver.sleep(
-                    min(left, HURRIED_PAUSE_S if waiter.is_hurried else PAUSE_S)
+                await lookout.wait(
+                    {key_bytes(self._name) if has_turn else waiter.key: False},
+                    min(left, PATIENCE_S),  # then it is time to write a claim
+                    HURRIED_PAUSE_S if waiter.is_hurried else PAUSE_S,
                 )
             await self._or_give_back(self._owner, waiter.leave())
             return True

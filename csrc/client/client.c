@@ -246,6 +246,30 @@ bool dkv_client_wait(dkv_client *client, dkv_client_op *ops, size_t n, uint32_t 
     return wait_locked(client, ops, n, wait_ms);
 }
 
+static bool note_ended(const dkv_client_op *ops, dkv_op_phase *phases, size_t n) {
+    bool any = false;
+    for (size_t i = 0; i < n; i++) {
+        if (phases[i] == DKV_OP_RUNS && ops[i].done) phases[i] = DKV_OP_HAS_ENDED;
+        any |= phases[i] == DKV_OP_HAS_ENDED;
+    }
+    return any;
+}
+
+void dkv_client_wait_any(dkv_client *client, dkv_client_op *ops, dkv_op_phase *phases, size_t n,
+                         uint32_t wait_ms) {
+    if (is_forked(client)) return;
+    dkv_client_lock(client);
+    if (!note_ended(ops, phases, n)) {
+        waiter w = {.ops = ops, .n = n, .left = 1};
+        set_waiter(ops, n, &w);
+        int64_t until_ns = dkv_monotonic_ns() + wait_ms * DKV_NS_PER_MS;
+        if (dkv_client_await(client, &w, until_ns)) dkv_client_lock(client);
+        set_waiter(ops, n, NULL);
+        note_ended(ops, phases, n);
+    }
+    dkv_client_unlock(client);
+}
+
 int dkv_client_run(dkv_client *client, dkv_client_op *op, uint32_t wait_ms, bool *done) {
     if (is_forked(client)) return DKV_ERR_PRECONDITION;
     batch *b = batch_new(client, op, 1);

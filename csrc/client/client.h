@@ -75,7 +75,11 @@ typedef struct dkv_client_op {
     uint64_t expires_ms, ttl_ms; /* GET: see dkv_reply */
     int64_t number;              /* INCREMENT: the value afterwards */
     uint8_t type;                /* see dkv_reply, like the next one */
-    dkv_watch watch;
+    union {
+        dkv_watch watch;
+        dkv_seen seen; /* WAIT, like the next one; see model/wait.h */
+    };
+    bool has_changed;
     bool is_repeated, is_too_large; /* TRANSACTION, see model/transaction.h */
     uint8_t *value; /* GET; or the answers to commands. malloc'd, the caller frees it; may be NULL
                        when value_len is 0 */
@@ -91,9 +95,9 @@ typedef struct dkv_client_op {
 /* Starts `n` operations. At most DKV_CLIENT_WINDOW of them are in flight at once; the others start
  * as those end. Each operation ends by its deadline at the latest, if some thread waits for this
  * client. Its timeout starts when the operation is sent. A write has 100 ms more, so that the
- * node's own answer can arrive. The array must stay in place until all operations are done. A
- * request outside its limits ends at once with INVALID. On an error nothing was started:
- * PRECONDITION (closed, or in the child of a fork) or NO_MEMORY. */
+ * node's own answer can arrive, and a WAIT a second. The array must stay in place until all
+ * operations are done. A request outside its limits ends at once with INVALID. On an error nothing
+ * was started: PRECONDITION (closed, or in the child of a fork) or NO_MEMORY. */
 int dkv_client_start(dkv_client *client, dkv_client_op *ops, size_t n);
 
 /* Called when an operation of a series has ended. The client is locked: the function must not call
@@ -118,6 +122,13 @@ int dkv_client_run(dkv_client *client, dkv_client_op *op, uint32_t wait_ms, bool
  * Any number of threads may wait at once, but only one for the operations of the same
  * dkv_client_start. */
 bool dkv_client_wait(dkv_client *client, dkv_client_op *ops, size_t n, uint32_t wait_ms);
+
+typedef enum dkv_op_phase { DKV_OP_RESTS, DKV_OP_RUNS, DKV_OP_HAS_ENDED } dkv_op_phase;
+
+/* Like dkv_client_wait, but until one of the operations that RUN is done; each was started alone.
+ * Sets the phase of all that are done to HAS_ENDED. Others have never been started, or are done. */
+void dkv_client_wait_any(dkv_client *client, dkv_client_op *ops, dkv_op_phase *phases, size_t n,
+                         uint32_t wait_ms);
 
 /* Cancels `n` operations. Those that are not done end with CANCELLED (for writes that were sent,
  * with an unknown outcome). When this returns, the client no longer uses the array. */

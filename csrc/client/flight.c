@@ -30,6 +30,9 @@
  * (model/retry.h). A write then gets a new version, unless an earlier attempt may have reached some
  * replicas.
  *
+ * A waiting read (model/wait.h) is at one replica at a time, and says nothing about its speed. If a
+ * node fails it, or does not answer at its timeout, the next waits prefer the other replicas.
+ *
  * If no replica can be reached, the client asks another node for a later cluster map. */
 #include <assert.h>
 #include <stdio.h>
@@ -51,6 +54,15 @@
 
 static bool is_read(const flight *f) {
     return !dkv_op_writes(f->op->request.op);
+}
+
+static bool is_wait(const flight *f) {
+    return f->op->request.op == DKV_OP_WAIT;
+}
+
+/* Whether the answer is due at once, so that another replica is asked if it is late. */
+static bool is_prompt_read(const flight *f) {
+    return is_read(f) && !is_wait(f);
 }
 
 /* Begins the list of failures in op->detail. */
@@ -282,7 +294,8 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
         if (!err) {
             f->n_in_flight++;
             f->latest = (uint8_t)chosen;
-            set_timer(client, f, now_ns + (is_read(f) ? usual_wait(client, t) : SILENCE_MAX_NS));
+            set_timer(client, f,
+                      now_ns + (is_prompt_read(f) ? usual_wait(client, t) : SILENCE_MAX_NS));
             return;
         }
         note_failure(f, t, err, t->why, false);
@@ -335,8 +348,10 @@ static void end_pause(dkv_client *client, flight *f, int64_t now_ns) {
 /* An attempt has failed: sends the operation to the next replica, unless it is a write that may
  * have reached some replicas and has no version of its own. */
 static void go_on(dkv_client *client, flight *f) {
-    if (f->is_in_doubt && dkv_version_is_none(f->version) && !f->meets_restart &&
-        !dkv_transaction_may_repeat(&f->op->request)) {
+    if (is_wait(f) && dkv_monotonic_ns() >= f->deadline_ns - dkv_ns_of_ms(WAIT_GRACE_MS)) {
+        fail_with(client, f, f->err, DKV_OUTCOME_NONE);
+    } else if (f->is_in_doubt && dkv_version_is_none(f->version) && !f->meets_restart &&
+               !dkv_transaction_may_repeat(&f->op->request)) {
         fail_with(client, f, f->err, DKV_OUTCOME_UNKNOWN);
     } else {
         try_next(client, f, dkv_monotonic_ns());
@@ -418,6 +433,8 @@ static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     op->number = reply->number;
     op->type = reply->type;
     op->watch = reply->watch;
+    if (op->request.op == DKV_OP_WAIT) op->seen = reply->seen;
+    op->has_changed = reply->has_changed;
     op->expires_ms = reply->expires_ms;
     op->ttl_ms = reply->ttl_ms;
     copy_names(&reply->holding, &op->n_holding, op->holding);
@@ -427,9 +444,10 @@ static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     if (reply->err == DKV_ERR_INVALID &&
         !strcmp(op->detail, "the operation number is 0; at most 4")) {
         op->err = DKV_ERR_PRECONDITION; /* as from a later release at feature level 1 */
-        copy_detail(dkv_slice_of("the node is too old for commands and for databases other than 0: "
-                                 "upgrade all nodes, and run `dkv upgrade finish`"),
-                    op);
+        copy_detail(
+            dkv_slice_of("the node is too old for commands, watches and databases other than 0: "
+                         "upgrade all nodes, and run `dkv upgrade finish`"),
+            op);
     }
 }
 
@@ -522,7 +540,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
         dkv_loan_begin(&client->loan, reply->lent, t->heard_ns);
         client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / DKV_NS_PER_MS;
     }
-    if (!is_write) sample(a, t->heard_ns - a->since_ns);
+    if (is_prompt_read(f)) sample(a, t->heard_ns - a->since_ns);
     if (is_write && !reply->err) dkv_client_note_applied(client, f, a);
     bool is_new = dkv_version_is_none(f->version) ? !f->late : !f->stale;
     if (reply->stale && is_new && !is_unsettled(f, reply)) {
@@ -535,6 +553,11 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     if (f->meets_restart && reply->missing.n) f->tried = UINT8_MAX; /* all would say the same */
     if (reply->outcome == DKV_OUTCOME_UNKNOWN && dkv_transaction_may_repeat(&op->request)) {
         f->is_in_doubt = other_may_succeed = true;
+    }
+    if (is_wait(f) &&
+        (other_may_succeed || reply->err == DKV_ERR_BUSY || reply->err == DKV_ERR_DEADLINE)) {
+        other_may_succeed = true;
+        if (!reply->restarting) t->fails_waits_ns = t->heard_ns + FAILS_WAITS_NS;
     }
     if (other_may_succeed || f->meets_restart) {
         try_next_after(client, f, a, reply);
@@ -570,8 +593,12 @@ static void note_silent(flight *f) {
 static void suspect_silent(const dkv_client *client, const flight *f, int64_t now_ns) {
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         const attempt *a = &f->attempts[i];
-        bool is_early = is_read(f) && now_ns - a->since_ns < client->hedge_ns;
+        bool is_early = is_prompt_read(f) && now_ns - a->since_ns < client->hedge_ns;
         if (is_early && now_ns < f->deadline_ns) continue;
+        if (a->target && a->sent && is_wait(f)) { /* its silence means nothing until the timeout */
+            if (now_ns >= f->deadline_ns) a->target->fails_waits_ns = now_ns + FAILS_WAITS_NS;
+            continue;
+        }
         if (a->target) dkv_client_target_suspect(a->target, a->since_ns, now_ns);
     }
 }
@@ -617,7 +644,7 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
     set_timer(client, f, silent_ns > now_ns ? silent_ns : now_ns + client->hedge_ns);
 }
 
-/* A write that was not sent moves to the next replica if its target is silent. */
+/* A write or a wait that was not sent moves to the next replica if its target is silent. */
 static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         attempt *a = &f->attempts[i];
@@ -653,7 +680,7 @@ void dkv_client_flight_due(dkv_client *client, flight *f) {
         dkv_outcome outcome = outcome_of(f);
         note_silent(f);
         fail_with(client, f, DKV_ERR_DEADLINE, outcome);
-    } else if (is_read(f)) {
+    } else if (is_prompt_read(f)) {
         advance_read(client, f, now_ns);
     } else {
         advance_write(client, f, now_ns);
@@ -718,7 +745,9 @@ static void flight_start(dkv_client *client, flight *f) {
     const dkv_request *request = &f->op->request;
     int64_t now_ns = dkv_monotonic_ns();
     uint32_t timeout_ms = request->timeout_ms ? request->timeout_ms : client->timeout_ms;
-    if (is_read(f)) {
+    if (is_wait(f)) {
+        timeout_ms += WAIT_GRACE_MS;
+    } else if (is_read(f)) {
         client->stats.reads++;
         client->hedge_credit += client->hedge_credit < HEDGES_SAVED_MAX * READS_PER_HEDGE;
     } else {

@@ -55,8 +55,11 @@
 #include "rpc/nagle.h"
 
 #define WRITE_GRACE_MS 100u /* a node's own answer to a failed write says more than a timeout */
-#define HEDGE_MIN_NS (2 * DKV_NS_PER_MS) /* a poll is accurate to about half of this */
-#define HEDGE_MAX_MS 40u                 /* a target that is silent for longer is passed over */
+#define WAIT_GRACE_MS \
+    1000u /* a node that has not answered a WAIT so long after its timeout hangs */
+#define FAILS_WAITS_NS (10000 * DKV_NS_PER_MS) /* see target.fails_waits_ns */
+#define HEDGE_MIN_NS (2 * DKV_NS_PER_MS)       /* a poll is accurate to about half of this */
+#define HEDGE_MAX_MS 40u     /* a target that is silent for longer is passed over */
 #define READS_PER_HEDGE 20u  /* reads that earn one hedge: at most 5 % are hedged, ... */
 #define HEDGES_SAVED_MAX 10u /* ... plus this many saved up before */
 #define RELAY_MIN 4u         /* from this many writes in flight, a relay saves CPU time */
@@ -183,6 +186,7 @@ struct target {
     int64_t opened_ns;        /* when it last accepted a session */
     dkv_pace pace;            /* as the coordinator of writes that do not need all replicas */
     int64_t refuses_ns;       /* writes that need all replicas avoid it until then */
+    int64_t fails_waits_ns;   /* waiting reads avoid it until then, because one has failed */
     int64_t probe_ns;         /* when to probe it again while it is suspect */
     bool suspect;             /* it was silent for longer than a request should take */
     int64_t retry_ns;         /* it counts as unreachable until then */
@@ -323,6 +327,7 @@ void dkv_client_flight_due(dkv_client *client, flight *f);
 
 /* Whether the operation should prefer its other replicas to `t`. */
 static inline bool dkv_client_avoids(const flight *f, const target *t, int64_t now_ns) {
+    if (f->op->request.op == DKV_OP_WAIT) return now_ns < t->fails_waits_ns;
     if (f->needs_all) return now_ns < t->refuses_ns;
     return dkv_pace_is_avoided(&t->pace, now_ns) && !dkv_request_is_decided(&f->op->request);
 }

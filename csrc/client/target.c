@@ -298,6 +298,7 @@ void dkv_client_target_probe(target *t, const dkv_request *request, int64_t now_
 static uint32_t left_ms(const flight *f, int64_t now_ns) {
     int64_t left = (f->deadline_ns - now_ns) / DKV_NS_PER_MS;
     if (dkv_op_writes(f->op->request.op)) left -= WRITE_GRACE_MS;
+    if (f->op->request.op == DKV_OP_WAIT) left -= WAIT_GRACE_MS;
     return left > 1 ? (uint32_t)left : 1;
 }
 
@@ -369,6 +370,8 @@ static int send_batch(dkv_client *client, lane *l) {
         attempt *a = LIST_OWNER(list_pop(&l->waiting), attempt, node);
         a->sent = true;
         dkv_rpc_nagle_sent(&l->nagle, kind_of(a));
+        /* No read may be held until the answer to a wait has come. */
+        l->nagle.sent[DKV_RPC_READ] -= a->flight->op->request.op == DKV_OP_WAIT;
         list_add(&l->target->sent, &a->node);
     }
     return DKV_OK;

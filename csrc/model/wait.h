@@ -33,6 +33,9 @@
 
 #define DKV_WAIT_CHECK_MS 250u
 
+/* A node reads a key this often even if it hears of no change. */
+#define DKV_REFRESH_MS 10000u
+
 /* A state of a key. All zero: the client knows none. */
 typedef struct dkv_seen {
     dkv_version version; /* of the record that has shown it; none: there was no record */

@@ -340,6 +340,22 @@ static PyObject *turns_transaction(PyObject *object, PyObject *args) {
     return call_start(self, c);
 }
 
+static PyObject *turns_wait(PyObject *object, PyObject *args) {
+    turns *self = (turns *)object;
+    PyObject *key, *options;
+    dkv_request request = {0};
+    if (!PyArg_ParseTuple(args, "OO!:wait", &key, &PyTuple_Type, &options) ||
+        dkv_net_wait_get(options, &request) || is_closed(self)) {
+        return NULL;
+    }
+    call *c = call_new(self, 1);
+    if (c && add_op(object, c, &request, key, NULL)) {
+        call_free(c);
+        c = NULL;
+    }
+    return c ? call_start(self, c) : NULL;
+}
+
 static PyObject *turns_check(PyObject *object, PyObject *args) {
     PyObject *items;
     const char *what;
@@ -494,6 +510,8 @@ static PyMethodDef turns_methods[] = {
     {"command", turns_command, METH_VARARGS,
      "command($self, key, commands, level, timeout_ms, options=..., /)\n--\n\nReturns a future. "
      "See Client.command."},
+    {"wait", turns_wait, METH_VARARGS,
+     "wait($self, key, options, /)\n--\n\nReturns a future. See Waits."},
     {"check", turns_check, METH_VARARGS,
      "check($self, items, what, /)\n--\n\nRaises an exception unless all items have a type that "
      "`start_many` accepts."},

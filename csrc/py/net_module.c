@@ -55,6 +55,7 @@ static int net_exec(PyObject *module) {
     if (dkv_net_client_exec(module)) return -1;
     if (dkv_net_node_exec(module)) return -1;
     if (dkv_net_async_exec(module)) return -1;
+    if (dkv_net_waits_exec(module)) return -1;
     return dkv_net_bench_exec(module);
 }
 

@@ -98,6 +98,7 @@ int dkv_net_client_exec(PyObject *module);
 int dkv_net_node_exec(PyObject *module);
 int dkv_net_bench_exec(PyObject *module);
 int dkv_net_async_exec(PyObject *module);
+int dkv_net_waits_exec(PyObject *module);
 
 /* ---- net_commands.c: new references, or NULL with an exception set ---- */
 
@@ -149,6 +150,10 @@ static inline bool dkv_net_takes_any_type(dkv_net_form form) {
 /* Fills in what a conditional write needs from a tuple (condition, hlc, origin, by, ttl_ms,
  * keeps_value, keeps_end). Returns 0, or -1 with an exception set. */
 int dkv_net_condition_get(PyObject *from, dkv_request *to);
+
+/* Fills in a WAIT from a tuple ((hlc, origin, digest, is_known), omits_value, timeout_ms). Returns
+ * 0, or -1 with an exception set. */
+int dkv_net_wait_get(PyObject *from, dkv_request *to);
 
 /* Fills in the time to live from a list of milliseconds, unless `ttls` is NULL or None. Returns 0,
  * or -1 with an exception set. */

@@ -34,6 +34,16 @@ static PyObject *value_new(const dkv_client_op *op) {
     return PyBytes_FromStringAndSize((const char *)op->value, (Py_ssize_t)op->value_len);
 }
 
+/* The result of a WAIT: (value or None, type, seen), or None without a change. */
+static PyObject *news_new(const dkv_client_op *op) {
+    const dkv_seen *seen = &op->seen;
+    if (!op->has_changed) return Py_NewRef(Py_None);
+    PyObject *value = dkv_seen_is_present(seen) ? value_new(op) : Py_NewRef(Py_None);
+    return Py_BuildValue("(Ni(KKKO))", value, op->type, (unsigned long long)seen->version.hlc,
+                         (unsigned long long)seen->version.origin, (unsigned long long)seen->digest,
+                         Py_True);
+}
+
 PyObject *dkv_net_result_new(const dkv_net_state *state, const dkv_client_op *op,
                              dkv_net_form form) {
     bool is_read = !dkv_op_writes(op->request.op);
@@ -41,6 +51,7 @@ PyObject *dkv_net_result_new(const dkv_net_state *state, const dkv_client_op *op
         PyObject *answers = dkv_net_answers_new(state, (dkv_slice){op->value, op->value_len});
         return Py_BuildValue("(NN)", answers, PyBool_FromLong(op->is_repeated));
     }
+    if (op->request.op == DKV_OP_WAIT) return news_new(op);
     if (dkv_op_has_commands(op->request.op)) {
         PyObject *answers = dkv_net_answers_new(state, (dkv_slice){op->value, op->value_len});
         if (form != DKV_NET_WATCHED) return answers;
@@ -135,4 +146,19 @@ int dkv_net_ttl_get(PyObject *ttls, Py_ssize_t index, dkv_request *to) {
     PyObject *ttl_ms = PyList_GetItem(ttls, index);
     if (ttl_ms) to->ttl_ms = PyLong_AsUnsignedLongLong(ttl_ms);
     return PyErr_Occurred() ? -1 : 0;
+}
+
+int dkv_net_wait_get(PyObject *from, dkv_request *to) {
+    unsigned long long hlc, origin, digest;
+    unsigned timeout_ms;
+    int is_known, omits_value;
+    if (!PyArg_ParseTuple(from, "(KKKp)pI", &hlc, &origin, &digest, &is_known, &omits_value,
+                          &timeout_ms)) {
+        return -1;
+    }
+    to->op = DKV_OP_WAIT;
+    to->seen = (dkv_seen){{hlc, origin}, digest, is_known != 0};
+    to->omits_value = omits_value != 0;
+    to->timeout_ms = timeout_ms;
+    return 0;
 }

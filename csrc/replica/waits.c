@@ -14,9 +14,10 @@
 #include "base/err.h"
 #include "replica/subscriptions.h"
 
-#define GETS_MAX 32u    /* so their values take at most half of KEPT_BYTES_MAX */
-#define LINGER_MS 1000u /* rule 3 */
-#define PAUSE_MS 100u   /* rule 8 */
+#define GETS_MAX 32u                   /* so their values take at most half of KEPT_BYTES_MAX */
+#define LINGER_MS 1000u                /* rule 3 */
+#define PAUSE_MS 100u                  /* rule 8 */
+#define SKEW_MS (4 * DKV_DRIFT_MAX_MS) /* rule 10 */
 #define TURN_BYTES                                                                \
     16777216u /* of values in the replies after one get; other waits get the next \
                */
@@ -40,6 +41,7 @@ typedef struct dkv_waited {
     int64_t used_ns;         /* when its latest wait ended */
     key_phase phase;
     bool is_dirty;
+    bool ends_soon;    /* `state` is a value that may have expired at another node */
     uint64_t gets;     /* begun so far */
     dkv_seen state;    /* the result of the latest get that has succeeded */
     int err;           /* of the latest get */
@@ -99,7 +101,8 @@ static void fail_all(dkv_replica *replica, const dkv_moment *at, waited *k, dkv_
 static bool is_news(const waited *k, const dkv_seen *seen) {
     if (!seen->is_known || !k->state.is_known) return true;
     if (DKV_PLANTED(MISS_FORGOTTEN) && dkv_version_is_none(k->state.version)) return false;
-    bool has_ended = !dkv_seen_is_present(seen) && !DKV_PLANTED(REVIVE_FOR_WATCHER) &&
+    bool has_ended = k->ends_soon && !dkv_seen_is_present(seen) &&
+                     !DKV_PLANTED(REVIVE_FOR_WATCHER) &&
                      !dkv_version_cmp(seen->version, k->state.version); /* rule 10 */
     return seen->digest != k->state.digest && !has_ended;
 }
@@ -325,9 +328,10 @@ void dkv_waits_reply(dkv_replica *replica, const dkv_moment *at, waited *k, cons
     } else {
         k->state = (dkv_seen){got->err ? got->watch.version : got->version,
                               got->err ? 0 : dkv_seen_digest(got->type, got->value), true};
-        bool ends_soon = !got->err && got->ttl_ms && got->ttl_ms < DKV_REFRESH_MS;
-        if (DKV_PLANTED(WAIT_PAST_END)) ends_soon = false;
-        make_dirty_at(all, k, at->now_ns + dkv_ns_of_ms(ends_soon ? got->ttl_ms : DKV_REFRESH_MS));
+        uint64_t left_ms = got->err || !got->ttl_ms ? UINT64_MAX : got->ttl_ms;
+        k->ends_soon = left_ms <= SKEW_MS;
+        if (left_ms > DKV_REFRESH_MS || DKV_PLANTED(WAIT_PAST_END)) left_ms = DKV_REFRESH_MS;
+        make_dirty_at(all, k, at->now_ns + dkv_ns_of_ms(left_ms));
         deliver(replica, at, k, got);
         subscribe(replica, at, k);
     }

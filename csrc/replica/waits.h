@@ -21,13 +21,11 @@
  * 9. Each key becomes dirty DKV_REFRESH_MS after its latest get, which renews its subscriptions.
  *    That get also finds a deletion that the replicas had forgotten before the node subscribed.
  * 10. The clocks of nodes differ a little. So a value that a client has seen expire is no new state
- *    for it, even if it still lives at this node. */
+ *    for it, even if it lives a moment longer at this node. */
 #ifndef DKV_REPLICA_WAITS_H
 #define DKV_REPLICA_WAITS_H
 
 #include "replica/internal.h"
-
-#define DKV_REFRESH_MS 10000u
 
 /* Takes a valid WAIT of a client. */
 void dkv_waits_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,

@@ -15,6 +15,7 @@
 #define TYPED_EACH 8u     /* each eighth one has commands */
 #define DATABASES_EACH 7u /* each seventh one has two databases */
 #define MISSES_EACH 3u    /* each third one has clients that read missing keys */
+#define WATCHERS_EACH 9u  /* each ninth one has watchers */
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
 #define RESTART_SALT 0xBAC4
@@ -285,6 +286,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
         dkv_upgrades_init(&c->upgrades, c->world, seed, has_fault(c, DKV_FAULT_WIPE));
     }
     if (!err && seed % MISSES_EACH == 2) dkv_misses_begin(c);
+    if (seed % WATCHERS_EACH == 5) dkv_watchers_init(c);
     c->chaos.has_one_clock = c->uses_ttl;
     if (!err) {
         result.ok = dkv_campaign_run(c, &err, &result.violation);

@@ -1,9 +1,10 @@
 /* The internals of a campaign, shared by:
  *
  * - campaign.c: chooses the cluster, the faults and the workload from the seed
- * - workload.c: the clients
  * - misses.c: clients that read missing keys
+ * - workload.c: the clients; keys.c: their keys
  * - restarts.c: planned restarts
+ * - watchers.c: clients that watch keys; watchers_end.c: the step that ends their work
  * - course.c: the steps that campaign.h lists
  * - away.c: the step with a node that has missed writes
  * - lasting.c: the steps with one fault that lasts
@@ -59,6 +60,24 @@ typedef struct misses {
     int64_t read_ns, write_ns; /* of the next ones */
 } misses;
 
+#define WATCHERS 8u
+#define FIRST_WATCHER 5000000u /* other clients have lower numbers */
+
+typedef struct watcher {
+    uint64_t op;   /* in flight; NO_OP: none */
+    uint64_t news; /* the operation that has shown it `seen`; NO_OP: none */
+    int via;
+    int64_t next_ns;
+    dkv_seen seen;
+    dkv_version newest; /* of all states that it has seen */
+} watcher;
+
+typedef struct watching {
+    bool is_on;
+    dkv_rand rand; /* so that other campaigns stay the same */
+    watcher all[WATCHERS];
+} watching;
+
 typedef struct campaign {
     dkv_rand rand;
     dkv_world *world;
@@ -70,6 +89,7 @@ typedef struct campaign {
     dkv_upgrades upgrades;
     restarts restarts;
     misses misses;
+    watching watching;
     const dkv_campaign_options *options;
     uint32_t faults;
     client clients[CLIENTS_MAX];
@@ -135,9 +155,16 @@ void dkv_misses_begin(campaign *c);
 int dkv_misses_step(campaign *c);
 
 /* ---- workload.c ---- */
+/* ---- keys.c ---- */
 
 /* The key with this number, written to `text`. */
 dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_KEY_MAX + 1]);
+
+/* Gives the request that key and its database. */
+void dkv_campaign_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
+                           dkv_request *request);
+
+/* ---- workload.c ---- */
 
 /* Runs `request` to its end, with the key of `key_number` and, for a put, a unique value. *out
  * receives the number of the operation. NO_MEMORY. */
@@ -156,6 +183,29 @@ bool dkv_campaign_is_temporary(const campaign *c, int failure);
 /* Runs one operation that must succeed, after some attempts if the errors are temporary. */
 bool dkv_campaign_must_succeed(campaign *c, dkv_op op, dkv_level level, unsigned key, int *err,
                                dkv_violation *out);
+
+/* ---- watchers.c ---- */
+
+void dkv_watchers_init(campaign *c);
+
+/* Most watchers follow one of the first so many keys. The others follow one of sim/updates.h. */
+static inline unsigned watched_keys(const campaign *c) {
+    return c->n_keys < 3 ? c->n_keys : 3;
+}
+
+bool dkv_watcher_follows_sum(const campaign *c, unsigned number);
+
+/* Gives the request the key of this watcher. */
+void dkv_watcher_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
+                          dkv_request *request);
+
+/* Checks GOES_BACK for the waits that have ended, and begins the next ones. */
+bool dkv_watchers_step(campaign *c, bool busy, int *err, dkv_violation *out);
+
+/* ---- watchers_end.c ---- */
+
+/* Checks STAYS_BEHIND, and ends the watching. All faults have ended. */
+bool dkv_watchers_end(campaign *c, int *err, dkv_violation *out);
 
 /* ---- away.c ---- */
 

@@ -291,6 +291,7 @@ static key_facts *key_of(dkv_check *check, const dkv_world *world, const dkv_req
 
 static void learn_op(dkv_check *check, const dkv_world *world, uint64_t number) {
     const dkv_sim_op *op = dkv_world_op(world, number);
+    if (op->request.op == DKV_OP_WAIT) return; /* watchers.c checks it */
     key_facts *key = key_of(check, world, &op->request);
     if (!key) return;
     op_list *list = op->request.copies ? &key->copies : &key->ops;

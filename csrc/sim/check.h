@@ -20,7 +20,7 @@
  *   P3  FALSE_IN_SYNC, FALSE_NOT_FOUND, JOINS_EARLY
  *   P4  FALSE_NOT_APPLIED, WRONG_ANSWERS, INVENTED_VALUE, REPEATED_WRITE
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
- *   --  WRONG_LIST, WRONG_END
+ *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -73,6 +73,8 @@
     X(WRONG_LEVEL, "only `finish` raises the feature level, and ends the chance to go back")       \
     X(NOTICED_RESTART, "with planned restarts as the only fault, no request fails")                \
     X(WRONG_END, "a key can be read until its end, not afterwards, and all copies have this end")  \
+    X(GOES_BACK, "a watcher gets only states that are later than those that it has seen")          \
+    X(STAYS_BEHIND, "after all faults have ended, a watcher soon has the latest state")            \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
 
 typedef enum dkv_rule {

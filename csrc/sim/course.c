@@ -256,6 +256,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (dkv_check_is_change_stuck(c->check, c->world, must_upgrade)) return check_disks(c, out);
     if (!wait_for_change(c, err, out) || !finish_upgrade(c, err, out)) return false;
     if (!wait_for_scrub(c, err, out) || !check_converged(c, err, out)) return false;
+    if (!dkv_watchers_end(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     keep_to_level(c);

@@ -20,6 +20,10 @@
       "most replicas have lost data, or one unnoticed; later answers are not checked")        \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
+    X(WATCHED_LOSS, 60, "watched keys",                                                       \
+      "a watcher went back after most replicas had lost data, or a clock had been wrong")     \
+    X(UNREAD_WATCH, 150, "campaigns with watchers",                                           \
+      "the cluster stayed at feature level 1, or a watched key cannot be read any more")      \
     X(EARLY_EXPIRY, 50, "keys with a time to live",                                           \
       "a node could not find out that its clock is wrong, so the key may expire early")       \
     X(LATE_EXPIRY, 350, "keys with a time to live",                                           \

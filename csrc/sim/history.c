@@ -31,7 +31,9 @@ static bool check_attempt(const dkv_world *world, const dkv_sim_attempt *attempt
                               "%s answered %" PRIu32 " times", node_id(world, attempt->node),
                               attempt->replies);
     }
-    if (attempt->replies == 0 && !attempt->cut_off) {
+    bool may_wait =
+        op->request.op == DKV_OP_WAIT && dkv_world_now(world) - attempt->arrived_ns <= most_ns;
+    if (attempt->replies == 0 && !attempt->cut_off && !may_wait) {
         return dkv_check_fail(out, DKV_RULE_WRONG_ANSWERS, attempt->op, NONE, "%s did not answer",
                               node_id(world, attempt->node));
     }

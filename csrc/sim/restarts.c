@@ -136,6 +136,7 @@ bool dkv_restarts_check(const campaign *c, dkv_violation *out) {
     for (uint64_t i = 0; only_restarts(c) && i < dkv_world_ops(c->world); i++) {
         const dkv_sim_result *result = &dkv_world_op(c->world, i)->result;
         int err = result->err;
+        if (dkv_world_op(c->world, i)->request.op == DKV_OP_WAIT) continue; /* it is sent again */
         if (!err || err == DKV_ERR_NOT_FOUND || err == DKV_ERR_CONDITION) continue;
         return dkv_check_fail(out, DKV_RULE_NOTICED_RESTART, i, NO_OP, "%s: %s", dkv_err_name(err),
                               result->detail);

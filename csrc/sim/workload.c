@@ -1,5 +1,4 @@
 /* The clients of a campaign: their random operations, and those that must succeed. */
-#include <stdio.h>
 #include <string.h>
 
 #include "base/err.h"
@@ -23,14 +22,6 @@ static dkv_slice make_value(campaign *c) {
     return (dkv_slice){c->value, len};
 }
 
-/* "key0", "key1" and so on. Every eighth key has the maximum length. */
-dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_KEY_MAX + 1]) {
-    int len = snprintf(text, DKV_KEY_MAX + 1, "key%u", number);
-    if (number % 8 != 7) return dkv_slice_of(text);
-    memset(text + len, '.', DKV_KEY_MAX - (size_t)len);
-    return (dkv_slice){(const uint8_t *)text, DKV_KEY_MAX};
-}
-
 /* Clients choose the versions of their writes, except for the first ones. */
 static uint32_t client_id(const campaign *c, unsigned number) {
     return c->has_short_clients ? CLIENTS_MAX + (uint32_t)dkv_world_ops(c->world) : number;
@@ -41,9 +32,7 @@ static int submit(campaign *c, unsigned number, dkv_request request, int via, un
     client *self = &c->clients[number];
     char key[DKV_KEY_MAX + 1];
     self->key = key_number;
-    bool is_twin = c->database && key_number < c->n_keys && key_number % 2 == 0;
-    request.database = is_twin ? c->database : 0; /* with the bytes of the next key */
-    request.key = dkv_campaign_make_key(key_number + is_twin, key);
+    dkv_campaign_name_key(c, key_number, key, &request);
     if (request.op == DKV_OP_PUT) request.value = make_value(c);
     if (dkv_op_writes(request.op) && self->sends_last_seen) request.last_seen = self->seen;
     dkv_restarts_choose_edge(c, &request, via);
@@ -157,6 +146,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
         if (busy && !*err) *err = dkv_updates_step(&c->updates);
         if (busy && !*err) *err = dkv_misses_step(c);
         if (!*err) *err = dkv_typed_step(c->typed, busy);
+        if (*err || !dkv_watchers_step(c, busy, err, out)) return false;
         uint64_t slice_us = busy ? 2000 : 50000;
         if (!*err) *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);
         if (*err || !dkv_check_running(c->check, c->world, out)) return false;

@@ -139,6 +139,8 @@ typedef struct dkv_sim_result {
     int64_t number;  /* as in dkv_reply, like `was_present` */
     bool was_present;
     dkv_watch watch; /* likewise */
+    dkv_seen seen;   /* likewise, with the next one */
+    bool has_changed;
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */

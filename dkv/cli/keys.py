@@ -15,6 +15,8 @@ from dkv._commands import connected, connection_options, database_option
 from dkv._exports import Record, value_fields
 from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
 from dkv.cli.ls import for_terminal
+from dkv.version import Version
+from dkv.watches import Watch
 
 _SECONDS = {"ms": 0.001, "s": 1, "min": 60, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 _PART = rf"(\d+(?:\.\d+)?) ?({'|'.join(_SECONDS)}) ?"
@@ -72,6 +74,22 @@ def put(
         client.put(os.fsencode(key), data, ttl=ttl, write=write)
 
 
+def _printable(key: bytes, value: bytes, kind: int) -> bytes:
+    if not kind:
+        return value
+    fields = value_fields(Record(key, value, Version(0, 0), type=kind))
+    return json.dumps(fields, ensure_ascii=False).encode() + b"\n"
+
+
+def _follow(watch: Watch) -> None:
+    for key, value, exists in watch:
+        if exists:
+            sys.stdout.buffer.write(value if value.endswith(b"\n") else value + b"\n")
+            sys.stdout.buffer.flush()
+        else:
+            click.echo(f"dkv: {no_such_key(key)}", err=True)
+
+
 @click.command()
 @click.argument("key")
 @click.option(
@@ -81,24 +99,35 @@ def put(
     show_default=True,
     help="How many replicas must answer.",
 )
+@click.option(
+    "--follow",
+    "-f",
+    is_flag=True,
+    help="Go on, and print each later value on a new line. Always reads a quorum.",
+)
 @database_option()
 @connection_options
-def get(key: str, read: Level, database: int | None, connect: str | None, timeout: float) -> None:
+def get(
+    key: str, read: Level, follow: bool, database: int | None, connect: str | None, timeout: float
+) -> None:
     """Print the value of KEY, byte for byte.
 
     A hash, set, sorted set or list is a line of JSON: {"type": "hash", "items": {"name": "Ada"}}
+
+    --follow may skip values, but always reaches the latest one. When the key does not exist, it
+    says so on standard error.
     """
     name = os.fsencode(key)
     with connected(connect, timeout, database) as client:
+        if follow:
+            _follow(Watch(client, [name], _printable))
+            return
         try:
             found = client._native.get_record(name, level_number(read), client._ms(None))
         except errors.NotFoundError as error:
             error.message = no_such_key(name)
             raise
-    record = Record(name, *found)
-    value = record.value
-    if record.type:
-        value = json.dumps(value_fields(record), ensure_ascii=False).encode() + b"\n"
+    value = _printable(name, found[0], found[3])
     sys.stdout.buffer.write(value)
     if sys.stdout.isatty() and not value.endswith(b"\n"):
         click.echo()

@@ -6,8 +6,6 @@ static unsigned char feature_level;
 #include "replica/subscriptions.h"
 #include "replica_world.h"
 
-#define REFRESH_MS 10000u /* DKV_REFRESH_MS, whose header is internal */
-
 static int stranger; /* no replica of the key */
 
 static void begin_at(unsigned char level) {
@@ -185,7 +183,7 @@ static void lost_report_delays_a_wait_until_the_refresh(void) {
     const answer *a = wait_after(stranger, wait_after(stranger, NULL));
     park_all_to(stranger, DKV_MSG_CHANGED, true);
     put(owner, KEY, "a", DKV_LEVEL_ALL);
-    advance(REFRESH_MS - 5);
+    advance(DKV_REFRESH_MS - 5);
     CHECK(!a->times);
     advance(5);
     CHECK(shows(a, "a"));
@@ -194,16 +192,15 @@ static void lost_report_delays_a_wait_until_the_refresh(void) {
 
 static void expiry_is_a_change_that_a_slow_clock_does_not_undo(void) {
     begin();
-    nodes[stranger].skew_ms = -300;
     write_key((dkv_request){.op = DKV_OP_PUT, .value = dkv_slice_of("a"), .ttl_ms = 400});
-    const answer *a = wait_after(owner, wait_after(owner, NULL));
+    answer first = *wait_after(stranger, NULL);
+    const answer *a = wait_after(stranger, &first);
+    first.seen.digest = 0; /* as a node with a faster clock would have answered */
+    const answer *early = wait_after(stranger, &first);
     advance(395);
     CHECK(!a->times);
     advance(10);
-    CHECK(shows(a, NULL) && shows(wait_after(stranger, NULL), "a"));
-    a = wait_after(stranger, a);
-    advance(500);
-    CHECK(!a->times);
+    CHECK(shows(a, NULL) && !early->times);
     teardown();
 }
 
@@ -239,6 +236,7 @@ static void waits_do_not_delay_a_restart_and_subscriptions_do_not_stay(void) {
     CHECK(a->times && a->err == DKV_ERR_UNAVAILABLE);
     CHECK(dkv_node_leave_phase(nodes[stranger].node) == DKV_LEAVE_LEFT);
     kill(stranger);
+    start(stranger);
     CHECK(status_of(owner).subscriptions == 1);
     advance(DKV_SUBSCRIPTION_MS);
     CHECK(status_of(owner).subscriptions == 0);

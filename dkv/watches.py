@@ -1,0 +1,229 @@
+"""Watches, which follow the state of keys; made by `Client.watch` and `TypedMapping.watch`."""
+
+import functools
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from types import TracebackType
+from typing import Any, NamedTuple
+
+from dkv import _encoding
+from dkv._calls import key_bytes, key_text
+from dkv._closing import Closing
+from dkv._drivers import complete
+from dkv._timeout import Seconds, wait_seconds
+from dkv._waiting import NOTHING_SEEN, News, Waits
+from dkv.codecs import Codec, decoded
+from dkv.errors import (
+    BusyError,
+    Error,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PreconditionError,
+    UnauthenticatedError,
+)
+from dkv.errors import TimeoutError as DkvTimeoutError
+
+__all__ = ["KEYS_MAX", "AsyncWatch", "Change", "Watch"]
+
+KEYS_MAX = 1000
+"""The keys of one watch."""
+
+_WAIT_MS = 2000
+"""A node answers after this time even without a change, so the client notices one that hangs."""
+
+_PAUSE_S = 0.1
+"""After a wait has failed."""
+
+_LASTING = (InvalidArgumentError, PermissionDeniedError, PreconditionError, UnauthenticatedError)
+
+_Convert = Callable[[bytes, bytes, int], Any]
+"""Makes the value of a change from the key, the stored bytes and their type."""
+
+
+class Change(NamedTuple):
+    """A state of a watched key."""
+
+    key: Any
+    """As it was passed to `watch`."""
+
+    value: Any
+    """None if the key does not exist. A collection is a dict, a set or a list."""
+
+    exists: bool
+    """Tells an absent key from a value that the codec reads as None."""
+
+
+def _content(codec: Codec[Any], key: bytes, stored: bytes, kind: int) -> Any:
+    """A value of any type, with its items as the classes of the collections return them."""
+    item = functools.partial(decoded, codec, key)
+    if kind == _encoding.Type.STRING:
+        return item(stored)
+    content = _encoding.decode(kind, stored)
+    try:
+        if not isinstance(content, dict):
+            return (set if kind == _encoding.Type.SET else list)(map(item, content))
+        if kind == _encoding.Type.ZSET:
+            return {item(member): score for member, score in content.items()}
+    except TypeError as error:
+        raise InvalidArgumentError(
+            f"the codec cannot read the members of {key_text(key)}: {error}"
+        ) from error
+    return {name.decode(errors="surrogateescape"): item(one) for name, one in content.items()}
+
+
+def _decoder(codec: Codec[Any]) -> _Convert:
+    return functools.partial(_content, codec)
+
+
+def _checked(names: Sequence[Any], to_key: Callable[[Any], bytes]) -> dict[bytes, Any]:
+    """The name of each key. A key that is named twice counts once."""
+    named: dict[bytes, Any] = {}
+    for name in names:
+        named.setdefault(to_key(name), name)
+    if not 1 <= len(named) <= KEYS_MAX:
+        raise InvalidArgumentError(f"a watch needs 1 to {KEYS_MAX:,} keys, not {len(named):,}")
+    return named
+
+
+class _Shared:
+    """The code that both kinds of watches share; see dkv._drivers.
+
+    Each key is in `_due`, has a wait, or is in `_ready`. Its next wait begins only when the caller
+    has taken the change before. So a slow caller skips states, and nothing piles up.
+    """
+
+    def __init__(
+        self,
+        client: Any,
+        names: Sequence[Any],
+        convert: _Convert | None,
+        timeout: Seconds | None = None,
+        to_key: Callable[[Any], bytes] = key_bytes,
+    ) -> None:
+        named = _checked(names, to_key)
+        self._keys, self._names = tuple(named), tuple(named.values())
+        self._convert = convert  # None: the nodes send no values
+        self._timeout = math.inf if timeout is None else wait_seconds(timeout)
+        self._patience_s = client._ms(None) / 1000
+        self._waits: Waits = client._waits(self._keys)
+        self._seen = [NOTHING_SEEN] * len(named)
+        self._due = dict.fromkeys(range(len(named)), 0.0)  # when the next wait begins
+        self._ready: dict[int, News | Error] = {}
+        self._first = deque(range(len(named)))  # their first states come in this order
+        self._failing: dict[int, tuple[float, Error]] = {}  # since when, and the latest error
+        self._closed = False
+
+    def __repr__(self) -> str:
+        more = f" and {len(self._keys) - 1:,} more" if len(self._keys) > 1 else ""
+        return f"<dkv.watches.{type(self).__name__} of {key_text(self._keys[0])}{more}>"
+
+    def close(self) -> None:
+        """Ends the watch, and with it the loop. Any thread or task may call this."""
+        self._closed = True
+        self._waits.close()
+
+    async def _next(self, seconds: float) -> Change | None:
+        """None if the watch is closed, or after so many seconds."""
+        deadline, has_looked = time.monotonic() + seconds, False
+        while not self._closed:
+            if (index := self._choose()) is not None:
+                return self._deliver(index)
+            now = time.monotonic()
+            if has_looked and now >= deadline:
+                return None
+            for index in [index for index, due in self._due.items() if due <= now]:
+                self._waits.start(index, (self._seen[index], not self._convert, _WAIT_MS))
+                del self._due[index]
+            until = min([deadline, *self._due.values()])
+            try:
+                for index, outcome in await self._waits.take(max(until - now, 0)):
+                    self._note(index, outcome)
+            except BaseException:  # Ctrl-C may have dropped an answer
+                self._due |= dict.fromkeys(set(range(len(self._keys))) - self._ready.keys(), 0.0)
+                raise
+            has_looked = True
+        self._waits.close()
+        return None
+
+    def _note(self, index: int, outcome: News | Error | None) -> None:
+        now = time.monotonic()
+        if not isinstance(outcome, Error):
+            self._failing.pop(index, None)
+            if outcome is None:
+                self._due[index] = now
+            else:
+                self._ready[index] = outcome
+            return
+        since = self._failing.get(index, (now,))[0]
+        self._failing[index] = since, outcome
+        # A watch that has begun outlasts every outage, but not a limit of the nodes.
+        gives_up = isinstance(outcome, BusyError) or self._seen[index] == NOTHING_SEEN
+        if isinstance(outcome, _LASTING) or (gives_up and now - since >= self._patience_s):
+            self._ready[index] = outcome
+        else:
+            self._due[index] = now + _PAUSE_S
+
+    def _choose(self) -> int | None:
+        if self._first:
+            return self._first.popleft() if self._first[0] in self._ready else None
+        return next(iter(self._ready), None)
+
+    def _deliver(self, index: int) -> Change:
+        self._due[index] = 0.0
+        news, key = self._ready.pop(index), self._keys[index]
+        if isinstance(news, Error):
+            del self._failing[index]
+            news.message = f"key {key_text(key)}: {news.message}"
+            raise news
+        stored, kind, self._seen[index] = news
+        if stored is None or not self._convert:
+            return Change(self._names[index], None, stored is not None)
+        return Change(self._names[index], self._convert(key, stored, kind), True)
+
+    async def _next_in_time(self) -> Change | None:
+        change = await self._next(self._timeout)
+        if change or self._closed:
+            return change
+        reason = next((f": {error}" for _, error in self._failing.values()), "")
+        raise DkvTimeoutError(f"the watch has seen no change for {self._timeout:g} s{reason}")
+
+
+class Watch(_Shared, Closing):
+    """An iterator over the states of some keys; `Client.watch` explains it."""
+
+    def __iter__(self) -> "Watch":
+        return self
+
+    def __next__(self) -> Change:
+        if change := complete(self._next_in_time()):
+            return change
+        raise StopIteration
+
+
+class AsyncWatch(_Shared):
+    """A `Watch` for `async for` and `async with`, made by `dkv.aio.Client.watch`."""
+
+    def __aiter__(self) -> "AsyncWatch":
+        return self
+
+    async def __anext__(self) -> Change:
+        if change := await self._next_in_time():
+            return change
+        raise StopAsyncIteration
+
+    async def aclose(self) -> None:
+        """Like `close`, for `contextlib.aclosing`."""
+        self.close()
+
+    async def __aenter__(self) -> "AsyncWatch":
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self.close()
