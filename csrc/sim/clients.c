@@ -71,7 +71,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .number = reply->number,
         .was_present = reply->was_present,
         .watch = reply->watch,
-        .seen = reply->has_changed ? reply->seen : (dkv_seen){0},
+        .seen = reply->has_changed ? reply->seen : (dkv_seen){.is_known = false},
         .has_changed = reply->has_changed,
         .expires_ms = reply->expires_ms,
         .holding = copy_names(world, &reply->holding),

@@ -104,6 +104,14 @@ pytestmark = pytest.mark.long
         ("RUN_AGAIN", "test_update", "increment_that_was_sent_never_runs_again"),
         ("RETURN_DROPPED", "test_store_horizon", "dropped_ranges_stay_away"),
         ("DROP_GUARDS", "test_store_horizon", "nothing_returns_after_any_crash"),
+        ("SUBSCRIBE_BLINDLY", "test_waits", "write_before_the_subscription_is_reported"),
+        ("CLEAR_AFTER_GET", "test_waits", "write_during_a_get_causes_another_one"),
+        ("JOIN_EARLIER_GET", "test_waits", "earlier_get_does_not_answer_a_wait"),
+        ("SUBSCRIBE_AT_OWNER", "test_waits", "record_of_a_minority_is_delivered_later"),
+        ("SILENT_REPAIR", "test_waits", "record_of_a_minority_is_delivered_later"),
+        ("SUBSCRIBE_ONCE", "test_waits", "subscription_is_renewed_on_a_new_link"),
+        ("WAIT_PAST_END", "test_waits", "expiry_is_a_change_for_good"),
+        ("REVIVE_FOR_WATCHER", "test_waits", "expiry_is_a_change_for_good"),
     ],
 )
 def test_a_planted_bug_is_found(plant: str, program: str, test: str) -> None:

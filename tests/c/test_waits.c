@@ -155,7 +155,7 @@ static void earlier_get_does_not_answer_a_wait(void) {
 }
 
 /* The node neither reads again and again, nor misses the repair. */
-static void record_of_a_minority_is_delivered_when_a_majority_has_it(void) {
+static void record_of_a_minority_is_delivered_later(void) {
     begin();
     const answer *a = wait_after(stranger, wait_after(stranger, NULL));
     park(owner, stranger, DKV_MSG_FETCH_REPLY, true);
@@ -190,7 +190,7 @@ static void lost_report_delays_a_wait_until_the_refresh(void) {
     teardown();
 }
 
-static void expiry_is_a_change_that_a_slow_clock_does_not_undo(void) {
+static void expiry_is_a_change_for_good(void) {
     begin();
     write_key((dkv_request){.op = DKV_OP_PUT, .value = dkv_slice_of("a"), .ttl_ms = 400});
     answer first = *wait_after(stranger, NULL);
@@ -290,10 +290,10 @@ static const check_test tests[] = {
     CHECK_TEST(write_before_the_subscription_is_reported),
     CHECK_TEST(write_during_a_get_causes_another_one),
     CHECK_TEST(earlier_get_does_not_answer_a_wait),
-    CHECK_TEST(record_of_a_minority_is_delivered_when_a_majority_has_it),
+    CHECK_TEST(record_of_a_minority_is_delivered_later),
     CHECK_TEST(subscription_is_renewed_on_a_new_link),
     CHECK_TEST(lost_report_delays_a_wait_until_the_refresh),
-    CHECK_TEST(expiry_is_a_change_that_a_slow_clock_does_not_undo),
+    CHECK_TEST(expiry_is_a_change_for_good),
     CHECK_TEST(wait_without_a_majority_fails_at_its_timeout_or_recovers),
     CHECK_TEST(wait_ends_when_its_client_has_gone),
     CHECK_TEST(waits_do_not_delay_a_restart_and_subscriptions_do_not_stay),

@@ -45,6 +45,7 @@ LANGUAGES = {
     "docs/scripts.md": {"python"},
     "docs/security.md": {"sh", "python", "yaml"},
     "docs/upgrades.md": {"sh", "text"},
+    "docs/watches.md": {"python"},
 }
 INSTALLS = ("make ", ". .venv/", "pip install ")  # these have run before any test
 VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
@@ -173,7 +174,9 @@ def test_no_example_is_left_out():
 # ---- Python ----
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/failures.md", "docs/scripts.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "docs/failures.md", "docs/scripts.md", "docs/watches.md"]
+)
 def test_examples_with_their_own_cluster(page):
     for example in blocks(page, "python"):
         exec(example, {})

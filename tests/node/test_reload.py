@@ -85,6 +85,21 @@ def test_open_connections_get_the_new_rights(launch, tmp_path, ports, has_plain)
     assert node.running.stop(signal.SIGTERM) == 0
 
 
+def test_a_watch_loses_its_rights_while_it_waits(node):
+    node.start(f"web: {user('one')}, reports: {{read: ['a']}}")
+    with node.connect("web", "one") as web, node.connect("reports") as reports:
+        with pytest.raises(errors.PermissionDeniedError):
+            next(reports.watch("b"))
+        watch = reports.watch("a1", "a2")
+        next(watch), next(watch)
+        web.put("a1", "1")
+        assert next(watch).key == "a1"  # a2 has a wait now
+        node.reload(f"web: {user('one')}, reports: {{read: ['a1']}}")
+        web.put("a2", "secret")
+        with pytest.raises(errors.PermissionDeniedError):
+            next(watch)
+
+
 def test_no_remembered_password_outlives_a_change(node):
     node.start(f"web: {user('one')}")
     tried = [("web", "one"), ("web", "two"), ("new", "one")]
