@@ -350,6 +350,7 @@ static void on_finished(void *user, uint64_t number) {
     int64_t us = (op->answered_ns - op->invoked_ns) / 1000;
     int err = op->result.err;
     bool failed = err && err != DKV_ERR_NOT_FOUND;
+    if (op->request.op == DKV_OP_WAIT) return; /* of a campaign; it is not a slow read */
     if (!dkv_op_writes(op->request.op)) {
         s->reads++;
         s->failed_reads += failed;

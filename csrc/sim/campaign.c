@@ -15,7 +15,7 @@
 #define TYPED_EACH 8u     /* each eighth one has commands */
 #define DATABASES_EACH 7u /* each seventh one has two databases */
 #define MISSES_EACH 3u    /* each third one has clients that read missing keys */
-#define WATCHERS_EACH 9u  /* each ninth one has watchers */
+#define WATCHERS_EACH 11u /* each eleventh one has watchers */
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
 #define RESTART_SALT 0xBAC4

@@ -7,6 +7,7 @@
 
 #define PROMPT_NS (2000 * MS)
 #define BURSTS 4u
+#define SYNC_NS (120000 * MS) /* a node gives up unreadable records after a minute */
 
 /* A cluster stays at feature level 1 if it is changed before all its nodes have met. */
 static bool has_level_2(const campaign *c) {
@@ -14,6 +15,25 @@ static bool has_level_2(const campaign *c) {
         const dkv_node *node =
             dkv_world_is_member(c->world, i) ? dkv_world_node(c->world, i) : NULL;
         if (node && dkv_node_feature_level(node) < 2) return false;
+    }
+    return true;
+}
+
+static bool are_in_sync(const campaign *c) {
+    for (uint16_t i = 0; i < c->chaos.n_nodes; i++) {
+        const dkv_node *node =
+            dkv_world_is_member(c->world, i) ? dkv_world_node(c->world, i) : NULL;
+        if (node && !dkv_trust_in_sync(dkv_node_trust(node))) return false;
+    }
+    return true;
+}
+
+/* Until then, quorum reads may fail. A node without other replicas never gets in sync again. */
+static bool wait_for_sync(campaign *c, int *err, dkv_violation *out) {
+    int64_t end_ns = dkv_world_now(c->world) + SYNC_NS;
+    bool has_peers = dkv_ring_replication(dkv_world_ring(c->world)) > 1;
+    while (has_peers && !are_in_sync(c) && dkv_world_now(c->world) < end_ns) {
+        if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
     }
     return true;
 }
@@ -53,6 +73,7 @@ static int write_burst(campaign *c) {
 
 bool dkv_watchers_end(campaign *c, int *err, dkv_violation *out) {
     if (!c->watching.is_on) return true;
+    if (!wait_for_sync(c, err, out)) return false;
     bool works = !dkv_excused_note(&c->check->excused, DKV_EXCUSE_UNREAD_WATCH, !has_level_2(c));
     for (unsigned round = 0; works && round <= BURSTS; round++) {
         if (round) *err = write_burst(c);

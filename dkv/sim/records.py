@@ -11,7 +11,7 @@ from dkv import _former
 from dkv.version import Version
 
 Outcome = Literal["applied", "not applied", "unknown"]
-Kind = Literal["get", "put", "delete", "increment", "append", "command", "query"]
+Kind = Literal["get", "put", "delete", "increment", "append", "command", "query", "wait"]
 
 
 def _take_number(packed: BytesIO, size: int) -> int:

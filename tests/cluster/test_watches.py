@@ -1,7 +1,6 @@
 """Watches on real processes: the calls, their ends, and faults of nodes."""
 
 import asyncio
-import contextlib
 import functools
 import os
 import signal
@@ -13,9 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from processes import (
     PATIENCE_S,
-    Running,
     command_environment,
-    free_ports,
     run_python,
     signal_when_asleep,
     wait_for_success,
@@ -229,24 +226,6 @@ def test_locks_and_memoize_wait_with_a_watch(cluster3, client3):
             other = pool.submit(client3.lock("watched", ttl=1, timeout=PATIENCE_S).acquire)
             wait_until(lambda: total(client3, "waits"), "the other program waits")
         assert other.result()
-
-
-def test_below_feature_level_2_watches_are_refused_and_locks_poll(tmp_path):
-    """A new cluster has level 1 until all its nodes have met. n3 never starts."""
-    with free_ports(3) as ports, contextlib.ExitStack() as stack:
-        nodes = {f"n{i}": {"address": f"127.0.0.1:{port}"} for i, port in enumerate(ports, 1)}
-        for id in ("n1", "n2"):
-            file = tmp_path / f"{id}.yaml"
-            file.write_text(f"cluster: c\nreplication: 3\nnodes: {nodes}\nnode: {id}\ndata: {id}\n")
-            node = Running(tmp_path / f"{id}.log", "--config", file)
-            stack.callback(node.close)
-            node.await_log("listening")
-        client = stack.enter_context(dkv.connect(nodes["n1"]["address"]))
-        wait_for_success(client.lock("old", ttl=0.3).acquire)
-        assert client.lock("old", timeout=PATIENCE_S, ttl=1).acquire()
-        hasty = stack.enter_context(dkv.connect(nodes["n1"]["address"], timeout=0.1))
-        with pytest.raises(errors.Error, match="needs feature level 2"):
-            next(hasty.watch("key"))
 
 
 def test_a_watcher_never_goes_back_and_reaches_each_last_state(tmp_path):

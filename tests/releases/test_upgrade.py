@@ -116,6 +116,17 @@ def machines(old_tree, tmp_path):
         yield Machines(tmp_path, old_tree / "dkv/bin/dkv-node", stack)
 
 
+def test_without_watches_locks_poll(machines):
+    client = machines.client
+    for refusal in ("too old for .*watches", "needs feature level 2"):
+        with pytest.raises(dkv.PreconditionError, match=refusal):
+            next(client.watch("key"))
+        assert client.lock(refusal, ttl=0.3).acquire()
+        assert client.lock(refusal, ttl=1, timeout=PATIENCE_S).acquire()
+        machines.start("new", *NODES)
+        machines.write()
+
+
 def test_status_leads_through_an_upgrade(machines):
     assert "version 0.1.0, feature level 1" in machines.dkv("status")
     assert "earlier version of dkv: n1, n2, n3" in machines.dkv("upgrade", "finish", status=5)
