@@ -1,8 +1,8 @@
 /* A replica's part of waiting reads (waits.h): the peers that want to hear of a newer record.
  *
  * A peer has one subscription for a key. It ends with its first CHANGED, so a replica never sends
- * more of these than it has received WATCH. It also ends when the peer says so, or has not renewed
- * it for DKV_SUBSCRIPTION_MS: the peer may have gone. */
+ * more of these than it has received WATCH. It also ends when the peer asks for that, or has not
+ * renewed it for DKV_SUBSCRIPTION_MS: the peer may have gone. */
 #ifndef DKV_REPLICA_SUBSCRIPTIONS_H
 #define DKV_REPLICA_SUBSCRIPTIONS_H
 

@@ -10,7 +10,7 @@
  * 3. A new wait makes its key dirty, unless it knows the result of the latest get. A key outlives
  *    its last wait for a moment, so a client that waits again causes no get.
  * 4. After each get, the node subscribes at all replicas that it reaches, for records that are
- *    newer than the result. A replica that has one already says so at once.
+ *    newer than the result. A replica that has one already reports it at once.
  * 5. A replica reports every record, also those of repairs. If the version is newer than the result
  *    of the latest get, the key is dirty. The get may miss a record that only a minority has. Then
  *    the node asks these replicas only for still newer ones, and the others report it later.

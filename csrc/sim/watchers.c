@@ -59,7 +59,7 @@ static const char *find_fault(const campaign *c, const key_facts *key, const wat
     }
     if (!dkv_seen_is_present(&w->seen) || key->has_updates) return NULL;
     bool may = dkv_check_may_be_deleted(c->check, c->world, key, w->seen.version, op->answered_ns);
-    return may ? NULL : "it was told that the key is absent";
+    return may ? NULL : "it found the key absent";
 }
 
 static bool check_news(campaign *c, const watcher *w, dkv_violation *out) {

@@ -115,7 +115,7 @@ def get(
     A hash, set, sorted set or list is a line of JSON: {"type": "hash", "items": {"name": "Ada"}}
 
     --follow may skip values, but always reaches the latest one. When the key does not exist, it
-    says so on standard error.
+    prints a line to standard error.
     """
     name = os.fsencode(key)
     with connected(connect, timeout, database) as client:
