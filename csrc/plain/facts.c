@@ -9,9 +9,12 @@ typedef dkv_plain_connection connection;
 typedef dkv_redis_server server;
 
 dkv_redis_now dkv_plain_now(dkv_redis_session *s) {
-    const dkv_host *host = dkv_plain_of(s)->plain->host;
+    const dkv_plain *plain = dkv_plain_of(s)->plain;
+    const dkv_host *host = plain->host;
+    unsigned replication = dkv_node_map(host->node)->replication;
     return (dkv_redis_now){dkv_node_time(host->node, host->now_ns, host->wall_ms),
-                           dkv_node_feature_level(host->node)};
+                           dkv_node_feature_level(host->node),
+                           dkv_level_needs(plain->write_level, DKV_OP_PUT, replication)};
 }
 
 bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char *why) {
@@ -72,7 +75,6 @@ void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
         .uptime_s = (uint64_t)(host->now_ns - host->started_ns) / 1000000000,
         .requests = status.gets + status.puts + status.deletes,
         .memory_bytes = resident_bytes(),
-        .copies = dkv_level_needs(c->plain->write_level, DKV_OP_PUT, map->replication),
         .is_operator = dkv_host_is_operator(host, &c->caller),
     };
     count_keys(host, facts->keys);

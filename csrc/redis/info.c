@@ -132,7 +132,7 @@ bool dkv_redis_wait_for(session *s, dkv_args args) {
     }
     if (number < 0) return dkv_redis_fail(s, "ERR timeout is negative");
     if (dkv_redis_has_due(s)) return false;
-    unsigned copies = dkv_redis_facts_of(s).copies;
+    unsigned copies = s->redis->port->now(s).copies;
     if (s->fewest_copies && s->fewest_copies < copies) copies = s->fewest_copies;
     s->fewest_copies = 0;
     dkv_redis_begin(s);

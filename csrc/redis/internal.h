@@ -194,7 +194,7 @@ static inline bool dkv_redis_may_count(const dkv_redis_session *s, uint8_t datab
 }
 
 static inline dkv_redis_facts dkv_redis_facts_of(dkv_redis_session *s) {
-    dkv_redis_facts facts = {.cluster = "", .node = "", .copies = 1};
+    dkv_redis_facts facts = {.cluster = "", .node = ""};
     if (s->redis->port->describe) s->redis->port->describe(s, &facts);
     return facts;
 }

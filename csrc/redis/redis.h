@@ -56,9 +56,10 @@ typedef enum dkv_redis_login {
 typedef struct dkv_redis_now {
     uint64_t ms; /* since 1970, by the clock that decides when keys expire */
     uint8_t feature_level;
+    unsigned copies; /* replicas that confirm a put */
 } dkv_redis_now;
 
-/* For INFO, WAIT and CLIENT LIST. The texts borrow. */
+/* For INFO and CLIENT LIST: costs system calls. The texts borrow. */
 typedef struct dkv_redis_facts {
     const char *cluster, *node;
     uint64_t uptime_s;
@@ -66,7 +67,6 @@ typedef struct dkv_redis_facts {
     /* The keys of the cluster in each database: estimates that include expired ones. */
     uint64_t keys[DKV_DATABASES];
     uint64_t memory_bytes;
-    unsigned copies;  /* replicas that confirm a put */
     bool is_operator; /* this client is */
 } dkv_redis_facts;
 

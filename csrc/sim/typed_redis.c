@@ -46,7 +46,7 @@ static bool submit(dkv_redis_session *s, uint64_t id, const dkv_request *request
 
 static dkv_redis_now now(dkv_redis_session *s) {
     const typed_session *self = (typed_session *)s;
-    return (dkv_redis_now){dkv_sim_true_ms(dkv_world_now(self->world)), self->feature_level};
+    return (dkv_redis_now){dkv_sim_true_ms(dkv_world_now(self->world)), self->feature_level, 1};
 }
 
 static const dkv_redis_port port = {.submit = submit, .now = now};
