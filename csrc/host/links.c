@@ -204,6 +204,7 @@ static const dkv_rpc_stream_events opened_events = {
     .message = on_message_opened,
     .closed = on_closed,
     .opened = on_opened,
+    .sends_quietly = true,
 };
 
 static int open_link(dkv_host *host, uint16_t peer, peer_link *link) {
@@ -286,6 +287,7 @@ static void on_message_accepted(void *user, dkv_rpc_stream *stream, dkv_slice by
 const dkv_rpc_stream_events dkv_link_accepted_events = {
     .message = on_message_accepted,
     .closed = on_closed,
+    .sends_quietly = true,
 };
 
 /* ---- other effects ---- */

@@ -21,6 +21,28 @@ void dkv_rpc_loop_wake(dkv_rpc_loop *loop) {
     dkv_rpc_start(loop->wake_call, NULL, 0, &loop->wake);
 }
 
+/* gRPC hands this thread the first completion that occurs meanwhile, instead of queueing it. That
+ * may be another batch's, which must wait for the next poll. */
+bool dkv_rpc_try_now(dkv_rpc_loop *loop, grpc_call *call, const grpc_op *op, dkv_rpc_tag *tag,
+                     bool *ok) {
+    void *done;
+    int success;
+    grpc_completion_queue_thread_local_cache_init(loop->queue);
+    dkv_rpc_start(call, op, 1, tag);
+    if (!grpc_completion_queue_thread_local_cache_flush(loop->queue, &done, &success)) return false;
+    if (done == tag) {
+        *ok = success;
+        return true;
+    }
+    dkv_rpc_tag **last = &loop->early, *other = done;
+    while (*last) last = &(*last)->next;
+    other->next = NULL;
+    other->ok = success;
+    *last = other;
+    dkv_rpc_loop_wake(loop);
+    return false;
+}
+
 /* Copies "ipv6:%5B::1%5D:40812" as "[::1]:40812". */
 static void copy_uri(const char *uri, char *to, size_t size) {
     const char *from = strchr(uri, ':') ? strchr(uri, ':') + 1 : uri;

@@ -26,6 +26,8 @@
  * the batch refers to; DKV_RPC_OWNER finds that struct. */
 typedef struct dkv_rpc_tag {
     void (*complete)(struct dkv_rpc_tag *tag, bool ok);
+    struct dkv_rpc_tag *next; /* in the loop's list `early` */
+    bool ok;                  /* the result of its batch, while it is in that list */
 } dkv_rpc_tag;
 
 #define DKV_RPC_OWNER(member_pointer, type, member) \
@@ -35,6 +37,11 @@ typedef struct dkv_rpc_tag {
 
 /* Starts a batch. gRPC refuses a batch only if dkv has a bug, so a refusal aborts. */
 void dkv_rpc_start(grpc_call *call, const grpc_op *ops, size_t n_ops, dkv_rpc_tag *tag);
+
+/* The same, with the loop's lock. Returns true if the batch has completed at once, with the result
+ * *ok. Then no poll returns its tag. */
+bool dkv_rpc_try_now(dkv_rpc_loop *loop, grpc_call *call, const grpc_op *op, dkv_rpc_tag *tag,
+                     bool *ok);
 
 /* Writes the address of the other end of a call into `to`: "10.0.0.1:40812". */
 void dkv_rpc_peer_copy(grpc_call *call, char *to, size_t size);
@@ -107,6 +114,7 @@ struct dkv_rpc_loop {
     size_t open;             /* channels and servers that their _del function has not closed */
     size_t live;             /* streams, calls and servers that still expect completions */
     dkv_rpc_link to_receive; /* streams that start receiving at the next poll */
+    dkv_rpc_tag *early;      /* completed, but not in `queue`; see dkv_rpc_try_now */
     dkv_rpc_link listeners;  /* see listener.c */
     dkv_rpc_pause pause;
     dkv_buf joined;            /* buffer that joins messages which arrive in pieces */

@@ -110,6 +110,14 @@ static grpc_event wait_first(dkv_rpc_loop *loop, gpr_timespec deadline) {
     return event;
 }
 
+static void complete_early(dkv_rpc_loop *loop) {
+    while (loop->early) {
+        dkv_rpc_tag *tag = loop->early;
+        loop->early = tag->next;
+        tag->complete(tag, tag->ok);
+    }
+}
+
 unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max) {
     unsigned handled = 0;
     dkv_rpc_streams_receive(&loop->to_receive);
@@ -120,9 +128,10 @@ unsigned dkv_rpc_loop_poll(dkv_rpc_loop *loop, int64_t until_ns, unsigned max) {
     dkv_rpc_pause_look(&loop->pause);
     while (event.type == GRPC_OP_COMPLETE) {
         dkv_rpc_tag *tag = event.tag;
-        if (tag == &loop->wake) {
-            atomic_store(&loop->waking, false);
-        } else {
+        bool is_wake = tag == &loop->wake;
+        if (is_wake) atomic_store(&loop->waking, false);
+        complete_early(loop); /* they came first */
+        if (!is_wake) {
             tag->complete(tag, event.success);
             if (++handled == max) break;
         }

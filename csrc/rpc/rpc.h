@@ -84,6 +84,9 @@ typedef struct dkv_rpc_stream_events {
     void (*finished)(void *user, dkv_rpc_stream *stream);
     /* Sends each item as a separate message, for protocols whose messages are not batches. */
     bool separate_messages;
+    /* A message that gRPC takes at once does not wake the thread that polls. So nothing may rely on
+     * a poll that follows a flush. */
+    bool sends_quietly;
 } dkv_rpc_stream_events;
 
 /* Queues a copy of one item. If no message is in flight, dkv_rpc_stream_flush sends it. Otherwise

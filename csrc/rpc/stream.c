@@ -315,8 +315,32 @@ static void send_end(dkv_rpc_stream *stream) {
     start(stream, stream->host ? &status : &half_close, 1, &stream->send);
 }
 
+static void end_send(dkv_rpc_stream *stream) {
+    stream->sending = false;
+    if (!stream->outgoing) return;
+    grpc_byte_buffer_destroy(stream->outgoing);
+    stream->outgoing = NULL;
+    set_backlog(stream, stream->backlog - stream->outgoing_len);
+}
+
+/* Sends messages as long as gRPC takes them at once. Returns false if one has failed. */
+static bool send_quietly(dkv_rpc_stream *stream) {
+    bool ok = true;
+    while (ok && stream->first && !stream->sending) {
+        grpc_op op = send_op(stream);
+        if (dkv_rpc_try_now(stream->loop, stream->call, &op, &stream->send, &ok)) {
+            end_send(stream);
+        } else {
+            stream->pending++;
+        }
+    }
+    return ok;
+}
+
 static void grpc_stream_flush(dkv_rpc_stream *stream) {
-    if (stream->sending || stream->over || stream->err) return;
+    if (stream->over || stream->err) return;
+    if (stream->events->sends_quietly && !send_quietly(stream)) return;
+    if (stream->sending) return;
     if (stream->first) {
         grpc_op op = send_op(stream);
         start(stream, &op, 1, &stream->send);
@@ -341,12 +365,7 @@ static bool grpc_stream_awaits_peer(const dkv_rpc_stream *stream) {
 }
 
 static void sent(dkv_rpc_stream *stream, bool ok) {
-    stream->sending = false;
-    if (stream->outgoing) {
-        grpc_byte_buffer_destroy(stream->outgoing);
-        stream->outgoing = NULL;
-        set_backlog(stream, stream->backlog - stream->outgoing_len);
-    }
+    end_send(stream);
     /* A send fails only if the stream is ending; `end` has the reason. */
     if (ok) dkv_rpc_stream_flush(stream);
 }
