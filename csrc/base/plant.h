@@ -38,6 +38,9 @@
     X(LIST_AROUND_DAMAGE)   /* backfill makes a list without a damaged record's key */             \
     X(DROP_WANTED)          /* a read that waited for the disk is dropped although it is wanted */ \
     X(REFUSE_STARTED)       /* a full index refuses a write that other replicas have taken */      \
+    X(FORCE_RELAYED)        /* a replica takes a tentative record despite a recent ballot */       \
+    X(WITHDRAW_EARLY)       /* a relay forwards a write that some replicas have taken */           \
+    X(COUNT_DECLINED)       /* a relay counts a replica that has declined the record */            \
     X(TRUST_RELAY)          /* replicas do not compare what a relay has sent them */               \
     X(BLAME_PEERS)          /* a node that was stopped considers its peers dead */                 \
     X(IGNORE_QUEUE)         /* a node with a long queue considers its peers dead */                \

@@ -272,6 +272,7 @@ typedef struct dkv_message {
     dkv_hlc horizon; /* the earliest one of all tokens, as far as the sender knows; 0: none, or not
                         stated. HELLO has its own */
     dkv_late late;   /* APPLY only */
+    bool is_tentative; /* APPLY only: see replica/relay.h */
     union {
         dkv_hello hello; /* HELLO, HELLO_REPLY */
         struct {

@@ -2,7 +2,7 @@
  *
  * - replica.c: life cycle; starts requests, and passes events to them
  * - write.c: one client's put or delete; inquiry.c: asks the replicas for their versions first;
- *   forward.c: lets another replica coordinate it
+ *   forward.c: lets another replica coordinate it; relay.c: coordinates it without being a replica
  * - read.c: one client's get; read_many.c: the part for the levels QUORUM and ALL; read_steps.c:
  *   what both use
  * - leases.h: lets a replica answer alone that it has no value
@@ -89,7 +89,7 @@ struct dkv_replica {
     dkv_grants grants;
     struct dkv_leases *leases; /* those that this node holds; NULL: none */
     dkv_lender lender;
-    dkv_origins relayed; /* unknown to the own store, see can_relay in write.c */
+    dkv_origins relayed; /* unknown to the own store, see relay.c */
     dkv_hlc renewed;     /* time of the last version by dkv_horizon_renew */
     dkv_hlc forgotten;   /* the store has forgotten which versions up to this time it has replaced;
                             0: not known yet, see dkv_replica_apply */
@@ -209,6 +209,7 @@ typedef struct request {
     dkv_op op;
     dkv_level level;
     uint8_t phase; /* write_phase or read_phase */
+    bool in_bulk;  /* see dkv_request; only at feature level 2 */
     int64_t deadline_ns;
     int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
     dkv_key_hash hash;
@@ -299,6 +300,7 @@ typedef struct write_request {
     dkv_update *update; /* NULL: an ordinary write */
     dkv_inquiry inquiry;
     dkv_forwarding forwarding;
+    uint16_t declined; /* mask of places: still ASKED, but has declined the record (relay.h) */
 } write_request;
 
 typedef struct read_request {

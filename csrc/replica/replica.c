@@ -125,6 +125,7 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     r->to = to;
     r->op = asked->op;
     r->level = dkv_request_is_decided(asked) ? dkv_request_level(asked) : asked->level;
+    r->in_bulk = asked->in_bulk && replica->options.features->level >= 2;
     r->database = asked->database;
     r->key = (dkv_slice){key, asked->key.len};
     r->hash = hash;

@@ -19,9 +19,8 @@
  *
  * NOT_FOUND needs the answer of at least one replica that is in sync (member/trust.h).
  *
- * Only replicas issue versions: a new version must be later than the stored one, which only a
- * replica knows. So a relay needs a write whose version the client has chosen. Any node can
- * coordinate a read.
+ * A new version must be later than the stored one, which only a replica knows. So a relay needs the
+ * answers of all replicas (relay.h). Any node can coordinate a read.
  *
  * A full index refuses new keys at the coordinator only. A replica takes every write that its
  * coordinator has accepted, because otherwise the write would fail halfway. So the writes in flight

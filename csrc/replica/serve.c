@@ -1,12 +1,13 @@
 /* Serves peers' requests: store a record (APPLY), return a record (FETCH), and what a repair asks
  * for (SUMS, LIST). A replica refuses a new write only if its store cannot take it (full or busy),
- * or if the write comes too late (dkv_horizon_is_closed). */
+ * if the write comes too late (dkv_horizon_is_closed), or if it is tentative (relay.h). */
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "base/plant.h"
 #include "replica/horizon.h"
 #include "replica/leases.h"
+#include "replica/relay.h"
 
 typedef struct serve {
     task task; /* first: a task is cast to its serve */
@@ -103,6 +104,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     dkv_key_hash hash = dkv_record_hash(&message->apply);
     dkv_verdict verdict = DKV_TAKE;
     *needs = true;
+    if (dkv_relay_declines(replica, message)) return DKV_RELAY_DECLINED;
     if (!message->late) {
         if (dkv_horizon_is_closed(replica, hash, message->apply.version)) return DKV_ERR_CLOCK;
         return dkv_replica_apply(replica, at, &message->apply, s->task.id, &s->applied);

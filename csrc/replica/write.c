@@ -11,6 +11,7 @@
  *   FORWARDED -> STARTING    dkv_forward_goes_on: neither can the coordinator; see forward.c
  *   STARTING -> end          dkv_write_refuse: NOT_APPLIED
  *   STARTING -> IN_ROUND     let_majority_decide: the write has a condition; see update.c
+ *   SENT -> STARTING         dkv_relay_withdraws: all replicas have declined the record
  *   SENT -> SENT_LATER       write_later: replicas have a newer version, see below
  *   SENT, SENT_LATER         ask_majority: it decides whether this is still the newest write
  *     -> STARTING
@@ -72,19 +73,16 @@
  * A copy of an earlier write (from a backup) keeps the version of that write. It need not win, so
  * every confirmation counts, as after a second version.
  *
- * A node that is not a replica of the key usually forwards the write to one that is. But it
- * coordinates the write itself, as a *relay*, if the level is ALL, the client has chosen the
- * version, the write was not sent before, and all replicas can take it now. The rules above hold
- * for a relay too. It has no record, so it cannot deliver hints. Instead, every replica that has
- * received a record from a relay soon compares the share with the other replicas (see
- * dkv_heal_note_sender).
+ * A node that is not a replica of the key forwards the write to one that is, or coordinates it as a
+ * relay (relay.h).
  *
  * Invariants:
  * 1. In the phase STARTING an error means NOT_APPLIED, because nothing was written anywhere. After
  *    ask_majority it means UNKNOWN (dkv_write_outcome), and so it may for a write that was sent
  *    to another coordinator before (join_updates).
  * 2. A version is issued after all known obstacles were checked, in the same step in which the
- *    record is sent; a second one at most once, and never after the client has its answer.
+ *    record is sent; a second one at most once, and never after the client has its answer. One that
+ *    all replicas have declined does not count.
  * 3. From then on the write ends as APPLIED when `needs` replicas have confirmed it. It ends as
  *    UNKNOWN as soon as that can no longer happen, or at the deadline. */
 #include <assert.h>
@@ -96,14 +94,13 @@
 #include "replica/heal.h"
 #include "replica/horizon.h"
 #include "replica/leases.h"
+#include "replica/relay.h"
 #include "replica/restart.h"
 #include "replica/transaction.h"
 
 /* Every origin of versions takes a place in the index until the process ends. So clients can bring
- * new ones only while the store has fewer than BROUGHT_MAX, and a relay lets only RELAYED_MAX pass
- * that its own store does not know. */
+ * new ones only while the store has fewer than BROUGHT_MAX. */
 #define BROUGHT_MAX 1048576u
-#define RELAYED_MAX 1024u
 #define OBSTACLES_TEXT 184u /* room for a list of replicas with reasons */
 
 static void end(dkv_replica *replica, write_request *w) {
@@ -455,8 +452,10 @@ static void apply_to_own_store(dkv_replica *replica, const dkv_moment *at, write
 }
 
 /* Sends the record to all peers that are NOT_ASKED. */
-static void send_to_peers(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+static void send_to_peers(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                          bool is_tentative) {
     dkv_message message = {.kind = DKV_MSG_APPLY, .id = w->r.task.id, .apply = record_of(w)};
+    message.is_tentative = is_tentative;
     if (w->copies) message.late = dkv_horizon_late(replica, w->r.hash.token);
     for (unsigned i = 0; i < w->r.n; i++) {
         if (w->r.progress[i] != NOT_ASKED) continue;
@@ -564,7 +563,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     }
     w->r.phase = w->copies ? WRITE_SENT_LATER : WRITE_SENT;
     if (!takes && !w->begin_by_ms) w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
-    send_to_peers(replica, at, w);
+    send_to_peers(replica, at, w, w->r.own_place < 0 && !is_chosen(w));
     if (!is_chosen(w))
         w->value_lost = dkv_write_keep_value(w) != DKV_OK; /* a later version may need it */
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
@@ -595,8 +594,8 @@ static void write_later(dkv_replica *replica, const dkv_moment *at, write_reques
         bool is_up = dkv_peers_reach(replica->options.peers, w->r.list[i]) == DKV_REACH_UP;
         w->r.progress[i] = is_up ? NOT_ASKED : FAILED;
     }
-    apply_to_own_store(replica, at, w);
-    send_to_peers(replica, at, w);
+    if (w->r.own_place >= 0) apply_to_own_store(replica, at, w);
+    send_to_peers(replica, at, w, false);
     if (!dkv_replica_reaches(&w->r, DKV_SET(ASKED))) {
         end_unknown(replica, at, w, why_short(w));
     }
@@ -764,24 +763,13 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     }
 }
 
-/* Whether a replica need not check the origin of the chosen version. */
-static bool may_relay_origin(dkv_replica *replica, const write_request *w) {
-    uint32_t number;
-    uint64_t origin = w->chosen.origin;
-    return dkv_store_admits_origin(replica->options.store, origin, 0) ||
-           (dkv_origins_admit(&replica->relayed, origin, RELAYED_MAX) &&
-            !dkv_origins_intern(&replica->relayed, origin, &number));
-}
-
 /* Whether this node, which is not a replica of the key, can be the relay of the write. */
 static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (!is_chosen(w) || w->resent || w->copies) return false;
-    if (w->r.quotas[0].needs < w->r.quotas[0].n) return false;
-    if (!replica->ready) return false;
+    if (!dkv_relay_may(replica, w)) return false;
     for (unsigned i = 0; i < w->r.n; i++) {
         if (check_replica(replica, at, w, i) != NOT_ASKED) return false;
     }
-    return may_relay_origin(replica, w);
+    return true;
 }
 
 /* Updates of a key should meet at one coordinator, so that they do not disturb each other: at the
@@ -921,6 +909,11 @@ static int client_err_of(int err) {
 }
 
 static void note_reply(write_request *w, unsigned i, const dkv_message *message) {
+    bool is_first = w->r.phase == WRITE_SENT && w->r.own_place < 0 && !is_chosen(w);
+    if (is_first && message->apply_reply.err == DKV_RELAY_DECLINED) {
+        w->declined |= (uint16_t)(1u << i);
+        return;
+    }
     if (message->apply_reply.err) {
         w->r.progress[i] = FAILED;
         w->replica_err = client_err_of(message->apply_reply.err);
@@ -948,6 +941,11 @@ void dkv_write_answered(dkv_replica *replica, const dkv_moment *at, write_reques
     } else if (message->kind == DKV_MSG_APPLY_REPLY && w->r.phase != WRITE_FORWARDED) {
         if (message->apply_reply.not_in_sync) dkv_inquiry_note_unsure(replica, at, w, (unsigned)i);
         note_reply(w, (unsigned)i, message);
+        if (dkv_relay_withdraws(w)) {
+            attempt(replica, at, w);
+            return;
+        }
+        if (dkv_relay_insists(w)) send_to_peers(replica, at, w, false);
         settle(replica, at, w);
     }
 }

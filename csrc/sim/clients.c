@@ -319,6 +319,8 @@ bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *requ
     note_op(world, attempt->op, attempt->node, DKV_TRACE_REQUEST);
     *request = dkv_sim_op_at(world, attempt->op)->request;
     request->failover |= attempt->previous || dkv_sim_op_at(world, attempt->op)->avoids_first;
+    request->in_bulk =
+        world->options.relays && dkv_sim_op_at(world, attempt->op)->via != DKV_SIM_ANY;
     request->timeout_ms = attempt->timeout_ms;
     request->version = attempt->version;
     if (dkv_sim_op_at(world, attempt->op)->expires_ms) {

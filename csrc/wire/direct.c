@@ -155,6 +155,7 @@ static const field message_fields[] = {
     FIELD(28, LONG, horizon),
     FIELD(29, NUMBER, late, .max = DKV_LATE_CONFIRMED),
     FIELD(30, LONG, log_end),
+    FIELD(35, FLAG, is_tentative),
     {0},
 };
 #undef AT

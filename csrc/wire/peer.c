@@ -329,6 +329,7 @@ static void fill_message(const dkv_message *from, parts *to) {
     to->message.log_end = from->log_end;
     to->message.horizon = from->horizon;
     to->message.late = (Dkv__V1__Late)from->late;
+    to->message.tentative = from->is_tentative;
     to->message.body_case = (Dkv__V1__Message__BodyCase)from->kind;
     switch (from->kind) {
     case DKV_MSG_HELLO:
@@ -643,7 +644,8 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
                          .id = from->id,
                          .log_end = from->log_end,
                          .horizon = from->horizon,
-                         .late = (dkv_late)from->late};
+                         .late = (dkv_late)from->late,
+                         .is_tentative = from->tentative != 0};
     switch (from->body_case) {
     case DKV__V1__MESSAGE__BODY_HELLO: return read_hello(from->hello, &out->hello);
     case DKV__V1__MESSAGE__BODY_HELLO_REPLY: return read_hello(from->hello_reply, &out->hello);

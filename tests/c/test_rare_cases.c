@@ -149,6 +149,75 @@ static void a_relayed_put_replaces_a_conditional_write_that_is_far_ahead(void) {
     dkv_world_del(world);
 }
 
+/* ---- relays that issue versions (csrc/replica/relay.h) ---- */
+
+static uint16_t holders[3], relay; /* of the key of run_request, and a node that is none of them */
+
+static const dkv_sim_result *put_via(uint16_t via) {
+    static char text[24];
+    snprintf(text, sizeof text, "%" PRIu64, written[0] = last_value += 1000);
+    return run_request(
+        via, (dkv_request){
+                 .op = DKV_OP_PUT, .value = dkv_slice_of(text), .wait_ms = DKV_TIMEOUT_DEFAULT_MS});
+}
+
+/* Returns the origin of the relay's versions. Afterwards all links are open. */
+static uint64_t begin_with_relay(void) {
+    relays = true;
+    begin(NODES, 0, 3);
+    relays = false;
+    uint64_t token = dkv_hash_key(0, dkv_slice_of("key0")).token;
+    memcpy(holders, dkv_ring_replicas(dkv_world_ring(world), token), sizeof holders);
+    for (relay = 0; relay == holders[0] || relay == holders[1] || relay == holders[2];) relay++;
+    uint64_t of_owner = put_via(holders[0])->version.origin;
+    CHECK(put_via(relay)->err == DKV_OK);
+    advance(200);
+    const dkv_sim_result *result = put_via(relay);
+    CHECK(result->err == DKV_OK && result->version.origin != of_owner);
+    return result->version.origin;
+}
+
+static void a_relay_writes_again_if_its_clock_is_behind(void) {
+    uint64_t origin = begin_with_relay();
+    dkv_world_skew(world, holders[0], 200);
+    CHECK(put_via(holders[0])->err == DKV_OK);
+    const dkv_sim_result *result = put_via(relay);
+    CHECK(result->err == DKV_OK && result->version.origin == origin);
+    check_key(0, DKV_LEVEL_ALL);
+    end();
+}
+
+static const dkv_request increment_by_one = {.op = DKV_OP_INCREMENT, .by = 1};
+
+static void a_relay_forwards_what_all_replicas_decline(void) {
+    uint64_t origin = begin_with_relay();
+    CHECK(run_request(holders[0], increment_by_one)->err == DKV_OK);
+    advance(200);
+    const dkv_sim_result *result = put_via(relay);
+    CHECK(result->err == DKV_OK && dkv_version_is_ballot(result->version));
+    check_key(0, DKV_LEVEL_ALL);
+    advance(11000); /* the ballot is not recent any more */
+    for (int i = 0; i < 2; i++) result = put_via(relay);
+    CHECK(result->err == DKV_OK && result->version.origin == origin);
+    check_key(0, DKV_LEVEL_ALL);
+    dkv_world_del(world);
+    dkv_check_del(judge);
+}
+
+/* The increment has not reached the third replica yet, so that one takes the record. */
+static void a_relay_keeps_a_version_that_one_replica_has_taken(void) {
+    uint64_t origin = begin_with_relay();
+    dkv_world_cut(world, holders[0], holders[2]);
+    CHECK(run_request(holders[0], increment_by_one)->err == DKV_OK);
+    const dkv_sim_result *result = put_via(relay);
+    CHECK(result->err == DKV_OK && result->version.origin == origin && result->holding.n == 3);
+    dkv_world_kill(world, holders[1]);
+    dkv_world_kill(world, holders[2]);
+    check_key(0, DKV_LEVEL_ONE);
+    dkv_world_del(world);
+    dkv_check_del(judge);
+}
+
 /* Shows the check a tombstone for a value that lives, and that nobody has deleted. No message has
  * carried this value, and no client reads the key. */
 static void expect_false_deletion(uint64_t later_ms) {
@@ -203,6 +272,9 @@ static const check_test tests[] = {
     CHECK_TEST(a_round_writes_a_value_with_an_end_again),
     CHECK_TEST(a_relayed_put_replaces_a_conditional_write_that_is_far_ahead),
     CHECK_TEST(a_new_replica_confirms_no_write_behind_a_lease),
+    CHECK_TEST(a_relay_writes_again_if_its_clock_is_behind),
+    CHECK_TEST(a_relay_forwards_what_all_replicas_decline),
+    CHECK_TEST(a_relay_keeps_a_version_that_one_replica_has_taken),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
 };
 

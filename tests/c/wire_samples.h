@@ -291,6 +291,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_APPLY:
         m.apply = any_record();
         m.apply.key = any_key();
+        m.is_tentative = below(2) == 1;
         break;
     case DKV_MSG_APPLY_REPLY:
         m.apply_reply.err = below(2) ? any_err() : 0;
@@ -423,6 +424,10 @@ static inline bool same_numbers(const uint64_t *a, const uint64_t *b, size_t n) 
     return n == 0 || memcmp(a, b, n * sizeof *a) == 0;
 }
 
+static inline bool same_apply(const dkv_message *a, const dkv_message *b) {
+    return same_record(&a->apply, &b->apply) && a->is_tentative == b->is_tentative;
+}
+
 static inline bool same_horizons(const dkv_horizons *a, const dkv_horizons *b) {
     return a->n == b->n && a->least == b->least && a->latest == b->latest &&
            same_numbers(a->ends, b->ends, a->n) && same_numbers(a->times, b->times, a->n);
@@ -456,7 +461,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_PING: return a->ping.remembers == b->ping.remembers;
     case DKV_MSG_PONG:
         return same_time(a->pong.time, b->pong.time) && a->pong.write_err == b->pong.write_err;
-    case DKV_MSG_APPLY: return same_record(&a->apply, &b->apply);
+    case DKV_MSG_APPLY: return same_apply(a, b);
     case DKV_MSG_APPLY_REPLY:
         return a->apply_reply.err == b->apply_reply.err &&
                a->apply_reply.write_err == b->apply_reply.write_err &&
