@@ -395,7 +395,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     unsigned looks = 0;
     do {
         take_turns(plain);
-    } while (dkv_plain_writers_poll(plain, looks++));
+    } while (dkv_plain_groups_poll(plain, looks++));
     plain->host->serves_plain = false;
     bool some_wait = plain->active || plain->postponed.first || may_read_long(plain);
     return some_wait || plain->requests != before || has_run || looks > 1;

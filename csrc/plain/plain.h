@@ -11,7 +11,7 @@
  *   pages.c        the keys of the whole cluster, page by page
  *   facts.c        what sessions ask about the node and the cluster
  *   http.c         GET /health and GET /metrics
- *   gather.c       lets the writes of many connections wait for each other
+ *   gather.c       lets the requests of many connections wait for each other
  *   native.c       dkv's own protocol
  *
  * The Redis protocol has its own port, thread and parser because a get through gRPC costs three
@@ -77,13 +77,18 @@ typedef struct dkv_plain_decided {
     int64_t until_ns;
 } dkv_plain_decided;
 
-/* The connections that only write, see gather.c. */
-typedef struct dkv_plain_writers {
+/* Connections whose requests wait for each other, see gather.c. */
+typedef struct dkv_plain_group {
     int epoll;           /* has their sockets */
     bool is_watched;     /* the plain thread is woken when one of them has something to read */
-    int64_t due_ns;      /* otherwise: when to look at them at the latest */
-    unsigned unanswered; /* writes of single keys, from all connections */
-} dkv_plain_writers;
+    bool has_found;      /* the latest look at them */
+    int64_t due_ns;      /* unless it is watched: when to look at them at the latest */
+    int64_t wait_ns;     /* from a look to `due_ns` */
+    int64_t busy_ns;     /* until then, many requests are expected */
+    unsigned unanswered; /* requests of their kind, from all connections ... */
+    int64_t since_ns;    /* ... that began at this time or later */
+    bool waits;          /* for these requests */
+} dkv_plain_group;
 
 typedef struct dkv_plain dkv_plain;
 
@@ -118,8 +123,8 @@ typedef struct dkv_plain_connection {
     dkv_plain_login_state login_state;
     dkv_login login;
 
-    unsigned n_writes; /* since its last read; stops growing when there are enough */
-    bool is_writer;    /* its socket is in plain->writers.epoll */
+    unsigned n_writes;      /* since its last read; stops growing when there are enough */
+    dkv_plain_group *group; /* whose epoll has its socket; NULL: none */
 
     bool has_begun;  /* it speaks the Redis protocol */
     dkv_timer alarm; /* in plain->alarms */
@@ -191,7 +196,7 @@ struct dkv_plain {
     dkv_plain_queue long_readers; /* they wait until long_due is small enough */
     size_t long_due;              /* bytes of long values that all connections probably wait for */
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
-    dkv_plain_writers writers;
+    dkv_plain_group writers, fetchers;
     dkv_timers alarms;      /* the timeouts of blocking pops */
     uint64_t n_taken_items; /* by these pops, at the latest look */
     int64_t stays_until_ns; /* the node does not close its connections earlier, see waiting.c */
@@ -295,20 +300,27 @@ void dkv_plain_release(dkv_plain_connection *c);
 
 /* ---- gather.c ---- */
 
-/* Creates the epoll of the writers, and adds it to plain->epoll. NO_MEMORY. */
-int dkv_plain_writers_open(dkv_plain *plain);
+/* Creates the epolls of the groups, and adds them to plain->epoll. NO_MEMORY. */
+int dkv_plain_groups_open(dkv_plain *plain);
 
 /* The epoll that has the socket of the connection. */
 static inline int dkv_plain_epoll_of(const dkv_plain_connection *c) {
-    return c->is_writer ? c->plain->writers.epoll : c->plain->epoll;
+    return c->group ? c->group->epoll : c->plain->epoll;
 }
 
-/* The connection reads or writes a key. */
-void dkv_plain_writers_note(dkv_plain_connection *c, bool writes);
+/* The connection reads or writes a key. Counts the request as unanswered in the group `awaited`,
+ * unless that is NULL. Returns whether the group has many requests. */
+bool dkv_plain_gather(dkv_plain_connection *c, bool writes, dkv_plain_group *awaited);
 
-/* Activates the writers that have something to do, unless they should wait. Returns whether there
- * are any. `looks`: the earlier calls in this round. */
-bool dkv_plain_writers_poll(dkv_plain *plain, unsigned looks);
+/* A request that was counted at `began_ns` has its answer. */
+void dkv_plain_group_answered(dkv_plain_group *group, int64_t began_ns);
+
+/* Activates the members of groups that have something to do, unless they should wait. Returns
+ * whether there are any. `looks`: the earlier calls in this round. */
+bool dkv_plain_groups_poll(dkv_plain *plain, unsigned looks);
+
+/* The latest time for the next dkv_plain_groups_poll; INT64_MAX: the plain thread is woken. */
+int64_t dkv_plain_groups_due_ns(const dkv_plain *plain);
 
 /* ---- handshake.c ---- */
 

@@ -7,6 +7,7 @@
 /* The id of a running request is the session's, and these bits. */
 #define IS_GATHERED (UINT64_C(1) << 63) /* counted in writers.unanswered */
 #define FETCHES (UINT64_C(1) << 62)     /* counted in fetches_due */
+#define IS_REMOTE (UINT64_C(1) << 61)   /* counted in fetchers.unanswered */
 
 static void note_len(dkv_plain_connection *c, size_t len) {
     c->expected_len -= c->expected_len / 8;
@@ -19,11 +20,12 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     dkv_plain_connection *c = request->client;
     (void)host;
     c->requests--;
-    c->plain->writers.unanswered -= (request->id & IS_GATHERED) != 0;
+    if (request->id & IS_GATHERED) dkv_plain_group_answered(&c->plain->writers, request->began_ns);
+    if (request->id & IS_REMOTE) dkv_plain_group_answered(&c->plain->fetchers, request->began_ns);
     c->fetches_due -= (request->id & FETCHES) != 0;
     note_len(c, reply->value.len);
     dkv_plain_activate(c);
-    dkv_redis_reply(&c->session, request->id & ~(IS_GATHERED | FETCHES), reply);
+    dkv_redis_reply(&c->session, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE), reply);
 }
 
 /* A client that has closed its side may still read. But it may also have given a write up. */
@@ -40,12 +42,15 @@ static int note_decided(void *user, const dkv_named_key *key) {
     return 0;
 }
 
+static bool writes_reach_all(const dkv_plain *plain) {
+    return plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
+}
+
 /* See dkv_plain_decided. */
 static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
     int64_t now_ns = plain->host->now_ns;
-    bool reach_all = plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
     if (dkv_request_is_decided(request) &&
-        (!reach_all || dkv_node_feature_level(plain->host->node) < 2)) {
+        (!writes_reach_all(plain) || dkv_node_feature_level(plain->host->node) < 2)) {
         if (request->op == DKV_OP_TRANSACTION) {
             dkv_commands_keys(request->database, request->commands, note_decided, plain);
         } else {
@@ -79,12 +84,12 @@ static uint64_t begin_by_ms(const dkv_host *host) {
     return dkv_node_time(host->node, host->now_ns, host->wall_ms) + DKV_BEGIN_MS;
 }
 
-/* Whether the request probably gets a long value from another node. */
-static bool fetches_long(const dkv_plain_connection *c, const dkv_request *request) {
-    if (c->recent_len <= DKV_SOCKET_LARGE || request->op != DKV_OP_GET) return false;
-    const dkv_placement *placement = dkv_node_placement(c->plain->host->node);
-    unsigned place = dkv_placement_own_place(placement, dkv_request_hash(request).token);
-    return place >= dkv_ring_replication(placement->ring);
+/* Whether the request gets a value from another node. */
+static bool is_remote_get(const dkv_plain *plain, const dkv_request *request) {
+    const dkv_placement *placement = dkv_node_placement(plain->host->node);
+    unsigned n = dkv_ring_replication(placement->ring);
+    if (request->op != DKV_OP_GET || placement->map->n_members <= n) return false;
+    return dkv_placement_own_place(placement, dkv_request_hash(request).token) >= n;
 }
 
 /* Puts the connection into plain->long_readers if others come first. Returns true if it did. */
@@ -101,7 +106,8 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     static const dkv_front_end front_end = {on_reply, is_awaited};
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_plain *plain = c->plain;
-    bool writes = dkv_op_writes(asked->op), fetches = !s->many && fetches_long(c, asked);
+    bool writes = dkv_op_writes(asked->op), is_remote = !s->many && is_remote_get(plain, asked);
+    bool fetches = is_remote && c->recent_len > DKV_SOCKET_LARGE;
     if (fetches && joins_long_readers(c)) return false;
     dkv_request request = *asked;
     request.level = level_of(plain, asked);
@@ -113,13 +119,21 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */
     if (fetches) id |= FETCHES;
-    if (writes && !s->many) id |= IS_GATHERED;
     c->fetches_due += fetches;
-    plain->writers.unanswered += writes && !s->many;
-    dkv_plain_writers_note(c, writes);
+    dkv_plain_group *awaited = NULL;
+    if (writes && !s->many) {
+        id |= IS_GATHERED;
+        awaited = &plain->writers;
+    } else if (is_remote && !fetches) {
+        id |= IS_REMOTE;
+        awaited = &plain->fetchers;
+    }
+    /* Unless writes reach all replicas, a get must ask the one that has coordinated them. */
+    request.in_bulk = dkv_plain_gather(c, writes, awaited) && writes_reach_all(plain);
     unsigned earlier = c->requests++;
     plain->requests++;
     dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};
+    running.began_ns = plain->host->now_ns;
     if (is_given_up(c) && writes) {
         dkv_host_refuse(plain->host, &running, DKV_ERR_BUSY,
                         "the client closed the connection while this write was held up; "
@@ -135,7 +149,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
 void dkv_plain_broadcast(dkv_redis_session *s, uint64_t id, const dkv_publication *publication) {
     static const dkv_front_end front_end = {.reply = on_reply};
     dkv_plain_connection *c = dkv_plain_of(s);
-    dkv_plain_writers_note(c, false);
+    dkv_plain_gather(c, false, NULL);
     c->requests++;
     c->plain->requests++;
     dkv_host_broadcast(c->plain->host,

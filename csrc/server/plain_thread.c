@@ -124,8 +124,8 @@ static void handle_event(dkv_plain *plain, const struct epoll_event *event) {
         plain->must_accept = true;
         return;
     }
-    if (event->data.ptr == &plain->writers) {
-        plain->writers.is_watched = false;
+    if (event->data.ptr == &plain->writers || event->data.ptr == &plain->fetchers) {
+        ((dkv_plain_group *)event->data.ptr)->is_watched = false;
         return;
     }
     dkv_plain_connection *c = event->data.ptr;
@@ -139,12 +139,12 @@ static void handle_event(dkv_plain *plain, const struct epoll_event *event) {
 }
 
 /* How long the thread may wait. The owner thread takes care of timers that were set before it began
- * to wait; this one of those that it has set since then, and of writers that wait. */
+ * to wait; this one of those that it has set since then, and of groups that wait. */
 static int timer_ms(const dkv_host *host) {
     int64_t next_ns = dkv_host_next_timer(host);
-    const dkv_plain_writers *writers = &host->plain->writers;
+    int64_t due_ns = dkv_plain_groups_due_ns(host->plain);
     if (next_ns >= host->waits_until_ns) next_ns = INT64_MAX;
-    if (!writers->is_watched && writers->due_ns < next_ns) next_ns = writers->due_ns;
+    if (due_ns < next_ns) next_ns = due_ns;
     return next_ns == INT64_MAX ? -1 : dkv_timeout_ms(next_ns - host->now_ns);
 }
 
@@ -210,7 +210,7 @@ static int open_all(dkv_plain *plain, const char *address) {
     plain->wakes = eventfd(0, EFD_CLOEXEC);
     if (plain->epoll < 0 || plain->wakes < 0) return DKV_ERR_NO_MEMORY;
     err = watch(plain, plain->wakes);
-    if (!err) err = dkv_plain_writers_open(plain);
+    if (!err) err = dkv_plain_groups_open(plain);
     for (size_t i = 0; !err && i < plain->n_sockets; i++) {
         err = watch(plain, plain->sockets[i]);
     }
@@ -234,7 +234,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->read_level = options->plain_read_level;
         plain->connections_max = connections_max();
         plain->last_arrived = &plain->arrived;
-        plain->epoll = plain->wakes = plain->writers.epoll = -1;
+        plain->epoll = plain->wakes = plain->writers.epoll = plain->fetchers.epoll = -1;
         err = open_all(plain, address);
         if (!err) {
             host->redis = &plain->redis;
@@ -280,6 +280,7 @@ void dkv_plain_del(dkv_plain *plain) {
     dkv_plain_close_all(plain);
     if (plain->epoll >= 0) close(plain->epoll);
     if (plain->writers.epoll >= 0) close(plain->writers.epoll);
+    if (plain->fetchers.epoll >= 0) close(plain->fetchers.epoll);
     if (plain->wakes >= 0) close(plain->wakes);
     plain->host->redis = NULL;
     dkv_timers_free(&plain->alarms);

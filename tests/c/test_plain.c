@@ -105,7 +105,7 @@ static unsigned count_writers(cluster *c) {
     unsigned n = 0;
     dkv_lock_take(&host->lock);
     for (dkv_plain_connection *one = host->plain->connections; one; one = one->next) {
-        n += one->is_writer && one->socket.fd >= 0;
+        n += one->group == &host->plain->writers && one->socket.fd >= 0;
     }
     dkv_lock_release(&host->lock);
     return n;
