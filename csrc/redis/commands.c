@@ -1,4 +1,7 @@
 /* The commands that a session performs itself, and how it finds and begins any command. */
+#include <ctype.h>
+#include <stdio.h>
+
 #include "base/glob.h"
 #include "redis/internal.h"
 
@@ -130,6 +133,19 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
 
 /* ---- beginning ---- */
 
+static bool refuse_subscriber(session *s, const char *name, dkv_args args) {
+    char word[24], more[24] = "";
+    snprintf(word, sizeof word, " %s ", name);
+    if (args.n > 1 && strstr(" client cluster command config memory object pubsub script ", word))
+        snprintf(more, sizeof more, "|%.*s", DKV_REDIS_QUOTED(args.at[1]));
+    for (char *at = more; *at; at++) *at = (char)tolower((unsigned char)*at);
+    return dkv_redis_fail(
+        s,
+        "ERR Can't execute '%s%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / "
+        "QUIT / RESET are allowed in this context",
+        name, more);
+}
+
 bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     bool is_for_strangers = found->own && found->own->flags & STRANGERS;
     if (s->is_stranger && !is_for_strangers) return dkv_redis_refuse_stranger(s);
@@ -137,10 +153,7 @@ bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     const char *name = found->own ? found->own->name : found->row->name;
     if (!found->fits) return dkv_redis_fail_arity(s, name);
     return dkv_redis_only_listens(s) && !(found->own && found->own->flags & SUBSCRIBERS) &&
-           dkv_redis_fail(s,
-                          "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / "
-                          "QUIT / RESET are allowed in this context",
-                          name);
+           refuse_subscriber(s, name, found->args);
 }
 
 /* KEYS and SCAN. */

@@ -198,7 +198,8 @@ def test_so_are_their_wake_ups(protocol, cluster3, redis_port):
             one.socket.sendall(f"{wait}\r\n".encode())
             with Connection(one.socket.getpeername()[1], 2) as asks:
                 wait_until(lambda: "blocked_clients:1" in asks.run([["INFO"]])[0][1], "it waits")
-            other.run(split(wake))
+            for words in split(wake):
+                other.run([words])
             yield wait, one.read(), one.run(split("LRANGE a 0 -1; TYPE b"))
 
     ours, theirs = both(cluster3, redis_port, protocol, scenario)

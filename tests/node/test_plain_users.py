@@ -229,6 +229,35 @@ def test_rights_apply_only_in_the_databases_of_a_user(secured):
     assert "cannot undo a login" in reports("reset")
 
 
+def test_channels_and_blocking_pops_need_the_rights_of_keys(secured):
+    alice, node, reports, cache = (secured.connect(n) for n in (None, "n2", "reports", "cache"))
+    assert alice("auth", "alice", "open sesame") == "OK"
+    wait_until(lambda: alice("publish", "app:news", "early") == 0, "the cluster is founded")
+    for command in (
+        "publish other 1",
+        "subscribe app:news other",
+        "psubscribe *",
+        "psubscribe app*",
+        "pubsub channels",
+        "pubsub numsub other",
+        "blpop app:jobs other 0",
+        "blmove app:jobs other left left 0",
+    ):
+        assert alice(*command.split()).startswith("NOPERM the user alice may not"), command
+    assert "NOPERM" in reports("publish", "app:news", "1") and "NOPERM" in reports(
+        "blpop", "k", "0"
+    )
+    assert "NOPERM" in cache("subscribe", "app:news")
+    assert alice("psubscribe", "app:*") == ["psubscribe", "app:*", 1]
+    assert cache("select", "1") == "OK" and cache("publish", "app:news", "of database 1") == 0
+    assert cache("pubsub", "numpat") == 0 and reports("pubsub", "numpat") == 1
+    assert cache("subscribe", "app:news") == ["subscribe", "app:news", 1]
+    assert node("publish", "app:news", "of database 0") == 1
+    assert alice.read() == ["pmessage", "app:*", "app:news", "of database 0"]
+    assert node("select", "3") == "OK" and node("publish", "app:news", "of database 3") == 1
+    assert cache.read() == ["message", "app:news", "of database 3"]
+
+
 def test_certificates_log_in_by_themselves(secured):
     with_hello = secured.connect()
     assert "proto" in with_hello("hello", "3", "auth", "alice", "open sesame", "setname", "me")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 import redis
+from processes import wait_until
 
 import dkv
 from dkv import errors, tls
@@ -124,6 +125,26 @@ def test_a_removed_user_returns_only_with_the_same_password(node):
                 client.get("a")
         node.reload(f"web: {user('one')}")
         assert client.get("a") == b"1"
+
+
+def test_clients_that_wait_lose_their_rights_too(node):
+    everything = user("two", "read: [''], write: ['']")
+    node.start(f"web: {user('one')}, ops: {everything}")
+    options = {"host": "127.0.0.1", "port": node.ports[1], "ssl_ca_certs": node.authority}
+    listens, pops = (redis.SSLConnection(username="web", password="one", **options) for _ in "12")
+    with redis.Redis(ssl=True, username="ops", password="two", **options) as ops:
+        listens.send_command("SUBSCRIBE", "a")
+        assert listens.read_response(push_request=True) == [b"subscribe", b"a", 1]
+        pops.send_command("BLPOP", "a", 0)
+        wait_until(lambda: ops.info("clients")["blocked_clients"], "the pop waits")
+        node.reload(f"web: {user('one', 'read: [b]')}, ops: {everything}")
+        assert (ops.publish("a", "secret"), ops.rpush("a", "secret")) == (0, 1)
+        with pytest.raises(redis.ConnectionError):
+            listens.read_response(push_request=True)
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            pops.read_response()
+        assert ops.llen("a") == 1
+        pops.disconnect()
 
 
 def test_after_a_mistake_the_former_users_stay(node):
