@@ -240,7 +240,7 @@ static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_pu
     } else {
         dkv_buf *to = is_answering(s) ? &s->subscriber.inbox : &s->out;
         bool is_pattern = kind == DKV_CHANNEL_PATTERN;
-        s->is_broken = dkv_buf_reserve(to, len) ||
+        s->is_broken = (to->cap ? dkv_buf_reserve(to, len) : dkv_buf_enlarge(to, len)) ||
                        put_head(s, to, 3 + is_pattern, words[kind].message) ||
                        (is_pattern && dkv_resp_put_string(to, name)) ||
                        dkv_resp_put_string(to, p->channel) || dkv_resp_put_string(to, p->payload);

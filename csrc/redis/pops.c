@@ -5,6 +5,7 @@
  * there is an item or an error, or the time is up
  *
  * In both phases, `take` may ask for an item. If the key is empty by then, the phase goes on. */
+#include <assert.h>
 #include <stdlib.h>
 
 #include "redis/internal.h"
@@ -204,6 +205,7 @@ static void take(session *s, size_t i) {
     dkv_slice one[ARGS_MAX];
     dkv_args args = p->args;
     size_t at = p->row->key_at, n_after = args.n - at - p->n_keys;
+    assert(at + 1 + n_after <= ARGS_MAX);
     memcpy(one, args.at, at * sizeof *one);
     if (p->row->keys == DKV_KEYS_COUNTED) one[at - 1] = dkv_slice_of("1");
     one[at] = key_of(p, i);
