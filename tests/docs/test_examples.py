@@ -44,6 +44,7 @@ LANGUAGES = {
     "docs/redis.md": {"sh", "python"},
     "docs/scripts.md": {"python"},
     "docs/security.md": {"sh", "python", "yaml"},
+    "docs/transactions.md": {"python"},
     "docs/upgrades.md": {"sh", "text"},
     "docs/watches.md": {"python"},
 }
@@ -201,6 +202,15 @@ def test_the_page_for_python(monkeypatch):
             assert len(service.put("/notes/todo", content="write tests").json()["nodes"]) == 3
             assert service.get("/notes/todo").json() == {"text": "write tests"}
             assert service.get("/notes").json() == ["todo"]
+
+
+def test_the_page_about_transactions(monkeypatch):
+    names = {}
+    with dkv.Cluster(3) as cluster:
+        monkeypatch.setenv("DKV_CONNECT", cluster.address("n1"))
+        for example in blocks("docs/transactions.md", "python"):
+            exec(example, names)
+        names["client"].close()
 
 
 # ---- the shell ----

@@ -99,6 +99,18 @@ def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+def test_money_under_failures(monkeypatch: Any, tmp_path: Path) -> None:
+    numbers = {
+        "sums": "{bank: sorted({one for _, one in audits[bank]}) for bank in BANKS}",
+        "accounts": "[expected, found]",
+    }
+    found = run("money_under_failures.ipynb", numbers, monkeypatch, tmp_path)
+    assert found["sums"]["careful"] == [1000] and found["sums"]["careless"] != [1000]
+    ledger, cluster = found["accounts"]
+    assert ledger == cluster != [100] * 10
+
+
+@pytest.mark.long
 def test_repeating_a_failure(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
         "repeated": "[first.trace == again.trace, first.trace == other.trace]",
