@@ -4,6 +4,9 @@ The function reads without locks, and its writes stay in the client. Then one re
 cluster to apply them if everything that the function has read is still the same. Otherwise the
 function runs again. Strings are compared by their values, so a write of the same value is no
 conflict, and neither is another transaction that has only read the key.
+
+A refusal contains the present values. The next run reads these, and needs no request if it writes
+nothing. So a function that only reads usually ends after two runs, however busy its keys are.
 """
 
 import hashlib
@@ -129,6 +132,11 @@ class _Run:
         """They hold if everything that the run has read is still the same."""
         watches = [(_WATCH, key, b"", watch) for key, watch in self._watches.items()]
         return (*(_expected(key, value) for key, value in self._read.items()), *watches)
+
+    def has_read_a_snapshot(self) -> bool:
+        """Whether all that it has read came with one refusal, and so has existed together."""
+        is_repetition = self._level == "quorum"
+        return is_repetition and not self._watches and self._read.keys() <= self._known.keys()
 
     def present_values(self, conflict: ConditionError) -> dict[bytes, bytes | None]:
         """The values that the cluster has sent with its refusal."""
@@ -294,7 +302,7 @@ async def perform(
             run.commands.append([b"ECHO", _as_json(result)])
         asked = Proposal(run.commands, run.conditions(), name, ttl_ms * bool(name), conflicts, True)
         try:
-            if asked.commands or asked.conditions or name:
+            if asked.commands or ((asked.conditions or name) and not run.has_read_a_snapshot()):
                 call = client._transaction(asked, write, None)
                 answers, is_repeated = await driver.result(call)
                 if is_repeated:

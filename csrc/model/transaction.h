@@ -17,7 +17,8 @@
  *     is_strict        if a command fails, nothing changes. The error is WRONGTYPE or INVALID, with
  *                      the command's error as its detail. Otherwise that is one of the answers
  *     wants_previous   `answers` of a CONDITION has an item for each condition: BYTES, the key's
- *                      value; NIL, it is absent; NIL_ARRAY, it is a collection or too long to tell
+ *                      value; NIL, it is absent; NIL_ARRAY, it is a collection or too long to tell.
+ *                      These values have existed together, at a moment during the request
  *     level            QUORUM or ALL, and awaits_all: as for DKV_OP_COMMAND
  *
  * Errors; nothing has changed, unless the outcome is UNKNOWN:

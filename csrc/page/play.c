@@ -10,6 +10,7 @@
 #include "base/grow.h"
 #include "base/rand.h"
 #include "dkv_version.h"
+#include "model/commands.h"
 #include "page/changes.h"
 
 #define NODES_MIN 3u
@@ -244,6 +245,25 @@ static int delete (dkv_play *play, const arguments *a) {
     return ask(play, DKV_OP_DELETE, (dkv_slice){0}, a, 1);
 }
 
+static int transfer(dkv_play *play, const arguments *a) {
+    dkv_buf commands = {0};
+    int err = DKV_OK;
+    for (unsigned i = 0; !err && i < 2; i++) {
+        dkv_slice words[] = {dkv_slice_of(i ? "INCRBY" : "DECRBY"), a->all[i].text, a->all[2].text};
+        leave_key(play, a->all[i].text);
+        err = dkv_commands_add(&commands, (dkv_args){words, 3});
+    }
+    dkv_request request = {.op = DKV_OP_TRANSACTION,
+                           .timeout_ms = TIMEOUT_MS,
+                           .is_strict = true,
+                           .key = a->all[0].text,
+                           .commands = dkv_buf_slice(&commands)};
+    uint64_t number;
+    if (!err) err = dkv_world_submit(play->world, YOU, (int)a->all[3].number, &request, &number);
+    dkv_buf_free(&commands);
+    return err;
+}
+
 static uint16_t node_of(const arguments *a) {
     return (uint16_t)a->all[0].number;
 }
@@ -358,8 +378,8 @@ static int cancel(dkv_play *play, const arguments *a) {
     return DKV_OK;
 }
 
-/* Each kind of argument has a letter: Node, Rate, Level, Disk, Clock, Key, Value, Groups. The
- * arguments after a space may be left out. */
+/* Each kind of argument has a letter: Node, Rate or amount, Level, Disk, Clock, Key, Value, Groups.
+ * The arguments after a space may be left out. */
 static const struct verb {
     const char *name;
     const char *kinds;
@@ -370,6 +390,7 @@ static const struct verb {
     {"put", "kvl n", put, false},
     {"get", "kl n", get, false},
     {"delete", "kl n", delete, false},
+    {"transfer", "kkrn", transfer, false},
     {"kill", "n", kill_node, false},
     {"power", "n", cut_power, false},
     {"start", "n", start_node, false},

@@ -25,6 +25,9 @@
  *   put,<key>,<value>,<level>   the visitor writes; these three may end with a node to ask
  *   get,<key>,<level>
  *   delete,<key>,<level>
+ *   transfer,<key>,<key>,<amount>,<node>
+ *                               the node coordinates a transaction that moves 0 to 1,000 from the
+ *                               number in the first key to that in the second
  *   kill,<node>
  *   power,<node>                the machine of the node loses power
  *   start,<node>
@@ -39,7 +42,8 @@
  *   add                         a new node joins. It gets the next number, here and in the world
  *   remove,<node>               the node leaves, running or dead
  *   replace,<node>              a new node joins and gets exactly the keys of this one, which
- * leaves cancel                      the change that is running turns around
+ *                               leaves
+ *   cancel                      the change that is running turns around
  *
  * Changes of the cluster begin one after the other, as soon as the one before is over. One that is
  * impossible, because not enough nodes would be left, is skipped.

@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "base/map.h"
+#include "replica/steps.h"
 #include "ring/map_change.h"
 
 #define FIRST_CLIENT 1000u  /* clients are numbered from here */
@@ -519,7 +520,7 @@ static void say_cuts(dkv_scene *s) {
 
 typedef struct held_value {
     dkv_version version;
-    bool has_value;
+    bool has_value, is_locked;
     dkv_buf value;
 } held_value;
 
@@ -529,7 +530,14 @@ static void on_held(void *user, size_t key, int err, const dkv_record *record) {
     if (err) return;
     held->version = record->version;
     held->has_value = record->kind != DKV_KIND_TOMBSTONE;
-    if (held->has_value && dkv_buf_append(&held->value, record->value)) held->has_value = false;
+    dkv_slice value = record->value;
+    dkv_state before;
+    held->is_locked = dkv_locked_state(record, &before);
+    if (held->is_locked) {
+        held->has_value = before.is_present;
+        value = before.bytes;
+    }
+    if (held->has_value && dkv_buf_append(&held->value, value)) held->has_value = false;
 }
 
 static void say_key(dkv_scene *s) {
@@ -549,8 +557,8 @@ static void say_key(dkv_scene *s) {
     say(s, out, ",\"position\":%.6f,\"settled\":%s,\"replicas\":[",
         (double)s->key_token / 18446744073709551616.0, bool_name(is_settled(s, s->key_token)));
     for (unsigned i = 0; i < n; i++) {
-        say(s, out, "%s{\"node\":%u,\"newest\":%s,\"value\":", i ? "," : "", nodes[i],
-            bool_name(dkv_version_cmp(held[i].version, newest) == 0));
+        say(s, out, "%s{\"node\":%u,\"newest\":%s,\"locked\":%s,\"value\":", i ? "," : "", nodes[i],
+            bool_name(dkv_version_cmp(held[i].version, newest) == 0), bool_name(held[i].is_locked));
         if (held[i].has_value) {
             say_value(s, out, dkv_buf_slice(&held[i].value));
         } else {

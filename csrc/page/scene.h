@@ -38,8 +38,8 @@
  *               (of those that succeeded)
  *   "key"       {"name": …, "position": on the circle, from 0 to 1, "settled": nobody has written
  *               it for a second, "replicas": [{"node": …, "value": null if there is none, "newest":
- *               no replica has a newer version}, …]}
- *   "answer"    to the last put, get or delete of client 0, null before it: {"op": …, "key": …,
+ *               no replica has a newer version, "locked": by a transaction}, …]}
+ *   "answer"    to the last request of client 0, null before it: {"op": …, "key": …,
  *               "level": …, "err": "" or the name of an error, "outcome": as dkv_outcome, "value":
  *               …, "detail": …, "nodes": those that hold it, "us": how long it took}
  *   "notices"   since the last call: [{"us": …, "node": null for a client, "text": …,

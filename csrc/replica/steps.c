@@ -121,6 +121,13 @@ static bool read_lock(uint32_t type, dkv_slice bytes, dkv_step *out) {
     return read_state(after(bytes, LOCK_HEAD), &out->state);
 }
 
+bool dkv_locked_state(const dkv_record *record, dkv_state *out) {
+    dkv_step lock;
+    if (!read_lock(record->type, record->value, &lock)) return false;
+    *out = lock.state;
+    return true;
+}
+
 dkv_version dkv_unfinished_id(const dkv_record *record) {
     dkv_step lock;
     if (read_lock(record->type, record->value, &lock)) return lock.id;

@@ -33,6 +33,28 @@ def stamp(world: World, value: bytes) -> float:
     return put.version.time.timestamp() - 1_700_000_000 - put.invoked
 
 
+def replicas(world: World, *keys: str) -> set[str]:
+    return {node for key in keys for node in world.ring.replicas(key)}
+
+
+def balances(world: World) -> list[bytes | None]:
+    """Time passes."""
+    return [world.get(key) for key in ("savings", "wallet")]
+
+
+def is_locked(world: World, key: str) -> bool:
+    """Each transfer stores two records of a key after its put: the lock, and then a value."""
+    applied = world.trace.filter("message", text=f" {key} version ")
+    return len({entry.text.split()[-1] for entry in applied if "apply " in entry.text}) % 2 == 0
+
+
+def is_interrupted(world: World) -> bool:
+    """Whether the coordinator of a transfer is dead, and has left both keys locked."""
+    kind, _, outcome, *_ = last(world)
+    are_locked = is_locked(world, "savings") and is_locked(world, "wallet")
+    return (kind, outcome, world.state("n5")) == ("transaction", "unknown", "ended") and are_locked
+
+
 CHECKS: dict[str, list[Callable[[World], bool]]] = {
     "One copy is enough": [
         lambda w: last(w) == ("put", None, "applied", b"", ("n1", "n3", "n4")),
@@ -63,6 +85,14 @@ CHECKS: dict[str, list[Callable[[World], bool]]] = {
         lambda w: last(w)[1] is None and abs(stamp(w, b"early") - 3600) < 5,
         lambda w: last(w)[1] is None and not Facts(w).clocks and bool(holders(w, "price", b"late")),
         lambda w: last(w)[3] == b"late" and stamp(w, b"late") > 3590,
+    ],
+    "All or nothing": [
+        lambda w: balances(w) == [b"100", b"0"] and len(replicas(w, "savings", "wallet")) > 3,
+        lambda w: is_interrupted(w) and balances(w) == [b"100", b"0"],
+        lambda w: last(w)[:4] == ("get", None, None, b"100") and not is_locked(w, "wallet"),
+        lambda w: is_interrupted(w) and balances(w) == [b"90", b"10"],
+        lambda w: last(w)[:4] == ("get", None, None, b"90") and not is_locked(w, "wallet"),
+        lambda w: last(w)[:4] == ("get", None, None, b"10"),
     ],
 }
 

@@ -62,6 +62,17 @@ def test_the_function_runs_again_if_a_key_that_it_has_read_changes(client3, size
     assert seen == [before and before * size, b"b" * size] and client3["copy"] == b"b" * size
 
 
+def test_a_function_that_only_reads_does_not_wait_until_its_keys_are_quiet(bank):
+    runs = []
+
+    def audit(tx):
+        runs.append([int(value) for value in tx.get_many(["account:a", "account:b"])])
+        bank.transaction(transfer)
+        return runs[-1]
+
+    assert bank.transaction(audit) == [990, 10] and len(runs) == 2
+
+
 def test_a_timeout_ends_the_repetitions(bank):
     def disturbed(tx):
         transfer(tx)

@@ -29,7 +29,7 @@ const WORK = [0, 1, 3, 6, 12, 25, 50, 100, 200]; // operations per second
 const FRAME_MS = 10; // of each frame, for the simulation
 const LOOK_MS = 100; // between two updates of the text
 const EVENTS = 2000; // between two looks at the clock
-const ASKS = ['put', 'get', 'delete'];
+const ASKS = ['put', 'get', 'delete', 'transfer'];
 
 let core, cluster, picture, timeline;
 let state; // of the cluster, see csrc/page/scene.h
@@ -283,7 +283,7 @@ function showGuide() {
 
 function showKey() {
   const { replicas, settled } = state.key;
-  const items = replicas.map(({ node, value, newest }) => {
+  const items = replicas.map(({ node, value, newest, locked }) => {
     const item = document.createElement('li'),
       words = document.createElement('b');
     const small = document.createElement('small'),
@@ -291,7 +291,7 @@ function showKey() {
     const old = !newest && settled;
     words.textContent = value ?? '–';
     const late = !settled ? ', waiting' : value === null ? ', missing' : ', old';
-    const mark = isDown ? ', down' : newest ? '' : late;
+    const mark = isDown ? ', down' : locked ? ', locked' : newest ? '' : late;
     small.textContent = cluster.nodes[node] + mark;
     item.className = `${old ? 'old' : ''} ${isDown ? 'down' : ''}`;
     item.append(words, small);

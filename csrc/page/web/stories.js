@@ -143,4 +143,47 @@ export const STORIES = [
       },
     ],
   },
+  {
+    title: 'All or nothing',
+    key: 'savings',
+    speed: 0.5,
+    link: link(
+      [0.3, 'put,savings,100,all'],
+      [0.3, 'put,wallet,0,all'],
+      [1.5, 'transfer,savings,wallet,10,5'],
+      [2.3, 'kill,5'],
+      [3.5, 'get,savings,one'],
+      [8, 'start,5'],
+      [10, 'transfer,savings,wallet,10,5'],
+      [11.7, 'kill,5'],
+      [13, 'get,savings,one'],
+      [16, 'get,wallet,one'],
+    ),
+    chapters: [
+      {
+        until: 1.3,
+        text: 'You have 100 in savings and 0 in wallet. The two keys are on different sets of nodes.',
+      },
+      {
+        until: 3.3,
+        text: 'You transfer 10. n5 coordinates: it locks both keys, and then it is killed. You cannot know whether the money has moved.',
+      },
+      {
+        until: 7.5,
+        text: 'You read savings. The other nodes find the lock and no decision, so they decide “aborted” and unlock. You read 100: nothing has moved.',
+      },
+      {
+        until: 12.8,
+        text: 'n5 is back, and you try again. This time n5 is killed after it has sent the decision “committed” to other nodes. Both keys are still locked.',
+      },
+      {
+        until: 15.5,
+        text: 'You read savings. The others find the decision, which has the new values, and finish the transfer. You read 90.',
+      },
+      {
+        until: 18,
+        text: 'You read wallet: 10. Whenever the coordinator dies, both keys change or neither does.',
+      },
+    ],
+  },
 ];

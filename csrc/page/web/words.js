@@ -387,6 +387,8 @@ export function told({ verb: name, args, made }, ring) {
       return [`You read ${args[0]} at level “${second}”${through(third)}`, 'you'];
     case 'delete':
       return [`You delete ${args[0]} at level “${second}”${through(third)}`, 'you'];
+    case 'transfer':
+      return [`You transfer ${third} from ${args[0]} to ${second}${through(args[3])}`, 'you'];
     default:
       return null;
   }
@@ -398,9 +400,10 @@ export function answer(ring, { op, err, outcome, value, detail, nodes, us }) {
     took = duration(us);
   if (err === 'NOT_FOUND') return { text: `There is no such key. (${took})`, good: true };
   if (err) {
-    const done = { put: 'written', get: 'read', delete: 'deleted' }[op];
+    const done = { put: 'written', get: 'read', delete: 'deleted', transaction: 'transferred' }[op];
     return { text: `${outcome === 3 ? 'Perhaps' : 'Not'} ${done}: ${detail}`, good: false };
   }
+  if (op === 'transaction') return { text: `Transferred in ${took}.`, good: true };
   if (op === 'get') return { text: `Read “${value}” from ${names} in ${took}.`, good: true };
   return { text: `${op === 'put' ? 'Written' : 'Deleted'} on ${names} in ${took}.`, good: true };
 }
