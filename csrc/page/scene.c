@@ -9,7 +9,6 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "base/map.h"
-#include "replica/steps.h"
 #include "ring/map_change.h"
 
 #define FIRST_CLIENT 1000u  /* clients are numbered from here */
@@ -529,15 +528,10 @@ static void on_held(void *user, size_t key, int err, const dkv_record *record) {
     held_value *held = user;
     if (err) return;
     held->version = record->version;
-    held->has_value = record->kind != DKV_KIND_TOMBSTONE;
-    dkv_slice value = record->value;
-    dkv_state before;
-    held->is_locked = dkv_locked_state(record, &before);
-    if (held->is_locked) {
-        held->has_value = before.is_present;
-        value = before.bytes;
-    }
-    if (held->has_value && dkv_buf_append(&held->value, value)) held->has_value = false;
+    dkv_record shown = *record;
+    held->is_locked = dkv_record_unwrap_lock(&shown);
+    held->has_value = shown.kind != DKV_KIND_TOMBSTONE;
+    if (held->has_value && dkv_buf_append(&held->value, shown.value)) held->has_value = false;
 }
 
 static void say_key(dkv_scene *s) {

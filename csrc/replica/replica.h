@@ -172,4 +172,8 @@ dkv_replica_counts dkv_replica_counts_get(const dkv_replica *replica);
 
 void dkv_replica_heal_status(const dkv_replica *replica, dkv_heal_status *out);
 
+/* Whether the record is the lock of a transaction. If so, it gets the state that the key had when
+ * it was locked. */
+bool dkv_record_unwrap_lock(dkv_record *record);
+
 #endif

@@ -121,10 +121,13 @@ static bool read_lock(uint32_t type, dkv_slice bytes, dkv_step *out) {
     return read_state(after(bytes, LOCK_HEAD), &out->state);
 }
 
-bool dkv_locked_state(const dkv_record *record, dkv_state *out) {
+bool dkv_record_unwrap_lock(dkv_record *record) {
     dkv_step lock;
     if (!read_lock(record->type, record->value, &lock)) return false;
-    *out = lock.state;
+    record->kind = lock.state.is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
+    record->type = lock.state.type;
+    record->expires_ms = lock.state.end;
+    record->value = lock.state.bytes;
     return true;
 }
 

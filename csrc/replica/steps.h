@@ -97,9 +97,6 @@ bool dkv_key_changes_next(dkv_slice *changes, dkv_key_change *out);
 
 void dkv_decision_key(dkv_version id, uint8_t out[DKV_DECISION_KEY_BYTES]);
 
-/* Whether the record is a lock. If so, *out is what the key held when it was locked. */
-bool dkv_locked_state(const dkv_record *record, dkv_state *out);
-
 /* The attempt to which a lock or a commit belongs; none for other records. */
 dkv_version dkv_unfinished_id(const dkv_record *record);
 

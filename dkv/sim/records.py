@@ -11,7 +11,9 @@ from dkv import _former
 from dkv.version import Version
 
 Outcome = Literal["applied", "not applied", "unknown"]
-Kind = Literal["get", "put", "delete", "increment", "append", "command", "query", "wait"]
+Kind = Literal[
+    "get", "put", "delete", "increment", "append", "command", "query", "wait", "transaction"
+]
 
 
 def _take_number(packed: BytesIO, size: int) -> int:
