@@ -174,7 +174,8 @@ typedef struct permit {
 
 static int forbids(void *user, const dkv_named_key *key) {
     const permit *asked = user;
-    return !dkv_redis_may_in(asked->s, key->database, asked->rights, key->key, asked->why);
+    unsigned rights = key->writes ? asked->rights : asked->rights & ~(unsigned)DKV_REDIS_WRITES;
+    return !dkv_redis_may_in(asked->s, key->database, rights, key->key, asked->why);
 }
 
 static bool may_use_keys(session *s, const dkv_command *row, dkv_args args, char *why) {

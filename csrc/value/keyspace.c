@@ -75,7 +75,9 @@ int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args
         if (!visit_counted(&w, first) && !command->is_script) visit_one(&w, first);
         return w.result;
     }
+    w.named.writes &= command->keys != DKV_KEYS_COPY;
     visit_one(&w, first);
+    w.named.writes = command->writes && !(command->variant & DKV_STORES);
     switch ((dkv_key_places)command->keys) {
     case DKV_KEYS_TWO: visit_one(&w, first + 1); break;
     case DKV_KEYS_REST: visit_range(&w, first + 1, args.n, 1); break;

@@ -17,7 +17,7 @@ enum {
     X("bitcount", bitcount, STRING, -2, 1, ONE, R, 0)                                \
     X("bitfield", bitfield, STRING, -2, 1, ONE, RW, 0)                               \
     X("bitfield_ro", bitfield, STRING, -2, 1, ONE, R, 0)                             \
-    X("bitop", bitop, STRING, -4, 2, REST, RW | SHORT, 0)                            \
+    X("bitop", bitop, STRING, -4, 2, REST, RW | SHORT, DKV_STORES)                   \
     X("bitpos", bitpos, STRING, -3, 1, ONE, R, 0)                                    \
     X("blmove", lmove, LIST, 6, 1, TWO, RW, DKV_HAS_TIMEOUT)                         \
     X("blmpop", lmpop, LIST, -5, 3, COUNTED, RW, DKV_HAS_TIMEOUT)                    \

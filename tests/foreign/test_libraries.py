@@ -167,7 +167,7 @@ def status(app, path):
     return app.test_client().get(path).status_code
 
 
-@pytest.mark.parametrize("strategy", ["fixed-window", "moving-window"])
+@pytest.mark.parametrize("strategy", ["fixed-window", "moving-window", "sliding-window-counter"])
 def test_flask_limiter_shares_a_limit_between_servers(clients, urls, strategy):
     apps = [limited_app(url, strategy) for url in urls]
     found = at_once(lambda app: status(app, "/yearly?user=ann"), apps * 6)

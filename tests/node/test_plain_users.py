@@ -147,6 +147,20 @@ def test_scripts_need_a_right_of_their_own_on_all_ports(secured, ports):
         client.command("eval", source, "1", "app:1")
 
 
+def test_rights_apply_to_each_key_of_a_command_or_a_script(secured):
+    jobs = secured.connect("jobs")
+    wait_until(lambda: jobs("msetnx", "app:1", "1", "app:2", "2") == 1, "a transaction succeeds")
+    call = ("eval", "redis.call('del', KEYS[1]) return redis.call(unpack(ARGV))", "1", "app:2")
+    for command in ("rename app:1 other", "move app:1 1", "bitop or other app:1", "del other"):
+        assert jobs(*command.split()).startswith("NOPERM"), command
+    for command in ("rename app:1 other", "move app:1 1", "set other 1"):
+        assert jobs(*call, *command.split()).startswith("NOPERM"), command
+    assert jobs("mget", "app:1", "app:2", "other") == ["1", "2", None]
+    assert jobs("bitop", "or", "app:3", "app:1", "other") == 1  # it only reads the other key
+    assert jobs("copy", "other", "app:3") == 0
+    assert jobs(*call, "rename", "app:1", "app:4") == "OK"
+
+
 def test_a_refused_command_takes_no_allowed_one_with_it(secured):
     reports, alice = secured.connect("reports"), secured.connect()
     wait_until(lambda: reports("hlen", "h") == 0, "a read succeeds")
@@ -172,6 +186,9 @@ def test_a_forbidden_command_discards_its_transaction(secured):
         "hset other f v",
         "mset app:2 1 other 1",
         "del app:2 other",
+        "rename app:2 other",
+        "copy app:2 app:3 db 1",
+        "zunionstore app:2 2 app:3 other",
         "keys *",
         "scan 0 match other*",
         "flushdb",

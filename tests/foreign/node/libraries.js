@@ -67,8 +67,12 @@ async function redlock(Redlock, release, refusal) {
   const second = await patient(b).acquire(['lock'], HOUR_MS);
   await assert.rejects(first[release](), { name: refusal });
   assert.equal(await c.get('lock'), second.value);
+  await assert.rejects(impatient(a).acquire(['other', 'lock'], HOUR_MS), { name: refusal });
   await second[release]();
-  assert.equal(await c.exists('lock'), 0);
+  const both = await impatient(a).acquire(['other', 'lock'], HOUR_MS);
+  assert.equal(await c.exists('other', 'lock'), 2);
+  await both[release]();
+  assert.equal(await c.exists('other', 'lock'), 0);
 }
 
 const checks = {
