@@ -72,8 +72,7 @@ static void seeds(void) {
         "\10MULTI\nSET a 1\nINCR a\nEXEC\nCOMMAND GETKEYS mset a 1\nINFO memory\nCLIENT LIST\n",
         "\11*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*3\r\n$3\r\nSET\r\n$1048577\r\nab",
         "\12SCRIPT LOAD 'return 1'\nCONFIG GET *\nAUTH a b\nTIME\nSELECT 0\nPOST / HTTP/1.1\n",
-        "\13SET a 1\nRENAME a b\nMOVE b 1\nWATCH a b\nMULTI\nSELECT 1\nCOPY b c\nBLPOP l m "
-        "0\nEXEC\n",
+        "\13SET a 1\nMOVE a 1\nWATCH a b\nMULTI\nSELECT 1\nCOPY a c\nBLPOP l m 0\nEXEC\n",
         "\14INCR a\nEVAL 'return redis.call(\"incr\", \"b\")' 1 a\nINCR a\nMSETNX b 1 c 2\n",
         "\16SUBSCRIBE a b\nPING\nGET a\nPSUBSCRIBE *\nUNSUBSCRIBE\nPUNSUBSCRIBE *\nPUBLISH a x\n",
         "\17HELLO 3\nSSUBSCRIBE a\nMULTI\nSPUBLISH a x\nINCR a\nEXEC\nPUBSUB "
