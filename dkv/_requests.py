@@ -22,6 +22,7 @@ Conditions: TypeAlias = tuple[tuple[int, bytes, bytes, Watch], ...]
 """Each has a kind, a key, and its operands; see dkv_expectation in csrc/model/transaction.h."""
 
 _SCRIPTS = (b"eval", b"eval_ro")
+_NEEDS_TRANSACTION = "a command touches a second key"  # see csrc/value/request.h
 
 
 class Proposal(NamedTuple):
@@ -59,7 +60,7 @@ def checked(key: bytes, answer: Any) -> Any:
     reason = answer.message.removeprefix("ERR ")
     if isinstance(answer, WrongTypeError):
         reason = "its value has another type than the command needs (WRONGTYPE)"
-    answer.message = f"key {key_text(key)}: {reason}"
+    answer.message = f"key {key_text(key)}: {reason}" if key else reason
     answer.outcome = "not applied"
     raise answer
 
@@ -81,15 +82,21 @@ async def run(
 ) -> Any:
     """The work of `Client.command`."""
     command = [argument(word) for word in words]
-    key = key_of(command)
     places, _ = _net.command_keys([command], client.database)
-    if len(set(places)) > 1:
-        call = client._transaction(Proposal([command]), write, timeout)
-    else:
-        call = client._commands(key, [command], NO_WATCH, write, timeout)
-    (answer,), _ = await driver.result(call)
+    declares_none = not places and command[0].lower() in _SCRIPTS
+    key = b"" if declares_none else key_of(command)
+    answers = None
+    if len(set(places)) <= 1 and not declares_none:
+        try:
+            call = client._commands(key, [command], NO_WATCH, write, timeout)
+            answers, _ = await driver.result(call)
+        except InvalidArgumentError as error:
+            if error.outcome == "unknown" or _NEEDS_TRANSACTION not in error.message:
+                raise
+    if answers is None:
+        answers, _ = await driver.result(client._transaction(Proposal([command]), write, timeout))
     try:
-        return checked(key, answer)
+        return checked(key, answers[0])
     except Error as error:
         if command[0].lower() == b"eval":
             error.outcome = "unknown"  # the writes of a script before its error stay

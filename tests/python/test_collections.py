@@ -285,6 +285,14 @@ def test_an_item_that_the_codec_cannot_read_is_named_if_it_was_removed(client3):
 # ---- commands ----
 
 
+def test_commands_and_scripts_reach_several_keys(client3):
+    moves = "redis.call('rpush', ARGV[1], 'x') return redis.call('rpoplpush', ARGV[1], ARGV[2])"
+    assert client3.command("EVAL", moves, 1, "from", "from", "to") == b"x"
+    assert client3.command("EVAL", moves, 0, "from", "to") == b"x"
+    assert client3.command("RENAME", "to", "new") == "OK"
+    assert client3.command("EXISTS", "from", "to") == 0 and len(client3.list("new")) == 2
+
+
 def test_commands_take_and_return_python_objects(client3):
     assert client3.command("HINCRBY", "user:42", "visits", 1) == 1
     assert client3.command("hgetall", b"user:42") == {b"visits": b"1"}
@@ -295,7 +303,7 @@ def test_commands_take_and_return_python_objects(client3):
     for words, said in (
         (("FLUSHALL",), "no command 'FLUSHALL' for keys"),
         (("HLEN",), "needs a key"),
-        (("EVAL", "return 1", 0, "argument"), "needs a key"),
+        (("EVAL", "return nothing", 0, "argument"), "^user_script:1"),
         (("HGET", "user:42"), "wrong number of arguments"),
         (("INCR", "key"), "not an integer"),
     ):
