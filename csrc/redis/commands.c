@@ -25,7 +25,7 @@ enum {
 };
 
 /* Those with a key_step also have a row in value/table.c, which serves if they name only one key,
- * and in transactions. If another one has a row, that serves between MULTI and EXEC. */
+ * and in transactions. */
 static const dkv_redis_own owns[] = {
     {"auth", dkv_redis_auth, -2, 0, STRANGERS | BARRIER},
     {"client", dkv_redis_client, -2, 0, 0},
@@ -124,9 +124,6 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
         found.row = row_of_script(found.own);
         found.own = NULL;
     }
-    bool blocks = found.own && found.row && !found.own->key_step;
-    if (blocks && !s->queue.is_open && !s->exec) return found;
-    if (blocks) found.own = NULL;
     if (found.row) find_keys(s, &found);
     return found;
 }

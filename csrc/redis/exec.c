@@ -200,7 +200,7 @@ void dkv_redis_exec_end(session *s) {
 bool dkv_redis_exec_step(session *s) {
     dkv_redis_exec *exec = s->exec;
     if (!exec->has_head) return begin_head(s);
-    if (sends_first(exec) && s->in_flight) return false;
+    if (sends_first(exec) && dkv_redis_has_due(s)) return false;
     if (exec->left.len && !exec->is_cancelled) return begin_next(s);
     dkv_redis_exec_end(s);
     return true;
