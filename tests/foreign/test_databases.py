@@ -145,7 +145,7 @@ def test_select_applies_to_the_commands_after_it(emptied):
     ]
 
 
-def test_select_works_between_multi_and_exec_but_not_after_watch(emptied):
+def test_select_works_between_multi_and_exec_also_after_watch(emptied):
     with connect(emptied, 2) as client:
         pipeline = client.pipeline()
         pipeline.incr("k").execute_command("select", 4).incr("k", 5).execute_command("select", 2)
@@ -157,8 +157,7 @@ def test_select_works_between_multi_and_exec_but_not_after_watch(emptied):
         assert pipeline.incr("k").execute() == [3]
         pipeline.watch("k")
         pipeline.multi()
-        with pytest.raises(redis.ResponseError, match="only commands for the watched key"):
-            pipeline.execute_command("select", 4).incr("k").execute()
+        assert pipeline.execute_command("select", 4).incr("k").execute()[1] == 7
 
 
 # ---- gRPC ----

@@ -103,8 +103,9 @@ def test_bad_commands_change_nothing(kv, d, request_of, error_of):
     request = request_of(b"bad", [b"SET", b"a"])
     request.commands.add()
     assert error_of(kv.Command, request)[1].code == INVALID
-    other = d.CommandRequest(key=b"bad", commands=[d.Command(arguments=[b"SET", b"other", b"a"])])
-    assert kv.Command(other).answers[0].error
+    other = request_of(b"bad", [b"SET", b"a"])
+    other.commands.add(arguments=[b"SET", b"other", b"a"])
+    assert error_of(kv.Command, other)[1].code == INVALID
     assert kv.Command(request_of(b"bad", [b"EXISTS"])).answers[0].integer == 0
 
 

@@ -176,6 +176,8 @@ def test_flask_limiter_shares_a_limit_between_servers(clients, urls, strategy):
     assert [clients[1].ttl(key) > HOUR_S for key in clients[0].keys("*")] == [True, True]
     wait_until(lambda: status(apps[0], "/often?user=ann") == 429, "the limit is reached")
     wait_until(lambda: status(apps[1], "/often?user=ann") == 200, "the window has passed")
+    apps[2].limiter.reset()
+    assert status(apps[0], "/yearly?user=ann") == 200
 
 
 def test_flask_caching_clears_more_than_1000_keys(clients, urls):
