@@ -13,6 +13,7 @@
 /* What this node has granted to one peer. */
 typedef struct dkv_grant {
     int64_t until_ns;
+    bool is_assumed;     /* the lease comes from rule 12 alone */
     uint64_t terms;      /* that have ended in this run */
     uint64_t revocation; /* the id of REVOKE; 0: the latest lease was not revoked */
     bool is_told;        /* REVOKE was sent on the present link */
@@ -41,8 +42,18 @@ static bool may_have_holders(const dkv_replica *replica) {
 void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at) {
     if (!may_have_holders(replica) || DKV_PLANTED(FORGET_GRANTS)) return;
     for (uint16_t m = 0; m < replica->grants.n; m++) {
-        replica->grants.to[m].until_ns = at->now_ns + dkv_ns_of_ms(DKV_GRANT_MS);
+        grant *g = &replica->grants.to[m];
+        g->is_assumed = !g->until_ns;
+        g->until_ns = at->now_ns + dkv_ns_of_ms(DKV_GRANT_MS);
     }
+}
+
+static bool may_hold(const dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    const grant *g = &replica->grants.to[peer];
+    const dkv_trust *trust = replica->options.trust;
+    if (at->now_ns >= g->until_ns) return false;
+    bool is_first_run = !trust->restarted && !trust->replacement && trust->vouches[peer];
+    return !g->is_assumed || !is_first_run;
 }
 
 /* ---- writes ---- */
@@ -85,7 +96,8 @@ static int64_t await_holders(dkv_replica *replica, const dkv_moment *at, const r
     int64_t next_ns = INT64_MAX, patient_ns = held_ns + dkv_ns_of_ms(DKV_REVOKE_MS);
     for (unsigned i = 0; i < sent->n; i++) {
         const grant *g = &replica->grants.to[sent->list[i]];
-        if (!lacks(sent, i) || dkv_replica_is_own(sent, i) || at->now_ns >= g->until_ns) continue;
+        if (!lacks(sent, i) || dkv_replica_is_own(sent, i)) continue;
+        if (!may_hold(replica, at, sent->list[i])) continue;
         bool is_patient = sent->progress[i] == ASKED && at->now_ns < patient_ns;
         if (!is_patient) revoke(replica, at, sent->list[i]);
         int64_t due_ns = is_patient ? patient_ns : g->until_ns;
@@ -146,6 +158,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, dkv_link link, ui
     if (may_grant(replica, at, peer, asked->lease.epoch)) {
         g->until_ns = at->now_ns + dkv_ns_of_ms(DKV_GRANT_MS);
         g->revocation = 0;
+        g->is_assumed = false;
         uint64_t run = dkv_store_position(replica->options.store).run;
         int64_t share = asked->lease.compares ? dkv_shares_find(shares, asked->lease.last) : -1;
         reply.lease = asked->lease;

@@ -33,7 +33,7 @@
  *     it grants none for a pause, so a slow or dead replica delays writes only once. The pause
  *     doubles if this happens again soon.
  * 12. It forgets its grants in a restart. So after a start it acts as if it had just granted a
- *     lease to every member.
+ *     lease to every member, except those that vouch for the first run of its first store.
  * 13. When a change of the cluster begins, holders may not know the new map, and have no lease from
  *     the new replicas. So until the step has settled (node/steps.c), a replica that reads do not
  *     ask forwards the writes that could be confirmed without a holder.

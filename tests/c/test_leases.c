@@ -13,12 +13,10 @@ static int64_t share_of(const char *key) {
     return dkv_shares_find(&dkv_node_placement(nodes[owner].node)->shares, token);
 }
 
-/* Waits until the nodes no longer assume leases from before their start. */
 static void begin(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     setup_replicas();
     put(owner, "other", "an empty index is never full", DKV_LEVEL_ALL);
-    advance(DKV_GRANT_MS);
     unsigned i = 0;
     do snprintf(absent, sizeof absent, "absent%u", i++);
     while (share_of(absent) != share_of(KEY));
@@ -193,14 +191,18 @@ static void a_slow_holder_rarely_delays_writes(void) {
 }
 
 static void a_grantor_that_restarts_keeps_its_promise(void) {
-    begin();
-    CHECK(miss_often(owner));
-    keep_records_from(owner);
-    kill(second);
-    start(second);
-    CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM)) <= 2 * DKV_REVOKE_MS);
-    expect_found(owner);
-    teardown();
+    for (int wipes = 0; wipes < 2; wipes++) {
+        begin();
+        CHECK(miss_often(owner));
+        kill(second);
+        if (wipes) wipe(second);
+        start(second);
+        advance(20);
+        keep_records_from(owner);
+        CHECK(wait_of(put(second, KEY, "new", DKV_LEVEL_QUORUM)) == DKV_REVOKE_MS);
+        expect_found(owner);
+        teardown();
+    }
 }
 
 static void a_holder_that_leaves_gives_its_leases_back(void) {
@@ -230,7 +232,7 @@ static void a_new_lease_does_not_cover_a_missed_write(void) {
     teardown();
 }
 
-/* The grants are on their way for `ms`, while a write is confirmed. */
+/* The grants are in flight for `ms`, while a write is confirmed. */
 static void delay_grants(unsigned ms) {
     begin();
     CHECK(miss_often(owner));

@@ -2,9 +2,9 @@
 
 import pytest
 import redis
+from processes import wait_until
 
 import dkv
-from processes import wait_until
 
 KEY = "user:42"
 
