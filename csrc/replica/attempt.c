@@ -429,11 +429,16 @@ static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 }
 
 static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    bool may_lock = false;
-    for (size_t i = 0; i < a->n_slots; i++) may_lock |= a->slots[i]->wants_lock;
+    bool may_lock = false, may_yield = false;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        const dkv_slot *slot = a->slots[i];
+        may_lock |= slot->wants_lock;
+        may_yield |= !slot->is_watched && !(slot->wants_lock ? slot->is_locked : slot->is_read);
+    }
     for (size_t i = 0; i < a->n_slots && a->n_in_flight < READS_MAX && !a->setback.slot; i++) {
         dkv_slot *slot = a->slots[i];
         if (slot->step || (slot->wants_lock ? slot->is_locked : slot->is_read)) continue;
+        if (slot->is_watched && may_yield) continue;
         dkv_step_kind kind = slot->wants_lock ? DKV_STEP_LOCK : DKV_STEP_PEEK;
         send(replica, at, slot, (dkv_step){.kind = kind, .age = may_lock ? a->age : 0});
     }

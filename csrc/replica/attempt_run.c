@@ -58,7 +58,7 @@ static void reset(dkv_slot *slot) {
 
 /* ---- conditions ---- */
 
-static const dkv_slot *slot_of(const dkv_transaction *t, const dkv_expectation *condition) {
+static dkv_slot *slot_of(const dkv_transaction *t, const dkv_expectation *condition) {
     const dkv_used_key *key = t->keys;
     while (key->database != condition->database || !dkv_slice_eq(key->key, condition->key)) key++;
     return key->slot;
@@ -77,6 +77,7 @@ static bool holds(const dkv_slot *slot, const dkv_expectation *condition) {
 static bool all_hold(const dkv_transaction *t) {
     for (dkv_slice list = t->asked.conditions; list.len;) {
         dkv_expectation condition = dkv_conditions_next(&list);
+        slot_of(t, &condition)->is_watched |= condition.kind == DKV_EXPECT_WATCH;
         if (!holds(slot_of(t, &condition), &condition)) return false;
     }
     return true;
@@ -185,6 +186,17 @@ static void check_answers(dkv_replica *replica, dkv_transaction *t, dkv_slice li
     }
 }
 
+/* After WATCH, Celery moves a job back into its queue. If that is full, the job must stay. */
+static bool overflows_after_watch(const dkv_transaction *t, dkv_slice answers) {
+    dkv_slice conditions = t->asked.conditions, error = dkv_slice_of(DKV_VALUE_TOO_LARGE);
+    if (!conditions.len || dkv_conditions_next(&conditions).kind != DKV_EXPECT_WATCH) return false;
+    while (answers.len) {
+        dkv_answer answer = dkv_answers_next(&answers);
+        if (answer.kind == DKV_ANSWER_ERROR && dkv_slice_eq(answer.bytes, error)) return true;
+    }
+    return false;
+}
+
 static dkv_value receipt_of(const dkv_transaction *t, dkv_time now) {
     uint64_t ttl_ms = t->asked.ttl_ms ? t->asked.ttl_ms : DKV_RECEIPT_DEFAULT_MS;
     return (dkv_value){.is_present = true,
@@ -243,6 +255,10 @@ static fate apply(dkv_replica *replica, run *r) {
     dkv_transaction *t = r->t;
     size_t n = t->n_keys;
     fate result = run_commands(replica, r);
+    if (result == HAS_RESULT && !t->err &&
+        overflows_after_watch(t, dkv_buf_slice(&r->answers.encoded))) {
+        fail(t, DKV_ERR_INVALID, "a value would exceed 1,048,576 bytes; nothing was changed");
+    }
     if (result == HAS_RESULT && !t->err && t->asked.is_strict) {
         check_answers(replica, t, dkv_buf_slice(&r->answers.encoded));
     }

@@ -26,7 +26,8 @@
  *    was written after the fence, a commit may have been forgotten: the outcome is unknown.
  * 10. An attempt that holds locks waits for younger ones, and yields to older ones. Then it tries
  *    again with the same age, and first waits for its keys without a lock. So there is no deadlock.
- *    One whose checks keep failing locks all its keys.
+ *    One whose checks keep failing locks all its keys. Watched keys are locked last: unlocking
+ * gives a key a new version, so the next attempt would find that it has changed.
  * 11. Transactions meet at the first replica of their first key in ring order. Those that wait in
  *    the same *line* there share an attempt, in which they run one after the other.
  * 12. A receipt is one more key of the transaction, in the reserved database.
@@ -62,6 +63,7 @@ typedef struct dkv_slot {
     dkv_slice key; /* stored after the struct */
     dkv_key_hash hash;
     dkv_step_kind step; /* that is in flight */
+    bool is_watched;    /* by a member */
     bool wants_lock;
     bool is_locked; /* or may be */
     bool is_read;   /* `found` is valid */

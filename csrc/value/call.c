@@ -55,9 +55,8 @@ bool dkv_fail_memory(dkv_call *call) {
 }
 
 bool dkv_fail_size(dkv_call *call) {
-    char limit[DKV_COUNT_TEXT];
-    return dkv_fail(call, "ERR the value would exceed the maximum allowed size of %s bytes",
-                    dkv_count_text(DKV_VALUE_MAX, limit));
+    _Static_assert(DKV_VALUE_MAX == 1048576, "the error names the limit");
+    return dkv_fail(call, DKV_VALUE_TOO_LARGE);
 }
 
 bool dkv_fail_answer_size(dkv_call *call) {

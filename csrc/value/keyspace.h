@@ -35,6 +35,8 @@ static inline bool dkv_key_is_valid(dkv_slice key) {
 
 #define DKV_INVALID_KEY "ERR a key must have 1 to 1,024 bytes"
 
+#define DKV_VALUE_TOO_LARGE "ERR the value would exceed the maximum allowed size of 1,048,576 bytes"
+
 /* Reads the number of a database. Returns an error for the client, or NULL. */
 const char *dkv_database_read(dkv_slice text, uint8_t *database);
 

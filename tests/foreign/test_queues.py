@@ -11,6 +11,7 @@ import subprocess
 import sys
 import textwrap
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -150,6 +151,30 @@ def test_a_full_celery_queue_refuses_jobs_and_loses_none(cluster3, client, tmp_p
     assert sorted(noted(tmp_path)) == list(range(int(count)))
 
 
+def test_a_celery_job_that_cannot_return_to_its_full_queue_is_kept(cluster3, client, tmp_path):
+    """A worker that stops puts the jobs back that it has fetched."""
+    printed = Application(cluster3, tmp_path, "import kombu, redis").run(
+        "n1",
+        """
+        with kombu.Connection(URL) as connection, connection.SimpleQueue("jobs") as queue:
+            client, qos = redis.Redis.from_url(URL), queue.channel.qos
+            queue.put("job")
+            tag = queue.get().delivery_tag
+            client.lpush("jobs", "x" * (2**20 - 100))
+            try:
+                qos.restore_by_tag(tag)
+            except redis.ResponseError as error:
+                print(error)
+            client.rpop("jobs")
+            qos.restore_by_tag(tag)
+            job = queue.get(timeout=60)
+            job.ack()
+            print(job.payload)
+        """,
+    )
+    assert printed == ["a value would exceed 1,048,576 bytes; nothing was changed", "job"]
+
+
 # ---- the others ----
 
 
@@ -260,6 +285,22 @@ def test_arq(cluster3, client, tmp_path):
             """,
         )
     assert printed == ["None", "391"]
+
+
+def test_rivals_for_the_queue_break_no_watch_of_a_new_job(cluster3, client):
+    """Otherwise arq would take the job for a duplicate, and drop it."""
+
+    def enqueue(node):
+        with redis.Redis.from_url(f"redis://{cluster3.plain_address(node)}") as own:
+            for i in range(30):
+                with own.pipeline() as pipeline:
+                    pipeline.watch(f"job:{node}:{i}")
+                    pipeline.multi()
+                    pipeline.set(f"job:{node}:{i}", "").zadd("queue", {f"{node}:{i}": i}).execute()
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(enqueue, cluster3.nodes))
+    assert client.zcard("queue") == 90
 
 
 @pytest.mark.parametrize("layer", ["core.RedisChannelLayer", "pubsub.RedisPubSubChannelLayer"])
