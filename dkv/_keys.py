@@ -651,7 +651,8 @@ class Keys(Collections):
         `match` is a pattern for the whole key, as in Redis: * stands for any bytes, ? for one byte,
         [a-c] for one of these, and a backslash escapes the next byte. A prefix is no pattern.
 
-        Every key costs the cluster a read, also those that are left out.
+        Every key with the prefix, or with the fixed beginning of the pattern, costs the cluster a
+        read. Without either, all keys do.
 
         >>> results = client.put_many({"fruit:apple": "red", "fruit:pear": "green", "tree": "oak"})
         >>> sorted(client.keys("fruit:"))

@@ -9,6 +9,7 @@
  *   2       0.2.0     the messages UPGRADE and UPGRADE_REPLY; ClusterMap.feature_level; META 4;
  *                     the message MISSED
  *                     FetchReply.is_behind
+ *                     key lists in catalogs (store/key_list.h)
  *                     LEASE, REVOKE and their replies; Fetch.is_first; FetchReply.is_final
  *                     maps that declare a member lost while a change runs (dkv_map_lose)
  *                     LEAVING, RETURNED and their replies; Error.restarting (replica/restart.h)

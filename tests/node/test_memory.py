@@ -234,6 +234,17 @@ def test_a_listing_needs_one_connection_for_each_node():
         assert len(list_connections_to(others) - before) <= len(others) + links
 
 
+def test_the_calls_of_a_scan_loop_share_their_connections():
+    with dkv.Cluster(2, 1) as cluster, contextlib.ExitStack() as stack:
+        connection = connect_redis(stack, cluster)
+        lines = stack.enter_context(connection.makefile("rb"))
+        before = list_connections_to([cluster.address("n2")])
+        for _ in range(20):
+            connection.sendall(b"SCAN 0\r\n")
+            assert [lines.readline() for _ in range(4)][3] == b"*0\r\n"
+        assert len(list_connections_to([cluster.address("n2")]) - before) < 10
+
+
 def test_listings_avoid_a_node_that_does_not_answer():
     """Each attempt leaves a connection in the queue of the paused node."""
     with dkv.Cluster(5, 3) as cluster, contextlib.ExitStack() as stack:
