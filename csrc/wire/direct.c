@@ -7,17 +7,19 @@
 #include <stddef.h>
 #include <string.h>
 
+#include "base/err.h"
 #include "wire/frame.h"
 
 typedef enum kind {
     FLAG,   /* varint: a bool */
     SMALL,  /* varint: a uint8_t, at most `max` */
     NUMBER, /* varint: an enum or a uint32_t, at most `max` */
+    ABSENT, /* varint: an int that is NOT_FOUND, as a sint32 */
     LONG,   /* varint: a uint64_t */
     FIXED,  /* fixed64: a uint64_t */
     SLICE,  /* bytes: a dkv_slice, at most `max` bytes long */
     NAMES,  /* string, repeated: one of a dkv_node_names */
-    PART,   /* message without parts, described by `fields`; left out if all of its values are 0 */
+    PART,   /* message described by `fields`; left out if it is empty, and then has no parts */
     BODY,   /* message of a oneof. The enum at `which` has the value `max` if this one is set */
 } kind;
 
@@ -32,7 +34,8 @@ typedef struct field {
 } field;
 
 enum { VARINT = 0, FIXED64 = 1, BYTES = 2 }; /* wire types */
-#define PARTS_MAX 8u                         /* more than one item can have */
+#define ZIGZAG_ABSENT (-2 * DKV_ERR_NOT_FOUND - 1)
+#define PARTS_MAX 8u /* more than one item can have */
 #define WIRE_TYPE(kind) ((kind) <= LONG ? VARINT : (kind) == FIXED ? FIXED64 : BYTES)
 
 /* A row of a table. AT gives the offset of a member. */
@@ -140,22 +143,59 @@ static const field record[] = {
     {0},
 };
 #undef AT
+#define AT(member) offsetof(dkv_fetched, member)
+#define FETCHED_REST                                                              \
+    FIELD(4, FLAG, version_only), FIELD(5, NUMBER, len_bytes, .max = UINT32_MAX), \
+        FIELD(6, FLAG, durable), FIELD(7, FLAG, serves), FIELD(9, LONG, horizon), \
+        FIELD(10, FLAG, is_behind), FIELD(15, FLAG, is_final)
+/* A reply has a record or an error, so each of the two has a table. */
+static const field with_record[] = {
+    FIELD(2, FLAG, in_sync),
+    FIELD(3, PART, record, .fields = record),
+    FETCHED_REST,
+    {0},
+};
+static const field with_error[] = {
+    FIELD(1, ABSENT, err),
+    FIELD(2, FLAG, in_sync),
+    FETCHED_REST,
+    {0},
+};
+#undef AT
 #define AT(member) offsetof(dkv_message, member)
-/* Its values are in the same struct as those of the message around it. */
+/* The values of these two are in the same struct as those of the message around them. */
+static const field fetch[] = {
+    FIELD(1, SLICE, fetch.key, .max = DKV_KEY_MAX),
+    FIELD(4, FLAG, fetch.version_only),
+    FIELD(5, PART, fetch.ballot, .fields = version),
+    FIELD(6, SMALL, fetch.database, .max = DKV_DATABASE_RESERVED),
+    FIELD(15, FLAG, fetch.is_first),
+    {0},
+};
 static const field apply_reply[] = {
     FIELD(3, FLAG, apply_reply.not_in_sync),
     FIELD(4, NUMBER, apply_reply.held, .max = DKV_PROMISED),
     FIELD(5, PART, apply_reply.newer, .fields = version),
     {0},
 };
+#define MESSAGE_REST                                                              \
+    FIELD(28, LONG, horizon), FIELD(29, NUMBER, late, .max = DKV_LATE_CONFIRMED), \
+        FIELD(30, LONG, log_end), FIELD(35, FLAG, is_tentative)
 static const field message_fields[] = {
     FIELD(1, FIXED, id),
     FIELD(6, BODY, apply, .which = AT(kind), .max = DKV_MSG_APPLY, .fields = record),
     FIELD(7, BODY, kind, .which = AT(kind), .max = DKV_MSG_APPLY_REPLY, .fields = apply_reply),
-    FIELD(28, LONG, horizon),
-    FIELD(29, NUMBER, late, .max = DKV_LATE_CONFIRMED),
-    FIELD(30, LONG, log_end),
-    FIELD(35, FLAG, is_tentative),
+    FIELD(8, BODY, kind, .which = AT(kind), .max = DKV_MSG_FETCH, .fields = fetch),
+    FIELD(9, BODY, fetch_reply, .which = AT(kind), .max = DKV_MSG_FETCH_REPLY,
+          .fields = with_record),
+    MESSAGE_REST,
+    {0},
+};
+static const field miss_fields[] = {
+    FIELD(1, FIXED, id),
+    FIELD(9, BODY, fetch_reply, .which = AT(kind), .max = DKV_MSG_FETCH_REPLY,
+          .fields = with_error),
+    MESSAGE_REST,
     {0},
 };
 #undef AT
@@ -188,6 +228,7 @@ static uint8_t *put_slice(uint8_t *to, const field *f, dkv_slice from) {
 static uint64_t number_at(const field *f, const uint8_t *value) {
     if (f->kind == FLAG) return *(const bool *)value;
     if (f->kind == SMALL) return *value;
+    if (f->kind == ABSENT) return ZIGZAG_ABSENT;
     if (f->kind == LONG) return *(const uint64_t *)(const void *)value;
     return *(const uint32_t *)(const void *)value;
 }
@@ -204,6 +245,7 @@ static size_t encoded_len(const field *f, const uint8_t *from, lengths *parts) {
         case FLAG:
         case SMALL:
         case NUMBER:
+        case ABSENT:
         case LONG: {
             uint64_t number = number_at(f, value);
             if (number) len += varint_len(f->key) + varint_len(number);
@@ -242,6 +284,7 @@ static uint8_t *encode(const field *f, const uint8_t *from, const size_t **next,
         case FLAG:
         case SMALL:
         case NUMBER:
+        case ABSENT:
         case LONG: {
             uint64_t number = number_at(f, value);
             if (number) to = dkv_wire_put_varint(dkv_wire_put_varint(to, f->key), number);
@@ -306,8 +349,19 @@ bool dkv_direct_put_reply(dkv_buf *out, uint64_t id, dkv_op op, const dkv_reply 
     return append(out, reply_fields, &(reply_item){id, op, *reply});
 }
 
+static bool put_fetch_reply(dkv_buf *out, const dkv_message *message) {
+    const dkv_fetched *fetched = &message->fetch_reply;
+    if (!dkv_version_is_none(fetched->promised)) return false;
+    if (fetched->err) return fetched->err == DKV_ERR_NOT_FOUND && append(out, miss_fields, message);
+    return !dkv_version_is_none(fetched->record.version) && append(out, message_fields, message);
+}
+
 bool dkv_direct_put_message(dkv_buf *out, const dkv_message *message) {
     if (message->kind == DKV_MSG_APPLY) return append(out, message_fields, message);
+    if (message->kind == DKV_MSG_FETCH_REPLY) return put_fetch_reply(out, message);
+    if (message->kind == DKV_MSG_FETCH) {
+        return message->fetch.key.len && append(out, message_fields, message);
+    }
     if (message->kind != DKV_MSG_APPLY_REPLY) return false;
     bool is_usual =
         !message->apply_reply.err && !message->apply_reply.write_err &&
@@ -357,6 +411,7 @@ static bool take_value(const field *f, dkv_slice *from, uint8_t *to) {
     switch ((kind)f->kind) {
     case FLAG: *(bool *)value = number != 0; return true;
     case SMALL: *(uint8_t *)value = (uint8_t)number; return number <= f->max;
+    case ABSENT: *(int *)value = DKV_ERR_NOT_FOUND; return number == ZIGZAG_ABSENT;
     case LONG: *(uint64_t *)value = number; return true;
     case NUMBER: *(uint32_t *)value = (uint32_t)number; return number <= f->max;
     default: break;
@@ -406,15 +461,20 @@ bool dkv_direct_get_reply(dkv_slice item, uint64_t *id, dkv_reply *out) {
 }
 
 static bool is_valid_record(const dkv_record *r) {
-    return r->key.len > 0 && !dkv_version_is_none(r->version) &&
-           dkv_type_fits(r->type, r->value.len) &&
+    return !dkv_version_is_none(r->version) && dkv_type_fits(r->type, r->value.len) &&
            (r->kind == DKV_KIND_VALUE || (r->value.len == 0 && r->expires_ms == 0 && r->type == 0));
 }
 
 bool dkv_direct_get_message(dkv_slice item, dkv_message *out) {
     *out = (dkv_message){0};
-    if (!decode(message_fields, item, (uint8_t *)out)) return false;
-    if (out->kind == DKV_MSG_APPLY) return is_valid_record(&out->apply);
+    if (!decode(message_fields, item, (uint8_t *)out)) {
+        if (out->kind != DKV_MSG_FETCH_REPLY) return false;
+        *out = (dkv_message){0};
+        return decode(miss_fields, item, (uint8_t *)out) && out->fetch_reply.err;
+    }
+    if (out->kind == DKV_MSG_APPLY) return out->apply.key.len && is_valid_record(&out->apply);
+    if (out->kind == DKV_MSG_FETCH) return out->fetch.key.len;
+    if (out->kind == DKV_MSG_FETCH_REPLY) return is_valid_record(&out->fetch_reply.record);
     bool has_newer = !dkv_version_is_none(out->apply_reply.newer);
     return out->kind == DKV_MSG_APPLY_REPLY && has_newer == (out->apply_reply.held != DKV_HELD);
 }

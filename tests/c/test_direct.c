@@ -77,6 +77,42 @@ static void messages_are_like_protobuf(void) {
     dkv_buf_free(&batch);
 }
 
+static bool is_frequent(const dkv_message *message) {
+    const dkv_fetched *fetched = &message->fetch_reply;
+    if (message->kind == DKV_MSG_FETCH) return message->fetch.key.len > 0;
+    return (!fetched->err || fetched->err == DKV_ERR_NOT_FOUND) &&
+           dkv_version_is_none(fetched->promised);
+}
+
+static void fetches_are_like_protobuf(void) {
+    dkv_buf batch = {0};
+    seed_dice();
+    for (uint64_t run = 0; run < check_runs; run++) {
+        dkv_message message = any_message(run % 2 ? DKV_MSG_FETCH : DKV_MSG_FETCH_REPLY), back;
+        if (run % 4 == 0 && message.fetch_reply.err) message.fetch_reply.err = DKV_ERR_NOT_FOUND;
+        message.log_end = dkv_rand_next(&dice) >> 1;
+        batch.len = 0;
+        CHECK(dkv_direct_put_message(&batch, &message) == is_frequent(&message));
+        if (!batch.len) continue;
+        check_like_protobuf(&batch, &dkv__v1__message__descriptor);
+        CHECK(dkv_direct_get_message(only_item(&batch), &back));
+        CHECK(same_message(&back, &message) && back.log_end == message.log_end);
+    }
+    dkv_buf_free(&batch);
+}
+
+/* Replies with both an error and a record, with neither, and with another error. */
+static void unusual_fetch_replies_are_left_to_protobuf(void) {
+    static const uint8_t both[] = {0x4A, 4, 0x08, 1, 0x1A, 0}, neither[] = {0x4A, 0},
+                         other[] = {0x4A, 2, 0x08, 3}, miss[] = {0x4A, 2, 0x08, 1};
+    dkv_message back;
+    CHECK(!dkv_direct_get_message((dkv_slice){both, sizeof both}, &back));
+    CHECK(!dkv_direct_get_message((dkv_slice){neither, sizeof neither}, &back));
+    CHECK(!dkv_direct_get_message((dkv_slice){other, sizeof other}, &back));
+    CHECK(dkv_direct_get_message((dkv_slice){miss, sizeof miss}, &back));
+    CHECK(back.kind == DKV_MSG_FETCH_REPLY && back.fetch_reply.err == DKV_ERR_NOT_FOUND);
+}
+
 /* Damages a request or a reply in one place. If it is decoded nevertheless, then to the same as by
  * protobuf-c. */
 static void damaged_items_are_decoded_alike(void) {
@@ -110,6 +146,8 @@ static const check_test tests[] = {
     CHECK_TEST(requests_are_like_protobuf),
     CHECK_TEST(replies_are_like_protobuf),
     CHECK_TEST(messages_are_like_protobuf),
+    CHECK_TEST(fetches_are_like_protobuf),
+    CHECK_TEST(unusual_fetch_replies_are_left_to_protobuf),
     CHECK_TEST(damaged_items_are_decoded_alike),
 };
 
