@@ -49,7 +49,8 @@ class Limits(TypedDict, total=False):
     """Bytes per second that are read to find damage: 1 MiB to 1 GiB. Default: 8 MiB."""
     repair: int
     """Bytes per second that a node transfers to repair and to fill replicas while clients are
-    served: 1 MiB to 16 GiB. Default: 8 MiB. A record counts as 4 KiB at least."""
+    served: 1 MiB to 16 GiB. A record counts as 4 KiB at least. Default: 8 to 256 MiB, as much as
+    the latency of the clients allows."""
 
 
 RANGES: dict[str, tuple[int, int]] = {

@@ -41,6 +41,7 @@
     X(FORCE_RELAYED)        /* a replica takes a tentative record despite a recent ballot */       \
     X(WITHDRAW_EARLY)       /* a relay forwards a write that some replicas have taken */           \
     X(COUNT_DECLINED)       /* a relay counts a replica that has declined the record */            \
+    X(RELAY_BLINDLY)        /* a relay takes the version that it has issued for the latest one */  \
     X(TRUST_RELAY)          /* replicas do not compare what a relay has sent them */               \
     X(BLAME_PEERS)          /* a node that was stopped considers its peers dead */                 \
     X(IGNORE_QUEUE)         /* a node with a long queue considers its peers dead */                \

@@ -25,7 +25,7 @@ typedef struct dkv_host_limits {
                                    changes of those that it has */
     uint64_t scrub_bytes_per_s; /* speed of the scrub, see dkv_store_options: 8 MiB */
     uint64_t repair_bytes_per_s; /* records that this node transfers to repair and to fill replicas
-                                    while clients are served: 8 MiB */
+                                    while clients are served; 0: see replica/speed.h */
 } dkv_host_limits;
 
 typedef struct dkv_host_options {

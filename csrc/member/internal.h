@@ -99,6 +99,7 @@ struct dkv_peers {
     unsigned n_unknown;  /* inbound links without HELLO */
     uint64_t map_digest; /* of options.map; kept because computing it for a large map takes long */
     uint64_t links_opened;
+    int64_t hurries_until_ns; /* see dkv_peers_hurry */
     uint64_t durable_changes;
     int64_t next_ns;           /* no timer is due earlier */
     int64_t ticked_ns;         /* the last tick */

@@ -2,12 +2,14 @@
  * connected to each other at once, most connections would take longer than the time limit. Needed
  * peers that were not tried yet come first, then needed peers that are DOWN, then members that a
  * new store must hear from, the nearest in the map first. Only a node that is resuming opens a few
- * more, because its reads wait for the first answer.
+ * more, because its reads wait for the first answer. So does a crowded relay (replica/relay.h),
+ * which opens its links in place of all others.
  *
  * A gRPC connection costs about 2 ms of CPU time, so nodes open links only when they need them. */
 #include "member/internal.h"
 
 #define OPENING_MAX 2u
+#define HURRIED_MAX 16u
 
 typedef enum need { NEED_NOTHING, NEED_LINK, NEED_RETRY, NEED_VOUCHING } need;
 
@@ -36,6 +38,8 @@ static unsigned open_some(dkv_peers *peers, const dkv_moment *at, need reason, u
     bool all = reason == NEED_VOUCHING; /* these peers are not needed otherwise */
     uint32_t i = all ? first : dkv_peers_next_active(peers, first, end);
     unsigned most = peers->resume.asks > OPENING_MAX ? peers->resume.asks : OPENING_MAX;
+    bool hurries = reason == NEED_LINK && at->now_ns < peers->hurries_until_ns;
+    if (hurries && most < HURRIED_MAX) most = HURRIED_MAX;
     while (i < end && opening < most) {
         uint16_t index = (uint16_t)i;
         const peer *p = &peers->all[index];
@@ -56,6 +60,10 @@ static unsigned open_for(dkv_peers *peers, const dkv_moment *at, need reason, un
     uint16_t self = peers->options.self;
     opening = open_some(peers, at, reason, self + 1u, peers->options.map->n_numbers, opening);
     return open_some(peers, at, reason, 0, self, opening);
+}
+
+void dkv_peers_hurry(dkv_peers *peers, const dkv_moment *at) {
+    peers->hurries_until_ns = at->now_ns + dkv_ns_of_ms(peers->options.timing.connect_ms);
 }
 
 void dkv_peers_open_links(dkv_peers *peers, const dkv_moment *at) {

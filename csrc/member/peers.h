@@ -101,6 +101,9 @@ dkv_reach dkv_peers_reach(const dkv_peers *peers, uint16_t peer);
  * state. */
 dkv_reach dkv_peers_want(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 
+/* Many requests are about to want different peers: for `connect_ms`, opens more links at once. */
+void dkv_peers_hurry(dkv_peers *peers, const dkv_moment *at);
+
 /* Keeps the link to `peer` open, and tries the peer again while it is DOWN, until
  * dkv_peers_release. Returns its state. After the release, the link is closed unless a request
  * wants it. */

@@ -8,7 +8,7 @@
  *   1       0.1.0     everything that is not listed below
  *   2       0.2.0     the messages UPGRADE and UPGRADE_REPLY; ClusterMap.feature_level; META 4;
  *                     the message MISSED
- *                     FetchReply.is_behind
+ *                     FetchReply.is_behind; Message.speed
  *                     key lists in catalogs (store/key_list.h)
  *                     LEASE, REVOKE and their replies; Fetch.is_first; FetchReply.is_final
  *                     maps that declare a member lost while a change runs (dkv_map_lose)

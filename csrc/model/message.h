@@ -273,6 +273,7 @@ typedef struct dkv_message {
                         stated. HELLO has its own */
     dkv_late late;   /* APPLY only */
     bool is_tentative; /* APPLY only: see replica/relay.h */
+    uint64_t speed;    /* APPLY and FETCH_REPLY, at feature level 2: see replica/speed.h; 0: none */
     union {
         dkv_hello hello; /* HELLO, HELLO_REPLY */
         struct {

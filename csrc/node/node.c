@@ -99,6 +99,7 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
             .hints_max = options->hints_max,
             .repair_bytes_per_s = options->repair_bytes_per_s,
             .scatters_updates = options->scatters_updates,
+            .is_crowded = options->is_crowded,
         },
         &node->replica);
 }

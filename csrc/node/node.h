@@ -117,11 +117,12 @@ typedef struct dkv_node_options {
     uint64_t seed;
     dkv_timing timing;  /* zeros for the defaults */
     uint32_t hints_max; /* most hints in this node; 0 for the default, see replica/heal.h */
-    uint64_t repair_bytes_per_s; /* speed of repairs while clients are served; 0: the default */
+    uint64_t repair_bytes_per_s; /* speed of repairs while clients are served; 0: it adapts */
     uint8_t feature_level;       /* the highest one that it supports; 0: that of this build */
     bool takes_addresses;        /* those in `map` replace the ones in the store, for good */
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
+    bool is_crowded;       /* for tests: always, also in a small cluster (replica/relay.h) */
     dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
 } dkv_node_options;
 

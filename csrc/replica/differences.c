@@ -202,6 +202,7 @@ void dkv_heal_declared_lost(dkv_heal *heal, const dkv_moment *at, uint16_t peer)
 bool dkv_heal_gives_way(const dkv_heal *heal, const dkv_moment *at) {
     bool peer_serves = heal->peer_served_ns &&
                        at->now_ns < heal->peer_served_ns + dkv_ns_of_ms(DKV_HEAL_SERVES_MS);
+    peer_serves |= at->now_ns < heal->replica->speed.told_until_ns;
     return peer_serves || dkv_replica_serves(heal->replica, at);
 }
 

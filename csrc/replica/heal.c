@@ -365,6 +365,7 @@ static void check_doubts(dkv_heal *heal) {
 }
 
 void dkv_heal_tick(dkv_heal *heal, const dkv_moment *at) {
+    heal->ticked_ns = at->now_ns;
     check_doubts(heal);
     note_replaced(heal);
     check_space(heal, at);
@@ -392,7 +393,7 @@ void dkv_heal_status_get(const dkv_heal *heal, dkv_heal_status *out) {
         .has_caught_up = dkv_heal_has_caught_up(heal),
         .repairs = heal->n_repairs,
         .fetched = heal->fetched,
-        .bytes_per_s = heal->replica->options.repair_bytes_per_s,
+        .bytes_per_s = dkv_replica_repair_speed(heal->replica, heal->ticked_ns),
         .sent = heal->sent,
         .round_ns = INT64_MAX,
     };

@@ -32,8 +32,8 @@
  *    any case. A new replica may need hours to fill, so a former one that is in sync does not
  *    compare their share at all meanwhile. The share stays dirty until the next step of the change.
  * 4. The records in flight are limited in number and bytes. While clients are served, by this node
- *    or by a peer with which it compares, the limit is low, and so is the speed. But see
- *    rule 4 of catch_up.c.
+ *    or by a peer with which it compares, the limit is low, and so is the speed of all
+ *    repairs together (speed.h). But see rule 4 of catch_up.c.
  * 5. No value is transferred to a node whose disk is full, because that would use up the space that
  *    deletions need. Tombstones are. */
 #ifndef DKV_REPLICA_HEAL_H
@@ -42,23 +42,22 @@
 #include "model/effects.h"
 #include "store/store.h"
 
-#define DKV_HINTS_MAX 131072u           /* hints in one node; more become dirty shares */
-#define DKV_HEAL_REPAIRS_MAX 8u         /* repairs running at a time */
-#define DKV_HEAL_TRANSFERS_MAX 4096u    /* records in flight in one repair ... */
-#define DKV_HEAL_TRANSFERS_BUSY 512u    /* ... while clients are served */
-#define DKV_HEAL_BYTES_MAX (4u << 20)   /* bytes of these records, unless it is only one */
-#define DKV_HEAL_BYTES_PER_S (8u << 20) /* of all repairs together, while clients are served */
-#define DKV_HEAL_RECORD_MIN 4096u       /* bytes that a small record counts towards this limit */
-#define DKV_HEAL_SERVES_MS 1000u        /* clients count as served for so long after a request */
-#define DKV_HEAL_YIELD_MS 500u          /* the peer's own repair is over after this silence */
-#define DKV_HEAL_YIELD_MAX_MS 10000u    /* longest time to wait for a peer that keeps asking */
-#define DKV_HEAL_STALL_MS 30000u        /* a repair without any answer for so long is abandoned */
-#define DKV_HEAL_RELAYED_MS 30000u      /* until shares with relayed writes are compared */
-#define DKV_HEAL_TELL_MS 250u           /* until others hear what a DOWN peer has missed ... */
-#define DKV_HEAL_RETELL_MS 5000u        /* ... and until they hear it again */
-#define DKV_HEAL_COMPARE_MS 5000u    /* least time between two rounds that others have asked for */
-#define DKV_HEAL_RETRY_MS 1000u      /* pause after a failed repair, doubled each time ... */
-#define DKV_HEAL_RETRY_MAX_MS 30000u /* ... up to this */
+#define DKV_HINTS_MAX 131072u         /* hints in one node; more become dirty shares */
+#define DKV_HEAL_REPAIRS_MAX 8u       /* repairs running at a time */
+#define DKV_HEAL_TRANSFERS_MAX 4096u  /* records in flight in one repair ... */
+#define DKV_HEAL_TRANSFERS_BUSY 512u  /* ... while clients are served */
+#define DKV_HEAL_BYTES_MAX (4u << 20) /* bytes of these records, unless it is only one */
+#define DKV_HEAL_RECORD_MIN 4096u     /* bytes that a small record counts towards the speed */
+#define DKV_HEAL_SERVES_MS 1000u      /* clients count as served for so long after a request */
+#define DKV_HEAL_YIELD_MS 500u        /* the peer's own repair is over after this silence */
+#define DKV_HEAL_YIELD_MAX_MS 10000u  /* longest time to wait for a peer that keeps asking */
+#define DKV_HEAL_STALL_MS 30000u      /* a repair without any answer for so long is abandoned */
+#define DKV_HEAL_RELAYED_MS 30000u    /* until shares with relayed writes are compared */
+#define DKV_HEAL_TELL_MS 250u         /* until others hear what a DOWN peer has missed ... */
+#define DKV_HEAL_RETELL_MS 5000u      /* ... and until they hear it again */
+#define DKV_HEAL_COMPARE_MS 5000u     /* least time between two rounds that others have asked for */
+#define DKV_HEAL_RETRY_MS 1000u       /* pause after a failed repair, doubled each time ... */
+#define DKV_HEAL_RETRY_MAX_MS 30000u  /* ... up to this */
 
 struct dkv_replica;
 struct task;

@@ -89,6 +89,7 @@ struct dkv_heal {
     int slots;              /* repairs that this tick may still start or connect for */
     uint16_t turn;          /* the member that is checked first, so that none waits for ever */
     int64_t next_ns;        /* no timer is due earlier */
+    int64_t ticked_ns;      /* the last tick */
     int64_t compared_ns;    /* the last call of dkv_heal_compare that had an effect */
     uint64_t fetched, sent;
     int64_t peer_served_ns; /* when any peer has last reported clients; all repairs give way then */

@@ -19,7 +19,7 @@
  * - restart.h: planned restarts; retry.c: requests that wait for one
  * - serve.c: peers' requests
  * - horizon.h: what they do with records of keys whose deletion was forgotten
- * - heal.h: healing, which has its own internal header
+ * - heal.h: healing, which has its own internal header; speed.h: how fast it may be
  * - requests.c: what all of them use */
 #ifndef DKV_REPLICA_INTERNAL_H
 #define DKV_REPLICA_INTERNAL_H
@@ -34,6 +34,7 @@
 #include "replica/lender.h"
 #include "replica/promises.h"
 #include "replica/replica.h"
+#include "replica/speed.h"
 #include "store/origins.h"
 
 #define CANCELLED_MAX 1024u
@@ -48,6 +49,7 @@ typedef struct dkv_callee {
 typedef struct reply_to {
     dkv_link link;
     uint64_t id;
+    int64_t begun_ns;          /* when the request has arrived; 0: no client waits for it */
     struct dkv_query *query;   /* not NULL: the reply first becomes the answers to its commands */
     struct dkv_waited *waited; /* not NULL: the reply goes to the waits for this key instead */
     dkv_callee *callee;        /* not NULL: the reply goes there instead */
@@ -127,6 +129,7 @@ struct dkv_replica {
     dkv_rand rand;
     dkv_rand commands_rand; /* for dkv_context; clients see these numbers */
     int64_t served_ns;      /* when a client last asked this node, as far as it can tell */
+    dkv_speed speed;
 };
 
 /* Something that waits for an event. Its id is both its store cookie and the id of its messages. */
@@ -209,7 +212,7 @@ typedef struct request {
     dkv_op op;
     dkv_level level;
     uint8_t phase; /* write_phase or read_phase */
-    bool in_bulk;  /* see dkv_request; only at feature level 2 */
+    bool in_bulk;  /* see dkv_request and relay.h */
     int64_t deadline_ns;
     int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
     dkv_key_hash hash;
@@ -492,6 +495,10 @@ dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc af
  * computes from them when its keys expire, so none are lent by a clock that may be wrong. */
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at);
 
+/* The speed of repairs while clients are served, and the one that this node states (speed.h). */
+uint64_t dkv_replica_repair_speed(const dkv_replica *replica, int64_t now_ns);
+uint64_t dkv_replica_stated_speed(const dkv_replica *replica, const dkv_moment *at);
+
 /* Finds the replicas of the request, and how many of them must answer for its level. */
 void dkv_replica_place_request(const dkv_replica *replica, request *r);
 
@@ -580,6 +587,10 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
                          const dkv_reply *reply);
 
 /* ---- write_end.c ---- */
+
+/* The error for the client when a replica has answered with `err`. An error that replicas never
+ * give for a write (NOT_FOUND, for example) would mislead the client. */
+int dkv_write_client_err(int err);
 
 void dkv_write_del(write_request *w);
 

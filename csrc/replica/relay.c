@@ -2,9 +2,11 @@
 
 #include "base/err.h"
 
-#define ORIGINS_MAX 1024u /* that a relay lets pass although its own store does not know them */
-#define RECENT_MS 10000u  /* rule 1: far longer than a round, far shorter than tombstones last */
-#define ISSUED_MAX 16384u /* bytes; longer values cost more than their messages */
+#define ORIGINS_MAX 1024u  /* that a relay lets pass although its own store does not know them */
+#define RECENT_MS 10000u   /* rule 1: far longer than a round, far shorter than tombstones last */
+#define ISSUED_MAX 16384u  /* bytes; longer values cost more than their messages */
+#define CROWD_MEMBERS 20u  /* a crowded node has more members in its map ... */
+#define CROWD_REQUESTS 32u /* ... and more requests in flight */
 
 /* Whether a replica need not check the origin of the chosen version; see BROUGHT_MAX in write.c. */
 static bool admits_origin(dkv_replica *replica, uint64_t origin) {
@@ -14,11 +16,22 @@ static bool admits_origin(dkv_replica *replica, uint64_t origin) {
             !dkv_origins_intern(&replica->relayed, origin, &number));
 }
 
+bool dkv_relay_is_crowded(const dkv_replica *replica) {
+    return replica->options.is_crowded ||
+           (replica->options.placement->map->n_members > CROWD_MEMBERS &&
+            replica->counts.requests > CROWD_REQUESTS);
+}
+
 bool dkv_relay_may(dkv_replica *replica, write_request *w) {
     const quota *q = w->r.quotas;
-    if (w->resent || w->copies || q->needs < q->n || !replica->ready) return false;
+    if (w->resent || w->copies || q->needs < q->n) return false;
     if (!dkv_version_is_none(w->chosen)) return admits_origin(replica, w->chosen.origin);
     return w->r.in_bulk && q->n > 1 && w->value.len <= ISSUED_MAX && !dkv_write_keep_value(w);
+}
+
+bool dkv_relay_is_tentative(const dkv_replica *replica, const write_request *w) {
+    return w->r.own_place < 0 && dkv_version_is_none(w->chosen) &&
+           replica->options.features->level >= 2;
 }
 
 bool dkv_relay_declines(const dkv_replica *replica, const dkv_message *message) {

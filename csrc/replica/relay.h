@@ -17,7 +17,14 @@
  * 2. If all replicas have declined, nothing was written. The relay drops the version and forwards
  *    the write.
  * 3. If any replica gives another answer, the version may be stored. Then the write keeps it, and
- *    those that have declined get the record again, not as a tentative one. */
+ *    those that have declined get the record again, not as a tentative one.
+ *
+ * A relay needs a link to each member. Forwarded writes need one from each member to each other
+ * one, and a link costs some milliseconds of CPU time. So a hundred nodes without links cannot take
+ * a thousand forwarded writes in time, if they share a machine. Therefore a node of a large cluster
+ * with many requests in flight is *crowded*. All writes of its clients are `in_bulk`, writes wait
+ * for its links, and it opens these faster. It issues versions at feature level 1 too, which a new
+ * cluster has until all its nodes have met; then its records are not tentative. */
 #ifndef DKV_REPLICA_RELAY_H
 #define DKV_REPLICA_RELAY_H
 
@@ -25,8 +32,13 @@
 
 #define DKV_RELAY_DECLINED DKV_ERR_PRECONDITION /* the error of an APPLY_REPLY by rule 1 */
 
+bool dkv_relay_is_crowded(const dkv_replica *replica);
+
 /* Whether this node may be the relay of the write, provided that all replicas can take it. */
 bool dkv_relay_may(dkv_replica *replica, write_request *w);
+
+/* Whether the first record of the write is tentative. */
+bool dkv_relay_is_tentative(const dkv_replica *replica, const write_request *w);
 
 /* Rule 1, for an APPLY. */
 bool dkv_relay_declines(const dkv_replica *replica, const dkv_message *message);

@@ -544,7 +544,8 @@ static bool has_budget(dkv_heal *heal, const dkv_moment *at) {
         uint64_t late_us = (uint64_t)(at->now_ns - heal->window_end_ns) / 1000;
         uint64_t us = WINDOW_MS * 1000 + (late_us < WINDOW_MS * 1000 ? late_us : 0);
         if (heal->budget > 0) heal->budget = 0;
-        heal->budget += (int64_t)(heal->replica->options.repair_bytes_per_s * us / 1000000);
+        uint64_t bytes_per_s = dkv_replica_repair_speed(heal->replica, at->now_ns);
+        heal->budget += (int64_t)(bytes_per_s * us / 1000000);
         heal->window_end_ns = at->now_ns + dkv_ns_of_ms(WINDOW_MS);
     }
     return heal->budget > 0;
@@ -643,6 +644,7 @@ static bool transfer_begin(repair *rep, const dkv_moment *at) {
     rep->transfers_len--;
     rep->transfers_in_flight++;
     rep->bytes_in_flight += w->transfer.len_bytes;
+    dkv_speed_note_move(&replica_of(rep)->speed, at->now_ns);
     bool is_small = w->transfer.len_bytes < DKV_HEAL_RECORD_MIN;
     if (gives_way(rep, at)) {
         rep->heal->budget -= is_small ? DKV_HEAL_RECORD_MIN : w->transfer.len_bytes;
@@ -697,6 +699,7 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
     dkv_store_applied applied;
     int err = message->fetch_reply.err;
     note_serves(rep, at, message->fetch_reply.serves);
+    dkv_speed_note_told(&replica_of(rep)->speed, at->now_ns, rep->peer, message->speed);
     if (!err && dkv_key_hash_cmp(dkv_record_hash(record), w->transfer.hash)) {
         err = DKV_ERR_PROTOCOL;
     }

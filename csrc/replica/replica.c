@@ -10,6 +10,7 @@
 #include "replica/heal.h"
 #include "replica/internal.h"
 #include "replica/leases.h"
+#include "replica/relay.h"
 #include "replica/restart.h"
 #include "replica/transaction.h"
 #include "replica/waits.h"
@@ -27,7 +28,6 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     dkv_replica *replica = calloc(1, sizeof *replica);
     if (!replica) return DKV_ERR_NO_MEMORY;
     replica->options = *options;
-    if (!options->repair_bytes_per_s) replica->options.repair_bytes_per_s = DKV_HEAL_BYTES_PER_S;
     replica->rand.state = options->seed;
     replica->commands_rand.state = dkv_checksum(dkv_slice_of("commands"), options->seed);
     replica->answer_self = answer_self;
@@ -126,6 +126,7 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     r->op = asked->op;
     r->level = dkv_request_is_decided(asked) ? dkv_request_level(asked) : asked->level;
     r->in_bulk = asked->in_bulk && replica->options.features->level >= 2;
+    r->in_bulk |= dkv_op_writes(asked->op) && !to.link && dkv_relay_is_crowded(replica);
     r->database = asked->database;
     r->key = (dkv_slice){key, asked->key.len};
     r->hash = hash;
@@ -257,6 +258,7 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
 static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *asked) {
     dkv_request sorted;
+    to.begun_ns = at->now_ns;
     if (dkv_op_has_commands(asked->op) && !asked->is_step) {
         sorted = *asked;
         sorted.op = dkv_commands_op(asked->commands);

@@ -52,8 +52,9 @@ typedef struct dkv_replica_options {
     dkv_timing timing; /* without zeros */
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal.h */
-    uint64_t repair_bytes_per_s; /* 0 = DKV_HEAL_BYTES_PER_S */
-    bool scatters_updates;       /* see dkv_node_options, like the next one */
+    uint64_t repair_bytes_per_s; /* 0: see speed.h */
+    bool scatters_updates;       /* see dkv_node_options, like the next two */
+    bool is_crowded;
     dkv_command_run *run_script;
 } dkv_replica_options;
 

@@ -227,6 +227,25 @@ dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at) {
     return dkv_lender_lend(&replica->lender, now, dkv_store_position(replica->options.store).run);
 }
 
+/* ---- the speed of repairs ---- */
+
+uint64_t dkv_replica_repair_speed(const dkv_replica *replica, int64_t now_ns) {
+    uint64_t fixed = replica->options.repair_bytes_per_s;
+    return fixed ? fixed : dkv_speed_permitted(&replica->speed, now_ns);
+}
+
+uint64_t dkv_replica_stated_speed(const dkv_replica *replica, const dkv_moment *at) {
+    return replica->options.features->level >= 2 ? dkv_speed_own(&replica->speed, at->now_ns) : 0;
+}
+
+/* During a change, a node that transfers nothing may still wait for nodes that do. */
+static void note_wait(dkv_replica *replica, const dkv_moment *at, int64_t begun_ns, dkv_op op) {
+    if (replica->options.placement->map->move != DKV_MOVE_NONE) {
+        dkv_speed_note_move(&replica->speed, at->now_ns);
+    }
+    dkv_speed_note_answer(&replica->speed, at->now_ns, begun_ns, dkv_op_writes(op));
+}
+
 /* ---- replies ---- */
 
 static void count_reply(dkv_replica *replica, dkv_op op, int err) {
@@ -244,6 +263,7 @@ static void count_reply(dkv_replica *replica, dkv_op op, int err) {
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
     if (to.link == NOBODY) return;
+    if (to.begun_ns && !to.query) note_wait(replica, at, to.begun_ns, op);
     if (to.query) {
         replica->answer_query(replica, at, to.query, reply);
     } else if (to.callee) {

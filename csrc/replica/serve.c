@@ -59,8 +59,11 @@ static void reply_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link lin
     if (replica->options.trust->horizons.n) {
         reply.fetch_reply.horizon = dkv_horizon_at(replica, hash.token);
     }
-    if (fetched.record.key.len)
-        reply.horizon = replica->options.trust->horizons.least; /* for a repair */
+    if (fetched.record.key.len) { /* for a repair */
+        reply.horizon = replica->options.trust->horizons.least;
+        dkv_speed_note_move(&replica->speed, at->now_ns);
+        reply.speed = dkv_replica_stated_speed(replica, at);
+    }
     reply_to_link(replica, at, link, &reply);
 }
 
@@ -119,6 +122,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
 void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                      const dkv_message *message) {
     dkv_clock_observe(&replica->clock, at->wall_ms, message->apply.version.hlc);
+    dkv_speed_note_told(&replica->speed, at->now_ns, peer, message->speed);
     serve *s = serve_new(replica, link, message->id, false);
     int err = s ? DKV_OK : DKV_ERR_BUSY;
     if (!err && DKV_PLANTED(REFUSE_STARTED)) {

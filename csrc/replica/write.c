@@ -457,6 +457,7 @@ static void send_to_peers(dkv_replica *replica, const dkv_moment *at, write_requ
     dkv_message message = {.kind = DKV_MSG_APPLY, .id = w->r.task.id, .apply = record_of(w)};
     message.is_tentative = is_tentative;
     if (w->copies) message.late = dkv_horizon_late(replica, w->r.hash.token);
+    message.speed = dkv_replica_stated_speed(replica, at);
     for (unsigned i = 0; i < w->r.n; i++) {
         if (w->r.progress[i] != NOT_ASKED) continue;
         dkv_peers_send(replica->options.peers, at, w->r.list[i], &message);
@@ -563,7 +564,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     }
     w->r.phase = w->copies ? WRITE_SENT_LATER : WRITE_SENT;
     if (!takes && !w->begin_by_ms) w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
-    send_to_peers(replica, at, w, w->r.own_place < 0 && !is_chosen(w));
+    send_to_peers(replica, at, w, dkv_relay_is_tentative(replica, w));
     if (!is_chosen(w))
         w->value_lost = dkv_write_keep_value(w) != DKV_OK; /* a later version may need it */
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
@@ -664,6 +665,8 @@ static void settle_first_version(dkv_replica *replica, const dkv_moment *at, wri
     if (!pending && is_confirmed_alone(w)) is_ordered = true;
     if (w->inquiry.is_complete && !w->met_ballot) is_ordered = is_confirmed;
     if (DKV_PLANTED(IGNORE_NEWER)) is_ordered = is_confirmed;
+    if (DKV_PLANTED(RELAY_BLINDLY) && w->r.own_place < 0 && !is_chosen(w))
+        is_ordered = is_confirmed;
     if (is_ordered) {
         reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
     } else if (dkv_replica_count_in(&w->r, q, DKV_SET(HAS_NEWER)) >= quorum &&
@@ -763,13 +766,18 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     }
 }
 
-/* Whether this node, which is not a replica of the key, can be the relay of the write. */
+/* Whether this node, which is not a replica of the key, can be the relay of the write: now, or when
+ * its links are open. */
 static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (!dkv_relay_may(replica, w)) return false;
+    bool is_crowded = dkv_relay_is_crowded(replica), waits = false;
+    if (!dkv_relay_may(replica, w) || (!replica->ready && !is_crowded)) return false;
+    if (is_crowded) dkv_peers_hurry(replica->options.peers, at);
     for (unsigned i = 0; i < w->r.n; i++) {
-        if (check_replica(replica, at, w, i) != NOT_ASKED) return false;
+        progress state = check_replica(replica, at, w, i);
+        waits |= state == CONNECTING;
+        if (state == FAILED || (waits && !is_crowded)) return false;
     }
-    return true;
+    return replica->ready || waits;
 }
 
 /* Updates of a key should meet at one coordinator, so that they do not disturb each other: at the
@@ -895,19 +903,6 @@ static void pass_on(dkv_replica *replica, const dkv_moment *at, write_request *w
     end(replica, w);
 }
 
-/* The error for the client when a replica has answered with `err`. An error that replicas never
- * give for a write (NOT_FOUND, for example) would mislead the client. */
-static int client_err_of(int err) {
-    switch (err) {
-    case DKV_ERR_BUSY:
-    case DKV_ERR_NO_SPACE:
-    case DKV_ERR_IO:
-    case DKV_ERR_NO_MEMORY:
-    case DKV_ERR_DATA_LOSS: return err;
-    default: return DKV_ERR_UNAVAILABLE;
-    }
-}
-
 static void note_reply(write_request *w, unsigned i, const dkv_message *message) {
     bool is_first = w->r.phase == WRITE_SENT && w->r.own_place < 0 && !is_chosen(w);
     if (is_first && message->apply_reply.err == DKV_RELAY_DECLINED) {
@@ -916,7 +911,7 @@ static void note_reply(write_request *w, unsigned i, const dkv_message *message)
     }
     if (message->apply_reply.err) {
         w->r.progress[i] = FAILED;
-        w->replica_err = client_err_of(message->apply_reply.err);
+        w->replica_err = dkv_write_client_err(message->apply_reply.err);
         return;
     }
     note_confirmed(w, i, message->apply_reply.held, message->apply_reply.newer,

@@ -95,3 +95,14 @@ void dkv_write_leave_hints(dkv_replica *replica, const request *r) {
         dkv_heal_add_hint(replica->heal, r->list[i], r->hash.token);
     }
 }
+
+int dkv_write_client_err(int err) {
+    switch (err) {
+    case DKV_ERR_BUSY:
+    case DKV_ERR_NO_SPACE:
+    case DKV_ERR_IO:
+    case DKV_ERR_NO_MEMORY:
+    case DKV_ERR_DATA_LOSS: return err;
+    default: return DKV_ERR_UNAVAILABLE;
+    }
+}

@@ -182,6 +182,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         if (has_fault(c, DKV_FAULT_UPGRADE)) options.old_machines = dkv_upgrades_choose(c->seed);
         if (only_restarts(c)) make_healthy(&options);
         options.relays = below(c, 2);
+        options.is_crowded = options.relays && c->seed % 3 == 0;
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
         options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;
         options.run_script =

@@ -192,6 +192,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
     options.repair_bytes_per_s = world->options.repair_bytes_per_s;
     options.run_script = world->options.run_script;
     options.scatters_updates = world->options.scatters_updates;
+    options.is_crowded = world->options.is_crowded;
     err = dkv_node_new(&options, &sn->node);
     if (err) {
         dkv_store_del(store);

@@ -77,6 +77,7 @@ typedef struct dkv_world_options {
     uint32_t interval_ms;        /* 0 = 100 */
     uint32_t hints_max;          /* of a node, see dkv_node_options */
     bool scatters_updates;       /* likewise */
+    bool is_crowded;             /* likewise */
     dkv_command_run *run_script; /* likewise */
     uint64_t repair_bytes_per_s;
     uint64_t scrub_bytes_per_s;

@@ -180,7 +180,7 @@ static const field apply_reply[] = {
 };
 #define MESSAGE_REST                                                              \
     FIELD(28, LONG, horizon), FIELD(29, NUMBER, late, .max = DKV_LATE_CONFIRMED), \
-        FIELD(30, LONG, log_end), FIELD(35, FLAG, is_tentative)
+        FIELD(30, LONG, log_end), FIELD(33, LONG, speed), FIELD(35, FLAG, is_tentative)
 static const field message_fields[] = {
     FIELD(1, FIXED, id),
     FIELD(6, BODY, apply, .which = AT(kind), .max = DKV_MSG_APPLY, .fields = record),

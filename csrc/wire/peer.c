@@ -328,6 +328,7 @@ static void fill_message(const dkv_message *from, parts *to) {
     to->message.id = from->id;
     to->message.log_end = from->log_end;
     to->message.horizon = from->horizon;
+    to->message.speed = from->speed;
     to->message.late = (Dkv__V1__Late)from->late;
     to->message.tentative = from->is_tentative;
     to->message.body_case = (Dkv__V1__Message__BodyCase)from->kind;
@@ -643,6 +644,7 @@ static int read_message(const Dkv__V1__Message *from, dkv_message *out) {
     *out = (dkv_message){.kind = (dkv_message_kind)from->body_case,
                          .id = from->id,
                          .log_end = from->log_end,
+                         .speed = from->speed,
                          .horizon = from->horizon,
                          .late = (dkv_late)from->late,
                          .is_tentative = from->tentative != 0};

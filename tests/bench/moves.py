@@ -7,7 +7,7 @@ killed and has lost its disk:
 
 1. without other requests
 2. with a constant rate of puts and gets, and without a limit for the speed of the change
-3. with the same requests, and the default limit or the one of --repair
+3. with the same requests, and the speed that adapts to them, or the one of --repair
 
 The script prints the times, and how many records were moved: the minimum is what the node that
 joins or leaves holds. For (3) it also prints the 99th percentile of the latency with and without

@@ -99,6 +99,7 @@ static uint64_t delivered_bytes[KINDS];         /* bytes of these messages, to a
 static answer answers[ANSWERS_MAX];
 static uint64_t n_asked;
 static uint32_t hints_max;               /* for nodes that start from now on */
+static bool is_crowded;                  /* likewise */
 static uint32_t scrub_interval_ms;       /* the same; 0: one day */
 static uint32_t read_jobs_max;           /* the same; 0: the store's default */
 static char last_detail[DKV_DETAIL_MAX]; /* of the last answer */
@@ -371,6 +372,7 @@ static inline void start(int i) {
     dkv_node_options node_options = {
         .map = map, .id = map->members[i].id, .store = store, .seed = check_seed};
     node_options.hints_max = hints_max;
+    node_options.is_crowded = is_crowded;
     CHECK(dkv_node_new(&node_options, &n->node) == DKV_OK);
 }
 

@@ -66,6 +66,7 @@ static void messages_are_like_protobuf(void) {
         dkv_message message = any_message(run % 2 ? DKV_MSG_APPLY : DKV_MSG_APPLY_REPLY), back;
         if (run % 2 == 0) message.apply_reply.err = message.apply_reply.write_err = 0;
         message.log_end = dkv_rand_next(&dice) >> below(64);
+        message.speed = below(2) ? 0 : dkv_rand_next(&dice) >> 32;
         batch.len = 0;
         CHECK(dkv_direct_put_message(&batch, &message));
         check_like_protobuf(&batch, &dkv__v1__message__descriptor);
@@ -73,6 +74,7 @@ static void messages_are_like_protobuf(void) {
         bool is_usual = message.log_end >> 63 == 0;
         CHECK(dkv_direct_get_message(only_item(&batch), &back) == is_usual);
         CHECK(!is_usual || (same_message(&back, &message) && back.log_end == message.log_end));
+        CHECK(!is_usual || back.speed == message.speed);
     }
     dkv_buf_free(&batch);
 }

@@ -500,14 +500,14 @@ static void plant_large(int holder) {
     free(value);
 }
 
-/* The large records that a node fetches in half a second, while clients use all other replicas. */
+/* The large records that a node fetches in 200 ms, while clients use all other replicas. */
 static uint64_t fetched_beside_clients(int copies) {
     setup(copies, (uint8_t)copies);
     ADVANCE_UNTIL(is_healed());
     for (int i = 1; i < copies; i++) plant_large(i);
     kill(0);
     start(0);
-    for (unsigned ms = 0; ms < 500; ms += 50) {
+    for (unsigned ms = 0; ms < 200; ms += 50) {
         for (int i = 1; i < copies; i++) get(i, KEY, DKV_LEVEL_ONE);
         advance(50);
     }
@@ -523,7 +523,7 @@ static void the_second_copy_does_not_give_way(void) {
  * once. */
 static void repairs_give_way_to_clients(void) {
     uint64_t n = fetched_beside_clients(3);
-    CHECK(n >= 3 && n <= 5); /* 8 MiB/s */
+    CHECK(n >= 6 && n <= 8); /* DKV_SPEED_FIRST */
     advance(DKV_HEAL_SERVES_MS + 200);
     CHECK(status_of(0).store.records == N_LARGE);
     teardown();

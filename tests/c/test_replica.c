@@ -701,6 +701,45 @@ static void replicas_complete_the_write_of_a_dead_relay(void) {
     teardown();
 }
 
+static int setup_crowded_outsider(void) {
+    is_crowded = true;
+    int relay = setup_outsider();
+    is_crowded = false;
+    for (int i = 0; i < n_nodes; i++) park(relay, i, DKV_MSG_FORWARD, true);
+    return relay;
+}
+
+/* So the replicas need no links to each other. */
+static void a_crowded_relay_waits_for_its_links_and_issues_the_version(void) {
+    int relay = setup_crowded_outsider();
+    const answer *a = put_relayed(relay, "v", (dkv_version){0});
+    CHECK(a->outcome == DKV_OUTCOME_APPLIED && n_parked == 0 && !holds(relay, KEY));
+    CHECK(has_version(owner, a->version) && has_version(second, a->version));
+    CHECK(has_version(third, a->version));
+    teardown();
+}
+
+/* P6: it does not know the stored version, which comes from a clock that is ahead. */
+static void a_crowded_relay_issues_a_later_version_if_the_replicas_have_a_newer_one(void) {
+    int relay = setup_crowded_outsider();
+    dkv_version ahead = version_now();
+    ahead.hlc += dkv_hlc_of_ms(DKV_DRIFT_MAX_MS / 2);
+    CHECK(put_relayed(owner, "u", ahead)->outcome == DKV_OUTCOME_APPLIED);
+    const answer *a = put_relayed(relay, "v", (dkv_version){0});
+    CHECK(a->outcome == DKV_OUTCOME_APPLIED && dkv_version_cmp(a->version, ahead) > 0);
+    CHECK(has_version(owner, a->version) && has_version(third, a->version) && !holds(relay, KEY));
+    teardown();
+}
+
+/* Perhaps only the relay cannot reach the replica. */
+static void a_crowded_relay_forwards_if_a_replica_is_down(void) {
+    int relay = setup_crowded_outsider();
+    kill(third);
+    CHECK(put_relayed(relay, "v", (dkv_version){0})->times == 0 && n_parked == 1);
+    CHECK(!holds(owner, KEY) && !holds(second, KEY));
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(put_is_confirmed_after_all_replicas_synced),
     CHECK_TEST(quorum_put_needs_two_of_three),
@@ -741,6 +780,9 @@ static const check_test tests[] = {
     CHECK_TEST(a_relay_knows_a_limited_number_of_origins),
     CHECK_TEST(relay_reports_a_stale_version),
     CHECK_TEST(replicas_complete_the_write_of_a_dead_relay),
+    CHECK_TEST(a_crowded_relay_waits_for_its_links_and_issues_the_version),
+    CHECK_TEST(a_crowded_relay_issues_a_later_version_if_the_replicas_have_a_newer_one),
+    CHECK_TEST(a_crowded_relay_forwards_if_a_replica_is_down),
 };
 
 CHECK_MAIN(tests)
