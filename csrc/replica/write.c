@@ -377,7 +377,7 @@ static bool take_version(dkv_replica *replica, const dkv_moment *at, write_reque
     if (dkv_horizon_is_closed(replica, w->r.hash, w->chosen)) is_newest = false;
     if (!is_newest && !w->resent && !w->copies) return false;
     w->version = w->chosen;
-    if (is_weak(w)) w->version.hlc |= DKV_HLC_WEAK;
+    if (is_weak(w) && !w->copies) w->version.hlc |= DKV_HLC_WEAK; /* a copy keeps its version */
     dkv_clock_observe(&replica->clock, at->wall_ms, w->version.hlc);
     return true;
 }
