@@ -277,6 +277,31 @@ static inline dkv_sums any_sums_reply(void) {
     return sums;
 }
 
+static inline void fill_apply_reply(dkv_message *m) {
+    m->apply_reply.err = below(2) ? any_err() : 0;
+    m->apply_reply.write_err = below(2) ? DKV_ERR_NO_SPACE : 0;
+    m->apply_reply.not_in_sync = below(2);
+    m->apply_reply.held = (dkv_held)below(4);
+    if (m->apply_reply.held != DKV_HELD) m->apply_reply.newer = any_version();
+}
+
+static inline void fill_fetch(dkv_message *m) {
+    if (below(2)) {
+        m->fetch.database = (uint8_t)below(DKV_DATABASE_RESERVED + 1);
+        m->fetch.key = any_key();
+    } else {
+        m->fetch.hash = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
+    }
+    m->fetch.version_only = below(2);
+    m->fetch.is_first = below(2);
+    if (below(2)) m->fetch.ballot = any_version();
+}
+
+static inline dkv_lease any_lease(void) {
+    return (dkv_lease){below(1000),          (int64_t)below(1000) - 500, below(2),
+                       dkv_rand_next(&dice), dkv_rand_next(&dice),       {below(9), below(9)}};
+}
+
 static inline dkv_message any_message(dkv_message_kind kind) {
     dkv_message m = {.kind = kind};
     if (kind != DKV_MSG_HELLO && kind != DKV_MSG_HELLO_REPLY) m.id = dkv_rand_next(&dice);
@@ -293,24 +318,8 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         m.apply.key = any_key();
         m.is_tentative = below(2) == 1;
         break;
-    case DKV_MSG_APPLY_REPLY:
-        m.apply_reply.err = below(2) ? any_err() : 0;
-        m.apply_reply.write_err = below(2) ? DKV_ERR_NO_SPACE : 0;
-        m.apply_reply.not_in_sync = below(2);
-        m.apply_reply.held = (dkv_held)below(4);
-        if (m.apply_reply.held != DKV_HELD) m.apply_reply.newer = any_version();
-        break;
-    case DKV_MSG_FETCH:
-        if (below(2)) {
-            m.fetch.database = (uint8_t)below(DKV_DATABASE_RESERVED + 1);
-            m.fetch.key = any_key();
-        } else {
-            m.fetch.hash = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
-        }
-        m.fetch.version_only = below(2);
-        m.fetch.is_first = below(2);
-        if (below(2)) m.fetch.ballot = any_version();
-        break;
+    case DKV_MSG_APPLY_REPLY: fill_apply_reply(&m); break;
+    case DKV_MSG_FETCH: fill_fetch(&m); break;
     case DKV_MSG_FETCH_REPLY: m.fetch_reply = any_fetched(); break;
     case DKV_MSG_FORWARD: m.forward = any_request(); break;
     case DKV_MSG_FORWARD_REPLY: m.forward_reply = any_reply((dkv_op)(1 + below(3))); break;
@@ -335,11 +344,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         m.subscription.ends = below(2) == 1;
         break;
     case DKV_MSG_LEASE:
-    case DKV_MSG_LEASE_REPLY:
-        m.lease =
-            (dkv_lease){below(1000),          (int64_t)below(1000) - 500, below(2),
-                        dkv_rand_next(&dice), dkv_rand_next(&dice),       {below(9), below(9)}};
-        break;
+    case DKV_MSG_LEASE_REPLY: m.lease = any_lease(); break;
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY: m.broadcast = any_broadcast(); break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
@@ -452,6 +457,20 @@ static inline bool same_list(const dkv_list *a, const dkv_list *b) {
            (a->n == 0 || memcmp(a->sizes, b->sizes, a->n * sizeof *a->sizes) == 0);
 }
 
+static inline bool same_fetched(const dkv_fetched *a, const dkv_fetched *b) {
+    return a->err == b->err && a->in_sync == b->in_sync && a->durable == b->durable &&
+           a->version_only == b->version_only && a->horizon == b->horizon &&
+           a->serves == b->serves && a->is_behind == b->is_behind && a->is_final == b->is_final &&
+           a->len_bytes == b->len_bytes && same_version(a->promised, b->promised) &&
+           same_record(&a->record, &b->record);
+}
+
+static inline bool same_lease(const dkv_lease *a, const dkv_lease *b) {
+    return a->epoch == b->epoch && a->asked_ns == b->asked_ns && a->compares == b->compares &&
+           a->last == b->last && a->term == b->term && a->digest.lo == b->digest.lo &&
+           a->digest.hi == b->digest.hi;
+}
+
 static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     if (a->kind != b->kind || a->id != b->id) return false;
     if (a->horizon != b->horizon || a->late != b->late) return false;
@@ -474,18 +493,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
                a->fetch.version_only == b->fetch.version_only &&
                a->fetch.is_first == b->fetch.is_first &&
                same_version(a->fetch.ballot, b->fetch.ballot);
-    case DKV_MSG_FETCH_REPLY:
-        return a->fetch_reply.err == b->fetch_reply.err &&
-               a->fetch_reply.in_sync == b->fetch_reply.in_sync &&
-               a->fetch_reply.durable == b->fetch_reply.durable &&
-               a->fetch_reply.version_only == b->fetch_reply.version_only &&
-               a->fetch_reply.horizon == b->fetch_reply.horizon &&
-               a->fetch_reply.serves == b->fetch_reply.serves &&
-               a->fetch_reply.is_behind == b->fetch_reply.is_behind &&
-               a->fetch_reply.is_final == b->fetch_reply.is_final &&
-               a->fetch_reply.len_bytes == b->fetch_reply.len_bytes &&
-               same_version(a->fetch_reply.promised, b->fetch_reply.promised) &&
-               same_record(&a->fetch_reply.record, &b->fetch_reply.record);
+    case DKV_MSG_FETCH_REPLY: return same_fetched(&a->fetch_reply, &b->fetch_reply);
     case DKV_MSG_FORWARD: return same_request(&a->forward, &b->forward);
     case DKV_MSG_FORWARD_REPLY: return same_reply(&a->forward_reply, &b->forward_reply);
     case DKV_MSG_SUMS:
@@ -511,11 +519,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
         return a->missed.member == b->missed.member && a->missed.n == b->missed.n &&
                (!a->missed.n || !memcmp(a->missed.tokens, b->missed.tokens, 8u * a->missed.n));
     case DKV_MSG_LEASE:
-    case DKV_MSG_LEASE_REPLY:
-        return a->lease.epoch == b->lease.epoch && a->lease.asked_ns == b->lease.asked_ns &&
-               a->lease.compares == b->lease.compares && a->lease.last == b->lease.last &&
-               a->lease.term == b->lease.term && a->lease.digest.lo == b->lease.digest.lo &&
-               a->lease.digest.hi == b->lease.digest.hi;
+    case DKV_MSG_LEASE_REPLY: return same_lease(&a->lease, &b->lease);
     case DKV_MSG_REVOKE:
     case DKV_MSG_REVOKE_REPLY:
     case DKV_MSG_CANCEL: return true;
