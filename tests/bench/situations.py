@@ -3,6 +3,7 @@
 Each is a function that gets an empty directory, and returns its figures by their labels.
 """
 
+import functools
 import socket
 import statistics
 import sys
@@ -35,28 +36,34 @@ def median_s(call, times):
 
 
 def prefixes(directory):
-    """Lists 100 keys among many others, right after these were written."""
-    figures = {}
-    wanted = {f"wanted:{i}".encode() for i in range(100)}
+    """Lists 100 keys among many others, right after these were written.
 
-    def check(keys):
-        assert set(keys) == wanted
+    Nodes remember a search for some seconds, so each listing has a prefix of its own.
+    """
+    figures, times = {}, 7
+    names = [f"wanted {number}:" for number in range(4 * times)]
+    wanted = {name: {f"{name}{i}".encode() for i in range(100)} for name in names}
+
+    def list_next(listing):
+        prefix = names.pop()
+        assert set(listing(prefix)) == wanted[prefix]
 
     with (
         dkv.Cluster(3, directory=directory) as cluster,
         cluster.client() as client,
         redis.Redis(*cluster.plain_address("n1").split(":")) as port,
     ):
-        client.put_many(dict.fromkeys(wanted, VALUE))
+        client.put_many({key: VALUE for keys in wanted.values() for key in keys})
         listings = {
-            "dkv's client": lambda: check(client.keys("wanted:")),
-            "SCAN MATCH": lambda: check(port.scan_iter("wanted:*")),
+            "dkv's client": client.keys,
+            "SCAN MATCH": lambda prefix: port.scan_iter(f"{prefix}*"),
         }
         for others in (200_000, 2_000_000):
             load = bench.Workload(size=100, keys=others, read_share=1)
             bench.run(cluster.addresses.values(), load, seconds=0.1, warmup=0)
             for name, listing in listings.items():
-                figures[f"among {others:,} others, {name}, s"] = median_s(listing, 3)
+                took_s = median_s(functools.partial(list_next, listing), times)
+                figures[f"among {others:,} others, {name}, ms"] = 1000 * took_s
     return figures
 
 
