@@ -205,8 +205,8 @@ SEVERAL = {
 }
 BLOCKING = ("BL", "BR", "BZ")
 OF_ANY_KEY = ["!EXPIRE any seconds", "!DEL|TTL any", "!SET,any,1|SADD,any,f|RPUSH,any,f"]
-# They run the command that is their arguments, and declare no key, one or two.
-SCRIPT = "local answer = redis.pcall(unpack(ARGV)) return type(answer) ~= 'table' and answer"
+SCRIPT = "return redis.pcall(unpack(ARGV))"
+NOT_IN_SCRIPTS = ("SELECT", "BLPOP", "BLMOVE", "BR", "BZPOP")  # Redis 7.0 refuses them there
 ANY_TYPE = ["TYPE|TTL|GET key", "EXPIRE key seconds", "EXPIRE key seconds", "!DEL|UNLINK key"]
 FIRST = "!SET,key,1|HSET,key,f,1|SADD,key,f|ZADD,key,0,f|RPUSH,key,f"
 LAST = ["TTL", "GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCORES"]
@@ -270,7 +270,7 @@ class Episode:
     def on_several(self, family):
         templates = OF_ANY_KEY if self.rng.random() < 0.15 else SEVERAL[family]
         words = self.command(self.rng.choice(templates))
-        if self.rng.random() < 0.9 or words[0].upper() == "SELECT":
+        if self.rng.random() < 0.9 or words[0].upper().startswith(NOT_IN_SCRIPTS):
             return words
         declared = self.rng.sample(self.keys, self.rng.randint(0, 2))
         return ["EVAL", SCRIPT, str(len(declared)), *declared, *words]

@@ -6,7 +6,7 @@
 typedef struct comparison {
     dkv_slice a, b;
     bool wants_length, wants_places, wants_run_lengths;
-    int64_t least; /* bytes of a run that is told */
+    int64_t least; /* bytes of a run in the answer */
     uint16_t *lengths;
 } comparison;
 
