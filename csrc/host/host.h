@@ -39,7 +39,7 @@ typedef struct dkv_host_options {
                                    map, which may be "": none */
     dkv_level plain_level;      /* how many replicas confirm its writes; 0: all */
     dkv_level plain_read_level; /* how many replicas its gets ask; 0: one */
-    bool plain_batches; /* see dkv_redis.prefers_batches */
+    bool plain_batches;         /* see dkv_redis.prefers_batches */
     const char *data_dir;       /* created if missing (mode 0700) */
     dkv_tls_files tls;          /* all NULL: connections are not encrypted */
     const dkv_users *users;     /* borrows; needs `tls`. NULL or empty: every client may do

@@ -54,7 +54,8 @@ static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
         if (request->op == DKV_OP_TRANSACTION) {
             dkv_commands_keys(request->database, request->commands, note_decided, plain);
         } else {
-            note_decided(plain, &(dkv_named_key){.key = request->key});
+            note_decided(plain,
+                         &(dkv_named_key){.database = request->database, .key = request->key});
         }
     }
     if (dkv_op_writes(request->op)) return plain->write_level;

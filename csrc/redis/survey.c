@@ -10,11 +10,11 @@ typedef dkv_redis_session session;
 
 typedef struct survey {
     session *s;
-    uint8_t database;    /* that the commands so far have selected */
-    dkv_named_key first; /* its key is empty if there is none */
-    dkv_map others;      /* the checksums of all other keys */
-    size_t bytes;        /* of the request */
-    size_t n_sent;       /* commands with keys, and scripts */
+    uint8_t database;       /* that the commands so far have selected */
+    dkv_named_key first;    /* its key is empty if there is none */
+    dkv_map others;         /* the checksums of all other keys */
+    size_t bytes;           /* of the request */
+    size_t n_sent;          /* commands with keys, and scripts */
     bool needs_transaction; /* even for one key */
     bool must_wait;         /* a command may begin only after the request has succeeded */
     bool is_divided;        /* no single request can do it */
@@ -23,8 +23,10 @@ typedef struct survey {
 static int note_key(void *user, const dkv_named_key *key) {
     survey *found = user;
     if (!found->first.key.len) found->first = *key;
-    if (found->first.database == key->database && dkv_slice_eq(found->first.key, key->key)) return 0;
-    dkv_redis_check(found->s, dkv_map_set(&found->others, dkv_checksum(key->key, key->database), found));
+    if (found->first.database == key->database && dkv_slice_eq(found->first.key, key->key))
+        return 0;
+    dkv_redis_check(found->s,
+                    dkv_map_set(&found->others, dkv_checksum(key->key, key->database), found));
     found->is_divided |= found->others.len >= DKV_TRANSACTION_KEYS_MAX;
     return found->is_divided;
 }
@@ -51,7 +53,8 @@ static void note_command(survey *found, const dkv_redis_command *command) {
         found->needs_transaction = true;
     } else {
         found->must_wait = true;
-        found->is_divided |= own->flags & DKV_REDIS_IS_BARRIER && !(own->flags & DKV_REDIS_NAMES_SCRIPT);
+        found->is_divided |=
+            own->flags & DKV_REDIS_IS_BARRIER && !(own->flags & DKV_REDIS_NAMES_SCRIPT);
     }
 }
 
@@ -59,7 +62,8 @@ static void look(survey *found, dkv_redis_exec *exec) {
     session *s = found->s;
     for (size_t i = 0; i < exec->watch.n; i++) {
         const dkv_redis_watched *each = &exec->watch.keys[i];
-        note_key(found, &(dkv_named_key){.database = each->database, .key = dkv_buf_slice(&each->key)});
+        note_key(found,
+                 &(dkv_named_key){.database = each->database, .key = dkv_buf_slice(&each->key)});
         found->bytes += CONDITION_BYTES + each->key.len;
         found->needs_transaction |= each->database != s->database;
     }

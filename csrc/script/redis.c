@@ -109,6 +109,9 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
                          "it has changed nothing",
                          command->name);
     }
+    if (dkv_keyspace_is_full(keyspace))
+        dkv_machine_stop_at_limit(machine, DKV_KEYSPACE_MEMORY_MAX,
+                                  "bytes for the values that it changes");
     dkv_machine_charge(machine, keyspace->work / DKV_WORK_PER_STEP);
     return NULL;
 }

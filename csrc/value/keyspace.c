@@ -4,17 +4,6 @@
 #include "model/request.h"
 #include "value/call.h"
 
-const char *dkv_database_read(dkv_slice text, uint8_t *database) {
-    int64_t number;
-    if (!dkv_slice_is_number(text, &number)) return "ERR value is not an integer or out of range";
-    if (number < INT32_MIN || number > INT32_MAX) {
-        return "ERR value is out of range, value must between -2147483648 and 2147483647";
-    }
-    if (number < 0 || number >= DKV_DATABASES) return "ERR DB index is out of range";
-    *database = (uint8_t)number;
-    return NULL;
-}
-
 /* ---- the keys that commands name ---- */
 
 typedef struct walk {
@@ -114,19 +103,6 @@ int dkv_commands_keys(uint8_t database, dkv_slice commands, dkv_key_visit *visit
 
 /* ---- running ---- */
 
-dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key) {
-    for (const dkv_copy *copy = keyspace->copies; copy < keyspace->copies + keyspace->n; copy++) {
-        keyspace->work += DKV_WORK_VISIT + key.len / 64;
-        if (copy->database == database && dkv_slice_eq(copy->key, key)) return copy->value;
-    }
-    if (keyspace->lacks_key) return NULL;
-    keyspace->lacking_database = database;
-    keyspace->lacking_key.len = 0;
-    keyspace->lacks_memory = dkv_buf_append(&keyspace->lacking_key, key) != DKV_OK;
-    keyspace->lacks_key = !keyspace->lacks_memory;
-    return NULL;
-}
-
 void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers) {
     dkv_value none = {0}; /* the command turns to its keys itself */
     dkv_value_run(context, args, &none, answers);
@@ -149,7 +125,8 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
     dkv_args args;
     size_t before = answers->encoded.len;
     while (commands.len && !keyspace->lacks_key && !answers->lacks_memory &&
-           keyspace->work <= work_max && answers->encoded.len - before <= DKV_ANSWERS_BYTES_MAX) {
+           !dkv_keyspace_is_full(keyspace) && keyspace->work <= work_max &&
+           answers->encoded.len - before <= DKV_ANSWERS_BYTES_MAX) {
         if (dkv_commands_next(&commands, &room, &args)) {
             answers->lacks_memory = true;
         } else if (is_select(args)) {

@@ -61,6 +61,11 @@ struct dkv_keyspace {
 /* The copy of a key. If there is none, it notes the key as lacking, and returns NULL. */
 dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key);
 
+#define DKV_KEYSPACE_MEMORY_MAX (32u << 20)
+
+/* Whether commands have allocated more than that for the values. */
+bool dkv_keyspace_is_full(const dkv_keyspace *keyspace);
+
 /* Runs one command on context->keyspace, in context->database. */
 void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers);
 
@@ -68,8 +73,8 @@ void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers
  * does not matter. A value that has changed owns its bytes, or borrows them from the list.
  *
  * It stops as soon as it sets `lacks_key` or answers->lacks_memory, or if commands are left when
- * `work` exceeds `work_max` or the answers exceed DKV_ANSWERS_BYTES_MAX. Then it returns false, and
- * the values and the answers are useless. */
+ * the keyspace is full, `work` exceeds `work_max` or the answers exceed DKV_ANSWERS_BYTES_MAX. Then
+ * it returns false, and the values and the answers are useless. */
 bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,
                       dkv_slice commands, uint64_t work_max, dkv_answers *answers);
 

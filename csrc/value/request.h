@@ -34,9 +34,10 @@
 #include "model/request.h"
 #include "value/value.h"
 
-/* The detail of that error. A request with `may_stop` stops before such a command instead, unless it
- * is the first one. */
-#define DKV_NEEDS_TRANSACTION "a command touches a second key, which needs a transaction; nothing was changed"
+/* The detail of that error. A request with `may_stop` stops before such a command instead, unless
+ * it is the first one. */
+#define DKV_NEEDS_TRANSACTION \
+    "a command touches a second key, which needs a transaction; nothing was changed"
 
 static inline bool dkv_reply_needs_transaction(const dkv_reply *reply) {
     return reply->err == DKV_ERR_INVALID && reply->outcome != DKV_OUTCOME_UNKNOWN &&

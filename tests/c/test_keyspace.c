@@ -116,6 +116,28 @@ static void a_run_stops_after_too_much_work_or_too_many_answers(void) {
     CHECK(!run("GET a;GET a;GET a;GET a") && !keyspace.lacks_key);
 }
 
+static void the_memory_for_changed_values_is_limited(void) {
+    const char *script =
+        "EVAL for\ti=1,40\tdo\tredis.call('setrange',string.char(64+i),1048000,1)end 0";
+    dkv_value many[40] = {0};
+    dkv_copy all[40];
+    char names[40], plain[40 * 24] = "";
+    for (int i = 0; i < 40; i++) {
+        names[i] = (char)('A' + i);
+        all[i] = (dkv_copy){0, {(const uint8_t *)&names[i], 1}, &many[i]};
+        snprintf(plain + strlen(plain), 24, "SETRANGE %c 1048000 1;", names[i]);
+    }
+    dkv_context context = {.rand = &(dkv_rand){1}, .run_script = dkv_script_run};
+    dkv_keyspace large = {.copies = all, .n = 40};
+    dkv_answers answers = {0};
+    CHECK(dkv_keyspace_run(&large, &context, 0, encode(script), UINT64_MAX, &answers));
+    CHECK(is(show_one(&answers), "-values that it changes") && !many[0].has_changed);
+    CHECK(!dkv_keyspace_run(&large, &context, 0, encode(plain), UINT64_MAX, &answers));
+    CHECK(!large.lacks_key && !many[39].has_changed);
+    for (int i = 0; i < 40; i++) dkv_value_free(&many[i]);
+    dkv_buf_free(&answers.encoded);
+}
+
 static void a_value_moves_with_its_type_and_its_end(void) {
     begin("HSET a f v;PEXPIRE a 5000;SET b w EX 9");
     CHECK(is(run("EVAL redis.call('rename','a','b')redis.call('copy','b','a','db',1) 0;PTTL b"),
@@ -130,6 +152,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_command_that_fails_at_one_key_changes_no_other),
     CHECK_TEST(a_run_stops_at_the_first_key_that_it_lacks),
     CHECK_TEST(a_run_stops_after_too_much_work_or_too_many_answers),
+    CHECK_TEST(the_memory_for_changed_values_is_limited),
     CHECK_TEST(a_value_moves_with_its_type_and_its_end),
 };
 
