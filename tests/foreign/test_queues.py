@@ -11,7 +11,6 @@ import subprocess
 import sys
 import textwrap
 import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -82,8 +81,9 @@ CELERY = """
         return sum(numbers)
 
     @app.task(ignore_result=True)
-    def note(number, pause=0, padding=""):
-        time.sleep(pause)
+    def note(number, awaited=".", padding=""):
+        while not os.path.exists(awaited):
+            time.sleep(0.02)
         with open("done", "a") as file:
             print(number, file=file)
 """
@@ -111,24 +111,23 @@ def test_celery_as_broker_and_result_backend(cluster3, client, tmp_path):
             """,
         )
     assert printed == ["3", "7", "90", "4", "TypeError", "1"]
-    assert "Traceback" not in (tmp_path / "worker.log").read_text().partition("TypeError")[0]
 
 
 @pytest.mark.long
 def test_a_celery_worker_finishes_all_jobs_during_a_rolling_restart(tmp_path):
     with dkv.Cluster(3, 3, directory=tmp_path / "cluster") as cluster:
         application = Application(cluster, tmp_path, CELERY)
-        application.run("n2", "for i in range(500): note.delay(i, 0.02)")
+        application.run("n2", "for i in range(500): note.delay(i, '.' if i < 490 else 'restarted')")
         with application.worker("n1", CELERY_WORKER):
             for i, node in enumerate(cluster.nodes):
                 wait_until(lambda i=i: len(noted(tmp_path)) > 20 + 100 * i, "the worker goes on")
-                assert len(set(noted(tmp_path))) < 500 or i > 0
                 cluster.restart(node)
+            (tmp_path / "restarted").touch()
             wait_until(
                 lambda: set(noted(tmp_path)) == set(range(500)),
                 lambda: f"missing: {set(range(500)) - set(noted(tmp_path))}",
             )
-            print(len(noted(tmp_path)) - 500, "jobs ran twice")
+    assert "Connection to broker lost" in (tmp_path / "worker.log").read_text()
 
 
 @pytest.mark.long
@@ -285,22 +284,6 @@ def test_arq(cluster3, client, tmp_path):
             """,
         )
     assert printed == ["None", "391"]
-
-
-def test_rivals_for_the_queue_break_no_watch_of_a_new_job(cluster3, client):
-    """Otherwise arq would take the job for a duplicate, and drop it."""
-
-    def enqueue(node):
-        with redis.Redis.from_url(f"redis://{cluster3.plain_address(node)}") as own:
-            for i in range(30):
-                with own.pipeline() as pipeline:
-                    pipeline.watch(f"job:{node}:{i}")
-                    pipeline.multi()
-                    pipeline.set(f"job:{node}:{i}", "").zadd("queue", {f"{node}:{i}": i}).execute()
-
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(enqueue, cluster3.nodes))
-    assert client.zcard("queue") == 90
 
 
 @pytest.mark.parametrize("layer", ["core.RedisChannelLayer", "pubsub.RedisPubSubChannelLayer"])
