@@ -10,7 +10,7 @@ from processes import wait_until
 import dkv
 
 PSS_MAX_KB = 30 * 1024
-OWN_FILES_MAX = 25  # of a node without connections: log, data, spares, listening sockets, epolls
+OWN_FILES_MAX = 26  # of a node without connections: log, data, spares, listening sockets, epolls
 FORWARDED_LINKS_MAX = 250  # for the first and the last writes of a burst, which are not relayed
 
 

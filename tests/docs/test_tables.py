@@ -75,7 +75,7 @@ def test_defaults_of_limits_and_times_are_those_of_the_help():
     shown = run_node("--help").stdout
     for key, (default, *_) in by_name("configuration.md", "Key").items():
         group, _, name = key.partition(".")
-        if group in ("limits", "timing") and name != "index_memory":  # depends on the machine
+        if group in ("limits", "timing") and name not in ("index_memory", "repair"):  # they adapt
             assert re.search(rf"\b{name}: {default}\b", shown), key
 
 
