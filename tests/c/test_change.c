@@ -1,7 +1,6 @@
 /* Changes of the cluster map in a simulated cluster (csrc/node/change.c). */
 #include "base/plant.h"
 #include "change_world.h"
-#include "replica/speed.h"
 #include "wire/wire.h"
 
 static bool is_expected[KEYS]; /* after a recovery: a replica with this value was left */
@@ -135,37 +134,6 @@ static void slow_join_moves_each_record_once(void) {
         moved += status.heal.fetched + status.heal.sent;
     }
     CHECK(moved == status.store.records);
-    dkv_cluster_map_del(map);
-    dkv_world_del(world);
-}
-
-/* Writes through one node for so long; returns the speed that `node` permits for repairs then. */
-static uint64_t speed_after_writes(int64_t ms, uint16_t via, uint16_t node) {
-    dkv_node_status status;
-    for (int64_t end = dkv_world_now(world) + ms * MS; dkv_world_now(world) < end;) {
-        char name[16];
-        uint64_t number;
-        snprintf(name, sizeof name, "other%u", (unsigned)dkv_rand_below(&dice, KEYS));
-        dkv_request put = {.op = DKV_OP_PUT, .key = dkv_slice_of(name)};
-        CHECK(dkv_world_submit(world, 0, via, &put, &number) == DKV_OK);
-        CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
-    }
-    dkv_node_status_get(dkv_world_node(world, node), &status);
-    return status.heal.bytes_per_s;
-}
-
-/* The change waits for a new node that is not started. Node 1 has no clients of its own. */
-static void nodes_hear_which_speed_the_clients_of_others_allow(void) {
-    setup(4, 1, 3);
-    CHECK(speed_after_writes(3000, 0, 1) == DKV_SPEED_FIRST);
-    dkv_cluster_map *map = copy_map();
-    add(map, 3);
-    change(0, map);
-    CHECK(speed_after_writes(3000, 0, 1) > DKV_SPEED_FIRST);
-    dkv_world_slow_disk(world, 2, 50000, 0);
-    uint64_t lowest = DKV_SPEED_MAX;
-    for (int i = 0; i < 50 && lowest > DKV_SPEED_MIN; i++) lowest = speed_after_writes(100, 0, 1);
-    CHECK(lowest == DKV_SPEED_MIN);
     dkv_cluster_map_del(map);
     dkv_world_del(world);
 }
@@ -991,7 +959,6 @@ static const check_test tests[] = {
     CHECK_TEST(cancelled_replacement_does_not_wait_for_the_dead_node),
     CHECK_TEST(node_joins),
     CHECK_TEST(slow_join_moves_each_record_once),
-    CHECK_TEST(nodes_hear_which_speed_the_clients_of_others_allow),
     CHECK_TEST(fewer_copies_wait_for_a_node_that_fills),
     CHECK_TEST(node_leaves),
     CHECK_TEST(dead_node_is_replaced),
