@@ -96,8 +96,8 @@ typedef struct dkv_request {
     bool awaits_all; /* COMMAND: the reply waits for every replica that is up, so that a get at
                         level ONE finds the result. Only `level` decides on success */
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
-    bool in_bulk;    /* GET, PUT, DELETE, not on the wire: this node has many such requests, so it
-                        lets them share messages (replica/relay.h, replica/read.c) */
+    bool in_bulk;    /* PUT, DELETE, not on the wire: this node has many such requests, so it
+                        lets them share messages (replica/relay.h) */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
                         run only the first ones, at least one. The others get no answer */
     union {

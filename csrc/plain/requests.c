@@ -129,8 +129,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
         id |= IS_REMOTE;
         awaited = &plain->fetchers;
     }
-    /* Unless writes reach all replicas, a get must ask the one that has coordinated them. */
-    request.in_bulk = dkv_plain_gather(c, writes, awaited) && writes_reach_all(plain);
+    request.in_bulk = dkv_plain_gather(c, writes, awaited) && writes;
     unsigned earlier = c->requests++;
     plain->requests++;
     dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};

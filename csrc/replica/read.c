@@ -44,24 +44,16 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, read_request *q)
     }
 }
 
-/* Gets ask in ring order. Those `in_bulk` prefer the members whose numbers follow this node's, so
- * that they share fewer messages. Each member comes first for one other node. */
-static uint16_t rank_of(const read_request *q, int i) {
-    return (uint16_t)(q->r.in_bulk ? q->r.list[i] - q->r.placement->self : i);
-}
-
-/* The next replica to ask, by rank, but with `failover` this node itself comes first. −1 if
+/* The next replica to ask, in ring order, but with `failover` this node itself comes first. −1 if
  * all were asked. */
 static int next_to_ask(const read_request *q) {
     if (q->failover && q->r.own_place >= 0 && q->r.progress[q->r.own_place] == NOT_ASKED) {
         return q->r.own_place;
     }
-    int next = -1;
     for (int i = 0; i < q->r.n; i++) {
-        if (q->r.progress[i] != NOT_ASKED) continue;
-        if (next < 0 || rank_of(q, i) < rank_of(q, next)) next = i;
+        if (q->r.progress[i] == NOT_ASKED) return i;
     }
-    return next;
+    return -1;
 }
 
 /* Level ONE: waits for one replica at a time; if it is slow, dkv_read_timer asks the next one as

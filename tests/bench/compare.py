@@ -29,6 +29,7 @@ ROOT = Path(__file__).resolve().parents[2]
 FAST = Path("/dev/shm")
 
 SERVERS = {"Redis": "redis-server", "Valkey": "valkey-server"}  # those that are installed take part
+MISS_WARMUP_S = 1.0  # a replica answers misses alone when it has compared their token range
 ANY_KEY = 100_000_000  # so many that hardly any key is chosen twice
 
 CASES = [
@@ -82,7 +83,7 @@ a transaction in etcd. "miss" is a get of a key that does not exist. "transfer" 
 keys, and changes both in a transaction.
 
 With 12 nodes, Redis has 4 primaries with 2 replicas each. The connections are divided among the
-primaries, and among 4 nodes of dkv.
+primaries. For dkv, they all go to one node, or are divided among four.
 
 The rows "command" go through the Redis protocol. Each hash, sorted set and list has ten items of
 100 bytes. HSET and ZADD change one of them, and HGET reads one. An LPUSH includes an LTRIM, which
@@ -118,7 +119,7 @@ def stores(disk, fast, nodes):
         ),
     ]
     if nodes > 3:
-        return found
+        return [*found, peers.DkvPlain("dkv, 4 Redis ports", disk / "four", nodes, entries=4)]
     return [
         *found,
         peers.Dkv("dkv, gRPC", disk / "grpc", nodes, plain=False),
@@ -168,11 +169,12 @@ def title(case):
 def measure(case, running, arguments, console):
     """Measures one case; returns its rows: (store, layout, the run of each round)."""
     runs = {}
+    warmup = max(arguments.warmup, MISS_WARMUP_S * (case.op == "miss"))
     for round in range(arguments.rounds):
         for store in running:
             for name, layout in layouts(store, case):
                 with console.status(f"{title(case)}: {store.name}, round {round + 1}"):
-                    run = store.run(case, layout, arguments.warmup, arguments.seconds)
+                    run = store.run(case, layout, warmup, arguments.seconds)
                 runs.setdefault((store.name, name), []).append(run)
     return [(store, layout, found) for (store, layout), found in runs.items()]
 

@@ -282,20 +282,21 @@ class Peer:
 
 
 class DkvPlain(Peer):
-    """A dkv cluster that is used like Redis. Clients connect to as many nodes as Redis has
-    primaries. A put waits for all replicas anyway."""
+    """A dkv cluster that is used like Redis. Clients connect to the first `entries` nodes. A
+    put waits for all replicas anyway."""
 
     protocol = "redis"
 
-    def __init__(self, name, directory, nodes, encrypted=False):
+    def __init__(self, name, directory, nodes, encrypted=False, entries=1):
         super().__init__(name, directory)
         self._nodes = nodes
+        self._entries = entries
         self._encrypted = encrypted
 
     def start(self):
         self._cluster = Cluster(self._nodes, 3, directory=self.directory, tls=self._encrypted)
         self.tls = self._cluster.tls
-        entries = self._cluster.nodes[: self._nodes // 3]
+        entries = self._cluster.nodes[: self._entries]
         self.addresses = [self._cluster.plain_address(node) for node in entries]
 
     def __exit__(self, *error):

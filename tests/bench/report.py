@@ -21,6 +21,7 @@ COLUMNS = {
     "with TLS": ["dkv, with TLS"],
     "with gRPC": ["dkv, gRPC"],
     "Redis protocol": ["dkv, Redis port"],
+    "Redis protocol, 4 nodes": ["dkv, 4 Redis ports"],
     "Redis protocol, TLS": ["dkv, Redis port with TLS"],
     YARDSTICK: ["Redis, synced", "Valkey, synced"],
     f"{YARDSTICK}, TLS": ["Redis, with TLS", "Valkey, with TLS"],
