@@ -27,7 +27,7 @@ typedef enum key_phase { RESTS, QUEUED, READS } key_phase;
 typedef struct waiter {
     dkv_timer timer; /* first: a timer is cast to its waiter. Its time is the timeout */
     struct waiter *next, **link;
-    struct dkv_waited *key;
+    struct dkv_waited *of;
     uint64_t handle;
     uint64_t first_get; /* the number of the first get that began after it had arrived */
     dkv_seen seen;
@@ -79,8 +79,8 @@ static bool create(dkv_replica *replica, const dkv_moment *at) {
 static void answer(dkv_replica *replica, const dkv_moment *at, waiter *w, const dkv_reply *reply) {
     at->effects->reply(at->effects->user, w->handle, reply);
     *w->link = w->next;
-    *(w->next ? &w->next->link : &w->key->last) = w->link;
-    w->key->used_ns = at->now_ns;
+    *(w->next ? &w->next->link : &w->of->last) = w->link;
+    w->of->used_ns = at->now_ns;
     dkv_timers_cancel(&replica->waits->waiter_timers, &w->timer);
     replica->counts.waits--;
     free(w);
@@ -108,7 +108,7 @@ static bool is_news(const waited *k, const dkv_seen *seen) {
 }
 
 static void time_out(dkv_replica *replica, const dkv_moment *at, waiter *w) {
-    const waited *k = w->key;
+    const waited *k = w->of;
     dkv_reply reply = {.seen = w->seen};
     if (k->err) {
         reply = failure(k->err, k->why);
@@ -359,7 +359,7 @@ static int add_waiter(dkv_replica *replica, const dkv_moment *at, uint64_t handl
     waiter *w = k ? malloc(sizeof *w) : NULL;
     if (!w) return DKV_ERR_NO_MEMORY;
     *w = (waiter){.link = k->last,
-                  .key = k,
+                  .of = k,
                   .handle = handle,
                   .first_get = k->gets + 1,
                   .seen = asked->seen,

@@ -302,6 +302,14 @@ static inline dkv_lease any_lease(void) {
                        dkv_rand_next(&dice), dkv_rand_next(&dice),       {below(9), below(9)}};
 }
 
+static inline dkv_subscription any_subscription(void) {
+    dkv_subscription one = {.hash.token = dkv_rand_next(&dice)};
+    one.hash.tag = dkv_rand_next(&dice);
+    if (below(2)) one.version = any_version();
+    one.ends = below(2) == 1;
+    return one;
+}
+
 static inline dkv_message any_message(dkv_message_kind kind) {
     dkv_message m = {.kind = kind};
     if (kind != DKV_MSG_HELLO && kind != DKV_MSG_HELLO_REPLY) m.id = dkv_rand_next(&dice);
@@ -338,11 +346,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         m.list_reply = any_list();
         break;
     case DKV_MSG_WATCH:
-    case DKV_MSG_CHANGED:
-        m.subscription.hash = (dkv_key_hash){dkv_rand_next(&dice), dkv_rand_next(&dice)};
-        if (below(2)) m.subscription.version = any_version();
-        m.subscription.ends = below(2) == 1;
-        break;
+    case DKV_MSG_CHANGED: m.subscription = any_subscription(); break;
     case DKV_MSG_LEASE:
     case DKV_MSG_LEASE_REPLY: m.lease = any_lease(); break;
     case DKV_MSG_BROADCAST:
@@ -471,6 +475,11 @@ static inline bool same_lease(const dkv_lease *a, const dkv_lease *b) {
            a->digest.hi == b->digest.hi;
 }
 
+static inline bool same_subscription(const dkv_subscription *a, const dkv_subscription *b) {
+    return dkv_key_hash_cmp(a->hash, b->hash) == 0 && same_version(a->version, b->version) &&
+           a->ends == b->ends;
+}
+
 static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     if (a->kind != b->kind || a->id != b->id) return false;
     if (a->horizon != b->horizon || a->late != b->late) return false;
@@ -509,10 +518,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
         return dkv_key_hash_cmp(a->list.from, b->list.from) == 0 && a->list.last == b->list.last;
     case DKV_MSG_LIST_REPLY: return same_list(&a->list_reply, &b->list_reply);
     case DKV_MSG_WATCH:
-    case DKV_MSG_CHANGED:
-        return dkv_key_hash_cmp(a->subscription.hash, b->subscription.hash) == 0 &&
-               same_version(a->subscription.version, b->subscription.version) &&
-               a->subscription.ends == b->subscription.ends;
+    case DKV_MSG_CHANGED: return same_subscription(&a->subscription, &b->subscription);
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY: return same_broadcast(&a->broadcast, &b->broadcast);
     case DKV_MSG_MISSED:

@@ -73,6 +73,27 @@ def test_codecs_collections_mappings_and_databases(cluster3, client3):
             assert next(watch) == ("ll", True, True)
 
 
+def test_a_transaction_changes_only_the_keys_that_it_writes(client3):
+    def add(tx):
+        tx.put("sum", int(tx.get("sum")) + int(tx.get("step")))
+
+    client3.put_many({"sum": 0, "step": 1})
+    with (
+        client3.watch("step", "sum", codec="json", timeout=PATIENCE_S) as watch,
+        ThreadPoolExecutor(2) as pool,
+    ):
+        assert [next(watch).value, next(watch).value] == [1, 0]
+        calls = [pool.submit(client3.transaction, add) for _ in range(30)]
+        changes = [next(watch)]
+        while changes[-1].value != 30:
+            changes.append(next(watch))
+        assert {change.key for change in changes} == {"sum"}
+        assert changes == sorted(set(changes))
+        assert [call.result() for call in calls] == [None] * 30
+        client3.put("step", 2)
+        assert next(watch) == ("step", 2, True)
+
+
 def test_wrong_arguments_are_refused(client3):
     for keys in ((), [str(i) for i in range(KEYS_MAX + 1)]):
         with pytest.raises(errors.InvalidArgumentError, match="1 to 1,000 keys"):
