@@ -3,12 +3,14 @@
 static unsigned char feature_level;
 #define FEATURE_LEVEL feature_level
 
+#include "base/plant.h"
 #include "replica/subscriptions.h"
 #include "replica_world.h"
 
 static int stranger; /* no replica of the key */
 
 static void begin_at(unsigned char level) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     feature_level = level;
     setup(4, 3);
     advance(600);
