@@ -22,7 +22,7 @@ class Lookout:
         """Waits until one of the keys exists (True) or is absent (False), for `seconds` at most.
         Without watches, it sleeps for `pause_s` instead."""
         deadline = time.monotonic() + seconds
-        if self._has_woken:  # in vain, so many compete: they must not all try at each change
+        if self._has_woken:  # and has lost: competitors must not all try at each change
             self._has_woken = False
             await self._driver.sleep(min(seconds, pause_s))
         if not self._polls:
