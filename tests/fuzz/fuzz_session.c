@@ -75,8 +75,8 @@ static void seeds(void) {
         "\13SET a 1\nMOVE a 1\nWATCH a b\nMULTI\nSELECT 1\nCOPY a c\nBLPOP l m 0\nEXEC\n",
         "\14INCR a\nEVAL 'return redis.call(\"incr\", \"b\")' 1 a\nINCR a\nMSETNX b 1 c 2\n",
         "\16SUBSCRIBE a b\nPING\nGET a\nPSUBSCRIBE *\nUNSUBSCRIBE\nPUNSUBSCRIBE *\nPUBLISH a x\n",
-        "\17HELLO 3\nSSUBSCRIBE a\nMULTI\nSPUBLISH a x\nINCR a\nEXEC\nPUBSUB "
-        "SHARDCHANNELS\nRESET\n",
+        "\17HELLO 3\nSSUBSCRIBE a\nMULTI\nSPUBLISH a x\nINCR a\nEXEC\n",
+        "\17SSUBSCRIBE a\nSUNSUBSCRIBE\nPUBSUB SHARDCHANNELS\nRESET\n",
         "\21RPUSH l a b c\nBLPOP e l 1\nBLMOVE l m LEFT LEFT 0\nBZMPOP 1 2 y z MIN\nBRPOP e 0\n",
         "\22SET a 1\nEVAL \"return redis.call('keys', ARGV[1])\" 1 b [ab]\nBLMPOP 0 1 a LEFT\n",
     };
