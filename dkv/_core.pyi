@@ -71,6 +71,7 @@ class World:
         timeout_ms: int,
         hlc: int,
         origin: int,
+        id: bytes = b"",
         /,
     ) -> int: ...
     def op(self, number: int, /) -> _Operation: ...

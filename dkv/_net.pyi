@@ -222,6 +222,7 @@ class Load:
         zipfian: bool,
         if_absent: bool,
         missing: bool,
+        transfer: bool,
         seed: int,
     ) -> Load: ...
     def fill(self, wait_ms: int, /) -> bool: ...

@@ -93,6 +93,9 @@ class Workload:
     """The timeout of each operation in seconds."""
     missing: bool = False
     """Gets ask for keys that do not exist, and "not found" is the correct answer."""
+    transfer: bool = False
+    """Instead of a put, an operation reads two keys and changes both in a transaction. It begins
+    again if another one has changed them meanwhile."""
 
 
 def default_keys(size: int) -> int:
@@ -260,6 +263,7 @@ def _load(client: _net.Client, workload: Workload, outstanding: int, seed: int) 
         workload.distribution == "zipfian",
         workload.if_absent,
         workload.missing,
+        workload.transfer,
         seed,
     )
 

@@ -8,6 +8,8 @@
 
 #include "base/err.h"
 #include "base/zipf.h"
+#include "model/commands.h"
+#include "model/transaction.h"
 #include "rpc/clock.h"
 
 /* A slot runs one operation after another. */
@@ -18,6 +20,11 @@ typedef struct slot {
     int64_t begun_ns;
     bool active;
     bool retry; /* filling: write the same key again */
+    /* A transfer: */
+    uint64_t accounts[2];
+    unsigned step; /* 0: none; 1, 2: it reads this account; 3: it commits */
+    uint32_t conflicts;
+    dkv_buf conditions, commands;
 } slot;
 
 typedef enum mode { FILLING, LOADING, DRAINING } mode;
@@ -78,9 +85,67 @@ static void prepare(slot *s, dkv_client_op *op, bool is_read) {
     s->begun_ns = dkv_monotonic_ns();
 }
 
+static uint64_t choose_key(dkv_bench *b) {
+    uint64_t keys = b->options.keys;
+    return b->options.zipfian ? dkv_zipf_key(&b->rand, keys) : dkv_rand_below(&b->rand, keys);
+}
+
+/* Fills in the request for the step of a transfer. */
+static void prepare_step(slot *s, dkv_client_op *op) {
+    op->request = (dkv_request){.op = DKV_OP_TRANSACTION, .database = s->bench->options.database};
+    if (s->step == 1) s->conditions.len = s->commands.len = 0;
+    if (s->step < 3) {
+        dkv_bench_key(s->accounts[s->step - 1], s->key);
+        op->request.op = DKV_OP_GET;
+        op->request.key = (dkv_slice){s->key, DKV_BENCH_KEY_LEN};
+    } else {
+        op->request.conditions = dkv_buf_slice(&s->conditions);
+        op->request.commands = dkv_buf_slice(&s->commands);
+        op->request.conflicts = s->conflicts;
+    }
+}
+
+static void begin_transfer(slot *s, dkv_client_op *op) {
+    s->accounts[0] = choose_key(s->bench);
+    do {
+        s->accounts[1] = choose_key(s->bench);
+    } while (s->accounts[1] == s->accounts[0]);
+    s->step = 1;
+    s->conflicts = 0;
+    s->begun_ns = dkv_monotonic_ns();
+    prepare_step(s, op);
+}
+
+/* Adds the condition and the command for the account that was read. The last byte is the money. */
+static int add_account(slot *s, dkv_client_op *op) {
+    uint8_t hash[DKV_SHA256_BYTES];
+    dkv_slice set[] = {dkv_slice_of("SET"), op->request.key, {op->value, op->value_len}};
+    dkv_hash_bytes(set[2], hash);
+    if (op->value_len > DKV_BENCH_KEY_LEN) op->value[op->value_len - 1] += s->step == 1 ? 255 : 1;
+    dkv_expectation same = {.kind = DKV_EXPECT_SHA256,
+                            .database = op->request.database,
+                            .key = op->request.key,
+                            .bytes = {hash, sizeof hash}};
+    int err = dkv_conditions_add(&s->conditions, &same);
+    return err ? err : dkv_commands_add(&s->commands, (dkv_args){set, 3});
+}
+
+/* A request of a transfer has ended. Returns whether another one follows. */
+static bool continues_transfer(slot *s, dkv_client_op *op) {
+    bool has_read = s->step < 3 && !op->err && is_right(s, op);
+    if (has_read) op->err = add_account(s, op);
+    s->conflicts += op->err == DKV_ERR_CONDITION;
+    s->step = op->err == DKV_ERR_CONDITION ? 1 : has_read && !op->err ? s->step + 1 : 0;
+    return s->step != 0;
+}
+
 /* Fills in the next operation of `s`. Returns false if there is none. */
 static bool prepare_next(slot *s, dkv_client_op *op) {
     dkv_bench *b = s->bench;
+    if (s->step) {
+        prepare_step(s, op);
+        return true;
+    }
     switch (b->mode) {
     case DRAINING: return false;
     case FILLING:
@@ -91,11 +156,12 @@ static bool prepare_next(slot *s, dkv_client_op *op) {
         return true;
     case LOADING: break;
     }
-    uint64_t keys = b->options.keys;
     bool is_read = dkv_rand_unit(&b->rand) < b->options.read_share;
-    uint64_t index =
-        b->options.zipfian ? dkv_zipf_key(&b->rand, keys) : dkv_rand_below(&b->rand, keys);
-    dkv_bench_key(index, s->key);
+    if (!is_read && b->options.transfer) {
+        begin_transfer(s, op);
+        return true;
+    }
+    dkv_bench_key(choose_key(b), s->key);
     if (is_read && b->options.missing) s->key[sizeof "bench" - 1] = '-';
     prepare(s, op, is_read);
     return true;
@@ -130,8 +196,9 @@ static void note_filling(slot *s, const dkv_client_op *op) {
 
 /* Counts an operation that has ended. */
 static void finish_op(slot *s, dkv_client_op *op) {
+    bool continues = s->step && continues_transfer(s, op);
     if (op->err == DKV_ERR_CONDITION) op->err = DKV_OK;
-    count(s, op);
+    if (!continues) count(s, op);
     if (s->bench->mode == FILLING) note_filling(s, op);
     free(op->value);
     op->value = NULL;
@@ -193,6 +260,7 @@ static void run_blocking(dkv_bench *b, int64_t until_ns) {
 static bool drain_blocking(dkv_bench *b, uint32_t wait_ms) {
     b->mode = DRAINING;
     (void)run_one(b, wait_ms);
+    if (!b->slots[0].active) b->slots[0].step = 0;
     return !b->slots[0].active;
 }
 
@@ -250,6 +318,12 @@ static int check_options(const dkv_bench_options *o, char *why) {
     } else if (o->value_len * o->outstanding > DKV_BENCH_BYTES_MAX) {
         snprintf(why, DKV_DETAIL_MAX, "the values in flight can have %u MiB in total",
                  DKV_BENCH_BYTES_MAX >> 20);
+    } else if (o->transfer && (o->keys < 2 || o->value_len > DKV_TRANSACTION_BYTES_MAX / 2)) {
+        snprintf(why, DKV_DETAIL_MAX,
+                 "transfers need two keys or more, with values of at most %u bytes",
+                 DKV_TRANSACTION_BYTES_MAX / 2);
+    } else if (o->transfer && (o->missing || o->if_absent)) {
+        snprintf(why, DKV_DETAIL_MAX, "transfers need keys that exist");
     } else if (!(o->read_share >= 0 && o->read_share <= 1)) {
         snprintf(why, DKV_DETAIL_MAX, "the share of reads must be 0 to 1");
     } else {
@@ -299,6 +373,10 @@ void dkv_bench_del(dkv_bench *b) {
     if (!b) return;
     if (b->slots) dkv_client_abandon(b->client, b->ops, b->options.outstanding);
     for (uint32_t i = 0; i < b->options.outstanding; i++) free(b->ops[i].value);
+    for (uint32_t i = 0; b->slots && i < b->options.outstanding; i++) {
+        dkv_buf_free(&b->slots[i].conditions);
+        dkv_buf_free(&b->slots[i].commands);
+    }
     free(b->slots);
     free(b->values);
     free(b);

@@ -30,6 +30,8 @@ typedef struct dkv_bench_options {
     bool zipfian;      /* zipfian keys as in base/zipf.h; otherwise all keys are equally likely */
     bool if_absent;    /* writes have this condition; if a key exists, that is a correct answer */
     bool missing;      /* reads ask for keys that are never written, and NOT_FOUND is correct */
+    bool transfer; /* a write reads two keys, and changes both in a transaction if they are still
+                      the same. It counts when it has succeeded */
     uint64_t seed;
     uint8_t database;
 } dkv_bench_options;

@@ -182,8 +182,7 @@ static void order_replicas(const dkv_client *client, const view *v, flight *f) {
     const dkv_request *request = &f->op->request;
     uint16_t members[DKV_REPLICATION_MAX];
     unsigned n = dkv_ring_replication(v->ring);
-    uint64_t token = request->op == DKV_OP_TRANSACTION ? dkv_transaction_token(request)
-                                                       : dkv_request_hash(request).token;
+    uint64_t token = dkv_request_token(request);
     dkv_ring_route(v->ring, token, f->needs_all ? client->number : 0, members);
     for (unsigned i = 0; i < n; i++) f->replicas[i] = v->targets[members[i]];
     f->n_replicas = (uint8_t)n;

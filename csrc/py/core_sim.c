@@ -157,9 +157,12 @@ static PyObject *world_submit(PyObject *object, PyObject *args) {
     unsigned client;
     int via, op, level;
     unsigned long long hlc, origin;
+    const char *id = NULL;
+    Py_ssize_t id_len = 0;
     dkv_request request = {0};
-    if (!PyArg_ParseTuple(args, "IiiOOiIKK:submit", &client, &via, &op, &key_object, &value_object,
-                          &level, &request.timeout_ms, &hlc, &origin)) {
+    if (!PyArg_ParseTuple(args, "IiiOOiIKK|y#:submit", &client, &via, &op, &key_object,
+                          &value_object, &level, &request.timeout_ms, &hlc, &origin, &id,
+                          &id_len)) {
         return NULL;
     }
     dkv_world *world = world_of(object);
@@ -178,6 +181,7 @@ static PyObject *world_submit(PyObject *object, PyObject *args) {
     request.last_seen = (dkv_version){hlc, origin};
     request.key = key.slice;
     request.value = value.slice;
+    request.transaction_id = (dkv_slice){(const uint8_t *)id, (size_t)id_len};
     char why[DKV_DETAIL_MAX];
     uint64_t number = 0;
     int err = dkv_request_check(&request, why);

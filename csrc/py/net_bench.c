@@ -17,16 +17,17 @@ typedef struct load_object {
 static PyObject *load_new(PyTypeObject *type, PyObject *args, PyObject *keywords) {
     static char *names[] = {"client",   "keys",       "size",    "outstanding",
                             "blocking", "read_share", "zipfian", "if_absent",
-                            "missing",  "seed",       NULL};
+                            "missing",  "transfer",   "seed",    NULL};
     const dkv_net_state *state = PyType_GetModuleState(type);
     PyObject *client;
     unsigned long long keys, size, seed;
     unsigned outstanding;
-    int blocking, zipfian, if_absent, missing;
+    int blocking, zipfian, if_absent, missing, transfer;
     dkv_bench_options options = {0};
-    if (!PyArg_ParseTupleAndKeywords(args, keywords, "O!KKIpdpppK:Load", names, state->client_type,
+    if (!PyArg_ParseTupleAndKeywords(args, keywords, "O!KKIpdppppK:Load", names, state->client_type,
                                      &client, &keys, &size, &outstanding, &blocking,
-                                     &options.read_share, &zipfian, &if_absent, &missing, &seed)) {
+                                     &options.read_share, &zipfian, &if_absent, &missing, &transfer,
+                                     &seed)) {
         return NULL;
     }
     options.keys = keys;
@@ -36,6 +37,7 @@ static PyObject *load_new(PyTypeObject *type, PyObject *args, PyObject *keywords
     options.zipfian = zipfian != 0;
     options.if_absent = if_absent != 0;
     options.missing = missing != 0;
+    options.transfer = transfer != 0;
     options.seed = seed;
     options.database = ((dkv_net_client *)client)->database;
     dkv_client *entered = dkv_net_client_enter(client);
@@ -207,7 +209,7 @@ static PyMethodDef load_methods[] = {
 static PyType_Slot load_slots[] = {
     {Py_tp_doc,
      "Load(client, keys, size, outstanding, blocking, read_share, zipfian, if_absent, "
-     "missing, seed)\n--\n"
+     "missing, transfer, seed)\n--\n"
      "\nSee dkv.bench."},
     {Py_tp_new, load_new},
     {Py_tp_dealloc, load_dealloc},

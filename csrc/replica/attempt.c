@@ -363,14 +363,20 @@ static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 
 /* ---- reading ---- */
 
-static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    a->phase = DKV_ATTEMPT_CHECKS;
+static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (size_t i = 0; i < a->n_slots && !DKV_PLANTED(SKIP_CHECK); i++) {
         dkv_slot *slot = a->slots[i];
         dkv_step step = {.kind = DKV_STEP_CHECK};
+        if (slot->is_checked || slot->step || !slot->is_read) continue;
         if (!slot->is_locked) step.watch = slot->found.watch;
+        slot->is_checked = true;
         send(replica, at, slot, step);
     }
+}
+
+static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    a->phase = DKV_ATTEMPT_CHECKS;
+    send_checks(replica, at, a);
     dkv_actor_wake(replica, &a->actor, at->now_ns);
 }
 
@@ -450,6 +456,7 @@ static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
         return;
     }
     send_reads(replica, at, a);
+    if (DKV_PLANTED(CHECK_EARLY)) send_checks(replica, at, a);
     if (a->n_in_flight || a->setback.slot || a->read_bytes > DKV_TRANSACTION_READ_MAX) return;
     if (!a->has_run) {
         if (!dkv_replica_time(replica, at, a->until_ns, &a->now)) {

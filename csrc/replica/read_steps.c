@@ -9,6 +9,7 @@
 #include "replica/horizon.h"
 #include "replica/leases.h"
 #include "replica/restart.h"
+#include "replica/steps.h"
 
 #define ASK_AGAIN_MS 10u
 
@@ -83,7 +84,13 @@ void dkv_read_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, boo
 
 static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request *q,
                         dkv_slice value) {
-    if (q->type == DKV_TYPE_LOCK && !DKV_PLANTED(READ_THROUGH)) {
+    dkv_step lock;
+    if (DKV_PLANTED(READ_THROUGH) && dkv_lock_read(q->type, value, &lock) &&
+        lock.state.is_present) {
+        q->type = lock.state.type;
+        value = lock.state.bytes;
+    }
+    if (q->type == DKV_TYPE_LOCK) {
         dkv_read_let_decide(replica, at, q);
         return;
     }

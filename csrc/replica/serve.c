@@ -8,6 +8,7 @@
 #include "replica/horizon.h"
 #include "replica/leases.h"
 #include "replica/relay.h"
+#include "replica/steps.h"
 
 typedef struct serve {
     task task; /* first: a task is cast to its serve */
@@ -101,6 +102,18 @@ static void serve_end(dkv_replica *replica, serve *s) {
     free(s);
 }
 
+/* DECIDE_IN_KEY: as if the decision were a part of the lock that the record replaces. */
+static void erase_decision(dkv_replica *replica, const dkv_record *record) {
+    dkv_record lock;
+    uint8_t key[DKV_DECISION_KEY_BYTES];
+    if (!dkv_store_find(replica->options.store, record->key, dkv_record_hash(record), &lock))
+        return;
+    dkv_decision_key(dkv_unfinished_id(&lock), key);
+    uint64_t token = dkv_hash_key(DKV_DATABASE_RESERVED, (dkv_slice){key, sizeof key}).token;
+    if (!dkv_version_is_ballot(record->version))
+        dkv_store_forget(replica->options.store, token, token, 1);
+}
+
 /* Gives the record to the store, unless this node has forgotten its key: then *needs is false. */
 static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *message, serve *s,
                  bool *needs) {
@@ -108,6 +121,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     dkv_verdict verdict = DKV_TAKE;
     *needs = true;
     if (dkv_relay_declines(replica, message)) return DKV_RELAY_DECLINED;
+    if (DKV_PLANTED(DECIDE_IN_KEY)) erase_decision(replica, &message->apply);
     if (!message->late) {
         if (dkv_horizon_is_closed(replica, hash, message->apply.version)) return DKV_ERR_CLOCK;
         return dkv_replica_apply(replica, at, &message->apply, s->task.id, &s->applied);

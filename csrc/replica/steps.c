@@ -115,7 +115,7 @@ void dkv_decision_key(dkv_version id, uint8_t out[DKV_DECISION_KEY_BYTES]) {
     put_version(out + 1, id);
 }
 
-static bool read_lock(uint32_t type, dkv_slice bytes, dkv_step *out) {
+bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out) {
     if (type != DKV_TYPE_LOCK || bytes.len < LOCK_HEAD) return false;
     *out = (dkv_step){.id = version_at(bytes.data), .age = dkv_le64(bytes.data + 16)};
     return read_state(after(bytes, LOCK_HEAD), &out->state);
@@ -133,7 +133,7 @@ bool dkv_record_unwrap_lock(dkv_record *record) {
 
 dkv_version dkv_unfinished_id(const dkv_record *record) {
     dkv_step lock;
-    if (read_lock(record->type, record->value, &lock)) return lock.id;
+    if (dkv_lock_read(record->type, record->value, &lock)) return lock.id;
     bool is_commit = record->type == DKV_TYPE_COMMIT && record->key.len == DKV_DECISION_KEY_BYTES;
     return is_commit ? version_at(record->key.data + 1) : (dkv_version){0};
 }
@@ -286,7 +286,7 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     dkv_update *u = w->update;
     dkv_step lock;
     bool is_locked =
-        edit->value.is_present && read_lock(edit->value.type, edit->value.bytes, &lock);
+        edit->value.is_present && dkv_lock_read(edit->value.type, edit->value.bytes, &lock);
     u->is_blocked = false;
     if (!u->asked.is_step) {
         bool needs_state = u->asked.condition != DKV_IF_WRITTEN;

@@ -100,6 +100,9 @@ void dkv_decision_key(dkv_version id, uint8_t out[DKV_DECISION_KEY_BYTES]);
 /* The attempt to which a lock or a commit belongs; none for other records. */
 dkv_version dkv_unfinished_id(const dkv_record *record);
 
+/* Reads the id, the age and the state in a lock. False if the value is no lock. */
+bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out);
+
 /* Performs the update if it is a step, or marks it as blocked if it must wait for a lock. Returns
  * false if it is an ordinary one that can run. */
 bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,

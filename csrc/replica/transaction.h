@@ -67,6 +67,7 @@ typedef struct dkv_slot {
     bool wants_lock;
     bool is_locked; /* or may be */
     bool is_read;   /* `found` is valid */
+    bool is_checked;
     bool changes;   /* the commit has `next` for it */
     dkv_step found; /* borrows from `kept` */
     dkv_buf kept;

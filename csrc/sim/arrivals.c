@@ -67,7 +67,7 @@ static uint8_t level_of(const dkv_message *message) {
     if (message->kind == DKV_MSG_APPLY && message->apply.type) return 2;
     const dkv_request *asked = &message->forward;
     bool is_forward = message->kind == DKV_MSG_FORWARD;
-    if (is_forward && (dkv_op_has_commands(asked->op) || asked->type || asked->any_type)) return 2;
+    if (is_forward && (dkv_op_has_answers(asked->op) || asked->type || asked->any_type)) return 2;
     bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
     dkv_cluster_map *map;
     if (message->kind == DKV_MSG_FORWARD_REPLY && message->forward_reply.restarting) {

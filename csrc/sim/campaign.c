@@ -13,6 +13,7 @@
 #define NODES_MAX 12u
 #define UPDATES_EACH 4u   /* each fourth campaign has conditional writes */
 #define TYPED_EACH 8u     /* each eighth one has commands */
+#define BANK_EACH 8u      /* each eighth one has transactions */
 #define DATABASES_EACH 7u /* each seventh one has two databases */
 #define MISSES_EACH 3u    /* each third one has clients that read missing keys */
 #define WATCHERS_EACH 11u /* each eleventh one has watchers */
@@ -35,6 +36,10 @@ static bool has_updates(const campaign *c) {
 
 static bool has_commands(const campaign *c) {
     return c->seed % TYPED_EACH == 4 && !only_restarts(c);
+}
+
+static bool has_bank(const campaign *c) {
+    return c->seed % BANK_EACH == 3;
 }
 
 /* ---- the world ---- */
@@ -185,6 +190,8 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.is_crowded = options.relays && c->seed % 3 == 0;
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
         options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;
+        options.scatters_updates |=
+            has_bank(c) && !only_restarts(c) && c->seed / BANK_EACH % 4 == 3;
         options.run_script =
             c->options->run_script ? c->options->run_script : dkv_typed_imitate_script;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
@@ -224,7 +231,8 @@ static void choose_work(campaign *c) {
     c->has_short_clients = below(c, 4) == 0;
     c->length_ns = (int64_t)(2 + below(c, 10)) * 1000 * MS;
     if (c->think_ns < 5 * MS) c->length_ns = 2000 * MS;
-    c->uses_ttl = dkv_rand_below(&c->ttl_rand, has_updates(c) || has_commands(c) ? 2 : 3) == 0;
+    c->uses_ttl =
+        dkv_rand_below(&c->ttl_rand, has_updates(c) || has_commands(c) || has_bank(c) ? 2 : 3) == 0;
     c->delete_percent = PICK(c, 0, 5, 20);
     c->write_percent = PICK(c, 30, 50, 80);
     for (unsigned i = 0; i < c->n_clients; i++) {
@@ -258,6 +266,16 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     report->ns = dkv_world_now(world);
 }
 
+static int open_bank(campaign *c) {
+    c->bank = dkv_bank_new(c->world, &(dkv_bank_options){.seed = c->seed,
+                                                         .length_ns = c->length_ns,
+                                                         .database = c->database,
+                                                         .uses_ttl = c->uses_ttl,
+                                                         .kills = has_fault(c, DKV_FAULT_KILL),
+                                                         .is_safe = only_restarts(c)});
+    return c->bank ? DKV_OK : DKV_ERR_NO_MEMORY;
+}
+
 int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
                      dkv_campaign_report *report, dkv_world **world_out) {
     campaign *c = calloc(1, sizeof *c);
@@ -283,6 +301,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
         c->typed = dkv_typed_new(c->world, seed, c->length_ns, c->uses_ttl, c->database);
         if (!c->typed) err = DKV_ERR_NO_MEMORY;
     }
+    if (!err && has_bank(c)) err = open_bank(c);
     if (!err && has_fault(c, DKV_FAULT_UPGRADE)) {
         dkv_upgrades_init(&c->upgrades, c->world, seed, has_fault(c, DKV_FAULT_WIPE));
     }
@@ -302,6 +321,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
         }
     }
     dkv_typed_del(c->typed);
+    dkv_bank_del(c->bank);
     dkv_chaos_free(&c->chaos);
     dkv_world_del(c->world);
     dkv_check_del(c->check);

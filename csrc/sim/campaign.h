@@ -17,7 +17,8 @@
  * deleted or expire, its node is restarted, and afterwards it must accept values again.
  *
  * In some campaigns, further clients of step 1 use conditional writes (sim/updates.h), and in
- * others commands (sim/typed.h). Some campaigns have watchers until step 2 is over.
+ * others commands (sim/typed.h) or transactions (sim/bank.h). Some campaigns have watchers until
+ * step 2 is over.
  *
  * If planned restarts are the only kind of fault, no request of step 1 may fail.
  *

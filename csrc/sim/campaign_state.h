@@ -15,6 +15,7 @@
 #ifndef DKV_SIM_CAMPAIGN_STATE_H
 #define DKV_SIM_CAMPAIGN_STATE_H
 
+#include "sim/bank.h"
 #include "sim/chaos.h"
 #include "sim/typed.h"
 #include "sim/updates.h"
@@ -86,6 +87,7 @@ typedef struct campaign {
     uint64_t seed;
     dkv_updates updates;
     dkv_typed *typed; /* may be NULL */
+    dkv_bank *bank;   /* likewise */
     dkv_upgrades upgrades;
     restarts restarts;
     misses misses;

@@ -7,6 +7,7 @@
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "sim/bank.h"
 #include "sim/check_state.h"
 #include "sim/typed.h"
 
@@ -70,7 +71,7 @@ void dkv_check_del(dkv_check *check) {
 }
 
 dkv_excuses dkv_check_excuses(const dkv_check *check) {
-    dkv_excuses all = {0};
+    dkv_excuses all = check->of_bank;
     dkv_excuses_add(&all, check->excused);
     for (const key_facts *key = check->first_key; key; key = key->next) {
         dkv_excuses_add(&all, key->excused);
@@ -208,9 +209,13 @@ bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violat
     uint64_t token = dkv_record_hash(record).token;
     uint64_t content = dkv_check_content(token, record->kind, record->value);
     /* Conditional writes can give a key the same value again, with another end. */
-    if (dkv_updates_own_key(record->key)) content ^= mix(record->version) + record->type;
+    bool is_reserved = record->database == DKV_DATABASE_RESERVED;
+    if (is_reserved || dkv_updates_own_key(record->key))
+        content ^= mix(record->version) + record->type;
     if (!dkv_check_see(check, record->version, token, record->kind, content, NONE, out))
         return false;
+    seen_version *seen = is_reserved ? dkv_map_get(&check->versions, mix(record->version)) : NULL;
+    if (seen) seen->is_reserved = true;
     return record->kind != DKV_KIND_VALUE ||
            dkv_check_see_end(check, content, dkv_end_ms(record->expires_ms), out);
 }
@@ -278,7 +283,7 @@ static key_facts *key_of(dkv_check *check, const dkv_world *world, const dkv_req
     facts->database = request->database;
     facts->key = request->key;
     facts->has_updates = dkv_updates_own_key(request->key);
-    facts->has_commands = dkv_typed_own_key(request->key);
+    facts->has_commands = dkv_typed_own_key(request->key) || dkv_bank_own_key(request->key);
     if (check->last_key) {
         check->last_key->next = facts;
     } else {

@@ -53,7 +53,7 @@ typedef struct key_facts {
     uint8_t database;        /* of the key */
     dkv_slice key;           /* owned by the world */
     bool has_updates;        /* the nodes compute its values, see sim/updates.h */
-    bool has_commands;       /* ... and sim/typed.h checks its history */
+    bool has_commands;       /* ... and sim/typed.h or sim/bank.h checks its history */
     confirmation *confirmed; /* [node] */
     arrival *arrivals;       /* [node] */
     role *roles;             /* [node] */
@@ -75,14 +75,16 @@ typedef struct seen_version {
     uint64_t token;
     uint64_t content;
     dkv_kind kind;
-    bool is_erased;  /* a value; there is also a tombstone with its version */
-    int64_t seen_ns; /* it has existed by then; 0: the check has not looked at the world since */
-    uint64_t op;     /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
+    bool is_erased;   /* a value; there is also a tombstone with its version */
+    bool is_reserved; /* of a decision or a receipt, whose keys have no facts */
+    int64_t seen_ns;  /* it has existed by then; 0: the check has not looked at the world since */
+    uint64_t op;      /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
 } seen_version;
 
 struct dkv_check {
     dkv_check_options options;
     dkv_excused excused; /* of the whole campaign */
+    dkv_excuses of_bank;
     uint16_t n_nodes;
     dkv_horizons horizons; /* the latest ones that any node has known */
     dkv_map keys;          /* token -> key_facts */

@@ -9,6 +9,7 @@
 #include "model/retry.h"
 #include "ring/map_change.h"
 #include "sim/state.h"
+#include "value/transaction.h"
 
 /* ---- numbers ---- */
 
@@ -70,6 +71,7 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .value = copy_slice(world, reply->value),
         .number = reply->number,
         .was_present = reply->was_present,
+        .is_repeated = reply->is_repeated,
         .watch = reply->watch,
         .seen = reply->has_changed ? reply->seen : (dkv_seen){.is_known = false},
         .has_changed = reply->has_changed,
@@ -252,6 +254,8 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
                        .answered_ns = -1};
     op->request.key = copy_slice(world, request->key);
     op->request.value = copy_slice(world, request->value);
+    op->request.conditions = copy_slice(world, request->conditions);
+    op->request.transaction_id = copy_slice(world, request->transaction_id);
     if (world->options.sends_last_seen && dkv_op_writes(request->op)) {
         const client_state *self = client_of(world, client);
         if (self && dkv_version_cmp(self->last_seen, request->last_seen) > 0) {
@@ -264,7 +268,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
         dkv_level level = dkv_request_level(request);
         bool needs_all = dkv_op_writes(request->op) && !dkv_request_is_decided(request) &&
                          dkv_level_needs(level, request->op, n) == n;
-        uint64_t token = dkv_request_hash(request).token;
+        uint64_t token = dkv_request_token(request);
         op->n_targets = (uint8_t)n;
         uint64_t order = needs_all ? client + UINT64_C(1) : 0;
         dkv_ring_route(world->ring, token, order, op->targets);
@@ -559,6 +563,8 @@ const dkv_sim_attempt *dkv_world_attempt(const dkv_world *world, uint64_t attemp
 static void free_op(dkv_sim_op *op) {
     free_slice(op->request.key);
     free_slice(op->request.value);
+    free_slice(op->request.conditions);
+    free_slice(op->request.transaction_id);
     free_result(&op->result);
 }
 

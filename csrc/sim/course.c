@@ -206,6 +206,18 @@ static bool wait_for_scrub(campaign *c, int *err, dkv_violation *out) {
     return true;
 }
 
+/* Waits until no key is locked, although nobody asks for one. Then reads all accounts. */
+static bool close_bank(campaign *c, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    while (!dkv_bank_check_unlocked(c->bank, out)) {
+        if (dkv_world_now(c->world) >= end) return false;
+        if (!dkv_campaign_advance(c, 1000 * MS, false, err, out)) return false;
+    }
+    bool good = true;
+    *err = dkv_bank_check_serving(c->bank, &good, out);
+    return !*err && good && dkv_bank_check(c->bank, c->check, out);
+}
+
 /* Waits until the last change of the cluster is over, and no member is lost. */
 static bool wait_for_change(campaign *c, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + HEAL_NS;
@@ -251,11 +263,13 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */
     if (!dkv_check_history(c->check, c->world, out)) return false;
     if (!dkv_typed_check(c->typed, c->check, out)) return false;
+    if (!dkv_bank_check(c->bank, c->check, out)) return false;
     if (!dkv_restarts_check(c, out)) return false;
     bool must_upgrade = has_fault(c, DKV_FAULT_UPGRADE);
     if (dkv_check_is_change_stuck(c->check, c->world, must_upgrade)) return check_disks(c, out);
     if (!wait_for_change(c, err, out) || !finish_upgrade(c, err, out)) return false;
-    if (!wait_for_scrub(c, err, out) || !check_converged(c, err, out)) return false;
+    if (!wait_for_scrub(c, err, out) || !close_bank(c, err, out)) return false;
+    if (!check_converged(c, err, out)) return false;
     if (!dkv_watchers_end(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;

@@ -8,6 +8,7 @@
 
 bool dkv_check_may_be_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
                               dkv_version version, int64_t by_ns) {
+    if (key->has_commands) return true; /* its own check knows better */
     /* A round may have written the value of a put again, with its ballot and the same end. */
     const dkv_sim_op *put = dkv_check_put_of(check, world, version);
     if (dkv_check_may_have_ended(check, world, put, by_ns)) return true;

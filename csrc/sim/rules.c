@@ -323,6 +323,13 @@ static void check_held(void *user, uint16_t node, dkv_key_hash hash, const dkv_s
     key_facts *key = dkv_map_get(&d->check->keys, hash.token);
     if (!d->ok) return;
     d->node = node;
+    if (entry->database == DKV_DATABASE_RESERVED) {
+        d->ok = err ? dkv_check_fail(d->out, DKV_RULE_UNREADABLE_RECORD, NONE, NONE,
+                                     "%s cannot read a decision or a receipt: %s",
+                                     node_id(d->world, node), dkv_err_name(err))
+                    : dkv_check_see_record(d->check, record, d->out);
+        return;
+    }
     if (!key) {
         d->ok = dkv_check_fail(d->out, DKV_RULE_INVENTED_VALUE, NONE, NONE,
                                "%s holds a key that no client wrote", node_id(d->world, node));
@@ -384,12 +391,16 @@ static uint64_t last_op(const dkv_world *world, dkv_key_hash hash) {
  * behind the horizon. Stores do that at different moments. */
 static bool is_passing(const first_difference *d, const dkv_sim_difference *what) {
     const key_facts *key = dkv_map_get(&d->check->keys, what->hash.token);
-    if (!key) return false;
+    dkv_hlc horizon = dkv_check_horizon(d->check, what->hash.token);
     for (unsigned i = 0; i < what->n; i++) {
         const dkv_store_entry *held = &what->held[i];
         if (dkv_version_is_none(held->version)) continue;
-        if (held->version.hlc > dkv_check_horizon(d->check, key->hash.token)) return false;
+        bool is_reserved = held->database == DKV_DATABASE_RESERVED;
+        if (held->version.hlc > horizon || (!key && !is_reserved)) return false;
         if (held->kind == DKV_KIND_TOMBSTONE) continue;
+        if (is_reserved && dkv_check_ends_by(d->check, held->version, dkv_hlc_ms(horizon)))
+            continue;
+        if (!key) return false;
         if (!dkv_check_is_expired(d->check, d->world, key, held->version)) return false;
     }
     return true;

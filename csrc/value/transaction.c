@@ -18,7 +18,8 @@ static int note_token(void *user, const dkv_named_key *key) {
     return 0;
 }
 
-uint64_t dkv_transaction_token(const dkv_request *request) {
+uint64_t dkv_request_token(const dkv_request *request) {
+    if (request->op != DKV_OP_TRANSACTION) return dkv_request_hash(request).token;
     uint64_t lowest = 0;
     (void)dkv_transaction_keys(request, note_token, &lowest); /* any token works */
     return lowest;

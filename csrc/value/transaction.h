@@ -8,8 +8,9 @@
 /* As dkv_commands_keys, but the keys of the conditions come first. They are read. */
 int dkv_transaction_keys(const dkv_request *request, dkv_key_visit *visit, void *user);
 
-/* The lowest token of these keys, or 0. Transactions meet at its first replica. */
-uint64_t dkv_transaction_token(const dkv_request *request);
+/* The token at whose replicas any request belongs. For a transaction, the lowest one of its keys.
+ */
+uint64_t dkv_request_token(const dkv_request *request);
 
 /* Whether the request is a transaction that may be sent again after an unknown outcome. */
 bool dkv_transaction_may_repeat(const dkv_request *request);

@@ -67,6 +67,9 @@ def size_of(text: str) -> int:
     help="Gets ask for keys that do not exist; --read-share defaults to 1.",
 )
 @click.option(
+    "--transfer", is_flag=True, help="Instead of a put, read two keys and change both atomically."
+)
+@click.option(
     "--keys", type=int, help="Number of keys. [default: 10,000, or fewer if above 256 MB]"
 )
 @click.option(
@@ -148,6 +151,7 @@ def bench(
         timeout=timeout,
         processes=options["processes"],
         missing=bool(options["missing"]),
+        transfer=bool(options["transfer"]),
     )
     with contextlib.ExitStack() as stack:
         if connect is None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from io import BytesIO
-from typing import Literal, NamedTuple, overload
+from typing import Any, Literal, NamedTuple, overload
 
 from dkv import _former
 from dkv.version import Version
@@ -42,6 +43,26 @@ def _answers_text(answers: bytes) -> str:
         else:
             words.append(_take_word(packed) if kind[0] < 7 else f"*{_take_number(packed, 4)}")
     return " ".join(words)
+
+
+def _packed_commands(commands: Iterable[Sequence[bytes]]) -> bytes:
+    def counted(items: Sequence[Any]) -> bytes:
+        return len(items).to_bytes(4, "little")
+
+    return b"".join(counted(c) + b"".join(counted(word) + word for word in c) for c in commands)
+
+
+def _take_answer(packed: BytesIO) -> Any:
+    kind = _take_number(packed, 1)
+    if kind < 2:
+        return None
+    if kind < 4:
+        return struct.unpack("<q" if kind == 2 else "<d", packed.read(8))[0]
+    count = _take_number(packed, 4)
+    if kind > 6:
+        return [_take_answer(packed) for _ in range(count)]
+    data = packed.read(count)
+    return data if kind == 4 else data.decode(errors="backslashreplace")
 
 
 class LogNormal(NamedTuple):
@@ -196,6 +217,15 @@ class Operation:
     detail: str
     """The error in a sentence."""
 
+    @property
+    def answers(self) -> list[Any]:
+        """The answers of a transaction that has succeeded, one for each command. A status or the
+        error of a command is a str."""
+        packed, answers = BytesIO(self.result), []
+        while self.kind == "transaction" and not self.error and packed.tell() < len(self.result):
+            answers.append(_take_answer(packed))
+        return answers
+
     def __str__(self) -> str:
         answered = "..." if self.answered is None else f"{self.answered:.6f}"
         outcome = " ".join(filter(None, (self.error or "ok", self.outcome)))
@@ -207,7 +237,7 @@ class Operation:
             details = f" by {self.by} to {self.total}"
         elif self.kind == "append":
             details = f" {self.value!r} to length {self.total}"
-        elif self.kind in ("command", "query"):
+        elif self.kind in ("command", "query", "transaction"):
             details = f" [{_commands_text(self.value)}] -> [{_answers_text(self.result)}]"
         return (
             f"{self.invoked:.6f}-{answered} op {self.number} client {self.client}: "

@@ -22,6 +22,7 @@ from dkv.sim.records import (
     Outcome,
     Trace,
     TraceEntry,
+    _packed_commands,
 )
 from dkv.version import Version
 
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 NS = 1_000_000_000
 
-_KINDS: dict[Kind, int] = {"get": 1, "put": 2, "delete": 3, "increment": 4}
+_KINDS: dict[Kind, int] = {"get": 1, "put": 2, "delete": 3, "increment": 4, "transaction": 8}
 _CONDITIONS = ("", "if any", "if absent", "if present", "if version")
 _KIND_NAMES: dict[int, Kind] = {number: name for name, number in _KINDS.items()}
 _KIND_NAMES |= {5: "command", 6: "query", 7: "wait", 8: "transaction"}  # only in campaigns
@@ -197,6 +198,41 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
         return self._native.submit(
             client, node, _KINDS[kind], key, value, _LEVELS[level], milliseconds(timeout), *seen
         )
+
+    def transaction(
+        self,
+        *commands: Sequence[Value],
+        id: str | None = None,
+        via: str | None = None,
+        timeout: Seconds = 5.0,
+    ) -> list[Any]:
+        """Runs Redis commands on any keys, all or none, and returns `Operation.answers`. With an
+        `id`, they run only once, however often this is called.
+
+        >>> from dkv.sim import World
+        >>> world = World(3)
+        >>> world.transaction(("DECRBY", "alice", 10), ("INCRBY", "bob", 10), id="payment-17")
+        [-10, 10]
+        """
+        number = self.submit_transaction(*commands, id=id, via=via, timeout=timeout)
+        return self._finish(number).answers
+
+    def submit_transaction(
+        self,
+        *commands: Sequence[Value],
+        id: str | None = None,
+        via: str | None = None,
+        timeout: Seconds = 5.0,
+        client: int = 0,
+    ) -> int:
+        """Starts a `transaction`, as `submit` does for other operations."""
+        if any(isinstance(command, str | bytes) for command in commands):
+            raise TypeError('a command is a sequence of arguments, such as ("GET", "key")')
+        words = [[_bytes_of(word) for word in command] for command in commands]
+        key = next((command[1] for command in words if len(command) > 1), b"")  # for `history`
+        node = _ANY_NODE if via is None else self._of_node(via)
+        request = (_KINDS["transaction"], key, _packed_commands(words), 0, milliseconds(timeout))
+        return self._native.submit(client, node, *request, 0, 0, _bytes_of(id or ""))
 
     def finish(self, number: int) -> None:
         """Runs until operation `number` has succeeded or failed."""
@@ -567,6 +603,11 @@ unavailable: n2 (not reachable); nothing was written; at level quorum it may suc
             missing=tuple(names[node] for node in missing),
             detail=detail or "",
         )
+
+
+def _bytes_of(value: Value) -> bytes:
+    stored = storable(value)
+    return stored.encode() if isinstance(stored, str) else bytes(stored)
 
 
 def _error_of(operation: Operation) -> Error:

@@ -77,6 +77,7 @@ typedef struct answer {
     dkv_watch watch;
     dkv_seen seen;
     bool has_changed;
+    bool is_repeated, is_too_large;
     unsigned holding, missing; /* bit i: node i */
     bool stale;
 } answer;
@@ -102,6 +103,7 @@ static uint32_t hints_max;               /* for nodes that start from now on */
 static bool is_crowded;                  /* likewise */
 static uint32_t scrub_interval_ms;       /* the same; 0: one day */
 static uint32_t read_jobs_max;           /* the same; 0: the store's default */
+static uint32_t forgets_after_ms;        /* the same; 0: the default */
 static char last_detail[DKV_DETAIL_MAX]; /* of the last answer */
 static char last_error[DKV_DETAIL_MAX];  /* the last error that a node has logged */
 
@@ -193,6 +195,8 @@ static inline void fx_reply(void *user, uint64_t handle, const dkv_reply *reply)
     a->watch = reply->watch;
     a->seen = reply->seen;
     a->has_changed = reply->has_changed;
+    a->is_repeated = reply->is_repeated;
+    a->is_too_large = reply->is_too_large;
     if (a->len && a->len < sizeof a->value) memcpy(a->value, reply->value.data, a->len);
     a->value[a->len < sizeof a->value ? a->len : 0] = 0;
     if (reply->detail.len) memcpy(last_detail, reply->detail.data, reply->detail.len);
@@ -373,6 +377,7 @@ static inline void start(int i) {
         .map = map, .id = map->members[i].id, .store = store, .seed = check_seed};
     node_options.hints_max = hints_max;
     node_options.is_crowded = is_crowded;
+    node_options.timing.forget_ms = forgets_after_ms;
     CHECK(dkv_node_new(&node_options, &n->node) == DKV_OK);
 }
 

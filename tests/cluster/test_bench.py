@@ -48,6 +48,16 @@ def test_the_json_report_is_consistent_and_has_no_errors(cluster3):
     assert result["workload"]["size"] == 1024 and result["workload"]["keys"] == 500
 
 
+def test_transfers_between_few_keys_count_as_writes_and_keep_the_sum(cluster3):
+    options = ("--connect", seeds(cluster3), "--json", "--seconds", "0.3", "--warmup", "0")
+    result = json.loads(run(*options, "--transfer", "--keys", "4", "--outstanding", "8").stdout)
+    assert result["errors"] == {} and result["writes"]["count"] == result["operations"] > 0
+    with cluster3.client() as client:
+        money = [client.get(f"bench:{i:08}", read="quorum")[-1] for i in range(4)]
+        run(*options, "--read-share", "1", "--keys", "4")  # writes the first values again
+        assert sum(money) % 256 == 4 * client.get("bench:00000000")[-1] % 256
+
+
 def test_gets_of_missing_keys_count_as_correct_reads_and_a_value_as_wrong(cluster3):
     options = ("--connect", seeds(cluster3), "--json", "--seconds", "0.1", "--warmup", "0")
     result = json.loads(run(*options, "--missing", "--keys", "1").stdout)
