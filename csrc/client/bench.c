@@ -121,7 +121,8 @@ static int add_account(slot *s, dkv_client_op *op) {
     uint8_t hash[DKV_SHA256_BYTES];
     dkv_slice set[] = {dkv_slice_of("SET"), op->request.key, {op->value, op->value_len}};
     dkv_hash_bytes(set[2], hash);
-    if (op->value_len > DKV_BENCH_KEY_LEN) op->value[op->value_len - 1] += s->step == 1 ? 255 : 1;
+    uint8_t *money = op->value_len > DKV_BENCH_KEY_LEN ? &op->value[op->value_len - 1] : NULL;
+    if (money) *money = (uint8_t)(s->step == 1 ? *money - 1 : *money + 1);
     dkv_expectation same = {.kind = DKV_EXPECT_SHA256,
                             .database = op->request.database,
                             .key = op->request.key,
