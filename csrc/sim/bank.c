@@ -10,7 +10,7 @@
 #define SALT 0xBA2C
 #define FIRST_CLIENT 5000000u
 #define DOUBTS_MAX 4u    /* a branch is replaced when it has so many */
-#define ATTEMPTS_MAX 20u /* of an audit that must succeed */
+#define ATTEMPTS_MAX 20u /* of a transaction that must succeed */
 
 static uint64_t below(dkv_bank *b, uint64_t bound) {
     return dkv_rand_below(&b->rand, bound);
@@ -52,7 +52,8 @@ static int add_commands(const bank_branch *branch, const bank_entry *e, dkv_buf 
         const dkv_serial_part *part = &e->parts[k];
         bool deletes = part->operand == DKV_LINEAR_ABSENT;
         const char *name = part->action == DKV_SERIAL_ADD ? "INCRBY" : deletes ? "DEL" : "SET";
-        if (part->action) err = add_command(list, name, branch->names[k], deletes ? NULL : &part->operand);
+        if (part->action)
+            err = add_command(list, name, branch->names[k], deletes ? NULL : &part->operand);
     }
     return err;
 }
@@ -213,7 +214,8 @@ static int begin(dkv_bank *b, unsigned client) {
     }
     if (!repeats && !c->is_watching && below(b, 5) < 2) {
         c->watched = (unsigned)below(b, BANK_ACCOUNTS);
-        return submit_single(b, client, e, c->watched, singles[below(b, b->options.is_safe ? 4 : 8)]);
+        return submit_single(b, client, e, c->watched,
+                             singles[below(b, b->options.is_safe ? 4 : 8)]);
     }
     if (!repeats) choose_transaction(b, c, e);
     return submit_transaction(b, client, branch, e);
@@ -242,7 +244,8 @@ static void end(dkv_bank *b, bank_client *c, const dkv_sim_op *op) {
     c->watch = op->result.watch;
     if (c->entry->id && (is_unknown || below(b, 4) == 0)) c->repeats = c->entry;
     c->entry = NULL;
-    uint64_t mean_ns = (uint64_t)b->options.length_ns * BANK_CLIENTS / (BANK_BRANCHES_MAX * BANK_OPS_MAX);
+    uint64_t mean_ns =
+        (uint64_t)b->options.length_ns * BANK_CLIENTS / (BANK_BRANCHES_MAX * BANK_OPS_MAX);
     bool hurries = c->conflicts || c->is_watching || below(b, 5);
     c->next_ns = dkv_world_now(b->world) + (int64_t)below(b, hurries ? 2 * MS : 10 * mean_ns);
 }
@@ -289,31 +292,41 @@ int dkv_bank_step(dkv_bank *b, bool begins) {
 
 /* ---- after the faults ---- */
 
-static int audit(dkv_bank *b, bank_branch *branch, bool *good, dkv_violation *out) {
-    bank_entry *e = &branch->entries[branch->n++];
-    *e = (bank_entry){.reads = {true, true, true}};
-    for (unsigned left = ATTEMPTS_MAX;; left--) {
-        int err = submit_transaction(b, 0, branch, e);
-        if (!err) err = dkv_world_run_until_done(b->world, e->number);
-        const dkv_sim_result *result = &dkv_world_op(b->world, e->number)->result;
-        if (err || !result->err) return err;
-        if (!left) {
-            *good = dkv_check_fail(out, DKV_RULE_UNAVAILABLE, e->number, DKV_CHECK_NO_OP, "%s: %s",
-                                   dkv_err_name(result->err), result->detail);
-            return DKV_OK;
-        }
-        err = dkv_world_run_for(b->world, 500 * MS);
-        if (err) return err;
-    }
+static int perform(dkv_bank *b, const bank_branch *branch, bank_entry *e) {
+    b->options.kills = false;
+    int err = submit_transaction(b, 0, branch, e);
+    return err ? err : dkv_world_run_until_done(b->world, e->number);
 }
 
-int dkv_bank_check_serving(dkv_bank *b, bool *good, dkv_violation *out) {
+int dkv_bank_audit(dkv_bank *b) {
     int err = DKV_OK;
     if (!b || !has_transactions(b->world)) return DKV_OK;
-    b->options.kills = false;
-    for (unsigned i = 0; i < b->n_branches && !err && *good; i++) {
-        if (b->branches[i].n > BANK_ACCOUNTS) err = audit(b, &b->branches[i], good, out);
+    for (bank_branch *branch = b->branches; !err && branch < b->branches + b->n_branches;
+         branch++) {
+        if (branch->n < BANK_ACCOUNTS) continue;
+        bank_entry *e = &branch->entries[branch->n++];
+        *e = (bank_entry){.reads = {true, true, true}};
+        err = perform(b, branch, e);
     }
     note_damage(b);
     return err;
+}
+
+int dkv_bank_check_serving(dkv_bank *b, bool *good, dkv_violation *out) {
+    if (!b || b->branches->n < BANK_ACCOUNTS || !has_transactions(b->world)) return DKV_OK;
+    bank_entry e = {.reads[0] = true};
+    set(&e.parts[1], 1);
+    set(&e.parts[2], 1);
+    for (unsigned left = ATTEMPTS_MAX;; left--) {
+        int err = perform(b, b->branches, &e);
+        if (err) return err;
+        const dkv_sim_result *result = &dkv_world_op(b->world, e.number)->result;
+        if (result->err && !left) {
+            *good = dkv_check_fail(out, DKV_RULE_UNAVAILABLE, e.number, DKV_CHECK_NO_OP, "%s: %s",
+                                   dkv_err_name(result->err), result->detail);
+        }
+        bool ends = !result->err || !left;
+        err = dkv_world_run_for(b->world, 500 * MS); /* for the unlocks, too */
+        if (err || ends) return err;
+    }
 }

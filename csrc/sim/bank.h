@@ -38,7 +38,10 @@ bool dkv_bank_check(dkv_bank *bank, dkv_check *check, dkv_violation *out);
 /* Checks STAYS_LOCKED for the running nodes, without a request. */
 bool dkv_bank_check_unlocked(const dkv_bank *bank, dkv_violation *out);
 
-/* After all faults have ended, a transaction must be able to read each branch. */
+/* Lets a transaction read each branch, for dkv_bank_check. NO_MEMORY. */
+int dkv_bank_audit(dkv_bank *bank);
+
+/* After all faults have ended, a transaction must succeed. */
 int dkv_bank_check_serving(dkv_bank *bank, bool *good, dkv_violation *out);
 
 static inline bool dkv_bank_own_key(dkv_slice key) {

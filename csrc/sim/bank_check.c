@@ -31,7 +31,8 @@ void dkv_bank_note_answer(const bank_entry *e, const dkv_sim_op *op, dkv_serial_
 bool dkv_bank_note_values(const bank_entry *e, const dkv_sim_op *op, dkv_serial_part *parts) {
     dkv_slice list = op->result.value;
     for (unsigned k = 0; op->result.value.len && k < BANK_ACCOUNTS; k++) {
-        if (e->parts[k].finds) parts[k] = (dkv_serial_part){.finds = true, .found = take_number(&list)};
+        if (e->parts[k].finds)
+            parts[k] = (dkv_serial_part){.finds = true, .found = take_number(&list)};
     }
     return op->result.value.len > 0;
 }
@@ -41,14 +42,15 @@ bool dkv_bank_note_values(const bank_entry *e, const dkv_sim_op *op, dkv_serial_
 static bool is_lost(const dkv_world *world, uint64_t token, int64_t since_ns) {
     unsigned lost = 0;
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
-        if (dkv_world_lost_silently_at(world, m, token, (dkv_version){1, 1}) >= since_ns) return true;
+        if (dkv_world_lost_silently_at(world, m, token, (dkv_version){1, 1}) >= since_ns)
+            return true;
         lost += dkv_world_lost_at(world, m, token, (dkv_version){1, 1}) >= since_ns;
     }
     return 2 * lost > dkv_ring_replication(dkv_world_ring(world));
 }
 
-/* Until when a majority has kept the accounts, and all decisions and receipts. Any machine counts as
- * a replica of these. The records of a single replica appear in no message. */
+/* Until when a majority has kept the accounts, and all decisions and receipts. Any machine counts
+ * as a replica of these. The records of a single replica appear in no message. */
 static int64_t kept_until(const dkv_bank *b, const dkv_check *check, const bank_branch *branch) {
     if (!branch->has_seen_damage) return INT64_MAX;
     bool lost = dkv_ring_replication(dkv_world_ring(b->world)) == 1;
@@ -57,7 +59,8 @@ static int64_t kept_until(const dkv_bank *b, const dkv_check *check, const bank_
         lost = is_lost(b->world, hash.token, branch->begun_ns);
     }
     for (const seen_version *s = check->seen_versions; s && !lost; s = s->next) {
-        lost = s->is_reserved && is_lost(b->world, s->token, branch->begun_ns);
+        bool may_concern = s->is_reserved && seen_by(b->world, s) >= branch->begun_ns;
+        lost = may_concern && is_lost(b->world, s->token, branch->begun_ns);
     }
     return lost ? branch->intact_ns : INT64_MAX;
 }
@@ -149,10 +152,11 @@ static bool check_branch(history *h, dkv_violation *out) {
     }
     dkv_linear_verdict verdict = dkv_serial_check(h->ops, h->n);
     return verdict == DKV_LINEAR_YES ||
-           dkv_check_fail(out, DKV_RULE_NOT_SERIAL, branch->entries[0].number, NONE, "%s",
-                          verdict == DKV_LINEAR_NO
-                              ? "no order of the operations on its three accounts explains all answers"
-                              : "the search for an order has given up");
+           dkv_check_fail(
+               out, DKV_RULE_NOT_SERIAL, branch->entries[0].number, NONE, "%s",
+               verdict == DKV_LINEAR_NO
+                   ? "no order of the operations on its three accounts explains all answers"
+                   : "the search for an order has given up");
 }
 
 bool dkv_bank_check(dkv_bank *b, dkv_check *check, dkv_violation *out) {
@@ -189,8 +193,9 @@ static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_stor
     if (!stays && !dkv_type_is_unfinished(record->type)) return;
     if (!dkv_world_is_member(l->world, node)) return;
     dkv_slice name = stays ? dkv_slice_of("a decision or a receipt") : record->key;
-    l->is_found = !dkv_check_fail(l->out, DKV_RULE_STAYS_LOCKED, NONE, NONE, "%s keeps %s%.*s",
-                                  node_id(l->world, node), stays ? "" : "a lock of ", KEY_ARGS(name));
+    l->is_found =
+        !dkv_check_fail(l->out, DKV_RULE_STAYS_LOCKED, NONE, NONE, "%s keeps %s%.*s",
+                        node_id(l->world, node), stays ? "" : "a lock of ", KEY_ARGS(name));
 }
 
 bool dkv_bank_check_unlocked(const dkv_bank *b, dkv_violation *out) {

@@ -213,9 +213,8 @@ static bool close_bank(campaign *c, int *err, dkv_violation *out) {
         if (dkv_world_now(c->world) >= end) return false;
         if (!dkv_campaign_advance(c, 1000 * MS, false, err, out)) return false;
     }
-    bool good = true;
-    *err = dkv_bank_check_serving(c->bank, &good, out);
-    return !*err && good && dkv_bank_check(c->bank, c->check, out);
+    *err = dkv_bank_audit(c->bank);
+    return !*err && dkv_bank_check(c->bank, c->check, out);
 }
 
 /* Waits until the last change of the cluster is over, and no member is lost. */
@@ -278,6 +277,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     bool good = true;
     if (is_healed(c)) *err = dkv_updates_check_serving(&c->updates, &good, out);
     if (!*err && good && is_healed(c)) *err = dkv_typed_check_serving(c->typed, &good, out);
+    if (!*err && good && is_healed(c)) *err = dkv_bank_check_serving(c->bank, &good, out);
     if (*err || !good) return false;
     if (c->silence_ms && !dkv_campaign_check_return(c, err, out)) return false;
     if (!dkv_campaign_check_lasting(c, err, out)) return false;

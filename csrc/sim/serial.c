@@ -35,7 +35,8 @@ static bool apply(const dkv_serial_op *op, unsigned expired, state *s) {
         if (has_expired && (!looks || !has_value || op->upto_ns < s->lifetimes[k].sure_ns))
             return false;
         if (has_expired && s->lifetimes[k].sure_ns == INT64_MAX) return false;
-        if (!has_expired && looks && has_value && op->from_ns > s->lifetimes[k].gone_ns) return false;
+        if (!has_expired && looks && has_value && op->from_ns > s->lifetimes[k].gone_ns)
+            return false;
         int64_t before = has_expired ? DKV_LINEAR_ABSENT : s->values[k];
         all_hold &= !part->finds || part->found == before;
         if (op->has_failed || part->action == DKV_SERIAL_KEEP) continue;

@@ -316,6 +316,34 @@ static void a_get_ends_the_attempt_of_a_dead_coordinator(void) {
     }
 }
 
+static char listed[64]; /* the values of a page, without those of begin() */
+
+static void note_page(void *user, uint64_t handle, const dkv_reply *reply) {
+    listed[0] = 0;
+    for (size_t i = 0; reply->page && i < reply->page->n; i++) {
+        const dkv_record *record = &reply->page->records[i];
+        if (record->key.data[0] == 'w') continue;
+        CHECK(record->type == DKV_TYPE_STRING && record->value.len == 1);
+        strncat(listed, (const char *)record->value.data, 1);
+    }
+    fx_reply(user, handle, reply);
+}
+
+static void a_listing_waits_for_a_locked_key(void) {
+    begin();
+    CHECK(!run(A, "DEL y; GET x")->err);
+    CHECK(stop_at(DKV_STEP_UNLOCK, "DEL x; SET y 2; DEL z")->outcome == DKV_OUTCOME_APPLIED);
+    CHECK(is_locked(C, y) && is_locked(C, z));
+    kill(A);
+    const answer *a = &answers[++n_asked];
+    dkv_keys_request all = {.with_values = true};
+    nodes[C].effects.reply = note_page;
+    step(C, (dkv_event){.kind = DKV_EVENT_LIST, .list = {n_asked, &all}});
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err && !strcmp(listed, "2"));
+    teardown();
+}
+
 static void locks_end_although_nobody_waits(void) {
     begin();
     stop_at(DKV_STEP_CHECK, TRANSFER);
@@ -503,6 +531,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_key_that_was_only_read_is_checked),
     CHECK_TEST(an_unlock_leaves_a_later_write),
     CHECK_TEST(a_get_ends_the_attempt_of_a_dead_coordinator),
+    CHECK_TEST(a_listing_waits_for_a_locked_key),
     CHECK_TEST(locks_end_although_nobody_waits),
     CHECK_TEST(a_write_over_one_lock_leaves_the_commit),
     CHECK_TEST(a_commit_stays_while_a_key_is_locked),

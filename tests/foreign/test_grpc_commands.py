@@ -1,5 +1,7 @@
 """A gRPC client that knows only proto/dkv.proto runs commands, and meets collections."""
 
+import hashlib
+
 import grpc
 import pytest
 
@@ -112,3 +114,33 @@ def test_bad_commands_change_nothing(kv, d, request_of, error_of):
 def test_ten_thousand_arguments_fit(kv, request_of):
     reply = kv.Command(request_of(b"many", *[[b"INCR"]] * 5000))
     assert [answer.integer for answer in reply.answers] == list(range(1, 5001))
+
+
+def test_a_transaction_checks_each_kind_of_condition(kv, d, request_of, error_of):
+    kv.Put(d.PutRequest(key=b"tx:a", value=b"5"))
+    rename = [d.Command(arguments=[b"RENAME", b"tx:a", b"tx:b"])]
+    watch = kv.Command(request_of(b"tx:c")).watch
+    for wrong in ({"value": b"6"}, {"sha256": bytes(32)}, {"absent": True}, {"watch": watch}):
+        conditions = [d.Expectation(key=b"tx:a", **wrong)]
+        _, error = error_of(
+            kv.Transaction, d.TransactionRequest(conditions=conditions, commands=rename)
+        )
+        assert (error.code, error.outcome) == (CONDITION, d.OUTCOME_NOT_APPLIED)
+    for malformed in ({}, {"sha256": b"short"}, {"absent": False}):
+        conditions = [d.Expectation(key=b"tx:a", **malformed)]
+        _, error = error_of(kv.Transaction, d.TransactionRequest(conditions=conditions))
+        assert error.code == INVALID and not error.too_large
+    conditions = [
+        d.Expectation(key=b"tx:a", value=b"5"),
+        d.Expectation(key=b"tx:a", sha256=hashlib.sha256(b"5").digest()),
+        d.Expectation(key=b"tx:b", absent=True),
+        d.Expectation(key=b"tx:c", watch=watch),
+    ]
+    request = d.TransactionRequest(conditions=conditions, commands=rename, id=b"rename")
+    [batch] = kv.Session(iter([d.RequestBatch(requests=[d.Request(id=7, transaction=request)])]))
+    first, second = batch.replies[0].command, kv.Transaction(request)
+    assert first.answers == second.answers and plain(first.answers[0]) == b"OK"
+    assert second.is_repeated and not first.is_repeated
+    assert kv.Get(d.GetRequest(key=b"tx:b")).value == b"5"
+    many = [d.Command(arguments=[b"GET", b"tx:%d" % i]) for i in range(101)]
+    assert error_of(kv.Transaction, d.TransactionRequest(commands=many))[1].too_large

@@ -161,6 +161,24 @@ def test_rights_apply_to_each_key_of_a_command_or_a_script(secured):
     assert jobs(*call, "rename", "app:1", "app:4") == "OK"
 
 
+def test_a_transaction_reaches_only_the_keys_of_its_user(secured, ports):
+    jobs = secured.connect("jobs")
+    source = "return {redis.call('incr', KEYS[1]), redis.call(ARGV[1], ARGV[2])}"
+    wait_until(lambda: jobs("eval", source, "1", "app:1", "incr", "app:2") == [1, 1], "it runs")
+    assert jobs("eval", source, "1", "app:1", "get", "other") == [2, None]
+    for i in range(8):  # other nodes coordinate some of them
+        assert jobs("eval", source, "1", f"app:{i}", "incr", "other").startswith("NOPERM")
+    assert jobs("rename", "app:1", "other").startswith("NOPERM")
+    assert jobs("mget", "app:1", "other") == ["2", None]
+    login = {"user": "alice", "password": "open sesame"}
+    authority = {"authority": str(secured.certificates / "authority.pem")}
+    with dkv.connect(f"127.0.0.1:{ports[0]}", tls=authority, **login) as client:
+        client.transaction(lambda tx: (tx.put("app:3", 1), tx.put("app:4", 1)))
+        with pytest.raises(dkv.PermissionDeniedError, match="alice may not"):
+            client.transaction(lambda tx: (tx.put("app:3", 2), tx.put("other", 2)))
+        assert client.get("app:3") == b"1"
+
+
 def test_a_refused_command_takes_no_allowed_one_with_it(secured):
     reports, alice = secured.connect("reports"), secured.connect()
     wait_until(lambda: reports("hlen", "h") == 0, "a read succeeds")
