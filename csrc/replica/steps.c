@@ -123,7 +123,7 @@ bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out) {
 
 bool dkv_record_unwrap_lock(dkv_record *record) {
     dkv_step lock;
-    if (!read_lock(record->type, record->value, &lock)) return false;
+    if (!dkv_lock_read(record->type, record->value, &lock)) return false;
     record->kind = lock.state.is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
     record->type = lock.state.type;
     record->expires_ms = lock.state.end;

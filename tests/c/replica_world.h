@@ -329,10 +329,10 @@ static inline void advance(unsigned ms) {
 
 /* ---- clients ---- */
 
-static inline const answer *ask(int i, const dkv_request *request) {
+static inline const answer *ask(int i, const dkv_request *asked) {
     CHECK(n_asked + 1 < ANSWERS_MAX);
     uint64_t handle = ++n_asked;
-    step(i, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
+    step(i, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, asked}});
     return &answers[handle];
 }
 

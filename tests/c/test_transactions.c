@@ -3,6 +3,7 @@
  * The key `x` belongs to the node A, which therefore coordinates, and `y` and `z` to B. */
 #define FEATURE_LEVEL 2
 #define VALUE_BYTES 128
+#include "base/plant.h"
 #include "model/transaction.h"
 #include "replica/steps.h"
 #include "replica_world.h"
@@ -16,6 +17,7 @@ static uint64_t token_of(const char *key) {
 }
 
 static void begin(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     forgets_after_ms = 1000;
     setup(3, 3);
     advance(1000);
@@ -28,10 +30,10 @@ static void begin(void) {
         snprintf(z, sizeof z, "z%u", i++);
     } while (place(z, 0) != B || token_of(x) > token_of(z));
     CHECK(!put(A, x, "10", DKV_LEVEL_ALL)->err && !put(B, y, "20", DKV_LEVEL_ALL)->err);
-    for (int node = A; node <= C; node++) { /* their first rounds wait for each other */
+    for (int at = A; at <= C; at++) { /* their first rounds wait for each other */
         for (unsigned k = 0; k < 8; k++) {
             char key[] = {'w', (char)('0' + k), 0};
-            ask(node, &(dkv_request){.op = DKV_OP_INCREMENT, .key = dkv_slice_of(key)});
+            ask(at, &(dkv_request){.op = DKV_OP_INCREMENT, .key = dkv_slice_of(key)});
         }
     }
     advance(100);
@@ -56,12 +58,12 @@ static void encode(const char *text, dkv_buf *list) {
     }
 }
 
-static const answer *send_with(int i, const char *text, dkv_request request) {
+static const answer *send_with(int i, const char *text, dkv_request asked) {
     dkv_buf list = {0};
     encode(text, &list);
-    request.op = DKV_OP_TRANSACTION;
-    request.commands = dkv_buf_slice(&list);
-    const answer *a = ask(i, &request);
+    asked.op = DKV_OP_TRANSACTION;
+    asked.commands = dkv_buf_slice(&list);
+    const answer *a = ask(i, &asked);
     dkv_buf_free(&list);
     return a;
 }
