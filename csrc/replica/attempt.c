@@ -133,7 +133,7 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
 /* Whether a failed step is sent again, after a pause. */
 static bool repeats(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     bool is_stopping = replica->restart.phase > DKV_LEAVE_DRAINS;
-    a->setback.slot = NULL;
+    a->setback = (dkv_setback){0};
     a->pauses_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS);
     return at->now_ns < a->until_ns && !is_stopping;
 }
@@ -182,7 +182,7 @@ static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 /* May free the attempt. The line begins its next one after the UNLOCKs were sent. */
 static void begin_unlocking(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     a->phase = DKV_ATTEMPT_UNLOCKS;
-    a->setback.slot = NULL;
+    a->setback = (dkv_setback){0};
     a->pauses_ns = 0;
     if (!a->is_resolver) a->until_ns = at->now_ns + dkv_ns_of_ms(REPEAT_MS);
     leave_line(replica, at, a);

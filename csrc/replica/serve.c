@@ -8,7 +8,6 @@
 #include "replica/horizon.h"
 #include "replica/leases.h"
 #include "replica/relay.h"
-#include "replica/steps.h"
 
 typedef struct serve {
     task task; /* first: a task is cast to its serve */
@@ -102,16 +101,18 @@ static void serve_end(dkv_replica *replica, serve *s) {
     free(s);
 }
 
-/* DECIDE_IN_KEY: as if the decision were a part of the lock that the record replaces. */
-static void erase_decision(dkv_replica *replica, const dkv_record *record) {
-    dkv_record lock;
-    uint8_t key[DKV_DECISION_KEY_BYTES];
-    if (!dkv_store_find(replica->options.store, record->key, dkv_record_hash(record), &lock))
+/* DECIDE_IN_KEY: as if decisions were a part of the lock that a blind write replaces. */
+static void erase_decisions(dkv_store *store, const dkv_record *record) {
+    dkv_key_hash hash = dkv_record_hash(record);
+    dkv_store_entry entry;
+    if (dkv_version_is_ballot(record->version) || dkv_store_peek(store, hash, &entry) ||
+        !dkv_version_is_ballot(entry.version))
         return;
-    dkv_decision_key(dkv_unfinished_id(&lock), key);
-    uint64_t token = dkv_hash_key(DKV_DATABASE_RESERVED, (dkv_slice){key, sizeof key}).token;
-    if (!dkv_version_is_ballot(record->version))
-        dkv_store_forget(replica->options.store, token, token, 1);
+    for (hash = (dkv_key_hash){0}; !dkv_store_next(store, hash, &hash, &entry);) {
+        if (entry.database == DKV_DATABASE_RESERVED)
+            dkv_store_forget(store, hash.token, hash.token, 1);
+        dkv_key_hash_next(&hash);
+    }
 }
 
 /* Gives the record to the store, unless this node has forgotten its key: then *needs is false. */
@@ -121,7 +122,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     dkv_verdict verdict = DKV_TAKE;
     *needs = true;
     if (dkv_relay_declines(replica, message)) return DKV_RELAY_DECLINED;
-    if (DKV_PLANTED(DECIDE_IN_KEY)) erase_decision(replica, &message->apply);
+    if (DKV_PLANTED(DECIDE_IN_KEY)) erase_decisions(replica->options.store, &message->apply);
     if (!message->late) {
         if (dkv_horizon_is_closed(replica, hash, message->apply.version)) return DKV_ERR_CLOCK;
         return dkv_replica_apply(replica, at, &message->apply, s->task.id, &s->applied);

@@ -18,7 +18,7 @@
       "a replica has lost the value, and a copy of it has become a new write")                \
     X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
       "most replicas have lost data, or one unnoticed; later answers are not checked")        \
-    X(LOST_ACCOUNTS, 400, "branches with transactions",                                       \
+    X(LOST_ACCOUNTS, 500, "branches with transactions",                                       \
       "most replicas of an account or a decision may have lost data; later answers are not "  \
       "checked")                                                                              \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \

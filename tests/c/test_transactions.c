@@ -361,9 +361,6 @@ static void locks_end_although_nobody_waits(void) {
 static void a_write_over_one_lock_leaves_the_commit(void) {
     begin();
     CHECK(stop_at(DKV_STEP_UNLOCK, "SET x 1; SET y 2; SET z 3")->outcome == DKV_OUTCOME_APPLIED);
-    for (int i = A; i <= C; i++) { /* so the stores have the lock in memory */
-        ask(i, &(dkv_request){.op = DKV_OP_GET, .failover = true, .key = dkv_slice_of(y)});
-    }
     put_blindly(y, "200");
     kill(A);
     CHECK(finds(C, z, "3") && finds(C, y, "200"));
@@ -457,6 +454,20 @@ static void a_coordinator_in_doubt_asks_the_decision(void) {
     teardown();
 }
 
+static void a_coordinator_in_doubt_asks_again(void) {
+    int done;
+    begin();
+    const answer *a = stop_at_commit(&done);
+    for (int i = 0; i < 2; i++) { /* the COMMIT is lost, and then the first ABORT */
+        drop_parked();
+        ADVANCE_UNTIL(run_until(DKV_STEP_ABORT));
+    }
+    go_on();
+    ADVANCE_UNTIL(a->times);
+    CHECK(a->outcome == DKV_OUTCOME_APPLIED && has_transfers(done + 1));
+    teardown();
+}
+
 static void a_forgotten_commit_is_no_abort(void) {
     int done;
     dkv_version id;
@@ -539,6 +550,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_commit_stays_while_a_key_is_locked),
     CHECK_TEST(a_value_expires_but_its_lock_does_not),
     CHECK_TEST(a_coordinator_in_doubt_asks_the_decision),
+    CHECK_TEST(a_coordinator_in_doubt_asks_again),
     CHECK_TEST(a_forgotten_commit_is_no_abort),
     CHECK_TEST(a_commit_fails_after_an_abort),
     CHECK_TEST(a_commit_fails_after_its_abort_was_forgotten),

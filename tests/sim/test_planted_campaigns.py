@@ -117,7 +117,7 @@ PLANTS = {
     "READ_THROUGH": Plant("NOT_SERIAL", "", 3),
     "IGNORE_RECEIPT": Plant("REPEATED_WRITE NOT_SERIAL", "", 3),
     "CHECK_ONLY_LOCKS": Plant("NOT_SERIAL", "", 3),
-    "NEVER_YIELD": Plant("HELD_UP", "", 3),
+    "NEVER_YIELD": Plant("HELD_UP", "", 83),
     "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 12),
     "REPAIR_IN_DATABASE_0": Plant("REUSED_VERSION INVENTED_VALUE", "partition", 13),
     "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 12),
