@@ -458,10 +458,10 @@ static void a_coordinator_in_doubt_asks_again(void) {
     int done;
     begin();
     const answer *a = stop_at_commit(&done);
-    for (int i = 0; i < 2; i++) { /* the COMMIT is lost, and then the first ABORT */
-        drop_parked();
-        ADVANCE_UNTIL(run_until(DKV_STEP_ABORT));
-    }
+    drop_parked();
+    for (int i = C; i >= B; i--) kill(i);
+    advance(300); /* its first ABORT fails */
+    for (int i = B; i <= C; i++) start(i);
     go_on();
     ADVANCE_UNTIL(a->times);
     CHECK(a->outcome == DKV_OUTCOME_APPLIED && has_transfers(done + 1));
