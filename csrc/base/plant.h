@@ -143,6 +143,7 @@
     X(RETRY_UNKNOWN)        /* a write whose outcome is unknown is repeated with a new version */  \
     X(RETRY_WHEN_GONE)      /* a write that waits is tried again after its client has gone */      \
     X(DECIDE_AT_ONCE)       /* a node that returns coordinates updates at once */                  \
+    X(LOCK_WATCHED_FIRST)   /* an attempt that yields breaks its own watch */                      \
     X(PUBLISH_AGAIN)        /* a publication is sent again after its link has broken */            \
     X(COUNT_NO_LOSS)        /* a node does not count the publications that a member has missed */  \
     X(DELIVER_OVERTAKEN)    /* a publication is delivered after a later one */                     \

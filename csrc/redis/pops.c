@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "redis/internal.h"
+#include "value/keyspace.h"
 #include "value/numbers.h"
 
 #define LOOKOUT_MS 60000u /* the timeout of each wait */
@@ -373,9 +374,7 @@ static bool refuse_keys(session *s, const dkv_redis_command *command, size_t n_k
     if (n_keys > DKV_POP_KEYS_MAX)
         return dkv_redis_fail(s, "ERR a blocking pop has at most 100 keys");
     for (size_t i = 0; i < n_keys + (command->row->keys == DKV_KEYS_TWO); i++) {
-        if (dkv_request_check(&(dkv_request){.op = DKV_OP_GET, .key = keys[i]}, why)) {
-            return dkv_redis_fail(s, "ERR %s", why);
-        }
+        if (!dkv_key_is_valid(keys[i])) return dkv_redis_fail(s, DKV_INVALID_KEY);
         if (!dkv_redis_may(s, DKV_REDIS_READS | DKV_REDIS_WRITES, keys[i], why)) {
             return dkv_redis_fail(s, "NOPERM %s", why);
         }

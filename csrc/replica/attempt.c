@@ -444,7 +444,7 @@ static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *
     for (size_t i = 0; i < a->n_slots && a->n_in_flight < READS_MAX && !a->setback.slot; i++) {
         dkv_slot *slot = a->slots[i];
         if (slot->step || (slot->wants_lock ? slot->is_locked : slot->is_read)) continue;
-        if (slot->is_watched && may_yield) continue;
+        if (slot->is_watched && may_yield && !DKV_PLANTED(LOCK_WATCHED_FIRST)) continue;
         dkv_step_kind kind = slot->wants_lock ? DKV_STEP_LOCK : DKV_STEP_PEEK;
         send(replica, at, slot, (dkv_step){.kind = kind, .age = may_lock ? a->age : 0});
     }

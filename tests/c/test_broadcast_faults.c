@@ -4,7 +4,9 @@
 #include "change_world.h"
 #include "sim/operator.h"
 
-enum { MEMBERS = 4, MACHINES = MEMBERS + DKV_OPERATOR_SPARES, PUBLISHERS_MAX = 256 };
+#define MEMBERS 4u
+#define MACHINES (MEMBERS + DKV_OPERATOR_SPARES)
+#define PUBLISHERS_MAX 256u
 
 /* Its publications have the numbers 1, 2, ... */
 typedef struct publisher {

@@ -66,6 +66,12 @@ pytestmark = pytest.mark.long
         ("LEASE_WHILE_LEAVING", "test_leases", "a_holder_that_leaves_gives_its_leases_back"),
         ("LEASE_IN_SLEEP", "test_leases", "a_machine_that_was_suspended_has_no_leases"),
         ("LEASE_AT_ANY_LEVEL", "test_leases", "level_1_has_no_leases"),
+        # Campaigns accept a watch that fails without a reason.
+        (
+            "LOCK_WATCHED_FIRST",
+            "test_watched_keys",
+            "a_watched_key_is_untouched_until_the_others_are_locked",
+        ),
         # Campaigns publish nothing.
         ("PUBLISH_AGAIN", "test_broadcast", "a_broken_link_repeats_nothing"),
         ("COUNT_NO_LOSS", "test_broadcast", "a_loss_closes_before_the_next_publication"),
