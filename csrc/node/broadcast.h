@@ -68,7 +68,7 @@ void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t
 /* The node stops: it refuses further requests, and sends its final ledgers. */
 void dkv_broadcast_stop(dkv_broadcast *b, const dkv_moment *at);
 
-/* Whether no client waits for an answer, and no final ledger is on its way. */
+/* Whether no client waits for an answer, and no final ledger is in flight. */
 bool dkv_broadcast_is_idle(const dkv_broadcast *b);
 
 void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at);

@@ -26,8 +26,9 @@
  *    was written after the fence, a commit may have been forgotten: the outcome is unknown.
  * 10. An attempt that holds locks waits for younger ones, and yields to older ones. Then it tries
  *    again with the same age, and first waits for its keys without a lock. So there is no deadlock.
- *    One whose checks keep failing locks all its keys. Watched keys are locked last: unlocking
- * gives a key a new version, so the next attempt would find that it has changed.
+ *    One whose checks keep failing locks all its keys. Unlocking gives a key a new version, which
+ *    would break a watch in the next attempt. So watched keys are locked last, and a transaction
+ *    with a watch shares no attempt.
  * 11. Transactions meet at the first replica of their first key in ring order. Those that wait in
  *    the same *line* there share an attempt, in which they run one after the other.
  * 12. A receipt is one more key of the transaction, in the reserved database.

@@ -231,7 +231,8 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     if (!err) err = dkv_transaction_keys(&t->asked, add_named, t);
     if (!t->token && t->n_keys) t->token = t->keys[0].hash.token;
     t->n_named = t->n_keys;
-    t->is_cautious = has_watch(asked->conditions) || dkv_commands_needs(asked->commands).is_script;
+    t->is_alone = has_watch(asked->conditions);
+    t->is_cautious = t->is_alone || dkv_commands_needs(asked->commands).is_script;
     if (err) {
         dkv_transaction_refuse(replica, at, t, err,
                                err == DKV_ERR_INVALID ? DKV_TOO_MANY_KEYS : NO_MEMORY_TEXT);

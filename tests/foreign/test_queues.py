@@ -11,6 +11,7 @@ import subprocess
 import sys
 import textwrap
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -212,7 +213,7 @@ def test_dramatiq_also_with_the_jobs_of_a_dead_worker(cluster3, client, tmp_path
         from dramatiq.results.backends import RedisBackend
 
         broker = RedisBroker(url=URL, heartbeat_timeout=3000, maintenance_chance=200_000)
-        broker.add_middleware(Results(backend=RedisBackend(url=URL)))
+        broker.add_middleware(Results(backend=RedisBackend(url=f"{URL}?socket_timeout=150")))
         dramatiq.set_broker(broker)
 
         @dramatiq.actor(store_results=True)
@@ -284,6 +285,23 @@ def test_arq(cluster3, client, tmp_path):
             """,
         )
     assert printed == ["None", "391"]
+
+
+def test_workers_break_no_watch_of_a_new_job(cluster3, client):
+    """These are the transactions of arq, which would take the job for a duplicate, and drop it."""
+
+    def work(number):
+        address = cluster3.plain_address(cluster3.nodes[number % 3])
+        with redis.Redis.from_url(f"redis://{address}") as own, own.pipeline() as pipeline:
+            for job in (f"job:{number}:{i}" for i in range(20)):
+                pipeline.watch(job)
+                pipeline.multi()
+                pipeline.set(job, "").zadd("arq:queue", {job: 1}).execute()
+                pipeline.zrem("arq:abort", job).zrem("arq:queue", job).delete(job).execute()
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(work, range(8)))
+    assert client.keys() == []
 
 
 @pytest.mark.parametrize("layer", ["core.RedisChannelLayer", "pubsub.RedisPubSubChannelLayer"])
