@@ -1,7 +1,8 @@
 """Packs the page into one file: python bundle.py DIRECTORY WASM OUTPUT
 
 Browsers load no modules and no WebAssembly from a file that was opened with a double click. So the
-modules become data: addresses in an import map, and the compressed WebAssembly becomes text.
+modules become data: addresses in an import map. That map and the WebAssembly are compressed, and
+become text.
 """
 
 import base64
@@ -17,16 +18,20 @@ def data_url(module: Path) -> str:
     return "data:text/javascript," + quote(module.read_bytes(), safe=" !$&'()*+,/:;=>@[]^`{|}")
 
 
+def packed(name: str, data: bytes) -> str:
+    """An element with the compressed data."""
+    text = base64.b64encode(gzip.compress(data, mtime=0)).decode()
+    return f'<script type="text/plain" id="{name}">{text}</script>'
+
+
 def bundle(web: Path, wasm: Path) -> str:
     """The whole page."""
     imports = {f"dkv/{path.name}": data_url(path) for path in sorted(web.glob("*.js"))}
     styles = [web / "colours.css", web / "style.css"]
     parts = {
         "<!-- style -->": f"<style>\n{''.join(path.read_text() for path in styles)}</style>",
-        "<!-- modules -->": f'<script type="importmap">{json.dumps({"imports": imports})}</script>',
-        "<!-- core -->": '<script type="text/plain" id="core">'
-        + base64.b64encode(gzip.compress(wasm.read_bytes(), mtime=0)).decode()
-        + "</script>",
+        "<!-- modules -->": packed("modules", json.dumps({"imports": imports}).encode()),
+        "<!-- core -->": packed("core", wasm.read_bytes()),
     }
     page = (web / "index.html").read_text()
     for mark, part in parts.items():

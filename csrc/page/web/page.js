@@ -832,9 +832,7 @@ async function openLive() {
 }
 
 async function openCore() {
-  const packed = Uint8Array.from(atob($('#core').textContent), (c) => c.charCodeAt(0));
-  const stream = new Blob([packed]).stream().pipeThrough(new DecompressionStream('gzip'));
-  core = await load(await new Response(stream).arrayBuffer());
+  core = await load(await window.unpack('core').arrayBuffer());
 }
 
 async function start() {
