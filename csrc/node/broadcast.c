@@ -117,7 +117,7 @@ static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16
     dkv_message message = {
         .kind = DKV_MSG_BROADCAST,
         .id = f->id,
-        .broadcast = {ledger_for(b, peer), f->purpose == PUBLISHES, f->publication}};
+        .broadcast = {ledger_for(b, peer), f->purpose == PUBLISHES, f->publication, 0}};
     if (dkv_peers_send(b->options.peers, at, peer, &message)) {
         f->progress[peer] = SENT;
     } else if (reach == DKV_REACH_DOWN) {
