@@ -5,9 +5,9 @@ modules become data: addresses in an import map. That map and the WebAssembly ar
 become text.
 """
 
-import base64
 import gzip
 import json
+import struct
 import sys
 from pathlib import Path
 from urllib.parse import quote
@@ -19,9 +19,17 @@ def data_url(module: Path) -> str:
 
 
 def packed(name: str, data: bytes) -> str:
-    """An element with the compressed data."""
-    text = base64.b64encode(gzip.compress(data, mtime=0)).decode()
-    return f'<script type="text/plain" id="{name}">{text}</script>'
+    """An element with the compressed data. It has five digits to the base 85 for four bytes."""
+    small = gzip.compress(data, mtime=0)
+    whole = small + bytes(-len(small) % 4)
+    digits = (
+        number // 85**place % 85
+        for (number,) in struct.iter_unpack(">I", whole)
+        for place in range(4, -1, -1)
+    )
+    # From "(" on. "<" could end the element, so "~" takes its place.
+    text = "".join(chr(ord("(") + digit) for digit in digits).replace("<", "~")
+    return f'<script type="text/plain" id="{name}" data-bytes="{len(small)}">{text}</script>'
 
 
 def bundle(web: Path, wasm: Path) -> str:

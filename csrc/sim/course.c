@@ -97,7 +97,7 @@ static bool check_prefix(campaign *c, uint16_t node, dkv_keys_request request,
                          const dkv_sim_page *all, int *err, dkv_violation *out) {
     dkv_sim_page page;
     request.prefix = all->keys[below(c, all->n)];
-    size_t len = 1 + below(c, 6);
+    size_t len = 1 + (size_t)below(c, 6);
     if (len < request.prefix.len) request.prefix.len = len;
     *err = dkv_world_list_keys(c->world, node, &request, &page);
     bool is_longer = !all->is_last && (page.is_last || dkv_key_hash_cmp(page.next, all->next) > 0);
