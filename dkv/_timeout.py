@@ -42,11 +42,11 @@ def milliseconds(timeout: Seconds) -> int:
     return _checked("a timeout", timeout, TIMEOUT_MAX_S, _TIMEOUT_RANGE)
 
 
-def ttl_milliseconds(ttl: Seconds | None) -> int:
+def ttl_milliseconds(ttl: Seconds | None, name: str = "ttl") -> int:
     """Checks a time to live and returns it in milliseconds; 0 for None."""
     if ttl is None:
         return 0
-    return _checked("ttl", ttl, TTL_MAX_S, _TTL_RANGE)
+    return _checked(name, ttl, TTL_MAX_S, _TTL_RANGE)
 
 
 def wait_seconds(timeout: Seconds) -> float:

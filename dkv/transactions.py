@@ -41,6 +41,7 @@ REMEMBER_S = 86_400
 
 _ABSENT, _VALUE, _SHA256, _WATCH = 1, 2, 3, 4  # see dkv_expect
 _HASH_BYTES = 32
+_BYTES_TAG = "dkv.bytes"  # the only field of a JSON object that stands for bytes
 
 
 def __dir__() -> list[str]:
@@ -250,8 +251,14 @@ async def _call(function: Callable[[Any], Any], run: _Run, driver: Driver) -> An
 
 def _as_json(result: Any) -> bytes:
     """The result of a function, for the receipt of its transaction."""
+
+    def tagged(value: Any) -> dict[str, str]:
+        if not isinstance(value, bytes):
+            raise TypeError(f"JSON cannot hold a {type(value).__name__}")
+        return {_BYTES_TAG: value.decode("latin-1")}
+
     try:
-        return json.dumps(result).encode()
+        return json.dumps(result, default=tagged).encode()
     except (TypeError, ValueError) as error:
         raise TypeError(
             f"with an id, the cluster keeps the function's result as JSON: {error}"
@@ -260,8 +267,12 @@ def _as_json(result: Any) -> bytes:
 
 def _from_receipt(answers: list[Any]) -> Any:
     """A receipt that another kind of client has left has no result."""
+
+    def untagged(fields: dict[str, Any]) -> Any:
+        return fields[_BYTES_TAG].encode("latin-1") if fields.keys() == {_BYTES_TAG} else fields
+
     try:
-        return json.loads(answers[-1])
+        return json.loads(answers[-1], object_hook=untagged)
     except (TypeError, ValueError, IndexError):
         return None
 
@@ -287,7 +298,7 @@ async def perform(
     timeout: Seconds | None,
 ) -> Any:
     """The work of `Client.transaction`."""
-    name, ttl_ms = _checked_id(id), ttl_milliseconds(remember)
+    name, ttl_ms = _checked_id(id), ttl_milliseconds(remember, "remember")
     deadline = time.monotonic() + (math.inf if timeout is None else wait_seconds(timeout))
     known, conflicts = None, 0
     while True:

@@ -111,10 +111,10 @@ def test_an_id_counts_once_and_returns_the_first_result(bank):
     def careful(tx):
         if int(tx.get("account:a")) < 1000:
             raise ValueError("not enough money")
-        return {"left": transfer(tx)}
+        return {"left": transfer(tx), "note": b"\xff"}
 
     for function in (careful, careful, transfer):
-        assert bank.transaction(function, id="payment-17") == {"left": 990}
+        assert bank.transaction(function, id="payment-17") == {"left": 990, "note": b"\xff"}
     assert bank.transaction(transfer, id="payment-18") == 980
     assert balances(bank) == [980, 20]
 
@@ -180,8 +180,9 @@ def test_mistakes_get_clear_errors_and_change_nothing(bank):
         (with_transfer(lambda tx: tx.put("k", None)), {}, TypeError, "None"),
         (with_transfer(lambda tx: tx.command("STRLEN", "account:a")), {}, dkv.Error, "read the"),
         (with_transfer(lambda tx: tx.command("HSET", "h")), {}, dkv.Error, "number of arguments"),
-        (with_transfer(lambda tx: b"bytes"), {"id": "json"}, TypeError, "as JSON"),
+        (with_transfer(lambda tx: {"a set"}), {"id": "json"}, TypeError, "as JSON"),
         (transfer, {"id": ""}, dkv.InvalidArgumentError, "1 to 256 bytes"),
+        (transfer, {"id": "x", "remember": 0}, dkv.InvalidArgumentError, "remember must be"),
         (transfer, {"id": 17}, TypeError, "str or bytes"),
         (asynchronous, {}, TypeError, "dkv.aio"),
     ):
