@@ -49,8 +49,22 @@ bool dkv_glob_matches(dkv_slice pattern, dkv_slice text) {
     return at == pattern.len;
 }
 
+static bool is_wildcard(uint8_t byte) {
+    return byte == '*' || byte == '?' || byte == '[';
+}
+
 size_t dkv_glob_prefix(dkv_slice pattern) {
     size_t len = 0;
-    while (len < pattern.len && !strchr("*?[\\", pattern.data[len])) len++;
+    while (len < pattern.len && !is_wildcard(pattern.data[len]) && pattern.data[len] != '\\') len++;
+    return len;
+}
+
+size_t dkv_glob_take_prefix(dkv_slice *pattern, uint8_t *prefix, size_t max) {
+    size_t len = 0, at = 0;
+    while (len < max && at < pattern->len && !is_wildcard(pattern->data[at])) {
+        at += pattern->data[at] == '\\' && at + 1 < pattern->len;
+        prefix[len++] = pattern->data[at++];
+    }
+    if (at) *pattern = (dkv_slice){pattern->data + at, pattern->len - at};
     return len;
 }

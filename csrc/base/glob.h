@@ -11,7 +11,12 @@
 /* Whether `text` matches the whole pattern. Takes at most pattern.len × text.len steps. */
 bool dkv_glob_matches(dkv_slice pattern, dkv_slice text);
 
-/* The length of the beginning that all matching texts share. */
+/* The length of the pattern before its first wildcard or backslash. All matching texts begin with
+ * these bytes. */
 size_t dkv_glob_prefix(dkv_slice pattern);
+
+/* Writes up to `max` bytes with which all matching texts begin to `prefix`, also escaped ones, and
+ * returns their number. *pattern becomes the rest of the pattern. */
+size_t dkv_glob_take_prefix(dkv_slice *pattern, uint8_t *prefix, size_t max);
 
 #endif

@@ -308,6 +308,9 @@ dkv_redis_begin_command dkv_redis_script, dkv_redis_no_script;
 
 /* ---- listing.c ---- */
 
+/* Makes the first request of a listing for the keys that may match. */
+void dkv_redis_pages_choose(dkv_redis_pages *pages, uint8_t database, dkv_slice pattern);
+
 /* Begins s->listing if the reply to this transaction asks for one. Returns whether it has. */
 bool dkv_redis_listing_begin(dkv_redis_session *s, const dkv_redis_batch *batch,
                              const dkv_reply *reply);

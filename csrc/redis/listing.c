@@ -18,6 +18,14 @@ typedef struct dkv_redis_listing {
     dkv_slice pattern;               /* its bytes follow the struct */
 } listing;
 
+void dkv_redis_pages_choose(dkv_redis_pages *pages, uint8_t database, dkv_slice pattern) {
+    size_t len = dkv_glob_take_prefix(&pattern, pages->prefix, sizeof pages->prefix);
+    pages->wild_len = pattern.len;
+    pages->request.prefix = (dkv_slice){pages->prefix, len};
+    pages->request.any_type = true;
+    pages->request.database = database;
+}
+
 bool dkv_redis_listing_begin(session *s, const dkv_redis_batch *batch, const dkv_reply *reply) {
     char why[DKV_DETAIL_MAX];
     dkv_slice answers = reply->answers, pattern;
@@ -28,9 +36,7 @@ bool dkv_redis_listing_begin(session *s, const dkv_redis_batch *batch, const dkv
     if (!l) return false;
     memcpy(l + 1, pattern.data, pattern.len);
     l->pattern = (dkv_slice){(uint8_t *)(l + 1), pattern.len};
-    l->pages.request = (dkv_keys_request){.prefix = {l->pattern.data, dkv_glob_prefix(pattern)},
-                                          .any_type = true,
-                                          .database = batch->database};
+    dkv_redis_pages_choose(&l->pages, batch->database, pattern);
     if (!dkv_redis_may_in(s, batch->database, DKV_REDIS_LISTS, l->pages.request.prefix, why))
         snprintf(l->error, sizeof l->error, "NOPERM %s", why);
     return true;
@@ -62,7 +68,7 @@ static void compare_key(session *s) {
     const uint8_t *head = l->pages.keys.data + l->compared_bytes;
     dkv_slice key = {head + DKV_REDIS_KEY_HEAD, dkv_le16(head)};
     l->compared_bytes += DKV_REDIS_KEY_HEAD + key.len;
-    s->redis->work_bytes += 4 * key.len * (l->pattern.len - l->pages.request.prefix.len);
+    s->redis->work_bytes += 4 * key.len * l->pages.wild_len;
     if (!dkv_glob_matches(l->pattern, key)) return;
     put_arg(s, &l->keys, key);
     l->n_keys++;

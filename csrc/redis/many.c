@@ -70,7 +70,7 @@ void dkv_redis_many_give_up(session *s) {
     free(m->values);
     m->values = NULL;
     dkv_buf_free(&m->matching);
-    if (!m->needs_page) dkv_buf_free(&m->text); /* pages borrow their prefix from it */
+    if (!m->needs_page) dkv_buf_free(&m->text); /* the pattern borrows from it */
 }
 
 void dkv_redis_many_end(session *s) {
@@ -250,13 +250,12 @@ static dkv_slice key_at(const uint8_t *head) {
  * be compared with the whole pattern. Each pair of bytes counts as COMPARED_BYTES of values. */
 static void keep_matching(session *s) {
     many *m = s->many;
-    size_t pattern_len = m->pattern.len - m->pages.request.prefix.len;
     size_t bytes = 0, before = m->matching.cap;
     while (m->compared_bytes < m->pages.keys.len && bytes <= DKV_REDIS_ROUND_BYTES) {
         const uint8_t *head = m->pages.keys.data + m->compared_bytes;
         dkv_slice key = key_at(head);
         m->compared_bytes += DKV_REDIS_KEY_HEAD + key.len;
-        bytes += COMPARED_BYTES * key.len * pattern_len;
+        bytes += COMPARED_BYTES * key.len * m->pages.wild_len;
         if (m->type.data && !dkv_slice_is_word(m->type, dkv_type_name(head[2]))) continue;
         if (!dkv_glob_matches(m->pattern, key)) continue;
         dkv_redis_check(s, dkv_resp_put_string(&m->matching, key));
@@ -467,17 +466,14 @@ static bool prepare_pages(session *s) {
     m->pattern = m->kind == KEYS ? m->args[0] : dkv_slice_of("*");
     m->began_ms = dkv_redis_now_of(s).ms;
     const char *error = m->kind == SCAN ? read_scan(m) : NULL;
-    if (m->pattern.len > DKV_KEY_MAX) error = "ERR the pattern is longer than any key";
+    dkv_redis_pages_choose(&m->pages, s->database, m->pattern);
+    if (m->pages.wild_len > DKV_KEY_MAX) error = "ERR the pattern is longer than any key";
     if (!s->redis->port->next_page) error = "ERR this node cannot list keys";
     if (error) return dkv_redis_fail(s, "%s", error);
-    dkv_keys_request *request = &m->pages.request;
-    request->prefix = (dkv_slice){m->pattern.data, dkv_glob_prefix(m->pattern)};
-    request->any_type = true;
-    request->database = s->database;
     m->pages.only_counts = m->kind == COUNT;
     unsigned right = m->kind == CLEAR ? DKV_REDIS_CLEARS : DKV_REDIS_LISTS;
     if (m->pages.only_counts && dkv_redis_may_count(s, m->database)) return false;
-    if (dkv_redis_may(s, right, request->prefix, why)) return false;
+    if (dkv_redis_may(s, right, m->pages.request.prefix, why)) return false;
     return dkv_redis_fail(s, "NOPERM %s", why);
 }
 

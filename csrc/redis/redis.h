@@ -91,7 +91,9 @@ typedef struct dkv_redis_pages {
     char why[DKV_DETAIL_MAX];
     dkv_buf keys; /* see dkv_redis_pages_add */
     size_t n;
-    void *owners; /* NULL at first */
+    void *owners;                /* NULL at first */
+    size_t wild_len;             /* of the pattern, without the part that has become the prefix */
+    uint8_t prefix[DKV_KEY_MAX]; /* of `request` */
 } dkv_redis_pages;
 
 /* All that sessions need from their owner. Only the first two functions are required. */

@@ -56,7 +56,10 @@ static uint32_t say_keys(dkv_machine *machine, dkv_slice pattern, dkv_slice list
 
 const char *dkv_script_list_keys(dkv_machine *machine, dkv_slice pattern) {
     dkv_slice listings = machine->run.listings, listed;
-    if (pattern.len > DKV_KEY_MAX) return "ERR the pattern is longer than any key";
+    uint8_t prefix[DKV_KEY_MAX];
+    dkv_slice wild = pattern;
+    dkv_glob_take_prefix(&wild, prefix, sizeof prefix);
+    if (wild.len > DKV_KEY_MAX) return "ERR the pattern is longer than any key";
     dkv_machine_charge(machine, listings.len / DKV_BYTES_PER_STEP);
     int n_listings = dkv_commands_check(listings);
     if (n_listings < 0) return "ERR the last argument of the script is no list of keys";

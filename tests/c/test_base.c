@@ -352,6 +352,14 @@ static void globs_match_whole_texts(void) {
     CHECK(!glob("[", "a") && !glob("[a", "b") && glob("[a", "a") && !glob("\\", "a"));
     CHECK(dkv_glob_prefix(dkv_slice_of("user:*")) == 5);
     CHECK(dkv_glob_prefix(dkv_slice_of("user")) == 4);
+    CHECK(dkv_glob_prefix((dkv_slice){(const uint8_t *)"a\0b\\c", 5}) == 3);
+    uint8_t prefix[4];
+    dkv_slice rest = dkv_slice_of("a\\*\\\\?b");
+    CHECK(dkv_glob_take_prefix(&rest, prefix, 4) == 3 && !memcmp(prefix, "a*\\", 3));
+    CHECK(dkv_slice_eq(rest, dkv_slice_of("?b")));
+    rest = dkv_slice_of("abcde\\");
+    CHECK(dkv_glob_take_prefix(&rest, prefix, 4) == 4 && rest.len == 2);
+    CHECK(dkv_glob_take_prefix(&rest, prefix, 4) == 2 && !memcmp(prefix, "e\\", 2) && !rest.len);
 }
 
 /* A pattern with many stars takes no exponential time. */
