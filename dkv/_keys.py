@@ -1,6 +1,7 @@
 """The calls of `dkv.Client` that read and write keys. Those about the cluster are in _admin.py."""
 
 import contextlib
+import struct
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, Literal, TypeVar, overload
 
@@ -75,6 +76,7 @@ class Keys(Collections):
     _write: int
     _timeout: Seconds
     _database: int
+    _failed_to_list: dict[str, float]
 
     @property
     def database(self) -> int:
@@ -719,10 +721,10 @@ class Keys(Collections):
         text = key_bytes(prefix)
         timeout_ms = self._ms(timeout)
 
-        def fetch(node: str, place: Place) -> Page:
+        def fetch(node: str, place: Place, with_gaps: bool) -> Page:
             try:
                 found = self._native.list_keys(
-                    node, *place, text, form.native, timeout_ms, database
+                    node, *place, text, form.native, timeout_ms, database, with_gaps
                 )
             except (UnavailableError, ProtocolError):
                 if self._database if database is None else database:
@@ -734,7 +736,10 @@ class Keys(Collections):
                 with contextlib.suppress(NotFoundError):  # the node has left the cluster
                     self._native.update(node, timeout_ms)
                 raise UnavailableError(str(error)) from None
-            items, token, tag, last = found
-            return Page(form.of(items), None if last else Place(token, tag))
+            items, token, tag, last, packed = found
+            gaps = list(struct.iter_unpack("QQ", packed))
+            return Page(form.of(items), None if last else Place(token, tag), gaps)
 
-        return Pages(fetch, lambda token: self.ring.list_at(token), timeout_ms / 1000)
+        return Pages(
+            fetch, lambda token: self.ring.list_at(token), timeout_ms / 1000, self._failed_to_list
+        )

@@ -2,10 +2,12 @@
 
 Keys come in the order of their positions on the ring. A node can list only the keys that it holds,
 so a listing goes around the ring and asks a replica of each place. The page that follows is fetched
-while the caller works on the current one.
+while the caller works on the current one. A listing asks each node once for its gaps, the ranges in
+which no key has the prefix, and skips them (csrc/replica/listing.c).
 """
 
 import contextlib
+import heapq
 import time
 import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -47,6 +49,8 @@ class Page(NamedTuple):
 
     items: list[Any]
     next: Place | None
+    gaps: Sequence[tuple[int, int]] = ()
+    """The first and the last token of each."""
 
 
 class Form(Enum):
@@ -77,8 +81,8 @@ class Form(Enum):
         return items
 
 
-Fetch = Callable[[str, Place], Page]
-"""Asks a node for the page that begins at a place."""
+Fetch = Callable[[str, Place, bool], Page]
+"""Asks a node for the page that begins at a place, with or without gaps."""
 
 
 def _naming_nodes(failures: dict[str, Error]) -> Error:
@@ -91,20 +95,37 @@ def _naming_nodes(failures: dict[str, Error]) -> Error:
 
 
 class Pages:
-    """Fetches pages from the replicas that hold them."""
+    """Fetches pages from the replicas that hold them.
+
+    `failed` has the nodes whose latest request has failed, with the time. All listings of a client
+    share it, so that only the first one waits for a node that hangs.
+    """
 
     def __init__(
-        self, fetch: Fetch, replicas: Callable[[int], Sequence[str]], timeout: float
+        self,
+        fetch: Fetch,
+        replicas: Callable[[int], Sequence[str]],
+        timeout: float,
+        failed: dict[str, float],
     ) -> None:
         self._fetch = fetch
         self._replicas = replicas
         self._timeout = timeout
         self._node = ""
-        self._failed: set[str] = set()
+        self._failed = failed
+        self._told: set[str] = set()
+        self._gaps: list[tuple[int, int]] = []  # a heap
         self._left = False
 
-    def _rank(self, node: str) -> tuple[bool, bool]:
-        return node in self._failed, node != self._node
+    def _rank(self, node: str) -> tuple[float, bool]:
+        return self._failed.get(node, 0.0), node != self._node
+
+    def _behind_gaps(self, place: Place | None) -> Place | None:
+        while place and self._gaps and self._gaps[0][0] <= place.token:
+            _, last = heapq.heappop(self._gaps)
+            if last >= place.token:
+                place = None if (last + 1) >> 64 else Place(last + 1, 0)
+        return place
 
     def _page(self, place: Place) -> Page:
         """Begins with the node of the previous page, and ends with nodes that have failed."""
@@ -113,16 +134,19 @@ class Pages:
             failures: dict[str, Error] = {}
             for node in sorted(self._replicas(place.token), key=self._rank):
                 try:
-                    page = self._fetch(node, place)
+                    page = self._fetch(node, place, node not in self._told)
                 except _TRY_ANOTHER as error:
                     failures[node] = error
-                    self._failed.add(node)
+                    self._failed[node] = time.monotonic()
                     if self._left:
                         break
                     continue
                 self._node = node
-                self._failed.discard(node)
-                return page
+                self._failed.pop(node, None)
+                self._told.add(node)
+                for gap in page.gaps:
+                    heapq.heappush(self._gaps, gap)
+                return Page(page.items, self._behind_gaps(page.next))
             if self._left or time.monotonic() + PAUSE_S >= deadline:
                 raise _naming_nodes(failures)
             time.sleep(PAUSE_S)

@@ -123,7 +123,7 @@ class Client:
         /,
     ) -> list[bool | PutResult | Error]: ...
     # Forms: 0 key, 1 (key, value), 2 (key, value, version, expires_ms), 3 the same with the type,
-    # 4 (key, type). With 1 and 2, a collection is an error.
+    # 4 (key, type). With 1 and 2, a collection is an error. Gaps are pairs of native uint64.
     def list_keys(
         self,
         node: str,
@@ -133,8 +133,9 @@ class Client:
         form: int,
         timeout_ms: int,
         database: int | None = None,
+        with_gaps: bool = False,
         /,
-    ) -> tuple[list[Any], int, int, bool]: ...
+    ) -> tuple[list[Any], int, int, bool, bytes]: ...
     def status(
         self, nodes: tuple[str, ...], timeout_ms: int, /
     ) -> list[dict[str, Any] | Error]: ...

@@ -144,6 +144,7 @@ class Client(Admin, Closing, _display.Tabular):
             joined, milliseconds(timeout), 0, files, login, self._database
         )
         self._timeout = timeout
+        self._failed_to_list = {}
         self._known = None
 
     # ---- closing ----

@@ -26,6 +26,7 @@
     X(RENEW_RESENT)         /* a write that a client sends again gets another version */           \
     X(BEGIN_LATE)           /* a write begins although its client may have given up */             \
     X(RENEW_COPY)           /* a copy of an earlier write gets a new version */                    \
+    X(GAP_OVER_KEY)         /* a list tells the client to skip a range that has a key */           \
     X(SKIP_LISTED)          /* a list leaves out the key that did not fit on a page */             \
     X(MISS_RECENT_KEYS)     /* a search ignores the keys that are in no list yet */                \
     X(MISS_WAITING_LIST)    /* a search ignores the key lists that wait for the disk */            \

@@ -111,6 +111,7 @@ static void serve_listing(dkv_host *host, dkv_rpc_call *call, dkv_slice bytes, b
             &(dkv_keys_request){.from = {request->token, request->tag},
                                 .prefix = {request->prefix.data, request->prefix.len},
                                 .with_values = request->with_values,
+                                .with_gaps = request->with_gaps,
                                 .any_type = request->any_type,
                                 .database = dkv_wire_read_database(request->database)});
     }

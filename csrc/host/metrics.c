@@ -74,6 +74,8 @@ const dkv_metric dkv_metrics[] = {
      OF(node.waited_keys)},
     {"key_subscriptions", DKV_METRIC_GAUGE, "subscriptions",
      "its keys that other nodes watch, once for each node", OF(node.subscriptions)},
+    {"listed_pages", DKV_METRIC_COUNTER, "requests", "requests for a page of its keys",
+     OF(node.listed_pages)},
     {"misses_alone", DKV_METRIC_COUNTER, "requests",
      "gets of missing, deleted or expired keys that needed only one replica",
      OF(node.misses_alone)},

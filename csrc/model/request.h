@@ -139,7 +139,8 @@ typedef struct dkv_keys_request {
     dkv_key_hash from; /* where to begin */
     dkv_slice prefix;  /* only keys that begin with it */
     bool with_values;
-    bool any_type; /* the client knows types. Otherwise it is refused the value of a collection */
+    bool with_gaps; /* see dkv_page */
+    bool any_type;  /* the client knows types. Otherwise it is refused the value of a collection */
     uint8_t database;
 } dkv_keys_request;
 
@@ -149,6 +150,10 @@ typedef struct dkv_page {
     size_t n;
     dkv_key_hash next; /* where to continue, perhaps at another node */
     bool is_last;      /* nothing follows */
+    /* Later ranges in which no key has the prefix, so that a listing may skip them: the first and
+     * the last token of each. */
+    const uint64_t *gaps;
+    size_t n_gaps;
 } dkv_page;
 
 /* The node ids of some replicas. The slices borrow from the map. */

@@ -696,6 +696,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .puts = counts.puts,
         .deletes = counts.deletes,
         .failed = counts.failed,
+        .listed_pages = counts.listed_pages,
         .misses_alone = counts.misses_alone,
         .leases_revoked = counts.revoked,
         .transactions = counts.transactions,

@@ -198,7 +198,7 @@ typedef struct dkv_node_status {
     uint32_t waits, waited_keys, subscriptions; /* see dkv_replica_counts */
     uint64_t gets, puts, deletes;               /* client requests answered since the start */
     uint64_t failed; /* of these, answered with an error other than NOT_FOUND */
-    uint64_t misses_alone, leases_revoked; /* see dkv_replica_counts */
+    uint64_t listed_pages, misses_alone, leases_revoked; /* see dkv_replica_counts */
     uint64_t scrub_ms; /* end of the last scrub pass, since 1970; 0: none since the start */
     dkv_store_stats store;
     dkv_heal_status heal;

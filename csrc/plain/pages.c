@@ -1,7 +1,9 @@
 /* The keys of the whole cluster, page by page, in the order of their hashes (replica/listing.c).
  *
  * Pages of other nodes come through gRPC. All listings share these connections. They stay open for
- * LINGER_MS after the last one, for the next call of a SCAN loop. */
+ * LINGER_MS after the last one, for the next call of a SCAN loop.
+ *
+ * A listing asks each node once for its gaps, and skips them. */
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,12 +17,21 @@
 #define DOUBT_MS 60000u
 #define LINGER_MS 1000u
 
+typedef struct gap {
+    uint64_t first, last;
+} gap;
+
 /* See dkv_redis_pages.owners. */
 typedef struct listing {
     dkv_plain_connection *c;
     dkv_redis_pages *pages;
     unsigned tried;           /* a bit for each replica that was asked for the next page */
     dkv_plain_source *source; /* the other node that is being asked */
+    uint16_t node;            /* the latest one that was asked */
+    uint8_t database;         /* of the gaps */
+    gap *gaps;                /* those ahead, disjoint; the nearest is the last */
+    size_t n_gaps;
+    bool has_told[DKV_MEMBERS_MAX]; /* its gaps. If members change, an error costs only time */
 } listing;
 
 /* ---- connections to other nodes ---- */
@@ -78,13 +89,66 @@ static listing *begin(dkv_plain_connection *c, dkv_redis_pages *pages) {
 
 void dkv_plain_end_pages(dkv_redis_session *s, dkv_redis_pages *pages) {
     dkv_plain *plain = dkv_plain_of(s)->plain;
-    free(pages->owners);
+    listing *l = pages->owners;
+    free(l->gaps);
+    free(l);
     if (--plain->n_listings > 0) return;
     plain->hangs_up_ns = plain->host->now_ns + dkv_ns_of_ms(LINGER_MS);
     /* After a failure, gRPC would wait before it connects again. */
     for (unsigned i = 0; i < DKV_PLAIN_LISTINGS_MAX; i++) {
         if (plain->sources[i].doubted_until_ns) close_source(&plain->sources[i]);
     }
+}
+
+/* ---- gaps ---- */
+
+static int compare_gaps(const void *a, const void *b) {
+    uint64_t one = ((const gap *)a)->last, other = ((const gap *)b)->last;
+    return (one < other) - (one > other);
+}
+
+/* Without memory, the listing only skips less. */
+static void add_gaps(listing *l, const uint64_t *tokens, size_t n) {
+    gap *all = n ? realloc(l->gaps, (l->n_gaps + n) * sizeof *all) : NULL;
+    if (!all) return;
+    l->gaps = all;
+    for (size_t i = 0; i < n; i++) all[l->n_gaps + i] = (gap){tokens[2 * i], tokens[2 * i + 1]};
+    n += l->n_gaps;
+    qsort(all, n, sizeof *all, compare_gaps);
+    l->n_gaps = 1;
+    for (size_t i = 1; i < n; i++) {
+        gap *later = &all[l->n_gaps - 1];
+        if (all[i].last < later->first) {
+            all[l->n_gaps++] = all[i];
+        } else if (all[i].first < later->first) {
+            later->first = all[i].first;
+        }
+    }
+}
+
+/* Moves behind the page, and behind the gaps that follow it. */
+static void move_on(listing *l, const dkv_page *page) {
+    dkv_key_hash *from = &l->pages->request.from;
+    *from = page->next;
+    l->pages->is_last = page->is_last;
+    l->has_told[l->node] = true;
+    add_gaps(l, page->gaps, page->n_gaps);
+    while (!l->pages->is_last && l->n_gaps && l->gaps[l->n_gaps - 1].first <= from->token) {
+        uint64_t last = l->gaps[--l->n_gaps].last;
+        if (last >= from->token) *from = (dkv_key_hash){last + 1, 0};
+        l->pages->is_last = last == UINT64_MAX;
+    }
+}
+
+/* Prepares the request for this node. FLUSHALL lists one database after the other. */
+static void turn_to(listing *l, uint16_t node) {
+    if (l->database != l->pages->request.database) {
+        l->database = l->pages->request.database;
+        l->n_gaps = 0;
+        memset(l->has_told, 0, sizeof l->has_told);
+    }
+    l->node = node;
+    l->pages->request.with_gaps = !l->has_told[node];
 }
 
 /* ---- asking ---- */
@@ -116,10 +180,7 @@ static void on_own_page(dkv_host *host, const dkv_running *request, const dkv_re
         const dkv_record *record = &reply->page->records[i];
         err = dkv_redis_pages_add(l->pages, record->key, record->type);
     }
-    if (!err) {
-        l->pages->request.from = reply->page->next;
-        l->pages->is_last = reply->page->is_last;
-    }
+    if (!err) move_on(l, reply->page);
     note(l, err, reply->detail);
 }
 
@@ -137,8 +198,10 @@ static void on_other_page(void *user, int err, const char *detail, dkv_slice byt
                                   (dkv_type)one->type);
     }
     if (!err) {
-        l->pages->request.from = (dkv_key_hash){reply->token, reply->tag};
-        l->pages->is_last = reply->last;
+        move_on(l, &(dkv_page){.next = {reply->token, reply->tag},
+                               .is_last = reply->last,
+                               .gaps = reply->gaps,
+                               .n_gaps = reply->n_gaps / 2});
     }
     if (reply) dkv__v1__list_keys_reply__free_unpacked(reply, NULL);
     note(l, err, dkv_slice_of(detail));
@@ -151,6 +214,7 @@ static int ask_other(listing *l, const char *address) {
     request.database = l->pages->request.database;
     request.token = l->pages->request.from.token;
     request.any_type = l->pages->request.any_type;
+    request.with_gaps = l->pages->request.with_gaps;
     request.tag = l->pages->request.from.tag;
     request.prefix = (ProtobufCBinaryData){l->pages->request.prefix.len,
                                            (uint8_t *)l->pages->request.prefix.data};
@@ -207,6 +271,7 @@ void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
         l->pages->err = DKV_ERR_UNAVAILABLE;
         return;
     }
+    turn_to(l, node);
     l->pages->is_asking = true;
     c->requests++;
     c->plain->requests++;

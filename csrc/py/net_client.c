@@ -1,4 +1,5 @@
 /* dkv._net.Client wraps a dkv_client. */
+#define PY_SSIZE_T_CLEAN /* for the length of `y#` */
 #include <stdlib.h>
 #include <string.h>
 
@@ -588,7 +589,7 @@ static PyObject *listed_new(const dkv_net_state *state, const Dkv__V1__ListedKey
     return item;
 }
 
-/* Converts a ListKeysReply to (keys, token, tag, last). */
+/* Converts a ListKeysReply to (keys, token, tag, last, gaps). */
 static PyObject *page_new(const dkv_net_state *state, dkv_slice bytes, list_form form) {
     Dkv__V1__ListKeysReply *reply = dkv__v1__list_keys_reply__unpack(NULL, bytes.len, bytes.data);
     if (!reply) {
@@ -600,8 +601,10 @@ static PyObject *page_new(const dkv_net_state *state, dkv_slice bytes, list_form
         if (!key || PyList_SetItem(keys, (Py_ssize_t)i, key)) Py_CLEAR(keys);
     }
     if (keys) {
-        page = Py_BuildValue("(NKKN)", keys, (unsigned long long)reply->token,
-                             (unsigned long long)reply->tag, PyBool_FromLong(reply->last));
+        page = Py_BuildValue("(NKKNy#)", keys, (unsigned long long)reply->token,
+                             (unsigned long long)reply->tag, PyBool_FromLong(reply->last),
+                             reply->n_gaps ? (const char *)reply->gaps : "",
+                             (Py_ssize_t)(reply->n_gaps / 2 * 2 * sizeof *reply->gaps));
     }
     dkv__v1__list_keys_reply__free_unpacked(reply, NULL);
     return page;
@@ -614,10 +617,11 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     unsigned long long token, tag;
     Py_buffer prefix;
     unsigned form, timeout_ms;
+    int with_gaps = 0;
     PyObject *number = NULL;
     uint8_t database = self->database;
-    if (!PyArg_ParseTuple(args, "sKKy*II|O:list_keys", &question.node, &token, &tag, &prefix, &form,
-                          &timeout_ms, &number)) {
+    if (!PyArg_ParseTuple(args, "sKKy*II|Op:list_keys", &question.node, &token, &tag, &prefix,
+                          &form, &timeout_ms, &number, &with_gaps)) {
         return NULL;
     }
     if (dkv_py_database_get(&state->errors, number, &database)) {
@@ -632,6 +636,7 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     request.prefix = (ProtobufCBinaryData){(size_t)prefix.len, prefix.buf};
     request.with_values = form != LIST_KEYS && form != LIST_TYPES;
     request.any_type = form == LIST_TYPED;
+    request.with_gaps = with_gaps;
     PyObject *page = NULL;
     uint8_t *bytes = PyMem_Malloc(dkv__v1__list_keys_request__get_packed_size(&request) + 1);
     if (!bytes) {
@@ -707,8 +712,7 @@ static PyMethodDef client_methods[] = {
      "stats($self, /)\n--\n\nReturns (reads, hedged, passed_over)."},
     {"list_keys", client_list_keys, METH_VARARGS,
      "list_keys($self, node, token, tag, prefix, form, timeout_ms, database=None, "
-     "/)\n--\n\nReturns "
-     "(keys, token, tag, last)."},
+     "with_gaps=False, /)\n--\n\nReturns (keys, token, tag, last, gaps)."},
     {"status", client_status, METH_VARARGS,
      "status($self, nodes, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"shares", client_shares, METH_VARARGS,

@@ -10,7 +10,12 @@
  * Keys that have expired (expiry.c) are left out when the page is complete.
  *
  * The client continues where the page ended, at a node that holds that place of the ring. Only few
- * reads are in flight at a time, so that other requests do not wait behind a long list. */
+ * reads are in flight at a time, so that other requests do not wait behind a long list.
+ *
+ * With more nodes than replicas, a node holds hundreds of stretches of the ring. On request, a page
+ * also has gaps: of each later stretch, the part before the first mark of the search. A gap says
+ * the same as an empty page, under the same conditions. So the client may skip it, whichever node
+ * holds it by then. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -49,7 +54,7 @@ typedef struct listing {
     size_t n, cap;
     bool has_ends; /* at least one of them expires */
     dkv_buf text;  /* keys and values */
-    bool with_values, any_type;
+    bool with_values, with_gaps, any_type;
     uint8_t database;
     size_t prefix_len;
     uint8_t prefix[];
@@ -60,6 +65,41 @@ void dkv_listing_del(task *t) {
     dkv_buf_free(&l->text);
     free(l->all);
     free(l);
+}
+
+/* ---- stretches: adjacent shares in which this node misses no key ---- */
+
+/* The last share of the stretch that begins with `share`. */
+static uint32_t end_of_stretch(const dkv_trust *trust, uint32_t share) {
+    const dkv_shares *shares = trust->shares;
+    while (share + 1 < shares->n && shares->all[share + 1].first == shares->all[share].last + 1 &&
+           dkv_trust_proves_absence(trust, shares->all[share + 1].first)) {
+        share++;
+    }
+    return share;
+}
+
+/* Fills `gaps`, which has room for two tokens per share. Returns the number of gaps. */
+static size_t find_gaps(const dkv_trust *trust, const listing *l, uint64_t *gaps) {
+    const dkv_shares *shares = trust->shares;
+    size_t n = 0;
+    uint64_t mark = 0;
+    bool has_mark = true;
+    for (uint32_t share = 0; share < shares->n; share++) {
+        uint64_t first = shares->all[share].first;
+        if (first <= l->last || !dkv_trust_proves_absence(trust, first)) continue;
+        share = end_of_stretch(trust, share);
+        uint64_t last = shares->all[share].last;
+        if (has_mark && mark < first) {
+            mark = first;
+            has_mark = dkv_search_next(l->search, &mark);
+        }
+        if (has_mark && mark == first) continue;
+        if (has_mark && mark <= last && !DKV_PLANTED(GAP_OVER_KEY)) last = mark - 1;
+        gaps[2 * n] = first;
+        gaps[2 * n++ + 1] = last;
+    }
+    return n;
 }
 
 /* ---- the answer ---- */
@@ -74,7 +114,7 @@ static int compare(const void *a, const void *b) {
 }
 
 /* `now_ms`: the time by which keys expire. */
-static int reply_page(const dkv_moment *at, listing *l, uint64_t now_ms) {
+static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, uint64_t now_ms) {
     size_t n = 0;
     bool is_understood = true;
     dkv_record *records = calloc(l->n + 1, sizeof *records);
@@ -88,7 +128,8 @@ static int reply_page(const dkv_moment *at, listing *l, uint64_t now_ms) {
         is_understood &= !record.type || !l->with_values || l->any_type;
         records[n++] = record;
     }
-    dkv_page page = {records, n, l->next, false};
+    uint64_t *gaps = l->with_gaps ? calloc(trust->shares->n + 1, 2 * sizeof *gaps) : NULL;
+    dkv_page page = {records, n, l->next, false, gaps, gaps ? find_gaps(trust, l, gaps) : 0};
     page.is_last = l->next.token == 0 && l->next.tag == 0; /* it has wrapped around */
     dkv_reply reply = {.page = &page};
     if (is_understood) {
@@ -98,6 +139,7 @@ static int reply_page(const dkv_moment *at, listing *l, uint64_t now_ms) {
                "some keys hold hashes, sets, sorted sets or lists, and this client would take them "
                "for strings: upgrade it, or list the keys without their values");
     }
+    free(gaps);
     free(records);
     return DKV_OK;
 }
@@ -130,7 +172,7 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     } else if (now.is_guess) {
         refuse(at, l->handle, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
     } else {
-        int err = l->err ? l->err : reply_page(at, l, now.earliest_ms);
+        int err = l->err ? l->err : reply_page(replica->options.trust, at, l, now.earliest_ms);
         if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
     }
     dkv_search_release(l->search);
@@ -223,22 +265,12 @@ void dkv_listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
 
 /* ---- the request ---- */
 
-/* The end of the adjacent shares from `share` on in which this node misses no key. */
-static uint64_t last_complete(const dkv_replica *replica, uint32_t share) {
-    const dkv_trust *trust = replica->options.trust;
-    const dkv_shares *shares = trust->shares;
-    while (share + 1 < shares->n && shares->all[share + 1].first == shares->all[share].last + 1 &&
-           dkv_trust_proves_absence(trust, shares->all[share + 1].first)) {
-        share++;
-    }
-    return shares->all[share].last;
-}
-
 void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                        const dkv_keys_request *asked) {
     const dkv_trust *trust = replica->options.trust;
     int64_t share = dkv_shares_find(trust->shares, asked->from.token);
     replica->served_ns = at->now_ns;
+    replica->counts.listed_pages++;
     if (asked->prefix.len > DKV_KEY_MAX) {
         refuse(at, handle, DKV_ERR_INVALID, "the prefix is longer than any key");
         return;
@@ -279,8 +311,9 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->damaged = damaged_records(replica);
     l->epoch = trust->map->epoch;
     l->next = asked->from;
-    l->last = last_complete(replica, (uint32_t)share);
+    l->last = trust->shares->all[end_of_stretch(trust, (uint32_t)share)].last;
     l->with_values = asked->with_values;
+    l->with_gaps = asked->with_gaps;
     l->any_type = asked->any_type;
     l->database = asked->database;
     l->prefix_len = asked->prefix.len;

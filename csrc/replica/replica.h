@@ -161,6 +161,7 @@ typedef struct dkv_replica_counts {
     uint64_t failed;              /* of these, answered with an error other than NOT_FOUND */
     uint32_t waits, waited_keys;  /* waiting reads, and their different keys (model/wait.h) */
     uint32_t subscriptions;       /* of peers, for their waiting reads */
+    uint64_t listed_pages;        /* requests for a page of keys */
     uint64_t misses_alone;        /* reads that ended with the miss of one replica (leases.h) */
     uint64_t revoked;             /* leases that this node has revoked */
     /* See transaction.h: */

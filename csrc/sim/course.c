@@ -40,6 +40,8 @@ static bool check_serving(campaign *c, int *err, dkv_violation *out) {
 
 /* ---- listing keys ---- */
 
+#define GAPS_EVERY 32u /* pages */
+
 /* The last operation on the key at `token`, which makes the report show the key's history. */
 static uint64_t last_op_of(const campaign *c, uint64_t token) {
     uint64_t number = dkv_world_ops(c->world);
@@ -92,6 +94,34 @@ static bool check_page(const campaign *c, uint16_t node, const dkv_keys_request 
                           "node %u listed %zu keys, but it has %zu there", node, page->n, n);
 }
 
+/* No replica has a key in a gap of a request without a prefix. The replicas are identical by now,
+ * so the first one of each place speaks for all. */
+static bool check_gaps(const campaign *c, uint16_t node, uint8_t database, const dkv_sim_page *page,
+                       dkv_violation *out) {
+    const dkv_ring *ring = dkv_world_ring(c->world);
+    for (size_t i = 0; i < page->n_gaps; i++) {
+        for (uint64_t token = page->gaps[2 * i], last = page->gaps[2 * i + 1];;) {
+            uint64_t end = dkv_ring_end(ring, dkv_ring_find(ring, token));
+            if (end < token || end > last) end = last;
+            dkv_node *holder = dkv_world_node(c->world, dkv_ring_replicas(ring, token)[0]);
+            dkv_key_hash hash = {token, 0};
+            dkv_store_entry entry;
+            while (holder && !dkv_store_next(dkv_node_store(holder), hash, &hash, &entry) &&
+                   hash.token <= end) {
+                if (entry.kind == DKV_KIND_VALUE && entry.database == database &&
+                    !dkv_check_has_ended(c->check, c->world, entry.version)) {
+                    return dkv_check_fail(out, DKV_RULE_WRONG_LIST, last_op_of(c, hash.token),
+                                          NO_OP, "node %u put this key in a gap", node);
+                }
+                if (!dkv_key_hash_next(&hash)) break;
+            }
+            if (end == last) break;
+            token = end + 1;
+        }
+    }
+    return true;
+}
+
 /* Asks for the page `all` again, with the beginning of one of its keys as the prefix. */
 static bool check_prefix(campaign *c, uint16_t node, dkv_keys_request request,
                          const dkv_sim_page *all, int *err, dkv_violation *out) {
@@ -117,12 +147,14 @@ static bool check_prefix(campaign *c, uint16_t node, dkv_keys_request request,
 static bool check_listing(campaign *c, uint8_t database, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
     dkv_keys_request request = {.with_values = below(c, 2), .any_type = true, .database = database};
+    unsigned n_pages = 0;
     for (bool ends = false; !ends;) {
         const uint16_t *list = dkv_ring_replicas(ring, request.from.token);
         uint16_t node = list[below(c, dkv_ring_replication(ring))];
         dkv_sim_page page;
+        request.with_gaps = n_pages++ % GAPS_EVERY == 0;
         *err = dkv_world_list_keys(c->world, node, &request, &page);
-        bool good = !*err;
+        bool good = !*err && check_gaps(c, node, database, &page, out);
         if (good && !page.err) good = check_page(c, node, &request, &page, NULL, out);
         if (good && !page.err && page.n) good = check_prefix(c, node, request, &page, err, out);
         if (good && page.err && is_healed(c) && !dkv_campaign_is_temporary(c, page.err)) {

@@ -1,11 +1,13 @@
 /* The answer to a request for a list of keys. */
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "sim/state.h"
 
 void dkv_sim_page_free(dkv_sim_page *page) {
     free(page->keys);
+    free(page->gaps);
     dkv_buf_free(&page->text);
     *page = (dkv_sim_page){0};
 }
@@ -23,12 +25,22 @@ static int copy_keys(dkv_sim_page *out, const dkv_page *from) {
     return DKV_OK;
 }
 
+static int copy_gaps(dkv_sim_page *out, const dkv_page *from) {
+    if (!from->n_gaps) return DKV_OK;
+    out->gaps = calloc(from->n_gaps, 2 * sizeof *out->gaps);
+    if (!out->gaps) return DKV_ERR_NO_MEMORY;
+    memcpy(out->gaps, from->gaps, from->n_gaps * 2 * sizeof *out->gaps);
+    out->n_gaps = from->n_gaps;
+    return DKV_OK;
+}
+
 void dkv_sim_page_answered(dkv_world *world, const dkv_reply *reply) {
     dkv_sim_page *page = world->page;
     if (!page) return; /* nobody waits for it any more */
     page->err = reply->err;
     if (!reply->err) {
         page->err = copy_keys(page, reply->page);
+        if (!page->err) page->err = copy_gaps(page, reply->page);
         page->next = reply->page->next;
         page->is_last = reply->page->is_last;
     }

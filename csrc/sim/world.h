@@ -267,6 +267,8 @@ typedef struct dkv_sim_page {
     dkv_buf text; /* the keys' memory */
     dkv_key_hash next;
     bool is_last;
+    uint64_t *gaps; /* see dkv_page */
+    size_t n_gaps;
 } dkv_sim_page;
 
 /* Asks `node` for a page of its keys and runs the world until it has answered. The caller frees

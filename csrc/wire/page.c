@@ -16,6 +16,8 @@ int dkv_wire_put_page(dkv_buf *out, const dkv_page *page) {
     reply.token = page->next.token;
     reply.tag = page->next.tag;
     reply.last = page->is_last;
+    reply.gaps = (uint64_t *)page->gaps;
+    reply.n_gaps = 2 * page->n_gaps;
     packed_record *packed = calloc(page->n + 1, sizeof *packed);
     reply.keys = calloc(page->n + 1, sizeof *reply.keys);
     int err = packed && reply.keys ? DKV_OK : DKV_ERR_NO_MEMORY;

@@ -266,6 +266,36 @@ static void a_new_replica_confirms_no_write_behind_a_lease(void) {
     end();
 }
 
+/* Whether node 0 tells a listing to skip this token. */
+static bool is_in_a_gap(uint64_t token) {
+    const dkv_shares *shares = dkv_node_trust(dkv_world_node(world, 0))->shares;
+    dkv_keys_request request = {.from.token = shares->all[0].first, .with_gaps = true};
+    dkv_sim_page page;
+    CHECK(dkv_world_list_keys(world, 0, &request, &page) == DKV_OK && page.err == DKV_OK);
+    bool is_in = false;
+    for (size_t i = 0; i < page.n_gaps; i++) {
+        is_in |= page.gaps[2 * i] <= token && token <= page.gaps[2 * i + 1];
+    }
+    dkv_sim_page_free(&page);
+    return is_in;
+}
+
+/* Campaigns list keys only when the replicas are identical. */
+static void a_node_names_no_gap_where_it_may_have_lost_a_key(void) {
+    begin(5, 0, 3);
+    advance(5000);
+    dkv_trust *trust = (dkv_trust *)dkv_node_trust(dkv_world_node(world, 0));
+    uint32_t middle = trust->shares->n / 2;
+    const dkv_share *shares = trust->shares->all;
+    for (uint32_t i = middle; i < middle + 8; i++) { /* at the start of a stretch, and within one */
+        CHECK(is_in_a_gap(shares[i].first));
+        dkv_trust_mark_lost(trust, shares[i].first);
+        CHECK(!is_in_a_gap(shares[i].first) && !is_in_a_gap(shares[i].last));
+        advance(5000);
+    }
+    end();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -276,6 +306,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_relay_forwards_what_all_replicas_decline),
     CHECK_TEST(a_relay_keeps_a_version_that_one_replica_has_taken),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
+    CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
 };
 
 CHECK_MAIN(tests)

@@ -68,7 +68,7 @@ def test_nodes_that_have_left_are_like_nodes_that_are_down(client):
     """A node may leave between the moment when the client chooses it and the call."""
     assert client._status(("n1", "n9"), 5000)["n9"] is None
     with pytest.raises(dkv.UnavailableError):
-        client._pages(Form.KEYS)._fetch("n9", START)
+        client._pages(Form.KEYS)._fetch("n9", START, False)
 
 
 def test_large_values_fill_pages(client):
@@ -170,6 +170,9 @@ def test_a_prefix_is_found_without_reading_the_other_keys(durability):
             b"c:": lambda: [b"c:" + name.encode() for name in client.mapping("c:")],
             b"d:": lambda: port.keys("d:*"),
             b"e:": lambda: list(port.scan_iter("e:*")),
+            b"g-*:": lambda: port.keys(r"g\-\*:*"),
+            b"\0h:": lambda: list(port.scan_iter(b"\0h:*")),
+            b"i-:": lambda: port.eval("return redis.call('KEYS', ARGV[1])", 0, r"i\-:*"),
             b"f:": lambda: re.findall(rb"f:\d+", subprocess.check_output(export, env=environment)),
         }
         wanted = {prefix: [prefix + b"%d" % i for i in range(20)] for prefix in ways}
@@ -195,3 +198,57 @@ def test_a_scan_with_few_matches_joins_the_pages_of_many_nodes(five, client):
             answers.append(keys)
     assert sorted(itertools.chain(*answers)) == sorted(items)
     assert max(map(len, answers)) > 5
+
+
+@pytest.mark.parametrize("count", [0, 1, 30])
+def test_few_keys_need_few_requests(five, client, count):
+    """The ring has hundreds of stretches. Those without a key with the prefix are skipped."""
+    prefix = b"few %d:" % count
+    keys = sorted((prefix + b"%d" % i for i in range(count)), key=client.ring.position)
+    client.put_many(dict.fromkeys(keys, b"") | numbered(1000))
+
+    def requests():
+        return sum(status.listed_pages for status in client.status().values())
+
+    with redis.Redis(*five.plain_address("n1").split(":")) as port:
+        for way in (lambda: list(client.keys(prefix)), lambda: port.keys(prefix + b"*")):
+            before = requests()
+            assert way() == keys
+            assert 0 < requests() - before <= count + len(five.nodes)
+
+
+def test_flushall_skips_no_keys_because_another_database_has_none_there(five, client):
+    with five.client(database=1) as other:
+        other.put_many(numbered(50))
+        with redis.Redis(*five.plain_address("n1").split(":")) as port:
+            port.flushall()
+        assert not any(other.get(key, None) for key in numbered(50))
+
+
+def test_a_pattern_may_begin_with_the_longest_key(five, client):
+    key = b"-" * 1024
+    client.put(key, b"")
+    with redis.Redis(*five.plain_address("n1").split(":")) as port:
+        for pattern in (key + b"*", rb"\-" * 1024 + b"*"):
+            assert port.keys(pattern) == list(port.scan_iter(pattern)) == [key]
+            assert port.eval("return redis.call('KEYS', ARGV[1])", 0, pattern) == [key]
+        assert port.keys(key + b"-*") == []
+
+
+def test_only_the_first_listing_of_a_client_asks_a_node_that_hangs(five, client):
+    def listing():
+        asked = []
+        pages = client._pages(Form.KEYS, b"key", timeout=1)
+        fetch = pages._fetch
+        pages._fetch = lambda node, *rest: asked.append(node) or fetch(node, *rest)
+        assert set(pages.items(START)) == set(numbered(20))
+        return asked
+
+    client.put_many(numbered(20))
+    first = listing()[0]
+    five.pause(first)
+    try:
+        assert first in listing()
+        assert listing()[0] != first
+    finally:
+        five.resume(first)

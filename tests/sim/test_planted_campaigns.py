@@ -49,6 +49,7 @@ PLANTS = {
     "BEGIN_LATE": Plant("LATE_WRITE", "pause", 111),
     "RENEW_COPY": Plant("REPEATED_WRITE"),
     "SKIP_LISTED": Plant("WRONG_LIST", None, 24),
+    "GAP_OVER_KEY": Plant("WRONG_LIST", None, 2, "in a gap"),
     "DROP_WANTED": Plant("FALSE_ALARM WRONG_LIST"),
     "REFUSE_STARTED": Plant("REFUSES_HALFWAY", "capacity", 7),
     "RENEW_RESENT": Plant("REPEATED_WRITE", None, 3),
