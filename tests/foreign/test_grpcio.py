@@ -410,6 +410,8 @@ def test_reflection_describes_all_services(channel):
         "Command",
         "InDatabase",
         "ListDatabase",
+        "Transaction",
+        "Wait",
         "Session",
         "Map",
     }
