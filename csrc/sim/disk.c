@@ -418,6 +418,15 @@ int dkv_sim_disk_run(void *disk, dkv_disk_job *job) {
     return job->err;
 }
 
+int dkv_sim_disk_look(void *disk, dkv_disk_job *job) {
+    dkv_sim_disk view = *(const dkv_sim_disk *)disk;
+    assert(job->op == DKV_DISK_READ);
+    view.failing_reads = 0;
+    job->done_bytes = 0;
+    job->err = do_read(&view, job);
+    return job->err;
+}
+
 /* ---- copies ---- */
 
 static int copy_file(dkv_sim_disk *disk, const sim_file *from) {

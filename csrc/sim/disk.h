@@ -42,6 +42,9 @@ void dkv_sim_disk_complete(dkv_sim_disk *disk, dkv_disk_job *job);
 /* Submits and completes a job: a dkv_disk_run, where `disk` is a dkv_sim_disk. */
 int dkv_sim_disk_run(void *disk, dkv_disk_job *job);
 
+/* The same for a read that must not change the course of events: it uses up no injected failure. */
+int dkv_sim_disk_look(void *disk, dkv_disk_job *job);
+
 /* The process dies: its submitted jobs are never completed, the page cache survives. */
 void dkv_sim_disk_kill(dkv_sim_disk *disk);
 

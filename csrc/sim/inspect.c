@@ -67,7 +67,7 @@ int dkv_world_look(dkv_world *world, uint16_t node, dkv_slice key, dkv_sim_on_ke
     int err = sn->node ? DKV_OK : open_copy(sn, &copy, &opened);
     if (!err) {
         const dkv_store *store = sn->node ? dkv_node_store(sn->node) : opened;
-        int found = dkv_store_read_now(store, dkv_hash_key(0, key), dkv_sim_disk_run,
+        int found = dkv_store_read_now(store, dkv_hash_key(0, key), dkv_sim_disk_look,
                                        copy ? copy : sn->disk, &bytes, &record);
         each(user, 0, found, found ? NULL : &record);
     }

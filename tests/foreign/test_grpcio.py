@@ -408,6 +408,8 @@ def test_reflection_describes_all_services(channel):
         "Delete",
         "ListKeys",
         "Command",
+        "Wait",
+        "Transaction",
         "InDatabase",
         "ListDatabase",
         "Transaction",

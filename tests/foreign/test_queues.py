@@ -6,6 +6,7 @@ arq needs an older redis-py than the other libraries. So it is installed into bu
 
 import contextlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -129,6 +130,18 @@ def test_a_celery_worker_finishes_all_jobs_during_a_rolling_restart(tmp_path):
                 lambda: f"missing: {set(range(500)) - set(noted(tmp_path))}",
             )
     assert "Connection to broker lost" in (tmp_path / "worker.log").read_text()
+
+
+def test_the_examples_of_the_manual(cluster3, client, tmp_path):
+    page = (support.ROOT / "docs/queues.md").read_text()
+    error, code = (
+        re.search(f"```{kind}\n(.*?)\n```", page, re.S)[1] for kind in ("text", "python")
+    )
+    source = code.replace("127.0.0.1:8001", cluster3.plain_address("n1"))
+    Application(cluster3, tmp_path, source).run("n1", "app.send_task('work')")
+    with pytest.raises(redis.ResponseError) as caught:
+        client.lpush("celery", bytes(1 << 20))
+    assert f"ERR {caught.value}" == error and client.llen("celery") == 1
 
 
 @pytest.mark.long

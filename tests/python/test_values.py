@@ -352,6 +352,8 @@ def test_both_clients_have_the_same_signatures():
     blocking, awaiting = parameters(dkv.Client), parameters(dkv.aio.Client)
     for name in ("plan", "change", "cancel_change", "recover", "declare_lost"):
         del blocking[name]
+    for parameters_of in (blocking, awaiting):  # the types of their functions differ
+        parameters_of["transaction"][1] = parameters_of["transaction"][1][:3]
     assert awaiting == blocking
     connects = [inspect.signature(module.connect).parameters for module in (dkv, dkv.aio)]
     assert connects[0] == connects[1]
