@@ -73,14 +73,30 @@ static bool is_one_of(dkv_slice name, const char *const *words) {
 
 static const char *const keyless[] = {"echo", "ping", "time", NULL};
 
+static const char *why_missing(dkv_slice name) {
+    static const char *const as_in_redis[] = {
+        "auth",       "client", "config", "discard",    "eval",       "eval_ro",      "evalsha",
+        "evalsha_ro", "exec",   "hello",  "multi",      "psubscribe", "punsubscribe", "quit",
+        "reset",      "script", "select", "ssubscribe", "subscribe",  "sunsubscribe", "unsubscribe",
+        "unwatch",    "wait",   "watch",  NULL};
+    static const char *const publishing[] = {"publish", "spublish", NULL};
+    static const char *const others[] = {"cluster",   "command", "dbsize", "flushall",
+                                         "flushdb",   "info",    "pubsub", "readonly",
+                                         "readwrite", "scan",    NULL};
+    if (is_one_of(name, as_in_redis)) return "ERR This Redis command is not allowed from script";
+    if (is_one_of(name, publishing)) {
+        return "ERR dkv does not allow PUBLISH in a script: publish after the script has returned, "
+               "or send both in one MULTI";
+    }
+    if (is_one_of(name, others))
+        return "ERR dkv does not allow this command in a script: send it before or after the "
+               "script";
+    return "ERR Unknown Redis command called from script";
+}
+
 static const char *run_keyless(dkv_machine *machine, dkv_args args) {
-    static const char *const refused[] = {"auth",    "client",  "config",     "discard", "eval",
-                                          "eval_ro", "evalsha", "evalsha_ro", "exec",    "hello",
-                                          "multi",   "quit",    "reset",      "script",  "select",
-                                          "unwatch", "watch",   NULL};
     dkv_slice name = args.at[0];
-    if (is_one_of(name, refused)) return "ERR This Redis command is not allowed from script";
-    if (!is_one_of(name, keyless)) return "ERR Unknown Redis command called from script";
+    if (!is_one_of(name, keyless)) return why_missing(name);
     if (dkv_slice_is_word(name, "time")) return args.n == 1 ? tell_time(machine) : WRONG_COUNT;
     if (args.n != 2 && dkv_slice_is_word(name, "echo")) return WRONG_COUNT;
     if (args.n > 2) return "ERR wrong number of arguments for 'ping' command";
