@@ -13,7 +13,9 @@
  *   - before it exceeds the limits of one request, and
  *   - before a command that would need a right for its batch that the client lacks.
  *
- * ALONG: the same, for commands that are known to be one stretch with one batch. */
+ * ALONG: the same, for commands that are known to be one stretch with one batch.
+ *
+ * In both ways, a batch that is too much work for one request goes on in several (requests.c). */
 #include <stdlib.h>
 
 #include "base/grow.h"
@@ -62,7 +64,9 @@ static dkv_redis_batch *batch_for(session *s, stretch *planned, const dkv_redis_
     dkv_redis_batch *batch = dkv_map_get(&planned->batches, sum);
     if (!batch) {
         batch = dkv_redis_batch_new(s, command->key);
-        if (batch) dkv_redis_check(s, dkv_map_set(&planned->batches, sum, batch));
+        if (!batch) return NULL;
+        batch->is_whole_multi = s->exec->way == DKV_REDIS_ALONG;
+        dkv_redis_check(s, dkv_map_set(&planned->batches, sum, batch));
         return batch;
     }
     if (!dkv_slice_eq(dkv_buf_slice(&batch->key), command->key)) return NULL;
@@ -156,6 +160,18 @@ static bool is_needless(const dkv_redis_batch *batch, const dkv_redis_command *c
     return !batch->is_sent && batch->n_unrun == 1 && !dkv_redis_is_for_batch(command);
 }
 
+/* The commands of a batch that directly follow its first one share the slot of that one, so that
+ * their answers leave as they come. Takes them from `left`, and returns their number. */
+static uint32_t take_followers(dkv_redis_exec *exec, dkv_slice *left) {
+    const dkv_redis_batch *batch = exec->plan[exec->n_begun];
+    uint32_t n = 0;
+    for (; exec->n_begun + 1 < exec->n_planned && exec->plan[exec->n_begun + 1] == batch; n++) {
+        dkv_commands_skip(left);
+        exec->n_begun++;
+    }
+    return n;
+}
+
 /* Returns false if it must wait. */
 static bool begin_next(session *s) {
     dkv_redis_exec *exec = s->exec;
@@ -172,7 +188,8 @@ static bool begin_next(session *s) {
     if (batch) {
         dkv_slice key = dkv_buf_slice(&batch->key);
         if (!batch->is_sent && dkv_redis_must_wait(s, key, batch->rights)) return false;
-        dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
+        uint32_t n = batch->is_sent ? 1 : 1 + take_followers(exec, &left);
+        dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, n);
         if (!command.row && dkv_redis_is_sent(&command))
             dkv_database_read(command.args.at[1], &s->database);
     } else if (sends_first(exec) && command.row) {

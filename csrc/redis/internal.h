@@ -97,6 +97,8 @@ typedef struct dkv_redis_batch {
     dkv_buf conditions;  /* the watches, for a transaction */
     bool is_transaction; /* with `may_stop`: only the next command is one */
     bool has_untried;    /* script */
+    bool is_whole_multi; /* which is atomic unless the batch is divided */
+    bool is_divided;     /* it got `may_stop` because it was too much work */
     dkv_buf commands;    /* those from `commands_at` on have not run */
     size_t commands_at;
     uint32_t n_unrun;

@@ -265,6 +265,26 @@ static bool awaits_listing(session *s, dkv_redis_slot *slot, const dkv_reply *re
     return true;
 }
 
+/* The same if the commands of a MULTI for one key are too much work for one request. A MULTI after
+ * WATCH gets its reply in a slot of another kind. */
+static bool divides(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
+    dkv_redis_batch *batch = slot->batch;
+    if (slot->kind != DKV_REDIS_ANSWERS || batch->may_stop || !dkv_reply_is_too_much_work(reply))
+        return false;
+    if (batch->is_whole_multi && s->redis->port->count_batch) s->redis->port->count_batch(s);
+    batch->may_stop = batch->is_divided = true;
+    s->n_writes -= slot->writes;
+    stop(s, slot);
+    return true;
+}
+
+/* Answers that belong to later slots stay in the batch until it has ended. */
+static bool holds_too_much(const dkv_redis_slot *slot) {
+    const dkv_redis_batch *batch = slot->batch;
+    return batch->is_divided && slot->n < batch->n_unread &&
+           batch->answers.len - batch->answers_at > DKV_ANSWERS_BYTES_MAX;
+}
+
 static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     char text[DKV_REDIS_ERROR_MAX];
@@ -278,7 +298,12 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
     if (n != (int)batch->n_unrun && !has_stopped) return DKV_ERR_PROTOCOL;
     if (batch->has_untried && !batch->is_transaction)
         dkv_redis_scripts_learn(s, unrun_of(batch), (size_t)n, DKV_REDIS_STAYS);
-    if (has_stopped) {
+    if (has_stopped && holds_too_much(slot)) {
+        batch->error = strdup(
+            "ERR this command has not run, because the answers for its key have more than 2 MiB; "
+            "use a pipeline without MULTI");
+        if (!batch->error) return DKV_ERR_NO_MEMORY;
+    } else if (has_stopped) {
         dkv_slice left = unrun_of(batch);
         for (int i = 0; i < n; i++) dkv_commands_skip(&left);
         batch->commands_at = batch->commands.len - left.len;
@@ -300,7 +325,8 @@ static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dk
         return err ? err : keep_answers(s, slot, reply);
     }
     slot->batch->n_unread -= slot->batch->n_unrun;
-    if (reply->is_too_large && reply->outcome != DKV_OUTCOME_UNKNOWN && !exec->watch.n) {
+    bool is_too_large = reply->is_too_large || dkv_reply_is_too_much_work(reply);
+    if (is_too_large && reply->outcome != DKV_OUTCOME_UNKNOWN && !exec->watch.n) {
         exec->way = DKV_REDIS_IN_PARTS;
         exec->has_head = false;
         return DKV_OK;
@@ -360,7 +386,9 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     assert(id >= s->first_slot && id < s->next_slot && !slot->done);
     s->values_due -= slot->has_value;
     s->n_holding -= slot->holds;
-    if (becomes_transaction(s, slot, reply) || awaits_listing(s, slot, reply)) return;
+    if (becomes_transaction(s, slot, reply) || awaits_listing(s, slot, reply) ||
+        divides(s, slot, reply))
+        return;
     slot->done = true;
     dkv_redis_check(s, put_reply(s, slot, reply, is_next ? &s->out : &slot->bytes));
     if (is_next) {

@@ -106,9 +106,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         *why = DKV_NEEDS_TRANSACTION;
         return asked->may_stop && answers->encoded.len ? DKV_OK : DKV_ERR_INVALID;
     }
-    *why =
-        "the commands would keep the node busy for too long; nothing was changed; send fewer "
-        "at once, or use a pipeline without MULTI";
+    *why = DKV_TOO_MUCH_WORK;
     return list.len && !stops ? DKV_ERR_INVALID : DKV_OK;
 }
 

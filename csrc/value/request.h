@@ -20,7 +20,8 @@
  *
  *     GET, SET without NX, XX, GET and KEEPTTL      DKV_OP_GET and DKV_OP_PUT, which are faster
  *     commands that follow each other in a pipeline one request with `may_stop`
- *     MULTI ... EXEC                                one request without it, if it concerns one key
+ *     MULTI ... EXEC                                one request without it, if it concerns one key;
+ *                                                   with it after DKV_TOO_MUCH_WORK
  *     WATCH                                         a QUERY without commands, for each key
  *
  * At feature level 1, other nodes may know no commands. A session still sends them, but only one in
@@ -42,6 +43,16 @@
 static inline bool dkv_reply_needs_transaction(const dkv_reply *reply) {
     return reply->err == DKV_ERR_INVALID && reply->outcome != DKV_OUTCOME_UNKNOWN &&
            dkv_slice_eq(reply->detail, dkv_slice_of(DKV_NEEDS_TRANSACTION));
+}
+
+/* Another detail of INVALID. The same commands can run with `may_stop`. */
+#define DKV_TOO_MUCH_WORK                                                                  \
+    "the commands would keep the node busy for too long; nothing was changed; send fewer " \
+    "at once, or use a pipeline without MULTI"
+
+static inline bool dkv_reply_is_too_much_work(const dkv_reply *reply) {
+    return reply->err == DKV_ERR_INVALID && reply->outcome != DKV_OUTCOME_UNKNOWN &&
+           dkv_slice_eq(reply->detail, dkv_slice_of(DKV_TOO_MUCH_WORK));
 }
 
 /* What a list of commands needs, above all rights; see dkv_command. */
