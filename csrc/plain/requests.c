@@ -115,7 +115,11 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     request.awaits_all = (request.op == DKV_OP_COMMAND || request.op == DKV_OP_TRANSACTION) &&
                          plain->write_level == DKV_LEVEL_DEFAULT;
     request.trusts_one = request.op == DKV_OP_QUERY && request.level == DKV_LEVEL_ONE;
-    request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
+    bool is_transaction = request.op == DKV_OP_TRANSACTION;
+    /* Redis clients have no id with which to repeat a transaction whose coordinator hangs. Those
+     * with watches still meet at one node, where they do not break each other's watches. */
+    request.stays = is_transaction && !request.conditions.len;
+    request.timeout_ms = is_transaction ? DKV_PLAIN_TRANSACTION_MS : DKV_PLAIN_TIMEOUT_MS;
     request.wait_ms = DKV_PLAIN_WAIT_MS;
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */

@@ -1,6 +1,7 @@
 /* Takes the transactions of clients, and brings each to its line: at this node, or at the first
  * replica of its first key (transaction.h, rule 11). Any node can coordinate any transaction, so
- * this one does it itself if it has no link to that replica, or if the replica has refused. */
+ * this one does it itself if it has no link to that replica, or if the replica has refused.
+ * It also keeps one that `stays`: then no other node that hangs can hide the outcome. */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -79,7 +80,7 @@ static int find_coordinator(dkv_replica *replica, const dkv_moment *at, uint64_t
 }
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
-    bool may = !t->to.link && !replica->options.scatters_updates;
+    bool may = !t->to.link && !t->asked.stays && !replica->options.scatters_updates;
     t->forwarded_to = may ? find_coordinator(replica, at, t->token) : -1;
     if (t->forwarded_to < 0 || dkv_replica_task_add(replica, &t->actor.timed.task, TASK_ACTOR))
         return false;

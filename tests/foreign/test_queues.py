@@ -14,6 +14,7 @@ import textwrap
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import kombu
 import pytest
 import redis
 from processes import PATIENCE_S, wait_until
@@ -186,6 +187,56 @@ def test_a_celery_job_that_cannot_return_to_its_full_queue_is_kept(cluster3, cli
         """,
     )
     assert printed == ["a value would exceed 1,048,576 bytes; nothing was changed", "job"]
+
+
+@pytest.mark.long
+def test_a_celery_worker_fetches_no_more_delayed_jobs_than_its_limit(cluster3, client, tmp_path):
+    """The jobs have more than 1 MiB together. Those that are due wait behind them."""
+    source = CELERY + "    app.conf.worker_eta_task_limit = 70\n"
+    application = Application(cluster3, tmp_path, source)
+    send = "for i in range(80): note.apply_async((i, '.', 'x' * 5000), countdown=3600)"
+    application.run("n2", send)
+    with application.worker("n1", CELERY_WORKER):
+        wait_until(lambda: client.hlen("unacked") >= 70, "the worker has fetched its jobs")
+        application.run(
+            "n2", f"{send}\nnote.delay(0)\nassert app.control.ping(timeout=60, limit=1)"
+        )
+        assert (client.hlen("unacked"), client.llen("celery"), noted(tmp_path)) == (70, 91, [])
+        client.delete("celery")  # so that the worker can return its jobs
+
+
+def test_a_celery_worker_without_a_majority_loses_only_the_job_that_it_has_not_noted(monkeypatch):
+    def fail_first(*arguments):
+        cluster.kill("n2")
+        cluster.kill("n3")
+        append(*arguments)
+
+    with dkv.Cluster(3, 3) as cluster:
+        url = f"redis://{cluster.plain_address('n1')}"
+        with kombu.Connection(url) as connection, connection.SimpleQueue("jobs") as queue:
+            for job in "noted", "taken", "waiting":
+                queue.put(job)
+            assert queue.get_nowait().payload == "noted"
+            qos = queue.channel.qos
+            append, qos.restore_at_shutdown = qos.append, False
+            monkeypatch.setattr(qos, "append", fail_first)
+            with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
+                queue.get(timeout=60)
+            cluster.start("n2")
+            cluster.start("n3")
+            wait_until(lambda: has_all_replicas(url), "the nodes are back")
+        options = {"transport_options": {"visibility_timeout": 0}}
+        with (
+            kombu.Connection(url, **options) as connection,
+            connection.SimpleQueue("jobs") as queue,
+        ):
+            queue.channel.qos.restore_visible()
+            assert {queue.get_nowait().payload for _ in range(len(queue))} == {"noted", "waiting"}
+
+
+def has_all_replicas(url):
+    with redis.Redis.from_url(url) as client, contextlib.suppress(redis.ResponseError):
+        return client.set("any key", "")
 
 
 # ---- the others ----

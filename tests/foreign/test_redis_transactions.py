@@ -1,5 +1,6 @@
 """MULTI, WATCH, scripts and commands for several keys, with redis-py and real nodes."""
 
+import contextlib
 import itertools
 import random
 import urllib.request
@@ -7,10 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
+from processes import wait_until
 
 import dkv
 
 ACCOUNTS = [f"account:{i}" for i in range(4)]
+COSTLY = 6000  # so many changes of 1 MB are too much work for one request
 DECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', KEYS[2], 7)"
 UNDECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', ARGV[1], 7)"
 
@@ -93,6 +96,78 @@ def test_a_multi_beyond_the_limits_is_a_batch_and_is_counted(
     assert pipe.execute() == [True] * keys
     assert client.mget(range(keys)) == ["v" * size] * keys
     assert batches(cluster3) - before == is_batch
+
+
+def much_work(client, pipe):
+    """Each of these commands counts as a change of 1 MB. Returns their answers."""
+    client.hset("h", "padding", "x" * 1_000_000)
+    for _ in range(COSTLY):
+        pipe.hincrby("h", "n")
+    return list(range(1, COSTLY + 1))
+
+
+@pytest.mark.parametrize("company", ["none", "key", "message"])
+def test_a_multi_with_too_much_work_for_one_key_is_a_batch_in_order(cluster3, client, company):
+    before, pipe = batches(cluster3), client.pipeline()
+    expected = much_work(client, pipe)
+    if company != "none":
+        pipe.incr("other") if company == "key" else pipe.publish("channel", "")
+        expected.append(int(company == "key"))
+    assert pipe.hget("h", "n").delete("h").execute() == [*expected, str(COSTLY), 1]
+    assert not client.exists("h") and batches(cluster3) - before == 1
+
+
+def test_too_much_work_after_watch_changes_nothing(cluster3, client):
+    with client.pipeline() as pipe:
+        client.hset("h", "padding", "x" * 1_000_000)
+        pipe.watch("h")
+        pipe.multi()
+        for _ in range(COSTLY):
+            pipe.hincrby("h", "n")
+        with pytest.raises(redis.ResponseError, match="too long; nothing was changed"):
+            pipe.execute()
+    assert not client.hexists("h", "n")
+
+
+def test_a_batch_holds_few_answers_back(client):
+    pipe = client.pipeline()
+    expected = much_work(client, pipe)
+    pipe.incr("other")
+    for _ in range(8):
+        pipe.hget("h", "padding")
+    *answers, last = pipe.delete("h").execute(raise_on_error=False)
+    assert answers[: COSTLY + 2] == [*expected, 1, "x" * 1_000_000]
+    assert "has not run" in str(last) and client.exists("h")
+
+
+def test_a_multi_outlasts_each_other_node_that_hangs():
+    """Each node is the first replica of the keys of one MULTI. Celery ends after any error."""
+    with dkv.Cluster(3, 3) as cluster, cluster.client() as own, connect(cluster) as client:
+        for node in "n2", "n3":
+            keys = (key for key in map(str, itertools.count()) if own.ring.replicas(key)[0] == node)
+            a, b = itertools.islice(keys, 2)
+            wait_until(lambda: succeeds(lambda: client.set("all replicas", "")), "all are up")
+            assert client.pipeline().incr(a).incr(b).execute() == [1, 1]
+            cluster.pause(node)
+            try:
+                assert client.pipeline().incr(a).incr(b).execute() == [2, 2]
+            finally:
+                cluster.resume(node)
+            assert client.pipeline().incr(a).incr(b).execute() == [3, 3]
+
+
+def succeeds(command):
+    with contextlib.suppress(redis.ResponseError):
+        return command()
+
+
+def test_a_script_is_told_how_to_publish(client):
+    for name in "publish", "SPUBLISH":
+        with pytest.raises(redis.ResponseError, match=r"not allow PUBLISH in a script.*one MULTI"):
+            client.eval("redis.call(ARGV[1], 'channel', 'text')", 0, name)
+    with pytest.raises(redis.ResponseError, match="not allow this command in a script"):
+        client.eval("redis.call('scan', 0)", 0)
+    assert client.pipeline().eval("return 7", 0).publish("channel", "text").execute() == [7, 0]
 
 
 def test_a_script_or_a_command_beyond_the_limits_changes_nothing(client):
