@@ -41,7 +41,7 @@
 #define DKV_PLAIN_DECIDED 1024u        /* see dkv_plain_decided */
 #define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
 #define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
-#define DKV_PLAIN_TRANSACTION_MS 2800u /* instead: time to find a peer dead, and to try again */
+#define DKV_PLAIN_TRANSACTION_MS 2800u /* instead: outlasts a hung peer; some clients wait 3 s */
 #define DKV_PLAIN_WAIT_MS 4000u        /* instead, for a request that waits for a restart */
 #define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
 #define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */

@@ -22,8 +22,11 @@ def client(cluster3):
         client.delete("work")
 
 
-def run(client, commands, *, atomic=True):
+def run(client, commands, *, atomic=True, watches=False):
     pipeline = client.pipeline(atomic)
+    if watches:
+        pipeline.watch("work")
+        pipeline.multi()
     for command in commands:
         pipeline.execute_command(*command)
     return pipeline.execute()
@@ -61,11 +64,13 @@ def test_a_transaction_holds_many_cheap_commands(client):
     [(("SORT", "work", "LIMIT", 0, 1), 15), (("EVAL", BUSY_SCRIPT, 1, "work"), 4)],
     ids=["sort", "script"],
 )
-def test_dear_commands_need_a_pipeline(client, dear, n):
+def test_dear_commands_cannot_be_atomic(client, dear, n):
     client.rpush("work", *range(60000))
     commands = [("LPOP", "work"), *[dear] * n]
     with pytest.raises(redis.ResponseError, match="a pipeline without MULTI"):
-        run(client, commands)
+        run(client, commands, watches=True)
     assert client.llen("work") == 60000
     assert len(run(client, commands, atomic=False)) == n + 1
     assert client.llen("work") == 59999
+    assert len(run(client, commands)) == n + 1  # as a batch
+    assert client.llen("work") == 59998
