@@ -98,7 +98,8 @@ typedef struct dkv_request {
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
     bool in_bulk;    /* PUT, DELETE, not on the wire: this node has many such requests, so it
                         lets them share messages (replica/relay.h) */
-    bool stays;      /* TRANSACTION: this node coordinates it. It is not sent to other nodes */
+    bool stays;      /* TRANSACTION, not on the wire: this node coordinates it, so the failure of
+                        another one cannot hide its outcome. Not while transactions compete */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
                         run only the first ones, at least one. The others get no answer */
     union {

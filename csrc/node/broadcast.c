@@ -114,10 +114,11 @@ static void settle(dkv_broadcast *b, flight *f, uint16_t peer, bool has_answered
 
 static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16_t peer) {
     dkv_reach reach = dkv_peers_want(b->options.peers, at, peer);
-    dkv_message message = {
-        .kind = DKV_MSG_BROADCAST,
-        .id = f->id,
-        .broadcast = {ledger_for(b, peer), f->purpose == PUBLISHES, f->publication, 0}};
+    dkv_message message = {.kind = DKV_MSG_BROADCAST,
+                           .id = f->id,
+                           .broadcast = {.ledger = ledger_for(b, peer),
+                                         .has_publication = f->purpose == PUBLISHES,
+                                         .publication = f->publication}};
     if (dkv_peers_send(b->options.peers, at, peer, &message)) {
         f->progress[peer] = SENT;
     } else if (reach == DKV_REACH_DOWN) {

@@ -5,8 +5,9 @@
  *   COMMITS -> RESOLVES   await_commit: its outcome is unknown. A resolver begins in this phase
  *   any -> UNLOCKS        succeed: the members get their results
  *                         give_up: they return to the line, or fail
- *   UNLOCKS -> FINISHES   unlock: it has committed, and all keys are unlocked
+ *   UNLOCKS -> RESTS      unlock: it has committed, and all keys are unlocked
  *   UNLOCKS -> end        unlock: it has not committed, or leaves the rest to a resolver
+ *   RESTS -> FINISHES     attempt_due: at the next multiple of FINISH_MS
  *   FINISHES -> end       the step has ended
  *
  * An attempt ends only when none of its steps is in flight. It counts as a request. */
@@ -17,11 +18,13 @@
 #include "replica/transaction.h"
 
 #define MEMBERS_MAX 256u
-#define READS_MAX 24u   /* in flight: each may bring a large value */
-#define FAILURES_MAX 3u /* then a transaction fails with the error of the step */
-#define LOSSES_MAX 2u   /* then it locks all its keys */
-#define PAUSE_MS 20u    /* after an error, at most */
-#define REPEAT_MS 3000u /* so long a coordinator tries to unlock; then resolvers take over */
+#define READS_MAX 24u      /* in flight: each may bring a large value */
+#define FAILURES_MAX 3u    /* then a transaction fails with the error of the step */
+#define LOSSES_MAX 2u      /* then it locks all its keys */
+#define PAUSE_MS 20u       /* after an error, at most */
+#define REPEAT_MS 3000u    /* so long a coordinator tries to unlock; then resolvers take over */
+#define FINISH_MS 20u      /* nobody waits for the last step, so many attempts share its messages */
+#define CONTENDED_MS 2000u /* see dkv_replica.contended_until_ns */
 
 /* After so many conflicts, the line waits for the next try of a client that may be slower than its
  * rivals: for HOLD_MS per conflict. */
@@ -172,8 +175,9 @@ static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     }
     answer_members(replica, at, a);
     if (a->is_committed && (!is_left || DKV_PLANTED(FINISH_EARLY))) {
-        a->phase = DKV_ATTEMPT_FINISHES;
-        send(replica, at, a->decision, (dkv_step){.kind = DKV_STEP_FINISH});
+        int64_t period_ns = dkv_ns_of_ms(FINISH_MS);
+        a->phase = DKV_ATTEMPT_RESTS;
+        dkv_actor_wake(replica, &a->actor, (at->now_ns / period_ns + 1) * period_ns);
     } else {
         attempt_del(replica, &a->actor);
     }
@@ -227,6 +231,9 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
              setback->is_unknown ? "too few replicas have confirmed a step" : setback->why);
     dkv_reply reply = failure(setback->err, why);
     reply.restarting = setback->restarting;
+    if (setback->result == DKV_STEP_YIELD) {
+        replica->contended_until_ns = at->now_ns + dkv_ns_of_ms(CONTENDED_MS);
+    }
     replica->counts.aborted_attempts += a->members.first != NULL;
     for (dkv_transaction *t; (t = a->members.first);) {
         bool has_failed = setback->err && is_concerned(a, t);
@@ -489,6 +496,10 @@ static void attempt_due(dkv_replica *replica, const dkv_moment *at, dkv_actor *a
     case DKV_ATTEMPT_COMMITS: await_commit(replica, at, a); break;
     case DKV_ATTEMPT_RESOLVES: resolve(replica, at, a); break;
     case DKV_ATTEMPT_UNLOCKS: unlock(replica, at, a); break;
+    case DKV_ATTEMPT_RESTS:
+        a->phase = DKV_ATTEMPT_FINISHES;
+        send(replica, at, a->decision, (dkv_step){.kind = DKV_STEP_FINISH});
+        break;
     case DKV_ATTEMPT_FINISHES:
         if (!a->n_in_flight) attempt_del(replica, actor);
         break;

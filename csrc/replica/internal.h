@@ -115,12 +115,14 @@ struct dkv_replica {
     struct dkv_waits *waits; /* NULL: nobody waits for a key here */
     struct request *rounds;  /* all rounds of update.c, as a list */
     size_t n_rounds;
-    dkv_map current_rounds;          /* by token: the round that new updates of this key join */
-    dkv_map leaders;                 /* by dkv_query.line: the latest query with a get of its own */
-    struct dkv_actor *actors;        /* of transaction.h, as a list */
-    dkv_map lines;                   /* by token */
-    dkv_map resolvers;               /* by the id of their attempt */
-    dkv_map blocked;                 /* by token: the first update that waits for a lock */
+    dkv_map current_rounds;     /* by token: the round that new updates of this key join */
+    dkv_map leaders;            /* by dkv_query.line: the latest query with a get of its own */
+    struct dkv_actor *actors;   /* of transaction.h, as a list */
+    dkv_map lines;              /* by token */
+    dkv_map resolvers;          /* by the id of their attempt */
+    int64_t contended_until_ns; /* an attempt has lately yielded to another one: until this time all
+                                   transactions go to the node where they can share attempts */
+    dkv_map blocked;            /* by token: the first update that waits for a lock */
     struct dkv_leftovers *leftovers; /* NULL: no pass */
     dkv_countdowns countdowns;
     int64_t deletes_ns;  /* no key whose countdown is over is deleted before this time */

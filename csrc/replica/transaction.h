@@ -130,6 +130,7 @@ typedef enum dkv_attempt_phase {
     DKV_ATTEMPT_COMMITS,
     DKV_ATTEMPT_RESOLVES,
     DKV_ATTEMPT_UNLOCKS,
+    DKV_ATTEMPT_RESTS,
     DKV_ATTEMPT_FINISHES,
 } dkv_attempt_phase;
 

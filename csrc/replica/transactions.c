@@ -80,7 +80,8 @@ static int find_coordinator(dkv_replica *replica, const dkv_moment *at, uint64_t
 }
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
-    bool may = !t->to.link && !t->asked.stays && !replica->options.scatters_updates;
+    bool stays = t->asked.stays && at->now_ns >= replica->contended_until_ns;
+    bool may = !t->to.link && !stays && !replica->options.scatters_updates;
     t->forwarded_to = may ? find_coordinator(replica, at, t->token) : -1;
     if (t->forwarded_to < 0 || dkv_replica_task_add(replica, &t->actor.timed.task, TASK_ACTOR))
         return false;

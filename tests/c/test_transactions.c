@@ -440,7 +440,7 @@ static const answer *commit_unheard(int *done, dkv_version *id) {
     drop_parked();
     go_on();
     CHECK(has_transfers(*done + 1) && !a->times);
-    advance(10);
+    advance(30); /* the commit is finished */
     return a;
 }
 

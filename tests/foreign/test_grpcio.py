@@ -412,8 +412,6 @@ def test_reflection_describes_all_services(channel):
         "Transaction",
         "InDatabase",
         "ListDatabase",
-        "Transaction",
-        "Wait",
         "Session",
         "Map",
     }
