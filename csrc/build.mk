@@ -96,6 +96,9 @@ FUZZERS := $(patsubst tests/fuzz/%.c,$(OUT)/fuzz/%,$(wildcard tests/fuzz/*.c))
 LOADS := $(patsubst tests/bench/%.c,$(OUT)/loads/%,\
     $(filter-out %/slow_disk.c,$(wildcard tests/bench/*.c)))
 
+# Further flags for code that serves no request.
+$(OUT)/obj/csrc/sim/%.o $(OUT)/obj/csrc/page/%.o $(OUT)/obj/node/%.o: CFLAGS_ALL += $(COLD_CFLAGS)
+
 # Prints its text when the first recipe of a stage runs.
 stage_id = stage-$(subst $() ,-,$(1))
 stage = $(if $($(stage_id)),,$(eval $(stage_id) := begun)$(info $()  $(1)))

@@ -707,7 +707,8 @@ static PyMethodDef world_methods[] = {
      "run_for($self, ns, /)\n--\n\nRuns the world for this many nanoseconds."},
     {"wait", world_wait, METH_O, "wait($self, op, /)\n--\n\nRuns until an operation is done."},
     {"submit", world_submit, METH_VARARGS,
-     "submit($self, client, via, op, key, value, level, timeout_ms, hlc, origin, /)\n--\n\nStarts "
+     "submit($self, client, via, op, key, value, level, timeout_ms, hlc, origin, id=b'', "
+     "/)\n--\n\nStarts "
      "an operation and returns its number."},
     {"op", world_op, METH_O, "op($self, number, /)\n--\n\nReturns an operation by its number."},
     {"kill", world_kill, METH_O, "kill($self, node, /)\n--\n\nKills the process."},
