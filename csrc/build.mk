@@ -96,8 +96,11 @@ FUZZERS := $(patsubst tests/fuzz/%.c,$(OUT)/fuzz/%,$(wildcard tests/fuzz/*.c))
 LOADS := $(patsubst tests/bench/%.c,$(OUT)/loads/%,\
     $(filter-out %/slow_disk.c,$(wildcard tests/bench/*.c)))
 
-# Further flags for code that serves no request.
-$(OUT)/obj/csrc/sim/%.o $(OUT)/obj/csrc/page/%.o $(OUT)/obj/node/%.o: CFLAGS_ALL += $(COLD_CFLAGS)
+# Further flags for code in which requests spend little or no time.
+COLD := node/% $(addprefix csrc/,sim/% page/% node/% script/% py/core_% ring/map_% store/recover% \
+    store/scrub% store/meta% member/trust% member/handshake% replica/repair% replica/heal%)
+$(call obj,$(filter $(COLD),$(CORE_SRCS) $(NODE_SRCS) $(PY_CORE_SRCS))): \
+    CFLAGS_ALL += $(COLD_CFLAGS)
 
 # Prints its text when the first recipe of a stage runs.
 stage_id = stage-$(subst $() ,-,$(1))
