@@ -45,6 +45,7 @@ typedef struct peer {
     uint32_t outstanding; /* requests sent on `link` and not answered */
     bool pinged;          /* one of them is a PING */
     int64_t pinged_ns;    /* when the PING was sent */
+    int64_t repeated_ns;  /* ... and when it was sent last */
     /* The start of its silence, in listening time: its last message, the first request that it has
      * not answered, or the start of `link`. */
     int64_t silent_since_ns;
@@ -175,6 +176,10 @@ void dkv_peers_close_unneeded(dkv_peers *peers, const dkv_moment *at, uint16_t i
 void dkv_peers_note_log_end(dkv_peers *peers, uint16_t index, uint64_t run, uint64_t log_end);
 
 void dkv_peers_ping(dkv_peers *peers, const dkv_moment *at, uint16_t index);
+
+/* The peer has answered something else. If it has owed a PONG for long, that was lost: pings it
+ * again, because otherwise this node would never learn its clock again. */
+void dkv_peers_repeat_ping(dkv_peers *peers, const dkv_moment *at, uint16_t index);
 void dkv_peers_come_up(dkv_peers *peers, const dkv_moment *at, uint16_t index);
 
 /* Marks the peer as DOWN until a new handshake succeeds. `why`, a string literal, completes the

@@ -159,8 +159,18 @@ void dkv_peers_ping(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
     dkv_message ping = {.kind = DKV_MSG_PING};
     if (trust->changes <= peers->durable_changes) ping.ping.remembers = trust->remembered[index];
     p->pinged = true;
-    p->pinged_ns = at->now_ns;
+    p->pinged_ns = p->repeated_ns = at->now_ns;
     dkv_peers_send(peers, at, index, &ping);
+}
+
+void dkv_peers_repeat_ping(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peer *p = &peers->all[index];
+    int64_t first_ns = p->pinged_ns,
+            patience_ns = 4 * dkv_ns_of_ms(peers->options.timing.silence_ms);
+    if (!p->pinged || at->now_ns - p->repeated_ns < patience_ns) return;
+    if (p->outstanding) p->outstanding--;
+    dkv_peers_ping(peers, at, index);
+    p->pinged_ns = first_ns; /* the next PONG may be old, so its time must not count */
 }
 
 void dkv_peers_note_log_end(dkv_peers *peers, uint16_t index, uint64_t run, uint64_t log_end) {

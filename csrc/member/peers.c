@@ -223,6 +223,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     if (message->kind == DKV_MSG_MISSED) return index;  /* it answers nothing */
     if (message->kind == DKV_MSG_CHANGED) return index; /* nobody has counted on it */
     if (p->outstanding) p->outstanding--;
+    if (message->kind != DKV_MSG_PONG) dkv_peers_repeat_ping(peers, at, index);
     switch (message->kind) {
     case DKV_MSG_PONG:
         p->pinged = false;
