@@ -619,6 +619,27 @@ static void two_nodes_cannot_tell_whose_clock_is_wrong(void) {
     teardown();
 }
 
+/* A peer that answers everything else is pinged again if its PONG was lost. */
+static void a_lost_ping_is_repeated(void) {
+    setup(2);
+    nodes[1].skew_ms = 5000; /* so the other node pings it every second */
+    meet();
+    now_ns += dkv_ns_of_ms(1100);
+    dkv_moment at = moment(0);
+    dkv_peers_tick(nodes[0].peers, &at, false);
+    CHECK(n_queued == 1 && queue[0].message.kind == DKV_MSG_PING);
+    dkv_link link = (queue[0].link & ((UINT64_C(1) << STARTS_SHIFT) - 1)) | 1;
+    unsigned pings = nodes[1].pings;
+    n_queued = 0;
+    for (int i = 0; i < 80; i++) {
+        CHECK(ask(0, 1));
+        push((item){0, ITEM_MESSAGE, link, {.kind = DKV_MSG_FETCH_REPLY, .id = 7}});
+        advance(100);
+    }
+    CHECK(nodes[1].pings >= pings + 2 && !nodes[0].downs);
+    teardown();
+}
+
 /* The handshake tells whether the peer accepts writes, before any write has failed. */
 static void handshake_reports_a_full_peer(void) {
     setup(2);
@@ -749,6 +770,7 @@ static const check_test tests[] = {
     CHECK_TEST(node_that_keeps_its_map_is_refused),
     CHECK_TEST(wrong_clock_is_detected),
     CHECK_TEST(two_nodes_cannot_tell_whose_clock_is_wrong),
+    CHECK_TEST(a_lost_ping_is_repeated),
     CHECK_TEST(handshake_reports_a_full_peer),
     CHECK_TEST(link_without_hello_is_closed),
     CHECK_TEST(new_link_replaces_the_older_one),
