@@ -49,15 +49,20 @@ func use(ctx context.Context, client redis.UniversalClient, name string) {
 }
 
 // countOnce sends pipelines whose SET fails, because a node is down. go-redis repeats a whole
-// pipeline after some errors.
+// pipeline after some errors. In a transaction, a majority is enough for a SET, unless it has so many
+// keys that it runs as a batch.
 func countOnce(ctx context.Context, client *redis.Client) {
 	for name, pipe := range map[string]redis.Pipeliner{
 		"pipeline": client.Pipeline(), "transaction": client.TxPipeline(),
+		"batch": client.TxPipeline(),
 	} {
 		set := pipe.Set(ctx, "last visit", "now", 0)
 		pipe.Incr(ctx, name)
+		for i := 0; name == "batch" && i < 100; i++ {
+			pipe.Incr(ctx, fmt.Sprint("further ", i))
+		}
 		_, _ = pipe.Exec(ctx)
-		check(set.Err() != nil, "SET must fail", name)
+		check((set.Err() == nil) == (name == "transaction"), "the SET of the "+name, set.Err())
 		count, err := client.Get(ctx, name).Int()
 		check(err == nil && count == 1, "the counter of the "+name, count)
 	}
