@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "replica/transaction.h"
 
 #define TELL_ALL_MAX 128u /* members; rule 2 */
 #define PASS_ON_MS 5000u  /* rule 7; longer than the pause before a node tries a peer again */
@@ -185,7 +186,7 @@ static bool is_needed(const dkv_replica *replica, uint16_t peer, int64_t heard_n
         bool may_send_more = r->phase != WRITE_FORWARDED && r->phase != WRITE_LINGERING;
         if (may_send_more || r->progress[i] == ASKED) return !DKV_PLANTED(RELEASE_AT_ONCE);
     }
-    return false;
+    return dkv_transactions_await(replica, peer) && !DKV_PLANTED(RELEASE_AT_ONCE);
 }
 
 /* Rule 6: whether this node has a round, or would begin one, that the peer should coordinate. */

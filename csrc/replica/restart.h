@@ -20,7 +20,8 @@
  * round while this node has one.
  * 3. A peer that has heard LEAVING begins no write with this node. Writes that have begun go on,
  *    also with a second version.
- * 4. The peer answers when these writes have ended. Reads need no such care: they can be repeated.
+ * 4. The peer answers when these writes have ended, and the transactions that it has forwarded to
+ *    this node. Reads need no such care: they can be repeated.
  * 5. If only restarting replicas prevent a request, its refusal has dkv_reply.restarting. The
  *    request waits at the edge, where somebody knows whether the client is still there: in dkv's
  *    client, or in the node that has the client's connection (retry.c). If a coordinator kept it,

@@ -175,6 +175,9 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
 void dkv_transaction_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
                               const dkv_message *message);
 
+/* Whether this node has forwarded a transaction to the peer, and waits for the answer. */
+bool dkv_transactions_await(const dkv_replica *replica, uint16_t peer);
+
 void dkv_transactions_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
 
 /* ---- lines.c ---- */

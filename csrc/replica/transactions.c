@@ -141,12 +141,22 @@ static void transaction_due(dkv_replica *replica, const dkv_moment *at, dkv_acto
     }
 }
 
+static bool is_forwarded_to(const dkv_actor *actor, uint16_t peer) {
+    return actor->due == transaction_due && ((const dkv_transaction *)actor)->forwarded_to == peer;
+}
+
+bool dkv_transactions_await(const dkv_replica *replica, uint16_t peer) {
+    const dkv_actor *actor = replica->actors;
+    while (actor && !is_forwarded_to(actor, peer)) actor = actor->next;
+    return actor != NULL;
+}
+
 void dkv_transactions_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     if (dkv_peers_reach(replica->options.peers, peer) == DKV_REACH_UP) return;
     for (dkv_actor *actor = replica->actors, *next; actor; actor = next) {
         next = actor->next; /* the call may end this actor, but no other one */
-        dkv_transaction *t = actor->due == transaction_due ? (dkv_transaction *)actor : NULL;
-        if (t && t->forwarded_to == peer) end_forwarded(replica, at, t, DKV_ERR_UNAVAILABLE);
+        if (!is_forwarded_to(actor, peer)) continue;
+        end_forwarded(replica, at, (dkv_transaction *)actor, DKV_ERR_UNAVAILABLE);
     }
 }
 
