@@ -5,8 +5,9 @@
 #include "sim/campaign_state.h"
 #include "sim/operator.h"
 
-#define SCRUB_NS (240000 * MS) /* to read all logs; damage delays a scrub by up to a minute */
-#define HEAL_NS (120000 * MS)  /* from the end of all faults until the replicas are identical */
+#define SCRUB_NS (240000 * MS)  /* to read all logs; damage delays a scrub by up to a minute */
+#define GIVE_UP_NS (64000 * MS) /* scrub tries an unreadable place for so long */
+#define HEAL_NS (120000 * MS)   /* from the end of all faults until the replicas are identical */
 
 static bool check_disks(campaign *c, dkv_violation *out) {
     for (uint16_t i = 0; i < c->chaos.n_nodes; i++) dkv_world_power_cut(c->world, i);
@@ -249,9 +250,13 @@ static bool close_bank(campaign *c, int *err, dkv_violation *out) {
     return !*err && dkv_bank_check(c->bank, c->check, out);
 }
 
-/* Waits until the last change of the cluster is over, and no member is lost. */
+/* Waits until the last change of the cluster is over, and no member is lost. It waits for the only
+ * copy of a key until scrub has given that up, for one unreadable place after the other. */
 static bool wait_for_change(campaign *c, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + HEAL_NS;
+    if (dkv_world_map(c->world)->replication == 1) {
+        end += c->chaos.n_faults[DKV_FAULT_UNREADABLE] * GIVE_UP_NS;
+    }
     while (dkv_world_map(c->world)->move != DKV_MOVE_NONE ||
            dkv_deaths_are_pending(&c->chaos.deaths) ||
            dkv_operator_remove_lost(c->world, &c->rand)) {
