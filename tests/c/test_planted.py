@@ -133,6 +133,7 @@ pytestmark = pytest.mark.long
         ("RETURN_DROPPED", "test_store_horizon", "dropped_ranges_stay_away"),
         ("DROP_GUARDS", "test_store_horizon", "nothing_returns_after_any_crash"),
         ("SUBSCRIBE_BLINDLY", "test_waits", "write_before_the_subscription_is_reported"),
+        ("RESUME_AT_LATEST", "test_waits", "older_version_than_of_other_keys_is_reported"),
         ("CLEAR_AFTER_GET", "test_waits", "write_during_a_get_causes_another_one"),
         ("JOIN_EARLIER_GET", "test_waits", "earlier_get_does_not_answer_a_wait"),
         ("SUBSCRIBE_AT_OWNER", "test_waits", "record_of_a_minority_is_delivered_later"),

@@ -131,6 +131,22 @@ static void write_before_the_subscription_is_reported(void) {
     teardown();
 }
 
+/* The watcher's node has issued later versions of other keys than the one that is on its way. */
+static void older_version_than_of_other_keys_is_reported(void) {
+    begin();
+    advance(100);
+    for (int i = 0; i < 8; i++) {
+        put(stranger, (char[]){'o', (char)('0' + i), 0}, "b", DKV_LEVEL_ALL);
+    }
+    const answer *a = wait_after(stranger, wait_after(stranger, NULL));
+    for (int i = 0; i < n_nodes; i++) {
+        if (i != stranger) apply_at(i, "a", (uint64_t)-50, 0);
+    }
+    settle();
+    CHECK(shows(a, "a"));
+    teardown();
+}
+
 static void write_during_a_get_causes_another_one(void) {
     begin();
     const answer *a = wait_after(stranger, wait_after(stranger, NULL));
@@ -290,6 +306,7 @@ static const check_test tests[] = {
     CHECK_TEST(same_value_is_no_change),
     CHECK_TEST(waits_share_their_gets_and_subscriptions),
     CHECK_TEST(write_before_the_subscription_is_reported),
+    CHECK_TEST(older_version_than_of_other_keys_is_reported),
     CHECK_TEST(write_during_a_get_causes_another_one),
     CHECK_TEST(earlier_get_does_not_answer_a_wait),
     CHECK_TEST(record_of_a_minority_is_delivered_later),

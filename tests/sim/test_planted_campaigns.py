@@ -129,7 +129,6 @@ PLANTS = {
     "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 12),
     "WAIT_AT_LEVEL_ONE": Plant("GOES_BACK", "partition", 104),
     "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 269),
-    "RESUME_AT_LATEST": Plant("STAYS_BEHIND", "", 247),
 }
 
 # With these bugs, a violation may concern no key.
