@@ -131,7 +131,7 @@ static void write_before_the_subscription_is_reported(void) {
     teardown();
 }
 
-/* The watcher's node has issued later versions of other keys than the one that is on its way. */
+/* The watcher's node has issued later versions of other keys than the one that is in flight. */
 static void older_version_than_of_other_keys_is_reported(void) {
     begin();
     advance(100);
