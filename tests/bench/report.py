@@ -85,7 +85,7 @@ def markdown(lines, field):
 
     table = [["", *columns], ["---"] * (len(columns) + 1)]
     table += [[label, *(cell(line.get(one)) for one in columns)] for label, line in lines.items()]
-    return "\n".join(f"| {' | '.join(cells)} |".replace("|  |", "| |") for cells in table)
+    return "\n".join(" ".join(f"| {' | '.join(cells)} |".split()) for cells in table)
 
 
 def draw(lines, path):
