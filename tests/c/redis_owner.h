@@ -3,6 +3,7 @@
 #ifndef DKV_TESTS_REDIS_OWNER_H
 #define DKV_TESTS_REDIS_OWNER_H
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -377,6 +378,21 @@ static inline void owner_del(redis_owner *o) {
     }
     dkv_buf_free(&o->in);
     free(o);
+}
+
+/* Whether the answers since the last call begin with this text, and end there if `is_all`. */
+static inline bool begins(redis_owner *o, const char *expected, bool is_all) {
+    dkv_buf *out = &o->session.out;
+    size_t len = strlen(expected);
+    bool fits = (is_all ? out->len == len : out->len >= len) &&
+                (!len || memcmp(out->data, expected, len) == 0);
+    if (!fits) fprintf(stderr, "answers: %.*s\n", (int)out->len, (const char *)out->data);
+    out->len = 0;
+    return fits && !o->session.is_broken;
+}
+
+static inline bool said(redis_owner *o, const char *expected) {
+    return begins(o, expected, true);
 }
 
 #endif

@@ -6,21 +6,6 @@ static void send_text(redis_owner *o, const char *text) {
     owner_send(o, dkv_slice_of(text));
 }
 
-/* Whether the answers since the last call begin with this text, and end there if `is_all`. */
-static bool begins(redis_owner *o, const char *expected, bool is_all) {
-    dkv_buf *out = &o->session.out;
-    size_t len = strlen(expected);
-    bool fits = (is_all ? out->len == len : out->len >= len) &&
-                (!len || memcmp(out->data, expected, len) == 0);
-    if (!fits) fprintf(stderr, "answers: %.*s\n", (int)out->len, (const char *)out->data);
-    out->len = 0;
-    return fits && !o->session.is_broken;
-}
-
-static bool said(redis_owner *o, const char *expected) {
-    return begins(o, expected, true);
-}
-
 static void commands_for_one_key_share_a_request(void) {
     redis_owner *o = owner_new();
     send_text(o, "INCR a\nINCR a\nGET a\nINCR b\n");

@@ -46,21 +46,6 @@ static void answer_all(redis_owner *o) {
     settle();
 }
 
-/* Whether the answers since the last call begin with this text, and end there if `is_all`. */
-static bool begins(redis_owner *o, const char *expected, bool is_all) {
-    dkv_buf *out = &o->session.out;
-    size_t len = strlen(expected);
-    bool fits = (is_all ? out->len == len : out->len >= len) &&
-                (!len || memcmp(out->data, expected, len) == 0);
-    if (!fits) fprintf(stderr, "answers: %.*s\n", (int)out->len, (const char *)out->data);
-    out->len = 0;
-    return fits && !o->session.is_broken;
-}
-
-static bool said(redis_owner *o, const char *expected) {
-    return begins(o, expected, true);
-}
-
 /* Sends `head`, `n` different names of `len` bytes, and `tail` unless it is NULL. */
 static void send_names(redis_owner *o, const char *head, int n, int len, const char *tail) {
     static int count;
