@@ -125,7 +125,7 @@ test-tsan: clang-packages build
 # A copy of the project is built with another gRPC, and runs the tests that use the network.
 GRPC ?= libgrpc
 GRPC_TESTS ?= $(wildcard $(addprefix tests/c/test_,rpc*.c host*.c client*.c plain*.c native*.c)) \
-    $(addprefix tests/,cluster foreign node python) --ignore=tests/node/test_installation.py
+    $(addprefix tests/,cluster foreign node python redis) --ignore=tests/node/test_installation.py
 GRPC_HOME = $(CURDIR)/build/grpc/$(subst =,-,$(GRPC))
 WITH_GRPC = cd $(GRPC_HOME)/tree && export PKG_CONFIG_PATH=$(GRPC_HOME)/env/lib/pkgconfig \
     LD_LIBRARY_PATH=$(GRPC_HOME)/env/lib PYTHONPATH=$(GRPC_HOME)/tree &&

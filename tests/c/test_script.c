@@ -1,4 +1,4 @@
-/* What scripts do. tests/foreign/test_scripts.py compares many more of them with Redis. */
+/* What scripts do. tests/redis/test_scripts.py compares many more of them with Redis. */
 #include "script_world.h"
 
 static void answers_and_values_of_lua_are_converted(void) {

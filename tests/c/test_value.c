@@ -1,5 +1,5 @@
 /* The rules of csrc/value that a comparison with Redis cannot show. For the answers of the
- * commands, see tests/foreign/test_redis_differential.py. */
+ * commands, see tests/redis/test_redis_differential.py. */
 #include "base/plant.h"
 #include "check.h"
 #include "value/value.h"

@@ -27,7 +27,7 @@ from dkv import cli, new_config, tls
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 # Each page with the languages of its examples. A test here runs all of them, except those for gRPC
-# and the Python ones for Redis, which tests/foreign runs. A console block shows output.
+# and the Python ones for Redis, which tests/redis runs. A console block shows output.
 LANGUAGES = {
     "README.md": {"sh", "python"},
     "docs/cli.md": {"sh"},
@@ -41,7 +41,7 @@ LANGUAGES = {
     "docs/monitoring.md": {"sh", "yaml", "console"},
     "docs/operations.md": {"sh", "text"},
     "docs/python.md": {"python"},
-    "docs/queues.md": {"python", "text"},  # tests/foreign/test_queues.py
+    "docs/queues.md": {"python", "text"},  # tests/redis/test_queues.py
     "docs/redis.md": {"sh", "python"},
     "docs/scripts.md": {"python"},
     "docs/security.md": {"sh", "python", "yaml"},
@@ -234,7 +234,7 @@ def test_the_page_for_the_command_line(shell, tmp_path):
 
 
 def test_the_page_for_imports(shell, cluster3, client3):
-    """The nodes stand in for Redis here; tests/foreign imports from a real one."""
+    """The nodes stand in for Redis here; tests/redis imports from a real one."""
     shell.run(f"export DKV_CONNECT={cluster3.address('n1')}")
     for example in blocks("docs/import.md", "sh"):
         shell.run(example.replace("10.0.0.5:6379", cluster3.plain_address("n1")))

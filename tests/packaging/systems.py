@@ -20,7 +20,7 @@ SYSTEMS = support.ROOT / "build/systems"
 WHEELS = support.ROOT / "dist"
 PINNED = support.ROOT / "build/wheels/sources"
 
-TESTS = ["python", "ring", "sim", "node", "cluster", "foreign"]
+TESTS = ["python", "ring", "sim", "node", "cluster", "foreign", "redis"]
 # These read or compile the source of the package, or need other programs or a newer glibc.
 LEFT_OUT = ["python/test_types.py", "sim/test_campaigns.py", "node/test_installation.py"]
 LEFT_OUT += ["foreign/test_go.py", "python/test_leaks.py"]

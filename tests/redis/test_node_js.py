@@ -1,6 +1,6 @@
 """Libraries for Node.js that were written for Redis work unchanged.
 
-The checks are in tests/foreign/node. npm installs the packages that its lock file pins into a
+The checks are in tests/redis/node. npm installs the packages that its lock file pins into a
 temporary directory.
 """
 
