@@ -5,8 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "campaign/campaign.h"
 #include "page/scene.h"
-#include "sim/campaign.h"
 
 #define RING_PARTS 1440u
 #define BUSY_NS INT64_C(14000000000) /* no campaign works for longer; then it only checks */

@@ -1,5 +1,5 @@
-/* A campaign (sim/campaign.h) as a film for the web page: it runs once, and everything that the
- * page can show of it is recorded.
+/* A campaign (campaign/campaign.h) as a film for the web page: it runs once, and everything that
+ * the page can show of it is recorded.
  *
  * The link "campaign=<seed>" leads to a film. "faults=<mask>" limits the kinds of faults, see
  * dkv_campaign_options. The film follows the key of the promise that was broken, or "key0". */

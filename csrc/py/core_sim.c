@@ -12,12 +12,12 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/plant.h"
+#include "campaign/campaign.h"
 #include "page/play.h"
 #include "page/scene.h"
 #include "py/args.h"
 #include "ring/map_change.h"
 #include "script/script.h"
-#include "sim/campaign.h"
 
 #define RING_PARTS 1440u  /* of the circle in a picture */
 #define PART_EVENTS 5000u /* between two checks for signals: some tens of milliseconds */

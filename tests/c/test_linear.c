@@ -1,6 +1,6 @@
-/* The search of sim/linear.h accepts right histories of a key, and refuses wrong ones. */
+/* The search of campaign/linear.h accepts right histories of a key, and refuses wrong ones. */
+#include "campaign/linear.h"
 #include "check.h"
-#include "sim/linear.h"
 
 #define VERDICT(may_renew, ...)                      \
     dkv_linear_check((dkv_linear_op[]){__VA_ARGS__}, \

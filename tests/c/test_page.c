@@ -2,11 +2,11 @@
 #include <inttypes.h>
 
 #include "base/err.h"
+#include "campaign/campaign.h"
 #include "check.h"
 #include "page/film.h"
 #include "page/play.h"
 #include "page/scene.h"
-#include "sim/campaign.h"
 
 #define SECOND INT64_C(1000000)
 /* Every kind of step. */

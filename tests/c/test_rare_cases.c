@@ -1,8 +1,8 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
- * campaigns (csrc/sim/check.h). */
+ * campaigns (csrc/campaign/check.h). */
 #include "base/plant.h"
+#include "campaign/check.h"
 #include "change_world.h"
-#include "sim/check.h"
 
 #define NODES 6
 #define KEYS_TRIED 12

@@ -1,8 +1,8 @@
 /* Tests the simulator in C. This also runs the whole core under the sanitizers. */
 #include "base/err.h"
 #include "base/rand.h"
+#include "campaign/campaign.h"
 #include "check.h"
-#include "sim/campaign.h"
 #include "sim/queue.h"
 
 /* Events leave the queue ordered by time, then in the order in which they were pushed. */
@@ -44,7 +44,7 @@ static void same_seed_gives_same_trace(void) {
     CHECK(first.trace_hash != other.trace_hash);
 }
 
-/* Random clusters with random workloads and faults break no rule of sim/check.h. */
+/* Random clusters with random workloads and faults break no rule of campaign/check.h. */
 static void campaigns_keep_all_promises(void) {
     uint64_t first = check_seed, runs = check_runs;
     dkv_campaign_options options = {.faults = DKV_FAULTS_ALL};

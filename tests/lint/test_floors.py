@@ -23,7 +23,8 @@ FLOORS = {
     "csrc/rpc": 6,
     "csrc/host": 7,
     "csrc/client": 7,
-    "csrc/page": 7,
+    "csrc/campaign": 7,
+    "csrc/page": 8,
     "csrc/plain": 8,
     "csrc/server": 9,
     "csrc/py": 10,
@@ -38,7 +39,8 @@ EXCEPTIONS = {
     ("csrc/script/machine.c", "sys/mman.h"): "reserves memory, and returns it",
 }
 # These folders do no I/O of their own: callers pass in time, randomness, messages and disk results.
-NO_IO = [folder for folder, floor in FLOORS.items() if floor <= 5] + ["csrc/sim", "csrc/page"]
+NO_IO = [folder for folder, floor in FLOORS.items() if floor <= 5]
+NO_IO += ["csrc/sim", "csrc/campaign", "csrc/page"]
 IO_HEADER = re.compile(
     r"(time|pthread|threads|signal|fcntl|unistd|poll|netdb|semaphore|aio)\.h$"
     r"|sys/(?!types\.h)|netinet/|arpa/|linux/|grpc"

@@ -1,0 +1,236 @@
+/* The internals of a campaign, shared by:
+ *
+ * - campaign.c: chooses the cluster, the faults and the workload from the seed
+ * - misses.c: clients that read missing keys
+ * - workload.c: the clients; keys.c: their keys
+ * - restarts.c: planned restarts
+ * - watchers.c: clients that watch keys; watchers_end.c: the step that ends their work
+ * - course.c: the steps that campaign.h lists
+ * - away.c: the step with a node that has missed writes
+ * - lasting.c: the steps with one fault that lasts
+ * - full.c: the steps with a full disk and a full index
+ *
+ * Functions with `err` and `out` return false if the campaign has to end. Then either *err is an
+ * error of the simulator, or *out describes a violation. */
+#ifndef DKV_CAMPAIGN_CAMPAIGN_STATE_H
+#define DKV_CAMPAIGN_CAMPAIGN_STATE_H
+
+#include "campaign/bank.h"
+#include "campaign/chaos.h"
+#include "campaign/typed.h"
+#include "campaign/updates.h"
+#include "campaign/upgrades.h"
+
+#define MS 1000000LL
+#define CLIENTS_MAX 8u
+#define MANY_KEYS_MAX 100u   /* most of them are not written again before the end */
+#define QUIET_NS (9000 * MS) /* longer than any deadline, and enough for nodes to reconnect */
+#define NO_OP DKV_CHECK_NO_OP
+
+typedef struct client {
+    uint64_t op;  /* in flight; NO_OP: none */
+    unsigned key; /* of the last operation */
+    int64_t next_ns;
+    uint64_t found;       /* an earlier read that returned a value; NO_OP: none */
+    bool sends_last_seen; /* its writes carry last_seen */
+    dkv_version seen;
+} client;
+
+#define BURST_CLIENTS 6u
+
+/* See restarts.c. */
+typedef struct restarts {
+    dkv_rand rand; /* so that other campaigns stay the same */
+    enum { RESTART_NONE, RESTART_SOON, RESTART_LEAVES, RESTART_AWAY } phase;
+    uint16_t node;
+    int64_t next_ns;                   /* of the next phase */
+    uint32_t count;                    /* of the restarts so far */
+    unsigned burst_key;                /* the number of the key of the latest burst */
+    unsigned burst_left;               /* operations that have not begun */
+    uint64_t burst_ops[BURST_CLIENTS]; /* in flight, plus one; 0: none */
+} restarts;
+
+/* See misses.c. */
+typedef struct misses {
+    dkv_rand rand;
+    char key[16];
+    unsigned number;           /* in the next key */
+    unsigned n_keys;           /* so far; 0: the campaign has no such clients */
+    uint64_t n_ops;            /* so far */
+    uint64_t read, write;      /* the latest operations; NO_OP: none */
+    int64_t read_ns, write_ns; /* of the next ones */
+} misses;
+
+#define WATCHERS 8u
+#define FIRST_WATCHER 5000000u /* other clients have lower numbers */
+
+typedef struct watcher {
+    uint64_t op;   /* in flight; NO_OP: none */
+    uint64_t news; /* the operation that has shown it `seen`; NO_OP: none */
+    int via;
+    int64_t next_ns;
+    dkv_seen seen;
+    dkv_version newest; /* of all states that it has seen */
+} watcher;
+
+typedef struct watching {
+    bool is_on;
+    dkv_rand rand; /* so that other campaigns stay the same */
+    watcher all[WATCHERS];
+} watching;
+
+typedef struct campaign {
+    dkv_rand rand;
+    dkv_world *world;
+    dkv_check *check;
+    dkv_chaos chaos;
+    uint64_t seed;
+    dkv_updates updates;
+    dkv_typed *typed; /* may be NULL */
+    dkv_bank *bank;   /* likewise */
+    dkv_upgrades upgrades;
+    restarts restarts;
+    misses misses;
+    watching watching;
+    const dkv_campaign_options *options;
+    uint32_t faults;
+    client clients[CLIENTS_MAX];
+    unsigned n_clients;
+    unsigned n_keys;
+    uint8_t database; /* of every second one of these keys, and those of updates.h and typed.h */
+    int64_t think_ns;
+    int64_t length_ns;
+    unsigned delete_percent;
+    unsigned write_percent;
+    bool uses_ttl;       /* some puts have a time to live */
+    dkv_rand ttl_rand;   /* chooses them, so that other campaigns stay the same */
+    int64_t wrong_ms;    /* the first node's clock is off by this much from the start, or 0 */
+    bool has_two_nodes;  /* at the start; otherwise their number is random */
+    uint32_t silence_ms; /* after this time a silent peer counts as dead; 0: a peer may also be
+                            silent because of the network or a disk */
+    uint32_t forget_ms;  /* the nodes forget deletions that are older; DKV_FORGET_NEVER: never */
+    uint32_t segment_bytes;
+    bool starts_empty;      /* the durability is MEMORY */
+    size_t value_bytes;     /* length of all values; 0: random */
+    bool has_short_clients; /* each one performs a single operation, like the command line */
+    int rival_via; /* the next operation is a write of rival_key via this node, if it is one */
+    unsigned rival_key;
+    uint8_t value[DKV_VALUE_MAX];
+} campaign;
+
+static inline uint64_t below(campaign *c, uint64_t bound) {
+    return dkv_rand_below(&c->rand, bound);
+}
+
+static inline uint32_t pick(campaign *c, const uint32_t *of, size_t n) {
+    return of[below(c, n)];
+}
+
+#define PICK(c, ...)                           \
+    pick((c), (const uint32_t[]){__VA_ARGS__}, \
+         sizeof((const uint32_t[]){__VA_ARGS__}) / sizeof(uint32_t))
+
+static inline bool has_fault(const campaign *c, dkv_fault fault) {
+    return c->faults >> fault & 1;
+}
+
+static inline bool only_restarts(const campaign *c) {
+    return c->faults == 1u << DKV_FAULT_RESTART;
+}
+
+/* ---- restarts.c ---- */
+
+/* Sometimes lets the node at `via` wait for restarts instead of the client. */
+void dkv_restarts_choose_edge(campaign *c, dkv_request *request, int via);
+
+/* Goes on with the current restart, or begins the next one. NO_MEMORY. */
+int dkv_restarts_act(campaign *c);
+
+/* Checks NOTICED_RESTART for all operations so far. */
+bool dkv_restarts_check(const campaign *c, dkv_violation *out);
+
+/* ---- misses.c ---- */
+
+void dkv_misses_begin(campaign *c);
+
+/* Submits the operations that are due. NO_MEMORY. */
+int dkv_misses_step(campaign *c);
+
+/* ---- workload.c ---- */
+/* ---- keys.c ---- */
+
+/* The key with this number, written to `text`. */
+dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_KEY_MAX + 1]);
+
+/* Gives the request that key and its database. */
+void dkv_campaign_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
+                           dkv_request *request);
+
+/* ---- workload.c ---- */
+
+/* Runs `request` to its end, with the key of `key_number` and, for a put, a unique value. *out
+ * receives the number of the operation. NO_MEMORY. */
+int dkv_campaign_perform(campaign *c, dkv_request request, unsigned key_number, uint64_t *out);
+
+/* Lets time pass, and checks the running nodes meanwhile. `busy`: clients submit operations. */
+bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out);
+
+/* Whether any disk has lost data. */
+bool dkv_campaign_any_damage(const campaign *c);
+
+/* Whether an operation that failed this way may succeed a moment later: a node is busy, or it has
+ * just found a damaged record and is fetching it from another node. */
+bool dkv_campaign_is_temporary(const campaign *c, int failure);
+
+/* Runs one operation that must succeed, after some attempts if the errors are temporary. */
+bool dkv_campaign_must_succeed(campaign *c, dkv_op op, dkv_level level, unsigned key, int *err,
+                               dkv_violation *out);
+
+/* ---- watchers.c ---- */
+
+void dkv_watchers_init(campaign *c);
+
+/* Most watchers follow one of the first so many keys. The others follow one of updates.h. */
+static inline unsigned watched_keys(const campaign *c) {
+    return c->n_keys < 3 ? c->n_keys : 3;
+}
+
+bool dkv_watcher_follows_sum(const campaign *c, unsigned number);
+
+/* Gives the request the key of this watcher. */
+void dkv_watcher_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
+                          dkv_request *request);
+
+/* Checks GOES_BACK for the waits that have ended, and begins the next ones. */
+bool dkv_watchers_step(campaign *c, bool busy, int *err, dkv_violation *out);
+
+/* ---- watchers_end.c ---- */
+
+/* Checks STAYS_BEHIND, and ends the watching. All faults have ended. */
+bool dkv_watchers_end(campaign *c, int *err, dkv_violation *out);
+
+/* ---- away.c ---- */
+
+/* Checks that a node that has missed writes serves no old value, and catches up. Only for networks
+ * in which a peer that runs is never taken for dead. */
+bool dkv_campaign_check_return(campaign *c, int *err, dkv_violation *out);
+
+/* ---- lasting.c ---- */
+
+/* Checks that writes and healing go on while one link is bad, or one replica is dead or slow. */
+bool dkv_campaign_check_lasting(campaign *c, int *err, dkv_violation *out);
+
+/* ---- full.c ---- */
+
+/* Checks that a full disk is usable again when most of its keys were deleted, or have expired. */
+bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out);
+
+/* Checks that a node with a full index refuses new keys, and still takes changes of the others. */
+bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out);
+
+/* ---- course.c ---- */
+
+/* Runs all steps of the campaign. */
+bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out);
+
+#endif

@@ -1,0 +1,226 @@
+/* When a key may be deleted or lost, and when nodes may forget a deletion. The clients' history and
+ * the faults decide the first. The second needs the nodes' tombstones and horizons, so the rules
+ * for these are here too. */
+#include "base/err.h"
+#include "campaign/check_state.h"
+
+/* ---- what may have happened ---- */
+
+bool dkv_check_may_be_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                              dkv_version version, int64_t by_ns) {
+    if (key->has_commands) return true; /* its own check knows better */
+    /* A round may have written the value of a put again, with its ballot and the same end. */
+    const dkv_sim_op *put = dkv_check_put_of(check, world, version);
+    if (dkv_check_may_have_ended(check, world, put, by_ns)) return true;
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        bool ends = dkv_check_may_have_ended(check, world, op, by_ns);
+        bool counts = ends || op->request.op == DKV_OP_DELETE;
+        if (!counts || op->invoked_ns > by_ns) continue;
+        if (dkv_check_is_not_applied(world, key->ops.at[i])) continue;
+        if (ends && key->has_updates) return true; /* later writes may keep its end */
+        dkv_version deleted = dkv_check_version(world, key->ops.at[i]);
+        int newer = dkv_version_cmp(deleted, version);
+        bool may_share = ends || key->has_updates; /* the writes of a round share its version */
+        if (dkv_version_is_none(deleted) || newer > 0 || (may_share && newer == 0)) return true;
+    }
+    return false;
+}
+
+bool dkv_check_has_passed(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op,
+                          uint64_t token) {
+    uint64_t end_ms;
+    if (!dkv_check_may_have_ended(check, world, op, dkv_world_now(world))) return false;
+    if (dkv_check_may_count_down(world, op)) return true;
+    bool was_sent = dkv_check_end(check, dkv_check_content_of(op, token), &end_ms);
+    return !was_sent || end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token));
+}
+
+bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
+                                const key_facts *key, dkv_version version) {
+    uint64_t token = key->hash.token;
+    if (version.hlc > dkv_check_horizon(check, token)) return false;
+    if (dkv_check_is_deletion(check, version) || key->has_commands) return true;
+    /* A round may have written the value of a put again, with its ballot and the same end. */
+    const dkv_sim_op *put = dkv_check_put_of(check, world, version);
+    if (dkv_check_may_count_down(world, put)) return true;
+    if (put && dkv_check_has_passed(check, world, put, token)) return true;
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        if (op->request.op != DKV_OP_DELETE && !dkv_check_has_passed(check, world, op, token))
+            continue;
+        if (dkv_check_is_not_applied(world, key->ops.at[i])) continue;
+        if (op->request.ttl_ms && key->has_updates) return true; /* later writes may keep its end */
+        dkv_version deleted = dkv_check_version(world, key->ops.at[i]);
+        if (dkv_version_is_none(deleted) || dkv_version_cmp(deleted, version) >= 0) return true;
+    }
+    return false;
+}
+
+bool dkv_check_is_ended_copy(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                             dkv_version version) {
+    for (size_t i = 0; i < key->copies.n; i++) {
+        const dkv_sim_op *copy = dkv_world_op(world, key->copies.at[i]);
+        if (!copy->request.expires_ms || dkv_version_cmp(copy->result.version, version)) continue;
+        uint64_t writer = dkv_check_writer(check, dkv_check_content_of(copy, key->hash.token));
+        if (writer != NONE &&
+            dkv_check_has_passed(check, world, dkv_world_op(world, writer), key->hash.token))
+            return true;
+    }
+    return false;
+}
+
+bool dkv_check_is_expired(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                          dkv_version version) {
+    uint64_t token = key->hash.token;
+    const dkv_sim_op *put = dkv_check_put_of(check, world, version);
+    if (put) return dkv_check_has_passed(check, world, put, token);
+    if (dkv_check_is_ended_copy(check, world, key, version)) return true;
+    /* A conditional write may have kept the end of any put. */
+    uint64_t horizon_ms = dkv_hlc_ms(dkv_check_horizon(check, token));
+    bool is_any = key->has_updates && dkv_check_ends_by(check, version, horizon_ms);
+    if (key->has_commands) return is_any;
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        bool may_fit = is_any || dkv_version_cmp(op->result.version, version) == 0;
+        if (may_fit && dkv_check_has_passed(check, world, op, token)) return true;
+    }
+    return false;
+}
+
+bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key) {
+    unsigned lost = 0;
+    DKV_EACH_MEMBER(i, dkv_world_machines(world))
+        lost += key->roles[i].was_replica && has_lost(world, i);
+    return lost >= dkv_ring_replication(dkv_world_ring(world));
+}
+
+/* If the members have changed, copies may have moved: as many losses as there are copies count,
+ * too. More nodes than that confirm a write while its key moves. */
+bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                       const dkv_sim_op *write) {
+    dkv_version version = write->result.version;
+    const dkv_sim_nodes *holding = &write->result.holding;
+    bool is_forgotten_key = dkv_check_may_be_forgotten(check, world, key, version);
+    if (is_forgotten_key && dkv_check_all_damaged(world, key)) return true;
+    if (count_lost(world, key, lost_silently_at, version, write->invoked_ns) > 0) return true;
+    unsigned copies = dkv_ring_replication(dkv_world_ring(world));
+    if (copies > holding->n) copies = holding->n;
+    if (dkv_world_has_changed(world) &&
+        count_lost(world, key, lost_at, version, write->invoked_ns) >= copies) {
+        return true;
+    }
+    for (uint8_t i = 0; i < holding->n; i++) {
+        if (lost_at(world, key, holding->nodes[i], version) < write->invoked_ns) return false;
+    }
+    return true;
+}
+
+/* ---- the rule FALSE_DELETION ---- */
+
+/* The newest confirmed write of a value that this tombstone replaces; NONE: there is none. A round
+ * may miss a write at level one (replica/reclaim.c). */
+static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_version tombstone) {
+    unsigned all = dkv_ring_replication(dkv_world_ring(world));
+    uint64_t found = NONE;
+    dkv_version newest = {0};
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        bool has_value = op->request.op == DKV_OP_PUT || op->request.op == DKV_OP_INCREMENT;
+        if (!has_value || op->result.outcome != DKV_OUTCOME_APPLIED) continue;
+        bool is_minority = 2 * dkv_level_needs(op->request.level, op->request.op, all) <= all;
+        if (is_minority && dkv_version_is_ballot(tombstone)) continue;
+        if (dkv_version_cmp(op->result.version, newest) <= 0) continue;
+        if (dkv_version_cmp(op->result.version, tombstone) >= 0) continue;
+        newest = op->result.version;
+        found = key->ops.at[i];
+    }
+    return found;
+}
+
+bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                         const seen_version *seen, dkv_violation *out) {
+    if (seen->is_erased) {
+        if (dkv_check_is_expired(check, world, key, seen->version)) return true;
+        return dkv_check_fail(out, DKV_RULE_FALSE_DELETION, key->ops.at[key->ops.n - 1], NONE,
+                              "a tombstone has the version " VERSION_FORMAT
+                              " of a value that has not expired",
+                              VERSION_ARGS(seen->version));
+    }
+    if (seen->kind == DKV_KIND_VALUE) return true;
+    uint64_t number = find_replaced(world, key, seen->version);
+    if (number == NONE) return true;
+    const dkv_sim_op *put = dkv_world_op(world, number);
+    if (dkv_check_may_be_deleted(check, world, key, put->result.version, seen_by(world, seen)))
+        return true;
+    if (key->has_updates ? seen_by(world, seen) > key->kept_ns
+                         : dkv_check_is_gone(check, world, key, put)) {
+        return true;
+    }
+    return dkv_check_fail(out, DKV_RULE_FALSE_DELETION, number, NONE,
+                          "the tombstone " VERSION_FORMAT " replaces it, and nobody has deleted it",
+                          VERSION_ARGS(seen->version));
+}
+
+/* ---- the rule EARLY_HORIZON ---- */
+
+/* Whether the node must have the key's records up to the horizon now: it is a replica by the latest
+ * map, and no keys move. If so, *held receives its entry, which has no version if there is none. */
+static bool peek_replica(const dkv_world *world, const key_facts *key, uint16_t node,
+                         dkv_store_entry *held) {
+    dkv_node *running = key->roles[node].is_replica ? dkv_world_node(world, node) : NULL;
+    if (!running) return false;
+    const dkv_cluster_map *map = dkv_node_map(running);
+    if (map->epoch != dkv_world_map(world)->epoch || map->move != DKV_MOVE_NONE) return false;
+    if (dkv_store_peek(dkv_node_store(running), key->hash, held)) *held = (dkv_store_entry){0};
+    return true;
+}
+
+/* Whether a replica has lost data since the settled record was written. */
+static bool may_lack_settled(const dkv_world *world, const key_facts *key) {
+    return count_lost(world, key, lost_at, (dkv_version){1, 1}, key->settled_ns) > 0;
+}
+
+/* The horizon has passed this record, the newest one so far. */
+static bool settle(dkv_check *check, const dkv_world *world, key_facts *key,
+                   const dkv_store_entry *held, dkv_violation *out) {
+    key->settled = held->version;
+    key->settled_ns = 0;
+    for (uint16_t i = 0; i < check->n_nodes; i++) {
+        const confirmation *p = &key->confirmed[i];
+        if (p->had_newer || dkv_version_cmp(p->version, held->version)) continue;
+        key->settled_ns = p->invoked_ns;
+    }
+    dkv_excused_note(&key->excused, DKV_EXCUSE_UNPROVEN_HORIZON, may_lack_settled(world, key));
+    /* A node makes some tombstones for itself, and never sends them. */
+    dkv_record record = {
+        .database = key->database, .key = key->key, .version = held->version, .kind = held->kind};
+    return held->kind == DKV_KIND_VALUE || dkv_check_see_record(check, &record, out);
+}
+
+bool dkv_check_settled(dkv_check *check, const dkv_world *world, key_facts *key,
+                       dkv_violation *out) {
+    dkv_hlc horizon = dkv_check_horizon(check, key->hash.token);
+    if (!horizon) return true;
+    for (uint16_t node = 0; node < check->n_nodes; node++) {
+        dkv_store_entry held;
+        if (!peek_replica(world, key, node, &held) || held.version.hlc > horizon) continue;
+        int newer = dkv_version_cmp(held.version, key->settled);
+        /* The only replica may still lose an unconfirmed write: then it is on none (P4). */
+        if (newer > 0 && !held.durable && dkv_ring_replication(dkv_world_ring(world)) == 1)
+            continue;
+        if (newer > 0 && !settle(check, world, key, &held, out)) return false;
+        if (newer >= 0) continue;
+        bool is_absent = dkv_version_is_none(held.version) || held.kind == DKV_KIND_TOMBSTONE ||
+                         dkv_check_is_expired(check, world, key, held.version);
+        if (is_absent && dkv_check_may_be_forgotten(check, world, key, key->settled)) continue;
+        if (is_absent && dkv_check_is_ended_copy(check, world, key, key->settled)) continue;
+        if (may_lack_settled(world, key)) continue;
+        return dkv_check_fail(out, DKV_RULE_EARLY_HORIZON, key->ops.at[key->ops.n - 1], NONE,
+                              "the horizon has passed version " VERSION_FORMAT
+                              " of key %.*s, and %s holds " VERSION_FORMAT,
+                              VERSION_ARGS(key->settled), KEY_ARGS(key->key), node_id(world, node),
+                              VERSION_ARGS(held.version));
+    }
+    return true;
+}

@@ -1,0 +1,67 @@
+/* What a campaign could not check, because its faults are beyond dkv's promises. An excuse can hide
+ * a bug, so each one is counted, and has a limit. */
+#ifndef DKV_CAMPAIGN_EXCUSES_H
+#define DKV_CAMPAIGN_EXCUSES_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* X(NAME, limit, "the cases", "what is excused"). The limit is the largest share of the cases, in
+ * thousandths, for many campaigns with all kinds of faults. */
+#define DKV_EXCUSE_MAP(X)                                                                     \
+    X(STUCK_CHANGE, 20, "campaigns",                                                          \
+      "lost disks have stopped or undone a change of the cluster, so healing is not checked") \
+    X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")    \
+    X(UNPROVEN_HORIZON, 220, "keys behind the horizon",                                       \
+      "a replica has lost data, so it may lack a record that the horizon has passed")         \
+    X(RENEWED_COPY, 5, "keys with copies",                                                    \
+      "a replica has lost the value, and a copy of it has become a new write")                \
+    X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
+      "most replicas have lost data, or one unnoticed; later answers are not checked")        \
+    X(LOST_ACCOUNTS, 500, "branches with transactions",                                       \
+      "most replicas of an account or a decision may have lost data; later answers are not "  \
+      "checked")                                                                              \
+    X(NEW_VERSION, 30, "keys with conditional writes",                                        \
+      "the version has changed without a write, so if_version may fail")                      \
+    X(WATCHED_LOSS, 60, "watched keys",                                                       \
+      "a watcher went back after most replicas had lost data, or a clock had been wrong")     \
+    X(UNREAD_WATCH, 150, "campaigns with watchers",                                           \
+      "the cluster stayed at feature level 1, or a watched key cannot be read any more")      \
+    X(EARLY_EXPIRY, 50, "keys with a time to live",                                           \
+      "a node could not find out that its clock is wrong, so the key may expire early")       \
+    X(LATE_EXPIRY, 350, "keys with a time to live",                                           \
+      "nodes may have had too few clocks to tell the wrong one, so the key may expire late")
+
+typedef enum dkv_excuse {
+#define DKV_EXCUSE_ENUM(name, limit, cases, sentence) DKV_EXCUSE_##name,
+    DKV_EXCUSE_MAP(DKV_EXCUSE_ENUM)
+#undef DKV_EXCUSE_ENUM
+        DKV_EXCUSES
+} dkv_excuse;
+
+typedef struct dkv_excuses {
+    uint32_t cases[DKV_EXCUSES];
+    uint32_t excused[DKV_EXCUSES]; /* of these */
+} dkv_excuses;
+
+/* The excuses of one key or campaign: a bit 1 << dkv_excuse for each kind. */
+typedef struct dkv_excused {
+    uint32_t cases;
+    uint32_t excused; /* of these */
+} dkv_excused;
+
+/* Notes that this is a case of `kind`, and returns `is_excused`. An excuse stays. */
+static inline bool dkv_excused_note(dkv_excused *one, dkv_excuse kind, bool is_excused) {
+    one->cases |= 1u << kind;
+    one->excused |= (uint32_t)is_excused << kind;
+    return is_excused;
+}
+
+static inline void dkv_excuses_add(dkv_excuses *all, dkv_excused one) {
+    for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
+        all->cases[kind] += one.cases >> kind & 1;
+        all->excused[kind] += one.excused >> kind & 1;
+    }
+}
+
+#endif

@@ -1,0 +1,164 @@
+/* The steps of a campaign in which a node has no room left, on its disk or in its index. */
+#include "base/err.h"
+#include "campaign/campaign_state.h"
+
+#define FULL_KEYS 96u        /* written to a disk that gets full */
+#define FULL_NS (60000 * MS) /* until each deletion succeeds, and then until values do */
+#define FULL_TTL_MS 20000u   /* longer than it takes to fill the disk */
+#define RENEWED 4u           /* the place of a key that is written again before it expires */
+#define NEW_KEYS 100000u     /* key numbers from here on are written to a full index */
+
+/* ---- a full disk ---- */
+
+static uint16_t choose_member(campaign *c) {
+    uint16_t node;
+    do {
+        node = (uint16_t)below(c, c->chaos.n_nodes);
+    } while (!dkv_world_is_member(c->world, node));
+    return node;
+}
+
+/* Finds the next key number of which `node` is a replica. */
+static unsigned next_key_of(campaign *c, uint16_t node, unsigned number) {
+    const dkv_ring *ring = dkv_world_ring(c->world);
+    for (;; number++) {
+        char text[DKV_KEY_MAX + 1];
+        const uint16_t *list =
+            dkv_ring_replicas(ring, dkv_hash_key(0, dkv_campaign_make_key(number, text)).token);
+        for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
+            if (list[i] == node) return number;
+        }
+    }
+}
+
+/* Repeats one operation until it succeeds, for FULL_NS at most. */
+static bool succeeds_soon(campaign *c, dkv_op op, dkv_level level, unsigned key, int *err,
+                          dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + FULL_NS;
+    for (;;) {
+        uint64_t number;
+        *err = dkv_campaign_perform(c, (dkv_request){.op = op, .level = level}, key, &number);
+        if (*err) return false;
+        const dkv_sim_result *result = &dkv_world_op(c->world, number)->result;
+        if (result->err == DKV_OK) return true;
+        if (dkv_world_now(c->world) >= end) {
+            return dkv_check_fail(out, DKV_RULE_STAYS_FULL, number, NO_OP, "%s: %s",
+                                  dkv_err_name(result->err), result->detail);
+        }
+        if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+    }
+}
+
+/* Ends the process in some way, or not. dkv_chaos_act starts it again. */
+static void end_somehow(campaign *c, uint16_t node) {
+    switch (below(c, 4)) {
+    case 0: dkv_world_kill(c->world, node); break;
+    case 1: dkv_world_power_cut(c->world, node); break;
+    case 2: dkv_world_stop(c->world, node); break;
+    default: break;
+    }
+}
+
+static bool stays(unsigned i) {
+    return i % 8 == 7;
+}
+
+/* Writes values until the disk of `node` is full and beyond: the last ones reach only the other
+ * replicas. The first ones must reach the disk, because its capacity depends on what it holds.
+ * `expire`: the values that are not to stay get a time to live. */
+static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, bool expire, int *err,
+                      dkv_violation *out) {
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        if (i == FULL_KEYS / 4) {
+            uint64_t room = (uint64_t)c->segment_bytes * (38 + below(c, 8)) / 8;
+            dkv_world_tell_space(c->world, node, true);
+            dkv_world_capacity(c->world, node, dkv_world_disk_bytes(c->world, node) + room);
+        }
+        uint64_t number;
+        dkv_level level = i < FULL_KEYS / 4 ? DKV_LEVEL_ALL : DKV_LEVEL_QUORUM;
+        dkv_request put = {.op = DKV_OP_PUT, .level = level};
+        if (expire && !stays(i)) put.ttl_ms = FULL_TTL_MS;
+        c->value_bytes = c->segment_bytes / 20 + (size_t)below(c, c->segment_bytes / 20);
+        *err = dkv_campaign_perform(c, put, keys[i], &number);
+        if (*err) return false;
+    }
+    if (expire) { /* the node misses this value, and still has the expired one */
+        uint64_t number;
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
+        *err = dkv_campaign_perform(c, put, keys[RENEWED], &number);
+        if (*err) return false;
+    }
+    end_somehow(c, node);
+    return dkv_campaign_advance(c, (int64_t)below(c, 10000) * MS, false, err, out);
+}
+
+static bool delete_most(campaign *c, uint16_t node, unsigned *keys, int *err, dkv_violation *out) {
+    for (unsigned i = FULL_KEYS; i-- > 1;) { /* in random order, so that all segments thin out */
+        unsigned k = (unsigned)below(c, i + 1), key = keys[i];
+        keys[i] = keys[k];
+        keys[k] = key;
+    }
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        if (stays(i)) continue;
+        if (below(c, FULL_KEYS) == 0) end_somehow(c, node);
+        if (!succeeds_soon(c, DKV_OP_DELETE, DKV_LEVEL_QUORUM, keys[i], err, out)) return false;
+    }
+    return true;
+}
+
+bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out) {
+    unsigned keys[FULL_KEYS], next = MANY_KEYS_MAX;
+    uint16_t node = choose_member(c);
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        keys[i] = next_key_of(c, node, next);
+        next = keys[i] + 1;
+    }
+    bool expire = c->uses_ttl && c->forget_ms != DKV_FORGET_NEVER;
+    if (!fill_disk(c, node, keys, expire, err, out)) return false;
+    /* After all clocks were ahead, nodes free expired values only when that time has come. */
+    bool must_delete = !expire || dkv_check_was_misled(c->check);
+    if (must_delete && !delete_most(c, node, keys, err, out)) return false;
+    for (unsigned i = 0; i < RENEWED; i++) {
+        if (!succeeds_soon(c, DKV_OP_PUT, DKV_LEVEL_ALL, keys[i], err, out)) return false;
+    }
+    dkv_world_capacity(c->world, node, 0);
+    c->value_bytes = 0;
+    if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+    uint64_t number; /* the history shows whether the answer is right */
+    dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_ALL};
+    *err = dkv_campaign_perform(c, get, keys[RENEWED], &number);
+    return !*err;
+}
+
+/* ---- a full index ---- */
+
+/* Writes new keys to `node` until one is refused. */
+static bool fill_index(campaign *c, uint16_t node, int *err, dkv_violation *out) {
+    unsigned key = NEW_KEYS;
+    for (unsigned i = 0; i < FULL_KEYS; i++) {
+        uint64_t number;
+        key = next_key_of(c, node, key + 1);
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL};
+        *err = dkv_campaign_perform(c, put, key, &number);
+        if (*err) return false;
+        const dkv_sim_result *result = &dkv_world_op(c->world, number)->result;
+        if (result->err != DKV_ERR_NO_MEMORY) continue;
+        if (result->outcome == DKV_OUTCOME_NOT_APPLIED) return true;
+        return dkv_check_fail(out, DKV_RULE_REFUSES_HALFWAY, number, NO_OP, "%s", result->detail);
+    }
+    return dkv_check_fail(out, DKV_RULE_REFUSES_HALFWAY, NO_OP, NO_OP,
+                          "node %u has a full index and takes new keys", node);
+}
+
+bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out) {
+    uint16_t node = choose_member(c);
+    unsigned known = next_key_of(c, node, NEW_KEYS);
+    if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
+    dkv_world_limit_index(c->world, node, 1);
+    if (!fill_index(c, node, err, out)) return false;
+    if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
+    if (!dkv_campaign_must_succeed(c, DKV_OP_DELETE, DKV_LEVEL_ALL, known, err, out)) return false;
+    if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
+    dkv_world_limit_index(c->world, node, 0);
+    return dkv_campaign_advance(c, QUIET_NS, false, err, out);
+}
