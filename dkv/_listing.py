@@ -61,7 +61,7 @@ class Form(Enum):
     """Pairs of key and type."""
 
     RECORDS = auto()
-    """Tuples of key, value, version, end and type; see dkv._exports.Record."""
+    """Tuples of key, value, version, end and type; see dkv._transfer._exports.Record."""
 
     STRING_KEYS = auto()
     PAIRS = auto()

@@ -12,7 +12,7 @@ import click
 from dkv import errors
 from dkv._calls import level_number, no_such_key
 from dkv._commands import connected, connection_options, database_option
-from dkv._exports import Record, value_fields
+from dkv._transfer._exports import Record, value_fields
 from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
 from dkv.cli.ls import for_terminal
 from dkv.version import Version

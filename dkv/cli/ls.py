@@ -9,8 +9,8 @@ import click
 
 from dkv._commands import connected, connection_options, database_option
 from dkv._encoding import NAMES
-from dkv._exports import text_fields
 from dkv._listing import Form
+from dkv._transfer._exports import text_fields
 
 _ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\\": r"\\", "'": r"\'"}
 

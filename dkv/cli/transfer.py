@@ -18,12 +18,13 @@ from typing import BinaryIO
 import click
 
 import dkv
-from dkv import _exports, _from_redis, _imports, _storing, _tables, errors
+from dkv import errors
 from dkv._addresses import DATABASES, database_of
 from dkv._commands import connected, connection_options, database_option
-from dkv._exports import Record
 from dkv._listing import START, Form
-from dkv._rows import NEW, Reading, now_ms, shown
+from dkv._transfer import _exports, _from_redis, _imports, _storing, _tables
+from dkv._transfer._exports import Record
+from dkv._transfer._rows import NEW, Reading, now_ms, shown
 from dkv.cli.common import EXIT_OTHER, LEVELS, Level, counted, interrupt_on_signals, progress
 from dkv.ring import CIRCLE
 

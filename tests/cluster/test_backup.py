@@ -14,10 +14,11 @@ import pytest
 from click.testing import CliRunner
 
 import dkv
-from dkv import _encoding, _exports, _imports, _storing, _tables, cli
+from dkv import _encoding, cli
 from dkv._encoding import Type
-from dkv._exports import Record
-from dkv._rows import NEW, Reading
+from dkv._transfer import _exports, _imports, _storing, _tables
+from dkv._transfer._exports import Record
+from dkv._transfer._rows import NEW, Reading
 from dkv.cli.transfer import BATCH_RECORDS, _output
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {

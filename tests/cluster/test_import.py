@@ -15,9 +15,10 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from processes import run_dkv
 
-from dkv import _imports, _tables, cli
-from dkv._exports import DamagedError, Record
-from dkv._rows import LINE_MAX, NEW, Reading
+from dkv import cli
+from dkv._transfer import _imports, _tables
+from dkv._transfer._exports import DamagedError, Record
+from dkv._transfer._rows import LINE_MAX, NEW, Reading
 
 TABLE = 'id,name,city\nu1,Zoë,"Köln, DE"\n007,Bob,\n'
 ROWS = {

@@ -9,8 +9,9 @@ import redis
 from click.testing import CliRunner
 from processes import free_ports
 
-from dkv import _from_redis, cli
-from dkv._rows import Reading
+from dkv import cli
+from dkv._transfer import _from_redis
+from dkv._transfer._rows import Reading
 
 PASSWORD = "open-sesame"
 

@@ -11,8 +11,8 @@ from typing import Any
 from dkv import _encoding
 from dkv._addresses import DATABASES
 from dkv._encoding import VALUE_MAX as VALUE_MAX
-from dkv._exports import Record
 from dkv._timeout import TTL_MAX_S
+from dkv._transfer._exports import Record
 from dkv.version import Version
 
 KEY_MAX = 1024

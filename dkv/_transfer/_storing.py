@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from dkv import _encoding
 from dkv._calls import Level, level_number
 from dkv._encoding import Type
-from dkv._exports import Record
 from dkv._requests import NO_WATCH, checked
-from dkv._rows import NEW
+from dkv._transfer._exports import Record
+from dkv._transfer._rows import NEW
 from dkv.errors import Error
 
 if TYPE_CHECKING:

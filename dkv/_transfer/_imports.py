@@ -9,9 +9,9 @@ import zlib
 from collections.abc import Iterator
 from typing import Any, BinaryIO, cast
 
-from dkv import _exports, _json_lines, _tables
-from dkv._exports import DamagedError, Record
-from dkv._rows import LINE_MAX, Reading
+from dkv._transfer import _exports, _json_lines, _tables
+from dkv._transfer._exports import DamagedError, Record
+from dkv._transfer._rows import LINE_MAX, Reading
 
 HEAD_LINES = 100
 HEAD_CHARACTERS = 1 << 20

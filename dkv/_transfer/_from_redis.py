@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 from dkv import errors
 from dkv._addresses import DATABASES
 from dkv._encoding import NAMES, Type, encode
-from dkv._exports import Record
-from dkv._rows import EXPIRES_MAX_MS, KEY_MAX, NEW, VALUE_MAX, Reading, now_ms, shown
+from dkv._transfer._exports import Record
+from dkv._transfer._rows import EXPIRES_MAX_MS, KEY_MAX, NEW, VALUE_MAX, Reading, now_ms, shown
 
 SCAN_KEYS = 1000
 FETCH_BYTES = 8 << 20

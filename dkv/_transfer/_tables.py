@@ -6,7 +6,7 @@ text: the reader guesses no numbers and no dates.
 `write` makes the columns key, value, expires_ms, escaped, type and database. If "escaped" says
 "percent", the key and the value of that row are percent-encoded, as in a URL. This carries bytes
 that are no text, and keeps a spreadsheet from running a cell as a formula. The value of a
-collection is JSON, like "items" in dkv/_exports.py. Other tables may have columns "type" and
+collection is JSON, like "items" in _exports.py. Other tables may have columns "type" and
 "database", so these count only next to "escaped".
 """
 
@@ -20,9 +20,19 @@ from collections.abc import Iterable, Iterator
 from urllib.parse import unquote_to_bytes
 
 from dkv._encoding import NAMES
-from dkv._exports import DamagedError, Record, Write, items_of
-from dkv._json_lines import collection_in
-from dkv._rows import LINE_MAX, NEW, LineError, Reading, database_of, end_of, record, shown, type_of
+from dkv._transfer._exports import DamagedError, Record, Write, items_of
+from dkv._transfer._json_lines import collection_in
+from dkv._transfer._rows import (
+    LINE_MAX,
+    NEW,
+    LineError,
+    Reading,
+    database_of,
+    end_of,
+    record,
+    shown,
+    type_of,
+)
 
 SEPARATORS = ",;\t|"
 PERCENT = "percent"

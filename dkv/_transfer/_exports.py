@@ -16,7 +16,7 @@ Keys that expire have "expires_ms", too, and those outside database 0 have "data
 has "type" and "items" instead of "value". Bytes that are not UTF-8 are in "key_base64",
 "value_base64" and "items_base64". Earlier releases would ignore "database", so the line
 {"format": 3} stops them before the first record that needs format 3. The last line has the number
-of records and the CRC-32 of their lines: {"records": 2, "crc32": 305419896}. dkv/_json_lines.py
+of records and the CRC-32 of their lines: {"records": 2, "crc32": 305419896}. _json_lines.py
 reads this form.
 
 The readers refuse all that they do not know, because it may change what a record means. So a later

@@ -1,4 +1,4 @@
-"""Reads JSON lines: the readable form of an export (dkv/_exports.py), and files that people write.
+"""Reads JSON lines: the readable form of an export (_exports.py), and files that people write.
 
 A line with a "version" comes from an export. Such a file must have its last line, and no unknown
 field. Its checksum may be that of the lines as they are, or as `dkv export` would write them, so
@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Any, NoReturn
 
-from dkv._exports import FORMAT, DamagedError, Record, later_format, readable_line
-from dkv._rows import (
+from dkv._transfer._exports import FORMAT, DamagedError, Record, later_format, readable_line
+from dkv._transfer._rows import (
     NEW,
     LineError,
     Reading,
