@@ -80,6 +80,7 @@ typedef struct dkv_client_op {
         dkv_seen seen; /* WAIT, like the next one; see model/wait.h */
     };
     bool has_changed;
+    uint8_t reason;                 /* see dkv_reply */
     bool is_repeated, is_too_large; /* TRANSACTION, see model/transaction.h */
     uint8_t *value; /* GET; or the answers to commands. malloc'd, the caller frees it; may be NULL
                        when value_len is 0 */
@@ -192,6 +193,7 @@ typedef struct dkv_member_call {
                           PRECONDITION (closed), CANCELLED (interrupted), NO_MEMORY */
     dkv_buf reply;     /* the serialised reply; owned by the caller, who initialises it with {0} */
     char why[DKV_DETAIL_MAX];
+    dkv_reason reason; /* of `err` */
 } dkv_member_call;
 
 /* Calls `method` ("/dkv.v1.Admin/Status") on `n` members at the same time. Returns when each call

@@ -75,6 +75,7 @@ static void begin_reasons(flight *f) {
 static void forget_failures(flight *f) {
     f->err = DKV_OK;
     f->refused = false;
+    f->op->reason = DKV_REASON_NONE;
     f->op->n_missing = 0;
     begin_reasons(f);
 }
@@ -154,6 +155,7 @@ static void describe_failure(flight *f, dkv_outcome outcome) {
 
 static void fail_with(dkv_client *client, flight *f, int err, dkv_outcome outcome) {
     if (!f->refused) {
+        if (err != f->err || outcome == DKV_OUTCOME_UNKNOWN) f->op->reason = DKV_REASON_NONE;
         f->op->err = err;
         f->op->outcome = outcome;
         describe_failure(f, outcome);
@@ -227,6 +229,7 @@ static void note_failure(flight *f, const target *t, int err, const char *why, b
 /* Ends a read with NOT_FOUND: no reachable replica has the key. */
 static void end_absent(dkv_client *client, flight *f) {
     f->op->err = DKV_ERR_NOT_FOUND;
+    f->op->reason = DKV_REASON_NONE;
     snprintf(f->op->detail, sizeof f->op->detail, "%s", dkv_err_sentence(DKV_ERR_NOT_FOUND));
     finish(client, f);
 }
@@ -424,6 +427,7 @@ static void copy_detail(dkv_slice from, dkv_client_op *op) {
 /* Copies the answer, except its value. */
 static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     op->err = reply->err;
+    op->reason = reply->reason;
     op->outcome = reply->outcome;
     op->version = reply->version;
     op->has_newer = reply->has_newer;
@@ -439,9 +443,8 @@ static void copy_reply(const dkv_reply *reply, dkv_client_op *op) {
     copy_names(&reply->holding, &op->n_holding, op->holding);
     copy_names(&reply->missing, &op->n_missing, op->missing);
     copy_detail(reply->detail, op);
-    /* The words of release 0.1.0 for a request that it does not know. */
-    if (reply->err == DKV_ERR_INVALID &&
-        !strcmp(op->detail, "the operation number is 0; at most 4")) {
+    /* Release 0.1.0 calls a request invalid if it does not know it. */
+    if (reply->err == DKV_ERR_INVALID && reply->reason == DKV_REASON_FEATURE_LEVEL) {
         op->err = DKV_ERR_PRECONDITION; /* as from a later release at feature level 1 */
         copy_detail(
             dkv_slice_of("the node is too old for commands, watches and databases other than 0: "
@@ -519,6 +522,7 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
         f->refused = true;
     } else {
         note_failure(f, t, reply->err, why, true);
+        if (!f->refused && f->err == reply->err && reply->reason) f->op->reason = reply->reason;
     }
     go_on(client, f);
 }
@@ -691,6 +695,7 @@ void dkv_client_flight_due(dkv_client *client, flight *f) {
 static void reset(dkv_client_op *op, flight *f) {
     op->done = false;
     op->err = DKV_OK;
+    op->reason = DKV_REASON_NONE;
     op->outcome = DKV_OUTCOME_NONE;
     op->version = (dkv_version){0};
     op->has_newer = op->is_repeated = op->is_too_large = false;

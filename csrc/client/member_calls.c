@@ -17,6 +17,7 @@ typedef struct ask {
     waiter *waiter; /* NULL: no thread waits any more */
     bool done;
     int err;
+    dkv_reason reason;
     char detail[DKV_DETAIL_MAX];
     dkv_buf reply;
 } ask;
@@ -34,6 +35,7 @@ static void on_answer(void *user, int err, const char *detail, dkv_slice bytes) 
     }
     a->done = true;
     a->err = err ? err : dkv_buf_append(&a->reply, bytes);
+    if (err) a->reason = dkv_wire_get_reason(err, detail, bytes);
     snprintf(a->detail, sizeof a->detail, "%s", *detail ? detail : dkv_err_sentence(a->err));
     dkv_client_waiter_tick(a->client, a->waiter);
 }
@@ -84,6 +86,7 @@ static int ask_member(dkv_client *client, const char *method, uint32_t timeout_m
 static void take_answer(dkv_member_call *q, ask *a, int waited) {
     q->err = a->done ? a->err : waited ? waited : DKV_ERR_DEADLINE;
     if (!q->err) q->err = dkv_buf_append(&q->reply, dkv_buf_slice(&a->reply));
+    q->reason = a->reason;
     const char *why = a->done ? a->detail : dkv_err_sentence(q->err);
     q->err = dkv_client_member_err(q->err, &why);
     if (q->err) snprintf(q->why, DKV_DETAIL_MAX, "%s", why);

@@ -8,6 +8,7 @@
 
 #include "base/hash.h"
 #include "model/op.h"
+#include "model/reason.h"
 #include "model/record.h"
 #include "model/wait.h"
 #include "ring/cluster_map.h"
@@ -173,6 +174,7 @@ typedef struct dkv_reply {
         dkv_slice answers; /* COMMAND, QUERY with err 0: one for each command that has run */
     };
     uint8_t type;        /* GET with err 0, and any WRONGTYPE: the dkv_type of the value */
+    uint8_t reason;      /* a dkv_reason, if err is not 0 */
     bool has_answers;    /* err is 0, and `answers` is a valid list */
     bool is_spelled_out; /* as in the request; set by the host */
     bool is_repeated;    /* TRANSACTION, see model/transaction.h, like the next one */

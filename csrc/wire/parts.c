@@ -420,6 +420,7 @@ static void fill_error(const dkv_reply *from, dkv_wire_reply *to) {
     to->error.holding = to->holding;
     to->error.n_missing = fill_names(&from->missing, to->missing, to->missing_text);
     to->error.missing = to->missing;
+    to->error.reason = (Dkv__V1__Reason)from->reason;
     to->error.stale = from->stale;
     to->error.restarting = from->restarting;
     to->error.too_large = from->is_too_large;
@@ -522,6 +523,7 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     if (out->type) out->err = DKV_ERR_WRONGTYPE;
     out->outcome = (dkv_outcome)from->outcome;
     out->version = dkv_wire_read_version(from->version);
+    out->reason = dkv_wire_read_reason((uint32_t)from->reason, out->err, from->message);
     out->stale = from->stale != 0;
     out->restarting = from->restarting != 0;
     out->is_too_large = from->too_large != 0;

@@ -100,4 +100,7 @@ void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire
 /* PROTOCOL if the reply has no body or one of its fields is outside its limits. */
 int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out);
 
+/* `number` is Error.reason. One that this build does not know is no reason. */
+dkv_reason dkv_wire_read_reason(uint32_t number, int err, const char *detail);
+
 #endif

@@ -100,6 +100,9 @@ static inline const char *dkv_wire_list_method(uint8_t database) {
 /* The dkv.v1.Error in the trailer "dkv-error-bin". */
 int dkv_wire_put_error(dkv_buf *out, const dkv_reply *reply);
 
+/* The reason of a call that has failed. `trailer` is that Error, or empty. */
+dkv_reason dkv_wire_get_reason(int err, const char *detail, dkv_slice trailer);
+
 /* A ListKeysReply. */
 int dkv_wire_put_page(dkv_buf *out, const dkv_page *page);
 

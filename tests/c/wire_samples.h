@@ -122,6 +122,7 @@ static inline dkv_reply any_reply(dkv_op op) {
         if (op != DKV_OP_GET) reply.outcome = (dkv_outcome)(2 + below(2));
         if (op != DKV_OP_GET) reply.stale = below(2) == 1;
         reply.restarting = below(2) == 1;
+        reply.reason = (uint8_t)below(DKV_REASON_LAST + 1);
         if (below(8) == 0) reply.type = (uint8_t)(1 + below(DKV_TYPE_LAST));
         if (reply.type) reply.err = DKV_ERR_WRONGTYPE;
     } else if (op == DKV_OP_COMMAND) {
@@ -422,7 +423,7 @@ static inline bool same_reply(const dkv_reply *a, const dkv_reply *b) {
     return a->err == b->err && a->outcome == b->outcome && same_version(a->version, b->version) &&
            dkv_slice_eq(a->value, b->value) && same_names(&a->holding, &b->holding) &&
            same_names(&a->missing, &b->missing) && dkv_slice_eq(a->detail, b->detail) &&
-           a->stale == b->stale && a->restarting == b->restarting &&
+           a->reason == b->reason && a->stale == b->stale && a->restarting == b->restarting &&
            same_version(a->lent, b->lent) && a->was_present == b->was_present &&
            a->number == b->number && a->expires_ms == b->expires_ms && a->ttl_ms == b->ttl_ms &&
            a->type == b->type && a->has_answers == b->has_answers &&

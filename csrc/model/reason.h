@@ -1,0 +1,34 @@
+/* Why a request has failed, where its error code does not tell a program what to do. The numbers
+ * and the names are those of Reason in proto/dkv.proto. */
+#ifndef DKV_MODEL_REASON_H
+#define DKV_MODEL_REASON_H
+
+#include <stddef.h>
+
+typedef enum dkv_reason {
+    DKV_REASON_NONE = 0,
+    DKV_REASON_NEEDS_TRANSACTION = 1, /* INVALID: a command for one key touches another one */
+    DKV_REASON_TOO_MUCH_WORK = 2,     /* INVALID: the commands for one key take too long */
+    DKV_REASON_FEATURE_LEVEL = 3,     /* PRECONDITION; UNAVAILABLE while a new cluster meets */
+} dkv_reason;
+
+#define DKV_REASON_LAST DKV_REASON_FEATURE_LEVEL
+
+/* NULL for DKV_REASON_NONE. */
+static inline const char *dkv_reason_name(dkv_reason reason) {
+    static const char *const names[DKV_REASON_LAST + 1] = {NULL, "NEEDS_TRANSACTION",
+                                                           "TOO_MUCH_WORK", "FEATURE_LEVEL"};
+    return names[reason];
+}
+
+/* Release 0.2.0 has no reasons, and its nodes and clients look for these words in the detail. So
+ * the words never change. Today only wire/reason.c reads them. */
+#define DKV_NEEDS_TRANSACTION \
+    "a command touches a second key, which needs a transaction; nothing was changed"
+#define DKV_TOO_MUCH_WORK                                                                  \
+    "the commands would keep the node busy for too long; nothing was changed; send fewer " \
+    "at once, or use a pipeline without MULTI"
+#define DKV_NEEDS_LEVEL "this request needs feature level " /* the beginning of the detail */
+#define DKV_DATABASES_NEED_LEVEL "databases other than 0 need feature level " /* of a listing's */
+
+#endif
