@@ -48,7 +48,7 @@ const dkv_metric dkv_metrics[] = {
     {"redis_batches", DKV_METRIC_COUNTER, "transactions",
      "MULTIs of Redis clients that were not atomic", OF(redis_batches)},
     {"blocked_clients", DKV_METRIC_GAUGE, "connections",
-     "Redis clients that wait in a blocking pop", OF(pops.n_sleepers)},
+     "Redis clients that wait in a blocking pop", OF(sleepers.n)},
     {"channel_subscriptions", DKV_METRIC_GAUGE, "subscriptions",
      "channels and patterns of its Redis clients", OF(channels.n_subscriptions)},
     {"published", DKV_METRIC_COUNTER, "messages", "messages that its clients have published",
@@ -176,7 +176,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
         .redis_batches = host->plain_batches,
     };
     if (host->redis) out->channels = host->redis->channels;
-    if (host->redis) out->pops = host->redis->pops;
+    if (host->redis) out->sleepers = host->redis->sleepers;
     dkv_node_status_get(host->node, &out->node);
     out->round_age_ms = age_ms(host, out->node.heal.round_ns);
     DKV_EACH_MEMBER(i, map) out->unreachable += dkv_node_reach(host->node, i) == DKV_REACH_DOWN;

@@ -26,7 +26,7 @@ typedef struct dkv_metric_facts {
     uint32_t unreachable;
     uint32_t redis_clients;
     dkv_redis_channels channels;
-    dkv_redis_pops pops;
+    dkv_redis_sleepers sleepers;
 } dkv_metric_facts;
 
 typedef struct dkv_metric {

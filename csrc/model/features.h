@@ -21,7 +21,8 @@
  * A new message, record type or field that changes the meaning of data belongs to a level. A node
  * produces it only if dkv_node_feature_level allows that, when all stores have promised the
  * level. A replica takes every record that its build knows, because the level of a new cluster can
- * fall (rule 5 in node/features.c). A new kind of request sets dkv_request.feature_level. */
+ * fall (rule 5 in node/features.c). A new kind of request sets dkv_request.feature_level. A
+ * command or a type has its level in its row (value/table.c, value/types.c). */
 #ifndef DKV_MODEL_FEATURES_H
 #define DKV_MODEL_FEATURES_H
 

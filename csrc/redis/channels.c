@@ -18,13 +18,10 @@ static const struct {
     [DKV_CHANNEL_SHARDED] = {"ssubscribe", "sunsubscribe", "smessage"},
 };
 
-static dkv_channel_kind kind_of(dkv_args args) {
-    dkv_channel_kind kind = DKV_CHANNEL;
-    while (!dkv_redis_has(args, 0, words[kind].subscribe) &&
-           !dkv_redis_has(args, 0, words[kind].unsubscribe)) {
-        kind++;
-    }
-    return kind;
+/* Of the command that begins. */
+static dkv_channel_kind kind_of(const session *s) {
+    if (s->own->flags & DKV_REDIS_IS_SHARDED) return DKV_CHANNEL_SHARDED;
+    return s->own->flags & DKV_REDIS_HAS_PATTERNS ? DKV_CHANNEL_PATTERN : DKV_CHANNEL;
 }
 
 static dkv_rosters *table_of(const session *s, dkv_channel_kind kind) {
@@ -158,7 +155,7 @@ static bool refuse_in_queue(session *s) {
 }
 
 bool dkv_redis_subscribe(session *s, dkv_args args) {
-    dkv_channel_kind kind = kind_of(args);
+    dkv_channel_kind kind = kind_of(s);
     dkv_buf *refusal = &s->subscriber.refusal;
     if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
     if (refuse_in_queue(s)) return true;
@@ -177,7 +174,7 @@ bool dkv_redis_subscribe(session *s, dkv_args args) {
 }
 
 bool dkv_redis_unsubscribe(session *s, dkv_args args) {
-    dkv_channel_kind kind = kind_of(args);
+    dkv_channel_kind kind = kind_of(s);
     if (refuse_in_queue(s)) return true;
     dkv_redis_begin(s);
     if (args.n == 1 && !s->subscriber.entries[kind].len) {
@@ -198,7 +195,7 @@ bool dkv_redis_unsubscribe(session *s, dkv_args args) {
  * get its publications in order. */
 bool dkv_redis_publish(session *s, dkv_args args) {
     dkv_publication publication = {args.at[1], args.at[2], s->database,
-                                   dkv_redis_has(args, 0, "SPUBLISH")};
+                                   kind_of(s) == DKV_CHANNEL_SHARDED};
     if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
     if (publication.channel.len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
     if (dkv_redis_has_due(s)) return false;

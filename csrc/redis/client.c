@@ -184,7 +184,7 @@ static const char *user_of(const session *s) {
 }
 
 static const char *flag_of(const session *s) {
-    return s->queue.is_open ? "x" : s->pop ? "b" : s->subscriber.bytes ? "P" : "N";
+    return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : "N";
 }
 
 #define WHOLE(buf) (int)(buf).len, (buf).len ? (const char *)(buf).data : ""

@@ -22,62 +22,73 @@ enum {
     FASTER = DKV_REDIS_IS_FASTER,
     SCRIPT = DKV_REDIS_NAMES_SCRIPT,
     SUBSCRIBERS = DKV_REDIS_IS_FOR_SUBSCRIBERS,
+    HAS_SUBCOMMANDS = DKV_REDIS_HAS_SUBCOMMANDS,
+    SHARDED = DKV_REDIS_IS_SHARDED,
+    PATTERNS = DKV_REDIS_HAS_PATTERNS,
+    SELECTS = DKV_REDIS_SELECTS,
+    OPENS_QUEUE = DKV_REDIS_OPENS_QUEUE,
+    ENDS_QUEUE = DKV_REDIS_ENDS_QUEUE,
+    WATCHES = DKV_REDIS_WATCHES,
 };
 
+#define RIGHT(right, scope) DKV_REDIS_##right, DKV_REDIS_FOR_##scope
+#define NO_RIGHT 0, 0
+
 /* Those with a key_step also have a row in value/table.c, which serves if they name only one key,
- * and in transactions. */
+ * and in transactions. Their rights are there, like those of a SCRIPT. MULTI never queues an
+ * IMMEDIATE command, so its function alone checks its rights. */
 static const dkv_redis_own owns[] = {
-    {"auth", dkv_redis_auth, -2, 0, STRANGERS | BARRIER},
-    {"client", dkv_redis_client, -2, 0, 0},
-    {"cluster", dkv_redis_cluster, -2, 0, 0},
-    {"command", command, -1, 0, 0},
-    {"config", dkv_redis_config, -2, 0, 0},
-    {"dbsize", dkv_redis_dbsize, 1, 0, BARRIER},
-    {"del", dkv_redis_del, -2, 1, WRITE | BARRIER},
-    {"discard", dkv_redis_discard, 1, 0, IMMEDIATE},
-    {"echo", dkv_redis_echo, 2, 0, 0},
-    {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER},
-    {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER},
-    {"exec", dkv_redis_execute, 1, 0, IMMEDIATE},
-    {"exists", dkv_redis_exists, -2, 1, BARRIER},
-    {"flushall", dkv_redis_flush_all, -1, 0, WRITE | BARRIER},
-    {"flushdb", dkv_redis_flush, -1, 0, WRITE | BARRIER},
-    {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER},
-    {"info", dkv_redis_info, -1, 0, 0},
-    {"keys", dkv_redis_keys, 2, 0, BARRIER},
-    {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER},
-    {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER},
-    {"multi", dkv_redis_multi, 1, 0, IMMEDIATE},
-    {"ping", dkv_redis_ping, -1, 0, SUBSCRIBERS},
-    {"psubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS},
-    {"publish", dkv_redis_publish, 3, 0, 0},
-    {"pubsub", dkv_redis_pubsub, -2, 0, 0},
-    {"punsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS},
-    {"quit", dkv_redis_quit, -1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS},
-    {"readonly", accept, 1, 0, 0},
-    {"readwrite", accept, 1, 0, 0},
-    {"reset", dkv_redis_reset, 1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS},
-    {"scan", dkv_redis_scan, -2, 0, BARRIER},
-    {"script", dkv_redis_script, -2, 0, BARRIER},
-    {"select", dkv_redis_select, 2, 0, BARRIER},
-    {"spublish", dkv_redis_publish, 3, 0, 0},
-    {"ssubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS},
-    {"subscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS},
-    {"sunsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS},
-    {"time", dkv_redis_time, 1, 0, 0},
-    {"touch", dkv_redis_exists, -2, 1, BARRIER},
-    {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER},
-    {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS},
-    {"unwatch", dkv_redis_unwatch, 1, 0, 0},
-    {"wait", dkv_redis_wait_for, 3, 0, 0},
-    {"watch", dkv_redis_watch_key, -2, 1, IMMEDIATE},
+    {"auth", dkv_redis_auth, -2, 0, STRANGERS | BARRIER, NO_RIGHT},
+    {"client", dkv_redis_client, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"cluster", dkv_redis_cluster, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"command", command, -1, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"config", dkv_redis_config, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"dbsize", dkv_redis_dbsize, 1, 0, BARRIER, RIGHT(LISTS, COUNT)},
+    {"del", dkv_redis_del, -2, 1, WRITE | BARRIER, NO_RIGHT},
+    {"discard", dkv_redis_discard, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
+    {"echo", dkv_redis_echo, 2, 0, 0, NO_RIGHT},
+    {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER, NO_RIGHT},
+    {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER, NO_RIGHT},
+    {"exec", dkv_redis_execute, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
+    {"exists", dkv_redis_exists, -2, 1, BARRIER, NO_RIGHT},
+    {"flushall", dkv_redis_flush_all, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
+    {"flushdb", dkv_redis_flush, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
+    {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER, NO_RIGHT},
+    {"info", dkv_redis_info, -1, 0, 0, NO_RIGHT},
+    {"keys", dkv_redis_keys, 2, 0, BARRIER, RIGHT(LISTS, PATTERN)},
+    {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER, NO_RIGHT},
+    {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER, NO_RIGHT},
+    {"multi", dkv_redis_multi, 1, 0, IMMEDIATE | OPENS_QUEUE, NO_RIGHT},
+    {"ping", dkv_redis_ping, -1, 0, SUBSCRIBERS, NO_RIGHT},
+    {"psubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS, NO_RIGHT},
+    {"publish", dkv_redis_publish, 3, 0, 0, RIGHT(PUBLISHES, NAME)},
+    {"pubsub", dkv_redis_pubsub, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"punsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS, NO_RIGHT},
+    {"quit", dkv_redis_quit, -1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS, NO_RIGHT},
+    {"readonly", accept, 1, 0, 0, NO_RIGHT},
+    {"readwrite", accept, 1, 0, 0, NO_RIGHT},
+    {"reset", dkv_redis_reset, 1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS, NO_RIGHT},
+    {"scan", dkv_redis_scan, -2, 0, BARRIER, RIGHT(LISTS, MATCH)},
+    {"script", dkv_redis_script, -2, 0, BARRIER | HAS_SUBCOMMANDS, RIGHT(RUNS_SCRIPTS, ALL)},
+    {"select", dkv_redis_select, 2, 0, BARRIER | SELECTS, NO_RIGHT},
+    {"spublish", dkv_redis_publish, 3, 0, SHARDED, RIGHT(PUBLISHES, NAME)},
+    {"ssubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | SHARDED, NO_RIGHT},
+    {"subscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
+    {"sunsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | SHARDED, NO_RIGHT},
+    {"time", dkv_redis_time, 1, 0, 0, NO_RIGHT},
+    {"touch", dkv_redis_exists, -2, 1, BARRIER, NO_RIGHT},
+    {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER, NO_RIGHT},
+    {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
+    {"unwatch", dkv_redis_unwatch, 1, 0, 0, NO_RIGHT},
+    {"wait", dkv_redis_wait_for, 3, 0, 0, NO_RIGHT},
+    {"watch", dkv_redis_watch_key, -2, 1, IMMEDIATE | WATCHES, NO_RIGHT},
 };
 
 #define N_OWNS (sizeof owns / sizeof *owns)
 
 /* ---- finding ---- */
 
-static const dkv_redis_own *find_own(dkv_slice name) {
+const dkv_redis_own *dkv_redis_find_own(dkv_slice name) {
     for (size_t i = 0; name.len && i < N_OWNS; i++) {
         bool may_be = (name.data[0] | 32) == owns[i].name[0];
         if (may_be && dkv_slice_is_word(name, owns[i].name)) return &owns[i];
@@ -113,12 +124,12 @@ static void find_keys(session *s, dkv_redis_command *found) {
 
 dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
     dkv_redis_command found = {
-        .args = args, .own = find_own(args.at[0]), .row = dkv_command_find(args.at[0])};
+        .args = args, .own = dkv_redis_find_own(args.at[0]), .row = dkv_command_find(args.at[0])};
     if (!found.own && !found.row) return found;
     int arity = found.own ? found.own->arity : found.row->arity;
     found.fits = arity < 0 ? args.n >= (size_t)-arity : args.n == (size_t)arity;
     if (!found.fits) return found;
-    if (found.own && found.own->flags & SCRIPT) {
+    if (dkv_redis_is(&found, SCRIPT)) {
         found.source = dkv_redis_script_find(s->redis, args.at[1]);
         if (!found.source.data) return found;
         found.row = row_of_script(found.own);
@@ -130,10 +141,11 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
 
 /* ---- beginning ---- */
 
-static bool refuse_subscriber(session *s, const char *name, dkv_args args) {
-    char word[24], more[24] = "";
-    snprintf(word, sizeof word, " %s ", name);
-    if (args.n > 1 && strstr(" client cluster command config memory object pubsub script ", word))
+static bool refuse_subscriber(session *s, const char *name, const dkv_redis_command *found) {
+    char more[24] = "";
+    dkv_args args = found->args;
+    if (args.n > 1 &&
+        (found->row ? found->row->has_subcommands : dkv_redis_is(found, HAS_SUBCOMMANDS)))
         snprintf(more, sizeof more, "|%.*s", DKV_REDIS_QUOTED(args.at[1]));
     for (char *at = more; *at; at++) *at = (char)tolower((unsigned char)*at);
     return dkv_redis_fail(
@@ -144,23 +156,23 @@ static bool refuse_subscriber(session *s, const char *name, dkv_args args) {
 }
 
 bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
-    bool is_for_strangers = found->own && found->own->flags & STRANGERS;
-    if (s->is_stranger && !is_for_strangers) return dkv_redis_refuse_stranger(s);
+    if (s->is_stranger && !dkv_redis_is(found, STRANGERS)) return dkv_redis_refuse_stranger(s);
     if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
     const char *name = found->own ? found->own->name : found->row->name;
     if (!found->fits) return dkv_redis_fail_arity(s, name);
-    return dkv_redis_only_listens(s) && !(found->own && found->own->flags & SUBSCRIBERS) &&
-           refuse_subscriber(s, name, found->args);
+    return dkv_redis_only_listens(s) && !dkv_redis_is(found, SUBSCRIBERS) &&
+           refuse_subscriber(s, name, found);
 }
 
-/* KEYS and SCAN. */
-static bool may_list(session *s, dkv_args args, char *why) {
-    dkv_slice pattern = dkv_redis_has(args, 0, "KEYS") ? args.at[1] : dkv_slice_of("*");
-    for (size_t i = 2; i + 1 < args.n; i += 2) {
+/* The beginning of all keys or channels that the command concerns. */
+static dkv_slice start_of(dkv_redis_scope scope, dkv_args args) {
+    if (scope == DKV_REDIS_FOR_NAME) return args.at[1];
+    dkv_slice pattern = scope == DKV_REDIS_FOR_PATTERN ? args.at[1] : dkv_slice_of("*");
+    for (size_t i = 2; scope == DKV_REDIS_FOR_MATCH && i + 1 < args.n; i += 2) {
         if (dkv_redis_has(args, i, "MATCH")) pattern = args.at[i + 1];
     }
     pattern.len = dkv_glob_prefix(pattern);
-    return dkv_redis_may(s, DKV_REDIS_LISTS, pattern, why);
+    return pattern;
 }
 
 typedef struct permit {
@@ -184,20 +196,9 @@ static bool may_use_keys(session *s, const dkv_command *row, dkv_args args, char
 
 static bool may_run_own(session *s, const dkv_redis_command *found, char *why) {
     const dkv_redis_own *own = found->own;
-    dkv_args args = found->args;
-    dkv_slice all = {0};
-    if (own->begin == dkv_redis_keys || own->begin == dkv_redis_scan) return may_list(s, args, why);
-    if (own->begin == dkv_redis_publish)
-        return dkv_redis_may(s, DKV_REDIS_PUBLISHES, args.at[1], why);
-    if (own->begin == dkv_redis_dbsize) {
-        return dkv_redis_may_count(s, s->database) || dkv_redis_may(s, DKV_REDIS_LISTS, all, why);
-    }
-    if (own->begin == dkv_redis_flush || own->begin == dkv_redis_flush_all) {
-        return dkv_redis_may(s, DKV_REDIS_CLEARS, all, why);
-    }
-    if (own->flags & SCRIPT) return may_use_keys(s, row_of_script(own), args, why);
-    if (own->begin == dkv_redis_script) return dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, all, why);
-    return true;
+    if (own->flags & SCRIPT) return may_use_keys(s, row_of_script(own), found->args, why);
+    if (own->scope == DKV_REDIS_FOR_COUNT && dkv_redis_may_count(s, s->database)) return true;
+    return !own->right || dkv_redis_may(s, own->right, start_of(own->scope, found->args), why);
 }
 
 static bool may_run(session *s, const dkv_redis_command *found, char *why) {
@@ -220,7 +221,7 @@ bool dkv_redis_refuse_forbidden(session *s, const dkv_redis_command *found) {
 
 bool dkv_redis_is_for_batch(const dkv_redis_command *found) {
     dkv_request request;
-    return found->has_one_key && !(found->own && found->own->flags & FASTER) &&
+    return found->has_one_key && !dkv_redis_is(found, FASTER) &&
            !dkv_redis_is_plain(found->args, &request);
 }
 
@@ -234,6 +235,7 @@ bool dkv_redis_perform(session *s, const dkv_redis_command *found) {
         dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
         return true;
     }
+    s->own = found->own;
     if (found->own) return found->own->begin(s, found->args);
     if (!found->has_several_keys && dkv_redis_script_run(s, found)) return true;
     return dkv_redis_transact(s, found);
@@ -262,20 +264,14 @@ static void describe_keys(description *known) {
     if (keys == DKV_KEYS_BUT_LAST) known->last_key = -2;
 }
 
-static bool is_about_channels(const dkv_redis_own *own) {
-    return own->begin == dkv_redis_publish || own->begin == dkv_redis_subscribe ||
-           own->begin == dkv_redis_unsubscribe;
-}
-
 static description describe(dkv_slice name) {
-    const dkv_redis_own *own = find_own(name);
+    const dkv_redis_own *own = dkv_redis_find_own(name);
     const dkv_command *row =
         own && own->flags & SCRIPT ? row_of_script(own) : dkv_command_find(name);
     if (!row && !own) return (description){0};
-    if (!row && is_about_channels(own)) { /* cluster clients take a sharded channel for a key */
-        int sharded = own->name[0] == 's' && strcmp(own->name, "subscribe") != 0;
-        return (description){own->name, own->arity, .first_key = sharded, .key_step = sharded,
-                             .last_key = own->arity < 0 ? -sharded : sharded};
+    if (!row && own->flags & SHARDED) {
+        return (description){own->name, own->arity, .first_key = 1, .key_step = 1,
+                             .last_key = own->arity < 0 ? -1 : 1};
     }
     if (!row) {
         int many = own->key_step != 0;
@@ -312,7 +308,7 @@ static size_t put_all(session *s, void (*put)(session *s, dkv_slice name)) {
     size_t n = 0;
     for (size_t i = 0; i < N_OWNS + dkv_commands_n; i++) {
         dkv_slice name = dkv_slice_of(i < N_OWNS ? owns[i].name : dkv_commands[i - N_OWNS].name);
-        if (i >= N_OWNS && find_own(name)) continue;
+        if (i >= N_OWNS && dkv_redis_find_own(name)) continue;
         if (put) put(s, name);
         n++;
     }
@@ -338,10 +334,10 @@ static int put_key(void *user, const dkv_named_key *key) {
     return 0;
 }
 
-/* WATCH has no row, and keys like DEL. */
+/* Without a row, all arguments are keys. */
 static size_t put_keys(session *to, const dkv_command *row, dkv_args args) {
     key_list list = {.to = to};
-    dkv_command same = row ? *row : *dkv_command_find(dkv_slice_of("del"));
+    dkv_command same = row ? *row : (dkv_command){.key_at = 1, .keys = DKV_KEYS_REST};
     if (same.keys == DKV_KEYS_MOVE) same.keys = DKV_KEYS_ONE;
     dkv_command_keys(&same, 0, args, put_key, &list);
     return list.n;

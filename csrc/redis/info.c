@@ -32,7 +32,7 @@ bool dkv_redis_info(session *s, dkv_args args) {
     }
     if (begin_section(s, &text, args, "Clients")) {
         dkv_redis_print(s, &text, "connected_clients:%u\r\nblocked_clients:%" PRIu64 "\r\n",
-                        s->redis->n_sessions, s->redis->pops.n_sleepers);
+                        s->redis->n_sessions, s->redis->sleepers.n);
     }
     if (begin_section(s, &text, args, "Memory")) {
         dkv_redis_print(s, &text,

@@ -12,6 +12,7 @@
  *   cluster.c    CLUSTER
  *   refused.c    why dkv lacks some commands
  *   channels.c   SUBSCRIBE, PUBLISH and their relatives
+ *   sleepers.c   commands that wait until one of their keys exists
  *   pops.c       BLPOP and its relatives
  *   commands.c   the table of the commands above; all others are in value/table.c
  *   survey.c     decides how the commands after EXEC run
@@ -44,24 +45,43 @@
  * has changed nothing, and is called again. */
 typedef bool dkv_redis_begin_command(dkv_redis_session *s, dkv_args args);
 
+/* What the right of a command without a row in value/table.c applies to. */
+typedef enum dkv_redis_scope {
+    DKV_REDIS_FOR_ALL,     /* all keys of the database */
+    DKV_REDIS_FOR_COUNT,   /* their number */
+    DKV_REDIS_FOR_NAME,    /* the key or the channel in the first argument */
+    DKV_REDIS_FOR_PATTERN, /* those that match the first argument */
+    DKV_REDIS_FOR_MATCH,   /* those that match the option MATCH */
+} dkv_redis_scope;
+
 /* A command that the session performs itself; a row of the table in commands.c. */
 typedef struct dkv_redis_own {
     const char *name;
     dkv_redis_begin_command *begin;
     int8_t arity;     /* see dkv_command */
     uint8_t key_step; /* not 0: from the first argument on, so many belong to each key */
-    uint8_t flags;
+    uint16_t flags;
+    uint8_t right; /* a dkv_redis_right, without which MULTI does not queue the command; or 0 */
+    uint8_t scope; /* a dkv_redis_scope */
 } dkv_redis_own;
 
 enum {
     DKV_REDIS_IS_WRITE = 1,
     DKV_REDIS_IS_IMMEDIATE = 2, /* between MULTI and EXEC, too */
     DKV_REDIS_IS_FOR_STRANGERS = 4,
-    DKV_REDIS_IS_BARRIER = 8, /* after EXEC, no later command may run before it. Unless it
- has a row in value/table.c, or is SELECT, its MULTI is not atomic */
+    /* After EXEC, no later command may run before it. Unless it has a row in value/table.c, or
+     * SELECTS, its MULTI is not atomic. */
+    DKV_REDIS_IS_BARRIER = 8,
     DKV_REDIS_IS_FASTER = 16, /* than its row in value/table.c, if it is alone */
     DKV_REDIS_NAMES_SCRIPT = 32,
+    DKV_REDIS_HAS_SUBCOMMANDS = 64,
     DKV_REDIS_IS_FOR_SUBSCRIBERS = 128, /* also in RESP 2 */
+    DKV_REDIS_IS_SHARDED = 256,         /* its channels are; cluster clients take them for keys */
+    DKV_REDIS_HAS_PATTERNS = 512,       /* in the place of channels */
+    DKV_REDIS_SELECTS = 1024, /* the database in its argument, also within a transaction */
+    DKV_REDIS_OPENS_QUEUE = 2048,
+    DKV_REDIS_ENDS_QUEUE = 4096,
+    DKV_REDIS_WATCHES = 8192,
 };
 
 /* What a node has seen of a script that declares at most one key. */
@@ -83,6 +103,11 @@ typedef struct dkv_redis_command {
     dkv_slice key;
     dkv_slice source; /* EVALSHA: of its script, until the next one is remembered; `row` is EVAL */
 } dkv_redis_command;
+
+/* Whether the session has a row of its own for the command, with one of these flags. */
+static inline bool dkv_redis_is(const dkv_redis_command *command, unsigned flags) {
+    return command->own && command->own->flags & flags;
+}
 
 /* Commands that travel as one request, and then their answers. One slot waits for the
  * reply. After EXEC, later slots may take some of the answers. */
@@ -324,7 +349,8 @@ void dkv_redis_listing_end(dkv_redis_session *s);
 
 /* ---- requests.c ---- */
 
-/* Whether the command is a GET or a SET that needs no majority. If so, sets *request. */
+/* Whether the command is a GET or a SET that needs no majority. If so, sets *request. These are
+ * the most frequent commands, so it reads them without a search in the tables. */
 bool dkv_redis_is_plain(dkv_args args, dkv_request *request);
 
 /* Sends that request. Returns false if it must wait. */
@@ -381,7 +407,10 @@ void dkv_redis_many_end(dkv_redis_session *s);
 /* ---- multi.c ---- */
 
 dkv_redis_begin_command dkv_redis_multi, dkv_redis_execute, dkv_redis_discard, dkv_redis_watch_key,
-    dkv_redis_unwatch, dkv_redis_enqueue;
+    dkv_redis_unwatch;
+
+/* Adds a command to the queue of MULTI, and answers. Returns true. */
+bool dkv_redis_enqueue(dkv_redis_session *s, const dkv_redis_command *command);
 
 #define DKV_REDIS_WATCH_FAILED "WATCH has failed"
 
@@ -420,12 +449,49 @@ void dkv_redis_empty_inbox(dkv_redis_session *s);
 /* Ends all subscriptions. */
 void dkv_redis_channels_end(dkv_redis_session *s);
 
+/* ---- sleepers.c ---- */
+
+/* A blocking command, as far as it concerns waiting; see sleepers.h. */
+typedef struct dkv_redis_sleeper {
+    const dkv_slice *keys; /* borrows */
+    size_t n_keys;
+    dkv_type type; /* that a key must have to wake it */
+    bool sleeps;   /* since dkv_redis_sleep */
+    bool is_time_up;
+    char *error;                /* not NULL: a lookout has failed, and this is the answer */
+    dkv_roster_entry entries[]; /* by key */
+} dkv_redis_sleeper;
+
+/* Makes s->sleeper, which does not sleep yet, and starts its timeout; 0: it has none. `bytes`: the
+ * memory of the command. NO_MEMORY. */
+int dkv_redis_sleeper_begin(dkv_redis_session *s, dkv_type type, const dkv_slice *keys,
+                            size_t n_keys, size_t bytes, uint64_t timeout_ms);
+
+/* Ends s->sleeper, if there is one. The next sleepers of its keys take over. */
+void dkv_redis_sleeper_end(dkv_redis_session *s);
+
+/* Whether other commands sleep on key `i` of a sleeper that does not sleep yet. */
+bool dkv_redis_has_sleepers(const dkv_redis_session *s, size_t i);
+
+/* Joins the rosters of all keys. After BUSY or NO_MEMORY, the caller must end the sleeper. */
+int dkv_redis_sleep(dkv_redis_session *s);
+
+typedef enum dkv_redis_sight {
+    DKV_REDIS_SEES_NOTHING, /* the session is woken when that changes */
+    DKV_REDIS_SEES_KEY,     /* which probably exists */
+    DKV_REDIS_LOOKS_AGAIN,  /* a lookout has got its reply at once */
+} dkv_redis_sight;
+
+/* Does the duties of the first sleeper of a roster. With SEES_KEY, it sets *i to that key. */
+dkv_redis_sight dkv_redis_sleeper_look(dkv_redis_session *s, size_t *i);
+
+/* The command has found key `i` absent after all. */
+void dkv_redis_sleeper_missed(dkv_redis_session *s, size_t i);
+
 /* ---- pops.c ---- */
 
-/* Whether the command is one of these. After EXEC, it does not block all the same. */
-bool dkv_redis_is_blocking(const dkv_redis_command *command);
-
-/* Returns false if the command must wait. */
+/* Begins a command whose row `blocks`. Returns false if it must wait. After EXEC, such a command
+ * goes the way of all others, and does not block. */
 bool dkv_redis_pop_begin(dkv_redis_session *s, const dkv_redis_command *command);
 
 /* Goes on with s->pop, or ends it. Returns false if it must wait. */
@@ -435,6 +501,9 @@ void dkv_redis_pop_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *rep
 void dkv_redis_pop_end(dkv_redis_session *s);
 
 /* ---- commands.c ---- */
+
+/* NULL if the session has no row for this name. */
+const dkv_redis_own *dkv_redis_find_own(dkv_slice name);
 
 dkv_redis_command dkv_redis_find(dkv_redis_session *s, dkv_args args);
 
@@ -455,7 +524,7 @@ bool dkv_redis_perform(dkv_redis_session *s, const dkv_redis_command *command);
 
 /* Whether the command belongs into the request of an atomic MULTI. */
 static inline bool dkv_redis_is_sent(const dkv_redis_command *command) {
-    return command->row || command->own->begin == dkv_redis_select;
+    return command->row || dkv_redis_is(command, DKV_REDIS_SELECTS);
 }
 
 /* Chooses the way for s->exec. For DKV_REDIS_FIRST, `key` is the one key, and borrows from it. */

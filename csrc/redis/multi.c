@@ -38,7 +38,8 @@ bool dkv_redis_multi(session *s, dkv_args args) {
     return dkv_redis_say_ok(s);
 }
 
-bool dkv_redis_enqueue(session *s, dkv_args args) {
+bool dkv_redis_enqueue(session *s, const dkv_redis_command *command) {
+    dkv_args args = command->args;
     size_t len = s->queue.commands.len;
     for (size_t i = 0; i < args.n; i++) len += 4 + args.at[i].len;
     if (len > DKV_RESP_COMMAND_MAX) {
@@ -47,7 +48,7 @@ bool dkv_redis_enqueue(session *s, dkv_args args) {
     }
     dkv_redis_check(s, dkv_commands_add(&s->queue.commands, args));
     s->queue.n++;
-    if (dkv_redis_has(args, 0, "SELECT") && dkv_redis_has_batches(s))
+    if (dkv_redis_is(command, DKV_REDIS_SELECTS) && dkv_redis_has_batches(s))
         dkv_database_read(args.at[1], &s->queue.database);
     dkv_redis_begin(s);
     dkv_redis_status(s, "QUEUED");

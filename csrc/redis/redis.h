@@ -19,6 +19,7 @@
 #include "model/user.h"
 #include "redis/channels.h"
 #include "redis/pops.h"
+#include "redis/sleepers.h"
 #include "value/value.h"
 #include "wire/resp.h"
 
@@ -166,6 +167,7 @@ typedef struct dkv_redis {
     struct dkv_redis_scripts *scripts; /* may be NULL */
     dkv_redis_channels channels;
     dkv_redis_pops pops;
+    dkv_redis_sleepers sleepers;
 } dkv_redis;
 
 /* Why dkv_redis_run has returned. */
@@ -252,7 +254,9 @@ struct dkv_redis_session {
     dkv_redis_subscriber subscriber;
     struct dkv_redis_listing *listing; /* for the script in the first slot, or NULL */
     struct dkv_redis_pop *pop;         /* a blocking pop that runs, or NULL */
-    size_t pop_bytes;                  /* its memory */
+    struct dkv_redis_sleeper *sleeper; /* how a blocking command waits, or NULL */
+    size_t sleeper_bytes;              /* the memory of that command */
+    const struct dkv_redis_own *own;   /* the row of the command whose function is being called */
 
     dkv_redis_watch watch;
     dkv_redis_queue queue;

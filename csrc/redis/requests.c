@@ -13,20 +13,12 @@ typedef dkv_redis_session session;
 
 /* Whether the request has only commands that one replica may answer, as it does a get. Programs
  * written for release 0.1.0 rely on that while two of three replicas are down. */
-static bool is_like_get(session *s, const dkv_request *request) {
-    static const char *const names[] = {"get",  "mget",       "exists",      "touch", "ttl",
-                                        "pttl", "expiretime", "pexpiretime", "type",  "strlen"};
+static bool is_like_get(const dkv_request *request) {
     bool is_like = request->op == DKV_OP_QUERY && request->commands.len && !request->watch.since;
-    dkv_buf room = {0};
     for (dkv_slice left = request->commands; is_like && left.len;) {
-        dkv_args args;
-        dkv_redis_check(s, dkv_commands_next(&left, &room, &args));
-        is_like = false;
-        for (size_t i = 0; !s->is_broken && i < sizeof names / sizeof *names; i++) {
-            is_like |= dkv_slice_is_word(args.at[0], names[i]);
-        }
+        const dkv_command *row = dkv_command_find(dkv_commands_skip(&left));
+        is_like = row && row->trusts_one;
     }
-    dkv_buf_free(&room);
     return is_like;
 }
 
@@ -34,7 +26,7 @@ bool dkv_redis_submit(session *s, uint64_t id, dkv_request *request) {
     /* What a client reads after WATCH must not be older than the state that EXEC compares. */
     bool is_watching = s->watch.n;
     if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
-    if (!is_watching && is_like_get(s, request)) request->level = DKV_LEVEL_ONE;
+    if (!is_watching && is_like_get(request)) request->level = DKV_LEVEL_ONE;
     request->last_seen = s->last_seen;
     s->in_flight++;
     s->redis->work_bytes += request->value.len + DKV_REDIS_COMMAND_BYTES;

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <strings.h>
 
+#include "model/features.h"
 #include "redis/internal.h"
 
 #define SCRIPTS_MAX 1000u
@@ -177,7 +178,9 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
     dkv_slice left = dkv_buf_slice(&list);
     if (!s->is_broken) dkv_redis_check(s, dkv_commands_next(&left, &room, &args));
     if (!s->is_broken) {
-        dkv_context context = {.now_ms = dkv_redis_now_of(s).ms,
+        /* A command with a key makes it a transaction, whose coordinator checks the level. */
+        dkv_context context = {.feature_level = DKV_FEATURE_LEVEL_MAX,
+                               .now_ms = dkv_redis_now_of(s).ms,
                                .rand = &s->redis->rand,
                                .run_script = s->redis->interpreter->run};
         dkv_answers answer = {0};

@@ -111,11 +111,14 @@ static bool is_http(const dkv_resp_reader *reader) {
            (last.len > 5 && memcmp(last.data, "HTTP/", 5) == 0);
 }
 
-/* Adds the commands for the same key that follow in `in`, and returns their length. */
-static size_t gather(session *s, dkv_redis_batch *batch, dkv_slice in) {
+/* Adds the commands for the same key that follow in `in`, and returns their length. A command of a
+ * later feature level travels alone, because the node refuses its whole request. */
+static size_t gather(session *s, dkv_redis_batch *batch, const dkv_command *first, dkv_slice in) {
     dkv_resp_reader *reader = &s->redis->reader;
     dkv_slice left = in;
     if (!in.len || !dkv_redis_has_batches(s)) return 0;
+    uint8_t level = dkv_redis_now_of(s).feature_level;
+    if (first->level > level) return 0;
     while (batch->n_unrun < GATHERED_MAX && dkv_resp_read(reader, left) == DKV_RESP_COMMAND &&
            reader->n && !is_http(reader)) {
         dkv_redis_command next = dkv_redis_find(s, args_of(reader));
@@ -123,7 +126,7 @@ static size_t gather(session *s, dkv_redis_batch *batch, dkv_slice in) {
                      batch->commands.len + reader->len + next.source.len <= GATHERED_BYTES &&
                      !dkv_redis_must_wait(s, next.key, dkv_redis_rights_of(next.row)) &&
                      dkv_redis_may_join(s, batch->rights, &next);
-        if (!joins || dkv_redis_is_blocking(&next)) break;
+        if (!joins || next.row->blocks || next.row->level > level) break;
         dkv_redis_batch_add(s, batch, &next);
         advance(&left, reader->len);
     }
@@ -135,7 +138,7 @@ static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice 
     dkv_redis_batch *batch = dkv_redis_batch_new(s, command->key);
     if (!batch) return true;
     dkv_redis_batch_add(s, batch, command);
-    advance(rest, gather(s, batch, *rest));
+    advance(rest, gather(s, batch, command->row, *rest));
     s->has_more = rest->len;
     batch->may_stop = batch->n_unrun > 1;
     dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, batch->n_unrun);
@@ -152,11 +155,10 @@ static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
     }
     dkv_redis_command command = dkv_redis_find(s, args);
     if (dkv_redis_refuse(s, &command)) return true;
-    bool is_immediate = command.own && command.own->flags & DKV_REDIS_IS_IMMEDIATE;
-    if (s->queue.is_open && !is_immediate) {
-        return dkv_redis_refuse_forbidden(s, &command) || dkv_redis_enqueue(s, args);
+    if (s->queue.is_open && !dkv_redis_is(&command, DKV_REDIS_IS_IMMEDIATE)) {
+        return dkv_redis_refuse_forbidden(s, &command) || dkv_redis_enqueue(s, &command);
     }
-    if (dkv_redis_is_blocking(&command) && s->redis->port->look_out) {
+    if (command.row && command.row->blocks && s->redis->port->look_out) {
         return dkv_redis_pop_begin(s, &command);
     }
     if (dkv_redis_is_for_batch(&command)) return begin_batch(s, &command, rest);
@@ -167,11 +169,12 @@ static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
 
 /* MULTI and EXEC still begin and end a queue, so that the client and the session agree later. */
 static void count_refused(session *s, dkv_args args) {
+    dkv_redis_command command = {.own = args.n ? dkv_redis_find_own(args.at[0]) : NULL};
     s->n_refused++;
-    s->queue.is_open |= dkv_redis_has(args, 0, "MULTI");
+    s->queue.is_open |= dkv_redis_is(&command, DKV_REDIS_OPENS_QUEUE);
     s->queue.has_failed = s->queue.is_open;
-    if (dkv_redis_has(args, 0, "EXEC") || dkv_redis_has(args, 0, "DISCARD")) dkv_redis_multi_end(s);
-    if (dkv_redis_has(args, 0, "WATCH")) s->watch.refusal = DKV_REDIS_WATCH_FAILED;
+    if (dkv_redis_is(&command, DKV_REDIS_ENDS_QUEUE)) dkv_redis_multi_end(s);
+    if (dkv_redis_is(&command, DKV_REDIS_WATCHES)) s->watch.refusal = DKV_REDIS_WATCH_FAILED;
 }
 
 static void answer_refused(session *s) {

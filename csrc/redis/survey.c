@@ -41,20 +41,19 @@ static void note_plain(survey *found, const dkv_redis_command *command) {
 }
 
 static void note_command(survey *found, const dkv_redis_command *command) {
-    const dkv_redis_own *own = command->own;
     if (command->row) {
         dkv_command_keys(command->row, found->database, command->args, note_key, found);
         note_plain(found, command);
         found->n_sent++;
         found->needs_transaction |= !command->has_one_key || !dkv_key_is_valid(command->key);
         found->must_wait |= command->habit == DKV_REDIS_UNTRIED;
-    } else if (own->begin == dkv_redis_select) {
+    } else if (dkv_redis_is(command, DKV_REDIS_SELECTS)) {
         dkv_database_read(command->args.at[1], &found->database);
         found->needs_transaction = true;
     } else {
         found->must_wait = true;
-        found->is_divided |=
-            own->flags & DKV_REDIS_IS_BARRIER && !(own->flags & DKV_REDIS_NAMES_SCRIPT);
+        found->is_divided |= dkv_redis_is(command, DKV_REDIS_IS_BARRIER) &&
+                             !dkv_redis_is(command, DKV_REDIS_NAMES_SCRIPT);
     }
 }
 

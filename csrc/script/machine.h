@@ -29,7 +29,8 @@
 typedef struct dkv_run {
     const dkv_context *context; /* its keyspace has drafts, which replace the values at the end */
     bool is_read_only;
-    bool has_resp3; /* after redis.setresp(3) */
+    uint8_t feature_level; /* the script may call the commands up to this one */
+    bool has_resp3;        /* after redis.setresp(3) */
     bool is_seeded;
     uint64_t random; /* of math.random, if is_seeded */
     int error_line;

@@ -55,7 +55,8 @@ static void add_bytes(dkv_machine *machine, dkv_answer_kind kind, dkv_slice byte
     dkv_answers_add(&machine->answers, (dkv_answer){.kind = kind, .bytes = bytes});
 }
 
-static const char *tell_time(dkv_machine *machine) {
+static const char *tell_time(dkv_machine *machine, dkv_args args) {
+    if (args.n != 1) return WRONG_COUNT;
     uint64_t now_ms = machine->run.context->now_ms, parts[] = {now_ms / 1000, now_ms % 1000 * 1000};
     dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = 2});
     for (size_t i = 0; i < 2; i++) {
@@ -66,54 +67,85 @@ static const char *tell_time(dkv_machine *machine) {
     return NULL;
 }
 
-static bool is_one_of(dkv_slice name, const char *const *words) {
-    while (*words && !dkv_slice_is_word(name, *words)) words++;
-    return *words != NULL;
+static const char *echo(dkv_machine *machine, dkv_args args) {
+    if (args.n != 2) return WRONG_COUNT;
+    add_bytes(machine, DKV_ANSWER_BYTES, args.at[1]);
+    return NULL;
 }
 
-static const char *const keyless[] = {"echo", "ping", "time", NULL};
+static const char *ping(dkv_machine *machine, dkv_args args) {
+    if (args.n > 2) return "ERR wrong number of arguments for 'ping' command";
+    if (args.n == 2) return echo(machine, args);
+    add_bytes(machine, DKV_ANSWER_STATUS, dkv_slice_of("PONG"));
+    return NULL;
+}
 
-static const char *why_missing(dkv_slice name) {
-    static const char *const as_in_redis[] = {
-        "auth",       "client", "config", "discard",    "eval",       "eval_ro",      "evalsha",
-        "evalsha_ro", "exec",   "hello",  "multi",      "psubscribe", "punsubscribe", "quit",
-        "reset",      "script", "select", "ssubscribe", "subscribe",  "sunsubscribe", "unsubscribe",
-        "unwatch",    "wait",   "watch",  NULL};
-    static const char *const publishing[] = {"publish", "spublish", NULL};
-    static const char *const others[] = {"cluster",   "command", "dbsize", "flushall",
-                                         "flushdb",   "info",    "pubsub", "readonly",
-                                         "readwrite", "scan",    NULL};
-    if (is_one_of(name, as_in_redis)) return "ERR This Redis command is not allowed from script";
-    if (is_one_of(name, publishing)) {
-        return "ERR dkv does not allow PUBLISH in a script: publish after the script has returned, "
-               "or send both in one MULTI";
+static const char *list_keys(dkv_machine *machine, dkv_args args) {
+    return args.n == 2 ? dkv_script_list_keys(machine, args.at[1]) : WRONG_COUNT;
+}
+
+#define AS_IN_REDIS "ERR This Redis command is not allowed from script"
+#define NOT_IN_DKV \
+    "ERR dkv does not allow this command in a script: send it before or after the script"
+#define NO_PUBLISH                                                                                \
+    "ERR dkv does not allow PUBLISH in a script: publish after the script has returned, or send " \
+    "both in one MULTI"
+
+/* A command that has no row in value/table.c. It has a function or a refusal. */
+typedef struct keyless {
+    const char *name;
+    const char *(*run)(dkv_machine *machine, dkv_args args);
+    const char *refusal;
+} keyless;
+
+static const keyless keyless_commands[] = {
+    {"auth", NULL, AS_IN_REDIS},         {"client", NULL, AS_IN_REDIS},
+    {"cluster", NULL, NOT_IN_DKV},       {"command", NULL, NOT_IN_DKV},
+    {"config", NULL, AS_IN_REDIS},       {"dbsize", NULL, NOT_IN_DKV},
+    {"discard", NULL, AS_IN_REDIS},      {"echo", echo, NULL},
+    {"evalsha", NULL, AS_IN_REDIS},      {"evalsha_ro", NULL, AS_IN_REDIS},
+    {"exec", NULL, AS_IN_REDIS},         {"flushall", NULL, NOT_IN_DKV},
+    {"flushdb", NULL, NOT_IN_DKV},       {"hello", NULL, AS_IN_REDIS},
+    {"info", NULL, NOT_IN_DKV},          {"keys", list_keys, NULL},
+    {"multi", NULL, AS_IN_REDIS},        {"ping", ping, NULL},
+    {"psubscribe", NULL, AS_IN_REDIS},   {"publish", NULL, NO_PUBLISH},
+    {"pubsub", NULL, NOT_IN_DKV},        {"punsubscribe", NULL, AS_IN_REDIS},
+    {"quit", NULL, AS_IN_REDIS},         {"readonly", NULL, NOT_IN_DKV},
+    {"readwrite", NULL, NOT_IN_DKV},     {"reset", NULL, AS_IN_REDIS},
+    {"scan", NULL, NOT_IN_DKV},          {"script", NULL, AS_IN_REDIS},
+    {"select", NULL, AS_IN_REDIS},       {"spublish", NULL, NO_PUBLISH},
+    {"ssubscribe", NULL, AS_IN_REDIS},   {"subscribe", NULL, AS_IN_REDIS},
+    {"sunsubscribe", NULL, AS_IN_REDIS}, {"time", tell_time, NULL},
+    {"unsubscribe", NULL, AS_IN_REDIS},  {"unwatch", NULL, AS_IN_REDIS},
+    {"wait", NULL, AS_IN_REDIS},         {"watch", NULL, AS_IN_REDIS},
+};
+
+static const keyless *find_keyless(dkv_slice name) {
+    for (size_t i = 0; i < sizeof keyless_commands / sizeof *keyless_commands; i++) {
+        if (dkv_slice_is_word(name, keyless_commands[i].name)) return &keyless_commands[i];
     }
-    if (is_one_of(name, others))
-        return "ERR dkv does not allow this command in a script: send it before or after the "
-               "script";
-    return "ERR Unknown Redis command called from script";
+    return NULL;
 }
 
 static const char *run_keyless(dkv_machine *machine, dkv_args args) {
-    dkv_slice name = args.at[0];
-    if (!is_one_of(name, keyless)) return why_missing(name);
-    if (dkv_slice_is_word(name, "time")) return args.n == 1 ? tell_time(machine) : WRONG_COUNT;
-    if (args.n != 2 && dkv_slice_is_word(name, "echo")) return WRONG_COUNT;
-    if (args.n > 2) return "ERR wrong number of arguments for 'ping' command";
-    if (args.n == 2) add_bytes(machine, DKV_ANSWER_BYTES, args.at[1]);
-    if (args.n == 1) add_bytes(machine, DKV_ANSWER_STATUS, dkv_slice_of("PONG"));
-    return NULL;
+    const keyless *command = find_keyless(args.at[0]);
+    if (!command) return "ERR Unknown Redis command called from script";
+    return command->run ? command->run(machine, args) : command->refusal;
 }
 
 static const char *run_command(dkv_machine *machine, dkv_args args) {
     dkv_run *run = &machine->run;
     const dkv_command *command = dkv_command_find(args.at[0]);
-    if (dkv_slice_is_word(args.at[0], "keys"))
-        return args.n == 2 ? dkv_script_list_keys(machine, args.at[1]) : WRONG_COUNT;
-    if (!command || command->is_script) return run_keyless(machine, args);
+    if (!command) return run_keyless(machine, args);
+    if (command->is_script) return AS_IN_REDIS;
     if (!dkv_command_fits(command, args)) return WRONG_COUNT;
     if (command->writes && run->is_read_only) {
         return "ERR Write commands are not allowed from read-only scripts.";
+    }
+    /* A script can catch this error, as it could while the nodes did not know the command. */
+    if (command->level > run->feature_level) {
+        return "ERR this command needs a higher feature level: upgrade all nodes, and run `dkv "
+               "upgrade finish`";
     }
     dkv_keyspace *keyspace = run->context->keyspace;
     keyspace->work = 0;
@@ -164,7 +196,8 @@ static int may_run(lua_State *lua) {
     const char *error = read_args(lua, machine, &args);
     if (error) return raise_error(lua, error);
     const dkv_command *command = dkv_command_find(args.at[0]);
-    if (!command && !is_one_of(args.at[0], keyless)) {
+    const keyless *other = command ? NULL : find_keyless(args.at[0]);
+    if (!command && !(other && other->run)) {
         return raise_error(lua, "ERR Invalid command passed to redis.acl_check_cmd()");
     }
     lua_pushboolean(lua, !command || !(command->writes && machine->run.is_read_only));

@@ -88,12 +88,15 @@ static void set_array(lua_State *lua, const char *name, const dkv_slice *items, 
 
 static void execute(dkv_machine *machine, dkv_args args, size_t n_keys, dkv_answers *answers) {
     dkv_declared declared = dkv_program_load(machine, args.at[1]);
-    bool is_eval_ro = dkv_slice_is_word(args.at[0], "eval_ro");
-    if (is_eval_ro && declared == DKV_DECLARES_WRITES) {
+    const dkv_command *row = dkv_command_find(args.at[0]);
+    /* The node that has admitted the script may know of a later level than this one does. */
+    uint8_t level = machine->run.context->feature_level;
+    machine->run.feature_level = level > row->level ? level : row->level;
+    if (!row->writes && declared == DKV_DECLARES_WRITES) {
         dkv_machine_stop(machine,
                          "ERR Can not execute a script with write flag using *_ro command.");
     }
-    machine->run.is_read_only = is_eval_ro || declared == DKV_DECLARES_NO_WRITES;
+    machine->run.is_read_only = !row->writes || declared == DKV_DECLARES_NO_WRITES;
     lua_State *lua = machine->lua;
     set_array(lua, "KEYS", args.at + 3, n_keys);
     set_array(lua, "ARGV", args.at + 3 + n_keys, args.n - 3 - n_keys);

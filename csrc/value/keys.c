@@ -170,11 +170,6 @@ void dkv_run_copy(dkv_call *call) {
         dkv_say_integer(call, copy_to(call, database, call->arg[2], replaces));
 }
 
-const char *dkv_type_name(dkv_type type) {
-    static const char *const names[] = {"string", "hash", "set", "zset", "list"};
-    return (unsigned)type <= DKV_TYPE_LAST ? names[type] : "unknown";
-}
-
 void dkv_run_type(dkv_call *call) {
     const char *name = call->value->is_present ? dkv_type_name(call->value->type) : "none";
     dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_STATUS, .bytes = dkv_slice_of(name)});

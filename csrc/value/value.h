@@ -35,7 +35,18 @@ void dkv_value_free(dkv_value *value);
  * before they are stored. */
 bool dkv_value_is_valid(dkv_type type, dkv_slice bytes);
 
-/* "string", "hash", "set", "zset" or "list". */
+/* A row of the table in types.c. */
+typedef struct dkv_type_facts {
+    const char *name;      /* as TYPE answers it */
+    const char *noun;      /* for people */
+    const char *no_string; /* the sentence for a request that needs a string */
+    const char *length;    /* the command that answers 0 for an absent key, or else its size */
+    uint8_t level;         /* the feature level from which a record may have this type */
+} dkv_type_facts;
+
+extern const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1];
+
+/* The name in its row, or "unknown". */
 const char *dkv_type_name(dkv_type type);
 
 typedef struct dkv_context dkv_context;
@@ -53,6 +64,7 @@ struct dkv_context {
     dkv_command_run *run_script; /* for EVAL and EVAL_RO; NULL: this build has no interpreter */
     uint8_t database;            /* of the key */
     dkv_keyspace *keyspace;      /* the other keys, see value/keyspace.h; NULL: there are none */
+    uint8_t feature_level;       /* of the cluster: scripts cannot call later commands */
 };
 
 #define DKV_ANY_TYPE (-1)
@@ -85,11 +97,15 @@ typedef struct dkv_command {
     int8_t arity;                /* as in Redis: arguments with the name; -n: at least n */
     uint8_t key_at;              /* the place of the first key among the arguments */
     uint8_t keys;                /* a dkv_key_places */
-    bool reads;        /* the answer tells of the value, so the user needs the right to read */
-    bool writes;       /* the key may change */
-    bool is_script;    /* the user needs the right to run scripts */
-    bool is_short;     /* its answer always is, so many may be in flight */
-    bool only_deletes; /* it stores no value, so a full disk allows it */
+    uint8_t level;        /* the feature level that the cluster needs, see model/features.h */
+    bool reads;           /* the answer tells of the value, so the user needs the right to read */
+    bool writes;          /* the key may change */
+    bool is_script;       /* the user needs the right to run scripts */
+    bool is_short;        /* its answer always is, so many may be in flight */
+    bool only_deletes;    /* it stores no value, so a full disk allows it */
+    bool blocks;          /* a Redis session waits until a key has an item, see redis/pops.h */
+    bool trusts_one;      /* one replica may answer a Redis session, as it does a get */
+    bool has_subcommands; /* the first argument names one */
 } dkv_command;
 
 extern const dkv_command dkv_commands[];

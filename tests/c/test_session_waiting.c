@@ -22,7 +22,7 @@ static void end(void) {
     dkv_redis_session_end(&a->session);
     owner_end_waits(a);
     const dkv_redis *redis = &a->redis;
-    CHECK(!redis->pops.bytes && !redis->pops.n_sleepers && !redis->pops.rosters.by_sum.cap);
+    CHECK(!redis->sleepers.bytes && !redis->sleepers.n && !redis->sleepers.rosters.by_sum.cap);
     CHECK(!redis->channels.bytes && !redis->channels.n_subscriptions);
     owner_del(a);
 }
@@ -169,11 +169,11 @@ static void pops_have_limits(void) {
     send_names(a, "BLPOP", 1, DKV_KEY_MAX + 1, "0");
     CHECK(begins(a, "-ERR", false) && a->submits == 0);
     send_names(a, "BLPOP", DKV_POP_KEYS_MAX, DKV_KEY_MAX, "0");
-    CHECK(said(a, "") && a->redis.pops.bytes > (size_t)2 * DKV_POP_KEYS_MAX * DKV_KEY_MAX);
-    a->redis.pops.bytes += DKV_SLEEPERS_BYTES_MAX;
+    CHECK(said(a, "") && a->redis.sleepers.bytes > (size_t)2 * DKV_POP_KEYS_MAX * DKV_KEY_MAX);
+    a->redis.sleepers.bytes += DKV_SLEEPERS_BYTES_MAX;
     send_text(b, "BLPOP k 0\n");
     CHECK(begins(b, "-TRYAGAIN this node has too many blocking pops", false));
-    a->redis.pops.bytes -= DKV_SLEEPERS_BYTES_MAX;
+    a->redis.sleepers.bytes -= DKV_SLEEPERS_BYTES_MAX;
     end();
 }
 

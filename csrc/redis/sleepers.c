@@ -1,0 +1,183 @@
+/* Commands that wait for keys, see sleepers.h. */
+#include <stdlib.h>
+
+#include "redis/internal.h"
+
+#define LOOKOUT_MS 60000u /* the timeout of each wait */
+#define NAME_HEAD 2u      /* the name of a roster: database, type, key */
+
+typedef dkv_redis_session session;
+
+struct dkv_redis_lookout {
+    dkv_roster_entry entry; /* first, here and in its roster; without a session */
+    dkv_seen seen;
+    bool is_asking;
+    bool is_submitting; /* a reply now comes at once */
+    bool has_key;       /* probably */
+};
+
+/* ---- lookouts ---- */
+
+static dkv_redis_lookout *lookout_of(const dkv_roster *roster) {
+    return (dkv_redis_lookout *)roster->first;
+}
+
+/* `to` has NAME_HEAD + DKV_KEY_MAX bytes. */
+static dkv_slice name_of(const session *s, size_t i, uint8_t *to) {
+    dkv_slice key = s->sleeper->keys[i];
+    to[0] = s->database;
+    to[1] = (uint8_t)s->sleeper->type;
+    memcpy(to + NAME_HEAD, key.data, key.len);
+    return (dkv_slice){to, NAME_HEAD + key.len};
+}
+
+bool dkv_redis_lookout_is_needed(const dkv_redis_lookout *lookout) {
+    return lookout->entry.next;
+}
+
+/* Wakes the first sleeper if it has something to do. Frees a lookout that has no more use. */
+static void pass_on(dkv_redis *redis, dkv_redis_lookout *lookout) {
+    if (lookout->is_asking) return;
+    if (lookout->entry.next) {
+        dkv_redis_wake(lookout->entry.next->session);
+        return;
+    }
+    dkv_rosters_remove(&redis->sleepers.rosters, &lookout->entry);
+    free(lookout);
+}
+
+static void look_out(session *s, dkv_redis_lookout *lookout) {
+    dkv_slice name = lookout->entry.roster->name;
+    dkv_request request = {.op = DKV_OP_WAIT,
+                           .timeout_ms = LOOKOUT_MS,
+                           .seen = lookout->seen,
+                           .omits_value = true,
+                           .database = name.data[0],
+                           .key = {name.data + NAME_HEAD, name.len - NAME_HEAD}};
+    lookout->is_asking = lookout->is_submitting = true;
+    s->redis->port->look_out(s, lookout, &request);
+    lookout->is_submitting = false;
+}
+
+/* Rule 3. */
+void dkv_redis_lookout_reply(dkv_redis *redis, dkv_redis_lookout *lookout, const dkv_reply *reply) {
+    char text[DKV_REDIS_ERROR_MAX];
+    int err = reply->err;
+    bool has_lasted =
+        err == DKV_ERR_CANCELLED || err == DKV_ERR_UNAVAILABLE || err == DKV_ERR_DEADLINE;
+    bool fails = err && (lookout->is_submitting || !has_lasted);
+    lookout->is_asking = false;
+    if (!err && reply->has_changed) {
+        lookout->seen = reply->seen;
+        lookout->has_key =
+            dkv_seen_is_present(&reply->seen) && reply->type == lookout->entry.roster->name.data[1];
+    }
+    for (dkv_roster_entry *entry = lookout->entry.next; fails && entry; entry = entry->next) {
+        session *s = entry->session;
+        if (s->sleeper->error) continue;
+        dkv_redis_describe(s, reply, false, text);
+        s->sleeper->error = strdup(text);
+        s->is_broken |= !s->sleeper->error;
+        dkv_redis_wake(s);
+    }
+    pass_on(redis, lookout);
+}
+
+/* ---- sleeping ---- */
+
+bool dkv_redis_has_sleepers(const session *s, size_t i) {
+    uint8_t room[NAME_HEAD + DKV_KEY_MAX];
+    const dkv_roster *roster = dkv_rosters_find(&s->redis->sleepers.rosters, name_of(s, i, room));
+    return roster && roster->n > 1;
+}
+
+/* BUSY if the node has too many lookouts; NO_MEMORY. */
+static int join(session *s, size_t i) {
+    uint8_t room[NAME_HEAD + DKV_KEY_MAX];
+    dkv_rosters *rosters = &s->redis->sleepers.rosters;
+    dkv_slice name = name_of(s, i, room);
+    if (!dkv_rosters_find(rosters, name)) {
+        if (rosters->by_sum.len >= DKV_LOOKOUTS_MAX) return DKV_ERR_BUSY;
+        dkv_redis_lookout *lookout = malloc(sizeof *lookout);
+        if (lookout) *lookout = (dkv_redis_lookout){.seen = DKV_SEEN_ABSENT};
+        if (!lookout || dkv_rosters_add(rosters, name, &lookout->entry, s->redis->rand)) {
+            free(lookout);
+            return DKV_ERR_NO_MEMORY;
+        }
+    }
+    s->sleeper->entries[i].session = s;
+    return dkv_rosters_add(rosters, name, &s->sleeper->entries[i], s->redis->rand);
+}
+
+int dkv_redis_sleep(session *s) {
+    dkv_redis_sleepers *all = &s->redis->sleepers;
+    s->sleeper->sleeps = true;
+    all->n++;
+    all->bytes += s->sleeper_bytes;
+    int err = all->bytes > DKV_SLEEPERS_BYTES_MAX ? DKV_ERR_BUSY : DKV_OK;
+    for (size_t i = 0; !err && i < s->sleeper->n_keys; i++) err = join(s, i);
+    return err;
+}
+
+dkv_redis_sight dkv_redis_sleeper_look(session *s, size_t *i) {
+    dkv_redis_sleeper *self = s->sleeper;
+    for (size_t at = 0; at < self->n_keys; at++) {
+        dkv_redis_lookout *lookout = lookout_of(self->entries[at].roster);
+        if (lookout->entry.next != &self->entries[at]) continue;
+        if (lookout->has_key) {
+            *i = at;
+            return DKV_REDIS_SEES_KEY;
+        }
+        if (lookout->is_asking || self->is_time_up) continue;
+        look_out(s, lookout);
+        if (!lookout->is_asking) return DKV_REDIS_LOOKS_AGAIN;
+    }
+    return DKV_REDIS_SEES_NOTHING;
+}
+
+/* A lookout that has failed while the command tried the key gets another try. */
+void dkv_redis_sleeper_missed(session *s, size_t i) {
+    const dkv_roster *roster = s->sleeper->entries[i].roster;
+    if (!roster) return;
+    lookout_of(roster)->has_key = false;
+    lookout_of(roster)->seen = DKV_SEEN_ABSENT; /* the same value may come again */
+    free(s->sleeper->error);
+    s->sleeper->error = NULL;
+}
+
+void dkv_redis_alarm(session *s) {
+    if (s->sleeper) s->sleeper->is_time_up = true;
+}
+
+/* ---- beginning and ending ---- */
+
+int dkv_redis_sleeper_begin(session *s, dkv_type type, const dkv_slice *keys, size_t n_keys,
+                            size_t bytes, uint64_t timeout_ms) {
+    dkv_redis_sleeper *self = calloc(1, sizeof *self + n_keys * sizeof *self->entries);
+    if (!self) return DKV_ERR_NO_MEMORY;
+    self->keys = keys;
+    self->n_keys = n_keys;
+    self->type = type;
+    s->sleeper = self;
+    s->sleeper_bytes = bytes + n_keys * DKV_ROSTER_ENTRY_BYTES;
+    s->redis->port->set_alarm(s, timeout_ms);
+    return DKV_OK;
+}
+
+void dkv_redis_sleeper_end(session *s) {
+    dkv_redis_sleeper *self = s->sleeper;
+    dkv_redis_sleepers *all = &s->redis->sleepers;
+    if (!self) return;
+    for (dkv_roster_entry *at = self->entries; at < self->entries + self->n_keys; at++) {
+        dkv_redis_lookout *lookout = at->roster ? lookout_of(at->roster) : NULL;
+        dkv_rosters_remove(&all->rosters, at);
+        if (lookout) pass_on(s->redis, lookout);
+    }
+    all->n -= self->sleeps;
+    all->bytes -= self->sleeps ? s->sleeper_bytes : 0;
+    s->redis->port->set_alarm(s, 0);
+    s->sleeper_bytes = 0;
+    s->sleeper = NULL;
+    free(self->error);
+    free(self);
+}

@@ -1,0 +1,39 @@
+/* Commands that wait until one of their keys exists, for the sessions of one node. This module
+ * knows keys and their types. The command decides what it does with a key (pops.h).
+ *
+ * Rules:
+ * 1. A command *sleeps* in the roster of each of its keys. Only the first sleeper of a roster
+ *    learns that the key exists; when it ends, the next one does. Different nodes compete.
+ * 2. Each roster has a *lookout*, which waits until the key exists (model/wait.h). It belongs to
+ *    the node, so a thousand sleepers cost one wait, and a client that comes again finds it there.
+ * 3. Sleepers outlast a time in which their key cannot be read. */
+#ifndef DKV_REDIS_SLEEPERS_H
+#define DKV_REDIS_SLEEPERS_H
+
+#include "model/request.h"
+#include "redis/roster.h"
+
+#define DKV_LOOKOUTS_MAX 8192u /* half of DKV_WAITED_KEYS_MAX */
+/* Of all sleepers: their commands, and for each key DKV_ROSTER_ENTRY_BYTES and its name again. */
+#define DKV_SLEEPERS_BYTES_MAX 16777216u
+
+struct dkv_redis;
+typedef struct dkv_redis_lookout dkv_redis_lookout;
+
+/* The sleepers of all sessions. */
+typedef struct dkv_redis_sleepers {
+    dkv_rosters rosters; /* by database, type and key */
+    size_t bytes;
+    uint64_t n;
+} dkv_redis_sleepers;
+
+/* The reply to dkv_redis_port.look_out, and whether anybody still needs it. A step of the node may
+ * call them. */
+void dkv_redis_lookout_reply(struct dkv_redis *redis, dkv_redis_lookout *lookout,
+                             const dkv_reply *reply);
+bool dkv_redis_lookout_is_needed(const dkv_redis_lookout *lookout);
+
+/* The time of dkv_redis_port.set_alarm has passed. Run the session afterwards. */
+void dkv_redis_alarm(struct dkv_redis_session *s);
+
+#endif

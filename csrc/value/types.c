@@ -1,0 +1,16 @@
+/* All types of values. A new one has a number in model/record.h, and a row here. */
+#include "value/value.h"
+
+#define NOUN(text) .noun = (text), .no_string = "the key holds a " text ", not a string"
+
+const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1] = {
+    [DKV_TYPE_STRING] = {.name = "string", .noun = "string", .length = "strlen", .level = 1},
+    [DKV_TYPE_HASH] = {.name = "hash", NOUN("hash"), .length = "hlen", .level = 2},
+    [DKV_TYPE_SET] = {.name = "set", NOUN("set"), .length = "scard", .level = 2},
+    [DKV_TYPE_SORTED_SET] = {.name = "zset", NOUN("sorted set"), .length = "zcard", .level = 2},
+    [DKV_TYPE_LIST] = {.name = "list", NOUN("list"), .length = "llen", .level = 2},
+};
+
+const char *dkv_type_name(dkv_type type) {
+    return (unsigned)type <= DKV_TYPE_LAST ? dkv_types[type].name : "unknown";
+}
