@@ -731,7 +731,7 @@ class Keys(Collections):
                     self._check_databases(node)
                 raise
             except (PreconditionError, NotFoundError) as error:  # the keys have moved
-                if "feature level" in error.message:  # or the cluster has no databases yet
+                if error.reason == "FEATURE_LEVEL":  # or the cluster has no databases yet
                     raise
                 with contextlib.suppress(NotFoundError):  # the node has left the cluster
                     self._native.update(node, timeout_ms)

@@ -21,8 +21,18 @@ NO_WATCH: Watch = (0, 0, 0, False)
 Conditions: TypeAlias = tuple[tuple[int, bytes, bytes, Watch], ...]
 """Each has a kind, a key, and its operands; see dkv_expectation in csrc/model/transaction.h."""
 
-_SCRIPTS = (b"eval", b"eval_ro")
-_NEEDS_TRANSACTION = "a command touches a second key"  # see csrc/value/request.h
+
+class Row(NamedTuple):
+    """What the table says about a command; see dkv_command in csrc/value/value.h."""
+
+    key_at: int = 0
+    is_script: bool = False
+    writes: bool = False
+
+
+def row_of(command: list[bytes]) -> Row:
+    """An unknown command has no key."""
+    return Row(*_net.command_row(command[0]) or ())
 
 
 class Proposal(NamedTuple):
@@ -68,11 +78,12 @@ def checked(key: bytes, answer: Any) -> Any:
 def key_of(command: list[bytes]) -> bytes:
     """The first key of a command."""
     name = key_text(command[0])
-    if not (place := _net.key_position(command[0])):
+    row = row_of(command)
+    if not (place := row.key_at):
         raise InvalidArgumentError(
             f"there is no command {name} for keys; others need a client of Redis"
         )
-    if place >= len(command) or (command[0].lower() in _SCRIPTS and command[2] == b"0"):
+    if place >= len(command) or (row.is_script and command[2] == b"0"):
         raise InvalidArgumentError(f"the command {name} needs a key as its argument {place}")
     return command[place]
 
@@ -83,7 +94,8 @@ async def run(
     """The work of `Client.command`."""
     command = [argument(word) for word in words]
     places, _ = _net.command_keys([command], client.database)
-    declares_none = not places and command[0].lower() in _SCRIPTS
+    row = row_of(command)
+    declares_none = not places and row.is_script
     key = b"" if declares_none else key_of(command)
     answers = None
     if len(set(places)) <= 1 and not declares_none:
@@ -91,13 +103,13 @@ async def run(
             call = client._commands(key, [command], NO_WATCH, write, timeout)
             answers, _ = await driver.result(call)
         except InvalidArgumentError as error:
-            if error.outcome == "unknown" or _NEEDS_TRANSACTION not in error.message:
+            if error.outcome == "unknown" or error.reason != "NEEDS_TRANSACTION":
                 raise
     if answers is None:
         answers, _ = await driver.result(client._transaction(Proposal([command]), write, timeout))
     try:
         return checked(key, answers[0])
     except Error as error:
-        if command[0].lower() == b"eval":
+        if row.is_script and row.writes:
             error.outcome = "unknown"  # the writes of a script before its error stay
         raise

@@ -37,6 +37,7 @@ __all__ = [
     "PermissionDeniedError",
     "PreconditionError",
     "ProtocolError",
+    "Reason",
     "TimeoutError",
     "UnauthenticatedError",
     "UnavailableError",
@@ -45,6 +46,9 @@ __all__ = [
 
 Outcome = Literal["applied", "not applied", "unknown"]
 """Whether a write took effect."""
+
+Reason = Literal["NEEDS_TRANSACTION", "TOO_MUCH_WORK", "FEATURE_LEVEL"]
+"""Why a node has refused a request, where the class of the error does not say that."""
 
 
 class Error(Exception):
@@ -58,6 +62,9 @@ class Error(Exception):
 
     outcome: Outcome | None
     """Whether a write took effect: "applied", "not applied" or "unknown". None for other calls."""
+
+    reason: Reason | None = None
+    """Why a node has refused the request, or None. Test this attribute, and never the message."""
 
     version: Version | None
     """The version of the write, or None if it got none."""

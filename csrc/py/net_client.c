@@ -650,7 +650,7 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
         if (PyErr_Occurred()) {
             page = NULL;
         } else if (question.err) {
-            dkv_py_raise(&state->errors, question.err, question.why);
+            dkv_net_raise_for(state, &question);
         } else {
             page = page_new(state, dkv_buf_slice(&question.reply), (list_form)form);
         }

@@ -60,13 +60,15 @@ int dkv_net_command_options_get(PyObject *from, dkv_request *to) {
     return 0;
 }
 
-PyObject *dkv_net_key_position(PyObject *module, PyObject *args) {
+PyObject *dkv_net_command_row(PyObject *module, PyObject *args) {
     (void)module;
     Py_buffer name;
-    if (!PyArg_ParseTuple(args, "y*:key_position", &name)) return NULL;
+    if (!PyArg_ParseTuple(args, "y*:command_row", &name)) return NULL;
     const dkv_command *command = dkv_command_find((dkv_slice){name.buf, (size_t)name.len});
     PyBuffer_Release(&name);
-    return PyLong_FromLong(command ? command->key_at : 0);
+    if (!command) return Py_NewRef(Py_None);
+    return Py_BuildValue("(iNN)", command->key_at, PyBool_FromLong(command->is_script),
+                         PyBool_FromLong(command->writes));
 }
 
 /* ---- answers ---- */

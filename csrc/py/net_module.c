@@ -94,9 +94,9 @@ static PyMethodDef net_methods[] = {
     {"command_keys", dkv_net_command_keys, METH_VARARGS,
      "command_keys($module, commands, database, /)\n--\n\nThe keys that the commands name, each "
      "after its database, and whether they may change."},
-    {"key_position", dkv_net_key_position, METH_VARARGS,
-     "key_position($module, name, /)\n--\n\nThe place of the key among the arguments of a command; "
-     "0 if there is no such command."},
+    {"command_row", dkv_net_command_row, METH_VARARGS,
+     "command_row($module, name, /)\n--\n\nThe place of the key among the arguments of a command, "
+     "whether it is a script, and whether it writes. None if there is no such command."},
     {"metrics", dkv_net_metrics, METH_NOARGS,
      "metrics()\n--\n\nAll metrics of a node: tuples of name, type, unit and meaning."},
     {0},

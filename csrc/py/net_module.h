@@ -109,8 +109,11 @@ PyObject *dkv_net_commands_new(const dkv_net_state *state, PyObject *commands);
  * whose second part is the watch. Accepts NULL. Returns 0, or -1 with an exception set. */
 int dkv_net_command_options_get(PyObject *from, dkv_request *to);
 
-/* The function dkv._net.key_position. */
-PyObject *dkv_net_key_position(PyObject *module, PyObject *args);
+/* Raises the error of a call that has failed. */
+void dkv_net_raise_for(const dkv_net_state *state, const dkv_member_call *call);
+
+/* The function dkv._net.command_row. */
+PyObject *dkv_net_command_row(PyObject *module, PyObject *args);
 
 /* A Python list of these answers, which are valid. */
 PyObject *dkv_net_answers_new(const dkv_net_state *state, dkv_slice list);

@@ -101,8 +101,23 @@ static PyObject *outcome_new(dkv_outcome outcome) {
     return Py_NewRef(Py_None);
 }
 
+static PyObject *error_new(const dkv_net_state *state, int err, dkv_reason reason,
+                           const char *detail) {
+    PyObject *error = dkv_py_error_new(&state->errors, err, detail);
+    if (error && reason && set(error, "reason", PyUnicode_FromString(dkv_reason_name(reason)))) {
+        Py_CLEAR(error);
+    }
+    return error;
+}
+
+void dkv_net_raise_for(const dkv_net_state *state, const dkv_member_call *call) {
+    PyObject *error = error_new(state, call->err, call->reason, call->why);
+    if (error) PyErr_SetObject((PyObject *)Py_TYPE(error), error);
+    Py_XDECREF(error);
+}
+
 PyObject *dkv_net_error_new(const dkv_net_state *state, const dkv_client_op *op) {
-    PyObject *error = dkv_py_error_new(&state->errors, op->err, op->detail);
+    PyObject *error = error_new(state, op->err, op->reason, op->detail);
     if (!error) return NULL;
     bool has_version = !dkv_version_is_none(op->version);
     dkv_slice previous = {op->value, op->request.op == DKV_OP_TRANSACTION ? op->value_len : 0};

@@ -38,13 +38,8 @@ dkv_record dkv_edit_record(const dkv_edit *edit) {
 }
 
 const char *dkv_edit_why_wrong(dkv_type type) {
-    switch (type) {
-    case DKV_TYPE_HASH: return "the key holds a hash, not a string";
-    case DKV_TYPE_SET: return "the key holds a set, not a string";
-    case DKV_TYPE_SORTED_SET: return "the key holds a sorted set, not a string";
-    case DKV_TYPE_LIST: return "the key holds a list, not a string";
-    default: return dkv_err_sentence(DKV_ERR_WRONGTYPE);
-    }
+    bool is_known = type != DKV_TYPE_STRING && (unsigned)type <= DKV_TYPE_LAST;
+    return is_known ? dkv_types[type].no_string : dkv_err_sentence(DKV_ERR_WRONGTYPE);
 }
 
 /* ---- watches ---- */
@@ -74,7 +69,7 @@ static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const
 /* ---- commands ---- */
 
 static int run_list(const dkv_context *context, const dkv_request *asked, uint64_t earlier_work,
-                    dkv_value *value, dkv_answers *answers, const char **why) {
+                    dkv_value *value, dkv_answers *answers, const char **why, uint8_t *reason) {
     dkv_slice list = asked->commands;
     dkv_buf room = {0};
     dkv_args args;
@@ -103,11 +98,15 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
     }
     if (value->needs_other_key) {
         value->needs_other_key = false;
+        if (asked->may_stop && answers->encoded.len) return DKV_OK;
         *why = DKV_NEEDS_TRANSACTION;
-        return asked->may_stop && answers->encoded.len ? DKV_OK : DKV_ERR_INVALID;
+        *reason = DKV_REASON_NEEDS_TRANSACTION;
+        return DKV_ERR_INVALID;
     }
+    if (!list.len || stops) return DKV_OK;
     *why = DKV_TOO_MUCH_WORK;
-    return list.len && !stops ? DKV_ERR_INVALID : DKV_OK;
+    *reason = DKV_REASON_TOO_MUCH_WORK;
+    return DKV_ERR_INVALID;
 }
 
 /* The end as commands see it: a time to live never grows (see dkv_replica_tell_end). */
@@ -146,7 +145,8 @@ void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now) {
 }
 
 int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked, dkv_time now,
-                      dkv_buf *answers, const char **why) {
+                      dkv_buf *answers, const char **why, uint8_t *reason) {
+    *reason = DKV_REASON_NONE;
     if (asked->watch.since && !is_unchanged(replica, edit, &asked->watch)) {
         *why = "the key has changed since it was watched; nothing was changed";
         return DKV_ERR_CONDITION;
@@ -155,10 +155,11 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
                            .now_ms = now.earliest_ms,
                            .rand = &replica->commands_rand,
                            .run_script = replica->options.run_script,
-                           .database = edit->before.database};
+                           .database = edit->before.database,
+                           .feature_level = replica->options.features->level};
     dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
-    int err = run_list(&context, asked, edit->work, &value, &made, why);
+    int err = run_list(&context, asked, edit->work, &value, &made, why, reason);
     edit->work += value.work;
     if (!value.has_changed) edit->value.checked = value.checked;
     if (!err && now.is_guess && value.has_new_end && value.expires_ms) {
@@ -185,7 +186,7 @@ static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     dkv_time now;
     dkv_replica_time(replica, at, at->now_ns, &now);
     dkv_replica_drop(replica, &u->value);
-    u->err = dkv_edit_commands(replica, edit, &asked, now, &u->value, &u->why);
+    u->err = dkv_edit_commands(replica, edit, &asked, now, &u->value, &u->why, &u->reason);
 }
 
 /* ---- the conditional writes of gRPC ---- */

@@ -280,9 +280,12 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
         return;
     }
     if (asked->database && replica->options.features->promised < 2) {
-        refuse(at, handle, DKV_ERR_PRECONDITION,
-               "databases other than 0 need feature level 2: upgrade all nodes, and run `dkv "
-               "upgrade finish`");
+        const char *why =
+            DKV_DATABASES_NEED_LEVEL "2: upgrade all nodes, and run `dkv upgrade finish`";
+        dkv_reply reply = {.err = DKV_ERR_PRECONDITION,
+                           .reason = DKV_REASON_FEATURE_LEVEL,
+                           .detail = dkv_slice_of(why)};
+        at->effects->reply(at->effects->user, handle, &reply);
         return;
     }
     if (share < 0) {

@@ -8,10 +8,11 @@
  *     CONDITION      the key has changed since `watch`. After a failure in the cluster, or if the
  *                    watch is older than the horizon, this can also happen without a change
  *     INVALID        the request is beyond the limits in model/request.h, or its commands would
- *                    keep the node busy for too long, or one of them touches a second key
- *                    (DKV_NEEDS_TRANSACTION). Nothing has changed
- *     PRECONDITION   the feature level is too low. While the nodes of a new cluster meet, the error
- *                    is UNAVAILABLE instead, and `restarting` lets clients try again
+ *                    keep the node busy for too long (the reason is TOO_MUCH_WORK), or one of them
+ *                    touches a second key (NEEDS_TRANSACTION). Nothing has changed
+ *     PRECONDITION   the feature level is too low for one of the commands (FEATURE_LEVEL). While
+ *                    the nodes of a new cluster meet, the error is UNAVAILABLE instead, and
+ *                    `restarting` lets clients try again
  *
  * A majority decides on a COMMAND (replica/update.c). A QUERY is a read at level QUORUM or ALL,
  * which a replica performs. Both are linearizable.
@@ -21,7 +22,7 @@
  *     GET, SET without NX, XX, GET and KEEPTTL      DKV_OP_GET and DKV_OP_PUT, which are faster
  *     commands that follow each other in a pipeline one request with `may_stop`
  *     MULTI ... EXEC                                one request without it, if it concerns one key;
- *                                                   with it after DKV_TOO_MUCH_WORK
+ *                                                   with it after TOO_MUCH_WORK
  *     WATCH                                         a QUERY without commands, for each key
  *
  * At feature level 1, other nodes may know no commands. A session still sends them, but only one in
@@ -35,33 +36,25 @@
 #include "model/request.h"
 #include "value/value.h"
 
-/* The detail of that error. A request with `may_stop` stops before such a command instead, unless
- * it is the first one. */
-#define DKV_NEEDS_TRANSACTION \
-    "a command touches a second key, which needs a transaction; nothing was changed"
-
+/* A request with `may_stop` stops before such a command instead, unless it is the first one. */
 static inline bool dkv_reply_needs_transaction(const dkv_reply *reply) {
-    return reply->err == DKV_ERR_INVALID && reply->outcome != DKV_OUTCOME_UNKNOWN &&
-           dkv_slice_eq(reply->detail, dkv_slice_of(DKV_NEEDS_TRANSACTION));
+    return reply->reason == DKV_REASON_NEEDS_TRANSACTION && reply->outcome != DKV_OUTCOME_UNKNOWN;
 }
 
-/* Another detail of INVALID. The same commands can run with `may_stop`. */
-#define DKV_TOO_MUCH_WORK                                                                  \
-    "the commands would keep the node busy for too long; nothing was changed; send fewer " \
-    "at once, or use a pipeline without MULTI"
-
+/* The same commands can run with `may_stop`. */
 static inline bool dkv_reply_is_too_much_work(const dkv_reply *reply) {
-    return reply->err == DKV_ERR_INVALID && reply->outcome != DKV_OUTCOME_UNKNOWN &&
-           dkv_slice_eq(reply->detail, dkv_slice_of(DKV_TOO_MUCH_WORK));
+    return reply->reason == DKV_REASON_TOO_MUCH_WORK && reply->outcome != DKV_OUTCOME_UNKNOWN;
 }
 
 /* What a list of commands needs, above all rights; see dkv_command. */
 typedef struct dkv_needs {
     bool reads, writes, is_script;
-    bool space; /* no right: a command may store a value, which a full disk refuses */
+    bool space;    /* no right: a command may store a value, which a full disk refuses */
+    uint8_t level; /* the highest feature level of the commands */
 } dkv_needs;
 
-/* A list needs the right to read if it needs no other one. Bytes that are no list need all. */
+/* A list needs the right to read if it needs no other one. Bytes that are no list need all
+ * rights, and no level. */
 dkv_needs dkv_commands_needs(dkv_slice commands);
 
 /* DKV_OP_COMMAND or DKV_OP_QUERY, for dkv_request.op. Nodes do not rely on the sender's choice. */

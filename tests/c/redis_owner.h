@@ -119,7 +119,7 @@ static inline void owner_run_all(const redis_owner *o, owner_key *key, const dkv
     }
     answers->encoded.len = len;
     if (draft.needs_other_key && !(request->may_stop && len)) {
-        *reply = (dkv_reply){.err = DKV_ERR_INVALID, .detail = dkv_slice_of(DKV_NEEDS_TRANSACTION)};
+        *reply = (dkv_reply){.err = DKV_ERR_INVALID, .reason = DKV_REASON_NEEDS_TRANSACTION};
     } else {
         owner_adopt(key, &draft);
     }

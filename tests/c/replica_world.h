@@ -78,6 +78,7 @@ typedef struct answer {
     dkv_seen seen;
     bool has_changed;
     bool is_repeated, is_too_large;
+    uint8_t reason;
     unsigned holding, missing; /* bit i: node i */
     bool stale;
 } answer;
@@ -190,6 +191,7 @@ static inline void fx_reply(void *user, uint64_t handle, const dkv_reply *reply)
     a->holding = set_of(&reply->holding);
     a->missing = set_of(&reply->missing);
     a->stale = reply->stale;
+    a->reason = reply->reason;
     a->len = reply->value.len;
     a->type = reply->type;
     a->watch = reply->watch;

@@ -6,7 +6,9 @@ static unsigned char feature_level;
 #define FEATURE_LEVEL feature_level
 #define VALUE_BYTES 96
 
+#include "replica/former.h"
 #include "replica_world.h"
+#include "value/request.h"
 
 static int stranger; /* no replica of the key */
 
@@ -303,7 +305,9 @@ static void request_beyond_a_limit_changes_nothing(void) {
     for (size_t at = 0; at < sizeof many; at += sizeof "BITCOUNT")
         memcpy(many + at, at ? "BITCOUNT;" : "APPEND y;", sizeof "BITCOUNT");
     many[sizeof many - 1] = 0;
-    CHECK(has_failed(run(second, many), DKV_ERR_INVALID));
+    const answer *busy = run(second, many);
+    CHECK(has_failed(busy, DKV_ERR_INVALID) && busy->reason == DKV_REASON_TOO_MUCH_WORK);
+    CHECK(!large->reason && !part->reason);
     CHECK(says(run(second, "STRLEN"), "1000002"));
     teardown();
 }
@@ -381,6 +385,34 @@ static void level_1_refuses_what_is_new(void) {
     teardown();
 }
 
+/* The rows with level 1 are those of the commands that such a cluster can run. */
+static void level_1_agrees_with_the_rows(void) {
+    begin(1);
+    for (const dkv_command *row = dkv_commands; row < dkv_commands + dkv_commands_n; row++) {
+        dkv_buf list = {0};
+        pack(row->name, &list);
+        dkv_request request = {.commands = dkv_buf_slice(&list)};
+        request.op = dkv_commands_op(request.commands);
+        CHECK(dkv_commands_needs(request.commands).level == row->level);
+        if (row->level <= 2) CHECK(dkv_former_knows(&request) == (row->level == 1));
+        dkv_buf_free(&list);
+    }
+    CHECK(says(run_with(owner, (dkv_request){.may_stop = true}, "INCR;HSET f v"), "1"));
+    CHECK(run(owner, "HSET f v")->reason == DKV_REASON_FEATURE_LEVEL);
+    teardown();
+}
+
+/* The replica that runs the commands is not the node that the client has asked. */
+static void a_second_key_is_a_reason_for_a_transaction(void) {
+    begin(2);
+    run(owner, "SADD a");
+    CHECK(run(stranger, "RENAME other")->reason == DKV_REASON_NEEDS_TRANSACTION);
+    CHECK(run(stranger, "SUNION other")->reason == DKV_REASON_NEEDS_TRANSACTION);
+    const answer *a = run_with(stranger, (dkv_request){.may_stop = true}, "SADD b;RENAME other");
+    CHECK(says(a, "1") && !a->reason);
+    teardown();
+}
+
 static void new_cluster_waits_for_its_level(void) {
     feature_level = 2;
     setup_without(3, 3, bit(2));
@@ -408,6 +440,8 @@ static const check_test tests[] = {
     CHECK_TEST(request_beyond_a_limit_changes_nothing),
     CHECK_TEST(commands_of_the_first_release_work_at_level_1),
     CHECK_TEST(level_1_refuses_what_is_new),
+    CHECK_TEST(level_1_agrees_with_the_rows),
+    CHECK_TEST(a_second_key_is_a_reason_for_a_transaction),
     CHECK_TEST(new_cluster_waits_for_its_level),
 };
 

@@ -76,6 +76,18 @@ def test_commands_run_only_if_a_watched_key_has_not_changed(kv, d, request_of, e
     assert error.outcome == d.OUTCOME_NOT_APPLIED
 
 
+def test_an_error_has_a_reason_for_programs(kv, d, request_of, error_of):
+    kv.Command(request_of(b"reason", [b"SETRANGE", b"999999", b"x"]))
+    for commands, reason in [
+        ([[b"RENAME", b"other"]], d.REASON_NEEDS_TRANSACTION),
+        ([[b"BITCOUNT"]] * 1000, d.REASON_TOO_MUCH_WORK),
+        ([[b"GET"]] * 4, d.REASON_NONE),  # the answers are too long
+    ]:
+        _, error = error_of(kv.Command, request_of(b"reason", *commands))
+        assert (error.code, error.reason) == (INVALID, reason)
+    kv.Delete(d.DeleteRequest(key=b"reason"))
+
+
 def test_a_client_without_types_gets_known_errors_and_no_collection(kv, d, request_of, error_of):
     kv.Command(request_of(b"typed:set", [b"SADD", b"a"], awaits_all=True))
     status, error = error_of(kv.Get, d.GetRequest(key=b"typed:set"))

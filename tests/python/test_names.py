@@ -12,7 +12,16 @@ import dkv.bench
 import dkv.viz
 
 MODULES = [dkv, dkv.errors, dkv.sim, dkv.aio, dkv.bench, dkv.viz, dkv.upgrade]
-LITERALS = {"Durability", "Distribution", "FAULTS", "Kind", "Latency", "Outcome", "Progress"}
+LITERALS = {
+    "Durability",
+    "Distribution",
+    "FAULTS",
+    "Kind",
+    "Latency",
+    "Outcome",
+    "Progress",
+    "Reason",
+}
 
 
 def shown(thing: object) -> list[str]:

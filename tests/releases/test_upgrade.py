@@ -119,8 +119,9 @@ def machines(old_tree, tmp_path):
 def test_without_watches_locks_poll(machines):
     client = machines.client
     for refusal in ("too old for .*watches", "needs feature level 2"):
-        with pytest.raises(dkv.PreconditionError, match=refusal):
+        with pytest.raises(dkv.PreconditionError, match=refusal) as caught:
             next(client.watch("key"))
+        assert caught.value.reason == "FEATURE_LEVEL"
         assert client.lock(refusal, ttl=0.3).acquire()
         assert client.lock(refusal, ttl=1, timeout=PATIENCE_S).acquire()
         machines.start("new", *NODES)
