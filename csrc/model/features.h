@@ -31,6 +31,28 @@
 
 #define DKV_FEATURE_LEVEL_MAX 2u /* the highest one of this build */
 
+/* What the levels add. The value of each is its level. */
+typedef enum dkv_feature {
+    DKV_FEATURE_CATCHING_UP = 2, /* MISSED, FetchReply.is_behind */
+    DKV_FEATURE_SPEED = 2,
+    DKV_FEATURE_KEY_LISTS = 2,
+    DKV_FEATURE_LEASES = 2,
+    DKV_FEATURE_LOSS_IN_CHANGE = 2,
+    DKV_FEATURE_INQUIRIES = 2,
+    DKV_FEATURE_RELAYS = 2, /* for writes whose version no client has chosen */
+    DKV_FEATURE_TYPES = 2,
+    DKV_FEATURE_COMMANDS = 2,
+    DKV_FEATURE_TRANSACTIONS = 2,
+    DKV_FEATURE_DATABASES = 2,
+    DKV_FEATURE_WAITS = 2,
+    DKV_FEATURE_BROADCASTS = 2,
+} dkv_feature;
+
+/* Whether a cluster, a store or a build with this level has the feature. */
+static inline bool dkv_has(unsigned level, dkv_feature feature) {
+    return level >= (unsigned)feature;
+}
+
 /* What a store remembers about feature levels. 1 <= level <= used <= promised. */
 typedef struct dkv_features {
     uint8_t level;    /* of the cluster, as far as the node knows */

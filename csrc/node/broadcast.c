@@ -176,7 +176,8 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
 
 /* Without memory, the others close their subscribers later than they could, or needlessly. */
 static void exchange_ledgers(dkv_broadcast *b, const dkv_moment *at, purpose why) {
-    flight *f = dkv_peers_feature_level(b->options.peers) < 2 ? NULL : flight_new(b, at, why, 0);
+    if (!dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_BROADCASTS)) return;
+    flight *f = flight_new(b, at, why, 0);
     if (f) go_on(b, at, f);
 }
 
@@ -274,7 +275,7 @@ static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
 
 void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
                            const dkv_publication *publication) {
-    if (dkv_peers_feature_level(b->options.peers) < 2) {
+    if (!dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_BROADCASTS)) {
         reply(at, handle, DKV_ERR_PRECONDITION,
               "messages need feature level 2: start all nodes; if they run, see `dkv upgrade "
               "finish`");

@@ -232,7 +232,8 @@ static int map_without(const dkv_node *node, const dkv_moment *at, uint16_t memb
     *why =
         "a running change gives up a node only at feature level 2, after `dkv upgrade finish`: "
         "start the node again, or see `dkv recover`";
-    if (node->feature.kept.level < 2 && !DKV_PLANTED(LOSE_AT_ANY_LEVEL)) {
+    if (!dkv_has(node->feature.kept.level, DKV_FEATURE_LOSS_IN_CHANGE) &&
+        !DKV_PLANTED(LOSE_AT_ANY_LEVEL)) {
         return DKV_ERR_PRECONDITION;
     }
     int err = check_request(node, false, why);

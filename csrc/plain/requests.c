@@ -50,7 +50,8 @@ static bool writes_reach_all(const dkv_plain *plain) {
 static dkv_level level_of(dkv_plain *plain, const dkv_request *request) {
     int64_t now_ns = plain->host->now_ns;
     if (dkv_request_is_decided(request) &&
-        (!writes_reach_all(plain) || dkv_node_feature_level(plain->host->node) < 2)) {
+        (!writes_reach_all(plain) ||
+         !dkv_has(dkv_node_feature_level(plain->host->node), DKV_FEATURE_COMMANDS))) {
         if (request->op == DKV_OP_TRANSACTION) {
             dkv_commands_keys(request->database, request->commands, note_decided, plain);
         } else {

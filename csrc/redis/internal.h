@@ -22,6 +22,7 @@
 #define DKV_REDIS_INTERNAL_H
 
 #include "base/err.h"
+#include "model/features.h"
 #include "redis/redis.h"
 #include "value/keyspace.h"
 #include "value/request.h"
@@ -193,7 +194,7 @@ static inline dkv_redis_now dkv_redis_now_of(dkv_redis_session *s) {
 
 /* Whether a request may carry several commands that are atomic. */
 static inline bool dkv_redis_has_batches(dkv_redis_session *s) {
-    return dkv_redis_now_of(s).feature_level >= 2;
+    return dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_COMMANDS);
 }
 
 static inline bool dkv_redis_may(dkv_redis_session *s, unsigned rights, dkv_slice start,

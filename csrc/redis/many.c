@@ -554,7 +554,7 @@ bool dkv_redis_flush_all(session *s, dkv_args args) {
     m->database = 0;
     while (m->database < s->database && !dkv_redis_has_database(s, m->database)) m->database++;
     m->pages.request.database = m->database;
-    bool has_others = dkv_redis_now_of(s).feature_level >= 2;
+    bool has_others = dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_DATABASES);
     m->end_database = has_others ? DKV_DATABASES : 1;
     return true;
 }

@@ -36,7 +36,7 @@ int dkv_grants_adopt(dkv_replica *replica) {
 
 /* The store may not know yet that the cluster has the level which it has promised. */
 static bool may_have_holders(const dkv_replica *replica) {
-    return replica->options.features->promised >= 2;
+    return dkv_has(replica->options.features->promised, DKV_FEATURE_LEASES);
 }
 
 void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at) {
@@ -77,7 +77,7 @@ static void revoke(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
         begin_pause(g, at);
     }
     if (g->is_told || dkv_peers_reach(peers, peer) != DKV_REACH_UP) return;
-    if (dkv_peers_highest_level(peers, peer) < 2) {
+    if (!dkv_has(dkv_peers_highest_level(peers, peer), DKV_FEATURE_LEASES)) {
         g->until_ns = 0; /* rule 12 has assumed a lease that this release cannot hold */
         return;
     }

@@ -38,7 +38,8 @@ static bool is_useful(const dkv_replica *replica, const dkv_moment *at, const wr
     }
     for (unsigned i = 0; i < w->r.n; i++) {
         if (w->r.progress[i] != NOT_ASKED || dkv_replica_is_own(&w->r, i)) continue;
-        if (dkv_peers_highest_level(replica->options.peers, w->r.list[i]) < 2) return false;
+        unsigned highest = dkv_peers_highest_level(replica->options.peers, w->r.list[i]);
+        if (!dkv_has(highest, DKV_FEATURE_INQUIRIES)) return false;
     }
     return !DKV_PLANTED(NEVER_INQUIRE);
 }

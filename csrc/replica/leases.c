@@ -51,7 +51,8 @@ static bool has_jumped(const struct dkv_leases *leases, const dkv_moment *at) {
 /* Rules 6 and 14. */
 static bool may_hold(const dkv_replica *replica) {
     bool stays = replica->restart.phase == DKV_LEAVE_STAYS || DKV_PLANTED(LEASE_WHILE_LEAVING);
-    bool has_level = replica->options.features->level >= 2 || DKV_PLANTED(LEASE_AT_ANY_LEVEL);
+    bool has_level = dkv_has(replica->options.features->level, DKV_FEATURE_LEASES) ||
+                     DKV_PLANTED(LEASE_AT_ANY_LEVEL);
     return stays && has_level && replica->options.placement->map->move == DKV_MOVE_NONE;
 }
 

@@ -279,7 +279,7 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
         refuse(at, handle, DKV_ERR_INVALID, DKV_NO_SUCH_DATABASE);
         return;
     }
-    if (asked->database && replica->options.features->promised < 2) {
+    if (asked->database && !dkv_has(replica->options.features->promised, DKV_FEATURE_DATABASES)) {
         const char *why =
             DKV_DATABASES_NEED_LEVEL "2: upgrade all nodes, and run `dkv upgrade finish`";
         dkv_reply reply = {.err = DKV_ERR_PRECONDITION,

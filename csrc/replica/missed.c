@@ -91,7 +91,9 @@ static void tell(dkv_heal *heal, const dkv_moment *at, uint16_t peer, bool all) 
 void dkv_missed_tell(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     heal_peer *p = &heal->peers[peer];
     if (heal->map->members[peer].lost || !dkv_heal_make_news(heal, peer)) return;
-    if (dkv_peers_feature_level(peers_of(heal)) < 2 && !DKV_PLANTED(TELL_ANY_BUILD)) return;
+    if (!dkv_has(dkv_peers_feature_level(peers_of(heal)), DKV_FEATURE_CATCHING_UP) &&
+        !DKV_PLANTED(TELL_ANY_BUILD))
+        return;
     if (!p->retell_ns) { /* most peers are back in a moment */
         p->retell_ns = p->tell_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_TELL_MS);
     }

@@ -283,7 +283,7 @@ static int find_replica(dkv_replica *replica, const dkv_moment *at, const dkv_re
 }
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    bool may = !q->to.link && replica->options.features->level >= 2;
+    bool may = !q->to.link && dkv_has(replica->options.features->level, DKV_FEATURE_COMMANDS);
     int peer = may ? find_replica(replica, at, &q->asked) : -1;
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (peer < 0 || until_ns >= q->deadline_ns) return false;

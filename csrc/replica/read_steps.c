@@ -345,8 +345,8 @@ static void ask_peer(dkv_replica *replica, const dkv_moment *at, read_request *q
     switch (dkv_peers_want(replica->options.peers, at, q->r.list[i])) {
     case DKV_REACH_UP:
         message.fetch.version_only = !with_value;
-        message.fetch.is_first =
-            q->r.phase == READ_SEARCHING && replica->options.features->level >= 2;
+        message.fetch.is_first = q->r.phase == READ_SEARCHING &&
+                                 dkv_has(replica->options.features->level, DKV_FEATURE_LEASES);
         dkv_peers_send(replica->options.peers, at, q->r.list[i], &message);
         q->value_asked |= with_value;
         q->r.progress[i] = ASKED;

@@ -31,7 +31,7 @@ bool dkv_relay_may(dkv_replica *replica, write_request *w) {
 
 bool dkv_relay_is_tentative(const dkv_replica *replica, const write_request *w) {
     return w->r.own_place < 0 && dkv_version_is_none(w->chosen) &&
-           replica->options.features->level >= 2;
+           dkv_has(replica->options.features->level, DKV_FEATURE_RELAYS);
 }
 
 bool dkv_relay_declines(const dkv_replica *replica, const dkv_message *message) {

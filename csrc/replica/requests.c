@@ -235,7 +235,9 @@ uint64_t dkv_replica_repair_speed(const dkv_replica *replica, int64_t now_ns) {
 }
 
 uint64_t dkv_replica_stated_speed(const dkv_replica *replica, const dkv_moment *at) {
-    return replica->options.features->level >= 2 ? dkv_speed_own(&replica->speed, at->now_ns) : 0;
+    return dkv_has(replica->options.features->level, DKV_FEATURE_SPEED)
+               ? dkv_speed_own(&replica->speed, at->now_ns)
+               : 0;
 }
 
 /* During a change, a node that transfers nothing may still wait for nodes that do. */

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "model/features.h"
 
 int dkv_map_edit(dkv_cluster_map *map, const dkv_cluster_map *wanted) {
     map->epoch++; /* from now on, all members keep their numbers */
@@ -153,7 +154,8 @@ int dkv_map_cancel(const dkv_cluster_map *map, dkv_cluster_map **out) {
     bool is_recovery = 2 * n_lost >= map->former->n_members;
     bool may_strand = n_lost >= map->former->replication && map->move != DKV_MOVE_JOINS;
     /* Below level 2, only a cancellation ends the wait for a new member that has died. */
-    if (map->feature_level < 2 || DKV_PLANTED(RETURN_TO_LOST)) may_strand = false;
+    may_strand &= dkv_has(map->feature_level, DKV_FEATURE_LOSS_IN_CHANGE);
+    if (DKV_PLANTED(RETURN_TO_LOST)) may_strand = false;
     return is_recovery || may_strand ? DKV_ERR_PRECONDITION : turn(map, out);
 }
 

@@ -187,7 +187,7 @@ dkv_features dkv_store_features(const dkv_store *store) {
 }
 
 void dkv_store_set_features(dkv_store *store, dkv_features features) {
-    bool has_lists = features.promised >= 2;
+    bool has_lists = dkv_has(features.promised, DKV_FEATURE_KEY_LISTS);
     if (has_lists && !store->catalogs.has_lists) dkv_backfill_wake(&store->backfill);
     dkv_catalogs_want_lists(&store->catalogs, has_lists);
     store->meta.features = features;

@@ -36,6 +36,7 @@ EXCEPTIONS = {
         "csrc/model/request.h",
         "ring/cluster_map.h",
     ): "DKV_REPLICATION_MAX, the size of a set of replicas",
+    ("csrc/ring/map_change.c", "model/features.h"): "the name of a feature",
     ("csrc/script/machine.c", "sys/mman.h"): "reserves memory, and returns it",
 }
 # These folders do no I/O of their own: callers pass in time, randomness, messages and disk results.
