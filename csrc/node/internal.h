@@ -20,7 +20,7 @@
 #include "node/facts.h"
 #include "node/node.h"
 #include "node/register.h"
-#include "replica/replica.h"
+#include "replica/task.h"
 
 #define DKV_AGAIN_MS 200u    /* until other members are asked the same again */
 #define DKV_BALLOTS_MAX 16u  /* votes that wait for the disk; more are not answered */

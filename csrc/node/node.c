@@ -569,7 +569,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         dkv_replica_request(node->replica, &at, event->request.handle, event->request.request);
         break;
     case DKV_EVENT_LIST:
-        dkv_replica_list_keys(node->replica, &at, event->list.handle, event->list.request);
+        dkv_listing_begin(node->replica, &at, event->list.handle, event->list.request);
         break;
     case DKV_EVENT_BROADCAST:
         dkv_broadcast_request(node->broadcast, &at, event->broadcast.handle,

@@ -3,9 +3,6 @@
  * the same round. In case it takes another way, they also try again from time to time.
  *
  * A write that waits is in the phase STARTING again. */
-#include <stdlib.h>
-
-#include "base/err.h"
 #include "replica/transaction.h"
 
 #define POLL_MAX_MS 100u
@@ -37,7 +34,7 @@ void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *
     }
     bool is_old = dkv_hlc_ms(u->blocker.hlc) + OLD_MS < at->wall_ms;
     if (is_old || waited_ns >= dkv_ns_of_ms(PATIENCE_MS)) {
-        dkv_attempt_resolve(replica, at, u->blocker, w->r.database, w->r.key);
+        replica->hooks.lock_is_stale(replica, at, u->blocker, w->r.database, w->r.key);
     }
 }
 
@@ -63,63 +60,4 @@ void dkv_blocked_wake(dkv_replica *replica, const dkv_moment *at, uint64_t token
         dkv_replica_set_timer(replica, &w->r, due_ns);
         if (w == first) break;
     }
-}
-
-/* ---- listings ---- */
-
-typedef struct listed_lock {
-    dkv_actor actor; /* first; it never wakes */
-    dkv_callee callee;
-    uint64_t cookie;
-    dkv_record record; /* its key is stored after the struct */
-} listed_lock;
-
-static void listed_del(dkv_replica *replica, dkv_actor *actor) {
-    dkv_actor_remove(replica, actor);
-    free(actor);
-}
-
-static void pass_on(dkv_replica *replica, const dkv_moment *at, const dkv_store_event *event) {
-    task *listing = dkv_map_get(&replica->tasks, event->cookie);
-    if (listing) dkv_listing_stored(replica, at, listing, event);
-}
-
-static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
-                     const dkv_reply *got) {
-    listed_lock *l = (listed_lock *)(void *)((char *)callee - offsetof(listed_lock, callee));
-    dkv_store_event event = {.kind = DKV_STORE_READ, .cookie = l->cookie, .record = l->record};
-    if (got->err && got->err != DKV_ERR_NOT_FOUND) event.err = DKV_ERR_UNAVAILABLE;
-    if (!got->err) {
-        event.record.kind = DKV_KIND_VALUE;
-        event.record.value = got->value;
-        event.record.version = got->version;
-        event.record.type = got->type;
-        event.record.expires_ms = got->expires_ms;
-    }
-    pass_on(replica, at, &event);
-    listed_del(replica, &l->actor);
-}
-
-void dkv_blocked_list(dkv_replica *replica, const dkv_moment *at, const dkv_store_event *event) {
-    const dkv_record *lock = &event->record;
-    listed_lock *l = calloc(1, sizeof *l + lock->key.len);
-    if (!l || !dkv_actor_add(replica, &l->actor, INT64_MAX)) {
-        free(l);
-        pass_on(replica, at,
-                &(dkv_store_event){DKV_STORE_READ, DKV_ERR_NO_MEMORY, .cookie = event->cookie});
-        return;
-    }
-    memcpy(l + 1, lock->key.data, lock->key.len);
-    l->actor.del = listed_del;
-    l->callee.reply = on_reply;
-    l->cookie = event->cookie;
-    l->record = (dkv_record){.database = lock->database,
-                             .key = {(uint8_t *)(l + 1), lock->key.len},
-                             .kind = DKV_KIND_TOMBSTONE};
-    dkv_request get = {.op = DKV_OP_GET,
-                       .condition = DKV_IF_ANY,
-                       .any_type = true,
-                       .database = lock->database,
-                       .key = lock->key};
-    replica->go_on(replica, at, (reply_to){.callee = &l->callee}, &get);
 }

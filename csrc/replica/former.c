@@ -3,7 +3,11 @@
  * show the condition, the value and the end. Later, a third trial gives the answer. */
 #include "replica/former.h"
 
+#include <stdlib.h>
+
 #include "base/err.h"
+#include "replica/restart.h"
+#include "value/value.h"
 
 typedef enum way { UNKNOWN, READS, SETS, ADDS, APPENDS } way;
 
@@ -82,8 +86,10 @@ static void fill_write(way how, const dkv_value *absent, const dkv_value *was_th
     if (!made->ttl_ms) made->expires_ms = result->expires_ms;
 }
 
-int dkv_former_request(const dkv_request *asked, uint64_t now_ms, dkv_buf *room,
-                       dkv_request *made) {
+/* Turns a COMMAND into a request that does what its first command does. `made` borrows from `asked`
+ * and from `room`, which the caller frees. Returns NO_MEMORY or 0. */
+static int make_request(const dkv_request *asked, uint64_t now_ms, dkv_buf *room,
+                        dkv_request *made) {
     dkv_value absent = {0}, was_there = present((dkv_slice){some_value, 1}, DKV_EXPIRES_MAX_MS);
     dkv_answers answers = {0};
     try_out(asked, now_ms, &absent, &answers);
@@ -111,8 +117,9 @@ static int add(dkv_answers *answers, dkv_answer answer) {
     return DKV_OK;
 }
 
-int dkv_former_answer(const dkv_request *asked, uint64_t now_ms, const dkv_reply *reply,
-                      dkv_answers *answers) {
+/* Adds the answer to the command, given the reply. Returns the reply's error if there is none. */
+static int make_answer(const dkv_request *asked, uint64_t now_ms, const dkv_reply *reply,
+                       dkv_answers *answers) {
     way how = way_of(asked->commands);
     bool is_get = reply->outcome == DKV_OUTCOME_NONE;
     bool counts = !is_get && (how == ADDS || how == APPENDS);
@@ -137,4 +144,89 @@ int dkv_former_answer(const dkv_request *asked, uint64_t now_ms, const dkv_reply
     try_out(asked, now_ms, &before, answers);
     dkv_value_free(&before);
     return DKV_OK;
+}
+
+/* ---- requests ---- */
+
+/* A command that waits for the request in its place. */
+typedef struct translated {
+    task task; /* first. It gets no event */
+    dkv_callee callee;
+    reply_to to;
+    dkv_request asked; /* its slices are stored after the struct */
+} translated;
+
+static const dkv_task_kind translated_kind = {0};
+
+static void answer_command(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                           const dkv_reply *got) {
+    translated *c = (translated *)(void *)((char *)callee - offsetof(translated, callee));
+    dkv_answers answers = {0};
+    dkv_reply reply = *got;
+    reply.err = make_answer(&c->asked, at->wall_ms, got, &answers);
+    reply.answers = dkv_buf_slice(&answers.encoded);
+    if (answers.lacks_memory) {
+        reply = (dkv_reply){.err = DKV_ERR_NO_MEMORY, .outcome = DKV_OUTCOME_UNKNOWN};
+    } else if (!reply.err) {
+        reply.outcome = DKV_OUTCOME_APPLIED;
+        reply.has_answers = true;
+        reply.detail = (dkv_slice){0};
+    } else if (reply.outcome == DKV_OUTCOME_NONE) {
+        reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    }
+    dkv_replica_reply(replica, at, c->to, DKV_OP_COMMAND, &reply);
+    dkv_buf_free(&answers.encoded);
+    dkv_replica_task_remove(replica, &c->task);
+    replica->kept_bytes -= c->asked.commands.len;
+    free(c);
+}
+
+/* Returns NULL if the node is busy. */
+static translated *translated_new(dkv_replica *replica, reply_to to, const dkv_request *asked) {
+    if (replica->kept_bytes + asked->commands.len > KEPT_BYTES_MAX) return NULL;
+    translated *c = malloc(sizeof *c + dkv_request_bytes(asked));
+    if (!c) return NULL;
+    *c = (translated){
+        .callee = {answer_command, .stands_for_client = true}, .to = to, .asked = *asked};
+    dkv_request_move(&c->asked, (uint8_t *)(c + 1));
+    c->asked.level = dkv_request_level(asked);
+    if (dkv_replica_task_add(replica, &c->task, &translated_kind)) {
+        free(c);
+        return NULL;
+    }
+    replica->kept_bytes += asked->commands.len;
+    return c;
+}
+
+static bool are_all_up(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
+    dkv_replicas replicas;
+    const dkv_placement *placement = replica->options.placement;
+    dkv_placement_find(placement, dkv_request_hash(asked).token, &replicas);
+    for (unsigned i = 0; i < replicas.n; i++) {
+        uint16_t m = replicas.list[i];
+        if (m != placement->self && dkv_restart_want(replica, at, m) == DKV_REACH_DOWN)
+            return false;
+    }
+    return true;
+}
+
+void dkv_former_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                      const dkv_request *asked) {
+    translated *c = translated_new(replica, to, asked);
+    if (!c) {
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY, TOO_MANY_VALUES);
+        return;
+    }
+    dkv_request next;
+    dkv_buf room = {0};
+    int err = make_request(&c->asked, at->wall_ms, &room, &next);
+    bool may_await = asked->awaits_all && !err && next.op != DKV_OP_GET;
+    if (may_await && are_all_up(replica, at, &next)) next.level = DKV_LEVEL_ALL;
+    to.callee = &c->callee;
+    if (err) {
+        answer_command(replica, at, &c->callee, &(dkv_reply){.err = err});
+    } else {
+        dkv_coordinator_begin(replica, at, to, &next);
+    }
+    dkv_buf_free(&room);
 }

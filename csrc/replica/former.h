@@ -5,17 +5,13 @@
 #define DKV_REPLICA_FORMER_H
 
 #include "model/request.h"
-#include "value/value.h"
+#include "replica/internal.h"
 
 /* Whether a valid request is possible at level 1, as far as its commands are concerned. */
 bool dkv_former_knows(const dkv_request *asked);
 
-/* Turns such a COMMAND into a request that does what its first command does. `made` borrows from
- * `asked` and from `room`, which the caller frees. Returns NO_MEMORY or 0. */
-int dkv_former_request(const dkv_request *asked, uint64_t now_ms, dkv_buf *room, dkv_request *made);
-
-/* Adds the answer to that command, given the reply. Returns the reply's error if there is none. */
-int dkv_former_answer(const dkv_request *asked, uint64_t now_ms, const dkv_reply *reply,
-                      dkv_answers *answers);
+/* Takes such a COMMAND, and begins a request that does what its first command does. */
+void dkv_former_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                      const dkv_request *asked);
 
 #endif

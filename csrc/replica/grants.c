@@ -138,7 +138,7 @@ bool dkv_grants_are_elsewhere(const dkv_replica *replica, const write_request *w
 /* The writes that wait look at their holders again in the next tick. */
 static void wake_writes(dkv_replica *replica, const dkv_moment *at) {
     for (request *r = replica->requests; r; r = r->next) {
-        bool waits = r->task.kind == TASK_WRITE && ((write_request *)r)->held_ns;
+        bool waits = r->is_write && ((write_request *)r)->held_ns;
         if (waits) dkv_replica_set_timer(replica, r, at->now_ns);
     }
 }

@@ -106,6 +106,8 @@ void dkv_heal_del(dkv_heal *heal) {
 
 /* ---- repairs ---- */
 
+static const dkv_task_kind work_kind;
+
 static bool has_work(const dkv_heal *heal, uint16_t peer) {
     const heal_peer *p = &heal->peers[peer];
     for (uint32_t i = 0; p->n_dirty && i < heal->shares->n; i++) {
@@ -159,7 +161,7 @@ static void continue_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer)
 
 static void begin(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     heal_peer *p = &heal->peers[peer];
-    if (dkv_repair_new(heal, at, peer, &p->repair)) {
+    if (dkv_repair_new(heal, at, peer, &work_kind, &p->repair)) {
         p->not_before_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_RETRY_MS);
         return;
     }
@@ -219,18 +221,22 @@ void dkv_heal_peer_changed(dkv_heal *heal, const dkv_moment *at, uint16_t peer) 
     peer_went_down(heal, peer);
 }
 
-void dkv_heal_answered(dkv_heal *heal, const dkv_moment *at, task *t, uint16_t peer,
-                       const dkv_message *message) {
+static void work_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
+                          const dkv_message *message) {
     if (dkv_repair_task_peer(t) != peer) return;
     dkv_repair_answered(t, at, message);
-    continue_repair(heal, at, peer);
+    continue_repair(replica->heal, at, peer);
 }
 
-void dkv_heal_stored(dkv_heal *heal, const dkv_moment *at, task *t, const dkv_store_event *event) {
+static void work_stored(dkv_replica *replica, const dkv_moment *at, task *t,
+                        const dkv_store_event *event) {
     uint16_t peer = dkv_repair_task_peer(t);
     dkv_repair_stored(t, at, event);
-    continue_repair(heal, at, peer);
+    continue_repair(replica->heal, at, peer);
 }
+
+/* The requests and transfers of repairs. dkv_heal_del frees them. */
+static const dkv_task_kind work_kind = {.answered = work_answered, .stored = work_stored};
 
 void dkv_heal_stop(dkv_heal *heal) {
     heal->stopped = true;

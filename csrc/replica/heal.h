@@ -60,7 +60,6 @@
 #define DKV_HEAL_RETRY_MAX_MS 30000u  /* ... up to this */
 
 struct dkv_replica;
-struct task;
 
 typedef struct dkv_heal dkv_heal;
 
@@ -140,10 +139,6 @@ bool dkv_heal_has_caught_up(const dkv_heal *heal);
 /* ---- events ---- */
 
 void dkv_heal_peer_changed(dkv_heal *heal, const dkv_moment *at, uint16_t peer);
-void dkv_heal_answered(dkv_heal *heal, const dkv_moment *at, struct task *t, uint16_t peer,
-                       const dkv_message *message);
-void dkv_heal_stored(dkv_heal *heal, const dkv_moment *at, struct task *t,
-                     const dkv_store_event *event);
 
 /* The node is stopping: running repairs are abandoned, and no others start. */
 void dkv_heal_stop(dkv_heal *heal);

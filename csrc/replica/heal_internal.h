@@ -179,9 +179,10 @@ void dkv_missed_forget(dkv_heal *heal, uint16_t peer);
 
 /* ---- repair.c ---- */
 
-/* Creates a repair with `peer`, which takes over the peer's hints and dirty shares. If it returns
- * NO_MEMORY, they stay where they are. */
-int dkv_repair_new(dkv_heal *heal, const dkv_moment *at, uint16_t peer, repair **out);
+/* Creates a repair with `peer`, which takes over the peer's hints and dirty shares. Its tasks get
+ * `kind`. If it returns NO_MEMORY, the hints and shares stay where they are. */
+int dkv_repair_new(dkv_heal *heal, const dkv_moment *at, uint16_t peer, const dkv_task_kind *kind,
+                   repair **out);
 
 /* Frees the repair. Shares that are not done become dirty again. Accepts NULL. */
 void dkv_repair_del(repair *rep);

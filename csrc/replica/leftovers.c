@@ -15,42 +15,38 @@
 #define STEP_MS 2u
 
 typedef struct dkv_leftovers {
-    dkv_actor actor; /* first */
-    dkv_buf list;    /* of dkv_unfinished */
+    task task;    /* first */
+    dkv_buf list; /* of dkv_unfinished */
     size_t next;
     unsigned reads; /* in flight */
 } pass;
 
-static void pass_del(dkv_replica *replica, dkv_actor *actor) {
-    dkv_actor_remove(replica, actor);
-    dkv_buf_free(&((pass *)actor)->list);
+static void pass_del(dkv_replica *replica, task *self) {
+    dkv_replica_task_remove(replica, self);
+    dkv_buf_free(&((pass *)self)->list);
     replica->leftovers = NULL;
-    free(actor);
+    free(self);
 }
 
-static bool is_stopping(const dkv_replica *replica) {
-    return replica->deletes_ns == INT64_MAX;
-}
-
-static void pass_due(dkv_replica *replica, const dkv_moment *at, dkv_actor *actor) {
-    pass *p = (pass *)actor;
+static void pass_due(dkv_replica *replica, const dkv_moment *at, task *self) {
+    pass *p = (pass *)self;
     dkv_store *store = replica->options.store;
     const dkv_unfinished *all = (const dkv_unfinished *)(const void *)p->list.data;
-    size_t n = is_stopping(replica) ? 0 : p->list.len / sizeof *all;
+    size_t n = replica->is_stopping ? 0 : p->list.len / sizeof *all;
     for (unsigned i = 0; i < STEP_ENTRIES && p->next < n && p->reads < STEP_READS; i++) {
         const dkv_unfinished *one = &all[p->next++];
         if (!dkv_store_note_unfinished(store, *one)) continue; /* else the next pass looks again */
-        p->reads += !dkv_store_read(store, (dkv_slice){0}, one->hash, actor->timed.task.id);
+        p->reads += !dkv_store_read(store, (dkv_slice){0}, one->hash, self->id);
     }
     if (p->next < n || p->reads) {
-        dkv_actor_wake(replica, actor, at->now_ns + dkv_ns_of_ms(STEP_MS));
+        dkv_replica_task_wake(replica, self, at->now_ns + dkv_ns_of_ms(STEP_MS));
     } else {
-        pass_del(replica, actor);
+        pass_del(replica, self);
     }
 }
 
-void dkv_leftovers_stored(dkv_replica *replica, const dkv_moment *at, task *t,
-                          const dkv_store_event *event) {
+static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
+                        const dkv_store_event *event) {
     const dkv_record *record = &event->record;
     ((pass *)t)->reads--;
     dkv_version id = event->err ? (dkv_version){0} : dkv_unfinished_id(record);
@@ -59,24 +55,23 @@ void dkv_leftovers_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     dkv_attempt_resolve(replica, at, id, record->database, key);
 }
 
+static const dkv_task_kind pass_kind = {.stored = record_read, .due = pass_due, .del = pass_del};
+
 bool dkv_leftovers_are_due(const dkv_replica *replica) {
     return !replica->leftovers && dkv_store_has_unfinished(replica->options.store) &&
-           !is_stopping(replica);
+           !replica->is_stopping;
 }
 
 void dkv_leftovers_tick(dkv_replica *replica, const dkv_moment *at) {
     if (!dkv_leftovers_are_due(replica)) return;
     dkv_buf list = dkv_store_take_unfinished(replica->options.store);
     pass *p = calloc(1, sizeof *p);
-    if (!p || !dkv_actor_add(replica, &p->actor, at->now_ns + dkv_ns_of_ms(AGE_MS))) {
+    if (!p || dkv_replica_task_set_timer(replica, &p->task, at->now_ns + dkv_ns_of_ms(AGE_MS))) {
         dkv_buf_free(&list); /* scrub finds them again */
         free(p);
         return;
     }
-    p->actor.due = pass_due;
-    p->actor.del = pass_del;
     p->list = list;
     replica->leftovers = p;
-    if (dkv_replica_task_add(replica, &p->actor.timed.task, TASK_ACTOR))
-        pass_del(replica, &p->actor);
+    if (dkv_replica_task_add(replica, &p->task, &pass_kind)) pass_del(replica, &p->task);
 }

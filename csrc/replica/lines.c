@@ -1,35 +1,9 @@
 /* Keeps transactions in their queues, and answers them. See transaction.h. */
-#include <assert.h>
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "base/grow.h"
 #include "replica/transaction.h"
-
-/* ---- actors ---- */
-
-bool dkv_actor_add(dkv_replica *replica, dkv_actor *actor, int64_t due_ns) {
-    if (dkv_timers_set(&replica->timers, &actor->timed.timer, due_ns)) return false;
-    actor->timed.task.kind = TASK_ACTOR;
-    actor->next = replica->actors;
-    actor->link = &replica->actors;
-    if (actor->next) actor->next->link = &actor->next;
-    replica->actors = actor;
-    return true;
-}
-
-void dkv_actor_remove(dkv_replica *replica, dkv_actor *actor) {
-    dkv_timers_cancel(&replica->timers, &actor->timed.timer);
-    if (actor->timed.task.id) dkv_map_remove(&replica->tasks, actor->timed.task.id);
-    *actor->link = actor->next;
-    if (actor->next) actor->next->link = actor->link;
-}
-
-void dkv_actor_wake(dkv_replica *replica, dkv_actor *actor, int64_t due_ns) {
-    int err = dkv_timers_set(&replica->timers, &actor->timed.timer, due_ns);
-    assert(!err && "the timer is only moved");
-    (void)err;
-}
 
 /* ---- queues ---- */
 
@@ -81,9 +55,11 @@ int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key) {
 
 /* ---- answers ---- */
 
-void dkv_transaction_del(dkv_replica *replica, dkv_actor *actor) {
-    dkv_transaction *t = (dkv_transaction *)actor;
-    dkv_actor_remove(replica, actor);
+void dkv_transaction_del(dkv_replica *replica, task *self) {
+    dkv_transaction *t = (dkv_transaction *)self;
+    dkv_replica_task_remove(replica, self);
+    *t->link = t->next_of_all;
+    if (t->next_of_all) t->next_of_all->link = t->link;
     dkv_replica_drop(replica, &t->answers);
     replica->kept_bytes -= t->len_bytes;
     replica->counts.requests--;
@@ -93,11 +69,10 @@ void dkv_transaction_del(dkv_replica *replica, dkv_actor *actor) {
 
 void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          const dkv_reply *reply) {
-    request r = {.to = t->to, .waits_until_ns = t->waits_until_ns};
-    if (reply->restarting) dkv_retry_later(replica, at, &r, &t->asked);
-    dkv_replica_reply(replica, at, r.to, DKV_OP_TRANSACTION, reply);
+    if (reply->restarting) dkv_retry_later(replica, at, &t->to, t->waits_until_ns, &t->asked);
+    dkv_replica_reply(replica, at, t->to, DKV_OP_TRANSACTION, reply);
     dkv_transaction_move(t, NULL);
-    dkv_transaction_del(replica, &t->actor);
+    dkv_transaction_del(replica, &t->task);
 }
 
 void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {

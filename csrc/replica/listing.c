@@ -38,7 +38,7 @@ typedef struct listed {
 } listed;
 
 typedef struct listing {
-    timed_task timed; /* first: a task is cast to its listing */
+    task task; /* first: a task is cast to its listing */
     uint64_t handle;
     int64_t begun_ns;
     dkv_search *search; /* borrows from the store; may be NULL */
@@ -60,8 +60,9 @@ typedef struct listing {
     uint8_t prefix[];
 } listing;
 
-void dkv_listing_del(task *t) {
+static void listing_del(dkv_replica *replica, task *t) {
     listing *l = (listing *)t;
+    (void)replica;
     dkv_buf_free(&l->text);
     free(l->all);
     free(l);
@@ -164,7 +165,7 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     bool awaits_peers = !l->err && dkv_replica_may_be_lost(replica) && !replica->is_given_up;
     if (awaits_clocks || awaits_peers) {
         int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
-        l->err = dkv_timers_set(&replica->timers, &l->timed.timer, next_ns);
+        l->err = dkv_replica_task_set_timer(replica, &l->task, next_ns);
         if (!l->err) return;
     }
     if (replica->is_given_up) {
@@ -176,12 +177,12 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
         if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
     }
     dkv_search_release(l->search);
-    dkv_map_remove(&replica->tasks, l->timed.task.id);
+    dkv_replica_task_remove(replica, &l->task);
     replica->counts.requests--;
-    dkv_listing_del(&l->timed.task);
+    listing_del(replica, &l->task);
 }
 
-void dkv_listing_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
+static void listing_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     end(replica, at, (listing *)t);
 }
 
@@ -192,7 +193,7 @@ static bool read_entry(dkv_replica *replica, listing *l, dkv_key_hash hash,
                        const dkv_store_entry *entry) {
     bool fits = l->reads < LIST_RECORDS_MAX && l->read_bytes + entry->len_bytes <= LIST_BYTES_MAX;
     if (l->reads > 0 && !fits) return false;
-    int err = dkv_store_read(replica->options.store, (dkv_slice){0}, hash, l->timed.task.id);
+    int err = dkv_store_read(replica->options.store, (dkv_slice){0}, hash, l->task.id);
     if (err && l->reads == 0) l->err = err;
     if (err) return false;
     l->reads++;
@@ -233,7 +234,7 @@ static int add(listing *l, const dkv_record *record) {
     if (record->kind != DKV_KIND_VALUE || record->key.len < l->prefix_len) return DKV_OK;
     if (l->prefix_len && memcmp(record->key.data, l->prefix, l->prefix_len) != 0) return DKV_OK;
     dkv_slice value = l->with_values ? record->value : (dkv_slice){0};
-    /* Transactions may have replaced short locks by long values (blocked.c). */
+    /* Transactions may have replaced short locks by long values. */
     if (l->text.len + value.len > 2 * LIST_BYTES_MAX) return DKV_ERR_UNAVAILABLE;
     listed *all = dkv_grow(l->all, l->n, &l->cap, sizeof *all);
     if (!all) return DKV_ERR_NO_MEMORY;
@@ -249,13 +250,8 @@ static int add(listing *l, const dkv_record *record) {
     return err;
 }
 
-void dkv_listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
-                        const dkv_store_event *event) {
-    listing *l = (listing *)t;
-    if (event->kind == DKV_STORE_SEARCHED) {
-        proceed(replica, at, l);
-        return;
-    }
+static void note_read(dkv_replica *replica, const dkv_moment *at, listing *l,
+                      const dkv_store_event *event) {
     l->reads_in_flight--;
     int err = event->err ? event->err : add(l, &event->record);
     if (err == DKV_ERR_IO) err = DKV_ERR_UNAVAILABLE; /* another replica can read the record */
@@ -263,7 +259,71 @@ void dkv_listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     proceed(replica, at, l);
 }
 
+/* ---- locked keys: a get finds what they hold ---- */
+
+typedef struct listed_lock {
+    task task; /* first. It gets no event */
+    dkv_callee callee;
+    listing *of;       /* does not end before its reads */
+    dkv_record record; /* its key is stored after the struct */
+} listed_lock;
+
+static const dkv_task_kind lock_kind = {0};
+
+static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                      const dkv_reply *got) {
+    listed_lock *lock = (listed_lock *)(void *)((char *)callee - offsetof(listed_lock, callee));
+    dkv_store_event event = {.record = lock->record};
+    if (got->err && got->err != DKV_ERR_NOT_FOUND) event.err = DKV_ERR_UNAVAILABLE;
+    if (!got->err) {
+        event.record.kind = DKV_KIND_VALUE;
+        event.record.value = got->value;
+        event.record.version = got->version;
+        event.record.type = got->type;
+        event.record.expires_ms = got->expires_ms;
+    }
+    note_read(replica, at, lock->of, &event);
+    dkv_replica_task_remove(replica, &lock->task);
+    free(lock);
+}
+
+static void get_locked(dkv_replica *replica, const dkv_moment *at, listing *l,
+                       const dkv_record *record) {
+    listed_lock *lock = malloc(sizeof *lock + record->key.len);
+    if (lock) *lock = (listed_lock){.task.kind = &lock_kind, .callee.reply = get_ended, .of = l};
+    if (!lock || dkv_replica_task_set_timer(replica, &lock->task, INT64_MAX)) {
+        free(lock);
+        note_read(replica, at, l, &(dkv_store_event){.err = DKV_ERR_NO_MEMORY});
+        return;
+    }
+    memcpy(lock + 1, record->key.data, record->key.len);
+    lock->record = (dkv_record){.database = record->database,
+                                .key = {(uint8_t *)(lock + 1), record->key.len},
+                                .kind = DKV_KIND_TOMBSTONE};
+    dkv_request get = {.op = DKV_OP_GET,
+                       .condition = DKV_IF_ANY,
+                       .any_type = true,
+                       .database = record->database,
+                       .key = record->key};
+    dkv_coordinator_begin(replica, at, (reply_to){.callee = &lock->callee}, &get);
+}
+
 /* ---- the request ---- */
+
+static void listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
+                           const dkv_store_event *event) {
+    listing *l = (listing *)t;
+    if (event->kind == DKV_STORE_SEARCHED) {
+        proceed(replica, at, l);
+    } else if (!event->err && event->record.type == DKV_TYPE_LOCK) {
+        get_locked(replica, at, l, &event->record);
+    } else {
+        note_read(replica, at, l, event);
+    }
+}
+
+static const dkv_task_kind listing_kind = {
+    .stored = listing_stored, .due = listing_due, .del = listing_del};
 
 void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                        const dkv_keys_request *asked) {
@@ -301,7 +361,7 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     }
     bool is_busy = replica->counts.requests >= DKV_REQUESTS_MAX;
     listing *l = is_busy ? NULL : calloc(1, sizeof *l + asked->prefix.len);
-    if (l && dkv_replica_task_add(replica, &l->timed.task, TASK_LISTING)) {
+    if (l && dkv_replica_task_add(replica, &l->task, &listing_kind)) {
         free(l);
         l = NULL;
     }
@@ -322,7 +382,6 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->prefix_len = asked->prefix.len;
     if (l->prefix_len) memcpy(l->prefix, asked->prefix.data, l->prefix_len);
     replica->counts.requests++;
-    l->search =
-        dkv_store_search(replica->options.store, l->database, asked->prefix, l->timed.task.id);
+    l->search = dkv_store_search(replica->options.store, l->database, asked->prefix, l->task.id);
     if (!dkv_search_is_running(l->search)) proceed(replica, at, l);
 }

@@ -3,25 +3,23 @@
  * nor a sync.
  *
  * A node that is no replica forwards the query to one, so that only the answers travel. If that one
- * fails or is slow, the node does the work itself. At feature level 1 it always does. There, a
- * command that writes takes the same way, with another request in the place of the get (former.h).
+ * fails or is slow, the node does the work itself. At feature level 1 it always does.
  *
  * Each get holds a copy of the value. So when a key has many queries, the next one waits for the
  * get before its own, and those that come meanwhile ride with it: they use the result of its get.
  * That get begins after all of them have come, so each sees all writes that it must see.
  *
- *   FORWARDED -> end     dkv_query_answered: the replica's reply
+ *   FORWARDED -> end     query_answered: the replica's reply
  *   FORWARDED -> others  line_up: an error of that replica, or the timer
- *   WAITS -> RUNS        dkv_query_timer: the get before has ended, or is slow
- *   RUNS -> end          dkv_query_reply
- *   RIDES -> end         answer_all, or dkv_query_timer at the deadline
- *   RIDES -> WAITS       answer_all: the result is of no use, or the node has worked for long; it
+ *   WAITS -> RUNS        query_due: the get before has ended, or is slow
+ *   RUNS -> end          get_ended
+ *   RIDES -> end         get_ended, or query_due at the deadline
+ *   RIDES -> WAITS       get_ended: the result is of no use, or the node has worked for long; it
  *                        may also ride again */
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "replica/edit.h"
-#include "replica/former.h"
 #include "replica/restart.h"
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
@@ -30,7 +28,8 @@
 typedef enum query_phase { RUNS, FORWARDED, WAITS, RIDES } query_phase;
 
 typedef struct dkv_query {
-    timed_task timed; /* first: a task is cast to its query */
+    task task;         /* first: a task is cast to its query */
+    dkv_callee callee; /* gets the reply to its get */
     reply_to to;
     int64_t deadline_ns;
     query_phase phase;
@@ -41,36 +40,9 @@ typedef struct dkv_query {
     dkv_request asked;                 /* its key and commands are stored after the struct */
 } dkv_query;
 
-static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
-                            const dkv_request *asked) {
-    size_t key_len = asked->key.len, len = asked->commands.len;
-    if (replica->kept_bytes + len > KEPT_BYTES_MAX) return NULL;
-    dkv_query *q = malloc(sizeof *q + key_len + len);
-    if (!q) return NULL;
-    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
-    *q = (dkv_query){
-        .to = to, .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms), .asked = *asked};
-    q->next = q->previous = q;
-    uint8_t *bytes = (uint8_t *)(q + 1);
-    memcpy(bytes, asked->key.data, key_len);
-    if (len) memcpy(bytes + key_len, asked->commands.data, len);
-    q->asked.key.data = bytes;
-    q->asked.commands.data = bytes + key_len;
-    q->asked.level = dkv_request_level(asked);
-    q->line = dkv_request_hash(asked).token + UINT64_C(2) * q->asked.level + !asked->wait_ms;
-    q->asked.timeout_ms = timeout_ms;
-    q->asked.is_spelled_out = false;
-    if (dkv_replica_task_add(replica, &q->timed.task, TASK_QUERY)) {
-        free(q);
-        return NULL;
-    }
-    replica->kept_bytes += len;
-    return q;
-}
-
 static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
     dkv_replica_reply(replica, at, q->to, q->asked.op, reply);
-    dkv_map_remove(&replica->tasks, q->timed.task.id);
+    dkv_replica_task_remove(replica, &q->task);
     replica->kept_bytes -= q->asked.commands.len;
     free(q);
 }
@@ -78,7 +50,7 @@ static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const 
 /* Leaves the phase RUNS until this time at most. Returns false if it cannot. */
 static bool suspend(dkv_replica *replica, dkv_query *q, query_phase phase, int64_t until_ns) {
     if (replica->counts.requests >= DKV_REQUESTS_MAX) return false;
-    if (dkv_timers_set(&replica->timers, &q->timed.timer, until_ns)) return false;
+    if (dkv_replica_task_set_timer(replica, &q->task, until_ns)) return false;
     q->phase = phase;
     replica->counts.requests++;
     return true;
@@ -86,7 +58,7 @@ static bool suspend(dkv_replica *replica, dkv_query *q, query_phase phase, int64
 
 static void resume(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     int64_t left_ms = (q->deadline_ns - at->now_ns) / DKV_NS_PER_MS;
-    dkv_timers_cancel(&replica->timers, &q->timed.timer);
+    dkv_timers_cancel(&replica->timers, &q->task.timer);
     if (q->phase == RIDES) {
         q->previous->next = q->next;
         q->next->previous = q->previous;
@@ -100,20 +72,15 @@ static void resume(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
 
 /* ---- at this node ---- */
 
-static void go_on(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
-                  const dkv_request *next) {
-    reply_to to = q->to;
-    to.query = q;
-    replica->go_on(replica, at, to, next);
-}
-
 static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     dkv_request next = q->asked;
     next.op = DKV_OP_GET;
     next.value = (dkv_slice){0};
     next.any_type = true;
     if (DKV_PLANTED(QUERY_ONE_REPLICA)) next.level = DKV_LEVEL_ONE, next.failover = true;
-    go_on(replica, at, q, &next);
+    reply_to to = q->to;
+    to.callee = &q->callee;
+    dkv_coordinator_begin(replica, at, to, &next);
 }
 
 static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
@@ -139,17 +106,16 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     int64_t until_ns = at->now_ns + (leader ? dkv_ns_of_ms(replica->options.timing.attempt_ms) : 1);
     bool waits = !dkv_map_set(&replica->leaders, q->line, q) && q->ahead == SINGLE_GETS &&
                  until_ns < q->deadline_ns && suspend(replica, q, WAITS, until_ns);
-    if (waits && leader) leader->successor_id = q->timed.task.id;
+    if (waits && leader) leader->successor_id = q->task.id;
     if (!waits) get(replica, at, q);
 }
 
 /* The get of this query has ended. */
 static void make_way(dkv_replica *replica, const dkv_moment *at, const dkv_query *q) {
     if (dkv_map_get(&replica->leaders, q->line) == q) dkv_map_remove(&replica->leaders, q->line);
-    dkv_query *next = q->successor_id ? dkv_map_get(&replica->tasks, q->successor_id) : NULL;
-    if (next && next->phase == WAITS) { /* moving a timer cannot fail */
-        (void)dkv_timers_set(&replica->timers, &next->timed.timer, at->now_ns + 1);
-    }
+    task *next = q->successor_id ? dkv_replica_task_find(replica, q->successor_id) : NULL;
+    if (next && ((dkv_query *)next)->phase == WAITS)
+        dkv_replica_task_wake(replica, next, at->now_ns + 1);
 }
 
 static bool has_failed(const dkv_reply *got) {
@@ -189,8 +155,9 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
 }
 
 /* Answers the riders, and last their leader, because the edit borrows its key. */
-static void answer_all(dkv_replica *replica, const dkv_moment *at, dkv_query *leader,
-                       const dkv_reply *got) {
+static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                      const dkv_reply *got) {
+    dkv_query *leader = (dkv_query *)(void *)((char *)callee - offsetof(dkv_query, callee));
     bool concerns_leader = got->err == DKV_ERR_DEADLINE || got->err == DKV_ERR_CANCELLED ||
                            (got->restarting && leader->asked.wait_ms);
     dkv_edit edit = edit_of(leader, got);
@@ -207,62 +174,6 @@ static void answer_all(dkv_replica *replica, const dkv_moment *at, dkv_query *le
     }
     answer_query(replica, at, leader, got, &edit);
     dkv_edit_free(&edit);
-}
-
-/* ---- commands that write, at feature level 1 ---- */
-
-static bool are_all_up(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
-    dkv_replicas replicas;
-    const dkv_placement *placement = replica->options.placement;
-    dkv_placement_find(placement, dkv_request_hash(asked).token, &replicas);
-    for (unsigned i = 0; i < replicas.n; i++) {
-        uint16_t m = replicas.list[i];
-        if (m != placement->self && dkv_restart_want(replica, at, m) == DKV_REACH_DOWN)
-            return false;
-    }
-    return true;
-}
-
-static void write_as_before(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    dkv_request next;
-    dkv_buf room = {0};
-    int err = dkv_former_request(&q->asked, at->wall_ms, &room, &next);
-    bool may_await = q->asked.awaits_all && !err && next.op != DKV_OP_GET;
-    if (may_await && are_all_up(replica, at, &next)) next.level = DKV_LEVEL_ALL;
-    if (err) {
-        dkv_query_reply(replica, at, q, &(dkv_reply){.err = err});
-    } else {
-        go_on(replica, at, q, &next);
-    }
-    dkv_buf_free(&room);
-}
-
-static void answer_command(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
-                           const dkv_reply *got) {
-    dkv_answers answers = {0};
-    dkv_reply reply = *got;
-    reply.err = dkv_former_answer(&q->asked, at->wall_ms, got, &answers);
-    reply.answers = dkv_buf_slice(&answers.encoded);
-    if (answers.lacks_memory) {
-        reply = (dkv_reply){.err = DKV_ERR_NO_MEMORY, .outcome = DKV_OUTCOME_UNKNOWN};
-    } else if (!reply.err) {
-        reply.outcome = DKV_OUTCOME_APPLIED;
-        reply.has_answers = true;
-        reply.detail = (dkv_slice){0};
-    } else if (reply.outcome == DKV_OUTCOME_NONE) {
-        reply.outcome = DKV_OUTCOME_NOT_APPLIED;
-    }
-    end(replica, at, q, &reply);
-    dkv_buf_free(&answers.encoded);
-}
-
-void dkv_query_reply(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
-                     const dkv_reply *reply) {
-    if (q->asked.op == DKV_OP_COMMAND) {
-        answer_command(replica, at, q, reply);
-    } else {
-        answer_all(replica, at, q, reply);
-    }
 }
 
 /* ---- at a replica ---- */
@@ -288,15 +199,18 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (peer < 0 || until_ns >= q->deadline_ns) return false;
     if (!suspend(replica, q, FORWARDED, until_ns)) return false;
-    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = q->timed.task.id, .forward = q->asked};
+    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = q->task.id, .forward = q->asked};
     message.forward.wait_ms = 0;
     message.forward.borrows = false;
     dkv_peers_send(replica->options.peers, at, (uint16_t)peer, &message);
     return true;
 }
 
-void dkv_query_answered(dkv_replica *replica, const dkv_moment *at, task *t,
-                        const dkv_message *message) {
+/* ---- events ---- */
+
+static void query_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
+                           const dkv_message *message) {
+    (void)peer;
     dkv_query *q = (dkv_query *)t;
     if (q->phase != FORWARDED || message->kind != DKV_MSG_FORWARD_REPLY) return;
     const dkv_reply *reply = &message->forward_reply;
@@ -309,7 +223,7 @@ void dkv_query_answered(dkv_replica *replica, const dkv_moment *at, task *t,
     }
 }
 
-void dkv_query_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
+static void query_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_query *q = (dkv_query *)t;
     query_phase was = q->phase;
     resume(replica, at, q);
@@ -323,13 +237,42 @@ void dkv_query_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
     }
 }
 
+static const dkv_task_kind query_kind = {.answered = query_answered, .due = query_due};
+
+static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                            const dkv_request *asked) {
+    size_t key_len = asked->key.len, len = asked->commands.len;
+    if (replica->kept_bytes + len > KEPT_BYTES_MAX) return NULL;
+    dkv_query *q = malloc(sizeof *q + key_len + len);
+    if (!q) return NULL;
+    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    *q = (dkv_query){.callee = {get_ended, .stands_for_client = true},
+                     .to = to,
+                     .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms),
+                     .asked = *asked};
+    q->next = q->previous = q;
+    uint8_t *bytes = (uint8_t *)(q + 1);
+    memcpy(bytes, asked->key.data, key_len);
+    if (len) memcpy(bytes + key_len, asked->commands.data, len);
+    q->asked.key.data = bytes;
+    q->asked.commands.data = bytes + key_len;
+    q->asked.level = dkv_request_level(asked);
+    q->line = dkv_request_hash(asked).token + UINT64_C(2) * q->asked.level + !asked->wait_ms;
+    q->asked.timeout_ms = timeout_ms;
+    q->asked.is_spelled_out = false;
+    if (dkv_replica_task_add(replica, &q->task, &query_kind)) {
+        free(q);
+        return NULL;
+    }
+    replica->kept_bytes += len;
+    return q;
+}
+
 void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked) {
     dkv_query *q = query_new(replica, at, to, asked);
     if (!q) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY, TOO_MANY_VALUES);
-    } else if (asked->op == DKV_OP_COMMAND) {
-        write_as_before(replica, at, q);
     } else if (!forward(replica, at, q)) {
         line_up(replica, at, q);
     }

@@ -67,7 +67,7 @@ void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_reques
                          .database = q->r.database,
                          .key = q->r.key};
     if (q->r.waits_until_ns) asked.wait_ms = asked.timeout_ms;
-    replica->go_on(replica, at, q->r.to, &asked);
+    dkv_coordinator_begin(replica, at, q->r.to, &asked);
     end(replica, at, q);
 }
 
@@ -108,7 +108,8 @@ static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request
 void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, int err,
                    const char *why) {
     char names[NAMES_TEXT], detail[DKV_DETAIL_MAX];
-    if (err == DKV_ERR_UNAVAILABLE && q->met_shortage && q->r.to.query) {
+    bool has_commands = q->r.to.callee && q->r.to.callee->stands_for_client;
+    if (err == DKV_ERR_UNAVAILABLE && q->met_shortage && has_commands) {
         err = DKV_ERR_BUSY;
         why = "replicas lack the memory to send so many values at the moment: try again";
     }
@@ -139,7 +140,7 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
                              .any_type = q->any_type,
                              .database = q->r.database,
                              .key = q->r.key};
-        dkv_retry_later(replica, at, &q->r, &again);
+        dkv_retry_later(replica, at, &q->r.to, q->r.waits_until_ns, &again);
     }
     dkv_replica_reply(replica, at, q->r.to, q->r.op, &reply);
     end(replica, at, q);

@@ -22,7 +22,7 @@
 #define STEP_MS 10u
 
 typedef struct pass {
-    timed_task timed; /* first: a task is cast to its pass */
+    task task; /* first: a task is cast to its pass */
     dkv_key_hash next;
     bool has_next;
     bool has_deleted;
@@ -38,34 +38,19 @@ static uint64_t overdue_ms(const dkv_replica *replica, const dkv_moment *at) {
 static void end(dkv_replica *replica, const dkv_moment *at, pass *p) {
     uint32_t rest_ms = p->has_deleted ? 0 : replica->options.timing.forget_ms;
     replica->reclaims_ns = at->now_ns + dkv_ns_of_ms(rest_ms);
-    dkv_map_remove(&replica->tasks, p->timed.task.id);
+    dkv_replica_task_remove(replica, &p->task);
     free(p);
 }
 
 static void pause(dkv_replica *replica, const dkv_moment *at, pass *p) {
     int64_t next_ns = at->now_ns + dkv_ns_of_ms(STEP_MS);
-    if (dkv_timers_set(&replica->timers, &p->timed.timer, next_ns)) end(replica, at, p);
+    if (dkv_replica_task_set_timer(replica, &p->task, next_ns)) end(replica, at, p);
 }
 
-void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at) {
-    if (at->now_ns < replica->reclaims_ns) return;
-    if (dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) != DKV_ERR_NO_SPACE) return;
-    if (!dkv_store_has_expired(replica->options.store, overdue_ms(replica, at))) return;
-    if (DKV_PLANTED(AWAIT_HORIZON)) return;
-    pass *p = calloc(1, sizeof *p);
-    if (!p || dkv_replica_task_add(replica, &p->timed.task, TASK_RECLAIM)) {
-        free(p);
-        return;
-    }
-    p->has_next = true;
-    replica->reclaims_ns = INT64_MAX;
-    pause(replica, at, p);
-}
-
-void dkv_reclaim_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
+static void read_more(dkv_replica *replica, const dkv_moment *at, task *t) {
     pass *p = (pass *)t;
-    bool is_stopping = replica->deletes_ns == INT64_MAX;
-    if (!p->has_next || is_stopping) {
+    dkv_timers_cancel(&replica->timers, &t->timer); /* the last read sets it again */
+    if (!p->has_next || replica->is_stopping) {
         end(replica, at, p);
         return;
     }
@@ -83,12 +68,31 @@ void dkv_reclaim_timer(dkv_replica *replica, const dkv_moment *at, task *t) {
     if (!p->reads) pause(replica, at, p);
 }
 
-bool dkv_reclaim_stored(dkv_replica *replica, const dkv_moment *at, task *t,
+static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_store_event *event) {
     pass *p = (pass *)t;
     uint64_t end_ms = event->err ? 0 : dkv_end_ms(event->record.expires_ms);
     bool deletes = end_ms && end_ms <= overdue_ms(replica, at);
     p->has_deleted |= deletes;
     if (--p->reads == 0) pause(replica, at, p);
-    return deletes;
+    if (!deletes) return;
+    dkv_condition condition = DKV_PLANTED(RECLAIM_BLINDLY) ? DKV_IF_ANY : DKV_IF_ABSENT;
+    dkv_coordinator_delete_ended(replica, at, &event->record, condition);
+}
+
+static const dkv_task_kind pass_kind = {.stored = record_read, .due = read_more};
+
+void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at) {
+    if (at->now_ns < replica->reclaims_ns) return;
+    if (dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) != DKV_ERR_NO_SPACE) return;
+    if (!dkv_store_has_expired(replica->options.store, overdue_ms(replica, at))) return;
+    if (DKV_PLANTED(AWAIT_HORIZON)) return;
+    pass *p = calloc(1, sizeof *p);
+    if (!p || dkv_replica_task_add(replica, &p->task, &pass_kind)) {
+        free(p);
+        return;
+    }
+    p->has_next = true;
+    replica->reclaims_ns = INT64_MAX;
+    pause(replica, at, p);
 }

@@ -64,6 +64,7 @@ typedef struct work {
 
 struct repair {
     dkv_heal *heal;
+    const dkv_task_kind *kind; /* of its works */
     uint16_t peer;
     range *stack;
     size_t stack_len, stack_cap;
@@ -206,10 +207,12 @@ static void take_dirty(repair *rep) {
     }
 }
 
-int dkv_repair_new(dkv_heal *heal, const dkv_moment *at, uint16_t peer, repair **out) {
+int dkv_repair_new(dkv_heal *heal, const dkv_moment *at, uint16_t peer, const dkv_task_kind *kind,
+                   repair **out) {
     repair *rep = calloc(1, sizeof *rep);
     if (!rep) return DKV_ERR_NO_MEMORY;
     rep->heal = heal;
+    rep->kind = kind;
     rep->peer = peer;
     rep->heard_ns = at->now_ns;
     rep->open = calloc(heal->shares->n, sizeof *rep->open);
@@ -229,7 +232,7 @@ int dkv_repair_new(dkv_heal *heal, const dkv_moment *at, uint16_t peer, repair *
 static work *work_new(repair *rep, size_t n_ranges) {
     work *w = calloc(1, sizeof *w + n_ranges * sizeof(range));
     if (!w) return NULL;
-    if (dkv_replica_task_add(replica_of(rep), &w->task, TASK_HEAL)) {
+    if (dkv_replica_task_add(replica_of(rep), &w->task, rep->kind)) {
         free(w);
         return NULL;
     }
@@ -242,7 +245,7 @@ static work *work_new(repair *rep, size_t n_ranges) {
 }
 
 static void work_del(work *w) {
-    dkv_map_remove(&replica_of(w->repair)->tasks, w->task.id);
+    dkv_replica_task_remove(replica_of(w->repair), &w->task);
     *w->link = w->next;
     if (w->next) w->next->link = w->link;
     free(w);

@@ -122,8 +122,8 @@ void dkv_replica_request(dkv_replica *replica, const dkv_moment *at, uint64_t ha
                          const dkv_request *request);
 
 /* Lists keys that this node holds. Answered exactly once, through effects->reply with `handle`. */
-void dkv_replica_list_keys(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
-                           const dkv_keys_request *request);
+void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
+                       const dkv_keys_request *asked);
 
 /* A message for which dkv_peers_message returned `peer`. */
 void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
@@ -131,9 +131,6 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
 
 /* `peer` came UP or went DOWN. */
 void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
-
-/* Whether somebody still waits for the store's read with this cookie. */
-bool dkv_replica_wants(const dkv_replica *replica, const dkv_moment *at, uint64_t cookie);
 
 /* An event of the store with a cookie below DKV_REPLICA_COOKIE_END. */
 void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_store_event *event);

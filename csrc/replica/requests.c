@@ -13,28 +13,11 @@
 
 /* ---- tables ---- */
 
-int dkv_replica_task_add(dkv_replica *replica, task *t, task_kind kind) {
-    t->kind = kind;
-    t->id = ++replica->last_id;
-    assert(t->id < DKV_REPLICA_COOKIE_END);
-    return dkv_map_set(&replica->tasks, t->id, t);
-}
-
-int dkv_replica_task_renew(dkv_replica *replica, task *t) {
-    uint64_t old_id = t->id;
-    int err = dkv_map_set(&replica->tasks, replica->last_id + 1, t);
-    if (err) return err;
-    dkv_map_remove(&replica->tasks, old_id);
-    t->id = ++replica->last_id;
-    return DKV_OK;
-}
-
 void dkv_replica_forget(dkv_replica *replica, request *r) {
-    dkv_map_remove(&replica->tasks, r->task.id);
-    dkv_timers_cancel(&replica->timers, &r->timed.timer);
+    dkv_replica_task_remove(replica, &r->task);
     *r->link = r->next;
     if (r->next) r->next->link = r->link;
-    if (r->task.kind == TASK_WRITE && r->phase == WRITE_LINGERING) {
+    if (r->is_write && r->phase == WRITE_LINGERING) {
         replica->lingering--;
     } else {
         replica->counts.requests--;
@@ -57,11 +40,7 @@ void dkv_replica_drop(dkv_replica *replica, dkv_buf *buf) {
 }
 
 void dkv_replica_set_timer(dkv_replica *replica, request *r, int64_t at_ns) {
-    if (at_ns > r->deadline_ns) at_ns = r->deadline_ns;
-    /* Cannot fail: the timer was set when the request was created, and is only moved here. */
-    int err = dkv_timers_set(&replica->timers, &r->timed.timer, at_ns);
-    assert(!err);
-    (void)err;
+    dkv_replica_task_wake(replica, &r->task, at_ns < r->deadline_ns ? at_ns : r->deadline_ns);
 }
 
 /* ---- the replicas of a request ---- */
@@ -265,13 +244,9 @@ static void count_reply(dkv_replica *replica, dkv_op op, int err) {
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
     if (to.link == NOBODY) return;
-    if (to.begun_ns && !to.query) note_wait(replica, at, to.begun_ns, op);
-    if (to.query) {
-        replica->answer_query(replica, at, to.query, reply);
-    } else if (to.callee) {
+    if (to.begun_ns && !to.callee) note_wait(replica, at, to.begun_ns, op);
+    if (to.callee) {
         to.callee->reply(replica, at, to.callee, reply);
-    } else if (to.waited) {
-        replica->answer_waits(replica, at, to.waited, reply);
     } else if (to.link) {
         dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
         at->effects->send(at->effects->user, to.link, &message);

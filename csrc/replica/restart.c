@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "replica/transaction.h"
 
 #define TELL_ALL_MAX 128u /* members; rule 2 */
 #define PASS_ON_MS 5000u  /* rule 7; longer than the pause before a node tries a peer again */
@@ -180,13 +179,13 @@ bool dkv_restart_passes_on(const dkv_replica *replica, const dkv_moment *at, con
  * for its answer. */
 static bool is_needed(const dkv_replica *replica, uint16_t peer, int64_t heard_ns) {
     for (const request *r = replica->requests; r; r = r->next) {
-        int i = r->task.kind == TASK_WRITE ? dkv_replica_place(r, peer) : -1;
+        int i = r->is_write ? dkv_replica_place(r, peer) : -1;
         if (i < 0 || r->phase == WRITE_STARTING) continue;
         if (((const write_request *)r)->begun_ns > heard_ns) continue;
         bool may_send_more = r->phase != WRITE_FORWARDED && r->phase != WRITE_LINGERING;
         if (may_send_more || r->progress[i] == ASKED) return !DKV_PLANTED(RELEASE_AT_ONCE);
     }
-    return dkv_transactions_await(replica, peer) && !DKV_PLANTED(RELEASE_AT_ONCE);
+    return replica->hooks.awaits_transaction(replica, peer) && !DKV_PLANTED(RELEASE_AT_ONCE);
 }
 
 /* Rule 6: whether this node has a round, or would begin one, that the peer should coordinate. */

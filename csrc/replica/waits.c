@@ -3,7 +3,7 @@
  *   RESTS -> QUEUED    consider: it is dirty and has a wait
  *   QUEUED -> READS    begin_gets: fewer than GETS_MAX keys are being read
  *   QUEUED -> RESTS    begin_gets: its waits have ended meanwhile
- *   READS -> RESTS     dkv_waits_reply
+ *   READS -> RESTS     get_ended
  *   RESTS -> end       check_keys: it has had no wait for LINGER_MS, or its room is needed */
 #include "replica/waits.h"
 
@@ -35,7 +35,8 @@ typedef struct waiter {
 } waiter;
 
 typedef struct dkv_waited {
-    dkv_timer timer; /* first, likewise. Always set: the key becomes dirty then */
+    dkv_timer timer;   /* first, likewise. Always set: the key becomes dirty then */
+    dkv_callee callee; /* gets the replies to its gets */
     struct dkv_waited *next, *same_token, *next_queued;
     waiter *waiters, **last; /* the oldest one first */
     int64_t used_ns;         /* when its latest wait ended */
@@ -248,28 +249,6 @@ static void check_keys(dkv_replica *replica, const dkv_moment *at, uint32_t ling
 
 /* ---- gets ---- */
 
-static void begin_gets(dkv_replica *replica, const dkv_moment *at) {
-    dkv_waits *all = replica->waits;
-    for (unsigned i = 0; i < GETS_MAX && all->queue && all->n_gets < GETS_MAX; i++) {
-        waited *k = all->queue;
-        all->queue = k->next_queued;
-        if (!all->queue) all->queue_end = &all->queue;
-        k->phase = k->waiters ? READS : RESTS;
-        if (!k->waiters) continue;
-        k->is_dirty = false;
-        k->heard = (dkv_version){0};
-        k->gets++;
-        all->n_gets++;
-        dkv_request get = {.op = DKV_OP_GET,
-                           .level = DKV_LEVEL_QUORUM,
-                           .any_type = true,
-                           .database = k->database,
-                           .key = k->key};
-        if (DKV_PLANTED(WAIT_AT_LEVEL_ONE)) get.level = DKV_LEVEL_ONE, get.failover = true;
-        replica->go_on(replica, at, (reply_to){.waited = k}, &get);
-    }
-}
-
 /* Rule 4. */
 static void subscribe(dkv_replica *replica, const dkv_moment *at, waited *k) {
     for (int i = 0; i < k->replicas.n; i++) {
@@ -316,7 +295,9 @@ static char *copy_of(dkv_slice text) {
     return copy;
 }
 
-void dkv_waits_reply(dkv_replica *replica, const dkv_moment *at, waited *k, const dkv_reply *got) {
+static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                      const dkv_reply *got) {
+    waited *k = (waited *)(void *)((char *)callee - offsetof(waited, callee));
     dkv_waits *all = replica->waits;
     all->n_gets--;
     if (DKV_PLANTED(CLEAR_AFTER_GET)) k->heard = (dkv_version){0};
@@ -337,6 +318,29 @@ void dkv_waits_reply(dkv_replica *replica, const dkv_moment *at, waited *k, cons
     }
     k->phase = RESTS;
     consider(all, k);
+}
+
+static void begin_gets(dkv_replica *replica, const dkv_moment *at) {
+    dkv_waits *all = replica->waits;
+    for (unsigned i = 0; i < GETS_MAX && all->queue && all->n_gets < GETS_MAX; i++) {
+        waited *k = all->queue;
+        all->queue = k->next_queued;
+        if (!all->queue) all->queue_end = &all->queue;
+        k->phase = k->waiters ? READS : RESTS;
+        if (!k->waiters) continue;
+        k->is_dirty = false;
+        k->heard = (dkv_version){0};
+        k->gets++;
+        all->n_gets++;
+        dkv_request get = {.op = DKV_OP_GET,
+                           .level = DKV_LEVEL_QUORUM,
+                           .any_type = true,
+                           .database = k->database,
+                           .key = k->key};
+        if (DKV_PLANTED(WAIT_AT_LEVEL_ONE)) get.level = DKV_LEVEL_ONE, get.failover = true;
+        k->callee.reply = get_ended;
+        dkv_coordinator_begin(replica, at, (reply_to){.callee = &k->callee}, &get);
+    }
 }
 
 /* ---- events ---- */

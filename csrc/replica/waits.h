@@ -31,10 +31,6 @@
 void dkv_waits_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                      const dkv_request *asked);
 
-/* The reply to the get of a key. */
-void dkv_waits_reply(dkv_replica *replica, const dkv_moment *at, struct dkv_waited *key,
-                     const dkv_reply *got);
-
 /* The own store has got a record of this key. Call it only if replica->waits is set. */
 void dkv_waits_stored(dkv_replica *replica, dkv_key_hash hash);
 

@@ -62,7 +62,7 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
     bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
     if (may_wait && !w->value_lost) {
         dkv_request asked = dkv_write_request(w);
-        dkv_retry_later(replica, at, &w->r, &asked);
+        dkv_retry_later(replica, at, &w->r.to, w->r.waits_until_ns, &asked);
     }
     dkv_replica_reply(replica, at, w->r.to, w->r.op, reply);
 }
