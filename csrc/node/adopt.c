@@ -58,7 +58,7 @@ static int adopt(dkv_node *node, const dkv_moment *at, const dkv_cluster_map *ma
     dkv_placement_release(former);
     if (err) return err;
     DKV_EACH_MEMBER(m, placement->map) {
-        if (placement->map->members[m].lost) dkv_replica_declared_lost(node->replica, at, m);
+        if (placement->map->members[m].lost) dkv_heal_declared_lost(node->replica->heal, at, m);
     }
     forget_votes(node, at);
     dkv_surplus_restart(&node->surplus, true);

@@ -85,7 +85,7 @@ static void compare(dkv_node *node, const dkv_moment *at) {
     if (closed <= node->trust.horizons.least || horizon->comparing == closed) return;
     if (!is_settled(node) || node->durable_changes < node->trust.changes) return;
     horizon->comparing = closed;
-    dkv_replica_begin_rounds(node->replica, at);
+    dkv_heal_begin_rounds(node->replica->heal, at);
 }
 
 /* How far this node is. `missing` has room for MISSING_MAX members. */
@@ -96,7 +96,7 @@ static dkv_closing progress_of(dkv_node *node, uint32_t *missing) {
     own.compared = own.closed && horizon->compared == own.closed;
     if (own.compared || !own.closed || horizon->comparing != own.closed) return own;
     DKV_EACH_MEMBER(m, dkv_map_of(node)) {
-        if (m == node->placement->self || dkv_replica_round_ended(node->replica, m)) continue;
+        if (m == node->placement->self || dkv_heal_round_ended(node->replica->heal, m)) continue;
         bool is_away = dkv_peers_reach(node->peers, m) == DKV_REACH_DOWN;
         if (!is_away || own.n_missing == MISSING_MAX) return own;
         missing[own.n_missing++] = m;

@@ -310,7 +310,7 @@ static void go_back(dkv_node *node, const dkv_moment *at, dkv_position position)
     node->facts_due_ns = 0;
     submit_facts(node, at);
     if (node->facts_submitted == node->trust.changes) dkv_store_accept_loss(node->store, position);
-    dkv_replica_compare_all(node->replica);
+    dkv_heal_all_lost(node->replica->heal);
 }
 
 /* The peer remembers how far the log of this node had come, also if that was another store. If this
@@ -396,7 +396,7 @@ static void apply_declaration(dkv_node *node, const dkv_moment *at, uint16_t ind
     dkv_notice_field field = {.key = "peer", .text = id};
     at->effects->log(at->effects->user, &(dkv_notice){DKV_LOG_WARN, "peer_declared_lost", text,
                                                       .fields = &field, .n_fields = 1});
-    dkv_replica_declared_lost(node->replica, at, index);
+    dkv_heal_declared_lost(node->replica->heal, at, index);
     check_ready(node, at);
 }
 
@@ -445,7 +445,7 @@ static void record_damaged(dkv_node *node, const dkv_moment *at, uint64_t token)
         return;
     }
     dkv_trust_mark_all_lost(&node->trust); /* memory was short, so the key is not known */
-    dkv_replica_compare_all(node->replica);
+    dkv_heal_all_lost(node->replica->heal);
 }
 
 static void store_failed(dkv_node *node, const dkv_moment *at, int err) {
@@ -526,7 +526,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
         dkv_notice_log(at, DKV_LOG_WARN, "declared_lost",
                        "an operator has declared this store lost: it cannot confirm that a key "
                        "does not exist until it has been compared with all other replicas");
-        dkv_replica_compare_all(node->replica);
+        dkv_heal_all_lost(node->replica->heal);
     }
     if (peer < 0) return;
     if (message->kind == DKV_MSG_BROADCAST || message->kind == DKV_MSG_BROADCAST_REPLY) {
@@ -597,7 +597,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
     case DKV_EVENT_UPGRADE:
         dkv_upgrade_ask(node, &at, event->upgrade.handle, event->upgrade.cancels);
         break;
-    case DKV_EVENT_COMPARE: dkv_replica_compare(node->replica, &at); break;
+    case DKV_EVENT_COMPARE: dkv_heal_compare(node->replica->heal, &at); break;
     case DKV_EVENT_PROBE: dkv_peers_look_for_company(node->peers, &at); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
@@ -669,7 +669,7 @@ dkv_store *dkv_node_store(dkv_node *node) {
 }
 
 bool dkv_node_idle(const dkv_node *node) {
-    dkv_replica_counts counts = dkv_replica_counts_get(node->replica);
+    dkv_replica_counts counts = node->replica->counts;
     dkv_store_stats stats;
     dkv_store_stats_get(node->store, &stats);
     return counts.requests == 0 && counts.serves == 0 && node->jobs_in_flight == 0 &&
@@ -683,7 +683,7 @@ dkv_leave_phase dkv_node_leave_phase(const dkv_node *node) {
 }
 
 void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
-    dkv_replica_counts counts = dkv_replica_counts_get(node->replica);
+    dkv_replica_counts counts = node->replica->counts;
     *out = (dkv_node_status){
         .self = node->trust.self,
         .in_sync = dkv_trust_in_sync(&node->trust) && !node->trust.n_unconsulted,
@@ -715,13 +715,13 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .published = dkv_broadcast_published(node->broadcast),
     };
     dkv_store_stats_get(node->store, &out->store);
-    dkv_replica_heal_status(node->replica, &out->heal);
+    dkv_heal_status_get(node->replica->heal, &out->heal);
     out->caught_up = out->heal.has_caught_up && !out->is_cut_off;
     dkv_horizon_status(node, out);
 }
 
 uint64_t dkv_node_misses_alone(const dkv_node *node) {
-    return dkv_replica_counts_get(node->replica).misses_alone;
+    return node->replica->counts.misses_alone;
 }
 
 const dkv_trust *dkv_node_trust(const dkv_node *node) {

@@ -46,7 +46,7 @@ static bool copies(const dkv_cluster_map *map) {
  * they compare them once more: a write that ended halfway may have reached only them. */
 static bool has_all_records(const dkv_node *node) {
     bool is_filled = dkv_map_of(node)->move != DKV_MOVE_FILLS || dkv_trust_is_filled(&node->trust);
-    return is_filled && dkv_replica_has_compared(node->replica);
+    return is_filled && dkv_heal_has_compared(node->replica->heal);
 }
 
 static dkv_progress own_progress(const dkv_node *node) {

@@ -13,10 +13,10 @@
 #define DELETES_MS 2u
 
 static void list_request(dkv_replica *replica, request *r) {
-    r->next = replica->requests;
-    r->link = &replica->requests;
+    r->next = replica->coordinator->requests;
+    r->link = &replica->coordinator->requests;
     if (r->next) r->next->link = &r->next;
-    replica->requests = r;
+    replica->coordinator->requests = r;
     replica->counts.requests++;
 }
 
@@ -65,7 +65,7 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
 
 void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                            const dkv_request *asked) {
-    if (replica->restart.phase > DKV_LEAVE_DRAINS) {
+    if (replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) {
         dkv_coordinator_refuse_leaving(replica, at, to, asked->op);
         return;
     }
@@ -75,7 +75,7 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
         return;
     }
     size_t forwarded_bytes = to.link ? asked->key.len + asked->value.len : 0;
-    if (replica->forwarded_bytes + forwarded_bytes > DKV_FORWARDED_BYTES_MAX) {
+    if (replica->coordinator->forwarded_bytes + forwarded_bytes > DKV_FORWARDED_BYTES_MAX) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
                            "too many forwarded bytes in flight in this node");
         return;
@@ -84,7 +84,7 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     dkv_key_hash hash = dkv_request_hash(asked);
     if (dkv_read_at_once(replica, at, to, asked, hash)) return;
     request *r = request_new(replica, at, to, asked, hash);
-    if (r) replica->forwarded_bytes += r->forwarded_bytes = forwarded_bytes;
+    if (r) replica->coordinator->forwarded_bytes += r->forwarded_bytes = forwarded_bytes;
     if (!r) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_NO_MEMORY,
                            "the node is out of memory");
@@ -138,14 +138,14 @@ void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
 int64_t dkv_coordinator_countdowns_due(const dkv_replica *replica) {
     if (replica->is_stopping) return INT64_MAX;
     int64_t due_ns = dkv_timers_next(&replica->countdowns.timers);
-    return due_ns > replica->deletes_ns ? due_ns : replica->deletes_ns;
+    return due_ns > replica->coordinator->deletes_ns ? due_ns : replica->coordinator->deletes_ns;
 }
 
 /* Half of DKV_REQUESTS_MAX stays free for clients. */
 void dkv_coordinator_end_countdowns(dkv_replica *replica, const dkv_moment *at) {
     dkv_record record;
     if (at->now_ns < dkv_coordinator_countdowns_due(replica)) return;
-    replica->deletes_ns = at->now_ns + dkv_ns_of_ms(DELETES_MS);
+    replica->coordinator->deletes_ns = at->now_ns + dkv_ns_of_ms(DELETES_MS);
     for (unsigned i = 0; i < DELETES_MAX && replica->counts.requests < DKV_REQUESTS_MAX / 2; i++) {
         if (!dkv_countdowns_next(&replica->countdowns, at, replica->options.store, &record)) return;
         dkv_coordinator_delete_ended(replica, at, &record, DKV_IF_PRESENT);

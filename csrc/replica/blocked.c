@@ -3,7 +3,8 @@
  * the same round. In case it takes another way, they also try again from time to time.
  *
  * A write that waits is in the phase STARTING again. */
-#include "replica/transaction.h"
+
+#include "replica/internal.h"
 
 #define POLL_MAX_MS 100u
 #define PATIENCE_MS 1000u /* with one lock; then its attempt is resolved ... */
@@ -24,12 +25,12 @@ void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *
     }
     dkv_replica_set_timer(replica, &w->r, at->now_ns + pause_ns);
     replica->counts.lock_waits += waited_ns == 0;
-    write_request *first = dkv_map_get(&replica->blocked, w->r.hash.token);
+    write_request *first = dkv_map_get(&replica->coordinator->blocked, w->r.hash.token);
     if (first) {
         u->next_blocked = first;
         u->previous_blocked = first->update->previous_blocked;
         u->previous_blocked->update->next_blocked = first->update->previous_blocked = w;
-    } else if (!dkv_map_set(&replica->blocked, w->r.hash.token, w)) {
+    } else if (!dkv_map_set(&replica->coordinator->blocked, w->r.hash.token, w)) {
         u->next_blocked = u->previous_blocked = w;
     }
     bool is_old = dkv_hlc_ms(u->blocker.hlc) + OLD_MS < at->wall_ms;
@@ -42,10 +43,11 @@ void dkv_blocked_remove(dkv_replica *replica, write_request *w) {
     dkv_update *u = w->update;
     if (!u || !u->next_blocked) return;
     uint64_t token = w->r.hash.token;
-    if (dkv_map_get(&replica->blocked, token) == w) {
-        dkv_map_remove(&replica->blocked, token);
+    if (dkv_map_get(&replica->coordinator->blocked, token) == w) {
+        dkv_map_remove(&replica->coordinator->blocked, token);
         /* There is room for it, because an entry was just removed. */
-        if (u->next_blocked != w) (void)dkv_map_set(&replica->blocked, token, u->next_blocked);
+        if (u->next_blocked != w)
+            (void)dkv_map_set(&replica->coordinator->blocked, token, u->next_blocked);
     }
     u->next_blocked->update->previous_blocked = u->previous_blocked;
     u->previous_blocked->update->next_blocked = u->next_blocked;
@@ -54,7 +56,7 @@ void dkv_blocked_remove(dkv_replica *replica, write_request *w) {
 
 /* Their timers have passed, in the order in which they came. */
 void dkv_blocked_wake(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
-    write_request *first = dkv_map_get(&replica->blocked, token), *w = first;
+    write_request *first = dkv_map_get(&replica->coordinator->blocked, token), *w = first;
     for (int64_t due_ns = at->now_ns; w; due_ns--) {
         w = w->update->previous_blocked;
         dkv_replica_set_timer(replica, &w->r, due_ns);

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "replica/horizon.h"
+#include "replica/internal.h"
 #include "value/request.h"
 
 /* A request with `may_stop` stops after so much, or when the edit has had its turn. */

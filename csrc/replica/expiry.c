@@ -1,21 +1,7 @@
-/* Keys that expire.
- *
- * The end of a record is a time. The client or node that chooses the version of the write sets it
- * once, and all copies of the record have it. Stores keep expired records as they are, until they
- * may forget them (horizon.h). The node that answers a client compares the end with the median
- * clock of the members, and treats an expired record like a deletion. So a wrong clock neither ends
- * a key early nor keeps it alive, not even for the clients of its own node.
- *
- * A node that has no links does not know the other clocks. It then opens some, and requests that
- * concern such records wait for a moment. If it has reached no other node since its start, it
- * refuses them: a fast clock would end a key early, and a slow one would bring it back.
- *
- * If a node knows only two clocks and they differ, some keys need a countdown: see countdown.h.
- *
- * Stores do not delete values by their own clocks: they would disagree with each other, and one
- * fast clock would erase live data everywhere. */
+#include "replica/expiry.h"
+
 #include "base/plant.h"
-#include "replica/internal.h"
+#include "replica/state.h"
 
 /* The replicas end their countdowns in ring order, so that their rounds do not compete. */
 #define TURN_MS 100u

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "replica/coordinator.h"
 #include "replica/restart.h"
 #include "value/value.h"
 

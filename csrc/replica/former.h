@@ -5,7 +5,7 @@
 #define DKV_REPLICA_FORMER_H
 
 #include "model/request.h"
-#include "replica/internal.h"
+#include "replica/state.h"
 
 /* Whether a valid request is possible at level 1, as far as its commands are concerned. */
 bool dkv_former_knows(const dkv_request *asked);

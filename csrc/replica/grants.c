@@ -22,7 +22,7 @@ typedef struct dkv_grant {
 } grant;
 
 int dkv_grants_adopt(dkv_replica *replica) {
-    dkv_grants *self = &replica->grants;
+    dkv_grants *self = &replica->coordinator->grants;
     uint16_t n = replica->options.placement->map->n_numbers;
     self->has_settled = false;
     if (n <= self->n) return DKV_OK;
@@ -41,15 +41,15 @@ static bool may_have_holders(const dkv_replica *replica) {
 
 void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at) {
     if (!may_have_holders(replica) || DKV_PLANTED(FORGET_GRANTS)) return;
-    for (uint16_t m = 0; m < replica->grants.n; m++) {
-        grant *g = &replica->grants.to[m];
+    for (uint16_t m = 0; m < replica->coordinator->grants.n; m++) {
+        grant *g = &replica->coordinator->grants.to[m];
         g->is_assumed = !g->until_ns;
         g->until_ns = at->now_ns + dkv_ns_of_ms(DKV_GRANT_MS);
     }
 }
 
 static bool may_hold(const dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
-    const grant *g = &replica->grants.to[peer];
+    const grant *g = &replica->coordinator->grants.to[peer];
     const dkv_trust *trust = replica->options.trust;
     if (at->now_ns >= g->until_ns) return false;
     bool is_first_run = !trust->restarted && !trust->replacement && trust->vouches[peer];
@@ -69,7 +69,7 @@ static void begin_pause(grant *g, const dkv_moment *at) {
 /* Rule 11. */
 static void revoke(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     dkv_peers *peers = replica->options.peers;
-    grant *g = &replica->grants.to[peer];
+    grant *g = &replica->coordinator->grants.to[peer];
     if (!g->revocation) {
         g->revocation = ++replica->last_id;
         g->is_told = false;
@@ -95,7 +95,7 @@ static int64_t await_holders(dkv_replica *replica, const dkv_moment *at, const r
                              int64_t held_ns) {
     int64_t next_ns = INT64_MAX, patient_ns = held_ns + dkv_ns_of_ms(DKV_REVOKE_MS);
     for (unsigned i = 0; i < sent->n; i++) {
-        const grant *g = &replica->grants.to[sent->list[i]];
+        const grant *g = &replica->coordinator->grants.to[sent->list[i]];
         if (!lacks(sent, i) || dkv_replica_is_own(sent, i)) continue;
         if (!may_hold(replica, at, sent->list[i])) continue;
         bool is_patient = sent->progress[i] == ASKED && at->now_ns < patient_ns;
@@ -117,7 +117,7 @@ bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, write_reques
     for (unsigned i = 0; i < sent->n; i++) {
         if (!lacks(sent, i)) continue;
         if (!dkv_replica_is_own(sent, i)) {
-            replica->grants.to[sent->list[i]].terms += !DKV_PLANTED(KEEP_TERM);
+            replica->coordinator->grants.to[sent->list[i]].terms += !DKV_PLANTED(KEEP_TERM);
         } else if (sent->progress[i] != ASKED && !DKV_PLANTED(LEASE_WHEN_FULL)) {
             dkv_leases_note_lack(replica, sent->hash.token);
         }
@@ -128,7 +128,7 @@ bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, write_reques
 bool dkv_grants_are_elsewhere(const dkv_replica *replica, const write_request *w) {
     const quota *q = w->r.quotas;
     if (w->r.own_place < 0 || q->places >> w->r.own_place & 1) return false;
-    if (replica->grants.has_settled || DKV_PLANTED(COORDINATE_WHEN_NEW)) return false;
+    if (replica->coordinator->grants.has_settled || DKV_PLANTED(COORDINATE_WHEN_NEW)) return false;
     bool writes_value = dkv_op_writes(w->r.op) && w->r.op != DKV_OP_DELETE;
     return writes_value && q->needs && q->needs < q->n && may_have_holders(replica);
 }
@@ -137,7 +137,7 @@ bool dkv_grants_are_elsewhere(const dkv_replica *replica, const write_request *w
 
 /* The writes that wait look at their holders again in the next tick. */
 static void wake_writes(dkv_replica *replica, const dkv_moment *at) {
-    for (request *r = replica->requests; r; r = r->next) {
+    for (request *r = replica->coordinator->requests; r; r = r->next) {
         bool waits = r->is_write && ((write_request *)r)->held_ns;
         if (waits) dkv_replica_set_timer(replica, r, at->now_ns);
     }
@@ -146,14 +146,14 @@ static void wake_writes(dkv_replica *replica, const dkv_moment *at) {
 static bool may_grant(const dkv_replica *replica, const dkv_moment *at, uint16_t peer,
                       uint64_t epoch) {
     return epoch == replica->options.placement->map->epoch && may_have_holders(replica) &&
-           at->now_ns >= replica->grants.to[peer].pause_ends_ns &&
+           at->now_ns >= replica->coordinator->grants.to[peer].pause_ends_ns &&
            dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_DOWN;
 }
 
 static void answer(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                    const dkv_message *asked) {
     const dkv_shares *shares = &replica->options.placement->shares;
-    grant *g = &replica->grants.to[peer];
+    grant *g = &replica->coordinator->grants.to[peer];
     dkv_message reply = {.kind = DKV_MSG_LEASE_REPLY, .id = asked->id};
     if (may_grant(replica, at, peer, asked->lease.epoch)) {
         g->until_ns = at->now_ns + dkv_ns_of_ms(DKV_GRANT_MS);
@@ -175,7 +175,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, dkv_link link, ui
 
 void dkv_grants_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                         const dkv_message *message) {
-    grant *g = &replica->grants.to[peer];
+    grant *g = &replica->coordinator->grants.to[peer];
     if (message->kind == DKV_MSG_LEASE) {
         answer(replica, at, link, peer, message);
     } else if (message->kind == DKV_MSG_LEAVING ||
@@ -186,7 +186,7 @@ void dkv_grants_message(dkv_replica *replica, const dkv_moment *at, dkv_link lin
 }
 
 void dkv_grants_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
-    grant *g = &replica->grants.to[peer];
+    grant *g = &replica->coordinator->grants.to[peer];
     g->is_told = false;
     if (at->now_ns < g->until_ns) wake_writes(replica, at);
 }

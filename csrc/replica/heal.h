@@ -48,7 +48,6 @@
 #define DKV_HEAL_TRANSFERS_BUSY 512u  /* ... while clients are served */
 #define DKV_HEAL_BYTES_MAX (4u << 20) /* bytes of these records, unless it is only one */
 #define DKV_HEAL_RECORD_MIN 4096u     /* bytes that a small record counts towards the speed */
-#define DKV_HEAL_SERVES_MS 1000u      /* clients count as served for so long after a request */
 #define DKV_HEAL_YIELD_MS 500u        /* the peer's own repair is over after this silence */
 #define DKV_HEAL_YIELD_MAX_MS 10000u  /* longest time to wait for a peer that keeps asking */
 #define DKV_HEAL_STALL_MS 30000u      /* a repair without any answer for so long is abandoned */

@@ -4,6 +4,7 @@
  * - heal.c: decides when a repair runs
  * - missed.c: lets others heal a peer that cannot be reached
  * - repair.c: works with one peer
+ * - horizon.c: judges records of keys whose deletion was forgotten
  * - differences.c: knows what may differ
  * - catch_up.c: knows where this node may have missed writes */
 #ifndef DKV_REPLICA_HEAL_INTERNAL_H
@@ -11,7 +12,7 @@
 
 #include "base/rand.h"
 #include "replica/heal.h"
-#include "replica/internal.h"
+#include "replica/state.h"
 
 typedef struct repair repair;
 
@@ -92,6 +93,7 @@ struct dkv_heal {
     int64_t ticked_ns;      /* the last tick */
     int64_t compared_ns;    /* the last call of dkv_heal_compare that had an effect */
     uint64_t fetched, sent;
+    dkv_hlc renewed;        /* time of the last version by dkv_horizon_renew */
     int64_t peer_served_ns; /* when any peer has last reported clients; all repairs give way then */
     int64_t budget; /* bytes that may still be transferred until `window_end_ns` while clients are
                        served; negative after a large record */

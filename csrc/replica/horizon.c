@@ -2,6 +2,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "replica/heal_internal.h"
 
 dkv_late dkv_horizon_late(const dkv_replica *replica, uint64_t token) {
     const dkv_trust *trust = replica->options.trust;
@@ -61,9 +62,9 @@ bool dkv_horizon_is_closed(const dkv_replica *replica, dkv_key_hash hash, dkv_ve
 
 dkv_version dkv_horizon_renew(dkv_replica *replica) {
     dkv_hlc closed = replica->options.trust->closed & ~DKV_HLC_FLAGS;
-    if (replica->renewed < closed) replica->renewed = closed;
-    replica->renewed += DKV_HLC_FLAGS + 1;
-    return (dkv_version){replica->renewed,
+    if (replica->heal->renewed < closed) replica->heal->renewed = closed;
+    replica->heal->renewed += DKV_HLC_FLAGS + 1;
+    return (dkv_version){replica->heal->renewed,
                          dkv_lender_origin(dkv_store_position(replica->options.store).run)};
 }
 

@@ -57,7 +57,7 @@
 #ifndef DKV_REPLICA_HORIZON_H
 #define DKV_REPLICA_HORIZON_H
 
-#include "replica/internal.h"
+#include "replica/state.h"
 
 /* What to do with a record that another node has sent to repair this one. */
 typedef enum dkv_verdict {

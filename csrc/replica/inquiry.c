@@ -26,14 +26,15 @@
 
 void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const write_request *w,
                              unsigned i) {
-    if (w->r.quotas[0].places >> i & 1) replica->unsure_ns = at->now_ns + dkv_ns_of_ms(UNSURE_MS);
+    if (w->r.quotas[0].places >> i & 1)
+        replica->coordinator->unsure_ns = at->now_ns + dkv_ns_of_ms(UNSURE_MS);
 }
 
 static bool is_useful(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
     const quota *q = w->r.quotas;
     if (q->needs == q->n || 2 * q->needs <= q->n || w->copies || w->resent) return false;
     if (dkv_replica_count_in(&w->r, q, DKV_SET(NOT_ASKED)) == q->n &&
-        at->now_ns >= replica->unsure_ns) {
+        at->now_ns >= replica->coordinator->unsure_ns) {
         return false;
     }
     for (unsigned i = 0; i < w->r.n; i++) {

@@ -34,9 +34,9 @@ struct dkv_leases {
 };
 
 void dkv_leases_drop(dkv_replica *replica) {
-    if (replica->leases) free(replica->leases->comparisons);
-    free(replica->leases);
-    replica->leases = NULL;
+    if (replica->coordinator->leases) free(replica->coordinator->leases->comparisons);
+    free(replica->coordinator->leases);
+    replica->coordinator->leases = NULL;
 }
 
 static int64_t offset_of(const dkv_moment *at) {
@@ -50,7 +50,8 @@ static bool has_jumped(const struct dkv_leases *leases, const dkv_moment *at) {
 
 /* Rules 6 and 14. */
 static bool may_hold(const dkv_replica *replica) {
-    bool stays = replica->restart.phase == DKV_LEAVE_STAYS || DKV_PLANTED(LEASE_WHILE_LEAVING);
+    bool stays =
+        replica->coordinator->restart.phase == DKV_LEAVE_STAYS || DKV_PLANTED(LEASE_WHILE_LEAVING);
     bool has_level = dkv_has(replica->options.features->level, DKV_FEATURE_LEASES) ||
                      DKV_PLANTED(LEASE_AT_ANY_LEVEL);
     return stays && has_level && replica->options.placement->map->move == DKV_MOVE_NONE;
@@ -69,7 +70,7 @@ static bool begin(dkv_replica *replica, const dkv_moment *at) {
     }
     leases->offset_ms = offset_of(at);
     DKV_EACH_MEMBER(m, placement->map) leases->from[m].void_id = replica->last_id;
-    replica->leases = leases;
+    replica->coordinator->leases = leases;
     return true;
 }
 
@@ -79,7 +80,7 @@ static int grantors_of(const dkv_replica *replica, const dkv_moment *at, const d
     unsigned places = 0;
     for (unsigned k = 0; k < share->n; k++) {
         if (share->list[k] == replica->options.placement->self) continue;
-        if (at->now_ns >= replica->leases->from[share->list[k]].until_ns) return -1;
+        if (at->now_ns >= replica->coordinator->leases->from[share->list[k]].until_ns) return -1;
         places |= 1u << k;
     }
     return (int)places;
@@ -89,7 +90,7 @@ static int grantors_of(const dkv_replica *replica, const dkv_moment *at, const d
 static bool covers(const dkv_replica *replica, const dkv_moment *at, int64_t share) {
     const dkv_share *with = &replica->options.placement->shares.all[share];
     int grantors = grantors_of(replica, at, with);
-    bool is_complete = grantors == replica->leases->comparisons[share].equal;
+    bool is_complete = grantors == replica->coordinator->leases->comparisons[share].equal;
     if (DKV_PLANTED(LEASE_WITHOUT_DIGEST)) is_complete = grantors >= 0;
     return is_complete && (dkv_trust_proves_absence(replica->options.trust, with->last) ||
                            DKV_PLANTED(LEASE_AFTER_LOSS));
@@ -112,7 +113,7 @@ static void ask(dkv_replica *replica, const dkv_moment *at, uint16_t peer, const
 static void count_miss(dkv_replica *replica, const dkv_moment *at, const dkv_share *share) {
     for (unsigned k = 0; k < share->n; k++) {
         if (share->list[k] == replica->options.placement->self) continue;
-        lease *l = &replica->leases->from[share->list[k]];
+        lease *l = &replica->coordinator->leases->from[share->list[k]];
         if (at->now_ns - l->missed_ns > dkv_ns_of_ms(DKV_LEASE_MS)) l->misses = 0;
         if (!l->misses++) l->missed_ns = at->now_ns;
         if (l->misses < MISSES_MIN || at->now_ns < l->again_ns) continue;
@@ -125,7 +126,7 @@ static void count_miss(dkv_replica *replica, const dkv_moment *at, const dkv_sha
 /* Rule 3. */
 static void compare(dkv_replica *replica, const dkv_moment *at, int64_t share) {
     const dkv_share *with = &replica->options.placement->shares.all[share];
-    comparison *c = &replica->leases->comparisons[share];
+    comparison *c = &replica->coordinator->leases->comparisons[share];
     int grantors = grantors_of(replica, at, with);
     if (grantors < 0 || at->now_ns < c->again_ns) return;
     c->again_ns = at->now_ns + dkv_ns_of_ms(AGAIN_MS);
@@ -138,7 +139,9 @@ static void compare(dkv_replica *replica, const dkv_moment *at, int64_t share) {
 
 bool dkv_leases_cover(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
     const dkv_shares *shares = &replica->options.placement->shares;
-    if (!replica->leases || !may_hold(replica) || has_jumped(replica->leases, at)) return false;
+    if (!replica->coordinator->leases || !may_hold(replica) ||
+        has_jumped(replica->coordinator->leases, at))
+        return false;
     int64_t share = dkv_shares_find(shares, token);
     if (share < 0 || !covers(replica, at, share)) return false;
     count_miss(replica, at, &shares->all[share]);
@@ -164,7 +167,9 @@ bool dkv_leases_prove(dkv_replica *replica, const dkv_moment *at, dkv_key_hash h
     if (dkv_leases_cover(replica, at, hash.token)) return true;
     int64_t share = dkv_shares_find(shares, hash.token);
     if (share < 0) return false;
-    if ((!replica->leases || has_jumped(replica->leases, at)) && !begin(replica, at)) return false;
+    if ((!replica->coordinator->leases || has_jumped(replica->coordinator->leases, at)) &&
+        !begin(replica, at))
+        return false;
     count_miss(replica, at, &shares->all[share]);
     compare(replica, at, share);
     return false;
@@ -173,18 +178,18 @@ bool dkv_leases_prove(dkv_replica *replica, const dkv_moment *at, dkv_key_hash h
 /* ---- events ---- */
 
 static void forget_comparison(dkv_replica *replica, int64_t share) {
-    replica->leases->comparisons[share] = (comparison){.void_id = replica->last_id};
+    replica->coordinator->leases->comparisons[share] = (comparison){.void_id = replica->last_id};
 }
 
 void dkv_leases_note_lack(dkv_replica *replica, uint64_t token) {
     int64_t share = dkv_shares_find(&replica->options.placement->shares, token);
-    if (replica->leases && share >= 0) forget_comparison(replica, share);
+    if (replica->coordinator->leases && share >= 0) forget_comparison(replica, share);
 }
 
 static void note_term(dkv_replica *replica, uint16_t peer, uint64_t term) {
     const dkv_shares *shares = &replica->options.placement->shares;
-    if (replica->leases->from[peer].term == term) return;
-    replica->leases->from[peer].term = term;
+    if (replica->coordinator->leases->from[peer].term == term) return;
+    replica->coordinator->leases->from[peer].term = term;
     for (uint32_t i = 0; i < shares->n; i++) {
         if (dkv_share_place(shares, i, peer) >= 0) forget_comparison(replica, i);
     }
@@ -195,7 +200,7 @@ static void note_digest(dkv_replica *replica, uint16_t peer, const dkv_message *
     int64_t share = dkv_shares_find(shares, reply->lease.last);
     int place = share < 0 ? -1 : dkv_share_place(shares, (uint32_t)share, peer);
     if (place < 0) return;
-    comparison *c = &replica->leases->comparisons[share];
+    comparison *c = &replica->coordinator->leases->comparisons[share];
     if (reply->id <= c->void_id && !DKV_PLANTED(TAKE_EARLY_DIGEST)) return;
     const dkv_share *with = &shares->all[share];
     dkv_digest own = dkv_store_digest(replica->options.store, with->first, with->last).digest;
@@ -206,7 +211,7 @@ static void note_digest(dkv_replica *replica, uint16_t peer, const dkv_message *
 
 static void note_grant(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
                        const dkv_message *reply) {
-    lease *l = &replica->leases->from[peer];
+    lease *l = &replica->coordinator->leases->from[peer];
     int64_t asked_ns = DKV_PLANTED(LEASE_FROM_ANSWER) ? at->now_ns : reply->lease.asked_ns;
     if (reply->id <= l->void_id || !reply->lease.term || asked_ns > at->now_ns) return;
     l->void_id = reply->id;
@@ -218,12 +223,13 @@ static void note_grant(dkv_replica *replica, const dkv_moment *at, uint16_t peer
 void dkv_leases_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                         const dkv_message *message) {
     if (message->kind == DKV_MSG_LEASE_REPLY) {
-        if (replica->leases) note_grant(replica, at, peer, message);
+        if (replica->coordinator->leases) note_grant(replica, at, peer, message);
         return;
     }
-    if (replica->leases) {
-        replica->leases->from[peer].until_ns = 0;
-        if (!DKV_PLANTED(TAKE_REVOKED)) replica->leases->from[peer].void_id = replica->last_id;
+    if (replica->coordinator->leases) {
+        replica->coordinator->leases->from[peer].until_ns = 0;
+        if (!DKV_PLANTED(TAKE_REVOKED))
+            replica->coordinator->leases->from[peer].void_id = replica->last_id;
     }
     dkv_message reply = {.kind = DKV_MSG_REVOKE_REPLY, .id = message->id};
     at->effects->send(at->effects->user, link, &reply);

@@ -5,7 +5,7 @@
  * and looks at it AGE_MS later. By then nearly all these records have been replaced. */
 #include <stdlib.h>
 
-#include "replica/transaction.h"
+#include "replica/transaction_internal.h"
 
 #define AGE_MS 2500u
 
@@ -24,7 +24,7 @@ typedef struct dkv_leftovers {
 static void pass_del(dkv_replica *replica, task *self) {
     dkv_replica_task_remove(replica, self);
     dkv_buf_free(&((pass *)self)->list);
-    replica->leftovers = NULL;
+    replica->transactions->leftovers = NULL;
     free(self);
 }
 
@@ -58,7 +58,7 @@ static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
 static const dkv_task_kind pass_kind = {.stored = record_read, .due = pass_due, .del = pass_del};
 
 bool dkv_leftovers_are_due(const dkv_replica *replica) {
-    return !replica->leftovers && dkv_store_has_unfinished(replica->options.store) &&
+    return !replica->transactions->leftovers && dkv_store_has_unfinished(replica->options.store) &&
            !replica->is_stopping;
 }
 
@@ -72,6 +72,6 @@ void dkv_leftovers_tick(dkv_replica *replica, const dkv_moment *at) {
         return;
     }
     p->list = list;
-    replica->leftovers = p;
+    replica->transactions->leftovers = p;
     if (dkv_replica_task_add(replica, &p->task, &pass_kind)) pass_del(replica, &p->task);
 }

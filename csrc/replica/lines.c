@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/grow.h"
-#include "replica/transaction.h"
+#include "replica/transaction_internal.h"
 
 /* ---- queues ---- */
 

@@ -104,6 +104,7 @@ void dkv_heal_inherit(dkv_heal *heal, const dkv_moment *at, dkv_heal *from) {
     heal->was_full = from->was_full;
     heal->fetched = from->fetched;
     heal->sent = from->sent;
+    heal->renewed = from->renewed;
     heal->peer_served_ns = from->peer_served_ns;
     heal->budget = from->budget;
     heal->window_end_ns = from->window_end_ns;

@@ -20,6 +20,7 @@
 
 #include "base/err.h"
 #include "replica/edit.h"
+#include "replica/internal.h"
 #include "replica/restart.h"
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
@@ -90,7 +91,7 @@ static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
 
 /* Lets the query ride, wait, or begin its get. */
 static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    dkv_query *leader = dkv_map_get(&replica->leaders, q->line);
+    dkv_query *leader = dkv_map_get(&replica->coordinator->leaders, q->line);
     if (leader && leader->phase == WAITS && needs_same_get(&leader->asked, &q->asked) &&
         suspend(replica, q, RIDES, q->deadline_ns)) {
         q->next = leader;
@@ -104,15 +105,17 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     }
     if (leader && q->ahead < SINGLE_GETS) q->ahead = leader->ahead + (leader->ahead < SINGLE_GETS);
     int64_t until_ns = at->now_ns + (leader ? dkv_ns_of_ms(replica->options.timing.attempt_ms) : 1);
-    bool waits = !dkv_map_set(&replica->leaders, q->line, q) && q->ahead == SINGLE_GETS &&
-                 until_ns < q->deadline_ns && suspend(replica, q, WAITS, until_ns);
+    bool waits = !dkv_map_set(&replica->coordinator->leaders, q->line, q) &&
+                 q->ahead == SINGLE_GETS && until_ns < q->deadline_ns &&
+                 suspend(replica, q, WAITS, until_ns);
     if (waits && leader) leader->successor_id = q->task.id;
     if (!waits) get(replica, at, q);
 }
 
 /* The get of this query has ended. */
 static void make_way(dkv_replica *replica, const dkv_moment *at, const dkv_query *q) {
-    if (dkv_map_get(&replica->leaders, q->line) == q) dkv_map_remove(&replica->leaders, q->line);
+    if (dkv_map_get(&replica->coordinator->leaders, q->line) == q)
+        dkv_map_remove(&replica->coordinator->leaders, q->line);
     task *next = q->successor_id ? dkv_replica_task_find(replica, q->successor_id) : NULL;
     if (next && ((dkv_query *)next)->phase == WAITS)
         dkv_replica_task_wake(replica, next, at->now_ns + 1);

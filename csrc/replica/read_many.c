@@ -18,6 +18,7 @@
 
 #include "base/err.h"
 #include "replica/horizon.h"
+#include "replica/internal.h"
 
 /* The newest record that was reported does not exist any more, for example because it had expired:
  * forgets it, and asks the replicas for theirs again. */

@@ -7,6 +7,7 @@
 #include "replica/edit.h"
 #include "replica/heal.h"
 #include "replica/horizon.h"
+#include "replica/internal.h"
 #include "replica/leases.h"
 #include "replica/restart.h"
 #include "replica/steps.h"

@@ -37,7 +37,7 @@ static uint64_t overdue_ms(const dkv_replica *replica, const dkv_moment *at) {
 
 static void end(dkv_replica *replica, const dkv_moment *at, pass *p) {
     uint32_t rest_ms = p->has_deleted ? 0 : replica->options.timing.forget_ms;
-    replica->reclaims_ns = at->now_ns + dkv_ns_of_ms(rest_ms);
+    replica->coordinator->reclaims_ns = at->now_ns + dkv_ns_of_ms(rest_ms);
     dkv_replica_task_remove(replica, &p->task);
     free(p);
 }
@@ -83,7 +83,7 @@ static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
 static const dkv_task_kind pass_kind = {.stored = record_read, .due = read_more};
 
 void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at) {
-    if (at->now_ns < replica->reclaims_ns) return;
+    if (at->now_ns < replica->coordinator->reclaims_ns) return;
     if (dkv_store_admits(replica->options.store, DKV_KIND_VALUE, 0) != DKV_ERR_NO_SPACE) return;
     if (!dkv_store_has_expired(replica->options.store, overdue_ms(replica, at))) return;
     if (DKV_PLANTED(AWAIT_HORIZON)) return;
@@ -93,6 +93,6 @@ void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at) {
         return;
     }
     p->has_next = true;
-    replica->reclaims_ns = INT64_MAX;
+    replica->coordinator->reclaims_ns = INT64_MAX;
     pause(replica, at, p);
 }

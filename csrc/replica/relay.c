@@ -12,8 +12,8 @@
 static bool admits_origin(dkv_replica *replica, uint64_t origin) {
     uint32_t number;
     return dkv_store_admits_origin(replica->options.store, origin, 0) ||
-           (dkv_origins_admit(&replica->relayed, origin, ORIGINS_MAX) &&
-            !dkv_origins_intern(&replica->relayed, origin, &number));
+           (dkv_origins_admit(&replica->coordinator->relayed, origin, ORIGINS_MAX) &&
+            !dkv_origins_intern(&replica->coordinator->relayed, origin, &number));
 }
 
 bool dkv_relay_is_crowded(const dkv_replica *replica) {

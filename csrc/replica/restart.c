@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "replica/internal.h"
 
 #define TELL_ALL_MAX 128u /* members; rule 2 */
 #define PASS_ON_MS 5000u  /* rule 7; longer than the pause before a node tries a peer again */
@@ -24,7 +25,7 @@ typedef struct dkv_restart_peer {
 } restart_peer;
 
 int dkv_restart_grow(dkv_replica *replica) {
-    dkv_restart *self = &replica->restart;
+    dkv_restart *self = &replica->coordinator->restart;
     uint16_t n = replica->options.placement->map->n_numbers;
     if (n <= self->n_peers) return DKV_OK;
     restart_peer *grown = realloc(self->peers, n * sizeof *grown);
@@ -52,7 +53,7 @@ static question ask(dkv_replica *replica, const dkv_moment *at, uint16_t peer,
 }
 
 void dkv_restart_peer_changed(dkv_replica *replica, uint16_t peer) {
-    restart_peer *p = &replica->restart.peers[peer];
+    restart_peer *p = &replica->coordinator->restart.peers[peer];
     if (p->leaving == AWAITED) p->leaving = TO_ASK; /* the answer is lost with the link */
     if (p->returned == AWAITED) p->returned = TO_ASK;
 }
@@ -60,7 +61,7 @@ void dkv_restart_peer_changed(dkv_replica *replica, uint16_t peer) {
 /* ---- leaving ---- */
 
 bool dkv_restart_leave(dkv_replica *replica, const dkv_moment *at, bool returns) {
-    dkv_restart *self = &replica->restart;
+    dkv_restart *self = &replica->coordinator->restart;
     if (self->phase != DKV_LEAVE_STAYS) return true;
     if (!may_send(replica)) return false;
     self->phase = DKV_LEAVE_DRAINS;
@@ -71,7 +72,7 @@ bool dkv_restart_leave(dkv_replica *replica, const dkv_moment *at, bool returns)
 
 /* Rule 2. */
 static void announce(dkv_replica *replica) {
-    dkv_restart *self = &replica->restart;
+    dkv_restart *self = &replica->coordinator->restart;
     const dkv_placement *placement = replica->options.placement;
     self->phase = DKV_LEAVE_ANNOUNCES;
     dkv_peers_leave(replica->options.peers, self->leaving);
@@ -91,10 +92,11 @@ static void announce(dkv_replica *replica) {
 /* Sends LEAVING where that is due. Returns true if no peer has to be waited for. */
 static bool tell_peers(dkv_replica *replica, const dkv_moment *at) {
     const dkv_peers *peers = replica->options.peers;
-    const dkv_message leaving = {.kind = DKV_MSG_LEAVING, .leaving = replica->restart.leaving};
+    const dkv_message leaving = {.kind = DKV_MSG_LEAVING,
+                                 .leaving = replica->coordinator->restart.leaving};
     bool all_know = true;
     DKV_EACH_MEMBER(m, replica->options.placement->map) {
-        restart_peer *p = &replica->restart.peers[m];
+        restart_peer *p = &replica->coordinator->restart.peers[m];
         if (p->leaving == TO_ASK) p->leaving = (uint8_t)ask(replica, at, m, &leaving);
         if (p->leaving == UNASKED || p->leaving == SETTLED) continue;
         all_know &= dkv_peers_reach(peers, m) == DKV_REACH_DOWN && !dkv_peers_may_ask(peers, m);
@@ -109,7 +111,7 @@ static int64_t phase_ends_ns(const dkv_restart *self) {
 }
 
 static void go_on_leaving(dkv_replica *replica, const dkv_moment *at) {
-    dkv_restart *self = &replica->restart;
+    dkv_restart *self = &replica->coordinator->restart;
     bool is_drained = !replica->counts.requests;
     if (self->phase == DKV_LEAVE_DRAINS && (is_drained || at->now_ns >= phase_ends_ns(self))) {
         announce(replica);
@@ -124,7 +126,7 @@ static void go_on_leaving(dkv_replica *replica, const dkv_moment *at) {
 bool dkv_restart_spares(const dkv_replica *replica, const dkv_moment *at, uint16_t peer,
                         int64_t begun_ns) {
     return dkv_peers_is_away(replica->options.peers, at, peer) &&
-           begun_ns > replica->restart.peers[peer].its_leaving.since_ns;
+           begun_ns > replica->coordinator->restart.peers[peer].its_leaving.since_ns;
 }
 
 bool dkv_restart_prevents(const dkv_replica *replica, const dkv_moment *at, const request *r) {
@@ -143,7 +145,7 @@ bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const reques
     bool waits = false;
     if (!may_send(replica) || DKV_PLANTED(DECIDE_AT_ONCE)) return false;
     for (unsigned i = (unsigned)(r->own_place + 1); i < r->n; i++) {
-        restart_peer *p = &replica->restart.peers[r->list[i]];
+        restart_peer *p = &replica->coordinator->restart.peers[r->list[i]];
         if (p->returned == SETTLED || r->progress[i] == FAILED) continue;
         if (p->returned == UNASKED) {
             p->returned_by_ns = dkv_replica_patient_until(replica, at->now_ns);
@@ -166,7 +168,7 @@ static bool is_back(const dkv_replica *replica, const dkv_moment *at, uint16_t p
 
 bool dkv_restart_passes_on(const dkv_replica *replica, const dkv_moment *at, const request *r) {
     for (int i = 0; i < r->own_place && r->to.link != NOBODY; i++) {
-        int64_t since_ns = replica->restart.peers[r->list[i]].its_return.since_ns;
+        int64_t since_ns = replica->coordinator->restart.peers[r->list[i]].its_return.since_ns;
         bool is_recent = since_ns && at->now_ns < since_ns + dkv_ns_of_ms(PASS_ON_MS);
         if (is_recent && is_back(replica, at, r->list[i])) return true;
     }
@@ -178,7 +180,7 @@ bool dkv_restart_passes_on(const dkv_replica *replica, const dkv_moment *at, con
 /* Rule 4: whether a write that began up to `heard_ns` may still send the peer something, or waits
  * for its answer. */
 static bool is_needed(const dkv_replica *replica, uint16_t peer, int64_t heard_ns) {
-    for (const request *r = replica->requests; r; r = r->next) {
+    for (const request *r = replica->coordinator->requests; r; r = r->next) {
         int i = r->is_write ? dkv_replica_place(r, peer) : -1;
         if (i < 0 || r->phase == WRITE_STARTING) continue;
         if (((const write_request *)r)->begun_ns > heard_ns) continue;
@@ -190,7 +192,7 @@ static bool is_needed(const dkv_replica *replica, uint16_t peer, int64_t heard_n
 
 /* Rule 6: whether this node has a round, or would begin one, that the peer should coordinate. */
 static bool stands_in(const dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
-    for (const request *r = replica->rounds; r; r = r->next) {
+    for (const request *r = replica->coordinator->rounds; r; r = r->next) {
         int i = dkv_replica_place(r, peer);
         if (i >= 0 && i < r->own_place) return true;
     }
@@ -204,7 +206,7 @@ static void pay(const dkv_moment *at, debt *owed, dkv_message_kind kind) {
 
 /* The events that end requests are followed by a tick, so this needs no timer. */
 static void answer_peers(dkv_replica *replica, const dkv_moment *at) {
-    dkv_restart *self = &replica->restart;
+    dkv_restart *self = &replica->coordinator->restart;
     self->owes = false;
     for (uint16_t m = 0; m < self->n_peers; m++) {
         debt *leaving = &self->peers[m].its_leaving, *back = &self->peers[m].its_return;
@@ -223,7 +225,7 @@ static void answer_peers(dkv_replica *replica, const dkv_moment *at) {
 
 void dkv_restart_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                          const dkv_message *message) {
-    restart_peer *p = &replica->restart.peers[peer];
+    restart_peer *p = &replica->coordinator->restart.peers[peer];
     if (message->kind == DKV_MSG_LEAVING) {
         p->its_leaving = (debt){link, at->now_ns};
     } else if (message->kind == DKV_MSG_RETURNED) {
@@ -234,14 +236,14 @@ void dkv_restart_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     } else {
         p->returned = SETTLED;
     }
-    replica->restart.owes |= dkv_message_is_request(message->kind);
+    replica->coordinator->restart.owes |= dkv_message_is_request(message->kind);
 }
 
 void dkv_restart_tick(dkv_replica *replica, const dkv_moment *at) {
-    if (replica->restart.owes) answer_peers(replica, at);
-    if (replica->restart.phase != DKV_LEAVE_STAYS) go_on_leaving(replica, at);
+    if (replica->coordinator->restart.owes) answer_peers(replica, at);
+    if (replica->coordinator->restart.phase != DKV_LEAVE_STAYS) go_on_leaving(replica, at);
 }
 
 int64_t dkv_restart_next_timer(const dkv_replica *replica) {
-    return phase_ends_ns(&replica->restart);
+    return phase_ends_ns(&replica->coordinator->restart);
 }

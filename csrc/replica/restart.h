@@ -37,7 +37,9 @@
 #ifndef DKV_REPLICA_RESTART_H
 #define DKV_REPLICA_RESTART_H
 
-#include "replica/internal.h"
+#include "replica/state.h"
+
+struct request;
 
 /* Makes room for the members of the current placement. NO_MEMORY. */
 int dkv_restart_grow(dkv_replica *replica);
@@ -54,13 +56,15 @@ bool dkv_restart_spares(const dkv_replica *replica, const dkv_moment *at, uint16
                         int64_t begun_ns);
 
 /* Whether the request would have enough replicas if those that restart were back (rule 5). */
-bool dkv_restart_prevents(const dkv_replica *replica, const dkv_moment *at, const request *r);
+bool dkv_restart_prevents(const dkv_replica *replica, const dkv_moment *at,
+                          const struct request *r);
 
 /* Whether this update has to wait before this node begins a round for it (rule 6). */
-bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const request *r);
+bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const struct request *r);
 
 /* Whether another node has forwarded this update, and this one passes it on (rule 7). */
-bool dkv_restart_passes_on(const dkv_replica *replica, const dkv_moment *at, const request *r);
+bool dkv_restart_passes_on(const dkv_replica *replica, const dkv_moment *at,
+                           const struct request *r);
 
 /* LEAVING, RETURNED, or a reply to one of them. */
 void dkv_restart_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,

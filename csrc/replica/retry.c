@@ -43,7 +43,7 @@ static const dkv_task_kind retry_kind = {.due = retry_due};
 
 void dkv_retry_later(dkv_replica *replica, const dkv_moment *at, reply_to *to, int64_t until_ns,
                      const dkv_request *asked) {
-    if (!until_ns || replica->restart.phase > DKV_LEAVE_DRAINS) return;
+    if (!until_ns || replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return;
     int64_t pause_ns = dkv_retry_pause_ns(until_ns - at->now_ns, dkv_rand_next(&replica->rand));
     if (!pause_ns || !is_awaited(at, *to)) return;
     retry *later = malloc(sizeof *later + dkv_request_bytes(asked));

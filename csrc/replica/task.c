@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "replica/internal.h"
+#include "replica/state.h"
 
 /* ---- tables ---- */
 

@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "replica/coordinator.h"
 #include "replica/subscriptions.h"
 
 #define GETS_MAX 32u                   /* so their values take at most half of KEPT_BYTES_MAX */

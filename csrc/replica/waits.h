@@ -25,7 +25,7 @@
 #ifndef DKV_REPLICA_WAITS_H
 #define DKV_REPLICA_WAITS_H
 
-#include "replica/internal.h"
+#include "replica/state.h"
 
 /* Takes a valid WAIT of a client. */
 void dkv_waits_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,

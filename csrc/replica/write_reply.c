@@ -3,8 +3,8 @@
 #include <stdio.h>
 
 #include "base/err.h"
+#include "replica/internal.h"
 #include "replica/restart.h"
-#include "replica/transaction.h"
 
 #define OBSTACLES_TEXT 184u /* room for a list of replicas with reasons */
 
@@ -33,13 +33,14 @@ void dkv_write_finish(dkv_replica *replica, write_request *w) {
  * already. */
 static bool linger(dkv_replica *replica, write_request *w) {
     if (!dkv_replica_count(&w->r, DKV_SET(ASKED))) return false;
-    if (w->r.phase == WRITE_FORWARDED || replica->lingering >= DKV_REQUESTS_MAX) return false;
+    if (w->r.phase == WRITE_FORWARDED || replica->coordinator->lingering >= DKV_REQUESTS_MAX)
+        return false;
     w->r.phase = WRITE_LINGERING;
     dkv_buf_free(&w->value_copy);
-    replica->forwarded_bytes -= w->r.forwarded_bytes;
+    replica->coordinator->forwarded_bytes -= w->r.forwarded_bytes;
     w->r.forwarded_bytes = 0;
     replica->counts.requests--;
-    replica->lingering++;
+    replica->coordinator->lingering++;
     return true;
 }
 

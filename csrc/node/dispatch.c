@@ -1,20 +1,16 @@
-#include <assert.h>
-#include <inttypes.h>
+#include "node/dispatch.h"
+
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "base/err.h"
-#include "base/plant.h"
+#include "replica/coordinator.h"
 #include "replica/former.h"
 #include "replica/heal.h"
-#include "replica/internal.h"
-#include "replica/leases.h"
-#include "replica/relay.h"
 #include "replica/restart.h"
+#include "replica/steps.h"
 #include "replica/transaction.h"
 #include "replica/waits.h"
-#include "store/log.h"
 #include "value/request.h"
 
 static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -31,14 +27,11 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
                                          .awaits_transaction = dkv_transactions_await,
                                          .try_again = try_again};
     int err = dkv_promises_restore(options->store, &replica->promises);
-    if (!err) err = dkv_restart_grow(replica);
-    if (!err) err = dkv_grants_adopt(replica);
+    if (!err) err = dkv_coordinator_new(replica);
+    if (!err) err = dkv_transactions_new(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
     if (err) {
-        free(replica->restart.peers);
-        free(replica->grants.to);
-        free(replica->promises);
-        free(replica);
+        dkv_replica_del(replica);
         return err;
     }
     *out = replica;
@@ -50,17 +43,10 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_heal_del(replica->heal);
     dkv_waits_free(replica);
     dkv_replica_tasks_free(replica);
-    dkv_map_free(&replica->current_rounds);
-    dkv_map_free(&replica->lines);
-    dkv_map_free(&replica->resolvers);
-    dkv_map_free(&replica->blocked);
-    dkv_map_free(&replica->leaders);
+    dkv_transactions_del(replica);
+    dkv_coordinator_del(replica);
     dkv_countdowns_free(&replica->countdowns);
     free(replica->promises);
-    dkv_origins_free(&replica->relayed);
-    dkv_leases_drop(replica);
-    free(replica->grants.to);
-    free(replica->restart.peers);
     free(replica);
 }
 
@@ -134,7 +120,7 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
 
 static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next) {
-    if (replica->restart.phase > DKV_LEAVE_DRAINS) {
+    if (dkv_replica_leave_phase(replica) > DKV_LEAVE_DRAINS) {
         dkv_coordinator_refuse_leaving(replica, at, to, next->op);
     } else {
         admit(replica, at, to, next);
@@ -151,8 +137,9 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         asked = &sorted;
     }
     /* The requests that a node still has may wait for an UNLOCK. */
-    if (replica->restart.phase == DKV_LEAVE_STAYS || (replica->restart.phase == DKV_LEAVE_DRAINS &&
-                                                      dkv_step_kind_of(asked) == DKV_STEP_UNLOCK)) {
+    if (dkv_replica_leave_phase(replica) == DKV_LEAVE_STAYS ||
+        (dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS &&
+         dkv_step_kind_of(asked) == DKV_STEP_UNLOCK)) {
         admit(replica, at, to, asked);
     } else {
         dkv_coordinator_refuse_leaving(replica, at, to, asked->op);
@@ -172,47 +159,21 @@ static bool is_repair_request(const dkv_message *message) {
            (message->kind == DKV_MSG_FETCH && message->fetch.key.len == 0);
 }
 
-/* Goes on with the updates that have waited for this peer's rounds to end (restart.h, rule 6). */
-static void resume_updates(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
-    for (request *r = replica->requests, *next; r; r = next) {
-        next = r->next; /* the call may end this request, but no other one */
-        bool waits = r->is_write && r->phase == WRITE_STARTING;
-        if (waits && ((write_request *)r)->update && dkv_replica_place(r, peer) >= 0) {
-            dkv_write_begin(replica, at, (write_request *)r);
-        }
-    }
-}
-
 void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                          const dkv_message *message) {
     if (is_repair_request(message)) dkv_heal_peer_asked(replica->heal, at, peer);
     switch (message->kind) {
-    case DKV_MSG_APPLY: dkv_serve_apply(replica, at, link, peer, message); break;
-    case DKV_MSG_FETCH: dkv_serve_fetch(replica, at, link, message); break;
-    case DKV_MSG_SUMS: dkv_serve_sums(replica, at, link, message); break;
-    case DKV_MSG_LIST: dkv_serve_list(replica, at, link, message); break;
-    case DKV_MSG_CANCEL: dkv_serve_cancel(replica, link, message); break;
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: dkv_waits_message(replica, at, link, peer, message); break;
     case DKV_MSG_FORWARD:
         begin_new(replica, at, (reply_to){.link = link, .id = message->id}, &message->forward);
         break;
-    case DKV_MSG_LEASE:
-    case DKV_MSG_REVOKE_REPLY: dkv_grants_message(replica, at, link, peer, message); break;
-    case DKV_MSG_LEASE_REPLY:
-    case DKV_MSG_REVOKE: dkv_leases_message(replica, at, link, peer, message); break;
-    case DKV_MSG_LEAVING:
-        dkv_grants_message(replica, at, link, peer, message);
-        dkv_restart_message(replica, at, link, peer, message);
+    default:
+        if (!dkv_coordinator_message(replica, at, link, peer, message)) {
+            dkv_replica_tasks_answered(replica, at, peer, message);
+        }
         break;
-    case DKV_MSG_LEAVING_REPLY:
-    case DKV_MSG_RETURNED: dkv_restart_message(replica, at, link, peer, message); break;
-    case DKV_MSG_RETURNED_REPLY:
-        dkv_restart_message(replica, at, link, peer, message);
-        resume_updates(replica, at, peer);
-        break;
-    default: dkv_replica_tasks_answered(replica, at, peer, message); break;
     }
 }
 
@@ -224,18 +185,7 @@ void dkv_replica_stored(dkv_replica *replica, const dkv_moment *at, const dkv_st
 }
 
 void dkv_replica_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
-    dkv_restart_peer_changed(replica, peer);
-    dkv_grants_peer_changed(replica, at, peer);
-    for (request *r = replica->requests, *next; r; r = next) {
-        next = r->next; /* the call may end this request, but no other one */
-        if (dkv_replica_place(r, peer) < 0) continue;
-        if (r->is_write) {
-            dkv_write_peer_changed(replica, at, (write_request *)r, peer);
-        } else {
-            dkv_read_peer_changed(replica, at, (read_request *)r, peer);
-        }
-    }
-    dkv_rounds_peer_changed(replica, at, peer);
+    dkv_coordinator_peer_changed(replica, at, peer);
     dkv_transactions_peer_changed(replica, at, peer);
     dkv_waits_peer_changed(replica, peer);
     dkv_heal_peer_changed(replica->heal, at, peer);
@@ -246,32 +196,11 @@ void dkv_replica_record_lost(dkv_replica *replica, uint64_t token) {
     dkv_heal_record_lost(replica->heal, token);
 }
 
-void dkv_replica_compare_all(dkv_replica *replica) {
-    dkv_heal_all_lost(replica->heal);
-}
-
-void dkv_replica_declared_lost(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
-    dkv_heal_declared_lost(replica->heal, at, peer);
-}
-
-void dkv_replica_ready(dkv_replica *replica, const dkv_moment *at) {
-    if (!replica->ready) dkv_grants_begin(replica, at);
-    replica->ready = true;
-    for (request *r = replica->requests, *next; r; r = next) {
-        next = r->next;
-        if (r->is_write && r->phase == WRITE_STARTING) {
-            dkv_write_begin(replica, at, (write_request *)r);
-        }
-    }
-}
-
 int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement *placement) {
     dkv_heal *former = replica->heal;
     replica->options.placement = placement;
     dkv_waits_adopt(replica);
-    dkv_leases_drop(replica);
-    int err = dkv_restart_grow(replica);
-    if (!err) err = dkv_grants_adopt(replica);
+    int err = dkv_coordinator_adopt(replica);
     if (err) return err;
     err = dkv_heal_new(replica, dkv_heal_seed(former), replica->options.hints_max, &replica->heal);
     if (!err) dkv_heal_inherit(replica->heal, at, former);
@@ -280,38 +209,8 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
 }
 
 void dkv_replica_settle(dkv_replica *replica, const dkv_moment *at) {
-    replica->grants.has_settled = true;
+    dkv_coordinator_settle(replica);
     dkv_heal_settle(replica->heal, at);
-}
-
-bool dkv_replica_has_compared(const dkv_replica *replica) {
-    return dkv_heal_has_compared(replica->heal);
-}
-
-void dkv_replica_compare(dkv_replica *replica, const dkv_moment *at) {
-    dkv_heal_compare(replica->heal, at);
-}
-
-void dkv_replica_begin_rounds(dkv_replica *replica, const dkv_moment *at) {
-    dkv_heal_begin_rounds(replica->heal, at);
-}
-
-bool dkv_replica_round_ended(const dkv_replica *replica, uint16_t peer) {
-    return dkv_heal_round_ended(replica->heal, peer);
-}
-
-/* Whether all requests of the list began with the current placement. */
-static bool are_current(const dkv_replica *replica, const request *r) {
-    while (r && r->placement == replica->options.placement) r = r->next;
-    return !r;
-}
-
-bool dkv_replica_is_drained(const dkv_replica *replica) {
-    return are_current(replica, replica->requests) && are_current(replica, replica->rounds);
-}
-
-void dkv_replica_give_up(dkv_replica *replica) {
-    replica->is_given_up = true;
 }
 
 static void stop_own_work(dkv_replica *replica, const dkv_moment *at) {
@@ -322,10 +221,7 @@ static void stop_own_work(dkv_replica *replica, const dkv_moment *at) {
 
 void dkv_replica_stop(dkv_replica *replica, const dkv_moment *at) {
     stop_own_work(replica, at);
-    for (request *r = replica->requests, *next; r; r = next) {
-        next = r->next;
-        if (r->is_write) dkv_write_stop(replica, at, (write_request *)r);
-    }
+    dkv_coordinator_stop(replica, at);
 }
 
 void dkv_replica_leave(dkv_replica *replica, const dkv_moment *at, bool returns) {
@@ -336,19 +232,16 @@ void dkv_replica_leave(dkv_replica *replica, const dkv_moment *at, bool returns)
     }
 }
 
-dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica) {
-    return replica->restart.phase;
-}
-
 void dkv_replica_end(dkv_replica *replica) {
     dkv_promises_end(replica->promises);
 }
 
 /* Writes that have not begun when the node has waited long enough for them are refused. */
 static void tick_restart(dkv_replica *replica, const dkv_moment *at) {
-    bool drains = replica->restart.phase == DKV_LEAVE_DRAINS;
+    bool drains = dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS;
     dkv_restart_tick(replica, at);
-    if (drains && replica->restart.phase != DKV_LEAVE_DRAINS) dkv_replica_stop(replica, at);
+    if (drains && dkv_replica_leave_phase(replica) != DKV_LEAVE_DRAINS)
+        dkv_replica_stop(replica, at);
 }
 
 void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
@@ -371,12 +264,4 @@ int64_t dkv_replica_next_timer(const dkv_replica *replica) {
     if (waits_ns < request_ns) request_ns = waits_ns;
     if (dkv_leftovers_are_due(replica)) return 0;
     return request_ns < heal_ns ? request_ns : heal_ns;
-}
-
-dkv_replica_counts dkv_replica_counts_get(const dkv_replica *replica) {
-    return replica->counts;
-}
-
-void dkv_replica_heal_status(const dkv_replica *replica, dkv_heal_status *out) {
-    dkv_heal_status_get(replica->heal, out);
 }

@@ -1,0 +1,98 @@
+/* Requests for one key, at both ends: this node coordinates them for its clients, and serves the
+ * coordinators among its peers. Transactions and watches send their requests here too.
+ *
+ * Writes (write.c): the coordinator first checks that enough replicas can take the write. If it
+ * knows of an obstacle, it refuses the write before anything is written. Otherwise, in the same
+ * step, it issues a version, applies the record to its own store and sends it to the other
+ * replicas. It answers when as many replicas as the level asks for have the record on disk. A node
+ * that is not a replica of the key forwards the write to one that is, or coordinates it as a relay.
+ * A replica that cannot reach enough others lets one of them try (forward.c).
+ * (Coordinators and levels: DeCandia et al., "Dynamo", SOSP 2007, section 4.5.)
+ *
+ * Reads at level ONE (read.c): the coordinator asks the owner. If the owner does not answer in
+ * time, it also asks the next replica in ring order, and so on. If a replica answers that it has no
+ * value, the coordinator asks all the others at once, unless that replica holds leases (leases.h).
+ *
+ * Reads at QUORUM and ALL (read_many.c): the coordinator asks all replicas, and takes the newest
+ * record from as many answers as the level asks for. Before it answers, it makes sure that as many
+ * replicas have that record on disk.
+ *
+ * NOT_FOUND needs the answer of at least one replica that is in sync (member/trust.h).
+ *
+ * A new version must be later than the stored one, which only a replica knows. So a relay needs the
+ * answers of all replicas (relay.h). Any node can coordinate a read.
+ *
+ * A full index refuses new keys at the coordinator only. A replica takes every write that its
+ * coordinator has accepted, because otherwise the write would fail halfway. So the writes in flight
+ * can exceed the limit of the index. */
+#ifndef DKV_COORDINATOR_COORDINATOR_H
+#define DKV_COORDINATOR_COORDINATOR_H
+
+#include "replica/state.h"
+
+/* Creates replica->coordinator. NO_MEMORY: call dkv_coordinator_del all the same. */
+int dkv_coordinator_new(dkv_replica *replica);
+
+/* Call it after dkv_replica_tasks_free. Accepts a replica without a coordinator. */
+void dkv_coordinator_del(dkv_replica *replica);
+
+/* ---- requests ---- */
+
+/* Begins a valid request for one key that is no QUERY, unless the node has announced that it
+ * leaves. The request is answered exactly once, perhaps before the call returns. */
+void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                           const dkv_request *asked);
+
+/* Refuses a request because the node leaves (restart.h, rule 1). */
+void dkv_coordinator_refuse_leaving(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                                    dkv_op op);
+
+/* A restart has prevented `asked`. If it may wait until `until_ns` (0: not at all), this function
+ * copies it for the next try, and sets to->link to NOBODY. The caller then ends the request as
+ * usual, and its reply goes nowhere. */
+void dkv_retry_later(dkv_replica *replica, const dkv_moment *at, reply_to *to, int64_t until_ns,
+                     const dkv_request *asked);
+
+/* Takes a valid QUERY. */
+void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                     const dkv_request *asked);
+
+/* Lists keys that this node holds. Answered exactly once, through effects->reply with `handle`. */
+void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
+                       const dkv_keys_request *asked);
+
+/* ---- events ---- */
+
+/* A peer would notice if this store were replaced: from now on the node coordinates writes. */
+void dkv_replica_ready(dkv_replica *replica, const dkv_moment *at);
+
+/* The replica has a new placement. NO_MEMORY. */
+int dkv_coordinator_adopt(dkv_replica *replica);
+
+/* All nodes have adopted this placement, and have ended their earlier requests. */
+void dkv_coordinator_settle(dkv_replica *replica);
+
+/* `peer` came UP or went DOWN. */
+void dkv_coordinator_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
+
+/* Handles a request of a peer, or a reply that belongs to no task. Returns false if the message is
+ * none of these. */
+bool dkv_coordinator_message(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                             uint16_t peer, const dkv_message *message);
+
+/* Refuses the writes that have not begun. */
+void dkv_coordinator_stop(dkv_replica *replica, const dkv_moment *at);
+
+/* Deletes keys whose countdown is over (replica/countdown.h), if the time for that has come. */
+void dkv_coordinator_end_countdowns(dkv_replica *replica, const dkv_moment *at);
+int64_t dkv_coordinator_countdowns_due(const dkv_replica *replica);
+
+/* True if all requests in flight have begun with the current placement. */
+bool dkv_replica_is_drained(const dkv_replica *replica);
+
+/* Begins to delete expired keys if they fill the disk, see reclaim.c. Call it from time to time. */
+void dkv_replica_reclaim(dkv_replica *replica, const dkv_moment *at);
+
+dkv_leave_phase dkv_replica_leave_phase(const dkv_replica *replica);
+
+#endif

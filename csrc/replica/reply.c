@@ -1,0 +1,46 @@
+#include "replica/reply.h"
+
+#include "base/err.h"
+#include "replica/state.h"
+
+/* During a change, a node that transfers nothing may still wait for nodes that do. */
+static void note_wait(dkv_replica *replica, const dkv_moment *at, int64_t begun_ns, dkv_op op) {
+    if (replica->options.placement->map->move != DKV_MOVE_NONE) {
+        dkv_speed_note_move(&replica->speed, at->now_ns);
+    }
+    dkv_speed_note_answer(&replica->speed, at->now_ns, begun_ns, dkv_op_writes(op));
+}
+
+static void count_reply(dkv_replica *replica, dkv_op op, int err) {
+    replica->counts.gets += op == DKV_OP_GET || op == DKV_OP_QUERY;
+    replica->counts.puts += op == DKV_OP_PUT || op == DKV_OP_INCREMENT || op == DKV_OP_COMMAND;
+    replica->counts.deletes += op == DKV_OP_DELETE;
+    if (op == DKV_OP_TRANSACTION) {
+        replica->counts.transactions += !err;
+        replica->counts.conflicts += err == DKV_ERR_CONDITION;
+        if (err == DKV_ERR_CONDITION) return;
+    }
+    replica->counts.failed += err && err != DKV_ERR_NOT_FOUND && err != DKV_ERR_CANCELLED;
+}
+
+void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
+                       const dkv_reply *reply) {
+    if (to.link == NOBODY) return;
+    if (to.begun_ns && !to.callee) note_wait(replica, at, to.begun_ns, op);
+    if (to.callee) {
+        to.callee->reply(replica, at, to.callee, reply);
+    } else if (to.link) {
+        dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
+        at->effects->send(at->effects->user, to.link, &message);
+    } else {
+        count_reply(replica, op, reply->err);
+        at->effects->reply(at->effects->user, to.id, reply);
+    }
+}
+
+void dkv_replica_refuse(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op, int err,
+                        const char *detail) {
+    dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail)};
+    if (dkv_op_writes(op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    dkv_replica_reply(replica, at, to, op, &reply);
+}

@@ -1,0 +1,140 @@
+/* What the parts of a replica share: clocks, the own store, tasks, memory and counters. Each part
+ * keeps the rest in a state of its own, which only its folder knows. */
+#ifndef DKV_REPLICA_STATE_H
+#define DKV_REPLICA_STATE_H
+
+#include "base/map.h"
+#include "base/plant.h"
+#include "base/rand.h"
+#include "model/hlc.h"
+#include "replica/countdown.h"
+#include "replica/expiry.h"
+#include "replica/lender.h"
+#include "replica/promises.h"
+#include "replica/reply.h"
+#include "replica/speed.h"
+#include "replica/task.h"
+
+/* The calls that go to a higher layer. node/dispatch.c sets them. */
+typedef struct dkv_replica_hooks {
+    /* The own store has got a record of this key, and watches exist. */
+    void (*stored)(dkv_replica *replica, dkv_key_hash hash);
+    /* An update has waited too long for the lock that the attempt `id` has on this key. */
+    void (*lock_is_stale)(dkv_replica *replica, const dkv_moment *at, dkv_version id,
+                          uint8_t database, dkv_slice key);
+    /* Whether the peer still owes the answer to a transaction. */
+    bool (*awaits_transaction)(const dkv_replica *replica, uint16_t peer);
+    /* A request of any kind has waited for a restart, and is admitted again. */
+    void (*try_again)(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                      const dkv_request *next);
+} dkv_replica_hooks;
+
+struct dkv_replica {
+    dkv_replica_options options;
+    dkv_replica_hooks hooks;
+    dkv_replica_counts counts;
+    bool ready;        /* see dkv_replica_ready */
+    bool is_stopping;  /* it begins no work of its own */
+    bool is_given_up;  /* see dkv_replica_give_up */
+    dkv_map tasks;     /* by id */
+    dkv_timers timers; /* of tasks */
+    uint64_t last_id;  /* of a task or another message */
+    size_t kept_bytes; /* values that reads and updates keep, see dkv_replica_keep */
+    dkv_clock clock;
+    dkv_lender lender;
+    dkv_hlc forgotten; /* the store has forgotten which versions up to this time it has replaced;
+                          0: not known yet, see dkv_replica_apply */
+    dkv_promises *promises; /* NULL: none was ever given */
+    dkv_countdowns countdowns;
+    dkv_rand rand;
+    dkv_rand commands_rand; /* for dkv_context; clients see these numbers */
+    int64_t served_ns;      /* when a client last asked this node, as far as it can tell */
+    dkv_speed speed;
+    /* The states of the parts: */
+    struct dkv_heal *heal;
+    struct dkv_coordinator *coordinator;
+    struct dkv_transactions *transactions;
+    struct dkv_waits *waits; /* NULL: nobody waits for a key here */
+};
+
+/* Until when a request waits for a node that is starting, or for the clocks of other nodes. */
+static inline int64_t dkv_replica_patient_until(const dkv_replica *replica, int64_t begun_ns) {
+    return begun_ns + dkv_ns_of_ms(replica->options.timing.connect_ms);
+}
+
+#define IS_GIVEN_UP "this node was declared lost and is stopping: ask another one"
+
+/* Whether the cluster may have gone on without this node, and deleted keys that it still has. */
+static inline bool dkv_replica_may_be_lost(const dkv_replica *replica) {
+    if (DKV_PLANTED(READ_WHEN_WOKEN)) return false;
+    return replica->is_given_up || dkv_peers_is_resuming(replica->options.peers);
+}
+
+/* This node was declared lost, so its records may be outdated: reads and lists fail from now on. */
+void dkv_replica_give_up(dkv_replica *replica);
+
+/* ---- memory ---- */
+
+#define KEPT_BYTES_MAX 67108864u
+#define TOO_MANY_VALUES "this node keeps too many values at the moment: try again"
+
+/* Replaces the content of `buf` by a copy of `value`. BUSY if too many bytes are kept already;
+ * NO_MEMORY. Before `buf` is freed, call dkv_replica_drop. */
+int dkv_replica_keep(dkv_replica *replica, dkv_buf *buf, dkv_slice value);
+void dkv_replica_drop(dkv_replica *replica, dkv_buf *buf);
+
+/* ---- the own store ---- */
+
+/* What this node would answer to a peer's write of a new key now: 0, BUSY, NO_SPACE or
+ * NO_MEMORY. */
+int dkv_replica_write_err(const dkv_replica *replica);
+
+/* dkv_store_apply, for records that a client's write sends. A store forgets at a restart which
+ * versions it has replaced. A client may send a write again that the store had before, so for
+ * versions from that time the answer becomes DKV_NOT_HELD_SINCE_START. */
+int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_record *record,
+                      uint64_t cookie, dkv_store_applied *out);
+
+/* Every dkv_store_apply that succeeds must be followed by this call (waits.h, rule 5). */
+static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash) {
+    if (replica->waits) replica->hooks.stored(replica, hash);
+}
+
+/* Whether a record with this version counts as this replica's vote, see promises.h. */
+static inline bool dkv_replica_votes_for(const dkv_replica *replica, uint64_t token,
+                                         dkv_version version) {
+    return !replica->promises || dkv_promises_is_vote(replica->promises, token, version);
+}
+
+/* Logs that two different records have the same `version`, which must never happen. */
+void dkv_replica_log_conflict(const dkv_moment *at, dkv_version version);
+
+/* This replica's answer to a FETCH, made from an index entry or from a record of the own store. The
+ * caller sets `in_sync`. */
+dkv_fetched dkv_replica_fetched_entry(const dkv_replica *replica, dkv_key_hash hash,
+                                      const dkv_store_entry *entry);
+dkv_fetched dkv_replica_fetched_record(const dkv_replica *replica, dkv_key_hash hash,
+                                       const dkv_record *record);
+
+/* ---- versions ---- */
+
+/* The time of a new version or ballot: later than `after`, and late enough that this node's own
+ * store accepts it. Returns 0 if no later time exists. */
+dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after);
+
+/* The versions that this node lends to a client; none if it has lent too many. The client also
+ * computes from them when its keys expire, so none are lent by a clock that may be wrong. */
+dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at);
+
+/* ---- the speed of repairs ---- */
+
+/* Whether a client has asked this node within DKV_HEAL_SERVES_MS. */
+static inline bool dkv_replica_serves(const dkv_replica *replica, const dkv_moment *at) {
+    return replica->served_ns && at->now_ns < replica->served_ns + dkv_ns_of_ms(DKV_HEAL_SERVES_MS);
+}
+
+/* The speed of repairs while clients are served, and the one that this node states (speed.h). */
+uint64_t dkv_replica_repair_speed(const dkv_replica *replica, int64_t now_ns);
+uint64_t dkv_replica_stated_speed(const dkv_replica *replica, const dkv_moment *at);
+
+#endif
