@@ -39,8 +39,8 @@ CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-stric
     $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 
-CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) replica node redis \
-    sim campaign page
+CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) replica heal coordinator \
+    transaction watch node redis sim campaign page
 NET_DIRS := rpc host plain server client
 CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c))
 NET_SRCS := $(foreach d,$(NET_DIRS),$(wildcard csrc/$(d)/*.c))
@@ -99,8 +99,8 @@ LOADS := $(patsubst tests/bench/%.c,$(OUT)/loads/%,\
 
 # Further flags for code in which requests spend little or no time.
 COLD := node/% $(addprefix csrc/,sim/% campaign/% page/% node/% script/% py/core_% ring/map_% \
-    store/recover% store/scrub% store/meta% member/trust% member/handshake% replica/repair% \
-    replica/heal%)
+    store/recover% store/scrub% store/meta% member/trust% member/handshake% heal/repair% \
+    heal/heal%)
 $(call obj,$(filter $(COLD),$(CORE_SRCS) $(NODE_SRCS) $(PY_CORE_SRCS))): \
     CFLAGS_ALL += $(COLD_CFLAGS)
 

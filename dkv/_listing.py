@@ -3,7 +3,7 @@
 Keys come in the order of their positions on the ring. A node can list only the keys that it holds,
 so a listing goes around the ring and asks a replica of each place. The page that follows is fetched
 while the caller works on the current one. A listing asks each node once for its gaps, the ranges in
-which no key has the prefix, and skips them (csrc/replica/listing.c).
+which no key has the prefix, and skips them (csrc/coordinator/listing.c).
 """
 
 import contextlib

@@ -39,7 +39,7 @@ POLL_S = 0.05
 POLL_MAX_S = 1.0
 RECORD_MIN = 4096
 """A smaller record counts as this many bytes towards the limit `repair`. The same number is in
-csrc/replica/heal.h."""
+csrc/heal/heal.h."""
 SILENCE_S = 10.0
 """How long a cluster that is changing may be too busy to answer."""
 CHOSEN_TOKENS = 64

@@ -119,7 +119,7 @@ bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key
 /* ---- the rule FALSE_DELETION ---- */
 
 /* The newest confirmed write of a value that this tombstone replaces; NONE: there is none. A round
- * may miss a write at level one (replica/reclaim.c). */
+ * may miss a write at level one (coordinator/reclaim.c). */
 static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_version tombstone) {
     unsigned all = dkv_ring_replication(dkv_world_ring(world));
     uint64_t found = NONE;

@@ -62,7 +62,7 @@ typedef enum dkv_linear_verdict {
 } dkv_linear_verdict;
 
 /* Orders `ops` by their start. At first the key has no value. `may_renew`: a value may get a later
- * version at any time, see rule (e) in replica/update.c. */
+ * version at any time, see rule (e) in coordinator/update.c. */
 dkv_linear_verdict dkv_linear_check(dkv_linear_op *ops, size_t n, bool may_renew);
 
 #endif

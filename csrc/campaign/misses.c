@@ -1,4 +1,4 @@
-/* The clients of a campaign that make nodes hold leases (replica/leases.h), and test them. One
+/* The clients of a campaign that make nodes hold leases (coordinator/leases.h), and test them. One
  * reads a key that does not exist, again and again. After a while another one writes the key, and
  * reads it as soon as it has the answer. Then both go on with a new key. history.c judges the
  * answers. */

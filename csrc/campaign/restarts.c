@@ -1,6 +1,6 @@
-/* The planned restarts of a campaign (replica/restart.h). An operator restarts one node after the
- * other. Among other faults, the operator does not wait until the cluster has recovered, and a node
- * may stay away for longer than requests can wait.
+/* The planned restarts of a campaign (coordinator/restart.h). An operator restarts one node after
+ * the other. Among other faults, the operator does not wait until the cluster has recovered, and a
+ * node may stay away for longer than requests can wait.
  *
  * What can go wrong happens in the milliseconds when a node leaves or returns. So a *burst* of
  * increments begins just before both, on a new key that this node owns.

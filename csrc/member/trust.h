@@ -22,7 +22,7 @@
  * 4. A share with a damaged record is no longer in sync. If the place of the damage is unknown, no
  *    share is in sync.
  * 5. A lost share is in sync again when it has been compared with every other replica
- *    (replica/heal.h).
+ *    (heal/heal.h).
  * 6. If a peer comes with a different store than the remembered one, the new store is remembered in
  *    its place only when it is in sync on all its shares, although it has heard which store and
  *    which position (rule 9) are remembered.
@@ -102,7 +102,7 @@ typedef struct dkv_trust {
     bool replacement; /* durable: `replaced` was true in this or an earlier run on this store, or
                          the store has lost these facts */
     dkv_horizons horizons; /* durable: deletions up to these times may be forgotten, see
-                              replica/horizon.h */
+                              heal/horizon.h */
     dkv_hlc closed;      /* durable: this node takes no new writes up to this time; not earlier than
                             any horizon */
     uint64_t map_digest; /* digest of the map */

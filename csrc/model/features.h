@@ -12,7 +12,7 @@
  *                     key lists in catalogs (store/key_list.h)
  *                     LEASE, REVOKE and their replies; Fetch.is_first; FetchReply.is_final
  *                     maps that declare a member lost while a change runs (dkv_map_lose)
- *                     LEAVING, RETURNED and their replies; Error.restarting (replica/restart.h)
+ *                     LEAVING, RETURNED and their replies; Error.restarting (coordinator/restart.h)
  *                     records with a type; requests with commands (value/request.h)
  *                     records, requests and FETCH with a database other than 0
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED

@@ -1,5 +1,5 @@
 /* The horizon of each token: the time up to which its deletions can be forgotten
- * (replica/horizon.h).
+ * (heal/horizon.h).
  *
  * Usually it is the same for the whole ring. While a member is away, it stands still in the shares
  * of this member and moves on in all others. Then the ring is divided into parts:

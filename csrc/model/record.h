@@ -63,7 +63,7 @@ static inline bool dkv_version_is_none(dkv_version v) {
 }
 
 /* Writes that a majority of the replicas decides on have a *ballot* as their version (see
- * replica/update.c). Its origin begins with these bits. Another origin can begin with them by
+ * coordinator/update.c). Its origin begins with these bits. Another origin can begin with them by
  * chance, which does no harm. */
 #define DKV_BALLOT_ORIGIN (UINT64_C(0xFFFF) << 48)
 
@@ -79,7 +79,7 @@ typedef struct dkv_position {
 } dkv_position;
 
 /* Whether a replica has stored a version, which matters to the coordinator of the write
- * (replica/write.c). The numbers are those of proto/peer.proto. */
+ * (coordinator/write.c). The numbers are those of proto/peer.proto. */
 typedef enum dkv_held {
     DKV_HELD = 0,         /* it is stored, or was stored until a newer version replaced it */
     DKV_NOT_HELD = 1,     /* a newer version was there before it came */
@@ -87,7 +87,7 @@ typedef enum dkv_held {
     DKV_NOT_HELD_SINCE_START = 3, /* as DKV_NOT_HELD, but it may have been stored before the replica
                                      was started */
     DKV_FORGOTTEN = 4, /* the key was deleted so long ago that the replica has forgotten it; only in
-                          answers to repairs (replica/horizon.h) */
+                          answers to repairs (heal/horizon.h) */
     DKV_PROMISED = 5,  /* it is stored or replaced, but does not count: the replica has promised not
                           to vote for versions before another one, see replica/promises.h */
 } dkv_held;
@@ -108,7 +108,7 @@ typedef enum dkv_type {
 
 #define DKV_TYPE_LAST DKV_TYPE_LIST
 
-/* Records of transactions that have not ended (replica/steps.h). Clients never see them. Their
+/* Records of transactions that have not ended (coordinator/steps.h). Clients never see them. Their
  * values may be longer than those of clients. */
 #define DKV_TYPE_LOCK 126u
 #define DKV_TYPE_COMMIT 127u
@@ -159,7 +159,7 @@ static inline uint64_t dkv_end_ttl_ms(uint64_t end) {
 }
 
 /* The version of the tombstone that erases the record with this version, because other nodes have
- * forgotten its key (replica/horizon.h). All nodes make the same one. */
+ * forgotten its key (heal/horizon.h). All nodes make the same one. */
 static inline dkv_version dkv_version_of_erasure(dkv_version erased) {
     return (dkv_version){erased.hlc, erased.origin + 1};
 }

@@ -84,7 +84,7 @@ typedef struct dkv_request {
     dkv_condition condition; /* PUT, DELETE; INCREMENT has none. With a GET between nodes,
                                 DKV_IF_ANY: a majority decides on the value */
     dkv_version if_version;  /* with DKV_IF_VERSION */
-    /* The next four, and `by`, are fields of gRPC. Only replica/edit.c knows what they mean. */
+    /* The next four, and `by`, are fields of gRPC. Only coordinator/edit.c knows what they mean. */
     bool wants_previous;   /* with a condition: the answer contains the value before the write */
     bool keeps_value;      /* PUT with DKV_IF_PRESENT: only the end of the key changes */
     bool keeps_end;        /* PUT with a condition: only the value changes */
@@ -98,7 +98,7 @@ typedef struct dkv_request {
                         level ONE finds the result. Only `level` decides on success */
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
     bool in_bulk;    /* PUT, DELETE, not on the wire: this node has many such requests, so it
-                        lets them share messages (replica/relay.h) */
+                        lets them share messages (coordinator/relay.h) */
     bool stays;      /* TRANSACTION, not on the wire: this node coordinates it, so the failure of
                         another one cannot hide its outcome. Not while transactions compete */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
@@ -122,7 +122,7 @@ typedef struct dkv_request {
     dkv_slice grant; /* only between nodes; the host sets it */
     uint32_t conflicts;
     bool is_strict;
-    bool is_step; /* COMMAND, only between nodes: a step of a transaction (replica/steps.h) */
+    bool is_step; /* COMMAND, only between nodes: a step of a transaction (coordinator/steps.h) */
 } dkv_request;
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {
@@ -137,7 +137,7 @@ static inline bool dkv_request_is_decided(const dkv_request *request) {
            request->op == DKV_OP_TRANSACTION;
 }
 
-/* Asks a node for the keys that it holds, in the order of their hashes; see replica/listing.c. */
+/* Asks a node for the keys that it holds, in the order of their hashes (coordinator/listing.c). */
 typedef struct dkv_keys_request {
     dkv_key_hash from; /* where to begin */
     dkv_slice prefix;  /* only keys that begin with it */

@@ -1,4 +1,4 @@
-/* Waiting reads, of which watches consist. replica/waits.h explains how a node performs them.
+/* Waiting reads, of which watches consist. watch/waits.h explains how a node performs them.
  *
  * A request with DKV_OP_WAIT goes to any node, and needs feature level 2 and the right to read. It
  * has a key, a timeout, and in `seen` the state of the key that the client knows. Its level does

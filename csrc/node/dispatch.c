@@ -4,14 +4,14 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "replica/coordinator.h"
-#include "replica/former.h"
-#include "replica/heal.h"
-#include "replica/restart.h"
-#include "replica/steps.h"
-#include "replica/transaction.h"
-#include "replica/waits.h"
+#include "coordinator/coordinator.h"
+#include "coordinator/level1.h"
+#include "coordinator/restart.h"
+#include "coordinator/steps.h"
+#include "heal/heal.h"
+#include "transaction/transaction.h"
 #include "value/request.h"
+#include "watch/waits.h"
 
 static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next);

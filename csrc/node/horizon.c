@@ -1,4 +1,4 @@
-/* Agrees on the horizon, up to which deletions are forgotten. replica/horizon.h explains why this
+/* Agrees on the horizon, up to which deletions are forgotten. heal/horizon.h explains why this
  * is right.
  *
  * While any node has tombstones, the driver (steps.c) tries to move the horizon: it chooses a time

@@ -16,12 +16,12 @@
 #ifndef DKV_NODE_INTERNAL_H
 #define DKV_NODE_INTERNAL_H
 
+#include "coordinator/coordinator.h"
 #include "node/broadcast.h"
 #include "node/dispatch.h"
 #include "node/facts.h"
 #include "node/node.h"
 #include "node/register.h"
-#include "replica/coordinator.h"
 
 #define DKV_AGAIN_MS 200u    /* until other members are asked the same again */
 #define DKV_BALLOTS_MAX 16u  /* votes that wait for the disk; more are not answered */

@@ -9,13 +9,13 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "heal/heal.h"
 #include "member/peers.h"
 #include "member/trust.h"
 #include "model/disk.h"
 #include "model/effects.h"
 #include "model/message.h"
 #include "model/request.h"
-#include "replica/heal.h"
 #include "replica/replica.h"
 #include "ring/rings.h"
 #include "store/store.h"
@@ -115,14 +115,14 @@ typedef struct dkv_node_options {
     const char *id;   /* id of this node in the map */
     dkv_store *store; /* open; takes on success */
     uint64_t seed;
-    dkv_timing timing;  /* zeros for the defaults */
-    uint32_t hints_max; /* most hints in this node; 0 for the default, see replica/heal.h */
+    dkv_timing timing;           /* zeros for the defaults */
+    uint32_t hints_max;          /* most hints in this node; 0 for the default, see heal/heal.h */
     uint64_t repair_bytes_per_s; /* speed of repairs while clients are served; 0: it adapts */
     uint8_t feature_level;       /* the highest one that it supports; 0: that of this build */
     bool takes_addresses;        /* those in `map` replace the ones in the store, for good */
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
-    bool is_crowded;       /* for tests: always, also in a small cluster (replica/relay.h) */
+    bool is_crowded;       /* for tests: always, also in a small cluster (coordinator/relay.h) */
     dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
 } dkv_node_options;
 
@@ -172,7 +172,7 @@ dkv_store *dkv_node_store(dkv_node *node);
  * node, send it no more requests and step it until it is idle. */
 bool dkv_node_idle(const dkv_node *node);
 
-/* How far the node is with telling its peers that it stops (replica/restart.h). If it is still
+/* How far the node is with telling its peers that it stops (coordinator/restart.h). If it is still
  * DKV_LEAVE_STAYS after DKV_EVENT_STOP, it tells them nothing: close its links when it is idle. */
 dkv_leave_phase dkv_node_leave_phase(const dkv_node *node);
 

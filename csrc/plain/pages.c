@@ -1,4 +1,5 @@
-/* The keys of the whole cluster, page by page, in the order of their hashes (replica/listing.c).
+/* The keys of the whole cluster, page by page, in the order of their hashes
+ * (coordinator/listing.c).
  *
  * Pages of other nodes come through gRPC. All listings share these connections. They stay open for
  * LINGER_MS after the last one, for the next call of a SCAN loop.

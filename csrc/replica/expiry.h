@@ -2,7 +2,7 @@
  *
  * The end of a record is a time. The client or node that chooses the version of the write sets it
  * once, and all copies of the record have it. Stores keep expired records as they are, until they
- * may forget them (horizon.h). The node that answers a client compares the end with the median
+ * may forget them (heal/horizon.h). The node that answers a client compares the end with the median
  * clock of the members, and treats an expired record like a deletion. So a wrong clock neither ends
  * a key early nor keeps it alive, not even for the clients of its own node.
  *

@@ -95,7 +95,7 @@ int dkv_replica_write_err(const dkv_replica *replica);
 int dkv_replica_apply(dkv_replica *replica, const dkv_moment *at, const dkv_record *record,
                       uint64_t cookie, dkv_store_applied *out);
 
-/* Every dkv_store_apply that succeeds must be followed by this call (waits.h, rule 5). */
+/* Every dkv_store_apply that succeeds must be followed by this call (watch/waits.h, rule 5). */
 static inline void dkv_replica_note_stored(dkv_replica *replica, dkv_key_hash hash) {
     if (replica->waits) replica->hooks.stored(replica, hash);
 }

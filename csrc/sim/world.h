@@ -106,7 +106,7 @@ dkv_sim_observer dkv_world_observe(dkv_world *world, const dkv_sim_observer *obs
 int64_t dkv_world_now(const dkv_world *world);
 
 /* Adds the horizons that running nodes know: deletions up to these times may be forgotten
- * (replica/horizon.h). NO_MEMORY. */
+ * (heal/horizon.h). NO_MEMORY. */
 int dkv_world_learn_horizons(const dkv_world *world, dkv_horizons *known);
 
 /* Processes all events of the next `ns` nanoseconds. After a NO_MEMORY the world is unusable: every
@@ -236,7 +236,7 @@ void dkv_world_power_cut(dkv_world *world, uint16_t node);
 int dkv_world_stop(dkv_world *world, uint16_t node);
 
 /* Begins to stop the process as a signal does, and returns at once. The node tells its peers
- * (replica/restart.h), and whether it `returns`. PRECONDITION if it does not run, is paused or
+ * (coordinator/restart.h), and whether it `returns`. PRECONDITION if it does not run, is paused or
  * stops already. */
 int dkv_world_leave(dkv_world *world, uint16_t node, bool returns);
 
@@ -553,7 +553,7 @@ typedef struct dkv_sim_counts {
     uint64_t events;       /* processed */
     uint64_t broken;       /* links that break_ppm broke */
     uint64_t disturbed;    /* batches that were lost, duplicated or overtaken */
-    uint64_t misses_alone; /* reads that ended with the miss of one replica (replica/leases.h) */
+    uint64_t misses_alone; /* reads that one replica answered with a miss (coordinator/leases.h) */
 } dkv_sim_counts;
 
 dkv_sim_counts dkv_world_counts(const dkv_world *world);

@@ -14,7 +14,7 @@
  *                    the nodes of a new cluster meet, the error is UNAVAILABLE instead, and
  *                    `restarting` lets clients try again
  *
- * A majority decides on a COMMAND (replica/update.c). A QUERY is a read at level QUORUM or ALL,
+ * A majority decides on a COMMAND (coordinator/update.c). A QUERY is a read at level QUORUM or ALL,
  * which a replica performs. Both are linearizable.
  *
  * How a Redis session uses them:
@@ -28,7 +28,8 @@
  * At feature level 1, other nodes may know no commands. A session still sends them, but only one in
  * each request, or several with `may_stop`, of which the first one runs. So MULTI cannot be atomic,
  * and WATCH is refused. All commands that only read work. Of those that write, the node turns the
- * ones of release 0.1.0 into its conditional writes (replica/former.c), and refuses the others. */
+ * ones of release 0.1.0 into its conditional writes (coordinator/level1.c), and refuses the
+ * others. */
 #ifndef DKV_VALUE_REQUEST_H
 #define DKV_VALUE_REQUEST_H
 

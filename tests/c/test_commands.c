@@ -1,4 +1,4 @@
-/* Requests with commands: csrc/replica/edit.c, query.c and former.c. The test controls every
+/* Requests with commands: csrc/coordinator/edit.c, query.c and level1.c. The test controls every
  * message and every sync. tests/c/test_value*.c checks what the commands mean. */
 #include <inttypes.h>
 

@@ -4,7 +4,7 @@ static unsigned char feature_level;
 #define FEATURE_LEVEL feature_level
 
 #include "dkv.pb-c.h"
-#include "replica/heal.h"
+#include "heal/heal.h"
 #include "replica_world.h"
 #include "store/log.h"
 

@@ -1,11 +1,11 @@
-/* Healing (csrc/replica/heal.h) in clusters of whole nodes: whatever made replicas differ, they
+/* Healing (csrc/heal/heal.h) in clusters of whole nodes: whatever made replicas differ, they
  * become identical without being read. */
 #include "replica_world.h"
 
 #include <stdlib.h>
 
 #include "base/rand.h"
-#include "replica/heal.h"
+#include "heal/heal.h"
 #include "store/store_impl.h"
 
 static dkv_node_status status_of(int i) {

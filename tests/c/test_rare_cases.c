@@ -149,7 +149,7 @@ static void a_relayed_put_replaces_a_conditional_write_that_is_far_ahead(void) {
     dkv_world_del(world);
 }
 
-/* ---- relays that issue versions (csrc/replica/relay.h) ---- */
+/* ---- relays that issue versions (csrc/coordinator/relay.h) ---- */
 
 static uint16_t holders[3], relay; /* of the key of run_request, and a node that is none of them */
 

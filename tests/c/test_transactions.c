@@ -1,11 +1,11 @@
-/* Transactions step by step (replica/transaction.h): the cases that campaigns meet too rarely.
+/* Transactions step by step (transaction/transaction.h): the cases that campaigns meet too rarely.
  *
  * The key `x` belongs to the node A, which therefore coordinates, and `y` and `z` to B. */
 #define FEATURE_LEVEL 2
 #define VALUE_BYTES 128
 #include "base/plant.h"
+#include "coordinator/steps.h"
 #include "model/transaction.h"
-#include "replica/steps.h"
 #include "replica_world.h"
 
 enum { A, B, C };

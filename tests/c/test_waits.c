@@ -1,11 +1,11 @@
-/* Waiting reads: csrc/replica/waits.c and subscriptions.c. The test controls every message. Unless
+/* Waiting reads: csrc/watch/waits.c and subscriptions.c. The test controls every message. Unless
  * a test says otherwise, it ends long before DKV_REFRESH_MS, so that no refresh hides a fault. */
 static unsigned char feature_level;
 #define FEATURE_LEVEL feature_level
 
 #include "base/plant.h"
-#include "replica/subscriptions.h"
 #include "replica_world.h"
+#include "watch/subscriptions.h"
 
 static int stranger; /* no replica of the key */
 

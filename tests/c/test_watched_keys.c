@@ -1,4 +1,4 @@
-/* A transaction locks its watched keys last (replica/transaction.h, rule 10). */
+/* A transaction locks its watched keys last (transaction/transaction.h, rule 10). */
 #define FEATURE_LEVEL 2
 
 #include "base/plant.h"

@@ -17,18 +17,22 @@ FLOORS = {
     "csrc/value": 2,
     "csrc/script": 3,
     "csrc/replica": 4,
-    "csrc/node": 5,
-    "csrc/redis": 5,
-    "csrc/sim": 6,
-    "csrc/rpc": 6,
-    "csrc/host": 7,
-    "csrc/client": 7,
-    "csrc/campaign": 7,
-    "csrc/page": 8,
-    "csrc/plain": 8,
-    "csrc/server": 9,
-    "csrc/py": 10,
-    "node": 10,
+    "csrc/heal": 5,
+    "csrc/coordinator": 6,
+    "csrc/transaction": 7,
+    "csrc/watch": 7,
+    "csrc/node": 8,
+    "csrc/redis": 8,
+    "csrc/sim": 9,
+    "csrc/rpc": 9,
+    "csrc/host": 10,
+    "csrc/client": 10,
+    "csrc/campaign": 10,
+    "csrc/page": 11,
+    "csrc/plain": 11,
+    "csrc/server": 12,
+    "csrc/py": 13,
+    "node": 13,
 }
 # Exceptions: (file, header) and the reason.
 EXCEPTIONS = {
@@ -39,8 +43,12 @@ EXCEPTIONS = {
     ("csrc/ring/map_change.c", "model/features.h"): "the name of a feature",
     ("csrc/script/machine.c", "sys/mman.h"): "reserves memory, and returns it",
 }
+# Real circles: (file, the file that it calls) and the reason.
+CIRCLES = {
+    ("csrc/coordinator/read_steps.c", "csrc/coordinator/begin.c"): "a read can become an update",
+}
 # These folders do no I/O of their own: callers pass in time, randomness, messages and disk results.
-NO_IO = [folder for folder, floor in FLOORS.items() if floor <= 5]
+NO_IO = [folder for folder, floor in FLOORS.items() if floor <= FLOORS["csrc/node"]]
 NO_IO += ["csrc/sim", "csrc/campaign", "csrc/page"]
 IO_HEADER = re.compile(
     r"(time|pthread|threads|signal|fcntl|unistd|poll|netdb|semaphore|aio)\.h$"
@@ -83,18 +91,42 @@ def test_files_include_only_headers_of_lower_floors_and_their_own_folder():
     assert not wrong, "\n".join(wrong)
 
 
-def test_no_files_of_a_folder_depend_on_each_other_in_a_circle():
-    """So each file can be understood before those that use it."""
+def files_that_each_file_uses():
     texts = {name: without_comments(text) for name, _, text in c_files() if name.endswith(".c")}
     home = {symbol: name for name, text in texts.items() for symbol in DEFINED.findall(text)}
-    uses = {
+    return {
         name: {home[word] for word in re.findall(r"\bdkv_\w+", text) if word in home} - {name}
         for name, text in texts.items()
     }
+
+
+def circle_without(calls):
+    """A circle of files that remains without these calls, or None."""
+    uses = files_that_each_file_uses()
+    for caller, called in calls:
+        uses[caller].remove(called)
     try:
         graphlib.TopologicalSorter(uses).prepare()
     except graphlib.CycleError as error:
-        raise AssertionError(" -> ".join(error.args[1])) from None
+        return " -> ".join(error.args[1])
+    return None
+
+
+def test_no_files_of_a_folder_depend_on_each_other_in_a_circle():
+    """So each file can be understood before those that use it."""
+    assert circle_without(CIRCLES) is None
+
+
+def test_the_parts_of_the_replica_keep_their_private_headers_to_themselves():
+    """No other header includes one either, so the other parts compile without it."""
+    private = {f"{part}/internal.h" for part in ("heal", "coordinator", "transaction")}
+    wrong = [
+        f"{name} includes {header}"
+        for name, folder, text in c_files()
+        for _, header in INCLUDE.findall(text)
+        if header in private and (f"csrc/{header}" != f"{folder}/internal.h" or name.endswith(".h"))
+    ]
+    assert not wrong, "\n".join(wrong)
 
 
 def test_the_core_uses_no_clock_thread_socket_or_file():
@@ -116,3 +148,4 @@ def test_every_exception_is_still_needed():
         (name, header) for name, _, text in c_files() for _, header in INCLUDE.findall(text)
     }
     assert set(EXCEPTIONS) <= included
+    assert all(circle_without(CIRCLES.keys() - {call}) for call in CIRCLES)

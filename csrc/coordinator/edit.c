@@ -1,0 +1,317 @@
+#include "coordinator/edit.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "heal/horizon.h"
+#include "value/request.h"
+
+/* A request with `may_stop` stops after so much, or when the edit has had its turn. */
+#define STOP_ANSWERS_BYTES (256u << 10)
+
+dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired) {
+    dkv_edit edit = {.before = *record};
+    if (has_expired && record->type && DKV_PLANTED(REVIVE_ITEMS)) {
+        edit.value = (dkv_value){.is_present = true, .type = record->type, .bytes = record->value};
+    }
+    if (record->kind != DKV_KIND_VALUE || has_expired) return edit;
+    edit.value = (dkv_value){.is_present = true, .type = record->type, .bytes = record->value};
+    edit.end = record->expires_ms;
+    return edit;
+}
+
+void dkv_edit_free(dkv_edit *edit) {
+    dkv_value_free(&edit->value);
+}
+
+dkv_record dkv_edit_record(const dkv_edit *edit) {
+    dkv_record record = edit->before;
+    if (!edit->changes && DKV_PLANTED(RENEW_WITHOUT_TYPE)) record.type = 0;
+    if (!edit->changes) return record;
+    bool is_present = edit->value.is_present;
+    record.kind = is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
+    record.value = is_present ? edit->value.bytes : (dkv_slice){0};
+    record.type = is_present ? (uint8_t)edit->value.type : 0;
+    record.expires_ms = is_present ? edit->end : 0;
+    return record;
+}
+
+const char *dkv_edit_why_wrong(dkv_type type) {
+    bool is_known = type != DKV_TYPE_STRING && (unsigned)type <= DKV_TYPE_LAST;
+    return is_known ? dkv_types[type].no_string : dkv_err_sentence(DKV_ERR_WRONGTYPE);
+}
+
+/* ---- watches ---- */
+
+dkv_watch dkv_watch_of(const dkv_replica *replica, dkv_version version, bool is_present) {
+    dkv_hlc closed = replica->options.trust->closed;
+    return (dkv_watch){version, closed ? closed : 1, is_present};
+}
+
+/* An absent key may have been set and deleted, and its tombstone forgotten. But later writes have
+ * versions after the time that was closed at the watch (heal/horizon.h). So there was none if
+ * neither the record nor the horizon is later. */
+bool dkv_edit_is_unchanged(const dkv_edit *edit, const dkv_watch *watch, dkv_hlc horizon) {
+    dkv_version version = edit->before.version;
+    if (edit->changes || edit->value.is_present != watch->was_present) return false;
+    if (!dkv_version_is_none(version) && !dkv_version_cmp(version, watch->version)) return true;
+    if (watch->was_present) return false;
+    return (version.hlc <= watch->since && horizon <= watch->since) ||
+           DKV_PLANTED(WATCH_ONLY_VALUES);
+}
+
+static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const dkv_watch *watch) {
+    uint64_t token = dkv_record_hash(&edit->before).token;
+    return dkv_edit_is_unchanged(edit, watch, dkv_horizon_at(replica, token));
+}
+
+/* ---- commands ---- */
+
+static int run_list(const dkv_context *context, const dkv_request *asked, uint64_t earlier_work,
+                    dkv_value *value, dkv_answers *answers, const char **why, uint8_t *reason) {
+    dkv_slice list = asked->commands;
+    dkv_buf room = {0};
+    dkv_args args;
+    bool stops = false;
+    while (list.len && !stops && value->work <= DKV_EDIT_WORK_MAX &&
+           answers->encoded.len <= DKV_ANSWERS_BYTES_MAX) {
+        answers->lacks_memory |= dkv_commands_next(&list, &room, &args) != DKV_OK;
+        if (answers->lacks_memory) break;
+        size_t before = answers->encoded.len;
+        dkv_value_run(context, args, value, answers);
+        if (value->needs_other_key) {
+            answers->encoded.len = before;
+            break;
+        }
+        stops = asked->may_stop && (earlier_work + value->work > DKV_EDIT_TURN_WORK ||
+                                    answers->encoded.len > STOP_ANSWERS_BYTES);
+    }
+    dkv_buf_free(&room);
+    if (answers->lacks_memory) {
+        *why = "the node is out of memory; nothing was changed";
+        return DKV_ERR_NO_MEMORY;
+    }
+    if (answers->encoded.len > DKV_ANSWERS_BYTES_MAX) {
+        *why = "the answers would have more than 2 MiB; nothing was changed; ask for less at once";
+        return DKV_ERR_INVALID;
+    }
+    if (value->needs_other_key) {
+        value->needs_other_key = false;
+        if (asked->may_stop && answers->encoded.len) return DKV_OK;
+        *why = DKV_NEEDS_TRANSACTION;
+        *reason = DKV_REASON_NEEDS_TRANSACTION;
+        return DKV_ERR_INVALID;
+    }
+    if (!list.len || stops) return DKV_OK;
+    *why = DKV_TOO_MUCH_WORK;
+    *reason = DKV_REASON_TOO_MUCH_WORK;
+    return DKV_ERR_INVALID;
+}
+
+/* The end as commands see it: a time to live never grows (see dkv_replica_tell_end). */
+static uint64_t told_end_ms(uint64_t end, dkv_time now) {
+    uint64_t most_ms = dkv_end_ttl_ms(end) ? now.earliest_ms + dkv_end_ttl_ms(end) : UINT64_MAX;
+    return dkv_end_ms(end) < most_ms ? dkv_end_ms(end) : most_ms;
+}
+
+dkv_value dkv_edit_copy(const dkv_edit *edit, dkv_time now) {
+    if (!edit->value.is_present) return (dkv_value){0};
+    return (dkv_value){.is_present = true,
+                       .type = edit->value.type,
+                       .bytes = edit->value.bytes,
+                       .expires_ms = told_end_ms(edit->end, now),
+                       .checked = edit->value.checked};
+}
+
+static bool borrows_from(dkv_slice bytes, const dkv_buf *buf) {
+    return buf->data && (uintptr_t)bytes.data - (uintptr_t)buf->data <= buf->cap;
+}
+
+void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now) {
+    if (borrows_from(made->bytes, &edit->value.own)) {
+        dkv_buf_free(&made->own);
+        made->own = edit->value.own;
+    } else {
+        dkv_buf_free(&edit->value.own);
+    }
+    edit->value = *made;
+    edit->changes++;
+    if (!made->is_present || !made->expires_ms) {
+        edit->end = 0;
+    } else if (made->has_new_end) {
+        edit->end = made->ttl_ms ? dkv_replica_end_after(now, made->ttl_ms) : made->expires_ms;
+    }
+}
+
+int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked, dkv_time now,
+                      dkv_buf *answers, const char **why, uint8_t *reason) {
+    *reason = DKV_REASON_NONE;
+    if (asked->watch.since && !is_unchanged(replica, edit, &asked->watch)) {
+        *why = "the key has changed since it was watched; nothing was changed";
+        return DKV_ERR_CONDITION;
+    }
+    dkv_context context = {.key = edit->before.key,
+                           .now_ms = now.earliest_ms,
+                           .rand = &replica->commands_rand,
+                           .run_script = replica->options.run_script,
+                           .database = edit->before.database,
+                           .feature_level = replica->options.features->level};
+    dkv_value value = dkv_edit_copy(edit, now);
+    dkv_answers made = {0};
+    int err = run_list(&context, asked, edit->work, &value, &made, why, reason);
+    edit->work += value.work;
+    if (!value.has_changed) edit->value.checked = value.checked;
+    if (!err && now.is_guess && value.has_new_end && value.expires_ms) {
+        err = DKV_ERR_UNAVAILABLE;
+        *why = TIME_IS_UNKNOWN "; nothing was written";
+    }
+    if (!err && dkv_replica_keep(replica, answers, dkv_buf_slice(&made.encoded))) {
+        err = DKV_ERR_BUSY;
+        *why = TOO_MANY_VALUES;
+    }
+    dkv_buf_free(&made.encoded);
+    if (!err && value.has_changed) {
+        dkv_edit_adopt(edit, &value, now);
+    } else {
+        dkv_value_free(&value);
+    }
+    return err;
+}
+
+static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
+                         write_request *w) {
+    dkv_update *u = w->update;
+    dkv_request asked = dkv_write_request(w);
+    dkv_time now;
+    dkv_replica_time(replica, at, at->now_ns, &now);
+    dkv_replica_drop(replica, &u->value);
+    u->err = dkv_edit_commands(replica, edit, &asked, now, &u->value, &u->why, &u->reason);
+}
+
+/* ---- the conditional writes of gRPC ---- */
+
+static void fail(dkv_update *u, int err, const char *why) {
+    u->err = err;
+    u->why = why;
+}
+
+/* Runs a command with one argument after the key, whose answer is a number. `why`: if it fails. */
+static void compute(dkv_edit *edit, dkv_update *u, const char *name, dkv_slice argument,
+                    const char *why) {
+    dkv_slice args[] = {dkv_slice_of(name), edit->before.key, argument};
+    dkv_answers answers = {0};
+    dkv_value_run(&(dkv_context){.key = edit->before.key}, (dkv_args){args, 3}, &edit->value,
+                  &answers);
+    dkv_slice list = dkv_buf_slice(&answers.encoded);
+    dkv_answer answer = list.len ? dkv_answers_next(&list) : (dkv_answer){0};
+    if (answer.kind == DKV_ANSWER_INTEGER) {
+        u->number = answer.number;
+        edit->changes++;
+    } else if (!answers.lacks_memory) {
+        fail(u, DKV_ERR_INVALID, why);
+    } else {
+        fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
+    }
+    dkv_buf_free(&answers.encoded);
+}
+
+static void increment(dkv_edit *edit, dkv_update *u) {
+    char by[24];
+    int64_t number;
+    bool is_number = !edit->value.is_present || dkv_slice_is_number(edit->value.bytes, &number);
+    snprintf(by, sizeof by, "%" PRId64, u->asked.by);
+    compute(edit, u, "incrby", dkv_slice_of(by),
+            is_number ? "the sum is outside the range of 64 bits; nothing was written"
+                      : "the value is not a whole number of 64 bits; nothing was written");
+}
+
+static void put(dkv_edit *edit, const write_request *w) {
+    dkv_update *u = w->update;
+    dkv_value *value = &edit->value;
+    if (u->asked.appends) {
+        compute(edit, u, "append", w->value,
+                "the value would have more than 1,048,576 bytes; nothing was written");
+        if (u->err) return;
+    } else {
+        if (!u->asked.keeps_value) {
+            *value = (dkv_value){.is_present = true, .bytes = w->value, .own = value->own};
+        }
+        edit->changes++;
+    }
+    bool keeps_end = u->asked.keeps_end || (DKV_PLANTED(KEEP_FORMER_END) && u->asked.keeps_value);
+    if (!keeps_end) edit->end = w->expires_ms;
+}
+
+static bool holds(const dkv_update *u, const dkv_edit *edit) {
+    bool is_present = edit->value.is_present;
+    dkv_version version = edit->changes ? (dkv_version){0} : edit->before.version;
+    switch (u->asked.condition) {
+    case DKV_IF_ABSENT: return !is_present;
+    case DKV_IF_PRESENT:
+        return is_present && (!u->if_end_ms || u->if_end_ms == dkv_end_ms(edit->end));
+    case DKV_IF_VERSION:
+        if (DKV_PLANTED(REFUSE_VERSION) && !dkv_version_is_ballot(version)) return false;
+        return is_present && dkv_version_cmp(version, u->asked.if_version) == 0;
+    default: return true;
+    }
+}
+
+static bool needs_string(const write_request *w) {
+    const dkv_request *asked = &w->update->asked;
+    if (w->r.op == DKV_OP_GET) return !asked->any_type;
+    return w->r.op == DKV_OP_INCREMENT || asked->appends || asked->wants_previous;
+}
+
+static void run_fields(dkv_replica *replica, dkv_edit *edit, write_request *w) {
+    dkv_update *u = w->update;
+    dkv_slice previous = u->was_present ? edit->value.bytes : (dkv_slice){0};
+    if (DKV_PLANTED(RETURN_NEW_VALUE) && w->value.len && previous.len) previous = w->value;
+    bool wants_value = u->asked.wants_previous || w->r.op == DKV_OP_GET;
+    if (u->type && needs_string(w)) {
+        dkv_replica_drop(replica, &u->value);
+        fail(u, DKV_ERR_WRONGTYPE, dkv_edit_why_wrong(u->type));
+    } else if (wants_value && dkv_replica_keep(replica, &u->value, previous)) {
+        fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
+    } else if (u->asked.condition == DKV_IF_WRITTEN) {
+        if (dkv_version_cmp(edit->before.version, u->asked.if_version)) {
+            fail(u, DKV_ERR_UNAVAILABLE,
+                 "the outcome of the write is unknown: another write of this key took place at the "
+                 "same time, and may have replaced it; " DKV_ADVICE_UNKNOWN);
+        }
+    } else if (!holds(u, edit)) {
+        fail(u, DKV_ERR_CONDITION,
+             !u->was_present ? "the key does not exist; nothing was changed"
+             : u->asked.condition == DKV_IF_ABSENT
+                 ? "the key exists already; nothing was changed"
+                 : "the key has another version by now; nothing was "
+                   "changed");
+    } else if (w->r.op == DKV_OP_INCREMENT) {
+        increment(edit, u);
+    } else if (w->r.op == DKV_OP_PUT) {
+        put(edit, w);
+    } else if (w->r.op == DKV_OP_DELETE) {
+        edit->value = (dkv_value){.own = edit->value.own};
+        edit->end = 0;
+        edit->changes++;
+    } else if (!u->was_present) {
+        fail(u, DKV_ERR_NOT_FOUND, dkv_err_sentence(DKV_ERR_NOT_FOUND));
+    }
+}
+
+void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w) {
+    dkv_update *u = w->update;
+    uint32_t changes = edit->changes;
+    u->err = DKV_OK;
+    u->was_present = edit->value.is_present;
+    u->type = u->was_present ? (uint8_t)edit->value.type : 0;
+    u->expires_ms = edit->end;
+    if (w->r.op == DKV_OP_COMMAND) {
+        run_commands(replica, at, edit, w);
+    } else {
+        run_fields(replica, edit, w);
+    }
+    u->has_changed = edit->changes > changes;
+    u->change = edit->changes;
+}

@@ -1,0 +1,54 @@
+/* What updates and commands do to the value of a key. update.c and query.c bring the record, and
+ * know nothing of this. Commands get their meaning from csrc/value, and so do the increments and
+ * appends of gRPC.
+ *
+ * These functions change nothing but their arguments, so a round can call them again. */
+#ifndef DKV_COORDINATOR_EDIT_H
+#define DKV_COORDINATOR_EDIT_H
+
+#include "replica/state.h"
+
+/* A key between two updates. */
+typedef struct dkv_edit {
+    dkv_record before; /* borrows; a tombstone without a version if the key has no record */
+    dkv_value value;
+    uint64_t end;        /* of the value, as records have it (dkv_end_in_doubt) */
+    uint32_t changes;    /* updates that have changed the key */
+    uint64_t work;       /* of all commands so far, see dkv_value */
+    dkv_hlc ballot;      /* of the round */
+    bool may_have_ended; /* an UNLOCK has set the end, so only the next round can judge the value */
+} dkv_edit;
+
+/* After so much work, commands that can wait let the node do something else. */
+#define DKV_EDIT_TURN_WORK 20000000u
+
+/* The whole node waits for a request's commands. None begins after so much work. */
+#define DKV_EDIT_WORK_MAX 300000000u
+
+dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired);
+void dkv_edit_free(dkv_edit *edit);
+
+/* The result, still with the former version. Without changes it is the record as it was, even if it
+ * has expired. Borrows from the edit and from its updates. */
+dkv_record dkv_edit_record(const dkv_edit *edit);
+
+/* Runs the commands of a valid request, and keeps their answers (dkv_replica_keep). If the request
+ * fails as a whole, the edit is as it was, *why is a static sentence, and *reason a dkv_reason. */
+int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked, dkv_time now,
+                      dkv_buf *answers, const char **why, uint8_t *reason);
+
+/* A copy of the value for commands, which borrows its bytes. If they change it, dkv_edit_adopt
+ * takes it. */
+dkv_value dkv_edit_copy(const dkv_edit *edit, dkv_time now);
+void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now);
+
+/* Whether the key is as the watch has found it. `horizon`: of the key, when it was read. */
+bool dkv_edit_is_unchanged(const dkv_edit *edit, const dkv_watch *watch, dkv_hlc horizon);
+
+/* The watch for a key that a read has found with this version. */
+dkv_watch dkv_watch_of(const dkv_replica *replica, dkv_version version, bool is_present);
+
+/* The sentence for WRONGTYPE; static. */
+const char *dkv_edit_why_wrong(dkv_type type);
+
+#endif

@@ -1,0 +1,108 @@
+/* Leases, with which a replica answers a *miss* alone: a get at level ONE of a key that it lacks,
+ * or has as a tombstone or an expired value. Without them it may have missed a write at QUORUM or
+ * ONE, so the read asks all other replicas (read.c).
+ *
+ * A lease is the promise of a *grantor* to a *holder*: "for a while, I confirm no value of your
+ * keys that you do not have". Only the replicas of a key coordinate writes that can be confirmed
+ * without one of them, because a relay needs all. So the leases of the other replicas cover future
+ * writes, and a comparison of digests covers earlier ones.
+ *
+ * The holder:
+ * 1. It asks a peer for a lease after some misses of keys that both hold, and only further misses
+ *    renew the lease. There is no timer, so an idle node sends nothing.
+ * 2. A lease lasts DKV_LEASE_MS from the question, however late the answer comes.
+ * 3. Each grant names a *term*. With leases from all other replicas of a share, the holder asks
+ *    them for their digests of the share. The share is *complete* when each digest was equal to the
+ *    own one, and until one of the terms changes. If they differ, it asks again later: the writes
+ *    were in flight, or healing brings them.
+ * 4. It answers alone only in a share that is complete and in sync, while all these leases last.
+ * 5. REVOKE ends the lease, and voids the answers to all earlier questions: they travel on another
+ *    link.
+ * 6. It uses no lease after it has begun to leave, so its LEAVING ends them (restart.h). A new
+ *    cluster map or a restart ends them too, and there are none while a change runs.
+ * 7. If it confirms a write that its own store has refused, it compares the share again.
+ * 8. The monotonic clock stands still while a machine is suspended. So the leases end if the wall
+ *    clock gains on it.
+ *
+ * The grantor:
+ * 9. A write of a value that has reached its level *waits* until each holder among its replicas
+ *    has confirmed it too, has answered REVOKE, or DKV_GRANT_MS have passed since its last grant.
+ *    Deletions do not wait: they make no NOT_FOUND wrong.
+ * 10. It begins a new term for each replica without which a write goes on.
+ * 11. It revokes a lease when the holder has failed, or has delayed a write by DKV_REVOKE_MS. Then
+ *     it grants none for a pause, so a slow or dead replica delays writes only once. The pause
+ *     doubles if this happens again soon.
+ * 12. It forgets its grants in a restart. So after a start it acts as if it had just granted a
+ *     lease to every member, except those that vouch for the first run of its first store.
+ * 13. When a change of the cluster begins, holders may not know the new map, and have no lease from
+ *     the new replicas. So until the step has settled (node/steps.c), a replica that reads do not
+ *     ask forwards the writes that could be confirmed without a holder.
+ * 14. The messages need feature level 2.
+ *
+ * Invariant: while a node may answer alone, it has every confirmed value of the share, or a newer
+ * record. Proof: look at the moment when the coordinator let the write go on (rule 9). Either the
+ * node had the record, and rule 4 covers its loss. Or it held no lease from the coordinator, so its
+ * present term began later. Then it has compared its digest with those of all replicas since, and
+ * one of them had the record on disk.
+ *
+ * Assumption: no monotonic clock runs a tenth faster than another one. The time of an event must be
+ * read after its request or message has arrived.
+ *
+ * Values that are not confirmed are not covered. Neither is a holder that was declared lost while
+ * it runs, for the rest of its leases. */
+#ifndef DKV_COORDINATOR_LEASES_H
+#define DKV_COORDINATOR_LEASES_H
+
+#include "replica/replica.h"
+
+#define DKV_LEASE_MS 500u
+#define DKV_GRANT_MS 550u
+#define DKV_REVOKE_MS 10u
+
+struct request;
+struct write_request;
+
+/* ---- leases.c: the holder ---- */
+
+/* Ends all leases of this node. It needs no memory for them until the next miss. */
+void dkv_leases_drop(dkv_replica *replica);
+
+/* Whether this node may answer a miss of `token` alone. If so, the miss counts for rule 1. */
+bool dkv_leases_cover(dkv_replica *replica, const dkv_moment *at, uint64_t token);
+
+/* This node is the only replica that a read has asked, and has this answer. Returns true if the
+ * answer is a miss that needs no other replica. Every miss counts for rule 1. */
+bool dkv_leases_prove(dkv_replica *replica, const dkv_moment *at, dkv_key_hash hash,
+                      const dkv_fetched *answer);
+
+/* The own store lacks a value at `token` that is about to be confirmed (rule 7). */
+void dkv_leases_note_lack(dkv_replica *replica, uint64_t token);
+
+/* LEASE_REPLY or REVOKE. */
+void dkv_leases_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
+                        const dkv_message *message);
+
+/* ---- grants.c: the grantor ---- */
+
+/* Makes room for the members of the current placement, whose step has not settled. NO_MEMORY. */
+int dkv_grants_adopt(dkv_replica *replica);
+
+/* The node begins to coordinate writes (rule 12). */
+void dkv_grants_begin(dkv_replica *replica, const dkv_moment *at);
+
+/* The write `w` has reached its level, with the progress in `sent`: its own request, or its round.
+ * Returns true if it has to wait (rule 9). Then its timer is set, and `w->held_ns` is not 0; call
+ * this again at the timer, and after each answer. */
+bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, struct write_request *w,
+                        const struct request *sent);
+
+/* Whether this node is a replica of the write, but must not coordinate it (rule 13). */
+bool dkv_grants_are_elsewhere(const dkv_replica *replica, const struct write_request *w);
+
+/* LEASE, REVOKE_REPLY or LEAVING. */
+void dkv_grants_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
+                        const dkv_message *message);
+
+void dkv_grants_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
+
+#endif

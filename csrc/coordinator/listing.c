@@ -1,0 +1,387 @@
+/* Lists the keys that this node holds, for clients.
+ *
+ * The index knows only the hashes of the keys, so each key costs a read of its record. A search
+ * (store/search.h) tells which hashes may have the prefix. One request returns a page: the keys of
+ * one database from `from` on, in the order of their hashes. A page ends
+ *
+ * - after LIST_RECORDS_MAX records or LIST_BYTES_MAX bytes,
+ * - where this node is no longer a replica, or not in sync: it could miss keys there.
+ *
+ * Keys that have expired (replica/expiry.c) are left out when the page is complete.
+ *
+ * The client continues where the page ended, at a node that holds that place of the ring. Only few
+ * reads are in flight at a time, so that other requests do not wait behind a long list.
+ *
+ * With more nodes than replicas, a node holds hundreds of stretches of the ring. On request, a page
+ * also has gaps: of each later stretch, the part before the first mark of the search. A gap says
+ * the same as an empty page, under the same conditions. So the client may skip it, whichever node
+ * holds it by then. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/err.h"
+#include "base/grow.h"
+#include "base/plant.h"
+#include "coordinator/internal.h"
+#include "store/search.h"
+
+#define LIST_RECORDS_MAX 2000u
+#define LIST_BYTES_MAX (1u << 20) /* of the records; a larger one gets a page of its own */
+#define LIST_STEPS_MAX 20000u     /* entries of the index, of which many may be tombstones */
+#define LIST_READS_MAX 32u        /* in flight */
+
+/* A record in `text`. */
+typedef struct listed {
+    dkv_key_hash hash;
+    size_t at;
+    dkv_record record; /* its slices have only their lengths */
+} listed;
+
+typedef struct listing {
+    task task; /* first: a task is cast to its listing */
+    uint64_t handle;
+    int64_t begun_ns;
+    dkv_search *search; /* borrows from the store; may be NULL */
+    dkv_key_hash next;  /* the first entry that was not looked at */
+    uint64_t last;      /* the last token that this page may contain */
+    bool is_full;       /* no more entries are looked at */
+    int err;            /* of a read */
+    uint64_t damaged;   /* damaged records that the store had found before */
+    uint64_t epoch;     /* of the cluster map at the beginning */
+    uint32_t reads_in_flight, reads, steps;
+    uint64_t read_bytes;
+    listed *all;
+    size_t n, cap;
+    bool has_ends; /* at least one of them expires */
+    dkv_buf text;  /* keys and values */
+    bool with_values, with_gaps, any_type;
+    uint8_t database;
+    size_t prefix_len;
+    uint8_t prefix[];
+} listing;
+
+static void listing_del(dkv_replica *replica, task *t) {
+    listing *l = (listing *)t;
+    (void)replica;
+    dkv_buf_free(&l->text);
+    free(l->all);
+    free(l);
+}
+
+/* ---- stretches: adjacent shares in which this node misses no key ---- */
+
+/* The last share of the stretch that begins with `share`. */
+static uint32_t end_of_stretch(const dkv_trust *trust, uint32_t share) {
+    const dkv_shares *shares = trust->shares;
+    while (share + 1 < shares->n && shares->all[share + 1].first == shares->all[share].last + 1 &&
+           dkv_trust_proves_absence(trust, shares->all[share + 1].first)) {
+        share++;
+    }
+    return share;
+}
+
+/* Fills `gaps`, which has room for two tokens per share. Returns the number of gaps. */
+static size_t find_gaps(const dkv_trust *trust, const listing *l, uint64_t *gaps) {
+    const dkv_shares *shares = trust->shares;
+    size_t n = 0;
+    uint64_t mark = 0;
+    bool has_mark = true;
+    for (uint32_t share = 0; share < shares->n; share++) {
+        uint64_t first = shares->all[share].first;
+        if (first <= l->last || !dkv_trust_proves_absence(trust, first)) continue;
+        share = end_of_stretch(trust, share);
+        uint64_t last = shares->all[share].last;
+        if (has_mark && mark < first) {
+            mark = first;
+            has_mark = dkv_search_next(l->search, &mark);
+        }
+        if (has_mark && mark == first) continue;
+        if (has_mark && mark <= last && !DKV_PLANTED(GAP_OVER_KEY)) last = mark - 1;
+        gaps[2 * n] = first;
+        gaps[2 * n++ + 1] = last;
+    }
+    return n;
+}
+
+/* ---- the answer ---- */
+
+static void refuse(const dkv_moment *at, uint64_t handle, int err, const char *why) {
+    dkv_reply reply = {.err = err, .detail = dkv_slice_of(why)};
+    at->effects->reply(at->effects->user, handle, &reply);
+}
+
+static int compare(const void *a, const void *b) {
+    return dkv_key_hash_cmp(((const listed *)a)->hash, ((const listed *)b)->hash);
+}
+
+/* `now_ms`: the time by which keys expire. */
+static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, uint64_t now_ms) {
+    size_t n = 0;
+    bool is_understood = true;
+    dkv_record *records = calloc(l->n + 1, sizeof *records);
+    if (!records) return DKV_ERR_NO_MEMORY;
+    if (l->n) qsort(l->all, l->n, sizeof *l->all, compare); /* reads end in any order */
+    for (size_t i = 0; i < l->n; i++) {
+        dkv_record record = l->all[i].record;
+        record.key.data = l->text.data + l->all[i].at;
+        record.value.data = record.key.data + record.key.len;
+        if (record.expires_ms && record.expires_ms <= now_ms) continue;
+        is_understood &= !record.type || !l->with_values || l->any_type;
+        records[n++] = record;
+    }
+    uint64_t *gaps = l->with_gaps ? calloc(trust->shares->n + 1, 2 * sizeof *gaps) : NULL;
+    dkv_page page = {records, n, l->next, false, gaps, gaps ? find_gaps(trust, l, gaps) : 0};
+    page.is_last = l->next.token == 0 && l->next.tag == 0; /* it has wrapped around */
+    dkv_reply reply = {.page = &page};
+    if (is_understood) {
+        at->effects->reply(at->effects->user, l->handle, &reply);
+    } else {
+        refuse(at, l->handle, DKV_ERR_INVALID,
+               "some keys hold hashes, sets, sorted sets or lists, and this client would take them "
+               "for strings: upgrade it, or list the keys without their values");
+    }
+    free(gaps);
+    free(records);
+    return DKV_OK;
+}
+
+static uint64_t damaged_records(const dkv_replica *replica) {
+    dkv_store_stats stats;
+    dkv_store_stats_get(replica->options.store, &stats);
+    return stats.damaged_records;
+}
+
+/* Whether the page may lack keys, because a record was found damaged meanwhile, or because records
+ * have moved to other nodes. */
+static bool may_be_incomplete(const dkv_replica *replica, const listing *l) {
+    return damaged_records(replica) != l->damaged || replica->options.trust->map->epoch != l->epoch;
+}
+
+static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
+    if (!l->err && may_be_incomplete(replica, l)) l->err = DKV_ERR_UNAVAILABLE;
+    dkv_time now = {0};
+    int64_t until_ns = dkv_replica_patient_until(replica, l->begun_ns);
+    bool awaits_clocks = !l->err && l->has_ends && !dkv_replica_time(replica, at, until_ns, &now);
+    bool awaits_peers = !l->err && dkv_replica_may_be_lost(replica) && !replica->is_given_up;
+    if (awaits_clocks || awaits_peers) {
+        int64_t next_ns = at->now_ns + dkv_ns_of_ms(CLOCKS_MS);
+        l->err = dkv_replica_task_set_timer(replica, &l->task, next_ns);
+        if (!l->err) return;
+    }
+    if (replica->is_given_up) {
+        refuse(at, l->handle, DKV_ERR_UNAVAILABLE, IS_GIVEN_UP);
+    } else if (now.is_guess) {
+        refuse(at, l->handle, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
+    } else {
+        int err = l->err ? l->err : reply_page(replica->options.trust, at, l, now.earliest_ms);
+        if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
+    }
+    dkv_search_release(l->search);
+    dkv_replica_task_remove(replica, &l->task);
+    replica->counts.requests--;
+    listing_del(replica, &l->task);
+}
+
+static void listing_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    end(replica, at, (listing *)t);
+}
+
+/* ---- reading ---- */
+
+/* Starts to read the record of an entry. False if it does not fit on the page. */
+static bool read_entry(dkv_replica *replica, listing *l, dkv_key_hash hash,
+                       const dkv_store_entry *entry) {
+    bool fits = l->reads < LIST_RECORDS_MAX && l->read_bytes + entry->len_bytes <= LIST_BYTES_MAX;
+    if (l->reads > 0 && !fits) return false;
+    int err = dkv_store_read(replica->options.store, (dkv_slice){0}, hash, l->task.id);
+    if (err && l->reads == 0) l->err = err;
+    if (err) return false;
+    l->reads++;
+    l->reads_in_flight++;
+    l->read_bytes += entry->len_bytes;
+    return true;
+}
+
+/* Looks at the next entry. The page is full if this entry does not fit. */
+static void step(dkv_replica *replica, listing *l) {
+    dkv_key_hash hash;
+    dkv_store_entry entry;
+    dkv_key_hash from = l->next;
+    bool has_more = dkv_search_next(l->search, &from.token);
+    if (from.token != l->next.token) from.tag = 0;
+    int err =
+        has_more ? dkv_store_next(replica->options.store, from, &hash, &entry) : DKV_ERR_NOT_FOUND;
+    if (err || hash.token > l->last || !dkv_store_values(replica->options.store, l->database)) {
+        l->next = (dkv_key_hash){l->last + 1, 0};
+        l->is_full = true;
+        return;
+    }
+    bool fits = l->steps++ < LIST_STEPS_MAX;
+    bool is_wanted = entry.kind == DKV_KIND_VALUE && entry.database == l->database &&
+                     dkv_search_has(l->search, hash.token);
+    if (fits && is_wanted) fits = read_entry(replica, l, hash, &entry);
+    l->next = hash;
+    l->is_full = !fits;
+    if (fits || DKV_PLANTED(SKIP_LISTED)) l->is_full |= !dkv_key_hash_next(&l->next);
+}
+
+static void proceed(dkv_replica *replica, const dkv_moment *at, listing *l) {
+    while (!l->is_full && !l->err && l->reads_in_flight < LIST_READS_MAX) step(replica, l);
+    if (l->reads_in_flight == 0) end(replica, at, l);
+}
+
+static int add(listing *l, const dkv_record *record) {
+    if (record->kind != DKV_KIND_VALUE || record->key.len < l->prefix_len) return DKV_OK;
+    if (l->prefix_len && memcmp(record->key.data, l->prefix, l->prefix_len) != 0) return DKV_OK;
+    dkv_slice value = l->with_values ? record->value : (dkv_slice){0};
+    /* Transactions may have replaced short locks by long values. */
+    if (l->text.len + value.len > 2 * LIST_BYTES_MAX) return DKV_ERR_UNAVAILABLE;
+    listed *all = dkv_grow(l->all, l->n, &l->cap, sizeof *all);
+    if (!all) return DKV_ERR_NO_MEMORY;
+    l->all = all;
+    listed *one = &l->all[l->n];
+    *one = (listed){dkv_record_hash(record), l->text.len, *record};
+    one->record.value.len = value.len;
+    one->record.expires_ms = dkv_end_ms(record->expires_ms);
+    l->has_ends |= record->expires_ms != 0;
+    int err = dkv_buf_append(&l->text, record->key);
+    if (!err) err = dkv_buf_append(&l->text, value);
+    if (!err) l->n++;
+    return err;
+}
+
+static void note_read(dkv_replica *replica, const dkv_moment *at, listing *l,
+                      const dkv_store_event *event) {
+    l->reads_in_flight--;
+    int err = event->err ? event->err : add(l, &event->record);
+    if (err == DKV_ERR_IO) err = DKV_ERR_UNAVAILABLE; /* another replica can read the record */
+    if (!l->err) l->err = err;
+    proceed(replica, at, l);
+}
+
+/* ---- locked keys: a get finds what they hold ---- */
+
+typedef struct listed_lock {
+    task task; /* first. It gets no event */
+    dkv_callee callee;
+    listing *of;       /* does not end before its reads */
+    dkv_record record; /* its key is stored after the struct */
+} listed_lock;
+
+static const dkv_task_kind lock_kind = {0};
+
+static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                      const dkv_reply *got) {
+    listed_lock *lock = (listed_lock *)(void *)((char *)callee - offsetof(listed_lock, callee));
+    dkv_store_event event = {.record = lock->record};
+    if (got->err && got->err != DKV_ERR_NOT_FOUND) event.err = DKV_ERR_UNAVAILABLE;
+    if (!got->err) {
+        event.record.kind = DKV_KIND_VALUE;
+        event.record.value = got->value;
+        event.record.version = got->version;
+        event.record.type = got->type;
+        event.record.expires_ms = got->expires_ms;
+    }
+    note_read(replica, at, lock->of, &event);
+    dkv_replica_task_remove(replica, &lock->task);
+    free(lock);
+}
+
+static void get_locked(dkv_replica *replica, const dkv_moment *at, listing *l,
+                       const dkv_record *record) {
+    listed_lock *lock = malloc(sizeof *lock + record->key.len);
+    if (lock) *lock = (listed_lock){.task.kind = &lock_kind, .callee.reply = get_ended, .of = l};
+    if (!lock || dkv_replica_task_set_timer(replica, &lock->task, INT64_MAX)) {
+        free(lock);
+        note_read(replica, at, l, &(dkv_store_event){.err = DKV_ERR_NO_MEMORY});
+        return;
+    }
+    memcpy(lock + 1, record->key.data, record->key.len);
+    lock->record = (dkv_record){.database = record->database,
+                                .key = {(uint8_t *)(lock + 1), record->key.len},
+                                .kind = DKV_KIND_TOMBSTONE};
+    dkv_request get = {.op = DKV_OP_GET,
+                       .condition = DKV_IF_ANY,
+                       .any_type = true,
+                       .database = record->database,
+                       .key = record->key};
+    dkv_coordinator_begin(replica, at, (reply_to){.callee = &lock->callee}, &get);
+}
+
+/* ---- the request ---- */
+
+static void listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
+                           const dkv_store_event *event) {
+    listing *l = (listing *)t;
+    if (event->kind == DKV_STORE_SEARCHED) {
+        proceed(replica, at, l);
+    } else if (!event->err && event->record.type == DKV_TYPE_LOCK) {
+        get_locked(replica, at, l, &event->record);
+    } else {
+        note_read(replica, at, l, event);
+    }
+}
+
+static const dkv_task_kind listing_kind = {
+    .stored = listing_stored, .due = listing_due, .del = listing_del};
+
+void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
+                       const dkv_keys_request *asked) {
+    const dkv_trust *trust = replica->options.trust;
+    int64_t share = dkv_shares_find(trust->shares, asked->from.token);
+    replica->served_ns = at->now_ns;
+    replica->counts.listed_pages++;
+    if (asked->prefix.len > DKV_KEY_MAX) {
+        refuse(at, handle, DKV_ERR_INVALID, "the prefix is longer than any key");
+        return;
+    }
+    if (asked->database >= DKV_DATABASES) {
+        refuse(at, handle, DKV_ERR_INVALID, DKV_NO_SUCH_DATABASE);
+        return;
+    }
+    if (asked->database && !dkv_has(replica->options.features->promised, DKV_FEATURE_DATABASES)) {
+        const char *why =
+            DKV_DATABASES_NEED_LEVEL "2: upgrade all nodes, and run `dkv upgrade finish`";
+        dkv_reply reply = {.err = DKV_ERR_PRECONDITION,
+                           .reason = DKV_REASON_FEATURE_LEVEL,
+                           .detail = dkv_slice_of(why)};
+        at->effects->reply(at->effects->user, handle, &reply);
+        return;
+    }
+    if (share < 0) {
+        refuse(at, handle, DKV_ERR_PRECONDITION,
+               "this node does not hold this part of the ring: ask one of its replicas");
+        return;
+    }
+    if (!dkv_trust_proves_absence(trust, asked->from.token)) {
+        refuse(at, handle, DKV_ERR_UNAVAILABLE,
+               "this node may lack some keys, until it has been compared with the other replicas: "
+               "ask another replica");
+        return;
+    }
+    bool is_busy = replica->counts.requests >= DKV_REQUESTS_MAX;
+    listing *l = is_busy ? NULL : calloc(1, sizeof *l + asked->prefix.len);
+    if (l && dkv_replica_task_add(replica, &l->task, &listing_kind)) {
+        free(l);
+        l = NULL;
+    }
+    if (!l) {
+        refuse(at, handle, DKV_ERR_BUSY, "too many requests in flight in this node");
+        return;
+    }
+    l->handle = handle;
+    l->begun_ns = at->now_ns;
+    l->damaged = damaged_records(replica);
+    l->epoch = trust->map->epoch;
+    l->next = asked->from;
+    l->last = trust->shares->all[end_of_stretch(trust, (uint32_t)share)].last;
+    l->with_values = asked->with_values;
+    l->with_gaps = asked->with_gaps;
+    l->any_type = asked->any_type;
+    l->database = asked->database;
+    l->prefix_len = asked->prefix.len;
+    if (l->prefix_len) memcpy(l->prefix, asked->prefix.data, l->prefix_len);
+    replica->counts.requests++;
+    l->search = dkv_store_search(replica->options.store, l->database, asked->prefix, l->task.id);
+    if (!dkv_search_is_running(l->search)) proceed(replica, at, l);
+}

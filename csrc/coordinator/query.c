@@ -1,0 +1,282 @@
+/* Commands that only read. A query lets a get at level QUORUM or ALL find the record, and runs its
+ * commands on the result. So it is as linearizable as that get, and usually needs neither a promise
+ * nor a sync.
+ *
+ * A node that is no replica forwards the query to one, so that only the answers travel. If that one
+ * fails or is slow, the node does the work itself. At feature level 1 it always does.
+ *
+ * Each get holds a copy of the value. So when a key has many queries, the next one waits for the
+ * get before its own, and those that come meanwhile ride with it: they use the result of its get.
+ * That get begins after all of them have come, so each sees all writes that it must see.
+ *
+ *   FORWARDED -> end     query_answered: the replica's reply
+ *   FORWARDED -> others  line_up: an error of that replica, or the timer
+ *   WAITS -> RUNS        query_due: the get before has ended, or is slow
+ *   RUNS -> end          get_ended
+ *   RIDES -> end         get_ended, or query_due at the deadline
+ *   RIDES -> WAITS       get_ended: the result is of no use, or the node has worked for long; it
+ *                        may also ride again */
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "coordinator/edit.h"
+#include "coordinator/internal.h"
+#include "coordinator/restart.h"
+
+#define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
+
+/* While a query RUNS, its get counts as a request. Otherwise it does itself, and has a timer. */
+typedef enum query_phase { RUNS, FORWARDED, WAITS, RIDES } query_phase;
+
+typedef struct dkv_query {
+    task task;         /* first: a task is cast to its query */
+    dkv_callee callee; /* gets the reply to its get */
+    reply_to to;
+    int64_t deadline_ns;
+    query_phase phase;
+    uint64_t line;         /* equal for queries that need the same get */
+    unsigned ahead;        /* overlapping gets of the key before its own, up to SINGLE_GETS */
+    uint64_t successor_id; /* of the query that waits for its get; 0: none */
+    struct dkv_query *next, *previous; /* a ring of a leader and its riders, in their order */
+    dkv_request asked;                 /* its key and commands are stored after the struct */
+} dkv_query;
+
+static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
+    dkv_replica_reply(replica, at, q->to, q->asked.op, reply);
+    dkv_replica_task_remove(replica, &q->task);
+    replica->kept_bytes -= q->asked.commands.len;
+    free(q);
+}
+
+/* Leaves the phase RUNS until this time at most. Returns false if it cannot. */
+static bool suspend(dkv_replica *replica, dkv_query *q, query_phase phase, int64_t until_ns) {
+    if (replica->counts.requests >= DKV_REQUESTS_MAX) return false;
+    if (dkv_replica_task_set_timer(replica, &q->task, until_ns)) return false;
+    q->phase = phase;
+    replica->counts.requests++;
+    return true;
+}
+
+static void resume(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    int64_t left_ms = (q->deadline_ns - at->now_ns) / DKV_NS_PER_MS;
+    dkv_timers_cancel(&replica->timers, &q->task.timer);
+    if (q->phase == RIDES) {
+        q->previous->next = q->next;
+        q->next->previous = q->previous;
+        q->next = q->previous = q;
+    }
+    q->phase = RUNS;
+    replica->counts.requests--;
+    q->asked.timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1;
+    if (q->asked.wait_ms) q->asked.wait_ms = q->asked.timeout_ms;
+}
+
+/* ---- at this node ---- */
+
+static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    dkv_request next = q->asked;
+    next.op = DKV_OP_GET;
+    next.value = (dkv_slice){0};
+    next.any_type = true;
+    if (DKV_PLANTED(QUERY_ONE_REPLICA)) next.level = DKV_LEVEL_ONE, next.failover = true;
+    reply_to to = q->to;
+    to.callee = &q->callee;
+    dkv_coordinator_begin(replica, at, to, &next);
+}
+
+static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
+    return a->database == b->database && a->level == b->level && !a->wait_ms == !b->wait_ms &&
+           dkv_slice_eq(a->key, b->key);
+}
+
+/* Lets the query ride, wait, or begin its get. */
+static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    dkv_query *leader = dkv_map_get(&replica->coordinator->leaders, q->line);
+    if (leader && leader->phase == WAITS && needs_same_get(&leader->asked, &q->asked) &&
+        suspend(replica, q, RIDES, q->deadline_ns)) {
+        q->next = leader;
+        q->previous = leader->previous;
+        q->previous->next = leader->previous = q;
+        return;
+    }
+    if (leader && leader->phase == WAITS) { /* a collision, or no room for riders */
+        get(replica, at, q);
+        return;
+    }
+    if (leader && q->ahead < SINGLE_GETS) q->ahead = leader->ahead + (leader->ahead < SINGLE_GETS);
+    int64_t until_ns = at->now_ns + (leader ? dkv_ns_of_ms(replica->options.timing.attempt_ms) : 1);
+    bool waits = !dkv_map_set(&replica->coordinator->leaders, q->line, q) &&
+                 q->ahead == SINGLE_GETS && until_ns < q->deadline_ns &&
+                 suspend(replica, q, WAITS, until_ns);
+    if (waits && leader) leader->successor_id = q->task.id;
+    if (!waits) get(replica, at, q);
+}
+
+/* The get of this query has ended. */
+static void make_way(dkv_replica *replica, const dkv_moment *at, const dkv_query *q) {
+    if (dkv_map_get(&replica->coordinator->leaders, q->line) == q)
+        dkv_map_remove(&replica->coordinator->leaders, q->line);
+    task *next = q->successor_id ? dkv_replica_task_find(replica, q->successor_id) : NULL;
+    if (next && ((dkv_query *)next)->phase == WAITS)
+        dkv_replica_task_wake(replica, next, at->now_ns + 1);
+}
+
+static bool has_failed(const dkv_reply *got) {
+    return got->err && got->err != DKV_ERR_NOT_FOUND;
+}
+
+static dkv_edit edit_of(const dkv_query *q, const dkv_reply *got) {
+    dkv_record record = {.database = q->asked.database,
+                         .key = q->asked.key,
+                         .value = got->value,
+                         .version = got->err ? got->watch.version : got->version,
+                         .kind = got->err ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
+                         .type = got->type,
+                         .expires_ms = got->expires_ms};
+    return dkv_edit_begin(&record, false);
+}
+
+/* Ends a query, given the reply to a get. */
+static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
+                         const dkv_reply *got, dkv_edit *edit) {
+    if (has_failed(got)) {
+        end(replica, at, q, got);
+        return;
+    }
+    uint64_t now_ms = got->expires_ms ? got->expires_ms - got->ttl_ms : at->wall_ms;
+    dkv_time now = {.earliest_ms = now_ms, .latest_ms = now_ms};
+    dkv_buf answers = {0};
+    const char *why = "";
+    dkv_reply reply = {.version = got->version, .holding = got->holding};
+    reply.err = dkv_edit_commands(replica, edit, &q->asked, now, &answers, &why, &reply.reason);
+    if (reply.err) reply.detail = dkv_slice_of(why);
+    if (!reply.err) reply.watch = dkv_watch_of(replica, edit->before.version, !got->err);
+    reply.answers = dkv_buf_slice(&answers);
+    reply.has_answers = !reply.err;
+    end(replica, at, q, &reply);
+    dkv_replica_drop(replica, &answers);
+}
+
+/* Answers the riders, and last their leader, because the edit borrows its key. */
+static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                      const dkv_reply *got) {
+    dkv_query *leader = (dkv_query *)(void *)((char *)callee - offsetof(dkv_query, callee));
+    bool concerns_leader = got->err == DKV_ERR_DEADLINE || got->err == DKV_ERR_CANCELLED ||
+                           (got->restarting && leader->asked.wait_ms);
+    dkv_edit edit = edit_of(leader, got);
+    make_way(replica, at, leader);
+    for (dkv_query *q = leader->next, *next; q != leader; q = next) {
+        next = q->next;
+        resume(replica, at, q);
+        if (concerns_leader || edit.work > DKV_EDIT_TURN_WORK) {
+            q->ahead = SINGLE_GETS;
+            line_up(replica, at, q);
+        } else {
+            answer_query(replica, at, q, got, &edit);
+        }
+    }
+    answer_query(replica, at, leader, got, &edit);
+    dkv_edit_free(&edit);
+}
+
+/* ---- at a replica ---- */
+
+/* The first replica with a link; −1 if there is none, or if this node is a replica. */
+static int find_replica(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
+    dkv_replicas replicas;
+    const dkv_placement *placement = replica->options.placement;
+    dkv_placement_find(placement, dkv_request_hash(asked).token, &replicas);
+    for (unsigned i = 0; i < replicas.n; i++) {
+        if (replicas.list[i] == placement->self) return -1;
+    }
+    for (unsigned i = 0; i < replicas.n; i++) {
+        uint16_t m = replicas.list[i];
+        if (replicas.reads >> i & 1 && dkv_restart_want(replica, at, m) == DKV_REACH_UP) return m;
+    }
+    return -1;
+}
+
+static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
+    bool may = !q->to.link && dkv_has(replica->options.features->level, DKV_FEATURE_COMMANDS);
+    int peer = may ? find_replica(replica, at, &q->asked) : -1;
+    int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+    if (peer < 0 || until_ns >= q->deadline_ns) return false;
+    if (!suspend(replica, q, FORWARDED, until_ns)) return false;
+    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = q->task.id, .forward = q->asked};
+    message.forward.wait_ms = 0;
+    message.forward.borrows = false;
+    dkv_peers_send(replica->options.peers, at, (uint16_t)peer, &message);
+    return true;
+}
+
+/* ---- events ---- */
+
+static void query_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
+                           const dkv_message *message) {
+    (void)peer;
+    dkv_query *q = (dkv_query *)t;
+    if (q->phase != FORWARDED || message->kind != DKV_MSG_FORWARD_REPLY) return;
+    const dkv_reply *reply = &message->forward_reply;
+    bool is_final = !reply->err || reply->err == DKV_ERR_CONDITION || reply->err == DKV_ERR_INVALID;
+    resume(replica, at, q);
+    if (is_final && reply->outcome == DKV_OUTCOME_NONE && (reply->err || reply->has_answers)) {
+        end(replica, at, q, reply);
+    } else {
+        line_up(replica, at, q);
+    }
+}
+
+static void query_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    dkv_query *q = (dkv_query *)t;
+    query_phase was = q->phase;
+    resume(replica, at, q);
+    if (was == FORWARDED) {
+        line_up(replica, at, q);
+    } else if (was == WAITS) {
+        get(replica, at, q);
+    } else {
+        const char *why = "the deadline passed before enough replicas answered";
+        end(replica, at, q, &(dkv_reply){.err = DKV_ERR_DEADLINE, .detail = dkv_slice_of(why)});
+    }
+}
+
+static const dkv_task_kind query_kind = {.answered = query_answered, .due = query_due};
+
+static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                            const dkv_request *asked) {
+    size_t key_len = asked->key.len, len = asked->commands.len;
+    if (replica->kept_bytes + len > KEPT_BYTES_MAX) return NULL;
+    dkv_query *q = malloc(sizeof *q + key_len + len);
+    if (!q) return NULL;
+    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    *q = (dkv_query){.callee = {get_ended, .stands_for_client = true},
+                     .to = to,
+                     .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms),
+                     .asked = *asked};
+    q->next = q->previous = q;
+    uint8_t *bytes = (uint8_t *)(q + 1);
+    memcpy(bytes, asked->key.data, key_len);
+    if (len) memcpy(bytes + key_len, asked->commands.data, len);
+    q->asked.key.data = bytes;
+    q->asked.commands.data = bytes + key_len;
+    q->asked.level = dkv_request_level(asked);
+    q->line = dkv_request_hash(asked).token + UINT64_C(2) * q->asked.level + !asked->wait_ms;
+    q->asked.timeout_ms = timeout_ms;
+    q->asked.is_spelled_out = false;
+    if (dkv_replica_task_add(replica, &q->task, &query_kind)) {
+        free(q);
+        return NULL;
+    }
+    replica->kept_bytes += len;
+    return q;
+}
+
+void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                     const dkv_request *asked) {
+    dkv_query *q = query_new(replica, at, to, asked);
+    if (!q) {
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY, TOO_MANY_VALUES);
+    } else if (!forward(replica, at, q)) {
+        line_up(replica, at, q);
+    }
+}

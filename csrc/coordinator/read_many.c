@@ -1,0 +1,130 @@
+/* A get at the levels QUORUM and ALL.
+ *
+ * 1. The coordinator asks all replicas: one for its record with the value, the others for their
+ *    versions only.
+ * 2. When as many replicas as the level asks for have answered, the newest record among the answers
+ *    is the result.
+ * 3. If the replica that sent a value has an older record, the coordinator fetches the newest
+ *    value.
+ * 4. Before it answers the client, as many replicas as the level asks for must have this record on
+ *    disk. The coordinator sends the record to those that lack it, and to those that have it but
+ *    not on disk yet. If one of them has got a newer record meanwhile, the coordinator asks for
+ *    that one and goes on with it.
+ *
+ * So when a read has returned a value, no later read at these levels returns an older one, even if
+ * the outcome of the write was "unknown". (This is the write-back of Attiya, Bar-Noy, Dolev,
+ * "Sharing memory robustly in message-passing systems", JACM 1995, section 3.) */
+#include <stdio.h>
+
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "heal/horizon.h"
+
+/* The newest record that was reported does not exist any more, for example because it had expired:
+ * forgets it, and asks the replicas for theirs again. */
+static void begin_again(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    q->begins_again = true;
+    q->has_dropped = false;
+    q->version = (dkv_version){0};
+    q->value_asked = q->is_doubtful = false;
+    q->r.phase = READ_COLLECTING;
+    for (unsigned i = 0; i < q->r.n; i++) {
+        bool has_answered = DKV_SET(q->r.progress[i]) & (ANSWERED | DKV_SET(NOT_IN_SYNC));
+        if (has_answered) dkv_read_ask(replica, at, q, i, !q->value_asked);
+    }
+    dkv_read_proceed_many(replica, at, q);
+}
+
+/* Asks for the newest value: the replica that has reported it, or another one that has it. */
+static void fetch_value(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    unsigned answered = ANSWERED | DKV_SET(NOT_IN_SYNC), i = q->source;
+    if (q->has_dropped || !(DKV_SET(q->r.progress[i]) & answered)) {
+        for (i = 0; i < q->r.n && q->r.progress[i] != HAS; i++) continue;
+    }
+    if (i == q->r.n && q->has_dropped && !q->begins_again) {
+        begin_again(replica, at, q);
+        return;
+    }
+    q->has_dropped = false;
+    if (i < q->r.n) {
+        q->source = (uint8_t)i;
+        dkv_read_ask(replica, at, q, i, true);
+    }
+    if (i == q->r.n || q->r.progress[i] != ASKED) {
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
+                      "the replica with the newest value is no longer reachable");
+    }
+}
+
+static void repair_one(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
+                       const dkv_message *apply) {
+    q->r.progress[i] = FAILED;
+    q->repaired |= (uint16_t)(1u << i);
+    if (dkv_replica_is_own(&q->r, i)) {
+        dkv_store_applied applied;
+        dkv_verdict verdict;
+        int err = dkv_horizon_apply(replica, &apply->apply, apply->late, q->r.task.id, &verdict,
+                                    &applied);
+        if (err || !dkv_verdict_takes(verdict)) return;
+        q->own_held = applied.held;
+    } else if (!dkv_peers_send(replica->options.peers, at, q->r.list[i], apply)) {
+        return;
+    }
+    q->repairs_in_flight[i]++;
+    q->r.progress[i] = REPAIRING;
+}
+
+/* Sends the newest record to all replicas that have answered without it. */
+static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    unsigned lacking = DKV_SET(HAS_OLDER) | DKV_SET(HAS_NONE) | DKV_SET(NOT_IN_SYNC);
+    dkv_message apply = {.kind = DKV_MSG_APPLY, .id = q->r.task.id};
+    apply.apply = (dkv_record){.database = DKV_PLANTED(REPAIR_IN_DATABASE_0) ? 0 : q->r.database,
+                               .key = q->r.key,
+                               .value = dkv_buf_slice(&q->value),
+                               .version = q->version,
+                               .kind = q->kind,
+                               .type = DKV_PLANTED(REPAIR_WITHOUT_TYPE) ? 0 : q->type,
+                               .expires_ms = q->expires_ms};
+    if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
+    for (unsigned i = 0; i < q->r.n; i++) {
+        if (DKV_SET(q->r.progress[i]) & lacking) repair_one(replica, at, q, i, &apply);
+    }
+}
+
+/* Enough replicas have answered, and the newest value is known: ends the read when enough replicas
+ * have it on disk. */
+static void bring_up_to_date(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    if (dkv_horizon_has_ended(replica, q->r.hash.token, q->version, q->expires_ms)) {
+        dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE); /* others may have forgotten it */
+        return;
+    }
+    if (!dkv_replica_reaches(&q->r, DKV_SET(HAS))) repair_replicas(replica, at, q);
+    if (dkv_replica_reaches(&q->r, DKV_SET(HAS))) {
+        dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
+    } else if (!dkv_replica_reaches(&q->r, DKV_SET(HAS) | DKV_SET(REPAIRING) | PENDING)) {
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
+                      "some replicas lack the newest value, and too few of them could be updated");
+    }
+}
+
+void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    const quota *asked = q->r.quotas;
+    unsigned answers = dkv_replica_count_in(&q->r, asked, ANSWERED);
+    unsigned pending = dkv_replica_count_in(&q->r, asked, PENDING);
+    if (q->r.phase == READ_COLLECTING && answers < asked->needs) {
+        char why[96];
+        if (answers + pending >= asked->needs || dkv_read_ask_again(replica, at, q)) return;
+        snprintf(why, sizeof why,
+                 "the read needs answers from %u of %u replicas, only %u can answer", asked->needs,
+                 asked->n, answers + pending);
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE, why);
+    } else if (!dkv_read_has_found(q)) {
+        dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
+    } else if (q->has_value) {
+        q->r.phase = READ_REPAIRING;
+        bring_up_to_date(replica, at, q);
+    } else {
+        q->r.phase = READ_FETCHING;
+        if (q->r.progress[q->source] != ASKED) fetch_value(replica, at, q);
+    }
+}

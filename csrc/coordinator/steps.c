@@ -1,0 +1,307 @@
+#include "coordinator/steps.h"
+
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "heal/horizon.h"
+
+#define STATE_HEAD 10u
+#define LOCK_HEAD 24u
+#define CHANGE_HEAD 7u
+/* kind 1, has_state 1, was_present 1, id 16, age 8, version 16, since 8, horizon 8 */
+#define STEP_HEAD 59u
+#define COMMAND_HEAD 8u /* of a list with one command of one argument */
+#define ANSWER_HEAD 5u
+
+/* ---- formats ---- */
+
+static dkv_slice after(dkv_slice bytes, size_t skipped) {
+    return (dkv_slice){bytes.data + skipped, bytes.len - skipped};
+}
+
+static void put_version(uint8_t *to, dkv_version version) {
+    dkv_put_le64(to, version.hlc);
+    dkv_put_le64(to + 8, version.origin);
+}
+
+static dkv_version version_at(const uint8_t *from) {
+    return (dkv_version){dkv_le64(from), dkv_le64(from + 8)};
+}
+
+/* Appends `head`, and then the state. */
+static int append_state(dkv_buf *to, dkv_slice head, const dkv_state *state) {
+    uint8_t own[STATE_HEAD] = {state->is_present, state->type};
+    dkv_put_le64(own + 2, state->end);
+    int err = dkv_buf_reserve(to, head.len + sizeof own + state->bytes.len);
+    if (!err) err = dkv_buf_append(to, head);
+    if (!err) err = dkv_buf_append(to, (dkv_slice){own, sizeof own});
+    return err ? err : dkv_buf_append(to, state->bytes);
+}
+
+static bool read_state(dkv_slice from, dkv_state *out) {
+    if (from.len < STATE_HEAD || from.data[1] > DKV_TYPE_LAST) return false;
+    *out = (dkv_state){from.data[0] != 0, from.data[1], dkv_le64(from.data + 2),
+                       after(from, STATE_HEAD)};
+    return true;
+}
+
+/* `head` has `at` bytes, which end with the place for the length of the step. */
+static int append_step(dkv_buf *to, uint8_t *head, size_t at, const dkv_step *step) {
+    uint8_t *own = head + at;
+    dkv_put_le32(own - 4, (uint32_t)(STEP_HEAD + STATE_HEAD + step->state.bytes.len));
+    own[0] = (uint8_t)step->kind;
+    own[1] = step->has_state;
+    own[2] = step->watch.was_present;
+    put_version(own + 3, step->id);
+    dkv_put_le64(own + 19, step->age);
+    put_version(own + 27, step->watch.version);
+    dkv_put_le64(own + 43, step->watch.since);
+    dkv_put_le64(own + 51, step->horizon);
+    return append_state(to, (dkv_slice){head, at + STEP_HEAD}, &step->state);
+}
+
+static bool read_step(dkv_slice from, size_t at, dkv_step *out) {
+    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_LATE) return false;
+    const uint8_t *own = from.data + at;
+    *out = (dkv_step){.kind = own[0],
+                      .id = version_at(own + 3),
+                      .age = dkv_le64(own + 19),
+                      .watch = {version_at(own + 27), dkv_le64(own + 43), own[2] != 0},
+                      .horizon = dkv_le64(own + 51),
+                      .has_state = own[1] != 0};
+    return read_state(after(from, at + STEP_HEAD), &out->state);
+}
+
+int dkv_step_write(dkv_buf *commands, const dkv_step *step) {
+    uint8_t head[COMMAND_HEAD + STEP_HEAD] = {1};
+    return append_step(commands, head, COMMAND_HEAD, step);
+}
+
+dkv_step_kind dkv_step_kind_of(const dkv_request *asked) {
+    dkv_step step;
+    bool is_step = asked->is_step && read_step(asked->commands, COMMAND_HEAD, &step);
+    return is_step ? step.kind : DKV_STEP_NONE;
+}
+
+bool dkv_step_read_result(dkv_slice answers, dkv_step *out) {
+    return read_step(answers, ANSWER_HEAD, out) && out->kind >= DKV_STEP_DONE;
+}
+
+dkv_state dkv_state_of(const dkv_edit *edit) {
+    if (!edit->value.is_present) return (dkv_state){0};
+    return (dkv_state){true, (uint8_t)edit->value.type, edit->end, edit->value.bytes};
+}
+
+int dkv_key_changes_add(dkv_buf *changes, const dkv_key_change *change) {
+    uint8_t head[CHANGE_HEAD] = {change->database};
+    dkv_put_le16(head + 1, (uint16_t)change->key.len);
+    dkv_put_le32(head + 3, (uint32_t)(STATE_HEAD + change->state.bytes.len));
+    int err = dkv_buf_append(changes, (dkv_slice){head, sizeof head});
+    return err ? err : append_state(changes, change->key, &change->state);
+}
+
+bool dkv_key_changes_next(dkv_slice *changes, dkv_key_change *out) {
+    if (changes->len < CHANGE_HEAD || changes->data[0] > DKV_DATABASE_RESERVED) return false;
+    size_t key_len = dkv_le16(changes->data + 1), len = dkv_le32(changes->data + 3);
+    dkv_slice rest = after(*changes, CHANGE_HEAD);
+    if (!key_len || key_len > DKV_KEY_MAX || len > rest.len || key_len > rest.len - len)
+        return false;
+    out->database = changes->data[0];
+    out->key = (dkv_slice){rest.data, key_len};
+    *changes = after(rest, key_len + len);
+    return read_state((dkv_slice){rest.data + key_len, len}, &out->state);
+}
+
+void dkv_decision_key(dkv_version id, uint8_t out[DKV_DECISION_KEY_BYTES]) {
+    out[0] = 'd';
+    put_version(out + 1, id);
+}
+
+bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out) {
+    if (type != DKV_TYPE_LOCK || bytes.len < LOCK_HEAD) return false;
+    *out = (dkv_step){.id = version_at(bytes.data), .age = dkv_le64(bytes.data + 16)};
+    return read_state(after(bytes, LOCK_HEAD), &out->state);
+}
+
+bool dkv_record_unwrap_lock(dkv_record *record) {
+    dkv_step lock;
+    if (!dkv_lock_read(record->type, record->value, &lock)) return false;
+    record->kind = lock.state.is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
+    record->type = lock.state.type;
+    record->expires_ms = lock.state.end;
+    record->value = lock.state.bytes;
+    return true;
+}
+
+dkv_version dkv_unfinished_id(const dkv_record *record) {
+    dkv_step lock;
+    if (dkv_lock_read(record->type, record->value, &lock)) return lock.id;
+    bool is_commit = record->type == DKV_TYPE_COMMIT && record->key.len == DKV_DECISION_KEY_BYTES;
+    return is_commit ? version_at(record->key.data + 1) : (dkv_version){0};
+}
+
+/* ---- keys ---- */
+
+/* The state's bytes must outlive the edit, or belong to it. */
+static void set_state(dkv_edit *edit, dkv_state state) {
+    edit->value = (dkv_value){state.is_present, state.type, state.bytes, .own = edit->value.own};
+    edit->end = state.end;
+    edit->changes++;
+}
+
+static dkv_step found(const dkv_replica *replica, const dkv_edit *edit, uint64_t token) {
+    dkv_version unknown = {UINT64_MAX, 0}; /* of a change in this round; it fits no watch */
+    return (dkv_step){.kind = DKV_STEP_FOUND,
+                      .watch = dkv_watch_of(replica, edit->changes ? unknown : edit->before.version,
+                                            edit->value.is_present),
+                      .horizon = dkv_horizon_at(replica, token),
+                      .state = dkv_state_of(edit)};
+}
+
+static int lock(dkv_edit *edit, const dkv_step *step) {
+    uint8_t head[LOCK_HEAD];
+    dkv_buf made = {0};
+    dkv_state state = dkv_state_of(edit);
+    put_version(head, step->id);
+    dkv_put_le64(head + 16, step->age);
+    if (append_state(&made, (dkv_slice){head, sizeof head}, &state)) return DKV_ERR_NO_MEMORY;
+    dkv_value_free(&edit->value);
+    edit->value.own = made;
+    uint64_t end = DKV_PLANTED(LOCK_WITH_END) ? state.end : 0;
+    set_state(edit, (dkv_state){true, DKV_TYPE_LOCK, end, dkv_buf_slice(&made)});
+    return DKV_OK;
+}
+
+/* `holder`: the lock of the key, or NULL. */
+static void unlock(dkv_edit *edit, const dkv_step *step, const dkv_step *holder) {
+    bool is_own = holder && !dkv_version_cmp(holder->id, step->id);
+    if (!is_own && !(DKV_PLANTED(UNLOCK_BLINDLY) && step->has_state)) return;
+    set_state(edit, step->has_state ? step->state : holder->state);
+    edit->may_have_ended = edit->end != 0 && !DKV_PLANTED(UNLOCK_EXPIRED);
+}
+
+static bool is_intact(const dkv_replica *replica, const dkv_edit *edit, uint64_t token,
+                      const dkv_step *step, const dkv_step *holder) {
+    if (!step->watch.since) return holder && !dkv_version_cmp(holder->id, step->id);
+    if (DKV_PLANTED(CHECK_ONLY_LOCKS)) return true;
+    return !holder && dkv_edit_is_unchanged(edit, &step->watch, dkv_horizon_at(replica, token));
+}
+
+static bool must_yield(const dkv_moment *at, const dkv_update *u, const dkv_step *step,
+                       const dkv_step *holder) {
+    bool is_younger = step->age != holder->age ? step->age > holder->age
+                                               : dkv_version_cmp(step->id, holder->id) > 0;
+    return is_younger && !DKV_PLANTED(NEVER_YIELD) && !dkv_version_cmp(u->blocker, holder->id) &&
+           at->now_ns - u->blocked_ns >= dkv_ns_of_ms(DKV_YIELD_MS);
+}
+
+/* ---- decisions ---- */
+
+static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
+    dkv_record stored = dkv_edit_record(edit); /* it counts even if it has expired */
+    uint64_t fence_ms = dkv_hlc_ms(step->id.hlc) + DKV_FENCE_MS;
+    bool is_decided = stored.kind == DKV_KIND_VALUE && stored.value.len;
+    bool is_late = dkv_hlc_ms(edit->ballot) >= fence_ms || !dkv_version_is_none(stored.version);
+    if (step->kind == DKV_STEP_FINISH) {
+        if (stored.type == DKV_TYPE_COMMIT)
+            set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, dkv_slice_of("f")});
+        return (dkv_step){.kind = DKV_STEP_DONE};
+    }
+    if (stored.type == DKV_TYPE_COMMIT) {
+        return (dkv_step){.kind = DKV_STEP_COMMITTED, .state.bytes = stored.value};
+    }
+    if (!is_decided && step->kind == DKV_STEP_COMMIT && (!is_late || DKV_PLANTED(NO_FENCE))) {
+        uint64_t end = DKV_PLANTED(END_DECISION_EARLY) ? fence_ms : 0;
+        set_state(edit, (dkv_state){true, DKV_TYPE_COMMIT, end, step->state.bytes});
+        return (dkv_step){.kind = DKV_STEP_COMMITTED};
+    }
+    dkv_slice letter = is_decided ? stored.value : dkv_slice_of(is_late ? "l" : "a");
+    if (!is_decided && !DKV_PLANTED(ABORT_BY_READ)) {
+        set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, letter});
+    }
+    if (letter.data[0] == 'f') return (dkv_step){.kind = DKV_STEP_COMMITTED};
+    bool is_sure = letter.data[0] == 'a' || step->kind == DKV_STEP_COMMIT;
+    return (dkv_step){.kind = is_sure ? DKV_STEP_ABORTED : DKV_STEP_LATE};
+}
+
+/* ---- updates ---- */
+
+static void block(const dkv_moment *at, dkv_update *u, const dkv_step *holder) {
+    dkv_version blocker = holder ? holder->id : (dkv_version){0};
+    if (dkv_version_cmp(u->blocker, blocker)) u->blocked_ns = at->now_ns;
+    u->blocker = blocker;
+    u->is_blocked = true;
+}
+
+static int keep_result(dkv_replica *replica, dkv_update *u, const dkv_step *result) {
+    uint8_t head[ANSWER_HEAD + STEP_HEAD] = {DKV_ANSWER_BYTES};
+    if (replica->kept_bytes + result->state.bytes.len > KEPT_BYTES_MAX && result->state.bytes.len)
+        return DKV_ERR_BUSY;
+    int err = append_step(&u->value, head, ANSWER_HEAD, result);
+    replica->kept_bytes += u->value.len;
+    return err;
+}
+
+static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w,
+                    const dkv_step *holder) {
+    dkv_update *u = w->update;
+    dkv_step step, result = {.kind = DKV_STEP_DONE};
+    if (!read_step(w->value, COMMAND_HEAD, &step)) return DKV_ERR_PROTOCOL;
+    switch (step.kind) {
+    case DKV_STEP_PEEK:
+    case DKV_STEP_LOCK:
+        if (holder && must_yield(at, u, &step, holder)) {
+            result.kind = DKV_STEP_YIELD;
+        } else if (holder || edit->may_have_ended) {
+            block(at, u, holder);
+            return DKV_OK;
+        } else {
+            result = found(replica, edit, w->r.hash.token);
+            int err = keep_result(replica, u, &result);
+            return err || step.kind == DKV_STEP_PEEK ? err : lock(edit, &step);
+        }
+        break;
+    case DKV_STEP_CHECK:
+        if (!is_intact(replica, edit, w->r.hash.token, &step, holder)) result.kind = DKV_STEP_LOST;
+        break;
+    case DKV_STEP_UNLOCK: {
+        int err = keep_result(replica, u, &result);
+        if (!err) unlock(edit, &step, holder);
+        return err;
+    }
+    case DKV_STEP_COMMIT:
+    case DKV_STEP_ABORT:
+    case DKV_STEP_FINISH: {
+        dkv_edit before = *edit;
+        result = decide(edit, &step);
+        int err = keep_result(replica, u, &result);
+        if (err) *edit = before;
+        return err;
+    }
+    default: return DKV_ERR_PROTOCOL;
+    }
+    return keep_result(replica, u, &result);
+}
+
+bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
+                         write_request *w) {
+    dkv_update *u = w->update;
+    dkv_step lock;
+    bool is_locked =
+        edit->value.is_present && dkv_lock_read(edit->value.type, edit->value.bytes, &lock);
+    u->is_blocked = false;
+    if (!u->asked.is_step) {
+        bool needs_state = u->asked.condition != DKV_IF_WRITTEN;
+        if (needs_state && (is_locked || edit->may_have_ended))
+            block(at, u, is_locked ? &lock : NULL);
+        return u->is_blocked;
+    }
+    uint32_t changes = edit->changes;
+    dkv_replica_drop(replica, &u->value);
+    u->err = run_step(replica, at, edit, w, is_locked ? &lock : NULL);
+    u->why = u->err == DKV_ERR_BUSY ? TOO_MANY_VALUES : dkv_err_sentence(u->err);
+    if (u->err) dkv_replica_drop(replica, &u->value);
+    u->was_present = true; /* so the reply has the version of a tombstone, too */
+    u->has_changed = edit->changes > changes;
+    u->change = edit->changes;
+    return true;
+}

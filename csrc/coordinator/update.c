@@ -1,0 +1,828 @@
+/* Conditional writes ("updates"): the new value of a key depends on the one before. A majority of
+ * the key's replicas decides on each of them, so that none is lost and none counts twice, whatever
+ * fails (CASPaxos: Rystsov, "CASPaxos: Replicated state machines without logs", 2018). There is
+ * neither a leader nor a log, and nothing that a dead client could leave locked.
+ *
+ * A coordinator decides in *rounds*, by the same rules as cluster maps (model/paxos.h). The ballot
+ * of a round is later than all versions of the key that the coordinator knows:
+ *
+ * 1. It asks all replicas for their record, and for a promise to vote for no earlier version
+ *    (replica/promises.h).
+ * 2. When a majority has promised, it runs the updates on the newest of these records, and sends
+ *    the result as a record with the ballot as its version. An update is applied when a majority
+ *    has voted for the record, and as many replicas as its level asks for have it on disk.
+ *
+ * If any write was confirmed before, one of the majority has it. Later writes that the updates have
+ * not seen cannot be confirmed with an earlier version. So versions order all writes of the key,
+ * and each update has seen the one before it. This holds for ordinary writes too: they are votes
+ * without a promise, because they need not know the value before. They compete on equal terms, so a
+ * key needs no special state, and applications can mix both kinds.
+ *
+ * Rules:
+ * a. An update never runs again after its record was sent. If too few replicas vote for it, its
+ *    outcome is UNKNOWN: a later round may have adopted the record.
+ * b. The coordinator is a replica, and its own store gets the record first. So a replica that has
+ *    lost its disk, which counts again when it was compared with all others, finds every record for
+ *    which its former store may have voted.
+ * c. Only replicas in sync count, because the others may have lost votes. But if all replicas have
+ *    answered, nobody can know more. A promise is void if the replica was started again since then:
+ *    it may have lost its disk.
+ * d. While the key moves, a round needs majorities of both lists of replicas. Replicas that reads
+ *    do not ask yet need not be in sync: the others have everything.
+ * e. Updates that change nothing, like a get or one whose condition does not hold, also need a
+ *    majority that has voted for the record on which they depend. The round waits for the other
+ *    replicas if the first answers do not show such a majority. If there is none, or a replica
+ *    stays silent, the round sends the same record again with its own ballot. So after a failure
+ *    the version of a key can change although its value does not, and then a write with
+ *    DKV_IF_VERSION fails.
+ *
+ * What an update does to the value is the matter of edit.c and steps.c. Replicas get only the
+ * result. An update that finds the lock of a transaction leaves its round, and waits (blocked.c).
+ *
+ * All updates of a key meet at one coordinator if possible (`meet` in write.c), and those that wait
+ * there share the next round. Only the last change in a round has the ballot as its version. The
+ * ones before it, which nobody can read any more, get earlier versions of their own.
+ *
+ * The phases of a round, and the functions that change them:
+ *
+ *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, or votes
+ *                     may be in flight (rule e)
+ *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer
+ *   ASKS -> end       end_unchanged: nothing changes
+ *   ASKS -> WRITES    run: the record was sent
+ *   WRITES -> end     settle: all replicas have answered or failed, or round_due has given
+ *                     them up
+ *
+ * When a majority has voted, other updates of the key can begin the next round. */
+#include <assert.h>
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/err.h"
+#include "base/plant.h"
+#include "coordinator/edit.h"
+#include "coordinator/internal.h"
+#include "coordinator/leases.h"
+#include "coordinator/restart.h"
+#include "heal/heal.h"
+#include "heal/horizon.h"
+#include "model/paxos.h"
+
+#define PAUSE_MAX_MS 64u /* before the next attempt */
+#define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
+
+typedef enum round_phase { ROUND_ASKS, ROUND_PAUSES, ROUND_WRITES } round_phase;
+
+typedef struct dkv_round {
+    request r;                     /* `next` and `link` belong to the list dkv_coordinator.rounds */
+    write_request *first, *last;   /* updates that take part, in order */
+    write_request *later, *latest; /* updates that came after the record was sent */
+    dkv_proposer proposer;         /* `accepted`: the version of the newest record of all answers */
+    int64_t asked_ns;              /* when the replicas were last asked for promises */
+    unsigned tries;
+    bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
+    bool fetches_all;  /* asks all replicas for the value, not only this node's */
+    uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
+    uint16_t votes; /* mask of places: the replica has voted for the newest record, or has none */
+    dkv_kind kind;  /* of the newest record */
+    uint8_t type;
+    uint64_t expires_ms;
+    dkv_buf value;     /* its value ... */
+    bool has_value;    /* ... if a replica has sent it */
+    bool is_doubtful;  /* the newest record may have been deleted, see rule 4 of heal/horizon.h */
+    bool has_sure;     /* a replica in sync has answered */
+    bool lacks_memory; /* for this value */
+    dkv_store_applied own_applied;
+} dkv_round;
+
+static const dkv_task_kind round_kind;
+
+/* ---- life ---- */
+
+/* The round that an update can join. After a change of the cluster map, it begins a new one. */
+static dkv_round *current_round(const dkv_replica *replica, const write_request *w) {
+    dkv_round *round = dkv_map_get(&replica->coordinator->current_rounds, w->r.hash.token);
+    bool fits = round && round->r.placement == replica->options.placement &&
+                round->r.database == w->r.database;
+    return fits && dkv_slice_eq(round->r.key, w->r.key) ? round : NULL;
+}
+
+/* Other updates of the key cannot join this round any more. */
+static void leave_to_next(dkv_replica *replica, const dkv_round *round) {
+    if (dkv_map_get(&replica->coordinator->current_rounds, round->r.hash.token) != round) return;
+    dkv_map_remove(&replica->coordinator->current_rounds, round->r.hash.token);
+}
+
+static void round_free(dkv_replica *replica, dkv_round *round) {
+    leave_to_next(replica, round);
+    dkv_replica_task_remove(replica, &round->r.task);
+    *round->r.link = round->r.next;
+    if (round->r.next) round->r.next->link = round->r.link;
+    dkv_placement_release(round->r.placement);
+    dkv_replica_drop(replica, &round->value);
+    replica->coordinator->n_rounds--;
+    free(round);
+}
+
+/* Returns NULL if there is no memory, or if the key has just moved to other nodes. */
+static dkv_round *round_new(dkv_replica *replica, const write_request *w) {
+    dkv_round *round = calloc(1, sizeof *round + w->r.key.len);
+    if (!round) return NULL;
+    request *r = &round->r;
+    uint8_t *key = (uint8_t *)(round + 1);
+    memcpy(key, w->r.key.data, w->r.key.len);
+    r->database = w->r.database;
+    r->key = (dkv_slice){key, w->r.key.len};
+    r->hash = w->r.hash;
+    r->op = DKV_OP_PUT;
+    r->level = DKV_LEVEL_QUORUM;
+    r->deadline_ns = INT64_MAX;
+    dkv_replica_place_request(replica, r);
+    r->next = replica->coordinator->rounds;
+    r->link = &replica->coordinator->rounds;
+    if (r->next) r->next->link = &r->next;
+    replica->coordinator->rounds = r;
+    replica->coordinator->n_rounds++;
+    if (r->own_place < 0 || dkv_replica_task_set_timer(replica, &r->task, INT64_MAX) ||
+        dkv_replica_task_add(replica, &r->task, &round_kind) ||
+        dkv_map_set(&replica->coordinator->current_rounds, r->hash.token, round)) {
+        round_free(replica, round);
+        return NULL;
+    }
+    return round;
+}
+
+/* ---- answers to clients ---- */
+
+/* Takes the update out of its round. */
+static void take_out(write_request *w) {
+    dkv_round *round = w->update->round;
+    write_request *before = NULL, *at = round->first;
+    write_request **first = &round->first, **last = &round->last;
+    while (at && at != w) before = at, at = at->update->next;
+    if (!at) {
+        first = &round->later;
+        last = &round->latest;
+        for (before = NULL, at = round->later; at != w; at = at->update->next) before = at;
+    }
+    *(before ? &before->update->next : first) = w->update->next;
+    if (*last == w) *last = before;
+    w->update->round = NULL;
+    w->update->next = NULL;
+}
+
+/* Answers the client and ends the update, which is in no list. */
+static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                   const dkv_round *round, int err, dkv_outcome outcome, const char *detail) {
+    const dkv_update *u = w->update;
+    bool has_run = !err || err == u->err;
+    assert((w->r.phase != WRITE_VOTED || outcome != DKV_OUTCOME_NOT_APPLIED) && "rule a");
+    dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail), .is_decided = true};
+    reply.outcome = dkv_write_outcome(w, outcome, &reply.detail);
+    if (outcome == DKV_OUTCOME_UNKNOWN) reply.version = u->version;
+    if (has_run) {
+        reply.version = u->version;
+        reply.was_present = u->was_present;
+        reply.value = dkv_buf_slice(&u->value);
+        reply.number = u->number;
+        reply.type = u->type;
+        if (err && reply.outcome != DKV_OUTCOME_UNKNOWN) reply.reason = u->reason;
+        reply.has_answers = !err && w->r.op == DKV_OP_COMMAND;
+        dkv_replica_tell_end(replica, at, u->expires_ms, &reply);
+    }
+    if (round) {
+        request seen = round->r;
+        for (unsigned i = 0; round->r.phase != ROUND_WRITES && i < seen.n; i++) {
+            if (!(round->votes >> i & 1)) seen.progress[i] = FAILED;
+        }
+        reply.holding = dkv_replica_names(&seen, CONFIRMED);
+        /* WAIT of Redis counts these copies, but only of writes. */
+        if (!err && u->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
+        if (err) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
+    }
+    if (w->borrows) reply.lent = dkv_replica_lend(replica, at);
+    dkv_replica_reply(replica, at, w->r.to, w->r.op, &reply);
+    dkv_replica_drop(replica, &w->update->value);
+    dkv_replica_forget(replica, &w->r);
+    dkv_write_del(w);
+}
+
+/* Answers an update with its result. */
+static void answer_result(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                          const dkv_round *round) {
+    int err = w->update->err;
+    if (DKV_PLANTED(DOUBT_UPDATES) && w->r.op == DKV_OP_INCREMENT) w->update->number = -1;
+    answer(replica, at, w, round, err, err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
+           err ? w->update->why : "");
+}
+
+/* Answers all updates of a round that has written nothing. */
+static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
+                       const char *detail) {
+    while (round->first) {
+        write_request *w = round->first;
+        take_out(w);
+        answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, detail);
+    }
+}
+
+/* ---- round 1: promises ---- */
+
+/* Whether a majority of these replicas has a progress in `set`. Those that are not in sync count
+ * only if nobody else could know more: all others have answered, or have the key too (c, d). */
+static bool has_majority_of(const dkv_round *round, const quota *q, unsigned set) {
+    const request *r = &round->r;
+    dkv_tally tally = {.needs = q->needs,
+                       .yes = dkv_replica_count_in(r, q, set | DKV_SET(NOT_IN_SYNC))};
+    for (unsigned i = 0; i < r->n; i++) {
+        tally.voters += q->places >> i & 1 && !r->placement->map->members[r->list[i]].lost;
+    }
+    bool has_others = q != r->quotas || DKV_PLANTED(VOTE_TOO_EARLY);
+    if (!has_others) tally.forgot = tally.yes - dkv_replica_count_in(r, q, set);
+    return dkv_tally_is_enough(&tally);
+}
+
+static bool has_majority(const dkv_round *round, unsigned set) {
+    const quota *q = round->r.quotas;
+    bool is_moving = q[0].places != q[1].places;
+    return has_majority_of(round, q, set) && (!is_moving || has_majority_of(round, q + 1, set));
+}
+
+/* Asserts the rules (c) and (d) for a decision that rests on the replicas at these places. */
+static void assert_majority(const dkv_round *round, unsigned places) {
+    const request *r = &round->r;
+    if (DKV_PLANTED(VOTE_TOO_EARLY)) return;
+    for (const quota *q = r->quotas; q < r->quotas + 2; q++) {
+        unsigned sure = 0, yes = 0, voters = 0;
+        for (unsigned i = 0; i < r->n; i++) {
+            if (!(q->places >> i & 1)) continue;
+            voters += !r->placement->map->members[r->list[i]].lost;
+            if (!(places >> i & 1)) continue;
+            sure += r->progress[i] == HAS;
+            yes += r->progress[i] == HAS || r->progress[i] == NOT_IN_SYNC;
+        }
+        assert((2 * (q == r->quotas ? sure : yes) > q->n || yes >= voters) && "rules c and d");
+    }
+}
+
+static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    dkv_store_entry stored = {0};
+    dkv_store_peek(replica->options.store, round->r.hash, &stored);
+    dkv_hlc after = round->proposer.highest.hlc;
+    if (stored.version.hlc > after) after = stored.version.hlc;
+    dkv_hlc hlc = dkv_replica_issue(replica, at, after);
+    uint64_t run = dkv_store_position(replica->options.store).run;
+    dkv_proposer_begin(&round->proposer, (dkv_version){hlc, DKV_BALLOT_ORIGIN | run});
+    return hlc != 0;
+}
+
+static void ask_one(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i) {
+    uint16_t peer = round->r.list[i];
+    dkv_message ask = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
+    ask.fetch.database = round->r.database;
+    ask.fetch.key = round->r.key;
+    ask.fetch.version_only = !round->fetches_all;
+    ask.fetch.ballot = round->proposer.ballot;
+    dkv_reach reach = dkv_peers_want(replica->options.peers, at, peer);
+    if (dkv_restart_spares(replica, at, peer, round->first->begun_ns)) reach = DKV_REACH_DOWN;
+    round->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
+    if (reach != DKV_REACH_UP) return;
+    round->runs[i] = dkv_peers_run(replica->options.peers, peer);
+    dkv_peers_send(replica->options.peers, at, peer, &ask);
+    round->r.progress[i] = ASKED;
+}
+
+static void forget_newest(dkv_round *round) {
+    dkv_proposer_forget_value(&round->proposer);
+    round->expires_ms = 0;
+    round->has_value = round->is_doubtful = false;
+    round->votes = 0;
+}
+
+/* Begins round 1. May end the round. */
+static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    bool can_ask = issue_ballot(replica, at, round);
+    if (!can_ask || dkv_replica_task_renew(replica, &round->r.task)) {
+        refuse_all(replica, at, round, can_ask ? DKV_ERR_NO_MEMORY : DKV_ERR_CLOCK,
+                   "no later version of the key can be made; nothing was written");
+        round_free(replica, round);
+        return;
+    }
+    round->r.phase = ROUND_ASKS;
+    round->asked_ns = at->now_ns;
+    dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+    forget_newest(round);
+    round->has_sure = false;
+    for (unsigned i = 0; i < round->r.n; i++) {
+        if (!dkv_replica_is_own(&round->r, i)) ask_one(replica, at, round, i);
+    }
+    dkv_message own = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
+    own.fetch.database = round->r.database;
+    own.fetch.key = round->r.key;
+    own.fetch.ballot = round->proposer.ballot;
+    round->r.progress[round->r.own_place] = ASKED;
+    dkv_serve_fetch(replica, at, 0, &own); /* last, because its answer may end the round */
+}
+
+/* Tries again later. Refuses updates that have waited for too long because too few replicas can
+ * vote. */
+static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool lacks_votes) {
+    for (write_request *w = round->first, *next; lacks_votes && w; w = next) {
+        next = w->update->next;
+        if (at->now_ns < dkv_replica_patient_until(replica, w->begun_ns)) continue;
+        take_out(w);
+        answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
+               "too few replicas that are in sync can be reached; nothing was written");
+    }
+    if (!round->first) {
+        round_free(replica, round);
+        return;
+    }
+    uint64_t most_ms = round->tries < 6 ? UINT64_C(1) << round->tries : PAUSE_MAX_MS;
+    round->tries++;
+    round->r.phase = ROUND_PAUSES;
+    int64_t pause_ns = (int64_t)dkv_rand_below(&replica->rand, (uint64_t)dkv_ns_of_ms(most_ms));
+    dkv_replica_set_timer(replica, &round->r, at->now_ns + pause_ns);
+}
+
+/* Notes the record in the promise of replica `i`. */
+static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
+                        const dkv_fetched *answer) {
+    const dkv_record *record = &answer->record;
+    bool doubts = dkv_horizon_is_doubtful(replica, round->r.hash.token, answer);
+    if (doubts && round->has_sure) return;
+    dkv_reported reported = dkv_proposer_note_promise(&round->proposer, record->version);
+    if (reported == DKV_REPORTED_EARLIER) return;
+    if (reported == DKV_REPORTED_LATER) {
+        round->is_doubtful = doubts;
+        round->kind = record->kind;
+        round->expires_ms = record->expires_ms;
+        round->has_value = record->kind == DKV_KIND_TOMBSTONE;
+        round->votes = 0;
+    } else if (record->kind != round->kind) {
+        /* It is a value that has expired, and one of the stores has a tombstone instead. */
+        round->kind = DKV_KIND_TOMBSTONE;
+        round->expires_ms = 0;
+        round->has_value = true;
+    }
+    if (answer->durable) round->votes |= (uint16_t)(1u << i);
+    if (answer->version_only || round->has_value) return;
+    round->expires_ms = record->expires_ms;
+    round->type = record->type;
+    round->has_value = !dkv_replica_keep(replica, &round->value, record->value);
+    round->lacks_memory |= !round->has_value;
+}
+
+static bool has_record(const dkv_round *round) {
+    return !dkv_version_is_none(round->proposer.accepted);
+}
+
+/* Notes the answer of replica `i` in round 1. */
+static void note_promise(dkv_replica *replica, dkv_round *round, unsigned i,
+                         const dkv_fetched *answer) {
+    dkv_version stored = answer->err ? (dkv_version){0} : answer->record.version;
+    dkv_version obstacle = dkv_paxos_obstacle(answer->promised, stored, round->proposer.ballot);
+    dkv_proposer_note_obstacle(&round->proposer, obstacle);
+    if (!dkv_version_is_none(obstacle) || (answer->err && answer->err != DKV_ERR_NOT_FOUND)) {
+        round->r.progress[i] = FAILED;
+        return;
+    }
+    round->r.progress[i] = answer->in_sync ? HAS : NOT_IN_SYNC;
+    round->has_sure |= answer->in_sync;
+    if (round->has_sure && round->is_doubtful) forget_newest(round);
+    if (!answer->err) {
+        note_record(replica, round, i, answer);
+    } else if (!has_record(round)) {
+        round->votes |= (uint16_t)(1u << i);
+    }
+}
+
+/* A replica that was started again may have forgotten its promise (rule c). */
+static void drop_void_promises(const dkv_replica *replica, dkv_round *round) {
+    for (unsigned i = 0; i < round->r.n; i++) {
+        if (dkv_replica_is_own(&round->r, i) || round->r.progress[i] == FAILED) continue;
+        if (dkv_peers_run(replica->options.peers, round->r.list[i]) == round->runs[i]) continue;
+        if (DKV_PLANTED(FORGET_PROMISES) || round->r.progress[i] == CONNECTING) continue;
+        round->r.progress[i] = FAILED;
+    }
+}
+
+static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired);
+
+/* Runs the updates as soon as it is known whether the newest record has expired. */
+static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    int64_t until_ns = dkv_replica_patient_until(replica, round->first->begun_ns);
+    life found = dkv_replica_life(replica, at, until_ns, round->expires_ms);
+    if (found == UNDECIDED) {
+        pause(replica, at, round, false);
+    } else if (found == MAY_HAVE_EXPIRED) {
+        refuse_all(replica, at, round, DKV_ERR_UNAVAILABLE,
+                   TIME_IS_UNKNOWN "; nothing was written");
+        round_free(replica, round);
+    } else {
+        run(replica, at, round, found == EXPIRED);
+    }
+}
+
+static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->lacks_memory) {
+        refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
+        round_free(replica, round);
+        return;
+    }
+    drop_void_promises(replica, round);
+    if (!has_majority(round, DKV_SET(HAS))) {
+        if (has_majority(round, DKV_SET(HAS) | PENDING)) return;
+        pause(replica, at, round, !dkv_proposer_is_refused(&round->proposer));
+    } else if (has_record(round) && !round->has_value) {
+        if (round->r.progress[round->r.own_place] == ASKED) return; /* it may have the value */
+        round->fetches_all = true; /* this node's own record is not the newest */
+        ask_all(replica, at, round);
+    } else {
+        consider_life(replica, at, round);
+    }
+}
+
+/* ---- the updates ---- */
+
+static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
+
+/* Sends the new record, first to this node's own store, which can still refuse it. */
+static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                         const dkv_edit *now) {
+    dkv_message apply = {.kind = DKV_MSG_APPLY, .apply = dkv_edit_record(now)};
+    apply.apply.version = round->proposer.ballot;
+    int err = dkv_replica_task_renew(replica, &round->r.task);
+    apply.id = round->r.task.id;
+    if (!err) err = dkv_replica_apply(replica, at, &apply.apply, apply.id, &round->own_applied);
+    if (err) {
+        refuse_all(replica, at, round, err, dkv_err_sentence(err));
+        round_free(replica, round);
+        return;
+    }
+    dkv_store_entry own = {0};
+    dkv_store_peek(replica->options.store, round->r.hash, &own);
+    assert(round->r.own_place >= 0 && dkv_version_cmp(own.version, apply.apply.version) >= 0 &&
+           "rule b");
+    for (write_request *w = round->first; !now->changes && w; w = w->update->next) {
+        dkv_update *u = w->update;
+        bool is_replaced = u->err && u->asked.condition == DKV_IF_WRITTEN;
+        if (u->was_present && !is_replaced)
+            u->version = round->proposer.ballot; /* which the key has now */
+    }
+    round->r.phase = ROUND_WRITES;
+    dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
+    for (write_request *w = round->first; w; w = w->update->next) {
+        if (w->update->has_changed) w->r.phase = WRITE_VOTED;
+    }
+    for (unsigned i = 0; i < round->r.n; i++) {
+        bool is_sent = dkv_replica_is_own(&round->r, i) ||
+                       dkv_peers_send(replica->options.peers, at, round->r.list[i], &apply);
+        round->r.progress[i] = is_sent ? ASKED : FAILED;
+    }
+    dkv_replica_drop(replica, &round->value);
+    settle(replica, at, round);
+}
+
+static bool reaches_level(const dkv_round *round, const write_request *w, unsigned set);
+
+/* Whether enough replicas for each update have voted for the newest record, or have none. The
+ * replicas with a progress in `assumed` count as if they had. */
+static bool is_chosen(const dkv_round *round, unsigned assumed) {
+    dkv_round voters = *round;
+    for (unsigned i = 0; i < round->r.n; i++) {
+        if (DKV_SET(round->r.progress[i]) & assumed) {
+            voters.r.progress[i] = HAS;
+        } else if (!(round->votes >> i & 1)) {
+            voters.r.progress[i] = FAILED;
+        }
+    }
+    bool is_enough = has_majority(&voters, DKV_SET(HAS));
+    for (const write_request *w = round->first; is_enough && w; w = w->update->next) {
+        is_enough = reaches_level(&voters, w, DKV_SET(HAS) | DKV_SET(NOT_IN_SYNC));
+    }
+    return is_enough;
+}
+
+/* The update, which is in no list, waits for the end of this round. */
+static void leave_to_later(dkv_round *round, write_request *w) {
+    assert((w->r.phase != WRITE_VOTED || DKV_PLANTED(RUN_AGAIN)) && "rule a");
+    w->r.phase = WRITE_IN_ROUND;
+    w->update->round = round;
+    *(round->latest ? &round->latest->update->next : &round->later) = w;
+    round->latest = w;
+}
+
+/* Begins the next round with the updates that have waited for the end of this one. */
+static void begin_next(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    write_request *w = round->later;
+    round->later = round->latest = NULL;
+    leave_to_next(replica, round);
+    while (w) {
+        write_request *next = w->update->next;
+        w->update->next = NULL;
+        w->update->round = NULL;
+        dkv_update_begin(replica, at, w);
+        w = next;
+    }
+}
+
+/* Ends a round that changes nothing. An update that joined it after the replicas had been asked may
+ * have begun after a write that they have confirmed since they answered. So it runs again in the
+ * next round. (If a round writes, the votes for its record prove that there is no such write.) */
+static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    assert_majority(round, round->votes); /* rule e */
+    while (round->first) {
+        write_request *w = round->first;
+        assert(!w->update->has_changed && "rule e");
+        take_out(w);
+        if (w->update->joined_ns > round->asked_ns) {
+            leave_to_later(round, w);
+        } else {
+            answer_result(replica, at, w, round);
+        }
+    }
+    begin_next(replica, at, round);
+    round_free(replica, round);
+}
+
+/* Waits for more votes for the newest record (rule e): for replicas that have not answered, and for
+ * a moment for those whose disks may be about to get it. Returns false if no wait can help. */
+static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->is_impatient) return false;
+    if (is_chosen(round, PENDING)) return true;
+    const write_request *w = round->first;
+    bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+    if (!is_early || w->update->asked.condition == DKV_IF_WRITTEN) return false;
+    if (!is_chosen(round, PENDING | DKV_SET(HAS))) return false;
+    pause(replica, at, round, false);
+    return true;
+}
+
+static unsigned count_declared_lost(const dkv_replica *replica) {
+    const dkv_trust *trust = replica->options.trust;
+    unsigned n = 0;
+    DKV_EACH_MEMBER(m, trust->map) n += trust->lost_ms[m] != 0;
+    return n;
+}
+
+/* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
+ * again after the next answer. */
+static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
+    assert_majority(round, UINT_MAX);
+    dkv_version newest = round->proposer.accepted;
+    dkv_record record = {.database = round->r.database,
+                         .key = round->r.key,
+                         .version = newest,
+                         .kind = DKV_KIND_TOMBSTONE};
+    bool is_lost =
+        DKV_PLANTED(COUNT_ANY_LOSS) && 2 * count_declared_lost(replica) > round->r.quotas[0].n;
+    if (has_record(round) && round->kind == DKV_KIND_VALUE && !is_lost) {
+        record.kind = DKV_KIND_VALUE;
+        record.value = dkv_buf_slice(&round->value);
+        record.type = round->type;
+        record.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
+    }
+    dkv_edit now = dkv_edit_begin(&record, has_expired && !DKV_PLANTED(IGNORE_END));
+    now.ballot = round->proposer.ballot.hlc;
+    for (write_request *w = round->first, *next; w; w = next) {
+        next = w->update->next;
+        assert(w->r.phase == WRITE_IN_ROUND && "rule a");
+        if (!dkv_steps_intercept(replica, at, &now, w)) dkv_edit_update(replica, at, &now, w);
+        if (!w->update->is_blocked) continue;
+        take_out(w);
+        dkv_blocked_add(replica, at, w);
+    }
+    for (write_request *w = round->first; w; w = w->update->next) {
+        dkv_update *u = w->update;
+        u->version = u->was_present ? newest : (dkv_version){0};
+        if (u->asked.condition == DKV_IF_WRITTEN) u->version = u->asked.if_version;
+        if (!u->change || u->asked.condition == DKV_IF_WRITTEN) continue;
+        u->version = round->proposer.ballot;
+        u->version.origin -= now.changes - u->change;
+    }
+    bool must_write = now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
+    if (!round->first) {
+        round_free(replica, round);
+    } else if (!must_write && is_chosen(round, 0)) {
+        end_unchanged(replica, at, round);
+    } else if (must_write || !await_votes(replica, at, round)) {
+        write_record(replica, at, round, &now);
+    }
+    dkv_edit_free(&now);
+}
+
+/* ---- round 2: votes ---- */
+
+/* Whether as many replicas as the update's level asks for have the record on disk. */
+static bool reaches_level(const dkv_round *round, const write_request *w, unsigned set) {
+    const dkv_cluster_map *map = round->r.placement->map;
+    bool needs_all = dkv_op_level(w->r.op, w->r.level) == DKV_LEVEL_ALL;
+    for (unsigned i = 0; needs_all && i < round->r.n; i++) {
+        bool is_missing = !(DKV_SET(round->r.progress[i]) & set);
+        if (is_missing && !map->members[round->r.list[i]].lost) return false;
+    }
+    return true;
+}
+
+/* Too few replicas can vote for the record. Updates that changed nothing may run again (rule a). */
+static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    while (round->first) {
+        write_request *w = round->first;
+        take_out(w);
+        if (w->update->has_changed && !DKV_PLANTED(RUN_AGAIN)) {
+            answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
+                   "the outcome of the write is unknown: too few replicas have voted for it, "
+                   "because some failed, or another node has written the key at the same time; "
+                   "read the key");
+            continue;
+        }
+        leave_to_later(round, w);
+    }
+}
+
+/* Whether the update, which is applied, waits for the remaining votes. A replica whose disk hangs
+ * delays it by ANSWER_MS. */
+static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
+                        write_request *w) {
+    dkv_update *u = w->update;
+    if (!u->asked.awaits_all || !dkv_replica_count(&round->r, DKV_SET(ASKED))) return false;
+    if (!u->is_decided) dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+    u->is_decided = true;
+    return true;
+}
+
+/* Whether the update, which has reached its level, waits for a replica that holds a lease. */
+static bool is_held_up(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
+                       write_request *w) {
+    if (!w->update->has_changed || w->update->is_decided) return false;
+    return !DKV_PLANTED(DECIDE_IN_LEASE) && dkv_grants_hold_up(replica, at, w, &round->r);
+}
+
+/* Answers all updates whose outcome is certain. May end the round. */
+static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    bool is_decided = has_majority(round, DKV_SET(HAS));
+    if (is_decided) assert_majority(round, UINT_MAX);
+    bool is_pending = dkv_replica_count(&round->r, DKV_SET(ASKED)) > 0;
+    for (write_request *w = round->first, *next; is_decided && w; w = next) {
+        next = w->update->next;
+        bool may_reach = reaches_level(round, w, CONFIRMED | DKV_SET(ASKED));
+        if (!reaches_level(round, w, CONFIRMED) && may_reach) continue;
+        if (may_reach && is_held_up(replica, at, round, w)) continue;
+        if (may_reach && awaits_rest(replica, at, round, w)) continue;
+        take_out(w);
+        if (may_reach || w->update->err) {
+            answer_result(replica, at, w, round);
+        } else {
+            answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
+                   "a majority of the replicas has applied the write, but not all of them");
+        }
+    }
+    if (!is_decided && !has_majority(round, DKV_SET(HAS) | DKV_SET(ASKED))) {
+        give_up(replica, at, round);
+        is_decided = true;
+    }
+    if (is_decided) begin_next(replica, at, round);
+    bool is_needed = round->first || round->later;
+    if (round->first && round->first->held_ns) return;
+    if (is_pending && (is_needed || replica->coordinator->n_rounds <= DKV_REQUESTS_MAX)) return;
+    dkv_write_leave_hints(replica, &round->r);
+    round_free(replica, round);
+}
+
+/* Notes the answer of replica `i` in round 2. */
+static void note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool in_sync) {
+    progress voted = in_sync ? HAS : NOT_IN_SYNC;
+    round->r.progress[i] = (uint8_t)(err ? FAILED : held == DKV_HELD ? voted : MAY_HAVE);
+}
+
+/* ---- events ---- */
+
+void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (DKV_PLANTED(DOUBT_UPDATES) &&
+        (w->r.level != DKV_LEVEL_ALL || w->r.deadline_ns - at->now_ns < dkv_ns_of_ms(4000))) {
+        answer(replica, at, w, NULL, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN, "");
+        return;
+    }
+    dkv_round *round = current_round(replica, w);
+    bool is_new = !round;
+    if (is_new) round = round_new(replica, w);
+    if (!round) {
+        answer(replica, at, w, NULL, DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED,
+               "the key has just moved to other nodes, or memory is short; try again");
+        return;
+    }
+    w->r.phase = WRITE_IN_ROUND;
+    w->update->round = round;
+    w->update->joined_ns = at->now_ns;
+    bool is_later = round->r.phase == ROUND_WRITES;
+    write_request **first = is_later ? &round->later : &round->first;
+    write_request **last = is_later ? &round->latest : &round->last;
+    bool unlocks = w->update->step == DKV_STEP_UNLOCK;
+    if (unlocks) dkv_blocked_wake(replica, at, w->r.hash.token);
+    if (unlocks && *first) { /* the others would have to wait for it */
+        w->update->next = *first;
+        *first = w;
+    } else {
+        *(*last ? &(*last)->update->next : first) = w;
+        *last = w;
+    }
+    dkv_hlc seen = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms); /* only a hint */
+    if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
+    if (is_new) ask_all(replica, at, round);
+}
+
+void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    dkv_round *round = w->update->round;
+    bool has_voted = w->r.phase == WRITE_VOTED, is_held = w->held_ns;
+    if (is_held && at->now_ns < w->r.deadline_ns) {
+        settle(replica, at, round);
+        return;
+    }
+    take_out(w);
+    if (w->update->is_decided) {
+        answer_result(replica, at, w, round);
+        return;
+    }
+    answer(replica, at, w, round, DKV_ERR_DEADLINE,
+           has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
+           is_held ? "the deadline passed while a replica without the write held a lease: its "
+                     "outcome is unknown; read the key"
+           : has_voted
+               ? "the deadline passed before a majority of the replicas had voted for the "
+                 "write: its outcome is unknown; read the key"
+               : "the deadline passed before a majority of the replicas could decide; nothing "
+                 "was written");
+    if (is_held) {
+        settle(replica, at, round);
+    } else if (!round->first && round->r.phase != ROUND_WRITES) {
+        round_free(replica, round);
+    }
+}
+
+static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, uint16_t peer,
+                           const dkv_message *message) {
+    dkv_round *round = (dkv_round *)t;
+    int i = dkv_replica_place(&round->r, peer);
+    if (i < 0 || round->r.progress[i] != ASKED) return;
+    if (message->kind == DKV_MSG_FETCH_REPLY && round->r.phase == ROUND_ASKS) {
+        note_promise(replica, round, (unsigned)i, &message->fetch_reply);
+        consider_promises(replica, at, round);
+    } else if (message->kind == DKV_MSG_APPLY_REPLY && round->r.phase == ROUND_WRITES) {
+        note_vote(round, (unsigned)i, message->apply_reply.err, message->apply_reply.held,
+                  !message->apply_reply.not_in_sync);
+        settle(replica, at, round);
+    }
+}
+
+static void round_stored(dkv_replica *replica, const dkv_moment *at, task *t,
+                         const dkv_store_event *event) {
+    dkv_round *round = (dkv_round *)t;
+    bool in_sync = dkv_trust_proves_absence(replica->options.trust, round->r.hash.token);
+    if (round->r.phase != ROUND_WRITES) return;
+    note_vote(round, (unsigned)round->r.own_place, event->err, round->own_applied.held, in_sync);
+    settle(replica, at, round);
+}
+
+static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
+    request *r = (request *)t;
+    if (r->phase != ROUND_WRITES) {
+        ((dkv_round *)r)->is_impatient |= r->phase == ROUND_ASKS;
+        ask_all(replica, at, (dkv_round *)r);
+        return;
+    }
+    for (unsigned i = 0; i < r->n; i++) {
+        if (r->progress[i] == ASKED) r->progress[i] = FAILED;
+    }
+    settle(replica, at, (dkv_round *)r);
+}
+
+static void round_del(dkv_replica *replica, task *t) {
+    round_free(replica, (dkv_round *)t);
+}
+
+static const dkv_task_kind round_kind = {
+    .answered = round_answered, .stored = round_stored, .due = round_due, .del = round_del};
+
+static void peer_changed(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i) {
+    bool is_up = dkv_peers_reach(replica->options.peers, round->r.list[i]) == DKV_REACH_UP;
+    progress was = round->r.progress[i];
+    if (round->r.phase == ROUND_ASKS) {
+        if (is_up && was == CONNECTING) ask_one(replica, at, round, i);
+        if (!is_up && was == HAS && DKV_PLANTED(FORGET_PROMISES)) return;
+        if (!is_up) round->r.progress[i] = FAILED;
+        if (!is_up && was != FAILED) consider_promises(replica, at, round);
+    } else if (round->r.phase == ROUND_WRITES && !is_up && was == ASKED) {
+        round->r.progress[i] = FAILED;
+        settle(replica, at, round);
+    }
+}
+
+void dkv_rounds_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    for (request *r = replica->coordinator->rounds, *next; r; r = next) {
+        next = r->next; /* the call may end this round and begin others, but ends no other one */
+        int i = dkv_replica_place(r, peer);
+        if (i >= 0) peer_changed(replica, at, (dkv_round *)r, (unsigned)i);
+    }
+}

@@ -1,0 +1,108 @@
+/* What ordinary writes (write.c) and those on which a majority decides (update.c) have in common,
+ * above all how they end. */
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "heal/heal.h"
+#include "value/request.h"
+
+void dkv_write_del(write_request *w) {
+    dkv_placement_release(w->r.placement);
+    dkv_buf_free(&w->value_copy);
+    if (w->update) dkv_buf_free(&w->update->value);
+    free(w->update);
+    free(w);
+}
+
+int dkv_write_keep_value(write_request *w) {
+    if (w->value_copy.data || !w->value.len) return DKV_OK;
+    int err = dkv_buf_append(&w->value_copy, w->value);
+    if (!err) w->value = dkv_buf_slice(&w->value_copy);
+    return err;
+}
+
+bool dkv_write_let_decide(write_request *w, const dkv_request *asked) {
+    w->update = calloc(1, sizeof *w->update);
+    if (!w->update) return false;
+    dkv_request *kept = &w->update->asked;
+    *kept = *asked;
+    kept->key = kept->value = (dkv_slice){0};
+    kept->timeout_ms = kept->wait_ms = 0;
+    kept->begin_by_ms = 0;
+    kept->borrows = kept->is_spelled_out = false;
+    w->update->needs_space = w->r.op == DKV_OP_COMMAND
+                                 ? dkv_commands_needs(asked->commands).space
+                                 : w->r.op == DKV_OP_PUT || w->r.op == DKV_OP_INCREMENT;
+    w->chosen = (dkv_version){0};
+    w->r.level = dkv_op_level(w->r.op, w->r.level); /* other nodes may know another default */
+    return true;
+}
+
+dkv_request dkv_write_request(const write_request *w) {
+    dkv_request asked = w->update ? w->update->asked : (dkv_request){0};
+    asked.op = w->r.op;
+    asked.level = w->r.level;
+    asked.last_seen = w->last_seen;
+    asked.version = w->chosen;
+    asked.resent = w->resent;
+    asked.copies = w->copies;
+    asked.type = w->type;
+    asked.ttl_ms = w->ttl_ms;
+    asked.expires_ms = w->expires_ms;
+    asked.database = w->r.database;
+    asked.key = w->r.key;
+    asked.value = w->value;
+    return asked;
+}
+
+void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                     const dkv_reply *reply) {
+    bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
+    bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
+    if (may_wait && !w->value_lost) {
+        dkv_request asked = dkv_write_request(w);
+        dkv_retry_later(replica, at, &w->r.to, w->r.waits_until_ns, &asked);
+    }
+    dkv_replica_reply(replica, at, w->r.to, w->r.op, reply);
+}
+
+dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {
+    if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see dkv_read_let_decide */
+    bool was_sent = w->update && w->update->asked.condition == DKV_IF_WRITTEN;
+    if (!was_sent || outcome != DKV_OUTCOME_NOT_APPLIED) return outcome;
+    *detail = dkv_slice_of(
+        "the outcome of the write is unknown: replicas have got it, but a "
+        "majority could not confirm it; " DKV_ADVICE_UNKNOWN);
+    return DKV_OUTCOME_UNKNOWN;
+}
+
+static bool has_confirmed(const request *r, unsigned i) {
+    return DKV_SET(r->progress[i]) & CONFIRMED;
+}
+
+/* Leaves a hint for each replica that has not confirmed the write. If this node's own store has not
+ * confirmed it, leaves a hint for each replica that has, so that this node gets the record from
+ * there. */
+void dkv_write_leave_hints(dkv_replica *replica, const request *r) {
+    for (unsigned i = 0; i < r->n; i++) {
+        if (has_confirmed(r, i)) continue;
+        for (unsigned k = 0; k < r->n; k++) {
+            bool from_other = dkv_replica_is_own(r, i) && has_confirmed(r, k);
+            if (from_other) dkv_heal_add_hint(replica->heal, r->list[k], r->hash.token);
+        }
+        if (dkv_replica_is_own(r, i)) continue;
+        dkv_heal_add_hint(replica->heal, r->list[i], r->hash.token);
+    }
+}
+
+int dkv_write_client_err(int err) {
+    switch (err) {
+    case DKV_ERR_BUSY:
+    case DKV_ERR_NO_SPACE:
+    case DKV_ERR_IO:
+    case DKV_ERR_NO_MEMORY:
+    case DKV_ERR_DATA_LOSS: return err;
+    default: return DKV_ERR_UNAVAILABLE;
+    }
+}

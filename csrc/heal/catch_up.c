@@ -1,0 +1,107 @@
+/* Whether this node has caught up with the writes that it missed while it was away.
+ *
+ * A store that is in sync (member/trust.h) has lost nothing that it confirmed. It may still have
+ * missed writes at QUORUM and ONE. Rules:
+ * 1. A share is *behind* after a start, after it has lost records, and after this node was cut off
+ *    from all others while N is 3 or more. A share that this node is only joining is not: no read
+ *    asks for it yet.
+ * 2. It has caught up when it has been compared since then with every other replica that is not
+ *    DOWN, and with at least one. Replicas that were declared lost do not count.
+ * 3. A read at level ONE does not end with a value from a share that is behind, but asks the other
+ *    replicas too (coordinator/read.c). The same holds for all shares while repairs are bringing
+ *    records: a node that was paused learns only in this way that it has missed writes.
+ * 4. If fewer than two other replicas of a share that is behind are in sync and not DOWN, repairs
+ *    do not give way to clients: the keys have no complete copy to spare. */
+#include "base/plant.h"
+#include "heal/internal.h"
+
+static bool counts(const dkv_heal *heal, const dkv_share *share, unsigned place) {
+    uint16_t member = share->list[place];
+    return place < share->n_former && dkv_heal_is_other(heal, member) &&
+           !heal->map->members[member].lost && !heal->replica->options.trust->lost_ms[member];
+}
+
+static bool is_down(const dkv_heal *heal, uint16_t member) {
+    return dkv_peers_reach(heal->replica->options.peers, member) == DKV_REACH_DOWN;
+}
+
+/* Applies rule 2. */
+static void check_share(dkv_heal *heal, uint32_t i) {
+    const dkv_share *share = &heal->shares->all[i];
+    dkv_lag *lag = &heal->lags[i];
+    if (!lag->is_behind) return;
+    for (unsigned k = 0; k < share->n; k++) {
+        if (!counts(heal, share, k) || lag->compared >> k & 1) continue;
+        if (!lag->compared || !is_down(heal, share->list[k])) return;
+    }
+    lag->is_behind = false;
+    heal->n_behind--;
+    heal->is_urgent &= heal->n_behind > 0;
+}
+
+void dkv_heal_fall_behind(dkv_heal *heal, uint32_t share) {
+    if (heal->shares->all[share].joins) return;
+    heal->n_behind += !heal->lags[share].is_behind;
+    heal->lags[share] = (dkv_lag){.is_behind = true};
+    check_share(heal, share);
+}
+
+void dkv_heal_catch_up(dkv_heal *heal, uint16_t peer, uint32_t share) {
+    heal->lags[share].compared |= (uint16_t)(1u << dkv_share_place(heal->shares, share, peer));
+    check_share(heal, share);
+}
+
+bool dkv_heal_lags_behind(const dkv_heal *heal, uint16_t peer) {
+    for (uint32_t i = 0; heal->n_behind && i < heal->shares->n; i++) {
+        int place = heal->lags[i].is_behind ? dkv_share_place(heal->shares, i, peer) : -1;
+        if (place >= 0 && !(heal->lags[i].compared >> place & 1)) return true;
+    }
+    return false;
+}
+
+static bool has_spare_copy(const dkv_heal *heal, const dkv_share *share) {
+    unsigned complete = 0;
+    for (unsigned k = 0; k < share->n; k++) {
+        uint16_t member = share->list[k];
+        complete += counts(heal, share, k) && !is_down(heal, member) &&
+                    !dkv_peers_lacks_records(heal->replica->options.peers, member);
+    }
+    return complete >= 2;
+}
+
+void dkv_heal_check_lags(dkv_heal *heal) {
+    heal->is_urgent = false;
+    for (uint32_t i = 0; heal->n_behind && i < heal->shares->n; i++) {
+        check_share(heal, i);
+        if (heal->lags[i].is_behind && !has_spare_copy(heal, &heal->shares->all[i])) {
+            heal->is_urgent = true;
+        }
+    }
+}
+
+void dkv_heal_note_repaired(dkv_heal *heal, const dkv_moment *at, uint64_t token) {
+    int64_t share = dkv_shares_find(heal->shares, token);
+    if (share < 0 || heal->shares->all[share].joins) return;
+    heal->repaired_until_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_YIELD_MS);
+}
+
+bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
+    if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
+    if (at->now_ns < heal->repaired_until_ns) return true;
+    int64_t share = heal->n_behind ? dkv_shares_find(heal->shares, token) : -1;
+    return share >= 0 && heal->lags[share].is_behind;
+}
+
+/* While keys move, a member stays ready although it joins further shares. A new one does not. */
+bool dkv_heal_has_caught_up(const dkv_heal *heal) {
+    const dkv_trust *trust = heal->replica->options.trust;
+    bool is_member = false;
+    if (DKV_PLANTED(READY_WHEN_IN_SYNC)) return dkv_trust_in_sync(trust);
+    if (heal->n_behind) return false;
+    for (uint32_t i = 0; i < heal->shares->n; i++) {
+        if (heal->shares->all[i].joins) continue;
+        if (trust->states[i] != DKV_SHARE_IN_SYNC) return false;
+        is_member = true;
+    }
+    return is_member || dkv_trust_in_sync(trust);
+}

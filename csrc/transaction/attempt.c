@@ -1,0 +1,567 @@
+/* Sends the steps of an attempt (transaction.h). The phases, and the functions that change them:
+ *
+ *   READS -> CHECKS       read: all keys are read, and the results of the run are final
+ *   CHECKS -> COMMITS     commit: all keys are intact, and some change
+ *   COMMITS -> RESOLVES   await_commit: its outcome is unknown. A resolver begins in this phase
+ *   any -> UNLOCKS        succeed: the members get their results
+ *                         give_up: they return to the line, or fail
+ *   UNLOCKS -> RESTS      unlock: it has committed, and all keys are unlocked
+ *   UNLOCKS -> end        unlock: it has not committed, or leaves the rest to a resolver
+ *   RESTS -> FINISHES     attempt_due: at the next multiple of FINISH_MS
+ *   FINISHES -> end       the step has ended
+ *
+ * An attempt ends only when none of its steps is in flight. It counts as a request. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "transaction/internal.h"
+
+#define MEMBERS_MAX 256u
+#define READS_MAX 24u      /* in flight: each may bring a large value */
+#define FAILURES_MAX 3u    /* then a transaction fails with the error of the step */
+#define LOSSES_MAX 2u      /* then it locks all its keys */
+#define PAUSE_MS 20u       /* after an error, at most */
+#define REPEAT_MS 3000u    /* so long a coordinator tries to unlock; then resolvers take over */
+#define FINISH_MS 20u      /* nobody waits for the last step, so many attempts share its messages */
+#define CONTENDED_MS 2000u /* see dkv_transactions.contended_until_ns */
+
+/* After so many conflicts, the line waits for the next try of a client that may be slower than its
+ * rivals: for HOLD_MS per conflict. */
+#define HOLD_CONFLICTS 3u
+#define HOLD_MS 4u
+#define HOLD_MAX_MS 250u
+
+static uint64_t resolver_key(dkv_version id) {
+    return id.hlc ^ id.origin;
+}
+
+static void slot_del(dkv_replica *replica, dkv_slot *slot) {
+    dkv_replica_drop(replica, &slot->kept);
+    dkv_edit_free(&slot->edit);
+    free(slot);
+}
+
+static void attempt_del(dkv_replica *replica, task *self) {
+    dkv_attempt *a = (dkv_attempt *)self;
+    if (a->is_resolver) dkv_map_remove(&replica->transactions->resolvers, resolver_key(a->id));
+    for (size_t i = 0; i < a->n_slots; i++) slot_del(replica, a->slots[i]);
+    slot_del(replica, a->decision);
+    dkv_replica_task_remove(replica, self);
+    replica->counts.requests--;
+    free(a);
+}
+
+/* ---- steps ---- */
+
+static void set_back(dkv_attempt *a, const dkv_slot *slot, dkv_step_kind result,
+                     const dkv_reply *reply) {
+    if (a->setback.slot) return;
+    a->setback = (dkv_setback){slot, result, reply->err, reply->outcome == DKV_OUTCOME_UNKNOWN,
+                               .restarting = reply->restarting};
+    dkv_slice why = reply->detail;
+    snprintf(a->setback.why, sizeof a->setback.why, "%.*s", (int)why.len,
+             why.len ? (const char *)why.data : "");
+}
+
+static dkv_reply failure(int err, const char *why) {
+    return (dkv_reply){.err = err, .outcome = DKV_OUTCOME_NOT_APPLIED, .detail = dkv_slice_of(why)};
+}
+
+/* Keeps a result whose bytes are needed. Returns false if there is no room. */
+static bool keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
+    dkv_attempt *a = slot->attempt;
+    a->read_bytes -= slot->kept.len;
+    int err = dkv_replica_keep(replica, &slot->kept, result->state.bytes);
+    a->read_bytes += slot->kept.len;
+    slot->found = *result;
+    slot->found.state.bytes = dkv_buf_slice(&slot->kept);
+    return !err;
+}
+
+static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                     const dkv_reply *reply) {
+    dkv_slot *slot = (dkv_slot *)callee;
+    dkv_attempt *a = slot->attempt;
+    dkv_step_kind step = slot->step;
+    dkv_step result = {0};
+    dkv_reply other = failure(DKV_ERR_PROTOCOL, "a step has a malformed result");
+    slot->step = DKV_STEP_NONE;
+    a->n_in_flight--;
+    dkv_replica_task_wake(replica, &a->task, at->now_ns);
+    other.outcome = DKV_OUTCOME_UNKNOWN;
+    if (!reply->err && !dkv_step_read_result(reply->answers, &result)) reply = &other;
+    bool is_refused = reply->outcome == DKV_OUTCOME_NOT_APPLIED || result.kind == DKV_STEP_YIELD;
+    if (step == DKV_STEP_LOCK) slot->is_locked = !is_refused;
+    if (step == DKV_STEP_UNLOCK && !reply->err) slot->is_locked = false;
+    if (step == DKV_STEP_PEEK) result.watch.version = reply->version;
+    if (a->phase == DKV_ATTEMPT_UNLOCKS && step != DKV_STEP_UNLOCK) return; /* it has given up */
+    if (reply->err || result.kind == DKV_STEP_YIELD || result.kind == DKV_STEP_LOST) {
+        set_back(a, slot, reply->err ? DKV_STEP_NONE : result.kind, reply);
+    } else if (step == DKV_STEP_COMMIT) {
+        slot->found.kind = result.kind;
+    } else if (step == DKV_STEP_PEEK || step == DKV_STEP_LOCK || step == DKV_STEP_ABORT) {
+        slot->is_read = keep(replica, slot, &result);
+        other = failure(DKV_ERR_BUSY, TOO_MANY_VALUES);
+        if (!slot->is_read) set_back(a, slot, DKV_STEP_NONE, &other);
+    }
+}
+
+static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_step step) {
+    dkv_attempt *a = slot->attempt;
+    dkv_buf commands = {0};
+    bool needs_level = step.kind == DKV_STEP_LOCK || step.kind == DKV_STEP_COMMIT;
+    bool is_awaited =
+        step.kind == DKV_STEP_LOCK || (step.kind == DKV_STEP_UNLOCK && a->members.first);
+    step.id = a->id;
+    slot->step = step.kind;
+    slot->callee.reply = on_reply;
+    a->n_in_flight++;
+    if (dkv_step_write(&commands, &step)) {
+        dkv_reply reply = failure(DKV_ERR_NO_MEMORY, "the node is out of memory");
+        on_reply(replica, at, &slot->callee, &reply);
+    } else {
+        dkv_request asked = {.op = DKV_OP_COMMAND,
+                             .is_step = true,
+                             .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
+                             .awaits_all = is_awaited && a->awaits_all,
+                             .database = slot->database,
+                             .key = slot->key,
+                             .commands = dkv_buf_slice(&commands)};
+        dkv_coordinator_begin(replica, at, (reply_to){.callee = &slot->callee}, &asked);
+    }
+    dkv_buf_free(&commands);
+}
+
+/* Whether a failed step is sent again, after a pause. */
+static bool repeats(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    bool is_stopping = dkv_replica_leave_phase(replica) > DKV_LEAVE_DRAINS;
+    a->setback = (dkv_setback){0};
+    a->pauses_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS);
+    return at->now_ns < a->until_ns && !is_stopping;
+}
+
+/* ---- the end ---- */
+
+static void leave_line(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    if (!a->line) return;
+    a->line->attempt = NULL;
+    dkv_replica_task_wake(replica, &a->line->task, at->now_ns);
+    a->line = NULL;
+}
+
+static void answer_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    while (a->members.first) dkv_transaction_answer(replica, at, a->members.first);
+}
+
+static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    if (a->setback.slot) {
+        answer_members(replica, at, a);
+        if (!repeats(replica, at, a)) a->pauses_ns = INT64_MAX;
+    }
+    bool is_left = false;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        dkv_slot *slot = a->slots[i];
+        is_left |= slot->is_locked;
+        if (!slot->is_locked || slot->step || at->now_ns < a->pauses_ns) continue;
+        dkv_step step = {.kind = DKV_STEP_UNLOCK, .has_state = a->is_committed && slot->changes};
+        if (step.has_state) step.state = slot->next;
+        send(replica, at, slot, step);
+    }
+    if (a->n_in_flight) return;
+    if (is_left && a->pauses_ns != INT64_MAX) {
+        dkv_replica_task_wake(replica, &a->task,
+                              a->pauses_ns > at->now_ns ? a->pauses_ns : at->now_ns);
+        return;
+    }
+    answer_members(replica, at, a);
+    if (a->is_committed && (!is_left || DKV_PLANTED(FINISH_EARLY))) {
+        int64_t period_ns = dkv_ns_of_ms(FINISH_MS);
+        a->phase = DKV_ATTEMPT_RESTS;
+        dkv_replica_task_wake(replica, &a->task, (at->now_ns / period_ns + 1) * period_ns);
+    } else {
+        attempt_del(replica, &a->task);
+    }
+}
+
+/* May free the attempt. The line begins its next one after the UNLOCKs were sent. */
+static void begin_unlocking(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    a->phase = DKV_ATTEMPT_UNLOCKS;
+    a->setback = (dkv_setback){0};
+    a->pauses_ns = 0;
+    if (!a->is_resolver) a->until_ns = at->now_ns + dkv_ns_of_ms(REPEAT_MS);
+    leave_line(replica, at, a);
+    unlock(replica, at, a);
+}
+
+static void hold_line(const dkv_moment *at, dkv_line *line, const dkv_transaction *t) {
+    uint32_t conflicts = t->asked.conflicts;
+    if (conflicts < HOLD_CONFLICTS || conflicts < line->awaited || DKV_PLANTED(FAVOUR_FAST)) return;
+    line->awaited = conflicts + (conflicts < UINT32_MAX);
+    uint32_t hold_ms = conflicts < HOLD_MAX_MS / HOLD_MS ? conflicts * HOLD_MS : HOLD_MAX_MS;
+    line->held_until_ns = at->now_ns + dkv_ns_of_ms(hold_ms);
+}
+
+/* Until it is unlocked, an absent key counts as one of the store. */
+static bool is_miscounted(const dkv_attempt *a) {
+    for (size_t i = 0; i < a->n_slots; i++) {
+        const dkv_slot *slot = a->slots[i];
+        const dkv_state *state = slot->changes ? &slot->next : &slot->found.state;
+        if (slot->is_locked && !state->is_present) return true;
+    }
+    return false;
+}
+
+static void succeed(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    for (dkv_transaction *t = a->members.first; t; t = t->next) {
+        if (t->err == DKV_ERR_CONDITION) hold_line(at, a->line, t);
+    }
+    if (!a->awaits_all || !is_miscounted(a)) answer_members(replica, at, a);
+    begin_unlocking(replica, at, a);
+}
+
+static bool is_concerned(const dkv_attempt *a, const dkv_transaction *t) {
+    return a->setback.slot == a->decision || dkv_transaction_key(t, a->setback.slot->hash);
+}
+
+/* Nothing was committed, and nothing will be. */
+static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    const dkv_setback *setback = &a->setback;
+    char why[2 * DKV_DETAIL_MAX];
+    snprintf(why, DKV_DETAIL_MAX, "the transaction has changed nothing: %.280s",
+             setback->is_unknown ? "too few replicas have confirmed a step" : setback->why);
+    dkv_reply reply = failure(setback->err, why);
+    reply.restarting = setback->restarting;
+    if (setback->result == DKV_STEP_YIELD) {
+        replica->transactions->contended_until_ns = at->now_ns + dkv_ns_of_ms(CONTENDED_MS);
+    }
+    replica->counts.aborted_attempts += a->members.first != NULL;
+    for (dkv_transaction *t; (t = a->members.first);) {
+        bool has_failed = setback->err && is_concerned(a, t);
+        t->is_cautious = true;
+        t->losses += setback->result == DKV_STEP_LOST;
+        if (has_failed && (setback->restarting || ++t->failures >= FAILURES_MAX)) {
+            dkv_transaction_end(replica, at, t, &reply);
+        } else {
+            dkv_transaction_return(replica, t, a->line);
+        }
+    }
+    if (a->line && setback->err) {
+        uint64_t pause_ns = dkv_rand_below(&replica->rand, (uint64_t)dkv_ns_of_ms(PAUSE_MS));
+        a->line->held_until_ns = at->now_ns + 1 + (int64_t)pause_ns;
+    }
+    begin_unlocking(replica, at, a);
+}
+
+static void end_unknown(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err) {
+    dkv_reply reply = failure(err, "too few replicas have answered; nothing was changed");
+    if (t->has_changed || t->is_repeated) {
+        reply.outcome = DKV_OUTCOME_UNKNOWN;
+        reply.detail = dkv_slice_of(
+            "the outcome of the transaction is unknown: too few replicas have confirmed its "
+            "commit; read its keys, or give it an id and repeat it");
+    }
+    dkv_transaction_end(replica, at, t, &reply);
+}
+
+void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    dkv_attempt *a = t->attempt;
+    dkv_replica_task_wake(replica, &a->task, at->now_ns);
+    if (a->phase == DKV_ATTEMPT_UNLOCKS) {
+        dkv_transaction_answer(replica, at, t);
+    } else if (a->phase >= DKV_ATTEMPT_COMMITS) {
+        end_unknown(replica, at, t, DKV_ERR_DEADLINE);
+    } else {
+        /* The results of the others may depend on this one. */
+        if (a->phase == DKV_ATTEMPT_CHECKS)
+            set_back(a, a->decision, DKV_STEP_YIELD, &(dkv_reply){0});
+        dkv_transaction_refuse(replica, at, t, DKV_ERR_DEADLINE,
+                               "the deadline passed before the keys of the transaction could be "
+                               "read and locked; nothing was changed");
+    }
+}
+
+/* ---- the decision ---- */
+
+/* The keys in the decision's `kept` get their new states. Returns false if there is no memory. */
+static bool take_changes(dkv_attempt *a) {
+    dkv_key_change change;
+    for (dkv_slice list = dkv_buf_slice(&a->decision->kept);
+         dkv_key_changes_next(&list, &change);) {
+        dkv_key_hash hash = dkv_hash_key(change.database, change.key);
+        dkv_slot *slot = dkv_attempt_slot(a, change.database, change.key, hash);
+        if (!slot) return false;
+        slot->is_locked = slot->changes = true;
+        slot->next = change.state;
+    }
+    return true;
+}
+
+/* The decision could not be learned. */
+static void leave_unresolved(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    while (a->members.first) end_unknown(replica, at, a->members.first, DKV_ERR_UNAVAILABLE);
+    leave_line(replica, at, a);
+    attempt_del(replica, &a->task);
+}
+
+static void resolve(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    dkv_slot *decision = a->decision;
+    if (a->n_in_flight) return;
+    if (a->setback.slot && !repeats(replica, at, a)) {
+        leave_unresolved(replica, at, a);
+    } else if (at->now_ns < a->pauses_ns) {
+        dkv_replica_task_wake(replica, &a->task, a->pauses_ns);
+    } else if (!decision->is_read) {
+        send(replica, at, decision, (dkv_step){.kind = DKV_STEP_ABORT});
+    } else if (decision->found.kind != DKV_STEP_COMMITTED) {
+        bool is_late = decision->found.kind == DKV_STEP_LATE && !DKV_PLANTED(BELIEVE_LATE_ABORT);
+        while (is_late && a->members.first) {
+            end_unknown(replica, at, a->members.first, DKV_ERR_UNAVAILABLE);
+        }
+        give_up(replica, at, a);
+    } else {
+        for (size_t i = 0; i < a->n_slots; i++) a->slots[i]->changes = false; /* `kept` is new */
+        a->is_committed = true;
+        if (take_changes(a)) {
+            succeed(replica, at, a);
+        } else {
+            leave_unresolved(replica, at, a);
+        }
+    }
+}
+
+static void await_commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    if (a->n_in_flight) return;
+    if (a->setback.slot && a->setback.is_unknown && !DKV_PLANTED(UNDO_UNKNOWN)) {
+        a->phase = DKV_ATTEMPT_RESOLVES;
+        a->setback = (dkv_setback){0};
+        a->until_ns = at->now_ns + dkv_ns_of_ms(REPEAT_MS);
+        resolve(replica, at, a);
+    } else if (a->setback.slot || a->decision->found.kind != DKV_STEP_COMMITTED) {
+        dkv_reply reply = failure(DKV_ERR_UNAVAILABLE, "it was so slow that others have ended it");
+        set_back(a, a->decision, DKV_STEP_NONE, &reply);
+        give_up(replica, at, a);
+    } else {
+        a->is_committed = true;
+        succeed(replica, at, a);
+    }
+}
+
+static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    dkv_buf changes = {0};
+    int err = DKV_OK;
+    for (size_t i = 0; !err && i < a->n_slots; i++) {
+        const dkv_slot *slot = a->slots[i];
+        dkv_key_change change = {slot->database, slot->key, dkv_state_of(&slot->edit)};
+        if (slot->edit.changes) err = dkv_key_changes_add(&changes, &change);
+    }
+    dkv_step step = {.kind = DKV_STEP_COMMIT, .state.bytes = dkv_buf_slice(&changes)};
+    if (!err && !changes.len) {
+        succeed(replica, at, a);
+    } else if (err || !keep(replica, a->decision, &step) || !take_changes(a)) {
+        dkv_reply reply = failure(DKV_ERR_BUSY, TOO_MANY_VALUES);
+        set_back(a, a->decision, DKV_STEP_NONE, &reply);
+        give_up(replica, at, a);
+    } else {
+        a->phase = DKV_ATTEMPT_COMMITS;
+        send(replica, at, a->decision, step);
+    }
+    dkv_buf_free(&changes);
+}
+
+/* ---- reading ---- */
+
+static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    for (size_t i = 0; i < a->n_slots && !DKV_PLANTED(SKIP_CHECK); i++) {
+        dkv_slot *slot = a->slots[i];
+        dkv_step step = {.kind = DKV_STEP_CHECK};
+        if (slot->is_checked || slot->step || !slot->is_read) continue;
+        if (!slot->is_locked) step.watch = slot->found.watch;
+        slot->is_checked = true;
+        send(replica, at, slot, step);
+    }
+}
+
+static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    a->phase = DKV_ATTEMPT_CHECKS;
+    send_checks(replica, at, a);
+    dkv_replica_task_wake(replica, &a->task, at->now_ns);
+}
+
+/* The number of slots that the attempt lacks for a transaction, or would have to lock. */
+static size_t count_lacking(const dkv_attempt *a, const dkv_transaction *t) {
+    size_t n = 0;
+    for (const dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
+        const dkv_slot *slot = dkv_attempt_find(a, key->hash);
+        n += !slot || (key->writes && !slot->wants_lock && !a->is_cautious);
+    }
+    return n;
+}
+
+static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv_transaction *t) {
+    for (dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
+        key->slot = dkv_attempt_slot(a, key->database, key->key, key->hash);
+        if (key->slot) {
+            key->slot->wants_lock |= key->writes && !t->is_cautious && !a->is_cautious;
+            continue;
+        }
+        dkv_transaction_refuse(replica, at, t, DKV_ERR_NO_MEMORY, "the node is out of memory");
+        return;
+    }
+    dkv_transaction_move(t, &a->members);
+    t->attempt = a;
+    t->seed = dkv_rand_next(&replica->commands_rand);
+    a->awaits_all |= t->asked.awaits_all;
+    a->locks_all |= t->losses >= LOSSES_MAX;
+}
+
+/* Takes transactions from the line, with at most so many further keys. */
+static void take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, size_t room) {
+    dkv_transaction *t = a->line->waiting.first;
+    for (unsigned i = 0; t && i < MEMBERS_MAX; i++) {
+        dkv_transaction *next = t->next, *first = a->members.first;
+        if (first && first->is_alone) return;
+        size_t lacking = count_lacking(a, t);
+        if (t->asked.level == a->level && lacking <= room && !(first && t->is_alone)) {
+            room -= lacking;
+            join(replica, at, a, t);
+        }
+        t = next;
+    }
+}
+
+/* The values are too large for one attempt. */
+static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    dkv_transaction *first = a->members.first;
+    if (first->is_alone) {
+        dkv_transaction_refuse(replica, at, first, DKV_ERR_INVALID,
+                               "the values of a transaction's keys can have at most 16 MiB; "
+                               "nothing was changed");
+    }
+    for (dkv_transaction *t = a->members.first; t; t = t->next) t->is_alone = true;
+    give_up(replica, at, a);
+}
+
+static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    bool may_lock = false, may_yield = false;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        const dkv_slot *slot = a->slots[i];
+        may_lock |= slot->wants_lock;
+        may_yield |= !slot->is_watched && !(slot->wants_lock ? slot->is_locked : slot->is_read);
+    }
+    for (size_t i = 0; i < a->n_slots && a->n_in_flight < READS_MAX && !a->setback.slot; i++) {
+        dkv_slot *slot = a->slots[i];
+        if (slot->step || (slot->wants_lock ? slot->is_locked : slot->is_read)) continue;
+        if (slot->is_watched && may_yield && !DKV_PLANTED(LOCK_WATCHED_FIRST)) continue;
+        dkv_step_kind kind = slot->wants_lock ? DKV_STEP_LOCK : DKV_STEP_PEEK;
+        send(replica, at, slot, (dkv_step){.kind = kind, .age = may_lock ? a->age : 0});
+    }
+}
+
+static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    if (a->read_bytes > DKV_TRANSACTION_READ_MAX) {
+        divide(replica, at, a);
+        return;
+    }
+    send_reads(replica, at, a);
+    if (DKV_PLANTED(CHECK_EARLY)) send_checks(replica, at, a);
+    if (a->n_in_flight || a->setback.slot || a->read_bytes > DKV_TRANSACTION_READ_MAX) return;
+    if (!a->has_run) {
+        if (!dkv_replica_time(replica, at, a->until_ns, &a->now)) {
+            dkv_replica_task_wake(replica, &a->task, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
+            return;
+        }
+        take_members(replica, at, a, 0);
+        a->has_run = true;
+    }
+    if (dkv_attempt_run(replica, a)) {
+        check(replica, at, a);
+    } else { /* a moment later, so that the node does other work between long runs */
+        dkv_replica_task_wake(replica, &a->task, at->now_ns + 1);
+    }
+}
+
+/* ---- events ---- */
+
+static void attempt_due(dkv_replica *replica, const dkv_moment *at, task *self) {
+    dkv_attempt *a = (dkv_attempt *)self;
+    if (a->phase <= DKV_ATTEMPT_CHECKS && (a->setback.slot || !a->members.first)) {
+        give_up(replica, at, a);
+        return;
+    }
+    switch (a->phase) {
+    case DKV_ATTEMPT_READS: read_keys(replica, at, a); break;
+    case DKV_ATTEMPT_CHECKS:
+        if (!a->n_in_flight) commit(replica, at, a);
+        break;
+    case DKV_ATTEMPT_COMMITS: await_commit(replica, at, a); break;
+    case DKV_ATTEMPT_RESOLVES: resolve(replica, at, a); break;
+    case DKV_ATTEMPT_UNLOCKS: unlock(replica, at, a); break;
+    case DKV_ATTEMPT_RESTS:
+        a->phase = DKV_ATTEMPT_FINISHES;
+        send(replica, at, a->decision, (dkv_step){.kind = DKV_STEP_FINISH});
+        break;
+    case DKV_ATTEMPT_FINISHES:
+        if (!a->n_in_flight) attempt_del(replica, self);
+        break;
+    }
+}
+
+static const dkv_task_kind attempt_kind = {.due = attempt_due, .del = attempt_del};
+
+static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_version id) {
+    uint8_t bytes[DKV_DECISION_KEY_BYTES];
+    dkv_slice key = {bytes, sizeof bytes};
+    dkv_attempt *a = malloc(sizeof *a);
+    if (!a) return NULL;
+    memset(a, 0, offsetof(dkv_attempt, slots));
+    a->task.kind = &attempt_kind;
+    a->id = id;
+    dkv_decision_key(id, bytes);
+    a->decision =
+        dkv_slot_new(a, DKV_DATABASE_RESERVED, key, dkv_hash_key(DKV_DATABASE_RESERVED, key));
+    if (a->decision && !dkv_replica_task_set_timer(replica, &a->task, at->now_ns)) {
+        replica->counts.requests++;
+        return a;
+    }
+    free(a->decision);
+    free(a);
+    return NULL;
+}
+
+void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *line) {
+    dkv_transaction *first = line->waiting.first;
+    dkv_version id = {dkv_replica_issue(replica, at, 0),
+                      dkv_store_position(replica->options.store).run};
+    dkv_attempt *a = id.hlc ? attempt_new(replica, at, id) : NULL;
+    if (!a) {
+        dkv_transaction_refuse(replica, at, first, DKV_ERR_NO_MEMORY, "the node is out of memory");
+        dkv_replica_task_wake(replica, &line->task, at->now_ns);
+        return;
+    }
+    a->line = line;
+    line->attempt = a;
+    a->level = first->asked.level;
+    a->is_cautious = first->is_cautious;
+    a->until_ns = dkv_replica_patient_until(replica, at->now_ns);
+    a->age = first->age;
+    take_members(replica, at, a, DKV_SHARED_KEYS_MAX);
+    for (const dkv_transaction *t = a->members.first; t; t = t->next) {
+        if (t->age < a->age) a->age = t->age;
+    }
+}
+
+void dkv_attempt_resolve(dkv_replica *replica, const dkv_moment *at, dkv_version id,
+                         uint8_t database, dkv_slice key) {
+    dkv_attempt *a = dkv_map_get(&replica->transactions->resolvers, resolver_key(id));
+    if (!a && replica->counts.requests < DKV_REQUESTS_MAX / 4 * 3) {
+        a = attempt_new(replica, at, id);
+        if (!a) return;
+        a->phase = DKV_ATTEMPT_RESOLVES;
+        a->is_resolver = !dkv_map_set(&replica->transactions->resolvers, resolver_key(id), a);
+        replica->counts.resolved_attempts++;
+    }
+    if (!a || !key.len || a->phase != DKV_ATTEMPT_RESOLVES || dkv_version_cmp(a->id, id)) return;
+    dkv_slot *slot = dkv_attempt_slot(a, database, key, dkv_hash_key(database, key));
+    if (slot) slot->is_locked = true;
+}

@@ -1,0 +1,189 @@
+/* Shared by the files of csrc/transaction, and hidden from all others:
+ *
+ * - transactions.c: takes requests
+ * - leftovers.c: finds attempts whose coordinator has gone
+ * - attempt.c: sends the steps
+ * - attempt_run.c: runs the commands
+ * - lines.c: keeps transactions in their queues, and answers them */
+#ifndef DKV_TRANSACTION_INTERNAL_H
+#define DKV_TRANSACTION_INTERNAL_H
+
+#include "coordinator/coordinator.h"
+#include "coordinator/steps.h"
+#include "model/transaction.h"
+#include "transaction/transaction.h"
+
+#define DKV_SHARED_KEYS_MAX 128u /* an attempt with so many takes only keys of its first member */
+#define DKV_SLOTS_OF_ATTEMPT (DKV_SHARED_KEYS_MAX + DKV_TRANSACTION_KEYS_MAX + 1)
+
+typedef struct dkv_transactions {
+    struct dkv_transaction *all;     /* as a list */
+    dkv_map lines;                   /* by token */
+    dkv_map resolvers;               /* by the id of their attempt */
+    struct dkv_leftovers *leftovers; /* NULL: no pass */
+    int64_t contended_until_ns; /* an attempt has lately yielded to another one: until this time all
+                                   transactions go to the node where they can share attempts */
+} dkv_transactions;
+
+/* Transactions, lines and attempts are tasks whose timer is always set. Replies to steps arrive
+ * while the replica is in the middle of other work, so they only wake their attempt. */
+
+/* A key of an attempt, or its decision. */
+typedef struct dkv_slot {
+    dkv_callee callee; /* first: gets the replies to its steps */
+    struct dkv_attempt *attempt;
+    uint8_t database;
+    dkv_slice key; /* stored after the struct */
+    dkv_key_hash hash;
+    dkv_step_kind step; /* that is in flight */
+    bool is_watched;    /* by a member */
+    bool wants_lock;
+    bool is_locked; /* or may be */
+    bool is_read;   /* `found` is valid */
+    bool is_checked;
+    bool changes;   /* the commit has `next` for it */
+    dkv_step found; /* borrows from `kept` */
+    dkv_buf kept;
+    dkv_edit edit; /* the key after the latest run */
+    dkv_state next;
+} dkv_slot;
+
+/* A key of a transaction. */
+typedef struct dkv_used_key {
+    uint8_t database;
+    dkv_slice key; /* borrows from the transaction, or from the slot */
+    dkv_key_hash hash;
+    bool writes;    /* the transaction names it as one that may change */
+    dkv_slot *slot; /* while it is in an attempt */
+} dkv_used_key;
+
+/* Transactions by their number of conflicts, and then by age. */
+typedef struct dkv_queue {
+    struct dkv_transaction *first, *last;
+} dkv_queue;
+
+typedef struct dkv_transaction {
+    task task;                                   /* first. The timer is the deadline */
+    struct dkv_transaction *next_of_all, **link; /* in dkv_transactions.all */
+    reply_to to;
+    dkv_request asked; /* its slices are stored after the struct */
+    size_t len_bytes;  /* of these */
+    int64_t deadline_ns, waits_until_ns;
+    uint64_t age, token;
+    dkv_used_key *keys; /* the receipt comes first; those that it does not name, last */
+    size_t n_keys, n_named, keys_cap;
+    int forwarded_to; /* a member; -1: this node coordinates it */
+    dkv_queue *queue; /* of its line or attempt; NULL: it is in none */
+    struct dkv_transaction *next, *previous;
+    struct dkv_attempt *attempt;
+    bool is_cautious;  /* it peeks before it locks */
+    bool is_alone;     /* it shares no attempt */
+    unsigned losses;   /* checks that have failed */
+    unsigned failures; /* steps that have failed */
+    uint64_t seed;     /* so that each run in an attempt gives the same result */
+    /* The result of the latest run: */
+    int err;
+    const char *why; /* static; NULL: `answers` has this text */
+    bool has_changed, is_repeated, is_too_large;
+    dkv_buf answers;
+} dkv_transaction;
+
+typedef struct dkv_line {
+    task task; /* first */
+    uint64_t token;
+    dkv_queue waiting;
+    struct dkv_attempt *attempt; /* until its outcome is known */
+    int64_t held_until_ns;       /* no attempt begins before, unless ... */
+    uint32_t awaited;            /* ... this is not 0, and one with so many conflicts comes */
+} dkv_line;
+
+typedef enum dkv_attempt_phase {
+    DKV_ATTEMPT_READS,
+    DKV_ATTEMPT_CHECKS,
+    DKV_ATTEMPT_COMMITS,
+    DKV_ATTEMPT_RESOLVES,
+    DKV_ATTEMPT_UNLOCKS,
+    DKV_ATTEMPT_RESTS,
+    DKV_ATTEMPT_FINISHES,
+} dkv_attempt_phase;
+
+/* Why an attempt cannot go on. */
+typedef struct dkv_setback {
+    const dkv_slot *slot; /* whose step has failed; NULL: there is no setback */
+    dkv_step_kind result; /* NONE: an error */
+    int err;
+    bool is_unknown, restarting;
+    char why[DKV_DETAIL_MAX];
+} dkv_setback;
+
+typedef struct dkv_attempt {
+    task task; /* first */
+    dkv_version id;
+    uint64_t age;
+    dkv_attempt_phase phase;
+    dkv_line *line; /* NULL: it has left the line, or resolves for another coordinator */
+    dkv_queue members;
+    dkv_level level;
+    bool awaits_all, is_cautious, locks_all;
+    bool has_run, is_committed;
+    bool is_resolver;  /* it is in dkv_transactions.resolvers */
+    dkv_time now;      /* for all runs */
+    int64_t until_ns;  /* failed steps are repeated until then, but ... */
+    int64_t pauses_ns; /* ... not before this time */
+    unsigned n_in_flight;
+    size_t read_bytes;
+    dkv_setback setback;
+    dkv_slot *decision; /* its `kept` has the changes */
+    size_t n_slots;
+    dkv_slot *slots[DKV_SLOTS_OF_ATTEMPT];
+} dkv_attempt;
+
+/* ---- lines.c ---- */
+
+/* Takes the transaction out of its queue, and puts it into `queue`, unless that is NULL. */
+void dkv_transaction_move(dkv_transaction *t, dkv_queue *queue);
+
+/* The key with this hash; NULL if the transaction has none. */
+dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash);
+
+/* INVALID if the transaction has too many keys; NO_MEMORY. */
+int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key);
+
+/* The transaction leaves its attempt, and waits in the line again. */
+void dkv_transaction_return(dkv_replica *replica, dkv_transaction *t, dkv_line *line);
+
+/* These answer the client and free the transaction: with `reply`, with the result of its latest
+ * run, or with an error before anything has changed. */
+void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                         const dkv_reply *reply);
+void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
+void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err,
+                            const char *why);
+
+void dkv_transaction_del(dkv_replica *replica, task *self);
+
+#define DKV_TOO_MANY_KEYS "a transaction can have at most 100 keys; nothing was changed"
+
+/* ---- attempt.c ---- */
+
+/* Begins an attempt with the transactions that wait in the line. */
+void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *line);
+
+/* Answers a member of an attempt whose deadline has passed. */
+void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
+
+/* ---- attempt_run.c ---- */
+
+/* NULL if there is no memory. */
+dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
+
+dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash);
+
+/* Finds the slot of a key, or adds one. NULL if there is no memory or no room. */
+dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
+
+/* Runs all members on the states that were found. Returns false if the results are not final:
+ * slots were added, or want a lock now. Members for which there is no room return to the line. */
+bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a);
+
+#endif

@@ -1,0 +1,100 @@
+/* Keeps transactions in their queues, and answers them. See transaction.h. */
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "base/grow.h"
+#include "transaction/internal.h"
+
+/* ---- queues ---- */
+
+static bool comes_before(const dkv_transaction *a, const dkv_transaction *b) {
+    if (a->asked.conflicts != b->asked.conflicts) return a->asked.conflicts > b->asked.conflicts;
+    return a->age < b->age;
+}
+
+void dkv_transaction_move(dkv_transaction *t, dkv_queue *queue) {
+    if (t->queue) {
+        *(t->previous ? &t->previous->next : &t->queue->first) = t->next;
+        *(t->next ? &t->next->previous : &t->queue->last) = t->previous;
+    }
+    t->queue = queue;
+    if (!queue) return;
+    dkv_transaction *before = queue->first && comes_before(t, queue->first) ? NULL : queue->last;
+    while (before && comes_before(t, before)) before = before->previous;
+    t->previous = before;
+    t->next = before ? before->next : queue->first;
+    *(before ? &before->next : &queue->first) = t;
+    *(t->next ? &t->next->previous : &queue->last) = t;
+}
+
+void dkv_transaction_return(dkv_replica *replica, dkv_transaction *t, dkv_line *line) {
+    dkv_replica_drop(replica, &t->answers);
+    t->attempt = NULL;
+    t->n_keys = t->n_named;
+    dkv_transaction_move(t, &line->waiting);
+}
+
+/* ---- keys ---- */
+
+dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash) {
+    for (size_t i = 0; i < t->n_keys; i++) {
+        if (!dkv_key_hash_cmp(t->keys[i].hash, hash)) return &t->keys[i];
+    }
+    return NULL;
+}
+
+int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key) {
+    size_t most = DKV_TRANSACTION_KEYS_MAX + (t->asked.transaction_id.len > 0);
+    if (t->n_keys == most) return DKV_ERR_INVALID;
+    dkv_used_key *keys = dkv_grow(t->keys, t->n_keys, &t->keys_cap, sizeof *keys);
+    if (!keys) return DKV_ERR_NO_MEMORY;
+    t->keys = keys;
+    keys[t->n_keys++] = key;
+    return DKV_OK;
+}
+
+/* ---- answers ---- */
+
+void dkv_transaction_del(dkv_replica *replica, task *self) {
+    dkv_transaction *t = (dkv_transaction *)self;
+    dkv_replica_task_remove(replica, self);
+    *t->link = t->next_of_all;
+    if (t->next_of_all) t->next_of_all->link = t->link;
+    dkv_replica_drop(replica, &t->answers);
+    replica->kept_bytes -= t->len_bytes;
+    replica->counts.requests--;
+    free(t->keys);
+    free(t);
+}
+
+void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                         const dkv_reply *reply) {
+    if (reply->restarting) dkv_retry_later(replica, at, &t->to, t->waits_until_ns, &t->asked);
+    dkv_replica_reply(replica, at, t->to, DKV_OP_TRANSACTION, reply);
+    dkv_transaction_move(t, NULL);
+    dkv_transaction_del(replica, &t->task);
+}
+
+void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    dkv_reply reply = {.err = t->err,
+                       .outcome = t->err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
+                       .answers = dkv_buf_slice(&t->answers),
+                       .has_answers = !t->err,
+                       .is_repeated = t->is_repeated,
+                       .is_too_large = t->is_too_large,
+                       .detail = dkv_slice_of(t->err && t->why ? t->why : "")};
+    if (t->err && !t->why) {
+        reply.detail = reply.answers;
+        reply.answers = (dkv_slice){0};
+    }
+    dkv_transaction_end(replica, at, t, &reply);
+}
+
+void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err,
+                            const char *why) {
+    dkv_reply reply = {.err = err,
+                       .outcome = DKV_OUTCOME_NOT_APPLIED,
+                       .is_too_large = err == DKV_ERR_INVALID,
+                       .detail = dkv_slice_of(why)};
+    dkv_transaction_end(replica, at, t, &reply);
+}

@@ -1,0 +1,64 @@
+/* Transactions over several keys (model/transaction.h). A node coordinates them in *attempts*. An
+ * attempt locks the keys that it changes, computes, writes one decision, and unlocks. Each of these
+ * steps is an ordinary update of one key (coordinator/steps.h), so crashes, lost disks and moves
+ * need no further care.
+ *
+ * Rules:
+ * 1. Each attempt has a new version as its *id*. Its *fence* is DKV_FENCE_MS after the id.
+ * 2. Read: the attempt locks the keys that it may change, and peeks at the others. A lock is a
+ *    record without an end that contains the key's state. Expiry is judged when the key is read.
+ * 3. Run: the commands run on copies. If they touch or change a further key, the attempt reads or
+ *    locks that one, and runs them again. With scripts or watches, it first only peeks.
+ * 4. Check: after the last read, each key must still have its lock, or the record that was seen. So
+ *    all keys had these states when the check began: the transactions take effect at that moment.
+ *    The check is necessary because an ordinary write may replace a lock without knowing of it.
+ * 5. Commit: the *decision* is a record of its own, which is written only if there is none. A
+ *    commit contains all changes, and needs a ballot before the fence. Then the clients get their
+ *    answers. An attempt that changes nothing, or fails before, needs no decision.
+ * 6. Unlock: each key gets its new state, or its old one, if it still has the lock.
+ * 7. Finish: when all changed keys are unlocked, the commit gets the fence as its end. An abort has
+ *    this end at once. Decisions that have expired still count. When the horizon has forgotten one,
+ *    every ballot is past the fence. So safety needs no clock.
+ * 8. Anybody may *resolve* an attempt at any time: write the decision "aborted" unless there is
+ *    one, and go on with rule 6 as the stored decision says. Updates that have waited for a lock do
+ *    so (coordinator/blocked.c), and replicas that keep a lock or a commit for long (leftovers.c).
+ * 9. A coordinator that does not know whether its commit has succeeded applies rule 8. If the abort
+ *    was written after the fence, a commit may have been forgotten: the outcome is unknown.
+ * 10. An attempt that holds locks waits for younger ones, and yields to older ones. Then it tries
+ *    again with the same age, and first waits for its keys without a lock. So there is no deadlock.
+ *    One whose checks keep failing locks all its keys. Unlocking gives a key a new version, which
+ *    would break a watch in the next attempt. So watched keys are locked last, and a transaction
+ *    with a watch shares no attempt.
+ * 11. Transactions meet at the first replica of their first key in ring order. Those that wait in
+ *    the same *line* there share an attempt, in which they run one after the other.
+ * 12. A receipt is one more key of the transaction, in the reserved database. */
+#ifndef DKV_TRANSACTION_TRANSACTION_H
+#define DKV_TRANSACTION_TRANSACTION_H
+
+#include "replica/reply.h"
+
+/* Creates replica->transactions. NO_MEMORY. */
+int dkv_transactions_new(dkv_replica *replica);
+
+/* Call it after dkv_replica_tasks_free. Accepts a replica without this state. */
+void dkv_transactions_del(dkv_replica *replica);
+
+/* Takes a valid TRANSACTION. */
+void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                           const dkv_request *asked);
+
+/* Whether this node has forwarded a transaction to the peer, and waits for the answer. */
+bool dkv_transactions_await(const dkv_replica *replica, uint16_t peer);
+
+void dkv_transactions_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
+
+/* Resolves the attempt with this id soon (rule 8), unless the node is busy. `key` is one that it
+ * has locked, or empty. */
+void dkv_attempt_resolve(dkv_replica *replica, const dkv_moment *at, dkv_version id,
+                         uint8_t database, dkv_slice key);
+
+/* Begins a pass over the locks and commits of the own store (leftovers.c), if one is due. */
+void dkv_leftovers_tick(dkv_replica *replica, const dkv_moment *at);
+bool dkv_leftovers_are_due(const dkv_replica *replica);
+
+#endif
