@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "campaign/campaign_state.h"
+#include "campaign/scripts.h"
 #include "sim/operator.h"
 
 #define KEYS_MAX 12u
@@ -192,8 +193,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;
         options.scatters_updates |=
             has_bank(c) && !only_restarts(c) && c->seed / BANK_EACH % 4 == 3;
-        options.run_script =
-            c->options->run_script ? c->options->run_script : dkv_typed_imitate_script;
+        options.run_script = c->options->run_script ? c->options->run_script : dkv_scripts_imitate;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);
         options.timing = dkv_timing_or_default(options.timing);

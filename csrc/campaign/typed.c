@@ -39,10 +39,12 @@ dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, boo
     t->pause_ns = length_ns * DKV_TYPED_CLIENTS / 200;
     for (unsigned i = 0; i < TYPED_SLOTS; i++) t->slots[i] = key_new(t);
     for (uint8_t i = 0; i < DKV_TYPED_CLIENTS; i++) {
-        t->clients[i].number = i;
+        typed_client *c = &t->clients[i];
+        c->number = i;
         if (i % 2) continue;
-        t->clients[i].session = dkv_typed_session_new(world, TYPED_FIRST_CLIENT + i, database);
-        if (t->clients[i].session) continue;
+        c->node = dkv_entry_node_new(world);
+        if (c->node) c->connection = dkv_connection_open(c->node, TYPED_FIRST_CLIENT + i, database);
+        if (c->connection) continue;
         dkv_typed_del(t);
         return NULL;
     }
@@ -50,8 +52,7 @@ dkv_typed *dkv_typed_new(dkv_world *world, uint64_t seed, int64_t length_ns, boo
 }
 
 void dkv_typed_del(dkv_typed *t) {
-    for (unsigned i = 0; t && i < DKV_TYPED_CLIENTS; i++)
-        dkv_typed_session_del(t->clients[i].session);
+    for (unsigned i = 0; t && i < DKV_TYPED_CLIENTS; i++) dkv_entry_node_del(t->clients[i].node);
     free(t);
 }
 
@@ -139,7 +140,7 @@ static bool take_reply(const dkv_typed *t, typed_client *c) {
     const dkv_sim_op *op = dkv_world_op(t->world, c->request);
     if (op->answered_ns < 0) return false;
     if (op->result.outcome != DKV_OUTCOME_UNKNOWN)
-        c->first->fate = op->result.err ? TYPED_REFUSED : TYPED_ANSWERED;
+        c->first->fate = op->result.err ? DKV_FATE_REFUSED : DKV_FATE_ANSWERED;
     c->first->upto_ns = op->answered_ns;
     c->watch = op->result.watch;
     for (dkv_slice list = op->result.value; !op->result.err && list.len;) {
@@ -154,20 +155,20 @@ static int begin(dkv_typed *t, typed_client *c) {
     if (!c->is_watching) c->key = choose_key(t);
     if (!c->key) return DKV_OK;
     uint16_t via = (uint16_t)below(t, dkv_world_machines(t->world)->n_numbers);
-    bool has_multi = !c->session || c->is_watching || dkv_typed_session_choose(c->session, via);
+    bool has_multi = !c->node || c->is_watching || dkv_entry_node_choose(c->node, via);
     bool watches = has_multi && !c->is_watching && below(t, 5) == 0;
     unsigned n = watches ? 0 : below(t, 2) ? 1 : 2 + (unsigned)below(t, 2);
-    bool is_pipeline = c->session && !c->is_watching && n && (!has_multi || below(t, 2));
+    bool is_pipeline = c->node && !c->is_watching && n && (!has_multi || below(t, 2));
     for (unsigned i = 0; i < (is_pipeline ? n : 1); i++) add_entry(t, c, is_pipeline ? 1 : n);
     c->is_watching = false;
-    return c->session ? dkv_typed_session_send(c) : submit(t, c, below(t, 2) ? DKV_SIM_ANY : via);
+    return c->node ? dkv_typed_session_send(c) : submit(t, c, below(t, 2) ? DKV_SIM_ANY : via);
 }
 
 static void end(dkv_typed *t, typed_client *c) {
     for (const typed_entry *e = c->first; e < c->first + c->n; e++) {
-        c->key->n_doubts -= writes(&e->op) && e->fate != TYPED_UNKNOWN;
+        c->key->n_doubts -= writes(&e->op) && e->fate != DKV_FATE_UNKNOWN;
     }
-    c->is_watching = !c->first->op.n && c->first->fate == TYPED_ANSWERED;
+    c->is_watching = !c->first->op.n && c->first->fate == DKV_FATE_ANSWERED;
     c->n = 0;
     uint64_t most_ns = below(t, 3) ? 4 * MS : 6 * (uint64_t)t->pause_ns;
     c->next_ns = dkv_world_now(t->world) + (int64_t)below(t, most_ns + 1);
@@ -177,8 +178,10 @@ int dkv_typed_step(dkv_typed *t, bool begins) {
     int err = DKV_OK;
     for (unsigned i = 0; t && !err && i < DKV_TYPED_CLIENTS; i++) {
         typed_client *c = &t->clients[i];
-        if (c->n && (c->session ? dkv_typed_session_receive(c, &err) : take_reply(t, c))) end(t, c);
-        if (!err && begins && !c->n && dkv_world_now(t->world) >= c->next_ns) err = begin(t, c);
+        int64_t now = dkv_world_now(t->world);
+        if (c->n && (c->node ? dkv_typed_session_receive(c, now, &err) : take_reply(t, c)))
+            end(t, c);
+        if (!err && begins && !c->n && now >= c->next_ns) err = begin(t, c);
     }
     return err;
 }

@@ -31,9 +31,6 @@ bool dkv_typed_check(const dkv_typed *typed, dkv_check *check, dkv_violation *ou
 /* After all faults have ended, WATCH and the commands after it must succeed. */
 int dkv_typed_check_serving(dkv_typed *typed, bool *good, dkv_violation *out);
 
-/* Does what DKV_TYPED_SCRIPT does, for builds without an interpreter. The traces are the same. */
-dkv_command_run dkv_typed_imitate_script;
-
 static inline bool dkv_typed_own_key(dkv_slice key) {
     size_t len = sizeof DKV_TYPED_PREFIX - 1;
     return key.len > len && memcmp(key.data, DKV_TYPED_PREFIX, len) == 0;

@@ -19,8 +19,8 @@ static bool check_key(const dkv_check *check, const dkv_world *world, const type
     bool is_lost = false;
     for (const typed_entry *e = key->entries; e < key->entries + key->n; e++) {
         is_lost |= e->upto_ns > facts->kept_ns;
-        if (e->fate == TYPED_REFUSED || e->from_ns > facts->kept_ns) continue;
-        bool is_known = e->fate == TYPED_ANSWERED && e->upto_ns <= facts->kept_ns;
+        if (e->fate == DKV_FATE_REFUSED || e->from_ns > facts->kept_ns) continue;
+        bool is_known = e->fate == DKV_FATE_ANSWERED && e->upto_ns <= facts->kept_ns;
         history[n++] = (dkv_linear_op){.from_ns = e->from_ns,
                                        .upto_ns = is_known ? e->upto_ns : INT64_MAX,
                                        .is_optional = !is_known,

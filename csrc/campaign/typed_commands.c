@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "campaign/scripts.h"
 #include "campaign/typed_state.h"
 
 /* In the words, K stands for the key, F for the field, I for the item, T for the time to live, S
@@ -54,18 +55,4 @@ int dkv_typed_encode(const typed_key *key, const typed_entry *entry, dkv_buf *li
         err = encode_one(key, entry->op.commands[i], entry->ttl_ms, list);
     }
     return err;
-}
-
-void dkv_typed_imitate_script(const dkv_context *context, dkv_args args, dkv_value *value,
-                              dkv_answers *answers) {
-    dkv_slice push[] = {dkv_slice_of("RPUSH"), context->key, args.at[args.n - 1]};
-    dkv_slice pop[] = {dkv_slice_of("LPOP"), context->key};
-    size_t before = answers->encoded.len;
-    dkv_value_run(context, (dkv_args){push, 3}, value, answers);
-    if (answers->lacks_memory) return;
-    size_t after = answers->encoded.len;
-    dkv_slice answer = {answers->encoded.data + before, after - before};
-    if (dkv_answers_next(&answer).number > 2)
-        dkv_value_run(context, (dkv_args){pop, 2}, value, answers);
-    answers->encoded.len = after;
 }

@@ -10,11 +10,6 @@
 #define DKV_TYPED_ITEMS_MAX 64u
 #define DKV_TYPED_TEXT_MAX 400u
 
-/* Pushes an item, and pops one if the list then has more than two. */
-#define DKV_TYPED_SCRIPT                               \
-    "local n = redis.call('RPUSH', KEYS[1], ARGV[1]) " \
-    "if n > 2 then redis.call('LPOP', KEYS[1]) end return n"
-
 typedef enum dkv_typed_verb {
     DKV_DO_RPUSH,
     DKV_DO_LPOP,

@@ -3,6 +3,7 @@
 #ifndef DKV_CAMPAIGN_TYPED_STATE_H
 #define DKV_CAMPAIGN_TYPED_STATE_H
 
+#include "campaign/connection.h"
 #include "campaign/typed.h"
 #include "campaign/typed_model.h"
 
@@ -12,17 +13,11 @@
 #define TYPED_SLOTS 2u /* keys in use at once */
 #define TYPED_FIRST_CLIENT 2000000u
 
-typedef enum typed_fate {
-    TYPED_UNKNOWN, /* also while it is in flight */
-    TYPED_ANSWERED,
-    TYPED_REFUSED, /* it has had no effect */
-} typed_fate;
-
 /* An operation as its client sees it. */
 typedef struct typed_entry {
     dkv_typed_op op;
     uint32_t ttl_ms; /* of its PEXPIRE */
-    typed_fate fate;
+    dkv_fate fate;
     int64_t from_ns, upto_ns;
 } typed_entry;
 
@@ -42,9 +37,10 @@ typedef struct typed_client {
     unsigned n;         /* more than one only in a pipeline */
     bool is_watching;   /* its next operation follows a WATCH of `key` */
     int64_t next_ns;
-    uint64_t request;              /* without a session: the one in flight */
-    dkv_watch watch;               /* ... and what it has returned */
-    struct typed_session *session; /* NULL: it sends its requests itself */
+    uint64_t request;     /* without a session: the one in flight */
+    dkv_watch watch;      /* ... and what it has returned */
+    dkv_entry_node *node; /* NULL: it sends its requests itself */
+    dkv_connection *connection;
 } typed_client;
 
 struct dkv_typed {
@@ -66,19 +62,10 @@ int dkv_typed_encode(const typed_key *key, const typed_entry *entry, dkv_buf *li
 
 /* ---- typed_redis.c ---- */
 
-/* NULL if there is no memory. */
-struct typed_session *dkv_typed_session_new(dkv_world *world, uint32_t client, uint8_t database);
-
-/* Accepts NULL. */
-void dkv_typed_session_del(struct typed_session *session);
-
-/* Lets the next requests go to this node. Returns whether MULTI is atomic there. */
-bool dkv_typed_session_choose(struct typed_session *session, uint16_t via);
-
 /* Sends the client's operations. NO_MEMORY. */
 int dkv_typed_session_send(const typed_client *client);
 
 /* Goes on with them. Returns true when they have their fates. */
-bool dkv_typed_session_receive(const typed_client *client, int *err);
+bool dkv_typed_session_receive(const typed_client *client, int64_t now_ns, int *err);
 
 #endif

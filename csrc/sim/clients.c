@@ -75,6 +75,8 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
         .watch = reply->watch,
         .seen = reply->has_changed ? reply->seen : (dkv_seen){.is_known = false},
         .has_changed = reply->has_changed,
+        .type = reply->type,
+        .reason = reply->reason,
         .expires_ms = reply->expires_ms,
         .holding = copy_names(world, &reply->holding),
         .missing = copy_names(world, &reply->missing),

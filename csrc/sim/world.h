@@ -142,6 +142,7 @@ typedef struct dkv_sim_result {
     dkv_watch watch; /* likewise */
     dkv_seen seen;   /* likewise, with the next one */
     bool has_changed;
+    uint8_t type, reason; /* likewise */
     bool is_repeated;
     dkv_sim_nodes holding;
     dkv_sim_nodes missing;

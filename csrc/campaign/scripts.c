@@ -1,0 +1,75 @@
+#include "campaign/scripts.h"
+
+#include <assert.h>
+
+#include "value/keyspace.h"
+
+/* A script that runs. */
+typedef struct run {
+    const dkv_context *context;
+    dkv_value *value;
+    const dkv_slice *keys, *argv;
+    dkv_answers *answers; /* of the script */
+    dkv_answers latest;   /* of its latest command */
+} run;
+
+/* redis.call. The answer borrows until the next call. */
+static dkv_answer call(run *r, dkv_args args) {
+    r->latest.encoded.len = 0;
+    if (r->context->keyspace) {
+        dkv_keyspace_run_one(r->context, args, &r->latest);
+    } else {
+        dkv_value_run(r->context, args, r->value, &r->latest);
+    }
+    r->answers->lacks_memory |= r->latest.lacks_memory;
+    dkv_slice list = dkv_buf_slice(&r->latest.encoded);
+    return r->latest.lacks_memory ? (dkv_answer){.kind = DKV_ANSWER_NIL} : dkv_answers_next(&list);
+}
+
+#define CALL(r, name, ...)                                               \
+    call((r), (dkv_args){(dkv_slice[]){dkv_slice_of(name), __VA_ARGS__}, \
+                         1 + sizeof((dkv_slice[]){__VA_ARGS__}) / sizeof(dkv_slice)})
+
+static void imitate_typed(run *r) {
+    dkv_answer n = CALL(r, "RPUSH", r->keys[0], r->argv[0]);
+    dkv_answers_add(r->answers, n);
+    if (n.number > 2) CALL(r, "LPOP", r->keys[0]);
+}
+
+static void imitate_add(run *r) {
+    CALL(r, "LPUSH", r->keys[0], r->argv[0]);
+    CALL(r, "SET", r->keys[1], r->argv[1]);
+    dkv_answers_add(r->answers, CALL(r, "INCR", r->keys[2]));
+}
+
+/* If the key of the body is out of reach, the caller discards the answer, and runs this again. */
+static void imitate_move(run *r) {
+    dkv_answer id = CALL(r, "LINDEX", r->keys[0], dkv_slice_of("-1"));
+    bool has_job = id.kind == DKV_ANSWER_BYTES;
+    dkv_answers_add(r->answers, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = has_job ? 2 : 0});
+    if (!has_job) return;
+    dkv_answers_add(r->answers, id);
+    dkv_buf key = {0};
+    r->answers->lacks_memory |= dkv_buf_append(&key, r->argv[0]) || dkv_buf_append(&key, id.bytes);
+    dkv_answer body = CALL(r, "GET", dkv_buf_slice(&key));
+    dkv_answers_add(r->answers, body);
+    dkv_buf_free(&key);
+    if (body.kind == DKV_ANSWER_ERROR) return;
+    CALL(r, "LMOVE", r->keys[0], r->argv[1], dkv_slice_of("RIGHT"), dkv_slice_of("LEFT"));
+}
+
+void dkv_scripts_imitate(const dkv_context *context, dkv_args args, dkv_value *value,
+                         dkv_answers *answers) {
+    int64_t n_keys = 0;
+    dkv_slice_is_number(args.at[2], &n_keys);
+    run r = {context, value, args.at + 3, args.at + 3 + n_keys, .answers = answers};
+    if (dkv_slice_eq(args.at[1], dkv_slice_of(DKV_TYPED_SCRIPT))) {
+        imitate_typed(&r);
+    } else if (dkv_slice_eq(args.at[1], dkv_slice_of(DKV_ADD_SCRIPT))) {
+        imitate_add(&r);
+    } else {
+        assert(dkv_slice_eq(args.at[1], dkv_slice_of(DKV_MOVE_SCRIPT)));
+        imitate_move(&r);
+    }
+    dkv_buf_free(&r.latest.encoded);
+}
