@@ -108,11 +108,11 @@ size_t dkv_collection_add(dkv_call *call) {
         if (!named.is_last || (named.is_present && !is_hash)) continue;
         dkv_item item = {.name = named.name};
         if (is_hash) item.value = call->arg[named.arg + 1];
-        dkv_edit_insert(call, named.at, item);
-        dkv_edit_remove(call, named.at, named.is_present);
+        dkv_items_edit_insert(call, named.at, item);
+        dkv_items_edit_remove(call, named.at, named.is_present);
         added += !named.is_present;
     }
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
     return added;
 }
 
@@ -125,9 +125,9 @@ void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bo
         if (dkv_rand_below(call->context->rand, n - at) >= wanted) continue;
         wanted--;
         dkv_say_item(call, dkv_items_at(&call->items, at), has_pairs(kind));
-        if (removes) dkv_edit_remove(call, at, 1);
+        if (removes) dkv_items_edit_remove(call, at, 1);
     }
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
 }
 
 bool dkv_arg_pop_count(dkv_call *call, int64_t *count) {
@@ -190,8 +190,8 @@ void dkv_run_bpop(dkv_call *call) {
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2u + has_score);
     dkv_say_bytes(call, call->key);
     dkv_say_item(call, dkv_items_at(&call->items, at), has_score);
-    dkv_edit_remove(call, at, 1);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, at, 1);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_count(dkv_call *call) {
@@ -208,11 +208,11 @@ void dkv_run_remove_names(dkv_call *call) {
     dkv_named *names = dkv_collection_look_up(call, 2, 1, &n);
     for (size_t i = 0; names && i < n; i++) {
         if (!names[i].is_present || !names[i].is_last) continue;
-        dkv_edit_remove(call, names[i].at, 1);
+        dkv_items_edit_remove(call, names[i].at, 1);
         removed++;
     }
     dkv_say_size(call, removed);
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
 }
 
 static void say_random(dkv_call *call, bool is_whole) {

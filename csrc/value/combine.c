@@ -133,9 +133,9 @@ static void deliver(dkv_call *call, const combining *c) {
     dkv_call_turn(call, 1);
     for (size_t i = 0; i < c->n; i++) {
         if (c->result[i].score == 0) c->result[i].score = 0; /* not -0, as after ZADD */
-        dkv_edit_insert(call, 0, c->result[i]);
+        dkv_items_edit_insert(call, 0, c->result[i]);
     }
-    dkv_edit_store(call, c->is_sorted ? DKV_TYPE_SORTED_SET : DKV_TYPE_SET);
+    dkv_items_edit_store(call, c->is_sorted ? DKV_TYPE_SORTED_SET : DKV_TYPE_SET);
 }
 
 /* Sums depend on their order. Like Redis, this begins with the smallest input. */

@@ -30,11 +30,11 @@ static void note(dkv_call *call, edit e) {
         dkv_fail_memory(call);
 }
 
-void dkv_edit_insert(dkv_call *call, size_t at, dkv_item item) {
+void dkv_items_edit_insert(dkv_call *call, size_t at, dkv_item item) {
     note(call, (edit){.at = at, .item = item});
 }
 
-void dkv_edit_remove(dkv_call *call, size_t at, size_t n) {
+void dkv_items_edit_remove(dkv_call *call, size_t at, size_t n) {
     if (n) note(call, (edit){.at = at, .removes = n});
 }
 
@@ -181,7 +181,7 @@ static void carry_out(dkv_call *call, const plan *p) {
     dkv_call_changed(call, call->items.type);
 }
 
-void dkv_edit_apply(dkv_call *call) {
+void dkv_items_edit_apply(dkv_call *call) {
     edit *edits = (edit *)call->edits.data;
     size_t n = call->edits.len / sizeof *edits;
     if (call->has_failed || !n) return;
@@ -199,9 +199,9 @@ void dkv_edit_apply(dkv_call *call) {
     }
 }
 
-void dkv_edit_store(dkv_call *call, dkv_type type) {
+void dkv_items_edit_store(dkv_call *call, dkv_type type) {
     call->items = dkv_items_of(type, (dkv_slice){0});
     if (!call->edits.len) dkv_call_delete(call);
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
     dkv_call_persist(call);
 }

@@ -6,18 +6,18 @@
 #include "value/call.h"
 
 /* Inserts the item before this place, which is not in the middle of a removal. Items for the same
- * place stay in the order of these calls. Borrows the item until dkv_edit_apply. */
-void dkv_edit_insert(dkv_call *call, size_t at, dkv_item item);
+ * place stay in the order of these calls. Borrows the item until dkv_items_edit_apply. */
+void dkv_items_edit_insert(dkv_call *call, size_t at, dkv_item item);
 
 /* Removes `n` items. Removals do not overlap. */
-void dkv_edit_remove(dkv_call *call, size_t at, size_t n);
+void dkv_items_edit_remove(dkv_call *call, size_t at, size_t n);
 
 /* Takes linear time. Fails if the result is too large, and deletes the key if it is empty.
  * Afterwards, the slices of all former items are invalid. */
-void dkv_edit_apply(dkv_call *call);
+void dkv_items_edit_apply(dkv_call *call);
 
-/* Instead of dkv_edit_apply: the key gets this type, no end, and only the items that were inserted,
- * all at place 0. */
-void dkv_edit_store(dkv_call *call, dkv_type type);
+/* Instead of dkv_items_edit_apply: the key gets this type, no end, and only the items that were
+ * inserted, all at place 0. */
+void dkv_items_edit_store(dkv_call *call, dkv_type type);
 
 #endif

@@ -19,9 +19,9 @@ static field find(const dkv_call *call, size_t arg) {
 
 /* Sets the field that argument 2 names. */
 static void put(dkv_call *call, field f, dkv_slice value) {
-    dkv_edit_insert(call, f.at, (dkv_item){.name = call->arg[2], .value = value});
-    dkv_edit_remove(call, f.at, f.is_present);
-    dkv_edit_apply(call);
+    dkv_items_edit_insert(call, f.at, (dkv_item){.name = call->arg[2], .value = value});
+    dkv_items_edit_remove(call, f.at, f.is_present);
+    dkv_items_edit_apply(call);
 }
 
 static size_t put_pairs(dkv_call *call) {

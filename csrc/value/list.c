@@ -4,7 +4,7 @@
 #include "value/collection.h"
 
 static void insert(dkv_call *call, size_t at, dkv_slice element) {
-    dkv_edit_insert(call, at, (dkv_item){.name = element});
+    dkv_items_edit_insert(call, at, (dkv_item){.name = element});
 }
 
 static bool is_at(dkv_call *call, size_t at, dkv_slice element) {
@@ -22,7 +22,7 @@ void dkv_run_push(dkv_call *call) {
         insert(call, is_right ? call->items.n : 0, call->arg[arg]);
     }
     dkv_say_size(call, call->items.n + n);
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_pop(dkv_call *call) {
@@ -38,8 +38,8 @@ void dkv_run_pop(dkv_call *call) {
     } else {
         dkv_say_bytes(call, dkv_items_name(&call->items, span.at));
     }
-    dkv_edit_remove(call, span.at, span.n);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, span.at, span.n);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_lmpop(dkv_call *call) {
@@ -47,8 +47,8 @@ void dkv_run_lmpop(dkv_call *call) {
     bool is_right;
     if (!dkv_collection_begin_mpop(call, "left", "right", &span, &is_right)) return;
     dkv_say_span(call, DKV_ANSWER_ARRAY, span, is_right);
-    dkv_edit_remove(call, span.at, span.n);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, span.at, span.n);
+    dkv_items_edit_apply(call);
 }
 
 /* The target changes first, because it may be full. */
@@ -65,11 +65,11 @@ static void move(dkv_call *call, bool from_right, bool to_right) {
     if (!dkv_call_turn(call, 2) || !dkv_call_open(call)) return;
     insert(call, to_right ? call->items.n : 0, element);
     if (call->value != source) {
-        dkv_edit_apply(call);
+        dkv_items_edit_apply(call);
         if (!dkv_call_turn(call, 1) || !dkv_call_open(call)) return;
     }
-    dkv_edit_remove(call, from, 1);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, from, 1);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_lmove(dkv_call *call) {
@@ -110,8 +110,8 @@ void dkv_run_lset(dkv_call *call) {
     }
     dkv_say_ok(call);
     insert(call, at, call->arg[3]);
-    dkv_edit_remove(call, at, 1);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, at, 1);
+    dkv_items_edit_apply(call);
 }
 
 static bool open_span(dkv_call *call, dkv_span *span) {
@@ -131,9 +131,9 @@ void dkv_run_ltrim(dkv_call *call) {
     dkv_span kept;
     if (!open_span(call, &kept)) return;
     dkv_say_ok(call);
-    dkv_edit_remove(call, 0, kept.at);
-    dkv_edit_remove(call, kept.at + kept.n, call->items.n - kept.at - kept.n);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, 0, kept.at);
+    dkv_items_edit_remove(call, kept.at + kept.n, call->items.n - kept.at - kept.n);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_lrem(dkv_call *call) {
@@ -142,12 +142,12 @@ void dkv_run_lrem(dkv_call *call) {
     for (size_t i = 0; i < call->items.n; i++) {
         size_t at = dkv_span_place((dkv_span){0, call->items.n}, i, count < 0);
         if (!is_at(call, at, call->arg[3])) continue;
-        dkv_edit_remove(call, at, 1);
+        dkv_items_edit_remove(call, at, 1);
         removed++;
         if (removed == count || -removed == count) break;
     }
     dkv_say_integer(call, removed);
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_linsert(dkv_call *call) {
@@ -161,7 +161,7 @@ void dkv_run_linsert(dkv_call *call) {
     }
     dkv_say_size(call, n + 1);
     insert(call, at + is_after, call->arg[4]);
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
 }
 
 /* The options of LPOS. */

@@ -77,8 +77,8 @@ void dkv_run_zremrange(dkv_call *call) {
     dkv_span span;
     if (!open_range(call, call->command->variant, 2, &span)) return;
     dkv_say_size(call, span.n);
-    dkv_edit_remove(call, span.at, span.n);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, span.at, span.n);
+    dkv_items_edit_apply(call);
 }
 
 typedef struct options {
@@ -131,7 +131,7 @@ void dkv_run_zrange(dkv_call *call) {
     }
     dkv_call_turn(call, 1);
     for (size_t i = 0; i < span.n; i++)
-        dkv_edit_insert(call, 0, dkv_items_at(&call->items, span.at + i));
+        dkv_items_edit_insert(call, 0, dkv_items_at(&call->items, span.at + i));
     dkv_say_size(call, span.n);
-    dkv_edit_store(call, DKV_TYPE_SORTED_SET);
+    dkv_items_edit_store(call, DKV_TYPE_SORTED_SET);
 }

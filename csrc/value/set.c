@@ -31,11 +31,11 @@ void dkv_run_smove(dkv_call *call) {
     if (!source->is_present || !dkv_call_turn(call, 2) || !dkv_call_open(call)) return;
     if (!is_member || call->value == source) return;
     if (!dkv_items_find(&call->items, call->arg[3], &to))
-        dkv_edit_insert(call, to, (dkv_item){.name = call->arg[3]});
-    dkv_edit_apply(call);
+        dkv_items_edit_insert(call, to, (dkv_item){.name = call->arg[3]});
+    dkv_items_edit_apply(call);
     if (!dkv_call_turn(call, 1) || !dkv_call_open(call)) return;
-    dkv_edit_remove(call, from, 1);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, from, 1);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_spop(dkv_call *call) {
@@ -48,7 +48,7 @@ void dkv_run_spop(dkv_call *call) {
     } else {
         size_t at = (size_t)dkv_rand_below(call->context->rand, call->items.n);
         dkv_say_bytes(call, dkv_items_name(&call->items, at));
-        dkv_edit_remove(call, at, 1);
-        dkv_edit_apply(call);
+        dkv_items_edit_remove(call, at, 1);
+        dkv_items_edit_apply(call);
     }
 }

@@ -80,12 +80,12 @@ void dkv_run_sort(dkv_call *call) {
         size_t at = dkv_span_place(span, (size_t)(i / o.gets_n), o.is_reverse);
         bool is_element = o.gets[i % o.gets_n];
         if (o.store_at) {
-            dkv_edit_insert(call, 0, is_element ? items[at] : (dkv_item){0});
+            dkv_items_edit_insert(call, 0, is_element ? items[at] : (dkv_item){0});
         } else if (is_element) {
             dkv_say_bytes(call, items[at].name);
         } else {
             dkv_say_nil(call);
         }
     }
-    if (o.store_at) dkv_edit_store(call, DKV_TYPE_LIST);
+    if (o.store_at) dkv_items_edit_store(call, DKV_TYPE_LIST);
 }

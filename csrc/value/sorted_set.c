@@ -67,7 +67,7 @@ static bool add_member(dkv_call *call, adding *a, const dkv_named **named, dkv_i
         item->score = score == 0 ? 0 : score; /* Redis, too, keeps no -0 in small sets */
     } while (!pair->is_last);
     if (isnan(item->score) || item->score == stored) return false;
-    dkv_edit_remove(call, pair->at, pair->is_present);
+    dkv_items_edit_remove(call, pair->at, pair->is_present);
     return true;
 }
 
@@ -81,9 +81,9 @@ static void add(dkv_call *call, adding a) {
         moved += add_member(call, &a, &next, &items[moved]);
     dkv_item_sort(items, moved);
     for (size_t i = 0; i < moved; i++)
-        dkv_edit_insert(call, dkv_items_place(&call->items, items[i]), items[i]);
+        dkv_items_edit_insert(call, dkv_items_place(&call->items, items[i]), items[i]);
     if (!a.incr) dkv_say_size(call, a.added + (a.ch ? a.updated : 0));
-    dkv_edit_apply(call);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_zadd(dkv_call *call) {
@@ -140,8 +140,8 @@ void dkv_run_zpop(dkv_call *call) {
         dkv_say_many(call, DKV_ANSWER_ARRAY, 2 * span.n);
         if (span.n) dkv_say_item(call, dkv_items_at(&call->items, span.at), true);
     }
-    dkv_edit_remove(call, span.at, span.n);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, span.at, span.n);
+    dkv_items_edit_apply(call);
 }
 
 void dkv_run_zmpop(dkv_call *call) {
@@ -153,6 +153,6 @@ void dkv_run_zmpop(dkv_call *call) {
         dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
         dkv_say_item(call, dkv_items_at(&call->items, dkv_span_place(span, i, is_max)), true);
     }
-    dkv_edit_remove(call, span.at, span.n);
-    dkv_edit_apply(call);
+    dkv_items_edit_remove(call, span.at, span.n);
+    dkv_items_edit_apply(call);
 }
