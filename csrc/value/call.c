@@ -155,6 +155,7 @@ bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     }
     if (!call->value->is_present) call->value->bytes = (dkv_slice){0};
     call->key = key;
+    call->items = (dkv_items){0};
     call->edits.len = 0;
     return true;
 }
@@ -246,4 +247,31 @@ void dkv_call_persist(dkv_call *call) {
     if (call->has_failed || !value->is_present) return;
     value->expires_ms = value->ttl_ms = 0;
     value->has_changed = value->has_new_end = true;
+}
+
+bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at) {
+    return dkv_items_find(&call->items, name, at);
+}
+
+void dkv_call_find_all(dkv_call *call, dkv_named *names, size_t n) {
+    call->work += dkv_items_find_all(&call->items, names, n) * DKV_WORK_VISIT;
+}
+
+size_t dkv_call_place(dkv_call *call, dkv_item item) {
+    return dkv_items_place(&call->items, item);
+}
+
+size_t dkv_call_count_below(dkv_call *call, dkv_limit limit) {
+    return dkv_items_count_below(&call->items, limit);
+}
+
+dkv_opened dkv_call_opened(const dkv_call *call) {
+    return (dkv_opened){call->key, call->value, call->items.type};
+}
+
+void dkv_call_reopen(dkv_call *call, dkv_opened opened) {
+    call->key = opened.key;
+    call->value = opened.value;
+    call->items = dkv_items_of(opened.type, opened.value->bytes);
+    call->edits.len = 0;
 }

@@ -9,6 +9,8 @@
 #ifndef DKV_VALUE_CALL_H
 #define DKV_VALUE_CALL_H
 
+#include <assert.h>
+
 #include "value/items.h"
 #include "value/value.h"
 
@@ -42,7 +44,7 @@ struct dkv_call {
     size_t n;             /* of arguments */
     dkv_slice key;        /* whose value this is: the first one, until dkv_call_turn */
     dkv_value *value;
-    dkv_items items; /* after dkv_call_open of a collection */
+    dkv_items items; /* private to call.c and edit.c; see "the items" below */
     dkv_answers *answers;
     size_t answer_at; /* where the answer of this command begins */
     bool has_failed;
@@ -113,7 +115,8 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n);
 
 /* ---- the value ---- */
 
-/* Turns to the value of the key in this argument, without opening it. Noted edits are dropped. */
+/* Turns to the value of the key in this argument, without opening it. Noted edits are dropped,
+ * and the items of the former key are out of reach. */
 bool dkv_call_turn(dkv_call *call, size_t at);
 bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key);
 
@@ -139,5 +142,54 @@ void dkv_call_delete(dkv_call *call);
 
 /* Lets the key live for ever. */
 void dkv_call_persist(dkv_call *call);
+
+/* ---- the items of the opened collection ----
+ *
+ * Commands reach items only through these functions and value/edit.h, so they do not know how a
+ * collection is stored. A function that takes a call that is not const may stop the command, like
+ * dkv_fail. The slices of an item last until its collection changes, also after dkv_call_turn. */
+
+/* The type as which the value was opened, even if the key is absent. */
+static inline dkv_type dkv_call_type(const dkv_call *call) {
+    return call->items.type;
+}
+
+static inline size_t dkv_call_count(const dkv_call *call) {
+    return call->items.n;
+}
+
+/* The bytes of the whole collection in the format of value/items.h. */
+static inline size_t dkv_call_size(const dkv_call *call) {
+    return call->value->bytes.len;
+}
+
+static inline dkv_item dkv_call_item(dkv_call *call, size_t at) {
+    assert(at < call->items.n);
+    return dkv_items_at(&call->items, at);
+}
+
+/* Faster than dkv_call_item. */
+static inline dkv_slice dkv_call_name(dkv_call *call, size_t at) {
+    assert(at < call->items.n);
+    return dkv_items_name(&call->items, at);
+}
+
+/* The searches are those of value/items.h. */
+bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at);
+void dkv_call_find_all(dkv_call *call, dkv_named *names, size_t n);
+size_t dkv_call_place(dkv_call *call, dkv_item item);
+size_t dkv_call_count_below(dkv_call *call, dkv_limit limit);
+
+/* For a command that opens several collections before it reads them. The fields are private. */
+typedef struct dkv_opened {
+    dkv_slice key;
+    dkv_value *value;
+    dkv_type type;
+} dkv_opened;
+
+dkv_opened dkv_call_opened(const dkv_call *call);
+
+/* Turns back to a collection that has not changed since, and opens it. It cannot fail. */
+void dkv_call_reopen(dkv_call *call, dkv_opened opened);
 
 #endif

@@ -25,8 +25,8 @@ dkv_span dkv_span_at_side(bool is_end, int64_t most, size_t n) {
 
 void dkv_say_item(dkv_call *call, dkv_item item, bool is_whole) {
     dkv_say_bytes(call, item.name);
-    if (is_whole && call->items.type == DKV_TYPE_HASH) dkv_say_bytes(call, item.value);
-    if (is_whole && call->items.type != DKV_TYPE_HASH) dkv_say_double(call, item.score);
+    if (is_whole && dkv_call_type(call) == DKV_TYPE_HASH) dkv_say_bytes(call, item.value);
+    if (is_whole && dkv_call_type(call) != DKV_TYPE_HASH) dkv_say_double(call, item.score);
 }
 
 static bool has_pairs(dkv_answer_kind kind) {
@@ -37,7 +37,7 @@ void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_r
     dkv_say_many(call, kind, span.n << has_pairs(kind));
     for (size_t i = 0; i < span.n; i++) {
         size_t at = dkv_span_place(span, i, is_reverse);
-        dkv_say_item(call, dkv_items_at(&call->items, at), has_pairs(kind));
+        dkv_say_item(call, dkv_call_item(call, at), has_pairs(kind));
     }
 }
 
@@ -45,40 +45,6 @@ static int by_name(const void *left, const void *right) {
     const dkv_named *a = left, *b = right;
     int order = dkv_name_cmp(a->name, b->name);
     return order ? order : (a->arg > b->arg) - (a->arg < b->arg);
-}
-
-static uint8_t fingerprint(dkv_slice name) {
-    if (name.len < 2) return name.len ? name.data[0] : 0;
-    return (uint8_t)(name.data[name.len - 1] + 16u * name.data[name.len - 2] + name.len);
-}
-
-/* A sorted set has no order by name, so one pass over its items serves all names. */
-static void find_members(dkv_call *call, dkv_named *names, size_t n) {
-    const dkv_items *items = &call->items;
-    uint64_t visits = 0;
-    bool is_wanted[256] = {0};
-    for (size_t i = 0; i < n; i++) is_wanted[fingerprint(names[i].name)] = true;
-    for (size_t at = 0, left = n; at < items->n && left; at++) {
-        dkv_slice name = dkv_items_name(items, at);
-        visits++;
-        if (!is_wanted[fingerprint(name)]) continue;
-        size_t low = 0, high = n;
-        while (low < high) {
-            size_t middle = low + (high - low) / 2;
-            visits += 2 + name.len / 64;
-            if (dkv_name_cmp(names[middle].name, name) < 0) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        for (; low < n && !names[low].is_present && dkv_slice_eq(names[low].name, name); low++) {
-            names[low].is_present = true;
-            names[low].at = at;
-            left--;
-        }
-    }
-    call->work += visits * DKV_WORK_VISIT;
 }
 
 dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size_t *n) {
@@ -89,13 +55,9 @@ dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size
         names[i] = (dkv_named){.name = call->arg[from + i * step], .arg = from + i * step};
     }
     qsort(names, *n, sizeof *names, by_name);
-    bool is_by_name = call->items.type != DKV_TYPE_SORTED_SET;
-    for (size_t i = 0; i < *n; i++) {
-        dkv_named *named = &names[i];
-        named->is_last = i + 1 == *n || !dkv_slice_eq(named->name, named[1].name);
-        if (is_by_name) named->is_present = dkv_items_find(&call->items, named->name, &named->at);
-    }
-    if (!is_by_name) find_members(call, names, *n);
+    for (size_t i = 0; i < *n; i++)
+        names[i].is_last = i + 1 == *n || !dkv_slice_eq(names[i].name, names[i + 1].name);
+    dkv_call_find_all(call, names, *n);
     return names;
 }
 
@@ -118,13 +80,13 @@ size_t dkv_collection_add(dkv_call *call) {
 
 /* Knuth's selection sampling: each item is taken with the probability wanted / left. */
 void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bool removes) {
-    size_t n = call->items.n, wanted = dkv_span_at_side(false, count, n).n;
+    size_t n = dkv_call_count(call), wanted = dkv_span_at_side(false, count, n).n;
     dkv_say_many(call, kind, wanted << has_pairs(kind));
     for (size_t at = 0; wanted; at++) {
         call->work += DKV_WORK_ITEM;
         if (dkv_rand_below(call->context->rand, n - at) >= wanted) continue;
         wanted--;
-        dkv_say_item(call, dkv_items_at(&call->items, at), has_pairs(kind));
+        dkv_say_item(call, dkv_call_item(call, at), has_pairs(kind));
         if (removes) dkv_items_edit_remove(call, at, 1);
     }
     dkv_items_edit_apply(call);
@@ -153,7 +115,7 @@ bool dkv_arg_timeout(dkv_call *call, size_t at) {
 /* Opens the first of these keys that is present. If there is none, it answers and returns false. */
 static bool open_first(dkv_call *call, size_t from, size_t to) {
     for (size_t i = from; i < to && dkv_call_turn(call, i) && dkv_call_open(call); i++) {
-        if (call->items.n) return true;
+        if (dkv_call_count(call)) return true;
     }
     dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_NIL_ARRAY});
     return false;
@@ -174,7 +136,7 @@ bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char
     if (next < call->n) dkv_fail_syntax(call);
     if (dkv_call_is(call, DKV_HAS_TIMEOUT)) dkv_arg_timeout(call, 1);
     if (!open_first(call, first, side_at)) return false;
-    *span = dkv_span_at_side(*is_end, count, call->items.n);
+    *span = dkv_span_at_side(*is_end, count, dkv_call_count(call));
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
     dkv_say_bytes(call, call->key);
     return true;
@@ -186,21 +148,21 @@ bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char
 void dkv_run_bpop(dkv_call *call) {
     if (!dkv_arg_timeout(call, call->n - 1) || !open_first(call, 1, call->n - 1)) return;
     bool has_score = call->command->type == DKV_TYPE_SORTED_SET;
-    size_t at = dkv_call_is(call, DKV_REVERSE) ? call->items.n - 1 : 0;
+    size_t at = dkv_call_is(call, DKV_REVERSE) ? dkv_call_count(call) - 1 : 0;
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2u + has_score);
     dkv_say_bytes(call, call->key);
-    dkv_say_item(call, dkv_items_at(&call->items, at), has_score);
+    dkv_say_item(call, dkv_call_item(call, at), has_score);
     dkv_items_edit_remove(call, at, 1);
     dkv_items_edit_apply(call);
 }
 
 void dkv_run_count(dkv_call *call) {
-    if (dkv_call_open(call)) dkv_say_size(call, call->items.n);
+    if (dkv_call_open(call)) dkv_say_size(call, dkv_call_count(call));
 }
 
 void dkv_run_has_name(dkv_call *call) {
     size_t at;
-    if (dkv_call_open(call)) dkv_say_integer(call, dkv_items_find(&call->items, call->arg[2], &at));
+    if (dkv_call_open(call)) dkv_say_integer(call, dkv_call_find(call, call->arg[2], &at));
 }
 
 void dkv_run_remove_names(dkv_call *call) {
@@ -216,8 +178,8 @@ void dkv_run_remove_names(dkv_call *call) {
 }
 
 static void say_random(dkv_call *call, bool is_whole) {
-    size_t at = (size_t)dkv_rand_below(call->context->rand, call->items.n);
-    dkv_say_item(call, dkv_items_at(&call->items, at), is_whole);
+    size_t at = (size_t)dkv_rand_below(call->context->rand, dkv_call_count(call));
+    dkv_say_item(call, dkv_call_item(call, at), is_whole);
 }
 
 /* HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. DKV_ANSWER_MAX limits a negative count. */
@@ -231,11 +193,11 @@ void dkv_run_random(dkv_call *call) {
     if (is_whole && llabs(count) > INT64_MAX / 2) dkv_fail(call, "ERR value is out of range");
     if (!dkv_call_open(call)) return;
     dkv_answer_kind kind = is_whole ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY;
-    if (call->n == 2 && !call->items.n) {
+    if (call->n == 2 && !dkv_call_count(call)) {
         dkv_say_nil(call);
     } else if (call->n == 2) {
         say_random(call, false);
-    } else if (count >= 0 || !call->items.n) {
+    } else if (count >= 0 || !dkv_call_count(call)) {
         dkv_collection_draw(call, kind, count, false);
     } else if (-count > DKV_ANSWER_MAX) {
         dkv_fail_answer_size(call);

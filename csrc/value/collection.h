@@ -30,15 +30,6 @@ void dkv_say_item(dkv_call *call, dkv_item item, bool is_whole);
 /* Answers with an array of this kind. MAP and PAIRS have whole items. */
 void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_reverse);
 
-/* An argument that names an item. */
-typedef struct dkv_named {
-    dkv_slice name;
-    size_t arg; /* its place among the arguments */
-    size_t at;  /* the place of the item. If it is absent, its future place in a hash or set */
-    bool is_present;
-    bool is_last; /* no later argument has the same name */
-} dkv_named;
-
 /* Opens the hash, set or sorted set, and looks up the arguments from `from` on, in steps of `step`.
  * Returns *n of them, sorted by name and then as they came, or NULL after a failure. */
 dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size_t *n);

@@ -12,7 +12,8 @@ typedef enum operation { UNION, INTERSECTION, DIFFERENCE } operation;
 typedef enum aggregate { SUM, LEAST, MOST } aggregate;
 
 typedef struct input {
-    dkv_items items;
+    dkv_opened opened;
+    size_t n; /* of its items */
     double weight;
     size_t turn; /* its place among the inputs of the command */
 } input;
@@ -35,7 +36,7 @@ static bool open_inputs(dkv_call *call, combining *c, size_t from, size_t n) {
     for (size_t i = 0; i < n && dkv_call_has_time(call) && dkv_call_turn(call, from + i); i++) {
         bool is_set = !c->is_sorted || call->value->type == DKV_TYPE_SET;
         dkv_call_open_as(call, is_set ? DKV_TYPE_SET : DKV_TYPE_SORTED_SET);
-        c->inputs[c->n_inputs++] = (input){call->items, 1, i};
+        c->inputs[c->n_inputs++] = (input){dkv_call_opened(call), dkv_call_count(call), 1, i};
     }
     return !call->has_failed;
 }
@@ -46,16 +47,20 @@ static int by_name(const void *a, const void *b) {
     return dkv_name_cmp(((const dkv_item *)a)->name, ((const dkv_item *)b)->name);
 }
 
-/* Fills `to` with the items in the order of their names, and with weighted scores. */
-static void list_items(dkv_call *call, const input *in, dkv_item *to) {
-    bool is_set = in->items.type == DKV_TYPE_SET;
-    size_t n = in->items.n, bytes = dkv_items_start(&in->items, n);
+/* Fills `to` with the items in the order of their names, and with weighted scores. Returns the
+ * bytes of their names and scores. */
+static size_t list_items(dkv_call *call, const input *in, dkv_item *to) {
+    dkv_call_reopen(call, in->opened);
+    bool is_set = dkv_call_type(call) == DKV_TYPE_SET;
+    size_t n = in->n, bytes = is_set ? 0 : n * DKV_SCORE_BYTES;
     for (size_t i = 0; i < n; i++) {
-        to[i] = dkv_items_at(&in->items, i);
+        to[i] = dkv_call_item(call, i);
         to[i].score = in->weight * (is_set ? 1 : to[i].score);
+        bytes += to[i].name.len;
     }
     if (!is_set) qsort(to, n, sizeof *to, by_name);
     call->work += is_set ? n * DKV_WORK_ITEM : n * DKV_WORK_SORT + bytes;
+    return bytes;
 }
 
 static double or_zero(double score) {
@@ -87,15 +92,14 @@ static size_t merge(const combining *c, operation how, const dkv_item *next, siz
 
 static void add_input(dkv_call *call, combining *c, const input *in) {
     operation how = in == c->inputs ? UNION : c->operation;
-    if (!in->items.n && how != INTERSECTION) return;
-    size_t most = c->n + (how == UNION ? in->items.n : 0), bytes = 0;
-    dkv_item *next = malloc((in->items.n + 1) * sizeof *next);
+    if (!in->n && how != INTERSECTION) return;
+    size_t most = c->n + (how == UNION ? in->n : 0), bytes = 0;
+    dkv_item *next = malloc((in->n + 1) * sizeof *next);
     dkv_item *merged = malloc((most + 1) * sizeof *merged);
     if (next && merged) {
-        list_items(call, in, next);
-        size_t n = merge(c, how, next, in->items.n, merged, &bytes);
-        call->work += c->n * DKV_WORK_ITEM +
-                      (bytes + dkv_items_start(&in->items, in->items.n)) / DKV_BYTES_PER_WORK;
+        size_t listed = list_items(call, in, next);
+        size_t n = merge(c, how, next, in->n, merged, &bytes);
+        call->work += c->n * DKV_WORK_ITEM + (bytes + listed) / DKV_BYTES_PER_WORK;
         free(c->result);
         c->result = merged;
         c->n = n;
@@ -110,7 +114,7 @@ static void add_input(dkv_call *call, combining *c, const input *in) {
 
 static int by_size(const void *left, const void *right) {
     const input *a = left, *b = right;
-    if (a->items.n != b->items.n) return a->items.n < b->items.n ? -1 : 1;
+    if (a->n != b->n) return a->n < b->n ? -1 : 1;
     return a->turn < b->turn ? -1 : 1;
 }
 

@@ -10,10 +10,10 @@ typedef struct field {
     dkv_slice value;
 } field;
 
-static field find(const dkv_call *call, size_t arg) {
+static field find(dkv_call *call, size_t arg) {
     field f = {0};
-    f.is_present = dkv_items_find(&call->items, call->arg[arg], &f.at);
-    if (f.is_present) f.value = dkv_items_at(&call->items, f.at).value;
+    f.is_present = dkv_call_find(call, call->arg[arg], &f.at);
+    if (f.is_present) f.value = dkv_call_item(call, f.at).value;
     return f;
 }
 
@@ -70,19 +70,19 @@ void dkv_run_hstrlen(dkv_call *call) {
 
 void dkv_run_hgetall(dkv_call *call) {
     if (dkv_call_open(call))
-        dkv_say_span(call, DKV_ANSWER_MAP, (dkv_span){0, call->items.n}, false);
+        dkv_say_span(call, DKV_ANSWER_MAP, (dkv_span){0, dkv_call_count(call)}, false);
 }
 
 void dkv_run_hkeys(dkv_call *call) {
     if (dkv_call_open(call))
-        dkv_say_span(call, DKV_ANSWER_ARRAY, (dkv_span){0, call->items.n}, false);
+        dkv_say_span(call, DKV_ANSWER_ARRAY, (dkv_span){0, dkv_call_count(call)}, false);
 }
 
 void dkv_run_hvals(dkv_call *call) {
     if (!dkv_call_open(call)) return;
-    dkv_say_many(call, DKV_ANSWER_ARRAY, call->items.n);
-    for (size_t i = 0; i < call->items.n; i++)
-        dkv_say_bytes(call, dkv_items_at(&call->items, i).value);
+    dkv_say_many(call, DKV_ANSWER_ARRAY, dkv_call_count(call));
+    for (size_t i = 0; i < dkv_call_count(call); i++)
+        dkv_say_bytes(call, dkv_call_item(call, i).value);
 }
 
 void dkv_run_hincrby(dkv_call *call) {

@@ -62,6 +62,62 @@ bool dkv_items_find(const dkv_items *items, dkv_slice name, size_t *at) {
     return *at < items->n && dkv_slice_eq(dkv_items_name(items, *at), name);
 }
 
+static uint8_t fingerprint(dkv_slice name) {
+    if (name.len < 2) return name.len ? name.data[0] : 0;
+    return (uint8_t)(name.data[name.len - 1] + 16u * name.data[name.len - 2] + name.len);
+}
+
+/* A sorted set has no order by name, so one pass over its items serves all names. */
+static uint64_t find_members(const dkv_items *items, dkv_named *names, size_t n) {
+    uint64_t visits = 0;
+    bool is_wanted[256] = {0};
+    for (size_t i = 0; i < n; i++) is_wanted[fingerprint(names[i].name)] = true;
+    for (size_t at = 0, left = n; at < items->n && left; at++) {
+        dkv_slice name = dkv_items_name(items, at);
+        visits++;
+        if (!is_wanted[fingerprint(name)]) continue;
+        size_t low = 0, high = n;
+        while (low < high) {
+            size_t middle = low + (high - low) / 2;
+            visits += 2 + name.len / 64;
+            if (dkv_name_cmp(names[middle].name, name) < 0) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        for (; low < n && !names[low].is_present && dkv_slice_eq(names[low].name, name); low++) {
+            names[low].is_present = true;
+            names[low].at = at;
+            left--;
+        }
+    }
+    return visits;
+}
+
+uint64_t dkv_items_find_all(const dkv_items *items, dkv_named *names, size_t n) {
+    if (items->type == DKV_TYPE_SORTED_SET) return find_members(items, names, n);
+    for (size_t i = 0; i < n; i++)
+        names[i].is_present = dkv_items_find(items, names[i].name, &names[i].at);
+    return 0;
+}
+
+size_t dkv_items_count_below(const dkv_items *items, dkv_limit limit) {
+    size_t low = 0, high = items->n;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        dkv_item item = dkv_items_at(items, middle);
+        int order = limit.is_by_name ? dkv_name_cmp(item.name, limit.name)
+                                     : (item.score > limit.score) - (item.score < limit.score);
+        if (order < 0 || (order == 0 && limit.or_equal)) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
 static bool has_valid_ends(const dkv_items *items, dkv_slice bytes) {
     uint64_t before = 0, least = items->type == DKV_TYPE_SORTED_SET ? DKV_SCORE_BYTES : 0;
     for (const uint8_t *end = items->ends; end < items->bytes; end += 4) {

@@ -40,7 +40,24 @@ typedef struct dkv_item {
     double score;    /* in a sorted set */
 } dkv_item;
 
-/* A view of the bytes. */
+/* An argument that names an item. */
+typedef struct dkv_named {
+    dkv_slice name;
+    size_t arg; /* its place among the arguments */
+    size_t at;  /* the place of the item. If it is absent, its future place in a hash or set */
+    bool is_present;
+    bool is_last; /* no later argument has the same name */
+} dkv_named;
+
+/* An end of a range in a sorted set. */
+typedef struct dkv_limit {
+    dkv_slice name;
+    double score;
+    bool is_by_name; /* the name counts, not the score */
+    bool or_equal;   /* an item that equals the limit is below it */
+} dkv_limit;
+
+/* A view of the bytes. Commands use the functions of value/call.h instead. */
 typedef struct dkv_items {
     dkv_type type;
     uint32_t n;
@@ -87,5 +104,12 @@ size_t dkv_items_place(const dkv_items *items, dkv_item item);
 
 /* Whether a hash or set has the name. Sets *at to the place that the name has or would get. */
 bool dkv_items_find(const dkv_items *items, dkv_slice name, size_t *at);
+
+/* Sets `at` and `is_present` of names that ascend and are marked as absent. Not for lists. Returns
+ * how many items it has visited one by one. */
+uint64_t dkv_items_find_all(const dkv_items *items, dkv_named *names, size_t n);
+
+/* How many items of a sorted set are below the limit. */
+size_t dkv_items_count_below(const dkv_items *items, dkv_limit limit);
 
 #endif

@@ -196,23 +196,25 @@ void dkv_run_memory(dkv_call *call) {
 }
 
 /* Whether no name or value is longer than 64 bytes, and the names are integers if they must be. */
-static bool is_compact(const dkv_items *items, size_t most) {
-    for (size_t i = 0; i < items->n && items->n <= most; i++) {
-        dkv_item item = dkv_items_at(items, i);
+static bool is_compact(dkv_call *call, size_t most) {
+    size_t n = dkv_call_count(call);
+    for (size_t i = 0; i < n && n <= most; i++) {
+        dkv_item item = dkv_call_item(call, i);
         int64_t number;
         if (item.name.len > 64 || item.value.len > 64) return false;
-        if (items->type == DKV_TYPE_SET && !dkv_slice_is_number(item.name, &number)) return false;
+        if (dkv_call_type(call) == DKV_TYPE_SET && !dkv_slice_is_number(item.name, &number))
+            return false;
     }
-    return items->n <= most;
+    return n <= most;
 }
 
-static const char *encoding(const dkv_call *call) {
+static const char *encoding(dkv_call *call) {
     dkv_slice bytes = call->value->bytes;
     int64_t number;
     switch (call->value->type) {
-    case DKV_TYPE_HASH: return is_compact(&call->items, 512) ? "listpack" : "hashtable";
-    case DKV_TYPE_SET: return is_compact(&call->items, 512) ? "intset" : "hashtable";
-    case DKV_TYPE_SORTED_SET: return is_compact(&call->items, 128) ? "listpack" : "skiplist";
+    case DKV_TYPE_HASH: return is_compact(call, 512) ? "listpack" : "hashtable";
+    case DKV_TYPE_SET: return is_compact(call, 512) ? "intset" : "hashtable";
+    case DKV_TYPE_SORTED_SET: return is_compact(call, 128) ? "listpack" : "skiplist";
     case DKV_TYPE_LIST: return "quicklist";
     default:
         return dkv_slice_is_number(bytes, &number) ? "int" : bytes.len <= 44 ? "embstr" : "raw";

@@ -8,20 +8,20 @@ static void insert(dkv_call *call, size_t at, dkv_slice element) {
 }
 
 static bool is_at(dkv_call *call, size_t at, dkv_slice element) {
-    dkv_slice name = dkv_items_name(&call->items, at);
+    dkv_slice name = dkv_call_name(call, at);
     call->work += DKV_WORK_VISIT + name.len / DKV_BYTES_PER_WORK;
     return dkv_slice_eq(name, element);
 }
 
 void dkv_run_push(dkv_call *call) {
     if (!dkv_call_open(call)) return;
-    size_t n = call->items.n || !dkv_call_is(call, DKV_ONLY_EXISTING) ? call->n - 2 : 0;
+    size_t n = dkv_call_count(call) || !dkv_call_is(call, DKV_ONLY_EXISTING) ? call->n - 2 : 0;
     bool is_right = dkv_call_is(call, DKV_REVERSE);
     for (size_t i = 0; i < n; i++) {
         size_t arg = dkv_span_place((dkv_span){2, n}, i, !is_right);
-        insert(call, is_right ? call->items.n : 0, call->arg[arg]);
+        insert(call, is_right ? dkv_call_count(call) : 0, call->arg[arg]);
     }
-    dkv_say_size(call, call->items.n + n);
+    dkv_say_size(call, dkv_call_count(call) + n);
     dkv_items_edit_apply(call);
 }
 
@@ -30,13 +30,13 @@ void dkv_run_pop(dkv_call *call) {
     if (call->n > 3) dkv_fail_arity(call);
     if (!dkv_arg_pop_count(call, &count) || !dkv_call_open(call)) return;
     bool is_right = dkv_call_is(call, DKV_REVERSE);
-    dkv_span span = dkv_span_at_side(is_right, count, call->items.n);
-    if (!call->items.n) {
+    dkv_span span = dkv_span_at_side(is_right, count, dkv_call_count(call));
+    if (!dkv_call_count(call)) {
         dkv_say(call, (dkv_answer){.kind = call->n == 3 ? DKV_ANSWER_NIL_ARRAY : DKV_ANSWER_NIL});
     } else if (call->n == 3) {
         dkv_say_span(call, DKV_ANSWER_ARRAY, span, is_right);
     } else {
-        dkv_say_bytes(call, dkv_items_name(&call->items, span.at));
+        dkv_say_bytes(call, dkv_call_name(call, span.at));
     }
     dkv_items_edit_remove(call, span.at, span.n);
     dkv_items_edit_apply(call);
@@ -54,16 +54,16 @@ void dkv_run_lmpop(dkv_call *call) {
 /* The target changes first, because it may be full. */
 static void move(dkv_call *call, bool from_right, bool to_right) {
     if (dkv_call_is(call, DKV_HAS_TIMEOUT)) dkv_arg_timeout(call, call->n - 1);
-    if (!dkv_call_open(call) || !call->items.n) {
+    if (!dkv_call_open(call) || !dkv_call_count(call)) {
         dkv_say_nil(call);
         return;
     }
     const dkv_value *source = call->value;
-    size_t from = from_right ? call->items.n - 1 : 0;
-    dkv_slice element = dkv_items_name(&call->items, from);
+    size_t from = from_right ? dkv_call_count(call) - 1 : 0;
+    dkv_slice element = dkv_call_name(call, from);
     dkv_say_bytes(call, element);
     if (!dkv_call_turn(call, 2) || !dkv_call_open(call)) return;
-    insert(call, to_right ? call->items.n : 0, element);
+    insert(call, to_right ? dkv_call_count(call) : 0, element);
     if (call->value != source) {
         dkv_items_edit_apply(call);
         if (!dkv_call_turn(call, 1) || !dkv_call_open(call)) return;
@@ -87,8 +87,8 @@ void dkv_run_rpoplpush(dkv_call *call) {
 /* Whether the list has an item at the index in argument 2. */
 static bool find_index(dkv_call *call, size_t *at) {
     int64_t index;
-    if (!call->items.n || !dkv_arg_integer(call, 2, &index)) return false;
-    dkv_span span = dkv_span_of(index, index, call->items.n);
+    if (!dkv_call_count(call) || !dkv_arg_integer(call, 2, &index)) return false;
+    dkv_span span = dkv_span_of(index, index, dkv_call_count(call));
     *at = span.at;
     return span.n;
 }
@@ -96,7 +96,7 @@ static bool find_index(dkv_call *call, size_t *at) {
 void dkv_run_lindex(dkv_call *call) {
     size_t at;
     if (dkv_call_open(call) && find_index(call, &at)) {
-        dkv_say_bytes(call, dkv_items_name(&call->items, at));
+        dkv_say_bytes(call, dkv_call_name(call, at));
     } else {
         dkv_say_nil(call);
     }
@@ -105,7 +105,7 @@ void dkv_run_lindex(dkv_call *call) {
 void dkv_run_lset(dkv_call *call) {
     size_t at;
     if (!dkv_call_open(call) || !find_index(call, &at)) {
-        dkv_fail(call, "ERR %s", call->items.n ? "index out of range" : "no such key");
+        dkv_fail(call, "ERR %s", dkv_call_count(call) ? "index out of range" : "no such key");
         return;
     }
     dkv_say_ok(call);
@@ -118,7 +118,7 @@ static bool open_span(dkv_call *call, dkv_span *span) {
     int64_t first, last;
     if (!dkv_arg_integer(call, 2, &first) || !dkv_arg_integer(call, 3, &last)) return false;
     if (!dkv_call_open(call)) return false;
-    *span = dkv_span_of(first, last, call->items.n);
+    *span = dkv_span_of(first, last, dkv_call_count(call));
     return true;
 }
 
@@ -132,15 +132,15 @@ void dkv_run_ltrim(dkv_call *call) {
     if (!open_span(call, &kept)) return;
     dkv_say_ok(call);
     dkv_items_edit_remove(call, 0, kept.at);
-    dkv_items_edit_remove(call, kept.at + kept.n, call->items.n - kept.at - kept.n);
+    dkv_items_edit_remove(call, kept.at + kept.n, dkv_call_count(call) - kept.at - kept.n);
     dkv_items_edit_apply(call);
 }
 
 void dkv_run_lrem(dkv_call *call) {
     int64_t count, removed = 0;
     if (!dkv_arg_integer(call, 2, &count) || !dkv_call_open(call)) return;
-    for (size_t i = 0; i < call->items.n; i++) {
-        size_t at = dkv_span_place((dkv_span){0, call->items.n}, i, count < 0);
+    for (size_t i = 0; i < dkv_call_count(call); i++) {
+        size_t at = dkv_span_place((dkv_span){0, dkv_call_count(call)}, i, count < 0);
         if (!is_at(call, at, call->arg[3])) continue;
         dkv_items_edit_remove(call, at, 1);
         removed++;
@@ -153,7 +153,7 @@ void dkv_run_lrem(dkv_call *call) {
 void dkv_run_linsert(dkv_call *call) {
     bool is_after;
     if (!dkv_arg_side(call, 2, "before", "after", &is_after) || !dkv_call_open(call)) return;
-    size_t at = 0, n = call->items.n;
+    size_t at = 0, n = dkv_call_count(call);
     while (at < n && !is_at(call, at, call->arg[3])) at++;
     if (at == n) {
         dkv_say_integer(call, n ? -1 : 0);
@@ -192,7 +192,7 @@ static bool read_search(dkv_call *call, search *s) {
 void dkv_run_lpos(dkv_call *call) {
     search s = {.rank = 1, .count = -1};
     if (!read_search(call, &s) || !dkv_call_open(call)) return;
-    dkv_span span = dkv_span_at_side(s.rank < 0, s.length ? s.length : -1, call->items.n);
+    dkv_span span = dkv_span_at_side(s.rank < 0, s.length ? s.length : -1, dkv_call_count(call));
     size_t array = s.count < 0 ? 0 : dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
     int64_t matches = 0, found = 0;
     for (size_t i = 0; i < span.n; i++) {

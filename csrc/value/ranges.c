@@ -32,21 +32,9 @@ static bool read_bound(dkv_call *call, unsigned how, size_t at, bound *b) {
 }
 
 /* How many items are below the bound, or also equal to it. */
-static size_t count_below(const dkv_items *items, unsigned how, const bound *b, bool or_equal) {
-    if (b->infinity) return b->infinity > 0 ? items->n : 0;
-    size_t low = 0, high = items->n;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        dkv_item item = dkv_items_at(items, middle);
-        int order = how & DKV_BY_NAME ? dkv_name_cmp(item.name, b->name)
-                                      : (item.score > b->score) - (item.score < b->score);
-        if (order < 0 || (order == 0 && or_equal)) {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    return low;
+static size_t count_below(dkv_call *call, unsigned how, const bound *b, bool or_equal) {
+    if (b->infinity) return b->infinity > 0 ? dkv_call_count(call) : 0;
+    return dkv_call_count_below(call, (dkv_limit){b->name, b->score, how & DKV_BY_NAME, or_equal});
 }
 
 /* Reads the range in two arguments from `at` on, and opens the value. */
@@ -58,12 +46,12 @@ static bool open_range(dkv_call *call, unsigned how, size_t at, dkv_span *span) 
         return false;
     }
     if (how & BY) {
-        size_t from = count_below(&call->items, how, &min, min.is_exclusive);
-        size_t to = count_below(&call->items, how, &max, !max.is_exclusive);
+        size_t from = count_below(call, how, &min, min.is_exclusive);
+        size_t to = count_below(call, how, &max, !max.is_exclusive);
         *span = (dkv_span){from, to > from ? to - from : 0};
     } else {
-        *span = dkv_span_of(min.place, max.place, call->items.n);
-        if (how & DKV_REVERSE) span->at = call->items.n - span->at - span->n;
+        *span = dkv_span_of(min.place, max.place, dkv_call_count(call));
+        if (how & DKV_REVERSE) span->at = dkv_call_count(call) - span->at - span->n;
     }
     return true;
 }
@@ -129,9 +117,11 @@ void dkv_run_zrange(dkv_call *call) {
         dkv_say_span(call, o.has_scores ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY, span, is_reverse);
         return;
     }
+    dkv_item *items = dkv_call_room(call, span.n, sizeof *items);
+    if (!items) return;
+    for (size_t i = 0; i < span.n; i++) items[i] = dkv_call_item(call, span.at + i);
     dkv_call_turn(call, 1);
-    for (size_t i = 0; i < span.n; i++)
-        dkv_items_edit_insert(call, 0, dkv_items_at(&call->items, span.at + i));
+    for (size_t i = 0; i < span.n; i++) dkv_items_edit_insert(call, 0, items[i]);
     dkv_say_size(call, span.n);
     dkv_items_edit_store(call, DKV_TYPE_SORTED_SET);
 }

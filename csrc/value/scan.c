@@ -31,10 +31,10 @@ static bool read_options(dkv_call *call, dkv_slice *pattern) {
         }
     }
     uint64_t steps = 0;
-    for (size_t i = 0; i < call->items.n; i++) {
-        steps += (uint64_t)pattern->len * (dkv_items_name(&call->items, i).len + 1);
+    for (size_t i = 0; i < dkv_call_count(call); i++) {
+        steps += (uint64_t)pattern->len * (dkv_call_name(call, i).len + 1);
     }
-    call->work += call->items.n * DKV_WORK_ITEM + (steps <= MATCH_STEPS_MAX ? steps : 0);
+    call->work += dkv_call_count(call) * DKV_WORK_ITEM + (steps <= MATCH_STEPS_MAX ? steps : 0);
     if (steps <= MATCH_STEPS_MAX) return true;
     return dkv_fail(call, "ERR the pattern is too long for this collection: 128 bytes always work");
 }
@@ -42,9 +42,9 @@ static bool read_options(dkv_call *call, dkv_slice *pattern) {
 /* Returns the number of answers. */
 static size_t say_item(dkv_call *call, dkv_item item) {
     dkv_say_bytes(call, item.name);
-    if (call->items.type == DKV_TYPE_SET) return 1;
+    if (dkv_call_type(call) == DKV_TYPE_SET) return 1;
     char score[32];
-    if (call->items.type == DKV_TYPE_SORTED_SET) {
+    if (dkv_call_type(call) == DKV_TYPE_SORTED_SET) {
         snprintf(score, sizeof score, "%.17g", item.score);
         item.value = dkv_slice_of(score);
         call->work += DKV_WORK_SORT;
@@ -56,12 +56,12 @@ static size_t say_item(dkv_call *call, dkv_item item) {
 void dkv_run_scan(dkv_call *call) {
     dkv_slice pattern = dkv_slice_of("*");
     if (!is_cursor(call->arg[2])) dkv_fail(call, "ERR invalid cursor");
-    if (!dkv_call_open(call) || (call->items.n && !read_options(call, &pattern))) return;
+    if (!dkv_call_open(call) || (dkv_call_count(call) && !read_options(call, &pattern))) return;
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
     dkv_say_bytes(call, dkv_slice_of("0"));
     size_t page = dkv_say_many(call, DKV_ANSWER_ARRAY, 0), n = 0;
-    for (size_t i = 0; i < call->items.n; i++) {
-        dkv_item item = dkv_items_at(&call->items, i);
+    for (size_t i = 0; i < dkv_call_count(call); i++) {
+        dkv_item item = dkv_call_item(call, i);
         if (dkv_glob_matches(pattern, item.name)) n += say_item(call, item);
     }
     dkv_say_count(call, page, n);

@@ -7,7 +7,7 @@ void dkv_run_sadd(dkv_call *call) {
 
 static void say_is_member(dkv_call *call, size_t arg) {
     size_t at;
-    dkv_say_integer(call, dkv_items_find(&call->items, call->arg[arg], &at));
+    dkv_say_integer(call, dkv_call_find(call, call->arg[arg], &at));
 }
 
 void dkv_run_smismember(dkv_call *call) {
@@ -18,7 +18,7 @@ void dkv_run_smismember(dkv_call *call) {
 
 void dkv_run_smembers(dkv_call *call) {
     if (dkv_call_open(call))
-        dkv_say_span(call, DKV_ANSWER_SET, (dkv_span){0, call->items.n}, false);
+        dkv_say_span(call, DKV_ANSWER_SET, (dkv_span){0, dkv_call_count(call)}, false);
 }
 
 /* The target changes first, because it may be full. */
@@ -26,11 +26,11 @@ void dkv_run_smove(dkv_call *call) {
     const dkv_value *source = call->value;
     size_t from, to;
     if (!dkv_call_open(call)) return;
-    bool is_member = dkv_items_find(&call->items, call->arg[3], &from);
+    bool is_member = dkv_call_find(call, call->arg[3], &from);
     dkv_say_integer(call, is_member);
     if (!source->is_present || !dkv_call_turn(call, 2) || !dkv_call_open(call)) return;
     if (!is_member || call->value == source) return;
-    if (!dkv_items_find(&call->items, call->arg[3], &to))
+    if (!dkv_call_find(call, call->arg[3], &to))
         dkv_items_edit_insert(call, to, (dkv_item){.name = call->arg[3]});
     dkv_items_edit_apply(call);
     if (!dkv_call_turn(call, 1) || !dkv_call_open(call)) return;
@@ -43,11 +43,11 @@ void dkv_run_spop(dkv_call *call) {
     if (!dkv_arg_pop_count(call, &count) || !dkv_call_open(call)) return;
     if (call->n == 3) {
         dkv_collection_draw(call, DKV_ANSWER_SET, count, true);
-    } else if (!call->items.n) {
+    } else if (!dkv_call_count(call)) {
         dkv_say_nil(call);
     } else {
-        size_t at = (size_t)dkv_rand_below(call->context->rand, call->items.n);
-        dkv_say_bytes(call, dkv_items_name(&call->items, at));
+        size_t at = (size_t)dkv_rand_below(call->context->rand, dkv_call_count(call));
+        dkv_say_bytes(call, dkv_call_name(call, at));
         dkv_items_edit_remove(call, at, 1);
         dkv_items_edit_apply(call);
     }

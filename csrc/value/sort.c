@@ -48,10 +48,10 @@ static bool read_options(dkv_call *call, options *o) {
 
 /* The elements in ascending order, or NULL after a failure. */
 static dkv_item *sorted(dkv_call *call, const options *o) {
-    dkv_item *items = dkv_call_room(call, call->items.n, sizeof *items);
-    call->work += call->items.n * DKV_WORK_SORT + call->value->bytes.len;
-    for (size_t i = 0; items && i < call->items.n; i++) {
-        items[i].name = dkv_items_name(&call->items, i);
+    dkv_item *items = dkv_call_room(call, dkv_call_count(call), sizeof *items);
+    call->work += dkv_call_count(call) * DKV_WORK_SORT + dkv_call_size(call);
+    for (size_t i = 0; items && i < dkv_call_count(call); i++) {
+        items[i].name = dkv_call_name(call, i);
         bool is_in_range;
         if (o->is_alpha || o->keeps_order) continue;
         if (dkv_number_is_loose(items[i].name, &items[i].score, &is_in_range) && is_in_range)
@@ -59,7 +59,7 @@ static dkv_item *sorted(dkv_call *call, const options *o) {
         dkv_fail(call, "ERR One or more scores can't be converted into double");
         return NULL;
     }
-    if (items && !o->keeps_order) dkv_item_sort(items, call->items.n);
+    if (items && !o->keeps_order) dkv_item_sort(items, dkv_call_count(call));
     return items;
 }
 
@@ -71,7 +71,8 @@ void dkv_run_sort(dkv_call *call) {
     dkv_item *items = sorted(call, &o);
     if (!items) return;
     uint64_t offset = o.offset < 0 ? 0 : (uint64_t)o.offset;
-    dkv_span span = dkv_span_limit((dkv_span){0, call->items.n}, offset, o.count, o.is_reverse);
+    dkv_span span =
+        dkv_span_limit((dkv_span){0, dkv_call_count(call)}, offset, o.count, o.is_reverse);
     if (o.store_at) dkv_call_turn(call, o.store_at);
     dkv_answer_kind kind = o.store_at ? DKV_ANSWER_INTEGER : DKV_ANSWER_ARRAY;
     uint64_t n = (uint64_t)span.n * o.gets_n;

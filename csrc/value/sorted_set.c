@@ -55,7 +55,7 @@ static double next_score(dkv_call *call, const adding *a, double before, double 
  * member needs a new place. */
 static bool add_member(dkv_call *call, adding *a, const dkv_named **named, dkv_item *item) {
     const dkv_named *pair = *named;
-    double stored = pair->is_present ? dkv_items_at(&call->items, pair->at).score : NAN;
+    double stored = pair->is_present ? dkv_call_item(call, pair->at).score : NAN;
     *item = (dkv_item){.name = pair->name, .score = stored};
     do {
         pair = (*named)++;
@@ -81,7 +81,7 @@ static void add(dkv_call *call, adding a) {
         moved += add_member(call, &a, &next, &items[moved]);
     dkv_item_sort(items, moved);
     for (size_t i = 0; i < moved; i++)
-        dkv_items_edit_insert(call, dkv_items_place(&call->items, items[i]), items[i]);
+        dkv_items_edit_insert(call, dkv_call_place(call, items[i]), items[i]);
     if (!a.incr) dkv_say_size(call, a.added + (a.ch ? a.updated : 0));
     dkv_items_edit_apply(call);
 }
@@ -96,7 +96,7 @@ void dkv_run_zincrby(dkv_call *call) {
 
 static void say_score(dkv_call *call, const dkv_named *named) {
     if (named->is_present) {
-        dkv_say_double(call, dkv_items_at(&call->items, named->at).score);
+        dkv_say_double(call, dkv_call_item(call, named->at).score);
     } else {
         dkv_say_nil(call);
     }
@@ -122,7 +122,7 @@ void dkv_run_zrank(dkv_call *call) {
     size_t n;
     const dkv_named *named = dkv_collection_look_up(call, 2, 1, &n);
     if (named && named->is_present) {
-        dkv_span all = {0, call->items.n};
+        dkv_span all = {0, dkv_call_count(call)};
         dkv_say_size(call, dkv_span_place(all, named->at, dkv_call_is(call, DKV_REVERSE)));
     } else {
         dkv_say_nil(call);
@@ -133,12 +133,12 @@ void dkv_run_zpop(dkv_call *call) {
     int64_t count;
     if (!dkv_arg_pop_count(call, &count) || !dkv_call_open(call)) return;
     bool is_max = dkv_call_is(call, DKV_REVERSE);
-    dkv_span span = dkv_span_at_side(is_max, count, call->items.n);
+    dkv_span span = dkv_span_at_side(is_max, count, dkv_call_count(call));
     if (call->n == 3) {
         dkv_say_span(call, DKV_ANSWER_PAIRS, span, is_max);
     } else {
         dkv_say_many(call, DKV_ANSWER_ARRAY, 2 * span.n);
-        if (span.n) dkv_say_item(call, dkv_items_at(&call->items, span.at), true);
+        if (span.n) dkv_say_item(call, dkv_call_item(call, span.at), true);
     }
     dkv_items_edit_remove(call, span.at, span.n);
     dkv_items_edit_apply(call);
@@ -151,7 +151,7 @@ void dkv_run_zmpop(dkv_call *call) {
     dkv_say_many(call, DKV_ANSWER_ARRAY, span.n);
     for (size_t i = 0; i < span.n; i++) {
         dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
-        dkv_say_item(call, dkv_items_at(&call->items, dkv_span_place(span, i, is_max)), true);
+        dkv_say_item(call, dkv_call_item(call, dkv_span_place(span, i, is_max)), true);
     }
     dkv_items_edit_remove(call, span.at, span.n);
     dkv_items_edit_apply(call);

@@ -143,6 +143,19 @@ def test_the_core_uses_no_clock_thread_socket_or_file():
     assert not wrong, "\n".join(wrong)
 
 
+def test_commands_reach_items_only_through_the_call():
+    """So another way to store collections changes no command."""
+    owners = {f"csrc/value/{name}" for name in ("call.c", "call.h", "edit.c", "items.c", "items.h")}
+    private = re.compile(r"(?:->|\.)items\b|\bdkv_items(?!_edit_|_are_valid)\w*")
+    wrong = [
+        f"{name} uses {word}"
+        for name, folder, text in c_files()
+        if name not in owners and (folder == "csrc/value" or '"value/call.h"' in text)
+        for word in private.findall(without_comments(text))
+    ]
+    assert not wrong, "\n".join(wrong)
+
+
 def test_every_exception_is_still_needed():
     included = {
         (name, header) for name, _, text in c_files() for _, header in INCLUDE.findall(text)
