@@ -81,7 +81,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         if (answers->lacks_memory) break;
         size_t before = answers->encoded.len;
         dkv_value_run(context, args, value, answers);
-        if (value->needs_other_key) {
+        if (context->lack->kind) {
             answers->encoded.len = before;
             break;
         }
@@ -97,8 +97,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         *why = "the answers would have more than 2 MiB; nothing was changed; ask for less at once";
         return DKV_ERR_INVALID;
     }
-    if (value->needs_other_key) {
-        value->needs_other_key = false;
+    if (context->lack->kind) {
         if (asked->may_stop && answers->encoded.len) return DKV_OK;
         *why = DKV_NEEDS_TRANSACTION;
         *reason = DKV_REASON_NEEDS_TRANSACTION;
@@ -152,12 +151,15 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
         *why = "the key has changed since it was watched; nothing was changed";
         return DKV_ERR_CONDITION;
     }
+    dkv_lack lack;
+    lack.kind = DKV_LACKS_NOTHING;
     dkv_context context = {.key = edit->before.key,
                            .now_ms = now.earliest_ms,
                            .rand = &replica->commands_rand,
                            .run_script = replica->options.run_script,
                            .database = edit->before.database,
-                           .feature_level = replica->options.features->level};
+                           .feature_level = replica->options.features->level,
+                           .lack = &lack};
     dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
     int err = run_list(&context, asked, edit->work, &value, &made, why, reason);

@@ -194,13 +194,15 @@ bool dkv_redis_pop_continue(session *s) {
 /* Runs the command on absent keys, and answers if it has a wrong argument. Returns true if it did.
  */
 static bool refuse_arguments(session *s, const dkv_redis_command *command) {
+    dkv_lack lack = {0};
     dkv_context context = {.key = command->args.at[command->row->key_at],
-                           .now_ms = dkv_redis_now_of(s).ms};
+                           .now_ms = dkv_redis_now_of(s).ms,
+                           .lack = &lack};
     dkv_value absent = {0};
     dkv_answers answers = {0};
     dkv_value_run(&context, command->args, &absent, &answers);
-    bool is_wrong = answers.lacks_memory ||
-                    (answers.encoded.data[0] == DKV_ANSWER_ERROR && !absent.needs_other_key);
+    bool is_wrong =
+        answers.lacks_memory || (answers.encoded.data[0] == DKV_ANSWER_ERROR && !lack.kind);
     if (is_wrong) {
         dkv_redis_begin(s);
         dkv_redis_answer(s, &answers);

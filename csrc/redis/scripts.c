@@ -173,6 +173,7 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
     dkv_buf list = {0}, room = {0};
     dkv_args args;
     dkv_value none = {0};
+    dkv_lack lack = {0};
     if (refuse(s)) return true;
     dkv_redis_encode(s, command, &list);
     dkv_slice left = dkv_buf_slice(&list);
@@ -182,11 +183,12 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
         dkv_context context = {.feature_level = DKV_FEATURE_LEVEL_MAX,
                                .now_ms = dkv_redis_now_of(s).ms,
                                .rand = &s->redis->rand,
-                               .run_script = s->redis->interpreter->run};
+                               .run_script = s->redis->interpreter->run,
+                               .lack = &lack};
         dkv_answers answer = {0};
         dkv_value_run(&context, args, &none, &answer);
         s->redis->work_bytes += DKV_REDIS_ROUND_BYTES;
-        if (none.needs_other_key) {
+        if (lack.kind) {
             dkv_redis_scripts_learn(s, dkv_buf_slice(&list), 1, DKV_REDIS_STRAYS);
         } else {
             dkv_redis_begin(s);
@@ -196,7 +198,7 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
     }
     dkv_buf_free(&list);
     dkv_buf_free(&room);
-    return !none.needs_other_key;
+    return !lack.kind;
 }
 
 bool dkv_redis_no_script(session *s, dkv_args args) {

@@ -151,7 +151,7 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
     keyspace->work = 0;
     dkv_keyspace_run_one(run->context, args, &machine->answers);
     if (machine->answers.lacks_memory) return NULL;
-    if (keyspace->lacks_key) {
+    if (run->context->lack->kind) {
         dkv_machine_stop(machine,
                          "ERR the script calls '%s' with a further key, which needs a transaction; "
                          "it has changed nothing",

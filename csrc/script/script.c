@@ -187,9 +187,6 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     } else if (!has_ended) {
         fail(answers, machine->why);
     }
-    if (drafts.lacks_key)
-        dkv_keyspace_find(real, drafts.lacking_database, dkv_buf_slice(&drafts.lacking_key));
-    dkv_buf_free(&drafts.lacking_key);
     real->work += work_of(machine) + real->n * DKV_WORK_PER_STEP;
 }
 
@@ -202,11 +199,14 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
     dkv_keyspace alone = {.copies = &only, .n = context->key.len != 0};
     dkv_context with_keys = *context;
     if (!context->keyspace) with_keys.keyspace = &alone;
+    dkv_lack lack; /* it stops the script, even if the caller does not ask for it */
+    lack.kind = DKV_LACKS_NOTHING;
+    if (!context->lack) with_keys.lack = &lack;
     machine->run = (dkv_run){0};
     run_on(machine, &with_keys, args, n_keys, answers);
     value->work += alone.work;
-    value->needs_other_key |= alone.lacks_key || (machine->run.needs_listing && !context->keyspace);
-    dkv_buf_free(&alone.lacking_key);
+    if (machine->run.needs_listing && !context->keyspace)
+        dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});
     return_machine(machine);
 }
 

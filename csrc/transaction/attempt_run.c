@@ -143,25 +143,27 @@ static fate run_commands(dkv_replica *replica, run *r) {
     }
     dkv_keyspace keyspace = {.copies = copies, .n = t->n_keys};
     dkv_rand rand = {t->seed};
+    dkv_lack lack;
+    lack.kind = DKV_LACKS_NOTHING;
     dkv_context context = {.now_ms = now_ms,
                            .rand = &rand,
                            .run_script = replica->options.run_script,
-                           .feature_level = replica->options.features->level};
+                           .feature_level = replica->options.features->level,
+                           .lack = &lack};
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->asked.database, t->asked.commands,
                                       DKV_EDIT_WORK_MAX, &r->answers);
     fate result = HAS_RESULT;
     r->work += keyspace.work;
     if (r->answers.lacks_memory) {
         lack_memory(t);
-    } else if (keyspace.lacks_key) {
-        result = add_key(r, keyspace.lacking_database, dkv_buf_slice(&keyspace.lacking_key));
+    } else if (lack.kind == DKV_LACKS_KEY) {
+        result = add_key(r, lack.database, dkv_lack_key(&lack));
     } else if (r->answers.encoded.len > DKV_ANSWERS_BYTES_MAX) {
         fail(t, DKV_ERR_INVALID, "the answers would have more than 2 MiB; nothing was changed");
     } else if (!has_ended) {
         fail(t, DKV_ERR_INVALID,
              "the commands would keep the node busy for too long; nothing was changed");
     }
-    dkv_buf_free(&keyspace.lacking_key);
     return result;
 }
 

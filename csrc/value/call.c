@@ -71,8 +71,17 @@ bool dkv_call_has_time(dkv_call *call) {
                     call->command->name);
 }
 
-static bool fail_other_key(dkv_call *call) {
-    call->value->needs_other_key = true;
+void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_slice key) {
+    assert(key.len <= sizeof lack->key);
+    if (!lack || lack->kind) return;
+    lack->kind = kind;
+    lack->database = database;
+    lack->key_len = key.len;
+    if (key.len) memcpy(lack->key, key.data, key.len);
+}
+
+static bool lack_key(dkv_call *call, uint8_t database, dkv_slice key) {
+    dkv_lack_note(call->context->lack, DKV_LACKS_KEY, database, key);
     return dkv_fail(call, "ERR '%s' names a second key, which needs a transaction",
                     call->command->name);
 }
@@ -148,10 +157,10 @@ bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     if (!dkv_key_is_valid(key)) return dkv_fail(call, "%s", DKV_INVALID_KEY);
     if (context->keyspace) {
         dkv_value *value = dkv_keyspace_find(context->keyspace, database, key);
-        if (!value) return dkv_fail(call, "ERR the transaction lacks a key");
+        if (!value) return lack_key(call, database, key);
         call->value = value;
     } else if (database != context->database || !dkv_slice_eq(key, context->key)) {
-        return fail_other_key(call);
+        return lack_key(call, database, key);
     }
     if (!call->value->is_present) call->value->bytes = (dkv_slice){0};
     call->key = key;

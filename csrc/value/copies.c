@@ -1,5 +1,4 @@
 /* The part of value/keyspace.h that commands use themselves. */
-#include "base/err.h"
 #include "value/call.h"
 #include "value/keyspace.h"
 
@@ -19,11 +18,6 @@ dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice
         keyspace->work += DKV_WORK_VISIT + key.len / 64;
         if (copy->database == database && dkv_slice_eq(copy->key, key)) return copy->value;
     }
-    if (keyspace->lacks_key) return NULL;
-    keyspace->lacking_database = database;
-    keyspace->lacking_key.len = 0;
-    keyspace->lacks_memory = dkv_buf_append(&keyspace->lacking_key, key) != DKV_OK;
-    keyspace->lacks_key = !keyspace->lacks_memory;
     return NULL;
 }
 

@@ -107,7 +107,6 @@ void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers
     dkv_value none = {0}; /* the command turns to its keys itself */
     dkv_value_run(context, args, &none, answers);
     context->keyspace->work += none.work;
-    answers->lacks_memory |= context->keyspace->lacks_memory;
 }
 
 static void run_select(dkv_context *context, dkv_slice number, dkv_answers *answers) {
@@ -124,7 +123,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
     dkv_buf room = {0};
     dkv_args args;
     size_t before = answers->encoded.len;
-    while (commands.len && !keyspace->lacks_key && !answers->lacks_memory &&
+    while (commands.len && !context->lack->kind && !answers->lacks_memory &&
            !dkv_keyspace_is_full(keyspace) && keyspace->work <= work_max &&
            answers->encoded.len - before <= DKV_ANSWERS_BYTES_MAX) {
         if (dkv_commands_next(&commands, &room, &args)) {
@@ -138,5 +137,5 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         }
     }
     dkv_buf_free(&room);
-    return !commands.len && !keyspace->lacks_key && !answers->lacks_memory;
+    return !commands.len && !context->lack->kind && !answers->lacks_memory;
 }

@@ -50,15 +50,9 @@ struct dkv_keyspace {
     const dkv_copy *copies; /* of different keys */
     size_t n;
     uint64_t work; /* commands add to it, see dkv_value */
-
-    /* The first key that a command has touched although it has no copy. The caller frees it. */
-    bool lacks_key;
-    uint8_t lacking_database;
-    dkv_buf lacking_key;
-    bool lacks_memory; /* for lacking_key */
 };
 
-/* The copy of a key. If there is none, it notes the key as lacking, and returns NULL. */
+/* The copy of a key, or NULL. */
 dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key);
 
 #define DKV_KEYSPACE_MEMORY_MAX (32u << 20)
@@ -70,9 +64,10 @@ bool dkv_keyspace_is_full(const dkv_keyspace *keyspace);
 void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers);
 
 /* Runs a valid list that begins in `database`, and adds one answer for each command. context->key
- * does not matter. A value that has changed owns its bytes, or borrows them from the list.
+ * does not matter, and context->lack is not NULL. A value that has changed owns its bytes, or
+ * borrows them from the list.
  *
- * It stops as soon as it sets `lacks_key` or answers->lacks_memory, or if commands are left when
+ * It stops as soon as it sets context->lack or answers->lacks_memory, or if commands are left when
  * the keyspace is full, `work` exceeds `work_max` or the answers exceed DKV_ANSWERS_BYTES_MAX. Then
  * it returns false, and the values and the answers are useless. */
 bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,

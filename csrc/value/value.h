@@ -18,15 +18,14 @@
 typedef struct dkv_value {
     bool is_present;
     dkv_type type;
-    dkv_slice bytes;      /* borrows from the caller or from `own` */
-    uint64_t expires_ms;  /* in ms since 1970; 0: never */
-    uint64_t ttl_ms;      /* not 0: a command has computed expires_ms from this time to live */
-    bool has_changed;     /* commands only set this and the next field; the caller resets them */
-    bool has_new_end;     /* a command has set or removed the end, or deleted the key */
-    bool needs_other_key; /* without a keyspace: a command has failed because it touches one */
-    dkv_buf own;          /* commands change these bytes in place */
-    dkv_slice checked;    /* private: the bytes that are known to be a valid collection */
-    uint64_t work;        /* commands add what they have cost. A unit takes about a nanosecond */
+    dkv_slice bytes;     /* borrows from the caller or from `own` */
+    uint64_t expires_ms; /* in ms since 1970; 0: never */
+    uint64_t ttl_ms;     /* not 0: a command has computed expires_ms from this time to live */
+    bool has_changed;    /* commands only set this and the next field; the caller resets them */
+    bool has_new_end;    /* a command has set or removed the end, or deleted the key */
+    dkv_buf own;         /* commands change these bytes in place */
+    dkv_slice checked;   /* private: the bytes that are known to be a valid collection */
+    uint64_t work;       /* commands add what they have cost. A unit takes about a nanosecond */
 } dkv_value;
 
 void dkv_value_free(dkv_value *value);
@@ -49,6 +48,29 @@ extern const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1];
 /* The name in its row, or "unknown". */
 const char *dkv_type_name(dkv_type type);
 
+typedef enum dkv_lack_kind {
+    DKV_LACKS_NOTHING,
+    DKV_LACKS_KEY,      /* the value of `key` in `database` */
+    DKV_LACKS_KEYSPACE, /* a script lists keys, and the context has no keyspace */
+} dkv_lack_kind;
+
+/* The first thing that a command has needed and its context does not have. Such a command stops,
+ * and its answer is useless. The caller may run it again with a context that has more. Only `kind`
+ * needs a first value. */
+typedef struct dkv_lack {
+    dkv_lack_kind kind;
+    uint8_t database;
+    size_t key_len;
+    uint8_t key[DKV_KEY_MAX];
+} dkv_lack;
+
+static inline dkv_slice dkv_lack_key(const dkv_lack *lack) {
+    return (dkv_slice){lack->key, lack->key_len};
+}
+
+/* Copies the key. Does nothing if `lack` is NULL, or has a kind already. */
+void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_slice key);
+
 typedef struct dkv_context dkv_context;
 typedef struct dkv_keyspace dkv_keyspace;
 
@@ -65,6 +87,7 @@ struct dkv_context {
     uint8_t database;            /* of the key */
     dkv_keyspace *keyspace;      /* the other keys, see value/keyspace.h; NULL: there are none */
     uint8_t feature_level;       /* of the cluster: scripts cannot call later commands */
+    dkv_lack *lack;              /* commands write it; NULL: the caller would not run them again */
 };
 
 #define DKV_ANY_TYPE (-1)
@@ -119,8 +142,8 @@ const dkv_command *dkv_command_find(dkv_slice name);
 bool dkv_command_fits(const dkv_command *command, dkv_args args);
 
 /* Finds the command, checks the number of its arguments, its key and the type, and runs it. Any
- * failure is an answer of the kind ERROR. Without a keyspace, a command that touches another key
- * than context->key fails, and sets `needs_other_key`. */
+ * failure is an answer of the kind ERROR. A command that touches a key that the context does not
+ * have fails, and notes it in context->lack. Without a keyspace, that is any but context->key. */
 dkv_command_run dkv_value_run;
 
 #endif

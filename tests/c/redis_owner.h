@@ -94,14 +94,18 @@ static inline void owner_adopt(owner_key *key, const dkv_value *draft) {
     key->changes++;
 }
 
-static inline void owner_run(const owner_key *key, dkv_value *draft, dkv_args args,
+/* Returns whether the command has needed no other key. */
+static inline bool owner_run(const owner_key *key, dkv_value *draft, dkv_args args,
                              dkv_answers *answers) {
+    dkv_lack lack = {0};
     dkv_context context = {.key = dkv_buf_slice(&key->name),
                            .now_ms = OWNER_NOW_MS,
                            .rand = &(dkv_rand){1},
                            .run_script = dkv_script_run,
-                           .database = key->database};
+                           .database = key->database,
+                           .lack = &lack};
     dkv_value_run(&context, args, draft, answers);
+    return !lack.kind;
 }
 
 static inline void owner_run_all(const redis_owner *o, owner_key *key, const dkv_request *request,
@@ -111,14 +115,15 @@ static inline void owner_run_all(const redis_owner *o, owner_key *key, const dkv
     dkv_buf room = {0};
     dkv_args args;
     size_t len = 0;
+    bool has_run = true;
     for (unsigned n = 0; list.len && !(request->may_stop && o->runs && n == o->runs); n++) {
         owner_need(!dkv_commands_next(&list, &room, &args));
-        owner_run(key, &draft, args, answers);
-        if (draft.needs_other_key) break;
+        has_run = owner_run(key, &draft, args, answers);
+        if (!has_run) break;
         len = answers->encoded.len;
     }
     answers->encoded.len = len;
-    if (draft.needs_other_key && !(request->may_stop && len)) {
+    if (!has_run && !(request->may_stop && len)) {
         *reply = (dkv_reply){.err = DKV_ERR_INVALID, .reason = DKV_REASON_NEEDS_TRANSACTION};
     } else {
         owner_adopt(key, &draft);
@@ -138,15 +143,18 @@ static inline void owner_transact(redis_owner *o, const dkv_request *request, dk
     owner_key *keys[DKV_TRANSACTION_KEYS_MAX];
     dkv_value drafts[DKV_TRANSACTION_KEYS_MAX];
     dkv_copy copies[DKV_TRANSACTION_KEYS_MAX];
-    dkv_keyspace keyspace = {.lacks_key = true};
-    for (size_t n = 0; keyspace.lacks_key && !reply->err; n++) {
-        dkv_context context = {
-            .now_ms = OWNER_NOW_MS, .rand = &(dkv_rand){1}, .run_script = dkv_script_run};
+    dkv_lack lack = {.kind = DKV_LACKS_KEY};
+    for (size_t n = 0; lack.kind && !reply->err; n++) {
+        dkv_context context = {.now_ms = OWNER_NOW_MS,
+                               .rand = &(dkv_rand){1},
+                               .run_script = dkv_script_run,
+                               .lack = &lack};
         for (size_t i = 0; i < n; i++) {
             drafts[i] = owner_draft(keys[i]);
             copies[i] = (dkv_copy){keys[i]->database, dkv_buf_slice(&keys[i]->name), &drafts[i]};
         }
-        keyspace = (dkv_keyspace){.copies = copies, .n = n};
+        dkv_keyspace keyspace = {.copies = copies, .n = n};
+        lack.kind = DKV_LACKS_NOTHING;
         answers->encoded.len = 0;
         bool has_run = dkv_keyspace_run(&keyspace, &context, request->database, request->commands,
                                         UINT64_MAX, answers);
@@ -154,13 +162,11 @@ static inline void owner_transact(redis_owner *o, const dkv_request *request, dk
             if (has_run) owner_adopt(keys[i], &drafts[i]);
             dkv_value_free(&drafts[i]);
         }
-        if (keyspace.lacks_key && n < o->keys_max) {
-            keys[n] =
-                owner_find(o, keyspace.lacking_database, dkv_buf_slice(&keyspace.lacking_key));
+        if (lack.kind && n < o->keys_max) {
+            keys[n] = owner_find(o, lack.database, dkv_lack_key(&lack));
         } else if (!has_run) {
             *reply = (dkv_reply){.err = DKV_ERR_INVALID, .is_too_large = true};
         }
-        dkv_buf_free(&keyspace.lacking_key);
     }
 }
 

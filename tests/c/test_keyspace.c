@@ -11,6 +11,7 @@ static const dkv_copy copies[] = {{0, {(const uint8_t *)"a", 1}, &values[0]},
                                   {0, {(const uint8_t *)"c", 1}, &values[2]},
                                   {1, {(const uint8_t *)"a", 1}, &values[3]}};
 static dkv_keyspace keyspace;
+static dkv_lack lack;
 static dkv_buf list;
 static const uint8_t zeros[DKV_VALUE_MAX + 1];
 
@@ -35,9 +36,10 @@ static dkv_slice encode(const char *text) {
 
 /* The last answer, or NULL if the run has stopped. */
 static const char *run_within(const char *text, uint64_t work_max) {
-    dkv_context context = {.now_ms = NOW_MS, .rand = &(dkv_rand){1}, .run_script = dkv_script_run};
+    dkv_context context = {
+        .now_ms = NOW_MS, .rand = &(dkv_rand){1}, .run_script = dkv_script_run, .lack = &lack};
     dkv_answers answers = {0};
-    dkv_buf_free(&keyspace.lacking_key);
+    lack.kind = DKV_LACKS_NOTHING;
     keyspace = (dkv_keyspace){.copies = copies, .n = 4};
     for (size_t i = 0; i < 4; i++) values[i].has_changed = values[i].has_new_end = false;
     bool has_run = dkv_keyspace_run(&keyspace, &context, 0, encode(text), work_max, &answers);
@@ -105,15 +107,46 @@ static void a_command_that_fails_at_one_key_changes_no_other(void) {
 
 static void a_run_stops_at_the_first_key_that_it_lacks(void) {
     begin("SET a v");
-    CHECK(!run("SELECT 1;EVAL pcall(redis.call,'mget','a','d','e') 0;GET f") && keyspace.lacks_key);
-    CHECK(keyspace.lacking_database == 1);
-    CHECK(dkv_slice_eq(dkv_buf_slice(&keyspace.lacking_key), dkv_slice_of("d")));
+    CHECK(!run("SELECT 1;EVAL pcall(redis.call,'mget','a','d','e') 0;GET f"));
+    CHECK(lack.kind == DKV_LACKS_KEY && lack.database == 1);
+    CHECK(dkv_slice_eq(dkv_lack_key(&lack), dkv_slice_of("d")));
+}
+
+/* Runs one command on the absent key "a" of database 2. */
+static dkv_lack_kind lacks_alone(const char *text) {
+    dkv_context context = {.key = dkv_slice_of("a"),
+                           .run_script = dkv_script_run,
+                           .rand = &(dkv_rand){1},
+                           .database = 2,
+                           .lack = &lack};
+    dkv_slice commands = encode(text);
+    dkv_buf room = {0};
+    dkv_args args;
+    dkv_value value = {0};
+    dkv_answers answers = {0};
+    lack.kind = DKV_LACKS_NOTHING;
+    CHECK(dkv_commands_next(&commands, &room, &args) == DKV_OK);
+    dkv_value_run(&context, args, &value, &answers);
+    dkv_value_free(&value);
+    dkv_buf_free(&answers.encoded);
+    dkv_buf_free(&room);
+    return lack.kind;
+}
+
+static void a_command_without_a_keyspace_names_what_it_lacks(void) {
+    CHECK(lacks_alone("MGET a a") == DKV_LACKS_NOTHING);
+    CHECK(lacks_alone("MGET a *1024 e") == DKV_LACKS_KEY && lack.database == 2);
+    CHECK(dkv_slice_eq(dkv_lack_key(&lack), (dkv_slice){zeros, DKV_KEY_MAX}));
+    CHECK(lacks_alone("MGET a *1025") == DKV_LACKS_NOTHING); /* no such key can exist */
+    CHECK(lacks_alone("EVAL pcall(redis.call,'get','d') 0") == DKV_LACKS_KEY);
+    CHECK(dkv_slice_eq(dkv_lack_key(&lack), dkv_slice_of("d")));
+    CHECK(lacks_alone("EVAL redis.call('keys','d*') 0") == DKV_LACKS_KEYSPACE);
 }
 
 static void a_run_stops_after_too_much_work_or_too_many_answers(void) {
     begin("SET a *1000000");
     CHECK(run_within("GET b;GET b", 10000) && !run_within("COPY a b;GET b", 10000));
-    CHECK(!run("GET a;GET a;GET a;GET a") && !keyspace.lacks_key);
+    CHECK(!run("GET a;GET a;GET a;GET a") && !lack.kind);
 }
 
 static void the_memory_for_changed_values_is_limited(void) {
@@ -127,13 +160,14 @@ static void the_memory_for_changed_values_is_limited(void) {
         all[i] = (dkv_copy){0, {(const uint8_t *)&names[i], 1}, &many[i]};
         snprintf(plain + strlen(plain), 24, "SETRANGE %c 1048000 1;", names[i]);
     }
-    dkv_context context = {.rand = &(dkv_rand){1}, .run_script = dkv_script_run};
+    dkv_context context = {.rand = &(dkv_rand){1}, .run_script = dkv_script_run, .lack = &lack};
+    lack.kind = DKV_LACKS_NOTHING;
     dkv_keyspace large = {.copies = all, .n = 40};
     dkv_answers answers = {0};
     CHECK(dkv_keyspace_run(&large, &context, 0, encode(script), UINT64_MAX, &answers));
     CHECK(is(show_one(&answers), "-values that it changes") && !many[0].has_changed);
     CHECK(!dkv_keyspace_run(&large, &context, 0, encode(plain), UINT64_MAX, &answers));
-    CHECK(!large.lacks_key && !many[39].has_changed);
+    CHECK(!lack.kind && !many[39].has_changed);
     for (int i = 0; i < 40; i++) dkv_value_free(&many[i]);
     dkv_buf_free(&answers.encoded);
 }
@@ -151,6 +185,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_keys_of_commands_are_found),
     CHECK_TEST(a_command_that_fails_at_one_key_changes_no_other),
     CHECK_TEST(a_run_stops_at_the_first_key_that_it_lacks),
+    CHECK_TEST(a_command_without_a_keyspace_names_what_it_lacks),
     CHECK_TEST(a_run_stops_after_too_much_work_or_too_many_answers),
     CHECK_TEST(the_memory_for_changed_values_is_limited),
     CHECK_TEST(a_value_moves_with_its_type_and_its_end),

@@ -169,10 +169,12 @@ static void check_several(const dkv_command *command, dkv_args args, const dkv_v
     bool are_valid = true;
     dkv_command_keys(command, 0, args, add_copy, &all);
     dkv_keyspace keyspace = {.copies = all.copies, .n = all.n};
-    dkv_context context = {.now_ms = 1700000000000, .rand = &(dkv_rand){1}, .keyspace = &keyspace};
+    dkv_lack lack = {0};
+    dkv_context context = {
+        .now_ms = 1700000000000, .rand = &(dkv_rand){1}, .keyspace = &keyspace, .lack = &lack};
     dkv_answers answers = {0};
     dkv_keyspace_run_one(&context, args, &answers);
-    FUZZ_CHECK(!keyspace.lacks_key && dkv_answers_check(dkv_buf_slice(&answers.encoded)) == 1);
+    FUZZ_CHECK(!lack.kind && dkv_answers_check(dkv_buf_slice(&answers.encoded)) == 1);
     for (const dkv_value *was = all.before; was < all.before + all.n; was++)
         are_valid &= !was->is_present || dkv_value_is_valid(was->type, was->bytes);
     for (size_t i = 0; i < all.n; i++) {
