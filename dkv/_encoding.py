@@ -1,15 +1,11 @@
 """The bytes of a collection, as nodes and backups store it. csrc/value/items.h describes them."""
 
-import itertools
-import math
-import struct
 from enum import IntEnum
 from typing import Any, TypeAlias
 
-VALUE_MAX = 1 << 20
+from dkv import _core
 
-_COUNT = struct.Struct("<I")
-_SCORE = struct.Struct("<d")
+VALUE_MAX = 1 << 20
 
 
 class Type(IntEnum):
@@ -30,45 +26,21 @@ Content: TypeAlias = dict[bytes, Any] | list[bytes]
 
 
 def size(items: list[bytes]) -> int:
-    """The length of the bytes of a set or a list."""
-    return _COUNT.size * (1 + len(items)) + sum(map(len, items))
+    """The length of the bytes of a list, or of a set without repeated members."""
+    return len(encode(Type.LIST, items))
 
 
 def encode(kind: int, content: Content) -> bytes:
     """The bytes of a collection. Sorts its items, and drops repeated members of a set."""
-    if not isinstance(content, dict):
-        parts = sorted(set(content)) if kind == Type.SET else content
-    elif kind == Type.HASH:
-        parts = [part for pair in sorted(content.items()) for part in pair]
-    else:
-        pairs = sorted((score, name) for name, score in content.items())
-        parts = [name + _SCORE.pack(score) for score, name in pairs]
-    count = len(content) if kind == Type.HASH else len(parts)
-    ends = itertools.accumulate(map(len, parts))
-    return struct.pack(f"<{1 + len(parts)}I", count, *ends) + b"".join(parts)
+    items = tuple(content.items()) if isinstance(content, dict) else tuple(content)
+    return _core.encode_items(kind, items)
 
 
 def decode(kind: int, data: bytes) -> Content:
     """The items in bytes that are valid."""
-    count = _COUNT.unpack_from(data)[0] * (2 if kind == Type.HASH else 1)
-    ends = struct.unpack_from(f"<{count}I", data, _COUNT.size)
-    rest = data[_COUNT.size * (1 + count) :]
-    parts = [rest[start:end] for start, end in itertools.pairwise((0, *ends))]
-    if kind == Type.HASH:
-        return dict(zip(parts[::2], parts[1::2], strict=True))
-    if kind == Type.ZSET:
-        return {part[: -_SCORE.size]: _SCORE.unpack(part[-_SCORE.size :])[0] for part in parts}
-    return parts
+    return _core.decode_items(kind, data)
 
 
 def is_valid(kind: int, data: bytes) -> bool:
     """Whether a node accepts these bytes as a collection of this type."""
-    if not Type.STRING < kind <= max(Type) or len(data) > VALUE_MAX:
-        return False
-    try:
-        content = decode(kind, data)
-    except struct.error:
-        return False
-    if kind == Type.ZSET and isinstance(content, dict) and any(map(math.isnan, content.values())):
-        return False
-    return bool(content) and encode(kind, content) == data
+    return _core.items_are_valid(kind, data)

@@ -1,5 +1,5 @@
-/* The extension module dkv._core: ring and simulator, linked without gRPC. Each file core_<part>.c
- * has one function that adds its types and functions to the module. */
+/* The extension module dkv._core: ring, collections and simulator, linked without gRPC. Each file
+ * core_<part>.c has one function that adds its types and functions to the module. */
 #ifndef DKV_PY_CORE_MODULE_H
 #define DKV_PY_CORE_MODULE_H
 
@@ -22,6 +22,9 @@ int dkv_core_ring_exec(PyObject *module);
 
 /* core_balance.c: the function balance. */
 int dkv_core_balance_exec(PyObject *module);
+
+/* core_items.c: the functions for the bytes of collections. */
+int dkv_core_items_exec(PyObject *module);
 
 /* core_sim.c: the type World and the functions fault_names and plant. 0, or -1 with an exception
  * set. */

@@ -68,44 +68,11 @@ static plan make_plan(dkv_call *call, const edit *edits, size_t n) {
             p.bytes -= bytes_between(items, e->at, p.to);
         } else {
             p.n++;
-            p.bytes += e->item.name.len + e->item.value.len;
-            if (items->type == DKV_TYPE_SORTED_SET) p.bytes += DKV_SCORE_BYTES;
+            p.bytes += dkv_item_bytes(items->type, &e->item);
         }
     }
     p.len = 4 + p.n * dkv_items_width(items) + p.bytes;
     return p;
-}
-
-/* Writes one item after the other. */
-typedef struct writer {
-    dkv_type type;
-    uint8_t *end;   /* where the next end belongs */
-    uint8_t *bytes; /* of the first item */
-    size_t len;     /* of the items so far */
-} writer;
-
-static void write_bytes(writer *w, dkv_slice bytes) {
-    if (bytes.len) memcpy(w->bytes + w->len, bytes.data, bytes.len);
-    w->len += bytes.len;
-}
-
-static void write_end(writer *w) {
-    dkv_put_le32(w->end, (uint32_t)w->len);
-    w->end += 4;
-}
-
-static void write_item(writer *w, const dkv_item *item) {
-    write_bytes(w, item->name);
-    if (w->type == DKV_TYPE_HASH) {
-        write_end(w);
-        write_bytes(w, item->value);
-    } else if (w->type == DKV_TYPE_SORTED_SET) {
-        uint64_t bits;
-        memcpy(&bits, &item->score, sizeof bits);
-        dkv_put_le64(w->bytes + w->len, bits);
-        w->len += DKV_SCORE_BYTES;
-    }
-    write_end(w);
 }
 
 /* Adds to the ends in `len` bytes, modulo 2^32. Compilers make one addition of each block. */
@@ -118,24 +85,26 @@ static void shift_ends(uint8_t *ends, size_t len, size_t by) {
     for (; len; len -= 4, ends += 4) dkv_put_le32(ends, dkv_le32(ends) + (uint32_t)by);
 }
 
-static void copy_items(writer *w, const dkv_items *items, size_t from, size_t to) {
+static void copy_items(dkv_items_writer *w, const dkv_items *items, size_t from, size_t to) {
     if (from == to) return;
     size_t width = dkv_items_width(items), len = (to - from) * width;
     size_t start = dkv_items_start(items, from);
     memcpy(w->end, items->ends + from * width, len);
     shift_ends(w->end, len, w->len - start);
     w->end += len;
-    write_bytes(w, (dkv_slice){items->bytes + start, bytes_between(items, from, to)});
+    size_t bytes = bytes_between(items, from, to);
+    memcpy(w->bytes + w->len, items->bytes + start, bytes);
+    w->len += bytes;
 }
 
 static bool apply_to_copy(const plan *p, const dkv_items *items, dkv_buf *own) {
     dkv_buf copy = {0};
     if (dkv_buf_reserve(&copy, (size_t)p->len)) return false;
-    writer w = {items->type, copy.data + 4, copy.data + (p->len - p->bytes), 0};
+    dkv_items_writer w = {items->type, copy.data + 4, copy.data + (p->len - p->bytes), 0};
     size_t next = 0;
     for (const edit *e = p->edits; e < p->end; e++) {
         copy_items(&w, items, next, e->at);
-        if (!e->removes) write_item(&w, &e->item);
+        if (!e->removes) dkv_items_write(&w, &e->item);
         next = e->at + e->removes;
     }
     copy_items(&w, items, next, items->n);
@@ -160,9 +129,9 @@ static bool apply_in_place(const plan *p, const dkv_items *items, dkv_buf *own) 
     move(own->data, middle, 4 + p->to * width, later_ends + head);
     if (len < own->len) move(own->data, len - tail, own->len - tail, tail);
     shift_ends(own->data + middle, later_ends, (size_t)p->bytes - former);
-    writer w = {items->type, own->data + 4 + p->from * width, own->data + first, head};
+    dkv_items_writer w = {items->type, own->data + 4 + p->from * width, own->data + first, head};
     for (const edit *e = p->edits; e < p->end; e++) {
-        if (!e->removes) write_item(&w, &e->item);
+        if (!e->removes) dkv_items_write(&w, &e->item);
     }
     return true;
 }

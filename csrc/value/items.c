@@ -3,6 +3,8 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "base/err.h"
+
 dkv_items dkv_items_of(dkv_type type, dkv_slice bytes) {
     static const uint8_t no_items[4];
     if (!bytes.len) bytes.data = no_items;
@@ -164,4 +166,52 @@ bool dkv_items_are_valid(dkv_type type, dkv_slice bytes) {
     if (!dkv_items_are_readable(type, bytes)) return false;
     dkv_items items = dkv_items_of(type, bytes);
     return type != DKV_TYPE_SORTED_SET || names_differ(&items);
+}
+
+static void write_bytes(dkv_items_writer *w, dkv_slice bytes) {
+    if (bytes.len) memcpy(w->bytes + w->len, bytes.data, bytes.len);
+    w->len += bytes.len;
+}
+
+static void write_end(dkv_items_writer *w) {
+    dkv_put_le32(w->end, (uint32_t)w->len);
+    w->end += 4;
+}
+
+void dkv_items_write(dkv_items_writer *writer, const dkv_item *item) {
+    write_bytes(writer, item->name);
+    if (writer->type == DKV_TYPE_HASH) {
+        write_end(writer);
+        write_bytes(writer, item->value);
+    } else if (writer->type == DKV_TYPE_SORTED_SET) {
+        uint64_t bits;
+        memcpy(&bits, &item->score, sizeof bits);
+        dkv_put_le64(writer->bytes + writer->len, bits);
+        writer->len += DKV_SCORE_BYTES;
+    }
+    write_end(writer);
+}
+
+/* Returns how many items remain. */
+static size_t sort_without_repeats(dkv_item *items, size_t n) {
+    size_t kept = 1;
+    dkv_item_sort(items, n);
+    for (size_t i = 1; i < n; i++) {
+        if (dkv_item_cmp(&items[kept - 1], &items[i]) != 0) items[kept++] = items[i];
+    }
+    return kept;
+}
+
+int dkv_items_encode(dkv_type type, dkv_item *items, size_t n, dkv_buf *out) {
+    if (n && type != DKV_TYPE_LIST) n = sort_without_repeats(items, n);
+    uint64_t first = 4 + (uint64_t)n * dkv_items_width(&(dkv_items){.type = type}), len = first;
+    for (size_t i = 0; i < n; i++) len += dkv_item_bytes(type, &items[i]);
+    if (len > UINT32_MAX) return DKV_ERR_INVALID;
+    if (dkv_buf_reserve(out, (size_t)len)) return DKV_ERR_NO_MEMORY;
+    uint8_t *to = out->data + out->len;
+    dkv_put_le32(to, (uint32_t)n);
+    dkv_items_writer writer = {type, to + 4, to + first, 0};
+    for (size_t i = 0; i < n; i++) dkv_items_write(&writer, &items[i]);
+    out->len += (size_t)len;
+    return DKV_OK;
 }

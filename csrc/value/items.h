@@ -112,4 +112,25 @@ uint64_t dkv_items_find_all(const dkv_items *items, dkv_named *names, size_t n);
 /* How many items of a sorted set are below the limit. */
 size_t dkv_items_count_below(const dkv_items *items, dkv_limit limit);
 
+/* ---- writing ---- */
+
+/* The bytes of an item, without its ends. */
+static inline size_t dkv_item_bytes(dkv_type type, const dkv_item *item) {
+    return item->name.len + item->value.len + (type == DKV_TYPE_SORTED_SET ? DKV_SCORE_BYTES : 0);
+}
+
+/* Writes one item after the other into memory that is large enough. */
+typedef struct dkv_items_writer {
+    dkv_type type;
+    uint8_t *end;   /* where the next end belongs */
+    uint8_t *bytes; /* of the first item */
+    size_t len;     /* of the items so far */
+} dkv_items_writer;
+
+void dkv_items_write(dkv_items_writer *writer, const dkv_item *item);
+
+/* Appends the bytes of a whole collection, also if they are too many for a value. Unless it is a
+ * list, it sorts the items, and drops repeated ones. Returns 0, NO_MEMORY, or INVALID for 4 GiB. */
+int dkv_items_encode(dkv_type type, dkv_item *items, size_t n, dkv_buf *out);
+
 #endif
