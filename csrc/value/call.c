@@ -164,7 +164,7 @@ bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     }
     if (!call->value->is_present) call->value->bytes = (dkv_slice){0};
     call->key = key;
-    call->items = (dkv_items){0};
+    call->items.n = 0;
     call->edits.len = 0;
     return true;
 }

@@ -9,8 +9,6 @@
 #ifndef DKV_VALUE_CALL_H
 #define DKV_VALUE_CALL_H
 
-#include <assert.h>
-
 #include "value/items.h"
 #include "value/value.h"
 
@@ -163,14 +161,13 @@ static inline size_t dkv_call_size(const dkv_call *call) {
     return call->value->bytes.len;
 }
 
+/* `at` is below the count. */
 static inline dkv_item dkv_call_item(dkv_call *call, size_t at) {
-    assert(at < call->items.n);
     return dkv_items_at(&call->items, at);
 }
 
 /* Faster than dkv_call_item. */
 static inline dkv_slice dkv_call_name(dkv_call *call, size_t at) {
-    assert(at < call->items.n);
     return dkv_items_name(&call->items, at);
 }
 

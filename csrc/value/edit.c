@@ -34,6 +34,11 @@ void dkv_items_edit_insert(dkv_call *call, size_t at, dkv_item item) {
     note(call, (edit){.at = at, .item = item});
 }
 
+void dkv_items_edit_copy(dkv_call *call, dkv_opened source, size_t from, size_t n) {
+    dkv_items items = dkv_items_of(source.type, source.value->bytes);
+    for (size_t i = 0; i < n; i++) dkv_items_edit_insert(call, 0, dkv_items_at(&items, from + i));
+}
+
 void dkv_items_edit_remove(dkv_call *call, size_t at, size_t n) {
     if (n) note(call, (edit){.at = at, .removes = n});
 }

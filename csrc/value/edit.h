@@ -9,6 +9,9 @@
  * place stay in the order of these calls. Borrows the item until dkv_items_edit_apply. */
 void dkv_items_edit_insert(dkv_call *call, size_t at, dkv_item item);
 
+/* Inserts `n` items of an opened collection at place 0, from its place `from` on. */
+void dkv_items_edit_copy(dkv_call *call, dkv_opened source, size_t from, size_t n);
+
 /* Removes `n` items. Removals do not overlap. */
 void dkv_items_edit_remove(dkv_call *call, size_t at, size_t n);
 

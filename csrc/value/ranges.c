@@ -117,11 +117,9 @@ void dkv_run_zrange(dkv_call *call) {
         dkv_say_span(call, o.has_scores ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY, span, is_reverse);
         return;
     }
-    dkv_item *items = dkv_call_room(call, span.n, sizeof *items);
-    if (!items) return;
-    for (size_t i = 0; i < span.n; i++) items[i] = dkv_call_item(call, span.at + i);
+    dkv_opened source = dkv_call_opened(call);
     dkv_call_turn(call, 1);
-    for (size_t i = 0; i < span.n; i++) dkv_items_edit_insert(call, 0, items[i]);
+    dkv_items_edit_copy(call, source, span.at, span.n);
     dkv_say_size(call, span.n);
     dkv_items_edit_store(call, DKV_TYPE_SORTED_SET);
 }
