@@ -523,7 +523,7 @@ static int read_error(const Dkv__V1__Error *from, dkv_reply *out) {
     if (out->type) out->err = DKV_ERR_WRONGTYPE;
     out->outcome = (dkv_outcome)from->outcome;
     out->version = dkv_wire_read_version(from->version);
-    out->reason = dkv_wire_read_reason((uint32_t)from->reason, out->err, from->message);
+    out->reason = (uint8_t)dkv_wire_read_reason((uint32_t)from->reason, out->err, from->message);
     out->stale = from->stale != 0;
     out->restarting = from->restarting != 0;
     out->is_too_large = from->too_large != 0;
