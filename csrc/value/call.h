@@ -20,8 +20,7 @@ enum {
     DKV_BY_SCORE = 8, /* ranges: not by place */
     DKV_BY_NAME = 16, /* ranges: not by place */
     DKV_ONLY_EXISTING = 32,
-    DKV_STORES = 64,       /* the result replaces the value of the first key */
-    DKV_HAS_TIMEOUT = 128, /* which is only checked: waiting is up to the session */
+    DKV_STORES = 64, /* the result replaces the value of the first key */
 };
 
 /* The work of common steps. */

@@ -134,7 +134,7 @@ bool dkv_collection_begin_mpop(dkv_call *call, const char *beginning, const char
         next += 2;
     }
     if (next < call->n) dkv_fail_syntax(call);
-    if (dkv_call_is(call, DKV_HAS_TIMEOUT)) dkv_arg_timeout(call, 1);
+    if (call->command->blocks) dkv_arg_timeout(call, 1);
     if (!open_first(call, first, side_at)) return false;
     *span = dkv_span_at_side(*is_end, count, dkv_call_count(call));
     dkv_say_many(call, DKV_ANSWER_ARRAY, 2);

@@ -211,14 +211,10 @@ static bool is_compact(dkv_call *call, size_t most) {
 static const char *encoding(dkv_call *call) {
     dkv_slice bytes = call->value->bytes;
     int64_t number;
-    switch (call->value->type) {
-    case DKV_TYPE_HASH: return is_compact(call, 512) ? "listpack" : "hashtable";
-    case DKV_TYPE_SET: return is_compact(call, 512) ? "intset" : "hashtable";
-    case DKV_TYPE_SORTED_SET: return is_compact(call, 128) ? "listpack" : "skiplist";
-    case DKV_TYPE_LIST: return "quicklist";
-    default:
+    if (call->value->type == DKV_TYPE_STRING)
         return dkv_slice_is_number(bytes, &number) ? "int" : bytes.len <= 44 ? "embstr" : "raw";
-    }
+    const dkv_type_facts *type = &dkv_types[call->value->type];
+    return is_compact(call, type->compact_max) ? type->compact : type->loose;
 }
 
 /* OBJECT ENCODING: what Redis would choose for a new key with this value. */

@@ -53,7 +53,7 @@ void dkv_run_lmpop(dkv_call *call) {
 
 /* The target changes first, because it may be full. */
 static void move(dkv_call *call, bool from_right, bool to_right) {
-    if (dkv_call_is(call, DKV_HAS_TIMEOUT)) dkv_arg_timeout(call, call->n - 1);
+    if (call->command->blocks) dkv_arg_timeout(call, call->n - 1);
     if (!dkv_call_open(call) || !dkv_call_count(call)) {
         dkv_say_nil(call);
         return;

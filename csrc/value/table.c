@@ -32,12 +32,12 @@ enum {
     X("bitfield_ro", bitfield, STRING, -2, 1, ONE, R, 0, LEVEL(1))                             \
     X("bitop", bitop, STRING, -4, 2, REST, RW | SHORT, DKV_STORES, LEVEL(2))                   \
     X("bitpos", bitpos, STRING, -3, 1, ONE, R, 0, LEVEL(1))                                    \
-    X("blmove", lmove, LIST, 6, 1, TWO, RW | BLOCKS, DKV_HAS_TIMEOUT, LEVEL(2))                \
-    X("blmpop", lmpop, LIST, -5, 3, COUNTED, RW | BLOCKS, DKV_HAS_TIMEOUT, LEVEL(2))           \
+    X("blmove", lmove, LIST, 6, 1, TWO, RW | BLOCKS, 0, LEVEL(2))                              \
+    X("blmpop", lmpop, LIST, -5, 3, COUNTED, RW | BLOCKS, 0, LEVEL(2))                         \
     X("blpop", bpop, LIST, -3, 1, BUT_LAST, RW | BLOCKS, 0, LEVEL(2))                          \
     X("brpop", bpop, LIST, -3, 1, BUT_LAST, RW | BLOCKS, DKV_REVERSE, LEVEL(2))                \
-    X("brpoplpush", rpoplpush, LIST, 4, 1, TWO, RW | BLOCKS, DKV_HAS_TIMEOUT, LEVEL(2))        \
-    X("bzmpop", zmpop, ZSET, -5, 3, COUNTED, RW | BLOCKS, DKV_HAS_TIMEOUT, LEVEL(2))           \
+    X("brpoplpush", rpoplpush, LIST, 4, 1, TWO, RW | BLOCKS, 0, LEVEL(2))                      \
+    X("bzmpop", zmpop, ZSET, -5, 3, COUNTED, RW | BLOCKS, 0, LEVEL(2))                         \
     X("bzpopmax", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS, DKV_REVERSE, LEVEL(2))             \
     X("bzpopmin", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS, 0, LEVEL(2))                       \
     X("copy", copy, ANY, -3, 1, COPY, RW | SHORT, 0, LEVEL(2))                                 \

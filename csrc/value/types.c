@@ -2,13 +2,30 @@
 #include "value/value.h"
 
 #define NOUN(text) .noun = (text), .no_string = "the key holds a " text ", not a string"
+#define ENCODING(most, small, large) .compact_max = (most), .compact = (small), .loose = (large)
 
 const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1] = {
     [DKV_TYPE_STRING] = {.name = "string", .noun = "string", .length = "strlen", .level = 1},
-    [DKV_TYPE_HASH] = {.name = "hash", NOUN("hash"), .length = "hlen", .level = 2},
-    [DKV_TYPE_SET] = {.name = "set", NOUN("set"), .length = "scard", .level = 2},
-    [DKV_TYPE_SORTED_SET] = {.name = "zset", NOUN("sorted set"), .length = "zcard", .level = 2},
-    [DKV_TYPE_LIST] = {.name = "list", NOUN("list"), .length = "llen", .level = 2},
+    [DKV_TYPE_HASH] = {.name = "hash",
+                       NOUN("hash"),
+                       .length = "hlen",
+                       .level = 2,
+                       ENCODING(512, "listpack", "hashtable")},
+    [DKV_TYPE_SET] = {.name = "set",
+                      NOUN("set"),
+                      .length = "scard",
+                      .level = 2,
+                      ENCODING(512, "intset", "hashtable")},
+    [DKV_TYPE_SORTED_SET] = {.name = "zset",
+                             NOUN("sorted set"),
+                             .length = "zcard",
+                             .level = 2,
+                             ENCODING(128, "listpack", "skiplist")},
+    [DKV_TYPE_LIST] = {.name = "list",
+                       NOUN("list"),
+                       .length = "llen",
+                       .level = 2,
+                       ENCODING(0, "quicklist", "quicklist")},
 };
 
 const char *dkv_type_name(dkv_type type) {

@@ -41,6 +41,9 @@ typedef struct dkv_type_facts {
     const char *no_string; /* the sentence for a request that needs a string */
     const char *length;    /* the command that answers 0 for an absent key, or else its size */
     uint8_t level;         /* the feature level from which a record may have this type */
+    /* OBJECT ENCODING of a collection: `compact` up to so many short items, else `loose`. */
+    uint16_t compact_max;
+    const char *compact, *loose;
 } dkv_type_facts;
 
 extern const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1];
@@ -126,7 +129,7 @@ typedef struct dkv_command {
     bool is_script;       /* the user needs the right to run scripts */
     bool is_short;        /* its answer always is, so many may be in flight */
     bool only_deletes;    /* it stores no value, so a full disk allows it */
-    bool blocks;          /* a Redis session waits until a key has an item, see redis/pops.h */
+    bool blocks;          /* it has a timeout, and a Redis session waits; see redis/pops.h */
     bool trusts_one;      /* one replica may answer a Redis session, as it does a get */
     bool has_subcommands; /* the first argument names one */
 } dkv_command;
