@@ -6,7 +6,7 @@ static unsigned char feature_level;
 #define FEATURE_LEVEL feature_level
 #define VALUE_BYTES 96
 
-#include "replica/former.h"
+#include "coordinator/level1.h"
 #include "replica_world.h"
 #include "value/request.h"
 
