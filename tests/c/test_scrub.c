@@ -313,14 +313,16 @@ static void bad_ranges_may_appear_one_after_the_other(void) {
 }
 
 /* If a client's read fails, the record is not lost at once, but scrub checks the place
- * immediately. */
-static void failed_read_starts_scrub(void) {
-    world *w = new_world(check_seed, 0, 0);
+ * immediately. It needs a minute for each unreadable page, also for one without a live record. */
+static void check_failed_read(uint64_t seed) {
+    world *w = new_world(seed, 0, 0);
     w->max_value = 20000;
     world_write_and_settle(w, 300);
     uint32_t key = 0;
+    int64_t pages = 0;
     while (!world_is_unreadable(w, key)) {
         world_spoil(w, 1);
+        pages++;
         for (key = 0; key < WORLD_KEYS - 1 && !world_is_unreadable(w, key); key++) continue;
     }
     uint64_t lost = world_unreadable(w);
@@ -330,8 +332,13 @@ static void failed_read_starts_scrub(void) {
     world_read(w, key);
     world_settle(w);
     CHECK(w->reads_in_flight == 0 && w->damaged_events == 0);
-    wait_s(w, 100);
+    wait_s(w, 65 * pages + 5);
+    CHECK(w->now_ns < DKV_SCRUB_INTERVAL_MS * MS / DKV_SCRUB_FIRST_DIVISOR); /* no regular pass */
     CHECK(w->damaged_events == lost && missing_keys(w) == lost && w->scrub_events == 1);
+}
+
+static void failed_read_starts_scrub(void) {
+    for (uint64_t run = 0; run < check_runs / 4 + 1; run++) check_failed_read(check_seed + run);
 }
 
 /* If the disk fails everywhere, only a limited number of places is given up, which is reported. The
