@@ -5,6 +5,7 @@ import json
 import os
 import re
 import resource
+import shutil
 import signal
 import socket
 import subprocess
@@ -324,26 +325,29 @@ def test_an_unusable_data_directory_is_explained(tmp_path, ports):
     assert status == 2 and "its parent directory does not exist: create it first" in said
 
 
-@pytest.mark.skipif(
-    os.getuid() != 0, reason="only root can create a directory that the node may not read"
-)
 def test_a_directory_of_another_user_is_explained(tmp_path, ports):
-    config = configure(tmp_path, "n1", {"n1": address(ports[0])})
-    (tmp_path / "n1-data").mkdir(mode=0o700)
-    for directory in (tmp_path, *tmp_path.parents):
-        if directory.owner() == "root" and directory.stat().st_mode & 0o001 == 0:
-            directory.chmod(directory.stat().st_mode | 0o011)
-    config.chmod(0o644)
+    """Root may enter every directory, so it runs the node as another user. That user may not reach
+    the project or `tmp_path`, so the node is a copy, and all its paths are relative."""
+    home = tmp_path / "home"
+    home.mkdir()
+    config = configure(home, "n1", {"n1": address(ports[0])})
+    program = home / "dkv-node"
+    shutil.copyfile(node_program.path(), program)
+    for path in home, config, program:
+        path.chmod(0o755)
+    (home / "n1-data").mkdir(mode=0)
     for arguments in (), ("--check",):
         done = subprocess.run(
-            [node_program.path(), "--config", config, *arguments],
+            ["./dkv-node", "--config", config.name, *arguments],
+            cwd=home,
             capture_output=True,
             text=True,
             timeout=60,
-            user=65534,
+            user=65534 if os.geteuid() == 0 else None,
         )
         assert done.returncode == 2
-        assert "it must belong to the user that runs the node" in done.stderr
+        assert re.search("n1-data.*it must belong to the user that runs the node", done.stderr)
+    (home / "n1-data").rmdir()
 
 
 def test_connections_leave_descriptors_for_the_log(launch, tmp_path, ports):
