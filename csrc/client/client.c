@@ -62,6 +62,7 @@ static int client_alloc(const dkv_client_options *options, dkv_client **out, cha
     client->timeout_ms = options->timeout_ms ? options->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     client->hedges = options->hedge_ms == 0;
     client->hedge_ns = (client->hedges ? HEDGE_MAX_MS : options->hedge_ms) * DKV_NS_PER_MS;
+    client->silence_ns = options->silence_ms ? dkv_ns_of_ms(options->silence_ms) : SILENCE_MAX_NS;
     client->hedge_credit = HEDGES_SAVED_MAX * READS_PER_HEDGE;
     client->number = options->number ? options->number : dkv_boot_id();
     if (!client->number && getrandom(&client->number, sizeof client->number, 0) < 0) abort();

@@ -35,6 +35,8 @@ typedef struct dkv_client_options {
     const char *password;
     uint32_t timeout_ms; /* for requests without a timeout; 0 = DKV_TIMEOUT_DEFAULT_MS */
     uint32_t hedge_ms;   /* wait before a read asks the next node; 0: adaptive, see flight.c */
+    uint32_t silence_ms; /* wait before a write that could not be sent moves to the next node, and
+                            before a node that has not answered a write is suspect; 0: 250 */
     uint64_t number; /* decides which nodes coordinate its writes, see dkv_ring_route; 0: the number
                         of this machine */
     /* Called every 200 ms while dkv_client_new or dkv_client_call waits. Returning true ends the

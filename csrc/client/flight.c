@@ -297,7 +297,7 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
             f->n_in_flight++;
             f->latest = (uint8_t)chosen;
             set_timer(client, f,
-                      now_ns + (is_prompt_read(f) ? usual_wait(client, t) : SILENCE_MAX_NS));
+                      now_ns + (is_prompt_read(f) ? usual_wait(client, t) : client->silence_ns));
             return;
         }
         note_failure(f, t, err, t->why, false);
@@ -655,7 +655,7 @@ static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
         if (!t) continue;
         bool stuck = !a->sent && dkv_client_target_reach(t, now_ns) != REACH_GOOD;
         if (!stuck || choose(f, now_ns) < 0) {
-            set_timer(client, f, a->sent ? f->deadline_ns : now_ns + SILENCE_MAX_NS);
+            set_timer(client, f, a->sent ? f->deadline_ns : now_ns + client->silence_ns);
             return;
         }
         dkv_client_target_forget(t, a);

@@ -210,6 +210,7 @@ struct dkv_client {
     dkv_lock mutex;
     uint32_t timeout_ms;
     int64_t hedge_ns;
+    int64_t silence_ns;    /* see dkv_client_options.silence_ms */
     bool hedges;           /* hedge_ns is the longest wait; otherwise it is the exact wait */
     uint32_t hedge_credit; /* in reads; READS_PER_HEDGE of them pay for a hedge */
     dkv_client_stats stats;

@@ -426,17 +426,22 @@ static inline void begin_with(uint32_t hedge_ms) {
     char why[DKV_DETAIL_MAX];
     fake_start();
     fake_seeds(seeds, sizeof seeds);
-    dkv_client_options options = {
-        .seeds = seeds, .timeout_ms = LONG_MS, .hedge_ms = hedge_ms, .number = CLIENT_NUMBER};
+    dkv_client_options options = {.seeds = seeds,
+                                  .timeout_ms = LONG_MS,
+                                  .hedge_ms = hedge_ms,
+                                  .silence_ms = hedge_ms,
+                                  .number = CLIENT_NUMBER};
     CHECK(dkv_client_new(&options, &client, why) == DKV_OK);
 }
 
-/* Starts the nodes and a client that never hedges: on a busy machine hedging would be random. */
+/* Starts the nodes and a client that passes over no slow node: on a busy machine that would be
+ * random. The thread sanitizer alone stops a thread for half a second when it first looks up the
+ * names in a report that it then suppresses. */
 static inline void begin(void) {
     begin_with(LONG_MS);
 }
 
-/* As begin, with a client that hedges slow reads. */
+/* As begin, with a client that hedges slow reads, and whose writes avoid silent nodes. */
 static inline void begin_hedging(void) {
     begin_with(0);
 }

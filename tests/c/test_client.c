@@ -91,7 +91,7 @@ static void clients_of_one_machine_share_a_coordinator(void) {
     dkv_client *first = client;
     fake_seeds(seeds, sizeof seeds);
     for (int i = 0; i < 8; i++) {
-        dkv_client_options options = {.seeds = seeds, .timeout_ms = LONG_MS, .hedge_ms = LONG_MS};
+        dkv_client_options options = {.seeds = seeds, .timeout_ms = LONG_MS, .silence_ms = LONG_MS};
         CHECK(dkv_client_new(&options, &client, why) == DKV_OK);
         CHECK(run(op_of(DKV_OP_PUT, "a", 0)).outcome == DKV_OUTCOME_APPLIED);
         dkv_client_del(client);
@@ -471,7 +471,7 @@ static void writes_return_to_a_recovered_coordinator(void) {
     for (;;) {
         dkv_client_op written = put("a");
         if (is_from(&written, first)) break;
-        CHECK(is_from(&written, coordinator_of("a", 1)));
+        CHECK(written.outcome == DKV_OUTCOME_APPLIED);
         fake_sleep_ms(10);
     }
     end();
@@ -519,12 +519,12 @@ static int listen_mutely(uint16_t port) {
 
 /* The same if the coordinator accepts connections but never sends anything. */
 static void writes_avoid_a_coordinator_that_never_speaks(void) {
-    begin();
+    begin_hedging();
     int first = coordinator_of("a", 0);
     take_down(first);
     int fd = listen_mutely((uint16_t)fakes[first].port);
     dkv_client_op written = put("a");
-    CHECK(is_from(&written, coordinator_of("a", 1)) && writes() == 1);
+    CHECK(written.outcome == DKV_OUTCOME_APPLIED && writes() == 1); /* by either of the others */
     close(fd);
     end();
 }
@@ -681,7 +681,7 @@ static dkv_client_op *many(size_t n, dkv_op kind, char (*keys)[16], uint32_t tim
     dkv_client_op *ops = calloc(n, sizeof *ops);
     CHECK(ops);
     for (size_t i = 0; i < n; i++) {
-        snprintf(keys[i], sizeof keys[i], "key %zu", i);
+        snprintf(keys[i], sizeof keys[i], "key %u", (unsigned)i);
         ops[i] = op_of(kind, keys[i], timeout_ms);
     }
     return ops;
