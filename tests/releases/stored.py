@@ -7,7 +7,9 @@
 An archive has the directory of a cluster, its backups, and expected.json. Each is checked with
 fresh copies: each node alone, so that the others cannot repair it; all nodes with their own
 configuration files; `dkv.Cluster`; and `dkv import`. If the release had TLS, the archive has a
-second cluster with certificates and users. Prints the number of failures last.
+second cluster with certificates and users. If it had transactions, the first one also has several
+databases, collections and receipts (stored_types.py), and a third one was killed in the middle of
+transactions (stored_crash.py). Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
 """
@@ -16,6 +18,7 @@ import argparse
 import contextlib
 import hashlib
 import json
+import math
 import shutil
 import subprocess
 import sys
@@ -27,7 +30,10 @@ from pathlib import Path
 from typing import Any
 
 import isolation
+import stored_crash
+import stored_types
 from isolation import BrokenError
+from stored_types import MIB, TEN_YEARS_S
 
 import dkv
 from dkv import node_program
@@ -37,8 +43,8 @@ try:
 except ImportError:  # the first release
     tls = None
 
-TEN_YEARS_S = 10 * 365 * 86400
-MIB = 1 << 20
+HAS_TRANSACTIONS = hasattr(dkv.Client, "transaction")
+DATABASES = (0, 1, 15) if HAS_TRANSACTIONS else ()
 BALLOT_ORIGIN = 0xFFFF << 48
 EXPORTS = {"backup.dkv": [], "backup.json": ["--json"]}
 SECURED = {f"n{i}": f"{isolation.HOST}:{27010 + i}" for i in (1, 2, 3)}
@@ -117,6 +123,25 @@ def write_all_kinds(writer: Writer, prefix: bytes) -> None:
     writer.keys[key.hex()] = {"value": digest(b"42"), "version": list(version), "end": None}
 
 
+def write_databases(cluster: dkv.Cluster, prefix: bytes, databases: dict[int, Any]) -> None:
+    """Adds to what each database must have. They use the same names for different values."""
+    for number in DATABASES:
+        own = databases.setdefault(number, {"keys": {}, "collections": {}})
+        with cluster.client(database=number) as client:
+            is_large = (number, prefix) == (0, b"late")
+            own["collections"] |= stored_types.write_collections(client, prefix, large=is_large)
+            if prefix == b"early":
+                own["receipts"] = stored_types.write_receipts(client, "scratch")
+            writer = Writer(client)
+            for i in range(5) if number else ():
+                writer.put(b"%s plain %d" % (prefix, i), b"in database %d" % number)
+                writer.put(b"%s deleted %d" % (prefix, i), b"deleted only in database 0")
+                writer.put(b"%s expiring %d" % (prefix, i), b"%d" % number, ttl=TEN_YEARS_S)
+                writer.put(b"%s back %d" % (prefix, i), b"must not return")
+                writer.delete(b"%s back %d" % (prefix, i))
+            own["keys"] |= writer.keys
+
+
 @contextlib.contextmanager
 def started(directory: Path, addresses: dict[str, str], *, kill: bool = True) -> Iterator[None]:
     """Runs these nodes with the configuration files in `directory`."""
@@ -145,6 +170,12 @@ def issue_certificates(directory: Path) -> None:
     tls.issue(directory, nodes, ["client", "reports"], CERTIFICATE_DAYS)
 
 
+def connect_as_web(files: Path) -> "dkv.Client":
+    """A client of the user who has a password."""
+    authority = {"authority": files / "authority.pem"}
+    return dkv.connect(list(SECURED.values()), tls=authority, user="web", password=PASSWORD)
+
+
 def make_secured(directory: Path) -> dict[str, Any]:
     """Stores data in a cluster with TLS and users, and returns what to expect."""
     directory.mkdir()
@@ -171,7 +202,10 @@ def make_secured(directory: Path) -> dict[str, Any]:
             writer.put(b"secret:%d" % i, b"not for the web %d" % i)
         writer.delete(b"app:0")
         status = client.status()
+        with connect_as_web(directory / "tls") as web:
+            receipts = stored_types.write_receipts(web, "app:scratch") if HAS_TRANSACTIONS else None
     return {
+        "receipts": receipts,
         "addresses": SECURED,
         "stores": {node: store_id(one) for node, one in status.items()},
         "epoch": status["n1"].epoch,
@@ -186,10 +220,12 @@ def make(archive: Path, home: Path) -> None:
     top.mkdir()
     changes = hasattr(dkv.Cluster, "add")
     options = {"limits": {"segment": 4 * MIB}, "timing": {"forget_ms": 2000} if changes else {}}
+    databases: dict[int, Any] = {}
     with dkv.Cluster(3, directory=top / "cluster", port=27001, **options) as cluster:
         with cluster.client() as client:
             writer = Writer(client)
             write_all_kinds(writer, b"early")
+            write_databases(cluster, b"early", databases)
             if changes:
                 cluster.add("n4")
                 cluster.remove("n3")
@@ -201,6 +237,7 @@ def make(archive: Path, home: Path) -> None:
         with cluster.client() as client:
             writer.client = client
             cluster.wait_ready()
+            write_databases(cluster, b"late", databases)
             write_all_kinds(writer, b"late")
             time.sleep(0.2)
             assert client.verify(timeout=30).converged
@@ -214,11 +251,14 @@ def make(archive: Path, home: Path) -> None:
             "stores": {node: store_id(one) for node, one in status.items()},
             "epoch": status["n1"].epoch,
             "keys": writer.keys,
+            "databases": databases,
         }
     if tls:
         expected["secured"] = make_secured(top / "secured")
+    if HAS_TRANSACTIONS:
+        expected["crashed"] = stored_crash.make(top / "crashed")
     (top / "expected.json").write_text(json.dumps(expected, indent=0))
-    with tarfile.open(archive, "w:xz") as tar:
+    with tarfile.open(archive, "w:xz", preset=9) as tar:
         for path in sorted(top.rglob("*")):
             if path.is_file() and path.suffix != ".log":
                 info = tarfile.TarInfo(str(path.relative_to(top)))
@@ -266,15 +306,43 @@ def compare(client: "dkv.Client", keys: dict[str, Any], read: str) -> None:
         raise BrokenError(f"{len(wrong)} of {len(keys)} keys are wrong, such as {wrong[:3]}")
 
 
+def each_database(
+    client: "dkv.Client", expected: dict[str, Any]
+) -> Iterator[tuple["dkv.Client", dict[str, Any]]]:
+    """A client for each database of a release that had several, and what it must find."""
+    seeds = [member.address for member in client.ring.members]
+    for number, own in expected.get("databases", {}).items():
+        with dkv.connect(seeds, database=int(number)) as other:
+            yield other, own
+
+
+def compare_listing(client: "dkv.Client", keys: dict[str, Any], prefix: bytes) -> None:
+    """A listing has the keys with this prefix that exist, and no others."""
+    wanted = {
+        name
+        for name, one in keys.items()
+        if one and name.startswith(prefix.hex()) and (one["end"] or math.inf) > time.time()
+    }
+    listed = {key.hex() for key in client.keys(prefix)}
+    if listed != wanted:
+        raise BrokenError(f"{len(listed - wanted)} keys too many, {len(wanted - listed)} too few")
+
+
 def check_cluster(client: "dkv.Client", expected: dict[str, Any], *, is_new: bool = False) -> None:
     """Compares all keys on all replicas. Then writes, which must replace the stored values."""
     if not client.verify(timeout=30).converged:
         raise BrokenError("the replicas differ")
     compare(client, expected["keys"], "all")
-    if hasattr(client, "keys"):
-        strangers = {key.hex() for key in client.keys()} - expected["keys"].keys()  # noqa: SIM118
-        if strangers:
-            raise BrokenError(f"{len(strangers)} keys were never stored")
+    collections = expected.get("databases", {}).get("0", {}).get("collections", {})
+    for prefix in (b"", b"early o", b"late p") if hasattr(client, "keys") else ():
+        compare_listing(client, expected["keys"] | collections, prefix)
+    for other, own in each_database(client, expected):
+        if other.database:
+            compare(other, own["keys"], "all")
+            compare_listing(other, own["keys"] | own["collections"], b"")
+        stored_types.compare_collections(other, own["collections"])
+        if not is_new:  # backups have no receipts
+            stored_types.compare_receipts(other, own["receipts"], "scratch")
     for node in () if is_new else expected["addresses"]:
         check_status(client, node, expected)
     if hasattr(client, "increment"):
@@ -312,9 +380,15 @@ def running(top: Path, addresses: dict[str, str]) -> Iterator["dkv.Client"]:
 
 def alone(node: str, top: Path, expected: dict[str, Any]) -> None:
     """One node has all keys. Without the others it cannot tell whether a key has expired."""
-    lasting = {name: one for name, one in expected["keys"].items() if not (one and one["end"])}
+
+    def lasting(keys: dict[str, Any]) -> dict[str, Any]:
+        return {name: one for name, one in keys.items() if not (one and one["end"])}
+
     with running(top, {node: expected["addresses"][node]}) as client:
-        compare(client, lasting, "one")
+        compare(client, lasting(expected["keys"]), "one")
+        for other, own in each_database(client, expected):
+            compare(other, lasting(own["keys"]), "one")
+            stored_types.compare_names(other, own["collections"])
         check_status(client, node, expected)
 
 
@@ -338,6 +412,13 @@ def imported(name: str, top: Path, expected: dict[str, Any]) -> None:
         check_cluster(client, expected, is_new=True)
 
 
+def crashed(top: Path, expected: dict[str, Any]) -> None:
+    """The cluster that was killed in the middle of transactions."""
+    addresses = expected["crashed"]["addresses"]
+    with started(top / "crashed", addresses):
+        stored_crash.check(partial(dkv.connect, list(addresses.values())), expected["crashed"])
+
+
 def is_refused(call: Callable[[], object]) -> bool:
     """Whether the node refuses a call because of the caller."""
     try:
@@ -355,9 +436,11 @@ def secured(top: Path, expected: dict[str, Any]) -> None:
     reports = authority | {"certificate": files / "reports.pem", "key": files / "reports.key"}
     with started(top / "secured", expected["addresses"]), dkv.connect(seeds, tls=files) as operator:
         wait_in_sync(operator)
-        with dkv.connect(seeds, tls=authority, user="web", password=PASSWORD) as web:
+        with connect_as_web(files) as web:
             own = {name: one for name, one in expected["keys"].items() if b"app:".hex() in name}
             compare(web, own, "all")
+            if expected.get("receipts"):
+                stored_types.compare_receipts(web, expected["receipts"], "app:scratch")
             web.put("app:1", "new")
             refused = [is_refused(lambda: web.get("secret:1"))]
         with dkv.connect(seeds, tls=reports) as reader:
@@ -385,7 +468,8 @@ def check(archive: Path, home: Path) -> int:
         files = {one.name: tar.extractfile(one).read() for one in tar if one.isfile()}
     expected = json.loads(files["expected.json"])
     addresses = [*expected["addresses"].values()]
-    addresses += expected.get("secured", {}).get("addresses", {}).values()
+    for name in ("secured", "crashed"):
+        addresses += expected.get(name, {}).get("addresses", {}).values()
     for address in addresses:  # never talk to another program's port
         isolation.reserve(int(address.rpartition(":")[2])).close()
     steps: dict[str, Callable[[Path, dict[str, Any]], None]]
@@ -397,6 +481,7 @@ def check(archive: Path, home: Path) -> int:
         is_valid = first < time.time() < last
         steps |= {"TLS and users": secured} if is_valid else {}
         steps |= {"TLS and users, with new certificates": secured_anew}
+    steps |= {"killed during transactions": crashed} if "crashed" in expected else {}
     failures = 0
     for i, (title, step) in enumerate(steps.items()):
         top = home / f"{archive.name}-{i}"
