@@ -35,6 +35,7 @@ from dkv import node_program
 Entries = Iterator[tuple[str, Any]]
 
 MODULES = ["dkv", "dkv.aio", "dkv.bench", "dkv.errors", "dkv.sim", "dkv.viz"]
+MODULES += ["dkv.transactions", "dkv.upgrade"]
 PROTOCOLS = ["aenter", "aiter", "await", "bool", "contains", "enter", "getitem", "iter", "len"]
 REQUIRED = "(required)"
 EVENTS = re.compile(r'DKV_LOG_[A-Z]+\b[^;"=]*[,?]\s*"([a-z_]+)"(?:\s*:\s*"([a-z_]+)")?')
