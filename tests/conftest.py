@@ -1,7 +1,8 @@
 """Options and fixtures that all tests share."""
 
 import signal
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from typing import Any
 
 import pytest
 
@@ -27,6 +28,38 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=("gcc", "asan", "tsan"),
         help="run the C tests in this build only (may be given several times)",
     )
+    parser.addoption(
+        "--no-skips",
+        action="append",
+        default=[],
+        metavar="FOLDER",
+        help="a skipped test in this folder of the project fails (may be given several times)",
+    )
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    for folder in session.config.getoption("--no-skips"):
+        if not (session.config.rootpath / folder).is_dir():
+            raise pytest.UsageError(f"--no-skips: there is no folder {folder}")
+
+
+def forbid_skip(report: Any, node: pytest.Item | pytest.Collector) -> Any:
+    """Turns a skip into a failure, if --no-skips names a folder that contains the test."""
+    folders = [node.config.rootpath / one for one in node.config.getoption("--no-skips")]
+    is_skip = report.skipped and not hasattr(report, "wasxfail")
+    if is_skip and any(node.path.is_relative_to(folder) for folder in folders):
+        report.outcome, report.longrepr = "failed", f"must not be skipped. {report.longrepr[2]}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
+    return forbid_skip((yield), item)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, Any, Any]:
+    return forbid_skip((yield), collector)
 
 
 def pytest_configure() -> None:
