@@ -25,8 +25,14 @@ HERE = Path(__file__).parent
 NODES = ("n1", "n2", "n3")
 STRIDE = 135168  # from one slot of META to the other
 
+# The archive of 0.2.0 has every kind of data that the one of 0.1.0 has.
+ARCHIVES = [
+    pytest.param(path.name, marks=[pytest.mark.long] if "c8ab2c3" in path.name else [])
+    for path in sorted(HERE.glob("stored-*.tar.xz"))
+]
 
-@pytest.mark.parametrize("archive", sorted(path.name for path in HERE.glob("stored-*.tar.xz")))
+
+@pytest.mark.parametrize("archive", ARCHIVES)
 def test_stored_data_opens(archive):
     command = [sys.executable, HERE / "stored.py", HERE / archive]
     done = subprocess.run(command, capture_output=True, text=True, timeout=10 * PATIENCE_S)
