@@ -1,4 +1,5 @@
 /* The leases that this node grants: rules 9 to 14 of leases.h. */
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -6,9 +7,11 @@
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
 
-#define PAUSE_MS 1000u /* rule 11; longer than DKV_GRANT_MS */
+#define PAUSE_MS 1000u /* rule 11 */
 #define DOUBLINGS_MAX 4u
 #define SOON_MS 5000u /* after the end of a pause */
+
+static_assert(PAUSE_MS > DKV_GRANT_MS, "rule 11: a revoked lease is over before the next one");
 
 /* What this node has granted to one peer. */
 typedef struct dkv_grant {
@@ -81,6 +84,7 @@ static void revoke(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
         g->until_ns = 0; /* rule 12 has assumed a lease that this release cannot hold */
         return;
     }
+    assert((g->pause_ends_ns || DKV_PLANTED(LEASE_TO_SLOW)) && "rule 11");
     g->is_told = true;
     dkv_peers_send(peers, at, peer, &(dkv_message){.kind = DKV_MSG_REVOKE, .id = g->revocation});
 }
@@ -117,6 +121,7 @@ bool dkv_grants_hold_up(dkv_replica *replica, const dkv_moment *at, write_reques
     for (unsigned i = 0; i < sent->n; i++) {
         if (!lacks(sent, i)) continue;
         if (!dkv_replica_is_own(sent, i)) {
+            assert(!may_hold(replica, at, sent->list[i]) && "rules 9 and 12");
             replica->coordinator->grants.to[sent->list[i]].terms += !DKV_PLANTED(KEEP_TERM);
         } else if (sent->progress[i] != ASKED && !DKV_PLANTED(LEASE_WHEN_FULL)) {
             dkv_leases_note_lack(replica, sent->hash.token);

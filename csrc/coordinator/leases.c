@@ -1,6 +1,7 @@
 /* The leases that this node holds: rules 1 to 8 of leases.h. */
 #include "coordinator/leases.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -8,7 +9,11 @@
 
 #define MISSES_MIN 4u                /* within DKV_LEASE_MS, for one question */
 #define AGAIN_MS (DKV_LEASE_MS / 2u) /* from a question to the next one of its kind */
-#define SUSPENDED_MS 25              /* less than DKV_GRANT_MS - DKV_LEASE_MS */
+#define SUSPENDED_MS 25
+
+static_assert(10 * DKV_GRANT_MS >= 11 * DKV_LEASE_MS,
+              "rules 2 and 9: a clock may be a tenth slower");
+static_assert(SUSPENDED_MS < DKV_GRANT_MS - DKV_LEASE_MS, "rule 8");
 
 /* The lease from one peer. Questions have ascending ids. */
 typedef struct lease {
@@ -100,6 +105,7 @@ static bool covers(const dkv_replica *replica, const dkv_moment *at, int64_t sha
 
 /* Asks for a lease, and for the digest of `share` unless that is NULL. */
 static void ask(dkv_replica *replica, const dkv_moment *at, uint16_t peer, const dkv_share *share) {
+    assert(may_hold(replica) && "rules 6 and 14");
     if (dkv_peers_want(replica->options.peers, at, peer) != DKV_REACH_UP) return;
     dkv_message message = {.kind = DKV_MSG_LEASE, .id = ++replica->last_id};
     message.lease = (dkv_lease){.epoch = replica->options.placement->map->epoch,
@@ -137,6 +143,19 @@ static void compare(dkv_replica *replica, const dkv_moment *at, int64_t share) {
 
 /* ---- misses ---- */
 
+/* Asserts what a miss that this node answers alone needs from each other replica. */
+static void assert_leases(const dkv_replica *replica, const dkv_moment *at, int64_t share) {
+    const struct dkv_leases *leases = replica->coordinator->leases;
+    const dkv_share *with = &replica->options.placement->shares.all[share];
+    for (unsigned k = 0; k < with->n; k++) {
+        if (with->list[k] == replica->options.placement->self) continue;
+        const lease *l = &leases->from[with->list[k]];
+        bool is_equal = leases->comparisons[share].equal >> k & 1;
+        assert(l->term && (is_equal || DKV_PLANTED(LEASE_WITHOUT_DIGEST)) && "rule 3");
+        assert(at->now_ns < l->until_ns && "rules 4 and 5");
+    }
+}
+
 bool dkv_leases_cover(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
     const dkv_shares *shares = &replica->options.placement->shares;
     if (!replica->coordinator->leases || !may_hold(replica) ||
@@ -144,6 +163,7 @@ bool dkv_leases_cover(dkv_replica *replica, const dkv_moment *at, uint64_t token
         return false;
     int64_t share = dkv_shares_find(shares, token);
     if (share < 0 || !covers(replica, at, share)) return false;
+    assert_leases(replica, at, share);
     count_miss(replica, at, &shares->all[share]);
     return true;
 }
@@ -216,6 +236,7 @@ static void note_grant(dkv_replica *replica, const dkv_moment *at, uint16_t peer
     if (reply->id <= l->void_id || !reply->lease.term || asked_ns > at->now_ns) return;
     l->void_id = reply->id;
     l->until_ns = asked_ns + dkv_ns_of_ms(DKV_LEASE_MS);
+    assert(l->until_ns - at->now_ns <= dkv_ns_of_ms(DKV_LEASE_MS) && "rule 2");
     note_term(replica, peer, reply->lease.term);
     if (reply->lease.compares) note_digest(replica, peer, reply);
 }

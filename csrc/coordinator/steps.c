@@ -1,5 +1,7 @@
 #include "coordinator/steps.h"
 
+#include <assert.h>
+
 #include "base/err.h"
 #include "coordinator/internal.h"
 #include "heal/horizon.h"
@@ -223,6 +225,21 @@ static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
     return (dkv_step){.kind = is_sure ? DKV_STEP_ABORTED : DKV_STEP_LATE};
 }
 
+/* Asserts rules 5 and 7 of transaction/transaction.h for a step that has changed a decision. */
+static void assert_decision(const dkv_edit *before, const dkv_edit *now, const dkv_step *step) {
+    dkv_record stored = dkv_edit_record(before);
+    uint64_t fence_ms = dkv_hlc_ms(step->id.hlc) + DKV_FENCE_MS;
+    bool was_decided = stored.kind == DKV_KIND_VALUE && stored.value.len;
+    assert((step->kind == DKV_STEP_FINISH ? stored.type == DKV_TYPE_COMMIT : !was_decided) &&
+           "rule 5");
+    if (now->value.type == DKV_TYPE_COMMIT) {
+        assert((dkv_hlc_ms(now->ballot) < fence_ms || DKV_PLANTED(NO_FENCE)) && "rule 5");
+        assert((!now->end || DKV_PLANTED(END_DECISION_EARLY)) && "rule 7");
+    } else {
+        assert(now->end == fence_ms && "rules 1 and 7");
+    }
+}
+
 /* ---- updates ---- */
 
 static void block(const dkv_moment *at, dkv_update *u, const dkv_step *holder) {
@@ -273,6 +290,7 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
     case DKV_STEP_FINISH: {
         dkv_edit before = *edit;
         result = decide(edit, &step);
+        if (edit->changes != before.changes) assert_decision(&before, edit, &step);
         int err = keep_result(replica, u, &result);
         if (err) *edit = before;
         return err;

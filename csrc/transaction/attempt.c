@@ -11,6 +11,7 @@
  *   FINISHES -> end       the step has ended
  *
  * An attempt ends only when none of its steps is in flight. It counts as a request. */
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -107,8 +108,34 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     }
 }
 
+/* Asserts that the attempt may send this step now. */
+static void assert_step(const dkv_attempt *a, const dkv_slot *slot, const dkv_step *step) {
+    assert(!slot->step);
+    switch (step->kind) {
+    case DKV_STEP_PEEK:
+    case DKV_STEP_LOCK: assert(a->phase == DKV_ATTEMPT_READS && "rules 2 and 4"); break;
+    case DKV_STEP_CHECK:
+        assert((a->phase == DKV_ATTEMPT_CHECKS || DKV_PLANTED(CHECK_EARLY)) && "rule 4");
+        break;
+    case DKV_STEP_COMMIT:
+        assert(a->phase == DKV_ATTEMPT_COMMITS && a->members.first && "rules 5 and 8");
+        break;
+    case DKV_STEP_ABORT: assert(a->phase == DKV_ATTEMPT_RESOLVES && "rules 8 and 9"); break;
+    case DKV_STEP_UNLOCK:
+        assert(a->phase == DKV_ATTEMPT_UNLOCKS && "rule 6");
+        assert((a->is_committed || !step->has_state) && "rule 6");
+        break;
+    default:
+        assert(step->kind == DKV_STEP_FINISH && a->is_committed && "rule 7");
+        for (size_t i = 0; i < a->n_slots; i++) {
+            assert((!a->slots[i]->is_locked || DKV_PLANTED(FINISH_EARLY)) && "rule 7");
+        }
+    }
+}
+
 static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_step step) {
     dkv_attempt *a = slot->attempt;
+    assert_step(a, slot, &step);
     dkv_buf commands = {0};
     bool needs_level = step.kind == DKV_STEP_LOCK || step.kind == DKV_STEP_COMMIT;
     bool is_awaited =
@@ -227,6 +254,9 @@ static bool is_concerned(const dkv_attempt *a, const dkv_transaction *t) {
 /* Nothing was committed, and nothing will be. */
 static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     const dkv_setback *setback = &a->setback;
+    bool is_in_doubt = a->phase == DKV_ATTEMPT_COMMITS && setback->is_unknown;
+    assert(!a->is_committed && (!is_in_doubt || DKV_PLANTED(UNDO_UNKNOWN)) && "rule 9");
+    assert((a->phase != DKV_ATTEMPT_RESOLVES || a->decision->is_read) && "rule 8");
     char why[2 * DKV_DETAIL_MAX];
     snprintf(why, DKV_DETAIL_MAX, "the transaction has changed nothing: %.280s",
              setback->is_unknown ? "too few replicas have confirmed a step" : setback->why);
@@ -350,8 +380,11 @@ static void await_commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt
 static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_buf changes = {0};
     int err = DKV_OK;
+    assert(!a->n_in_flight && !a->setback.slot && "rule 4");
     for (size_t i = 0; !err && i < a->n_slots; i++) {
         const dkv_slot *slot = a->slots[i];
+        assert((slot->is_locked || !slot->edit.changes) && "rule 3");
+        assert((slot->is_checked || DKV_PLANTED(SKIP_CHECK)) && "rule 4");
         dkv_key_change change = {slot->database, slot->key, dkv_state_of(&slot->edit)};
         if (slot->edit.changes) err = dkv_key_changes_add(&changes, &change);
     }
@@ -399,6 +432,9 @@ static size_t count_lacking(const dkv_attempt *a, const dkv_transaction *t) {
 }
 
 static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv_transaction *t) {
+    const dkv_transaction *first = a->members.first;
+    assert((!first || (!first->is_alone && !t->is_alone)) && "rule 10");
+    assert(!a->has_run && t->token == a->line->token && "rule 11");
     for (dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
         key->slot = dkv_attempt_slot(a, key->database, key->key, key->hash);
         if (key->slot) {
@@ -530,6 +566,7 @@ static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_
 }
 
 void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *line) {
+    assert(!line->attempt && "rule 11");
     dkv_transaction *first = line->waiting.first;
     dkv_version id = {dkv_replica_issue(replica, at, 0),
                       dkv_store_position(replica->options.store).run};

@@ -1,4 +1,5 @@
 /* Runs the transactions of an attempt on copies of its keys (transaction.h, rule 3). */
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -44,6 +45,7 @@ dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_
 }
 
 static void reset(dkv_slot *slot) {
+    assert(slot->is_read && !slot->step && "rule 3");
     const dkv_state *state = &slot->found.state;
     dkv_record record = {.database = slot->database,
                          .key = slot->key,
@@ -291,6 +293,7 @@ static fate apply(dkv_replica *replica, run *r) {
 static fate run_member(dkv_replica *replica, run *r) {
     dkv_transaction *t = r->t;
     const dkv_value *receipt = t->asked.transaction_id.len ? &t->keys[0].slot->edit.value : NULL;
+    assert((!receipt || t->keys[0].database == DKV_DATABASE_RESERVED) && "rule 12");
     t->err = DKV_OK;
     t->has_changed = t->is_too_large = false;
     t->is_repeated = receipt && receipt->is_present && !DKV_PLANTED(IGNORE_RECEIPT);

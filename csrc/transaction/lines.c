@@ -1,4 +1,5 @@
 /* Keeps transactions in their queues, and answers them. See transaction.h. */
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -28,6 +29,7 @@ void dkv_transaction_move(dkv_transaction *t, dkv_queue *queue) {
 }
 
 void dkv_transaction_return(dkv_replica *replica, dkv_transaction *t, dkv_line *line) {
+    assert(!t->attempt->is_committed && "rule 5");
     dkv_replica_drop(replica, &t->answers);
     t->attempt = NULL;
     t->n_keys = t->n_named;
@@ -76,6 +78,8 @@ void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transac
 }
 
 void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    assert(t->attempt->phase >= DKV_ATTEMPT_CHECKS && "rule 4");
+    assert((t->attempt->is_committed || !t->has_changed) && "rule 5");
     dkv_reply reply = {.err = t->err,
                        .outcome = t->err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
                        .answers = dkv_buf_slice(&t->answers),
@@ -92,6 +96,7 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
 
 void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err,
                             const char *why) {
+    assert((!t->attempt || t->attempt->phase < DKV_ATTEMPT_COMMITS) && "rule 9");
     dkv_reply reply = {.err = err,
                        .outcome = DKV_OUTCOME_NOT_APPLIED,
                        .is_too_large = err == DKV_ERR_INVALID,

@@ -7,6 +7,7 @@
  *   RESTS -> end       check_keys: it has had no wait for LINGER_MS, or its room is needed */
 #include "watch/waits.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -79,6 +80,8 @@ static bool create(dkv_replica *replica, const dkv_moment *at) {
 /* ---- waits ---- */
 
 static void answer(dkv_replica *replica, const dkv_moment *at, waiter *w, const dkv_reply *reply) {
+    bool is_fresh = w->first_get <= w->of->gets || DKV_PLANTED(JOIN_EARLIER_GET);
+    assert((!reply->has_changed || (w->of->phase == READS && is_fresh)) && "rule 1");
     at->effects->reply(at->effects->user, w->handle, reply);
     *w->link = w->next;
     *(w->next ? &w->next->link : &w->of->last) = w->link;
@@ -112,6 +115,7 @@ static bool is_news(const waited *k, const dkv_seen *seen) {
 static void time_out(dkv_replica *replica, const dkv_moment *at, waiter *w) {
     const waited *k = w->of;
     dkv_reply reply = {.seen = w->seen};
+    assert((k->phase != RESTS || k->err || !is_news(k, &w->seen)) && "rule 3");
     if (k->err) {
         reply = failure(k->err, k->why);
     } else if (is_news(k, &w->seen)) {
@@ -176,6 +180,7 @@ static void send_watch(dkv_replica *replica, const dkv_moment *at, uint16_t peer
 /* The caller has taken the key out of dkv_waits.keys. */
 static void end_key(dkv_replica *replica, const dkv_moment *at, waited *k) {
     dkv_waits *all = replica->waits;
+    assert(k->phase == RESTS && !k->waiters);
     for (unsigned i = 0; i < k->replicas.n; i++) {
         if (k->replicas.list[i] == replica->options.placement->self) continue;
         send_watch(replica, at, k->replicas.list[i],
@@ -195,10 +200,13 @@ static void end_key(dkv_replica *replica, const dkv_moment *at, waited *k) {
     free(k);
 }
 
+static bool needs_get(const waited *k) {
+    return k->is_dirty || dkv_version_cmp(k->heard, k->state.version) > 0;
+}
+
 /* Rule 2. */
 static void consider(dkv_waits *all, waited *k) {
-    if (k->phase != RESTS || !k->waiters) return;
-    if (!k->is_dirty && dkv_version_cmp(k->heard, k->state.version) <= 0) return;
+    if (k->phase != RESTS || !k->waiters || !needs_get(k)) return;
     k->phase = QUEUED;
     k->next_queued = NULL;
     *all->queue_end = k;
@@ -233,6 +241,10 @@ static void check_keys(dkv_replica *replica, const dkv_moment *at, uint32_t ling
             if (at->effects->is_awaited(at->effects->user, w->handle)) continue;
             answer(replica, at, w, &cancelled);
         }
+        if (k->phase == RESTS && k->waiters) {
+            assert(!needs_get(k) && "rules 2, 5 and 6");
+            assert(k->timer.at_ns != INT64_MAX && "rules 7 to 9");
+        }
         bool is_unused = !k->waiters && at->now_ns - k->used_ns >= dkv_ns_of_ms(linger_ms);
         if (is_unused && k->phase == RESTS) {
             *link = k->next;
@@ -252,6 +264,7 @@ static void check_keys(dkv_replica *replica, const dkv_moment *at, uint32_t ling
 
 /* Rule 4. */
 static void subscribe(dkv_replica *replica, const dkv_moment *at, waited *k) {
+    assert(k->state.is_known && !k->err && "rule 4");
     for (int i = 0; i < k->replicas.n; i++) {
         dkv_subscription asked = {.hash = k->hash, .version = k->state.version};
         if (dkv_version_cmp(k->told[i], asked.version) > 0) asked.version = k->told[i];
@@ -300,6 +313,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
                       const dkv_reply *got) {
     waited *k = (waited *)(void *)((char *)callee - offsetof(waited, callee));
     dkv_waits *all = replica->waits;
+    assert(k->phase == READS && "rule 2");
     all->n_gets--;
     if (DKV_PLANTED(CLEAR_AFTER_GET)) k->heard = (dkv_version){0};
     k->err = got->err == DKV_ERR_NOT_FOUND ? DKV_OK : got->err;
@@ -327,6 +341,7 @@ static void begin_gets(dkv_replica *replica, const dkv_moment *at) {
         waited *k = all->queue;
         all->queue = k->next_queued;
         if (!all->queue) all->queue_end = &all->queue;
+        assert(k->phase == QUEUED && needs_get(k) && "rule 2");
         k->phase = k->waiters ? READS : RESTS;
         if (!k->waiters) continue;
         k->is_dirty = false;
