@@ -367,6 +367,33 @@ static void learn_losses(const dkv_world *world, key_facts *key) {
     if (!key->is_lost) key->kept_ns = dkv_world_now(world);
 }
 
+/* A running node with the latest cluster map; NULL if there is none. */
+static const dkv_node *find_latest(const dkv_world *world) {
+    uint64_t epoch = dkv_world_map(world)->epoch;
+    DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
+        const dkv_node *running = dkv_world_node(world, i);
+        if (running && dkv_node_map(running)->epoch == epoch) return running;
+    }
+    return NULL;
+}
+
+/* Notes the replicas that are lost members, once the former replicas get no writes any more. */
+static void learn_vacancies(dkv_check *check, const dkv_world *world) {
+    const dkv_node *latest = find_latest(world);
+    const dkv_cluster_map *map = latest ? dkv_node_map(latest) : NULL;
+    if (!map || (map->move != DKV_MOVE_NONE && map->move != DKV_MOVE_ENDS)) return;
+    bool has_lost_member = false;
+    DKV_EACH_MEMBER(m, map) has_lost_member |= map->members[m].lost;
+    for (key_facts *key = check->first_key; has_lost_member && key; key = key->next) {
+        dkv_replicas all;
+        dkv_placement_find(dkv_node_placement(latest), key->hash.token, &all);
+        for (unsigned i = 0; i < all.n; i++) {
+            uint16_t m = all.list[i];
+            if (map->members[m].lost) key->roles[m].vacant_ns = dkv_world_now(world);
+        }
+    }
+}
+
 bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     check->n_nodes = dkv_world_machines(world)->n_numbers;
     if (dkv_world_learn_horizons(world, &check->horizons)) check->no_memory = true;
@@ -388,6 +415,7 @@ bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
         check->open[check->n_open++] = number;
     }
     learn_answers(check, world);
+    learn_vacancies(check, world);
     for (key_facts *key = check->first_key; key; key = key->next) {
         if (key->has_updates && key->ops.n) learn_losses(world, key);
     }

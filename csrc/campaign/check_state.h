@@ -36,9 +36,10 @@ typedef struct arrival {
 
 /* Whether a machine is a replica of a key. */
 typedef struct role {
-    uint64_t epoch;   /* of the node's own cluster map, plus 1, when `is_replica` was found */
-    bool is_replica;  /* by this map */
-    bool was_replica; /* by any map that a node has had since the key was first used */
+    uint64_t epoch;    /* of the node's own cluster map, plus 1, when `is_replica` was found */
+    bool is_replica;   /* by this map */
+    bool was_replica;  /* by any map that a node has had since the key was first used */
+    int64_t vacant_ns; /* when it was last a lost member among the only replicas; 0: never */
 } role;
 
 /* Numbers of operations, in the order in which they began. */

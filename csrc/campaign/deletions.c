@@ -95,6 +95,19 @@ bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key) {
     return lost >= dkv_ring_replication(dkv_world_ring(world));
 }
 
+/* Whether the key has moved to replicas of which each has lost this write, or is a lost member.
+ * Such a member may have died before the write. It gets no copy, and the former replica drops its
+ * own. */
+static bool is_stranded(const dkv_world *world, const key_facts *key, const dkv_sim_op *write) {
+    unsigned lacking = 0;
+    DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
+        const role *r = &key->roles[i];
+        bool has_lost_it = lost_at(world, key, i, write->result.version) >= write->invoked_ns;
+        lacking += r->vacant_ns > write->invoked_ns || (r->was_replica && has_lost_it);
+    }
+    return lacking >= dkv_ring_replication(dkv_world_ring(world));
+}
+
 /* If the members have changed, copies may have moved: as many losses as there are copies count,
  * too. More nodes than that confirm a write while its key moves. */
 bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key_facts *key,
@@ -110,6 +123,7 @@ bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key
         count_lost(world, key, lost_at, version, write->invoked_ns) >= copies) {
         return true;
     }
+    if (dkv_world_has_changed(world) && is_stranded(world, key, write)) return true;
     for (uint8_t i = 0; i < holding->n; i++) {
         if (lost_at(world, key, holding->nodes[i], version) < write->invoked_ns) return false;
     }

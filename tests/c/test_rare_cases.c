@@ -42,6 +42,13 @@ static void end(void) {
     dkv_check_del(judge);
 }
 
+/* Checks the history, and returns the number of cases that have this excuse. */
+static uint32_t count_excuses(dkv_excuse kind) {
+    dkv_violation violation;
+    expect(dkv_check_history(judge, world, &violation), &violation);
+    return dkv_check_excuses(judge).excused[kind];
+}
+
 /* Runs a request for the key of run_op(op, 0, ...), by a client that has written nothing yet. */
 static const dkv_sim_result *run_request(int via, dkv_request request) {
     uint64_t number;
@@ -266,6 +273,91 @@ static void a_new_replica_confirms_no_write_behind_a_lease(void) {
     end();
 }
 
+/* ---- keys that move to lost members ---- */
+
+static void await_step(dkv_move step) {
+    for (int64_t since = dkv_world_now(world); dkv_world_map(world)->move != step;) {
+        CHECK(dkv_world_now(world) < since + 30000 * MS);
+        dkv_world_run_some(world, INT64_MAX, DKV_WORLD_NO_OP, 1);
+        dkv_violation violation;
+        expect(dkv_check_running(judge, world, &violation), &violation);
+    }
+}
+
+static void die(uint16_t node) {
+    dkv_world_power_cut(world, node);
+    CHECK(dkv_world_wipe(world, node) == DKV_OK);
+}
+
+/* Declares the member lost, unless the running change ends without that. */
+static void give_up(uint16_t via, uint16_t dead) {
+    for (unsigned tries = 0; dkv_world_map(world)->move != DKV_MOVE_NONE; tries++) {
+        if (dkv_world_map(world)->members[dead].lost) return;
+        CHECK(tries < 200);
+        dkv_world_ask_loss(world, via, dead);
+        advance(100);
+    }
+}
+
+/* Begins a change in which this member leaves; -1: in which all lost ones do. */
+static void remove_member(uint16_t via, int leaver) {
+    dkv_cluster_map *map = copy_map();
+    DKV_EACH_MEMBER(m, map)
+        map->members[m].leaves = leaver < 0 ? map->members[m].lost : m == leaver;
+    change(via, map);
+    dkv_cluster_map_del(map);
+}
+
+/* The key's first replica leaves, and its heir is a member that was lost before the put. So two
+ * copies remain. `n_deaths` of their nodes die in the last step. Returns whether the check has
+ * excused the loss of the key. */
+static bool move_to_a_lost_member(unsigned n_deaths) {
+    uint16_t list[4], others[4], n_others = 0;
+    begin(8, 0, 3);
+    dkv_cluster_map *map = copy_map();
+    dkv_ring *wider;
+    map->replication = 4;
+    CHECK(dkv_ring_new(map, &wider) == DKV_OK);
+    memcpy(list, dkv_ring_replicas(wider, dkv_hash_key(0, dkv_slice_of("key0")).token),
+           sizeof list);
+    dkv_ring_del(wider);
+    dkv_cluster_map_del(map);
+    for (uint16_t i = 0; i < 8; i++) {
+        if (i != list[0] && i != list[1] && i != list[2] && i != list[3]) others[n_others++] = i;
+    }
+    uint16_t via = others[0], heir = list[3];
+
+    remove_member(via, others[1]); /* a member that dies late in a change stays in the map */
+    await_step(DKV_MOVE_LEAVES);
+    die(heir);
+    give_up(via, heir);
+    await_step(DKV_MOVE_NONE);
+    CHECK(dkv_world_map(world)->members[heir].lost);
+    advance(1000);
+    const dkv_sim_result *put = run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL);
+    CHECK(put->err == DKV_OK && put->holding.n == 3);
+
+    remove_member(via, list[0]);
+    await_step(DKV_MOVE_ENDS);
+    for (unsigned i = 1; i <= n_deaths; i++) die(list[i]);
+    for (unsigned i = 1; i <= n_deaths; i++) give_up(via, list[i]);
+    await_step(DKV_MOVE_NONE);
+    advance(1000);
+    remove_member(via, -1);
+    advance(10000);
+    CHECK(dkv_world_map(world)->move == DKV_MOVE_NONE);
+    int err = run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_ALL)->err;
+    CHECK(err == (n_deaths == 2 ? DKV_ERR_NOT_FOUND : DKV_OK));
+    bool is_excused = count_excuses(DKV_EXCUSE_LOST_COPIES) > 0;
+    end();
+    return is_excused;
+}
+
+static void a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets(void) {
+    CHECK(move_to_a_lost_member(2));
+    CHECK(!move_to_a_lost_member(1));
+}
+
 /* Whether node 0 tells a listing to skip this token. */
 static bool is_in_a_gap(uint64_t token) {
     const dkv_shares *shares = dkv_node_trust(dkv_world_node(world, 0))->shares;
@@ -306,6 +398,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_relay_forwards_what_all_replicas_decline),
     CHECK_TEST(a_relay_keeps_a_version_that_one_replica_has_taken),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
+    CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
 };
 
