@@ -252,8 +252,7 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, const k
                          const seen_version *seen, dkv_violation *out);
 
 /* Checks EARLY_HORIZON for the running replicas of the key. */
-bool dkv_check_settled(dkv_check *check, const dkv_world *world, key_facts *key,
-                       dkv_violation *out);
+bool dkv_check_settled(dkv_check *check, dkv_world *world, key_facts *key, dkv_violation *out);
 
 /* ---- lifetimes.c ---- */
 

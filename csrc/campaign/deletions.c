@@ -195,8 +195,20 @@ static bool may_lack_settled(const dkv_world *world, const key_facts *key) {
     return count_lost(world, key, lost_at, (dkv_version){1, 1}, key->settled_ns) > 0;
 }
 
-/* The horizon has passed this record, the newest one so far. */
-static bool settle(dkv_check *check, const dkv_world *world, key_facts *key,
+typedef struct sighting {
+    dkv_check *check;
+    dkv_violation *out;
+    bool is_good;
+} sighting;
+
+static void see_stored(void *user, size_t key, int err, const dkv_record *record) {
+    sighting *s = user;
+    (void)key;
+    if (!err) s->is_good = dkv_check_see_record(s->check, record, s->out);
+}
+
+/* The horizon has passed this record of `node`, the newest one so far. */
+static bool settle(dkv_check *check, dkv_world *world, key_facts *key, uint16_t node,
                    const dkv_store_entry *held, dkv_violation *out) {
     key->settled = held->version;
     key->settled_ns = 0;
@@ -206,14 +218,20 @@ static bool settle(dkv_check *check, const dkv_world *world, key_facts *key,
         key->settled_ns = p->invoked_ns;
     }
     dkv_excused_note(&key->excused, DKV_EXCUSE_UNPROVEN_HORIZON, may_lack_settled(world, key));
+    if (held->kind == DKV_KIND_VALUE) {
+        /* Only its disk says which value the only replica has stored with a ballot. */
+        sighting s = {check, out, true};
+        if (!dkv_check_seen(check, held->version))
+            check->no_memory |= dkv_world_look(world, node, key->hash, see_stored, &s) != DKV_OK;
+        return s.is_good;
+    }
     /* A node makes some tombstones for itself, and never sends them. */
     dkv_record record = {
         .database = key->database, .key = key->key, .version = held->version, .kind = held->kind};
-    return held->kind == DKV_KIND_VALUE || dkv_check_see_record(check, &record, out);
+    return dkv_check_see_record(check, &record, out);
 }
 
-bool dkv_check_settled(dkv_check *check, const dkv_world *world, key_facts *key,
-                       dkv_violation *out) {
+bool dkv_check_settled(dkv_check *check, dkv_world *world, key_facts *key, dkv_violation *out) {
     dkv_hlc horizon = dkv_check_horizon(check, key->hash.token);
     if (!horizon) return true;
     for (uint16_t node = 0; node < check->n_nodes; node++) {
@@ -223,7 +241,7 @@ bool dkv_check_settled(dkv_check *check, const dkv_world *world, key_facts *key,
         /* The only replica may still lose an unconfirmed write: then it is on none (P4). */
         if (newer > 0 && !held.durable && dkv_ring_replication(dkv_world_ring(world)) == 1)
             continue;
-        if (newer > 0 && !settle(check, world, key, &held, out)) return false;
+        if (newer > 0 && !settle(check, world, key, node, &held, out)) return false;
         if (newer >= 0) continue;
         bool is_absent = dkv_version_is_none(held.version) || held.kind == DKV_KIND_TOMBSTONE ||
                          dkv_check_is_expired(check, world, key, held.version);

@@ -543,7 +543,8 @@ static void say_key(dkv_scene *s) {
     dkv_version newest = {0};
     for (unsigned i = 0; i < n; i++) {
         /* A store that cannot be opened counts as empty. */
-        dkv_world_look(s->world, nodes[i], dkv_slice_of(s->key), on_held, &held[i]);
+        dkv_world_look(s->world, nodes[i], dkv_hash_key(0, dkv_slice_of(s->key)), on_held,
+                       &held[i]);
         if (dkv_version_cmp(held[i].version, newest) > 0) newest = held[i].version;
     }
     dkv_buf *out = &s->text;

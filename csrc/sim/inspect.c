@@ -57,7 +57,7 @@ static int open_copy(const dkv_sim_node *sn, dkv_sim_disk **copy, dkv_store **st
     return dkv_store_open(&options, dkv_sim_disk_run, *copy, store, &report);
 }
 
-int dkv_world_look(dkv_world *world, uint16_t node, dkv_slice key, dkv_sim_on_key each,
+int dkv_world_look(dkv_world *world, uint16_t node, dkv_key_hash hash, dkv_sim_on_key each,
                    void *user) {
     dkv_sim_node *sn = &world->nodes[node];
     dkv_sim_disk *copy = NULL;
@@ -67,8 +67,8 @@ int dkv_world_look(dkv_world *world, uint16_t node, dkv_slice key, dkv_sim_on_ke
     int err = sn->node ? DKV_OK : open_copy(sn, &copy, &opened);
     if (!err) {
         const dkv_store *store = sn->node ? dkv_node_store(sn->node) : opened;
-        int found = dkv_store_read_now(store, dkv_hash_key(0, key), dkv_sim_disk_look,
-                                       copy ? copy : sn->disk, &bytes, &record);
+        int found = dkv_store_read_now(store, hash, dkv_sim_disk_look, copy ? copy : sn->disk,
+                                       &bytes, &record);
         each(user, 0, found, found ? NULL : &record);
     }
     dkv_buf_free(&bytes);

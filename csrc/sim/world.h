@@ -457,9 +457,10 @@ typedef struct dkv_sim_key {
 int dkv_world_inspect(dkv_world *world, uint16_t node, const dkv_sim_key *keys, size_t n,
                       dkv_sim_on_key each, void *user);
 
-/* Calls `each` for the newest record of a key of database 0 on a node, running or not, as `key` 0.
+/* Calls `each` for the newest record of a key on a node, running or not, as `key` 0.
  * This does not change the course of events. Errors: see dkv_store_open. */
-int dkv_world_look(dkv_world *world, uint16_t node, dkv_slice key, dkv_sim_on_key each, void *user);
+int dkv_world_look(dkv_world *world, uint16_t node, dkv_key_hash hash, dkv_sim_on_key each,
+                   void *user);
 
 /* Receives a record that the index of a running node refers to, read from the disk: err 0 and the
  * record, or DATA_LOSS. The record borrows for the call. */

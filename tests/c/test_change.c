@@ -470,7 +470,7 @@ static void read_number(void *user, size_t key, int err, const dkv_record *recor
 /* The number that the node holds under `name`; 0: none. */
 static uint64_t number_at(uint16_t node, const char *name) {
     uint64_t number = 0;
-    CHECK(!dkv_world_look(world, node, dkv_slice_of(name), read_number, &number));
+    CHECK(!dkv_world_look(world, node, dkv_hash_key(0, dkv_slice_of(name)), read_number, &number));
     return number;
 }
 

@@ -2,6 +2,7 @@
  * campaigns (csrc/campaign/check.h). */
 #include "base/plant.h"
 #include "campaign/check.h"
+#include "campaign/updates.h"
 #include "change_world.h"
 
 #define NODES 6
@@ -32,14 +33,18 @@ static void advance(unsigned ms) {
     }
 }
 
+static void discard(void) {
+    dkv_world_del(world);
+    dkv_check_del(judge);
+}
+
 static void end(void) {
     dkv_violation violation;
     advance(5000);
     expect(dkv_check_converged(judge, world, &violation), &violation);
     expect(dkv_check_whole(judge, world, &violation), &violation);
     expect(dkv_check_history(judge, world, &violation), &violation);
-    dkv_world_del(world);
-    dkv_check_del(judge);
+    discard();
 }
 
 /* Checks the history, and returns the number of cases that have this excuse. */
@@ -57,6 +62,17 @@ static const dkv_sim_result *run_request(int via, dkv_request request) {
     CHECK(dkv_world_submit(world, client, via, &request, &number) == DKV_OK);
     CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
     return &dkv_world_op(world, number)->result;
+}
+
+static const dkv_sim_result *run_for_client_0(dkv_request request) {
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
+    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+    return &dkv_world_op(world, number)->result;
+}
+
+static dkv_store *store_of(uint16_t node) {
+    return dkv_node_store(dkv_world_node(world, node));
 }
 
 static void put_with_ttl(void) {
@@ -118,6 +134,57 @@ static void a_round_writes_a_value_with_an_end_again(void) {
     advance(9000);
     CHECK(run_op(DKV_OP_GET, 0, 0, DKV_LEVEL_QUORUM)->err == DKV_ERR_NOT_FOUND);
     end();
+}
+
+/* Lets the horizon pass all writes so far. It moves only while there is something to forget. */
+static void move_horizon(void) {
+    CHECK(run_op(DKV_OP_DELETE, 1, 0, DKV_LEVEL_ALL)->err == DKV_OK);
+    advance(3000);
+}
+
+/* Removes the key from the store of node 0, as a merge does with an expired value behind the
+ * horizon. Returns whether the check accepts that. */
+static bool may_drop(const char *key) {
+    uint64_t token = dkv_hash_key(0, dkv_slice_of(key)).token;
+    CHECK(dkv_store_forget(store_of(0), token, token, 1) == 1);
+    dkv_violation violation;
+    if (dkv_check_running(judge, world, &violation)) return true;
+    CHECK(violation.rule == DKV_RULE_LOST_WRITE || violation.rule == DKV_RULE_EARLY_HORIZON);
+    return false;
+}
+
+/* The only replica has restarted, and votes for no version of the last moments. So a round stores
+ * the value of the put again, with its ballot. Returns whether the put's answer has this version.
+ * No message has it. */
+static bool store_again_alone(uint32_t ttl_ms) {
+    begin(1, 0, 1);
+    advance(50);
+    for (unsigned i = 1; i <= 4; i++) { /* the node lends the client versions */
+        CHECK(run_op(DKV_OP_PUT, 1, i, DKV_LEVEL_ALL)->err == DKV_OK);
+    }
+    dkv_request increment = {.op = DKV_OP_INCREMENT, .by = 1};
+    increment.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
+    CHECK(run_for_client_0(increment)->err == DKV_OK);
+    dkv_world_kill(world, 0);
+    CHECK(dkv_world_start(world, 0) == DKV_OK);
+    dkv_world_slow_disk(world, 0, 20000, 0);
+    dkv_request put = {.op = DKV_OP_PUT, .key = dkv_slice_of("key0"), .ttl_ms = ttl_ms};
+    put.value = dkv_slice_of("lock");
+    dkv_sim_result result = *run_for_client_0(put);
+    dkv_store_entry held;
+    CHECK(!result.err && !dkv_store_peek(store_of(0), dkv_hash_key(0, put.key), &held));
+    CHECK(dkv_version_is_ballot(held.version));
+    move_horizon();
+    return dkv_version_cmp(held.version, result.version) == 0;
+}
+
+static void the_only_replica_may_forget_what_a_round_has_stored_again_if_it_has_expired(void) {
+    CHECK(!store_again_alone(1));
+    CHECK(may_drop("key0"));
+    end();
+    store_again_alone(TTL_MS);
+    CHECK(!may_drop("key0"));
+    discard();
 }
 
 /* The replicas refuse the version that the client has chosen. The write is sent again without one,
@@ -207,8 +274,7 @@ static void a_relay_forwards_what_all_replicas_decline(void) {
     for (int i = 0; i < 2; i++) result = put_via(relay);
     CHECK(result->err == DKV_OK && result->version.origin == origin);
     check_key(0, DKV_LEVEL_ALL);
-    dkv_world_del(world);
-    dkv_check_del(judge);
+    discard();
 }
 
 /* The increment has not reached the third replica yet, so that one takes the record. */
@@ -221,8 +287,7 @@ static void a_relay_keeps_a_version_that_one_replica_has_taken(void) {
     dkv_world_kill(world, holders[1]);
     dkv_world_kill(world, holders[2]);
     check_key(0, DKV_LEVEL_ONE);
-    dkv_world_del(world);
-    dkv_check_del(judge);
+    discard();
 }
 
 /* Shows the check a tombstone for a value that lives, and that nobody has deleted. No message has
@@ -237,8 +302,7 @@ static void expect_false_deletion(uint64_t later_ms) {
     dkv_violation violation;
     CHECK(!dkv_check_history(judge, world, &violation));
     CHECK(violation.rule == DKV_RULE_FALSE_DELETION);
-    dkv_world_del(world);
-    dkv_check_del(judge);
+    discard();
 }
 
 static void the_check_believes_no_tombstone_without_a_cause(void) {
@@ -392,6 +456,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
     CHECK_TEST(a_round_writes_a_value_with_an_end_again),
+    CHECK_TEST(the_only_replica_may_forget_what_a_round_has_stored_again_if_it_has_expired),
     CHECK_TEST(a_relayed_put_replaces_a_conditional_write_that_is_far_ahead),
     CHECK_TEST(a_new_replica_confirms_no_write_behind_a_lease),
     CHECK_TEST(a_relay_writes_again_if_its_clock_is_behind),
