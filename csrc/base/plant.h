@@ -167,6 +167,7 @@
     X(QUERY_ONE_REPLICA)    /* commands that only read ask one replica */                          \
     X(REVIVE_ITEMS)         /* a round finds the items of a collection that has expired */         \
     X(WATCH_ONLY_VALUES)    /* a watch misses that an absent key was set and deleted */            \
+    X(WATCH_NO_TOMBSTONE)   /* a watch fails because its key was deleted before */                 \
     X(SUBSCRIBE_BLINDLY)    /* a replica does not report the newer record that it has already */   \
     X(CLEAR_AFTER_GET)      /* a node ignores what replicas report while it reads the key */       \
     X(SUBSCRIBE_AT_OWNER)   /* a node subscribes only at the owner of a key */                     \

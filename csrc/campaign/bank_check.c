@@ -39,30 +39,18 @@ bool dkv_bank_note_values(const bank_entry *e, const dkv_sim_op *op, dkv_serial_
 
 /* ---- losses ---- */
 
-static bool is_lost(const dkv_world *world, uint64_t token, int64_t since_ns) {
-    unsigned lost = 0;
-    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
-        if (dkv_world_lost_silently_at(world, m, token, (dkv_version){1, 1}) >= since_ns)
-            return true;
-        lost += dkv_world_lost_at(world, m, token, (dkv_version){1, 1}) >= since_ns;
-    }
-    return 2 * lost > dkv_ring_replication(dkv_world_ring(world));
-}
-
-/* Until when a majority has kept the accounts, and all decisions and receipts. Any machine counts
- * as a replica of these. The records of a single replica appear in no message. */
+/* Until when most replicas have kept each account, and the decisions and receipts of the branch. */
 static int64_t kept_until(const dkv_bank *b, const dkv_check *check, const bank_branch *branch) {
-    if (!branch->has_seen_damage) return INT64_MAX;
-    bool lost = dkv_ring_replication(dkv_world_ring(b->world)) == 1;
-    for (unsigned k = 0; !lost && k < BANK_ACCOUNTS; k++) {
+    int64_t kept_ns = INT64_MAX;
+    for (unsigned k = 0; branch->has_seen_damage && k < BANK_ACCOUNTS; k++) {
         dkv_key_hash hash = dkv_hash_key(b->options.database, dkv_slice_of(branch->names[k]));
-        lost = is_lost(b->world, hash.token, branch->begun_ns);
+        const key_facts *account = dkv_map_get(&check->keys, hash.token);
+        if (!account) continue;
+        if (dkv_check_may_lack_decision(check, b->world, account, branch->begun_ns))
+            return branch->intact_ns;
+        if (account->is_lost && account->kept_ns < kept_ns) kept_ns = account->kept_ns;
     }
-    for (const seen_version *s = check->seen_versions; s && !lost; s = s->next) {
-        bool may_concern = s->is_reserved && seen_by(b->world, s) >= branch->begun_ns;
-        lost = may_concern && is_lost(b->world, s->token, branch->begun_ns);
-    }
-    return lost ? branch->intact_ns : INT64_MAX;
+    return kept_ns;
 }
 
 /* ---- histories ---- */
@@ -91,7 +79,7 @@ static dkv_serial_op *add(history *h, const dkv_sim_op *op, const bank_entry *e)
     return to;
 }
 
-/* A watch may fail without a change. */
+/* A watch may fail although the value is the same; conflicts.c checks its reason. */
 static void add_conflict(history *h, const bank_entry *e) {
     const dkv_sim_op *op = op_of(h, e);
     if (!e->watches) add(h, op, e)->has_failed = true;

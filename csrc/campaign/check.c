@@ -72,6 +72,10 @@ void dkv_check_del(dkv_check *check) {
 
 dkv_excuses dkv_check_excuses(const dkv_check *check) {
     dkv_excuses all = check->of_bank;
+    for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
+        all.cases[kind] += check->of_watches.cases[kind];
+        all.excused[kind] += check->of_watches.excused[kind];
+    }
     dkv_excuses_add(&all, check->excused);
     for (const key_facts *key = check->first_key; key; key = key->next) {
         dkv_excuses_add(&all, key->excused);
@@ -214,8 +218,8 @@ bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violat
         content ^= mix(record->version) + record->type;
     if (!dkv_check_see(check, record->version, token, record->kind, content, NONE, out))
         return false;
-    seen_version *seen = is_reserved ? dkv_map_get(&check->versions, mix(record->version)) : NULL;
-    if (seen) seen->is_reserved = true;
+    seen_version *seen = dkv_map_get(&check->versions, mix(record->version));
+    if (seen) dkv_check_see_attempt(seen, record);
     return record->kind != DKV_KIND_VALUE ||
            dkv_check_see_end(check, content, dkv_end_ms(record->expires_ms), out);
 }
@@ -311,6 +315,16 @@ static void learn_op(dkv_check *check, const dkv_world *world, uint64_t number) 
     }
 }
 
+static void learn_versions(dkv_check *check, const dkv_world *world) {
+    for (seen_version *s = check->seen_versions; s && !s->seen_ns; s = s->next) {
+        s->seen_ns = dkv_world_now(world);
+        key_facts *key = dkv_map_get(&check->keys, s->token);
+        if (!key || dkv_version_cmp(s->version, key->passing) <= 0) continue;
+        if (s->kind == DKV_KIND_TOMBSTONE || dkv_check_ends_by(check, s->version, UINT64_MAX))
+            key->passing = s->version;
+    }
+}
+
 /* Records which nodes have confirmed the write, according to the answer. */
 static void learn_confirmed(dkv_check *check, const dkv_world *world,
                             const dkv_sim_attempt *attempt) {
@@ -400,10 +414,9 @@ bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     if (!check->epochs) check->epochs = calloc(check->n_nodes, sizeof *check->epochs);
     if (!check->epochs) check->no_memory = true;
     learn_clocks(check, world);
-    for (seen_version *s = check->seen_versions; s && !s->seen_ns; s = s->next) {
-        s->seen_ns = dkv_world_now(world);
-    }
     while (check->ops_known < dkv_world_ops(world)) learn_op(check, world, check->ops_known++);
+    dkv_check_learn_reserved(check, world);
+    learn_versions(check, world);
     while (check->attempts_known < dkv_world_attempts(world)) {
         uint64_t number = ++check->attempts_known;
         const dkv_sim_op *op = dkv_world_op(world, dkv_world_attempt(world, number)->op);

@@ -20,7 +20,7 @@
  *   P3  FALSE_IN_SYNC, FALSE_NOT_FOUND, JOINS_EARLY
  *   P4  FALSE_NOT_APPLIED, WRONG_ANSWERS, INVENTED_VALUE, REPEATED_WRITE
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
- *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED
+ *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED, FALSE_CONFLICT
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -67,6 +67,7 @@
       "the operations on a key with conditional writes have an order that explains them")          \
     X(NOT_SERIAL,                                                                                  \
       "transactions and the other operations on their keys have an order that explains them")      \
+    X(FALSE_CONFLICT, "without faults, a WATCH fails only after a write or a lock of its key")     \
     X(STAYS_LOCKED, "after all faults have ended, no lock stays, and all decisions have an end")   \
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \

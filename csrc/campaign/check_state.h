@@ -1,6 +1,7 @@
 /* The internals of a check, shared by check.c (collects facts), rules.c (applies the rules for what
  * nodes hold), history.c (those for operations), deletions.c (for tombstones and horizons),
- * updates_check.c (for keys with conditional writes) and lifetimes.c (for expiry). */
+ * updates_check.c (for keys with conditional writes), conflicts.c (for failed watches), decisions.c
+ * (for what transactions store) and lifetimes.c (for expiry). */
 #ifndef DKV_CAMPAIGN_CHECK_STATE_H
 #define DKV_CAMPAIGN_CHECK_STATE_H
 
@@ -64,6 +65,7 @@ typedef struct key_facts {
     int64_t
         kept_ns;  /* with `has_updates`: until then a majority of its replicas had lost nothing */
     bool is_lost; /* that time is over */
+    dkv_version passing; /* the newest tombstone, or value with an end, that the check has seen */
     dkv_version settled; /* the newest record that a replica has held behind the horizon */
     int64_t settled_ns;  /* when its write began; 0: not known */
     dkv_excused excused;
@@ -76,16 +78,20 @@ typedef struct seen_version {
     uint64_t token;
     uint64_t content;
     dkv_kind kind;
-    bool is_erased;   /* a value; there is also a tombstone with its version */
-    bool is_reserved; /* of a decision or a receipt, whose keys have no facts */
-    int64_t seen_ns;  /* it has existed by then; 0: the check has not looked at the world since */
-    uint64_t op;      /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
+    bool is_erased;      /* a value; there is also a tombstone with its version */
+    bool is_reserved;    /* of a decision or a receipt, whose keys have no facts */
+    uint64_t replicas;   /* with `is_reserved`: a bit for each machine that has been one since */
+    dkv_version attempt; /* of a lock; otherwise none */
+    int64_t seen_ns; /* it has existed by then; 0: the check has not looked at the world since */
+    uint64_t op;     /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
 } seen_version;
 
 struct dkv_check {
     dkv_check_options options;
     dkv_excused excused; /* of the whole campaign */
     dkv_excuses of_bank;
+    dkv_excuses of_watches;
+    uint64_t running_epochs; /* a hash of the epochs of all nodes, at the last look at the world */
     uint16_t n_nodes;
     dkv_horizons horizons; /* the latest ones that any node has known */
     dkv_map keys;          /* token -> key_facts */
@@ -217,14 +223,14 @@ bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t 
 /* ---- deletions.c ---- */
 
 /* Whether, by the clients' history, a delete may have taken effect after `version` and before
- * `by_ns`; or whether this put or a later one may have ended by then. */
+ * `by_ns`; or whether this put or a later one may have ended by then. Commands do not count. */
 bool dkv_check_may_be_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
                               dkv_version version, int64_t by_ns);
 
 /* Whether the key may have been deleted or have expired, with this version or a later one, and all
- * nodes have forgotten it. */
-bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
-                                const key_facts *key, dkv_version version);
+ * nodes have forgotten it. May count an excuse. */
+bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world, key_facts *key,
+                                dkv_version version);
 
 /* Whether this is a put whose value may have expired, and did so by the horizon, or that a
  * countdown has deleted. */
@@ -248,11 +254,29 @@ bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key
                        const dkv_sim_op *write);
 
 /* Checks FALSE_DELETION, if a tombstone has this version. */
-bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, const key_facts *key,
+bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_facts *key,
                          const seen_version *seen, dkv_violation *out);
 
 /* Checks EARLY_HORIZON for the running replicas of the key. */
 bool dkv_check_settled(dkv_check *check, dkv_world *world, key_facts *key, dkv_violation *out);
+
+/* ---- conflicts.c ---- */
+
+/* Checks FALSE_CONFLICT. */
+bool dkv_check_conflicts(dkv_check *check, const dkv_world *world, dkv_violation *out);
+
+/* ---- decisions.c ---- */
+
+/* Notes whether the record is a lock, a decision or a receipt. */
+void dkv_check_see_attempt(seen_version *seen, const dkv_record *record);
+
+/* Notes the replicas of decisions and receipts. New versions must not have their `seen_ns` yet. */
+void dkv_check_learn_reserved(dkv_check *check, const dkv_world *world);
+
+/* Whether a decision or a receipt of the transactions that have locked the key may have been lost
+ * since `since_ns`. */
+bool dkv_check_may_lack_decision(const dkv_check *check, const dkv_world *world,
+                                 const key_facts *key, int64_t since_ns);
 
 /* ---- lifetimes.c ---- */
 

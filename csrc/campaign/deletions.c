@@ -8,7 +8,6 @@
 
 bool dkv_check_may_be_deleted(const dkv_check *check, const dkv_world *world, const key_facts *key,
                               dkv_version version, int64_t by_ns) {
-    if (key->has_commands) return true; /* its own check knows better */
     /* A round may have written the value of a put again, with its ballot and the same end. */
     const dkv_sim_op *put = dkv_check_put_of(check, world, version);
     if (dkv_check_may_have_ended(check, world, put, by_ns)) return true;
@@ -36,11 +35,14 @@ bool dkv_check_has_passed(const dkv_check *check, const dkv_world *world, const 
     return !was_sent || end_ms <= dkv_hlc_ms(dkv_check_horizon(check, token));
 }
 
-bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
+/* Like dkv_check_may_be_forgotten, but without its excuse. */
+static bool has_cause_to_forget(const dkv_check *check, const dkv_world *world,
                                 const key_facts *key, dkv_version version) {
     uint64_t token = key->hash.token;
     if (version.hlc > dkv_check_horizon(check, token)) return false;
-    if (dkv_check_is_deletion(check, version) || key->has_commands) return true;
+    if (dkv_check_is_deletion(check, version)) return true;
+    /* The search for an order checks whether a command has had this effect. */
+    if (key->has_commands && dkv_version_cmp(key->passing, version) >= 0) return true;
     /* A round may have written the value of a put again, with its ballot and the same end. */
     const dkv_sim_op *put = dkv_check_put_of(check, world, version);
     if (dkv_check_may_count_down(world, put)) return true;
@@ -55,6 +57,14 @@ bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world,
         if (dkv_version_is_none(deleted) || dkv_version_cmp(deleted, version) >= 0) return true;
     }
     return false;
+}
+
+bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world, key_facts *key,
+                                dkv_version version) {
+    if (has_cause_to_forget(check, world, key, version)) return true;
+    if (!key->has_commands || version.hlc > dkv_check_horizon(check, key->hash.token)) return false;
+    return dkv_excused_note(&key->excused, DKV_EXCUSE_FORGOTTEN_UNSEEN,
+                            dkv_ring_replication(dkv_world_ring(world)) == 1);
 }
 
 bool dkv_check_is_ended_copy(const dkv_check *check, const dkv_world *world, const key_facts *key,
@@ -114,7 +124,7 @@ bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key
                        const dkv_sim_op *write) {
     dkv_version version = write->result.version;
     const dkv_sim_nodes *holding = &write->result.holding;
-    bool is_forgotten_key = dkv_check_may_be_forgotten(check, world, key, version);
+    bool is_forgotten_key = has_cause_to_forget(check, world, key, version);
     if (is_forgotten_key && dkv_check_all_damaged(world, key)) return true;
     if (count_lost(world, key, lost_silently_at, version, write->invoked_ns) > 0) return true;
     unsigned copies = dkv_ring_replication(dkv_world_ring(world));
@@ -152,7 +162,7 @@ static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_
     return found;
 }
 
-bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, const key_facts *key,
+bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_facts *key,
                          const seen_version *seen, dkv_violation *out) {
     if (seen->is_erased) {
         if (dkv_check_is_expired(check, world, key, seen->version)) return true;
@@ -165,10 +175,15 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, const k
     uint64_t number = find_replaced(world, key, seen->version);
     if (number == NONE) return true;
     const dkv_sim_op *put = dkv_world_op(world, number);
-    if (dkv_check_may_be_deleted(check, world, key, put->result.version, seen_by(world, seen)))
+    bool has_cause =
+        dkv_check_may_be_deleted(check, world, key, put->result.version, seen_by(world, seen));
+    bool needs_command = !has_cause && key->has_commands;
+    if (dkv_excused_note(&key->excused, DKV_EXCUSE_DELETED_BY_COMMAND, needs_command) || has_cause)
         return true;
-    if (key->has_updates ? seen_by(world, seen) > key->kept_ns
-                         : dkv_check_is_gone(check, world, key, put)) {
+    if (key->has_updates ? dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_MAJORITY,
+                                            seen_by(world, seen) > key->kept_ns)
+                         : dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_COPIES,
+                                            dkv_check_is_gone(check, world, key, put))) {
         return true;
     }
     return dkv_check_fail(out, DKV_RULE_FALSE_DELETION, number, NONE,
@@ -190,9 +205,10 @@ static bool peek_replica(const dkv_world *world, const key_facts *key, uint16_t 
     return true;
 }
 
-/* Whether a replica has lost data since the settled record was written. */
-static bool may_lack_settled(const dkv_world *world, const key_facts *key) {
-    return count_lost(world, key, lost_at, (dkv_version){1, 1}, key->settled_ns) > 0;
+/* Whether a replica has lost data since the settled record was written. Counts the excuse. */
+static bool may_lack_settled(const dkv_world *world, key_facts *key) {
+    unsigned lost = count_lost(world, key, lost_at, (dkv_version){1, 1}, key->settled_ns);
+    return dkv_excused_note(&key->excused, DKV_EXCUSE_UNPROVEN_HORIZON, lost > 0);
 }
 
 typedef struct sighting {
@@ -217,7 +233,7 @@ static bool settle(dkv_check *check, dkv_world *world, key_facts *key, uint16_t 
         if (p->had_newer || dkv_version_cmp(p->version, held->version)) continue;
         key->settled_ns = p->invoked_ns;
     }
-    dkv_excused_note(&key->excused, DKV_EXCUSE_UNPROVEN_HORIZON, may_lack_settled(world, key));
+    may_lack_settled(world, key);
     if (held->kind == DKV_KIND_VALUE) {
         /* Only its disk says which value the only replica has stored with a ballot. */
         sighting s = {check, out, true};

@@ -18,11 +18,17 @@
       "a replica has lost the value, and a copy of it has become a new write")                \
     X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
       "most replicas have lost data, or one unnoticed; later answers are not checked")        \
-    X(LOST_ACCOUNTS, 500, "branches with transactions",                                       \
+    X(LOST_ACCOUNTS, 400, "branches with transactions",                                       \
       "most replicas of an account or a decision may have lost data; later answers are not "  \
       "checked")                                                                              \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
+    X(FAILED_WATCH, 30, "requests after WATCH",                                               \
+      "the request has failed although no other one has written or locked the key")           \
+    X(DELETED_BY_COMMAND, 40, "keys with a deleted put",                                      \
+      "only a command can have made the tombstone, so only the answers are checked")          \
+    X(FORGOTTEN_UNSEEN, 40, "keys with commands",                                             \
+      "the only replica may have forgotten a deletion that no message has shown")             \
     X(WATCHED_LOSS, 60, "watched keys",                                                       \
       "a watcher went back after most replicas had lost data, or a clock had been wrong")     \
     X(UNREAD_WATCH, 150, "campaigns with watchers",                                           \

@@ -400,7 +400,7 @@ static bool check_chosen_version(const dkv_check *check, const dkv_world *world,
 static bool check_seen_tombstones(const dkv_check *check, const dkv_world *world,
                                   dkv_violation *out) {
     for (const seen_version *s = check->seen_versions; s; s = s->next) {
-        const key_facts *key = dkv_map_get(&check->keys, s->token);
+        key_facts *key = dkv_map_get(&check->keys, s->token);
         if (key && !dkv_check_tombstone(check, world, key, s, out)) return false;
     }
     return true;
@@ -424,6 +424,7 @@ static void count_excuses(const dkv_check *check, const dkv_world *world, key_fa
         is_lost = is_write(op) && !op->result.err && dkv_check_is_gone(check, world, key, op);
     }
     if (!key->has_updates) dkv_excused_note(&key->excused, DKV_EXCUSE_LOST_COPIES, is_lost);
+    if (key->has_commands) dkv_excused_note(&key->excused, DKV_EXCUSE_FORGOTTEN_UNSEEN, false);
     if (key->copies.n) dkv_excused_note(&key->excused, DKV_EXCUSE_RENEWED_COPY, false);
     if (!key->has_ttl) return;
     dkv_excused_note(&key->excused, DKV_EXCUSE_EARLY_EXPIRY, dkv_check_was_misled(check));
@@ -443,5 +444,6 @@ bool dkv_check_history(dkv_check *check, dkv_world *world, dkv_violation *out) {
     for (uint64_t a = 1; a <= dkv_world_attempts(world); a++) {
         if (!check_attempt(world, dkv_world_attempt(world, a), out)) return false;
     }
+    if (!dkv_check_conflicts(check, world, out)) return false;
     return check_seen_values(check, world, out) && check_seen_tombstones(check, world, out);
 }

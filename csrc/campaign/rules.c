@@ -39,7 +39,7 @@ static bool is_forgotten(const dkv_check *check, uint64_t token, dkv_kind kind,
 
 /* Checks LOST_WRITE and FALSE_IN_SYNC for the version that the node holds (`stored`; none:
  * nothing). */
-static bool check_confirmed(const dkv_check *check, const dkv_world *world, const key_facts *key,
+static bool check_confirmed(const dkv_check *check, const dkv_world *world, key_facts *key,
                             uint16_t node, dkv_version stored, bool in_sync, dkv_violation *out) {
     const confirmation *p = &key->confirmed[node];
     if (dkv_version_cmp(stored, p->version) >= 0) return true;
@@ -253,7 +253,7 @@ typedef struct record_check {
     dkv_check *check;
     dkv_world *world;
     uint16_t node;
-    const key_facts **keys;
+    key_facts **keys;
     dkv_violation *out;
     bool ok;
 } record_check;
@@ -270,7 +270,7 @@ bool dkv_check_written(const dkv_check *check, const dkv_world *world, uint64_t 
                           "%s holds the value of a write that was reported as not applied", where);
 }
 
-static bool check_record(record_check *d, const key_facts *key, const dkv_record *record) {
+static bool check_record(record_check *d, key_facts *key, const dkv_record *record) {
     if (!dkv_check_see_record(d->check, record, d->out)) return false;
     const seen_version *seen = dkv_check_seen(d->check, record->version);
     if (seen && !dkv_check_tombstone(d->check, d->world, key, seen, d->out)) return false;
@@ -283,7 +283,7 @@ static bool check_record(record_check *d, const key_facts *key, const dkv_record
 
 static void inspect_key(void *user, size_t i, int err, const dkv_record *record) {
     record_check *d = user;
-    const key_facts *key = d->keys[i];
+    key_facts *key = d->keys[i];
     if (!d->ok) return;
     dkv_version stored = err ? (dkv_version){0} : record->version;
     if (!err && is_forgotten(d->check, key->hash.token, record->kind, stored))
@@ -299,7 +299,7 @@ bool dkv_check_disk(dkv_check *check, dkv_world *world, uint16_t node, dkv_viola
     d.keys = calloc(check->n_keys + 1, sizeof *d.keys);
     int err = keys && d.keys ? DKV_OK : DKV_ERR_NO_MEMORY;
     size_t n = 0;
-    for (const key_facts *key = check->first_key; !err && key; key = key->next) {
+    for (key_facts *key = check->first_key; !err && key; key = key->next) {
         d.keys[n] = key;
         keys[n++] = (dkv_sim_key){key->database, key->key};
     }

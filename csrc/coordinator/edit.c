@@ -56,7 +56,8 @@ dkv_watch dkv_watch_of(const dkv_replica *replica, dkv_version version, bool is_
 bool dkv_edit_is_unchanged(const dkv_edit *edit, const dkv_watch *watch, dkv_hlc horizon) {
     dkv_version version = edit->before.version;
     if (edit->changes || edit->value.is_present != watch->was_present) return false;
-    if (!dkv_version_is_none(version) && !dkv_version_cmp(version, watch->version)) return true;
+    if (!dkv_version_is_none(version) && !dkv_version_cmp(version, watch->version))
+        return watch->was_present || !DKV_PLANTED(WATCH_NO_TOMBSTONE);
     if (watch->was_present) return false;
     return (version.hlc <= watch->since && horizon <= watch->since) ||
            DKV_PLANTED(WATCH_ONLY_VALUES);

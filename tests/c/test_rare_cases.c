@@ -1,8 +1,8 @@
 /* Cases that campaigns rarely meet. The nodes must get them right, and so must the check of
  * campaigns (csrc/campaign/check.h). */
 #include "base/plant.h"
-#include "campaign/check.h"
-#include "campaign/updates.h"
+#include "campaign/bank.h"
+#include "campaign/check_state.h"
 #include "change_world.h"
 
 #define NODES 6
@@ -11,12 +11,14 @@
 #define TTL_MS 600000u /* longer than any test */
 
 static dkv_check *judge;
+static bool is_calm; /* for the next judge */
 
 static void begin(uint16_t machines, uint16_t spares, uint8_t replication) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     forget_ms = 200;
     setup(machines, spares, replication);
-    CHECK(dkv_check_new(&(dkv_check_options){0}, &judge) == DKV_OK);
+    CHECK(dkv_check_new(&(dkv_check_options){.is_calm = is_calm}, &judge) == DKV_OK);
+    is_calm = false;
     dkv_world_observe(world, &(dkv_sim_observer){.user = judge, .message = dkv_check_on_message});
 }
 
@@ -422,6 +424,123 @@ static void a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that
     CHECK(!move_to_a_lost_member(1));
 }
 
+/* ---- keys with commands ---- */
+
+#define ACCOUNT DKV_BANK_PREFIX "1a"
+
+/* Adds one command for ACCOUNT to the request, and runs it. */
+static const dkv_sim_result *run_command(const char *name, dkv_request request) {
+    dkv_buf list = {0};
+    request.key = dkv_slice_of(ACCOUNT);
+    dkv_slice args[] = {dkv_slice_of(name), request.key};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 2}) == DKV_OK);
+    request.commands = dkv_buf_slice(&list);
+    const dkv_sim_result *result = run_for_client_0(request);
+    dkv_buf_free(&list);
+    return result;
+}
+
+static const dkv_request command = {.op = DKV_OP_COMMAND, .level = DKV_LEVEL_ALL};
+
+static void put_account(const char *value) {
+    dkv_request put = {
+        .op = DKV_OP_PUT, .key = dkv_slice_of(ACCOUNT), .value = dkv_slice_of(value)};
+    CHECK(run_for_client_0(put)->err == DKV_OK);
+}
+
+static void a_replica_may_forget_a_key_with_commands_only_after_a_deletion(void) {
+    begin(3, 0, 3);
+    CHECK(run_command("INCR", command)->err == DKV_OK);
+    CHECK(run_command("DEL", command)->err == DKV_OK);
+    move_horizon();
+    dkv_store_entry held;
+    CHECK(dkv_store_peek(store_of(0), dkv_hash_key(0, dkv_slice_of(ACCOUNT)), &held));
+    CHECK(run_command("INCR", command)->err == DKV_OK);
+    move_horizon();
+    CHECK(count_excuses(DKV_EXCUSE_FORGOTTEN_UNSEEN) == 0);
+    CHECK(!may_drop(ACCOUNT));
+    discard();
+}
+
+static void the_check_counts_a_key_with_commands_that_the_only_replica_forgets(void) {
+    begin(1, 0, 1);
+    CHECK(run_command("INCR", command)->err == DKV_OK);
+    move_horizon();
+    CHECK(count_excuses(DKV_EXCUSE_FORGOTTEN_UNSEEN) == 0);
+    CHECK(may_drop(ACCOUNT));
+    CHECK(count_excuses(DKV_EXCUSE_FORGOTTEN_UNSEEN) == 1);
+    discard();
+}
+
+static void the_check_counts_a_tombstone_that_only_a_command_explains(void) {
+    begin(3, 0, 3);
+    put_account("1");
+    CHECK(!run_for_client_0((dkv_request){.op = DKV_OP_DELETE, .key = dkv_slice_of(ACCOUNT)})->err);
+    CHECK(count_excuses(DKV_EXCUSE_DELETED_BY_COMMAND) == 0);
+    put_account("2");
+    CHECK(run_command("DEL", command)->err == DKV_OK);
+    CHECK(count_excuses(DKV_EXCUSE_DELETED_BY_COMMAND) == 1);
+    end();
+}
+
+/* Lets a command follow a WATCH. Without a write in between, it changes the recorded answer, as if
+ * the node had refused the command all the same. */
+static void fail_a_watch(bool has_write) {
+    begin(3, 0, 3);
+    CHECK(run_command("INCR", command)->err == DKV_OK);
+    dkv_request watched = command;
+    watched.watch = run_command("GET", (dkv_request){.op = DKV_OP_QUERY})->watch;
+    if (has_write) CHECK(run_command("INCR", command)->err == DKV_OK);
+    dkv_sim_result *result = (dkv_sim_result *)run_command("INCR", watched);
+    CHECK(result->err == (has_write ? DKV_ERR_CONDITION : DKV_OK));
+    result->err = DKV_ERR_CONDITION;
+}
+
+static void a_failed_watch_needs_a_write_or_an_excuse(void) {
+    is_calm = true;
+    fail_a_watch(true);
+    CHECK(count_excuses(DKV_EXCUSE_FAILED_WATCH) == 0);
+    discard();
+    fail_a_watch(false);
+    CHECK(count_excuses(DKV_EXCUSE_FAILED_WATCH) == 1);
+    discard();
+    is_calm = true;
+    fail_a_watch(false);
+    dkv_violation violation;
+    CHECK(!dkv_check_history(judge, world, &violation));
+    CHECK(violation.rule == DKV_RULE_FALSE_CONFLICT);
+    discard();
+}
+
+/* Runs one transaction, and then two machines lose their disks. Returns for how many of all pairs
+ * the check gives up the decision or the receipt. */
+static unsigned count_fatal_pairs(const char *id) {
+    unsigned n = 0;
+    for (uint16_t first = 0; first < NODES; first++) {
+        for (uint16_t second = 0; second < first; second++) {
+            begin(NODES, 0, 3);
+            put_account("1");
+            dkv_request transaction = {.op = DKV_OP_TRANSACTION,
+                                       .transaction_id = dkv_slice_of(id)};
+            CHECK(run_command("INCR", transaction)->err == DKV_OK);
+            advance(100);
+            die(first);
+            die(second);
+            uint64_t token = dkv_hash_key(0, dkv_slice_of(ACCOUNT)).token;
+            n += dkv_check_may_lack_decision(judge, world, dkv_map_get(&judge->keys, token), 0);
+            discard();
+        }
+    }
+    return n;
+}
+
+/* Three replicas make three pairs. The receipt has other ones. */
+static void only_the_replicas_of_a_decision_or_a_receipt_can_lose_it(void) {
+    CHECK(count_fatal_pairs("") == 3);
+    unsigned with_receipt = count_fatal_pairs("id");
+    CHECK(with_receipt > 3 && with_receipt <= 6);
+}
+
 /* Whether node 0 tells a listing to skip this token. */
 static bool is_in_a_gap(uint64_t token) {
     const dkv_shares *shares = dkv_node_trust(dkv_world_node(world, 0))->shares;
@@ -464,6 +583,11 @@ static const check_test tests[] = {
     CHECK_TEST(a_relay_keeps_a_version_that_one_replica_has_taken),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
+    CHECK_TEST(a_replica_may_forget_a_key_with_commands_only_after_a_deletion),
+    CHECK_TEST(the_check_counts_a_key_with_commands_that_the_only_replica_forgets),
+    CHECK_TEST(the_check_counts_a_tombstone_that_only_a_command_explains),
+    CHECK_TEST(a_failed_watch_needs_a_write_or_an_excuse),
+    CHECK_TEST(only_the_replicas_of_a_decision_or_a_receipt_can_lose_it),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
 };
 

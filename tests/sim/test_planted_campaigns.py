@@ -127,6 +127,7 @@ PLANTS = {
     "REVIVE_ITEMS": Plant("NOT_LINEAR", "", 12),
     "KEEP_EMPTY": Plant("NOT_LINEAR", "", 4),
     "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 12),
+    "WATCH_NO_TOMBSTONE": Plant("FALSE_CONFLICT", "", 148),
     "WAIT_AT_LEVEL_ONE": Plant("GOES_BACK", "partition", 104),
     "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 269),
 }

@@ -1,0 +1,81 @@
+/* Which replicas hold the decisions and receipts on which a key depends. The check learns this from
+ * the locks in messages: each names its attempt, and so its decision (coordinator/steps.h). An
+ * attempt also locks the receipts of its transactions. */
+#include <assert.h>
+
+#include "campaign/check_state.h"
+#include "coordinator/steps.h"
+
+void dkv_check_see_attempt(seen_version *seen, const dkv_record *record) {
+    seen->is_reserved = record->database == DKV_DATABASE_RESERVED;
+    if (record->type == DKV_TYPE_LOCK) seen->attempt = dkv_unfinished_id(record);
+}
+
+/* The machines that are replicas of the token by the map of any running node. */
+static uint64_t find_replicas(const dkv_world *world, uint64_t token) {
+    uint64_t found = 0;
+    assert(dkv_world_machines(world)->n_numbers <= 64);
+    DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
+        const dkv_node *running = dkv_world_node(world, i);
+        dkv_replicas all = {0};
+        if (running) dkv_placement_find(dkv_node_placement(running), token, &all);
+        for (unsigned k = 0; k < all.n; k++) found |= UINT64_C(1) << all.list[k];
+    }
+    return found;
+}
+
+void dkv_check_learn_reserved(dkv_check *check, const dkv_world *world) {
+    uint64_t epochs = 0;
+    DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
+        const dkv_node *running = dkv_world_node(world, i);
+        epochs = epochs * 31 + (running ? dkv_node_map(running)->epoch : 0);
+    }
+    bool may_move = epochs != check->running_epochs;
+    check->running_epochs = epochs;
+    for (seen_version *s = check->seen_versions; s && (may_move || !s->seen_ns); s = s->next) {
+        if (s->is_reserved) s->replicas |= find_replicas(world, s->token);
+    }
+}
+
+/* Whether most of the record's replicas have lost data since then, or one has unnoticed. */
+static bool is_lost(const dkv_world *world, const seen_version *seen, int64_t since_ns) {
+    const dkv_version any = {1, 1};
+    unsigned lost = 0;
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        if (!(seen->replicas >> m & 1)) continue;
+        if (dkv_world_lost_silently_at(world, m, seen->token, any) >= since_ns) return true;
+        lost += dkv_world_lost_at(world, m, seen->token, any) >= since_ns;
+    }
+    return 2 * lost > dkv_ring_replication(dkv_world_ring(world));
+}
+
+static bool has_lost_attempt(const dkv_check *check, const dkv_world *world, dkv_version attempt,
+                             int64_t since_ns) {
+    uint8_t key[DKV_DECISION_KEY_BYTES];
+    dkv_decision_key(attempt, key);
+    uint64_t decision = dkv_hash_key(DKV_DATABASE_RESERVED, (dkv_slice){key, sizeof key}).token;
+    for (const seen_version *s = check->seen_versions; s; s = s->next) {
+        bool belongs = s->token == decision || !dkv_version_cmp(s->attempt, attempt);
+        if (s->is_reserved && belongs && is_lost(world, s, since_ns)) return true;
+    }
+    return false;
+}
+
+/* The locks of a single replica appear in no message, so any member may have held a decision. */
+static bool has_any_member_lost(const dkv_check *check, const dkv_world *world, int64_t since_ns) {
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        if (check->epochs[m] && dkv_world_damaged_at(world, m) >= since_ns) return true;
+    }
+    return false;
+}
+
+bool dkv_check_may_lack_decision(const dkv_check *check, const dkv_world *world,
+                                 const key_facts *key, int64_t since_ns) {
+    if (dkv_ring_replication(dkv_world_ring(world)) == 1)
+        return has_any_member_lost(check, world, since_ns);
+    for (const seen_version *s = check->seen_versions; s; s = s->next) {
+        bool is_lock = s->token == key->hash.token && !dkv_version_is_none(s->attempt);
+        if (is_lock && has_lost_attempt(check, world, s->attempt, since_ns)) return true;
+    }
+    return false;
+}
