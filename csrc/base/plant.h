@@ -73,6 +73,7 @@
     X(BREAK_PROMISE)        /* a plain write counts in spite of a promise */                       \
     X(FORGET_PROMISES)      /* a replica forgets its promises in a restart */                      \
     X(RUN_AGAIN)            /* a conditional write runs again after its record was sent */         \
+    X(JUDGE_LATE)           /* a record is compared with a later time than that of its read */     \
     X(EXPIRE_ALONE)         /* a node tells by its own clock whether a key has expired */          \
     X(KEEP_WRONG_CLOCK)     /* a node works with its own clock although it knows better */         \
     X(IGNORE_VERDICT)       /* of two clocks, the one that has just jumped counts as much */       \
@@ -166,6 +167,7 @@
     X(RENEW_WITHOUT_TYPE)   /* a round that changes nothing writes a collection as a string */     \
     X(QUERY_ONE_REPLICA)    /* commands that only read ask one replica */                          \
     X(REVIVE_ITEMS)         /* a round finds the items of a collection that has expired */         \
+    X(WATCH_PAST_LOCK)      /* a watch of an absent key holds if its get has met a lock */         \
     X(WATCH_ONLY_VALUES)    /* a watch misses that an absent key was set and deleted */            \
     X(WATCH_NO_TOMBSTONE)   /* a watch fails because its key was deleted before */                 \
     X(SUBSCRIBE_BLINDLY)    /* a replica does not report the newer record that it has already */   \

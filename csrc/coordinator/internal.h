@@ -219,6 +219,7 @@ typedef struct write_request {
 
 typedef struct read_request {
     request r;
+    int64_t begun_ns;
     bool failover; /* see dkv_request, like the next one */
     bool any_type;
     bool asks_again;       /* the timer is set to ask replicas again that were not in sync */

@@ -7,7 +7,7 @@
  * - after LIST_RECORDS_MAX records or LIST_BYTES_MAX bytes,
  * - where this node is no longer a replica, or not in sync: it could miss keys there.
  *
- * Keys that have expired (replica/expiry.c) are left out when the page is complete.
+ * Keys that had expired when the request came (replica/expiry.h) are left out.
  *
  * The client continues where the page ended, at a node that holds that place of the ring. Only few
  * reads are in flight at a time, so that other requests do not wait behind a long list.
@@ -173,7 +173,8 @@ static void end(dkv_replica *replica, const dkv_moment *at, listing *l) {
     } else if (now.is_guess) {
         refuse(at, l->handle, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
     } else {
-        int err = l->err ? l->err : reply_page(replica->options.trust, at, l, now.earliest_ms);
+        uint64_t begun_ms = dkv_replica_time_when(at, now, l->begun_ns);
+        int err = l->err ? l->err : reply_page(replica->options.trust, at, l, begun_ms);
         if (err) refuse(at, l->handle, err, dkv_err_sentence(err));
     }
     dkv_search_release(l->search);

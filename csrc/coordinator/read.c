@@ -130,7 +130,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_replica_note_end(replica, at, &record);
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);
     if (may_be_gone && !dkv_trust_proves_absence(trust, hash.token)) return false;
-    life found = dkv_replica_life(replica, at, INT64_MAX, record.expires_ms);
+    life found = dkv_replica_life(replica, at, at->now_ns, INT64_MAX, record.expires_ms);
     if (found == EXPIRED) return miss_at_once(replica, at, to, hash.token, record.version);
     if (found != LIVES) return false;
     dkv_clock_observe(&replica->clock, at->wall_ms, record.version.hlc);
@@ -147,6 +147,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
 
 void dkv_read_begin(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     q->r.phase = dkv_read_asks_many(q) ? READ_COLLECTING : READ_SEARCHING;
+    q->begun_ns = at->now_ns;
     q->asks_until_ns = dkv_replica_patient_until(replica, at->now_ns);
     if (dkv_read_asks_many(q)) {
         if (q->r.own_place >= 0) ask(replica, at, q, (unsigned)q->r.own_place);

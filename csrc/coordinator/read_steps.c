@@ -149,7 +149,7 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
 
 static life life_of(dkv_replica *replica, const dkv_moment *at, const read_request *q) {
     int64_t until_ns = q->asks_until_ns < q->r.deadline_ns ? q->asks_until_ns : q->r.deadline_ns;
-    return dkv_replica_life(replica, at, until_ns, q->expires_ms);
+    return dkv_replica_life(replica, at, q->begun_ns, until_ns, q->expires_ms);
 }
 
 static void conclude_later(dkv_replica *replica, const dkv_moment *at, read_request *q) {

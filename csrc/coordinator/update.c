@@ -45,8 +45,8 @@
  *
  * The phases of a round, and the functions that change them:
  *
- *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, or votes
- *                     may be in flight (rule e)
+ *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, votes
+ *                     may be in flight (rule e), or the record has just expired
  *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer
  *   ASKS -> end       end_unchanged: nothing changes
  *   ASKS -> WRITES    run: the record was sent
@@ -410,11 +410,16 @@ static void drop_void_promises(const dkv_replica *replica, dkv_round *round) {
 
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired);
 
-/* Runs the updates as soon as it is known whether the newest record has expired. */
+/* Runs the updates as soon as it is known whether the newest record has expired. If it has expired
+ * since the replicas were asked, neither verdict is safe: it may have been renewed meanwhile, or
+ * else a client may have found it missing before its update joined the round. */
 static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     int64_t until_ns = dkv_replica_patient_until(replica, round->first->begun_ns);
-    life found = dkv_replica_life(replica, at, until_ns, round->expires_ms);
-    if (found == UNDECIDED) {
+    life found = dkv_replica_life(replica, at, at->now_ns, until_ns, round->expires_ms);
+    bool has_just_expired =
+        found == EXPIRED &&
+        dkv_replica_life(replica, at, round->asked_ns, until_ns, round->expires_ms) == LIVES;
+    if (found == UNDECIDED || has_just_expired) {
         pause(replica, at, round, false);
     } else if (found == MAY_HAVE_EXPIRED) {
         refuse_all(replica, at, round, DKV_ERR_UNAVAILABLE,

@@ -12,12 +12,18 @@ bool dkv_replica_time(dkv_replica *replica, const dkv_moment *at, int64_t until_
     return is_known || at->now_ns >= until_ns;
 }
 
-life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
-                      uint64_t expires_ms) {
+uint64_t dkv_replica_time_when(const dkv_moment *at, dkv_time now, int64_t asked_ns) {
+    uint64_t since_ms = (uint64_t)((at->now_ns - asked_ns) / DKV_NS_PER_MS);
+    if (DKV_PLANTED(JUDGE_LATE)) since_ms = 0;
+    return now.earliest_ms > since_ms ? now.earliest_ms - since_ms : 0;
+}
+
+life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t asked_ns,
+                      int64_t until_ns, uint64_t expires_ms) {
     dkv_time now;
     if (!expires_ms) return LIVES;
     if (!dkv_replica_time(replica, at, until_ns, &now)) return UNDECIDED;
-    bool lives = now.earliest_ms < dkv_end_ms(expires_ms);
+    bool lives = dkv_replica_time_when(at, now, asked_ns) < dkv_end_ms(expires_ms);
     if (now.is_guess && !(lives && DKV_PLANTED(TRUST_SLOW_CLOCK))) return MAY_HAVE_EXPIRED;
     return lives ? LIVES : EXPIRED;
 }

@@ -6,6 +6,11 @@
  * clock of the members, and treats an expired record like a deletion. So a wrong clock neither ends
  * a key early nor keeps it alive, not even for the clients of its own node.
  *
+ * A record may be replaced as soon as it was read, for example by one with a later end. So a node
+ * that was slow must not compare it with the present time. Reads and listings judge by the time
+ * when they began. A round asks again if the record has expired since it asked
+ * (coordinator/update.c).
+ *
  * A node that has no links does not know the other clocks. It then opens some, and requests that
  * concern such records wait for a moment. If it has reached no other node since its start, it
  * refuses them: a fast clock would end a key early, and a slow one would bring it back.
@@ -53,8 +58,11 @@ uint64_t dkv_replica_end_to_keep(const dkv_replica *replica, const dkv_moment *a
 /* The own store has got or read this record. Begins a countdown if it needs one. */
 void dkv_replica_note_end(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
 
-/* Whether a record with this end has expired. UNDECIDED only before `until_ns`. */
-life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t until_ns,
-                      uint64_t expires_ms);
+/* The earliest that the time can have been at `asked_ns`, given that it is `now`. */
+uint64_t dkv_replica_time_when(const dkv_moment *at, dkv_time now, int64_t asked_ns);
+
+/* Whether a record with this end had expired at `asked_ns`. UNDECIDED only before `until_ns`. */
+life dkv_replica_life(dkv_replica *replica, const dkv_moment *at, int64_t asked_ns,
+                      int64_t until_ns, uint64_t expires_ms);
 
 #endif
