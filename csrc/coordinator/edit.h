@@ -19,6 +19,9 @@ typedef struct dkv_edit {
     bool may_have_ended; /* an UNLOCK has set the end, so only the next round can judge the value */
 } dkv_edit;
 
+/* In the place of a version that is not known, or not issued yet. It fits no watch. */
+#define DKV_VERSION_UNKNOWN ((dkv_version){UINT64_MAX, 0})
+
 /* After so much work, commands that can wait let the node do something else. */
 #define DKV_EDIT_TURN_WORK 20000000u
 

@@ -125,11 +125,18 @@ static bool has_failed(const dkv_reply *got) {
     return got->err && got->err != DKV_ERR_NOT_FOUND;
 }
 
+static dkv_version version_of(const dkv_reply *got) {
+    return got->err ? got->watch.version : got->version;
+}
+
+/* If a round has decided that the key is absent, the reply lacks the version of the tombstone. The
+ * get has met a lock or another write then, so no watch may hold. */
 static dkv_edit edit_of(const dkv_query *q, const dkv_reply *got) {
+    bool is_hidden = got->err && got->is_decided && !DKV_PLANTED(WATCH_PAST_LOCK);
     dkv_record record = {.database = q->asked.database,
                          .key = q->asked.key,
                          .value = got->value,
-                         .version = got->err ? got->watch.version : got->version,
+                         .version = is_hidden ? DKV_VERSION_UNKNOWN : version_of(got),
                          .kind = got->err ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
                          .type = got->type,
                          .expires_ms = got->expires_ms};
@@ -150,7 +157,7 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     dkv_reply reply = {.version = got->version, .holding = got->holding};
     reply.err = dkv_edit_commands(replica, edit, &q->asked, now, &answers, &why, &reply.reason);
     if (reply.err) reply.detail = dkv_slice_of(why);
-    if (!reply.err) reply.watch = dkv_watch_of(replica, edit->before.version, !got->err);
+    if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);
     reply.has_answers = !reply.err;
     end(replica, at, q, &reply);

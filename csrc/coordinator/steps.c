@@ -151,12 +151,12 @@ static void set_state(dkv_edit *edit, dkv_state state) {
 }
 
 static dkv_step found(const dkv_replica *replica, const dkv_edit *edit, uint64_t token) {
-    dkv_version unknown = {UINT64_MAX, 0}; /* of a change in this round; it fits no watch */
-    return (dkv_step){.kind = DKV_STEP_FOUND,
-                      .watch = dkv_watch_of(replica, edit->changes ? unknown : edit->before.version,
-                                            edit->value.is_present),
-                      .horizon = dkv_horizon_at(replica, token),
-                      .state = dkv_state_of(edit)};
+    return (dkv_step){
+        .kind = DKV_STEP_FOUND,
+        .watch = dkv_watch_of(replica, edit->changes ? DKV_VERSION_UNKNOWN : edit->before.version,
+                              edit->value.is_present),
+        .horizon = dkv_horizon_at(replica, token),
+        .state = dkv_state_of(edit)};
 }
 
 static int lock(dkv_edit *edit, const dkv_step *step) {

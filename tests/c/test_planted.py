@@ -38,6 +38,16 @@ pytestmark = pytest.mark.long
         ("FOLLOW_JUMP", "test_expiry", "a_jump_counts_only_when_peers_confirm_it"),
         ("READ_WHEN_WOKEN", "test_change", "a_lost_node_that_was_paused_answers_no_read"),
         ("END_BY_EARLIER", "test_expiry", "no_key_ends_early_by_one_of_two_clocks"),
+        # The keys of campaigns are not renewed.
+        ("JUDGE_LATE", "test_slow_readers", "a_slow_get_finds_a_renewed_key"),
+        ("JUDGE_LATE", "test_slow_readers", "a_slow_round_finds_a_renewed_key"),
+        ("JUDGE_LATE", "test_slow_readers", "a_slow_listing_has_the_keys_that_lived_when_it_began"),
+        # In campaigns, a watch rarely meets the lock of a transaction that deletes its key.
+        (
+            "WATCH_PAST_LOCK",
+            "test_transactions",
+            "a_watch_notices_a_set_and_a_deletion_behind_a_lock",
+        ),
         # In campaigns, a record may be unreadable for a minute in any case.
         ("RETURN_DAMAGED", "test_catalogs", "a_damaged_record_does_not_return"),
         # In campaigns, the operator declares only dead nodes lost, and only at feature level 2.

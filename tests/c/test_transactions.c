@@ -346,6 +346,25 @@ static void a_listing_waits_for_a_locked_key(void) {
     teardown();
 }
 
+/* The get of the query meets the lock, so a round decides it: at this node, or at another one. */
+static void a_watch_notices_a_set_and_a_deletion_behind_a_lock(void) {
+    for (int at = A; at <= C; at++) {
+        begin();
+        const answer *seen = ask(at, &(dkv_request){.op = DKV_OP_QUERY, .key = dkv_slice_of(z)});
+        ADVANCE_UNTIL(seen->times);
+        CHECK(!seen->watch.was_present && !put(B, z, "1", DKV_LEVEL_ALL)->err);
+        CHECK(stop_at(DKV_STEP_UNLOCK, "SET x 1; DEL z")->outcome == DKV_OUTCOME_APPLIED);
+        const answer *a = ask(
+            at, &(dkv_request){.op = DKV_OP_QUERY, .key = dkv_slice_of(z), .watch = seen->watch});
+        advance(5);
+        CHECK(!a->times);
+        go_on();
+        ADVANCE_UNTIL(a->times);
+        CHECK(a->err == DKV_ERR_CONDITION);
+        teardown();
+    }
+}
+
 static void locks_end_although_nobody_waits(void) {
     begin();
     stop_at(DKV_STEP_CHECK, TRANSFER);
@@ -545,6 +564,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_unlock_leaves_a_later_write),
     CHECK_TEST(a_get_ends_the_attempt_of_a_dead_coordinator),
     CHECK_TEST(a_listing_waits_for_a_locked_key),
+    CHECK_TEST(a_watch_notices_a_set_and_a_deletion_behind_a_lock),
     CHECK_TEST(locks_end_although_nobody_waits),
     CHECK_TEST(a_write_over_one_lock_leaves_the_commit),
     CHECK_TEST(a_commit_stays_while_a_key_is_locked),
