@@ -9,6 +9,7 @@ A refusal contains the present values. The next run reads these, and needs no re
 nothing. So a function that only reads usually ends after two runs, however busy its keys are.
 """
 
+import contextlib
 import hashlib
 import inspect
 import json
@@ -85,6 +86,9 @@ class _Run:
             call = self._client.get_many(asked, read=self._level, errors="return")
             found.update(zip(asked, await self._driver.result(call), strict=True))
         for name, value in found.items():
+            if isinstance(value, WrongTypeError):  # the function may catch it, and depend on it
+                with contextlib.suppress(WrongTypeError):
+                    value = await self._ask(name, [b"GET", name])
             if isinstance(value, Error):
                 value.outcome = "not applied"
                 raise value
@@ -124,6 +128,10 @@ class _Run:
         (name,) = names
         if name in self._changed or name in self._written:
             raise _too_late(name)
+        return await self._ask(name, command)
+
+    async def _ask(self, name: bytes, command: list[bytes]) -> Any:
+        """Runs a command that only reads. The key must stay as it is, also if the command fails."""
         call = self._client._commands(name, [command], NO_WATCH, None, None)
         (answer,), watch = await self._driver.result(call)
         self._watches.setdefault(name, watch)

@@ -46,6 +46,29 @@ def test_concurrent_transfers_all_count_and_auditors_see_the_whole_sum(bank):
     assert balances(bank) == [400, 600]
 
 
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda tx, key: tx.get(key),
+        lambda tx, key: tx.get_many([key])[0],
+        lambda tx, key: tx.command("GET", key),
+    ],
+)
+def test_what_a_function_learns_from_an_exception_is_a_condition(client3, read):
+    client3.delete("was a list")
+    client3.command("RPUSH", "was a list", "item")
+
+    def describe(tx):
+        try:
+            tx.put("description", read(tx, "was a list"))
+        except dkv.WrongTypeError:
+            client3.put("was a list", "a string", write="all")
+            tx.put("description", "a collection")
+
+    client3.transaction(describe)
+    assert client3.get("description") == b"a string"
+
+
 @pytest.mark.parametrize("size", [1, 33, 1 << 20])
 @pytest.mark.parametrize("before", [None, b"a"])
 def test_the_function_runs_again_if_a_key_that_it_has_read_changes(client3, size, before):
