@@ -12,6 +12,7 @@ import click
 from dkv import errors
 from dkv._calls import level_number, no_such_key
 from dkv._commands import connected, connection_options, database_option
+from dkv._encoding import VALUE_MAX
 from dkv._transfer._exports import Record, value_fields
 from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
 from dkv.cli.ls import for_terminal
@@ -35,6 +36,16 @@ def seconds_of(text: str) -> float:
             f"{text!r} is not a time such as 90 (seconds), 500ms, 30s, 10m, 1h30m, 7d or 2w"
         )
     return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_PART, text))
+
+
+def _standard_input() -> bytes:
+    """Stops at the limit of a value, because the input may be endless."""
+    data = sys.stdin.buffer.read(VALUE_MAX + 1)
+    if len(data) > VALUE_MAX:
+        raise errors.InvalidArgumentError(
+            f"the standard input has more than {VALUE_MAX:,} bytes, which is the limit of a value"
+        )
+    return data
 
 
 @click.command()
@@ -69,7 +80,7 @@ def put(
     If VALUE is "-" or missing, the value is read from standard input. Values have up to 1 MiB, keys
     1 to 1,024 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
     """
-    data = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
+    data = _standard_input() if value == "-" else os.fsencode(value)
     with connected(connect, timeout, database) as client, writing(client, write):
         client.put(os.fsencode(key), data, ttl=ttl, write=write)
 

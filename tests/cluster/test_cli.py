@@ -131,7 +131,15 @@ def test_bad_arguments_give_exit_status_2(run):
         done = run(*arguments)
         assert done.returncode == 2 and done.stderr, arguments
     done = run("put", "large", stdin=bytes(2**20 + 1))
-    assert done.returncode == 2 and b"1,048,577 bytes; at most 1,048,576" in done.stderr
+    assert done.returncode == 2 and b"more than 1,048,576 bytes" in done.stderr
+
+
+@pytest.mark.parametrize("words", [("put", "key"), ("password",), ("import", "-")])
+def test_no_command_reads_its_input_far_beyond_the_limit(words, tmp_path):
+    with (tmp_path / "zeros").open("w+b") as file:
+        file.truncate(64 << 20)
+        done = subprocess.run([*COMMAND, *words], stdin=file, capture_output=True, timeout=60)
+        assert done.returncode == 2 and os.lseek(file.fileno(), 0, os.SEEK_CUR) < 9 << 20
 
 
 def test_a_wrong_option_gives_a_hint_that_fits(run):
