@@ -5,23 +5,24 @@ too large for dkv, and holds a bounded number of bytes.
 """
 
 import contextlib
-import functools
-import os
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 from dkv import errors
 from dkv._addresses import DATABASES
 from dkv._encoding import NAMES, Type, encode
 from dkv._transfer._exports import Record
+from dkv._transfer._redis_connection import Command, Connection, connected
 from dkv._transfer._rows import EXPIRES_MAX_MS, KEY_MAX, NEW, VALUE_MAX, Reading, now_ms, shown
 
 SCAN_KEYS = 1000
 FETCH_BYTES = 8 << 20
 EXAMPLES = 3
+
+PROBED_DATABASES = 4096
+"""Without INFO, the import looks for keys in so many databases at most."""
 
 ITEMS_MAX = VALUE_MAX // 4
 """Each item of a collection takes 4 bytes besides its own."""
@@ -30,7 +31,10 @@ MEMORY_MAX = 32 << 20
 """Redis needs less memory than this for each collection that dkv can store."""
 
 _GONE, _NO_END = -2, -1
-"""Answers to PTTL."""
+"""Answers to PTTL and HTTL."""
+
+_UNKNOWN_COMMAND = re.compile(r"(unknown|unsupported) command", re.IGNORECASE)
+_HYPERLOGLOG = re.compile(rb"HYLL[\0\1]\0\0\0")
 
 
 class _Kind(NamedTuple):
@@ -53,7 +57,7 @@ _STRING = _KINDS[b"string"]
 _Found = tuple[bytes, _Kind]
 
 
-def _command(words: str, key: bytes) -> tuple[Any, ...]:
+def _command(words: str, key: bytes) -> Command:
     name, *rest = words.split()
     return name, key, *rest
 
@@ -69,7 +73,9 @@ def _value(kind: _Kind, answer: Any) -> bytes | None:
         return answer if isinstance(answer, bytes) else None
     if kind.type == Type.ZSET:
         answer = dict(zip(answer[::2], map(float, answer[1::2]), strict=True))
-    return encode(kind.type, answer if isinstance(answer, dict) else list(answer))
+    elif kind.type == Type.HASH:
+        answer = dict(zip(answer[::2], answer[1::2], strict=True))
+    return encode(kind.type, answer)
 
 
 def is_url(source: str) -> bool:
@@ -80,11 +86,14 @@ def is_url(source: str) -> bool:
 class Source:
     """Some databases of a Redis."""
 
-    def __init__(self, servers: dict[int, Any], reading: Reading) -> None:
-        self._servers = servers
-        self._server: Any = None
+    def __init__(self, server: Connection, reading: Reading, prefix: bytes) -> None:
+        self._server = server
+        self._ask = server.ask
         self._reading = reading
-        self._total = sum(server.dbsize() for server in servers.values())
+        self._key_max = KEY_MAX - len(prefix)
+        self._sizes = _used_databases(server, reading)
+        self._total = sum(self._sizes.values())
+        self._fields_can_expire: bool | None = None
         self._seen = 0
         self._examples: dict[str, list[str]] = {}
         self.refused: Counter[str] = Counter()
@@ -93,11 +102,11 @@ class Source:
     @property
     def databases(self) -> list[int]:
         """The numbers of the databases that are read."""
-        return list(self._servers)
+        return list(self._sizes)
 
     def share(self) -> float:
         """About which share of the keys was read."""
-        return min(1.0, self._seen / max(1, int(self._total)))
+        return min(1.0, self._seen / max(1, self._total))
 
     def refusals(self) -> Iterator[str]:
         """A line for each reason, with some of its keys."""
@@ -118,13 +127,6 @@ class Source:
             "gone", f"keys such as {shown(key)} expired or were deleted during the import"
         )
 
-    def _ask(self, commands: Iterable[tuple[Any, ...]]) -> list[Any]:
-        """The answers or errors of the commands."""
-        pipeline = self._server.pipeline(transaction=False)
-        for command in commands:
-            pipeline.execute_command(*command)
-        return list(pipeline.execute(raise_on_error=False))
-
     def _typed(self, keys: list[bytes]) -> Iterator[_Found]:
         """The keys whose names and types dkv can take."""
         for key, name in zip(keys, self._ask(("TYPE", key) for key in keys), strict=True):
@@ -134,8 +136,9 @@ class Source:
                 self._note_gone(key)
             elif name not in _KINDS:
                 self._refuse(key, f"of the type {shown(name)}")
-            elif not 0 < len(key) <= KEY_MAX:
-                self._refuse(key, f"with a key that is empty or has more than {KEY_MAX:,} bytes")
+            elif not 0 < len(key) <= self._key_max:
+                limit = f"{self._key_max:,} bytes"
+                self._refuse(key, f"with a key that is empty or has more than {limit}")
             else:
                 yield key, _KINDS[name]
 
@@ -152,7 +155,7 @@ class Source:
                 yield (key, kind), length
             else:
                 collections.append((key, kind))
-        usages = self._ask(("MEMORY USAGE", key, "SAMPLES", 0) for key, _ in collections)
+        usages = self._ask(("MEMORY", "USAGE", key, "SAMPLES", 0) for key, _ in collections)
         for (key, kind), usage in zip(collections, usages, strict=True):
             if not isinstance(usage, int):  # the command may be disabled
                 yield (key, kind), FETCH_BYTES
@@ -173,21 +176,57 @@ class Source:
                 group, total = [], 0
         yield group
 
-    def _fetch(self, group: list[_Found], database: int) -> Iterator[Record]:
-        asked_ms = now_ms()
+    def _ends_of_fields(self, hashes: dict[bytes, list[bytes]]) -> dict[bytes, Any]:
+        """The answers to HTTL for these fields. Empty for a Redis before 7.4, which lacks it."""
+        if hashes and self._fields_can_expire is None:
+            (answer,) = self._ask([("HTTL", next(iter(hashes)), "FIELDS", 1, "field")])
+            is_unknown = isinstance(answer, Exception) and _UNKNOWN_COMMAND.search(str(answer))
+            self._fields_can_expire = not is_unknown
+        if not self._fields_can_expire:
+            return {}
+        answers = self._ask(
+            ("HTTL", key, "FIELDS", len(names), *names) for key, names in hashes.items()
+        )
+        return dict(zip(hashes, answers, strict=True))
+
+    def _read(self, group: list[_Found]) -> Iterator[tuple[_Found, Any, int]]:
+        """The answers to `kind.read` and to PTTL, for the keys in which no field expires."""
         answers = self._ask(
             _command(one, key) for key, kind in group for one in (kind.read, "PTTL")
         )
-        for (key, kind), answer, left_ms in zip(group, answers[::2], answers[1::2], strict=True):
-            if isinstance(answer, Exception) or isinstance(left_ms, Exception):
-                self._refuse_for(key, answer if isinstance(answer, Exception) else left_ms)
-            elif (value := _value(kind, answer)) is None or left_ms == _GONE:
+        read = list(zip(group, answers[::2], answers[1::2], strict=True))
+        ends_of = self._ends_of_fields(
+            {
+                key: answer[::2]
+                for (key, kind), answer, _ in read
+                if kind.type == Type.HASH and answer and isinstance(answer, list)
+            }
+        )
+        for (key, kind), answer, left_ms in read:
+            ends = ends_of.get(key, [])
+            if failed := [one for one in (answer, left_ms, ends) if isinstance(one, Exception)]:
+                self._refuse_for(key, failed[0])
+            elif any(end >= 0 for end in ends):
+                self._refuse(key, "with hash fields that expire, which dkv would keep for ever")
+            elif _GONE in ends:  # these fields have expired or were deleted since HGETALL
+                kept = [part for at, part in enumerate(answer) if ends[at // 2] != _GONE]
+                yield (key, kind), kept, left_ms
+            else:
+                yield (key, kind), answer, left_ms
+
+    def _fetch(self, group: list[_Found], database: int) -> Iterator[Record]:
+        asked_ms = now_ms()
+        for (key, kind), answer, left_ms in self._read(group):
+            if (value := _value(kind, answer)) is None or left_ms == _GONE:
                 self._note_gone(key)
             elif len(value) > VALUE_MAX:
                 self._refuse(key, _too_large(kind))
             elif asked_ms + left_ms > EXPIRES_MAX_MS:
                 self._refuse(key, "with an expiry after the year 10889")
             else:
+                if kind is _STRING and _HYPERLOGLOG.match(value):
+                    text = "are HyperLogLogs: dkv keeps their bytes, but has no PFCOUNT"
+                    self._reading.note("HyperLogLog", f"keys such as {shown(key)} {text}")
                 end_ms = 0 if left_ms == _NO_END else asked_ms + left_ms
                 yield Record(key, value, NEW, end_ms, kind.type, database)
 
@@ -196,96 +235,90 @@ class Source:
 
         Refuses those in databases that dkv lacks, unless `any_database` is set.
         """
-        for database, server in self._servers.items():
-            self._server, cursor = server, None
-            while cursor != 0:
-                cursor, keys = self._server.scan(cursor or 0, count=SCAN_KEYS)
+        for database in self._sizes:
+            self._server.select(database)
+            cursor = None
+            while cursor != b"0":
+                cursor, keys = self._server.one("SCAN", cursor or 0, "COUNT", SCAN_KEYS)
                 if database < DATABASES or any_database:
                     for group in self._groups(keys):
                         yield from self._fetch(group, database)
                 else:
                     for key in keys:
                         self._refuse(key, f"in database {database}, which dkv does not have")
+                self._server.check()
                 self._seen += len(keys)
+        _note_the_rest(self._server, self._reading, self._seen)
 
 
-def _used_databases(
-    server_of: Callable[[int], Any], reading: Reading, named: int | None
-) -> list[int]:
-    """The databases to read: the one that the address names, or all that have keys."""
+def _size_of(server: Connection, database: int) -> int:
+    server.select(database)
+    return int(server.one("DBSIZE"))
+
+
+def _probed_databases(server: Connection, reading: Reading) -> dict[int, int]:
+    """The databases that have keys, with their numbers of keys, for a user without INFO."""
     import redis
 
+    sizes = {0: _size_of(server, 0)}
     try:
-        info = server_of(named or 0).info()
-    except redis.ResponseError:  # the user may lack the right
-        used = [0]
-        with contextlib.suppress(redis.ResponseError):
-            for number in range(1, DATABASES if named is None else 0):
-                used += [number] * bool(server_of(number).dbsize())
-        return used if named is None else [named]
-    if info.get("cluster_enabled") and "dkv_node" not in info:  # dkv's nodes list all keys
-        reading.note("cluster", "this is one node of a Redis Cluster: import each of its primaries")
-    used = sorted(int(name[2:]) for name in info if re.fullmatch(r"db\d+", name))
+        for number in range(1, PROBED_DATABASES):
+            sizes[number] = _size_of(server, number)
+    except redis.exceptions.NoPermissionError:
+        reading.note(
+            "databases",
+            f"this user may use neither INFO nor SELECT {number}, so the databases from {number} "
+            "on were not read",
+        )
+    except redis.ResponseError:  # there are no more
+        pass
+    return {number: size for number, size in sizes.items() if size} or {0: 0}
+
+
+def _used_databases(server: Connection, reading: Reading) -> dict[int, int]:
+    """The databases to read and their sizes: the one in the address, or all that have keys."""
+    named = server.named_database
+    if named is None and not server.info:
+        return _probed_databases(server, reading)
+    used = sorted(int(name[2:]) for name in server.info if re.fullmatch(r"db\d+", name))
     if named is None:
-        return used or [0]
+        return {number: _size_of(server, number) for number in used or [0]}
     if others := ", ".join(str(number) for number in used if number != named):
         reading.note(
             "databases",
             f"other databases of this Redis have keys, too: {others}; an address without "
             f"/{named} imports all",
         )
-    return [named]
+    return {named: _size_of(server, named)}
+
+
+def _note_the_rest(server: Connection, reading: Reading, n_keys: int) -> None:
+    """Notes what the source may have besides the keys that it has listed."""
+    info = server.info
+    hello = {}
+    if not info:  # HELLO needs no right
+        (answer,) = server.ask([("HELLO", 2)])
+        hello = dict(zip(answer[::2], answer[1::2], strict=True)) if type(answer) is list else {}
+    is_cluster = info.get("cluster_enabled") == "1" or hello.get(b"mode") == b"cluster"
+    if is_cluster and "dkv_node" not in info:  # dkv's nodes list all keys
+        reading.note("cluster", "this is one node of a Redis Cluster: import each of its primaries")
+    if info.get("master_link_status", "up") != "up":
+        reading.note(
+            "replica",
+            f"this replica lost its primary {int(info['master_link_down_since_seconds']):,} "
+            "seconds ago, and lacks later writes",
+        )
+    if hello.get(b"role") == b"replica":
+        doubt = "only INFO could show that it has synchronised, and this user may not use it"
+        if not n_keys:
+            raise errors.PreconditionError(f"{server.name} is a replica without keys; {doubt}")
+        reading.note("replica", f"this Redis is a replica; {doubt}")
+    if info.get("number_of_libraries", "0") != "0":
+        reading.note("functions", "the functions of this Redis (FUNCTION LIST) were left out")
 
 
 @contextlib.contextmanager
-def opened(url: str, timeout: float, reading: Reading) -> Iterator[Source]:
-    """Connects, and turns the errors of redis-py into those of dkv. No message has the password."""
-    try:
-        import redis
-    except ImportError:
-        raise errors.PreconditionError(
-            "importing from Redis needs redis-py, the extra `redis` of dkv: pip install redis"
-        ) from None
-    try:
-        parts = urlsplit(url)
-        if not parts.hostname or not re.fullmatch(r"/?[0-9]*", parts.path):
-            raise ValueError
-        if "#" in url or "@" in parts.query:  # the host would be a part of the password
-            raise ValueError
-        pool: Any = redis.ConnectionPool.from_url(
-            url,
-            password=os.environ.get("REDISCLI_AUTH"),
-            protocol=2,
-            socket_timeout=timeout,
-            socket_connect_timeout=timeout,
-        )
-        pool.connection_kwargs["decode_responses"] = False
-        pool.connection_class(**pool.connection_kwargs)  # checks the options; does not connect
-    except (ValueError, TypeError, redis.RedisError):
-        raise errors.InvalidArgumentError(
-            "write the address of Redis as redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], with "
-            "options that redis-py knows; percent-encode / ? # and @ in a password"
-        ) from None
-    name = f"Redis at {parts.netloc.rpartition('@')[2]}"
-    pools = contextlib.ExitStack()
-
-    @functools.cache
-    def server_of(database: int) -> Any:
-        options = pool.connection_kwargs | {"db": database}
-        own = redis.ConnectionPool(connection_class=pool.connection_class, **options)
-        pools.callback(own.disconnect)
-        return redis.Redis(connection_pool=own)
-
-    try:
-        databases = _used_databases(server_of, reading, pool.connection_kwargs.get("db"))
-        yield Source({number: server_of(number) for number in databases}, reading)
-    except redis.AuthenticationError as error:
-        raise errors.UnauthenticatedError(
-            f"{name} refuses the login: {error} (set REDISCLI_AUTH to its password)"
-        ) from None
-    except (redis.ConnectionError, redis.TimeoutError) as error:
-        raise errors.UnavailableError(f"{name} does not answer: {error}") from None
-    except redis.RedisError as error:
-        raise errors.PreconditionError(f"{name} answers with an error: {error}") from None
-    finally:
-        pools.close()
+def opened(url: str, timeout: float, reading: Reading, prefix: bytes = b"") -> Iterator[Source]:
+    """Connects. The source refuses keys that would be too long with `prefix` before them."""
+    with connected(url, timeout) as server:
+        yield Source(server, reading, prefix)

@@ -17,15 +17,17 @@ HEAD_LINES = 100
 HEAD_CHARACTERS = 1 << 20
 """The header of a table, or the first line of JSON, must begin within both limits."""
 
-_START_BYTES = 32
+_START_BYTES = 512
 _GZIP = b"\x1f\x8b"
 _UNPACK = "unpack it into `dkv import -`"
+_START_REDIS = "start a Redis with it, and import redis://HOST:PORT"
 _FOREIGN = {
     rb"PK\x03\x04": "a ZIP archive or a spreadsheet: unpack it, or save it as CSV",
     rb"\xd0\xcf\x11\xe0": "a spreadsheet: save it as CSV",
     rb"PAR1\x15": "a Parquet file: save it as CSV",
     rb"SQLite format 3\x00": "an SQLite database: export a table as CSV",
-    rb"REDIS\d{4}": "a dump of Redis: start a Redis with it, and import redis://HOST:PORT",
+    rb"REDIS\d{4}|VALKEY\d{3}": f"a dump of Redis: {_START_REDIS}",
+    rb"(?s).{257}ustar(\x0000|  \x00)": "a tar archive: unpack it",
     rb"\x28\xb5\x2f\xfd": f"compressed with zstd: {_UNPACK}",
     rb"\xfd7zXZ": f"compressed with xz: {_UNPACK}",
     rb"BZh\d1AY": f"compressed with bzip2: {_UNPACK}",
@@ -39,6 +41,8 @@ _BYTE_ORDER_MARKS = {
     codecs.BOM_UTF16_BE: "utf-16",
 }
 _ARRAY = re.compile(r'\s*\[\s*([\[\]{"]|\Z)')
+_AOF = re.compile(r"(#[^\n]*\n)*\s*(\*\d+\s+\$\d+\s|file \S.* seq \d+ type [bhi]\b)")
+"""The first command of an append-only file, or the first line of their manifest."""
 
 # Decoders work ahead of the line that is read. So they mark bad bytes, with a character that no
 # valid text has.
@@ -127,7 +131,10 @@ def read(file: BinaryIO, reading: Reading) -> Iterator[Record]:
             if re.match(magic, start):
                 raise DamagedError(f"this file is {advice}")
         if not _exports.ANY_MAGIC.match(start):
-            yield from _read_text(_lines(file, _encoding_of(start, reading.encoding)), reading)
+            encoding = _encoding_of(start, reading.encoding)
+            if _AOF.match(start.decode(encoding, "dkv.mark")):  # its values need not be text
+                raise DamagedError(f"this file belongs to an AOF of Redis: {_START_REDIS}")
+            yield from _read_text(_lines(file, encoding), reading)
         elif reading.is_standard:
             yield from _exports.read_compact(file)
         else:

@@ -11,7 +11,6 @@ import re
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from decimal import Decimal
 from typing import Any, NoReturn
 
 from dkv._transfer._exports import FORMAT, DamagedError, Record, later_format, readable_line
@@ -22,8 +21,11 @@ from dkv._transfer._rows import (
     collection,
     database_of,
     end_of,
+    is_database,
     record,
     shown,
+    type_error,
+    type_named,
     type_of,
 )
 from dkv._version import __version__
@@ -50,12 +52,16 @@ Fields = dict[str, Any]
 
 
 class _Digits(str):
-    """A number that a float would round."""
+    """A number as it is written. A float would turn 1.10 into 1.1, and round long numbers."""
 
 
-def _fraction(text: str) -> float | _Digits:
-    number = float(text)
-    return number if Decimal(repr(number)) == Decimal(text) else _Digits(text)
+def _integer(text: str) -> int | _Digits:
+    return _Digits(text) if text == "-0" else int(text)
+
+
+def _number(field: Any) -> Any:
+    """For a field whose amount counts, and not its spelling."""
+    return float(field) if isinstance(field, _Digits) else field
 
 
 def _constant(name: str) -> NoReturn:
@@ -71,7 +77,10 @@ def _without_repetition(pairs: list[tuple[str, Any]]) -> Fields:
 
 
 _DECODER = json.JSONDecoder(
-    object_pairs_hook=_without_repetition, parse_float=_fraction, parse_constant=_constant
+    object_pairs_hook=_without_repetition,
+    parse_float=_Digits,
+    parse_int=_integer,
+    parse_constant=_constant,
 )
 _ENCODER = json.JSONEncoder(ensure_ascii=False)
 
@@ -92,7 +101,7 @@ def _fields_of(line: str) -> Fields:
         ) from None
     except RecursionError:
         raise LineError(_TOO_DEEP) from None
-    except (ValueError, ArithmeticError):
+    except ValueError:
         raise LineError("has a number with too many digits; put it in quotes") from None
     if not isinstance(fields, dict):
         raise LineError('is no JSON object, such as {"key": "a", "value": 1}')
@@ -149,13 +158,13 @@ def _bytes_of(fields: Fields, name: str) -> bytes:
 
 def _from_base64(name: str, text: Any) -> bytes:
     try:
-        return base64.b64decode(text, validate=True)
+        return base64.b64decode(_number(text), validate=True)
     except (ValueError, TypeError):
         raise LineError(f'has a "{name}" that is not Base64') from None
 
 
 def _known_fields(fields: Fields) -> frozenset[str]:
-    """Next to a value, "type" and "items" are fields like any other."""
+    """The fields that an export may have in this line."""
     names = fields.keys()
     is_string = "value" in names or "value_base64" in names or names.isdisjoint(_ITEMS_FIELDS)
     return _RECORD_FIELDS if is_string else _COLLECTION_FIELDS
@@ -175,9 +184,21 @@ def collection_in(cell: bytes, kind: int) -> bytes:
     """The bytes of a collection whose items are JSON in the cell of a table."""
     try:
         items = _DECODER.decode(cell.decode(errors="surrogateescape"))
-    except (ValueError, ArithmeticError, RecursionError):
+    except (ValueError, RecursionError):
         raise LineError("has a collection whose items are no JSON") from None
     return collection(kind, items, lambda item: _stored(item, "surrogateescape"))
+
+
+def _typed_value(fields: Fields, kind: int) -> bytes:
+    """The bytes of a collection whose items are in "value", as tools that dump Redis write it."""
+    try:
+        if others := fields.keys() & {"value_base64", *_ITEMS_FIELDS}:
+            raise LineError(f'has "{min(others)}" next to a "type" and a value')
+        if type(value := fields["value"]) is str:
+            return collection_in(_stored(value), kind)
+        return collection(kind, value, _stored)
+    except LineError as error:
+        raise type_error(error) from None
 
 
 def _is_version(parts: Any) -> bool:
@@ -213,7 +234,7 @@ class _Standard:
     def __init__(self, reading: Reading) -> None:
         self.reading = reading
         self.is_export = self.has_ended = False
-        self.left_out: str | None = None
+        self.foreign_field: str | None = None
         self.count = self.checksum = self.standard_checksum = 0
 
     def take(self, line: str, fields: Fields) -> Record | None:
@@ -235,28 +256,47 @@ class _Standard:
                 raise LineError('has a "version" other than the two whole numbers of `dkv export`')
             version, self.is_export = Version(*fields["version"]), True
         known = _known_fields(fields)
-        unknown = sorted(fields.keys() - known)
+        unknown = fields.keys() - known
         if unknown and self.is_export:
-            raise _unknown(unknown[0])
+            raise _unknown(min(unknown))
         key = _bytes_of(fields, "key")
-        is_string = known is _RECORD_FIELDS
-        value, kind = (_bytes_of(fields, "value"), 0) if is_string else _collection_of(fields)
-        for name in unknown:
-            self.reading.leave_out("field", name)
-            self.left_out = name
-        end = end_of(fields.get("ttl"), fields.get("expires_ms"), self.reading)
-        found = record(key, value, version, end, kind, database_of(fields.get("database")))
+        hints = self._hints(fields, unknown)
+        if known is not _RECORD_FIELDS:
+            value, kind = _collection_of(fields)
+        elif (kind := hints.get("type", 0)) and fields.keys() & {"value", "value_base64"}:
+            value = _typed_value(fields, kind)
+        else:
+            value = _bytes_of(fields, "value")
+        for name in sorted(unknown):
+            self.foreign_field = name
+            if name not in hints:
+                self.reading.leave_out("field", name)
+        end = end_of(_number(fields.get("ttl")), _number(fields.get("expires_ms")), self.reading)
+        database = database_of(fields.get("database"), hints.get("db"))
+        found = record(key, value, version, end, kind, database)
         self.count += 1
         self.checksum = zlib.crc32(line.encode(), self.checksum)
         if self.is_export:
             self.standard_checksum = zlib.crc32(readable_line(found), self.standard_checksum)
         return found
 
+    def _hints(self, fields: Fields, unknown: set[str]) -> Fields:
+        """The fields that count although no export has them: "db", and the number of a "type"."""
+        if not unknown or not self.reading.takes_hints:
+            return {}
+        hints = {"db": fields["db"]} if "db" in unknown and is_database(fields["db"]) else {}
+        if "type" not in unknown:
+            return hints
+        if fields["type"] == "stream" and isinstance(fields.get("value"), dict | list):
+            raise type_error("has a stream, which dkv cannot store")
+        kind = type_named(fields["type"])
+        return hints if kind is None else hints | {"type": kind}
+
     def _end(self, fields: Fields) -> None:
         if unknown := fields.keys() - _LAST_FIELDS:
             raise _unknown(min(unknown))
-        if self.left_out is not None:
-            raise LineError(f"ends an export, but an earlier line {_unknown(self.left_out)}")
+        if self.foreign_field is not None:
+            raise LineError(f"ends an export, but an earlier line {_unknown(self.foreign_field)}")
         if type(fields["records"]) is not int:
             raise LineError('is damaged: "records" is no whole number')
         if fields["records"] != self.count:

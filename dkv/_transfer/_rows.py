@@ -4,6 +4,7 @@ import json
 import math
 import re
 import time
+import unicodedata
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -28,8 +29,13 @@ _SECONDS_SINCE_1970 = range(10**9, 10**11)
 """As seconds these are the years 2001 to 5138; as milliseconds, 1970 to 1973."""
 
 _ABOUT_EXPIRY = re.compile(r"(?<![a-z])(p?ttl|ex|exp|px)(?![a-z])|expir", re.IGNORECASE)
+_TYPE_NAMES = {name: number for number, name in enumerate(_encoding.NAMES)} | dict.fromkeys(
+    ("sortedset", "sorted_set", "sorted set"), _encoding.Type.ZSET
+)
+_DATABASE = re.compile(r"\s*(?:db)?([-+]?[0-9]+(\.[0-9]*)?(e[-+]?[0-9]+)?)\s*", re.IGNORECASE)
 _NOTES_MAX = 20
 _SHOWN_MAX = 60
+_TO_LEAVE_OUT = "to leave it out, add --key key --value value"
 
 
 class LineError(Exception):
@@ -53,6 +59,12 @@ class Reading:
         key, value = (self.key or "key").lower(), (self.value or "").lower()
         return key == "key" and (value == "value" or not (value or self.key))
 
+    @property
+    def takes_hints(self) -> bool:
+        """Whether "db" and a "type" next to the value count. In some files they mean other things,
+        so --value turns them off."""
+        return not self.value
+
     def note(self, topic: str, text: str) -> None:
         """Keeps a remark for the end of the import."""
         if len(self.notes) < _NOTES_MAX:
@@ -63,7 +75,7 @@ class Reading:
         if _ABOUT_EXPIRY.search(name) and not self.value:
             raise LineError(
                 f'has the {kind} {shown(name)}; to let keys expire, call it "ttl" (seconds) or '
-                '"expires_ms" (since 1970); to leave it out, add --key key --value value'
+                f'"expires_ms" (since 1970); {_TO_LEAVE_OUT}'
             )
         self.note(f"{kind} {shown(name)}", f"the {kind} {shown(name)} was left out")
 
@@ -133,20 +145,46 @@ def end_of(ttl: Any, expires_ms: Any, reading: Reading) -> int:
     return _end_after(ttl)
 
 
-def database_of(number: Any) -> int:
-    """The number in a field or a cell "database". None and "" stand for 0."""
-    if number in (None, ""):
-        return 0
-    if str(number) not in map(str, range(DATABASES)):
-        raise LineError(f'has the "database" {shown(str(number))}; write 0 to {DATABASES - 1}')
+def is_database(field: Any) -> bool:
+    """Whether a field or a cell "db" is a number or empty, and not the name of something else."""
+    return field in (None, "") or bool(_DATABASE.fullmatch(str(field)))
+
+
+def _database(name: str, field: Any) -> int | None:
+    if field in (None, ""):
+        return None
+    digits = _DATABASE.fullmatch(str(field))
+    if not digits or (number := float(digits[1])) not in range(DATABASES):
+        advice = f"; {_TO_LEAVE_OUT}" if name == "db" else ""
+        raise LineError(f'has the "{name}" {shown(str(field))}; write 0 to {DATABASES - 1}{advice}')
     return int(number)
+
+
+def database_of(database: Any, db: Any) -> int:
+    """The number in the fields or cells with these names. None and "" stand for a missing one."""
+    numbers = {_database("database", database), _database("db", db)} - {None}
+    if len(numbers) > 1:
+        raise LineError('has different numbers in "db" and "database"')
+    return next(iter(numbers), 0) or 0
+
+
+def type_named(name: Any) -> int | None:
+    """The type that a field or cell "type" names; None if that has another meaning."""
+    if not isinstance(name, str):
+        return None
+    return _TYPE_NAMES.get(unicodedata.normalize("NFKC", name).strip().lower())
+
+
+def type_error(cause: object) -> LineError:
+    """The error for a value that does not fit the "type" next to it."""
+    return LineError(f'{cause}; "type" may mean something else here: {_TO_LEAVE_OUT}')
 
 
 def type_of(name: Any) -> int:
     """The number of the type of a collection."""
-    if name not in _encoding.NAMES[1:]:
+    if not (kind := type_named(name)):
         raise LineError(f'needs a "type" for its items: {", ".join(_encoding.NAMES[1:])}')
-    return _encoding.NAMES.index(name)
+    return kind
 
 
 def _score(number: Any) -> float:
@@ -156,12 +194,22 @@ def _score(number: Any) -> float:
         score = math.nan
     if math.isnan(score):
         raise LineError(f"has the score {shown(str(number))}, which is no number")
+    if math.isinf(score) and "inf" not in str(number).lower():
+        raise LineError(f"has the score {shown(str(number))}, which is too large")
     return score
+
+
+def _is_pair(item: Any) -> bool:
+    return isinstance(item, list) and len(item) == 2 and isinstance(item[0], str)
 
 
 def collection(kind: int, items: Any, stored: Callable[[Any], bytes]) -> bytes:
     """The bytes of a collection whose items come from JSON. `stored` converts each of them."""
     has_names = kind in (_encoding.Type.HASH, _encoding.Type.ZSET)
+    if has_names and isinstance(items, list) and all(map(_is_pair, items)):
+        pairs, items = items, dict(items)
+        if len(items) < len(pairs):
+            raise LineError("has two items with the same name")
     if not isinstance(items, dict if has_names else list) or not items:
         raise LineError(
             f"has a {_encoding.NAMES[kind]}, whose items must be a JSON "

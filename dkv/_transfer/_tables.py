@@ -6,8 +6,9 @@ text: the reader guesses no numbers and no dates.
 `write` makes the columns key, value, expires_ms, escaped, type and database. If "escaped" says
 "percent", the key and the value of that row are percent-encoded, as in a URL. This carries bytes
 that are no text, and keeps a spreadsheet from running a cell as a formula. The value of a
-collection is JSON, like "items" in _exports.py. Other tables may have columns "type" and
-"database", so these count only next to "escaped".
+collection is JSON, like "items" in _exports.py. In other tables, "type" and "database" may mean
+something else. There, a type counts only if it is one of dkv's, and a database only if it is a
+number.
 """
 
 import csv
@@ -29,8 +30,11 @@ from dkv._transfer._rows import (
     Reading,
     database_of,
     end_of,
+    is_database,
     record,
     shown,
+    type_error,
+    type_named,
     type_of,
 )
 
@@ -38,8 +42,9 @@ SEPARATORS = ",;\t|"
 PERCENT = "percent"
 
 _OPTIONAL = ("ttl", "expires_ms", "escaped")
-_EXPORTED = ("type", "database")
+_HINTS = ("type", "database", "db")
 _TOTALS = re.compile(r"(grand )?(totals?|sum):?", re.IGNORECASE)
+_REDIS_COMMAND = re.compile(r"(?i)(select \d+\s*$|([hm]?set|hmset|setex|[sz]add|[lr]push) \S+ \S)")
 _RULE = re.compile(r":?-+:?")
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
@@ -126,6 +131,11 @@ def _find_header(head: list[str], reading: Reading) -> tuple[int, str]:
             )
         return index, separator
     index, separator, _ = max(tries, key=lambda one: len(one[2]))
+    if _REDIS_COMMAND.match(next((line for line in head if line.strip()), "")):
+        raise DamagedError(
+            "this file has commands of Redis: send them to a node with `redis-cli --pipe`, or to a "
+            "Redis, and import redis://HOST:PORT"
+        )
     cells = ", ".join(map(shown, _cells_of(head[index], separator)[:20]))
     raise DamagedError(
         "this file is not a dkv export, not JSON lines, and has no header with the "
@@ -151,7 +161,8 @@ class _Columns:
         self.needed = 1 + (self.named[-1] if self.value is None else max(self.key, self.value))
         self.optional: dict[str, int] = {}
         if reading.is_standard:
-            names = _OPTIONAL + _EXPORTED if "escaped" in self.folded else _OPTIONAL
+            has_hints = reading.takes_hints or "escaped" in self.folded
+            names = _OPTIONAL + _HINTS if has_hints else _OPTIONAL
             self.optional = {name: self._index(name) for name in names if name in self.folded}
             for at in self.named:
                 if at not in (self.key, self.value, *self.optional.values()):
@@ -202,11 +213,32 @@ class _Columns:
             raise LineError(f'has {shown(escaped)} in the column "escaped", instead of "{PERCENT}"')
         decoded = unquote_to_bytes if escaped else str.encode
         end = end_of(more.get("ttl"), more.get("expires_ms"), self.reading)
-        value, kind = decoded(cells[self.value]), 0
-        if more.get("type", "") not in ("", NAMES[0]):
-            kind = type_of(more["type"])
-            value = collection_in(value, kind)
-        return record(decoded(key), value, NEW, end, kind, database_of(more.get("database")))
+        value, kind = self._typed(decoded(cells[self.value]), more.get("type", ""))
+        database = database_of(self._database(more, "database"), self._database(more, "db"))
+        return record(decoded(key), value, NEW, end, kind, database)
+
+    def _typed(self, cell: bytes, name: str) -> tuple[bytes, int]:
+        """The value of a row, and its type."""
+        kind = type_named(name) if name else 0
+        if kind == 0:
+            return cell, 0
+        if "escaped" in self.optional:
+            kind = type_of(name)
+            return collection_in(cell, kind), kind
+        if kind is None:
+            self.reading.leave_out("column", "type")
+            return cell, 0
+        try:
+            return collection_in(cell, kind), kind
+        except LineError as error:
+            raise type_error(error) from None
+
+    def _database(self, more: dict[str, str], name: str) -> str:
+        cell = more.get(name, "")
+        if "escaped" in more or is_database(cell):
+            return cell
+        self.reading.leave_out("column", name)
+        return ""
 
 
 # ---- the rows ----

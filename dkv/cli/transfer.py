@@ -12,6 +12,7 @@ import time
 import unicodedata
 from array import array
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
@@ -21,11 +22,14 @@ import dkv
 from dkv import errors
 from dkv._addresses import DATABASES, database_of
 from dkv._commands import connected, connection_options, database_option
+from dkv._encoding import NAMES
 from dkv._listing import START, Form
+from dkv._timeout import ttl_milliseconds
 from dkv._transfer import _exports, _from_redis, _imports, _storing, _tables
 from dkv._transfer._exports import Record
-from dkv._transfer._rows import NEW, Reading, now_ms, shown
+from dkv._transfer._rows import KEY_MAX, NEW, Reading, now_ms, shown
 from dkv.cli.common import EXIT_OTHER, LEVELS, Level, counted, interrupt_on_signals, progress
+from dkv.cli.keys import seconds_of
 from dkv.ring import CIRCLE
 
 BATCH_RECORDS = 5000
@@ -37,6 +41,9 @@ PAUSE_S = 0.5
 
 RECENT_KEYS = 1 << 20
 """The import notices a repeated key among about this many, which bounds its memory."""
+
+EXAMPLES = 3
+"""The keys that a dry run shows."""
 
 FILE = click.Path(dir_okay=False, allow_dash=True)
 
@@ -229,20 +236,18 @@ def _store(client: "dkv.Client", batch: list[Record], write: Level, as_new: bool
 class _Import:
     """Stores records, and counts what becomes of them."""
 
+    outcome = "imported"
+
     def __init__(
-        self,
-        client_of: Callable[[int], "dkv.Client"],
-        write: Level,
-        restore: bool,
-        reading: Reading,
+        self, store: Callable[[list[Record]], int], restore: bool, reading: Reading
     ) -> None:
-        self.client_of, self.write, self.restore, self.reading = client_of, write, restore, reading
+        """`store` takes records of one database, and returns how many are now the newest."""
+        self.store, self.restore, self.reading = store, restore, reading
         self.imported = self.outdated = self.expired = 0
 
     def run(self, records: Iterable[Record], share: Callable[[], float], report: Report) -> None:
         """Stores all records. Of several new writes of a key, the last one stays."""
         for batch in _batches(records):
-            client = self.client_of(batch[0].database)
             now = now_ms()
             # A batch is written in any order, so it may have only one new write of each key.
             alive: dict[object, Record] = {}
@@ -256,9 +261,9 @@ class _Import:
                 if record.version != NEW:  # from a backup: it replaces older values of its key
                     ended.append(record)
             if ended:
-                _store(client, ended, self.write, self.restore)
+                self.store(ended)
             if alive:
-                newest = _store(client, list(alive.values()), self.write, self.restore)
+                newest = self.store(list(alive.values()))
                 self.imported += len(alive)
                 self.outdated += len(alive) - newest
             report("importing", share(), self.imported)
@@ -270,12 +275,38 @@ class _Import:
         self.expired += 1
 
     def __str__(self) -> str:
-        text = f"{counted(self.imported, 'key', 'keys')} imported"
+        text = f"{counted(self.imported, 'key', 'keys')} {self.outcome}"
         if self.outdated:
             text += f"; newer values or deletions stay for {self.outdated:,} of them"
         if self.expired:
             text += f"; {counted(self.expired, 'key', 'keys')} had already expired"
         return text
+
+
+class _DryRun(_Import):
+    """Counts like an import, and keeps the first records instead of storing them."""
+
+    outcome = "would be imported"
+
+    def __init__(self, restore: bool, reading: Reading) -> None:
+        super().__init__(self._keep, restore, reading)
+        self.examples: list[str] = []
+
+    def _keep(self, records: list[Record]) -> int:
+        now = now_ms()
+        alive = (record for record in records if not 0 < record.expires_ms <= now)
+        for record in itertools.islice(alive, EXAMPLES - len(self.examples)):
+            value = f"a {NAMES[record.type]}" if record.type else shown(record.value)
+            text = f"{shown(record.key)} = {value}"
+            if record.database:
+                text += f", in database {record.database}"
+            if record.expires_ms:
+                text += f", expires in {round((record.expires_ms - now) / 1000):,} s"
+            self.examples.append(text)
+        return len(records)
+
+    def __str__(self) -> str:
+        return "\n  ".join([f"{super().__str__()}; nothing was written", *self.examples])
 
 
 def _looks_like_another(key: bytes) -> bool:
@@ -320,6 +351,35 @@ def _into(database: int | None, records: Iterable[Record]) -> Iterator[Record]:
         yield from (record._replace(database=database) for record in some)
 
 
+@dataclass(frozen=True)
+class _Changes:
+    """What the options change in each record."""
+
+    database: int | None
+    prefix: bytes
+    ttl_ms: int
+    restore: bool
+
+    def apply(self, records: Iterable[Record]) -> Iterator[Record]:
+        """The records as they are to be stored."""
+        moved = _into(self.database, records)
+        return map(self._changed, moved) if self.prefix or self.ttl_ms else moved
+
+    def _changed(self, record: Record) -> Record:
+        if len(key := self.prefix + record.key) > KEY_MAX:
+            raise errors.InvalidArgumentError(
+                f"with the prefix, the key {shown(record.key)} has {len(key):,} bytes; the limit "
+                f"is {KEY_MAX:,}"
+            )
+        if self.ttl_ms and record.version != NEW and not self.restore:
+            # Replicas could never settle two records that differ, but have the same version.
+            raise errors.InvalidArgumentError(
+                "--ttl changes the keys of a backup, so they become new writes: add --restore"
+            )
+        end_ms = record.expires_ms or (now_ms() + self.ttl_ms if self.ttl_ms else 0)
+        return record._replace(key=key, expires_ms=end_ms)
+
+
 def _target(connect: str | None, database: int | None) -> int | None:
     """The database for all keys. Many URLs end with /0, which therefore names none."""
     if database is not None:
@@ -328,7 +388,7 @@ def _target(connect: str | None, database: int | None) -> int | None:
 
 
 def _file_records(
-    file: BinaryIO, reading: Reading, database: int | None, report: Report
+    file: BinaryIO, reading: Reading, changes: _Changes, report: Report
 ) -> tuple[Iterator[Record], Callable[[], float]]:
     """The records, and which share of them was read. Checks all first, unless this is a pipe."""
     start = size = 0
@@ -339,11 +399,27 @@ def _file_records(
     if file.seekable():
         start, size = file.tell(), file.seek(0, os.SEEK_END)
         file.seek(start)
-        for count, _ in enumerate(_into(database, _imports.read(file, reading))):
+        for count, _ in enumerate(changes.apply(_imports.read(file, reading))):
             if count % BATCH_RECORDS == 0:
                 report("checking", share(), count)
         file.seek(start)
-    return _noting_keys(_into(database, _imports.read(file, reading)), reading), share
+    return _noting_keys(changes.apply(_imports.read(file, reading)), reading), share
+
+
+def _storer(
+    stack: contextlib.ExitStack,
+    connect: str | None,
+    timeout: float,
+    database: int | None,
+    write: Level,
+    restore: bool,
+) -> Callable[[list[Record]], int]:
+    """The function with which an import stores its batches. `stack` closes the clients."""
+    client_of = functools.cache(
+        lambda number: stack.enter_context(connected(connect, timeout, number))
+    )
+    client_of(database or 0)  # so that a missing cluster is an error for any source
+    return lambda batch: _store(client_of(batch[0].database), batch, write, restore)
 
 
 def _encoding(name: str) -> str:
@@ -364,6 +440,19 @@ def _encoding(name: str) -> str:
 )
 @click.option("--encoding", type=_encoding, metavar="NAME", help="Of a file that is not UTF-8.")
 @click.option("--keep-spaces", is_flag=True, help="Keep the spaces around the cells of a table.")
+@click.option("--prefix", default="", metavar="PREFIX", help="Put this before each key.")
+@click.option(
+    "--ttl",
+    type=seconds_of,
+    metavar="TIME",
+    help="Keys without an expiry of their own expire after this time: seconds, or 10m, 1h30m, 7d.",
+)
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Read and check all of SOURCE, and show its first keys. Writes nothing, and needs no "
+    "cluster.",
+)
 @click.option(
     "--restore",
     is_flag=True,
@@ -385,6 +474,9 @@ def import_command(
     value: str | None,
     encoding: str | None,
     keep_spaces: bool,
+    prefix: str,
+    ttl: float | None,
+    dry_run: bool,
     restore: bool,
     write: Level,
     database: int | None,
@@ -397,6 +489,7 @@ def import_command(
     dkv import backup.dkv               a file from `dkv export`
     dkv import data.jsonl               lines such as {"key": "a", "value": 1, "ttl": 60}
     dkv import users.csv --key id       each row becomes a JSON object
+    dkv import orders.csv --key id --prefix order: --ttl 7d --dry-run
     dkv import prices.tsv.gz --key item --value price
     dkv import redis://host:6379        all its databases; with /1 only that one
 
@@ -405,38 +498,45 @@ def import_command(
 
     With a backup, a key that was written or deleted after the export stays as it is, unless you use
     --restore. But nodes forget a deletion after some minutes: then the key comes back. All other
-    sources overwrite their keys.
+    sources overwrite their keys: give each table its own --prefix if their ids overlap.
 
     A file with an error is refused before anything is written. From a pipe, the keys before that
-    place may have been imported. If Redis has keys that dkv cannot take, the others are imported,
-    and the exit status is 5.
+    place may have been imported. If Redis has keys that dkv cannot take as they are, such as
+    streams or hashes with fields that expire, the others are imported, and the exit status is 5. If
+    Redis restarts or fails over meanwhile, the import fails.
     """
     reading = Reading(key, value, encoding, keep_spaces)
-    redis = job = None
+    redis = None
+    job: _Import | None = None
     if _from_redis.is_url(file) and reading != Reading():
         raise click.UsageError("--key, --value, --encoding and --keep-spaces are only for files")
     database = _target(connect, database)
+    changes = _Changes(database, os.fsencode(prefix), ttl_milliseconds(ttl, "--ttl"), restore)
+    if len(changes.prefix) >= KEY_MAX:
+        raise click.UsageError(f"--prefix leaves no room: a key has at most {KEY_MAX:,} bytes")
     try:
         with progress("keys") as report, contextlib.ExitStack() as stack:
             if _from_redis.is_url(file):
-                redis = stack.enter_context(_from_redis.opened(file, timeout, reading))
+                redis = stack.enter_context(
+                    _from_redis.opened(file, timeout, reading, changes.prefix)
+                )
                 if database is not None and len(redis.databases) > 1:
                     raise _mixing(database)
-                records = _into(database, redis.records(any_database=database is not None))
+                records = changes.apply(redis.records(any_database=database is not None))
                 share = redis.share
             else:
                 data = (
                     sys.stdin.buffer if file == "-" else stack.enter_context(Path(file).open("rb"))
                 )
-                records, share = _file_records(data, reading, database, report)
-            client_of = functools.cache(
-                lambda number: stack.enter_context(connected(connect, timeout, number))
-            )
-            client_of(database or 0)  # so that a missing cluster is an error for any source
-            job = _Import(client_of, write, restore, reading)
+                records, share = _file_records(data, reading, changes, report)
+            if dry_run:
+                job = _DryRun(restore, reading)
+            else:
+                store = _storer(stack, connect, timeout, database, write, restore)
+                job = _Import(store, restore, reading)
             job.run(records, share, report)
     except errors.Error as error:
-        if job:
+        if job and not dry_run:
             error.message += f"; imported before: {counted(job.imported, 'key', 'keys')}"
         raise
     click.echo(job, err=True)

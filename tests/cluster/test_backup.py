@@ -338,6 +338,8 @@ def test_a_collection_that_no_node_would_take_is_refused(change):
         ('"type": "set", "items_base64": [1]', "not Base64"),
         ('"type": "set", "items": ["a"], "items_base64": ["YQ=="]', "both"),
         ('"type": "hash", "items_base64": {"YQ==": "", "YR==": ""}', "same name"),
+        ('"type": "zset", "items": {"a": 1e999}', "too large"),
+        ('"type": "zset", "items": [["a", 1], ["a", 2]]', "same name"),
         ('"value": 1, "database": 16', "write 0 to 15"),
         ('"value": 1, "database": true', "write 0 to 15"),
     ],
@@ -347,8 +349,8 @@ def test_a_wrong_collection_in_a_line_is_refused(fields, said):
         read(b'{"key": "k", %s}' % fields.encode())
 
 
-def test_type_and_items_next_to_a_value_are_other_fields():
-    line = b'{"key": "k", "value": 1, "type": "set", "items": [1]}'
+def test_type_and_items_next_to_a_value_can_be_other_fields():
+    line = b'{"key": "k", "value": 1, "type": "fruit", "items": [1]}'
     assert read(line) == [Record(b"k", b"1", NEW)]
 
 

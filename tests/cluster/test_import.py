@@ -5,6 +5,7 @@ import gzip
 import io
 import json
 import re
+import tarfile
 import time
 import tracemalloc
 
@@ -16,6 +17,7 @@ from hypothesis import strategies as st
 from processes import run_dkv
 
 from dkv import cli
+from dkv._encoding import Type, decode
 from dkv._transfer import _imports, _tables
 from dkv._transfer._exports import DamagedError, Record
 from dkv._transfer._rows import LINE_MAX, NEW, Reading
@@ -106,7 +108,8 @@ def test_cells_stay_text():
         ('{"name": "Zo\\u00eb", "admin": true, "x": null}', '{"name":"Zoë","admin":true,"x":null}'),
         ("true", "true"),
         ('"true"', "true"),
-        ("1.5E+00", "1.5"),
+        *((number, number) for number in ("1.5E+00", "1.10", "0.00000001", "1e2", "-0", "-0.0")),
+        ('{"price": [19.90]}', '{"price":[19.90]}'),
         ("[0.12345678901234567890123, 1e999]", "[0.12345678901234567890123,1e999]"),
         ("123456789012345678901234567890", "123456789012345678901234567890"),
         ("[" * 100 + "]" * 100, "[" * 100 + "]" * 100),
@@ -138,6 +141,64 @@ def test_fields_of_json_can_be_chosen():
 def test_what_is_left_out_is_named(text, options, noted):
     assert records(text, Reading(**options)) == [Record(b"a", b"1", NEW)]
     assert re.match(noted, notes(text, **options))
+
+
+def as_line(**fields):
+    return json.dumps({"key": "a"} | fields)
+
+
+def as_table(**fields):
+    cells = [one if isinstance(one, str) else json.dumps(one) for one in fields.values()]
+    text = io.StringIO()
+    csv.writer(text).writerows([["key", *fields], ["a", *cells]])
+    return text.getvalue()
+
+
+@pytest.mark.parametrize("written", [as_line, as_table])
+@pytest.mark.parametrize(
+    ("name", "value", "kind", "items"),
+    [
+        ("hash", {"f": "1"}, Type.HASH, {b"f": b"1"}),
+        ("Hash", '{"f": 1.10}', Type.HASH, {b"f": b"1.10"}),
+        ("ｓｅｔ", ["y", "x"], Type.SET, [b"x", b"y"]),
+        ("list", ["y", 1], Type.LIST, [b"y", b"1"]),
+        ("zset", [["m", 1.5]], Type.ZSET, {b"m": 1.5}),
+        ("sortedset", {"m": "2"}, Type.ZSET, {b"m": 2}),
+    ],
+)
+def test_type_and_db_next_to_a_value_count(written, name, value, kind, items):
+    text = written(db=3, ttl=-1, type=name, value=value, size=2)
+    (found,) = records(text, Reading())
+    assert (found.type, decode(kind, found.value), found.database) == (kind, items, 3)
+    assert re.fullmatch(r'the \w+ "size" was left out', notes(text))
+    (found,) = records(text, Reading(key="key", value="value"))
+    assert (found.type, found.database) == (Type.STRING, 0)
+    assert re.search('"db" was left out.*"type" was left out', notes(text, value="value"), re.S)
+
+
+@pytest.mark.parametrize("written", [as_line, as_table])
+def test_type_and_db_may_mean_other_things(written):
+    for db in ("db2", 2.0, "2.00E+00"):
+        text = written(value=1, type="string", db=db)
+        assert records(text, Reading()) == [Record(b"a", b"1", NEW, database=2)] and not notes(text)
+    text = written(value=1, type="fruit", db="shop")
+    assert records(text, Reading()) == [Record(b"a", b"1", NEW)]
+    assert '"db" was left out' in notes(text) and '"type" was left out' in notes(text)
+    for fields, said in (
+        ({"type": "list"}, "must be a JSON array .* --value value"),
+        ({"db": 16}, "write 0 to 15; .* --value value"),
+        ({"db": 1.5}, "write 0 to 15"),
+        ({"db": 1, "database": 2}, "different numbers"),
+    ):
+        with pytest.raises(DamagedError, match=said):
+            read(written(value=1, **fields))
+
+
+def test_the_spelling_of_a_time_in_json_does_not_matter():
+    (found,) = records('{"key": "a", "value": 1, "expires_ms": 1.8e12}', Reading())
+    assert found.expires_ms == 1_800_000_000_000
+    (found,) = records('{"key": "a", "value": 1, "ttl": 3.600}', Reading())
+    assert 0 < found.expires_ms <= time.time() * 1000 + 3600
 
 
 def test_doubtful_rows_are_named():
@@ -185,6 +246,13 @@ REFUSED = [
     (gzip.compress(LINES.encode())[:-1], "the compressed file ends too early"),
     (b"PK\x03\x04", "this file is a ZIP archive or a spreadsheet"),
     (b"REDIS0010", "this file is a dump of Redis"),
+    (b"VALKEY080", "this file is a dump of Redis: start"),
+    (tarfile.TarInfo("users.csv").tobuf() + TABLE.encode(), "this file is a tar archive"),
+    ("SET a 1\nSET b 2\n", "this file has commands of Redis"),
+    (as_line(type="set", value=[1], items=[2]), 'line 1 has "items" next to a "type" and a value'),
+    (as_line(type="set", value_base64="MQ=="), 'line 1 has "value_base64" next to a "type"'),
+    (as_line(type="stream", value=[["1-0", {}]]), "line 1 has a stream"),
+    (as_line(value=1, db=1, version=[1, 1]), 'line 1 has the field "db", which dkv'),
 ]
 
 
@@ -192,6 +260,28 @@ REFUSED = [
 def test_a_refusal_names_the_line_and_the_cause(data, said):
     with pytest.raises(DamagedError, match=f"^{said}"):
         read(data)
+
+
+AOF = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nset\r\n$1\r\nk\r\n$9\r\nkey,value\r\n"
+
+
+@pytest.mark.parametrize("options", [{}, {"key": "*2"}])
+@pytest.mark.parametrize(
+    "data",
+    [
+        AOF,
+        AOF + b"\xff",
+        b"#TS:1700000000\r\n" + AOF,
+        AOF.replace(b"\r", b""),
+        AOF.decode().encode("utf-16"),
+        gzip.compress(AOF, mtime=0),
+        b"file appendonly.aof.1.base.rdb seq 1 type b\n",
+    ],
+    ids=["plain", "binary", "timestamps", "LF", "UTF-16", "gzip", "manifest"],
+)
+def test_an_append_only_file_is_no_table(data, options):
+    with pytest.raises(DamagedError, match="an AOF of Redis: start a Redis with it"):
+        read(data, **options)
 
 
 def test_options_do_not_turn_off_the_checks_of_an_export():
@@ -290,6 +380,56 @@ def test_files_overwrite_their_keys(load, client3):
     assert load(TABLE, "--key", "id") == (0, "2 keys imported\n")
     stored = {key.decode(): value.decode() for key, value in client3.scan()}
     assert stored == VALUES | ROWS | {"other": "stays"}
+
+
+def test_prefixes_keep_tables_apart(load, client3):
+    assert load(TABLE, "--key", "id", "--prefix", "user:") == (0, "2 keys imported\n")
+    assert load("id,sum\nu1,5\n", "--key", "id", "--value", "sum", "--prefix", "order:")[0] == 0
+    stored = {key.decode(): value.decode() for key, value in client3.scan()}
+    assert stored == {f"user:{key}": row for key, row in ROWS.items()} | {"order:u1": "5"}
+
+
+def test_a_key_that_the_prefix_makes_too_long_changes_nothing(load, client3):
+    text = "key,value\n" + "a,1\n" * 6000 + "k" * 1023 + ",1\n"
+    status, output = load(text, "--prefix", "p:")
+    assert status == 2 and "has 1,025 bytes" in output and "p:a" not in client3
+
+
+def test_ttl_is_for_keys_without_their_own(load, client3):
+    lines = [as_line(value=1), as_line(key="own", value=1, ttl=7200)]
+    lines.append(as_line(key="set", type="set", items=[1]))
+    assert load("\n".join(lines), "--ttl", "1h") == (0, "3 keys imported\n")
+    assert all(3000 < client3.ttl(key) < 3601 for key in ("a", "set"))
+    assert 6600 < client3.ttl("own") < 7201
+    for wrong in ("0", "-1", "nan", "soon"):
+        assert load(LINES, "--ttl", wrong)[0] == 2
+
+
+def test_a_backup_gets_a_ttl_only_as_new_writes(load, client3):
+    backup = as_line(value=1, version=[1, 1]) + '\n{"records": 1}'
+    status, output = load(backup, "--ttl", "1h")
+    assert status == 2 and "add --restore" in output and "a" not in client3
+    assert load(backup, "--ttl", "1h", "--restore", "--prefix", "old:")[0] == 0
+    assert 3000 < client3.ttl("old:a") < 3601
+
+
+def test_a_dry_run_shows_keys_and_writes_nothing(load, client3):
+    lines = [as_line(value=1, x=1), as_line(key="b", type="set", value=[1], db=2, ttl=60)]
+    lines += [as_line(key=key, value=1, expires_ms=end) for key, end in enumerate([5, 0, 0])]
+    status, output = load("\n".join(lines), "--dry-run", "--prefix", "p:")
+    assert status == 0 and not list(client3.keys())
+    assert output.startswith(
+        "4 keys would be imported; 1 key had already expired; nothing was written\n"
+        '  "p:a" = "1"\n  "p:1" = "1"\n  "p:2" = "1"\ndkv: the field "x" was left out\n'
+    )
+    assert '"b" = a set, in database 2, expires in ' in load(lines[1], "--dry-run")[1]
+    assert load(LINES + "{", "--dry-run")[0] == 2
+
+
+def test_a_dry_run_needs_no_cluster(monkeypatch):
+    monkeypatch.delattr(cli.transfer, "connected")
+    done = CliRunner().invoke(cli.main, "import - --dry-run", LINES, catch_exceptions=False)
+    assert done.exit_code == 0 and done.output.startswith("2 keys would be imported")
 
 
 def test_a_late_error_changes_nothing(load, client3):

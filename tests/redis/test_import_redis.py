@@ -7,9 +7,9 @@ import pytest
 import real_redis
 import redis
 from click.testing import CliRunner
-from processes import free_ports
+from processes import free_ports, wait_until
 
-from dkv import cli
+from dkv import cli, errors
 from dkv._transfer import _from_redis
 from dkv._transfer._rows import Reading
 
@@ -60,7 +60,7 @@ def test_strings_are_copied_with_their_times_to_live(source, address, load, clie
 
 @pytest.mark.parametrize("user", ["", "limited:word@"])
 def test_collections_are_copied_with_their_times_to_live(user, source, address, load, client3):
-    source.execute_command("ACL SETUSER limited reset on >word ~* +@read -memory")
+    source.execute_command("ACL SETUSER limited reset on >word ~* +@read +select -memory")
     fields = {b"b": b"\xff", b"": b"", b"a": b"1"}
     scores = {b"b": 0.1, b"a": 0.1, b"low": -math.inf, b"\xff": 1e300}
     source.hset("hash", mapping=fields)
@@ -143,6 +143,87 @@ def test_large_values_are_fetched_in_parts(source, address, monkeypatch):
         source.flushall()
         assert len(list(records)) == 2 and not opened.refused
     assert "were deleted during the import" in reading.notes["gone"]
+
+
+def test_prefix_ttl_and_dry_run(source, address, load, client3):
+    source.mset({"a": 1, "k" * 1023: 1})
+    options = ("--prefix", "p:", "--ttl", "1h")
+    status, output = load(f"redis://{address}", *options, "--dry-run")
+    assert status == 5 and output.startswith("1 key would be") and not list(client3.keys())
+    status, output = load(f"redis://{address}", *options)
+    assert status == 5 and "has more than 1,022 bytes" in output
+    assert list(client3.keys()) == [b"p:a"] and 3000 < client3.ttl("p:a") < 3601
+
+
+def test_what_dkv_cannot_use_is_named(source, address, load, client3):
+    source.pfadd("visitors", "ada")
+    source.function_load("#!lua name=own\nredis.register_function('f', function() end)")
+    status, output = load(f"redis://{address}")
+    source.function_flush()
+    assert status == 0 and '"visitors" are HyperLogLogs' in output and "functions" in output
+    assert client3["visitors"] == source.get("visitors")
+
+
+def test_no_database_is_skipped_silently_without_info(source, address, load):
+    source.set("a", 1)
+    source.move("a", 19)
+    source.execute_command("ACL SETUSER limited reset on >word ~* +@read")
+    assert "databases from 1 on were not read" in load(f"redis://limited:word@{address}")[1]
+    source.execute_command("ACL SETUSER limited +select")
+    status, output = load(f"redis://limited:word@{address}")
+    assert status == 5 and "1 in database 19" in output
+
+
+def test_a_scan_goes_on_after_a_lost_connection_only_with_proof(source, address, monkeypatch):
+    monkeypatch.setattr(_from_redis, "SCAN_KEYS", 10)
+    source.execute_command("ACL SETUSER limited reset on >word ~* +@read +select")
+    keys = {b"key %d" % i for i in range(100)}
+    for key in keys:
+        source.set(key, 1)
+        source.move(key, 3)
+
+    def interrupted(user):
+        with _from_redis.opened(f"redis://{user}{address}", 60, Reading()) as opened:
+            records = opened.records()
+            first = next(records)
+            assert source.client_kill_filter(_type="normal", skipme=True)
+            return {record.key for record in (first, *records)}
+
+    assert interrupted("") == keys
+    with pytest.raises(errors.UnavailableError, match="keys may be missing"):
+        interrupted("limited:word@")
+
+
+def test_a_replica_must_have_synchronised(source, address, load, client3, tmp_path):
+    source.set("a", 1)
+    source.config_set("repl-diskless-sync-delay", 0)
+    options = ("--replicaof", *address.split(":"), "--masterauth", "wrong")
+    with real_redis.running(tmp_path, *options) as port, redis.Redis("127.0.0.1", port) as replica:
+        replica.execute_command("ACL SETUSER limited on >word ~* +@read +select")
+        url, limited = f"redis://:any@127.0.0.1:{port}", f"redis://limited:word@127.0.0.1:{port}"
+        replica.config_set("requirepass", "any")
+        for one, said in ((url, "has never synchronised"), (limited, "a replica without keys")):
+            status, output = load(one)
+            assert status == 5 and said in output
+        replica.config_set("masterauth", PASSWORD)
+        wait_until(lambda: replica.info()["master_link_status"] == "up", "the replica has the key")
+        assert load(url) == (0, "1 key imported\n") and client3["a"] == b"1"
+        assert "this Redis is a replica" in load(limited)[1]
+        replica.config_set("masterauth", "wrong")
+        replica.client_kill_filter(_type="master")
+        status, output = load(url)
+        assert status == 0 and "lost its primary" in output
+
+
+def test_hashes_with_fields_that_expire_are_reported(source, address, load, client3):
+    if not source.execute_command("COMMAND INFO", "hexpire")[0]:
+        pytest.skip("needs Redis 7.4 or Valkey 9; test_import_changing_redis.py imitates them")
+    for key in ("user", "plain"):
+        source.hset(key, mapping={"name": "Ada", "code": 1})
+    source.execute_command("HEXPIRE user 3600 FIELDS 1 code")
+    status, output = load(f"redis://{address}")
+    assert status == 5 and "1 with hash fields that expire" in output
+    assert list(client3.keys()) == [b"plain"]
 
 
 def test_errors_name_the_cause_but_not_the_password(source, address, load, monkeypatch):
