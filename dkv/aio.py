@@ -12,8 +12,8 @@ A read or a write of one key begins when you call it, not when you await it. `ex
 
 Methods take the place of operators: `get`, `put`, `delete` and `exists`.
 
-Reads and writes use no threads. Other calls, such as `keys` and `status`, run in the threads of
-`asyncio.to_thread`, because they wait for several nodes in turn.
+Reads and writes use no threads. Other calls, such as `keys` and `status`, get a thread of their
+own, because they wait for several nodes in turn.
 """
 
 import asyncio
@@ -29,6 +29,7 @@ from collections.abc import (
     Iterable,
     Iterator,
 )
+from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
 from typing import Any, Literal, TypeVar, overload
 
@@ -102,6 +103,15 @@ _VALUE, _DETAILED, _TTL = 0, 1, 2
 _ANSWER, _NOTICE, _TIMER = 0, 1, 2
 
 
+async def _in_thread(function: Callable[[], Result]) -> Result:
+    """With `asyncio.to_thread`, a call would wait behind others, however short its timeout is."""
+    executor = ThreadPoolExecutor(1, "dkv")
+    try:
+        return await asyncio.get_running_loop().run_in_executor(executor, function)
+    finally:
+        executor.shutdown(wait=False)
+
+
 class Connecting:
     """What `connect` returns: use it in `async with`, or await it."""
 
@@ -113,7 +123,7 @@ class Connecting:
         return self._open().__await__()
 
     async def _open(self) -> "Client":
-        return Client(await asyncio.to_thread(self._connect))
+        return Client(await _in_thread(self._connect))
 
     async def __aenter__(self) -> "Client":
         self._client = await self._open()
@@ -655,11 +665,11 @@ class Client(AsyncCollections):
 
     async def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
         """The status of each node. None for a node that does not answer in time."""
-        return await asyncio.to_thread(self._client.status, timeout=timeout)
+        return await _in_thread(lambda: self._client.status(timeout=timeout))
 
     async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests."""
-        return await asyncio.to_thread(self._client.verify, timeout=timeout)
+        return await _in_thread(lambda: self._client.verify(timeout=timeout))
 
     @property
     def ring(self) -> Ring:
@@ -695,7 +705,7 @@ class Client(AsyncCollections):
             self._loop.remove_reader(descriptor)
         self._descriptors = ()
         self._turns.close()
-        await asyncio.to_thread(self._client.close)
+        await _in_thread(self._client.close)
 
     async def __aenter__(self) -> "Client":
         return self
@@ -715,10 +725,10 @@ class Client(AsyncCollections):
 async def _listing(items: Iterator[Result]) -> AsyncIterator[Result]:
     """The same items, for `async for`. A thread waits for the nodes, also if the caller stops."""
     try:
-        while some := await asyncio.to_thread(lambda: list(itertools.islice(items, PAGE))):
+        while some := await _in_thread(lambda: list(itertools.islice(items, PAGE))):
             for item in some:
                 yield item
     finally:
         if isinstance(items, Generator):
             with contextlib.suppress(ValueError):  # after a cancellation, a thread still uses it
-                await asyncio.to_thread(items.close)
+                await _in_thread(items.close)

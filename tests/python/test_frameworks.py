@@ -1,13 +1,17 @@
-"""The client under gevent, and the plugin for pytest."""
+"""The client under gevent and with the threads of asyncio, and the plugin for pytest."""
 
+import asyncio
 import os
 import re
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from processes import PATIENCE_S
 
+import dkv
 import support
 
 GEVENT = """
@@ -68,6 +72,82 @@ def python(*words, **options):
 def test_other_greenlets_run_while_a_call_waits(cluster3):
     pids = map(cluster3.pid, cluster3.nodes)
     assert "Traceback" not in python("-c", GEVENT, cluster3.address("n1"), *pids).stderr
+
+
+NO_THREAD = """
+import sys
+from gevent import monkey
+held = monkey.get_original("_thread", "allocate_lock")()
+monkey.patch_all()
+import gevent, dkv
+from dkv import _gevent
+
+_gevent.THREADS = 1
+client = gevent.spawn(dkv.connect, sys.argv[1], timeout=20).get()
+
+def hold(timeout_ms):
+    held.acquire(timeout=60)
+    return timeout_ms
+
+hold.__text_signature__ = "(timeout_ms)"
+held.acquire()
+holder = gevent.spawn(_gevent._cooperative(hold), 60_000)
+gevent.sleep(0)
+holder.kill()  # its thread, which is the only one, stays busy
+client._timeout = 0.01  # for the requests of a transaction
+
+def failure(call, *arguments):
+    try:
+        call(*arguments, timeout=0.01)
+    except dkv.TimeoutError as error:
+        return error
+
+assert failure(client.get, "late").outcome is None
+assert failure(dkv.connect, sys.argv[1])
+assert failure(client.get_many, ["late"]).failures
+for call, *arguments in (
+    (client.put, "late", 1),
+    (client.delete, "late"),
+    (client.increment, "late"),
+    (client.command, "SADD", "late", 1),
+    (client.transaction, lambda tx: tx.put("late", 1)),
+    (client.put_many, {"late": 1}),
+    (client.delete_many, ["late"]),
+):
+    assert failure(call, *arguments).outcome == "not applied", call
+results = client.put_many({"late": 1, "later": 2}, errors="return", timeout=0.01)
+assert [type(one) for one in results] == [dkv.TimeoutError] * 2
+assert not any(client.status(timeout=0.01).values())
+
+gevent.spawn_later(0.1, held.release)
+timeout_of = lambda timeout_ms: timeout_ms
+timeout_of.__text_signature__ = "(timeout_ms)"
+assert _gevent._cooperative(timeout_of)(60_000) < 60_000  # only the rest is left for the nodes
+assert client.get("late", None, timeout=20) is None
+"""
+
+
+def test_the_wait_for_a_thread_counts_towards_the_timeout(cluster3):
+    assert "Traceback" not in python("-c", NO_THREAD, cluster3.address("n1")).stderr
+
+
+def test_calls_of_asyncio_do_not_wait_for_the_threads_of_the_program(cluster3):
+    async def calls():
+        async with dkv.aio.connect(cluster3.address("n1"), timeout=PATIENCE_S) as client:
+            await client.put("thread", 1)
+            await client.verify()
+            return all((await client.status()).values()), [k async for k in client.keys("thread")]
+
+    async def main():
+        loop, ended = asyncio.get_running_loop(), threading.Event()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        loop.run_in_executor(None, ended.wait)
+        try:
+            return await asyncio.wait_for(calls(), PATIENCE_S)
+        finally:
+            ended.set()
+
+    assert asyncio.run(main()) == (True, [b"thread"])
 
 
 TESTS = """
