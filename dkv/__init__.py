@@ -38,8 +38,36 @@ from dkv.version import Version
 
 if TYPE_CHECKING:
     from dkv import aio as aio
+    from dkv import bench as bench
+    from dkv import certificate as certificate
+    from dkv import cli as cli
+    from dkv import client as client
+    from dkv import cluster as cluster
+    from dkv import codecs as codecs
+    from dkv import demo as demo
+    from dkv import hashes as hashes
+    from dkv import lists as lists
+    from dkv import mappings as mappings
+    from dkv import new_config as new_config
+    from dkv import node as node
+    from dkv import node_program as node_program
+    from dkv import plan as plan
+    from dkv import play as play
+    from dkv import recovery as recovery
+    from dkv import results as results
+    from dkv import ring as ring
+    from dkv import running as running
+    from dkv import sets as sets
+    from dkv import settings as settings
     from dkv import sim as sim
+    from dkv import sorted_sets as sorted_sets
+    from dkv import tls as tls
+    from dkv import transactions as transactions
+    from dkv import updates as updates
     from dkv import upgrade as upgrade
+    from dkv import version as version
+    from dkv import viz as viz
+    from dkv import watches as watches
     from dkv.certificate import Certificate, Difference
     from dkv.client import Client, connect
     from dkv.cluster import Cluster
@@ -120,7 +148,7 @@ _LAZY = {
 }
 
 
-def __getattr__(name: str) -> Any:
+def _load(name: str) -> Any:
     """Loads modules when they are needed: pytest imports this package for its plugin, always."""
     for module, names in _LAZY.items():
         if name in names:
@@ -129,6 +157,10 @@ def __getattr__(name: str) -> Any:
     if name.isidentifier() and name[0] != "_" and importlib.util.find_spec(f"dkv.{name}"):
         return importlib.import_module(f"dkv.{name}")
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+if not TYPE_CHECKING:  # a type checker would accept any name
+    __getattr__ = _load
 
 
 def __dir__() -> list[str]:

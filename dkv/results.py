@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv import _display, _former
 from dkv.version import Version
@@ -137,6 +137,69 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
 
     peers: tuple[PeerStatus, ...]
 
+    if TYPE_CHECKING:  # the metrics of csrc/host/metrics.c, which also explains them
+        epoch: int
+        feature_level: int
+        promised_feature_level: int
+        highest_feature_level: int
+        founding: bool
+        uptime_ms: int
+        opening_ms: int
+        cpu_ms: int
+        in_sync: bool
+        clock_off: bool
+        full: bool
+        caught_up: bool
+        ready: bool
+        unreachable: int
+        redis_clients: int
+        redis_batches: int
+        blocked_clients: int
+        channel_subscriptions: int
+        published: int
+        delivered: int
+        slow_subscribers: int
+        interrupted_subscribers: int
+        requests: int
+        gets: int
+        puts: int
+        deletes: int
+        failed: int
+        waits: int
+        watched_keys: int
+        key_subscriptions: int
+        listed_pages: int
+        misses_alone: int
+        leases_revoked: int
+        transactions: int
+        transaction_conflicts: int
+        transaction_aborts: int
+        transaction_takeovers: int
+        transaction_waits: int
+        request_duration_us: tuple[Durations, ...]
+        records: int
+        tombstones: int
+        forgotten_ms: int
+        deletions_delay_ms: int
+        live_bytes: int
+        log_bytes: int
+        index_bytes: int
+        segments: int
+        merged_bytes: int
+        syncs: int
+        damaged_records: int
+        scrubbed_bytes: int
+        scrubbed_ms: int
+        shares: int
+        shares_in_sync: int
+        hints: int
+        dirty: int
+        heal_repairs: int
+        heal_fetched: int
+        heal_sent: int
+        round_age_ms: int
+        repair_speed: int
+
     def __init__(self, fields: Mapping[str, Any]) -> None:
         self._fields = dict(fields)
 
@@ -150,10 +213,12 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         reply["peers"] = tuple(PeerStatus(**peer) for peer in reply["peers"])
         return cls(reply | {metric["name"]: _value_of(metric) for metric in metrics})
 
-    def __getattr__(self, name: str) -> Any:
-        if not name.startswith("_") and name in self._fields:
-            return self._fields[name]
-        raise AttributeError(f"the status of a node has no {name!r}", name=name, obj=self)
+    if not TYPE_CHECKING:  # a type checker would accept any name
+
+        def __getattr__(self, name: str) -> Any:
+            if not name.startswith("_") and name in self._fields:
+                return self._fields[name]
+            raise AttributeError(f"the status of a node has no {name!r}", name=name, obj=self)
 
     def __dir__(self) -> list[str]:
         return [*super().__dir__(), *self._fields]

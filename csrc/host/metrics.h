@@ -1,5 +1,6 @@
 /* The numbers that describe a node. The table in metrics.c is the only list of them: Admin.Status,
- * `dkv status`, dkv.NodeStatus and GET /metrics take names, units and meanings from it. */
+ * `dkv status`, dkv.NodeStatus and GET /metrics take names, units and meanings from it. Only
+ * type checkers need a line for each in dkv/results.py. */
 #ifndef DKV_HOST_METRICS_H
 #define DKV_HOST_METRICS_H
 

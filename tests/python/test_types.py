@@ -1,6 +1,9 @@
 """mypy accepts a correct program that uses dkv, and finds the mistakes in a wrong one."""
 
+import ast
+import importlib.util
 import os
+import pkgutil
 import re
 import subprocess
 import sys
@@ -8,18 +11,33 @@ from pathlib import Path
 
 import pytest
 
+import dkv
 import support
+from dkv import _net
 
 SAMPLES = Path(__file__).with_name("samples")
 
 
+def existing_names() -> str:
+    """A program that uses the names which appear only when a program runs."""
+    modules = [one.name for one in pkgutil.iter_modules(dkv.__path__) if one.name[0] != "_"]
+    kinds = {"state": "bool", "histogram": "tuple[dkv.results.Durations, ...]"}
+    lines = ["from typing_extensions import assert_type", "import dkv", "status: dkv.NodeStatus"]
+    lines += [f"print(dkv.{name})" for name in (*dkv.__all__, *modules)]
+    for name, kind, *_ in _net.metrics():
+        lines.append(f"assert_type(status.{name}, {kinds.get(kind, 'int')})")
+    return "\n".join(lines)
+
+
 @pytest.fixture(scope="module")
-def report() -> list[str]:
+def report(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     """The errors that mypy finds in the samples, without this project's mypy settings."""
+    names = tmp_path_factory.mktemp("types") / "names.py"
+    names.write_text(existing_names())
     cache = support.ROOT / ".mypy_cache/samples"
     command = [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--cache-dir", cache]
     done = subprocess.run(
-        [*command, "--show-error-codes", "--no-pretty", "uses.py", "wrong_uses.py"],
+        [*command, "--show-error-codes", "--no-pretty", "uses.py", "wrong_uses.py", names],
         cwd=SAMPLES,
         env=os.environ | {"MYPYPATH": str(support.ROOT)},
         stdout=subprocess.PIPE,
@@ -29,6 +47,7 @@ def report() -> list[str]:
 
 
 def test_a_program_that_uses_everything_is_accepted(report: list[str]) -> None:
+    """A new module needs a line in dkv/__init__.py, and a new metric one in dkv/results.py."""
     assert not [line for line in report if not line.startswith("wrong_uses.py:")]
 
 
@@ -45,6 +64,20 @@ def test_every_mistake_is_found_on_its_line(report: list[str]) -> None:
         if (words := re.match(r"wrong_uses\.py:(\d+): .*\[([\w-]+)\]$", line))
     }
     assert found == expected
+
+
+def test_each_name_that_mypy_knows_exists() -> None:
+    def declared(path: str) -> list[ast.stmt]:
+        nodes = ast.walk(ast.parse((support.ROOT / path).read_text()))
+        blocks = [one for one in nodes if isinstance(one, ast.If)]
+        return next(one.body for one in blocks if ast.unparse(one.test) == "TYPE_CHECKING")
+
+    for line in declared("dkv/__init__.py"):
+        for alias in line.names:
+            assert alias.name in dkv.__all__ or importlib.util.find_spec(f"dkv.{alias.name}")
+    assert all(hasattr(dkv, name) for name in dkv.__all__)
+    metrics = {line.target.id for line in declared("dkv/results.py")}
+    assert metrics == {name for name, *_ in _net.metrics()}
 
 
 def test_the_program_that_uses_everything_runs(tmp_path: Path) -> None:

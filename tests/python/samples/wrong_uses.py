@@ -37,6 +37,11 @@ client.fetch("key")  # attr-defined
 dkv.connect(5)  # arg-type
 dkv.connect("a:1", timeout=None)  # arg-type
 dkv.Ring(5)  # arg-type
+dkv.conect()  # attr-defined
+tx: dkv.Transaction  # name-defined
+dkv.transactions.Transactoin()  # attr-defined
+dkv.bench.runn()  # attr-defined
+print(dkv.NodeStatus({}).recrods)  # attr-defined
 dkv.Ring(["n1"], replication="3")  # arg-type
 dkv.Ring(["n1"]).owner(1)  # arg-type
 dkv.Member("n1", colour="red")  # call-arg
