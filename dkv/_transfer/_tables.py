@@ -257,7 +257,7 @@ def _note_doubts(number: int, lines: list[str], separator: str, reading: Reading
 
 
 def _rows(
-    lines: Iterator[str], number: int, separator: str, reading: Reading
+    lines: Iterator[str], number: int, separator: str, reading: Reading, is_export: bool
 ) -> Iterator[tuple[int, list[str]]]:
     """Yields the rows that are not blank, each with the number of its first line."""
     taken: list[str] = []
@@ -289,7 +289,8 @@ def _rows(
                         f"spaces around cells were removed, first in line {number:,}; "
                         "--keep-spaces keeps them",
                     )
-                _note_doubts(number, taken, separator, reading)
+                if not is_export:
+                    _note_doubts(number, taken, separator, reading)
                 yield number, kept
             number, size = number + len(taken), 0
             taken.clear()
@@ -311,7 +312,8 @@ def read(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Rec
     above, separator = _find_header(head, reading)
     if any(line.strip() for line in head[:above]):
         reading.note("title", f"the header is line {above + 1}; the lines above it were left out")
-    rows = _rows(itertools.chain(head[above:], rest), above + 1, separator, reading)
+    is_export = "escaped" in map(_folded, _cells_of(head[above], separator))
+    rows = _rows(itertools.chain(head[above:], rest), above + 1, separator, reading, is_export)
     number, cells = next(rows, (above + 1, []))
     try:
         columns = _Columns(cells, reading)

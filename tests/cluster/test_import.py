@@ -343,6 +343,7 @@ BYTES = st.lists(st.sampled_from([*map(str.encode, PIECES), b"\xff"]), max_size=
 @settings(max_examples=150, deadline=None, database=None)
 @given(st.lists(st.tuples(BYTES.filter(bool), BYTES, st.sampled_from([0, 1 << 41])), max_size=5))
 @example([(b"key", b"value", 0), (b"=1+1", b"a;@SUM(A1)", 0), (b"-5", b"-5+cmd", 0)])
+@example([(b"# =", b"", 0)])
 @example([(b"\xff" * 1024, b"\xff" * (1 << 16), 0)])
 def test_a_table_has_no_formulas_and_imports_unchanged(rows):
     written = [Record(key, value, NEW, end) for key, value, end in rows]
