@@ -202,6 +202,7 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
     dkv_waits_adopt(replica);
     int err = dkv_coordinator_adopt(replica);
     if (err) return err;
+    replica->heal = NULL; /* so that dkv_replica_del does not free `former` again */
     err = dkv_heal_new(replica, dkv_heal_seed(former), replica->options.hints_max, &replica->heal);
     if (!err) dkv_heal_inherit(replica->heal, at, former);
     dkv_heal_del(former);
