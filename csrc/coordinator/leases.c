@@ -236,7 +236,7 @@ static void note_grant(dkv_replica *replica, const dkv_moment *at, uint16_t peer
     if (reply->id <= l->void_id || !reply->lease.term || asked_ns > at->now_ns) return;
     l->void_id = reply->id;
     l->until_ns = asked_ns + dkv_ns_of_ms(DKV_LEASE_MS);
-    assert(l->until_ns - at->now_ns <= dkv_ns_of_ms(DKV_LEASE_MS) && "rule 2");
+    assert(l->until_ns <= at->now_ns + dkv_ns_of_ms(DKV_LEASE_MS) && "rule 2");
     note_term(replica, peer, reply->lease.term);
     if (reply->lease.compares) note_digest(replica, peer, reply);
 }

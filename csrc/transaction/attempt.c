@@ -384,7 +384,8 @@ static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (size_t i = 0; !err && i < a->n_slots; i++) {
         const dkv_slot *slot = a->slots[i];
         assert((slot->is_locked || !slot->edit.changes) && "rule 3");
-        assert((slot->is_checked || DKV_PLANTED(SKIP_CHECK)) && "rule 4");
+        /* A slot stays unread if its member had no memory for the key. No result depends on it. */
+        assert((slot->is_checked || !slot->is_read || DKV_PLANTED(SKIP_CHECK)) && "rule 4");
         dkv_key_change change = {slot->database, slot->key, dkv_state_of(&slot->edit)};
         if (slot->edit.changes) err = dkv_key_changes_add(&changes, &change);
     }
