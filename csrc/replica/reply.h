@@ -1,5 +1,4 @@
-/* Replies to requests. Clients, peers and other parts of this node all get theirs in the same way.
- */
+/* Replies to requests. Clients, peers and other parts of this node get theirs in the same way. */
 #ifndef DKV_REPLICA_REPLY_H
 #define DKV_REPLICA_REPLY_H
 

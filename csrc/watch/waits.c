@@ -20,9 +20,9 @@
 #define LINGER_MS 1000u                /* rule 3 */
 #define PAUSE_MS 100u                  /* rule 8 */
 #define SKEW_MS (4 * DKV_DRIFT_MAX_MS) /* rule 10 */
-#define TURN_BYTES                                                                \
-    16777216u /* of values in the replies after one get; other waits get the next \
-               */
+
+/* Of values in the replies after one get. Other waits get the result of the next one. */
+#define TURN_BYTES 16777216u
 
 typedef enum key_phase { RESTS, QUEUED, READS } key_phase;
 
