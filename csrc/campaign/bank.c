@@ -184,7 +184,6 @@ static bank_branch *choose_branch(dkv_bank *b) {
     if (branch && branch->n < BANK_OPS_MAX && branch->n_doubts < DOUBTS_MAX) return branch;
     if (b->n_branches == BANK_BRANCHES_MAX) return NULL;
     branch = &b->branches[b->n_branches++];
-    branch->begun_ns = branch->intact_ns = dkv_world_now(b->world);
     for (unsigned k = 0; k < BANK_ACCOUNTS; k++) {
         snprintf(branch->names[k], sizeof branch->names[k], DKV_BANK_PREFIX "%u%c", b->n_branches,
                  'a' + k);
@@ -259,23 +258,10 @@ static bool has_transactions(const dkv_world *world) {
     return true;
 }
 
-static void note_damage(dkv_bank *b) {
-    int64_t latest_ns = -1;
-    DKV_EACH_MEMBER(m, dkv_world_machines(b->world)) {
-        int64_t damaged_ns = dkv_world_damaged_at(b->world, m);
-        if (damaged_ns > latest_ns) latest_ns = damaged_ns;
-    }
-    for (bank_branch *branch = b->branches; branch < b->branches + b->n_branches; branch++) {
-        branch->has_seen_damage |= latest_ns >= branch->begun_ns;
-        if (!branch->has_seen_damage) branch->intact_ns = dkv_world_now(b->world);
-    }
-}
-
 int dkv_bank_step(dkv_bank *b, bool begins) {
     if (!b) return DKV_OK;
     int64_t now = dkv_world_now(b->world);
     int err = DKV_OK;
-    note_damage(b);
     if (b->victim >= 0 && now >= b->kills_ns) {
         if (begins) dkv_world_kill(b->world, (uint16_t)b->victim);
         b->victim = -1;
@@ -308,7 +294,6 @@ int dkv_bank_audit(dkv_bank *b) {
         *e = (bank_entry){.reads = {true, true, true}};
         err = perform(b, branch, e);
     }
-    note_damage(b);
     return err;
 }
 

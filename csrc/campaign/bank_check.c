@@ -42,13 +42,9 @@ bool dkv_bank_note_values(const bank_entry *e, const dkv_sim_op *op, dkv_serial_
 /* Until when most replicas have kept each account, and the decisions and receipts of the branch. */
 static int64_t kept_until(const dkv_bank *b, const dkv_check *check, const bank_branch *branch) {
     int64_t kept_ns = INT64_MAX;
-    for (unsigned k = 0; branch->has_seen_damage && k < BANK_ACCOUNTS; k++) {
-        dkv_key_hash hash = dkv_hash_key(b->options.database, dkv_slice_of(branch->names[k]));
-        const key_facts *account = dkv_map_get(&check->keys, hash.token);
-        if (!account) continue;
-        if (dkv_check_may_lack_decision(check, b->world, account, branch->begun_ns))
-            return branch->intact_ns;
-        if (account->is_lost && account->kept_ns < kept_ns) kept_ns = account->kept_ns;
+    for (unsigned k = 0; k < BANK_ACCOUNTS; k++) {
+        int64_t ns = dkv_check_kept_until(check, b->world, b->options.database, branch->names[k]);
+        if (ns < kept_ns) kept_ns = ns;
     }
     return kept_ns;
 }

@@ -23,9 +23,6 @@ typedef struct bank_entry {
 
 typedef struct bank_branch {
     char names[BANK_ACCOUNTS][32];
-    int64_t begun_ns;
-    int64_t intact_ns; /* no disk has lost anything from `begun_ns` until then */
-    bool has_seen_damage;
     dkv_excused excused;
     unsigned n_doubts; /* writes whose outcome is unknown */
     unsigned n;

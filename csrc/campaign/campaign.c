@@ -15,6 +15,7 @@
 #define UPDATES_EACH 4u   /* each fourth campaign has conditional writes */
 #define TYPED_EACH 8u     /* each eighth one has commands */
 #define BANK_EACH 8u      /* each eighth one has transactions */
+#define QUEUES_EACH 8u    /* each eighth one has job queues */
 #define DATABASES_EACH 7u /* each seventh one has two databases */
 #define MISSES_EACH 3u    /* each third one has clients that read missing keys */
 #define WATCHERS_EACH 11u /* each eleventh one has watchers */
@@ -41,6 +42,10 @@ static bool has_commands(const campaign *c) {
 
 static bool has_bank(const campaign *c) {
     return c->seed % BANK_EACH == 3;
+}
+
+static bool has_queues(const campaign *c) {
+    return c->seed % QUEUES_EACH == 6 && !only_restarts(c);
 }
 
 /* ---- the world ---- */
@@ -193,6 +198,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.scatters_updates |= has_commands(c) && c->seed / TYPED_EACH % 2;
         options.scatters_updates |=
             has_bank(c) && !only_restarts(c) && c->seed / BANK_EACH % 4 == 3;
+        options.scatters_updates |= has_queues(c) && c->seed / QUEUES_EACH % 4 == 3;
         options.run_script = c->options->run_script ? c->options->run_script : dkv_scripts_imitate;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);
@@ -302,6 +308,10 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
         if (!c->typed) err = DKV_ERR_NO_MEMORY;
     }
     if (!err && has_bank(c)) err = open_bank(c);
+    if (!err && has_queues(c)) {
+        c->queues = dkv_queues_new(c->world, seed, c->length_ns, c->database);
+        if (!c->queues) err = DKV_ERR_NO_MEMORY;
+    }
     if (!err && has_fault(c, DKV_FAULT_UPGRADE)) {
         dkv_upgrades_init(&c->upgrades, c->world, seed, has_fault(c, DKV_FAULT_WIPE));
     }
@@ -322,6 +332,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     }
     dkv_typed_del(c->typed);
     dkv_bank_del(c->bank);
+    dkv_queues_del(c->queues);
     dkv_chaos_free(&c->chaos);
     dkv_world_del(c->world);
     dkv_check_del(c->check);

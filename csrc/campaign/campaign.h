@@ -17,8 +17,8 @@
  * deleted or expire, its node is restarted, and afterwards it must accept values again.
  *
  * In some campaigns, further clients of step 1 use conditional writes (campaign/updates.h), and in
- * others commands (campaign/typed.h) or transactions (campaign/bank.h). Some campaigns have
- * watchers until step 2 is over.
+ * others commands (campaign/typed.h), transactions (campaign/bank.h) or job queues
+ * (campaign/queues.h). Watchers and sleeping consumers stay until step 2 is over.
  *
  * If planned restarts are the only kind of fault, no request of step 1 may fail.
  *
@@ -77,8 +77,7 @@ const char *dkv_fault_name(dkv_fault fault);
 typedef struct dkv_campaign_options {
     uint32_t faults; /* a bit 1 << dkv_fault for each kind that the seed may choose */
     bool keep_trace;
-    dkv_command_run
-        *run_script; /* the interpreter; NULL: the one script of campaigns is imitated */
+    dkv_command_run *run_script; /* the interpreter; NULL: scripts are imitated (scripts.h) */
     /* Called again and again while time passes, if it is not NULL. May look at the world, and
      * observe it. */
     void (*passed)(void *user, dkv_world *world);

@@ -5,6 +5,7 @@
  * - workload.c: the clients; keys.c: their keys
  * - restarts.c: planned restarts
  * - watchers.c: clients that watch keys; watchers_end.c: the step that ends their work
+ * - queues_end.c: the step that ends the work on job queues
  * - course.c: the steps that campaign.h lists
  * - away.c: the step with a node that has missed writes
  * - lasting.c: the steps with one fault that lasts
@@ -17,6 +18,7 @@
 
 #include "campaign/bank.h"
 #include "campaign/chaos.h"
+#include "campaign/queues.h"
 #include "campaign/typed.h"
 #include "campaign/updates.h"
 #include "campaign/upgrades.h"
@@ -86,8 +88,9 @@ typedef struct campaign {
     dkv_chaos chaos;
     uint64_t seed;
     dkv_updates updates;
-    dkv_typed *typed; /* may be NULL */
-    dkv_bank *bank;   /* likewise */
+    dkv_typed *typed;   /* may be NULL */
+    dkv_bank *bank;     /* likewise */
+    dkv_queues *queues; /* likewise */
     dkv_upgrades upgrades;
     restarts restarts;
     misses misses;
@@ -208,6 +211,15 @@ bool dkv_watchers_step(campaign *c, bool busy, int *err, dkv_violation *out);
 
 /* Checks STAYS_BEHIND, and ends the watching. All faults have ended. */
 bool dkv_watchers_end(campaign *c, int *err, dkv_violation *out);
+
+/* ---- queues_end.c ---- */
+
+/* Lets the requests of producers and consumers end. */
+bool dkv_queues_wait_for_quiet(campaign *c, int *err, dkv_violation *out);
+
+/* Wakes the consumers, audits the queues, and checks them. All faults have ended. `is_healed`:
+ * every key must be readable. */
+bool dkv_queues_end(campaign *c, bool is_healed, int *err, dkv_violation *out);
 
 /* ---- away.c ---- */
 

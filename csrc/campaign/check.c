@@ -9,6 +9,7 @@
 #include "base/grow.h"
 #include "campaign/bank.h"
 #include "campaign/check_state.h"
+#include "campaign/queues.h"
 #include "campaign/typed.h"
 
 const char *dkv_rule_name(dkv_rule rule) {
@@ -73,8 +74,8 @@ void dkv_check_del(dkv_check *check) {
 dkv_excuses dkv_check_excuses(const dkv_check *check) {
     dkv_excuses all = check->of_bank;
     for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
-        all.cases[kind] += check->of_watches.cases[kind];
-        all.excused[kind] += check->of_watches.excused[kind];
+        all.cases[kind] += check->of_watches.cases[kind] + check->of_queues.cases[kind];
+        all.excused[kind] += check->of_watches.excused[kind] + check->of_queues.excused[kind];
     }
     dkv_excuses_add(&all, check->excused);
     for (const key_facts *key = check->first_key; key; key = key->next) {
@@ -287,7 +288,8 @@ static key_facts *key_of(dkv_check *check, const dkv_world *world, const dkv_req
     facts->database = request->database;
     facts->key = request->key;
     facts->has_updates = dkv_updates_own_key(request->key);
-    facts->has_commands = dkv_typed_own_key(request->key) || dkv_bank_own_key(request->key);
+    facts->has_commands = dkv_typed_own_key(request->key) || dkv_bank_own_key(request->key) ||
+                          dkv_queues_own_key(request->key);
     if (check->last_key) {
         check->last_key->next = facts;
     } else {
@@ -372,13 +374,25 @@ static void learn_clocks(dkv_check *check, const dkv_world *world) {
 }
 
 /* Notes whether a majority of the replicas of this key still has all its data. */
-static void learn_losses(const dkv_world *world, key_facts *key) {
+static void learn_losses(const dkv_world *world, key_facts *key, int64_t damaged_ns) {
     unsigned quorum = dkv_ring_replication(dkv_world_ring(world)) / 2 + 1;
     dkv_version any = {1, 1};
     int64_t first_ns = dkv_world_op(world, key->ops.at[0])->invoked_ns;
     key->is_lost = key->is_lost || count_lost(world, key, lost_silently_at, any, first_ns) > 0 ||
                    count_lost(world, key, lost_at, any, first_ns) >= quorum;
     if (!key->is_lost) key->kept_ns = dkv_world_now(world);
+    key->has_seen_damage |= damaged_ns >= first_ns;
+    if (!key->has_seen_damage) key->intact_ns = dkv_world_now(world);
+}
+
+/* When any disk last lost data; -1: never. */
+static int64_t last_damage(const dkv_world *world) {
+    int64_t latest_ns = -1;
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        int64_t damaged_ns = dkv_world_damaged_at(world, m);
+        if (damaged_ns > latest_ns) latest_ns = damaged_ns;
+    }
+    return latest_ns;
 }
 
 /* A running node with the latest cluster map; NULL if there is none. */
@@ -429,8 +443,9 @@ bool dkv_check_learn(dkv_check *check, dkv_world *world, dkv_violation *out) {
     }
     learn_answers(check, world);
     learn_vacancies(check, world);
+    int64_t damaged_ns = last_damage(world);
     for (key_facts *key = check->first_key; key; key = key->next) {
-        if (key->has_updates && key->ops.n) learn_losses(world, key);
+        if (key->has_updates && key->ops.n) learn_losses(world, key, damaged_ns);
     }
     if (check->no_memory) {
         return dkv_check_fail(out, DKV_RULE_FALSE_ALARM, DKV_CHECK_NO_OP, DKV_CHECK_NO_OP,

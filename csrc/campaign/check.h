@@ -21,6 +21,7 @@
  *   P4  FALSE_NOT_APPLIED, WRONG_ANSWERS, INVENTED_VALUE, REPEATED_WRITE
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
  *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED, FALSE_CONFLICT
+ *   --  DELIVERED_TWICE, LOST_JOB, HALF_DONE, NOT_WOKEN
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -69,6 +70,10 @@
       "transactions and the other operations on their keys have an order that explains them")      \
     X(FALSE_CONFLICT, "without faults, a WATCH fails only after a write or a lock of its key")     \
     X(STAYS_LOCKED, "after all faults have ended, no lock stays, and all decisions have an end")   \
+    X(DELIVERED_TWICE, "at most one pop gets a job")                                               \
+    X(LOST_JOB, "a job reaches a consumer, unless a pop is unknown or its connection fails")       \
+    X(HALF_DONE, "a MULTI or a script is atomic, so a job has its body until it is finished")      \
+    X(NOT_WOKEN, "after all faults have ended, no consumer sleeps on next to a job")               \
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \

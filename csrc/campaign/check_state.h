@@ -65,9 +65,11 @@ typedef struct key_facts {
     int64_t
         kept_ns;  /* with `has_updates`: until then a majority of its replicas had lost nothing */
     bool is_lost; /* that time is over */
-    dkv_version passing; /* the newest tombstone, or value with an end, that the check has seen */
-    dkv_version settled; /* the newest record that a replica has held behind the horizon */
-    int64_t settled_ns;  /* when its write began; 0: not known */
+    int64_t intact_ns;    /* likewise, but until then no disk at all had lost anything */
+    bool has_seen_damage; /* that time is over */
+    dkv_version passing;  /* the newest tombstone, or value with an end, that the check has seen */
+    dkv_version settled;  /* the newest record that a replica has held behind the horizon */
+    int64_t settled_ns;   /* when its write began; 0: not known */
     dkv_excused excused;
 } key_facts;
 
@@ -91,6 +93,7 @@ struct dkv_check {
     dkv_excused excused; /* of the whole campaign */
     dkv_excuses of_bank;
     dkv_excuses of_watches;
+    dkv_excuses of_queues;
     uint64_t running_epochs; /* a hash of the epochs of all nodes, at the last look at the world */
     uint16_t n_nodes;
     dkv_horizons horizons; /* the latest ones that any node has known */
@@ -273,10 +276,10 @@ void dkv_check_see_attempt(seen_version *seen, const dkv_record *record);
 /* Notes the replicas of decisions and receipts. New versions must not have their `seen_ns` yet. */
 void dkv_check_learn_reserved(dkv_check *check, const dkv_world *world);
 
-/* Whether a decision or a receipt of the transactions that have locked the key may have been lost
- * since `since_ns`. */
-bool dkv_check_may_lack_decision(const dkv_check *check, const dkv_world *world,
-                                 const key_facts *key, int64_t since_ns);
+/* Until when most replicas have kept this key, and the decisions and receipts of the transactions
+ * that have locked it. INT64_MAX: they still do, or no request has named the key. */
+int64_t dkv_check_kept_until(const dkv_check *check, const dkv_world *world, uint8_t database,
+                             const char *name);
 
 /* ---- lifetimes.c ---- */
 

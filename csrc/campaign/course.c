@@ -296,15 +296,18 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     dkv_chaos_end(&c->chaos);
     dkv_upgrades_end(&c->upgrades);
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+    if (!dkv_queues_wait_for_quiet(c, err, out)) return false;
     /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */
     if (!dkv_check_history(c->check, c->world, out)) return false;
     if (!dkv_typed_check(c->typed, c->check, out)) return false;
     if (!dkv_bank_check(c->bank, c->check, out)) return false;
+    if (!dkv_queues_check(c->queues, c->check, out)) return false;
     if (!dkv_restarts_check(c, out)) return false;
     bool must_upgrade = has_fault(c, DKV_FAULT_UPGRADE);
     if (dkv_check_is_change_stuck(c->check, c->world, must_upgrade)) return check_disks(c, out);
     if (!wait_for_change(c, err, out) || !finish_upgrade(c, err, out)) return false;
     if (!wait_for_scrub(c, err, out) || !close_bank(c, err, out)) return false;
+    if (!dkv_queues_end(c, is_healed(c), err, out)) return false;
     if (!check_converged(c, err, out)) return false;
     if (!dkv_watchers_end(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;

@@ -69,8 +69,8 @@ static bool has_any_member_lost(const dkv_check *check, const dkv_world *world, 
     return false;
 }
 
-bool dkv_check_may_lack_decision(const dkv_check *check, const dkv_world *world,
-                                 const key_facts *key, int64_t since_ns) {
+static bool may_lack_decision(const dkv_check *check, const dkv_world *world, const key_facts *key,
+                              int64_t since_ns) {
     if (dkv_ring_replication(dkv_world_ring(world)) == 1)
         return has_any_member_lost(check, world, since_ns);
     for (const seen_version *s = check->seen_versions; s; s = s->next) {
@@ -78,4 +78,15 @@ bool dkv_check_may_lack_decision(const dkv_check *check, const dkv_world *world,
         if (is_lock && has_lost_attempt(check, world, s->attempt, since_ns)) return true;
     }
     return false;
+}
+
+int64_t dkv_check_kept_until(const dkv_check *check, const dkv_world *world, uint8_t database,
+                             const char *name) {
+    const key_facts *key =
+        dkv_map_get(&check->keys, dkv_hash_key(database, dkv_slice_of(name)).token);
+    if (!key) return INT64_MAX;
+    int64_t first_ns = dkv_world_op(world, key->ops.at[0])->invoked_ns;
+    if (key->has_seen_damage && may_lack_decision(check, world, key, first_ns))
+        return key->intact_ns;
+    return key->is_lost ? key->kept_ns : INT64_MAX;
 }

@@ -5,22 +5,24 @@
 
 #include "value/value.h"
 
-/* For typed.h: appends an item to a list, and keeps the list short. */
-#define DKV_TYPED_SCRIPT                               \
-    "local n = redis.call('RPUSH', KEYS[1], ARGV[1]) " \
-    "if n > 2 then redis.call('LPOP', KEYS[1]) end return n"
+/* For typed.h: pushes an item, and pops one if the list then has more than two. After redis.call,
+ * the error for another type would contain the script's SHA-1, which the imitation cannot compute.
+ */
+#define DKV_TYPED_SCRIPT                                 \
+    ("local n = redis.pcall('RPUSH', KEYS[1], ARGV[1]) " \
+     "if type(n) == 'number' and n > 2 then redis.call('LPOP', KEYS[1]) end return n")
 
 /* For queues.h: adds a job, with its id, its body and the counter. It declares all its keys. */
-#define DKV_ADD_SCRIPT                                                           \
-    "redis.call('LPUSH', KEYS[1], ARGV[1]) redis.call('SET', KEYS[2], ARGV[2]) " \
-    "return redis.call('INCR', KEYS[3])"
+#define DKV_ADD_SCRIPT                                                            \
+    ("redis.call('LPUSH', KEYS[1], ARGV[1]) redis.call('SET', KEYS[2], ARGV[2]) " \
+     "return redis.call('INCR', KEYS[3])")
 
 /* For queues.h: moves a job to the list ARGV[2], and returns its id and its body. It declares one
  * key, and needs a transaction only if it finds a job there. */
-#define DKV_MOVE_SCRIPT                                                          \
-    "local id = redis.call('LINDEX', KEYS[1], -1) if not id then return {} end " \
-    "local body = redis.call('GET', ARGV[1] .. id) "                             \
-    "redis.call('LMOVE', KEYS[1], ARGV[2], 'RIGHT', 'LEFT') return {id, body}"
+#define DKV_MOVE_SCRIPT                                                           \
+    ("local id = redis.call('LINDEX', KEYS[1], -1) if not id then return {} end " \
+     "local body = redis.call('GET', ARGV[1] .. id) "                             \
+     "redis.call('LMOVE', KEYS[1], ARGV[2], 'RIGHT', 'LEFT') return {id, body}")
 
 /* Does what EVAL does with one of these scripts. */
 dkv_command_run dkv_scripts_imitate;

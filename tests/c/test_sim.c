@@ -3,7 +3,9 @@
 #include "base/rand.h"
 #include "campaign/campaign.h"
 #include "check.h"
+#include "script/script.h"
 #include "sim/queue.h"
+#include "value/request.h"
 
 /* Events leave the queue ordered by time, then in the order in which they were pushed. */
 static void queue_orders_events_by_time_then_push(void) {
@@ -44,6 +46,34 @@ static void same_seed_gives_same_trace(void) {
     CHECK(first.trace_hash != other.trace_hash);
 }
 
+static unsigned count_scripts(const dkv_world *world) {
+    unsigned n = 0;
+    for (uint64_t i = 0; i < dkv_world_ops(world); i++) {
+        const dkv_sim_op *op = dkv_world_op(world, i);
+        n += dkv_op_has_answers(op->request.op) && !op->result.err &&
+             dkv_commands_needs(op->request.commands).is_script;
+    }
+    return n;
+}
+
+/* The page has no interpreter. Its imitations of the scripts give the same events as Lua. */
+static void imitated_scripts_give_the_same_trace(void) {
+    const dkv_campaign_options real = {.faults = DKV_FAULTS_ALL, .run_script = dkv_script_run};
+    const dkv_campaign_options imitated = {.faults = DKV_FAULTS_ALL};
+    for (uint64_t kind = 4; kind <= 6; kind += 2) { /* commands, and job queues */
+        unsigned n_scripts = 0;
+        for (uint64_t seed = 8 * check_seed + kind, i = 0; n_scripts < 10; seed += 8, i++) {
+            dkv_campaign_report first, second;
+            dkv_world *world;
+            CHECK(i < 100 && dkv_sim_campaign(seed, &real, &first, &world) == DKV_OK);
+            CHECK(dkv_sim_campaign(seed, &imitated, &second, NULL) == DKV_OK);
+            CHECK(first.trace_hash == second.trace_hash);
+            n_scripts += count_scripts(world);
+            dkv_world_del(world);
+        }
+    }
+}
+
 /* Random clusters with random workloads and faults break no rule of campaign/check.h. */
 static void campaigns_keep_all_promises(void) {
     uint64_t first = check_seed, runs = check_runs;
@@ -62,6 +92,7 @@ static void campaigns_keep_all_promises(void) {
 static const check_test tests[] = {
     CHECK_TEST(queue_orders_events_by_time_then_push),
     CHECK_TEST(same_seed_gives_same_trace),
+    CHECK_TEST(imitated_scripts_give_the_same_trace),
     CHECK_TEST(campaigns_keep_all_promises),
 };
 

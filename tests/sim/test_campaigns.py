@@ -73,6 +73,11 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
         run = sim.campaign(seed, faults=[])
         assert run.violation is None, failing(run, "--no-faults")
         for operation in run.world.history:
+            if operation.error == "INVALID" and b"LINDEX" in operation.value:
+                assert (
+                    operation.kind == "command"
+                )  # its session repeats the script as a transaction
+                continue
             assert operation.error in (*decided, "DEADLINE", "UNAVAILABLE", "BUSY")
             done += operation.error in decided
             operations += 1
@@ -92,6 +97,27 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
     assert sum(run.misses_alone > 20 for run in runs if run.replication > 1) >= 5
     outcomes = {operation.outcome for run in runs for operation in run.world.history}
     assert outcomes == {None, "applied", "not applied", "unknown"}
+
+
+def test_campaigns_run_job_queues_through_sessions() -> None:
+    """Each way to add and to pop a job succeeds, consumers sleep, and audits find the jobs."""
+    runs = [sim.campaign(seed, faults=["kill"]) for seed in (6, 14, 30)]
+    for run in runs:
+        assert run.violation is None, failing(run, "--fault=kill")
+    done = [op for run in runs for op in run.world.history if not op.error]
+    for kind, word in [
+        ("command", b"BLPOP"),
+        ("command", b"BZPOPMIN"),
+        ("transaction", b"BLMOVE"),
+        ("transaction", b"ZADD"),
+        ("transaction", b"redis.call('LPUSH'"),
+        ("transaction", b"redis.call('LMOVE'"),
+        ("transaction", b"GETDEL"),
+    ]:
+        assert any(op.kind == kind and word in op.value for op in done), word
+    assert any(op.kind == "wait" and op.key.startswith(b"sum-queue") for op in done)
+    excuses = [excuse for run in runs for excuse in run.excuses]
+    assert sum(excuse.cases for excuse in excuses if excuse.name == "UNKNOWN_POP") > 50
 
 
 def test_an_unknown_fault_is_refused() -> None:
