@@ -198,6 +198,13 @@
     X(IGNORE_RECEIPT)       /* a transaction runs again although its id has a receipt */           \
     X(KEEP_LEFTOVERS)       /* a lock stays until somebody needs its key */                        \
     X(NEVER_YIELD)          /* transactions wait for each other until they are aborted */          \
+    X(POP_AGAIN)            /* a session repeats a pop whose outcome is unknown */                 \
+    X(POP_FOR_GONE)         /* a pop takes an item for a client that has closed its connection */  \
+    X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \
+    X(HIDE_UNKNOWN)         /* a session reports an unknown outcome like a refusal */              \
+    X(SPLIT_MULTI)          /* a MULTI for several keys runs as one request for each */            \
+    X(WAKE_NO_NEXT)         /* a sleeper that leaves does not wake the next one */                 \
+    X(LOOK_ONCE)            /* a lookout whose wait has ended without news is not renewed */       \
     X(FAVOUR_FAST)          /* a slow client of a hot key never gets its turn */                   \
     X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */

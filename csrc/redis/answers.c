@@ -227,7 +227,7 @@ bool dkv_redis_fail_subcommand(session *s, dkv_args args, const char *known) {
 }
 
 static const char *word_of(const dkv_reply *reply) {
-    if (reply->outcome == DKV_OUTCOME_UNKNOWN) return "UNKNOWN";
+    if (reply->outcome == DKV_OUTCOME_UNKNOWN && !DKV_PLANTED(HIDE_UNKNOWN)) return "UNKNOWN";
     switch (reply->err) {
     case DKV_ERR_UNAVAILABLE:
     case DKV_ERR_DEADLINE: return "NOREPLICAS";

@@ -22,6 +22,7 @@
 #define DKV_REDIS_INTERNAL_H
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "model/features.h"
 #include "redis/redis.h"
 #include "value/keyspace.h"

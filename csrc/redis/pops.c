@@ -117,6 +117,7 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     dkv_slice answers = reply->answers;
     s->pop->is_taking = false;
     s->redis->pops.n_taking--;
+    if (DKV_PLANTED(POP_AGAIN) && reply->outcome == DKV_OUTCOME_UNKNOWN) return;
     if (reply->err) {
         dkv_redis_describe(s, reply, true, text);
         fail(s, text);
@@ -175,7 +176,8 @@ bool dkv_redis_pop_continue(session *s) {
     const dkv_redis_port *port = s->redis->port;
     if (p->n_unanswered) return false;
     if (p->phase == SLEEPS && s->sleeper->error) fail(s, s->sleeper->error);
-    if (p->phase != ANSWERED && port->is_ending && port->is_ending(s)) s->closes = true;
+    bool asks_owner = p->phase != ANSWERED && port->is_ending && !DKV_PLANTED(POP_FOR_GONE);
+    if (asks_owner && port->is_ending(s)) s->closes = true;
     if (p->phase == ANSWERED || s->closes) {
         dkv_redis_pop_end(s);
     } else if (p->phase == READS) {

@@ -378,6 +378,11 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     assert(id >= s->first_slot && id < s->next_slot && !slot->done);
     s->values_due -= slot->has_value;
     s->n_holding -= slot->holds;
+    if (DKV_PLANTED(REPEAT_TRANSACTION) && reply->outcome == DKV_OUTCOME_UNKNOWN && slot->batch &&
+        slot->batch->is_transaction) {
+        stop(s, slot);
+        return;
+    }
     if (becomes_transaction(s, slot, reply) || awaits_listing(s, slot, reply) ||
         divides(s, slot, reply))
         return;

@@ -80,6 +80,7 @@ void dkv_redis_lookout_reply(dkv_redis *redis, dkv_redis_lookout *lookout, const
         s->is_broken |= !s->sleeper->error;
         dkv_redis_wake(s);
     }
+    if (DKV_PLANTED(LOOK_ONCE) && !reply->has_changed && lookout->entry.next) return;
     pass_on(redis, lookout);
 }
 
@@ -171,6 +172,7 @@ void dkv_redis_sleeper_end(session *s) {
     for (dkv_roster_entry *at = self->entries; at < self->entries + self->n_keys; at++) {
         dkv_redis_lookout *lookout = at->roster ? lookout_of(at->roster) : NULL;
         dkv_rosters_remove(&all->rosters, at);
+        if (DKV_PLANTED(WAKE_NO_NEXT) && lookout && lookout->entry.next) continue;
         if (lookout) pass_on(s->redis, lookout);
     }
     all->n -= self->sleeps;

@@ -91,6 +91,7 @@ dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
     if (is_watched) return has_several ? DKV_REDIS_TRANSACTION : DKV_REDIS_FIRST;
     if (!found.n_sent || (s->exec->n == 1 && !has_several)) return DKV_REDIS_ALONG;
     if (!dkv_redis_has_batches(s)) return DKV_REDIS_IN_PARTS;
+    if (has_several && DKV_PLANTED(SPLIT_MULTI)) return DKV_REDIS_IN_PARTS;
     if (has_several) return s->redis->prefers_batches ? DKV_REDIS_IN_PARTS : DKV_REDIS_TRANSACTION;
     return found.must_wait ? DKV_REDIS_FIRST : DKV_REDIS_ALONG;
 }

@@ -128,6 +128,13 @@ PLANTS = {
     "KEEP_EMPTY": Plant("NOT_LINEAR", "", 4),
     "WATCH_ONLY_VALUES": Plant("NOT_LINEAR", "", 12),
     "WATCH_NO_TOMBSTONE": Plant("FALSE_CONFLICT", "", 148),
+    "POP_AGAIN": Plant("LOST_JOB", "kill break", 30),
+    "POP_FOR_GONE": Plant("LOST_JOB", "", 6),
+    "REPEAT_TRANSACTION": Plant("DELIVERED_TWICE", "kill break", 38),
+    "HIDE_UNKNOWN": Plant("FALSE_NOT_APPLIED", "kill break", 38, "of queue"),
+    "SPLIT_MULTI": Plant("HALF_DONE", "kill", 22, "body"),
+    "WAKE_NO_NEXT": Plant("NOT_WOKEN", "", 30),
+    "LOOK_ONCE": Plant("NOT_WOKEN", "", 6),
     "WAIT_AT_LEVEL_ONE": Plant("GOES_BACK", "partition", 104),
     "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 269),
 }
