@@ -223,6 +223,15 @@ def was_changed(world: World) -> bool:
     return bool(world.trace.filter("log", text="all keys are where they belong"))
 
 
+@pytest.mark.parametrize("seed", [12, 14], ids=["commands", "queues"])
+def test_a_film_has_the_trace_of_a_campaign_with_scripts(open_page, seed) -> None:
+    """The page imitates the scripts that Lua runs here."""
+    run = campaign(seed)
+    assert any(b"redis.call" in operation.value for operation in run.world.history)
+    page = open_page(link_to(seed, FAULTS))
+    assert page.evaluate("dkv.cluster.trace") == f"{run.trace_hash:016x}"
+
+
 def test_a_link_shows_a_campaign(open_page) -> None:
     """The link that `make soak` prints. The broken promise is pretended: dkv keeps them all."""
     link = link_to(3, FAULTS)

@@ -34,12 +34,13 @@ function record(core, name, campaign, faults) {
   const text = new TextDecoder().decode(bytes.subarray(at, bytes.indexOf(0, at)));
   core.free(at);
   const moments = text.split('\n').map((line) => JSON.parse(line));
-  const { violation } = moments.pop();
+  const { trace, violation } = moments.pop();
   moments.forEach((moment, i) => {
     moment.ring ??= moments[i - 1].ring;
   });
   const steps = moments.slice(1).flatMap(({ look }, i) => changes(moments[i].look, look));
-  last = { ...moments[0].ring, name, moments, violation, steps, end: moments.at(-1).look.us };
+  const end = moments.at(-1).look.us;
+  last = { ...moments[0].ring, name, moments, trace, violation, steps, end };
   return last;
 }
 
