@@ -196,6 +196,7 @@
     X(LOCK_WITH_END)        /* a lock expires with the value that it contains */                   \
     X(UNLOCK_EXPIRED)       /* an update finds a value that has expired under a lock */            \
     X(IGNORE_RECEIPT)       /* a transaction runs again although its id has a receipt */           \
+    X(SHARE_TIME)           /* two calls of scripts get the same TIME */                           \
     X(KEEP_LEFTOVERS)       /* a lock stays until somebody needs its key */                        \
     X(NEVER_YIELD)          /* transactions wait for each other until they are aborted */          \
     X(POP_AGAIN)            /* a session repeats a pop whose outcome is unknown */                 \

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "coordinator/internal.h"
 #include "heal/horizon.h"
+#include "replica/given_time.h"
 #include "value/request.h"
 
 /* A request with `may_stop` stops after so much, or when the edit has had its turn. */
@@ -145,8 +146,9 @@ void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now) {
     }
 }
 
-int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked, dkv_time now,
-                      dkv_buf *answers, const char **why, uint8_t *reason) {
+int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
+                      const dkv_request *asked, dkv_time now, dkv_buf *answers, const char **why,
+                      uint8_t *reason) {
     *reason = DKV_REASON_NONE;
     if (asked->watch.since && !is_unchanged(replica, edit, &asked->watch)) {
         *why = "the key has changed since it was watched; nothing was changed";
@@ -154,8 +156,11 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
     }
     dkv_lack lack;
     lack.kind = DKV_LACKS_NOTHING;
+    uint64_t first_us = dkv_given_time_next_us(replica, at->now_ns, now.earliest_ms);
+    uint64_t time_us = first_us;
     dkv_context context = {.key = edit->before.key,
                            .now_ms = now.earliest_ms,
+                           .time_us = &time_us,
                            .rand = &replica->commands_rand,
                            .run_script = replica->options.run_script,
                            .database = edit->before.database,
@@ -164,6 +169,7 @@ int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *a
     dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
     int err = run_list(&context, asked, edit->work, &value, &made, why, reason);
+    dkv_given_time_take(replica, first_us, time_us - first_us);
     edit->work += value.work;
     if (!value.has_changed) edit->value.checked = value.checked;
     if (!err && now.is_guess && value.has_new_end && value.expires_ms) {
@@ -190,7 +196,7 @@ static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     dkv_time now;
     dkv_replica_time(replica, at, at->now_ns, &now);
     dkv_replica_drop(replica, &u->value);
-    u->err = dkv_edit_commands(replica, edit, &asked, now, &u->value, &u->why, &u->reason);
+    u->err = dkv_edit_commands(replica, at, edit, &asked, now, &u->value, &u->why, &u->reason);
 }
 
 /* ---- the conditional writes of gRPC ---- */

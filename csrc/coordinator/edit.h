@@ -37,8 +37,9 @@ dkv_record dkv_edit_record(const dkv_edit *edit);
 
 /* Runs the commands of a valid request, and keeps their answers (dkv_replica_keep). If the request
  * fails as a whole, the edit is as it was, *why is a static sentence, and *reason a dkv_reason. */
-int dkv_edit_commands(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked, dkv_time now,
-                      dkv_buf *answers, const char **why, uint8_t *reason);
+int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
+                      const dkv_request *asked, dkv_time now, dkv_buf *answers, const char **why,
+                      uint8_t *reason);
 
 /* A copy of the value for commands, which borrows its bytes. If they change it, dkv_edit_adopt
  * takes it. */

@@ -155,7 +155,7 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     dkv_buf answers = {0};
     const char *why = "";
     dkv_reply reply = {.version = got->version, .holding = got->holding};
-    reply.err = dkv_edit_commands(replica, edit, &q->asked, now, &answers, &why, &reply.reason);
+    reply.err = dkv_edit_commands(replica, at, edit, &q->asked, now, &answers, &why, &reply.reason);
     if (reply.err) reply.detail = dkv_slice_of(why);
     if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);

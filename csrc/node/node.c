@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "node/internal.h"
+#include "replica/given_time.h"
 #include "ring/map_change.h"
 #include "wire/wire.h"
 
@@ -643,6 +644,13 @@ uint8_t dkv_node_feature_level(const dkv_node *node) {
 uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms) {
     return dkv_peers_correct(node->peers, &(dkv_moment){.now_ns = now_ns, .wall_ms = wall_ms})
         .wall_ms;
+}
+
+uint64_t dkv_node_give_time_us(dkv_node *node, int64_t now_ns, uint64_t wall_ms) {
+    uint64_t time_us =
+        dkv_given_time_next_us(node->replica, now_ns, dkv_node_time(node, now_ns, wall_ms));
+    dkv_given_time_take(node->replica, time_us, 1);
+    return time_us;
 }
 
 bool dkv_node_is_replica(const dkv_node *node, uint64_t token) {

@@ -157,6 +157,9 @@ bool dkv_node_remembers_votes(const dkv_node *node);
 /* The time with which the node works if the machine's wall clock shows `wall_ms`. */
 uint64_t dkv_node_time(const dkv_node *node, int64_t now_ns, uint64_t wall_ms);
 
+/* That time in microseconds, for TIME. The node gives each only once (replica/given_time.h). */
+uint64_t dkv_node_give_time_us(dkv_node *node, int64_t now_ns, uint64_t wall_ms);
+
 /* Whether this node has to keep the records of keys with this token. */
 bool dkv_node_is_replica(const dkv_node *node, uint64_t token);
 

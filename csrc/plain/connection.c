@@ -191,6 +191,7 @@ const dkv_redis_port dkv_plain_port = {
     .end_pages = dkv_plain_end_pages,
     .describe = dkv_plain_describe,
     .list_servers = dkv_plain_list_servers,
+    .give_time_us = dkv_plain_give_time_us,
     .count_batch = dkv_plain_count_batch,
     .broadcast = dkv_plain_broadcast,
     .may_push = dkv_plain_may_push,

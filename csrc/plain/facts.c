@@ -17,6 +17,11 @@ dkv_redis_now dkv_plain_now(dkv_redis_session *s) {
                            dkv_level_needs(plain->write_level, DKV_OP_PUT, replication)};
 }
 
+uint64_t dkv_plain_give_time_us(dkv_redis_session *s) {
+    const dkv_host *host = dkv_plain_of(s)->plain->host;
+    return dkv_node_give_time_us(host->node, host->now_ns, host->wall_ms);
+}
+
 bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char *why) {
     const dkv_caller *caller = &dkv_plain_of(s)->caller;
     dkv_host *host = dkv_plain_of(s)->plain->host;

@@ -397,6 +397,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
 void dkv_plain_broadcast(dkv_redis_session *s, uint64_t id, const dkv_publication *publication);
 
 dkv_redis_now dkv_plain_now(dkv_redis_session *s);
+uint64_t dkv_plain_give_time_us(dkv_redis_session *s);
 bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char *why);
 void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts);
 dkv_redis_server *dkv_plain_list_servers(dkv_redis_session *s, unsigned *n);

@@ -111,11 +111,11 @@ bool dkv_redis_config(session *s, dkv_args args) {
 /* ---- TIME and WAIT ---- */
 
 bool dkv_redis_time(session *s, dkv_args args) {
-    uint64_t ms = dkv_redis_now_of(s).ms;
+    uint64_t time_us = dkv_redis_give_time_us(s);
     char seconds[24], microseconds[24];
     (void)args;
-    snprintf(seconds, sizeof seconds, "%" PRIu64, ms / 1000);
-    snprintf(microseconds, sizeof microseconds, "%" PRIu64, ms % 1000 * 1000);
+    snprintf(seconds, sizeof seconds, "%" PRIu64, time_us / 1000000);
+    snprintf(microseconds, sizeof microseconds, "%" PRIu64, time_us % 1000000);
     dkv_redis_begin(s);
     dkv_redis_array(s, 2);
     dkv_redis_pair(s, seconds, microseconds);

@@ -193,6 +193,11 @@ static inline dkv_redis_now dkv_redis_now_of(dkv_redis_session *s) {
     return s->redis->port->now(s);
 }
 
+static inline uint64_t dkv_redis_give_time_us(dkv_redis_session *s) {
+    const dkv_redis_port *port = s->redis->port;
+    return port->give_time_us ? port->give_time_us(s) : port->now(s).ms * 1000;
+}
+
 /* Whether a request may carry several commands that are atomic. */
 static inline bool dkv_redis_has_batches(dkv_redis_session *s) {
     return dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_COMMANDS);

@@ -128,6 +128,8 @@ typedef struct dkv_redis_port {
     dkv_redis_server *(*list_servers)(dkv_redis_session *s, unsigned *n);
     /* Counts a MULTI that is not atomic. NULL: nobody does. */
     void (*count_batch)(dkv_redis_session *s);
+    /* An answer to TIME that the node gives only once. NULL: the time of `now` will do. */
+    uint64_t (*give_time_us)(dkv_redis_session *s);
 
     /* Passes a DKV_EVENT_BROADCAST to the node, like `submit`. NULL: there are no channels. */
     void (*broadcast)(dkv_redis_session *s, uint64_t id, const dkv_publication *publication);

@@ -179,9 +179,11 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
     dkv_slice left = dkv_buf_slice(&list);
     if (!s->is_broken) dkv_redis_check(s, dkv_commands_next(&left, &room, &args));
     if (!s->is_broken) {
+        uint64_t time_us = dkv_redis_give_time_us(s);
         /* A command with a key makes it a transaction, whose coordinator checks the level. */
         dkv_context context = {.feature_level = DKV_FEATURE_LEVEL_MAX,
                                .now_ms = dkv_redis_now_of(s).ms,
+                               .time_us = &time_us,
                                .rand = &s->redis->rand,
                                .run_script = s->redis->interpreter->run,
                                .lack = &lack};

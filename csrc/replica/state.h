@@ -48,6 +48,7 @@ struct dkv_replica {
     dkv_countdowns countdowns;
     dkv_rand rand;
     dkv_rand commands_rand; /* for dkv_context; clients see these numbers */
+    uint64_t free_time_us;  /* see replica/given_time.h */
     int64_t served_ns;      /* when a client last asked this node, as far as it can tell */
     dkv_speed speed;
     /* The states of the parts: */

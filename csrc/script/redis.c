@@ -57,7 +57,7 @@ static void add_bytes(dkv_machine *machine, dkv_answer_kind kind, dkv_slice byte
 
 static const char *tell_time(dkv_machine *machine, dkv_args args) {
     if (args.n != 1) return WRONG_COUNT;
-    uint64_t now_ms = machine->run.context->now_ms, parts[] = {now_ms / 1000, now_ms % 1000 * 1000};
+    uint64_t time_us = machine->run.time_us, parts[] = {time_us / 1000000, time_us % 1000000};
     dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = 2});
     for (size_t i = 0; i < 2; i++) {
         char text[24];

@@ -202,7 +202,8 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
     dkv_lack lack; /* it stops the script, even if the caller does not ask for it */
     lack.kind = DKV_LACKS_NOTHING;
     if (!context->lack) with_keys.lack = &lack;
-    machine->run = (dkv_run){0};
+    uint64_t time_us = context->time_us ? (*context->time_us)++ : context->now_ms * 1000;
+    machine->run = (dkv_run){.time_us = time_us};
     run_on(machine, &with_keys, args, n_keys, answers);
     value->work += alone.work;
     if (machine->run.needs_listing && !context->keyspace)

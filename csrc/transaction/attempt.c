@@ -509,6 +509,7 @@ static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
             return;
         }
         take_members(replica, at, a, 0);
+        dkv_attempt_give_times(replica, at, a);
         a->has_run = true;
     }
     if (dkv_attempt_run(replica, a)) {

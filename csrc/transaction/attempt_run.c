@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "replica/given_time.h"
 #include "transaction/internal.h"
 #include "value/keyspace.h"
 
@@ -145,9 +146,11 @@ static fate run_commands(dkv_replica *replica, run *r) {
     }
     dkv_keyspace keyspace = {.copies = copies, .n = t->n_keys};
     dkv_rand rand = {t->seed};
+    uint64_t time_us = t->time_us;
     dkv_lack lack;
     lack.kind = DKV_LACKS_NOTHING;
     dkv_context context = {.now_ms = now_ms,
+                           .time_us = &time_us,
                            .rand = &rand,
                            .run_script = replica->options.run_script,
                            .feature_level = replica->options.features->level,
@@ -308,6 +311,22 @@ static fate run_member(dkv_replica *replica, run *r) {
 }
 
 /* ---- all members ---- */
+
+static uint64_t count_scripts(dkv_slice list) {
+    uint64_t n = 0;
+    while (list.len) {
+        const dkv_command *row = dkv_command_find(dkv_commands_skip(&list));
+        n += row && row->is_script;
+    }
+    return n;
+}
+
+void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    for (dkv_transaction *t = a->members.first; t; t = t->next) {
+        t->time_us = dkv_given_time_next_us(replica, at->now_ns, a->now.earliest_ms);
+        dkv_given_time_take(replica, t->time_us, count_scripts(t->asked.commands));
+    }
+}
 
 bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a) {
     run r;

@@ -81,6 +81,7 @@ typedef struct dkv_transaction {
     unsigned losses;   /* checks that have failed */
     unsigned failures; /* steps that have failed */
     uint64_t seed;     /* so that each run in an attempt gives the same result */
+    uint64_t time_us;  /* likewise: the TIME of its first script; the next ones are reserved */
     /* The result of the latest run: */
     int err;
     const char *why; /* static; NULL: `answers` has this text */
@@ -185,5 +186,8 @@ dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_
 /* Runs all members on the states that were found. Returns false if the results are not final:
  * slots were added, or want a lock now. Members for which there is no room return to the line. */
 bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a);
+
+/* Before the first run: reserves a TIME for each script of each member. */
+void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
 
 #endif

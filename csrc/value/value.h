@@ -85,6 +85,7 @@ typedef void dkv_command_run(const dkv_context *context, dkv_args args, dkv_valu
 struct dkv_context {
     dkv_slice key; /* whose value this is */
     uint64_t now_ms;
+    uint64_t *time_us; /* the TIME of the next script, which adds one; NULL: now_ms */
     dkv_rand *rand;
     dkv_command_run *run_script; /* for EVAL and EVAL_RO; NULL: this build has no interpreter */
     uint8_t database;            /* of the key */

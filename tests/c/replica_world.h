@@ -83,6 +83,7 @@ typedef struct answer {
     bool stale;
 } answer;
 
+static dkv_command_run *run_script; /* of the nodes; NULL: they have no interpreter */
 static dkv_cluster_map *map;
 static dkv_ring *ring;
 static uint64_t runs; /* starts of all nodes */
@@ -378,6 +379,7 @@ static inline void start(int i) {
     dkv_node_options node_options = {
         .map = map, .id = map->members[i].id, .store = store, .seed = check_seed};
     node_options.hints_max = hints_max;
+    node_options.run_script = run_script;
     node_options.is_crowded = is_crowded;
     node_options.timing.forget_ms = forgets_after_ms;
     CHECK(dkv_node_new(&node_options, &n->node) == DKV_OK);

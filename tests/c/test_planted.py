@@ -123,6 +123,7 @@ pytestmark = pytest.mark.long
         ("NEVER_YIELD", "test_transactions", "opposite_attempts_do_not_wait_for_each_other"),
         ("FAVOUR_FAST", "test_transactions", "a_slow_client_gets_its_turn"),
         ("IGNORE_RECEIPT", "test_transactions", "an_id_counts_once_for_each_user"),
+        ("SHARE_TIME", "test_given_time", "each_script_has_its_own_time"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),
