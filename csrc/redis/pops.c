@@ -222,13 +222,15 @@ static size_t count_keys(const dkv_redis_command *command) {
     return (size_t)n;
 }
 
-/* Of a valid command; 0: it has none. */
+/* Of a valid command, rounded up; 0: it has none. In binary, 0.001 is a little more or less than a
+ * millisecond, so the last nanosecond does not count. */
 static uint64_t timeout_ms(const dkv_redis_command *command) {
     dkv_args args = command->args;
     long double seconds = 0;
     dkv_number_is_long_double(args.at[command->row->keys == DKV_KEYS_COUNTED ? 1 : args.n - 1],
                               &seconds);
-    return seconds <= 0 ? 0 : seconds < 0.001L ? 1 : (uint64_t)(seconds * 1000);
+    if (seconds <= 0) return 0;
+    return seconds < 0.001L ? 1 : (uint64_t)(seconds * 1000 + 0.999999L);
 }
 
 /* The same for the limits and the rights. Otherwise the client would notice only when an item
