@@ -130,7 +130,7 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
     found.fits = arity < 0 ? args.n >= (size_t)-arity : args.n == (size_t)arity;
     if (!found.fits) return found;
     if (dkv_redis_is(&found, SCRIPT)) {
-        found.source = dkv_redis_script_find(s->redis, args.at[1]);
+        found.source = dkv_redis_script_find(s, args.at[1]);
         if (!found.source.data) return found;
         found.row = row_of_script(found.own);
         found.own = NULL;

@@ -45,8 +45,8 @@ static bool is_barrier(const dkv_redis_command *command) {
 
 static void count_memory(session *s) {
     dkv_redis_exec *exec = s->exec;
-    size_t memory =
-        exec->commands.cap + exec->watch.memory + exec->cap_plan * sizeof(dkv_redis_batch *);
+    size_t memory = exec->commands.cap + exec->scripts.cap + exec->watch.memory +
+                    exec->cap_plan * sizeof(dkv_redis_batch *);
     s->batch_bytes += memory - exec->memory;
     exec->memory = memory;
 }
@@ -207,6 +207,7 @@ void dkv_redis_exec_end(session *s) {
     if (!exec) return;
     s->batch_bytes -= exec->memory;
     dkv_buf_free(&exec->commands);
+    dkv_buf_free(&exec->scripts);
     dkv_redis_watch_free(&exec->watch);
     dkv_buf_free(&exec->room);
     free(exec->plan);

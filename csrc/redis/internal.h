@@ -174,6 +174,7 @@ typedef enum dkv_redis_way {
 
 /* The commands after EXEC. */
 typedef struct dkv_redis_exec {
+    dkv_buf scripts; /* as in dkv_redis_queue */
     dkv_buf commands;
     dkv_slice left; /* those that have not begun */
     uint32_t n;     /* all */
@@ -322,8 +323,13 @@ void dkv_redis_describe(dkv_redis_session *s, const dkv_reply *reply, bool write
 
 /* ---- scripts.c ---- */
 
-/* The source of the script with this name; without data if the node does not know it. */
-dkv_slice dkv_redis_script_find(dkv_redis *redis, dkv_slice name);
+/* The source of the script with this name; without data if neither the node nor the MULTI of this
+ * session has it. */
+dkv_slice dkv_redis_script_find(dkv_redis_session *s, dkv_slice name);
+
+/* Before a command joins a MULTI: keeps the script that it names. Returns true if it has answered
+ * with an error. */
+bool dkv_redis_script_enqueue(dkv_redis_session *s, const dkv_redis_command *command);
 
 dkv_redis_habit dkv_redis_script_habit(dkv_redis_session *s, const dkv_redis_command *script);
 

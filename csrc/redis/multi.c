@@ -19,6 +19,7 @@ void dkv_redis_watch_free(dkv_redis_watch *watch) {
 
 void dkv_redis_multi_end(session *s) {
     dkv_buf_free(&s->queue.commands);
+    dkv_buf_free(&s->queue.scripts);
     s->queue = (dkv_redis_queue){0};
     dkv_redis_watch_free(&s->watch);
 }
@@ -46,6 +47,7 @@ bool dkv_redis_enqueue(session *s, const dkv_redis_command *command) {
         return dkv_redis_fail(s,
                               "ERR more than 16 MiB of commands since MULTI: use several batches");
     }
+    if (dkv_redis_script_enqueue(s, command)) return true;
     dkv_redis_check(s, dkv_commands_add(&s->queue.commands, args));
     s->queue.n++;
     if (dkv_redis_is(command, DKV_REDIS_SELECTS) && dkv_redis_has_batches(s))
@@ -82,7 +84,8 @@ bool dkv_redis_execute(session *s, dkv_args args) {
     s->exec = malloc(sizeof *s->exec);
     s->is_broken |= !s->exec;
     if (!s->exec) return true;
-    *s->exec = (dkv_redis_exec){.commands = s->queue.commands,
+    *s->exec = (dkv_redis_exec){.scripts = s->queue.scripts,
+                                .commands = s->queue.commands,
                                 .left = dkv_buf_slice(&s->queue.commands),
                                 .n = s->queue.n,
                                 .watch = s->watch};

@@ -203,6 +203,7 @@ typedef struct dkv_redis_queue {
     uint8_t database; /* that will be selected after them */
     uint32_t n;
     dkv_buf commands; /* see model/commands.h */
+    dkv_buf scripts;  /* copies of those that EVALSHA names, see scripts.c */
 } dkv_redis_queue;
 
 struct dkv_redis_session {

@@ -1,8 +1,13 @@
 /* The scripts that a node remembers for EVALSHA, and scripts without a key.
  *
- * Requests carry the source, so only the client's node needs to know a script. It forgets the one
- * that was unused for longest when it has too many, and all of them when it stops. Clients load a
- * script again after NOSCRIPT.
+ * Requests carry the source, so only the client's node needs to know a script. The scripts of
+ * SCRIPT LOAD and those of EVAL have the same limits, but each kind for itself. When a node has too
+ * many of a kind, it evicts the one that was unused for longest. It forgets all when it stops.
+ * Clients load a script again after NOSCRIPT.
+ *
+ * An eviction must not fail one command of a MULTI while the others are applied. So a MULTI keeps
+ * a copy of each script that it names. Once a node has evicted a script, an unknown name may be
+ * that one, and fails the whole MULTI.
  *
  * Only a run shows whether a script keeps to the one key that it declares. If it does not, the run
  * changes nothing, and is repeated as a transaction. The node remembers that as a habit. */
@@ -12,25 +17,35 @@
 #include "model/features.h"
 #include "redis/internal.h"
 
-#define SCRIPTS_MAX 1000u
-#define BYTES_MAX 16777216u
+#define SCRIPTS_MAX 1000u   /* of each kind, and in one MULTI */
+#define BYTES_MAX 16777216u /* likewise */
 #define NAME_LEN DKV_REDIS_SCRIPT_NAME_LEN
 
 typedef dkv_redis_session session;
+
+typedef enum kind { EVALUATED, LOADED, KINDS } kind;
 
 typedef struct script {
     char name[NAME_LEN + 1];
     uint64_t used; /* the number of its latest use */
     dkv_buf source;
     dkv_redis_habit habit;
+    kind kind;
 } script;
 
 typedef struct dkv_redis_scripts {
     size_t n;
-    size_t bytes;
+    size_t n_of[KINDS], bytes_of[KINDS];
     uint64_t uses;
-    script all[SCRIPTS_MAX]; /* sorted by name */
+    bool has_evicted;
+    script all[KINDS * SCRIPTS_MAX]; /* sorted by name */
 } scripts;
+
+/* In the scripts that a MULTI keeps, this comes before each source. */
+typedef struct kept_script {
+    char name[NAME_LEN];
+    size_t len;
+} kept_script;
 
 /* ---- the cache ---- */
 
@@ -56,9 +71,24 @@ static script *find(scripts *known, dkv_slice name) {
     return &known->all[at];
 }
 
-dkv_slice dkv_redis_script_find(dkv_redis *redis, dkv_slice name) {
-    const script *found = find(redis->scripts, name);
-    return found ? dkv_buf_slice(&found->source) : (dkv_slice){0};
+/* If there is no such script, *n is the number of the others. */
+static dkv_slice find_kept(session *s, const dkv_buf *kept, dkv_slice name, size_t *n) {
+    kept_script each;
+    for (size_t at = 0; name.len == NAME_LEN && at < kept->len; at += sizeof each + each.len) {
+        memcpy(&each, kept->data + at, sizeof each);
+        if (!strncasecmp(each.name, (const char *)name.data, NAME_LEN))
+            return (dkv_slice){kept->data + at + sizeof each, each.len};
+        s->redis->work_bytes += sizeof each;
+        ++*n;
+    }
+    return (dkv_slice){0};
+}
+
+dkv_slice dkv_redis_script_find(session *s, dkv_slice name) {
+    size_t n = 0;
+    const script *found = find(s->redis->scripts, name);
+    if (found) return dkv_buf_slice(&found->source);
+    return find_kept(s, s->exec ? &s->exec->scripts : &s->queue.scripts, name, &n);
 }
 
 static script *find_source(dkv_redis *redis, dkv_slice source) {
@@ -87,31 +117,48 @@ void dkv_redis_scripts_learn(session *s, dkv_slice list, size_t n, dkv_redis_hab
     dkv_buf_free(&room);
 }
 
-static void forget_oldest(scripts *known) {
+static void evict_oldest(scripts *known, kind of) {
     script *oldest = known->all, *end = known->all + known->n;
     for (script *each = known->all; each < end; each++) {
-        if (each->used < oldest->used) oldest = each;
+        if (each->kind == of && (oldest->kind != of || each->used < oldest->used)) oldest = each;
     }
-    known->bytes -= oldest->source.len;
+    known->n_of[of]--;
+    known->bytes_of[of] -= oldest->source.len;
     dkv_buf_free(&oldest->source);
     memmove(oldest, oldest + 1, (size_t)(end - oldest - 1) * sizeof *oldest);
     known->n--;
+    known->has_evicted = true;
 }
 
-static int remember(dkv_redis *redis, const char *name, dkv_slice source) {
-    script fresh = {.habit = DKV_REDIS_UNTRIED};
+/* Counts one more script of this kind, which may move all others. */
+static void make_room(scripts *known, kind of, size_t len) {
+    while (known->n_of[of] == SCRIPTS_MAX || known->bytes_of[of] + len > BYTES_MAX)
+        evict_oldest(known, of);
+    known->n_of[of]++;
+    known->bytes_of[of] += len;
+}
+
+static int remember(dkv_redis *redis, const char *name, dkv_slice source, kind of) {
+    script fresh = {.habit = DKV_REDIS_UNTRIED, .kind = of};
     if (!redis->scripts) redis->scripts = calloc(1, sizeof *redis->scripts);
     scripts *known = redis->scripts;
     if (!known || dkv_buf_enlarge(&fresh.source, source.len + 1)) return DKV_ERR_NO_MEMORY;
     dkv_buf_append(&fresh.source, source); /* there is room */
     memcpy(fresh.name, name, NAME_LEN);
     fresh.used = ++known->uses;
-    while (known->n == SCRIPTS_MAX || known->bytes + source.len > BYTES_MAX) forget_oldest(known);
+    make_room(known, of, source.len);
     size_t at = place_of(known, name);
     memmove(known->all + at + 1, known->all + at, (known->n++ - at) * sizeof fresh);
     known->all[at] = fresh;
-    known->bytes += source.len;
     return DKV_OK;
+}
+
+/* SCRIPT LOAD names a script that the node knows from EVAL. */
+static void promote(scripts *known, const char *name, size_t len) {
+    make_room(known, LOADED, len);
+    known->n_of[EVALUATED]--;
+    known->bytes_of[EVALUATED] -= len;
+    known->all[place_of(known, name)].kind = LOADED;
 }
 
 void dkv_redis_scripts_free(dkv_redis *redis) {
@@ -122,13 +169,19 @@ void dkv_redis_scripts_free(dkv_redis *redis) {
 }
 
 /* Sets `name`. Returns false if the source does not compile; then `error` has the answer. */
-static bool load(session *s, dkv_slice source, char name[NAME_LEN + 1], dkv_answers *error) {
+static bool load(session *s, dkv_slice source, kind of, char name[NAME_LEN + 1],
+                 dkv_answers *error) {
     dkv_redis *redis = s->redis;
     redis->interpreter->name(source, name);
-    if (dkv_redis_script_find(redis, dkv_slice_of(name)).data) return true;
+    const script *found = find(redis->scripts, dkv_slice_of(name));
+    if (found) {
+        if (found->kind == EVALUATED && of == LOADED)
+            promote(redis->scripts, name, found->source.len);
+        return true;
+    }
     redis->work_bytes += 64 * source.len; /* compiling is much slower than copying */
     if (!redis->interpreter->check(source, error)) return false;
-    dkv_redis_check(s, remember(redis, name, source));
+    dkv_redis_check(s, remember(redis, name, source, of));
     return true;
 }
 
@@ -138,7 +191,7 @@ static void note(session *s, dkv_slice source) {
     dkv_answers ignored = {0};
     if (!s->redis->interpreter) return;
     if (!dkv_redis_may(s, DKV_REDIS_RUNS_SCRIPTS, (dkv_slice){0}, why)) return;
-    load(s, source, name, &ignored);
+    load(s, source, EVALUATED, name, &ignored);
     dkv_buf_free(&ignored.encoded);
 }
 
@@ -208,6 +261,41 @@ bool dkv_redis_no_script(session *s, dkv_args args) {
     return refuse(s) || dkv_redis_fail(s, "NOSCRIPT No matching script. Please use EVAL.");
 }
 
+/* ---- MULTI ---- */
+
+/* Returns true if it has answered with an error. */
+static bool keep(session *s, dkv_slice name, dkv_slice source) {
+    dkv_buf *kept = &s->queue.scripts;
+    size_t n = 0;
+    if (find_kept(s, kept, name, &n).data) return false;
+    if (n == SCRIPTS_MAX || kept->len - n * sizeof(kept_script) + source.len > BYTES_MAX) {
+        return dkv_redis_fail(s, "ERR a MULTI can name at most 1,000 scripts with 16 MiB");
+    }
+    kept_script head = {.len = source.len};
+    memcpy(head.name, name.data, NAME_LEN);
+    dkv_redis_check(s, dkv_buf_reserve(kept, sizeof head + source.len));
+    if (s->is_broken) return false;
+    dkv_buf_append(kept, (dkv_slice){(const uint8_t *)&head, sizeof head}); /* there is room */
+    dkv_buf_append(kept, source);
+    s->redis->work_bytes += source.len;
+    return false;
+}
+
+bool dkv_redis_script_enqueue(session *s, const dkv_redis_command *command) {
+    dkv_args args = command->args;
+    if (command->source.data) return keep(s, args.at[1], command->source);
+    if (dkv_redis_is(command, DKV_REDIS_NAMES_SCRIPT)) {
+        const scripts *known = s->redis->scripts;
+        return known && known->has_evicted && dkv_redis_no_script(s, args);
+    }
+    /* A later command of this MULTI may name these. */
+    if (command->row && command->row->is_script) note(s, args.at[1]);
+    if (command->own && command->own->begin == dkv_redis_script && args.n == 3 &&
+        dkv_redis_has(args, 1, "LOAD"))
+        note(s, args.at[2]);
+    return false;
+}
+
 /* ---- SCRIPT ---- */
 
 static bool script_load(session *s, dkv_args args) {
@@ -215,7 +303,7 @@ static bool script_load(session *s, dkv_args args) {
     dkv_answers error = {0};
     if (args.n != 3) return dkv_redis_fail_arity(s, "script|load");
     dkv_redis_begin(s);
-    if (load(s, args.at[2], name, &error)) {
+    if (load(s, args.at[2], LOADED, name, &error)) {
         dkv_redis_text(s, name);
     } else {
         dkv_redis_answer(s, &error);
@@ -229,7 +317,7 @@ static bool script_exists(session *s, dkv_args args) {
     dkv_redis_begin(s);
     dkv_redis_array(s, args.n - 2);
     for (size_t i = 2; i < args.n; i++) {
-        dkv_redis_number(s, dkv_redis_script_find(s->redis, args.at[i]).data != NULL);
+        dkv_redis_number(s, find(s->redis->scripts, args.at[i]) != NULL);
     }
     return true;
 }
