@@ -98,6 +98,14 @@ static size_t room_for(size_t len) {
     return ((len + unit - 1) & ~(unit - 1)) + GAP;
 }
 
+static void stop_at_memory_limit(dkv_machine *machine) {
+    char count[DKV_COUNT_TEXT];
+    dkv_machine_stop(machine,
+                     "ERR the script exceeds the limit of %s bytes of memory, so it changes "
+                     "nothing; garbage counts too, so build long strings with table.concat",
+                     dkv_count_text(DKV_SCRIPT_MEMORY_MAX, count));
+}
+
 static void *allocate(void *owner, void *old, size_t old_len, size_t len) {
     dkv_machine *machine = owner;
     if (len == 0) return NULL;
@@ -108,7 +116,7 @@ static void *allocate(void *owner, void *old, size_t old_len, size_t len) {
     uint8_t *block = old;
     if (!old || room > room_for(old_len)) {
         if (room > DKV_SCRIPT_MEMORY_MAX - machine->used) {
-            dkv_machine_stop_at_limit(machine, DKV_SCRIPT_MEMORY_MAX, "bytes of memory");
+            stop_at_memory_limit(machine);
         }
         block = machine->arena + machine->used;
         machine->used += room;

@@ -135,6 +135,7 @@ static void endless_work_stops_and_changes_nothing(void) {
 
 static void too_much_memory_stops_and_changes_nothing(void) {
     check_stops("local s = ('a'):rep(1e6) for i = 1, 100 do s = s .. i end", "-bytes of memory");
+    check_stops("local s = '' for i = 1, 5000 do s = s .. ('a'):rep(20) end", "-table.concat");
     check_stops("local s = 'a' while true do s = s .. s end", "-bytes for a string or table");
     check_stops("string.rep('ab', 2^62)", "-bytes for a string or table");
     check_stops("local t = {} for i = 1, 1e9 do t[i] = i end", "-bytes for a string or table");
