@@ -48,6 +48,23 @@ int main(void) {
 }
 """
 
+# Counts the places in a string of 200 bytes at which different bytes give a table the same order.
+COUNT_UNHASHED_BYTES = """
+local function order(at, first)
+    local numbers, found = {}, {}
+    for i = 1, 26 do
+        numbers[('z'):rep(at - 1) .. string.char(first + 3 * i) .. ('z'):rep(200 - at)] = i
+    end
+    for _, i in pairs(numbers) do found[#found + 1] = i end
+    return table.concat(found, ' ')
+end
+local count = 0
+for at = 1, 200 do
+    if order(at, 0) == order(at, 101) then count = count + 1 end
+end
+return count
+"""
+
 USE_ALL_PARTS = """
 import os, pathlib, subprocess, sys
 import dkv
@@ -256,6 +273,15 @@ def test_the_extensions_show_no_symbol_but_their_start(environment: Path) -> Non
         name = file.name.partition(".")[0]
         start = "dkv_grpc_functions" if name == "_grpc" else f"PyInit_{name}"
         assert [line.split()[-1] for line in lines] == [start]
+
+
+def test_the_lua_of_the_wheel_hashes_whole_strings(
+    environment: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The order of `pairs` shows the hashes. With Debian's Lua, most bytes do not change it."""
+    monkeypatch.setenv("DKV_NODE", str(elf_files(environment)[-1]))
+    with dkv.Cluster(1) as cluster, cluster.client() as client:
+        assert client.command("EVAL", COUNT_UNHASHED_BYTES, 1, "key") == 0
 
 
 @pytest.mark.parametrize("fields", [1, 50_000])
