@@ -1,5 +1,6 @@
 """Timeouts and times to live, which callers give in seconds or as a `timedelta`."""
 
+import math
 from datetime import timedelta
 from typing import Any
 
@@ -54,7 +55,7 @@ def wait_seconds(timeout: Seconds) -> float:
     seconds = in_seconds(timeout)
     try:
         if seconds >= 0:
-            return float(seconds)
+            return float(seconds) if seconds < 1e300 else math.inf
     except TypeError:
         raise TypeError(f"timeout must be a number of seconds, not {timeout!r}") from None
     raise InvalidArgumentError(f"timeout must be 0 or more seconds, not {_shown(seconds)}")

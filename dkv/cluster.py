@@ -51,7 +51,7 @@ from dkv._process import (
     reserve_port_or_any,
     wait_listening,
 )
-from dkv._timeout import Seconds, in_seconds
+from dkv._timeout import Seconds, wait_seconds
 from dkv.errors import (
     Error,
     InvalidArgumentError,
@@ -434,7 +434,7 @@ class Cluster(Closing, _display.Tabular):
         """
         if timeout is None:
             timeout = READY_TIMEOUT_S + READY_TIMEOUT_PER_NODE_S * len(self.nodes)
-        timeout = in_seconds(timeout)
+        timeout = wait_seconds(timeout)
         self._check_open()
         started = {id for id, process in self._processes.items() if process.should_answer}
         expected = started - self._joining
@@ -444,7 +444,7 @@ class Cluster(Closing, _display.Tabular):
                 self._processes[id].await_plain_port()
             return
         deadline = time.monotonic() + timeout
-        with self.client(timeout=min(timeout, 60.0)) as client:
+        with self.client(timeout=min(max(timeout, 0.001), 60.0)) as client:
             pause = POLL_S
             while unconnected := _unconnected(client.status(timeout=STATUS_TIMEOUT_S), expected):
                 if time.monotonic() > deadline:
@@ -629,6 +629,7 @@ class Cluster(Closing, _display.Tabular):
 
         >>> cluster.restart("n1")
         """
+        timeout = wait_seconds(timeout)
         self._running(node).end(signal.SIGTERM)
         self.start(node)
         with self.client() as client:
@@ -640,6 +641,7 @@ class Cluster(Closing, _display.Tabular):
         Raises `TimeoutError` if this takes more than `timeout` seconds for one node, and
         `PreconditionError` if a node is not running. Then it stops no further node.
         """
+        timeout = wait_seconds(timeout)
         with self.client() as client:
             for node in self.nodes:
                 for other in self.nodes:

@@ -36,6 +36,22 @@ def test_no_change_is_no_error_even_if_the_deadline_comes_first(kv, d):
     assert (reply.changed, reply.state) == (False, known)
 
 
+def test_the_edges_of_the_timeout(kv, d):
+    def wait(timeout_ms, deadline_s=60):
+        request = d.WaitRequest(key=b"quiet", known=known, timeout_ms=timeout_ms)
+        try:
+            return kv.Wait(request, timeout=deadline_s).changed
+        except grpc.RpcError as error:
+            return error.code().name
+
+    known = kv.Wait(d.WaitRequest(key=b"quiet")).state
+    assert [wait(1), wait(2), wait(1, None), wait(1, 5e6), wait(1, 1e9)] == [False] * 5
+    for timeout_ms in (60_001, 2**31 - 1, 2**31, 2**32 - 1):
+        assert wait(timeout_ms) == "INVALID_ARGUMENT"
+    for deadline_s in (-1, 1e-9, 0.001, 0.004):
+        assert wait(0, deadline_s) in (False, "DEADLINE_EXCEEDED")
+
+
 def test_a_cancelled_call_leaves_the_node(kv, d, client3):
     call = kv.Wait.future(d.WaitRequest(key=b"never", known=d.KeyState(), timeout_ms=60000))
     wait_until(lambda: waits(client3) == 1, "it waits")

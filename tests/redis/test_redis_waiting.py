@@ -239,3 +239,46 @@ def test_a_full_queue_refuses_jobs_and_loses_none(clients):
         b.brpoplpush("working", "full", TIMEOUT_S)
     assert b.lrange("working", 0, -1) == jobs[:1]
     assert [b.brpop("full", TIMEOUT_S)[1], *b.rpop("full", 2000)] == jobs[1:]
+
+
+POPS = [
+    "BLPOP nothing {}",
+    "BRPOP nothing nil {}",
+    "BLMOVE nothing nil LEFT LEFT {}",
+    "BRPOPLPUSH nothing nil {}",
+    "BLMPOP {} 1 nothing LEFT",
+    "BZPOPMIN nothing {}",
+    "BZPOPMAX nothing {}",
+    "BZMPOP {} 1 nothing MIN",
+]
+
+
+@pytest.mark.parametrize("pop", POPS)
+def test_the_smallest_timeouts_end_and_wrong_ones_are_refused(cluster3, pop):
+    answers = {
+        "*-1": "1e-4000 1e-9 0.0009999 0.001 1e-3 0.00100000000000000001 0.0019 0.002 0x1p-10",
+        "-ERR timeout is negative": "-1e-9 -0.0005 -0.001 -1 -inf inf 1e16 1e300",
+        "-ERR timeout is not a float or out of range": "nan -nan 1e-9999 1e9999 1s",
+    }
+    for answer, timeouts in answers.items():
+        for timeout in timeouts.split():
+            with Raw(cluster3, "n1", pop.format(timeout), f"{answer}\r\n"):
+                pass
+
+
+@pytest.mark.parametrize("timeout", ["0", "-0", "4294967.297", "4e9", "18446744073.71", "9.2e15"])
+def test_a_huge_timeout_does_not_wrap_around(cluster3, clients, timeout):
+    await_blocked(clients[0], 0)
+    with Raw(cluster3, "n1", f"BLPOP patient {timeout}") as waiter:
+        await_blocked(clients[0], 1)
+        assert clients[0].blpop("nothing", 0.02) is None
+        clients[0].rpush("patient", "item")
+        waiter.expect(array("patient", "item"))
+
+
+def test_wait_answers_with_every_timeout(clients):
+    for timeout in (0, 1, 2**32, 2**63 - 1):
+        assert clients[0].wait(9, timeout) == 2
+    for timeout in (-1, 0.001, 2**63, "nan"):
+        with pytest.raises(redis.ResponseError, match="timeout is"):
+            clients[0].wait(9, timeout)
