@@ -285,6 +285,84 @@ def test_listings_know_the_types_of_keys_on_other_nodes():
 # ---- scripts ----
 
 
+@pytest.mark.parametrize("n_keys", [0, 1, 2])
+def test_each_call_of_a_script_has_its_own_time(client, n_keys):
+    """In the session, in rounds, in queries and in transactions."""
+    source = """local first = redis.call('time') if KEYS[1] then redis.call('get', KEYS[1]) end
+        assert(redis.call('time')[2] == first[2]) return first[1] * 1e6 + first[2]"""
+    for call in ("eval", "eval_ro"):
+        for transaction in (False, True):
+            pipeline = client.pipeline(transaction)
+            for _ in range(100):
+                getattr(pipeline, call)(source, n_keys, "a", "b")
+            times = pipeline.execute()
+            assert len(set(times)) == 100 and (not transaction or times == sorted(times))
+    pipeline = client.pipeline(transaction=False)
+    for _ in range(100):
+        pipeline.time()
+    assert len(set(pipeline.execute())) == 100
+
+
+def evict_scripts(client, *command):
+    pipeline = client.pipeline(transaction=False)
+    for number in range(1001):
+        pipeline.execute_command(*(word.format(f"return {number}") for word in command))
+    pipeline.execute()
+
+
+def test_loaded_scripts_outlast_those_of_eval(client):
+    sources = ["return 'loaded'", "return 'both'", "return 'evaluated'"]
+    names = [hashlib.sha1(source.encode()).hexdigest() for source in sources]
+    client.script_flush()
+    assert [client.eval(source, 0) for source in sources[1:]] == ["both", "evaluated"]
+    assert [client.script_load(source) for source in sources[:2]] == names[:2]
+    evict_scripts(client, "EVAL", "{}", "0")
+    assert client.script_exists(*names) == [True, True, False]
+    for number in range(17):
+        client.eval(f"return {number} --" + "x" * 1_000_000, 0)
+    client.eval(sources[2], 0)
+    assert client.script_exists(*names) == [True, True, True]
+    evict_scripts(client, "SCRIPT", "LOAD", "{} ")
+    assert client.script_exists(*names) == [False, False, True]
+    client.script_flush()
+
+
+@pytest.mark.parametrize("keys", [["a"], ["b"], []])
+def test_an_evicted_script_leaves_no_half_of_a_multi(cluster3, client, keys):
+    source = "return redis.call('incr', 'b')"
+    name = hashlib.sha1(source.encode()).hexdigest()
+    client.mset({"a": 10, "b": 0})
+    with connect(cluster3) as patient:
+        ask = patient.connection_pool.get_connection()
+
+        def answers(*commands):
+            ask.send_packed_command(ask.pack_commands(commands))
+            return [ask.read_response() for _ in commands]
+
+        move = [("DECR", "a"), ("EVALSHA", name, len(keys), *keys)]
+        answers(("MULTI",), ("EVAL", source, 1, "b"), *move)
+        evict_scripts(client, "EVAL", "{}", "0")
+        assert client.script_exists(name) == [False]
+        assert answers(("EXEC",)) == [[1, 9, 2]]
+
+        evict_scripts(client, "EVAL", "{}", "0")
+        with pytest.raises(redis.exceptions.NoScriptError):
+            client.pipeline().decr("a").evalsha(name, len(keys), *keys).execute()
+        assert client.mget("a", "b") == ["9", "2"]
+        assert answers(("MULTI",), ("SCRIPT", "LOAD", source), *move, ("EXEC",))[-1] == [name, 8, 3]
+    client.script_flush()
+
+
+def test_a_multi_names_at_most_a_thousand_scripts(client):
+    pipeline = client.pipeline().set("untouched", 1)
+    for number in range(1001):
+        source = f"return {number}"
+        pipeline.eval(source, 0).evalsha(hashlib.sha1(source.encode()).hexdigest(), 0)
+    with pytest.raises(redis.ResponseError, match="at most 1,000 scripts"):
+        pipeline.execute()
+    assert client.script_flush() and not client.exists("untouched")
+
+
 def test_scripts_are_known_by_their_names(client, other):
     source = "return redis.call('incrby', KEYS[1], ARGV[1])"
     name = hashlib.sha1(source.encode()).hexdigest()
