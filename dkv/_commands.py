@@ -1,5 +1,6 @@
 """The options with which the commands of dkv/cli and dkv/play.py find their cluster."""
 
+import math
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -29,6 +30,13 @@ def _latest(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
     return ctx.meta.get(name, value)
 
 
+def _latest_timeout(ctx: click.Context, option: click.Parameter, value: float) -> Any:
+    """A range of click lets NaN pass."""
+    if math.isnan(value):
+        raise click.BadParameter("nan is not a number of seconds")
+    return _latest(ctx, option, value)
+
+
 def connection_options(command: Command) -> Command:
     """Adds the options of every command that talks to a cluster."""
     return _with_connection(command, expose_value=True)
@@ -53,7 +61,7 @@ def _with_connection(command: Command, *, expose_value: bool) -> Command:
             type=click.FloatRange(0.001, 60),
             default=5,
             show_default=True,
-            callback=_latest,
+            callback=_latest_timeout,
             expose_value=expose_value,
             help="In seconds.",
         ),

@@ -243,7 +243,7 @@ def _check(workload: Workload, seconds: float, warmup: float) -> None:
         raise InvalidArgumentError(
             f"processes must be 1 to {PROCESSES_MAX}, not {workload.processes}"
         )
-    if seconds <= 0 or warmup < 0:
+    if not (seconds > 0 and warmup >= 0):  # also NaN
         raise InvalidArgumentError("seconds must be more than 0, and warmup 0 or more")
 
 

@@ -6,9 +6,12 @@ import math
 from datetime import timedelta
 
 import pytest
+from click.testing import CliRunner
 
 import dkv
 import dkv.aio
+import dkv.bench
+from dkv.cli.status import status
 
 TINY = [0, 1e-300, 0.0005, 0.001, timedelta(microseconds=1)]
 HUGE = [2**32 / 1000, 2**63, 1e308, 10**400, math.inf, timedelta.max]
@@ -80,3 +83,12 @@ def test_a_wrong_timeout_is_refused_before_anything_happens(cluster3, client3):
             with pytest.raises(dkv.InvalidArgumentError, match="timeout"):
                 call(timeout)
     assert cluster3.pid("n1") == pid
+
+
+def test_commands_and_benchmarks_refuse_nan(cluster3):
+    address = cluster3.address("n1")
+    result = CliRunner().invoke(status, ["--connect", address, "--timeout", "nan"])
+    assert result.exit_code == 2 and "not a number of seconds" in result.output
+    for name in ("seconds", "warmup"):
+        with pytest.raises(dkv.InvalidArgumentError, match=name):
+            dkv.bench.run(address, dkv.bench.Workload(), **{name: math.nan})
