@@ -229,7 +229,7 @@ static uint64_t timeout_ms(const dkv_redis_command *command) {
     long double seconds = 0;
     dkv_number_is_long_double(args.at[command->row->keys == DKV_KEYS_COUNTED ? 1 : args.n - 1],
                               &seconds);
-    if (seconds <= 0) return 0;
+    if (seconds == 0) return 0; /* one just below 0 is valid, as in Redis, and ends */
     return seconds < 0.001L ? 1 : (uint64_t)(seconds * 1000 + 0.999999L);
 }
 

@@ -109,7 +109,7 @@ bool dkv_arg_timeout(dkv_call *call, size_t at) {
     if (!dkv_number_is_long_double(call->arg[at], &seconds))
         return dkv_fail(call, "ERR timeout is not a float or out of range");
     long double ms = seconds * 1000;
-    return (ms >= 0 && ms < 0x1p63L) || dkv_fail(call, "ERR timeout is negative");
+    return (ms > -1 && ms < 0x1p63L) || dkv_fail(call, "ERR timeout is negative");
 }
 
 /* Opens the first of these keys that is present. If there is none, it answers and returns false. */
