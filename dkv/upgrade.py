@@ -42,7 +42,8 @@ def _ask(client: "Client", answers: _Answers, *, cancels: bool) -> None:
         client._native.upgrade(node, cancels, timeout_ms)
 
     effect = f"the upgrade is {'cancelled' if cancels else 'finished'}"
-    _ask_any(client, ask, effect, only=[node for node, level in highest.items() if level > 1])
+    newest = max([2, *highest.values()])  # for an older node, the upgrade may be finished already
+    _ask_any(client, ask, effect, only=[node for node, level in highest.items() if level == newest])
     wait(client, progress=False, timeout=timeout_ms / 1000)
 
 
@@ -50,7 +51,7 @@ def feature_level(client: "Client") -> int:
     """The feature level of the cluster.
 
     >>> dkv.upgrade.feature_level(client)
-    2
+    3
     """
     return max(_levels(client._observe(client._ms(None))[1]).values(), default=1)
 
@@ -86,7 +87,8 @@ def cancel(client: "Client") -> bool:
     answers = client._observe(client._ms(None))[1]
     promised = max(_levels(answers, "promised_feature_level").values(), default=1)
     highest = max(_levels(answers, "highest_feature_level").values(), default=1)
-    if highest == 1 or (promised == 1 and all(answers.values())):
+    level = max(_levels(answers).values(), default=1)
+    if highest == 1 or (promised == level < highest and all(answers.values())):
         return False
     _ask(client, answers, cancels=True)
     return True

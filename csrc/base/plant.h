@@ -161,6 +161,8 @@
     X(PROMISE_EARLY)        /* a node reports its promise before that is durable */                \
     X(KEEP_PROMISE)         /* a node cannot go back after an upgrade was cancelled */             \
     X(FOUND_WITH_ANYBODY)   /* a node with an empty disk raises the feature level */               \
+    X(FOUND_ABOVE_PROMISE)  /* a new cluster begins at a level that a store has not promised */    \
+    X(MEET_ENDS_PROMISE)    /* news of a level ends the promise of a higher one */                 \
     X(MEET_ANY_BUILD)       /* a node accepts a peer that does not support its feature level */    \
     X(DROP_LEVEL)           /* a change takes the feature level from the operator's map */         \
     X(REPAIR_WITHOUT_TYPE)  /* a read repairs a replica with a collection as a string */           \

@@ -190,7 +190,10 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
                                           .retry_ms = 50,
                                           .idle_ms = 1000};
         }
-        if (has_fault(c, DKV_FAULT_UPGRADE)) options.old_machines = dkv_upgrades_choose(c->seed);
+        if (has_fault(c, DKV_FAULT_UPGRADE)) {
+            options.old_machines = dkv_upgrades_choose(c->seed);
+            options.old_level = dkv_upgrades_old_level(c->seed);
+        }
         if (only_restarts(c)) make_healthy(&options);
         options.relays = below(c, 2);
         options.is_crowded = options.relays && c->seed % 3 == 0;
@@ -231,7 +234,8 @@ static void choose_work(campaign *c) {
     c->n_clients = 1 + (unsigned)below(c, CLIENTS_MAX);
     c->n_keys = 1 + (unsigned)below(c, below(c, 4) ? KEYS_MAX : MANY_KEYS_MAX);
     c->think_ns = (int64_t)PICK(c, 1, 10, 50, 200) * MS;
-    bool has_databases = c->seed % DATABASES_EACH == 6 && !has_fault(c, DKV_FAULT_UPGRADE);
+    bool is_first_level = has_fault(c, DKV_FAULT_UPGRADE) && dkv_upgrades_old_level(c->seed) == 1;
+    bool has_databases = c->seed % DATABASES_EACH == 6 && !is_first_level;
     if (has_databases) c->database = (uint8_t)(1 + c->seed % (DKV_DATABASES - 1));
     c->rival_via = DKV_SIM_ANY;
     c->has_short_clients = below(c, 4) == 0;

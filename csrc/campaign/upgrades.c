@@ -3,7 +3,6 @@
 #include "base/err.h"
 
 #define MS 1000000LL
-#define OLD (DKV_FEATURE_LEVEL_MAX - 1)
 #define NEW DKV_FEATURE_LEVEL_MAX
 #define SALT 0x1E7E1
 #define NO_OP DKV_CHECK_NO_OP
@@ -21,10 +20,16 @@ uint32_t dkv_upgrades_choose(uint64_t seed) {
     return dkv_rand_below(&rand, 2) ? UINT32_MAX : (uint32_t)dkv_rand_next(&rand) | 1;
 }
 
+uint8_t dkv_upgrades_old_level(uint64_t seed) {
+    dkv_rand rand = {seed * SALT};
+    return (uint8_t)(1 + dkv_rand_below(&rand, NEW - 1));
+}
+
 void dkv_upgrades_init(dkv_upgrades *u, dkv_world *world, uint64_t seed, bool may_wipe) {
     *u = (dkv_upgrades){.world = world,
                         .may_wipe = may_wipe,
                         .rand.state = ~seed ^ SALT,
+                        .old_level = dkv_upgrades_old_level(seed),
                         .began_new = ~dkv_upgrades_choose(seed),
                         .n_first = dkv_world_map(world)->n_members};
     u->next_ns = (int64_t)below(u, 500) * MS;
@@ -74,7 +79,7 @@ static bool check_node(const dkv_upgrades *u, uint16_t node, dkv_violation *out)
                               "node %u has raised the level without the operator", node);
     }
     bool is_member = dkv_world_is_member(u->world, node);
-    if (u->finished_epoch && is_member && highest == OLD && !is_any_damaged(u)) {
+    if (u->level == NEW && is_member && highest == u->old_level && !is_any_damaged(u)) {
         return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP,
                               "the level has risen, but node %u runs the earlier release", node);
     }
@@ -83,12 +88,14 @@ static bool check_node(const dkv_upgrades *u, uint16_t node, dkv_violation *out)
 
 static bool check(dkv_upgrades *u, dkv_violation *out) {
     const dkv_cluster_map *map = dkv_world_map(u->world);
-    bool is_high = map->feature_level == NEW;
     /* After a power cut, nodes may have an earlier map until they decide on the same one again. */
-    if (u->finished_epoch && map->epoch >= u->finished_epoch && !is_high && !is_any_damaged(u)) {
+    if (map->feature_level < u->level && map->epoch >= u->level_epoch && !is_any_damaged(u)) {
         return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP, "the level has fallen");
     }
-    if (is_high && !u->finished_epoch) u->finished_epoch = map->epoch;
+    if (map->feature_level > u->level) {
+        u->level = map->feature_level;
+        u->level_epoch = map->epoch;
+    }
     for (uint16_t i = 0; i < count_machines(u); i++) {
         if (!check_node(u, i, out)) return false;
     }
@@ -115,17 +122,18 @@ static bool is_free(const dkv_upgrades *u, uint16_t node) {
 /* Starts the earlier release on a node, and the later one if that refuses the store. */
 static bool go_back(dkv_upgrades *u, uint16_t node, bool cuts_power, dkv_violation *out) {
     dkv_world *world = u->world;
-    if (!dkv_world_is_running(world, node) || dkv_world_installed(world, node) == OLD) return true;
+    if (!dkv_world_is_running(world, node) || dkv_world_installed(world, node) == u->old_level)
+        return true;
     bool must_start = !cuts_power && is_free(u, node);
     if (cuts_power) dkv_world_power_cut(world, node);
     must_start &= !cuts_power && dkv_world_stop(world, node) == DKV_OK;
     /* A lost disk loses its promise. It takes a third fault to start the earlier release there. */
     if ((u->asked_epoch || may_found(u)) && is_damaged(u, node)) return true;
-    dkv_world_install(world, node, OLD);
+    dkv_world_install(world, node, u->old_level);
     if (dkv_world_start(world, node) != DKV_ERR_PROTOCOL) return true;
     dkv_world_install(world, node, NEW);
     dkv_world_start(world, node);
-    if (!must_start || u->finished_epoch || dkv_world_map(world)->feature_level == NEW) return true;
+    if (!must_start || u->level == NEW || dkv_world_map(world)->feature_level == NEW) return true;
     return dkv_check_fail(out, DKV_RULE_WRONG_LEVEL, NO_OP, NO_OP,
                           "node %u cannot go back, although no upgrade is being finished", node);
 }
@@ -140,13 +148,14 @@ static bool have_all_finished(const dkv_upgrades *u) {
 
 /* After the upgrade, a machine is set up again with the earlier release. */
 static void reinstall(dkv_upgrades *u, uint16_t node) {
-    dkv_world_install(u->world, node, OLD);
+    dkv_world_install(u->world, node, u->old_level);
     dkv_world_wipe(u->world, node);
 }
 
 static void ask(dkv_upgrades *u, uint16_t node, bool cancels) {
-    if (dkv_world_installed(u->world, node) == OLD) return; /* it lacks the route */
-    if (!cancels) u->asked_epoch = dkv_world_map(u->world)->epoch;
+    uint8_t highest = dkv_world_installed(u->world, node);
+    if (highest == 1) return; /* it lacks the route */
+    if (!cancels && highest == NEW) u->asked_epoch = dkv_world_map(u->world)->epoch;
     dkv_world_ask_upgrade(u->world, node, cancels);
 }
 

@@ -17,6 +17,9 @@
  *                     records, requests and FETCH with a database other than 0
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED
  *                     BROADCAST and its reply (node/broadcast.h)
+ *   3       0.3.0     META 5
+ *
+ * The level of a released version is closed: only the highest level can grow, until its release.
  *
  * A new message, record type or field that changes the meaning of data belongs to a level. A node
  * produces it only if dkv_node_feature_level allows that, when all stores have promised the
@@ -29,7 +32,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define DKV_FEATURE_LEVEL_MAX 2u /* the highest one of this build */
+#define DKV_FEATURE_LEVEL_MAX 3u /* the highest one of this build */
 
 /* What the levels add. The value of each is its level. */
 typedef enum dkv_feature {
@@ -62,11 +65,13 @@ typedef struct dkv_features {
                          begin at the promised level */
 } dkv_features;
 
-/* What a node says in its handshake. A release that says nothing has level 1 in both fields. */
+/* What a node says in its handshake. A release that says nothing supports and has level 1. */
 typedef struct dkv_told_features {
     uint32_t highest; /* that its build supports */
     uint32_t level;   /* as in dkv_features, like `founds` */
     bool founds;
+    uint32_t founds_at; /* the promise of a founding store that an earlier release has made; 0: it
+                           has promised `highest`, or does not found */
 } dkv_told_features;
 
 #endif

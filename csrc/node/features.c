@@ -8,8 +8,9 @@
  *    promise. So `dkv upgrade cancel` needs only a new map (upgrade.c).
  * 3. A new store promises the highest level of its build, and *founds*. When it has met all other
  *    members under the first map, and all of them found too, the cluster begins at the lowest of
- *    their highest levels. When it meets a member that does not found, or gets a later map, it
- *    takes their level and withdraws the rest of its promise.
+ *    their promises. When it meets a member that does not found, or gets a later map, it takes
+ *    their level and withdraws the rest of its promise. A later build that opens a founding store
+ *    leaves its promise as it is, because other members may have counted on it.
  * 4. The first map comes from the configuration, and has no level. So HELLO has one too, and a node
  *    takes it from a peer with the same map. For the same reason the map's digest leaves it out.
  * 5. The level never falls, except when a node leaves the first map. A new store whose
@@ -76,7 +77,11 @@ void dkv_features_free(dkv_feature_state *state) {
 
 dkv_told_features dkv_features_told(const dkv_node *node) {
     const dkv_feature_state *state = &node->feature;
-    return (dkv_told_features){state->highest, state->kept.level, state->kept.founds};
+    const dkv_features *kept = &state->kept;
+    bool is_below =
+        kept->founds && kept->promised < state->highest && !DKV_PLANTED(FOUND_ABOVE_PROMISE);
+    return (dkv_told_features){state->highest, kept->level, kept->founds,
+                               is_below ? kept->promised : 0};
 }
 
 void dkv_features_met(dkv_node *node, const dkv_moment *at, uint16_t peer, dkv_told_features told) {
@@ -84,9 +89,14 @@ void dkv_features_met(dkv_node *node, const dkv_moment *at, uint16_t peer, dkv_t
     uint8_t before = state->kept.level;
     bool founds_too = told.founds || DKV_PLANTED(FOUND_WITH_ANYBODY);
     if (told.level > before || (state->kept.founds && !founds_too)) {
+        /* A promise to `dkv upgrade finish` lasts until the next map (rule 2). */
+        bool is_bound = !state->kept.founds && !DKV_PLANTED(MEET_ENDS_PROMISE);
+        uint8_t promised = is_bound ? state->kept.promised : 1;
         take_level(node, higher(told.level, before));
+        state->kept.promised = higher(promised, state->kept.promised);
     } else if (state->kept.founds) {
-        if (told.highest < state->lowest && told.founds) state->lowest = (uint8_t)told.highest;
+        uint32_t promised = told.founds_at ? told.founds_at : told.highest;
+        if (promised < state->lowest && told.founds) state->lowest = (uint8_t)promised;
         state->unmet -= !state->met[peer];
         state->met[peer] = true;
         if (!state->unmet) take_level(node, state->lowest);

@@ -6,6 +6,7 @@
 #include "sim/state.h"
 
 static void set_defaults(dkv_world_options *options) {
+    if (!options->old_level) options->old_level = 1;
     dkv_sim_net_defaults(&options->net);
     if (!options->disk_max_us) options->disk_max_us = 400;
     if (!options->loop_max_us) options->loop_max_us = 20;
@@ -34,7 +35,7 @@ static int make_machine(dkv_world *world, uint16_t index) {
     bool is_old = index < 32 && world->options.old_machines >> index & 1;
     *sn = (dkv_sim_node){.world = world,
                          .index = index,
-                         .highest_level = (uint8_t)(DKV_FEATURE_LEVEL_MAX - is_old),
+                         .highest_level = is_old ? world->options.old_level : DKV_FEATURE_LEVEL_MAX,
                          .tick_at = INT64_MAX,
                          .damaged_at = -1,
                          .lost_all_at = -1,

@@ -112,7 +112,7 @@ static int put_in_sync(dkv_sim_node *sn, dkv_store *store) {
     DKV_EACH_MEMBER(i, placement->map) trust.remembered[i] = first_store_id(world, i);
     for (uint32_t i = 0; i < placement->shares.n; i++) dkv_trust_regained(&trust, i);
     trust.is_running = false;
-    uint8_t level = world->options.old_machines ? 1 : DKV_FEATURE_LEVEL_MAX;
+    uint8_t level = world->options.old_machines ? world->options.old_level : DKV_FEATURE_LEVEL_MAX;
     dkv_store_set_features(store, (dkv_features){level, level, level, .founds = false});
     err = dkv_facts_put(&(dkv_facts){0}, &trust, &facts);
     if (!err) err = dkv_store_set_facts(store, dkv_buf_slice(&facts), 0);

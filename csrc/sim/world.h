@@ -64,8 +64,9 @@ typedef struct dkv_world_options {
     uint64_t seed;
     const dkv_cluster_map *map; /* copied */
     uint16_t spares;            /* so many of the last members are not in the cluster at first */
-    uint32_t old_machines;  /* a bit for each of the first 32 machines that begins with the release
-                               before this one, see dkv_world_install */
+    uint32_t old_machines;  /* a bit for each of the first 32 machines that begins with an earlier
+                               release, see dkv_world_install */
+    uint8_t old_level;      /* the highest feature level of that release; 0 = 1 */
     dkv_timing timing;      /* zeros for the defaults */
     dkv_net_options net;    /* zeros for the defaults */
     uint32_t disk_max_us;   /* a disk job takes 1 µs up to this; 0 = 400 */

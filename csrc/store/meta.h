@@ -2,8 +2,8 @@
  * It has two slots, little-endian:
  *
  *      0  magic "dkv-meta"       8
- *      8  format version         4   3: feature level 1; 4: the store has promised level 2. Any
- *                                    other version gives PROTOCOL
+ *      8  format version         4   2 more than the feature level that the store has promised.
+ *                                    Any other version gives PROTOCOL
  *     12  length of the facts    4
  *     16  sequence               8   below 2^63; the valid slot with the higher one counts
  *     24  store id               8

@@ -1,16 +1,22 @@
 /* Feature levels in simulated clusters. Campaigns with the fault "upgrade" test them at random. */
+#include <stdlib.h>
+
+#include "base/plant.h"
 #include "change_world.h"
+#include "node/internal.h"
 
 static uint8_t level_of(uint16_t node) {
     return dkv_node_feature_level(dkv_world_node(world, node));
 }
 
 /* A new cluster of `n` nodes with one copy, so that they share no keys. */
-static void found(uint16_t n, uint32_t old_machines) {
+static void found(uint16_t n, uint32_t old_machines, uint8_t old_level) {
     dkv_cluster_map *map;
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     CHECK(dkv_cluster_map_new("test", 1, &map) == DKV_OK);
     for (uint16_t i = 0; i < n; i++) add(map, i);
-    dkv_world_options options = {.seed = check_seed, .map = map, .old_machines = old_machines};
+    dkv_world_options options = {
+        .seed = check_seed, .map = map, .old_machines = old_machines, .old_level = old_level};
     CHECK(dkv_world_new(&options, &world) == DKV_OK);
     dkv_cluster_map_del(map);
 }
@@ -26,7 +32,7 @@ static const dkv_sim_result *put_at_level(uint8_t feature_level) {
 
 static void a_new_cluster_begins_at_the_highest_level(void) {
     for (uint16_t n = 1; n <= 21; n += 10) {
-        found(n, 0);
+        found(n, 0, 0);
         CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
         for (uint16_t i = 0; i < n; i++) CHECK(level_of(i) == DKV_FEATURE_LEVEL_MAX);
         dkv_world_del(world);
@@ -34,7 +40,7 @@ static void a_new_cluster_begins_at_the_highest_level(void) {
 }
 
 static void a_new_cluster_waits_for_its_last_node(void) {
-    found(4, 0);
+    found(4, 0, 0);
     dkv_world_kill(world, 3);
     CHECK(dkv_world_run_for(world, 5000 * MS) == DKV_OK);
     CHECK(level_of(0) == 1);
@@ -44,8 +50,9 @@ static void a_new_cluster_waits_for_its_last_node(void) {
     dkv_world_del(world);
 }
 
-static void a_request_above_the_level_names_the_command(void) {
-    found(3, 1u << 2);
+/* The last node of an upgrade has got the new release. */
+static void finish_from(uint8_t old_level) {
+    found(3, 1u << 2, old_level);
     CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
     dkv_world_install(world, 2, DKV_FEATURE_LEVEL_MAX);
     CHECK(dkv_world_start(world, 2) == DKV_OK);
@@ -53,10 +60,48 @@ static void a_request_above_the_level_names_the_command(void) {
     const dkv_sim_result *result = put_at_level(DKV_FEATURE_LEVEL_MAX);
     CHECK(result->err == DKV_ERR_PRECONDITION && result->outcome == DKV_OUTCOME_NOT_APPLIED);
     CHECK(strstr(result->detail, "`dkv upgrade finish`"));
-    CHECK(put_at_level(1)->err == DKV_OK);
+    CHECK(put_at_level(old_level)->err == DKV_OK);
     CHECK(dkv_world_ask_upgrade(world, 0, false) == DKV_OK);
     CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
     CHECK(put_at_level(DKV_FEATURE_LEVEL_MAX)->err == DKV_OK);
+    dkv_world_del(world);
+}
+
+static void a_request_above_the_level_names_the_command(void) {
+    for (uint8_t level = 1; level < DKV_FEATURE_LEVEL_MAX; level++) finish_from(level);
+}
+
+/* A node is upgraded before it has met the others. */
+static void a_new_cluster_begins_at_the_lowest_promise(void) {
+    found(3, 1u << 2, 2);
+    dkv_world_kill(world, 0);
+    dkv_world_kill(world, 1);
+    CHECK(dkv_world_run_for(world, 1000 * MS) == DKV_OK);
+    dkv_world_install(world, 2, DKV_FEATURE_LEVEL_MAX);
+    for (uint16_t i = 0; i < 3; i++) CHECK(dkv_world_start(world, i) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    for (uint16_t i = 0; i < 3; i++) CHECK(level_of(i) == 2);
+    for (uint16_t i = 0; i < 3; i++) {
+        dkv_world_install(world, i, 2);
+        CHECK(dkv_world_start(world, i) == DKV_OK);
+    }
+    dkv_world_del(world);
+}
+
+static void ignore(void *user, const dkv_notice *notice) {
+    (void)user;
+    (void)notice;
+}
+
+/* A node hears only during `finish` that its cluster has begun at level 2. */
+static void a_promise_outlasts_news_of_a_lower_level(void) {
+    found(3, 0, 0);
+    dkv_node *node = dkv_world_node(world, 0);
+    dkv_effects effects = {.log = ignore};
+    dkv_features_promise(node, DKV_FEATURE_LEVEL_MAX);
+    dkv_features_met(node, &(dkv_moment){.effects = &effects}, 1,
+                     (dkv_told_features){.highest = DKV_FEATURE_LEVEL_MAX, .level = 2});
+    CHECK(level_of(0) == 2 && node->feature.kept.promised == DKV_FEATURE_LEVEL_MAX);
     dkv_world_del(world);
 }
 
@@ -64,6 +109,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_new_cluster_begins_at_the_highest_level),
     CHECK_TEST(a_new_cluster_waits_for_its_last_node),
     CHECK_TEST(a_request_above_the_level_names_the_command),
+    CHECK_TEST(a_new_cluster_begins_at_the_lowest_promise),
+    CHECK_TEST(a_promise_outlasts_news_of_a_lower_level),
 };
 
 CHECK_MAIN(tests)

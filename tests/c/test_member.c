@@ -147,7 +147,7 @@ static dkv_slice encoded_map(void *user) {
 
 static dkv_told_features own_features(void *user) {
     (void)user;
-    return (dkv_told_features){DKV_FEATURE_LEVEL_MAX, 1, false};
+    return (dkv_told_features){DKV_FEATURE_LEVEL_MAX, 1, .founds = false};
 }
 
 static void features_heard(void *user, const dkv_moment *at, uint16_t peer,

@@ -53,6 +53,9 @@ pytestmark = pytest.mark.long
         # In campaigns, the operator declares only dead nodes lost, and only at feature level 2.
         ("LOSE_RUNNING", "test_deaths", "a_running_member_is_not_given_up"),
         ("LOSE_AT_ANY_LEVEL", "test_deaths", "below_level_2_no_member_is_given_up"),
+        # In campaigns, the cluster exists before the upgrade begins.
+        ("FOUND_ABOVE_PROMISE", "test_features", "a_new_cluster_begins_at_the_lowest_promise"),
+        ("MEET_ENDS_PROMISE", "test_features", "a_promise_outlasts_news_of_a_lower_level"),
         # In campaigns, no value comes near the limit of its size.
         ("KEEP_HALF_CHANGE", "test_value", "a_value_cannot_grow_beyond_the_limit"),
         ("KEEP_EMPTY", "test_value", "an_empty_collection_is_absent"),

@@ -182,7 +182,7 @@ static inline dkv_hello any_hello(void) {
         .in_sync = below(2),
         .time = any_time(),
         .leaving = (dkv_leaving)below(3),
-        .features = {1 + (uint32_t)below(3), 1 + (uint32_t)below(3), below(2)},
+        .features = {1 + (uint32_t)below(3), 1 + (uint32_t)below(3), below(2), (uint32_t)below(3)},
         .write_err = below(2) ? DKV_ERR_BUSY : 0,
         .err = below(2) ? any_err() : 0,
     };
@@ -450,7 +450,8 @@ static inline bool same_hello(const dkv_hello *a, const dkv_hello *b) {
            a->remembers == b->remembers && a->lost_ms == b->lost_ms &&
            a->lost_acked_ms == b->lost_acked_ms && a->in_sync == b->in_sync &&
            a->features.highest == b->features.highest && a->features.level == b->features.level &&
-           a->features.founds == b->features.founds && a->leaving == b->leaving &&
+           a->features.founds == b->features.founds &&
+           a->features.founds_at == b->features.founds_at && a->leaving == b->leaving &&
            same_time(a->time, b->time) && a->write_err == b->write_err && a->err == b->err;
 }
 
