@@ -6,7 +6,8 @@ Each tree is a built checkout of dkv. Three old nodes are replaced by new ones, 
 new ones again; then the upgrade is finished. Meanwhile a client of each build writes at the level
 quorum. Nodes keep their directories and configuration files. After each step both clients read
 every write that either has had confirmed, from all replicas. A mixed cluster must also take writes
-at the level all, and agree on a change of its map. `--secured`: with TLS and users.
+at the level all, and agree on a change of its map. If the old build has commands and transactions,
+both clients run those as well (rolling_commands.py). `--secured`: with TLS and users.
 
 Prints the number of failures last: a lost write, or a failed step.
 """
@@ -27,7 +28,8 @@ import isolation
 from isolation import BrokenError
 
 NODES = ("n1", "n2", "n3")
-WRITES = 20  # that each client gets confirmed while a node is down, and after it is back
+# What each client gets confirmed while a node is down, and after it is back.
+PROGRESS = {"confirmed": 20, "commands": 10, "transfers": 5}
 ANSWER_S = 120
 RETRY_S = 20
 PASSWORD = "rolling along"
@@ -90,6 +92,8 @@ def secure(old: Build) -> dict[str, Any]:
     )
     stored = old.run("-c", f"import dkv.tls as t; print(t.stored_password({PASSWORD!r}))")
     rights = {"read": [""], "write": [""], "admin": True}
+    if old.run("-c", "import dkv; print(hasattr(dkv.Client, 'database'))") == "True":
+        rights["databases"] = [0, 1]
     return {"tls": "tls", "users": {"client": rights, "ops": rights | {"password": stored}}}
 
 
@@ -109,10 +113,11 @@ def configure(home: Path, more: dict[str, Any], stack: contextlib.ExitStack) -> 
 
 def let_write(builds: list[Build]) -> None:
     """Waits until both clients have had further writes confirmed."""
-    before = [build.ask("count")["confirmed"] for build in builds]
+    before = [build.ask("count") for build in builds]
     deadline = time.monotonic() + RETRY_S
-    for build, count in zip(builds, before, strict=True):
-        while build.ask("count")["confirmed"] < count + WRITES:
+    for build, counts in zip(builds, before, strict=True):
+        aims = {name: counts[name] + more for name, more in PROGRESS.items() if name in counts}
+        while any(build.ask("count")[name] < aim for name, aim in aims.items()):
             if time.monotonic() > deadline:
                 raise BrokenError(f"the {build.name} client cannot write: {build.ask('count')}")
             time.sleep(0.1)
@@ -162,6 +167,14 @@ def roll(old: Build, new: Build, is_secured: bool, stack: contextlib.ExitStack) 
     for build, login in ((old, password), (new, {"tls": "tls"})):
         build.start_client({"seeds": seeds} | (login if is_secured else {}), stack)
         build.ask("connect")
+    former, deadline = old.ask("highest_level"), time.monotonic() + RETRY_S
+    while old.ask("levels") != [former] * len(NODES):
+        if time.monotonic() > deadline:
+            raise BrokenError(f"the new cluster does not reach feature level {former}")
+        time.sleep(0.1)
+    for build in builds:
+        if former >= 2:
+            build.ask("add_commands")
         build.ask("resume")
     let_write(builds)
     steps = [(build, node) for build in (new, old, new) for node in NODES]
@@ -171,14 +184,16 @@ def roll(old: Build, new: Build, is_secured: bool, stack: contextlib.ExitStack) 
         nodes[node].stop(kill=is_killed)
         let_write(builds)
         nodes[node] = start(build, node)
-        check(builds, level=1)
+        check(builds, former)
         if node != NODES[-1] and step < 2 * len(NODES):  # the cluster is mixed
             builds[step % 2].ask("change")
     login = {"DKV_TLS": "tls"} if is_secured else {}
+    if (latest := new.ask("highest_level")) <= former:
+        raise BrokenError(f"the new build has no feature level above {former}")
     print(new.run("-m", "dkv", "upgrade", "finish", DKV_CONNECT=seeds, **login))
-    check(builds, level=2)
-    old.ask("change")  # it drops the level from the map that it edits
-    check(builds, level=2)
+    check(builds, latest)
+    old.ask("change")  # it edits a map whose level it does not know
+    check(builds, latest)
     check_logs(old.home)
     for build in builds:
         print(f"writes of the {build.name} client: {build.ask('count')}")

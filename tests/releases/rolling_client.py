@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from isolation import BrokenError
+from rolling_commands import Commands
 
 import dkv
 
@@ -22,7 +23,8 @@ class Load:
     """Writes keys of its own, and knows which values each of them may have."""
 
     def __init__(self, name: str, options: dict[str, Any]) -> None:
-        self.name, self.options = name, options
+        self.name, self.seeds, self.options = name, options.pop("seeds"), options
+        self.commands: Commands | None = None
         self.stores: dict[str, Any] = {}
         self.random = random.Random(name)
         self.possible: dict[str, list[str | None]] = {}
@@ -31,8 +33,12 @@ class Load:
 
     def connect(self) -> None:
         """Connects, and notes which data directory each node has."""
-        self.client = dkv.connect(self.options.pop("seeds"), **self.options)
+        self.client = dkv.connect(self.seeds, **self.options)
         self.stores = {node: one.store_id for node, one in self.client.status().items() if one}
+
+    def add_commands(self) -> None:
+        """From now on, threads run commands and transactions next to the writes."""
+        self.commands = Commands(self.name, dkv.connect(self.seeds, database=1, **self.options))
 
     def write(self) -> None:
         """One write of some kind, to a new key or to an earlier one."""
@@ -60,15 +66,19 @@ class Load:
             self.settled.append(key)
 
     def count(self) -> dict[str, int]:
-        """How its writes have ended so far."""
-        return self.counts
+        """How its writes have ended so far, and how many commands and transfers have succeeded."""
+        return self.counts | (self.commands.count() if self.commands else {})
 
     def pause(self) -> None:
         """Notes what its keys must be. There are no writes before `resume`."""
         Path(f"{self.name}.json").write_text(json.dumps(self.possible))
+        if self.commands:
+            self.commands.pause()
 
     def resume(self) -> None:
         """Goes on with writes."""
+        if self.commands:
+            self.commands.resume()
 
     def check(self) -> list[str]:
         """The keys of both clients that have a wrong value. Also writes to all replicas."""
@@ -80,13 +90,14 @@ class Load:
             try:
                 self.client.put("to all replicas", self.name, write="all")
                 values = self.client.get_many(list(possible), read="all")
+                wrong = self.commands.check() if self.commands else []
                 break
             except dkv.Error:
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(0.2)
         pairs = zip(possible, values, strict=True)
-        return [key for key, value in pairs if (value and value.decode()) not in possible[key]]
+        return wrong + [key for key, one in pairs if (one and one.decode()) not in possible[key]]
 
     def verify(self) -> None:
         """All replicas must become identical. Repairs must not hide that a node lost its data."""
@@ -100,6 +111,10 @@ class Load:
         """Lets the nodes agree on another cluster map."""
         first = self.client.ring.members[0]
         self.client.plan(weights={first.id: first.weight % 2 + 1}).apply()
+
+    def highest_level(self) -> int:
+        """The highest feature level that all nodes support."""
+        return min(one.get("highest_feature_level", 1) for one in self.client.status().values())
 
     def levels(self) -> list[int]:
         """The feature level of each node."""

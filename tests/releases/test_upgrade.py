@@ -1,7 +1,10 @@
-"""Upgrades from the last release, with real processes of both builds."""
+"""Upgrades from earlier releases, with real processes of both builds."""
 
+import concurrent.futures
 import contextlib
+import functools
 import hashlib
+import itertools
 import json
 import os
 import re
@@ -24,24 +27,45 @@ from dkv import cli, node_program, upgrade
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("upgrade")]
 
-LAST_RELEASE = "c8ab2c3"
+# The commit and the feature level of each release whose nodes can talk to later ones.
+RELEASES = {"0.1.0": ("c8ab2c3", 1), "0.2.0": ("97e031d", 2)}
+LEVEL = 3
+
+from_0_1_0 = pytest.mark.parametrize("version", ["0.1.0"])
+from_0_2_0 = pytest.mark.parametrize("version", ["0.2.0"])
 
 
-@pytest.fixture(scope="session")
-def old_tree():
-    """A built copy of the last release."""
-    tree = support.ROOT / "build" / "releases" / LAST_RELEASE
+@functools.cache
+def tree_of(version):
+    """A built copy of a release."""
+    commit = RELEASES[version][0]
+    tree = support.ROOT / "build" / "releases" / commit
     if not (tree / "setup.py").exists():
         git = ["git", "-C", support.ROOT]
         if subprocess.check_output([*git, "rev-parse", "--is-shallow-repository"]) == b"true\n":
-            pytest.skip("this clone lacks the last release: git fetch --unshallow")
+            pytest.skip(f"this clone lacks release {version}: git fetch --unshallow")
         tree.mkdir(parents=True, exist_ok=True)
-        files = subprocess.check_output([*git, "archive", LAST_RELEASE])
+        files = subprocess.check_output([*git, "archive", commit])
         subprocess.run(["tar", "-x", "-C", tree], input=files, check=True)
     command = [sys.executable, "setup.py", "-q", "build_ext", "--inplace"]
     built = subprocess.run(command, cwd=tree, capture_output=True, text=True)
     assert built.returncode == 0, built.stderr
     return tree
+
+
+@pytest.fixture(params=RELEASES)
+def version(request):
+    return request.param
+
+
+@pytest.fixture
+def old_tree(version):
+    return tree_of(version)
+
+
+@pytest.fixture
+def old_level(version):
+    return RELEASES[version][1]
 
 
 @pytest.mark.parametrize("options", [[], ["--secured"]], ids=["open", "secured"])
@@ -88,6 +112,19 @@ class Machines:
         assert done.exit_code == status, done.output
         return " ".join(done.output.split())
 
+    def redis(self, node):
+        plain = re.search(r"Redis protocol: ([^)]+)", self.events(node, "listening")[-1])[1]
+        client = redis.Redis.from_url(
+            f"redis://{plain}", decode_responses=True, socket_timeout=PATIENCE_S
+        )
+        return self.stack.enter_context(client)
+
+    def await_level(self, level):
+        def levels():
+            return {one and one.get("feature_level", 1) for one in self.client.status().values()}
+
+        wait_until(lambda: levels() == {level}, f"feature level {level}")
+
     def contents(self, node):
         files = (path for path in (self.home / node).rglob("*") if path.is_file())
         return {path: hashlib.sha256(path.read_bytes()).digest() for path in files}
@@ -111,11 +148,14 @@ class Machines:
 
 
 @pytest.fixture
-def machines(old_tree, tmp_path):
+def machines(old_tree, old_level, tmp_path):
     with contextlib.ExitStack() as stack:
-        yield Machines(tmp_path, old_tree / "dkv/bin/dkv-node", stack)
+        machines = Machines(tmp_path, old_tree / "dkv/bin/dkv-node", stack)
+        machines.await_level(old_level)
+        yield machines
 
 
+@from_0_1_0
 def test_without_watches_locks_poll(machines):
     client = machines.client
     for refusal in ("too old for .*watches", "needs feature level 2"):
@@ -128,13 +168,17 @@ def test_without_watches_locks_poll(machines):
         machines.write()
 
 
-def test_status_leads_through_an_upgrade(machines):
-    assert "version 0.1.0, feature level 1" in machines.dkv("status")
-    assert "earlier version of dkv: n1, n2, n3" in machines.dkv("upgrade", "finish", status=5)
+def test_status_leads_through_an_upgrade(machines, version, old_level):
+    assert f"version {version}, feature level {old_level}" in machines.dkv("status")
+    if old_level == 1:
+        assert "earlier version of dkv: n1, n2, n3" in machines.dkv("upgrade", "finish", status=5)
     machines.start("new", "n1", "n2")
     machines.write()
     said = machines.dkv("status")
-    assert f"version {dkv.__version__}: n1, n2; version 0.1.0: n3; feature level 1" in said
+    assert (
+        f"version {dkv.__version__}: n1, n2; version {version}: n3; feature level {old_level}"
+        in said
+    )
     assert "Upgrade n3, and then run `dkv upgrade finish`." in said
     assert "earlier version of dkv: n3" in machines.dkv("upgrade", "finish", status=5)
     with pytest.raises(dkv.PreconditionError, match="n3 runs an earlier version"):
@@ -144,11 +188,12 @@ def test_status_leads_through_an_upgrade(machines):
     machines.write()
     assert "`dkv upgrade finish` turns the new formats on." in machines.dkv("status")
     for _ in range(2):
-        assert machines.dkv("upgrade", "finish") == "finished: the cluster has feature level 2"
-    assert machines.dkv("status").endswith(f"version {dkv.__version__}, feature level 2")
+        assert machines.dkv("upgrade", "finish").endswith(f"cluster has feature level {LEVEL}")
+    assert machines.dkv("status").endswith(f"version {dkv.__version__}, feature level {LEVEL}")
     assert "never falls" in machines.dkv("upgrade", "cancel", status=5)
 
 
+@from_0_1_0
 def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(machines, old_tree):
     def run(tree, name, file, *options):
         command = [sys.executable, "-m", "dkv", name, machines.home / file, *options]
@@ -179,11 +224,11 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
         assert run(old_tree, "import", file).returncode == 2
 
 
+@from_0_1_0
 def test_redis_clients_keep_their_commands_until_the_upgrade_is_finished(machines):
     machines.start("new", "n1")
     machines.write()
-    plain = re.search(r"Redis protocol: ([^)]+)", machines.events("n1", "listening")[-1])[1]
-    with redis.Redis.from_url(f"redis://{plain}", decode_responses=True) as client:
+    with machines.redis("n1") as client:
         for transaction in (False, True):
             for key in map(str, range(6)):  # old nodes coordinate some of them
                 pipe = client.pipeline(transaction=transaction)
@@ -197,30 +242,99 @@ def test_redis_clients_keep_their_commands_until_the_upgrade_is_finished(machine
                 client.execute_command(*command.split())
 
 
-def test_after_finish_the_last_release_is_refused(machines):
+def use_what_0_2_0_has(machines, title):
+    """Through each node, with keys that each node coordinates."""
+    clients = [machines.redis(node) for node in NODES]
+    for i, (client, other) in enumerate(itertools.permutations(clients, 2)):
+        a, b, queue = (f"{title} {i} {name}" for name in ("a", "b", "queue"))
+        with client.pipeline() as pipe:
+            pipe.watch(a, b)
+            pipe.multi()
+            assert pipe.hset(a, "f", 1).zadd(b, {"m": 2}).execute() == [1, 1]
+            pipe.watch(a)
+            assert other.hincrby(a, "f") == 2
+            pipe.multi()
+            with pytest.raises(redis.WatchError):
+                pipe.delete(a, b).execute()
+        script = "return redis.call('HGET', KEYS[1], 'f') + redis.call('ZSCORE', KEYS[2], 'm')"
+        assert other.eval(script, 2, a, b) == 4
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            popped = pool.submit(client.blpop, queue, PATIENCE_S)
+            wait_until(lambda c=client: c.info("clients")["blocked_clients"], "the pop waits")
+            other.rpush(queue, "job")
+            assert popped.result() == (queue, "job")
+        with client.pubsub() as subscriber:
+            subscriber.subscribe(queue)
+            assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+            other.publish(queue, "news")
+            assert subscriber.get_message(timeout=PATIENCE_S)["data"] == "news"
+        with machines.client.watch(queue, timeout=PATIENCE_S) as watch:
+            assert next(watch).value is None
+            client.set(queue, "changed")
+            assert next(watch).value == b"changed"
+    assert len(clients[0].keys(f"{title} *")) == 18
+
+
+@from_0_2_0
+def test_all_that_0_2_0_served_works_until_the_upgrade_is_finished(machines):
+    for build, nodes in (("new", ["n1"]), ("new", ["n2", "n3"]), ("old", ["n1", "n2"])):
+        machines.start(build, *nodes)
+        machines.write()
+        use_what_0_2_0_has(machines, f"{build} {nodes[-1]}")
+    assert upgrade.feature_level(machines.client) == 2
+
+
+@from_0_1_0
+def test_an_upgrade_to_0_2_0_need_not_be_finished_first(machines):
+    machines.programs["between"] = tree_of("0.2.0") / "dkv/bin/dkv-node"
+    machines.start("between", "n2", "n3")
+    machines.start("new", "n3")
+    machines.write()
+    assert "earlier version of dkv: n1, n2" in machines.dkv("upgrade", "finish", status=5)
+    assert not machines.refuses_old("n3")
     machines.start("new", *NODES)
     machines.write()
-    assert upgrade.finish(machines.client) == 2
+    assert upgrade.finish(machines.client) == LEVEL
+    assert len(dict(machines.client.scan())) == 50
+
+
+@from_0_2_0
+@pytest.mark.parametrize("last", ["old", "new"])
+def test_a_new_cluster_of_two_releases_begins_at_the_level_of_the_earlier_one(machines, last):
+    for node in NODES:
+        machines.nodes[node].stop()
+        shutil.rmtree(machines.home / node)
+    machines.start("old", "n1")
+    machines.start("new", "n1", "n2")  # n1 has met nobody yet
+    machines.start(last, "n3")
+    machines.await_level(2)
+    assert not any(machines.refuses_old(node) for node in NODES)
+
+
+def test_after_finish_an_earlier_release_is_refused(machines):
+    machines.start("new", *NODES)
+    machines.write()
+    assert upgrade.finish(machines.client) == LEVEL
     assert machines.refuses_old("n3")
     shutil.rmtree(machines.home / "n3")
     machines.start("old", "n3")
     wait_until(
-        lambda: any("feature level 2" in said for said in machines.events("n1", "peer_mismatch")),
+        lambda: f"feature level {LEVEL}" in str(machines.events("n1", "peer_mismatch")),
         "n1 says why it refuses n3",
     )
     assert machines.client.status()["n3"].records == 0
     machines.start("new", "n3")
     machines.write()
-    assert machines.client.status()["n3"].feature_level == 2
+    assert machines.client.status()["n3"].feature_level == LEVEL
 
 
-def test_a_node_with_an_empty_disk_does_not_raise_the_level(machines):
+def test_a_node_with_an_empty_disk_does_not_raise_the_level(machines, old_level):
     machines.start("new", *NODES)
     machines.nodes["n3"].stop()
     shutil.rmtree(machines.home / "n3")
     machines.start("new", "n3")
     machines.write()
-    assert upgrade.feature_level(machines.client) == 1
+    assert upgrade.feature_level(machines.client) == old_level
     assert not machines.refuses_old("n3")
 
 
