@@ -114,6 +114,8 @@
     X(RENEW_OLD_COPY)       /* an old copy replaces the newer value of its key */                  \
     X(AWAIT_HORIZON)        /* a disk that is full of expired values waits for the horizon */      \
     X(READ_WHILE_BEHIND)    /* a node that was away answers reads from its own store at once */    \
+    X(TRUST_MISSING)        /* a get relies on a replica that has missed a write of its client */  \
+    X(TRUST_WOKEN)          /* a node that was paused answers reads from its own store at once */  \
     X(READY_WHEN_IN_SYNC)   /* a node that has missed writes says that it has caught up */         \
     X(NEVER_INQUIRE)        /* a write does not ask for versions while a replica is missing */     \
     X(IGNORE_INQUIRY)       /* a write ignores the versions for which it has asked */              \

@@ -6,7 +6,10 @@
  *
  * Writes at lower levels avoid a slow coordinator (model/pace.h). Reads avoid it too, because it
  * may not have these writes yet. Writes on which a majority decides do not: any other node would
- * forward them to the owner. */
+ * forward them to the owner.
+ *
+ * A command or transaction with `awaits_all` names the replicas that may lack it. Reads avoid them,
+ * so that the client sees its own writes. */
 #include "client/internal.h"
 
 #define REFUSES_NS                                                                \
@@ -43,8 +46,13 @@ static void note_pace(const dkv_client *client, const flight *f, const attempt *
     dkv_pace_note(&t->pace, &sample);
 }
 
-void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a) {
+void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a,
+                             const dkv_reply *reply) {
     if (!f->needs_all) note_pace(client, f, a);
+    for (target *t = client->targets; reply->missing.n && t; t = t->next) {
+        if (!dkv_node_names_contain(&reply->missing, dkv_slice_of(t->id))) continue;
+        t->lags_ns = a->target->heard_ns + dkv_ns_of_ms(DKV_LAGS_MS);
+    }
     for (unsigned i = 0; f->refusers >> i; i++) {
         if (f->refusers >> i & 1) f->replicas[i]->refuses_ns = a->target->heard_ns + REFUSES_NS;
     }

@@ -544,7 +544,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
         client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / DKV_NS_PER_MS;
     }
     if (is_prompt_read(f)) sample(a, t->heard_ns - a->since_ns);
-    if (is_write && !reply->err) dkv_client_note_applied(client, f, a);
+    if (is_write && !reply->err) dkv_client_note_applied(client, f, a, reply);
     bool is_new = dkv_version_is_none(f->version) ? !f->late : !f->stale;
     if (reply->stale && is_new && !is_unsettled(f, reply)) {
         send_again(client, f, a, reply);

@@ -187,6 +187,7 @@ struct target {
     dkv_pace pace;            /* as the coordinator of writes that do not need all replicas */
     int64_t refuses_ns;       /* writes that need all replicas avoid it until then */
     int64_t fails_waits_ns;   /* waiting reads avoid it until then, because one has failed */
+    int64_t lags_ns;          /* reads avoid it until then, because it may lack a write */
     int64_t probe_ns;         /* when to probe it again while it is suspect */
     bool suspect;             /* it was silent for longer than a request should take */
     int64_t retry_ns;         /* it counts as unreachable until then */
@@ -330,6 +331,7 @@ void dkv_client_flight_due(dkv_client *client, flight *f);
 static inline bool dkv_client_avoids(const flight *f, const target *t, int64_t now_ns) {
     if (f->op->request.op == DKV_OP_WAIT) return now_ns < t->fails_waits_ns;
     if (f->needs_all) return now_ns < t->refuses_ns;
+    if (now_ns < t->lags_ns && !dkv_op_writes(f->op->request.op)) return true;
     return dkv_pace_is_avoided(&t->pace, now_ns) && !dkv_request_is_decided(&f->op->request);
 }
 
@@ -337,7 +339,8 @@ static inline bool dkv_client_avoids(const flight *f, const target *t, int64_t n
 void dkv_client_note_refusal(flight *f, const target *t, const dkv_node_names *missing);
 
 /* The target of `a` has just answered that the write is applied. */
-void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a);
+void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a,
+                             const dkv_reply *reply);
 
 /* ---- target.c ---- */
 

@@ -21,7 +21,9 @@
  * may have a newer record. But QUORUM and ALL write the record back as it is.
  *
  * The value of a replica that is behind (heal/catch_up.c) ends a read at level ONE only if no other
- * replica answers within `connect_ms`.
+ * replica answers within `connect_ms`. A replica may not know that it is behind. So it also counts
+ * as behind if a reply with `awaits_all` has named it as missing (dkv_peers_lags): the client of
+ * that write must see it, also through a node that has just come back.
  *
  * A node that was stopped for a while may have been declared lost meanwhile. Its reads wait until a
  * peer has answered (dkv_peers_is_resuming), and fail if it was.
@@ -204,15 +206,15 @@ static void note_fetched(dkv_replica *replica, const dkv_moment *at, read_reques
                          const dkv_message *message) {
     int i = dkv_replica_place(&q->r, peer);
     if (i < 0 || q->r.progress[i] != ASKED) return;
-    q->is_final |= message->fetch_reply.is_final;
-    switch (message->fetch_reply.err) {
+    dkv_fetched answer = message->fetch_reply;
+    answer.is_behind |= dkv_peers_lags(replica->options.peers, at, peer);
+    q->is_final |= answer.is_final;
+    switch (answer.err) {
     case DKV_OK:
-        if (dkv_read_note_record(replica, at, q, (unsigned)i, &message->fetch_reply)) return;
+        if (dkv_read_note_record(replica, at, q, (unsigned)i, &answer)) return;
         break;
-    case DKV_ERR_NOT_FOUND:
-        dkv_read_note_absence(q, (unsigned)i, message->fetch_reply.in_sync);
-        break;
-    default: dkv_read_note_error(q, (unsigned)i, message->fetch_reply.err); break;
+    case DKV_ERR_NOT_FOUND: dkv_read_note_absence(q, (unsigned)i, answer.in_sync); break;
+    default: dkv_read_note_error(q, (unsigned)i, answer.err); break;
     }
     proceed(replica, at, q);
 }

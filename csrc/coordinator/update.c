@@ -199,7 +199,8 @@ static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
         reply.holding = dkv_replica_names(&seen, CONFIRMED);
         /* WAIT of Redis counts these copies, but only of writes. */
         if (!err && u->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
-        if (err) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
+        bool is_awaited = u->asked.awaits_all && u->has_changed;
+        if (err || is_awaited) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
     }
     if (w->borrows) reply.lent = dkv_replica_lend(replica, at);
     dkv_replica_reply(replica, at, w->r.to, w->r.op, &reply);

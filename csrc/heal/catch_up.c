@@ -9,7 +9,8 @@
  *    DOWN, and with at least one. Replicas that were declared lost do not count.
  * 3. A read at level ONE does not end with a value from a share that is behind, but asks the other
  *    replicas too (coordinator/read.c). The same holds for all shares while repairs are bringing
- *    records: a node that was paused learns only in this way that it has missed writes.
+ *    records, and while this node lags (dkv_peers_lags): it was paused, or a write was confirmed
+ *    without it.
  * 4. If fewer than two other replicas of a share that is behind are in sync and not DOWN, repairs
  *    do not give way to clients: the keys have no complete copy to spare. */
 #include "base/plant.h"
@@ -88,6 +89,8 @@ void dkv_heal_note_repaired(dkv_heal *heal, const dkv_moment *at, uint64_t token
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
     if (at->now_ns < heal->repaired_until_ns) return true;
+    const dkv_replica_options *options = &heal->replica->options;
+    if (dkv_peers_lags(options->peers, at, options->placement->self)) return true;
     int64_t share = heal->n_behind ? dkv_shares_find(heal->shares, token) : -1;
     return share >= 0 && heal->lags[share].is_behind;
 }

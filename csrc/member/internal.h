@@ -69,6 +69,7 @@ typedef struct peer {
     int64_t own_clock_ms;      /* the same for our wall clock, when the peer last sent its time */
     uint64_t sent_requests, sent_comparisons; /* see dkv_peer_activity */
     dkv_pace pace;                            /* see dkv_peers_pace */
+    int64_t lags_until_ns;                    /* see dkv_peers_lags; also in this node's entry */
     struct inbound *inbound; /* the link that it has opened to us, after its HELLO; NULL: none */
 } peer;
 
@@ -93,7 +94,7 @@ typedef struct resumption {
 struct dkv_peers {
     dkv_peers_options options;
     dkv_rand rand;
-    peer *all;        /* by member number; this node's own entry is unused */
+    peer *all;        /* by member number; this node's own entry is hardly used */
     uint64_t *active; /* bits, by member number: the others have no link, are not needed and not
                          DOWN. In a large cluster most peers are like that most of the time */
     dkv_map inbound;

@@ -1,5 +1,6 @@
 #include "member/peers.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -154,6 +155,19 @@ bool dkv_peers_lacks_records(const dkv_peers *peers, uint16_t index) {
 
 dkv_pace *dkv_peers_pace(dkv_peers *peers, uint16_t index) {
     return &peers->all[index].pace;
+}
+
+bool dkv_peers_lags(const dkv_peers *peers, const dkv_moment *at, uint16_t member) {
+    return at->now_ns < peers->all[member].lags_until_ns;
+}
+
+void dkv_peers_note_missing(dkv_peers *peers, const dkv_moment *at, const dkv_node_names *names) {
+    for (unsigned i = 0; i < names->n && !DKV_PLANTED(TRUST_MISSING); i++) {
+        char id[DKV_NAME_MAX + 1];
+        snprintf(id, sizeof id, "%.*s", (int)names->ids[i].len, (const char *)names->ids[i].data);
+        int member = dkv_cluster_map_find(peers->options.map, id);
+        if (member >= 0) peers->all[member].lags_until_ns = at->now_ns + dkv_ns_of_ms(DKV_LAGS_MS);
+    }
 }
 
 dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {

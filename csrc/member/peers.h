@@ -145,6 +145,11 @@ bool dkv_peers_tell(dkv_peers *peers, const dkv_moment *at, uint16_t peer,
 /* How quickly the peer coordinates forwarded writes. Borrows until the next map. */
 dkv_pace *dkv_peers_pace(dkv_peers *peers, uint16_t peer);
 
+/* Whether the member, which may be this node, has probably missed writes: for DKV_LAGS_MS after
+ * dkv_peers_note_missing has named it. This node also lags after dkv_peers_resume. */
+bool dkv_peers_lags(const dkv_peers *peers, const dkv_moment *at, uint16_t member);
+void dkv_peers_note_missing(dkv_peers *peers, const dkv_moment *at, const dkv_node_names *names);
+
 /* The random id of the latest run of `peer` that this node has met; 0: none. */
 uint64_t dkv_peers_run(const dkv_peers *peers, uint16_t peer);
 

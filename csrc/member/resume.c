@@ -6,6 +6,7 @@
  *
  * Reads wait meanwhile. If no member answers, the node reads its own store. To notice a stop, an
  * idle node wakes once a second (server/owner_thread.c). */
+#include "base/plant.h"
 #include "member/internal.h"
 
 #define ROUNDS 8u
@@ -25,6 +26,10 @@ static bool ask(dkv_peers *peers, const dkv_moment *at, unsigned count) {
 
 void dkv_peers_resume(dkv_peers *peers, const dkv_moment *at) {
     peers->resume = (resumption){.asks = 1, .since_ns = at->now_ns, .due_ns = at->now_ns};
+    /* With fewer copies, no majority has written without this node. */
+    if (peers->options.map->replication >= 3 && !DKV_PLANTED(TRUST_WOKEN)) {
+        peers->all[peers->options.self].lags_until_ns = at->now_ns + dkv_ns_of_ms(DKV_LAGS_MS);
+    }
     dkv_peers_wake_at(peers, at, at->now_ns);
 }
 

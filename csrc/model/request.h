@@ -41,6 +41,10 @@ typedef enum dkv_outcome {
  * coordinator's clock. Half of it allows for different clocks. */
 #define DKV_BEGIN_MS (2 * DKV_DRIFT_MAX_MS)
 
+/* For so long, gets at level ONE do not rely on a replica that may lack a write. Repairs usually
+ * need less than a second. */
+#define DKV_LAGS_MS 10000u
+
 /* A field of a protobuf message that this build does not know. */
 typedef struct dkv_unknown_field {
     const char *message; /* the name of the type; static */
@@ -188,7 +192,8 @@ typedef struct dkv_reply {
     uint64_t ttl_ms;        /* the time that is left until then; 0: it never ends */
     dkv_node_names holding; /* replicas that confirmed the write or returned the value */
     dkv_node_names missing; /* replicas that prevented success; with NOT_FOUND, those that were not
-                               asked or did not answer */
+                               asked or did not answer; after a successful write with `awaits_all`,
+                               those that may lack it */
     dkv_slice detail;       /* an explanation for people if err is not 0 */
     bool stale;       /* the chosen version is too old (or too far ahead), or there is none and the
                          write came too late. The client should send it to the same node again,

@@ -26,6 +26,7 @@ static void count_reply(dkv_replica *replica, dkv_op op, int err) {
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
     if (to.link == NOBODY) return;
+    if (reply->has_answers) dkv_peers_note_missing(replica->options.peers, at, &reply->missing);
     if (to.begun_ns && !to.callee) note_wait(replica, at, to.begun_ns, op);
     if (to.callee) {
         to.callee->reply(replica, at, to.callee, reply);

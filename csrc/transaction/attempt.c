@@ -80,6 +80,15 @@ static bool keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
     return !err;
 }
 
+static void note_missing(dkv_attempt *a, dkv_slice id) {
+    for (unsigned i = 0; i < a->n_missing; i++) {
+        if (dkv_slice_eq(id, dkv_slice_of(a->missing[i]))) return;
+    }
+    if (a->n_missing == DKV_REPLICAS_MAX) return;
+    snprintf(a->missing[a->n_missing++], sizeof a->missing[0], "%.*s", (int)id.len,
+             (const char *)id.data);
+}
+
 static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                      const dkv_reply *reply) {
     dkv_slot *slot = (dkv_slot *)callee;
@@ -94,6 +103,9 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     if (!reply->err && !dkv_step_read_result(reply->answers, &result)) reply = &other;
     bool is_refused = reply->outcome == DKV_OUTCOME_NOT_APPLIED || result.kind == DKV_STEP_YIELD;
     if (step == DKV_STEP_LOCK) slot->is_locked = !is_refused;
+    for (unsigned i = 0; step == DKV_STEP_LOCK && !reply->err && i < reply->missing.n; i++) {
+        note_missing(a, reply->missing.ids[i]);
+    }
     if (step == DKV_STEP_UNLOCK && !reply->err) slot->is_locked = false;
     if (step == DKV_STEP_PEEK) result.watch.version = reply->version;
     if (a->phase == DKV_ATTEMPT_UNLOCKS && step != DKV_STEP_UNLOCK) return; /* it has given up */

@@ -134,6 +134,8 @@ typedef struct dkv_attempt {
     unsigned n_in_flight;
     size_t read_bytes;
     dkv_setback setback;
+    uint8_t n_missing; /* replicas that may lack a lock, so they would return the former value */
+    char missing[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1];
     dkv_slot *decision; /* its `kept` has the changes */
     size_t n_slots;
     dkv_slot *slots[DKV_SLOTS_OF_ATTEMPT];

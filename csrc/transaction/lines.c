@@ -91,6 +91,9 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
         reply.detail = reply.answers;
         reply.answers = (dkv_slice){0};
     }
+    for (unsigned i = 0; !t->err && t->has_changed && i < t->attempt->n_missing; i++) {
+        reply.missing.ids[reply.missing.n++] = dkv_slice_of(t->attempt->missing[i]);
+    }
     dkv_transaction_end(replica, at, t, &reply);
 }
 

@@ -474,6 +474,8 @@ static void fill_command_reply(const dkv_reply *from, dkv_wire_reply *to) {
     to->command.version = dkv_wire_fill_version(from->version, &to->version);
     to->command.n_replicas = fill_names(&from->holding, to->holding, to->holding_text);
     to->command.replicas = to->holding;
+    to->command.n_missing = fill_names(&from->missing, to->missing, to->missing_text);
+    to->command.missing = to->missing;
     to->command.watch = fill_watch(&from->watch, &to->watch, &to->watched);
     to->command.is_write = from->outcome == DKV_OUTCOME_APPLIED;
     to->command.is_repeated = from->is_repeated;
@@ -544,6 +546,7 @@ static int read_command_reply(const Dkv__V1__CommandReply *from, dkv_reply *out)
     out->is_repeated = from->is_repeated != 0;
     if (from->n_answers || out->answers.len > DKV_ANSWERS_BYTES_MAX) return DKV_ERR_PROTOCOL;
     if (dkv_answers_check(out->answers) < 0) return DKV_ERR_PROTOCOL;
+    if (read_names(from->n_missing, from->missing, &out->missing)) return DKV_ERR_PROTOCOL;
     return read_names(from->n_replicas, from->replicas, &out->holding);
 }
 

@@ -1,6 +1,7 @@
 /* Which coordinators the client chooses when some refuse writes or are slow
  * (csrc/client/coordinators.c), with three fake nodes. */
 #include "fake_nodes.h"
+#include "model/commands.h"
 
 #define TRIES 50u /* a busy machine can outlast the time for which a node is avoided */
 
@@ -93,7 +94,32 @@ static void a_slow_coordinator_is_avoided(void) {
     end();
 }
 
+/* Reads avoid a replica that has missed the client's command, unless no other one answers. */
+static void reads_avoid_a_replica_that_has_missed_a_write(void) {
+    begin();
+    int owner = node_at(0, false), next = node_at(1, false), last = node_at(2, false);
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of("INCR"), dkv_slice_of("a")};
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, 2}));
+    for (unsigned misses = 0; misses < 2; misses++) {
+        for (int i = 0; i < FAKES; i++) atomic_store(&fakes[i].unasked, misses << owner);
+        dkv_client_op op = op_of(DKV_OP_COMMAND, "a", 0);
+        op.request.commands = dkv_buf_slice(&list);
+        op.request.awaits_all = true;
+        CHECK(dkv_client_start(client, &op, 1) == DKV_OK);
+        CHECK(dkv_client_wait(client, &op, 1, 2 * LONG_MS) && !op.err);
+        free(op.value);
+        CHECK(is_from(run(DKV_OP_GET, DKV_LEVEL_ONE), misses ? next : owner));
+    }
+    dkv_buf_free(&list);
+    set_mood(next, STOPPING);
+    set_mood(last, STOPPING);
+    CHECK(is_from(run(DKV_OP_GET, DKV_LEVEL_ONE), owner));
+    end();
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(reads_avoid_a_replica_that_has_missed_a_write),
     CHECK_TEST(writes_go_around_a_broken_link),
     CHECK_TEST(a_missing_replica_does_not_make_writes_unknown),
     CHECK_TEST(a_slow_coordinator_is_avoided),

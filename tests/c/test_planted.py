@@ -37,6 +37,9 @@ pytestmark = pytest.mark.long
         ("DELETE_ANY_END", "test_expiry", "a_countdown_spares_a_key_with_another_end"),
         ("FOLLOW_JUMP", "test_expiry", "a_jump_counts_only_when_peers_confirm_it"),
         ("READ_WHEN_WOKEN", "test_change", "a_lost_node_that_was_paused_answers_no_read"),
+        ("TRUST_MISSING", "test_own_writes", "a_replica_doubts_its_own_copy"),
+        ("TRUST_MISSING", "test_own_writes", "a_node_doubts_the_missing_replica"),
+        ("TRUST_WOKEN", "test_own_writes", "a_node_doubts_its_copies_after_a_pause"),
         ("END_BY_EARLIER", "test_expiry", "no_key_ends_early_by_one_of_two_clocks"),
         # The keys of campaigns are not renewed.
         ("JUDGE_LATE", "test_slow_readers", "a_slow_get_finds_a_renewed_key"),

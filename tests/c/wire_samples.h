@@ -131,6 +131,7 @@ static inline dkv_reply any_reply(dkv_op op) {
         reply.has_answers = true;
         reply.outcome = below(2) ? DKV_OUTCOME_APPLIED : DKV_OUTCOME_NONE;
         reply.watch = any_watch();
+        if (reply.outcome) reply.missing = any_names();
     } else if (op == DKV_OP_GET) {
         reply.value = any_value();
         reply.type = (uint8_t)below(DKV_TYPE_LAST + 1);

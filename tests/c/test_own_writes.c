@@ -1,0 +1,152 @@
+/* A get at level ONE sees its client's write with `awaits_all`, although a replica has missed that
+ * write and does not know it (replica/read.c, dkv_peers_lags). */
+#define FEATURE_LEVEL 2
+#include "base/plant.h"
+#include "model/commands.h"
+#include "replica_world.h"
+
+static int outsider; /* no replica of KEY */
+static dkv_version old;
+
+static void begin(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    setup(4, 3);
+    advance(1000);
+    find_replicas();
+    outsider = 6 - owner - second - third;
+    const answer *a = put(owner, KEY, "10", DKV_LEVEL_ALL);
+    CHECK(a->times && !a->err);
+    old = a->version;
+}
+
+/* Neither writes nor repairs reach `second`. */
+static void let_second_miss(bool on) {
+    park_all_to(second, DKV_MSG_APPLY, on);
+    for (int i = 0; i < n_nodes; i++) park_all_to(i, DKV_MSG_SUMS, on);
+}
+
+static bool second_has_old_value(void) {
+    dkv_store_entry entry;
+    dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(KEY));
+    return !dkv_store_peek(dkv_node_store(nodes[second].node), hash, &entry) &&
+           !dkv_version_cmp(entry.version, old);
+}
+
+/* Runs a command for KEY, as the port for Redis clients does. */
+static const answer *run(int via, const char *name, dkv_request asked) {
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of(name), dkv_slice_of(KEY)};
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, 2}));
+    asked.commands = dkv_buf_slice(&list);
+    asked.awaits_all = true;
+    if (asked.op != DKV_OP_TRANSACTION) asked.key = args[1];
+    const answer *a = ask(via, &asked);
+    dkv_buf_free(&list);
+    settle();
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err);
+    return a;
+}
+
+/* NULL: the key is absent. */
+static bool finds(int via, const char *value) {
+    const answer *a =
+        ask(via, &(dkv_request){.op = DKV_OP_GET, .failover = true, .key = dkv_slice_of(KEY)});
+    settle();
+    ADVANCE_UNTIL(a->times);
+    return value ? !a->err && !strcmp(a->value, value) : a->err == DKV_ERR_NOT_FOUND;
+}
+
+static bool answers_alone(int via) {
+    const answer *a =
+        ask(via, &(dkv_request){.op = DKV_OP_GET, .failover = true, .key = dkv_slice_of(KEY)});
+    memset(delivered, 0, sizeof delivered);
+    settle();
+    unsigned fetches = 0;
+    for (int i = 0; i < n_nodes; i++) fetches += delivered[i][DKV_MSG_FETCH];
+    return a->times && !a->err && !fetches;
+}
+
+static const dkv_request writes[] = {
+    {.op = DKV_OP_COMMAND},
+    {.op = DKV_OP_TRANSACTION},
+    {.op = DKV_OP_TRANSACTION, .stays = true},
+};
+
+static void check_writes(const int *via) {
+    for (size_t i = 0; i < 2 * sizeof writes / sizeof *writes; i++) {
+        bool deletes = i % 2;
+        begin();
+        let_second_miss(true);
+        CHECK(run(*via, deletes ? "DEL" : "INCR", writes[i / 2])->missing == bit(second));
+        park(outsider, owner, DKV_MSG_FETCH, true); /* so it asks `second` */
+        CHECK(second_has_old_value());
+        CHECK(finds(*via, deletes ? NULL : "11"));
+        teardown();
+    }
+}
+
+/* The client's node is the replica that has missed the command or the transaction. */
+static void a_replica_doubts_its_own_copy(void) {
+    check_writes(&second);
+}
+
+/* The client's node is no replica, and asks the one that has missed the write. */
+static void a_node_doubts_the_missing_replica(void) {
+    check_writes(&outsider);
+}
+
+/* A get costs no message after a write that all replicas have, or that has changed nothing. */
+static void other_gets_need_one_replica(void) {
+    begin();
+    for (size_t i = 0; i < sizeof writes / sizeof *writes; i++) {
+        CHECK(!run(second, "INCR", writes[i])->missing);
+        advance(5);
+        CHECK(answers_alone(second));
+    }
+    let_second_miss(true);
+    CHECK(!run(second, "PERSIST", writes[0])->missing && answers_alone(second));
+    run(third, "INCR", writes[0]);
+    CHECK(answers_alone(third));
+    run(second, "INCR", writes[0]);
+    let_second_miss(false);
+    release_parked();
+    advance(DKV_LAGS_MS);
+    CHECK(finds(second, "15") && answers_alone(second));
+    teardown();
+}
+
+/* One replica is still enough for a get. */
+static void a_doubted_copy_counts_if_no_other_is_left(void) {
+    begin();
+    let_second_miss(true);
+    run(second, "INCR", writes[0]);
+    let_second_miss(false);
+    release_parked();
+    kill(owner);
+    kill(third);
+    CHECK(finds(second, "11"));
+    teardown();
+}
+
+/* A node that was paused does not know what it has missed, also for clients of other nodes. */
+static void a_node_doubts_its_copies_after_a_pause(void) {
+    begin();
+    let_second_miss(true);
+    run(owner, "INCR", writes[0]);
+    step(second, (dkv_event){.kind = DKV_EVENT_TICK, .was_stopped = true});
+    advance(100);
+    park(outsider, owner, DKV_MSG_FETCH, true);
+    CHECK(second_has_old_value() && finds(outsider, "11") && finds(second, "11"));
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_replica_doubts_its_own_copy),
+    CHECK_TEST(a_node_doubts_the_missing_replica),
+    CHECK_TEST(other_gets_need_one_replica),
+    CHECK_TEST(a_doubted_copy_counts_if_no_other_is_left),
+    CHECK_TEST(a_node_doubts_its_copies_after_a_pause),
+};
+
+CHECK_MAIN(tests)
