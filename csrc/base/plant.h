@@ -171,6 +171,7 @@
     X(RENEW_WITHOUT_TYPE)   /* a round that changes nothing writes a collection as a string */     \
     X(QUERY_ONE_REPLICA)    /* commands that only read ask one replica */                          \
     X(REVIVE_ITEMS)         /* a round finds the items of a collection that has expired */         \
+    X(LOCK_UNCHANGED)       /* a transaction locks every key that its commands could change */     \
     X(WATCH_PAST_LOCK)      /* a watch of an absent key holds if its get has met a lock */         \
     X(WATCH_ONLY_VALUES)    /* a watch misses that an absent key was set and deleted */            \
     X(WATCH_NO_TOMBSTONE)   /* a watch fails because its key was deleted before */                 \

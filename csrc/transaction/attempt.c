@@ -439,7 +439,7 @@ static size_t count_lacking(const dkv_attempt *a, const dkv_transaction *t) {
     size_t n = 0;
     for (const dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
         const dkv_slot *slot = dkv_attempt_find(a, key->hash);
-        n += !slot || (key->writes && !slot->wants_lock && !a->is_cautious);
+        n += !slot || (key->changes && !slot->wants_lock && !a->is_cautious);
     }
     return n;
 }
@@ -451,7 +451,7 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     for (dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
         key->slot = dkv_attempt_slot(a, key->database, key->key, key->hash);
         if (key->slot) {
-            key->slot->wants_lock |= key->writes && !t->is_cautious && !a->is_cautious;
+            key->slot->wants_lock |= key->changes && !t->is_cautious && !a->is_cautious;
             continue;
         }
         dkv_transaction_refuse(replica, at, t, DKV_ERR_NO_MEMORY, "the node is out of memory");

@@ -54,6 +54,7 @@ typedef struct dkv_used_key {
     dkv_slice key; /* borrows from the transaction, or from the slot */
     dkv_key_hash hash;
     bool writes;    /* the transaction names it as one that may change */
+    bool changes;   /* it is certain to, if the conditions hold and no command fails */
     dkv_slot *slot; /* while it is in an attempt */
 } dkv_used_key;
 

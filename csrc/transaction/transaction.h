@@ -5,8 +5,9 @@
  *
  * Rules:
  * 1. Each attempt has a new version as its *id*. Its *fence* is DKV_FENCE_MS after the id.
- * 2. Read: the attempt locks the keys that it may change, and peeks at the others. A lock is a
- *    record without an end that contains the key's state. Expiry is judged when the key is read.
+ * 2. Read: the attempt locks the keys that its commands always change, and peeks at the others. A
+ *    lock is a record without an end that contains the key's state. Expiry is judged when the key
+ *    is read. A needless lock would give the key a new version, and so break the watches of others.
  * 3. Run: the commands run on copies. If they touch or change a further key, the attempt reads or
  *    locks that one, and runs them again. With scripts or watches, it first only peeks.
  * 4. Check: after the last read, each key must still have its lock, or the record that was seen. So

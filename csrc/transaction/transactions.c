@@ -225,7 +225,8 @@ static int add_receipt(dkv_transaction *t, uint8_t *room) {
                                    (dkv_used_key){.database = DKV_DATABASE_RESERVED,
                                                   .key = key,
                                                   .hash = dkv_hash_key(DKV_DATABASE_RESERVED, key),
-                                                  .writes = t->asked.commands.len > 0});
+                                                  .writes = t->asked.commands.len > 0,
+                                                  .changes = t->asked.commands.len > 0});
 }
 
 static int add_named(void *user, const dkv_named_key *named) {
@@ -233,9 +234,14 @@ static int add_named(void *user, const dkv_named_key *named) {
     dkv_key_hash hash = dkv_hash_key(named->database, named->key);
     dkv_used_key *known = dkv_transaction_key(t, hash);
     if (!t->token || hash.token < t->token) t->token = hash.token;
+    bool changes = DKV_PLANTED(LOCK_UNCHANGED) ? named->writes : named->changes;
     if (known) known->writes |= named->writes;
-    dkv_used_key key = {
-        .database = named->database, .key = named->key, .hash = hash, .writes = named->writes};
+    if (known) known->changes |= changes;
+    dkv_used_key key = {.database = named->database,
+                        .key = named->key,
+                        .hash = hash,
+                        .writes = named->writes,
+                        .changes = changes};
     return known ? DKV_OK : dkv_transaction_add_key(t, key);
 }
 

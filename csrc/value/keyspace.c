@@ -55,10 +55,28 @@ static void visit_copy(walk *w) {
     visit_one(w, 2);
 }
 
+/* A value that looks like an option only makes the answer more cautious. */
+static bool is_sure_to_change(const dkv_command *command, dkv_args args) {
+    if (!command->always_changes) return false;
+    for (size_t at = 3; at < args.n; at++) {
+        if (dkv_slice_is_word(args.at[at], "nx") || dkv_slice_is_word(args.at[at], "xx"))
+            return false;
+    }
+    return true;
+}
+
 int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args,
                      dkv_key_visit *visit, void *user) {
-    walk w = {
-        args, {database, {0}, command->reads, command->writes, command->is_script}, visit, user, 0};
+    walk w = {args,
+              {database,
+               {0},
+               command->reads,
+               command->writes,
+               command->is_script,
+               is_sure_to_change(command, args)},
+              visit,
+              user,
+              0};
     size_t first = command->key_at;
     if (command->keys == DKV_KEYS_COUNTED) {
         if (!visit_counted(&w, first) && !command->is_script) visit_one(&w, first);

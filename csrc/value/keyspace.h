@@ -15,6 +15,7 @@ typedef struct dkv_named_key {
     uint8_t database;
     dkv_slice key;                 /* borrows from the list */
     bool reads, writes, is_script; /* see dkv_command */
+    bool changes;                  /* for certain, unless the command fails */
 } dkv_named_key;
 
 /* Returns 0 to go on. */

@@ -13,6 +13,7 @@ enum {
     BLOCKS = 32,
     ONE_REPLICA = 64,
     HAS_SUBCOMMANDS = 128,
+    ALWAYS = 256,
 };
 enum {
     ANY = DKV_ANY_TYPE,
@@ -26,7 +27,7 @@ enum {
 /* X(name, function, type, arity, key_at, keys, flags, variant, level), sorted by name. See
  * dkv_command. */
 #define COMMANDS(X)                                                                            \
-    X("append", append, STRING, 3, 1, ONE, RW | SHORT, 0, LEVEL(1))                            \
+    X("append", append, STRING, 3, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(1))                   \
     X("bitcount", bitcount, STRING, -2, 1, ONE, R, 0, LEVEL(1))                                \
     X("bitfield", bitfield, STRING, -2, 1, ONE, RW, 0, LEVEL(2))                               \
     X("bitfield_ro", bitfield, STRING, -2, 1, ONE, R, 0, LEVEL(1))                             \
@@ -41,8 +42,8 @@ enum {
     X("bzpopmax", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS, DKV_REVERSE, LEVEL(2))             \
     X("bzpopmin", bpop, ZSET, -3, 1, BUT_LAST, RW | BLOCKS, 0, LEVEL(2))                       \
     X("copy", copy, ANY, -3, 1, COPY, RW | SHORT, 0, LEVEL(2))                                 \
-    X("decr", incr, STRING, 2, 1, ONE, RW | SHORT, DKV_REVERSE, LEVEL(1))                      \
-    X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT, DKV_REVERSE, LEVEL(1))                    \
+    X("decr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS, DKV_REVERSE, LEVEL(1))             \
+    X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS, DKV_REVERSE, LEVEL(1))           \
     X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES, 0, LEVEL(1))                         \
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                             \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                           \
@@ -55,26 +56,26 @@ enum {
     X("getdel", getdel, STRING, 2, 1, ONE, RW | DELETES, 0, LEVEL(1))                          \
     X("getex", getex, STRING, -2, 1, ONE, RW, 0, LEVEL(1))                                     \
     X("getrange", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                 \
-    X("getset", getset, STRING, 3, 1, ONE, RW, 0, LEVEL(1))                                    \
+    X("getset", getset, STRING, 3, 1, ONE, RW | ALWAYS, 0, LEVEL(1))                           \
     X("hdel", remove_names, HASH, -3, 1, ONE, RW | SHORT, 0, LEVEL(2))                         \
     X("hexists", has_name, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                    \
     X("hget", hget, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                           \
     X("hgetall", hgetall, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                     \
-    X("hincrby", hincrby, HASH, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                            \
-    X("hincrbyfloat", hincrbyfloat, HASH, 4, 1, ONE, RW, 0, LEVEL(2))                          \
+    X("hincrby", hincrby, HASH, 4, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(2))                   \
+    X("hincrbyfloat", hincrbyfloat, HASH, 4, 1, ONE, RW | ALWAYS, 0, LEVEL(2))                 \
     X("hkeys", hkeys, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                         \
     X("hlen", count, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                          \
     X("hmget", hmget, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                        \
-    X("hmset", hmset, HASH, -4, 1, ONE, RW | SHORT, 0, LEVEL(2))                               \
+    X("hmset", hmset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(2))                      \
     X("hrandfield", random, HASH, -2, 1, ONE, R, 0, LEVEL(1))                                  \
     X("hscan", scan, HASH, -3, 1, ONE, R, 0, LEVEL(1))                                         \
-    X("hset", hset, HASH, -4, 1, ONE, RW | SHORT, 0, LEVEL(2))                                 \
+    X("hset", hset, HASH, -4, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(2))                        \
     X("hsetnx", hsetnx, HASH, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                              \
     X("hstrlen", hstrlen, HASH, 3, 1, ONE, R, 0, LEVEL(1))                                     \
     X("hvals", hvals, HASH, 2, 1, ONE, R, 0, LEVEL(1))                                         \
-    X("incr", incr, STRING, 2, 1, ONE, RW | SHORT, 0, LEVEL(1))                                \
-    X("incrby", incr, STRING, 3, 1, ONE, RW | SHORT, 0, LEVEL(1))                              \
-    X("incrbyfloat", incrbyfloat, STRING, 3, 1, ONE, RW, 0, LEVEL(2))                          \
+    X("incr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(1))                       \
+    X("incrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(1))                     \
+    X("incrbyfloat", incrbyfloat, STRING, 3, 1, ONE, RW | ALWAYS, 0, LEVEL(2))                 \
     X("lcs", lcs, STRING, -3, 1, TWO, R, 0, LEVEL(1))                                          \
     X("lindex", lindex, LIST, 3, 1, ONE, R, 0, LEVEL(1))                                       \
     X("linsert", linsert, LIST, 5, 1, ONE, RW | SHORT, 0, LEVEL(2))                            \
@@ -83,7 +84,7 @@ enum {
     X("lmpop", lmpop, LIST, -4, 2, COUNTED, RW, 0, LEVEL(2))                                   \
     X("lpop", pop, LIST, -2, 1, ONE, RW, 0, LEVEL(2))                                          \
     X("lpos", lpos, LIST, -3, 1, ONE, R, 0, LEVEL(1))                                          \
-    X("lpush", push, LIST, -3, 1, ONE, RW | SHORT, 0, LEVEL(2))                                \
+    X("lpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS, 0, LEVEL(2))                       \
     X("lpushx", push, LIST, -3, 1, ONE, RW | SHORT, DKV_ONLY_EXISTING, LEVEL(2))               \
     X("lrange", lrange, LIST, 4, 1, ONE, R, 0, LEVEL(1))                                       \
     X("lrem", lrem, LIST, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                                  \
@@ -92,7 +93,7 @@ enum {
     X("memory", memory, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                     \
     X("mget", mget, ANY, -2, 1, REST, R | ONE_REPLICA, 0, LEVEL(1))                            \
     X("move", move, ANY, 3, 1, MOVE, RW | SHORT, 0, LEVEL(2))                                  \
-    X("mset", mset, ANY, -3, 1, PAIRS, W, 0, LEVEL(2))                                         \
+    X("mset", mset, ANY, -3, 1, PAIRS, W | ALWAYS, 0, LEVEL(2))                                \
     X("msetnx", setnx, ANY, -3, 1, PAIRS, RW | SHORT, 0, LEVEL(2))                             \
     X("object", object, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                     \
     X("persist", persist, ANY, 2, 1, ONE, RW | SHORT, 0, LEVEL(1))                             \
@@ -100,21 +101,21 @@ enum {
     X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT, DKV_ABSOLUTE | DKV_IN_MS, LEVEL(1))    \
     X("pexpiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE | DKV_IN_MS,   \
       LEVEL(1))                                                                                \
-    X("psetex", setex, ANY, 4, 1, ONE, W, DKV_IN_MS, LEVEL(1))                                 \
+    X("psetex", setex, ANY, 4, 1, ONE, W | ALWAYS, DKV_IN_MS, LEVEL(1))                        \
     X("pttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))               \
     X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                               \
     X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                           \
     X("rpop", pop, LIST, -2, 1, ONE, RW, DKV_REVERSE, LEVEL(2))                                \
     X("rpoplpush", rpoplpush, LIST, 3, 1, TWO, RW, 0, LEVEL(2))                                \
-    X("rpush", push, LIST, -3, 1, ONE, RW | SHORT, DKV_REVERSE, LEVEL(2))                      \
+    X("rpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS, DKV_REVERSE, LEVEL(2))             \
     X("rpushx", push, LIST, -3, 1, ONE, RW | SHORT, DKV_REVERSE | DKV_ONLY_EXISTING, LEVEL(2)) \
     X("sadd", sadd, SET, -3, 1, ONE, RW | SHORT, 0, LEVEL(2))                                  \
     X("scard", count, SET, 2, 1, ONE, R, 0, LEVEL(1))                                          \
     X("sdiff", sdiff, SET, -2, 1, REST, R, 0, LEVEL(1))                                        \
     X("sdiffstore", sdiff, SET, -3, 1, REST, RW, DKV_STORES, LEVEL(2))                         \
-    X("set", set, ANY, -3, 1, ONE, RW, 0, LEVEL(1))                                            \
+    X("set", set, ANY, -3, 1, ONE, RW | ALWAYS, 0, LEVEL(1))                                   \
     X("setbit", setbit, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                            \
-    X("setex", setex, ANY, 4, 1, ONE, W, 0, LEVEL(1))                                          \
+    X("setex", setex, ANY, 4, 1, ONE, W | ALWAYS, 0, LEVEL(1))                                 \
     X("setnx", setnx, ANY, 3, 1, ONE, RW | SHORT, 0, LEVEL(1))                                 \
     X("setrange", setrange, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                        \
     X("sinter", sinter, SET, -2, 1, REST, R, 0, LEVEL(1))                                      \
@@ -190,7 +191,8 @@ COMMANDS(DECLARE)
      ((flags)&DELETES) != 0,                                                  \
      ((flags)&BLOCKS) != 0,                                                   \
      ((flags)&ONE_REPLICA) != 0,                                              \
-     ((flags)&HAS_SUBCOMMANDS) != 0},
+     ((flags)&HAS_SUBCOMMANDS) != 0,                                          \
+     ((flags)&ALWAYS) != 0},
 const dkv_command dkv_commands[] = {COMMANDS(ROW)};
 const size_t dkv_commands_n = sizeof dkv_commands / sizeof *dkv_commands;
 

@@ -133,6 +133,7 @@ typedef struct dkv_command {
     bool blocks;          /* it has a timeout, and a Redis session waits; see redis/pops.h */
     bool trusts_one;      /* one replica may answer a Redis session, as it does a get */
     bool has_subcommands; /* the first argument names one */
+    bool always_changes;  /* all its keys, unless it fails or has the option NX or XX */
 } dkv_command;
 
 extern const dkv_command dkv_commands[];

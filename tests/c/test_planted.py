@@ -51,6 +51,12 @@ pytestmark = pytest.mark.long
             "test_transactions",
             "a_watch_notices_a_set_and_a_deletion_behind_a_lock",
         ),
+        # In campaigns, a lock excuses a failed watch.
+        (
+            "LOCK_UNCHANGED",
+            "test_transactions",
+            "commands_that_change_nothing_leave_their_keys_untouched",
+        ),
         # In campaigns, a record may be unreadable for a minute in any case.
         ("RETURN_DAMAGED", "test_catalogs", "a_damaged_record_does_not_return"),
         # In campaigns, the operator declares only dead nodes lost, and only at feature level 2.

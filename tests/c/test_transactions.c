@@ -68,9 +68,16 @@ static const answer *send_with(int i, const char *text, dkv_request asked) {
     return a;
 }
 
+/* An attempt pauses for a nanosecond before it locks the keys that its run has changed. */
+static void settle_attempts(void) {
+    settle();
+    now_ns++;
+    settle();
+}
+
 static const answer *run(int i, const char *text) {
     const answer *a = send_with(i, text, (dkv_request){.timeout_ms = 60000});
-    settle();
+    settle_attempts();
     return a;
 }
 
@@ -134,7 +141,7 @@ static bool run_until(dkv_step_kind wanted) {
         if (kind == wanted) return true;
         push(parked[0]);
         memmove(parked, parked + 1, (size_t)--n_parked * sizeof *parked);
-        settle();
+        settle_attempts();
     }
     return false;
 }
@@ -334,7 +341,7 @@ static void note_page(void *user, uint64_t handle, const dkv_reply *reply) {
 static void a_listing_waits_for_a_locked_key(void) {
     begin();
     CHECK(!run(A, "DEL y; GET x")->err);
-    CHECK(stop_at(DKV_STEP_UNLOCK, "DEL x; SET y 2; DEL z")->outcome == DKV_OUTCOME_APPLIED);
+    CHECK(stop_at(DKV_STEP_UNLOCK, "DEL x; MSET y 2 z 3; DEL z")->outcome == DKV_OUTCOME_APPLIED);
     CHECK(is_locked(C, y) && is_locked(C, z));
     kill(A);
     const answer *a = &answers[++n_asked];
@@ -363,6 +370,25 @@ static void a_watch_notices_a_set_and_a_deletion_behind_a_lock(void) {
         CHECK(a->err == DKV_ERR_CONDITION);
         teardown();
     }
+}
+
+/* Otherwise a worker that polls an empty queue would starve a producer that watches it. */
+static void commands_that_change_nothing_leave_their_keys_untouched(void) {
+    static const char *const idle[] = {
+        "RPOPLPUSH z list",       "LMPOP 2 z list LEFT",    "SMOVE z set item",
+        "RENAMENX x y",           "MSETNX z 1 y 1",         "DEL z list; EXPIRE z 9",
+        "SET x 1 NX; SET z 1 XX", "ZREM z item; PERSIST y", "LPUSHX z item; INCR other"};
+    begin();
+    dkv_version of_x = held(C, x).version, of_y = held(C, y).version;
+    for (size_t i = 0; i < sizeof idle / sizeof *idle; i++) {
+        const answer *a = run(A, idle[i]);
+        ADVANCE_UNTIL(a->times);
+        advance(50);
+        CHECK(!a->err && dkv_version_is_none(held(C, z).version));
+        CHECK(!dkv_version_cmp(held(C, x).version, of_x) &&
+              !dkv_version_cmp(held(C, y).version, of_y));
+    }
+    teardown();
 }
 
 static void locks_end_although_nobody_waits(void) {
@@ -565,6 +591,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_get_ends_the_attempt_of_a_dead_coordinator),
     CHECK_TEST(a_listing_waits_for_a_locked_key),
     CHECK_TEST(a_watch_notices_a_set_and_a_deletion_behind_a_lock),
+    CHECK_TEST(commands_that_change_nothing_leave_their_keys_untouched),
     CHECK_TEST(locks_end_although_nobody_waits),
     CHECK_TEST(a_write_over_one_lock_leaves_the_commit),
     CHECK_TEST(a_commit_stays_while_a_key_is_locked),
