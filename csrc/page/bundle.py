@@ -1,13 +1,12 @@
 """Packs the page into one file: python bundle.py DIRECTORY WASM OUTPUT
 
 Browsers load no modules and no WebAssembly from a file that was opened with a double click. So the
-modules become data: addresses in an import map. That map and the WebAssembly are compressed, and
-become text.
+modules become data: addresses in an import map, and the compressed WebAssembly becomes text.
 """
 
+import base64
 import gzip
 import json
-import struct
 import sys
 from pathlib import Path
 from urllib.parse import quote
@@ -18,28 +17,16 @@ def data_url(module: Path) -> str:
     return "data:text/javascript," + quote(module.read_bytes(), safe=" !$&'()*+,/:;=>@[]^`{|}")
 
 
-def packed(name: str, data: bytes) -> str:
-    """An element with the compressed data. It has five digits to the base 85 for four bytes."""
-    small = gzip.compress(data, mtime=0)
-    whole = small + bytes(-len(small) % 4)
-    digits = (
-        number // 85**place % 85
-        for (number,) in struct.iter_unpack(">I", whole)
-        for place in range(4, -1, -1)
-    )
-    # From "(" on. "<" could end the element, so "~" takes its place.
-    text = "".join(chr(ord("(") + digit) for digit in digits).replace("<", "~")
-    return f'<script type="text/plain" id="{name}" data-bytes="{len(small)}">{text}</script>'
-
-
 def bundle(web: Path, wasm: Path) -> str:
     """The whole page."""
     imports = {f"dkv/{path.name}": data_url(path) for path in sorted(web.glob("*.js"))}
     styles = [web / "colours.css", web / "style.css"]
     parts = {
         "<!-- style -->": f"<style>\n{''.join(path.read_text() for path in styles)}</style>",
-        "<!-- modules -->": packed("modules", json.dumps({"imports": imports}).encode()),
-        "<!-- core -->": packed("core", wasm.read_bytes()),
+        "<!-- modules -->": f'<script type="importmap">{json.dumps({"imports": imports})}</script>',
+        "<!-- core -->": '<script type="text/plain" id="core">'
+        + base64.b64encode(gzip.compress(wasm.read_bytes(), mtime=0)).decode()
+        + "</script>",
     }
     page = (web / "index.html").read_text()
     for mark, part in parts.items():

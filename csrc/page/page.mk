@@ -47,7 +47,7 @@ $(MEMORY): $(OUT)/libdkv-core.a ;
 
 $(OUT)/libdkv-core.a: $(OUT)/include always
 	@$(MAKE) -f csrc/build.mk $@ OUT=$(OUT) PYTHON=$(PYTHON) CC="$(CC)" \
-	    AR="$(ZIG) ar" CFLAGS="$(CFLAGS)" GRPC_CFLAGS= SCRIPT_DIR= OPT=-Oz
+	    AR="$(ZIG) ar" CFLAGS="$(CFLAGS)" GRPC_CFLAGS= SCRIPT_DIR= OPT=-Os
 
 $(OUT)/protobuf-c.o: $(OUT)/include
 	@$(CC) -O2 -w $(CFLAGS) -c -o $@ $(SRC)/protobuf-c/protobuf-c/protobuf-c.c

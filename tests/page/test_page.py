@@ -11,7 +11,7 @@ from dkv.sim.replay import link_to
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
 
-BYTES_MAX = 500_000
+BYTES_MAX = 1_000_000  # an alarm: raise it if a feature needs more
 
 
 def title(page) -> str:

@@ -832,7 +832,9 @@ async function openLive() {
 }
 
 async function openCore() {
-  core = await load(await window.unpack('core').arrayBuffer());
+  const packed = Uint8Array.from(atob($('#core').textContent), (c) => c.charCodeAt(0));
+  const stream = new Blob([packed]).stream().pipeThrough(new DecompressionStream('gzip'));
+  core = await load(await new Response(stream).arrayBuffer());
 }
 
 async function start() {
