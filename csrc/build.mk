@@ -97,13 +97,6 @@ FUZZERS := $(patsubst tests/fuzz/%.c,$(OUT)/fuzz/%,$(wildcard tests/fuzz/*.c))
 LOADS := $(patsubst tests/bench/%.c,$(OUT)/loads/%,\
     $(filter-out %/slow_disk.c,$(wildcard tests/bench/*.c)))
 
-# Further flags for code in which requests spend little or no time.
-COLD := node/% $(addprefix csrc/,sim/% campaign/% page/% node/% script/% py/core_% ring/map_% \
-    store/recover% store/scrub% store/meta% member/trust% member/handshake% heal/repair% \
-    heal/heal%)
-$(call obj,$(filter $(COLD),$(CORE_SRCS) $(NODE_SRCS) $(PY_CORE_SRCS))): \
-    CFLAGS_ALL += $(COLD_CFLAGS)
-
 # Prints its text when the first recipe of a stage runs.
 stage_id = stage-$(subst $() ,-,$(1))
 stage = $(if $($(stage_id)),,$(eval $(stage_id) := begun)$(info $()  $(1)))

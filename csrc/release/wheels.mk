@@ -59,11 +59,10 @@ $(OUT)/dkv: $(OUT)/libraries.a $(OUT)/processor.o $(OUT)/include $(OUT)/lua.a
 
 # Zig defines NDEBUG, but dkv keeps its assertions. -O2 leaves out a library of Zig's debug mode.
 # Without -ffp-contract=off, ARM processors round otherwise than the page of `dkv play`, and could
-# choose other tokens for a new node. The wheel has the core three times, so its size matters.
+# choose other tokens for a new node.
 dkv: $(OUT)/dkv
 	@$(MAKE) -f csrc/build.mk all $(WITH) OUT=$< PYTHON=$(PYTHON) CC="$(CC)" AR="$(AR)" \
-	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -flto -ffunction-sections $(INCLUDES) \
-	        -fno-unroll-loops" COLD_CFLAGS=-Os \
+	    CFLAGS="-g0 -UNDEBUG -ffp-contract=off -flto -ffunction-sections $(INCLUDES)" \
 	    LDFLAGS="-O2 -flto -s -Wl,--gc-sections,--version-script,$(HERE)/exports.map" \
 	    GRPC_CFLAGS= LUA_CFLAGS="-isystem $(SRC)/lua5.1/src -isystem $(OUT)/lua5.1" \
 	    NODE_LIBS="$(LIBS)" NET_LIBS="$(LIBS)" CORE_LIBS="$(LIBS)"
