@@ -366,9 +366,10 @@ def test_a_directory_in_use_is_status_3(start, config, tmp_path, ports):
     assert str(tmp_path / "n1") in done.stderr and "another process" in done.stderr
 
 
-def test_the_directory_of_another_node_is_status_3(start, config, tmp_path):
+def test_the_directory_of_another_node_is_status_3(start, config, tmp_path, ports):
     stop(start("--config", config))
-    config.write_text(config.read_text().replace("node: n1", "node: n2"))
+    text = config.read_text().replace("node: n1", "node: n2")
+    config.write_text(text.replace('"127.0.0.1:1"', f'"127.0.0.1:{ports[1]}"'))
     done = run("--config", config)
     assert done.returncode == 3 and str(tmp_path / "n1") in done.stderr
 
