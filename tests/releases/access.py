@@ -10,6 +10,7 @@ import importlib
 import json
 import os
 import ssl
+import subprocess
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -26,7 +27,7 @@ Entries = Iterator[tuple[str, Any]]
 
 PASSWORD = "secret"
 CIPHERS = ("ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384")
-CURVES = ("prime256v1", "X25519")
+CURVE = "prime256v1"
 LOGINS = {"web": ("web", PASSWORD), "a wrong password": ("web", "wrong"), "nobody": None}
 GET_REQUEST = b"\x0a\x07app:key"
 
@@ -90,19 +91,24 @@ def secured(address: str, context: ssl.SSLContext) -> ssl.SSLSocket:
 
 def handshakes(port: str, address: str, certs: Path, protocol: str) -> Entries:
     """The versions, ciphers and curves that a port accepts, and the names in its certificate."""
-    for curve in CURVES:
-        for cipher in (None, *CIPHERS):
-            context = context_of(certs, "ops")
-            context.set_ecdh_curve(curve)
-            context.set_alpn_protocols([protocol])
-            if cipher:
-                context.maximum_version = ssl.TLSVersion.TLSv1_2
-                context.set_ciphers(cipher)
-            with contextlib.suppress(OSError), secured(address, context) as link:
-                yield f"{port} takes {link.version()} with {cipher or 'its ciphers'}, {curve}", True
-                shown = link.getpeercert() or {}
-                for kind, name in [*sum(shown["subject"], ()), *shown["subjectAltName"]]:
-                    yield f"the certificate of a node has {kind} {name}", True
+    for cipher in (None, *CIPHERS):
+        context = context_of(certs, "ops")
+        context.set_ecdh_curve(CURVE)
+        context.set_alpn_protocols([protocol])
+        if cipher:
+            context.maximum_version = ssl.TLSVersion.TLSv1_2
+            context.set_ciphers(cipher)
+        with contextlib.suppress(OSError), secured(address, context) as link:
+            yield f"{port} takes {link.version()} with {cipher or 'its ciphers'}, {CURVE}", True
+            shown = link.getpeercert() or {}
+            for kind, name in [*sum(shown["subject"], ()), *shown["subjectAltName"]]:
+                yield f"the certificate of a node has {kind} {name}", True
+    # Debian's Python cannot choose this curve.
+    words = ["openssl", "s_client", "-connect", address, "-tls1_3", "-groups", "X25519"]
+    words += ["-alpn", protocol, "-cert", f"{certs}/ops.pem", "-key", f"{certs}/ops.key"]
+    done = subprocess.run(words, input="", capture_output=True, text=True, timeout=60)
+    if "New, TLSv1.3" in done.stdout:
+        yield f"{port} takes TLSv1.3 with its ciphers, X25519", True
 
 
 # ---- users ----
