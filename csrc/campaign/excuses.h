@@ -12,13 +12,13 @@
     X(STUCK_CHANGE, 20, "campaigns",                                                          \
       "lost disks have stopped or undone a change of the cluster, so healing is not checked") \
     X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")    \
-    X(UNPROVEN_HORIZON, 220, "keys behind the horizon",                                       \
+    X(UNPROVEN_HORIZON, 230, "keys behind the horizon",                                       \
       "a replica has lost data, so it may lack a record that the horizon has passed")         \
     X(RENEWED_COPY, 5, "keys with copies",                                                    \
       "a replica has lost the value, and a copy of it has become a new write")                \
     X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
       "most replicas have lost data, or one unnoticed; later answers are not checked")        \
-    X(LOST_ACCOUNTS, 400, "branches with transactions",                                       \
+    X(LOST_ACCOUNTS, 420, "branches with transactions",                                       \
       "most replicas of an account or a decision may have lost data; later answers are not "  \
       "checked")                                                                              \
     X(LOST_QUEUE, 500, "job queues",                                                          \
@@ -29,7 +29,7 @@
       "the version has changed without a write, so if_version may fail")                      \
     X(FAILED_WATCH, 30, "requests after WATCH",                                               \
       "the request has failed although no other one has written or locked the key")           \
-    X(DELETED_BY_COMMAND, 40, "keys with a deleted put",                                      \
+    X(DELETED_BY_COMMAND, 10, "keys with a deleted put",                                      \
       "only a command can have made the tombstone, so only the answers are checked")          \
     X(FORGOTTEN_UNSEEN, 40, "keys with commands",                                             \
       "the only replica may have forgotten a deletion that no message has shown")             \
