@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 POLL_S = 0.02
 POLL_MAX_S = 0.3
 STATUS_TIMEOUT_S = 2.0
+CONNECT_S = 5.0
 REDIS_WAIT_MS = 4000
 """See DKV_PLAIN_WAIT_MS in csrc/plain/plain.h. dkv's client waits a little longer."""
 
@@ -22,6 +23,27 @@ Answers = Mapping[str, "NodeStatus | None"]
 def _has_caught_up(status: "NodeStatus") -> bool:
     """Version 0.1.0 lacks this metric, but has comparisons to do until then."""
     return bool(status.get("caught_up", status.get("in_sync") and not status.get("dirty")))
+
+
+def survey(client: "Client") -> Answers:
+    """The status of all nodes, after they have tried to connect to each other.
+
+    An idle node does not know whether it reaches the others. A comparison makes it find that out.
+    Version 0.1.0 is not asked for one, because it would then seem not to have caught up.
+    """
+    first = client.status()
+    asked = tuple(node for node, one in first.items() if one and one.get("caught_up"))
+    if not asked:
+        return first
+    client._native.shares(asked, (0,) * len(asked), True, round(STATUS_TIMEOUT_S * 1000))
+    deadline = time.monotonic() + CONNECT_S
+    while True:
+        time.sleep(POLL_S)
+        answers = client.status()
+        peers = (peer for status in answers.values() if status for peer in status.peers)
+        waits = any(peer.reach == "connecting" and answers.get(peer.id) for peer in peers)
+        if not waits or time.monotonic() > deadline:
+            return answers
 
 
 def obstacles(answers: Answers, node: str | None = None) -> dict[str, str]:

@@ -21,6 +21,7 @@ typedef struct debt {
 typedef struct dkv_restart_peer {
     uint8_t leaving, returned; /* a question each: those of this node */
     int64_t returned_by_ns;    /* then this node stops waiting for RETURNED_REPLY */
+    bool owes_returned;        /* the peer has not answered a RETURNED; it keeps only one debt */
     debt its_leaving, its_return;
 } restart_peer;
 
@@ -56,6 +57,20 @@ void dkv_restart_peer_changed(dkv_replica *replica, uint16_t peer) {
     restart_peer *p = &replica->coordinator->restart.peers[peer];
     if (p->leaving == AWAITED) p->leaving = TO_ASK; /* the answer is lost with the link */
     if (p->returned == AWAITED) p->returned = TO_ASK;
+    p->owes_returned = false;
+}
+
+static question ask_returned(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    restart_peer *p = &replica->coordinator->restart.peers[peer];
+    bool is_up = dkv_peers_want(replica->options.peers, at, peer) == DKV_REACH_UP;
+    if (is_up && p->owes_returned) return AWAITED;
+    question state = ask(replica, at, peer, &(dkv_message){.kind = DKV_MSG_RETURNED});
+    p->owes_returned = state == AWAITED;
+    return state;
+}
+
+void dkv_restart_invite(dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
+    if (replica->coordinator->restart.phase == DKV_LEAVE_STAYS) ask_returned(replica, at, peer);
 }
 
 /* ---- leaving ---- */
@@ -153,8 +168,7 @@ bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const reques
         if (at->now_ns >= p->returned_by_ns) {
             p->returned = SETTLED;
         } else if (p->returned != AWAITED) {
-            const dkv_message returned = {.kind = DKV_MSG_RETURNED};
-            p->returned = (uint8_t)ask(replica, at, r->list[i], &returned);
+            p->returned = (uint8_t)ask_returned(replica, at, r->list[i]);
         }
         waits |= p->returned != SETTLED;
     }
@@ -234,7 +248,8 @@ void dkv_restart_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     } else if (message->kind == DKV_MSG_LEAVING_REPLY) {
         p->leaving = SETTLED;
     } else {
-        p->returned = SETTLED;
+        p->owes_returned = false;
+        if (p->returned != UNASKED) p->returned = SETTLED; /* otherwise it was an invitation */
     }
     replica->coordinator->restart.owes |= dkv_message_is_request(message->kind);
 }

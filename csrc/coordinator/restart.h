@@ -66,6 +66,10 @@ bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const struct
 bool dkv_restart_passes_on(const dkv_replica *replica, const dkv_moment *at,
                            const struct request *r);
 
+/* Makes the peer connect to this node, by sending RETURNED. Sends nothing if one is unanswered. If
+ * the peer is not UP, only wants a link to it. Needs the feature level of that message. */
+void dkv_restart_invite(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
+
 /* LEAVING, RETURNED, or a reply to one of them. */
 void dkv_restart_message(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                          const dkv_message *message);

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "grpc/health/v1/health.pb-c.h"
 #include "host/internal.h"
+#include "node/readiness.h"
 #include "wire/frame.h"
 
 typedef Grpc__Health__V1__HealthCheckRequest check_request;
@@ -20,14 +21,11 @@ bool dkv_host_serves(const dkv_host *host) {
 }
 
 const char *dkv_host_why_unready(dkv_host *host) {
-    dkv_node_status status;
     if (!dkv_host_serves(host)) return "stopping\n";
     if (dkv_host_disk_hangs(host)) return "the disk hangs\n";
     dkv_host_refresh_clock(host);
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_PROBE});
-    dkv_node_status_get(host->node, &status);
-    if (status.is_cut_off) return "this node reaches no other one\n";
-    return status.caught_up ? NULL : "catching up\n";
+    return dkv_readiness_obstacle(host->node);
 }
 
 /* ---- requests and answers ---- */

@@ -1,5 +1,7 @@
-/* Whether this node reaches any other member. A node without requests has no links, so it finds
- * this out only if somebody asks. */
+/* Whether this node reaches any other member, and whether they reach it. A node without requests
+ * has no links, so it finds this out only if somebody asks. */
+#include "member/company.h"
+
 #include "member/internal.h"
 
 #define TRIED_MAX 8u /* links that one question opens */
@@ -32,4 +34,58 @@ void dkv_peers_look_for_company(dkv_peers *peers, const dkv_moment *at) {
         uint16_t m = (uint16_t)((self + i) % n);
         if (is_other(peers, m)) tried += dkv_peers_want(peers, at, m) != DKV_REACH_DOWN;
     }
+}
+
+/* Rule 1. Returns true if a member is missing. */
+static bool await_all(dkv_peers *peers) {
+    bool is_missing = false;
+    DKV_EACH_MEMBER(m, peers->options.map) {
+        peer *p = &peers->all[m];
+        p->is_awaited = is_other(peers, m) && !p->has_connected;
+        is_missing |= p->is_awaited && dkv_peers_reach(peers, m) != DKV_REACH_DOWN;
+    }
+    return is_missing;
+}
+
+/* Rule 3: chooses the next members after this node, until `count` of them are not DOWN. */
+static void await_some(dkv_peers *peers, unsigned count) {
+    uint16_t self = peers->options.self, n = peers->options.map->n_numbers;
+    for (uint16_t i = 1; i < n; i++) {
+        uint16_t m = (uint16_t)((self + i) % n);
+        peers->all[m].is_awaited = count && is_other(peers, m);
+        count -= peers->all[m].is_awaited && dkv_peers_reach(peers, m) != DKV_REACH_DOWN;
+    }
+}
+
+static bool is_alone(const dkv_peers *peers) {
+    DKV_EACH_MEMBER(m, peers->options.map) {
+        if (is_other(peers, m)) return false;
+    }
+    return true;
+}
+
+void dkv_company_check(dkv_peers *peers, const dkv_moment *at) {
+    const dkv_trust *trust = peers->options.trust;
+    company *self = &peers->company;
+    if ((trust->restarted || trust->replaced) && !self->all_came) {
+        self->is_unreached = await_all(peers);
+        if (self->is_unreached) return;
+        self->all_came = true;
+    }
+    bool doubts = !self->is_sure && !is_alone(peers);
+    await_some(peers, doubts ? TRIED_MAX : 0);
+    if (!doubts) {
+        self->doubt_ends_ns = 0;
+    } else if (!self->doubt_ends_ns) {
+        self->doubt_ends_ns = at->now_ns + 2 * dkv_ns_of_ms(peers->options.timing.silence_ms);
+    }
+    self->is_unreached = doubts && at->now_ns >= self->doubt_ends_ns;
+}
+
+bool dkv_company_awaits(const dkv_peers *peers, uint16_t index) {
+    return peers->all[index].is_awaited;
+}
+
+bool dkv_company_is_reached(const dkv_peers *peers) {
+    return !peers->company.is_unreached;
 }

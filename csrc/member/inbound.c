@@ -128,6 +128,14 @@ static void close_former(dkv_peers *peers, const dkv_moment *at, const inbound *
     }
 }
 
+/* A message on this link shows that the peer can connect to this node (company.h). */
+static void note_reached(dkv_peers *peers, const inbound *in) {
+    peers->all[in->peer].has_connected = true;
+    peers->all[in->peer].is_awaited = false;
+    peers->company.is_sure = true;
+    peers->company.doubt_ends_ns = 0;
+}
+
 static void on_hello(dkv_peers *peers, const dkv_moment *at, inbound *in, const dkv_hello *hello) {
     int index;
     if (dkv_peers_has_other_epoch(peers, hello)) {
@@ -142,6 +150,7 @@ static void on_hello(dkv_peers *peers, const dkv_moment *at, inbound *in, const 
     if (in->peer < 0) peers->n_unknown--;
     in->peer = index;
     in->run = hello->position.run;
+    note_reached(peers, in);
     close_older(peers, at, in);
     dkv_peers_note_run(peers, at, (uint16_t)index, in->run, in->accepted_ns);
     close_former(peers, at, in);
@@ -190,6 +199,7 @@ int dkv_peers_inbound_message(dkv_peers *peers, const dkv_moment *at, dkv_link l
         on_hello(peers, at, in, &message->hello);
         return -1;
     }
+    if (in->replied) note_reached(peers, in);
     if (in->replied) dkv_peers_note_log_end(peers, (uint16_t)in->peer, in->run, message->log_end);
     if (in->replied && message->kind == DKV_MSG_PING) {
         on_ping(peers, at, in, message);

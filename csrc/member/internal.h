@@ -1,7 +1,7 @@
 /* Shared by the files of csrc/member:
  *
  * - time.c: asks other members for the time
- * - company.c: whether this node reaches any other one
+ * - company.c: whether this node reaches any other one, and whether they reach it
  * - peers.c: creation, requests for links, and events
  * - timers.c: what is done with each peer when time passes
  * - inbound.c: the links that peers open
@@ -71,6 +71,8 @@ typedef struct peer {
     dkv_pace pace;                            /* see dkv_peers_pace */
     int64_t lags_until_ns;                    /* see dkv_peers_lags; also in this node's entry */
     struct inbound *inbound; /* the link that it has opened to us, after its HELLO; NULL: none */
+    bool has_connected;      /* it has opened such a link since this node was started */
+    bool is_awaited;         /* see dkv_company_awaits */
 } peer;
 
 /* A link that a peer opened to us. */
@@ -90,6 +92,14 @@ typedef struct resumption {
     int64_t since_ns; /* only answers to later questions count */
     int64_t due_ns;   /* of the next round */
 } resumption;
+
+/* See the rules of company.h. */
+typedef struct company {
+    bool all_came;         /* rule 1 has been met */
+    bool is_sure;          /* this node does not doubt */
+    int64_t doubt_ends_ns; /* then an invited member must have come; 0: none is invited */
+    bool is_unreached;     /* the result of the last check */
+} company;
 
 struct dkv_peers {
     dkv_peers_options options;
@@ -114,6 +124,7 @@ struct dkv_peers {
     int64_t correct_ms;        /* ... which is so far ahead of our monotonic clock */
     bool clock_off;            /* our wall clock is known to be wrong */
     resumption resume;
+    company company;
     dkv_leaving leaving; /* what this node has announced */
     bool unknown_logged; /* it has been logged that a node which is not in the map sent HELLO */
 };

@@ -234,6 +234,9 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     }
     if (p->reach != DKV_REACH_UP) return -1;
     dkv_peers_note_log_end(peers, index, p->run, message->log_end);
+    if (message->kind == DKV_MSG_MISSED && message->missed.member == peers->options.self) {
+        peers->company.is_sure = false;
+    }
     if (message->kind == DKV_MSG_MISSED) return index;  /* it answers nothing */
     if (message->kind == DKV_MSG_CHANGED) return index; /* nobody has counted on it */
     if (p->outstanding) p->outstanding--;

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "node/internal.h"
+#include "node/readiness.h"
 #include "replica/given_time.h"
 #include "ring/map_change.h"
 #include "wire/wire.h"
@@ -32,6 +33,7 @@ static void peer_changed(void *user, const dkv_moment *at, uint16_t peer) {
     dkv_replica_peer_changed(node->replica, &now, peer);
     dkv_change_peer_changed(node, &now, peer);
     dkv_broadcast_peer_changed(node->broadcast, &now, peer);
+    dkv_readiness_peer_changed(node, &now, peer);
     check_ready(node, &now);
 }
 
@@ -599,7 +601,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         dkv_upgrade_ask(node, &at, event->upgrade.handle, event->upgrade.cancels);
         break;
     case DKV_EVENT_COMPARE: dkv_heal_compare(node->replica->heal, &at); break;
-    case DKV_EVENT_PROBE: dkv_peers_look_for_company(node->peers, &at); break;
+    case DKV_EVENT_PROBE: dkv_readiness_probe(node, &at); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }

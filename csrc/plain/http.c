@@ -1,7 +1,7 @@
 /* HTTP on the plain port, one request for each connection:
  *
  *   GET /health    200 while the node serves requests and its disk answers: it is alive
- *   GET /ready     200 if it has also caught up, and reaches another node
+ *   GET /ready     200 if it has also caught up, reaches another node, and others reach it
  *   GET /metrics   the metrics, for Prometheus; with TLS, only for users
  *
  * HEAD gets the same answer without its content.

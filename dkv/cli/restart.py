@@ -24,7 +24,7 @@ def restart_command(check: bool, node: str, connect: str | None, timeout: float)
             "then restart the node there"
         )
     with connected(connect, timeout) as client:
-        answers = client.status()
+        answers = _restart.survey(client)
         replication = client.ring.replication
     if node not in answers:
         raise InvalidArgumentError(f"there is no node {node!r}: `dkv ring` lists the nodes")
