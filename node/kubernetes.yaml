@@ -30,7 +30,11 @@ metadata:
 spec:
   serviceName: dkv
   replicas: 3
-  podManagementPolicy: Parallel # starts all pods at once; updates still replace one at a time
+  # A node alone is not ready, so all pods must start at once.
+  podManagementPolicy: Parallel
+  # With Parallel, a rolling update would stop a pod although one with a lower number is down.
+  # Evict the pods instead, as docs/containers.md shows: an eviction obeys the disruption budget.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app: dkv}
   template:

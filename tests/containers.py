@@ -29,6 +29,10 @@ def image_step(word):
     return found
 
 
+class RefusedError(Exception):
+    """The command ends with status 1."""
+
+
 class Container:
     """`mounts` maps paths in the container to directories outside."""
 
@@ -91,13 +95,19 @@ class Network(contextlib.ExitStack):
         for machine in (self.outside, *(one.machine for one in self.containers.values())):
             machine.set_hosts(self.addresses)
 
+    def kill(self, name):
+        """Ends a container and its name, as if its machine had failed."""
+        container = self.containers.pop(name)
+        container.close()
+        container.machine.shell("ip address flush dev eth0")
+        del self.addresses[name]
+        self._publish()
+
     def start(self, name, variables, mounts, arguments=()):
         """Starts a container, instead of a former one. At first its name does not resolve."""
         if name in self.containers:
             self.containers[name].stop()
-            self.containers.pop(name).machine.shell("ip address flush dev eth0")
-            del self.addresses[name]
-            self._publish()
+            self.kill(name)
         if name == self.losing_data:
             shutil.rmtree(mounts[image_step("VOLUME")])
         machine, address = self._new_machine()
@@ -206,24 +216,37 @@ class Kubectl:
                 self._apply((self.network.directory / file).read_text())
             case ["scale", "statefulset/dkv", option]:
                 self._scale(int(option.removeprefix("--replicas=")))
-            case ["rollout", "restart", "statefulset/dkv"]:
-                for pod in reversed(self.pods):
-                    self._start(pod)
-                    self._await_probes(pod)
-            case ["rollout", "status", "statefulset/dkv"]:
+            case ["get", "pods", "-l", "app=dkv", "-o", "jsonpath={.items[*].metadata.name}"]:
+                return " ".join(self.pods)
+            case ["create", "--raw", path, "-f", "-", text]:
+                self._evict(path, json.loads(text))
+            case ["wait", "pdb/dkv", "--for=condition=DisruptionAllowed", "--timeout=1h"]:
                 for pod in self.pods:
                     self._await_probes(pod)
             case ["exec", pod, "--", *command]:
-                self.network.execute(self._host(pod), command)
+                self.network.execute(self.host(pod), command)
             case _:
                 raise NotImplementedError(words)
+        return None
+
+    def _evict(self, path, eviction):
+        pod = eviction["metadata"]["name"]
+        assert path == f"/api/v1/namespaces/default/pods/{pod}/eviction"
+        assert (eviction["apiVersion"], eviction["kind"]) == ("policy/v1", "Eviction")
+        others = (self.host(other) for other in self.pods if other != pod)
+        if not all(self._passes(host, "readinessProbe") for host in others):
+            raise RefusedError
+        self.start(pod)
 
     def _apply(self, text):
         objects = {one["kind"]: one for one in yaml.safe_load_all(text)}
         service, self.spec = objects["Service"], objects["StatefulSet"]["spec"]
         assert objects["StatefulSet"]["metadata"]["name"] == "dkv"
         labels = self.spec["template"]["metadata"]["labels"]
-        assert objects["PodDisruptionBudget"]["spec"]["selector"] == {"matchLabels": labels}
+        budget = objects["PodDisruptionBudget"]
+        assert budget["metadata"]["name"] == "dkv"
+        assert budget["spec"] == {"maxUnavailable": 1, "selector": {"matchLabels": labels}}
+        assert self.spec["updateStrategy"] == {"type": "OnDelete"}
         # Only with these do all pods start at once, and have names before they are ready.
         assert self.spec["podManagementPolicy"] == "Parallel"
         assert self.spec["serviceName"] == service["metadata"]["name"]
@@ -236,9 +259,9 @@ class Kubectl:
     def _scale(self, replicas):
         for number in range(len(self.pods), replicas):
             self.pods.append(f"dkv-{number}")
-            self._start(self.pods[-1])
+            self.start(self.pods[-1])
 
-    def _host(self, pod):
+    def host(self, pod):
         return f"{pod}.{self.spec['serviceName']}.default.svc"
 
     def _variables(self, pod):
@@ -256,7 +279,7 @@ class Kubectl:
             found[entry["name"]] = value
         return found
 
-    def _start(self, pod):
+    def start(self, pod):
         volumes = {
             volume["name"]: self.secrets[volume["secret"]["secretName"]]
             for volume in self.spec["template"]["spec"]["volumes"]
@@ -264,10 +287,12 @@ class Kubectl:
         for name in (claim["metadata"]["name"] for claim in self.spec["volumeClaimTemplates"]):
             volumes[name] = self.network.directory / f"claim-{name}-{pod}"
         mounts = {one["mountPath"]: volumes[one["name"]] for one in self.container["volumeMounts"]}
-        self.network.start(self._host(pod), self._variables(pod), mounts)
+        self.network.start(self.host(pod), self._variables(pod), mounts)
 
     def _passes(self, host, probe):
         """Like the kubelet, asks the pod's address, and checks and shows no certificate."""
+        if host not in self.network.containers:
+            return False
         get = self.container[probe]["httpGet"]
         ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         url = f"{get['scheme']}://{self.network.addresses[host]}:{ports[get['port']]}{get['path']}"
@@ -275,6 +300,6 @@ class Kubectl:
         return done.returncode == 0
 
     def _await_probes(self, pod):
-        host, probes = self._host(pod), ("startupProbe", "readinessProbe", "livenessProbe")
+        host, probes = self.host(pod), ("startupProbe", "readinessProbe", "livenessProbe")
         container = self.network.containers[host]
         container.await_that(lambda: all(self._passes(host, probe) for probe in probes))

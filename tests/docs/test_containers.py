@@ -4,16 +4,30 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
-from containers import Docker, Kubectl, Network
+from containers import Docker, Kubectl, Network, RefusedError
 from processes import PATIENCE_S
 
 import support
 
-# Lets bash expand the arguments of these commands, and print them instead of running the programs.
-PRINTING = 'docker() { printf \'%s\\0\' "$@"; }; kubectl() { docker "$@"; }'
+# For each of these commands, bash writes a line of words, and reads the status and the output.
+FUNCTIONS = r"""
+exec 3<&0 4>&1 </dev/null >/dev/null
+imitate() {
+    [ "${!#}" != - ] || set -- "$@" "$(cat)"
+    { printf '%s\0' "$@"; echo; } >&4
+    read -r status output <&3
+    echo "$output"
+    return "$status"
+}
+docker() { imitate docker "$@"; }
+kubectl() { imitate kubectl "$@"; }
+make() { [ "$*" = wheel ]; }
+sleep() { command sleep 0.1; }
+"""
 
 # An application that connects once. For each line of its input, it checks all keys and adds some.
 APPLICATION = """
@@ -66,19 +80,32 @@ class Operator:
     def __init__(self, network):
         self.network = network
         self.programs = {"docker": Docker(network), "kubectl": Kubectl(network)}
+        self._deadlines = {}
 
-    def run(self, example):
-        for line in example.splitlines():
-            done = subprocess.run(
-                ["bash", "-ec", f"{PRINTING}; {line}"],
-                cwd=self.network.directory,
-                capture_output=True,
-                text=True,
-                timeout=PATIENCE_S,
-            )
-            assert (done.returncode, done.stderr) == (0, ""), line
-            if program := self.programs.get(line.split()[0]):
-                program(*done.stdout.split("\0")[:-1])
+    def run(self, example, refused=lambda: None):
+        """Calls `refused` whenever an imitated command fails."""
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        command = ["bash", "-ec", FUNCTIONS + example]
+        with subprocess.Popen(command, cwd=self.network.directory, text=True, **pipes) as bash:
+            try:
+                for line in bash.stdout:
+                    print(
+                        *self._answer(line.split("\0")[:-1], refused), file=bash.stdin, flush=True
+                    )
+                assert (bash.wait(PATIENCE_S), bash.stderr.read()) == (0, ""), example
+            finally:
+                bash.kill()
+
+    def _answer(self, words, refused):
+        deadline = self._deadlines.setdefault(tuple(words), time.monotonic() + PATIENCE_S)
+        try:
+            output = self.programs[words[0]](*words[1:])
+        except RefusedError:
+            assert time.monotonic() < deadline, words
+            refused()
+            return 1, ""
+        self._deadlines.clear()
+        return 0, output or ""
 
 
 @pytest.fixture
@@ -135,3 +162,28 @@ def test_a_cluster_starts_restarts_and_grows(operator, heading, file, seed):
     operator.run(restart)
     assert "0 records (new)" in network.containers[network.losing_data].log()
     assert nodes_with_keys() == "5 nodes\n"
+
+
+@pytest.mark.long
+def test_a_restart_waits_for_a_dead_pod_and_all_pods_return_from_the_dead(operator):
+    network, kubectl = operator.network, operator.programs["kubectl"]
+    start, restart, _ = examples("Kubernetes")
+    shutil.copy(support.ROOT / "node/kubernetes.yaml", network.directory)
+    operator.run(start)
+    network.kill(kubectl.host("dkv-1"))
+    survivors, refusals = dict(network.containers), []
+
+    def refused():
+        refusals.append(dict(network.containers))
+        if len(refusals) == 3:
+            kubectl.start("dkv-1")
+
+    operator.run(restart, refused)
+    assert refusals[:3] == [survivors] * 3
+    assert not set(survivors.values()) & set(network.containers.values())
+    for pod in kubectl.pods:
+        network.kill(kubectl.host(pod))
+    for pod in kubectl.pods:
+        kubectl.start(pod)
+    operator.run(restart.splitlines()[-1])
+    operator.run("kubectl exec dkv-2 -- dkv get greeting")

@@ -1,5 +1,7 @@
 """The other files of an installation: manual page, example, systemd unit, Containerfile."""
 
+import itertools
+import platform
 import re
 import shutil
 import subprocess
@@ -127,25 +129,25 @@ def container_steps():
     return [tuple(line.split(maxsplit=1)) for line in lines if line.strip()]
 
 
-def test_the_containerfile_copies_existing_files_and_drops_root():
+def test_the_containerfile_has_known_steps_and_drops_root():
     steps = container_steps()
     known = {"FROM", "WORKDIR", "COPY", "RUN", "USER", "VOLUME", "EXPOSE", "STOPSIGNAL"}
     assert {word for word, _ in steps} <= known | {"ENV", "ENTRYPOINT"}
-    for word, rest in steps:
-        if word == "COPY" and not rest.startswith("--from"):
-            for source in rest.split()[:-1]:
-                assert (support.ROOT / source).exists(), source
     words = [word for word, _ in steps]
     assert words.index("USER") < words.index("ENTRYPOINT")
     assert [rest for word, rest in steps if word == "USER"] == ["dkv"]
 
 
-def test_the_container_has_the_libraries_of_the_program():
-    """Each library is in Debian's slim image or in a package that the Containerfile installs."""
-    in_image = ("linux-vdso", "libc", "libm", "ld-linux-x86-64", "libgcc_s")
-    packages = {"libssl": "libssl3", "libcrypto": "libssl3", "libatomic": "libatomic1"}
-    linked = run("ldd", node_program.path()).stdout
-    installed = " ".join(rest for _, rest in container_steps())
-    for line in linked.splitlines():
-        name = line.split()[0].rpartition("/")[2].partition(".so")[0]
-        assert name in in_image or packages[name] in installed, line
+def test_the_image_installs_the_wheel_of_its_processor_and_no_grpc(tmp_path):
+    steps = container_steps()
+    (copy,) = (rest for word, rest in steps if word == "COPY" and not rest.startswith("--from"))
+    source, target = copy.split()
+    commands = " ".join(rest for word, rest in steps if word == "RUN")
+    (installed,) = re.findall(r"pip install --no-cache-dir (.*?\.whl)", commands)
+    (tmp_path / "dist").mkdir()
+    for tags, processor in itertools.product(("cp310-cp310", "cp311-abi3"), ("x86_64", "aarch64")):
+        (tmp_path / f"dist/dkv-1.0-{tags}-manylinux_2_28_{processor}.whl").touch()
+    script = f"mkdir .{target}; cp {source} .{target}; ls .{installed}"
+    expected = f".{target}dkv-1.0-cp311-abi3-manylinux_2_28_{platform.machine()}.whl\n"
+    assert run("sh", "-ec", script, cwd=tmp_path).stdout == expected
+    assert "grpc" not in commands
