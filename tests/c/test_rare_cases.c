@@ -513,7 +513,7 @@ static void a_failed_watch_needs_a_write_or_an_excuse(void) {
 }
 
 /* Runs one transaction, and then two machines lose their disks. Returns for how many of all pairs
- * the check gives up the decision or the receipt. */
+ * the check gives up the account. */
 static unsigned count_fatal_pairs(const char *id) {
     unsigned n = 0;
     for (uint16_t first = 0; first < NODES; first++) {
@@ -526,19 +526,19 @@ static unsigned count_fatal_pairs(const char *id) {
             advance(100);
             die(first);
             die(second);
-            uint64_t token = dkv_hash_key(0, dkv_slice_of(ACCOUNT)).token;
-            n += dkv_check_may_lack_decision(judge, world, dkv_map_get(&judge->keys, token), 0);
+            advance(50);
+            n += dkv_check_kept_until(judge, world, 0, ACCOUNT) != INT64_MAX;
             discard();
         }
     }
     return n;
 }
 
-/* Three replicas make three pairs. The receipt has other ones. */
-static void only_the_replicas_of_a_decision_or_a_receipt_can_lose_it(void) {
-    CHECK(count_fatal_pairs("") == 3);
-    unsigned with_receipt = count_fatal_pairs("id");
-    CHECK(with_receipt > 3 && with_receipt <= 6);
+/* Of the 15 pairs, three are replicas of the account, of the decision, and of the receipt each. */
+static void only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it(void) {
+    unsigned plain = count_fatal_pairs(""), with_receipt = count_fatal_pairs("id");
+    CHECK(plain > 3 && plain <= 6);
+    CHECK(with_receipt > plain && with_receipt <= 9);
 }
 
 /* Whether node 0 tells a listing to skip this token. */
@@ -587,7 +587,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_check_counts_a_key_with_commands_that_the_only_replica_forgets),
     CHECK_TEST(the_check_counts_a_tombstone_that_only_a_command_explains),
     CHECK_TEST(a_failed_watch_needs_a_write_or_an_excuse),
-    CHECK_TEST(only_the_replicas_of_a_decision_or_a_receipt_can_lose_it),
+    CHECK_TEST(only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
 };
 
