@@ -21,10 +21,10 @@
     X(LOST_ACCOUNTS, 420, "branches with transactions",                                       \
       "most replicas of an account or a decision may have lost data; later answers are not "  \
       "checked")                                                                              \
-    X(LOST_QUEUE, 500, "job queues",                                                          \
+    X(LOST_QUEUE, 420, "job queues",                                                          \
       "most replicas of a key or a decision may have lost data, so the queue has no audit")   \
-    X(UNKNOWN_POP, 20, "jobs", "a pop has got UNKNOWN, and its job is lost")                  \
-    X(FAILED_CONNECTION, 20, "jobs", "a connection has failed in a pop, and its job is lost") \
+    X(UNKNOWN_POP, 15, "jobs", "a pop has got UNKNOWN, and its job is lost")                  \
+    X(FAILED_CONNECTION, 15, "jobs", "a connection has failed in a pop, and its job is lost") \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
     X(FAILED_WATCH, 30, "requests after WATCH",                                               \
