@@ -209,6 +209,10 @@
     X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \
     X(HIDE_UNKNOWN)         /* a session reports an unknown outcome like a refusal */              \
     X(SPLIT_MULTI)          /* a MULTI for several keys runs as one request for each */            \
+    X(CUT_PIPELINE)         /* a node that stops closes connections within their pipelines */      \
+    X(WAIT_PER_COMMAND)     /* each write of a pipeline waits again for a restart */               \
+    X(PASS_REFUSED)         /* a write runs although an earlier one has waited too long */         \
+    X(OVERTAKE_WRITE)       /* a push does not wait for the SET before it */                       \
     X(WAKE_NO_NEXT)         /* a sleeper that leaves does not wake the next one */                 \
     X(LOOK_ONCE)            /* a lookout whose wait has ended without news is not renewed */       \
     X(FAVOUR_FAST)          /* a slow client of a hot key never gets its turn */                   \

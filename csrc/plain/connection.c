@@ -24,7 +24,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
-#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -98,15 +97,17 @@ void dkv_plain_bury(dkv_plain *plain) {
 
 /* ---- receiving ---- */
 
+static size_t unread_len(const dkv_plain_connection *c) {
+    return c->socket.in.len - c->socket.in_at;
+}
+
 /* Reads what the socket has. */
 static void receive(dkv_plain_connection *c, size_t least) {
+    size_t before = unread_len(c);
     if (c->session.is_stranger) least = DKV_REDIS_STRANGER_MAX;
     if (dkv_socket_receive(&c->socket, &dkv_tls_linked, least, &c->plain->spare)) dkv_plain_end(c);
     dkv_host_refresh_clock(c->plain->host); /* a lease may have ended before these bytes came */
-}
-
-static size_t unread_len(const dkv_plain_connection *c) {
-    return c->socket.in.len - c->socket.in_at;
+    if (c->socket.fd >= 0) dkv_plain_note_received(c, unread_len(c) - before);
 }
 
 /* Whether the client sends more, although it does not take its answers. */
@@ -173,18 +174,11 @@ static bool may_go_on(dkv_redis_session *s) {
     return !c->waits && !dkv_plain_delays(c);
 }
 
-static bool has_arrived(dkv_redis_session *s) {
-    const dkv_socket *socket = &dkv_plain_of(s)->socket;
-    int bytes = 0;
-    if (socket->tls && socket->is_readable) return true;
-    return socket->fd >= 0 && !ioctl(socket->fd, FIONREAD, &bytes) && bytes;
-}
-
 const dkv_redis_port dkv_plain_port = {
     .submit = dkv_plain_submit,
     .now = dkv_plain_now,
     .may_go_on = may_go_on,
-    .has_more = has_arrived,
+    .has_more = dkv_plain_has_arrived,
     .may = dkv_plain_may,
     .log_in = dkv_plain_log_in,
     .next_page = dkv_plain_next_page,
@@ -292,12 +286,6 @@ static void send_answers(dkv_plain_connection *c) {
 
 /* ---- rounds ---- */
 
-/* Whether all commands that have arrived have begun. */
-static bool is_between_commands(const dkv_plain_connection *c) {
-    bool has_more = c->socket.is_readable || c->socket.in_at < c->socket.in.len;
-    return c->has_begun && !has_more && !dkv_redis_is_skipping(&c->session);
-}
-
 static void run_commands(dkv_plain_connection *c) {
     c->is_delayed = false;
     c->is_clogged = false;
@@ -319,7 +307,7 @@ static void run_commands(dkv_plain_connection *c) {
     if (c->is_clogged && !c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
     if (c->session.is_broken) dkv_plain_end(c);
     if (c->socket.is_finished && !c->waits && !c->is_delayed) c->session.closes = true;
-    if (c->plain->is_finishing && is_between_commands(c)) c->session.closes = true;
+    if (c->plain->is_finishing && dkv_plain_may_close(c)) c->session.closes = true;
     dkv_socket_release(&c->socket, KEEP_BYTES, &c->plain->spare);
 }
 
@@ -332,7 +320,8 @@ static bool has_more(const dkv_plain_connection *c) {
 
 /* The second half of a connection's turn. Another turn may have activated it meanwhile. */
 static void end_turn(dkv_plain_connection *c) {
-    if (c->socket.fd >= 0) send_answers(c);
+    dkv_plain_note_idle(c);
+    if (c->socket.fd >= 0 && !(c->plain->is_finishing && dkv_plain_withholds(c))) send_answers(c);
     dkv_plain_account(c);
     if (c->is_postponed) return;
     if (has_more(c)) dkv_plain_activate(c);

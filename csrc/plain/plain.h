@@ -7,6 +7,7 @@
  *   handshake.c    TLS and certificates
  *   login.c        passwords
  *   requests.c     passes the requests of sessions to the node
+ *   restarts.c     pipelines while this node stops, or another one is away
  *   waiting.c      subscribers and blocking pops
  *   pages.c        the keys of the whole cluster, page by page
  *   facts.c        what sessions ask about the node and the cluster
@@ -133,6 +134,11 @@ typedef struct dkv_plain_connection {
     int64_t passed_ns; /* when its latest request was passed to the node */
     bool is_late;      /* that request was older than DKV_PLAIN_LATE_MS, after a standstill */
 
+    size_t burst;          /* bytes received since it was last between commands */
+    int64_t sends_till_ns; /* until then, more of a long pipeline may come */
+    int64_t waited_ns;     /* when one of its writes last waited for a restart */
+    int64_t gives_up_ns;   /* its deadline for restarts; 0: it has none */
+
     dkv_plain_wait waits;
     unsigned fetches_due; /* unanswered gets for long values on other nodes */
     size_t expected_len;  /* upper estimate of the next answer's size, from recent ones */
@@ -174,6 +180,8 @@ struct dkv_plain {
     dkv_plain_connection *connections;
     unsigned connections_max;
     bool is_finishing; /* see dkv_plain_finish */
+    int64_t finish_ns; /* since when */
+    bool refuses;      /* all further requests: the time for pipelines is over */
     bool must_accept;  /* connections may wait */
     int *taken;        /* sockets of connections that wait, see dkv_plain_take */
     size_t n_taken;
@@ -378,6 +386,29 @@ bool dkv_plain_hand_over(dkv_plain_connection *c);
 /* Answers the HTTP request that the session has found, and ends the connection. Returns false if
  * that must wait for c->socket.needed bytes, or for the check of a password. */
 bool dkv_plain_http(dkv_plain_connection *c);
+
+/* ---- restarts.c ---- */
+
+/* Whether bytes wait in the socket. See dkv_redis_port.has_more. */
+bool dkv_plain_has_arrived(dkv_redis_session *s);
+
+void dkv_plain_note_received(dkv_plain_connection *c, size_t len);
+
+/* Only while the node stops: whether the connection reads no further command, and otherwise whether
+ * its answers stay here for now. Both change with time. */
+bool dkv_plain_may_close(dkv_plain_connection *c);
+bool dkv_plain_withholds(const dkv_plain_connection *c);
+
+/* A write of the connection waits for a restart, or a request has failed after that. */
+void dkv_plain_note_waiting(dkv_plain_connection *c);
+void dkv_plain_give_up(dkv_plain_connection *c);
+
+/* Ends `burst`, and with the pipeline the deadline for restarts. Call it before answers are sent.
+ */
+void dkv_plain_note_idle(dkv_plain_connection *c);
+
+/* Sets `wait_ms` of the request. Returns why it must not run, or NULL. */
+const char *dkv_plain_limit_wait(dkv_plain_connection *c, dkv_request *request);
 
 /* ---- waiting.c ---- */
 

@@ -23,14 +23,18 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     if (request->id & IS_GATHERED) dkv_plain_group_answered(&c->plain->writers, request->began_ns);
     if (request->id & IS_REMOTE) dkv_plain_group_answered(&c->plain->fetchers, request->began_ns);
     c->fetches_due -= (request->id & FETCHES) != 0;
+    bool was_late = c->gives_up_ns && reply->err == DKV_ERR_DEADLINE;
+    if (was_late || (reply->err && reply->restarting)) dkv_plain_give_up(c);
     note_len(c, reply->value.len);
     dkv_plain_activate(c);
     dkv_redis_reply(&c->session, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE), reply);
 }
 
-/* A client that has closed its side may still read. But it may also have given a write up. */
+/* A client that has closed its side may still read. But it may also have given a write up. The node
+ * asks about a write only while that waits for a restart. */
 static bool is_awaited(const dkv_running *request) {
-    const dkv_plain_connection *c = request->client;
+    dkv_plain_connection *c = request->client;
+    if (dkv_op_writes(request->op)) dkv_plain_note_waiting(c);
     return c->socket.fd >= 0 && !(dkv_op_writes(request->op) && dkv_socket_has_hung_up(&c->socket));
 }
 
@@ -121,7 +125,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
      * with watches still meet at one node, where they do not break each other's watches. */
     request.stays = is_transaction && !request.conditions.len;
     request.timeout_ms = is_transaction ? DKV_PLAIN_TRANSACTION_MS : DKV_PLAIN_TIMEOUT_MS;
-    request.wait_ms = DKV_PLAIN_WAIT_MS;
+    const char *refusal = dkv_plain_limit_wait(c, &request);
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */
     if (fetches) id |= FETCHES;
@@ -139,6 +143,10 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     plain->requests++;
     dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};
     running.began_ns = plain->host->now_ns;
+    if (refusal) {
+        dkv_host_refuse(plain->host, &running, DKV_ERR_CANCELLED, refusal);
+        return true;
+    }
     if (is_given_up(c) && writes) {
         dkv_host_refuse(plain->host, &running, DKV_ERR_BUSY,
                         "the client closed the connection while this write was held up; "

@@ -245,6 +245,7 @@ static const char *word_of(const dkv_reply *reply) {
  * commands are answered and no further byte has come. */
 static bool has_company(session *s, bool writes) {
     const dkv_redis_port *port = s->redis->port;
+    if (s->n_deferred) return true;
     return s->n_writes > writes || s->has_more || (port->has_more && port->has_more(s));
 }
 

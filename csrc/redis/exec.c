@@ -13,6 +13,9 @@
  *   - before it exceeds the limits of one request, and
  *   - before a command that would need a right for its batch that the client lacks.
  *
+ * A batch that adds to a collection must not overtake the writes before its last addition
+ * (order.c). So these are sent before it, with slots that take no answers.
+ *
  * ALONG: the same, for commands that are known to be one stretch with one batch.
  *
  * In both ways, a batch that is too much work for one request goes on in several (requests.c). */
@@ -81,6 +84,8 @@ static void plan_command(session *s, dkv_redis_batch *batch, const dkv_redis_com
     s->is_broken |= !grown;
     if (!grown) return;
     exec->plan = grown;
+    if (batch && command->row && dkv_redis_awaits_of(command->row))
+        batch->plan_at = exec->n_planned;
     exec->plan[exec->n_planned++] = batch;
     if (batch) dkv_redis_batch_add(s, batch, command);
     s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES / 8;
@@ -90,7 +95,7 @@ static void plan_stretch(session *s) {
     dkv_redis_exec *exec = s->exec;
     dkv_redis_command command;
     stretch planned = {0};
-    exec->n_planned = exec->n_begun = 0;
+    exec->n_planned = exec->n_begun = exec->n_filled = 0;
     for (dkv_slice left = exec->left; left.len;) {
         size_t before = left.len;
         if (exec->n_planned == DKV_COMMANDS_MAX || !take_command(s, &left, &command)) break;
@@ -172,12 +177,35 @@ static uint32_t take_followers(dkv_redis_exec *exec, dkv_slice *left) {
     return n;
 }
 
+/* A batch of the plan that must be sent before that of the next command, or NULL. */
+static dkv_redis_batch *find_overtaken(session *s) {
+    dkv_redis_exec *exec = s->exec;
+    char why[DKV_DETAIL_MAX];
+    const dkv_redis_batch *next =
+        exec->n_begun < exec->n_planned ? exec->plan[exec->n_begun] : NULL;
+    if (!next || next->is_sent) return NULL;
+    if (exec->n_filled < exec->n_begun) exec->n_filled = exec->n_begun;
+    for (; exec->n_filled < next->plan_at; exec->n_filled++) {
+        dkv_redis_batch *batch = exec->plan[exec->n_filled];
+        if (!batch || batch == next || batch->is_sent || !(batch->fills & next->awaits)) continue;
+        /* In a batch, a plain SET also needs the right to read. */
+        if (dkv_redis_may(s, batch->rights, dkv_buf_slice(&batch->key), why)) return batch;
+    }
+    return NULL;
+}
+
 /* Returns false if it must wait. */
 static bool begin_next(session *s) {
     dkv_redis_exec *exec = s->exec;
     dkv_redis_command command;
     dkv_slice left = exec->left;
     if (exec->n_begun == exec->n_planned && dkv_redis_has_batches(s)) plan_stretch(s);
+    dkv_redis_batch *ahead = find_overtaken(s);
+    if (ahead) {
+        if (dkv_redis_must_wait(s, dkv_buf_slice(&ahead->key), ahead->rights)) return false;
+        dkv_redis_send_batch(s, ahead, DKV_REDIS_ANSWERS, 0);
+        return true;
+    }
     if (s->is_broken || !take_command(s, &left, &command)) return false;
     bool is_planned = exec->n_begun < exec->n_planned;
     dkv_redis_batch *batch = is_planned ? exec->plan[exec->n_begun] : NULL;

@@ -4,6 +4,7 @@
  *   scripts.c    the scripts that a node remembers, and those without a key
  *   listing.c    KEYS in a script
  *   roster.c     sessions that wait for something with a name
+ *   order.c      which earlier writes of other keys a batch waits for
  *   requests.c   requests for one key, transactions, and their replies
  *   many.c       commands for many keys, such as MGET and SCAN
  *   multi.c      MULTI, WATCH and their relatives
@@ -111,6 +112,9 @@ static inline bool dkv_redis_is(const dkv_redis_command *command, unsigned flags
     return command->own && command->own->flags & flags;
 }
 
+/* Writes that some later commands wait for, see order.c. */
+enum { DKV_REDIS_BY_COMMAND = 1, DKV_REDIS_BY_SCRIPT = 2 };
+
 /* Commands that travel as one request, and then their answers. One slot waits for the
  * reply. After EXEC, later slots may take some of the answers. */
 typedef struct dkv_redis_batch {
@@ -129,9 +133,15 @@ typedef struct dkv_redis_batch {
     dkv_buf commands;    /* those from `commands_at` on have not run */
     size_t commands_at;
     uint32_t n_unrun;
-    bool is_sent;
-    bool is_stopped; /* the rest must be sent again */
-    dkv_buf answers; /* from `answers_at` on */
+    uint8_t fills;    /* how its commands may write a string or a hash: DKV_REDIS_BY_... */
+    uint8_t awaits;   /* the same bits: the earlier writes that it waits for ... */
+    uint64_t before;  /* ... in the slots before this one */
+    size_t plan_at;   /* after EXEC: the place in the plan of its last command that waits so */
+    bool is_deferred; /* it has a slot, but still waits for these writes */
+    bool may_grow;    /* meanwhile; that of a MULTI may not, because it must not stop */
+    bool is_sent;     /* or deferred */
+    bool is_stopped;  /* the rest must be sent again */
+    dkv_buf answers;  /* from `answers_at` on */
     size_t answers_at;
     char *error;       /* the answer to all further commands; may be NULL */
     uint32_t n_unread; /* answers that no slot has taken; at 0 the batch ends */
@@ -156,6 +166,7 @@ typedef struct dkv_redis_slot {
     bool has_value; /* counted in values_due */
     bool holds;     /* counted in n_holding */
     bool done;
+    uint8_t fills;          /* see dkv_redis_batch */
     uint64_t key_sum;       /* a checksum of the key */
     dkv_buf bytes;          /* the answer, if it is not the next one ... */
     size_t held;            /* ... and its memory, counted in held_bytes */
@@ -185,6 +196,7 @@ typedef struct dkv_redis_exec {
     bool is_cancelled;         /* by the reply to the request that was sent first */
     dkv_redis_batch **plan;    /* for each of the next commands: its batch, or NULL */
     size_t n_planned, n_begun; /* of the plan */
+    size_t n_filled;           /* up to here, its batches that fill a key are sent */
     size_t cap_plan;
     dkv_buf room;  /* for arguments */
     size_t memory; /* counted in batch_bytes */
@@ -360,6 +372,19 @@ bool dkv_redis_listing_continue(dkv_redis_session *s, dkv_redis_batch *batch);
 
 void dkv_redis_listing_end(dkv_redis_session *s);
 
+/* ---- order.c ---- */
+
+/* For dkv_redis_batch.fills and .awaits. */
+uint8_t dkv_redis_fills_of(const dkv_command *row);
+uint8_t dkv_redis_awaits_of(const dkv_command *row);
+
+/* Whether the batch, which has a slot, must still wait for earlier writes. */
+bool dkv_redis_is_early(const dkv_redis_session *s, const dkv_redis_batch *batch);
+
+/* The deferred batch that the command can join as far as the order is concerned, or NULL. */
+dkv_redis_batch *dkv_redis_deferred_for(const dkv_redis_session *s,
+                                        const dkv_redis_command *command);
+
 /* ---- requests.c ---- */
 
 /* Whether the command is a GET or a SET that needs no majority. If so, sets *request. These are
@@ -393,8 +418,9 @@ void dkv_redis_send_batch(dkv_redis_session *s, dkv_redis_batch *batch, dkv_redi
 /* Sends the command as a transaction of its own. Returns false if it must wait. */
 bool dkv_redis_transact(dkv_redis_session *s, const dkv_redis_command *command);
 
-/* Sends the rest of batches that have stopped, each when its answers are next. Returns true if none
- * is left. */
+/* Sends the deferred batches that need wait no longer, and the rest of those that have stopped.
+ * Long answers are asked for only when they are next. Returns true if further commands may begin.
+ */
 bool dkv_redis_resend(dkv_redis_session *s);
 
 /* The entry of a key in s->watch, or NULL. */

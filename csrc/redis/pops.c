@@ -177,7 +177,13 @@ bool dkv_redis_pop_continue(session *s) {
     if (p->n_unanswered) return false;
     if (p->phase == SLEEPS && s->sleeper->error) fail(s, s->sleeper->error);
     bool asks_owner = p->phase != ANSWERED && port->is_ending && !DKV_PLANTED(POP_FOR_GONE);
-    if (asks_owner && port->is_ending(s)) s->closes = true;
+    bool is_ending = asks_owner && port->is_ending(s);
+    if (is_ending && s->redis->pops.is_paused && s->n_writes && !DKV_PLANTED(CUT_PIPELINE)) {
+        /* After a close, the client would repeat the earlier writes of this pipeline. */
+        fail(s, "ERR " DKV_REDIS_STOPS);
+    } else if (is_ending) {
+        s->closes = true;
+    }
     if (p->phase == ANSWERED || s->closes) {
         dkv_redis_pop_end(s);
     } else if (p->phase == READS) {

@@ -11,7 +11,8 @@
  * Order: clients send many commands at once and expect the answers in the same order, as if the
  * commands were performed one after the other. In fact they run concurrently, except that a command
  * waits if an earlier one for the same key is unanswered and one of them writes. A command for many
- * keys, or a transaction, waits for all earlier ones, and later ones wait for it. */
+ * keys, or a transaction, waits for all earlier ones, and later ones wait for it. A command that
+ * adds to a list, set or sorted set waits for earlier writes of strings and hashes, see order.c. */
 #ifndef DKV_REDIS_REDIS_H
 #define DKV_REDIS_REDIS_H
 
@@ -29,6 +30,7 @@
 #define DKV_REDIS_STRANGER_MAX 4096u   /* bytes of a command before a login */
 #define DKV_REDIS_ERROR_MAX (DKV_DETAIL_MAX + 32u)
 #define DKV_REDIS_SCRIPT_NAME_LEN 40u
+#define DKV_REDIS_STOPS "the node is stopping; this command has not run"
 
 /* Sessions count their work in bytes of values, see dkv_redis.work_bytes. A command counts for some
  * more, and a task that should have a round of the node to itself counts for a whole one. */
@@ -252,6 +254,8 @@ struct dkv_redis_session {
     size_t batch_bytes;              /* their memory, and that of `exec` */
     unsigned n_stopped;              /* batches of which the node has run only a part */
     unsigned n_holding;              /* batches for whose reply all later commands wait */
+    unsigned n_deferred;             /* batches that wait for earlier writes, see order.c */
+    bool has_news;                   /* a reply has come since the latest look at them */
     size_t many_bytes;               /* the memory of `many` */
 
     dkv_redis_subscriber subscriber;

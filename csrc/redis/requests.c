@@ -93,6 +93,7 @@ bool dkv_redis_send_plain(session *s, dkv_request *request) {
     dkv_redis_slot *slot = dkv_redis_slot_add(s, writes ? DKV_REDIS_OK : DKV_REDIS_VALUE);
     if (!slot) return true;
     slot->writes = writes;
+    slot->fills = writes ? DKV_REDIS_BY_COMMAND : 0;
     slot->has_value = !writes;
     s->values_due += !writes;
     s->n_writes += writes;
@@ -124,6 +125,8 @@ void dkv_redis_batch_add(session *s, dkv_redis_batch *batch, const dkv_redis_com
     if (command->row) {
         batch->rights |= dkv_redis_rights_of(command->row);
         batch->has_value |= command->row->reads && !command->row->is_short;
+        batch->fills |= dkv_redis_fills_of(command->row);
+        batch->awaits |= dkv_redis_awaits_of(command->row);
     }
     batch->has_untried |= command->habit == DKV_REDIS_UNTRIED;
     batch->n_unrun++;
@@ -156,15 +159,25 @@ static dkv_request request_of(const dkv_redis_batch *batch) {
     return request;
 }
 
+/* Lets later commands see what they must wait for. */
+static void mark(session *s, dkv_redis_slot *slot) {
+    const dkv_redis_batch *batch = slot->batch;
+    slot->writes = batch->rights & DKV_REDIS_WRITES;
+    slot->fills = batch->fills;
+    slot->holds = batch->is_transaction || batch->has_untried;
+    s->n_holding += slot->holds;
+    slot->key_sum = dkv_checksum(dkv_buf_slice(&batch->key), 0);
+}
+
 static void submit_batch(session *s, uint64_t id) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     dkv_redis_batch *batch = slot->batch;
     dkv_request request = request_of(batch);
-    slot->writes = batch->rights & DKV_REDIS_WRITES;
-    slot->holds = batch->is_transaction || batch->has_untried;
-    s->n_holding += slot->holds;
+    if (!batch->is_deferred) mark(s, slot);
+    s->n_deferred -= batch->is_deferred;
+    s->n_stopped -= batch->is_stopped;
+    batch->is_deferred = batch->is_stopped = false;
     slot->has_value = batch->has_value;
-    slot->key_sum = dkv_checksum(dkv_buf_slice(&batch->key), 0);
     s->values_due += slot->has_value;
     s->n_writes += slot->writes;
     batch->n_unread++; /* so that a reply that comes at once does not free what `request` borrows */
@@ -181,8 +194,15 @@ void dkv_redis_send_batch(session *s, dkv_redis_batch *batch, dkv_redis_slot_kin
     if (batch->is_sent) {
         slot->done = true; /* its turn comes after that of the slot that waits for the reply */
         dkv_redis_move_done(s);
+        return;
+    }
+    batch->is_sent = true;
+    batch->before = s->next_slot - 1;
+    if (dkv_redis_is_early(s, batch)) {
+        batch->is_deferred = true;
+        s->n_deferred++;
+        mark(s, slot);
     } else {
-        batch->is_sent = true;
         submit_batch(s, s->next_slot - 1);
     }
 }
@@ -197,16 +217,29 @@ bool dkv_redis_transact(session *s, const dkv_redis_command *command) {
     return true;
 }
 
+static bool is_ready(const session *s, uint64_t id) {
+    const dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
+    const dkv_redis_batch *batch = slot->batch;
+    if (slot->done || !batch) return false;
+    bool may_overtake = s->n_deferred && !batch->has_value && !batch->is_transaction;
+    if (batch->is_stopped) return id == s->first_slot || may_overtake;
+    if (!batch->is_deferred || (batch->has_value && s->values_due >= DKV_REDIS_VALUES_MAX))
+        return false;
+    return !dkv_redis_is_early(s, batch);
+}
+
 bool dkv_redis_resend(session *s) {
-    while (s->n_stopped) {
-        dkv_redis_batch *batch = dkv_redis_slot_at(s, s->first_slot)->batch;
-        if (!batch || !batch->is_stopped || !dkv_redis_may_go_on(s)) return false;
-        if (s->listing && !dkv_redis_listing_continue(s, batch)) return false;
-        batch->is_stopped = false;
-        s->n_stopped--;
-        submit_batch(s, s->first_slot);
+    while (s->has_news && (s->n_stopped || s->n_deferred)) {
+        uint64_t id = s->first_slot;
+        while (id < s->next_slot && !is_ready(s, id)) id++;
+        if (id == s->next_slot) break;
+        if (!dkv_redis_may_go_on(s)) return false;
+        bool lists = s->listing && id == s->first_slot;
+        if (lists && !dkv_redis_listing_continue(s, dkv_redis_slot_at(s, id)->batch)) return false;
+        submit_batch(s, id);
     }
-    return true;
+    s->has_news = false;
+    return !s->n_stopped;
 }
 
 /* ---- replies ---- */
@@ -376,6 +409,7 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
     dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     bool is_next = id == s->first_slot;
     assert(id >= s->first_slot && id < s->next_slot && !slot->done);
+    s->has_news = true;
     s->values_due -= slot->has_value;
     s->n_holding -= slot->holds;
     if (DKV_PLANTED(REPEAT_TRANSACTION) && reply->outcome == DKV_OUTCOME_UNKNOWN && slot->batch &&

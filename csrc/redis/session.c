@@ -3,6 +3,7 @@
  * A session does the first of these things that applies. Each holds up those below it:
  *
  *   state               what is true in it                    what it does
+ *   n_deferred > 0      a batch waits for earlier writes      sends it then; holds up nothing
  *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
  *   pop                 no slot is due; all replies are its   takes an item, or sleeps
  *   many                the same                              asks for more keys or pages
@@ -133,7 +134,23 @@ static size_t gather(session *s, dkv_redis_batch *batch, const dkv_command *firs
     return in.len - left.len;
 }
 
+/* Adds the command to a deferred batch for its key, if there is one that can take it. */
+static bool join_deferred(session *s, const dkv_redis_command *command) {
+    dkv_redis_batch *batch = dkv_redis_deferred_for(s, command);
+    if (!batch || batch->n_unrun >= GATHERED_MAX ||
+        batch->commands.len + s->redis->reader.len > GATHERED_BYTES ||
+        command->row->level > dkv_redis_now_of(s).feature_level ||
+        !dkv_redis_may_join(s, batch->rights, command))
+        return false;
+    dkv_redis_batch_add(s, batch, command);
+    batch->may_stop = true;
+    if (command->row->adds) batch->before = s->next_slot;
+    dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
+    return true;
+}
+
 static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice *rest) {
+    if (join_deferred(s, command)) return true;
     if (dkv_redis_must_wait(s, command->key, dkv_redis_rights_of(command->row))) return false;
     dkv_redis_batch *batch = dkv_redis_batch_new(s, command->key);
     if (!batch) return true;
@@ -141,6 +158,7 @@ static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice 
     advance(rest, gather(s, batch, command->row, *rest));
     s->has_more = rest->len;
     batch->may_stop = batch->n_unrun > 1;
+    batch->may_grow = batch->awaits && command->row->level <= dkv_redis_now_of(s).feature_level;
     dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, batch->n_unrun);
     return true;
 }

@@ -35,8 +35,8 @@ void dkv_plain_take(void *user, int fd);
 /* Starts the thread. The functions here are called with host->lock, unless no thread runs. */
 int dkv_plain_start(dkv_plain *plain);
 
-/* Accepts no more connections. Those of Redis clients end when the commands that have arrived are
- * answered. So a client that connects again and repeats a command does not perform it twice. */
+/* Accepts no more connections. Those of Redis clients end between two pipelines (plain/restarts.c).
+ * Some must wait for that, so call it again from time to time. */
 void dkv_plain_finish(dkv_plain *plain);
 
 /* Ends the thread; releases the lock meanwhile. Harmless if none runs. */

@@ -5,12 +5,16 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "server/internal.h"
 
-#define COMPLETIONS_MAX 16u /* gRPC completions in one round: their answers wait for its end */
-#define WAIT_MS 1000u       /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
-#define STOP_REDIS_MS 500u  /* how long a stop waits for the pipelines of Redis clients, ... */
-#define STOP_JOBS_MS 3000u  /* ... and, after DKV_LEAVE_MS, for disk jobs */
+#define COMPLETIONS_MAX 16u  /* gRPC completions in one round: their answers wait for its end */
+#define WAIT_MS 1000u        /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
+#define LOOK_MS 20u          /* between two looks at the connections that a stop waits for */
+#define STOP_POPS_MS 500u    /* how long a stop waits for blocking pops that take an item, ... */
+#define STOP_REDIS_MS 5000u  /* ... serves the pipelines of Redis clients, ... */
+#define STOP_REFUSE_MS 2000u /* ... answers their rest with errors, ... */
+#define STOP_JOBS_MS 3000u   /* ... and, after DKV_LEAVE_MS, waits for disk jobs */
 
 uint16_t dkv_host_port(const dkv_host *host) {
     return host->port;
@@ -66,12 +70,29 @@ static bool has_stayed(const dkv_host *host) {
 static void pause_pops(dkv_host *host) {
     host->redis->pops.is_paused = true;
     dkv_host_refresh_clock(host);
-    run_until(host, has_taken_items, host->now_ns + dkv_ns_of_ms(STOP_REDIS_MS));
+    run_until(host, has_taken_items, host->now_ns + dkv_ns_of_ms(STOP_POPS_MS));
     run_until(host, has_stayed, host->plain->stays_until_ns);
 }
 
 static bool has_served_redis(const dkv_host *host) {
-    return !host->plain || dkv_plain_is_closing(host->plain);
+    return dkv_plain_is_closing(host->plain);
+}
+
+static void serve_redis(dkv_host *host, unsigned ms) {
+    dkv_host_refresh_clock(host);
+    int64_t until_ns = host->now_ns + dkv_ns_of_ms(ms);
+    do {
+        dkv_plain_finish(host->plain); /* each connection checks again whether it may close */
+    } while (!run_until(host, has_served_redis, host->now_ns + dkv_ns_of_ms(LOOK_MS)) &&
+             !host->failure && host->now_ns < until_ns);
+}
+
+/* See plain/restarts.c. The peers know nothing yet, so none of their requests waits meanwhile. */
+static void end_pipelines(dkv_host *host) {
+    pause_pops(host);
+    serve_redis(host, DKV_PLANTED(CUT_PIPELINE) ? 0 : STOP_REDIS_MS);
+    host->plain->refuses = true;
+    serve_redis(host, DKV_PLANTED(CUT_PIPELINE) ? 0 : STOP_REFUSE_MS);
 }
 
 static bool may_close_links(const dkv_host *host) {
@@ -103,10 +124,8 @@ static void close_store(dkv_host *host) {
 static void shut_down(dkv_host *host) {
     dkv_host_log(host, DKV_LOG_INFO, "stopping", "stopping: answering the requests in flight");
     dkv_watches_finish(host);
-    if (host->plain) pause_pops(host);
-    if (host->plain) dkv_plain_finish(host->plain);
+    if (host->plain) end_pipelines(host);
     dkv_host_refresh_clock(host);
-    run_until(host, has_served_redis, host->now_ns + dkv_ns_of_ms(STOP_REDIS_MS));
     host->stopping = true;
     dkv_host_step(host,
                   (dkv_event){.kind = DKV_EVENT_STOP, .returns = atomic_load(&host->returns)});

@@ -259,6 +259,7 @@ void dkv_plain_finish(dkv_plain *plain) {
     for (size_t i = 0; i < plain->n_sockets; i++) dkv_socket_close(plain->sockets[i], plain->epoll);
     for (size_t i = 0; i < plain->n_taken; i++) dkv_socket_close(plain->taken[i], plain->epoll);
     plain->n_sockets = plain->n_taken = 0;
+    if (!plain->is_finishing) plain->finish_ns = plain->host->now_ns;
     plain->is_finishing = true;
     for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
         if (c->has_begun) dkv_plain_activate(c);

@@ -134,6 +134,8 @@ typedef struct dkv_command {
     bool trusts_one;      /* one replica may answer a Redis session, as it does a get */
     bool has_subcommands; /* the first argument names one */
     bool always_changes;  /* all its keys, unless it fails or has the option NX or XX */
+    bool adds;            /* an item to a list, set or sorted set: perhaps the name of a key */
+    bool fills;           /* it writes a string or a hash, for which such a name may stand */
 } dkv_command;
 
 extern const dkv_command dkv_commands[];

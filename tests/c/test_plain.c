@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <sys/ioctl.h>
 
+#include "base/plant.h"
 #include "host_fixture.h"
 #include "plain/plain.h"
 
@@ -57,6 +58,7 @@ static bool is_closed(int fd) {
 
 /* Starts a cluster whose nodes can write. */
 static cluster *start_ready(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     cluster *c = start_cluster();
     dkv_request put = put_of("first", dkv_slice_of("x"));
     for (unsigned i = 0; i < NODES_MAX; i++) run_until_ok(c, i, &put);
@@ -432,6 +434,84 @@ static void a_stop_answers_and_closes(void) {
     end_cluster(c);
 }
 
+/* Waits until a flag of the listener of the first node is set. */
+static void await_flag(cluster *c, const bool *flag) {
+    dkv_host *host = c->nodes[0].host;
+    for (bool is_set = false; !is_set; usleep(1000)) {
+        dkv_lock_take(&host->lock);
+        is_set = *flag || host->halted;
+        dkv_lock_release(&host->lock);
+    }
+}
+
+/* Each piece ends within a command, so the connection is never idle. */
+static void a_stop_serves_a_pipeline_and_then_refuses_its_rest(void) {
+    cluster *c = start_ready();
+    dkv_host *host = c->nodes[0].host;
+    int fd = connect_to(c, 0);
+    send_text(fd, "INCR n\r\nINCR");
+    CHECK(receives(fd, ":1\r\n"));
+    dkv_host_stop(host);
+    await_flag(c, &host->plain->is_finishing);
+    usleep(600000);
+    send_text(fd, " n\r\nINCR");
+    CHECK(receives(fd, ":2\r\n"));
+    await_flag(c, &host->plain->refuses);
+    send_text(fd, " n\r\n");
+    CHECK(receives(fd, "-ERR " DKV_REDIS_STOPS "\r\n") && is_closed(fd));
+    close(fd);
+    end_cluster(c);
+}
+
+/* The client sends the next pipeline as soon as it has the answers. */
+static void a_stop_ends_a_busy_client_between_long_pipelines(void) {
+    enum { N = 1000 };
+    cluster *c = start_ready();
+    int fd = connect_to(c, 0), count = 0;
+    char text[N * 8 + 1], first;
+    for (size_t i = 0; i < N; i++) memcpy(text + 8 * i, "INCR n\r\n", 9);
+    while (send(fd, text, sizeof text - 1, MSG_NOSIGNAL) > 0 && recv(fd, &first, 1, MSG_PEEK) > 0) {
+        if (!count) dkv_host_stop(c->nodes[0].host);
+        for (int i = 0; i < N; i++) {
+            char expected[16];
+            snprintf(expected, sizeof expected, ":%d\r\n", ++count);
+            CHECK(receives(fd, expected));
+        }
+    }
+    close(fd);
+    CHECK(join_node(&c->nodes[0]) == DKV_OK);
+    fd = connect_to(c, 1);
+    send_text(fd, "INCRBY n 0\r\n");
+    snprintf(text, sizeof text, ":%d\r\n", count);
+    CHECK(receives(fd, text));
+    close(fd);
+    end_cluster(c);
+}
+
+/* The second SET begins when the first one has failed. A push needs only a majority. */
+static void a_pipeline_waits_once_for_a_restart(void) {
+    cluster *c = start_ready();
+    const char *refusal = "-ERR this pipeline has waited too long";
+    int fd = connect_to(c, 0);
+    for (char kind = 0; kind != ':'; skip_line(fd)) { /* until the feature level has risen */
+        send_text(fd, "RPUSH other 1\r\n");
+        CHECK(recv(fd, &kind, 1, 0) == 1);
+    }
+    dkv_host_stop_to_restart(c->nodes[2].host);
+    CHECK(join_node(&c->nodes[2]) == DKV_OK);
+    send_text(fd, "SET job 1\r\nRPUSH jobs job\r\nSET job 2\r\n");
+    CHECK(receives(fd, "-ERR NOREPLICAS"));
+    for (int i = 0; i < 2; i++) {
+        skip_line(fd);
+        CHECK(receives(fd, refusal));
+    }
+    skip_line(fd);
+    send_text(fd, "RPUSH jobs other\r\n");
+    CHECK(receives(fd, ":1\r\n"));
+    close(fd);
+    end_cluster(c);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(both_protocols_share_the_keys),
     CHECK_TEST(pieces_are_joined),
@@ -444,6 +524,9 @@ static const check_test tests[] = {
     CHECK_TEST(a_disk_that_hangs_is_not_healthy),
     CHECK_TEST(connections_are_limited),
     CHECK_TEST(a_stop_answers_and_closes),
+    CHECK_TEST(a_stop_serves_a_pipeline_and_then_refuses_its_rest),
+    CHECK_TEST(a_stop_ends_a_busy_client_between_long_pipelines),
+    CHECK_TEST(a_pipeline_waits_once_for_a_restart),
     CHECK_TEST(a_value_cannot_contain_commands),
     CHECK_TEST(a_long_command_aborts_its_batch),
     CHECK_TEST(an_answer_has_a_limit),

@@ -136,6 +136,12 @@ pytestmark = pytest.mark.long
         ("FAVOUR_FAST", "test_transactions", "a_slow_client_gets_its_turn"),
         ("IGNORE_RECEIPT", "test_transactions", "an_id_counts_once_for_each_user"),
         ("SHARE_TIME", "test_given_time", "each_script_has_its_own_time"),
+        # Campaigns have no sockets, and do not check the order within a pipeline.
+        ("CUT_PIPELINE", "test_plain", "a_stop_serves_a_pipeline_and_then_refuses_its_rest"),
+        ("CUT_PIPELINE", "test_session_order", "a_stop_answers_a_pop_that_follows_a_write"),
+        ("WAIT_PER_COMMAND", "test_plain", "a_pipeline_waits_once_for_a_restart"),
+        ("PASS_REFUSED", "test_plain", "a_pipeline_waits_once_for_a_restart"),
+        ("OVERTAKE_WRITE", "test_session_order", "no_job_is_announced_before_it_exists"),
         # Campaigns find these very rarely.
         ("BLAME_ACCEPTING", "test_member", "slow_node_keeps_a_peer_that_accepts_its_links"),
         ("FILL_LOST", "test_deaths", "keys_do_not_move_to_a_lost_member"),

@@ -1,15 +1,19 @@
-"""Clients written in Go work with a real cluster: one made from proto/dkv.proto alone, and two that
-use go-redis and redsync.
+"""Clients written in Go work with a real cluster: one made from proto/dkv.proto alone, and others
+that use go-redis and redsync.
 
 Their code is in tests/foreign/go. Stubs and programs are built in a temporary directory. The
 modules that go.mod pins come from Go's module cache or proxy.
 """
 
+import contextlib
+import itertools
 import os
 import re
 import shutil
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -127,3 +131,51 @@ def test_redsync_excludes_clients_of_all_nodes(go, cluster3):
     command = [directory / "bin/redsync", *map(cluster3.plain_address, cluster3.nodes)]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def count_with_redis_py(address, sizes, keys, stop):
+    """Does the same as go/counters. Returns how many INCRs were confirmed for each key."""
+    confirmed = [0] * keys
+    host, port = address.split(":")
+    with redis.Redis(host, int(port)) as client:
+        for size in itertools.takewhile(lambda _: not stop.wait(0.2), itertools.cycle(sizes)):
+            pipeline = client.pipeline(transaction=False)
+            for i in range(size):
+                pipeline.incr(f"py{i * keys // size}")
+            with contextlib.suppress(redis.ConnectionError):
+                for i, answer in enumerate(pipeline.execute(raise_on_error=False)):
+                    confirmed[i * keys // size] += isinstance(answer, int)
+    return confirmed
+
+
+def test_planned_restarts_repeat_no_pipeline(go):
+    """Two of three restarts are of the clients' node. Each begins when a counter has changed."""
+    directory, run = go
+    build = run("build", "-o", "bin/counters", "./counters")
+    assert build.returncode == 0, build.stdout
+    sizes, keys, stop = [1, 30_000, 30, 3000, 300, 10_000], 3000, threading.Event()
+    with dkv.Cluster(3) as cluster, cluster.client(read="quorum") as client:
+
+        def counters(prefix, n=keys):
+            return [int(value or 0) for value in client.get_many(f"{prefix}{i}" for i in range(n))]
+
+        address = cluster.plain_address("n1")
+        command = [directory / "bin/counters", address, str(keys), *map(str, sizes)]
+        with (
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as go_client,
+            ThreadPoolExecutor(1) as pool,
+        ):
+            python = pool.submit(count_with_redis_py, address, sizes, keys, stop)
+            try:
+                for turn in range(20):
+                    prefix = ("py", "go")[turn % 2]
+                    before = counters(prefix, 1)
+                    wait_until(lambda p=prefix, b=before: counters(p, 1) != b, "nobody counts")
+                    cluster.restart(("n1", "n1", "n2")[turn % 3])
+            finally:
+                stop.set()
+                printed = go_client.communicate()[0]
+            confirmed = {"py": python.result(), "go": [int(word) for word in printed.split()]}
+        for prefix, counts in confirmed.items():
+            print(f"{prefix}: {sum(counts)} INCRs were confirmed")
+            assert counters(prefix) == counts and min(counts) > 0

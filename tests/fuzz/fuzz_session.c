@@ -79,6 +79,7 @@ static void seeds(void) {
         "\17SSUBSCRIBE a\nSUNSUBSCRIBE\nPUBSUB SHARDCHANNELS\nRESET\n",
         "\21RPUSH l a b c\nBLPOP e l 1\nBLMOVE l m LEFT LEFT 0\nBZMPOP 1 2 y z MIN\nBRPOP e 0\n",
         "\22SET a 1\nEVAL \"return redis.call('keys', ARGV[1])\" 1 b [ab]\nBLMPOP 0 1 a LEFT\n",
+        "\23SET a 1\nRPUSH q a\nHSET b f 1\nEXPIRE b 9\nRPUSH q b\nSADD s b\nLTRIM q 0 0\nLPOP q\n",
     };
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) fuzz_seed(dkv_slice_of(texts[i]));
 }

@@ -1,0 +1,104 @@
+/* Clients repeat a whole pipeline after a closed connection or a timeout, but not after ERR. So a
+ * planned restart must cause neither of the first two.
+ *
+ * While this node stops (server/owner_thread.c):
+ * 1. It closes a connection only when that is idle. One that many threads share may never be, so
+ *    after EAGER_MS it is enough that all its commands have begun. They are still answered.
+ * 2. Clients send a long pipeline in pieces. So after LONG_BYTES in a row, it waits PAUSE_MS for
+ * more.
+ * 3. Meanwhile it keeps the last answers. Otherwise a busy client would send its next pipeline, and
+ *    so on until the time is over.
+ * 4. When the time is over, the remaining requests fail with ERR.
+ *
+ * While another node is away:
+ * 5. A connection has one deadline, DKV_PLAIN_WAIT_MS after its first write began to wait. From
+ *    then on, or when a request has given up, all its writes fail until it is idle. That
+ *    includes those that need no absent node: a push must not announce a job whose SET has failed.
+ * 6. The deadline ends if no write has waited for CALM_MS. Otherwise the shortest restart would
+ *    fail the rest of a bulk load, which is never idle. */
+#include <sys/ioctl.h>
+
+#include "base/plant.h"
+#include "plain/plain.h"
+
+#define EAGER_MS 500
+#define LONG_BYTES 4096u /* the smallest buffer of a common client */
+#define PAUSE_MS 250     /* enough for TCP to repeat a packet */
+#define CALM_MS 2000
+
+static bool has_used_all(const dkv_plain_connection *c) {
+    return c->socket.in_at == c->socket.in.len && !dkv_redis_is_skipping(&c->session);
+}
+
+/* Whether all commands that have arrived have begun. */
+static bool is_between_commands(const dkv_plain_connection *c) {
+    return c->has_begun && !c->socket.is_readable && has_used_all(c);
+}
+
+bool dkv_plain_has_arrived(dkv_redis_session *s) {
+    const dkv_socket *socket = &dkv_plain_of(s)->socket;
+    int bytes = 0;
+    if (socket->tls && socket->is_readable) return true;
+    return socket->fd >= 0 && !ioctl(socket->fd, FIONREAD, &bytes) && bytes;
+}
+
+/* ---- this node stops ---- */
+
+void dkv_plain_note_received(dkv_plain_connection *c, size_t len) {
+    c->burst += len;
+    if (len && c->burst >= LONG_BYTES)
+        c->sends_till_ns = c->plain->host->now_ns + dkv_ns_of_ms(PAUSE_MS);
+}
+
+static bool is_eager(const dkv_plain *plain) {
+    return plain->host->now_ns < plain->finish_ns + dkv_ns_of_ms(EAGER_MS);
+}
+
+bool dkv_plain_may_close(dkv_plain_connection *c) {
+    if (!is_between_commands(c)) return false;
+    if (DKV_PLANTED(CUT_PIPELINE)) return true;
+    return c->plain->host->now_ns >= c->sends_till_ns &&
+           (dkv_redis_is_idle(&c->session) || !is_eager(c->plain)) &&
+           !dkv_plain_has_arrived(&c->session);
+}
+
+bool dkv_plain_withholds(const dkv_plain_connection *c) {
+    if (c->session.closes || !is_between_commands(c)) return false;
+    return dkv_redis_is_idle(&c->session) ||
+           (is_eager(c->plain) && c->waits != DKV_PLAIN_AWAITS_CLIENT);
+}
+
+/* ---- another node is away ---- */
+
+/* Rule 6. */
+static void forget_if_calm(dkv_plain_connection *c) {
+    int64_t calm_ns = c->waited_ns + dkv_ns_of_ms(CALM_MS);
+    if (calm_ns <= c->plain->host->now_ns && calm_ns <= c->gives_up_ns) c->gives_up_ns = 0;
+}
+
+void dkv_plain_note_waiting(dkv_plain_connection *c) {
+    c->waited_ns = c->plain->host->now_ns;
+    if (!c->gives_up_ns) c->gives_up_ns = c->waited_ns + dkv_ns_of_ms(DKV_PLAIN_WAIT_MS);
+}
+
+void dkv_plain_give_up(dkv_plain_connection *c) {
+    c->gives_up_ns = c->waited_ns = c->plain->host->now_ns;
+}
+
+void dkv_plain_note_idle(dkv_plain_connection *c) {
+    if (is_between_commands(c)) c->burst = 0;
+    if (c->gives_up_ns && has_used_all(c) && dkv_redis_is_idle(&c->session) &&
+        !dkv_plain_has_arrived(&c->session))
+        c->gives_up_ns = 0;
+}
+
+const char *dkv_plain_limit_wait(dkv_plain_connection *c, dkv_request *request) {
+    if (c->plain->refuses) return DKV_REDIS_STOPS;
+    request->wait_ms = DKV_PLAIN_WAIT_MS;
+    forget_if_calm(c);
+    if (!c->gives_up_ns || DKV_PLANTED(WAIT_PER_COMMAND)) return NULL;
+    int64_t left_ms = (c->gives_up_ns - c->plain->host->now_ns) / DKV_NS_PER_MS;
+    request->wait_ms = left_ms > 0 ? (uint32_t)left_ms : 0;
+    if (left_ms > 0 || !dkv_op_writes(request->op) || DKV_PLANTED(PASS_REFUSED)) return NULL;
+    return "this pipeline has waited too long for the restart of a node; nothing was changed";
+}
