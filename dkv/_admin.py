@@ -1,12 +1,15 @@
 """The calls of `dkv.Client` that show and change the cluster. Those about keys are in _keys.py."""
 
 import functools
+import itertools
+from array import array
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from dkv._keys import Keys
 from dkv._losses import declare_lost
+from dkv._spans import Range, Span, span_of
 from dkv._timeout import Seconds, milliseconds
 from dkv.certificate import Certificate, Holding, certify, join_replies
 from dkv.errors import (
@@ -146,6 +149,8 @@ class Admin(Keys):
         This reads no values and takes each node a few milliseconds. Ranges that differ are compared
         again, for up to `timeout` seconds: replicas differ for moments while clients write to the
         cluster, and longer while a node catches up. The nodes then compare their records at once.
+        For an admin, a key that keeps changing counts as identical when all replicas have reached
+        the newest version that one of them had a moment before.
 
         Raises `PreconditionError` while the cluster is changing, see `change`.
 
@@ -158,7 +163,15 @@ class Admin(Keys):
             raise PreconditionError(
                 f"replicas cannot be compared while the cluster changes: {change}"
             )
-        return certify(self._holdings_of, self.nodes, self.ring.replication, seconds)
+        replication = self.ring.replication
+        return certify(self._holdings_of, self.nodes, replication, seconds, self._spans_of)
+
+    def _spans_of(
+        self, nodes: tuple[str, ...], spans: Sequence[Range], timeout: float
+    ) -> list[list[Span]]:
+        bounds = array("Q", itertools.chain.from_iterable(spans)).tobytes()
+        replies = map(_answer_or_none, self._native.spans(nodes, bounds, milliseconds(timeout)))
+        return [[span_of(one) for one in reply["spans"]] if reply else [] for reply in replies]
 
     def _holdings_of(
         self, nodes: Collection[str], timeout: float, differ: bool

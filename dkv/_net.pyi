@@ -142,6 +142,9 @@ class Client:
     def shares(
         self, nodes: tuple[str, ...], firsts: tuple[int, ...], differ: bool, timeout_ms: int, /
     ) -> list[dict[str, Any] | Error]: ...
+    def spans(
+        self, nodes: tuple[str, ...], bounds: bytes, timeout_ms: int, /
+    ) -> list[dict[str, Any] | Error]: ...
     def activity(
         self, nodes: tuple[str, ...], last_notices: tuple[int, ...], key: Key, timeout_ms: int, /
     ) -> list[dict[str, Any] | Error]: ...

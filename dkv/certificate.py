@@ -3,7 +3,8 @@
 For each token range that a node replicates, the node reports how many records it holds and a digest
 of their keys, versions and kinds. While clients write to the cluster, replicas differ for short
 moments, and the nodes do not answer at the same instant. So ranges that differ are compared again
-until they have been equal once or the time is up.
+until they have been equal once or the time is up. With hot keys that may never happen, so _spans.py
+also looks into them.
 """
 
 import time
@@ -13,6 +14,7 @@ from datetime import datetime, timezone
 from typing import Any, NamedTuple, TypeAlias
 
 from dkv import _display
+from dkv._spans import Look, Range, Search
 from dkv.errors import PreconditionError
 
 REQUEST_TIMEOUT_S = 2.0
@@ -22,7 +24,6 @@ PAUSE_S = 0.02
 PAUSE_MAX_S = 0.2
 """The pause between two attempts begins with `PAUSE_S` and doubles up to `PAUSE_MAX_S`."""
 
-Range: TypeAlias = tuple[int, int]
 Ask: TypeAlias = Callable[[Collection[str], float, bool], "dict[str, Holding | None]"]
 """Asks nodes what they hold, with a timeout in seconds; None for a node that does not answer."""
 
@@ -143,7 +144,9 @@ def join_replies(replies: list[dict[str, Any]]) -> Holding:
     )
 
 
-def certify(ask: Ask, nodes: Collection[str], replication: int, timeout: float) -> Certificate:
+def certify(
+    ask: Ask, nodes: Collection[str], replication: int, timeout: float, look: Look | None = None
+) -> Certificate:
     """Compares all replicas, and those that differ again, for up to `timeout` seconds.
 
     Raises `PreconditionError` if the nodes do not all use the same cluster map.
@@ -152,6 +155,7 @@ def certify(ask: Ask, nodes: Collection[str], replication: int, timeout: float) 
     answers = _ask_all(ask, nodes, deadline, differ=False)
     found = _by_range(answers)
     differing = _differing(found, answers, replication)
+    search = Search(look) if look else None
     pause = PAUSE_S
     while differing and time.monotonic() + pause < deadline:
         time.sleep(pause)
@@ -161,6 +165,10 @@ def certify(ask: Ask, nodes: Collection[str], replication: int, timeout: float) 
         now = _by_range(answers)
         found |= {one: now[one] for one in differing if one in now}
         differing &= _differing(found, answers, replication)
+        if search:
+            complete = (one for one in differing if len(found[one]) == replication)
+            replicas = {one: tuple(sorted(found[one])) for one in complete}
+            differing -= search.step(replicas, min(deadline, time.monotonic() + REQUEST_TIMEOUT_S))
     return _certificate(answers, found, differing, replication)
 
 

@@ -486,6 +486,43 @@ static PyObject *client_shares(PyObject *object, PyObject *args) {
     return answers;
 }
 
+/* Appends a request for the spans with these bounds: 64-bit integers in this machine's order. */
+static int put_bounds(PyObject *bounds, dkv_buf *out) {
+    Dkv__V1__SharesRequest request;
+    dkv__v1__shares_request__init(&request);
+    request.first = UINT64_MAX; /* an earlier release knows no spans, and need not answer much */
+    request.n_bounds = (size_t)PyBytes_Size(bounds) / sizeof *request.bounds;
+    request.bounds = PyMem_Calloc(request.n_bounds + 1, sizeof *request.bounds);
+    if (!request.bounds) return DKV_ERR_NO_MEMORY;
+    memcpy(request.bounds, PyBytes_AsString(bounds), request.n_bounds * sizeof *request.bounds);
+    int err = dkv_buf_reserve(out, dkv__v1__shares_request__get_packed_size(&request));
+    if (!err) out->len += dkv__v1__shares_request__pack(&request, out->data + out->len);
+    PyMem_Free(request.bounds);
+    return err;
+}
+
+static PyObject *client_spans(PyObject *object, PyObject *args) {
+    PyObject *nodes, *bounds, *answers = NULL;
+    unsigned timeout_ms;
+    if (!PyArg_ParseTuple(args, "O!SI:spans", &PyTuple_Type, &nodes, &bounds, &timeout_ms)) {
+        return NULL;
+    }
+    Py_ssize_t n = PyTuple_Size(nodes);
+    dkv_member_call *questions = questions_new(nodes);
+    if (!questions) return NULL;
+    dkv_buf request = {0};
+    if (put_bounds(bounds, &request)) {
+        PyErr_NoMemory();
+    } else {
+        for (Py_ssize_t i = 0; i < n; i++) questions[i].request = dkv_buf_slice(&request);
+        answers = call_nodes(object, "/dkv.v1.Admin/Shares", questions, n, timeout_ms,
+                             &dkv__v1__shares_reply__descriptor);
+    }
+    dkv_buf_free(&request);
+    questions_free(questions, n);
+    return answers;
+}
+
 #define ACTIVITY_REQUEST_MAX (DKV_KEY_MAX + 16u) /* tags, a length and a uint64 */
 
 /* As ask_shares. */
@@ -717,6 +754,8 @@ static PyMethodDef client_methods[] = {
      "status($self, nodes, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"shares", client_shares, METH_VARARGS,
      "shares($self, nodes, firsts, differ, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
+    {"spans", client_spans, METH_VARARGS,
+     "spans($self, nodes, bounds, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"activity", client_activity, METH_VARARGS,
      "activity($self, nodes, last_notices, key, timeout_ms, /)\n--\n\nReturns a list of dict or "
      "Error."},

@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from dkv import cli
+from dkv._spans import Span
 from dkv.certificate import Certificate, Difference, Held, Holding, certify
 from dkv.errors import PreconditionError
 
@@ -100,6 +101,42 @@ def test_a_node_that_is_not_in_sync_is_named():
     unsure.ranges[HIGH] = unsure.ranges[HIGH]._replace(in_sync=False)
     certificate = certificate_of(n1=same, n2=unsure)
     assert certificate.converged and certificate.not_in_sync == {"n2": 1}
+
+
+def certificate_with_hot_key(changes, *, tells=True) -> Certificate:
+    """Both nodes have 1,000 keys, and n2 is always one write behind at the token 500. `changes`
+    gives other versions at n2, by token; None: it lacks the key."""
+    clock = itertools.count(10)
+
+    def span(node, first, last, now):
+        times = dict.fromkeys(range(100, 1100), 5) | {500: now - (node == "n2")}
+        times |= changes if node == "n2" else {}
+        held = {(t, 0): (at, 1, False) for t, at in times.items() if at and first <= t <= last}
+        return Span((hash(tuple(held.items())), 0), held if len(held) <= 16 else None)
+
+    def look(nodes, spans, timeout):
+        now = next(clock)
+        return [[span(node, *one, now) for one in spans if tells] for node in nodes]
+
+    def ask(nodes, timeout, differ):
+        ranges = {node: {(100, 1099): Held(1000, (hash(node), 0), True)} for node in nodes}
+        facts = {"epoch": 4, "map_digest": 7, "tombstones": 0, "scrubbed_ms": 0}
+        return {node: Holding(**facts, ranges=ranges[node]) for node in nodes}
+
+    return certify(ask, ["n1", "n2"], 2, 1.5 if changes or not tells else 60, look)
+
+
+def test_writes_in_flight_are_no_difference():
+    assert certificate_with_hot_key({}).converged
+
+
+@pytest.mark.parametrize("changes", [{500: 9}, {501: 4}, {501: None}, {1099: 6}])
+def test_a_hot_key_hides_no_difference(changes):
+    assert certificate_with_hot_key(changes).differences
+
+
+def test_a_range_stays_different_if_the_nodes_tell_no_spans():
+    assert certificate_with_hot_key({}, tells=False).differences
 
 
 class FakeClient:
