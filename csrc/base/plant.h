@@ -216,6 +216,16 @@
     X(WAKE_NO_NEXT)         /* a sleeper that leaves does not wake the next one */                 \
     X(LOOK_ONCE)            /* a lookout whose wait has ended without news is not renewed */       \
     X(FAVOUR_FAST)          /* a slow client of a hot key never gets its turn */                   \
+    X(STARVE_FULL_INDEX)    /* a full index gets none of the keys that it has missed */            \
+    X(REFUSE_DECISION)      /* a full index has no room for the decision of a transaction */       \
+    X(ENDLESS_RESERVE)      /* a full index takes decisions and missed keys without a limit */     \
+    X(SPARSE_IS_FULL)       /* an index stays full although many of its keys have gone */          \
+    X(KEEP_FEW_EXPIRED)     /* a full index keeps expired keys that take little disk space */      \
+    X(CHASE_HOT_KEY)        /* a repair takes a write in flight for a reason to compare again */   \
+    X(FORGET_FRESH)         /* a fresh record from a repair never reaches the third replica */     \
+    X(DEFER_CLOSED)         /* a record from the closed time counts as fresh */                    \
+    X(AWAIT_HOT_HINT)       /* the horizon waits for the hints of hot keys */                      \
+    X(IGNORE_OLD_HINT)      /* the horizon waits for no hint */                                    \
     X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 

@@ -240,6 +240,9 @@ bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out);
 /* Checks that a node with a full index refuses new keys, and still takes changes of the others. */
 bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out);
 
+/* Leaves a node with a full index that has missed some keys. Its reserve has room for them. */
+int dkv_campaign_pass_full_index(campaign *c);
+
 /* ---- course.c ---- */
 
 /* Runs all steps of the campaign. */

@@ -327,6 +327,11 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out))
         return false; /* lets the slower halves of hedged reads end */
     if (!check_converged(c, err, out)) return false;
+    if (fills && is_healed(c)) {
+        *err = dkv_campaign_pass_full_index(c);
+        if (*err || !dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
+        if (!check_converged(c, err, out)) return false;
+    }
     if (is_healed(c) && !check_forgotten(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out)) return false;
     if (!check_listing(c, 0, err, out)) return false;

@@ -7,6 +7,10 @@
 #define FULL_TTL_MS 20000u   /* longer than it takes to fill the disk */
 #define RENEWED 4u           /* the place of a key that is written again before it expires */
 #define NEW_KEYS 100000u     /* key numbers from here on are written to a full index */
+#define MISSED_FIRST 150000u /* and from here on past one ... */
+#define MISSED_KEYS 4u       /* ... so many ... */
+#define RESERVE_KEYS 48u     /* ... if it has these, so that its reserve is large enough */
+#define LEAST_ENTRY_BYTES 35u
 
 /* ---- a full disk ---- */
 
@@ -161,4 +165,22 @@ bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
     dkv_world_limit_index(c->world, node, 0);
     return dkv_campaign_advance(c, QUIET_NS, false, err, out);
+}
+
+int dkv_campaign_pass_full_index(campaign *c) {
+    uint16_t node = choose_member(c);
+    dkv_node *running = dkv_world_node(c->world, node);
+    dkv_node_status status = {0};
+    if (running) dkv_node_status_get(running, &status);
+    /* At feature level 1, the node would hear of the missed keys only in its next round. */
+    if (status.store.records < RESERVE_KEYS || dkv_node_feature_level(running) < 2) return DKV_OK;
+    dkv_world_limit_index(c->world, node, status.store.records * LEAST_ENTRY_BYTES);
+    int err = DKV_OK;
+    for (unsigned i = 0, key = MISSED_FIRST; !err && i < MISSED_KEYS; i++) {
+        uint64_t number;
+        key = next_key_of(c, node, key + 1);
+        dkv_request write = {.op = i % 2 ? DKV_OP_DELETE : DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
+        err = dkv_campaign_perform(c, write, key, &number);
+    }
+    return err;
 }

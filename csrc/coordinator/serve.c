@@ -8,6 +8,7 @@
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
 #include "coordinator/relay.h"
+#include "coordinator/steps.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
 
@@ -120,6 +121,13 @@ static void erase_decisions(dkv_store *store, const dkv_record *record) {
     }
 }
 
+/* Coordinators with more memory than this node send it keys for which it has no room. It takes an
+ * abort in any case, because keys would stay locked without it. */
+static bool overflows(const dkv_store *store, dkv_key_hash hash, const dkv_record *record) {
+    return !dkv_store_has_reserve(store, DKV_RESERVE_STARTED) &&
+           dkv_store_admits_key(store, hash) && !dkv_record_is_abort(record);
+}
+
 /* Gives the record to the store, unless this node has forgotten its key: then *needs is false. */
 static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *message, serve *s,
                  bool *needs) {
@@ -127,6 +135,7 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     dkv_verdict verdict = DKV_TAKE;
     *needs = true;
     if (dkv_relay_declines(replica, message)) return DKV_RELAY_DECLINED;
+    if (overflows(replica->options.store, hash, &message->apply)) return DKV_ERR_NO_MEMORY;
     if (DKV_PLANTED(DECIDE_IN_KEY)) erase_decisions(replica->options.store, &message->apply);
     if (!message->late) {
         if (dkv_horizon_is_closed(replica, hash, message->apply.version)) return DKV_ERR_CLOCK;

@@ -74,6 +74,12 @@ dkv_step_kind dkv_step_kind_of(const dkv_request *asked);
 /* Reads the answers to a step. False if they are malformed. */
 bool dkv_step_read_result(dkv_slice answers, dkv_step *out);
 
+/* Whether the record is the decision that an attempt is aborted. */
+static inline bool dkv_record_is_abort(const dkv_record *record) {
+    return record->database == DKV_DATABASE_RESERVED && record->key.len == DKV_DECISION_KEY_BYTES &&
+           record->value.len == 1 && record->value.data[0] != 'f';
+}
+
 dkv_state dkv_state_of(const dkv_edit *edit);
 
 /* One key in the changes of a commit. The slices borrow. */

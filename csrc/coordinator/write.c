@@ -144,6 +144,15 @@ static void forward_or_refuse(dkv_replica *replica, const dkv_moment *at, write_
 
 /* ---- coordinating ---- */
 
+/* A full index must not keep a transaction from being aborted. Decisions and receipts may use the
+ * reserve; this node's own one stands for those of the other replicas. */
+static bool passes_full_index(const dkv_replica *replica, const write_request *w) {
+    if (!w->update || !w->update->step) return false;
+    if (!w->update->needs_space) return true;
+    return w->r.database == DKV_DATABASE_RESERVED && !DKV_PLANTED(REFUSE_DECISION) &&
+           dkv_store_has_reserve(replica->options.store, DKV_RESERVE_DECISION);
+}
+
 /* Checks whether replica `i` can take the write now: NOT_ASKED if it can, CONNECTING if that is not
  * known yet, FAILED if it cannot. An error other than "not reachable" is kept in replica_err. */
 static progress check_replica(dkv_replica *replica, const dkv_moment *at, write_request *w,
@@ -154,9 +163,7 @@ static progress check_replica(dkv_replica *replica, const dkv_moment *at, write_
         if (reach != DKV_REACH_UP) return CONNECTING;
     }
     int err = dkv_write_expected_err(replica, w, i);
-    /* A full index must not keep a transaction from being aborted. */
-    if (err == DKV_ERR_NO_MEMORY && w->update && w->update->step && !w->update->needs_space)
-        err = DKV_OK;
+    if (err == DKV_ERR_NO_MEMORY && passes_full_index(replica, w)) err = DKV_OK;
     if (err) w->replica_err = err;
     return err ? FAILED : NOT_ASKED;
 }

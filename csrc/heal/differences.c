@@ -72,6 +72,16 @@ void dkv_heal_mark_unsent(dkv_heal *heal, uint16_t peer, uint32_t share) {
     if (!was_dirty && p->dirty) p->dirty[share] = IS_UNSENT;
 }
 
+/* Whether this node's record at the token is later than the closed time. */
+static bool is_recent(const dkv_heal *heal, uint64_t token) {
+    dkv_key_hash hash = {token, 0};
+    dkv_store_entry own;
+    if (DKV_PLANTED(AWAIT_HOT_HINT)) return false;
+    if (DKV_PLANTED(IGNORE_OLD_HINT)) return true;
+    return !dkv_store_next(heal->replica->options.store, hash, &hash, &own) &&
+           hash.token == token && own.version.hlc > heal->replica->options.trust->closed;
+}
+
 void dkv_heal_add_hint(dkv_heal *heal, uint16_t peer, uint64_t token) {
     heal_peer *p = &heal->peers[peer];
     int64_t share = dkv_shares_find(heal->shares, token);
@@ -84,6 +94,7 @@ void dkv_heal_add_hint(dkv_heal *heal, uint16_t peer, uint64_t token) {
         return;
     }
     heal->n_hints++;
+    if (!p->has_old_hints) p->has_old_hints = !is_recent(heal, token);
     dkv_heal_wake_at(heal, p->not_before_ns);
 }
 
@@ -94,6 +105,14 @@ void dkv_heal_share_changed(dkv_heal *heal, uint16_t peer, uint32_t share) {
         if (dkv_heal_is_other(heal, member) && member != peer)
             dkv_heal_mark_dirty(heal, member, share);
     }
+}
+
+void dkv_heal_compare_later(dkv_heal *heal, const dkv_moment *at, uint32_t share, uint32_t ms) {
+    int64_t due_ns = at->now_ns + dkv_ns_of_ms(ms);
+    heal->relayed[share] = 1;
+    if (heal->relayed_ns && heal->relayed_ns <= due_ns) return;
+    heal->relayed_ns = due_ns;
+    dkv_heal_wake_at(heal, due_ns);
 }
 
 bool dkv_heal_mark_sender(dkv_heal *heal, uint16_t peer, uint32_t share) {
@@ -111,10 +130,7 @@ void dkv_heal_note_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer, u
     bool is_marked = dkv_heal_mark_sender(heal, peer, (uint32_t)share);
     /* Without an own link, this node would not notice that the peer dies. */
     if (is_marked && dkv_peers_reach(heal->replica->options.peers, peer) == DKV_REACH_UP) return;
-    heal->relayed[share] = 1;
-    if (heal->relayed_ns) return;
-    heal->relayed_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_RELAYED_MS);
-    dkv_heal_wake_at(heal, heal->relayed_ns);
+    dkv_heal_compare_later(heal, at, (uint32_t)share, DKV_HEAL_RELAYED_MS);
 }
 
 /* ---- the peer's own repair ---- */

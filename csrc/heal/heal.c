@@ -289,7 +289,8 @@ void dkv_heal_begin_rounds(dkv_heal *heal, const dkv_moment *at) {
 
 bool dkv_heal_round_ended(const dkv_heal *heal, uint16_t peer) {
     const heal_peer *p = &heal->peers[peer];
-    return !p->owes_round && !p->repair && p->n_dirty == 0 && p->hints.len == 0;
+    if (p->repair && !dkv_repair_is_recent(p->repair)) return false;
+    return !p->owes_round && p->n_dirty == 0 && !p->has_old_hints;
 }
 
 static void check_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {

@@ -35,7 +35,12 @@
  *    or by a peer with which it compares, the limit is low, and so is the speed of all
  *    repairs together (replica/speed.h). But see rule 4 of catch_up.c.
  * 5. No value is transferred to a node whose disk is full, because that would use up the space that
- *    deletions need. Tombstones are. */
+ *    deletions need. Tombstones are. A node with a full index fetches new keys into its reserve.
+ * 6. After a repair has transferred a record, this node compares the share with the other replicas.
+ *    But a *fresh* record, which is younger than DKV_HEAL_FRESH_MS, is probably a write in flight,
+ *    and with a hot key each comparison would find another one. So that comparison waits for up to
+ *    DKV_HEAL_REST_MS, unless the record is from the closed time (horizon.h). Nor is a fresh record
+ *    left to the peer (invariant 3). */
 #ifndef DKV_HEAL_HEAL_H
 #define DKV_HEAL_HEAL_H
 
@@ -52,6 +57,8 @@
 #define DKV_HEAL_YIELD_MAX_MS 10000u  /* longest time to wait for a peer that keeps asking */
 #define DKV_HEAL_STALL_MS 30000u      /* a repair without any answer for so long is abandoned */
 #define DKV_HEAL_RELAYED_MS 30000u    /* until shares with relayed writes are compared */
+#define DKV_HEAL_FRESH_MS 1000u       /* a younger record may be a write in flight ... */
+#define DKV_HEAL_REST_MS 5000u        /* ... so its share is compared again only after this */
 #define DKV_HEAL_TELL_MS 250u         /* until others hear what a DOWN peer has missed ... */
 #define DKV_HEAL_RETELL_MS 5000u      /* ... and until they hear it again */
 #define DKV_HEAL_COMPARE_MS 5000u     /* least time between two rounds that others have asked for */
@@ -84,7 +91,8 @@ void dkv_heal_begin_rounds(dkv_heal *heal, const dkv_moment *at);
 void dkv_heal_compare(dkv_heal *heal, const dkv_moment *at);
 
 /* True if all shares were compared with `peer` since dkv_heal_begin_rounds, and nothing else may
- * differ by now. */
+ * differ by now. Hints and transfers of records after the closed time do not count: the horizon
+ * says nothing about these, and with hot keys there always are some. */
 bool dkv_heal_round_ended(const dkv_heal *heal, uint16_t peer);
 
 /* A seed for the healing part that takes over from this one. */

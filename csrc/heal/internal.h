@@ -37,6 +37,7 @@ typedef struct heal_peer {
     uint32_t n_dirty;
     uint8_t *sent; /* by share: the peer has sent a record as a replica; allocated when needed */
     dkv_map hints; /* by token */
+    bool has_old_hints; /* one of them may concern a record up to the closed time */
     repair *repair;
     bool held;             /* its link is kept open with dkv_peers_hold */
     unsigned failures;     /* failed repairs in a row */
@@ -72,7 +73,7 @@ struct dkv_heal {
     uint16_t *claims; /* by share: 1 + the peer whose repair has claimed it to transfer its records;
                          0: none */
     uint8_t *relayed; /* by share: a record came from a node that is not a replica, or to which
-                         this node has no link */
+                         this node has no link; or a repair has transferred a fresh record */
     int64_t relayed_ns; /* when to compare these shares; 0: there are none */
     uint8_t *doubted;   /* by share: see dkv_heal_doubt; it must not be in sync before that */
     bool has_doubts;
@@ -165,6 +166,9 @@ static inline bool dkv_heal_has_sent(const dkv_heal *heal, uint16_t peer, uint32
  * record, it must compare again. */
 void dkv_heal_share_changed(dkv_heal *heal, uint16_t peer, uint32_t share);
 
+/* Compares the share with all other replicas, after `ms` at the latest. */
+void dkv_heal_compare_later(dkv_heal *heal, const dkv_moment *at, uint32_t share, uint32_t ms);
+
 /* The share was compared completely with `peer`. After all other replicas it is in sync. */
 void dkv_heal_share_compared(dkv_heal *heal, const dkv_moment *at, uint16_t peer, uint32_t share);
 
@@ -200,6 +204,9 @@ bool dkv_repair_stalled(const repair *rep, const dkv_moment *at);
 
 /* True if nothing is left to do. *failed tells whether some share could not be finished. */
 bool dkv_repair_ended(const repair *rep, bool *failed);
+
+/* True if the repair has only hints for records that were later than the closed time. */
+bool dkv_repair_is_recent(const repair *rep);
 
 /* A running comparison of the share has begun too early, for example before something in it was
  * lost. It does not count, and another one follows. */

@@ -16,7 +16,9 @@
  *    link is opened for that, so an idle cluster with a dead node has none.
  * 3. Receiving MISSED is no change. So nodes that all miss a dead peer do not keep each other busy.
  *    But a record that comes in a repair is one, and so travels on over several links.
- * 4. MISSED needs feature level 2. */
+ * 4. MISSED needs feature level 2.
+ *
+ * A repair also sends MISSED to a peer whose full index lacks keys (repair.c). */
 #include <string.h>
 
 #include "base/plant.h"

@@ -48,6 +48,7 @@ typedef struct transfer {
     bool is_value; /* not a tombstone */
     bool fetch;    /* fetch it, because the peer has the newer version; otherwise send it */
     bool is_new;   /* the receiver does not have the key */
+    dkv_hlc fresh; /* the time of its version if that is fresh (heal.h, invariant 6); otherwise 0 */
 } transfer;
 
 /* A request for sums or a list, or a transfer, in flight. */
@@ -81,6 +82,7 @@ struct repair {
         resume_ns; /* the repair pauses until then, to keep its speed or after BUSY; 0: no pause */
     int64_t heard_ns; /* when the repair started, or the last answer arrived */
     bool peer_serves; /* the peer's last answer, however old, has reported clients */
+    bool is_recent;   /* it has only hints for records after the closed time */
     bool failed;      /* some share could not be finished */
 };
 
@@ -88,7 +90,7 @@ enum {
     MARK_WHOLE = 1,   /* all of the share is compared, not only its hints */
     MARK_FAILED = 2,  /* something in it could not be compared or transferred */
     MARK_RECHECK = 4, /* it stays dirty although nothing failed */
-    MARK_CHANGED = 8, /* a transfer has ended */
+    MARK_CHANGED = 8, /* the transfer of a record that is not fresh has ended */
     MARK_UNSENT = 16, /* the peer has no room for a record */
     MARK_LACKS = 32,  /* this node has left out a record that the peer has */
     MARK_AGAIN = 64,  /* this repair compares it once more */
@@ -124,6 +126,17 @@ static void release_claim(repair *rep, uint32_t share) {
 
 static void push_share(repair *rep, uint32_t share);
 
+/* A peer with a full index must fetch new keys itself, so it must hear that it lacks some. */
+static void note_unsent(repair *rep, const dkv_moment *at, uint32_t share) {
+    dkv_peers *peers = replica_of(rep)->options.peers;
+    dkv_heal_mark_unsent(rep->heal, rep->peer, share);
+    if (dkv_peers_write_err(peers, rep->peer) != DKV_ERR_NO_MEMORY) return;
+    if (!dkv_has(dkv_peers_feature_level(peers), DKV_FEATURE_CATCHING_UP)) return;
+    uint64_t token = rep->heal->shares->all[share].last;
+    dkv_message message = {.kind = DKV_MSG_MISSED, .missed = {rep->peer, 1, &token}};
+    dkv_peers_tell(peers, at, rep->peer, &message);
+}
+
 static void remove_open(repair *rep, const dkv_moment *at, uint32_t share) {
     assert(rep->open[share] > 0);
     if (--rep->open[share] > 0) return;
@@ -143,7 +156,7 @@ static void remove_open(repair *rep, const dkv_moment *at, uint32_t share) {
         push_share(rep, share);
         return;
     }
-    if (marks & MARK_UNSENT) dkv_heal_mark_unsent(rep->heal, rep->peer, share);
+    if (marks & MARK_UNSENT) note_unsent(rep, at, share);
     if ((marks & MARK_WHOLE) && !(marks & MARK_LACKS)) {
         dkv_heal_share_compared(rep->heal, at, rep->peer, share);
     }
@@ -194,6 +207,7 @@ static void take_hints(repair *rep) {
     }
     rep->heal->n_hints -= (uint32_t)peer->hints.len;
     dkv_map_free(&peer->hints);
+    peer->has_old_hints = false;
 }
 
 static void take_dirty(repair *rep) {
@@ -224,6 +238,7 @@ int dkv_repair_new(dkv_heal *heal, const dkv_moment *at, uint16_t peer, const dk
         return DKV_ERR_NO_MEMORY;
     }
     if (!dkv_heal_waits(heal, at, peer)) take_dirty(rep);
+    rep->is_recent = !rep->open_shares && !heal->peers[peer].has_old_hints;
     take_hints(rep);
     *out = rep;
     return DKV_OK;
@@ -285,8 +300,13 @@ bool dkv_repair_ended(const repair *rep, bool *failed) {
     return rep->open_shares == 0;
 }
 
+bool dkv_repair_is_recent(const repair *rep) {
+    return rep->is_recent;
+}
+
 void dkv_repair_recheck(repair *rep, uint32_t share) {
     if (rep->open[share]) rep->marks[share] |= MARK_AGAIN;
+    rep->is_recent = false;
 }
 
 uint16_t dkv_repair_task_peer(const task *t) {
@@ -361,6 +381,12 @@ static bool is_forgotten(const repair *rep, uint64_t token, const dkv_store_entr
                                (dkv_version){list->hlcs[k], list->origins[k]}, kind);
 }
 
+/* `time` if a write with this version may still be in flight; otherwise 0. */
+static dkv_hlc if_fresh(const dkv_moment *at, dkv_hlc time) {
+    bool is_fresh = dkv_hlc_ms(time) + DKV_HEAL_FRESH_MS > at->wall_ms;
+    return is_fresh && !DKV_PLANTED(CHASE_HOT_KEY) ? time : 0;
+}
+
 /* Compares one record, of which the peer's list, this node, or both have a version. Adds a transfer
  * if they differ. */
 static void compare_record(repair *rep, const dkv_moment *at, uint32_t share, dkv_key_hash hash,
@@ -387,7 +413,8 @@ static void compare_record(repair *rep, const dkv_moment *at, uint32_t share, dk
     if (newer == 0) return;
     if (DKV_PLANTED(REPAIR_WITH_OLDER) && own && list) newer = -newer;
     t.fetch = newer < 0;
-    if (!t.fetch && leaves_to_peer(rep, at, share)) return;
+    t.fresh = if_fresh(at, t.fetch ? list->hlcs[k] : own->version.hlc);
+    if (!t.fetch && !t.fresh && leaves_to_peer(rep, at, share)) return;
     t.len_bytes = t.fetch ? list->sizes[k] >> 1 : own->len_bytes;
     t.is_value = t.fetch ? !(list->sizes[k] & 1) : own->kind == DKV_KIND_VALUE;
     push_transfer(rep, t);
@@ -433,7 +460,8 @@ static void send_page(repair *rep, const dkv_moment *at, range r) {
         if (dkv_store_next(store_of(rep), r.from, &hash, &own) || hash.token > r.last) break;
         bool is_value = own.kind == DKV_KIND_VALUE;
         if (!is_forgotten(rep, hash.token, &own, NULL, 0)) {
-            push_transfer(rep, (transfer){hash, r.share, own.len_bytes, is_value, false, true});
+            push_transfer(rep, (transfer){hash, r.share, own.len_bytes, is_value, false, true,
+                                          if_fresh(at, own.version.hlc)});
         }
         r.from = hash;
         if (!dkv_key_hash_next(&r.from)) break;
@@ -568,7 +596,12 @@ static bool may_transfer(const repair *rep, const dkv_moment *at) {
 static void transfer_end(work *w, const dkv_moment *at, bool changes) {
     repair *rep = w->repair;
     uint32_t share = w->transfer.share;
-    if (changes) rep->marks[share] |= MARK_CHANGED;
+    dkv_hlc closed = DKV_PLANTED(DEFER_CLOSED) ? 0 : trust_of(rep)->closed;
+    if (changes && w->transfer.fresh <= closed) {
+        rep->marks[share] |= MARK_CHANGED;
+    } else if (changes && !DKV_PLANTED(FORGET_FRESH)) {
+        dkv_heal_compare_later(rep->heal, at, share, DKV_HEAL_REST_MS);
+    }
     rep->transfers_in_flight--;
     rep->bytes_in_flight -= w->transfer.len_bytes;
     work_del(w);
@@ -587,13 +620,17 @@ static void transfer_failed(work *w, const dkv_moment *at, int err) {
 }
 
 /* True if the receiver has no room for the record. The disk space that it has left is for writes
- * that have started, and for deletions: tombstones are transferred nevertheless. A full index takes
- * no new keys. */
+ * that have started, and for deletions: tombstones are transferred nevertheless. A full index
+ * fetches new keys into its reserve. It is not sent any, because only the node itself knows what is
+ * left. */
 static bool receiver_is_full(const repair *rep, const transfer *t) {
     const dkv_replica *replica = replica_of(rep);
     int err = t->fetch ? dkv_replica_write_err(replica)
                        : dkv_peers_write_err(replica->options.peers, rep->peer);
-    return (err == DKV_ERR_NO_SPACE && t->is_value) || (err == DKV_ERR_NO_MEMORY && t->is_new);
+    bool takes_keys = t->fetch && !DKV_PLANTED(STARVE_FULL_INDEX)
+                          ? dkv_store_has_reserve(store_of(rep), DKV_RESERVE_REPAIR)
+                          : err != DKV_ERR_NO_MEMORY;
+    return (err == DKV_ERR_NO_SPACE && t->is_value) || (!takes_keys && t->is_new);
 }
 
 /* Whether this node learns something by sending the record: if it has lost something, and the peer
@@ -705,6 +742,11 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
     dkv_speed_note_told(&replica_of(rep)->speed, at->now_ns, rep->peer, message->speed);
     if (!err && dkv_key_hash_cmp(dkv_record_hash(record), w->transfer.hash)) {
         err = DKV_ERR_PROTOCOL;
+    }
+    if (!err && w->transfer.is_new && !dkv_store_has_reserve(store_of(rep), DKV_RESERVE_REPAIR)) {
+        leave_out(rep, &w->transfer); /* the records before it have used up the reserve */
+        transfer_end(w, at, false);
+        return;
     }
     if (!err) {
         dkv_clock_observe(&replica_of(rep)->clock, at->wall_ms, record->version.hlc);

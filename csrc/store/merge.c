@@ -1,6 +1,7 @@
 #include "store/merge.h"
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "base/units.h"
 #include "store/store_impl.h"
 
@@ -147,9 +148,11 @@ static bool takes_blocker(const dkv_store *store, const dkv_guards *guards,
     return is_possible(blocker, to_copy_of(store, guards, blocker), room);
 }
 
+/* For a full index, any are many: small values take as much room there as large ones. */
 static bool has_many_expired(const dkv_store *store, const dkv_segment *segment) {
-    return segment->live_bytes > 0 &&
-           expired_bytes(store, segment) > segment->end / DKV_MERGE_EXPIRED_PART;
+    bool takes_any = dkv_store_index_is_full(store) && !DKV_PLANTED(KEEP_FEW_EXPIRED);
+    uint64_t few = takes_any ? 0 : segment->end / DKV_MERGE_EXPIRED_PART;
+    return segment->live_bytes > 0 && expired_bytes(store, segment) > few;
 }
 
 /* The segment with the most values that have expired and still have index entries, if merge should

@@ -158,7 +158,21 @@ void dkv_store_limit_index(dkv_store *store, uint64_t max_bytes);
  * nodes must not fail halfway. */
 int dkv_store_admits_key(const dkv_store *store, dkv_key_hash hash);
 
+/* An index gives memory back only when most of its keys have gone. So it is not full, whatever its
+ * size, while it has fewer keys than always fit into the limit. */
 bool dkv_store_index_is_full(const dkv_store *store);
+
+/* Only the horizon frees entries, and it waits until the replicas are identical. So a full index
+ * has a reserve for some new keys. The reserve counts entries, because the same keys take 36 to 48
+ * bytes each on different nodes. Each use may go further than the one before it. */
+typedef enum dkv_reserve {
+    DKV_RESERVE_DECISION, /* decisions and receipts of transactions */
+    DKV_RESERVE_REPAIR,   /* keys that other replicas have taken without this one */
+    DKV_RESERVE_STARTED,  /* writes that have started on other nodes */
+} dkv_reserve;
+
+/* Whether the index has room for another key for this use, even if it is full. */
+bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use);
 
 /* Whether the store may refuse a large value for lack of disk space. */
 bool dkv_store_is_almost_full(const dkv_store *store);

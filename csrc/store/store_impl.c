@@ -3,6 +3,7 @@
 #include <assert.h>
 
 #include "base/err.h"
+#include "base/plant.h"
 
 uint64_t dkv_store_id(const dkv_store *store) {
     return store->meta.identity.store_id;
@@ -159,6 +160,22 @@ dkv_disk_job *dkv_store_next_log_job(dkv_store *store) {
     return store->catalogs.n_false > 0 ? NULL : dkv_append_next_job(&store->append);
 }
 
+#define ENTRY_BYTES_MAX 48u /* see index.h */
+/* With the reserve, an index has one entry for so many bytes of its limit ... */
+#define DECISION_BYTES 32u
+#define REPAIR_BYTES 30u
+#define STARTED_ENTRIES 32768u /* ... and these for writes in flight */
+
 bool dkv_store_index_is_full(const dkv_store *store) {
-    return store->index_max_bytes && dkv_index_bytes(&store->index) >= store->index_max_bytes;
+    const dkv_index *index = &store->index;
+    if (!store->index_max_bytes || dkv_index_bytes(index) < store->index_max_bytes) return false;
+    uint64_t most = (index->total.count + 1) * ENTRY_BYTES_MAX + dkv_origins_bytes(&index->origins);
+    return most >= store->index_max_bytes || DKV_PLANTED(SPARSE_IS_FULL);
+}
+
+bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
+    if (!dkv_store_index_is_full(store) || DKV_PLANTED(ENDLESS_RESERVE)) return true;
+    uint64_t most =
+        store->index_max_bytes / (use == DKV_RESERVE_DECISION ? DECISION_BYTES : REPAIR_BYTES);
+    return store->index.total.count < most + (use == DKV_RESERVE_STARTED ? STARTED_ENTRIES : 0);
 }

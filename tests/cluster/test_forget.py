@@ -1,11 +1,16 @@
 """Deletions are forgotten for good, and no deleted key returns. Real processes."""
 
 import shutil
+import threading
+import time
+from array import array
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from processes import run_dkv, wait_for_status, wait_until
 
 import dkv
+from dkv._spans import Search
 
 FORGET_MS = 1500
 KEYS = [f"key {i}" for i in range(2000)]
@@ -42,6 +47,44 @@ def test_deletions_are_forgotten_by_all_nodes(cluster):
         assert (certificate.keys, certificate.tombstones) == (100, 0)
         assert all(one and one.forgotten_ms for one in client.status().values())
         assert client.get_many(KEYS) == [b"value"] * 100 + [None] * 1900
+
+
+def test_hot_keys_stop_neither_forgetting_nor_verify(cluster):
+    stop = threading.Event()
+
+    def heat() -> None:
+        with cluster.client(write="one") as own:
+            while not stop.is_set():
+                own.put_many(dict.fromkeys(KEYS[:100], b"hot"), errors="return")
+
+    with cluster.client() as client, ThreadPoolExecutor(2) as pool:
+        client.put_many(dict.fromkeys(KEYS, b"value"))
+        writers = [pool.submit(heat) for _ in range(2)]
+        try:
+            client.delete_many(KEYS[1000:])
+            await_none_left(client)
+            assert client.verify(timeout=30).converged
+            # All tokens as one range: its digests are hardly ever equal.
+            search, everything = Search(client._spans_of), {(0, 2**64 - 1): ("n1", "n2", "n3")}
+            wait_until(lambda: search.step(everything, time.monotonic() + 5), lambda: "differs")
+        finally:
+            stop.set()
+        for writer in writers:
+            writer.result()
+
+
+def test_nodes_list_the_versions_of_small_spans_only(cluster):
+    with cluster.client() as client:
+        client.put_many(dict.fromkeys(KEYS[:16], b"value"))
+        client.put(KEYS[0], b"newer")
+        [[span]] = client._spans_of(("n1",), [(0, 2**64 - 1)], 30)
+        assert len(span.versions) == 16
+        client.put(KEYS[16], b"value")
+        [[span]] = client._spans_of(("n1",), [(0, 2**64 - 1)], 30)
+        assert span.versions is None
+        for bad in ([(2, 1)], [(0, 1)] * 513):
+            [refusal] = client._native.spans(("n1",), array("Q", sum(bad, ())).tobytes(), 30_000)
+            assert isinstance(refusal, dkv.InvalidArgumentError)
 
 
 @pytest.mark.long
