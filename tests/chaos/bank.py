@@ -26,8 +26,8 @@ SUM = START * len(ACCOUNTS + TILLS)
 
 
 class Bank(Workers):
-    def __init__(self, control, clients, ports, resting):
-        super().__init__(resting)
+    def __init__(self, control, clients, ports):
+        super().__init__()
         self.control, self.clients, self.ports = control, clients, ports
         self.tallies = [f"transfers/{number}" for number in range(len(clients))]
         self.keys = ACCOUNTS + TILLS + self.tallies

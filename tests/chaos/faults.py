@@ -191,7 +191,6 @@ class FaultInjector:
     outages: Outages = field(default_factory=Outages)
     failures: list[str] = field(default_factory=list)
     counts: Counter = field(default_factory=Counter)
-    healing: threading.Event = field(default_factory=threading.Event)  # before a disk is lost
     _threads: list[threading.Thread] = field(default_factory=list)
     _lock: threading.Lock = field(default_factory=threading.Lock)
     _blocked: Counter = field(default_factory=Counter)  # number of partitions by pair and mode
@@ -206,9 +205,7 @@ class FaultInjector:
             time.sleep(max(0.0, began + fault.at_s - time.monotonic()))
             if fault.kind == "wipe":
                 self.end()
-                self.healing.set()
                 wait_healed(self.client)
-                self.healing.clear()
                 began = time.monotonic() - fault.at_s
             print(f"{time.time():.3f} {fault}", flush=True)
             self.counts[f"{fault.kind} {fault.mode}".strip()] += 1

@@ -15,8 +15,8 @@ CONSUMERS = 4
 
 
 class Queue(Workers):
-    def __init__(self, ports, resting):
-        super().__init__(resting)
+    def __init__(self, ports):
+        super().__init__()
         self.ports = ports
         self.numbers = itertools.count()
         self.pushed = {}  # the outcome for each job

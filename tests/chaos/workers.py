@@ -14,10 +14,7 @@ NOT_APPLIED = ("NOREPLICAS", "TRYAGAIN")  # these words in an error say that not
 class Workers:
     """Counts what the threads have done, and collects the broken promises that they find."""
 
-    def __init__(self, resting):
-        """The threads pause while the event `resting` is set: with keys as hot as theirs, some node
-        is always comparing a token range, so nobody could tell when the cluster has healed."""
-        self.resting = resting
+    def __init__(self):
         self.counts = Counter()
         self.violations = []
         self._lock = threading.Lock()
@@ -34,8 +31,7 @@ class Workers:
         def run(step):
             try:
                 while not stop.wait(pause_s):
-                    if not self.resting.is_set():
-                        step()
+                    step()
             except Exception as error:
                 self.violations.append(f"{step}: {error!r}")
 

@@ -202,8 +202,7 @@ def test_transfers_watches_and_jobs_keep_their_promises(tmp_path, trouble):
         )
         ports = [cluster.plain_address(node) for node in NODES]
         injector = faults.FaultInjector(cluster, relay, control)
-        accounts = bank.Bank(control, clients, ports, injector.healing)
-        queue = jobs.Queue(ports, injector.healing)
+        accounts, queue = bank.Bank(control, clients, ports), jobs.Queue(ports)
         with accounts.watching():
             with accounts.working(), queue.working():
                 if relay:
