@@ -619,6 +619,16 @@ static void transfer_failed(work *w, const dkv_moment *at, int err) {
     transfer_end(w, at, true);
 }
 
+/* Whether the peer has probably removed the value because it has expired. Then it needs no room to
+ * answer that it has forgotten the key (horizon.h, rule 8). */
+static bool may_be_forgotten(const repair *rep, const transfer *t) {
+    dkv_store_entry own;
+    return !t->fetch && rep->heal->map->move == DKV_MOVE_NONE &&
+           !dkv_peers_lacks_records(replica_of(rep)->options.peers, rep->peer) &&
+           dkv_store_peek(store_of(rep), t->hash, &own) == DKV_OK &&
+           dkv_horizon_is_old(replica_of(rep), t->hash.token, own.version);
+}
+
 /* True if the receiver has no room for the record. The disk space that it has left is for writes
  * that have started, and for deletions: tombstones are transferred nevertheless. A full index
  * fetches new keys into its reserve. It is not sent any, because only the node itself knows what is
@@ -630,7 +640,8 @@ static bool receiver_is_full(const repair *rep, const transfer *t) {
     bool takes_keys = t->fetch && !DKV_PLANTED(STARVE_FULL_INDEX)
                           ? dkv_store_has_reserve(store_of(rep), DKV_RESERVE_REPAIR)
                           : err != DKV_ERR_NO_MEMORY;
-    return (err == DKV_ERR_NO_SPACE && t->is_value) || (!takes_keys && t->is_new);
+    if (err == DKV_ERR_NO_SPACE && t->is_value) return true;
+    return !takes_keys && t->is_new && !may_be_forgotten(rep, t);
 }
 
 /* Whether this node learns something by sending the record: if it has lost something, and the peer

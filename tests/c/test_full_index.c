@@ -104,6 +104,29 @@ static void changes_of_missed_keys_do_not_fill_the_memory(void) {
     teardown();
 }
 
+/* Only the full node removes a small value that has expired. The others learn that from it. */
+static void an_expired_key_that_a_full_index_lacks_stops_no_forgetting(void) {
+    static const uint8_t value[1000];
+    begin(1000);
+    for (unsigned i = 0; i < 50; i++) {
+        CHECK(!perform(
+            (dkv_request){.op = DKV_OP_PUT, .key = numbered(i), .value = {value, sizeof value}}));
+    }
+    CHECK(!perform((dkv_request){.op = DKV_OP_PUT, .key = dkv_slice_of(KEY), .ttl_ms = 500}));
+    dkv_store_limit_index(store_of(C), 1);
+    for (int i = A; i <= B; i++) CHECK(!put(i, "key1", "v", DKV_LEVEL_ALL)->err);
+    for (unsigned s = 0; holds(C, KEY); s++) {
+        CHECK(s < 30);
+        advance(1000);
+    }
+    CHECK(!perform((dkv_request){.op = DKV_OP_DELETE, .key = numbered(0)}));
+    for (unsigned s = 0; holds(A, "key0"); s++) {
+        CHECK(s < 60);
+        advance(1000);
+    }
+    teardown();
+}
+
 static int change_two_keys(void) {
     dkv_buf list = {0};
     for (unsigned i = 0; i < 2; i++) {
@@ -135,6 +158,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_index_that_has_missed_keys_gets_free),
     CHECK_TEST(a_much_smaller_index_stays_small),
     CHECK_TEST(changes_of_missed_keys_do_not_fill_the_memory),
+    CHECK_TEST(an_expired_key_that_a_full_index_lacks_stops_no_forgetting),
     CHECK_TEST(transactions_use_the_reserve_and_get_it_back),
 };
 
