@@ -216,14 +216,16 @@ def test_a_replica_must_have_synchronised(source, address, load, client3, tmp_pa
 
 
 def test_hashes_with_fields_that_expire_are_reported(source, address, load, client3):
-    if not source.execute_command("COMMAND INFO", "hexpire")[0]:
-        pytest.skip("needs Redis 7.4 or Valkey 9; test_import_changing_redis.py imitates them")
+    """A Redis before 7.4 has no such fields, and refuses the question about them."""
     for key in ("user", "plain"):
         source.hset(key, mapping={"name": "Ada", "code": 1})
-    source.execute_command("HEXPIRE user 3600 FIELDS 1 code")
+    try:
+        source.execute_command("HEXPIRE user 3600 FIELDS 1 code")
+        expected = 5, True, [b"plain"]
+    except redis.ResponseError:
+        expected = 0, False, [b"plain", b"user"]
     status, output = load(f"redis://{address}")
-    assert status == 5 and "1 with hash fields that expire" in output
-    assert list(client3.keys()) == [b"plain"]
+    assert (status, "1 with hash fields that expire" in output, sorted(client3.keys())) == expected
 
 
 def test_errors_name_the_cause_but_not_the_password(source, address, load, monkeypatch):

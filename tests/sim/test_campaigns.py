@@ -74,9 +74,8 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
         assert run.violation is None, failing(run, "--no-faults")
         for operation in run.world.history:
             if operation.error == "INVALID" and b"LINDEX" in operation.value:
-                assert (
-                    operation.kind == "command"
-                )  # its session repeats the script as a transaction
+                # Its session repeats the script as a transaction.
+                assert operation.kind == "command"
                 continue
             assert operation.error in (*decided, "DEADLINE", "UNAVAILABLE", "BUSY")
             done += operation.error in decided
