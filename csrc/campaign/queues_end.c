@@ -9,9 +9,8 @@
 #define PROMPT_NS (4000 * MS) /* for all consumers of a node, one after the other */
 #define STEP_NS (50 * MS)
 #define ANSWER_NS (60000 * MS) /* far more than the deadlines of all requests of a step */
-#define AUDITS_MAX                                                                 \
-    240u /* half a second apart: a node gives up unreadable records after a minute \
-          */
+/* Audits are half a second apart, and a node gives up unreadable records after a minute. */
+#define AUDITS_MAX 240u
 
 #define EACH_CONSUMER(one, qs)                                                                     \
     for (queue_client *one = (qs)->clients + QUEUE_PRODUCERS; one < (qs)->clients + QUEUE_CLIENTS; \

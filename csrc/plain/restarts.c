@@ -4,8 +4,8 @@
  * While this node stops (server/owner_thread.c):
  * 1. It closes a connection only when that is idle. One that many threads share may never be, so
  *    after EAGER_MS it is enough that all its commands have begun. They are still answered.
- * 2. Clients send a long pipeline in pieces. So after LONG_BYTES in a row, it waits PAUSE_MS for
- * more.
+ * 2. Clients send a long pipeline in pieces. So after LONG_BYTES in a row, it waits PAUSE_MS
+ *    for more.
  * 3. Meanwhile it keeps the last answers. Otherwise a busy client would send its next pipeline, and
  *    so on until the time is over.
  * 4. When the time is over, the remaining requests fail with ERR.

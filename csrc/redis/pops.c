@@ -199,8 +199,7 @@ bool dkv_redis_pop_continue(session *s) {
 
 /* ---- beginning ---- */
 
-/* Runs the command on absent keys, and answers if it has a wrong argument. Returns true if it did.
- */
+/* Runs the command on absent keys. If it has a wrong argument, answers and returns true. */
 static bool refuse_arguments(session *s, const dkv_redis_command *command) {
     dkv_lack lack = {0};
     dkv_context context = {.key = command->args.at[command->row->key_at],
@@ -239,9 +238,8 @@ static uint64_t timeout_ms(const dkv_redis_command *command) {
     return seconds < 0.001L ? 1 : (uint64_t)(seconds * 1000 + 0.999999L);
 }
 
-/* The same for the limits and the rights. Otherwise the client would notice only when an item
- * comes.
- */
+/* Answers and returns true if the keys exceed a limit, or the client lacks a right. Otherwise it
+ * would notice that only when an item comes. */
 static bool refuse_keys(session *s, const dkv_redis_command *command, size_t n_keys) {
     char why[DKV_DETAIL_MAX];
     const dkv_slice *keys = command->args.at + command->row->key_at;
