@@ -18,14 +18,16 @@
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED
  *                     BROADCAST and its reply (node/broadcast.h)
  *   3       0.3.0     META 5
+ *                     CommandReply.missing and Error.reason in replies to peers
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
- * A new message, record type or field that changes the meaning of data belongs to a level. A node
- * produces it only if dkv_node_feature_level allows that, when all stores have promised the
- * level. A replica takes every record that its build knows, because the level of a new cluster can
- * fall (rule 5 in node/features.c). A new kind of request sets dkv_request.feature_level. A
- * command or a type has its level in its row (value/table.c, value/types.c). */
+ * A new message or record type belongs to a level. So does every new field between nodes, except in
+ * the handshake: a node closes a link on which it gets an unknown one. A node produces it only if
+ * dkv_node_feature_level allows that, when all stores have promised the level. A replica takes
+ * every record that its build knows, because the level of a new cluster can fall (rule 5 in
+ * node/features.c). A new kind of request sets dkv_request.feature_level. A command or a type has
+ * its level in its row (value/table.c, value/types.c). */
 #ifndef DKV_MODEL_FEATURES_H
 #define DKV_MODEL_FEATURES_H
 
@@ -49,6 +51,8 @@ typedef enum dkv_feature {
     DKV_FEATURE_DATABASES = 2,
     DKV_FEATURE_WAITS = 2,
     DKV_FEATURE_BROADCASTS = 2,
+    DKV_FEATURE_REASONS = 3,
+    DKV_FEATURE_OWN_WRITES = 3, /* CommandReply.missing */
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

@@ -23,6 +23,16 @@ static void count_reply(dkv_replica *replica, dkv_op op, int err) {
     replica->counts.failed += err && err != DKV_ERR_NOT_FOUND && err != DKV_ERR_CANCELLED;
 }
 
+/* Leaves out the fields that the peer may not know. */
+static void send_to_peer(const dkv_replica *replica, const dkv_moment *at, reply_to to,
+                         const dkv_reply *reply) {
+    unsigned level = replica->options.features->level;
+    dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
+    if (!dkv_has(level, DKV_FEATURE_REASONS)) message.forward_reply.reason = DKV_REASON_NONE;
+    if (!reply->err && !dkv_has(level, DKV_FEATURE_OWN_WRITES)) message.forward_reply.missing.n = 0;
+    at->effects->send(at->effects->user, to.link, &message);
+}
+
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
     if (to.link == NOBODY) return;
@@ -31,8 +41,7 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
     if (to.callee) {
         to.callee->reply(replica, at, to.callee, reply);
     } else if (to.link) {
-        dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
-        at->effects->send(at->effects->user, to.link, &message);
+        send_to_peer(replica, at, to, reply);
     } else {
         count_reply(replica, op, reply->err);
         at->effects->reply(at->effects->user, to.id, reply);

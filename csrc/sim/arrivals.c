@@ -70,8 +70,10 @@ static uint8_t level_of(const dkv_message *message) {
     if (is_forward && (dkv_op_has_answers(asked->op) || asked->type || asked->any_type)) return 2;
     bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
     dkv_cluster_map *map;
-    if (message->kind == DKV_MSG_FORWARD_REPLY && message->forward_reply.restarting) {
-        return dkv_message_feature_level(DKV_MSG_LEAVING);
+    if (message->kind == DKV_MSG_FORWARD_REPLY) {
+        const dkv_reply *reply = &message->forward_reply;
+        if (!reply->err && reply->missing.n) return DKV_FEATURE_OWN_WRITES;
+        if (reply->restarting) return dkv_message_feature_level(DKV_MSG_LEAVING);
     }
     if (!is_vote && message->kind != DKV_MSG_MAP) return level;
     if (dkv_wire_get_map(is_vote ? message->vote.map : message->map, &map)) return level;

@@ -1,6 +1,6 @@
 /* A get at level ONE sees its client's write with `awaits_all`, although a replica has missed that
  * write and does not know it (replica/read.c, dkv_peers_lags). */
-#define FEATURE_LEVEL 2
+#define FEATURE_LEVEL 3
 #include "base/plant.h"
 #include "model/commands.h"
 #include "replica_world.h"
