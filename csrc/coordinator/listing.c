@@ -7,7 +7,8 @@
  * - after LIST_RECORDS_MAX records or LIST_BYTES_MAX bytes,
  * - where this node is no longer a replica, or not in sync: it could miss keys there.
  *
- * Keys that had expired when the request came (replica/expiry.h) are left out.
+ * Keys that had expired when the request came (replica/expiry.h) are left out. A node that is
+ * behind may have missed their renewal, so it first asks the other replicas.
  *
  * The client continues where the page ended, at a node that holds that place of the ring. Only few
  * reads are in flight at a time, so that other requests do not wait behind a long list.
@@ -23,6 +24,7 @@
 #include "base/grow.h"
 #include "base/plant.h"
 #include "coordinator/internal.h"
+#include "heal/heal.h"
 #include "store/search.h"
 
 #define LIST_RECORDS_MAX 2000u
@@ -260,22 +262,24 @@ static void note_read(dkv_replica *replica, const dkv_moment *at, listing *l,
     proceed(replica, at, l);
 }
 
-/* ---- locked keys: a get finds what they hold ---- */
+/* ---- keys whose record does not say what they hold: a get finds that out ---- */
 
-typedef struct listed_lock {
+typedef struct lookup {
     task task; /* first. It gets no event */
     dkv_callee callee;
     listing *of;       /* does not end before its reads */
     dkv_record record; /* its key is stored after the struct */
-} listed_lock;
+    bool is_locked;    /* otherwise it has expired here, which counts if the get fails */
+} lookup;
 
-static const dkv_task_kind lock_kind = {0};
+static const dkv_task_kind lookup_kind = {0};
 
 static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                       const dkv_reply *got) {
-    listed_lock *lock = (listed_lock *)(void *)((char *)callee - offsetof(listed_lock, callee));
-    dkv_store_event event = {.record = lock->record};
-    if (got->err && got->err != DKV_ERR_NOT_FOUND) event.err = DKV_ERR_UNAVAILABLE;
+    lookup *one = (lookup *)(void *)((char *)callee - offsetof(lookup, callee));
+    dkv_store_event event = {.record = one->record};
+    if (got->err && got->err != DKV_ERR_NOT_FOUND && one->is_locked)
+        event.err = DKV_ERR_UNAVAILABLE;
     if (!got->err) {
         event.record.kind = DKV_KIND_VALUE;
         event.record.value = got->value;
@@ -283,30 +287,38 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
         event.record.type = got->type;
         event.record.expires_ms = got->expires_ms;
     }
-    note_read(replica, at, lock->of, &event);
-    dkv_replica_task_remove(replica, &lock->task);
-    free(lock);
+    note_read(replica, at, one->of, &event);
+    dkv_replica_task_remove(replica, &one->task);
+    free(one);
 }
 
-static void get_locked(dkv_replica *replica, const dkv_moment *at, listing *l,
-                       const dkv_record *record) {
-    listed_lock *lock = malloc(sizeof *lock + record->key.len);
-    if (lock) *lock = (listed_lock){.task.kind = &lock_kind, .callee.reply = get_ended, .of = l};
-    if (!lock || dkv_replica_task_set_timer(replica, &lock->task, INT64_MAX)) {
-        free(lock);
+static void look_up(dkv_replica *replica, const dkv_moment *at, listing *l,
+                    const dkv_record *record) {
+    lookup *one = malloc(sizeof *one + record->key.len);
+    if (one) *one = (lookup){.task.kind = &lookup_kind, .callee.reply = get_ended, .of = l};
+    if (!one || dkv_replica_task_set_timer(replica, &one->task, INT64_MAX)) {
+        free(one);
         note_read(replica, at, l, &(dkv_store_event){.err = DKV_ERR_NO_MEMORY});
         return;
     }
-    memcpy(lock + 1, record->key.data, record->key.len);
-    lock->record = (dkv_record){.database = record->database,
-                                .key = {(uint8_t *)(lock + 1), record->key.len},
-                                .kind = DKV_KIND_TOMBSTONE};
+    one->is_locked = record->type == DKV_TYPE_LOCK;
+    memcpy(one + 1, record->key.data, record->key.len);
+    one->record = (dkv_record){.database = record->database,
+                               .key = {(uint8_t *)(one + 1), record->key.len},
+                               .kind = DKV_KIND_TOMBSTONE};
     dkv_request get = {.op = DKV_OP_GET,
-                       .condition = DKV_IF_ANY,
+                       .condition = one->is_locked ? DKV_IF_ANY : 0,
+                       .failover = !one->is_locked,
                        .any_type = true,
                        .database = record->database,
                        .key = record->key};
-    dkv_coordinator_begin(replica, at, (reply_to){.callee = &lock->callee}, &get);
+    dkv_coordinator_begin(replica, at, (reply_to){.callee = &one->callee}, &get);
+}
+
+static bool may_be_renewed(const dkv_replica *replica, const dkv_moment *at,
+                           const dkv_record *record) {
+    return record->expires_ms && dkv_end_ms(record->expires_ms) <= at->wall_ms &&
+           dkv_heal_is_behind(replica->heal, at, dkv_record_hash(record).token);
 }
 
 /* ---- the request ---- */
@@ -316,8 +328,9 @@ static void listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     listing *l = (listing *)t;
     if (event->kind == DKV_STORE_SEARCHED) {
         proceed(replica, at, l);
-    } else if (!event->err && event->record.type == DKV_TYPE_LOCK) {
-        get_locked(replica, at, l, &event->record);
+    } else if (!event->err && (event->record.type == DKV_TYPE_LOCK ||
+                               may_be_renewed(replica, at, &event->record))) {
+        look_up(replica, at, l, &event->record);
     } else {
         note_read(replica, at, l, event);
     }

@@ -93,10 +93,32 @@ static void a_slow_listing_has_the_keys_that_lived_when_it_began(void) {
     teardown();
 }
 
+static void a_node_that_has_missed_the_renewal_lists_the_key(void) {
+    begin();
+    put_ttl(2000);
+    kill(owner);
+    advance(1000);
+    const answer *a =
+        ask(second,
+            &(dkv_request){.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of(KEY)});
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err);
+    advance(1500);
+    park_all_to(owner, DKV_MSG_APPLY, true); /* so no repair brings the record */
+    park_all_to(owner, DKV_MSG_SUMS_REPLY, true);
+    start(owner);
+    advance(100);
+    a = list();
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err && n_listed == 1);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_slow_get_finds_a_renewed_key),
     CHECK_TEST(a_slow_round_finds_a_renewed_key),
     CHECK_TEST(a_slow_round_revives_no_key),
     CHECK_TEST(a_slow_listing_has_the_keys_that_lived_when_it_began),
+    CHECK_TEST(a_node_that_has_missed_the_renewal_lists_the_key),
 };
 CHECK_MAIN(tests)
