@@ -267,6 +267,7 @@ static void send_answers(dkv_plain_connection *c) {
                                   : send(c->socket.fd, bytes, len, MSG_NOSIGNAL);
         if (n >= 0) {
             c->out_at += (size_t)n;
+            c->moved_ns = c->plain->host->now_ns;
         } else if (errno == EAGAIN) {
             c->socket.is_blocked = true;
         } else if (errno != EINTR) {

@@ -135,6 +135,7 @@ typedef struct dkv_plain_connection {
     bool is_late;      /* that request was older than DKV_PLAIN_LATE_MS, after a standstill */
 
     size_t burst;          /* bytes received since it was last between commands */
+    int64_t moved_ns;      /* when it last received or sent bytes */
     int64_t sends_till_ns; /* until then, more of a long pipeline may come */
     int64_t waited_ns;     /* when one of its writes last waited for a restart */
     int64_t gives_up_ns;   /* its deadline for restarts; 0: it has none */

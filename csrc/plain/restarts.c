@@ -8,7 +8,8 @@
  *    for more.
  * 3. Meanwhile it keeps the last answers. Otherwise a busy client would send its next pipeline, and
  *    so on until the time is over.
- * 4. When the time is over, the remaining requests fail with ERR.
+ * 4. When the time is over, the remaining requests fail with ERR. But it waits only STALL_MS for a
+ *    client that neither sends nor reads, because its other clients cannot connect meanwhile.
  *
  * While another node is away:
  * 5. A connection has one deadline, DKV_PLAIN_WAIT_MS after its first write began to wait. From
@@ -24,6 +25,7 @@
 #define EAGER_MS 500
 #define LONG_BYTES 4096u /* the smallest buffer of a common client */
 #define PAUSE_MS 250     /* enough for TCP to repeat a packet */
+#define STALL_MS 2000
 #define CALM_MS 2000
 
 static bool has_used_all(const dkv_plain_connection *c) {
@@ -45,6 +47,7 @@ bool dkv_plain_has_arrived(dkv_redis_session *s) {
 /* ---- this node stops ---- */
 
 void dkv_plain_note_received(dkv_plain_connection *c, size_t len) {
+    if (len) c->moved_ns = c->plain->host->now_ns;
     c->burst += len;
     if (len && c->burst >= LONG_BYTES)
         c->sends_till_ns = c->plain->host->now_ns + dkv_ns_of_ms(PAUSE_MS);
@@ -54,8 +57,15 @@ static bool is_eager(const dkv_plain *plain) {
     return plain->host->now_ns < plain->finish_ns + dkv_ns_of_ms(EAGER_MS);
 }
 
+/* Rule 4: the rest of a command does not come, or the client does not take its answers. */
+static bool is_stalled(dkv_plain_connection *c) {
+    if (!c->has_begun || c->requests || c->is_delayed) return false;
+    if (c->plain->host->now_ns < c->moved_ns + dkv_ns_of_ms(STALL_MS)) return false;
+    return c->socket.is_blocked || (!c->waits && !dkv_plain_has_arrived(&c->session));
+}
+
 bool dkv_plain_may_close(dkv_plain_connection *c) {
-    if (!is_between_commands(c)) return false;
+    if (!is_between_commands(c)) return is_stalled(c);
     if (DKV_PLANTED(CUT_PIPELINE)) return true;
     return c->plain->host->now_ns >= c->sends_till_ns &&
            (dkv_redis_is_idle(&c->session) || !is_eager(c->plain)) &&

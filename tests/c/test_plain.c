@@ -444,6 +444,29 @@ static void await_flag(cluster *c, const bool *flag) {
     }
 }
 
+static bool refuses(dkv_host *host) {
+    dkv_lock_take(&host->lock);
+    bool is_set = host->plain->refuses;
+    dkv_lock_release(&host->lock);
+    return is_set;
+}
+
+/* The node closes the connection, and does not wait for the time to refuse the command. */
+static void a_stop_gives_up_a_stalled_client(void) {
+    cluster *c = start_ready();
+    int fd = connect_to(c, 0);
+    send_text(fd, "INCR n\r\nINCR");
+    CHECK(receives(fd, ":1\r\n"));
+    usleep(2100000);
+    dkv_host_stop(c->nodes[0].host);
+    await_flag(c, &c->nodes[0].host->plain->is_finishing);
+    usleep(500000);
+    send(fd, " n\r\n", 4, MSG_NOSIGNAL);
+    CHECK(is_closed(fd));
+    close(fd);
+    end_cluster(c);
+}
+
 /* Each piece ends within a command, so the connection is never idle. */
 static void a_stop_serves_a_pipeline_and_then_refuses_its_rest(void) {
     cluster *c = start_ready();
@@ -456,7 +479,7 @@ static void a_stop_serves_a_pipeline_and_then_refuses_its_rest(void) {
     usleep(600000);
     send_text(fd, " n\r\nINCR");
     CHECK(receives(fd, ":2\r\n"));
-    await_flag(c, &host->plain->refuses);
+    for (; !refuses(host); usleep(50000)) send_text(fd, " ");
     send_text(fd, " n\r\n");
     CHECK(receives(fd, "-ERR " DKV_REDIS_STOPS "\r\n") && is_closed(fd));
     close(fd);
@@ -524,6 +547,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_disk_that_hangs_is_not_healthy),
     CHECK_TEST(connections_are_limited),
     CHECK_TEST(a_stop_answers_and_closes),
+    CHECK_TEST(a_stop_gives_up_a_stalled_client),
     CHECK_TEST(a_stop_serves_a_pipeline_and_then_refuses_its_rest),
     CHECK_TEST(a_stop_ends_a_busy_client_between_long_pipelines),
     CHECK_TEST(a_pipeline_waits_once_for_a_restart),
