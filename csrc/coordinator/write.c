@@ -144,11 +144,12 @@ static void forward_or_refuse(dkv_replica *replica, const dkv_moment *at, write_
 
 /* ---- coordinating ---- */
 
-/* A full index must not keep a transaction from being aborted. Decisions and receipts may use the
- * reserve; this node's own one stands for those of the other replicas. */
+/* A full index must not keep a transaction from being aborted, nor refuse a command that deletes an
+ * absent key, which stores nothing. Decisions and receipts may use the reserve; this node's own one
+ * stands for those of the other replicas. */
 static bool passes_full_index(const dkv_replica *replica, const write_request *w) {
-    if (!w->update || !w->update->step) return false;
-    if (!w->update->needs_space) return true;
+    if (!w->update) return false;
+    if (!w->update->needs_space) return w->update->step || w->r.op == DKV_OP_COMMAND;
     return w->r.database == DKV_DATABASE_RESERVED && !DKV_PLANTED(REFUSE_DECISION) &&
            dkv_store_has_reserve(replica->options.store, DKV_RESERVE_DECISION);
 }

@@ -154,12 +154,26 @@ static void transactions_use_the_reserve_and_get_it_back(void) {
     teardown();
 }
 
+static void a_full_index_lets_a_command_delete_an_absent_key(void) {
+    dkv_buf commands = {0};
+    dkv_slice args[] = {dkv_slice_of("DEL"), dkv_slice_of("absent")};
+    begin(1000);
+    fill((dkv_request){0});
+    CHECK(!dkv_commands_add(&commands, (dkv_args){args, 2}));
+    CHECK(!perform(
+        (dkv_request){.op = DKV_OP_COMMAND, .key = args[1], .commands = dkv_buf_slice(&commands)}));
+    CHECK(!holds(A, "absent") && dkv_store_index_is_full(store_of(A)));
+    dkv_buf_free(&commands);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(an_index_that_has_missed_keys_gets_free),
     CHECK_TEST(a_much_smaller_index_stays_small),
     CHECK_TEST(changes_of_missed_keys_do_not_fill_the_memory),
     CHECK_TEST(an_expired_key_that_a_full_index_lacks_stops_no_forgetting),
     CHECK_TEST(transactions_use_the_reserve_and_get_it_back),
+    CHECK_TEST(a_full_index_lets_a_command_delete_an_absent_key),
 };
 
 CHECK_MAIN(tests)
