@@ -11,7 +11,7 @@
  *   COLLECTING -> FETCHING    dkv_read_proceed_many: enough answers, but not the newest value
  *   COLLECTING -> REPAIRING   dkv_read_proceed_many: enough answers, and the newest value
  *   FETCHING <-> REPAIRING    dkv_read_proceed_many: the value came, or a newer record was found
- *   FETCHING -> COLLECTING    begin_again: the replicas have dropped the record, once at most
+ *   FETCHING -> COLLECTING    begin_again: the record is out of reach, once at most
  *   REPAIRING -> end          bring_up_to_date: enough replicas have the record on disk
  *
  * From each phase a read also ends at its deadline (read_due), and when too few replicas can

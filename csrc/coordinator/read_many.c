@@ -20,8 +20,8 @@
 #include "coordinator/internal.h"
 #include "heal/horizon.h"
 
-/* The newest record that was reported does not exist any more, for example because it had expired:
- * forgets it, and asks the replicas for theirs again. */
+/* The newest record that was reported is out of reach, for example because it had expired, or its
+ * only replica has stopped: forgets it, and asks the replicas for theirs again. */
 static void begin_again(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     q->begins_again = true;
     q->has_dropped = false;
@@ -41,16 +41,15 @@ static void fetch_value(dkv_replica *replica, const dkv_moment *at, read_request
     if (q->has_dropped || !(DKV_SET(q->r.progress[i]) & answered)) {
         for (i = 0; i < q->r.n && q->r.progress[i] != HAS; i++) continue;
     }
-    if (i == q->r.n && q->has_dropped && !q->begins_again) {
-        begin_again(replica, at, q);
-        return;
-    }
     q->has_dropped = false;
     if (i < q->r.n) {
         q->source = (uint8_t)i;
         dkv_read_ask(replica, at, q, i, true);
     }
-    if (i == q->r.n || q->r.progress[i] != ASKED) {
+    if (i < q->r.n && q->r.progress[i] == ASKED) return;
+    if (!q->begins_again) {
+        begin_again(replica, at, q);
+    } else {
         dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
                       "the replica with the newest value is no longer reachable");
     }

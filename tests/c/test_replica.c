@@ -740,7 +740,29 @@ static void a_crowded_relay_forwards_if_a_replica_is_down(void) {
     teardown();
 }
 
+/* The two others are a quorum, and the record was never confirmed. */
+static void a_read_outlasts_the_only_replica_with_the_newest_record(void) {
+    setup_replicas();
+    CHECK(!put(owner, KEY, "old", DKV_LEVEL_ALL)->err);
+    plant(third, KEY, "new", dkv_hlc_of_ms(wall_ms(third) + 100));
+    park(second, owner, DKV_MSG_FETCH_REPLY, true);
+    park(owner, third, DKV_MSG_FETCH, true);
+    const answer *a = get(owner, KEY, DKV_LEVEL_QUORUM);
+    dkv_message reply;
+    CHECK(take_parked(DKV_MSG_FETCH_REPLY, &reply));
+    release_parked(); /* the third replica names its version, and is asked for the value */
+    CHECK(!a->times && n_parked == 1);
+    park(second, owner, DKV_MSG_FETCH_REPLY, false);
+    send_reply_as(second, owner, &reply);
+    drop_parked();
+    kill(third);
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err && !strcmp(a->value, "old"));
+    teardown();
+}
+
 static const check_test tests[] = {
+    CHECK_TEST(a_read_outlasts_the_only_replica_with_the_newest_record),
     CHECK_TEST(put_is_confirmed_after_all_replicas_synced),
     CHECK_TEST(quorum_put_needs_two_of_three),
     CHECK_TEST(put_is_refused_if_a_replica_is_dead),
