@@ -168,6 +168,7 @@ static fate run_commands(dkv_replica *replica, run *r) {
     } else if (!has_ended) {
         fail(t, DKV_ERR_INVALID,
              "the commands would keep the node busy for too long; nothing was changed");
+        t->reason = DKV_REASON_TOO_MUCH_WORK;
     }
     return result;
 }
@@ -298,6 +299,7 @@ static fate run_member(dkv_replica *replica, run *r) {
     const dkv_value *receipt = t->asked.transaction_id.len ? &t->keys[0].slot->edit.value : NULL;
     assert((!receipt || t->keys[0].database == DKV_DATABASE_RESERVED) && "rule 12");
     t->err = DKV_OK;
+    t->reason = DKV_REASON_NONE;
     t->has_changed = t->is_too_large = false;
     t->is_repeated = receipt && receipt->is_present && !DKV_PLANTED(IGNORE_RECEIPT);
     dkv_replica_drop(replica, &t->answers);

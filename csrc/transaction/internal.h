@@ -86,6 +86,7 @@ typedef struct dkv_transaction {
     /* The result of the latest run: */
     int err;
     const char *why; /* static; NULL: `answers` has this text */
+    uint8_t reason;  /* a dkv_reason */
     bool has_changed, is_repeated, is_too_large;
     dkv_buf answers;
 } dkv_transaction;

@@ -84,6 +84,7 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
                        .outcome = t->err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
                        .answers = dkv_buf_slice(&t->answers),
                        .has_answers = !t->err,
+                       .reason = t->reason,
                        .is_repeated = t->is_repeated,
                        .is_too_large = t->is_too_large,
                        .detail = dkv_slice_of(t->err && t->why ? t->why : "")};

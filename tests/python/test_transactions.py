@@ -238,3 +238,15 @@ def test_transfers_go_on_while_a_node_is_down(dkv_cluster, dkv_client):
     dkv_client.put_many({"account:a": 1000, "account:b": 0})
     dkv_cluster.kill(dkv_cluster.ring.owner("account:a"))
     assert [dkv_client.transaction(transfer, id=f"{i}") for i in (1, 2, 2)] == [990, 980, 980]
+
+
+def test_too_much_work_is_the_reason_of_its_error(client3):
+    client3.command("RPUSH", "unsorted", *(number * 7919 % 100_000 for number in range(60_000)))
+
+    def sort_often(tx):
+        for _ in range(300):
+            tx.command("SORT", "unsorted", "STORE", "unsorted")
+
+    with pytest.raises(dkv.InvalidArgumentError) as raised:
+        client3.transaction(sort_often, timeout=60)
+    assert raised.value.reason == "TOO_MUCH_WORK"
