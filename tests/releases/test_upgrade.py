@@ -155,6 +155,19 @@ def machines(old_tree, old_level, tmp_path):
         yield machines
 
 
+@from_0_2_0
+def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
+    """It would close its link at an unknown field, and so make these outcomes unknown."""
+    machines.start("new", "n1")
+    machines.write()
+    machines.nodes["n3"].stop()
+    old = machines.redis("n2")
+    touches_another_key = "return redis.call('INCR', ARGV[1])"  # its first reply is an error
+    for number in range(20):
+        assert old.incr(f"counter {number}") == 1
+        assert old.eval(touches_another_key, 1, f"counter {number}", "total") == number + 1
+
+
 @from_0_1_0
 def test_without_watches_locks_poll(machines):
     client = machines.client
