@@ -59,12 +59,24 @@ static bool has_cause_to_forget(const dkv_check *check, const dkv_world *world,
     return false;
 }
 
+/* A majority decides on commands. So one replica confirms them alone only if the others were
+ * declared lost, and then it sends no message. */
+static bool has_had_one_replica(const dkv_world *world, const key_facts *key) {
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        if (op->request.op == DKV_OP_COMMAND && op->result.outcome == DKV_OUTCOME_APPLIED &&
+            op->result.holding.n == 1)
+            return true;
+    }
+    return dkv_ring_replication(dkv_world_ring(world)) == 1;
+}
+
 bool dkv_check_may_be_forgotten(const dkv_check *check, const dkv_world *world, key_facts *key,
                                 dkv_version version) {
     if (has_cause_to_forget(check, world, key, version)) return true;
     if (!key->has_commands || version.hlc > dkv_check_horizon(check, key->hash.token)) return false;
     return dkv_excused_note(&key->excused, DKV_EXCUSE_FORGOTTEN_UNSEEN,
-                            dkv_ring_replication(dkv_world_ring(world)) == 1);
+                            has_had_one_replica(world, key));
 }
 
 bool dkv_check_is_ended_copy(const dkv_check *check, const dkv_world *world, const key_facts *key,
