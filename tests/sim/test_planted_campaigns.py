@@ -139,7 +139,8 @@ PLANTS = {
     "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 269),
 }
 
-# With these bugs, a violation may concern no key.
+# With these rules and bugs, a violation may concern no key.
+RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL")
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
 CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
 CONCERN_NO_KEY |= {"REPAIR_IN_DATABASE_0"}
@@ -168,9 +169,9 @@ def simulate(package: Path, *options: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def search(package: Path, name: str) -> tuple[str, str, list[str]]:
-    """Searches on until the bug shows as expected. Returns the rule, the report, and the options
-    that repeat the campaign."""
+def search(package: Path, name: str) -> tuple[str, list[str]]:
+    """Searches on until the bug shows as expected. Returns the report, and the options that
+    repeat the campaign."""
     plant = PLANTS[name]
     options = [f"--plant={name}", *(f"--fault={fault}" for fault in (plant.faults or "").split())]
     options += ["--no-faults"] * (plant.faults == "")
@@ -179,10 +180,12 @@ def search(package: Path, name: str) -> tuple[str, str, list[str]]:
         done = simulate(package, f"--seed={seed}", f"--seeds={end - seed}", *options)
         found = re.search(r"^seed (\d+): .*\nVIOLATION (\w+)", done.stdout, re.MULTILINE)
         assert done.returncode == 1 and found, done.stdout
-        if found[2] in plant.rules.split() and plant.says in done.stdout:
+        needs_key = found[2] not in RULES_WITHOUT_KEY and name not in CONCERN_NO_KEY
+        says = (plant.says, "history of the key:" * needs_key)
+        if found[2] in plant.rules.split() and all(text in done.stdout for text in says):
             print(f"{name}: found by seed {found[1]}, searched from {plant.first}")
             replay = done.stdout.rstrip().rsplit("replay: python -m dkv.sim ", 1)[1]
-            return found[2], done.stdout, shlex.split(replay)
+            return done.stdout, shlex.split(replay)
         seed = int(found[1]) + 1
     pytest.fail(f"{SEEDS_MAX} seeds have not found {name}")
 
@@ -190,10 +193,8 @@ def search(package: Path, name: str) -> tuple[str, str, list[str]]:
 @pytest.mark.parametrize("name", PLANTS)
 def test_a_planted_bug_is_found(name, planted):
     """The printed command finds the bug again, and passes without the bug."""
-    rule, report, replay = search(planted, name)
+    report, replay = search(planted, name)
     assert "last events:" in report
-    if rule not in ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL") and name not in CONCERN_NO_KEY:
-        assert "history of the key:" in report
     again = simulate(planted, *replay)
     assert again.returncode == 1
     assert report.endswith(again.stdout)
