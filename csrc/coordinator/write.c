@@ -493,8 +493,10 @@ static void settle_first_version(dkv_replica *replica, const dkv_moment *at, wri
     if (!pending && is_confirmed_alone(w)) is_ordered = true;
     if (w->inquiry.is_complete && !w->met_ballot) is_ordered = is_confirmed;
     if (DKV_PLANTED(IGNORE_NEWER)) is_ordered = is_confirmed;
-    if (DKV_PLANTED(RELAY_BLINDLY) && w->r.own_place < 0 && !is_chosen(w))
+    if (DKV_PLANTED(RELAY_BLINDLY) && w->r.own_place < 0 && !is_chosen(w)) {
+        if (pending) return;
         is_ordered = is_confirmed;
+    }
     if (is_ordered) {
         dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
     } else if (dkv_replica_count_in(&w->r, q, DKV_SET(HAS_NEWER)) >= quorum &&

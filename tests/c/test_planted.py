@@ -162,6 +162,11 @@ pytestmark = pytest.mark.long
         ("RETURN_TO_LOST", "test_deaths", "keys_do_not_return_to_a_lost_member"),
         ("IGNORE_HEIRS", "test_deaths", "new_replicas_share_what_a_lost_member_has_sent"),
         ("PLAN_FOR_LOST", "test_deaths", "no_change_leaves_keys_to_a_lost_member"),
+        (
+            "RELAY_BLINDLY",
+            "test_replica",
+            "a_crowded_relay_issues_a_later_version_if_the_replicas_have_a_newer_one",
+        ),
         ("WITHDRAW_EARLY", "test_rare_cases", "a_relay_keeps_a_version_that_one_replica_has_taken"),
         ("COUNT_DECLINED", "test_rare_cases", "a_relay_keeps_a_version_that_one_replica_has_taken"),
         ("FORCE_RELAYED", "test_rare_cases", "a_relay_forwards_what_all_replicas_decline"),

@@ -1,5 +1,6 @@
 /* The promises that the replicas of a key keep (csrc/replica, csrc/member, csrc/node). The test
  * controls every message and every sync. See also test_replica_limits.c. */
+#include "base/plant.h"
 #include "model/loan.h"
 #include "replica/lender.h"
 #include "replica_world.h"
@@ -721,6 +722,7 @@ static void a_crowded_relay_waits_for_its_links_and_issues_the_version(void) {
 
 /* P6: it does not know the stored version, which comes from a clock that is ahead. */
 static void a_crowded_relay_issues_a_later_version_if_the_replicas_have_a_newer_one(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     int relay = setup_crowded_outsider();
     dkv_version ahead = version_now();
     ahead.hlc += dkv_hlc_of_ms(DKV_DRIFT_MAX_MS / 2);

@@ -56,7 +56,6 @@ PLANTS = {
     "EXPIRE_ALONE": Plant("FALSE_NOT_FOUND WRONG_END", "skew", 2),
     "SHORT_COUNTDOWN": Plant("FALSE_NOT_FOUND LOST_WRITE", "skew", 14),
     "RENEW_END": Plant("WRONG_END", "kill power_cut", 467),
-    "RELAY_BLINDLY": Plant("WRITE_ORDER", "skew break", 609),
     "TRUST_RELAY": Plant("NOT_CONVERGED", "capacity", 168),
     "BLAME_PEERS": Plant("FALSE_DOWN", "pause", 17),
     "IGNORE_QUEUE": Plant("FALSE_DOWN", "slow_cpu", 29),
