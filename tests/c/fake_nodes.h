@@ -433,7 +433,7 @@ static inline void begin_with(uint32_t hedge_ms) {
     dkv_client_options options = {.seeds = seeds,
                                   .timeout_ms = LONG_MS,
                                   .hedge_ms = hedge_ms,
-                                  .silence_ms = hedge_ms,
+                                  .silence_ms = hedge_ms < LONG_MS ? 0 : hedge_ms,
                                   .number = CLIENT_NUMBER};
     CHECK(dkv_client_new(&options, &client, why) == DKV_OK);
 }
