@@ -12,16 +12,16 @@
     X(STUCK_CHANGE, 20, "campaigns",                                                          \
       "lost disks have stopped or undone a change of the cluster, so healing is not checked") \
     X(LOST_COPIES, 300, "keys", "all copies of a write may be lost, so reads may miss it")    \
-    X(UNPROVEN_HORIZON, 230, "keys behind the horizon",                                       \
+    X(UNPROVEN_HORIZON, 200, "keys behind the horizon",                                       \
       "a replica has lost data, so it may lack a record that the horizon has passed")         \
     X(RENEWED_COPY, 5, "keys with copies",                                                    \
       "a replica has lost the value, and a copy of it has become a new write")                \
-    X(LOST_MAJORITY, 160, "keys with conditional writes",                                     \
+    X(LOST_MAJORITY, 80, "keys with conditional writes",                                      \
       "most replicas have lost data, or one unnoticed; later answers are not checked")        \
-    X(LOST_ACCOUNTS, 420, "branches with transactions",                                       \
+    X(LOST_ACCOUNTS, 360, "branches with transactions",                                       \
       "most replicas of an account or a decision may have lost data; later answers are not "  \
       "checked")                                                                              \
-    X(LOST_QUEUE, 420, "job queues",                                                          \
+    X(LOST_QUEUE, 350, "job queues",                                                          \
       "most replicas of a key or a decision may have lost data, so the queue has no audit")   \
     X(UNKNOWN_POP, 15, "jobs", "a pop has got UNKNOWN, and its job is lost")                  \
     X(FAILED_CONNECTION, 15, "jobs", "a connection has failed in a pop, and its job is lost") \
