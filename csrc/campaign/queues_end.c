@@ -110,6 +110,9 @@ static bool feed_sleepers(campaign *c, int *err, dkv_violation *out) {
 }
 
 bool dkv_queues_end(campaign *c, bool is_healed, int *err, dkv_violation *out) {
+    /* The level of a new cluster can fall with its second map (node/features.c, rule 5). */
+    const dkv_cluster_map *map = dkv_world_map(c->world);
+    is_healed &= map->epoch == 1 || dkv_has(map->feature_level, DKV_FEATURE_TRANSACTIONS);
     dkv_queues *qs = c->queues;
     if (!qs || !qs->n_queues) return true;
     int64_t refresh_ns = dkv_ns_of_ms(DKV_REFRESH_MS);
