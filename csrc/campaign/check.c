@@ -98,13 +98,17 @@ bool dkv_check_fail(dkv_violation *out, dkv_rule rule, uint64_t op, uint64_t oth
 
 /* ---- contents and versions ---- */
 
+static uint64_t content_from(uint64_t token, dkv_kind kind, uint64_t value_sum) {
+    return dkv_checksum((dkv_slice){(const uint8_t *)&value_sum, sizeof value_sum}, token ^ kind);
+}
+
 uint64_t dkv_check_content(uint64_t token, dkv_kind kind, dkv_slice value) {
-    return dkv_checksum(value, token ^ kind);
+    return content_from(token, kind, dkv_checksum(value, 0));
 }
 
 uint64_t dkv_check_content_of(const dkv_sim_op *op, uint64_t token) {
     dkv_kind kind = op->request.op == DKV_OP_PUT ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
-    return dkv_check_content(token, kind, op->request.value);
+    return content_from(token, kind, op->value_sum);
 }
 
 uint64_t dkv_check_writer(const dkv_check *check, uint64_t content) {

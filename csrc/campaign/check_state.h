@@ -37,10 +37,12 @@ typedef struct arrival {
 
 /* Whether a machine is a replica of a key. */
 typedef struct role {
-    uint64_t epoch;    /* of the node's own cluster map, plus 1, when `is_replica` was found */
-    bool is_replica;   /* by this map */
-    bool was_replica;  /* by any map that a node has had since the key was first used */
-    int64_t vacant_ns; /* when it was last a lost member among the only replicas; 0: never */
+    uint64_t epoch;       /* of the node's own cluster map, plus 1, when `is_replica` was found */
+    bool is_replica;      /* by this map */
+    bool was_replica;     /* by any map that a node has had since the key was first used */
+    int64_t vacant_ns;    /* when it was last a lost member among the only replicas; 0: never */
+    uint64_t steps;       /* dkv_world_steps when the check last looked into the node's store */
+    dkv_store_entry held; /* what it found there */
 } role;
 
 /* Numbers of operations, in the order in which they began. */
@@ -135,6 +137,18 @@ static inline int64_t seen_by(const dkv_world *world, const seen_version *seen) 
 /* Whether the node's disk has ever lost anything. */
 static inline bool has_lost(const dkv_world *world, uint16_t node) {
     return dkv_world_damaged_at(world, node) >= 0 || dkv_world_wiped_at(world, node) >= 0;
+}
+
+/* The entry of the key in the store of a running node; it has no version if there is none. `steps`
+ * is dkv_world_steps. Most nodes take no step between two checks. */
+static inline dkv_store_entry held_by(const dkv_world *world, key_facts *key, uint16_t node,
+                                      uint64_t steps) {
+    role *own = &key->roles[node];
+    if (own->steps == steps) return own->held;
+    own->steps = steps;
+    if (dkv_store_peek(dkv_node_store(dkv_world_node(world, node)), key->hash, &own->held))
+        own->held = (dkv_store_entry){0};
+    return own->held;
 }
 
 /* When the node's disk last lost this version of the key or a newer one. */
@@ -260,8 +274,9 @@ bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key
 bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_facts *key,
                          const seen_version *seen, dkv_violation *out);
 
-/* Checks EARLY_HORIZON for the running replicas of the key. */
-bool dkv_check_settled(dkv_check *check, dkv_world *world, key_facts *key, dkv_violation *out);
+/* Checks EARLY_HORIZON for the running replicas of the key. `epoch` is that of dkv_world_map. */
+bool dkv_check_settled(dkv_check *check, dkv_world *world, uint64_t epoch, key_facts *key,
+                       dkv_violation *out);
 
 /* ---- conflicts.c ---- */
 

@@ -207,13 +207,13 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_fac
 
 /* Whether the node must have the key's records up to the horizon now: it is a replica by the latest
  * map, and no keys move. If so, *held receives its entry, which has no version if there is none. */
-static bool peek_replica(const dkv_world *world, const key_facts *key, uint16_t node,
+static bool peek_replica(const dkv_world *world, uint64_t epoch, key_facts *key, uint16_t node,
                          dkv_store_entry *held) {
     dkv_node *running = key->roles[node].is_replica ? dkv_world_node(world, node) : NULL;
     if (!running) return false;
     const dkv_cluster_map *map = dkv_node_map(running);
-    if (map->epoch != dkv_world_map(world)->epoch || map->move != DKV_MOVE_NONE) return false;
-    if (dkv_store_peek(dkv_node_store(running), key->hash, held)) *held = (dkv_store_entry){0};
+    if (map->epoch != epoch || map->move != DKV_MOVE_NONE) return false;
+    *held = held_by(world, key, node, dkv_world_steps(world, node));
     return true;
 }
 
@@ -259,12 +259,13 @@ static bool settle(dkv_check *check, dkv_world *world, key_facts *key, uint16_t 
     return dkv_check_see_record(check, &record, out);
 }
 
-bool dkv_check_settled(dkv_check *check, dkv_world *world, key_facts *key, dkv_violation *out) {
+bool dkv_check_settled(dkv_check *check, dkv_world *world, uint64_t epoch, key_facts *key,
+                       dkv_violation *out) {
     dkv_hlc horizon = dkv_check_horizon(check, key->hash.token);
     if (!horizon) return true;
     for (uint16_t node = 0; node < check->n_nodes; node++) {
         dkv_store_entry held;
-        if (!peek_replica(world, key, node, &held) || held.version.hlc > horizon) continue;
+        if (!peek_replica(world, epoch, key, node, &held) || held.version.hlc > horizon) continue;
         int newer = dkv_version_cmp(held.version, key->settled);
         /* The only replica may still lose an unconfirmed write: then it is on none (P4). */
         if (newer > 0 && !held.durable && dkv_ring_replication(dkv_world_ring(world)) == 1)

@@ -100,9 +100,10 @@ static bool end_arrival(const dkv_check *check, const dkv_world *world, key_fact
 
 /* Whether the running node is a replica of the key by its own cluster map. Notes all replicas in
  * this map. */
-static bool is_replica(key_facts *key, uint16_t node, const dkv_node *running) {
+static bool is_replica(key_facts *key, uint16_t node, const dkv_node *running,
+                       const dkv_cluster_map *map) {
     role *own = &key->roles[node];
-    uint64_t epoch = dkv_node_map(running)->epoch + 1;
+    uint64_t epoch = map->epoch + 1;
     if (own->epoch == epoch) return own->is_replica;
     dkv_replicas all;
     dkv_placement_find(dkv_node_placement(running), key->hash.token, &all);
@@ -117,12 +118,13 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
     dkv_node *running = dkv_world_node(world, node);
     dkv_node_status status;
     dkv_node_status_get(running, &status);
-    bool is_moving = dkv_node_map(running)->move != DKV_MOVE_NONE;
+    const dkv_cluster_map *map = dkv_node_map(running);
+    bool is_moving = map->move != DKV_MOVE_NONE;
+    uint64_t steps = dkv_world_steps(world, node);
     for (key_facts *key = check->first_key; key; key = key->next) {
-        dkv_store_entry entry = {0};
         confirmation *p = &key->confirmed[node];
         bool fills = key->arrivals[node].fills;
-        if (!is_replica(key, node, running)) {
+        if (!is_replica(key, node, running, map)) {
             *p = (confirmation){0}; /* others have the key now */
             key->arrivals[node].fills = false;
             continue;
@@ -133,10 +135,9 @@ static bool check_running_node(const dkv_check *check, const dkv_world *world, u
             continue;
         }
         if (!fills && dkv_version_is_none(p->version)) continue;
-        if (dkv_store_peek(dkv_node_store(running), key->hash, &entry) ||
-            is_forgotten(check, key->hash.token, entry.kind, entry.version)) {
+        dkv_store_entry entry = held_by(world, key, node, steps);
+        if (is_forgotten(check, key->hash.token, entry.kind, entry.version))
             entry.version = (dkv_version){0};
-        }
         if (fills && dkv_node_has_share(running, key->hash.token) &&
             !end_arrival(check, world, key, node, entry.version, out)) {
             return false;
@@ -155,8 +156,9 @@ bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out) {
         if (!dkv_world_is_running(world, node)) continue;
         if (!check_running_node(check, world, node, out)) return false;
     }
+    uint64_t epoch = dkv_world_map(world)->epoch;
     for (key_facts *key = check->first_key; key; key = key->next) {
-        if (!dkv_check_settled(check, world, key, out)) return false;
+        if (!dkv_check_settled(check, world, epoch, key, out)) return false;
     }
     return true;
 }

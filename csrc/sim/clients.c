@@ -248,6 +248,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
     uint64_t number = world->first_op + world->n_ops++;
     dkv_sim_op *op = dkv_sim_op_at(world, number);
     *op = (dkv_sim_op){.request = *request,
+                       .value_sum = dkv_checksum(request->value, 0),
                        .via = via,
                        .displaced = -1,
                        .client = client,

@@ -199,6 +199,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
         return err;
     }
     sn->incarnation++;
+    sn->steps++;
     sn->is_new = false;
     sn->slow_until = world->now;
     sn->last_accepted = 0;

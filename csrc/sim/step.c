@@ -186,6 +186,7 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
     event->wall_ms = dkv_sim_wall_ms(sn);
     event->was_stopped = sn->was_stopped;
     sn->was_stopped = false;
+    sn->steps++;
     dkv_node_step(sn->node, event, &effects);
 }
 

@@ -75,6 +75,10 @@ int dkv_world_learn_horizons(const dkv_world *world, dkv_horizons *known) {
     return err;
 }
 
+uint64_t dkv_world_steps(const dkv_world *world, uint16_t node) {
+    return world->nodes[node].steps;
+}
+
 uint64_t dkv_world_seed(const dkv_world *world) {
     return world->options.seed;
 }

@@ -157,6 +157,7 @@ typedef struct dkv_sim_result {
 /* One operation, as its client sees it. */
 typedef struct dkv_sim_op {
     dkv_request request; /* slices owned by the world */
+    uint64_t value_sum;  /* dkv_checksum of the request's value, with seed 0 */
     int via;
     uint32_t client;
     uint32_t timeout_ms; /* of the request; after waiting for a restart, what is left of it */
@@ -443,6 +444,9 @@ uint32_t dkv_world_fatals(const dkv_world *world, uint16_t node);
 
 /* The running node, or NULL. Borrows. */
 dkv_node *dkv_world_node(const dkv_world *world, uint16_t node);
+
+/* Counts the starts and steps of the node. Nothing else changes its state. */
+uint64_t dkv_world_steps(const dkv_world *world, uint16_t node);
 
 /* Receives the newest record of one key: err 0 and the record, NOT_FOUND, or DATA_LOSS. The record
  * borrows for the call. */
