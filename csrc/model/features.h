@@ -19,6 +19,7 @@
  *                     BROADCAST and its reply (node/broadcast.h)
  *   3       0.3.0     META 5
  *                     CommandReply.missing and Error.reason in replies to peers
+ *                     roots and pages (model/tree.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -53,6 +54,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_BROADCASTS = 2,
     DKV_FEATURE_REASONS = 3,
     DKV_FEATURE_OWN_WRITES = 3, /* CommandReply.missing */
+    DKV_FEATURE_PAGES = 3,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

@@ -108,19 +108,42 @@ typedef enum dkv_type {
 
 #define DKV_TYPE_LAST DKV_TYPE_LIST
 
+/* A record with the root of a large collection (model/tree.h) has this type plus that of the
+ * collection. Clients never see it. */
+#define DKV_TYPE_ROOT 64u
+
+static inline bool dkv_type_is_root(uint32_t type) {
+    return type > DKV_TYPE_ROOT && type <= DKV_TYPE_ROOT + DKV_TYPE_LAST;
+}
+
+/* The type that clients see. */
+static inline dkv_type dkv_type_plain(uint32_t type) {
+    return (dkv_type)(dkv_type_is_root(type) ? type - DKV_TYPE_ROOT : type);
+}
+
 /* Records of transactions that have not ended (coordinator/steps.h). Clients never see them. Their
  * values may be longer than those of clients. */
+#define DKV_TYPE_ROOT_LOCK 125u /* a lock that contains a root */
 #define DKV_TYPE_LOCK 126u
 #define DKV_TYPE_COMMIT 127u
 #define DKV_UNFINISHED_MAX (DKV_VALUE_MAX / 4 * 7)
 
+static inline bool dkv_type_is_lock(uint32_t type) {
+    return type == DKV_TYPE_LOCK || type == DKV_TYPE_ROOT_LOCK;
+}
+
 static inline bool dkv_type_is_unfinished(uint32_t type) {
-    return type == DKV_TYPE_LOCK || type == DKV_TYPE_COMMIT;
+    return dkv_type_is_lock(type) || type == DKV_TYPE_COMMIT;
+}
+
+/* Whether a record of this type may name pages. */
+static inline bool dkv_type_has_roots(uint32_t type) {
+    return dkv_type_is_root(type) || type == DKV_TYPE_ROOT_LOCK;
 }
 
 /* Whether a record can have this type, and a value of this length. */
 static inline bool dkv_type_fits(uint32_t type, size_t len) {
-    if (type <= DKV_TYPE_LAST) return len <= DKV_VALUE_MAX;
+    if (dkv_type_plain(type) <= DKV_TYPE_LAST) return len <= DKV_VALUE_MAX;
     return dkv_type_is_unfinished(type) && len <= DKV_UNFINISHED_MAX;
 }
 

@@ -17,7 +17,7 @@
 /* The value of a key between two commands. All zero: the key is absent, or has expired. */
 typedef struct dkv_value {
     bool is_present;
-    dkv_type type;
+    dkv_type type;       /* as in a record, so it may be that of a root */
     dkv_slice bytes;     /* borrows from the caller or from `own` */
     uint64_t expires_ms; /* in ms since 1970; 0: never */
     uint64_t ttl_ms;     /* not 0: a command has computed expires_ms from this time to live */
@@ -76,6 +76,7 @@ void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_sli
 
 typedef struct dkv_context dkv_context;
 typedef struct dkv_keyspace dkv_keyspace;
+struct dkv_pages;
 
 /* Runs a command, and adds one answer. */
 typedef void dkv_command_run(const dkv_context *context, dkv_args args, dkv_value *value,
@@ -92,6 +93,7 @@ struct dkv_context {
     dkv_keyspace *keyspace;      /* the other keys, see value/keyspace.h; NULL: there are none */
     uint8_t feature_level;       /* of the cluster: scripts cannot call later commands */
     dkv_lack *lack;              /* commands write it; NULL: the caller would not run them again */
+    struct dkv_pages *pages;     /* see value/pages.h; NULL: all collections stay flat */
 };
 
 #define DKV_ANY_TYPE (-1)

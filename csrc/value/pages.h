@@ -1,0 +1,81 @@
+/* The pages (model/tree.h) that commands read and make while they run.
+ *
+ * Commands do no I/O. One that lacks a page notes it, answers nil, and changes nothing more. The
+ * run may go on, but only to find further pages: its answers and values are useless. The caller
+ * adds the pages, and runs everything again with the same time and random numbers.
+ *
+ * New pages stay here, so the caller undoes commands by going back to a root that the key had at a
+ * call of dkv_pages_keep. In the end it stores those that the final root reaches. */
+#ifndef DKV_VALUE_PAGES_H
+#define DKV_VALUE_PAGES_H
+
+#include "base/map.h"
+#include "model/tree.h"
+
+/* A leaf has at most so many bytes, or one item. An inner page has half as many, or four children.
+ * A collection with more than four times as many is cut into pages. */
+#define DKV_LEAF_BYTES 1024u
+
+/* One request reads at most so many bytes of pages, and makes as many. */
+#define DKV_PAGES_BYTES_MAX (16u << 20)
+
+/* A page that a run has lacked. */
+typedef struct dkv_wanted_page {
+    uint64_t token; /* of its key */
+    uint64_t id;
+    uint64_t bytes; /* of a leaf; an estimate for an inner page */
+} dkv_wanted_page;
+
+/* The caller sets the first four fields, and zeroes the others. */
+typedef struct dkv_pages {
+    /* A page that is at hand without waiting, or no bytes. They are copied at once. May be NULL. */
+    dkv_slice (*find)(void *user, uint64_t token, uint64_t id);
+    void *user;
+    uint64_t *next_id;   /* of the node, which begins at a random number. NULL: nothing changes */
+    uint32_t leaf_bytes; /* 0: DKV_LEAF_BYTES. Tests choose less. Nodes need not agree on it */
+
+    size_t bytes; /* the memory of all pages here */
+
+    /* Private: */
+    dkv_map by_id;
+    dkv_buf wanted;   /* dkv_wanted_page */
+    dkv_buf made;     /* ids of the running command's new pages */
+    dkv_buf replaced; /* ids of the new pages that it has replaced */
+    uint64_t request, era;
+    size_t read_bytes, made_bytes, wanted_bytes; /* of the request */
+    unsigned ahead;                              /* how many runs have lacked a leaf by its place */
+    bool lacks, lacks_by_place;
+} dkv_pages;
+
+/* Frees all pages. The first four fields stay. */
+void dkv_pages_free(dkv_pages *pages);
+
+/* Begins the first run of some requests, or another one. Forgets what was lacking. */
+void dkv_pages_begin_run(dkv_pages *pages);
+
+/* The commands from now on belong to another request, with limits of its own. Also keeps. */
+void dkv_pages_begin_request(dkv_pages *pages);
+
+/* The caller may go back to the roots of this moment. Otherwise, a command frees the new pages that
+ * it replaces. */
+void dkv_pages_keep(dkv_pages *pages);
+
+/* Whether the run has lacked a page. Accepts NULL. */
+static inline bool dkv_pages_lack(const dkv_pages *pages) {
+    return pages && pages->lacks;
+}
+
+/* The different pages that the run wants. Borrows until the next run. */
+const dkv_wanted_page *dkv_pages_wanted(const dkv_pages *pages, size_t *n);
+
+/* Copies a page that was read or fetched. Commands check its bytes. NO_MEMORY. */
+int dkv_pages_add(dkv_pages *pages, dkv_tree_page page);
+
+/* Appends a dkv_tree_page for each new page that the value of a record reaches, children before
+ * their parents. They borrow from `pages`. NO_MEMORY. */
+int dkv_pages_list_new(const dkv_pages *pages, uint32_t type, dkv_slice value, dkv_buf *out);
+
+/* Frees the new pages, because their run is thrown away. */
+void dkv_pages_drop_new(dkv_pages *pages);
+
+#endif
