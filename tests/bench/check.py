@@ -9,7 +9,7 @@ median of the ratios, and the interval that contains it with a probability of 95
 
 The exit status is 1 if a workload needs over --percent more CPU time per operation than before.
 Such a workload is measured twice as long before it counts. With --grpc, the clients use gRPC
-instead of dkv's own protocol.
+instead of dkv's own protocol, and the rows for Redis commands are left out.
 """
 
 import argparse
@@ -56,6 +56,9 @@ def rows():
             made.append(Row(f"{op} {kb} KB × {outstanding}", workload))
     for name, share in (("ycsb-a", 0.5), ("ycsb-b", 0.95), ("ycsb-c", 1.0)):
         made.append(Row(name, {"read_share": share, "distribution": "zipfian"}))
+    for op, size, keys, layout in (("HSET", 1000, 1000, (4, 16)), ("MULTI", 8, 1, (1, 1))):
+        workload = {"op": op, "size": size, "keys": keys, "layout": layout}
+        made.append(Row(f"command {op} × {math.prod(layout)}", workload))
     return made
 
 
@@ -155,6 +158,8 @@ def main():
     with console.status(f"building {arguments.base}"):
         build_base(arguments.base)
     found = [row for row in rows() if arguments.only in row.name]
+    if arguments.grpc or not (TREE / "csrc" / "value").exists():  # early commits have no commands
+        found = [row for row in found if "op" not in row.workload]
     table = Table(box=None, padding=(0, 2, 0, 0))
     table.add_column(f"this tree / {git('describe', '--always', directory=TREE)}")
     for head in ("CPU time/op", "95 %", "ops/s", "median latency", "p99", ""):

@@ -5,7 +5,8 @@
 Every store runs with three copies of all data. Each round measures all stores in turn, so that
 other work on this machine affects all of them. The table shows the round with the median CPU time.
 Its last two columns compare each run with the yardstick's in the same round, and show the median
-ratio. The measurements of situations.py follow. report.py reads the file with the results.
+ratio. The measurements of queues.py and situations.py follow. report.py reads the file with the
+results.
 """
 
 import argparse
@@ -20,6 +21,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 import peers
+import queues
 import situations
 from peers import Case
 from rich.console import Console
@@ -302,6 +304,8 @@ def main():
     if cases:
         console.print(table)
         print(f"\nMedian of {arguments.rounds} runs of {arguments.seconds:g} s.\n{NOTES}")
+    arguments.json.write_text(json.dumps(results, indent=1) + "\n")
+    results["queues"] = queues.measure_all(arguments.only, arguments.seconds, arguments.rounds)
     arguments.json.write_text(json.dumps(results, indent=1) + "\n")
     for name, situation in situations.ALL.items():
         if arguments.only in name:

@@ -7,6 +7,7 @@ client, the others by the programs tests/bench/*_load.c.
 
 import contextlib
 import json
+import math
 import os
 import signal
 import socket
@@ -23,7 +24,8 @@ from dkv.cluster import Cluster
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 30
 STOP_TIMEOUT_S = 10
-LOADS = Path(__file__).resolve().parents[2] / "build/bench/loads"
+LOADS = Path(__file__).resolve().parents[2] / "build/bench/loads"  # with the libraries of the wheel
+TREE_LOADS = LOADS.parents[1] / "release/loads"
 # The operations that only the Redis protocol has, each with its protocol and operation in tcp_load.
 COMMANDS = {
     "HSET": ("hash", "put"),
@@ -32,6 +34,9 @@ COMMANDS = {
     "LPUSH": ("list", "put"),
     "lock": ("lock", "put"),
     "INCR": ("counter", "put"),
+    "MULTI": ("multi", "put"),
+    "job": ("job", "put"),
+    "undeclared": ("undeclared", "put"),
 }
 
 
@@ -58,6 +63,7 @@ class Measured:
     p99_us: float
     client_us: float
     servers_us: float
+    busiest: float | None = None  # the largest share of one server in their CPU time
 
     @property
     def cpu_us(self) -> float:
@@ -223,6 +229,15 @@ class Peer:
         """The processes of the servers."""
         return [process.pid for process in self.processes]
 
+    def cpu_seconds(self):
+        """The CPU time of each server so far."""
+        return [bench.cpu_seconds([pid]) for pid in self.pids()]
+
+    def cpu_since(self, before):
+        """The CPU time of all servers since `cpu_seconds`, and the largest share of one."""
+        used = [now - then for now, then in zip(self.cpu_seconds(), before, strict=True)]
+        return sum(used), max(used) / sum(used)
+
     def log(self, i):
         """Returns the end of a process's output."""
         return (self.directory / f"{i}.log").read_text(errors="replace")[-500:]
@@ -240,15 +255,14 @@ class Peer:
 
     def run(self, case, layout, warmup, seconds):
         """Runs one case once and returns its results."""
-        pids = self.pids()
         loads = [self._load(case.op, case, layout, warmup, seconds) for _ in range(case.processes)]
         try:
             for load in loads:
                 if load.stdout.readline() != "measuring\n":
                     raise RuntimeError(f"{self.name}: the load program ended too early")
-            before = bench.cpu_seconds(pids)
+            before = self.cpu_seconds()
             results = [json.loads(load.stdout.readline()) for load in loads]
-            after = bench.cpu_seconds(pids)
+            cpu_s, busiest = self.cpu_since(before)
             if any(load.wait() != 0 for load in loads):
                 raise RuntimeError(f"{self.name}: the load program failed")
         finally:
@@ -259,13 +273,15 @@ class Peer:
         for result in results:
             counts += Counter({int(k): n for k, n in result["times_ns"].items()})
         times = bench.Latencies(counts)
+        count = times.count or math.nan  # the machine may have stood still
         return Measured(
             times.count,
             times.count / max(result["seconds"] for result in results),
             times.quantile_us(0.5) or 0,
             times.quantile_us(0.99) or 0,
-            sum(result["cpu_s"] for result in results) / times.count * 1e6,
-            (after - before) / times.count * 1e6,
+            sum(result["cpu_s"] for result in results) / count * 1e6,
+            cpu_s / count * 1e6,
+            busiest,
         )
 
     def _load(self, op, case, layout, warmup, seconds, addresses=None):

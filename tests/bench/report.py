@@ -9,6 +9,7 @@ import json
 import sys
 from pathlib import Path
 
+import queues
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
@@ -116,6 +117,8 @@ def main(results=ROOT / "build/bench/results.json", chart=ROOT / "docs/benchmark
     for section in ("main", "large values", "twelve nodes", "commands"):
         if lines := lines_of(found["rows"], section):
             print(f"{section}, CPU µs\n\n{markdown(lines, 'cpu_us')}\n")
+    if found.get("queues"):
+        print(f"job queues\n\n{queues.markdown(found['queues'])}\n")
     lines = lines_of(found["rows"], "main")
     single = {label: line for label, line in lines.items() if label.endswith(" 1 in flight")}
     for field in ("p50_us", "p99_us"):

@@ -17,7 +17,10 @@
  *   list       LPUSH, and an LTRIM that drops the oldest item
  *   lock       SET NX PX; after its answer, EVALSHA of a script that releases the lock. These
  *              are the steps of redis-py's Lock. No two operations in flight have the same key.
- *   counter    INCR. With one key and one connection, each answer is the one before plus 1. */
+ *   counter    INCR. With one key and one connection, each answer is the one before plus 1.
+ *   multi      a MULTI that changes two counters
+ *   job        a script that adds a job: it changes three keys of the queue, and a new one
+ *   undeclared a script that changes eight counters, and declares only one of them */
 #include <sys/epoll.h>
 
 #include "load_socket.h"
@@ -29,6 +32,12 @@
 #define RELEASE                                 \
     "local owner = redis.call('GET', KEYS[1]) " \
     "if owner and owner == ARGV[1] then redis.call('DEL', KEYS[1]) return 1 end return 0"
+#define JOB                                                                     \
+    "redis.call('incr', KEYS[1]) redis.call('hset', KEYS[2], 'last', KEYS[4]) " \
+    "redis.call('lpush', KEYS[3], KEYS[4]) redis.call('ltrim', KEYS[3], 0, 9) " \
+    "redis.call('hset', KEYS[4], 'data', ARGV[1]) return 1"
+#define UNDECLARED \
+    "redis.call('incr', KEYS[1]) for i = 1, 7 do redis.call('incr', KEYS[1] .. i) end return 1"
 
 typedef struct lane lane;
 
@@ -65,6 +74,7 @@ typedef struct protocol {
     size_t (*read)(dkv_slice in, dkv_slice *value);
     /* A second step for each key, after all answers to the first one; or NULL. Its answer is 1. */
     void (*release)(dkv_buf *out, dkv_slice key);
+    const char *script; /* for EVALSHA; or NULL */
 } protocol;
 
 static load the_load;
@@ -73,7 +83,7 @@ static lane *lanes;
 static unsigned n_conns; /* of each lane */
 static int epoll;
 static char key_prefix[32]; /* keeps the keys of each type apart */
-static char release_sha[SHA_LEN + 1];
+static char script_sha[SHA_LEN + 1];
 
 /* ---- text ----------------------------------------------------------------------------------- */
 
@@ -196,14 +206,26 @@ static void append_field(dkv_buf *out, unsigned number) {
     append_word(out, (char[]){'f', (char)('0' + number), 0});
 }
 
-/* Begins a command that has `n_more` words after its key. */
-static void begin_command(dkv_buf *out, const char *name, dkv_slice key, size_t n_more) {
-    append_number(out, "*%zu\r\n", 2 + n_more);
-    append_word(out, name);
+static void append_key(dkv_buf *out, dkv_slice key) {
     append_number(out, "$%zu\r\n", strlen(key_prefix) + key.len);
     append_text(out, key_prefix);
     append_slice(out, key);
     append_text(out, "\r\n");
+}
+
+/* Begins a command that has `n_more` words after its key. */
+static void begin_command(dkv_buf *out, const char *name, dkv_slice key, size_t n_more) {
+    append_number(out, "*%zu\r\n", 2 + n_more);
+    append_word(out, name);
+    append_key(out, key);
+}
+
+/* Begins an EVALSHA with up to nine keys. */
+static void begin_script(dkv_buf *out, unsigned n_keys, unsigned n_arguments) {
+    append_number(out, "*%zu\r\n", 3 + n_keys + n_arguments);
+    append_word(out, "EVALSHA");
+    append_word(out, script_sha);
+    append_word(out, (char[]){(char)('0' + n_keys), 0});
 }
 
 static unsigned items_per_put(void) {
@@ -284,12 +306,8 @@ static void lock_acquire(dkv_buf *out, dkv_slice key, dkv_slice value) {
 }
 
 static void lock_release(dkv_buf *out, dkv_slice key) {
-    append_text(out, "*5\r\n$7\r\nEVALSHA\r\n");
-    append_word(out, release_sha);
-    append_number(out, "$1\r\n1\r\n$%zu\r\n", strlen(key_prefix) + key.len);
-    append_text(out, key_prefix);
-    append_slice(out, key);
-    append_text(out, "\r\n");
+    begin_script(out, 1, 1);
+    append_key(out, key);
     append_word(out, TOKEN);
 }
 
@@ -308,15 +326,56 @@ static size_t counter_stored(dkv_slice in) {
     return len;
 }
 
+static void multi_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    (void)value;
+    append_text(out, "*1\r\n$5\r\nMULTI\r\n");
+    begin_command(out, "INCR", key, 0);
+    begin_command(out, "INCR", dkv_slice_of("total"), 0);
+    append_text(out, "*1\r\n$4\r\nEXEC\r\n");
+}
+
+static size_t multi_stored(dkv_slice in) {
+    static const char *const lines[] = {"+OK", "+QUEUED", "+QUEUED", "*2", ":", ":"};
+    size_t total = 0;
+    for (size_t i = 0; i < sizeof lines / sizeof *lines; i++) {
+        size_t len = expect_line((dkv_slice){in.data + total, in.len - total}, lines[i]);
+        if (!len) return 0;
+        total += len;
+    }
+    return total;
+}
+
+static void job_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    begin_script(out, 4, 1);
+    append_key(out, dkv_slice_of("id"));
+    append_key(out, dkv_slice_of("meta"));
+    append_key(out, dkv_slice_of("wait"));
+    append_key(out, key);
+    append_bulk(out, value);
+}
+
+static void undeclared_put(dkv_buf *out, dkv_slice key, dkv_slice value) {
+    (void)value;
+    begin_script(out, 1, 0);
+    append_key(out, key);
+}
+
+static size_t script_stored(dkv_slice in) {
+    return expect_line(in, ":1\r\n");
+}
+
 static const protocol protocols[] = {
-    {"redis", false, true, redis_put, redis_get, redis_stored, redis_read, NULL},
-    {"memcached", true, false, memcached_put, memcached_get, memcached_stored, memcached_read,
+    {"redis", false, true, redis_put, redis_get, redis_stored, redis_read, NULL, NULL},
+    {"memcached", true, false, memcached_put, memcached_get, memcached_stored, memcached_read, NULL,
      NULL},
-    {"hash", false, true, hash_put, hash_get, item_stored, redis_read, NULL},
-    {"zset", false, true, zset_put, NULL, item_stored, NULL, NULL},
-    {"list", false, true, list_put, NULL, list_stored, NULL, NULL},
-    {"lock", false, true, lock_acquire, NULL, redis_stored, NULL, lock_release},
-    {"counter", false, true, counter_put, NULL, counter_stored, NULL, NULL},
+    {"hash", false, true, hash_put, hash_get, item_stored, redis_read, NULL, NULL},
+    {"zset", false, true, zset_put, NULL, item_stored, NULL, NULL, NULL},
+    {"list", false, true, list_put, NULL, list_stored, NULL, NULL, NULL},
+    {"lock", false, true, lock_acquire, NULL, redis_stored, NULL, lock_release, RELEASE},
+    {"counter", false, true, counter_put, NULL, counter_stored, NULL, NULL, NULL},
+    {"multi", false, true, multi_put, NULL, multi_stored, NULL, NULL, NULL},
+    {"job", false, true, job_put, NULL, script_stored, NULL, NULL, JOB},
+    {"undeclared", false, true, undeclared_put, NULL, script_stored, NULL, NULL, UNDECLARED},
 };
 
 /* ---- batches -------------------------------------------------------------------------------- */
@@ -464,7 +523,7 @@ static void connect_to(conn *c, lane *l, const char *server) {
 /* Sends SCRIPT LOAD, and waits for the name of the script. */
 static void load_script(conn *c) {
     append_text(&c->out, "*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n");
-    append_word(&c->out, RELEASE);
+    append_word(&c->out, spoken->script);
     send_out(c);
     while (c->in.len < strlen("$40\r\n\r\n") + SHA_LEN) {
         struct epoll_event event;
@@ -472,13 +531,13 @@ static void load_script(conn *c) {
         load_receive(&c->socket, &c->in);
     }
     expect(dkv_buf_slice(&c->in), "$40\r\n");
-    memcpy(release_sha, c->in.data + strlen("$40\r\n"), SHA_LEN);
+    memcpy(script_sha, c->in.data + strlen("$40\r\n"), SHA_LEN);
     c->in.len = 0;
 }
 
-/* A run ends while it holds locks, so each run has its own locks, and its own counters. */
+/* A run ends while it holds locks, so each run has its own locks, counters and jobs. */
 static void choose_key_prefix(void) {
-    bool is_per_run = spoken->put == lock_acquire || spoken->put == counter_put;
+    bool is_per_run = spoken->script || spoken->put == counter_put;
     snprintf(key_prefix, sizeof key_prefix, "%s%" PRIx64 ":", spoken->name,
              is_per_run ? next_stamp() : 0);
 }
@@ -516,7 +575,8 @@ int main(int argc, char **argv) {
             connect_to(&lanes[i].conns[j], &lanes[i], the_load.servers[server]);
         }
     }
-    if (spoken->release) load_script(&lanes[0].conns[0]);
+    for (unsigned i = 0; spoken->script && i < the_load.connections && i < the_load.n_servers; i++)
+        load_script(&lanes[i].conns[0]);
     run();
     return 0; /* the kernel closes the sockets and frees the memory */
 }

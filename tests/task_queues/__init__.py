@@ -1,0 +1,144 @@
+"""Runs the producer and the workers of a task queue with its real library.
+
+Each library has a program in this folder, which gets the address of its server in ADDRESS:
+
+    produce   adds a job for each number on its standard input, and answers each empty line
+    work      runs one job at a time. A job writes its number to the pipe that FINISHED names
+
+Sidekiq needs Debian's ruby-sidekiq, and asynq needs Go.
+"""
+
+import contextlib
+import functools
+import os
+import select
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ASYNQ = HERE.parents[1] / "build/asynq"
+PATIENCE_S = 60  # without any finished job
+
+PROGRAMS = {
+    "Celery": [sys.executable, HERE / "celery_jobs.py"],
+    "dramatiq": [sys.executable, HERE / "dramatiq_jobs.py"],
+    "Sidekiq": ["ruby", HERE / "sidekiq_jobs.rb"],
+    "asynq": [ASYNQ],
+}
+
+
+@functools.cache
+def prepare(library):
+    """Builds the program if necessary. Returns false if this machine lacks its tools."""
+    tool = {"Sidekiq": "sidekiq", "asynq": "go"}.get(library)
+    if tool and not shutil.which(tool):
+        return False
+    if library == "asynq":
+        build = ["go", "build", "-buildvcs=false", "-o", ASYNQ]
+        subprocess.run(build, cwd=HERE / "asynq", check=True)
+    return True
+
+
+class Queue:
+    """A producer that uses the server at `address`, and any workers; a context manager.
+
+    Jobs have the numbers from 0 on. For a backlog, call `add` and `wait_added` before the first
+    `start_worker`.
+    """
+
+    def __init__(self, library, directory, address):
+        assert prepare(library), f"the tools for {library} are not installed"
+        self.library, self.directory = library, Path(directory)
+        self.added = 0
+        self.finished = Counter()  # how often each job has run
+        self._processes = []
+        self._rest = b""
+        self.directory.mkdir(parents=True, exist_ok=True)
+        os.mkfifo(self.directory / "finished")
+        self._pipe = os.open(self.directory / "finished", os.O_RDWR)
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        self._producer = self._start("produce", address, **pipes)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for process in self._processes:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # a worker may have children
+            process.communicate()
+        os.close(self._pipe)
+
+    def _start(self, role, address, **pipes):
+        environment = os.environ | {"ADDRESS": address, "FINISHED": self.directory / "finished"}
+        with (self.directory / f"{len(self._processes)}.log").open("wb") as log:
+            files = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log} | pipes
+            command = [*PROGRAMS[self.library], role]
+            process = subprocess.Popen(
+                command, bufsize=0, env=environment, start_new_session=True, **files
+            )
+        self._processes.append(process)
+        return process
+
+    def start_worker(self, address):
+        self._start("work", address)
+
+    def wait_working(self):
+        """Waits until every worker has run a job, and adds jobs for this."""
+        deadline = time.monotonic() + PATIENCE_S
+        workers = range(1, len(self._processes))
+        while not all("first job" in self.log(number) for number in workers):
+            assert time.monotonic() < deadline, f"a worker takes no jobs\n{self.logs()}"
+            self.add(len(workers))
+            self.wait_finished()
+            time.sleep(0.1)
+
+    def add(self, count):
+        """Tells the producer to add jobs. Waits only if it is thousands of jobs behind."""
+        for first in range(self.added, self.added + count, 100):
+            numbers = range(first, min(first + 100, self.added + count))
+            self._tell(b"".join(b"%d\n" % number for number in numbers))
+        self.added += count
+
+    def _tell(self, lines):
+        try:
+            self._producer.stdin.write(lines)
+        except BrokenPipeError:
+            raise AssertionError(f"the producer has ended\n{self.log(0)}") from None
+
+    def wait_added(self):
+        """Waits until the server has confirmed all jobs."""
+        self._tell(b"\n")
+        assert self._producer.stdout.readline(), f"the producer has ended\n{self.log(0)}"
+
+    def wait_finished(self, count=None):
+        """Waits until so many different jobs have run; by default, all."""
+        deadline = time.monotonic() + PATIENCE_S
+        while len(self.finished) < (self.added if count is None else count):
+            if select.select([self._pipe], [], [], 0.2)[0]:
+                *lines, self._rest = (self._rest + os.read(self._pipe, 1 << 16)).split(b"\n")
+                self.finished.update(map(int, lines))
+                deadline = time.monotonic() + PATIENCE_S
+                continue
+            self.check_running()
+            if time.monotonic() > deadline:
+                missing = sorted(set(range(self.added)) - set(self.finished))
+                raise AssertionError(f"{len(missing)} jobs wait: {missing[:20]}\n{self.logs()}")
+
+    def check_running(self):
+        """Fails if the producer or a worker has ended."""
+        for number, process in enumerate(self._processes):
+            assert process.poll() is None, f"process {number} has ended\n{self.log(number)}"
+
+    def log(self, number):
+        """The output of a process. The producer has the number 0."""
+        return (self.directory / f"{number}.log").read_text(errors="replace")
+
+    def logs(self):
+        """The end of the output of all processes."""
+        return "\n".join(f"--- {i}\n{self.log(i)[-3000:]}" for i in range(len(self._processes)))
