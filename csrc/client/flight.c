@@ -24,7 +24,9 @@
  * it stays one write. If the client had no version to choose, the outcome is unknown, and the write
  * is not sent again. If a node refuses the write because of itself, the next replica gets it. So it
  * does if the node cannot reach enough others: only a link may be broken.
- * A transaction needs no version to be sent again if it has an id, or only reads.
+ * A transaction needs no version to be sent again if it has an id, or only reads. A write on
+ * which a majority decides also leaves a node that hangs (hangs.c), as if the connection had
+ * broken.
  *
  * If a node says that only a restart is in the way, the operation begins again after a pause
  * (model/retry.h). A write then gets a new version, unless an earlier attempt may have reached some
@@ -63,6 +65,12 @@ static bool is_wait(const flight *f) {
 /* Whether the answer is due at once, so that another replica is asked if it is late. */
 static bool is_prompt_read(const flight *f) {
     return is_read(f) && !is_wait(f);
+}
+
+/* Whether it may change something. A transaction that only reads is never in doubt. */
+static bool has_effects(const flight *f) {
+    const dkv_request *request = &f->op->request;
+    return !is_read(f) && (request->transaction_id.len || !dkv_transaction_may_repeat(request));
 }
 
 /* Begins the list of failures in op->detail. */
@@ -123,6 +131,7 @@ static void finish(dkv_client *client, flight *f) {
 /* A write that was sent may have been applied; any other write was not. */
 static dkv_outcome outcome_of(const flight *f) {
     if (is_read(f)) return DKV_OUTCOME_NONE;
+    if (!has_effects(f)) return DKV_OUTCOME_NOT_APPLIED;
     if (f->is_in_doubt) return DKV_OUTCOME_UNKNOWN;
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         if (f->attempts[i].target && f->attempts[i].sent) return DKV_OUTCOME_UNKNOWN;
@@ -140,7 +149,7 @@ static void describe_failure(flight *f, dkv_outcome outcome) {
     if (outcome == DKV_OUTCOME_UNKNOWN) {
         snprintf(before, sizeof before, "the outcome of the %s is unknown: ", verb(f));
         snprintf(after, sizeof after, "; %s", DKV_ADVICE_UNKNOWN);
-    } else if (outcome == DKV_OUTCOME_NOT_APPLIED) {
+    } else if (outcome == DKV_OUTCOME_NOT_APPLIED && has_effects(f)) {
         const char *fate = f->from_node ? "refused" : "not sent";
         snprintf(before, sizeof before, "the %s was %s: ", verb(f), fate);
         snprintf(after, sizeof after, "; nothing was written");
@@ -364,7 +373,7 @@ static void attempt_failed(dkv_client *client, attempt *a, int err, const char *
     flight *f = a->flight;
     const target *t = f->replicas[a - f->attempts];
     f->n_in_flight--;
-    if (is_read(f) || !a->sent) {
+    if (!has_effects(f) || !a->sent) {
         note_failure(f, t, err, why, false);
     } else {
         char text[DKV_DETAIL_MAX + 32];
@@ -555,7 +564,8 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     f->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
     if (f->meets_restart && reply->missing.n) f->tried = UINT8_MAX; /* all would say the same */
     if (reply->outcome == DKV_OUTCOME_UNKNOWN && dkv_transaction_may_repeat(&op->request)) {
-        f->is_in_doubt = other_may_succeed = true;
+        f->is_in_doubt = has_effects(f);
+        other_may_succeed = true;
     }
     if (is_wait(f) &&
         (other_may_succeed || reply->err == DKV_ERR_BUSY || reply->err == DKV_ERR_DEADLINE)) {
@@ -647,12 +657,28 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
     set_timer(client, f, silent_ns > now_ns ? silent_ns : now_ns + client->hedge_ns);
 }
 
+/* Leaves a node that hangs. A transaction that can be repeated stays at its last replica. */
+static void advance_decided(dkv_client *client, flight *f, attempt *a, int64_t now_ns) {
+    int64_t again_ns;
+    bool hangs = dkv_client_hangs(client, a, now_ns, &again_ns);
+    if (!hangs || (dkv_transaction_may_repeat(&f->op->request) && choose(f, now_ns) < 0)) {
+        set_timer(client, f, again_ns);
+        return;
+    }
+    dkv_client_target_forget(a->target, a);
+    attempt_failed(client, a, DKV_ERR_DEADLINE, "the node hangs");
+}
+
 /* A write or a wait that was not sent moves to the next replica if its target is silent. */
 static void advance_write(dkv_client *client, flight *f, int64_t now_ns) {
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
         attempt *a = &f->attempts[i];
         target *t = a->target;
         if (!t) continue;
+        if (a->sent && dkv_request_is_decided(&f->op->request)) {
+            advance_decided(client, f, a, now_ns);
+            return;
+        }
         bool stuck = !a->sent && dkv_client_target_reach(t, now_ns) != REACH_GOOD;
         if (!stuck || choose(f, now_ns) < 0) {
             set_timer(client, f, a->sent ? f->deadline_ns : now_ns + client->silence_ns);

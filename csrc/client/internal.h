@@ -16,6 +16,7 @@
  *   fork.c           the child of a fork
  *   flight.c         operations
  *   coordinators.c   which nodes operations avoid
+ *   hangs.c          whether the node that has a write hangs
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
  *   transport.c      connections; grpc.c, registry.c: those that need gRPC
@@ -182,6 +183,7 @@ struct target {
     bool answered;    /* the small lane has received something since it was opened */
     list sent;        /* attempts that were sent, on either lane */
     int64_t heard_ns;
+    int64_t pinged_ns;        /* when it was asked for a sign of life; 0: it owes none */
     dkv_p99 get_ns;           /* time from a read's request to its answer */
     int64_t opened_ns;        /* when it last accepted a session */
     dkv_pace pace;            /* as the coordinator of writes that do not need all replicas */
@@ -342,6 +344,12 @@ void dkv_client_note_refusal(flight *f, const target *t, const dkv_node_names *m
 void dkv_client_note_applied(const dkv_client *client, const flight *f, const attempt *a,
                              const dkv_reply *reply);
 
+/* ---- hangs.c ---- */
+
+/* Whether the target of `a`, which was sent, hangs. *again_ns: when to call this again. */
+bool dkv_client_hangs(const dkv_client *client, const attempt *a, int64_t now_ns,
+                      int64_t *again_ns);
+
 /* ---- target.c ---- */
 
 typedef enum reach { REACH_GOOD, REACH_SUSPECT, REACH_NONE } reach;
@@ -365,6 +373,9 @@ void dkv_client_target_suspect(target *t, int64_t since_ns, int64_t now_ns);
 /* Sends a suspect target a read that no operation waits for, if the next probe is due. It has
  * the key of `request`. */
 void dkv_client_target_probe(target *t, const dkv_request *request, int64_t now_ns);
+
+/* Asks the target for a sign of life, unless it owes one already. */
+void dkv_client_target_ping(target *t, int64_t now_ns);
 
 /* Schedules the lanes that have been held long enough. */
 void dkv_client_release_held(dkv_client *client);

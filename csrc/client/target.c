@@ -46,6 +46,7 @@ static dkv_rpc_kind kind_of(const attempt *a) {
 
 static void mark_heard(target *t) {
     t->heard_ns = dkv_monotonic_ns();
+    t->pinged_ns = 0;
     t->suspect = false;
 }
 
@@ -75,6 +76,7 @@ static void lane_detach(lane *l) {
 
 static void detach_lanes(target *t) {
     t->answered = false;
+    t->pinged_ns = 0;
     for (int i = 0; i < N_LANES; i++) lane_detach(&t->lanes[i]);
 }
 
@@ -293,6 +295,16 @@ void dkv_client_target_probe(target *t, const dkv_request *request, int64_t now_
     send_alone(l, PROBE_ID, &read);
 }
 
+/* Every release refuses a get without a key at once. A new session is a sign of life, too. */
+void dkv_client_target_ping(target *t, int64_t now_ns) {
+    lane *l = &t->lanes[SMALL];
+    if (t->pinged_ns || (!l->stream && now_ns < t->retry_ns)) return;
+    t->pinged_ns = now_ns;
+    if (l->accepted) send_alone(l, PROBE_ID, &(dkv_request){.op = DKV_OP_GET});
+    int err = l->stream ? DKV_OK : lane_open(l);
+    if (err) open_failed(t, err);
+}
+
 /* ---- sending -------------------------------------------------------------------------------- */
 
 static uint32_t left_ms(const flight *f, int64_t now_ns) {
@@ -457,6 +469,6 @@ void dkv_client_target_locate(target *t, const dkv_member *member, list *lost) {
 void dkv_client_target_reset(target *t) {
     init_lanes(t);
     t->answered = t->suspect = false;
-    t->retry_ns = t->heard_ns = 0;
+    t->retry_ns = t->heard_ns = t->pinged_ns = 0;
     t->busy = 0;
 }

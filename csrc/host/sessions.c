@@ -84,6 +84,11 @@ static void each_request(void *user, uint64_t id, const dkv_request *request) {
     dkv_connection_retain(conn);
     ++*(request->op == DKV_OP_WAIT ? &conn->waits : &conn->unanswered);
     dkv_running running = {.front_end = &session_front_end, .client = conn, .id = id};
+    if (!id && request->op == DKV_OP_GET && !request->key.len) { /* counts as no request */
+        running.op = DKV_OP_GET;
+        dkv_host_refuse(conn->host, &running, DKV_ERR_INVALID, "a get needs a key");
+        return;
+    }
     dkv_host_request(conn->host, running, &session_of(conn)->caller, request);
 }
 

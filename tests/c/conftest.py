@@ -18,7 +18,7 @@ import support
 TIMEOUT_S = 2400  # other tests share the cores
 THREADED = {"test_bench", "test_client", "test_host", "test_lock", "test_rpc", "test_rpc_peers"}
 THREADED |= {"test_client_threads", "test_plain", "test_plain_tls", "test_native"}
-THREADED |= {"test_client_coordinators"}
+THREADED |= {"test_client_coordinators", "test_client_hangs"}
 # These run a second time with dkv's own protocol instead of gRPC, see fake_nodes.h.
 TWICE = {"test_client", "test_client_threads"}
 # A child may wait for ever for a lock of the sanitizer that another thread of its parent held.

@@ -25,21 +25,22 @@
 #define LARGE_VALUE 200000u
 
 typedef enum fake_mood {
-    ANSWER,     /* reads: "value of <key>"; writes: applied */
-    SILENT,     /* receives requests, never answers */
-    HOLD,       /* as SILENT, but answers them all when the mood changes to ANSWER */
-    NO_KEYS,    /* as ANSWER, but has none of the keys */
-    BREAK,      /* ends the stream instead of answering */
-    FINISH,     /* ends the stream gracefully instead of answering, as a node that has stopped */
-    ERROR,      /* answers with `err` and `outcome` */
-    STOPPING,   /* refuses everything, as a node that is stopping */
-    REFUSE,     /* refuses the version that the client has chosen for a write, with `outcome` */
-    WRONG_ID,   /* answers with unknown request ids, then correctly */
-    WRONG_KIND, /* answers reads as writes and writes as reads */
-    GARBAGE,    /* answers with bytes that are not a message */
-    HUGE,       /* answers with a value that is too large */
-    NO_MAP,     /* answers everything except Map */
-    ELSEWHERE,  /* belongs to another cluster with the same name: refuses every session */
+    ANSWER,      /* reads: "value of <key>"; writes: applied */
+    SILENT,      /* receives requests, never answers */
+    HOLD,        /* as SILENT, but answers them all when the mood changes to ANSWER */
+    HOLD_WRITES, /* as HOLD, but answers gets at once */
+    NO_KEYS,     /* as ANSWER, but has none of the keys */
+    BREAK,       /* ends the stream instead of answering */
+    FINISH,      /* ends the stream gracefully instead of answering, as a node that has stopped */
+    ERROR,       /* answers with `err` and `outcome` */
+    STOPPING,    /* refuses everything, as a node that is stopping */
+    REFUSE,      /* refuses the version that the client has chosen for a write, with `outcome` */
+    WRONG_ID,    /* answers with unknown request ids, then correctly */
+    WRONG_KIND,  /* answers reads as writes and writes as reads */
+    GARBAGE,     /* answers with bytes that are not a message */
+    HUGE,        /* answers with a value that is too large */
+    NO_MAP,      /* answers everything except Map */
+    ELSEWHERE,   /* belongs to another cluster with the same name: refuses every session */
 } fake_mood;
 
 typedef struct fake_node {
@@ -159,7 +160,8 @@ static inline void fake_answer(fake_session *session, uint64_t id, const dkv_req
     dkv_reply reply = fake_reply(node, request);
     dkv_op op = request->op;
     dkv_buf out = {0};
-    switch (atomic_load(&node->mood)) {
+    int mood = atomic_load(&node->mood);
+    switch (mood == HOLD_WRITES && op != DKV_OP_GET ? HOLD : mood) {
     case SILENT: return;
     case BREAK: dkv_rpc_stream_cancel(session->stream); return;
     case FINISH: dkv_rpc_stream_finish(session->stream); return;
