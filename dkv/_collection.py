@@ -5,17 +5,15 @@ that has the blocking driver (dkv/_drivers.py), and adds Python's operators.
 """
 
 import operator
-import random
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, ValuesView
 from typing import Any, ClassVar, Generic, TypeVar
 
-from dkv import _encoding
+from dkv import _contention, _encoding
 from dkv._calls import Missing, key_bytes, key_text
 from dkv._drivers import Driver, complete
 from dkv._requests import NO_WATCH, Command, Watch, argument, checked, too_large
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import ConditionError, Error, NotFoundError
-from dkv.mappings import PAUSE_MAX_S, PAUSE_MIN_S
 from dkv.ring import Key
 
 Item = TypeVar("Item")
@@ -88,13 +86,13 @@ class AsyncCollection(Generic[Item]):
 
         Begins again if another client has changed the key meanwhile. The key keeps its end.
         """
-        pause = PAUSE_MIN_S
-        while True:
+
+        async def attempt() -> tuple[bool, Result]:
             (former, end_ms), state = await self._run(read, ("PEXPIRETIME",))
             items = list(former)
             result = change(items)
             if items == list(former):
-                return result
+                return True, result
             # A command that fails does not stop the others, so DEL alone would remain.
             if _encoding.size(items) > _encoding.VALUE_MAX:
                 raise too_large(self._key)
@@ -106,10 +104,10 @@ class AsyncCollection(Generic[Item]):
             try:
                 await self._run(*commands, watch=state)
             except ConditionError:
-                await self._driver.sleep(random.SystemRandom().uniform(0, pause))
-                pause = min(2 * pause, PAUSE_MAX_S)
-            else:
-                return result
+                return False, result
+            return True, result
+
+        return await _contention.repeat(self._client, self._driver, self._key, attempt)
 
     # ---- items ----
 

@@ -12,6 +12,8 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from dkv import _gevent
+
 Result = TypeVar("Result")
 
 Step = Callable[[], Coroutine[Any, Any, float | None]]
@@ -43,6 +45,14 @@ class Driver:
         """Waits."""
         time.sleep(seconds)
 
+    def signal(self) -> Any:
+        """An event for `wait`, with the methods `set` and `clear`."""
+        return _gevent.event() if _gevent.is_in_greenlet() else threading.Event()
+
+    async def wait(self, signal: Any, seconds: float) -> None:
+        """Waits until the signal is set, for `seconds` at most."""
+        signal.wait(seconds)
+
     def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
         """Repeats `step` in the background. Returns a function that stops it."""
         stopped = threading.Event()
@@ -71,6 +81,16 @@ class _AsyncDriver(Driver):
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+    def signal(self) -> Any:
+        return asyncio.Event()
+
+    async def wait(self, signal: Any, seconds: float) -> None:
+        timer = asyncio.get_running_loop().call_later(seconds, signal.set)
+        try:
+            await signal.wait()
+        finally:
+            timer.cancel()
 
     def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
         async def run() -> None:

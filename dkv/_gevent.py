@@ -51,6 +51,11 @@ def sleep(seconds: float) -> None:
     sys.modules["gevent"].sleep(seconds)
 
 
+def event() -> Any:
+    """Like a `threading.Event`, but these greenlets run while one waits for it."""
+    return importlib.import_module("gevent.event").Event()
+
+
 class _Cooperative:
     """Has the methods of `_net.Client`."""
 

@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import random
 from collections.abc import (
     AsyncIterator,
     Callable,
@@ -15,6 +14,7 @@ from collections.abc import (
 )
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
+from dkv import _contention
 from dkv._calls import Default, Missing, as_pairs, key_bytes, like_a_put, no_such_key
 from dkv._drivers import ASYNC, BLOCKING, Driver, complete
 from dkv._listing import Form
@@ -35,9 +35,6 @@ Item = TypeVar("Item")
 
 BATCH = 2000
 """The keys that `clear` deletes at once."""
-
-PAUSE_MIN_S, PAUSE_MAX_S = 0.002, 0.1
-"""After a conflict, a caller waits for a random part of a pause that doubles each time."""
 
 _MISSING = Missing.MISSING
 
@@ -119,14 +116,14 @@ class _Shared(Generic[Item]):
         )
 
     async def _update_value(self, name: str, change: Callable[[Item], Item], default: Any) -> Item:
-        key, pause = self._key(name), PAUSE_MIN_S
-        while True:
+        key = self._key(name)
+
+        async def attempt() -> tuple[bool, Item]:
             former, version = await self._latest(key) or (_or_raise(key, default), None)
             item = change(former)
-            if await self._replaces(key, self._codec.dumps(item), version):
-                return item
-            await self._driver.sleep(random.SystemRandom().uniform(0, pause))
-            pause = min(2 * pause, PAUSE_MAX_S)
+            return await self._replaces(key, self._codec.dumps(item), version), item
+
+        return await _contention.repeat(self._client, self._driver, key, attempt)
 
     async def _setdefault(self, name: str, default: Item) -> Item:
         key = self._key(name)

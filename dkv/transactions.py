@@ -7,6 +7,7 @@ conflict, and neither is another transaction that has only read the key.
 
 A refusal contains the present values. The next run reads these, and needs no request if it writes
 nothing. So a function that only reads usually ends after two runs, however busy its keys are.
+Functions that change what they have read take turns after a conflict (dkv/_contention.py).
 """
 
 import contextlib
@@ -16,10 +17,11 @@ import json
 import math
 import time
 from collections.abc import Callable, Iterable
-from typing import Any, overload
+from typing import Any, TypeAlias, overload
 
 from dkv import _net, _requests
 from dkv._calls import Default, Level, Missing, as_list, key_bytes, key_text, no_such_key
+from dkv._contention import Turn
 from dkv._drivers import BLOCKING, Driver, complete
 from dkv._requests import NO_WATCH, Conditions, Proposal, Watch, argument, checked
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
@@ -44,6 +46,8 @@ _ABSENT, _VALUE, _SHA256, _WATCH = 1, 2, 3, 4  # see dkv_expect
 _HASH_BYTES = 32
 _BYTES_TAG = "dkv.bytes"  # the only field of a JSON object that stands for bytes
 
+_Values: TypeAlias = dict[bytes, bytes | None]
+
 
 def __dir__() -> list[str]:
     return __all__
@@ -52,10 +56,11 @@ def __dir__() -> list[str]:
 class _Run:
     """One run of the function: what it has read, and what it wants to write."""
 
-    def __init__(self, client: Any, driver: Driver, known: dict[bytes, bytes | None] | None):
-        """`known` has the values with which the run before has failed, if there was one."""
+    def __init__(self, client: Any, driver: Driver, known: _Values | None, is_snapshot: bool):
+        """`known` has values that need not be read; None: this is the first run. `is_snapshot` says
+        that they came with the refusal of the run before."""
         self._client, self._driver = client, driver
-        self._known = known or {}
+        self._known, self._is_snapshot = known or {}, is_snapshot
         self._level: Level = "one" if known is None else "quorum"
         self._keys: set[bytes] = set()
         self._read: dict[bytes, bytes | None] = {}
@@ -144,8 +149,17 @@ class _Run:
 
     def has_read_a_snapshot(self) -> bool:
         """Whether all that it has read came with one refusal, and so has existed together."""
-        is_repetition = self._level == "quorum"
-        return is_repetition and not self._watches and self._read.keys() <= self._known.keys()
+        return self._is_snapshot and not self._watches and self._read.keys() <= self._known.keys()
+
+    def updated_keys(self) -> set[bytes]:
+        """The keys that it reads and changes. Two runs that share one of them conflict."""
+        changed = self._changed.union(self._written) if self.commands else set()
+        return {key for key in changed if key in self._read or key in self._watches}
+
+    def values_afterwards(self) -> _Values:
+        """As far as they are known, if the cluster has accepted the run."""
+        values = self._read | self._written if self.commands else self._read
+        return {key: value for key, value in values.items() if key not in self._changed}
 
     def present_values(self, conflict: ConditionError) -> dict[bytes, bytes | None]:
         """The values that the cluster has sent with its refusal."""
@@ -257,6 +271,19 @@ async def _call(function: Callable[[Any], Any], run: _Run, driver: Driver) -> An
         run.is_over = True
 
 
+async def _outcome(
+    function: Callable[[Any], Any], run: _Run, driver: Driver
+) -> tuple[Any, Exception | None]:
+    """The function's result, or its exception."""
+    try:
+        return await _call(function, run, driver), None
+    except Exception as error:
+        # Perhaps the function has seen values that never existed together, or the effects of the
+        # same transaction. A request without commands finds that out.
+        run.commands = []
+        return None, error
+
+
 def _as_json(result: Any) -> bytes:
     """The result of a function, for the receipt of its transaction."""
 
@@ -308,30 +335,35 @@ async def perform(
     """The work of `Client.transaction`."""
     name, ttl_ms = _checked_id(id), ttl_milliseconds(remember, "remember")
     deadline = time.monotonic() + (math.inf if timeout is None else wait_seconds(timeout))
-    known, conflicts = None, 0
-    while True:
-        run, result, failure = _Run(client, driver, known), None, None
-        try:
-            result = await _call(function, run, driver)
-        except Exception as error:
-            # Perhaps the function has seen values that never existed together, or the effects of
-            # the same transaction. A request without commands finds that out.
-            failure, run.commands = error, []
-        if name and not failure:
-            run.commands.append([b"ECHO", _as_json(result)])
-        asked = Proposal(run.commands, run.conditions(), name, ttl_ms * bool(name), conflicts, True)
-        try:
-            if asked.commands or ((asked.conditions or name) and not run.has_read_a_snapshot()):
-                call = client._transaction(asked, write, None)
-                answers, is_repeated = await driver.result(call)
-                if is_repeated:
-                    return _from_receipt(answers)
-        except ConditionError as conflict:
-            known, conflicts = run.present_values(conflict), conflicts + 1
-            if time.monotonic() < deadline:
-                continue
-            conflict.message = f"other clients have changed its keys in all {conflicts} runs"
-            raise
-        if failure:
-            raise failure
-        return result
+    known, is_snapshot, conflicts = None, False, 0
+    with Turn(client, driver) as turn:
+        while True:
+            run = _Run(client, driver, known, is_snapshot)
+            result, failure = await _outcome(function, run, driver)
+            if turn.is_behind(keys := run.updated_keys()):  # it would fail, or make another fail
+                await turn.take(keys, deadline)
+                if time.monotonic() < deadline:
+                    known, is_snapshot = turn.guesses, False
+                    continue
+            if name and not failure:
+                run.commands.append([b"ECHO", _as_json(result)])
+            conditions = run.conditions()
+            asked = Proposal(run.commands, conditions, name, ttl_ms * bool(name), conflicts, True)
+            try:
+                if asked.commands or ((conditions or name) and not run.has_read_a_snapshot()):
+                    call = client._transaction(asked, write, None)
+                    answers, is_repeated = await driver.result(call)
+                    if is_repeated:
+                        return _from_receipt(answers)
+            except ConditionError as conflict:
+                conflicts += 1
+                is_snapshot = not await turn.take(keys, deadline)
+                known = run.present_values(conflict) if is_snapshot else turn.guesses
+                if time.monotonic() < deadline:
+                    continue
+                conflict.message = f"other clients have changed its keys in all {conflicts} runs"
+                raise
+            turn.leave_values(run.values_afterwards())
+            if failure:
+                raise failure
+            return result
