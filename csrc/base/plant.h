@@ -109,6 +109,15 @@
     X(ALWAYS_RENEW)         /* a round that changes nothing writes the record again */             \
     X(EXPIRE_WHEN_WOKEN)    /* a node that was stopped ends keys by its fast clock */              \
     X(ROUND_END_DOWN)       /* the end of a key is rounded down to a whole second */               \
+    X(BELIEVE_PARTIAL_RUN)  /* a run that has lacked a page counts */                              \
+    X(DRAW_AGAIN)           /* each run for lacking pages gets other random numbers */             \
+    X(STORE_ALL_PAGES)      /* new pages that the final root does not reach are stored */          \
+    X(EMPTY_IF_GONE)        /* a query whose page is gone takes the key for absent */              \
+    X(HIDE_STAGED)          /* a lock does not name the pages of its staged root */                \
+    X(COMMIT_UNSTAGED)      /* a transaction commits although a STAGE has failed */                \
+    X(RENAME_ROOT_ONLY)     /* RENAME and COPY leave the pages with the former key */              \
+    X(SCAN_BY_PLACE)        /* the cursor of a scan is a place, which removals shift */            \
+    X(CUT_TOO_EARLY)        /* collections are cut into pages below feature level 3 */             \
     X(KEEP_HALF_CHANGE)     /* a command whose result is too large leaves half of its change */    \
     X(KEEP_EMPTY)           /* a collection without items stays */                                 \
     X(RENEW_OLD_COPY)       /* an old copy replaces the newer value of its key */                  \

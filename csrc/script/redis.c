@@ -4,6 +4,7 @@
 
 #include "script/convert.h"
 #include "script/libraries.h"
+#include "value/pages.h"
 
 #define COMMAND_STEPS 10u /* besides the work that the command counts */
 
@@ -157,6 +158,7 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
                          "it has changed nothing",
                          command->name);
     }
+    if (dkv_pages_is_stuck(run->context->pages)) dkv_machine_stop(machine, "ERR a page is lacking");
     if (dkv_keyspace_is_full(keyspace))
         dkv_machine_stop_at_limit(machine, DKV_KEYSPACE_MEMORY_MAX,
                                   "bytes for the values that it changes");

@@ -6,6 +6,7 @@
 #include "script/libraries.h"
 #include "script/program.h"
 #include "value/listings.h"
+#include "value/pages.h"
 
 #define NO_MEMORY "OOM the node has no memory for this script"
 
@@ -169,6 +170,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
         fail(answers, NO_MEMORY);
         return;
     }
+    if (context->pages) dkv_pages_keep(context->pages);
     dkv_context inner = *context;
     inner.keyspace = &drafts;
     size_t answer_at = answers->encoded.len;

@@ -8,21 +8,36 @@
 
 #include "base/text.h"
 #include "value/keyspace.h"
+#include "value/pages.h"
 
-#define ROOMS (sizeof((dkv_call *)0)->rooms / sizeof(void *))
+typedef struct dkv_room {
+    struct dkv_room *next;
+    void *taken; /* further memory that ends with it */
+    max_align_t bytes[];
+} dkv_room;
 
 void *dkv_call_room(dkv_call *call, size_t n, size_t bytes_each) {
-    size_t i = 0;
-    while (i < ROOMS && call->rooms[i]) i++;
-    assert(i < ROOMS);
-    call->rooms[i] = calloc(n ? n : 1, bytes_each);
-    if (!call->rooms[i]) dkv_fail_memory(call);
-    return call->rooms[i];
+    size_t len;
+    bool fits = !__builtin_mul_overflow(n, bytes_each, &len) && len <= SIZE_MAX / 2;
+    dkv_room *room = fits ? calloc(1, sizeof *room + len) : NULL;
+    if (!room) {
+        dkv_fail_memory(call);
+        return NULL;
+    }
+    room->next = call->rooms;
+    call->rooms = room;
+    return room->bytes;
 }
 
 void dkv_call_end(dkv_call *call) {
-    for (size_t i = 0; i < ROOMS; i++) free(call->rooms[i]);
+    for (dkv_room *next; call->rooms; call->rooms = next) {
+        next = call->rooms->next;
+        free(call->rooms->taken);
+        free(call->rooms);
+    }
     dkv_buf_free(&call->edits);
+    if (call->context->pages)
+        dkv_pages_end_command(call->context->pages, call->has_changed, call->has_failed);
 }
 
 bool dkv_fail(dkv_call *call, const char *format, ...) {
@@ -59,10 +74,45 @@ bool dkv_fail_size(dkv_call *call) {
     return dkv_fail(call, DKV_VALUE_TOO_LARGE);
 }
 
+/* What to use instead for the opened type. */
+static const char *advice(const dkv_call *call) {
+    const char *text = dkv_types[call->items.type].in_parts;
+    return text ? text : "work on fewer items at once";
+}
+
 bool dkv_fail_answer_size(dkv_call *call) {
     char limit[DKV_COUNT_TEXT];
-    return dkv_fail(call, "ERR the answer would exceed the maximum allowed size of %s bytes",
-                    dkv_count_text(DKV_ANSWER_MAX, limit));
+    bool is_large = dkv_type_is_root(call->value->type);
+    return dkv_fail(call, "ERR the answer would exceed the maximum allowed size of %s bytes%s%s",
+                    dkv_count_text(DKV_ANSWER_MAX, limit), is_large ? ": " : "",
+                    is_large ? advice(call) : "");
+}
+
+bool dkv_fail_type(dkv_call *call) {
+    return dkv_fail(call, "WRONGTYPE Operation against a key holding the wrong kind of value");
+}
+
+bool dkv_fail_invalid(dkv_call *call) {
+    return dkv_fail(call, "ERR the stored value is not valid: delete the key or replace it");
+}
+
+bool dkv_fail_item_size(dkv_call *call) {
+    return dkv_fail(call, "ERR an item would exceed the maximum allowed size of 1,048,576 bytes");
+}
+
+bool dkv_fail_too_much(dkv_call *call) {
+    _Static_assert(DKV_PAGES_BYTES_MAX == 16 << 20 && DKV_EDITS_MAX == 262144, "the error");
+    return dkv_fail(call,
+                    "ERR '%s' would handle too much of a large collection at once (the limits are "
+                    "16 MiB, 262,144 items and about 0.3 s); nothing was changed: %s",
+                    call->command->name, advice(call));
+}
+
+void dkv_call_lack_page(dkv_call *call) {
+    if (call->has_failed) return;
+    call->answers->encoded.len = call->answer_at;
+    dkv_say_nil(call);
+    call->has_failed = call->lacks_page = true;
 }
 
 bool dkv_call_has_time(dkv_call *call) {
@@ -164,7 +214,9 @@ bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     }
     if (!call->value->is_present) call->value->bytes = (dkv_slice){0};
     call->key = key;
+    call->database = database;
     call->items.n = 0;
+    call->tree = NULL;
     call->edits.len = 0;
     return true;
 }
@@ -173,37 +225,31 @@ bool dkv_call_turn(dkv_call *call, size_t at) {
     return dkv_call_turn_to(call, call->context->database, call->arg[at]);
 }
 
-bool dkv_call_open_as(dkv_call *call, dkv_type type) {
-    dkv_value *value = call->value;
-    call->items = dkv_items_of(type, (dkv_slice){0});
-    if (call->has_failed || !value->is_present) return !call->has_failed;
-    if (value->type != type) {
-        return dkv_fail(call, "WRONGTYPE Operation against a key holding the wrong kind of value");
-    }
-    if (type == DKV_TYPE_STRING) return true;
-    bool is_checked = value->checked.len && value->checked.data == value->bytes.data &&
-                      value->checked.len == value->bytes.len;
-    if (!is_checked && !dkv_items_are_readable(type, value->bytes)) {
-        call->work += value->bytes.len;
-        return dkv_fail(call, "ERR the stored value is not valid: delete the key or replace it");
-    }
-    value->checked = value->bytes;
-    call->items = dkv_items_of(type, value->bytes);
-    if (!is_checked) call->work += call->items.n * DKV_WORK_ITEM;
-    return true;
-}
-
-bool dkv_call_open(dkv_call *call) {
-    return dkv_call_open_as(call, (dkv_type)call->command->type);
+uint64_t dkv_call_token(const dkv_call *call) {
+    return dkv_hash_key(call->database, call->key).token;
 }
 
 void dkv_call_changed(dkv_call *call, dkv_type type) {
     dkv_value *value = call->value;
     if (!value->is_present) value->expires_ms = value->ttl_ms = 0;
-    value->is_present = value->has_changed = true;
+    value->is_present = value->has_changed = call->has_changed = true;
     value->type = type;
     value->bytes = dkv_buf_slice(&value->own);
     value->checked = type == DKV_TYPE_STRING ? (dkv_slice){0} : value->bytes;
+}
+
+bool dkv_call_take(dkv_call *call, dkv_type type, dkv_buf *bytes) {
+    dkv_value *value = call->value;
+    if (call->has_failed || !dkv_call_room(call, 0, 0)) {
+        dkv_buf_free(bytes);
+        return false;
+    }
+    call->rooms->taken = value->own.data;
+    call->work += bytes->len / DKV_BYTES_PER_WORK;
+    value->own = *bytes;
+    dkv_call_changed(call, type);
+    value->checked = (dkv_slice){0};
+    return true;
 }
 
 /* Makes value->own a string of `len` bytes that begins with the first `kept` bytes of the value. */
@@ -256,31 +302,4 @@ void dkv_call_persist(dkv_call *call) {
     if (call->has_failed || !value->is_present) return;
     value->expires_ms = value->ttl_ms = 0;
     value->has_changed = value->has_new_end = true;
-}
-
-bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at) {
-    return dkv_items_find(&call->items, name, at);
-}
-
-void dkv_call_find_all(dkv_call *call, dkv_named *names, size_t n) {
-    call->work += dkv_items_find_all(&call->items, names, n) * DKV_WORK_VISIT;
-}
-
-size_t dkv_call_place(dkv_call *call, dkv_item item) {
-    return dkv_items_place(&call->items, item);
-}
-
-size_t dkv_call_count_below(dkv_call *call, dkv_limit limit) {
-    return dkv_items_count_below(&call->items, limit);
-}
-
-dkv_opened dkv_call_opened(const dkv_call *call) {
-    return (dkv_opened){call->key, call->value, call->items.type};
-}
-
-void dkv_call_reopen(dkv_call *call, dkv_opened opened) {
-    call->key = opened.key;
-    call->value = opened.value;
-    call->items = dkv_items_of(opened.type, opened.value->bytes);
-    call->edits.len = 0;
 }

@@ -34,21 +34,29 @@ enum {
 /* A command whose work grows with the number of its keys fails after so much. */
 #define DKV_WORK_KEYS_MAX 300000000u
 
+/* A command inserts, removes one by one, or sorts at most so many items of a tree. No flat value
+ * has more. */
+#define DKV_EDITS_MAX (DKV_VALUE_MAX / 4)
+
 struct dkv_call {
     const dkv_context *context;
     const dkv_command *command;
     const dkv_slice *arg; /* arg[0] is the name */
     size_t n;             /* of arguments */
     dkv_slice key;        /* whose value this is: the first one, until dkv_call_turn */
+    uint8_t database;     /* of that key */
     dkv_value *value;
-    dkv_items items; /* private to call.c and edit.c; see "the items" below */
+    dkv_items items; /* private; see "the items" below. Of a tree, it has only type and count */
+    struct dkv_sequence *tree; /* private: NULL, or the sequences of value/tree.h */
     dkv_answers *answers;
     size_t answer_at; /* where the answer of this command begins */
     bool has_failed;
-    uint64_t earlier_work; /* the part of `work` that other commands have done */
-    uint64_t work;         /* see dkv_value. Each loop over the value adds to it */
-    dkv_buf edits;         /* see value/edit.h */
-    void *rooms[4];        /* from dkv_call_room */
+    bool lacks_page;        /* that is why it has failed, so it looks for further ones */
+    bool has_changed;       /* the bytes of a value */
+    uint64_t earlier_work;  /* the part of `work` that other commands have done */
+    uint64_t work;          /* see dkv_value. Each loop over the value adds to it */
+    dkv_buf edits;          /* see value/edit.h */
+    struct dkv_room *rooms; /* from dkv_call_room */
 };
 
 static inline bool dkv_call_is(const dkv_call *call, unsigned variant) {
@@ -73,6 +81,15 @@ bool dkv_fail_arity(dkv_call *call);
 bool dkv_fail_memory(dkv_call *call);
 bool dkv_fail_size(dkv_call *call);
 bool dkv_fail_answer_size(dkv_call *call);
+bool dkv_fail_type(dkv_call *call);
+bool dkv_fail_invalid(dkv_call *call);
+bool dkv_fail_item_size(dkv_call *call);
+
+/* The command would read or change too much of a large collection. */
+bool dkv_fail_too_much(dkv_call *call);
+
+/* Stops the command like a failure, but its answer is nil; see value/pages.h. */
+void dkv_call_lack_page(dkv_call *call);
 
 /* Fails if the command has done more than DKV_WORK_KEYS_MAX. */
 bool dkv_call_has_time(dkv_call *call);
@@ -117,6 +134,9 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n);
 bool dkv_call_turn(dkv_call *call, size_t at);
 bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key);
 
+/* The position of the key on the ring, to which its pages belong. */
+uint64_t dkv_call_token(const dkv_call *call);
+
 /* Fails if the key has another type than the command's row, or bytes that are not valid. Also
  * returns false if the command has failed before. */
 bool dkv_call_open(dkv_call *call);
@@ -124,6 +144,10 @@ bool dkv_call_open_as(dkv_call *call, dkv_type type);
 
 /* Declares that value->own has the new value. The key keeps its end. */
 void dkv_call_changed(dkv_call *call, dkv_type type);
+
+/* Takes `bytes` as the new value, also if it fails. The former ones last until the command ends.
+ * The key keeps its end. */
+bool dkv_call_take(dkv_call *call, dkv_type type, dkv_buf *bytes);
 
 /* Replaces the value with a string. The key keeps its end. */
 bool dkv_call_put(dkv_call *call, dkv_slice bytes);
@@ -144,7 +168,8 @@ void dkv_call_persist(dkv_call *call);
  *
  * Commands reach items only through these functions and value/edit.h, so they do not know how a
  * collection is stored. A function that takes a call that is not const may stop the command, like
- * dkv_fail. The slices of an item last until its collection changes, also after dkv_call_turn. */
+ * dkv_fail: then an item is empty, and a loop over the places must end. The slices of an item last
+ * until its collection changes, also after dkv_call_turn. */
 
 /* The type as which the value was opened, even if the key is absent. */
 static inline dkv_type dkv_call_type(const dkv_call *call) {
@@ -156,19 +181,42 @@ static inline size_t dkv_call_count(const dkv_call *call) {
 }
 
 /* The bytes of the whole collection in the format of value/items.h. */
-static inline size_t dkv_call_size(const dkv_call *call) {
-    return call->value->bytes.len;
-}
+uint64_t dkv_call_size(const dkv_call *call);
 
-/* `at` is below the count. */
+dkv_item dkv_call_tree_item(dkv_call *call, size_t at);
+
+/* `at` is below the count. The places in a hash or set have no order that commands know. */
 static inline dkv_item dkv_call_item(dkv_call *call, size_t at) {
-    return dkv_items_at(&call->items, at);
+    return call->tree ? dkv_call_tree_item(call, at) : dkv_items_at(&call->items, at);
 }
 
 /* Faster than dkv_call_item. */
 static inline dkv_slice dkv_call_name(dkv_call *call, size_t at) {
-    return dkv_items_name(&call->items, at);
+    return call->tree ? dkv_call_tree_item(call, at).name : dkv_items_name(&call->items, at);
 }
+
+/* Whether the items are in pages, so that the command should not visit more than it must. */
+static inline bool dkv_call_is_large(const dkv_call *call) {
+    return call->tree;
+}
+
+/* Says that the command will read `n` items. Returns whether it can. */
+bool dkv_call_want(dkv_call *call, size_t at, size_t n);
+
+/* Fails if there are too many items for dkv_call_list. */
+bool dkv_call_can_list(dkv_call *call);
+
+/* Fills `to` with all items, in the order of value/items.h. */
+bool dkv_call_list(dkv_call *call, dkv_item *to);
+
+/* Both, with memory from dkv_call_room. NULL after a failure. */
+dkv_item *dkv_call_all(dkv_call *call);
+
+/* The next *n items of a hash, set or sorted set, or NULL after a failure. Moves the cursor, which
+ * begins and ends as 0. A collection of up to 1 MiB comes at once, as from dkv_call_all. A larger
+ * one comes in the order of hashes, so no item that stays is missed: `count` items, but at least
+ * 1,000, and at most 1 MiB. */
+dkv_item *dkv_call_scan(dkv_call *call, uint64_t *cursor, uint64_t count, size_t *n);
 
 /* The searches are those of value/items.h. */
 bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at);
@@ -180,12 +228,13 @@ size_t dkv_call_count_below(dkv_call *call, dkv_limit limit);
 typedef struct dkv_opened {
     dkv_slice key;
     dkv_value *value;
-    dkv_type type;
+    dkv_items items;
+    struct dkv_sequence *tree;
 } dkv_opened;
 
 dkv_opened dkv_call_opened(const dkv_call *call);
 
-/* Turns back to a collection that has not changed since, and opens it. It cannot fail. */
-void dkv_call_reopen(dkv_call *call, dkv_opened opened);
+/* Turns back to a collection that has not changed since, and opens it to read. It cannot fail. */
+void dkv_call_reopen(dkv_call *call, const dkv_opened *opened);
 
 #endif

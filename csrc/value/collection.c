@@ -2,6 +2,7 @@
 
 #include <stdlib.h>
 
+#include "base/map.h"
 #include "value/numbers.h"
 
 dkv_span dkv_span_of(int64_t first, int64_t last, size_t n) {
@@ -33,11 +34,39 @@ static bool has_pairs(dkv_answer_kind kind) {
     return kind == DKV_ANSWER_MAP || kind == DKV_ANSWER_PAIRS;
 }
 
+/* Fails if it is plain that the answer would be too long. Each item needs at least five bytes. */
+static bool may_answer(dkv_call *call, dkv_answer_kind kind, size_t n) {
+    dkv_type type = dkv_call_type(call);
+    bool is_all = n == dkv_call_count(call) &&
+                  (has_pairs(kind) || type == DKV_TYPE_SET || type == DKV_TYPE_LIST);
+    if (n > DKV_ANSWER_MAX / 5 || (is_all && dkv_call_size(call) > DKV_ANSWER_MAX))
+        dkv_fail_answer_size(call);
+    return !call->has_failed;
+}
+
 void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_reverse) {
+    if (!may_answer(call, kind, span.n)) return;
+    if (dkv_call_is_large(call)) {
+        int64_t fitting =
+            (int64_t)(DKV_ANSWER_MAX / (dkv_call_size(call) / dkv_call_count(call) + 1));
+        dkv_span likely = dkv_span_limit(span, 0, fitting, is_reverse);
+        dkv_call_want(call, likely.at, likely.n);
+    }
     dkv_say_many(call, kind, span.n << has_pairs(kind));
-    for (size_t i = 0; i < span.n; i++) {
+    for (size_t i = 0; i < span.n && !call->has_failed; i++) {
         size_t at = dkv_span_place(span, i, is_reverse);
         dkv_say_item(call, dkv_call_item(call, at), has_pairs(kind));
+    }
+}
+
+void dkv_say_all(dkv_call *call, dkv_answer_kind kind, bool only_values) {
+    if (!dkv_call_open(call) || !may_answer(call, kind, dkv_call_count(call))) return;
+    const dkv_item *sorted = dkv_call_is_large(call) ? dkv_call_all(call) : NULL;
+    dkv_say_many(call, kind, dkv_call_count(call) << has_pairs(kind));
+    for (size_t i = 0; i < dkv_call_count(call) && !call->has_failed; i++) {
+        dkv_item item = sorted ? sorted[i] : dkv_call_item(call, i);
+        if (only_values) item.name = item.value;
+        dkv_say_item(call, item, has_pairs(kind));
     }
 }
 
@@ -78,17 +107,51 @@ size_t dkv_collection_add(dkv_call *call) {
     return added;
 }
 
+/* In a large collection, the place changes little if earlier commands have lacked pages, and so
+ * have left more items. The next run then needs nearly the same pages. */
+size_t dkv_collection_random_place(dkv_call *call) {
+    size_t n = dkv_call_count(call);
+    if (!dkv_call_is_large(call)) return (size_t)dkv_rand_below(call->context->rand, n);
+    return (size_t)(dkv_rand_unit(call->context->rand) * (double)n);
+}
+
+static void take_drawn(dkv_call *call, dkv_answer_kind kind, size_t at, bool removes) {
+    dkv_say_item(call, dkv_call_item(call, at), has_pairs(kind));
+    if (removes) dkv_items_edit_remove(call, at, 1);
+}
+
+/* Draws again if a place has come before. After a lack it goes on, to find all pages at once. */
+static void draw_few(dkv_call *call, dkv_answer_kind kind, size_t wanted, bool removes) {
+    dkv_map drawn = {0};
+    while (drawn.len < wanted && (!call->has_failed || call->lacks_page)) {
+        size_t at = dkv_collection_random_place(call);
+        if (dkv_map_get(&drawn, at)) continue;
+        if (dkv_map_set(&drawn, at, call)) {
+            dkv_fail_memory(call);
+            break;
+        }
+        take_drawn(call, kind, at, removes);
+    }
+    dkv_map_free(&drawn);
+}
+
 /* Knuth's selection sampling: each item is taken with the probability wanted / left. */
-void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bool removes) {
-    size_t n = dkv_call_count(call), wanted = dkv_span_at_side(false, count, n).n;
-    dkv_say_many(call, kind, wanted << has_pairs(kind));
-    for (size_t at = 0; wanted; at++) {
+static void draw_many(dkv_call *call, dkv_answer_kind kind, size_t wanted, bool removes) {
+    size_t n = dkv_call_count(call);
+    dkv_call_want(call, 0, n);
+    for (size_t at = 0; wanted && !call->has_failed; at++) {
         call->work += DKV_WORK_ITEM;
         if (dkv_rand_below(call->context->rand, n - at) >= wanted) continue;
         wanted--;
-        dkv_say_item(call, dkv_call_item(call, at), has_pairs(kind));
-        if (removes) dkv_items_edit_remove(call, at, 1);
+        take_drawn(call, kind, at, removes);
     }
+}
+
+void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bool removes) {
+    size_t n = dkv_call_count(call), wanted = dkv_span_at_side(false, count, n).n;
+    if (!may_answer(call, kind, wanted)) return;
+    dkv_say_many(call, kind, wanted << has_pairs(kind));
+    (dkv_call_is_large(call) && wanted < n / 2 ? draw_few : draw_many)(call, kind, wanted, removes);
     dkv_items_edit_apply(call);
 }
 
@@ -178,8 +241,7 @@ void dkv_run_remove_names(dkv_call *call) {
 }
 
 static void say_random(dkv_call *call, bool is_whole) {
-    size_t at = (size_t)dkv_rand_below(call->context->rand, dkv_call_count(call));
-    dkv_say_item(call, dkv_call_item(call, at), is_whole);
+    dkv_say_item(call, dkv_call_item(call, dkv_collection_random_place(call)), is_whole);
 }
 
 /* HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. DKV_ANSWER_MAX limits a negative count. */
@@ -203,6 +265,7 @@ void dkv_run_random(dkv_call *call) {
         dkv_fail_answer_size(call);
     } else {
         dkv_say_many(call, kind, (size_t)-count << is_whole);
-        for (; count && !call->has_failed; count++) say_random(call, is_whole);
+        for (; count && (!call->has_failed || call->lacks_page); count++)
+            say_random(call, is_whole);
     }
 }

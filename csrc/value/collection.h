@@ -30,6 +30,9 @@ void dkv_say_item(dkv_call *call, dkv_item item, bool is_whole);
 /* Answers with an array of this kind. MAP and PAIRS have whole items. */
 void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_reverse);
 
+/* Opens the hash or set, and answers with all items in the order of their names. */
+void dkv_say_all(dkv_call *call, dkv_answer_kind kind, bool only_values);
+
 /* Opens the hash, set or sorted set, and looks up the arguments from `from` on, in steps of `step`.
  * Returns *n of them, sorted by name and then as they came, or NULL after a failure. */
 dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size_t *n);
@@ -37,6 +40,9 @@ dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size
 /* Opens the hash or set, and gives it the names, or pairs of name and value, from argument 2 on.
  * Returns how many names are new. */
 size_t dkv_collection_add(dkv_call *call);
+
+/* The opened collection has items. */
+size_t dkv_collection_random_place(dkv_call *call);
 
 /* Answers with `count` different random items, or with all if there are fewer. */
 void dkv_collection_draw(dkv_call *call, dkv_answer_kind kind, int64_t count, bool removes);

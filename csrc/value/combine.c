@@ -7,6 +7,8 @@
 
 #include "value/collection.h"
 #include "value/numbers.h"
+#include "value/pages.h"
+#include "value/tree.h"
 
 typedef enum operation { UNION, INTERSECTION, DIFFERENCE } operation;
 typedef enum aggregate { SUM, LEAST, MOST } aggregate;
@@ -34,7 +36,7 @@ typedef struct combining {
 static bool open_inputs(dkv_call *call, combining *c, size_t from, size_t n) {
     c->inputs = dkv_call_room(call, n, sizeof *c->inputs);
     for (size_t i = 0; i < n && dkv_call_has_time(call) && dkv_call_turn(call, from + i); i++) {
-        bool is_set = !c->is_sorted || call->value->type == DKV_TYPE_SET;
+        bool is_set = !c->is_sorted || dkv_type_plain(call->value->type) == DKV_TYPE_SET;
         dkv_call_open_as(call, is_set ? DKV_TYPE_SET : DKV_TYPE_SORTED_SET);
         c->inputs[c->n_inputs++] = (input){dkv_call_opened(call), dkv_call_count(call), 1, i};
     }
@@ -50,17 +52,31 @@ static int by_name(const void *a, const void *b) {
 /* Fills `to` with the items in the order of their names, and with weighted scores. Returns the
  * bytes of their names and scores. */
 static size_t list_items(dkv_call *call, const input *in, dkv_item *to) {
-    dkv_call_reopen(call, in->opened);
+    if (!dkv_call_list(call, to)) return 0;
     bool is_set = dkv_call_type(call) == DKV_TYPE_SET;
     size_t n = in->n, bytes = is_set ? 0 : n * DKV_SCORE_BYTES;
     for (size_t i = 0; i < n; i++) {
-        to[i] = dkv_call_item(call, i);
         to[i].score = in->weight * (is_set ? 1 : to[i].score);
         bytes += to[i].name.len;
     }
     if (!is_set) qsort(to, n, sizeof *to, by_name);
     call->work += is_set ? n * DKV_WORK_ITEM : n * DKV_WORK_SORT + bytes;
     return bytes;
+}
+
+/* The same for only those items whose names the result has. Returns their number. */
+static size_t look_up_items(dkv_call *call, const combining *c, const input *in, dkv_item *to) {
+    dkv_named *names = calloc(c->n + 1, sizeof *names);
+    if (!names) return dkv_fail_memory(call);
+    size_t n = 0;
+    for (size_t i = 0; i < c->n; i++) names[i].name = c->result[i].name;
+    dkv_call_find_all(call, names, c->n);
+    for (size_t i = 0; i < c->n; i++) {
+        double score = dkv_call_type(call) == DKV_TYPE_SET ? 1 : names[i].score;
+        if (names[i].is_present) to[n++] = (dkv_item){names[i].name, .score = in->weight * score};
+    }
+    free(names);
+    return n;
 }
 
 static double or_zero(double score) {
@@ -90,26 +106,42 @@ static size_t merge(const combining *c, operation how, const dkv_item *next, siz
     return n;
 }
 
+static void check_size(dkv_call *call, const combining *c, size_t bytes) {
+    if (call->context->pages && (dkv_tree_is_allowed(call) || !dkv_call_is(call, DKV_STORES))) {
+        if (bytes > DKV_PAGES_BYTES_MAX || c->n > DKV_EDITS_MAX) dkv_fail_too_much(call);
+        return;
+    }
+    if (bytes > DKV_VALUE_MAX && dkv_call_is(call, DKV_STORES)) dkv_fail_size(call);
+    if (bytes > DKV_ANSWER_MAX) dkv_fail_answer_size(call);
+}
+
 static void add_input(dkv_call *call, combining *c, const input *in) {
     operation how = in == c->inputs ? UNION : c->operation;
     if (!in->n && how != INTERSECTION) return;
-    size_t most = c->n + (how == UNION ? in->n : 0), bytes = 0;
-    dkv_item *next = malloc((in->n + 1) * sizeof *next);
+    dkv_call_reopen(call, &in->opened);
+    bool looks_up = how != UNION && dkv_call_is_large(call) && c->n < in->n / 4;
+    if (!looks_up && !dkv_call_can_list(call)) return;
+    size_t n_next = looks_up ? c->n : in->n, most = c->n + (how == UNION ? in->n : 0), bytes = 0;
+    dkv_item *next = malloc((n_next + 1) * sizeof *next);
     dkv_item *merged = malloc((most + 1) * sizeof *merged);
-    if (next && merged) {
-        size_t listed = list_items(call, in, next);
-        size_t n = merge(c, how, next, in->n, merged, &bytes);
-        call->work += c->n * DKV_WORK_ITEM + (bytes + listed) / DKV_BYTES_PER_WORK;
+    if (!next || !merged) {
+        dkv_fail_memory(call);
+    } else if (looks_up) {
+        n_next = look_up_items(call, c, in, next);
+    } else {
+        call->work += list_items(call, in, next) / DKV_BYTES_PER_WORK;
+    }
+    if (next && merged && !call->has_failed) {
+        size_t n = merge(c, how, next, n_next, merged, &bytes);
+        call->work += c->n * DKV_WORK_ITEM + bytes / DKV_BYTES_PER_WORK;
         free(c->result);
         c->result = merged;
         c->n = n;
     } else {
-        dkv_fail_memory(call);
         free(merged);
     }
     free(next);
-    if (bytes > DKV_VALUE_MAX && dkv_call_is(call, DKV_STORES)) dkv_fail_size(call);
-    if (bytes > DKV_ANSWER_MAX) dkv_fail_answer_size(call);
+    check_size(call, c, bytes);
 }
 
 static int by_size(const void *left, const void *right) {

@@ -3,13 +3,10 @@
 #include <stdlib.h>
 
 #include "base/plant.h"
+#include "value/pages.h"
+#include "value/tree.h"
 
-typedef struct edit {
-    size_t at;
-    size_t removes; /* 0: inserts the item */
-    size_t turn;    /* how many edits were noted before */
-    dkv_item item;
-} edit;
+typedef dkv_splice edit; /* its `turn` says how many were noted before */
 
 /* What all edits together do. */
 typedef struct plan {
@@ -23,7 +20,8 @@ typedef struct plan {
 
 static void note(dkv_call *call, edit e) {
     e.turn = call->edits.len / sizeof e;
-    if (e.turn > call->items.n + DKV_VALUE_MAX / 4) dkv_fail_size(call);
+    if (e.turn > (call->tree ? 0 : call->items.n) + DKV_EDITS_MAX)
+        (dkv_tree_is_allowed(call) ? dkv_fail_too_much : dkv_fail_size)(call);
     if (call->has_failed) return;
     call->work += DKV_WORK_EDIT;
     if (dkv_buf_append(&call->edits, (dkv_slice){(const uint8_t *)&e, sizeof e}))
@@ -34,9 +32,16 @@ void dkv_items_edit_insert(dkv_call *call, size_t at, dkv_item item) {
     note(call, (edit){.at = at, .item = item});
 }
 
-void dkv_items_edit_copy(dkv_call *call, dkv_opened source, size_t from, size_t n) {
-    dkv_items items = dkv_items_of(source.type, source.value->bytes);
-    for (size_t i = 0; i < n; i++) dkv_items_edit_insert(call, 0, dkv_items_at(&items, from + i));
+void dkv_items_edit_copy(dkv_call *call, size_t from, size_t n, size_t target_at) {
+    if (n > DKV_EDITS_MAX) dkv_fail_too_much(call);
+    dkv_call_want(call, from, n);
+    dkv_opened source = dkv_call_opened(call);
+    dkv_call_turn(call, target_at);
+    for (size_t at = from; at < from + n && !call->has_failed; at++) {
+        dkv_items_edit_insert(
+            call, 0,
+            source.tree ? dkv_sequence_at(call, source.tree, at) : dkv_items_at(&source.items, at));
+    }
 }
 
 void dkv_items_edit_remove(dkv_call *call, size_t at, size_t n) {
@@ -155,12 +160,34 @@ static void carry_out(dkv_call *call, const plan *p) {
     dkv_call_changed(call, call->items.type);
 }
 
+static void cut(dkv_call *call, const plan *p) {
+    dkv_buf flat = {0};
+    if (p->len > DKV_PAGES_BYTES_MAX) {
+        dkv_fail_too_much(call);
+    } else if (apply_to_copy(p, &call->items, &flat)) {
+        dkv_put_le32(flat.data, (uint32_t)p->n);
+        dkv_items items = dkv_items_of(call->items.type, (dkv_slice){flat.data, (size_t)p->len});
+        dkv_tree_cut(call, &items);
+        dkv_buf_free(&flat);
+    } else {
+        dkv_fail_memory(call);
+    }
+}
+
 void dkv_items_edit_apply(dkv_call *call) {
     edit *edits = (edit *)call->edits.data;
     size_t n = call->edits.len / sizeof *edits;
     if (call->has_failed || !n) return;
+    if (call->tree) {
+        dkv_tree_apply(call, edits, n);
+        return;
+    }
     qsort(edits, n, sizeof *edits, by_place);
     plan p = make_plan(call, edits, n);
+    if (dkv_tree_is_due(call, p.n, p.len)) {
+        cut(call, &p);
+        return;
+    }
     if (p.len > DKV_VALUE_MAX) {
         dkv_fail_size(call);
         if (!DKV_PLANTED(KEEP_HALF_CHANGE)) return;
@@ -175,6 +202,7 @@ void dkv_items_edit_apply(dkv_call *call) {
 
 void dkv_items_edit_store(dkv_call *call, dkv_type type) {
     call->items = dkv_items_of(type, (dkv_slice){0});
+    call->tree = NULL;
     if (!call->edits.len) dkv_call_delete(call);
     dkv_items_edit_apply(call);
     dkv_call_persist(call);

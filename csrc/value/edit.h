@@ -9,13 +9,14 @@
  * place stay in the order of these calls. Borrows the item until dkv_items_edit_apply. */
 void dkv_items_edit_insert(dkv_call *call, size_t at, dkv_item item);
 
-/* Inserts `n` items of an opened collection at place 0, from its place `from` on. */
-void dkv_items_edit_copy(dkv_call *call, dkv_opened source, size_t from, size_t n);
+/* Turns to the key in the argument `target_at`, and inserts `n` items of the collection that was
+ * open at place 0, from its place `from` on. */
+void dkv_items_edit_copy(dkv_call *call, size_t from, size_t n, size_t target_at);
 
 /* Removes `n` items. Removals do not overlap. */
 void dkv_items_edit_remove(dkv_call *call, size_t at, size_t n);
 
-/* Takes linear time. Fails if the result is too large, and deletes the key if it is empty.
+/* Fails if the result is too large, and deletes the key if it is empty.
  * Afterwards, the slices of all former items are invalid. */
 void dkv_items_edit_apply(dkv_call *call);
 

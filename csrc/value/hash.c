@@ -69,20 +69,15 @@ void dkv_run_hstrlen(dkv_call *call) {
 }
 
 void dkv_run_hgetall(dkv_call *call) {
-    if (dkv_call_open(call))
-        dkv_say_span(call, DKV_ANSWER_MAP, (dkv_span){0, dkv_call_count(call)}, false);
+    dkv_say_all(call, DKV_ANSWER_MAP, false);
 }
 
 void dkv_run_hkeys(dkv_call *call) {
-    if (dkv_call_open(call))
-        dkv_say_span(call, DKV_ANSWER_ARRAY, (dkv_span){0, dkv_call_count(call)}, false);
+    dkv_say_all(call, DKV_ANSWER_ARRAY, false);
 }
 
 void dkv_run_hvals(dkv_call *call) {
-    if (!dkv_call_open(call)) return;
-    dkv_say_many(call, DKV_ANSWER_ARRAY, dkv_call_count(call));
-    for (size_t i = 0; i < dkv_call_count(call); i++)
-        dkv_say_bytes(call, dkv_call_item(call, i).value);
+    dkv_say_all(call, DKV_ANSWER_ARRAY, true);
 }
 
 void dkv_run_hincrby(dkv_call *call) {

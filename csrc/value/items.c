@@ -91,6 +91,7 @@ static uint64_t find_members(const dkv_items *items, dkv_named *names, size_t n)
         for (; low < n && !names[low].is_present && dkv_slice_eq(names[low].name, name); low++) {
             names[low].is_present = true;
             names[low].at = at;
+            names[low].score = dkv_items_at(items, at).score;
             left--;
         }
     }
@@ -154,12 +155,26 @@ static bool names_differ(const dkv_items *items) {
     return i == items->n;
 }
 
-bool dkv_items_are_readable(dkv_type type, dkv_slice bytes) {
+static bool read_ends(dkv_type type, dkv_slice bytes, dkv_items *items) {
     if (bytes.len < 4 || bytes.len > DKV_VALUE_MAX) return false;
-    dkv_items items = {.type = type, .n = dkv_le32(bytes.data)};
-    if (!items.n || items.n > (bytes.len - 4) / dkv_items_width(&items)) return false;
-    items = dkv_items_of(type, bytes);
-    return has_valid_ends(&items, bytes) && (type == DKV_TYPE_LIST || ascends(&items));
+    *items = (dkv_items){.type = type, .n = dkv_le32(bytes.data)};
+    if (!items->n || items->n > (bytes.len - 4) / dkv_items_width(items)) return false;
+    *items = dkv_items_of(type, bytes);
+    return has_valid_ends(items, bytes);
+}
+
+bool dkv_items_are_readable(dkv_type type, dkv_slice bytes) {
+    dkv_items items;
+    return read_ends(type, bytes, &items) && (type == DKV_TYPE_LIST || ascends(&items));
+}
+
+bool dkv_items_are_leaf(dkv_type type, dkv_slice bytes) {
+    dkv_items items;
+    if (!read_ends(type, bytes, &items)) return false;
+    for (size_t i = 0; type == DKV_TYPE_SORTED_SET && i < items.n; i++) {
+        if (isnan(dkv_items_at(&items, i).score)) return false;
+    }
+    return true;
 }
 
 bool dkv_items_are_valid(dkv_type type, dkv_slice bytes) {

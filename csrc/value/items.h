@@ -43,8 +43,9 @@ typedef struct dkv_item {
 /* An argument that names an item. */
 typedef struct dkv_named {
     dkv_slice name;
-    size_t arg; /* its place among the arguments */
-    size_t at;  /* the place of the item. If it is absent, its future place in a hash or set */
+    size_t arg;   /* its place among the arguments */
+    size_t at;    /* the place of the item. If it is absent, its future place in a hash or set */
+    double score; /* in a sorted set, where `at` is only for commands that write */
     bool is_present;
     bool is_last; /* no later argument has the same name */
 } dkv_named;
@@ -70,6 +71,9 @@ bool dkv_items_are_valid(dkv_type type, dkv_slice bytes);
 
 /* The same in linear time, without rule 3 for sorted sets. Commands are safe on such bytes. */
 bool dkv_items_are_readable(dkv_type type, dkv_slice bytes);
+
+/* Only rules 1 and 2, and no score is NaN: a leaf of a sequence has an order of its own. */
+bool dkv_items_are_leaf(dkv_type type, dkv_slice bytes);
 
 /* Borrows the bytes, which are readable. Without bytes, the collection is empty. */
 dkv_items dkv_items_of(dkv_type type, dkv_slice bytes);
@@ -105,8 +109,8 @@ size_t dkv_items_place(const dkv_items *items, dkv_item item);
 /* Whether a hash or set has the name. Sets *at to the place that the name has or would get. */
 bool dkv_items_find(const dkv_items *items, dkv_slice name, size_t *at);
 
-/* Sets `at` and `is_present` of names that ascend and are marked as absent. Not for lists. Returns
- * how many items it has visited one by one. */
+/* Sets `at`, `score` and `is_present` of names that ascend and are marked as absent. Not for lists.
+ * Returns how many items it has visited one by one. */
 uint64_t dkv_items_find_all(const dkv_items *items, dkv_named *names, size_t n);
 
 /* How many items of a sorted set are below the limit. */

@@ -1,6 +1,7 @@
 /* Commands for keys of any type. */
 #include "value/ends.h"
 #include "value/keyspace.h"
+#include "value/tree.h"
 
 static bool fail_time(dkv_call *call, const char *reason) {
     dkv_fail(call, "ERR invalid expire time in '%s' command%s", call->command->name, reason);
@@ -110,10 +111,18 @@ void dkv_run_exists(dkv_call *call) {
 /* Copies the value of the first key to another one. Returns whether it did. */
 static bool copy_to(dkv_call *call, uint8_t database, dkv_slice key, bool replaces) {
     const dkv_value *source = call->value;
-    if (!source->is_present || !dkv_call_open_as(call, source->type)) return false;
+    bool is_root = dkv_type_is_root(source->type);
+    uint64_t token = is_root ? dkv_call_token(call) : 0;
+    if (!source->is_present) return false;
+    if (!(is_root ? dkv_root_check(call, &(dkv_root){0}) : dkv_call_open_as(call, source->type)))
+        return false;
     if (!dkv_call_turn_to(call, database, key) || call->value == source) return false;
     if (call->value->is_present && !replaces) return false;
-    dkv_call_assign(call, source);
+    if (is_root) {
+        dkv_tree_assign(call, token, source);
+    } else {
+        dkv_call_assign(call, source);
+    }
     return !call->has_failed;
 }
 
@@ -189,7 +198,8 @@ void dkv_run_memory(dkv_call *call) {
         }
     }
     if (call->value->is_present) {
-        dkv_say_size(call, call->key.len + call->value->bytes.len);
+        uint64_t bytes = call->key.len + dkv_tree_bytes(call->value->type, call->value->bytes);
+        dkv_say_integer(call, (int64_t)(bytes & INT64_MAX));
     } else {
         dkv_say_nil(call);
     }
@@ -198,7 +208,7 @@ void dkv_run_memory(dkv_call *call) {
 /* Whether no name or value is longer than 64 bytes, and the names are integers if they must be. */
 static bool is_compact(dkv_call *call, size_t most) {
     size_t n = dkv_call_count(call);
-    for (size_t i = 0; i < n && n <= most; i++) {
+    for (size_t i = 0; i < n && n <= most && !call->has_failed; i++) {
         dkv_item item = dkv_call_item(call, i);
         int64_t number;
         if (item.name.len > 64 || item.value.len > 64) return false;
@@ -213,7 +223,9 @@ static const char *encoding(dkv_call *call) {
     int64_t number;
     if (call->value->type == DKV_TYPE_STRING)
         return dkv_slice_is_number(bytes, &number) ? "int" : bytes.len <= 44 ? "embstr" : "raw";
-    const dkv_type_facts *type = &dkv_types[call->value->type];
+    const dkv_type_facts *type = &dkv_types[dkv_type_plain(call->value->type)];
+    if (dkv_type_is_root(call->value->type) && !type->compact_max) return type->loose;
+    dkv_call_open_as(call, dkv_type_plain(call->value->type));
     return is_compact(call, type->compact_max) ? type->compact : type->loose;
 }
 
@@ -226,7 +238,7 @@ void dkv_run_object(dkv_call *call) {
         dkv_fail(call, "ERR wrong number of arguments for 'object|encoding' command");
     } else if (!call->value->is_present) {
         dkv_say_nil(call);
-    } else if (dkv_call_open_as(call, call->value->type)) {
+    } else {
         dkv_say_bytes(call, dkv_slice_of(encoding(call)));
     }
 }

@@ -139,7 +139,8 @@ void dkv_run_ltrim(dkv_call *call) {
 void dkv_run_lrem(dkv_call *call) {
     int64_t count, removed = 0;
     if (!dkv_arg_integer(call, 2, &count) || !dkv_call_open(call)) return;
-    for (size_t i = 0; i < dkv_call_count(call); i++) {
+    if (!count) dkv_call_want(call, 0, dkv_call_count(call));
+    for (size_t i = 0; i < dkv_call_count(call) && !call->has_failed; i++) {
         size_t at = dkv_span_place((dkv_span){0, dkv_call_count(call)}, i, count < 0);
         if (!is_at(call, at, call->arg[3])) continue;
         dkv_items_edit_remove(call, at, 1);
@@ -154,7 +155,7 @@ void dkv_run_linsert(dkv_call *call) {
     bool is_after;
     if (!dkv_arg_side(call, 2, "before", "after", &is_after) || !dkv_call_open(call)) return;
     size_t at = 0, n = dkv_call_count(call);
-    while (at < n && !is_at(call, at, call->arg[3])) at++;
+    while (at < n && !call->has_failed && !is_at(call, at, call->arg[3])) at++;
     if (at == n) {
         dkv_say_integer(call, n ? -1 : 0);
         return;
@@ -195,7 +196,7 @@ void dkv_run_lpos(dkv_call *call) {
     dkv_span span = dkv_span_at_side(s.rank < 0, s.length ? s.length : -1, dkv_call_count(call));
     size_t array = s.count < 0 ? 0 : dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
     int64_t matches = 0, found = 0;
-    for (size_t i = 0; i < span.n; i++) {
+    for (size_t i = 0; i < span.n && !call->has_failed; i++) {
         size_t at = dkv_span_place(span, i, s.rank < 0);
         if (!is_at(call, at, call->arg[2]) || ++matches < llabs(s.rank)) continue;
         dkv_say_size(call, at);

@@ -18,6 +18,7 @@
 
 /* One request reads at most so many bytes of pages, and makes as many. */
 #define DKV_PAGES_BYTES_MAX (16u << 20)
+#define DKV_PAGE_OVERHEAD 64u /* each one counts with so many more */
 
 /* A page that a run has lacked. */
 typedef struct dkv_wanted_page {
@@ -31,19 +32,23 @@ typedef struct dkv_pages {
     /* A page that is at hand without waiting, or no bytes. They are copied at once. May be NULL. */
     dkv_slice (*find)(void *user, uint64_t token, uint64_t id);
     void *user;
-    uint64_t *next_id;   /* of the node, which begins at a random number. NULL: nothing changes */
-    uint32_t leaf_bytes; /* 0: DKV_LEAF_BYTES. Tests choose less. Nodes need not agree on it */
+    uint64_t *next_id; /* of the node, which begins at a random number. NULL: nothing changes */
+    uint32_t
+        leaf_bytes; /* 0: DKV_LEAF_BYTES. Tests choose 16 or more. Nodes need not agree on it */
 
     size_t bytes; /* the memory of all pages here */
 
     /* Private: */
     dkv_map by_id;
-    dkv_buf wanted;   /* dkv_wanted_page */
-    dkv_buf made;     /* ids of the running command's new pages */
-    dkv_buf replaced; /* ids of the new pages that it has replaced */
+    dkv_buf wanted;    /* dkv_wanted_page */
+    dkv_buf made;      /* ids of new pages, also of some that are gone */
+    size_t command_at; /* where those of the running command begin */
+    dkv_buf replaced;  /* ids of the new pages that it has replaced */
     uint64_t request, era;
-    size_t read_bytes, made_bytes, wanted_bytes; /* of the request */
-    unsigned ahead;                              /* how many runs have lacked a leaf by its place */
+    size_t read_bytes, made_bytes; /* of the request */
+    size_t wanted_bytes;
+    size_t repeats; /* of lacks, since the run has found a further page to want */
+    unsigned ahead; /* how many runs have lacked a leaf by its place */
     bool lacks, lacks_by_place;
 } dkv_pages;
 
@@ -65,6 +70,11 @@ static inline bool dkv_pages_lack(const dkv_pages *pages) {
     return pages && pages->lacks;
 }
 
+/* Whether the run only lacks the same pages again and again, perhaps in an endless loop. */
+static inline bool dkv_pages_is_stuck(const dkv_pages *pages) {
+    return pages && pages->repeats > 1000;
+}
+
 /* The different pages that the run wants. Borrows until the next run. */
 const dkv_wanted_page *dkv_pages_wanted(const dkv_pages *pages, size_t *n);
 
@@ -77,5 +87,25 @@ int dkv_pages_list_new(const dkv_pages *pages, uint32_t type, dkv_slice value, d
 
 /* Frees the new pages, because their run is thrown away. */
 void dkv_pages_drop_new(dkv_pages *pages);
+
+/* ---- for sequences ---- */
+
+/* Accepts NULL. */
+static inline size_t dkv_pages_leaf_bytes(const dkv_pages *pages) {
+    return pages && pages->leaf_bytes ? pages->leaf_bytes : DKV_LEAF_BYTES;
+}
+
+/* Gets a page, or notes it: NOT_FOUND, or BUSY if it was wanted before. It counts as read only if
+ * it is needed. NO_MEMORY. */
+int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_slice *out);
+
+/* Returns the bytes of a new page, or NULL without memory. */
+uint8_t *dkv_pages_make(dkv_pages *pages, size_t len, uint64_t *id);
+
+/* The next root of the page's key will not reach it. */
+void dkv_pages_replace(dkv_pages *pages, uint64_t id);
+
+/* Frees what a command has made if it has changed no value, or else what it has replaced. */
+void dkv_pages_end_command(dkv_pages *pages, bool has_changed, bool has_failed);
 
 #endif

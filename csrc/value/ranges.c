@@ -117,9 +117,7 @@ void dkv_run_zrange(dkv_call *call) {
         dkv_say_span(call, o.has_scores ? DKV_ANSWER_PAIRS : DKV_ANSWER_ARRAY, span, is_reverse);
         return;
     }
-    dkv_opened source = dkv_call_opened(call);
-    dkv_call_turn(call, 1);
-    dkv_items_edit_copy(call, source, span.at, span.n);
+    dkv_items_edit_copy(call, span.at, span.n, 1);
     dkv_say_size(call, span.n);
     dkv_items_edit_store(call, DKV_TYPE_SORTED_SET);
 }

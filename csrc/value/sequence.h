@@ -53,8 +53,15 @@ typedef struct dkv_sequence {
 bool dkv_root_open(dkv_call *call, dkv_type type, const dkv_shape *shapes, size_t n,
                    dkv_sequence *sequences, dkv_slice *head);
 
+/* Reads the root of the call's key. Fails if it is malformed or unfinished. */
+bool dkv_root_check(dkv_call *call, dkv_root *root);
+
+/* A sequence without items for the call's key, whatever value that has. */
+void dkv_sequence_empty(const dkv_call *call, dkv_shape shape, dkv_sequence *s);
+
 /* Makes these sequences the value of the call's key, which keeps its end. Until then, changes of
- * sequences have no effect. The number of items is that of the first one. Copies the head. */
+ * sequences have no effect, but a command that stores one key must store all that it has changed.
+ * The number of items is that of the first sequence. Copies the head. */
 bool dkv_root_store(dkv_call *call, dkv_type type, const dkv_sequence *sequences, size_t n,
                     dkv_slice head);
 
@@ -83,7 +90,7 @@ typedef struct dkv_splice {
  * not overlap, and no insertion is in the middle of one. An item of an ordered sequence goes to the
  * place that dkv_sequence_find gives; if that finds its key, a removal at this place replaces the
  * former item. Without an order, items for one place stay as they are listed. */
-bool dkv_sequence_splice(dkv_call *call, dkv_sequence *s, dkv_splice *splices, size_t n);
+bool dkv_sequence_splice(dkv_call *call, dkv_sequence *s, dkv_splice *given, size_t n);
 
 static inline bool dkv_sequence_insert(dkv_call *call, dkv_sequence *s, size_t at, dkv_item item) {
     return dkv_sequence_splice(call, s, &(dkv_splice){.at = at, .item = item}, 1);

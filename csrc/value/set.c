@@ -17,8 +17,7 @@ void dkv_run_smismember(dkv_call *call) {
 }
 
 void dkv_run_smembers(dkv_call *call) {
-    if (dkv_call_open(call))
-        dkv_say_span(call, DKV_ANSWER_SET, (dkv_span){0, dkv_call_count(call)}, false);
+    dkv_say_all(call, DKV_ANSWER_SET, false);
 }
 
 /* The target changes first, because it may be full. */
@@ -46,7 +45,7 @@ void dkv_run_spop(dkv_call *call) {
     } else if (!dkv_call_count(call)) {
         dkv_say_nil(call);
     } else {
-        size_t at = (size_t)dkv_rand_below(call->context->rand, dkv_call_count(call));
+        size_t at = dkv_collection_random_place(call);
         dkv_say_bytes(call, dkv_call_name(call, at));
         dkv_items_edit_remove(call, at, 1);
         dkv_items_edit_apply(call);

@@ -48,10 +48,10 @@ static bool read_options(dkv_call *call, options *o) {
 
 /* The elements in ascending order, or NULL after a failure. */
 static dkv_item *sorted(dkv_call *call, const options *o) {
-    dkv_item *items = dkv_call_room(call, dkv_call_count(call), sizeof *items);
-    call->work += dkv_call_count(call) * DKV_WORK_SORT + dkv_call_size(call);
+    dkv_item *items = dkv_call_all(call);
+    if (items) call->work += dkv_call_count(call) * DKV_WORK_SORT + dkv_call_size(call);
     for (size_t i = 0; items && i < dkv_call_count(call); i++) {
-        items[i].name = dkv_call_name(call, i);
+        items[i].score = 0;
         bool is_in_range;
         if (o->is_alpha || o->keeps_order) continue;
         if (dkv_number_is_loose(items[i].name, &items[i].score, &is_in_range) && is_in_range)
@@ -65,7 +65,7 @@ static dkv_item *sorted(dkv_call *call, const options *o) {
 
 void dkv_run_sort(dkv_call *call) {
     options o = {.count = -1};
-    dkv_type type = call->value->type;
+    dkv_type type = dkv_type_plain(call->value->type);
     if (type != DKV_TYPE_SET && type != DKV_TYPE_SORTED_SET) type = DKV_TYPE_LIST;
     if (!read_options(call, &o) || !dkv_call_open_as(call, type)) return;
     dkv_item *items = sorted(call, &o);

@@ -55,7 +55,7 @@ static double next_score(dkv_call *call, const adding *a, double before, double 
  * member needs a new place. */
 static bool add_member(dkv_call *call, adding *a, const dkv_named **named, dkv_item *item) {
     const dkv_named *pair = *named;
-    double stored = pair->is_present ? dkv_call_item(call, pair->at).score : NAN;
+    double stored = pair->is_present ? pair->score : NAN;
     *item = (dkv_item){.name = pair->name, .score = stored};
     do {
         pair = (*named)++;
@@ -96,7 +96,7 @@ void dkv_run_zincrby(dkv_call *call) {
 
 static void say_score(dkv_call *call, const dkv_named *named) {
     if (named->is_present) {
-        dkv_say_double(call, dkv_call_item(call, named->at).score);
+        dkv_say_double(call, named->score);
     } else {
         dkv_say_nil(call);
     }
@@ -123,7 +123,8 @@ void dkv_run_zrank(dkv_call *call) {
     const dkv_named *named = dkv_collection_look_up(call, 2, 1, &n);
     if (named && named->is_present) {
         dkv_span all = {0, dkv_call_count(call)};
-        dkv_say_size(call, dkv_span_place(all, named->at, dkv_call_is(call, DKV_REVERSE)));
+        size_t at = dkv_call_place(call, (dkv_item){.name = named->name, .score = named->score});
+        dkv_say_size(call, dkv_span_place(all, at, dkv_call_is(call, DKV_REVERSE)));
     } else {
         dkv_say_nil(call);
     }
@@ -149,7 +150,7 @@ void dkv_run_zmpop(dkv_call *call) {
     bool is_max;
     if (!dkv_collection_begin_mpop(call, "min", "max", &span, &is_max)) return;
     dkv_say_many(call, DKV_ANSWER_ARRAY, span.n);
-    for (size_t i = 0; i < span.n; i++) {
+    for (size_t i = 0; i < span.n && !call->has_failed; i++) {
         dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
         dkv_say_item(call, dkv_call_item(call, dkv_span_place(span, i, is_max)), true);
     }

@@ -9,25 +9,31 @@ const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1] = {
     [DKV_TYPE_HASH] = {.name = "hash",
                        NOUN("hash"),
                        .length = "hlen",
+                       .in_parts = "use HSCAN, or name fewer fields",
                        .level = 2,
                        ENCODING(512, "listpack", "hashtable")},
     [DKV_TYPE_SET] = {.name = "set",
                       NOUN("set"),
                       .length = "scard",
+                      .in_parts = "use SSCAN, or name fewer members",
                       .level = 2,
                       ENCODING(512, "intset", "hashtable")},
     [DKV_TYPE_SORTED_SET] = {.name = "zset",
                              NOUN("sorted set"),
                              .length = "zcard",
+                             .in_parts = "use ZSCAN or shorter ranges, or name fewer members",
                              .level = 2,
                              ENCODING(128, "listpack", "skiplist")},
     [DKV_TYPE_LIST] = {.name = "list",
                        NOUN("list"),
                        .length = "llen",
+                       .in_parts =
+                           "use LRANGE with shorter ranges, LPOS with MAXLEN, LTRIM or pops",
                        .level = 2,
                        ENCODING(0, "quicklist", "quicklist")},
 };
 
 const char *dkv_type_name(dkv_type type) {
+    type = dkv_type_plain(type);
     return (unsigned)type <= DKV_TYPE_LAST ? dkv_types[type].name : "unknown";
 }

@@ -40,6 +40,7 @@ typedef struct dkv_type_facts {
     const char *noun;      /* for people */
     const char *no_string; /* the sentence for a request that needs a string */
     const char *length;    /* the command that answers 0 for an absent key, or else its size */
+    const char *in_parts;  /* what to use if a command would handle too many of its items */
     uint8_t level;         /* the feature level from which a record may have this type */
     /* OBJECT ENCODING of a collection: `compact` up to so many short items, else `loose`. */
     uint16_t compact_max;
@@ -48,7 +49,7 @@ typedef struct dkv_type_facts {
 
 extern const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1];
 
-/* The name in its row, or "unknown". */
+/* The name in its row, also for a root, or "unknown". */
 const char *dkv_type_name(dkv_type type);
 
 typedef enum dkv_lack_kind {
@@ -98,7 +99,7 @@ struct dkv_context {
 
 #define DKV_ANY_TYPE (-1)
 
-/* A command whose encoded answer would be longer fails. Any whole collection fits. */
+/* A command whose encoded answer would be longer fails. Any flat collection fits. */
 #define DKV_ANSWER_MAX 2097152u
 
 typedef struct dkv_call dkv_call;

@@ -13,6 +13,11 @@ pytestmark = pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "program", "test"),
     [
+        # These rules concern only commands.
+        ("STORE_ALL_PAGES", "test_trees", "a_change_reads_and_stores_one_path"),
+        ("RENAME_ROOT_ONLY", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
+        ("SCAN_BY_PLACE", "test_trees", "a_scan_misses_no_item_that_stays"),
+        ("CUT_TOO_EARLY", "test_trees", "nothing_is_cut_below_level_3"),
         # No campaign recovers a cluster.
         ("RECOVER_HALF", "test_change", "recoveries_work_at_any_moment_of_a_change"),
         # In campaigns, only dead nodes are declared lost.

@@ -19,6 +19,7 @@ RUNS = {
     "fuzz_session": 10_000,
     "fuzz_script": 20_000,
     "fuzz_store": 350,
+    "fuzz_tree": 4000,
     "fuzz_value": 5000,
     "fuzz_wire": 100_000,
 }

@@ -1,0 +1,205 @@
+/* The part of value/call.h that opens a value and reads its items, be it flat or a tree. */
+#include "base/plant.h"
+#include "value/paths.h"
+#include "value/tree.h"
+
+/* A cursor has the first bits of a hash. Lua and JavaScript keep numbers of this size exactly. */
+#define CURSOR_SHIFT 18u
+
+#define SCAN_ITEMS_MIN 1000u
+#define SCAN_ITEMS_MAX 20000u /* so the answer is not much longer than the items */
+
+bool dkv_call_open_as(dkv_call *call, dkv_type type) {
+    dkv_value *value = call->value;
+    call->items = dkv_items_of(type, (dkv_slice){0});
+    call->tree = NULL;
+    if (call->has_failed || !value->is_present) return !call->has_failed;
+    if (dkv_type_plain(value->type) != type) return dkv_fail_type(call);
+    if (type == DKV_TYPE_STRING) return true;
+    if (dkv_type_is_root(value->type)) return dkv_tree_open(call, type);
+    bool is_checked = value->checked.len && value->checked.data == value->bytes.data &&
+                      value->checked.len == value->bytes.len;
+    if (!is_checked && !dkv_items_are_readable(type, value->bytes)) {
+        call->work += value->bytes.len;
+        return dkv_fail_invalid(call);
+    }
+    value->checked = value->bytes;
+    call->items = dkv_items_of(type, value->bytes);
+    if (!is_checked) call->work += call->items.n * DKV_WORK_ITEM;
+    return true;
+}
+
+bool dkv_call_open(dkv_call *call) {
+    return dkv_call_open_as(call, (dkv_type)call->command->type);
+}
+
+dkv_opened dkv_call_opened(const dkv_call *call) {
+    return (dkv_opened){call->key, call->value, call->items, call->tree};
+}
+
+void dkv_call_reopen(dkv_call *call, const dkv_opened *opened) {
+    call->key = opened->key;
+    call->value = opened->value;
+    call->items = opened->items;
+    call->tree = opened->tree;
+    call->edits.len = 0;
+}
+
+uint64_t dkv_call_size(const dkv_call *call) {
+    return call->tree ? call->tree->bytes + 4 : call->value->bytes.len;
+}
+
+dkv_item dkv_call_tree_item(dkv_call *call, size_t at) {
+    return dkv_sequence_at(call, call->tree, at);
+}
+
+bool dkv_call_want(dkv_call *call, size_t at, size_t n) {
+    if (!call->tree || n < 2) return !call->has_failed;
+    if (n == dkv_call_count(call) && dkv_call_size(call) > DKV_PAGES_BYTES_MAX)
+        return dkv_fail_too_much(call);
+    return dkv_sequence_want(call, call->tree, at, n);
+}
+
+static bool is_by_hash(const dkv_call *call) {
+    return call->tree && call->tree->shape.order == DKV_ORDER_HASH;
+}
+
+bool dkv_call_list(dkv_call *call, dkv_item *to) {
+    size_t n = dkv_call_count(call);
+    if (!dkv_call_want(call, 0, n)) return false;
+    for (size_t i = 0; i < n && !call->has_failed; i++) to[i] = dkv_call_item(call, i);
+    if (is_by_hash(call) && !call->has_failed) {
+        dkv_item_sort(to, n);
+        call->work += n * DKV_WORK_SORT;
+    }
+    return !call->has_failed;
+}
+
+bool dkv_call_can_list(dkv_call *call) {
+    if (call->tree &&
+        (dkv_call_count(call) > DKV_EDITS_MAX || dkv_call_size(call) > DKV_PAGES_BYTES_MAX))
+        dkv_fail_too_much(call);
+    return !call->has_failed;
+}
+
+dkv_item *dkv_call_all(dkv_call *call) {
+    if (!dkv_call_can_list(call)) return NULL;
+    dkv_item *items = dkv_call_room(call, dkv_call_count(call), sizeof *items);
+    return items && dkv_call_list(call, items) ? items : NULL;
+}
+
+/* ---- searches ---- */
+
+bool dkv_call_find(dkv_call *call, dkv_slice name, size_t *at) {
+    if (!call->tree) return dkv_items_find(&call->items, name, at);
+    return dkv_sequence_find(call, call->tree, (dkv_item){.name = name}, at);
+}
+
+static void find_member(dkv_call *call, dkv_named *named) {
+    dkv_item item = {.name = named->name};
+    size_t at;
+    named->is_present = dkv_sequence_find(call, dkv_tree_names(call), item, &at);
+    if (!named->is_present) return;
+    item.score = named->score = dkv_sequence_at(call, dkv_tree_names(call), at).score;
+    if (call->command->writes && !dkv_sequence_find(call, call->tree, item, &named->at))
+        dkv_fail_invalid(call);
+}
+
+void dkv_call_find_all(dkv_call *call, dkv_named *names, size_t n) {
+    if (!call->tree) {
+        call->work += dkv_items_find_all(&call->items, names, n) * DKV_WORK_VISIT;
+        return;
+    }
+    for (dkv_named *named = names; named < names + n; named++) {
+        if (dkv_call_type(call) == DKV_TYPE_SORTED_SET) {
+            find_member(call, named);
+        } else {
+            named->is_present = dkv_call_find(call, named->name, &named->at);
+        }
+    }
+}
+
+size_t dkv_call_place(dkv_call *call, dkv_item item) {
+    if (!call->tree) return dkv_items_place(&call->items, item);
+    size_t at;
+    dkv_sequence_find(call, call->tree, item, &at);
+    return at;
+}
+
+/* A range by name makes little sense if the scores differ. It gets the same places as if the
+ * collection were flat. */
+static size_t count_names_below(dkv_call *call, dkv_limit limit) {
+    size_t low = 0, high = dkv_call_count(call);
+    double score = dkv_call_item(call, 0).score;
+    if (score == dkv_call_item(call, high - 1).score && !call->has_failed) {
+        dkv_item item = {.name = limit.name, .score = score};
+        bool is_found = dkv_sequence_find(call, call->tree, item, &low);
+        return low + (is_found && limit.or_equal);
+    }
+    while (low < high && !call->has_failed) {
+        size_t middle = low + (high - low) / 2;
+        if (dkv_name_cmp(dkv_call_name(call, middle), limit.name) < limit.or_equal) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+size_t dkv_call_count_below(dkv_call *call, dkv_limit limit) {
+    if (!call->tree) return dkv_items_count_below(&call->items, limit);
+    if (limit.is_by_name) return count_names_below(call, limit);
+    dkv_sort_key key = dkv_sort_key_of(DKV_ORDER_SCORE, &(dkv_item){.score = limit.score});
+    key.number += limit.or_equal;
+    size_t at;
+    dkv_sequence_search(call, call->tree, key, &at);
+    return at;
+}
+
+/* ---- scans ---- */
+
+static uint64_t cursor_of(const dkv_item *item) {
+    return dkv_sort_key_of(DKV_ORDER_HASH, item).number >> CURSOR_SHIFT;
+}
+
+/* The end of the items from `from` on that one answer has. Sets the next cursor. */
+static size_t end_of_part(dkv_call *call, size_t from, uint64_t count, uint64_t bytes_max,
+                          uint64_t *cursor) {
+    dkv_sequence *s = dkv_tree_names(call);
+    uint64_t bytes = 0, likely = bytes_max / (s->bytes / s->n + 1);
+    likely = 1 + (likely < count ? likely : count);
+    dkv_sequence_want(call, s, from, likely < s->n - from ? (size_t)likely : s->n - from);
+    for (size_t at = from; at < s->n && !call->has_failed; at++) {
+        dkv_item item = dkv_sequence_at(call, s, at);
+        uint64_t before = *cursor;
+        *cursor = cursor_of(&item);
+        bytes += 4 + dkv_item_bytes(dkv_call_type(call), &item);
+        if (at > from && *cursor > before && (at - from >= count || bytes > bytes_max)) return at;
+    }
+    *cursor = 0;
+    return s->n;
+}
+
+dkv_item *dkv_call_scan(dkv_call *call, uint64_t *cursor, uint64_t count, size_t *n) {
+    uint64_t bytes_max = (uint64_t)dkv_pages_leaf_bytes(call->context->pages) << 10;
+    if (!call->tree || dkv_call_size(call) <= bytes_max) {
+        *cursor = 0;
+        *n = dkv_call_count(call);
+        return dkv_call_all(call);
+    }
+    dkv_sequence *s = dkv_tree_names(call);
+    size_t from = s->n;
+    if (*cursor <= UINT64_MAX >> CURSOR_SHIFT)
+        dkv_sequence_search(call, s, (dkv_sort_key){.number = *cursor << CURSOR_SHIFT}, &from);
+    if (DKV_PLANTED(SCAN_BY_PLACE)) from = *cursor < s->n ? (size_t)*cursor : s->n;
+    if (call->has_failed) return NULL;
+    count = count < SCAN_ITEMS_MIN   ? SCAN_ITEMS_MIN
+            : count > SCAN_ITEMS_MAX ? SCAN_ITEMS_MAX
+                                     : count;
+    *n = end_of_part(call, from, count, bytes_max, cursor) - from;
+    if (DKV_PLANTED(SCAN_BY_PLACE) && *cursor) *cursor = from + *n;
+    dkv_item *items = call->has_failed ? NULL : dkv_call_room(call, *n, sizeof *items);
+    for (size_t i = 0; items && i < *n; i++) items[i] = dkv_sequence_at(call, s, from + i);
+    return call->has_failed ? NULL : items;
+}
