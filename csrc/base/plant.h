@@ -225,6 +225,30 @@
     X(WAKE_NO_NEXT)         /* a sleeper that leaves does not wake the next one */                 \
     X(LOOK_ONCE)            /* a lookout whose wait has ended without news is not renewed */       \
     X(FAVOUR_FAST)          /* a slow client of a hot key never gets its turn */                   \
+    X(TAKE_ROOT_ALONE)      /* a store takes a root without its pages */                           \
+    X(IGNORE_BASE)          /* a replica takes a round's root although it lacks the base */        \
+    X(TRUST_NAMED)          /* the pages that went ahead of a root count as arrived */             \
+    X(MARK_REFUSED)         /* the new pages of a root without its base are marked */              \
+    X(LEAVE_NEW_UNMARKED)   /* the new pages of a round are never marked */                        \
+    X(TRUST_PRESENT)        /* a page that is present counts as marked */                          \
+    X(MARK_AT_START)        /* the pages that a start finds are marked */                          \
+    X(KEEP_TORN_ROOT)       /* recovery keeps a root behind a gap in the torn tail */              \
+    X(KEEP_MARKS)           /* a damaged page does not void the marks */                           \
+    X(BUILD_ON_HOLE)        /* a base with a damaged page counts as whole */                       \
+    X(SYNC_WITH_HOLE)       /* a share is in sync again although a page is missing */              \
+    X(NEVER_GIVE_UP)        /* a root stays although no replica has one of its pages */            \
+    X(MERGE_DROPS_MARK)     /* the copy of a page has no mark */                                   \
+    X(WALK_NEWEST)          /* a sweep walks a later record than that of its mark */               \
+    X(SWEEP_UNSYNCED)       /* dead pages leave the disk before the newer root is durable */       \
+    X(KEEP_ORPHANS)         /* the pages of a deleted key are not swept */                         \
+    X(KEEP_EXPIRED_PAGES)   /* the pages of an expired key wait for merge to notice its root */    \
+    X(REUSE_IDS)            /* each start of a node counts page ids from 1 */                      \
+    X(PAGES_IN_DIGEST)      /* digests count pages */                                              \
+    X(JUDGE_AT_ARRIVAL)     /* a root is stored after its walk although it is too late by then */  \
+    X(VOTE_AT_ARRIVAL)      /* a promise during a walk does not void the vote for its root */      \
+    X(READ_IN_WALK)         /* a replica that fetches the pages of a newer root answers alone */   \
+    X(SEND_TO_FEW)          /* a round changes a tree although only a minority has its base */     \
+    X(TAKE_WITHOUT_BASE)    /* a replica takes the offer of a root if it has nothing newer */      \
     X(STARVE_FULL_INDEX)    /* a full index gets none of the keys that it has missed */            \
     X(REFUSE_DECISION)      /* a full index has no room for the decision of a transaction */       \
     X(ENDLESS_RESERVE)      /* a full index takes decisions and missed keys without a limit */     \

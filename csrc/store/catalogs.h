@@ -16,6 +16,7 @@
  *                                  location.h, with slot 0
  *
  * Entries with hlc 0 are no records of keys:
+ * - A page has its token, and its id as tag. Its location says that it is one.
  * - A REMOVED record (log.h) has origin 0; its tag is the number of the segment.
  * - A DROPPED record: the first token, the last token as tag, and the place as origin.
  * - If values of the run expire, entries in the first stripe say when (ends.h): tag is the time,

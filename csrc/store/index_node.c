@@ -127,6 +127,7 @@ dkv_index_entry dkv_row_entry(const dkv_index *index, const dkv_row *row) {
 
 dkv_digest dkv_index_digest_of(const dkv_index_entry *entry) {
     uint8_t bytes[33];
+    if (dkv_location_is_page(entry->location)) return (dkv_digest){0}; /* nobody compares pages */
     dkv_put_le64(bytes, entry->hash.token);
     dkv_put_le64(bytes + 8, entry->hash.tag);
     dkv_put_le64(bytes + 16, entry->version.hlc);

@@ -105,6 +105,7 @@ uint32_t dkv_log_plausible_length(const uint8_t *header) {
 static bool is_known_size(dkv_log_kind kind, uint8_t flags, uint32_t value_len) {
     uint32_t extras = extras_len(flags);
     if (value_len < extras) return false;
+    if (kind == DKV_LOG_PAGE && (flags || value_len == 0)) return false;
     if (kind == DKV_LOG_REMOVED) return value_len - extras == DKV_LOG_REMOVED_BYTES;
     if (kind == DKV_LOG_DROPPED) return value_len - extras == DKV_LOG_DROPPED_BYTES;
     return value_len - extras <= value_max(flags);
@@ -115,7 +116,7 @@ static inline dkv_unknown find_unknown(const uint8_t *header) {
     uint32_t value_len = dkv_le32(header + 24);
     uint16_t key_len = dkv_le16(header + 32);
     uint8_t kind = header[34], flags = header[35];
-    if (kind > DKV_LOG_DROPPED) return (dkv_unknown){DKV_UNKNOWN_RECORD_KIND, .found = kind};
+    if (kind > DKV_LOG_PAGE) return (dkv_unknown){DKV_UNKNOWN_RECORD_KIND, .found = kind};
     if (flags & ~FLAGS_KNOWN) return (dkv_unknown){DKV_UNKNOWN_RECORD_FLAGS, .found = flags};
     if (key_len > DKV_KEY_MAX) return (dkv_unknown){DKV_UNKNOWN_KEY_SIZE, .found = key_len};
     if (!is_known_size(kind, flags, value_len))

@@ -46,6 +46,9 @@
  * record with an unknown kind or flag, or with a size that this version never writes, comes from a
  * later version of the program: PROTOCOL.
  *
+ * A PAGE (pages.h, feature level 3) has no key. The token of its collection and its id take the
+ * place of the version.
+ *
  * Control records have no key. There are three kinds:
  * - PRESENT is the first record of a segment and lists all segments that exist, including its own:
  *   4 bytes number, 4 bytes end. Everything in another segment up to its listed end was durable
@@ -88,6 +91,7 @@ typedef enum dkv_log_kind {
     DKV_LOG_PRESENT = 2,
     DKV_LOG_REMOVED = 3,
     DKV_LOG_DROPPED = 4,
+    DKV_LOG_PAGE = 5,
 } dkv_log_kind;
 
 /* The content of a DROPPED record. */

@@ -26,14 +26,25 @@ static void add_timed_credit(dkv_store *store) {
     if (merge->credit < DKV_MERGE_PIECE_BYTES) merge->credit = DKV_MERGE_PIECE_BYTES;
 }
 
-bool dkv_merge_is_behind(const dkv_store *store, unsigned slack) {
+/* The size of the log above which merge is behind. */
+static uint64_t log_limit(const dkv_store *store) {
     const dkv_segments *segments = &store->segments;
     uint64_t segment = store->append.segment_bytes;
     if (segment < DKV_LOG_RECORD_MAX) segment = DKV_LOG_RECORD_MAX;
-    uint64_t log = segments->log_bytes - segments->unreadable_bytes;
-    uint64_t most = DKV_MERGE_BEHIND_FACTOR * (segments->live_bytes + segments->guard_bytes) +
-                    DKV_MERGE_BEHIND_SEGMENTS * segment;
-    return log > most * slack;
+    return DKV_MERGE_BEHIND_FACTOR * (segments->live_bytes + segments->guard_bytes) +
+           DKV_MERGE_BEHIND_SEGMENTS * segment;
+}
+
+static uint64_t readable_bytes(const dkv_store *store) {
+    return store->segments.log_bytes - store->segments.unreadable_bytes;
+}
+
+static bool is_behind(const dkv_store *store) {
+    return readable_bytes(store) > log_limit(store);
+}
+
+bool dkv_merge_holds_writes_up(const dkv_store *store, unsigned slack) {
+    return readable_bytes(store) > log_limit(store) * slack + store->merge.excused_bytes;
 }
 
 /* True if the segment is sealed and durable. */
@@ -121,7 +132,7 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
     uint64_t room = dkv_space_for_merge(&store->space, store->append.appended);
     bool space_is_low = dkv_store_space_is_low(store);
     bool is_hurried = store->merge.at_once || store->merge.due_ns < INT64_MAX;
-    bool is_needed = dkv_merge_is_behind(store, 1) || space_is_low || segments->guard_bytes > 0;
+    bool is_needed = is_behind(store) || space_is_low || segments->guard_bytes > 0;
     bool may_wait = !is_hurried && !is_needed;
     candidate best = {0};
     for (uint32_t i = 0; i < segments->slots; i++) {
@@ -179,7 +190,7 @@ static bool may_read(dkv_store *store) {
     const dkv_append *append = &store->append;
     if (append->full) return false;
     if (dkv_append_unconfirmed(append) > store->unsynced_max_bytes / 2) return false;
-    bool is_urgent = dkv_merge_is_behind(store, 1) || dkv_store_space_is_low(store);
+    bool is_urgent = is_behind(store) || dkv_store_space_is_low(store);
     if (merge->victim || append->appended >= merge->search_at)
         return is_urgent || merge->credit >= DKV_MERGE_PIECE_BYTES;
     /* Something may have changed since the last search, so the next one comes soon. */
@@ -360,11 +371,20 @@ static void count_held(dkv_merge *merge, const dkv_log_record *record) {
         dkv_ends_add(&merge->held, end_ms, record->len_bytes);
 }
 
+static int copy_page(dkv_store *store, const dkv_log_record *page) {
+    const dkv_merge *merge = &store->merge;
+    bool is_copied;
+    int err = dkv_store_copy_page(store, page, merge->victim, merge->scan.item_at, &is_copied);
+    if (is_copied) count_copied(store, page->len_bytes);
+    return err;
+}
+
 /* Copies the scanned record if it is still needed: it is not if there is a newer one. */
 static int copy_if_needed(dkv_store *store, const dkv_log_record *record) {
     dkv_merge *merge = &store->merge;
     if (record->kind == DKV_LOG_DROPPED)
         return merge->expired_ms ? DKV_OK : copy_dropped(store, record);
+    if (record->kind == DKV_LOG_PAGE) return merge->expired_ms ? DKV_OK : copy_page(store, record);
     if (record->kind != DKV_LOG_VALUE && record->kind != DKV_LOG_TOMBSTONE) return DKV_OK;
     dkv_index_entry entry;
     dkv_key_hash hash = dkv_record_hash(&record->record);
@@ -553,6 +573,7 @@ static void remove_done(dkv_store *store) {
         return;
     }
     merge->removed_unsynced = true;
+    merge->excused_bytes = is_behind(store) ? merge->excused_bytes : 0;
     merge->must_sync |= segment->damaged && segment->had_guards;
     dkv_space_ask(&store->space);
     dkv_bad_ranges_forget(&store->bad_ranges, segment->number);

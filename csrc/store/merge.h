@@ -20,7 +20,7 @@
  * 2. Merge reads at most DKV_MERGE_PACE bytes for each byte that is applied, in pieces of
  *    DKV_MERGE_PIECE_BYTES, one at a time. This keeps the log below about twice its live bytes. If
  *    merge falls behind nevertheless, it reads without a pause, and new writes fail with BUSY
- *    (dkv_merge_is_behind). It also reads without a pause while the disk has little space
+ *    (see below). It also reads without a pause while the disk has little space
  *    (space.h), and it waits while there is none at all. When the horizon has moved, merge may also
  *    read a piece every DKV_MERGE_REST_MS, until nothing more is worth reading.
  * 3. If clients write the same keys again and again, a segment soon has no live records, and is
@@ -72,11 +72,12 @@ typedef struct dkv_merge {
     bool has_gap;      /* the victim is damaged: guards may be lost */
     bool took_blocker; /* the last victim was a blocker, see guards.h; others take turns with it */
     dkv_scan scan;
-    uint64_t credit;       /* bytes that merge may still read */
-    uint64_t search_at;    /* log position at which merge may search for the next victim */
-    int64_t search_ns;     /* when it searches at the latest if it has much to free */
-    int64_t due_ns;        /* when it may read another piece; INT64_MAX: it needs credit */
-    uint64_t merged_bytes; /* copied since the store was opened */
+    uint64_t credit;        /* bytes that merge may still read */
+    uint64_t search_at;     /* log position at which merge may search for the next victim */
+    int64_t search_ns;      /* when it searches at the latest if it has much to free */
+    int64_t due_ns;         /* when it may read another piece; INT64_MAX: it needs credit */
+    uint64_t merged_bytes;  /* copied since the store was opened */
+    uint64_t excused_bytes; /* of the log: a sweep has just removed these pages (pages.h) */
     dkv_disk_job read_job;
     uint32_t read_asked;
     bool read_in_flight;
@@ -104,8 +105,8 @@ static inline void dkv_merge_hurry(dkv_merge *merge) {
 }
 
 /* True while merge is so far behind that dead records could fill the disk. The limits are `slack`
- * times those above. */
-bool dkv_merge_is_behind(const struct dkv_store *store, unsigned slack);
+ * times those above. The pages of one sweep do not count, because they die all at once. */
+bool dkv_merge_holds_writes_up(const struct dkv_store *store, unsigned slack);
 
 dkv_disk_job *dkv_merge_next_job(struct dkv_store *store);
 void dkv_merge_job_done(struct dkv_store *store, dkv_disk_job *job);

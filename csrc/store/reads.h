@@ -26,6 +26,7 @@ typedef struct dkv_read {
     uint8_t *data;        /* the record as stored in the log */
     int err;
     dkv_log_record found;
+    bool caches;    /* the record will probably be needed again */
     size_t key_len; /* 0: any key with this hash */
     uint8_t key[];
 } dkv_read;

@@ -230,6 +230,8 @@ static int recover(dkv_recovery *r) {
     if (!err) err = restore_older(r);
     if (err) return err;
     remove_dropped(r);
+    err = dkv_recovery_anchors(r);
+    if (err) return err;
     classify_gaps(r);
     count_bad_ranges(r);
     count_missing_segments(r);
@@ -255,6 +257,7 @@ int dkv_recover_log(dkv_store *store, const dkv_directory *dir, dkv_store_report
     free(r.gaps);
     free(r.dropped);
     free(r.older);
+    dkv_buf_free(&r.roots);
     dkv_buf_free(&r.present);
     dkv_buf_free(&r.removed);
     return err;

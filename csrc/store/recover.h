@@ -14,9 +14,9 @@
  *
  * A gap in the confirmed part is damage. It is counted, and everything after it is kept. After the
  * confirmed part, a gap is a torn tail. Records there may or may not have been confirmed, so they
- * are kept too. But they may exist only in the page cache, and a sync of the old file does not
- * reliably write them. So recovery appends them to a new segment, syncs that, and then cuts off the
- * old tails.
+ * are kept too, unless they name pages (pages.h). But they may exist only in the page cache, and a
+ * sync of the old file does not reliably write them. So recovery appends them to a new segment,
+ * syncs that, and then cuts off the old tails.
  *
  * Places that fail with IO DKV_BAD_RANGE_TRIES times in a row become bad ranges (bad_ranges.h) and
  * count as damage anywhere in the segment. If there are too many, the store cannot be opened: IO.

@@ -231,7 +231,11 @@ static int gather(loading *m, source *from, uint32_t stripe) {
         if (from->at < from->block.n_entries) {
             dkv_index_entry entry = dkv_catalog_block_entry(from->bytes, from->at, from->run.slot);
             if (dkv_catalog_stripe(entry.hash) != stripe) return DKV_OK;
-            err = add_entry(m, &entry);
+            m->r->has_trees |= dkv_location_names_pages(entry.location);
+            /* All pages of a token are in one stripe, so sorting them would need much memory. */
+            err = dkv_location_is_page(entry.location)
+                      ? dkv_recovery_page(m->r, entry.hash, entry.location)
+                      : add_entry(m, &entry);
             from->at++;
         } else if (from->block.more) {
             err = next_block(m, from);

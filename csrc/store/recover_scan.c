@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "base/plant.h"
+#include "model/page_list.h"
 #include "store/recovery.h"
 
 /* True if the lists in older segments say nothing new. There may be many long lists, so it would
@@ -25,15 +26,9 @@ static int found_present(dkv_recovery *r, const dkv_found_segment *in, dkv_slice
     return r->present.len > 0 ? DKV_OK : dkv_buf_append(&r->present, list);
 }
 
-static int found_record(dkv_recovery *r, dkv_location location, const dkv_log_record *record) {
+static int add_record(dkv_recovery *r, dkv_index_entry entry) {
     dkv_index_entry old;
-    location.tombstone = record->kind == DKV_LOG_TOMBSTONE;
-    location.has_database = record->record.database != 0;
-    dkv_index_entry entry = {dkv_record_hash(&record->record), record->record.version,
-                             dkv_location_pack(location)};
     bool known = dkv_index_get(&r->store->index, entry.hash, &old);
-    dkv_catalogs_add(&r->store->catalogs, &entry, record->record.key);
-    dkv_store_note_end(r->store, entry.location, &record->record);
     bool replaces = true;
     int err = known ? dkv_recovery_choose(r, &entry, &old, &replaces) : DKV_OK;
     if (err) return err;
@@ -42,6 +37,48 @@ static int found_record(dkv_recovery *r, dkv_location location, const dkv_log_re
         return DKV_OK;
     }
     return dkv_store_index_put(r->store, &entry, known ? &old : NULL, 0);
+}
+
+static int found_record(dkv_recovery *r, dkv_found_segment *in, dkv_location location,
+                        const dkv_log_record *record) {
+    location.tombstone = record->kind == DKV_LOG_TOMBSTONE;
+    location.has_database = record->record.database != 0;
+    location.is_tree = !location.tombstone && dkv_record_names_pages(&record->record);
+    dkv_index_entry entry = {dkv_record_hash(&record->record), record->record.version,
+                             dkv_location_pack(location)};
+    dkv_catalogs_add(&r->store->catalogs, &entry, record->record.key);
+    dkv_store_note_end(r->store, entry.location, &record->record);
+    r->has_trees |= location.is_tree;
+    bool may_be_torn = in->last_gap_at && in->last_gap_at >= in->confirmed;
+    if (!location.is_tree || !may_be_torn || DKV_PLANTED(KEEP_TORN_ROOT)) {
+        return add_record(r, entry);
+    }
+    dkv_found_root root = {in, in->last_gap_at, entry};
+    return dkv_buf_append(&r->roots, (dkv_slice){(const uint8_t *)&root, sizeof root});
+}
+
+/* Adds the records that have waited, if their gaps are damage. Otherwise the log ends at the gap:
+ * if it was damage after all, peers notice that (dkv_store_has_reached). */
+static int add_roots(dkv_recovery *r) {
+    const dkv_found_root *roots = (const dkv_found_root *)(const void *)r->roots.data;
+    int err = DKV_OK;
+    for (size_t i = 0; i < r->roots.len / sizeof *roots && !err; i++) {
+        const dkv_found_root *root = &roots[i];
+        if (root->gap_at < root->in->confirmed) {
+            err = add_record(r, root->entry);
+        } else if (root->gap_at < root->in->valid_end) {
+            root->in->valid_end = root->gap_at;
+        }
+    }
+    return err;
+}
+
+static int found_page(dkv_recovery *r, dkv_location location, const dkv_log_record *page) {
+    location.tombstone = location.is_tree = true;
+    dkv_index_entry entry = {.hash = {page->record.version.hlc, page->record.version.origin},
+                             .location = dkv_location_pack(location)};
+    dkv_catalogs_add(&r->store->catalogs, &entry, (dkv_slice){0});
+    return dkv_recovery_page(r, entry.hash, entry.location);
 }
 
 static int found_removed(dkv_recovery *r, dkv_location location, dkv_slice number) {
@@ -62,6 +99,7 @@ static int found_gap(dkv_recovery *r, dkv_found_segment *found, const dkv_scan *
     r->gaps = gaps;
     r->gaps[r->n_gaps++] = (dkv_found_gap){found, scan->item_at, scan->blank_at};
     if (!found->gap_at || scan->item_at < found->gap_at) found->gap_at = scan->item_at;
+    found->last_gap_at = scan->item_at;
     dkv_catalogs_cover(&r->store->catalogs, found->segment, scan->item_at, scan->item_end);
     return DKV_OK;
 }
@@ -77,11 +115,12 @@ static int found_item(dkv_recovery *r, dkv_found_segment *found, const dkv_scan 
     if (scan->item_end > found->valid_end) found->valid_end = scan->item_end;
     if (record->kind == DKV_LOG_REMOVED) return found_removed(r, location, record->record.value);
     if (record->kind == DKV_LOG_DROPPED) return found_dropped(r, location, record->record.value);
+    if (record->kind == DKV_LOG_PAGE) return found_page(r, location, record);
     if (dkv_type_is_unfinished(record->record.type)) {
         dkv_unfinished one = {dkv_record_hash(&record->record), record->record.version};
         dkv_store_list_unfinished(r->store, one);
     }
-    if (record->kind != DKV_LOG_PRESENT) return found_record(r, location, record);
+    if (record->kind != DKV_LOG_PRESENT) return found_record(r, found, location, record);
     if (scan->item_at == DKV_LOG_HEADER_BYTES) found->segment->first = scan->item_end;
     return found_present(r, found, record->record.value);
 }
@@ -172,5 +211,5 @@ int dkv_recovery_scan(dkv_recovery *r) {
         while (first > 0 && r->runs[first - 1].number >= r->found[i].segment->number) first--;
         err = scan_rest(r, &r->found[i], first);
     }
-    return err;
+    return err ? err : add_roots(r);
 }

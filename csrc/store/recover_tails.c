@@ -43,6 +43,8 @@ static int save_tail(dkv_recovery *r, const dkv_found_segment *found) {
         } else if (item == DKV_SCAN_RECORD && record.kind == DKV_LOG_DROPPED &&
                    dkv_log_dropped_decode(record.record.value, &dropped)) {
             err = dkv_store_log_dropped(r->store, &dropped);
+        } else if (item == DKV_SCAN_RECORD && record.kind == DKV_LOG_PAGE) {
+            err = dkv_store_copy_page(r->store, &record, found->segment, scan.item_at, &(bool){0});
         } else if (item == DKV_SCAN_RECORD && record.record.key.len > 0 &&
                    dkv_index_get(&r->store->index, dkv_record_hash(&record.record), &entry)) {
             dkv_location location = dkv_location_unpack(entry.location);

@@ -2,6 +2,7 @@
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "base/plant.h"
 
 #define READ_BYTES 1048576u
 
@@ -55,6 +56,39 @@ int dkv_recovery_choose(dkv_recovery *r, const dkv_index_entry *entry, const dkv
     if (!all) return DKV_ERR_NO_MEMORY;
     r->older = all;
     r->older[r->n_older++] = *older;
+    return DKV_OK;
+}
+
+int dkv_recovery_page(dkv_recovery *r, dkv_key_hash hash, uint64_t location) {
+    dkv_store *store = r->store;
+    dkv_index_entry entry = {hash, {.hlc = DKV_PLANTED(MARK_AT_START)}, location}, old;
+    if (!dkv_index_get(&store->pages, hash, &old)) {
+        return dkv_store_index_put(store, &entry, NULL, 0);
+    }
+    bool is_later = dkv_store_place(store, location) > dkv_store_place(store, old.location);
+    return is_later ? dkv_store_index_put(store, &entry, &old, 0) : DKV_OK;
+}
+
+int dkv_recovery_anchors(dkv_recovery *r) {
+    dkv_store *store = r->store;
+    dkv_index_entry found[64];
+    dkv_key_hash from = {0, 0};
+    while (dkv_index_page(&store->pages, from, found, 1) > 0) {
+        uint64_t token = found->hash.token;
+        dkv_anchor *anchor = dkv_anchors_get(&store->anchors, token);
+        if (!anchor) return DKV_ERR_NO_MEMORY;
+        anchor->n_pages = dkv_index_range(&store->pages, token, token).count;
+        if ((from.token = token + 1) == 0) break;
+    }
+    from = (dkv_key_hash){0, 0}; /* damage may have left a record without any of its pages */
+    for (size_t n; r->has_trees && (n = dkv_index_page(&store->index, from, found, 64)) > 0;) {
+        for (size_t i = 0; i < n; i++) {
+            if (!dkv_location_names_pages(found[i].location)) continue;
+            if (!dkv_anchors_get(&store->anchors, found[i].hash.token)) return DKV_ERR_NO_MEMORY;
+        }
+        from = found[n - 1].hash;
+        if (!dkv_key_hash_next(&from)) break;
+    }
     return DKV_OK;
 }
 

@@ -9,10 +9,11 @@
 typedef struct dkv_found_segment {
     dkv_segment *segment;
     uint32_t file_end;
-    uint32_t confirmed; /* end of the confirmed part, see recover.h */
-    uint32_t valid_end; /* end of the last valid record; 0: there is none */
-    uint32_t gap_at;    /* the first place without a valid record; 0: there is none */
-    bool is_listed;     /* a PRESENT record with its end was found */
+    uint32_t confirmed;   /* end of the confirmed part, see recover.h */
+    uint32_t valid_end;   /* end of the last valid record; 0: there is none */
+    uint32_t gap_at;      /* the first place without a valid record; 0: there is none */
+    uint32_t last_gap_at; /* the latest one that the scan has passed */
+    bool is_listed;       /* a PRESENT record with its end was found */
 } dkv_found_segment;
 
 /* The bytes [from, to) of a segment, which contain no valid record. After them there are only zeros
@@ -22,6 +23,13 @@ typedef struct dkv_found_gap {
     uint32_t from;
     uint32_t to;
 } dkv_found_gap;
+
+/* A record that names pages, behind a gap that may turn out to be a torn tail. */
+typedef struct dkv_found_root {
+    dkv_found_segment *in;
+    uint32_t gap_at;
+    dkv_index_entry entry;
+} dkv_found_root;
 
 /* A run in a catalog. */
 typedef struct dkv_found_run {
@@ -60,6 +68,8 @@ typedef struct dkv_recovery {
     dkv_index_entry *older; /* see dkv_recovery_choose */
     size_t n_older;
     size_t older_cap;
+    dkv_buf roots;  /* dkv_found_root: they wait for the end of the scan */
+    bool has_trees; /* a record names pages, so the store needs anchors */
 } dkv_recovery;
 
 /* ---- helpers (recovery.c) ---- */
@@ -86,6 +96,12 @@ int dkv_recovery_dropped(dkv_recovery *r, uint64_t location, const dkv_log_dropp
  * older one in r->older. */
 int dkv_recovery_choose(dkv_recovery *r, const dkv_index_entry *entry, const dkv_index_entry *old,
                         bool *replaces);
+
+/* Puts a page into the index, unless a copy of it comes later in the log. */
+int dkv_recovery_page(dkv_recovery *r, dkv_key_hash hash, uint64_t location);
+
+/* Makes the anchors for the pages and records in the indexes. */
+int dkv_recovery_anchors(dkv_recovery *r);
 
 /* The segment was confirmed at least up to `end`. */
 static inline void dkv_recovery_confirm(dkv_found_segment *found, uint32_t end) {

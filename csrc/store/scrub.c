@@ -122,6 +122,7 @@ static void note_gap(dkv_store *store, dkv_segment *segment, uint32_t from, uint
 
 static void begin_search(dkv_scrub *scrub) {
     scrub->searching = true;
+    scrub->searches_pages = false;
     scrub->search_from = (dkv_key_hash){0, 0};
 }
 
@@ -163,7 +164,8 @@ static bool is_in_gap(const dkv_scrub *scrub, dkv_location location) {
 static bool search_page(dkv_store *store) {
     dkv_scrub *scrub = &store->scrub;
     dkv_index_entry page[PAGE_ENTRIES];
-    size_t n = dkv_index_page(&store->index, scrub->search_from, page, PAGE_ENTRIES);
+    const dkv_index *index = scrub->searches_pages ? &store->pages : &store->index;
+    size_t n = dkv_index_page(index, scrub->search_from, page, PAGE_ENTRIES);
     for (size_t i = 0; i < n; i++) {
         if (is_in_gap(scrub, dkv_location_unpack(page[i].location)))
             dkv_store_drop_damaged(store, &page[i]);
@@ -180,6 +182,11 @@ static void search(dkv_store *store) {
     scrub->due_ns = scrub->now_ns + DKV_SCRUB_SEARCH_REST_MS * DKV_NS_PER_MS;
     for (unsigned i = 0; i < DKV_SCRUB_SEARCH_ENTRIES / PAGE_ENTRIES; i++) {
         if (search_page(store)) continue;
+        if (!scrub->searches_pages && store->pages.total.count > 0) {
+            scrub->searches_pages = true;
+            scrub->search_from = (dkv_key_hash){0, 0};
+            continue;
+        }
         scrub->searching = false;
         scrub->n_gaps = 0;
         return;

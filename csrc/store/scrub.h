@@ -75,6 +75,7 @@ typedef struct dkv_scrub {
     unsigned n_gaps;
     bool searching;           /* searching the index for records in the gaps ... */
     dkv_key_hash search_from; /* ... from here on */
+    bool searches_pages;      /* ... and then the index of pages */
 
     dkv_disk_job read_job;
     uint32_t read_asked;

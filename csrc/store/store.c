@@ -6,11 +6,14 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "store/pages.h"
 #include "store/store_impl.h"
 
 void dkv_store_del(dkv_store *store) {
     if (!store) return;
     dkv_index_free(&store->index);
+    dkv_index_free(&store->pages);
+    dkv_anchors_free(&store->anchors);
     dkv_catalogs_free(&store->catalogs);
     dkv_append_free(&store->append);
     dkv_meta_free(&store->meta);
@@ -68,36 +71,9 @@ static int check_record(const dkv_record *record) {
     return record->version.hlc ? DKV_OK : DKV_ERR_INVALID; /* see catalogs.h */
 }
 
-/* A write that dkv_store_admits has admitted must not fail because others started since then. */
-#define APPLY_SLACK 2u
-
 bool dkv_store_is_almost_full(const dkv_store *store) {
     uint64_t end = store->append.appended + DKV_LOG_RECORD_MAX;
     return store->append.full || dkv_space_is_low(&store->space, end, DKV_SPACE_NEW_VALUE);
-}
-
-/* The space that must be free for a write; less if it has started already. */
-static dkv_space_need need_of(dkv_kind kind, bool has_started) {
-    if (kind == DKV_KIND_VALUE) return has_started ? DKV_SPACE_STARTED_VALUE : DKV_SPACE_NEW_VALUE;
-    return has_started ? DKV_SPACE_STARTED_DELETION : DKV_SPACE_NEW_DELETION;
-}
-
-/* 0 if there is room for a record. The limits are `slack` times those for new writes. */
-static int check_room(const dkv_store *store, dkv_kind kind, size_t record_bytes, unsigned slack) {
-    uint64_t waiting = dkv_append_unconfirmed(&store->append);
-    uint64_t most = store->unsynced_max_bytes * slack;
-    if (store->append.failed || store->meta.failed) return DKV_ERR_IO;
-    if (store->append.full) return DKV_ERR_NO_SPACE;
-    /* Records may be larger than a small segment, so their size counts when they are applied. */
-    uint64_t end = store->append.appended + (slack > 1 ? record_bytes : 0);
-    if (dkv_space_is_low(&store->space, end, need_of(kind, slack > 1))) return DKV_ERR_NO_SPACE;
-    if (waiting > 0 && waiting + record_bytes > most) return DKV_ERR_BUSY;
-    bool may_wait = kind == DKV_KIND_VALUE; /* deletions give merge something to free */
-    return may_wait && dkv_merge_is_behind(store, slack) ? DKV_ERR_BUSY : DKV_OK;
-}
-
-int dkv_store_admits(const dkv_store *store, dkv_kind kind, size_t record_bytes) {
-    return check_room(store, kind, record_bytes, 1);
 }
 
 bool dkv_store_admits_origin(const dkv_store *store, uint64_t origin, size_t most) {
@@ -135,14 +111,27 @@ static dkv_store_applied compare(const dkv_store *store, dkv_key_hash hash, dkv_
     return applied;
 }
 
+static int append_whole(dkv_store *store, dkv_key_hash hash, const dkv_record *record,
+                        const dkv_index_entry *old) {
+    dkv_log_record logged = {.kind = (dkv_log_kind)record->kind, .record = *record};
+    bool names_pages = dkv_record_names_pages(record);
+    if (!names_pages && !(old && dkv_location_names_pages(old->location))) {
+        return dkv_store_append(store, hash, &logged, old);
+    }
+    if (names_pages && !dkv_store_is_whole(store, hash.token, record)) return DKV_LACKS_PAGES;
+    dkv_anchor *anchor = dkv_anchors_get(&store->anchors, hash.token);
+    int err = anchor ? dkv_store_append(store, hash, &logged, old) : DKV_ERR_NO_MEMORY;
+    if (!err) dkv_anchors_note_record(&store->anchors, anchor, names_pages ? record : NULL);
+    return err;
+}
+
 int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
                     dkv_store_applied *out) {
     dkv_sync_choice_request(&store->append.sync_choice);
     int err = check_record(record);
     if (err) return err;
     uint32_t len = dkv_log_length(record);
-    err = check_room(store, record->kind, len, APPLY_SLACK);
-    if (err == DKV_ERR_NO_SPACE) dkv_space_ask(&store->space); /* there may be more by now */
+    err = dkv_store_check_started(store, record->kind, len);
     if (err) return err;
     err = dkv_append_reserve_waiter(&store->append);
     if (err) return err;
@@ -153,8 +142,7 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     int order = known ? dkv_version_cmp(record->version, old.version) : 1;
     if (order == 0 && contradicts(&old, record, len)) return DKV_ERR_DATA_LOSS;
     if (order > 0) {
-        dkv_log_record logged = {.kind = (dkv_log_kind)record->kind, .record = *record};
-        err = dkv_store_append(store, hash, &logged, known ? &old : NULL);
+        err = append_whole(store, hash, record, known ? &old : NULL);
         if (err) return err;
         if (known) dkv_replaced_add(&store->replaced, hash, old.version);
         bool is_new = record->kind == DKV_KIND_VALUE && (!known || dkv_index_is_tombstone(&old));
@@ -211,8 +199,6 @@ int dkv_store_set_promised(dkv_store *store, bool is_far, dkv_hlc upto, uint64_t
 
 /* ---- reading ---- */
 
-#define PREFETCHED_MAX 2048u /* bytes of a record; the processor foresees the rest by itself */
-
 static dkv_store_entry public_entry(const dkv_store *store, const dkv_index_entry *entry) {
     dkv_location location = dkv_location_unpack(entry->location);
     const dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
@@ -220,6 +206,7 @@ static dkv_store_entry public_entry(const dkv_store *store, const dkv_index_entr
         .version = entry->version,
         .kind = location.tombstone ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
         .database = dkv_index_database(entry),
+        .names_pages = location.is_tree,
         .len_bytes = location.len_bytes,
         .durable =
             location.offset + location.len_bytes <= dkv_append_confirmed(&store->append, segment),
@@ -233,38 +220,11 @@ int dkv_store_peek(const dkv_store *store, dkv_key_hash hash, dkv_store_entry *o
     return DKV_OK;
 }
 
-/* The bytes of a record if they are in memory, or NULL. */
-static const uint8_t *find_bytes(const dkv_store *store, dkv_key_hash hash,
-                                 const dkv_segment *segment, uint32_t offset) {
-    const uint8_t *unwritten = dkv_append_peek(&store->append, segment, offset);
-    if (unwritten) return unwritten;
-    return dkv_cache_get(&store->cache, hash.tag, dkv_cache_id(segment->number, offset));
-}
-
-/* Decodes the record at this location. *out borrows from `bytes`. */
-static int decode_at(const dkv_store *store, dkv_location location, const uint8_t *bytes,
-                     dkv_record *out) {
-    const dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
-    dkv_log_at at = {dkv_store_id(store), segment->number, location.offset};
-    dkv_log_record found;
-    if (dkv_log_plausible_length(bytes) != location.len_bytes) return DKV_ERR_DATA_LOSS;
-    int err = dkv_log_decode(bytes, at, &found);
-    if (!err) *out = found.record;
-    return err;
-}
-
 bool dkv_store_find(dkv_store *store, dkv_slice key, dkv_key_hash hash, dkv_record *out) {
     dkv_index_entry entry;
     dkv_cache_prefetch(&store->cache, hash.tag);
     if (!dkv_index_get(&store->index, hash, &entry)) return false;
-    dkv_location location = dkv_location_unpack(entry.location);
-    const dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
-    const uint8_t *bytes = find_bytes(store, hash, segment, location.offset);
-    if (!bytes) return false;
-    for (uint32_t i = 0; i < location.len_bytes && i < PREFETCHED_MAX; i += 64) {
-        __builtin_prefetch(bytes + i);
-    }
-    if (decode_at(store, location, bytes, out) || !dkv_slice_eq(out->key, key)) return false;
+    if (!dkv_store_find_entry(store, &entry, out) || !dkv_slice_eq(out->key, key)) return false;
     dkv_sync_choice_request(&store->append.sync_choice);
     return true;
 }
@@ -273,18 +233,8 @@ int dkv_store_read(dkv_store *store, dkv_slice key, dkv_key_hash hash, uint64_t 
     dkv_sync_choice_request(&store->append.sync_choice);
     dkv_index_entry entry;
     if (!dkv_index_get(&store->index, hash, &entry)) return DKV_ERR_NOT_FOUND;
-    dkv_location location = dkv_location_unpack(entry.location);
-    dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
-    dkv_read *read;
-    int err = dkv_reads_new(&store->reads, segment, entry.location, key, hash, cookie, &read);
-    if (err) return err;
-    const uint8_t *bytes = find_bytes(store, hash, segment, location.offset);
-    if (bytes) {
-        dkv_reads_copy(&store->reads, read, bytes, dkv_store_id(store));
-    } else {
-        dkv_reads_queue(&store->reads, read);
-    }
-    return DKV_OK;
+    /* Replicas read by hash, and rarely twice. */
+    return dkv_store_read_entry(store, &entry, key, key.len > 0, cookie);
 }
 
 void dkv_store_set_is_wanted(dkv_store *store, dkv_read_is_wanted is_wanted, void *user) {
@@ -292,38 +242,17 @@ void dkv_store_set_is_wanted(dkv_store *store, dkv_read_is_wanted is_wanted, voi
     store->reads.user = user;
 }
 
-/* Reads the bytes of a record from the disk or, if they are not written yet, from memory. */
-static int read_bytes_now(const dkv_store *store, dkv_location location, dkv_disk_run run,
-                          void *disk, uint8_t *to) {
-    const dkv_segment *segment = dkv_segments_at(&store->segments, location.slot);
-    const uint8_t *held = dkv_append_peek(&store->append, segment, location.offset);
-    if (held) {
-        memcpy(to, held, location.len_bytes);
-        return DKV_OK;
-    }
-    dkv_disk_job job = {.op = DKV_DISK_READ,
-                        .file = dkv_segment_file(segment),
-                        .offset = location.offset,
-                        .len_bytes = location.len_bytes,
-                        .data = to};
-    int err = run(disk, &job);
-    if (!err && job.done_bytes < location.len_bytes) err = DKV_ERR_DATA_LOSS;
-    return err;
-}
-
 int dkv_store_read_now(const dkv_store *store, dkv_key_hash hash, dkv_disk_run run, void *disk,
                        dkv_buf *bytes, dkv_record *out) {
     dkv_index_entry entry;
     if (!dkv_index_get(&store->index, hash, &entry)) return DKV_ERR_NOT_FOUND;
-    dkv_location location = dkv_location_unpack(entry.location);
-    bytes->len = 0;
-    int err = dkv_buf_reserve(bytes, location.len_bytes);
-    if (!err) err = read_bytes_now(store, location, run, disk, bytes->data);
-    return err ? err : decode_at(store, location, bytes->data, out);
+    return dkv_store_read_entry_now(store, &entry, run, disk, bytes, out);
 }
 
 dkv_store_range dkv_store_digest(const dkv_store *store, uint64_t first, uint64_t last) {
     dkv_index_sum sum = dkv_index_range(&store->index, first, last);
+    if (DKV_PLANTED(PAGES_IN_DIGEST))
+        sum.count += dkv_index_range(&store->pages, first, last).count;
     return (dkv_store_range){sum.count, sum.digest};
 }
 
@@ -429,7 +358,7 @@ dkv_disk_job *dkv_store_next_job(dkv_store *store) {
 static void drop_damaged_read(dkv_store *store, const dkv_disk_job *job) {
     const dkv_read *read = (const dkv_read *)job;
     dkv_index_entry entry;
-    if (!dkv_index_get(&store->index, read->hash, &entry)) return;
+    if (!dkv_index_get(dkv_store_index_of(store, read->location), read->hash, &entry)) return;
     if (entry.location == read->location) dkv_store_drop_damaged(store, &entry);
 }
 
@@ -455,8 +384,7 @@ static void read_done(dkv_store *store, dkv_disk_job *job) {
         dkv_log_at at = {.number = job->file.number, .offset = (uint32_t)job->offset};
         store->unknown = dkv_log_unknown(read->data, at);
     }
-    if (job->err || read->err || !read->key_len)
-        return; /* replicas read by hash, and rarely twice: not worth caching */
+    if (job->err || read->err || !read->caches) return;
     uint64_t id = dkv_cache_id(job->file.number, (uint32_t)job->offset);
     dkv_cache_add(&store->cache, read->hash.tag, id, read->data, job->len_bytes);
 }
@@ -552,7 +480,9 @@ void dkv_store_stats_get(const dkv_store *store, dkv_store_stats *out) {
         .waiting_tombstones = dkv_sweep_waiting(store),
         .live_bytes = store->segments.live_bytes,
         .log_bytes = store->segments.log_bytes,
-        .index_bytes = dkv_index_bytes(&store->index),
+        .index_bytes = dkv_store_index_bytes(store),
+        .pages = store->pages.total.count,
+        .swept_pages = store->swept_pages,
         .unsynced_bytes = store->append.appended - store->append.durable,
         .unconfirmed_bytes = dkv_append_unconfirmed(&store->append),
         .segments = store->segments.count,

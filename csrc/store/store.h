@@ -130,8 +130,8 @@ typedef struct dkv_store_applied {
  *
  * Errors, after which nothing has changed and no event follows: BUSY (too many bytes are not
  * synced), NO_SPACE (the disk is full, see dkv_store_retry), IO (a disk job failed), INVALID
- * (limits of model/record.h), DATA_LOSS (the same version has other contents), NO_MEMORY. `out` may
- * be NULL. */
+ * (limits of model/record.h), DATA_LOSS (the same version has other contents), NO_MEMORY,
+ * DKV_LACKS_PAGES (pages.h). `out` may be NULL. */
 int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
                     dkv_store_applied *out);
 
@@ -218,6 +218,7 @@ typedef struct dkv_store_entry {
     dkv_version version;
     dkv_kind kind;
     uint8_t database;
+    bool names_pages;   /* see pages.h */
     uint32_t len_bytes; /* length of the record in the log */
     bool durable;       /* the record is confirmed, or would be if it were applied again */
 } dkv_store_entry;
@@ -362,6 +363,8 @@ typedef struct dkv_store_stats {
     uint64_t live_bytes;         /* size of the live records in the log */
     uint64_t log_bytes;          /* size of all segments */
     uint64_t index_bytes;        /* size of the index in memory */
+    uint64_t pages;              /* in the index, also dead ones that await their sweep */
+    uint64_t swept_pages;        /* since opening */
     uint64_t unsynced_bytes;     /* applied, not yet synced */
     uint64_t unconfirmed_bytes;  /* applied, not yet confirmed */
     uint32_t segments;

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "model/page_list.h"
 
 uint64_t dkv_store_id(const dkv_store *store) {
     return store->meta.identity.store_id;
@@ -11,11 +12,11 @@ uint64_t dkv_store_id(const dkv_store *store) {
 
 int dkv_store_index_put(dkv_store *store, const dkv_index_entry *entry, const dkv_index_entry *old,
                         uint64_t replaced_at) {
-    int err = dkv_index_put(&store->index, entry);
+    int err = dkv_index_put(dkv_store_index_of(store, entry->location), entry);
     if (err) return err;
     if (old) dkv_segments_remove_live(&store->segments, old->location, replaced_at);
     dkv_segments_add_live(&store->segments, entry->location);
-    if (dkv_index_is_tombstone(entry)) {
+    if (dkv_index_is_tombstone(entry) && !dkv_location_is_page(entry->location)) {
         dkv_sweep_added(&store->sweep, entry->hash.token, entry->version);
     }
     return DKV_OK;
@@ -67,6 +68,30 @@ void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry) {
     dkv_index_remove(&store->index, entry->hash);
     dkv_replaced_forget(&store->replaced, entry->hash, entry->version);
     dkv_segments_remove_live(&store->segments, entry->location, store->append.durable);
+    if (!dkv_location_names_pages(entry->location)) return;
+    dkv_anchor *anchor = dkv_anchors_find(&store->anchors, entry->hash.token);
+    dkv_anchors_note_record(&store->anchors, anchor, NULL);
+}
+
+/* Returns the anchor of the page. */
+static dkv_anchor *remove_page(dkv_store *store, const dkv_index_entry *entry) {
+    const dkv_append *append = &store->append;
+    dkv_anchor *anchor = dkv_anchors_find(&store->anchors, entry->hash.token);
+    dkv_index_remove(&store->pages, entry->hash);
+    dkv_segments_remove_live(&store->segments, entry->location,
+                             DKV_PLANTED(SWEEP_UNSYNCED) ? append->durable : append->appended);
+    anchor->n_pages--;
+    return anchor;
+}
+
+void dkv_store_remove_page(dkv_store *store, const dkv_index_entry *entry) {
+    remove_page(store, entry);
+    store->swept_pages++;
+    store->sweep_bytes += dkv_location_unpack(entry->location).len_bytes;
+    if (store->merge.excused_bytes < store->sweep_bytes) {
+        store->merge.excused_bytes = store->sweep_bytes;
+    }
+    dkv_merge_hurry(&store->merge);
 }
 
 /* The damaged record at `location` may have covered older values of its key. If it was a deletion
@@ -80,17 +105,25 @@ static void lose_guard(dkv_store *store, uint64_t location) {
     dkv_merge_hurry(&store->merge);
 }
 
-void dkv_store_drop_damaged(dkv_store *store, const dkv_index_entry *entry) {
-    uint8_t token[8];
-    dkv_store_remove_entry(store, entry);
-    lose_guard(store, entry->location);
+void dkv_store_note_damage(dkv_store *store, uint64_t token) {
+    uint8_t bytes[8];
     store->damaged_records++;
     dkv_meta_note_damage(&store->meta);
-    dkv_catalogs_give_up(&store->catalogs, dkv_location_unpack(entry->location).slot);
-    dkv_put_le64(token, entry->hash.token);
-    if (dkv_buf_append(&store->damaged_tokens, (dkv_slice){token, sizeof token})) {
+    dkv_put_le64(bytes, token);
+    if (dkv_buf_append(&store->damaged_tokens, (dkv_slice){bytes, sizeof bytes})) {
         store->damage_unreported = true;
     }
+}
+
+void dkv_store_drop_damaged(dkv_store *store, const dkv_index_entry *entry) {
+    if (dkv_location_is_page(entry->location)) {
+        dkv_anchors_set_hole(&store->anchors, remove_page(store, entry), true);
+    } else {
+        dkv_store_remove_entry(store, entry);
+        lose_guard(store, entry->location);
+    }
+    dkv_store_note_damage(store, entry->hash.token);
+    dkv_catalogs_give_up(&store->catalogs, dkv_location_unpack(entry->location).slot);
 }
 
 void dkv_store_note_end(dkv_store *store, uint64_t location, const dkv_record *record) {
@@ -113,6 +146,7 @@ int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *
     if (err) return err;
     location.tombstone = record->kind == DKV_LOG_TOMBSTONE;
     location.has_database = record->record.database != 0;
+    location.is_tree = dkv_record_names_pages(&record->record);
     dkv_index_entry entry = {hash, record->record.version, dkv_location_pack(location)};
     assert(dkv_index_database(&entry) == record->record.database);
     err = dkv_store_index_put(store, &entry, old, store->append.appended + len);
@@ -121,6 +155,40 @@ int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *
     dkv_catalogs_add(&store->catalogs, &entry, record->record.key);
     dkv_store_note_end(store, entry.location, &record->record);
     return DKV_OK;
+}
+
+int dkv_store_append_page(dkv_store *store, dkv_index_entry *entry, dkv_slice bytes) {
+    dkv_key_hash hash = entry->hash;
+    dkv_log_record page = {.kind = DKV_LOG_PAGE,
+                           .record = {.value = bytes, .version = {hash.token, hash.tag}}};
+    uint32_t len = dkv_log_length(&page.record);
+    dkv_location location;
+    int err = dkv_append_reserve(&store->append, len, &location);
+    if (err) return err;
+    location.tombstone = location.is_tree = true;
+    dkv_index_entry moved = {hash, entry->version, dkv_location_pack(location)};
+    err = dkv_store_index_put(store, &moved, entry->location ? entry : NULL,
+                              store->append.appended + len);
+    if (err) return err;
+    dkv_append_commit(&store->append, &page);
+    dkv_catalogs_add(&store->catalogs, &(dkv_index_entry){.hash = hash, .location = moved.location},
+                     (dkv_slice){0});
+    *entry = moved;
+    return DKV_OK;
+}
+
+int dkv_store_copy_page(dkv_store *store, const dkv_log_record *page, const dkv_segment *segment,
+                        uint32_t offset, bool *is_copied) {
+    dkv_key_hash hash = {page->record.version.hlc, page->record.version.origin};
+    dkv_index_entry entry;
+    *is_copied = false;
+    if (!dkv_index_get(&store->pages, hash, &entry)) return DKV_OK;
+    dkv_location location = dkv_location_unpack(entry.location);
+    if (location.slot != segment->slot || location.offset != offset) return DKV_OK;
+    if (DKV_PLANTED(MERGE_DROPS_MARK)) entry.version.hlc = 0;
+    int err = dkv_store_append_page(store, &entry, page->record.value);
+    *is_copied = !err;
+    return err;
 }
 
 int dkv_store_append_guard(dkv_store *store, dkv_key_hash hash, const dkv_record *record,
@@ -166,10 +234,26 @@ dkv_disk_job *dkv_store_next_log_job(dkv_store *store) {
 #define REPAIR_BYTES 30u
 #define STARTED_ENTRIES 32768u /* ... and these for writes in flight */
 
+static uint64_t anchor_bytes(const dkv_store *store) {
+    return store->anchors.by_token.len * DKV_ANCHOR_BYTES;
+}
+
+uint64_t dkv_store_index_bytes(const dkv_store *store) {
+    return dkv_index_bytes(&store->index) + store->pages.node_bytes + anchor_bytes(store);
+}
+
+/* An anchor counts as several. */
+static uint64_t count_entries(const dkv_store *store) {
+    return store->index.total.count + store->pages.total.count +
+           anchor_bytes(store) / ENTRY_BYTES_MAX;
+}
+
 bool dkv_store_index_is_full(const dkv_store *store) {
-    const dkv_index *index = &store->index;
-    if (!store->index_max_bytes || dkv_index_bytes(index) < store->index_max_bytes) return false;
-    uint64_t most = (index->total.count + 1) * ENTRY_BYTES_MAX + dkv_origins_bytes(&index->origins);
+    if (!store->index_max_bytes || dkv_store_index_bytes(store) < store->index_max_bytes) {
+        return false;
+    }
+    uint64_t most =
+        (count_entries(store) + 1) * ENTRY_BYTES_MAX + dkv_origins_bytes(&store->index.origins);
     return most >= store->index_max_bytes || DKV_PLANTED(SPARSE_IS_FULL);
 }
 
@@ -177,5 +261,5 @@ bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
     if (!dkv_store_index_is_full(store) || DKV_PLANTED(ENDLESS_RESERVE)) return true;
     uint64_t most =
         store->index_max_bytes / (use == DKV_RESERVE_DECISION ? DECISION_BYTES : REPAIR_BYTES);
-    return store->index.total.count < most + (use == DKV_RESERVE_STARTED ? STARTED_ENTRIES : 0);
+    return count_entries(store) < most + (use == DKV_RESERVE_STARTED ? STARTED_ENTRIES : 0);
 }

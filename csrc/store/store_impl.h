@@ -4,6 +4,7 @@
 #ifndef DKV_STORE_STORE_IMPL_H
 #define DKV_STORE_STORE_IMPL_H
 
+#include "store/anchors.h"
 #include "store/append.h"
 #include "store/backfill.h"
 #include "store/bad_ranges.h"
@@ -23,6 +24,8 @@
 
 struct dkv_store {
     dkv_index index;
+    dkv_index pages; /* see pages.h */
+    dkv_anchors anchors;
     dkv_segments segments;
     dkv_append append;
     dkv_catalogs catalogs;
@@ -41,12 +44,22 @@ struct dkv_store {
     uint64_t index_max_bytes; /* 0: no limit */
     uint64_t last_end_ms;     /* when the last value expires; 0: none does */
     uint64_t damaged_records;
+    uint64_t swept_pages;
+    uint64_t sweep_bytes;   /* of the pages that the latest sweep has removed */
     dkv_buf damaged_tokens; /* tokens (8 bytes each) to report as DKV_STORE_DAMAGED, newest last */
     bool damage_unreported; /* a token could not be added to them for lack of memory */
     dkv_unknown unknown;    /* a record of a later version: the store hands out no more jobs */
     bool failure_reported;
     dkv_buf unfinished; /* see dkv_store_take_unfinished */
 };
+
+/* The index that has the record or the page at this location. */
+static inline dkv_index *dkv_store_index_of(dkv_store *store, uint64_t location) {
+    return dkv_location_is_page(location) ? &store->pages : &store->index;
+}
+
+/* The memory of both indexes, and of the anchors. */
+uint64_t dkv_store_index_bytes(const dkv_store *store);
 
 /* Puts the index entry of a record into the index and updates the statistics. `old` is the previous
  * entry of the key, or NULL; `replaced_at` is the log position after the new record. NO_MEMORY,
@@ -78,8 +91,14 @@ dkv_disk_job *dkv_store_next_log_job(dkv_store *store);
 /* Removes an entry from the index. */
 void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry);
 
-/* The same for a damaged record: then the same version can be applied again. */
+/* The same for a page that is dead. */
+void dkv_store_remove_page(dkv_store *store, const dkv_index_entry *entry);
+
+/* The same for a damaged record or page: then the same one can be stored again. */
 void dkv_store_drop_damaged(dkv_store *store, const dkv_index_entry *entry);
+
+/* Counts damage at this token, and lets DKV_STORE_DAMAGED report it. */
+void dkv_store_note_damage(dkv_store *store, uint64_t token);
 
 /* Notes when the record at `location` expires, after it was added to the catalogs. */
 void dkv_store_note_end(dkv_store *store, uint64_t location, const dkv_record *record);
@@ -88,6 +107,15 @@ void dkv_store_note_end(dkv_store *store, uint64_t location, const dkv_record *r
  * entry of the key, or NULL. NO_MEMORY, NO_SPACE, BUSY: nothing has changed. */
 int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *record,
                      const dkv_index_entry *old);
+
+/* Appends a page with the hash and the mark of `entry`, and sets its location. If it has one, the
+ * page is a copy. NO_MEMORY, NO_SPACE: nothing has changed. */
+int dkv_store_append_page(dkv_store *store, dkv_index_entry *entry, dkv_slice bytes);
+
+/* Appends a copy of the page that a scan has found at this offset, if the index refers to it. Sets
+ * *is_copied. The same errors. */
+int dkv_store_copy_page(dkv_store *store, const dkv_log_record *page, const dkv_segment *segment,
+                        uint32_t offset, bool *is_copied);
 
 /* Appends a guard (guards.h): a tombstone with the key and version of `record`, which the index
  * does not get. It covers older values in segments up to `upto`. NO_MEMORY, NO_SPACE. */
@@ -99,5 +127,22 @@ void dkv_store_list_unfinished(dkv_store *store, dkv_unfinished record);
 
 /* True while the disk has so little space that new values are refused. */
 bool dkv_store_space_is_low(const dkv_store *store);
+
+/* ---- access.c ---- */
+
+/* 0 if there is room for a record of a write that has started; see dkv_store_admits. */
+int dkv_store_check_started(dkv_store *store, dkv_kind kind, size_t record_bytes);
+
+/* dkv_store_find, dkv_store_read and dkv_store_read_now for an entry of either index. */
+bool dkv_store_find_entry(const dkv_store *store, const dkv_index_entry *entry, dkv_record *out);
+int dkv_store_read_entry(dkv_store *store, const dkv_index_entry *entry, dkv_slice key, bool caches,
+                         uint64_t cookie);
+int dkv_store_read_entry_now(const dkv_store *store, const dkv_index_entry *entry, dkv_disk_run run,
+                             void *disk, dkv_buf *bytes, dkv_record *out);
+
+/* ---- pages.c ---- */
+
+/* Rule 1 of pages.h. */
+bool dkv_store_is_whole(const dkv_store *store, uint64_t token, const dkv_record *record);
 
 #endif

@@ -247,14 +247,15 @@ static void digest_covers_version_and_kind(void) {
 
 /* A location survives packing, also with extreme values. */
 static void locations_are_packed_without_loss(void) {
-    dkv_location places[] = {{0, 0, 8, false, true},
-                             {65535, DKV_SEGMENT_BYTES_MAX - 8, 1049704, true, true},
-                             {65535, 0x7FFFFFF8u, (1u << 21) - 8, false, false}};
+    dkv_location places[] = {
+        {0, 0, 8, false, true, true},
+        {65535, DKV_SEGMENT_BYTES_MAX - 8, 1049704, true, true, false},
+        {65535, DKV_SEGMENT_BYTES_MAX - 8, (1u << 21) - 8, false, false, true}};
     for (size_t i = 0; i < 3; i++) {
         dkv_location back = dkv_location_unpack(dkv_location_pack(places[i]));
         CHECK(back.slot == places[i].slot && back.offset == places[i].offset);
         CHECK(back.len_bytes == places[i].len_bytes && back.tombstone == places[i].tombstone);
-        CHECK(back.has_database == places[i].has_database);
+        CHECK(back.has_database == places[i].has_database && back.is_tree == places[i].is_tree);
     }
 }
 
