@@ -185,6 +185,8 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         log_bytes: int
         index_bytes: int
         segments: int
+        pages: int
+        swept_pages: int
         merged_bytes: int
         syncs: int
         damaged_records: int
@@ -197,6 +199,8 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         heal_repairs: int
         heal_fetched: int
         heal_sent: int
+        heal_fetched_pages: int
+        heal_collections: int
         round_age_ms: int
         repair_speed: int
 

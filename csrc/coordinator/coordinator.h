@@ -83,6 +83,11 @@ bool dkv_coordinator_message(dkv_replica *replica, const dkv_moment *at, dkv_lin
 /* Refuses the writes that have not begun. */
 void dkv_coordinator_stop(dkv_replica *replica, const dkv_moment *at);
 
+/* Lets a majority delete the key of this record: with DKV_IF_PRESENT if it still has the record's
+ * end, with DKV_IF_ABSENT if it has expired. The caller repeats a failed deletion. */
+void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
+                                  const dkv_record *record, dkv_condition condition);
+
 /* Deletes keys whose countdown is over (replica/countdown.h), if the time for that has come. */
 void dkv_coordinator_end_countdowns(dkv_replica *replica, const dkv_moment *at);
 int64_t dkv_coordinator_countdowns_due(const dkv_replica *replica);

@@ -299,13 +299,6 @@ void dkv_replica_place_request(const dkv_replica *replica, request *r);
 /* Removes the request from all tables. The caller frees it. */
 void dkv_replica_forget(dkv_replica *replica, request *r);
 
-/* ---- begin.c ---- */
-
-/* Lets a majority delete the key of this record: with DKV_IF_PRESENT if it still has the record's
- * end, with DKV_IF_ABSENT if it has expired. The caller repeats a failed deletion. */
-void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
-                                  const dkv_record *record, dkv_condition condition);
-
 /* ---- write.c ---- */
 
 extern const dkv_task_kind dkv_write_kind;
@@ -524,6 +517,10 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
 
 void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                      const dkv_message *message);
+/* Goes on with an APPLY that has waited for pages (heal/arrivals.h). Link 0: this node has sent it.
+ */
+void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
+                    const dkv_message *message, int err);
 void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                      const dkv_message *message);
 void dkv_serve_sums(dkv_replica *replica, const dkv_moment *at, dkv_link link,

@@ -18,7 +18,9 @@
 
 #include "base/err.h"
 #include "coordinator/internal.h"
+#include "heal/arrivals.h"
 #include "heal/horizon.h"
+#include "store/pages.h"
 
 /* The newest record that was reported is out of reach, for example because it had expired, or its
  * only replica has stopped: forgets it, and asks the replicas for theirs again. */
@@ -64,8 +66,12 @@ static void repair_one(dkv_replica *replica, const dkv_moment *at, read_request 
         dkv_verdict verdict;
         int err = dkv_horizon_apply(replica, &apply->apply, apply->late, q->r.task.id, &verdict,
                                     &applied);
+        if (err == DKV_LACKS_PAGES) { /* the answer comes like that of a peer */
+            err = dkv_arrivals_hold(replica, at, 0, q->r.list[i], apply, dkv_serve_held);
+        } else if (!err) {
+            q->own_held = applied.held;
+        }
         if (err || !dkv_verdict_takes(verdict)) return;
-        q->own_held = applied.held;
     } else if (!dkv_peers_send(replica->options.peers, at, q->r.list[i], apply)) {
         return;
     }
@@ -84,6 +90,7 @@ static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_req
                                .kind = q->kind,
                                .type = DKV_PLANTED(REPAIR_WITHOUT_TYPE) ? 0 : q->type,
                                .expires_ms = q->expires_ms};
+    apply.is_awaited = dkv_record_names_pages(&apply.apply);
     if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
     for (unsigned i = 0; i < q->r.n; i++) {
         if (DKV_SET(q->r.progress[i]) & lacking) repair_one(replica, at, q, i, &apply);

@@ -9,8 +9,10 @@
 #include "coordinator/leases.h"
 #include "coordinator/relay.h"
 #include "coordinator/steps.h"
+#include "heal/arrivals.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
+#include "store/pages.h"
 
 typedef struct serve {
     task task; /* first: a task is cast to its serve */
@@ -30,7 +32,17 @@ typedef struct serve {
 
 static const dkv_task_kind serve_kind;
 
-static void reply_apply(const dkv_replica *replica, const dkv_moment *at, dkv_link link,
+/* Sends a reply. Link 0: a request of this node has asked its own replica. */
+static void reply_to_link(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                          const dkv_message *reply) {
+    if (link) {
+        at->effects->send(at->effects->user, link, reply);
+    } else {
+        dkv_replica_tasks_answered(replica, at, replica->options.placement->self, reply);
+    }
+}
+
+static void reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                         uint64_t message_id, int err, const dkv_store_applied *applied) {
     dkv_message reply = {.kind = DKV_MSG_APPLY_REPLY, .id = message_id};
     if (applied->held == DKV_FORGOTTEN) reply.horizon = replica->options.trust->horizons.least;
@@ -41,17 +53,7 @@ static void reply_apply(const dkv_replica *replica, const dkv_moment *at, dkv_li
     reply.apply_reply.not_in_sync =
         !err && !dkv_trust_proves_absence(replica->options.trust, applied->hash.token);
     reply.apply_reply.write_err = dkv_replica_write_err(replica);
-    at->effects->send(at->effects->user, link, &reply);
-}
-
-/* Sends a reply. Link 0: a round of this node has asked its own replica. */
-static void reply_to_link(dkv_replica *replica, const dkv_moment *at, dkv_link link,
-                          const dkv_message *reply) {
-    if (link) {
-        at->effects->send(at->effects->user, link, reply);
-    } else {
-        dkv_replica_tasks_answered(replica, at, replica->options.placement->self, reply);
-    }
+    reply_to_link(replica, at, link, &reply);
 }
 
 static void reply_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,
@@ -137,15 +139,26 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     if (dkv_relay_declines(replica, message)) return DKV_RELAY_DECLINED;
     if (overflows(replica->options.store, hash, &message->apply)) return DKV_ERR_NO_MEMORY;
     if (DKV_PLANTED(DECIDE_IN_KEY)) erase_decisions(replica->options.store, &message->apply);
+    int err = dkv_arrivals_bring_pages(replica, message);
+    if (err) return err;
     if (!message->late) {
         if (dkv_horizon_is_closed(replica, hash, message->apply.version)) return DKV_ERR_CLOCK;
         return dkv_replica_apply(replica, at, &message->apply, s->task.id, &s->applied);
     }
     dkv_late late =
         message->horizon < replica->options.trust->horizons.least ? DKV_LATE_UNSURE : message->late;
-    int err = dkv_horizon_apply(replica, &message->apply, late, s->task.id, &verdict, &s->applied);
+    err = dkv_horizon_apply(replica, &message->apply, late, s->task.id, &verdict, &s->applied);
     *needs = dkv_verdict_takes(verdict);
     return err;
+}
+
+void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
+                    const dkv_message *message, int err) {
+    if (err) {
+        reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
+    } else {
+        dkv_serve_apply(replica, at, link, peer, message);
+    }
 }
 
 void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
@@ -165,7 +178,7 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
         return;
     }
     if (!err) { /* serve_stored answers when the record is durable */
-        dkv_heal_note_sender(replica->heal, at, peer, s->applied.hash.token);
+        if (link) dkv_heal_note_sender(replica->heal, at, peer, s->applied.hash.token);
         if (message->late && s->applied.held == DKV_HELD &&
             dkv_heal_peer_repairs(replica->heal, at, peer)) {
             dkv_heal_note_repaired(replica->heal, at, s->applied.hash.token);
@@ -173,6 +186,10 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
         return;
     }
     if (s) serve_end(replica, s);
+    if (err == DKV_LACKS_PAGES) {
+        err = dkv_arrivals_hold(replica, at, link, peer, message, dkv_serve_held);
+        if (!err) return;
+    }
     if (err == DKV_ERR_DATA_LOSS) dkv_replica_log_conflict(at, message->apply.version);
     reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
 }

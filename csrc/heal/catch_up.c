@@ -10,11 +10,12 @@
  * 3. A read at level ONE does not end with a value from a share that is behind, but asks the other
  *    replicas too (coordinator/read.c). The same holds for all shares while repairs are bringing
  *    records, and while this node lags (dkv_peers_lags): it was paused, or a write was confirmed
- *    without it.
+ *    without it. And it holds for a token while a newer root waits for its pages (arrivals.h).
  * 4. If fewer than two other replicas of a share that is behind are in sync and not DOWN, repairs
  *    do not give way to clients: the keys have no complete copy to spare. */
 #include "base/plant.h"
 #include "heal/internal.h"
+#include "store/pages.h"
 
 static bool counts(const dkv_heal *heal, const dkv_share *share, unsigned place) {
     uint16_t member = share->list[place];
@@ -90,6 +91,8 @@ bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t tok
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
     if (at->now_ns < heal->repaired_until_ns) return true;
     const dkv_replica_options *options = &heal->replica->options;
+    const dkv_anchor *anchor = dkv_anchors_find(dkv_store_anchors(options->store), token);
+    if (anchor && anchor->walks && !DKV_PLANTED(READ_IN_WALK)) return true;
     if (dkv_peers_lags(options->peers, at, options->placement->self)) return true;
     int64_t share = heal->n_behind ? dkv_shares_find(heal->shares, token) : -1;
     return share >= 0 && heal->lags[share].is_behind;

@@ -13,6 +13,7 @@
 #include "base/err.h"
 #include "base/plant.h"
 #include "heal/internal.h"
+#include "store/pages.h"
 
 /* ---- hints and dirty shares ---- */
 
@@ -185,10 +186,23 @@ void dkv_heal_regain(dkv_heal *heal, const dkv_moment *at, uint32_t share) {
     if (trust->states[share] == DKV_SHARE_IN_SYNC || is_too_early(heal, share)) return;
     if (heal->doubted[share]) return;
     if (!dkv_trust_can_regain(trust, share, heal->compared[share])) return;
+    bool has_holes = dkv_store_anchors(heal->replica->options.store)->n_holes > 0;
+    if (has_holes && !DKV_PLANTED(SYNC_WITH_HOLE)) {
+        heal->compared[share] |= DKV_HEAL_AWAITS_PAGES;
+        return;
+    }
     dkv_trust_regained(trust, share);
     if (dkv_trust_in_sync(trust)) {
         dkv_notice_log(at, DKV_LOG_INFO, "in_sync",
                        "this store was compared with all other replicas: it is in sync");
+    }
+}
+
+void dkv_heal_holes_mended(dkv_heal *heal, const dkv_moment *at) {
+    for (uint32_t i = 0; i < heal->shares->n; i++) {
+        if (!(heal->compared[i] & DKV_HEAL_AWAITS_PAGES)) continue;
+        heal->compared[i] ^= DKV_HEAL_AWAITS_PAGES;
+        dkv_heal_regain(heal, at, i);
     }
 }
 
@@ -220,6 +234,22 @@ bool dkv_heal_gives_way(const dkv_heal *heal, const dkv_moment *at) {
                        at->now_ns < heal->peer_served_ns + dkv_ns_of_ms(DKV_HEAL_SERVES_MS);
     peer_serves |= at->now_ns < heal->replica->speed.told_until_ns;
     return peer_serves || dkv_replica_serves(heal->replica, at);
+}
+
+/* Records go in groups, because one at a
+ * time would cost several times as much CPU time. */
+bool dkv_heal_has_budget(dkv_heal *heal, const dkv_moment *at) {
+    if (at->now_ns >= heal->window_end_ns) {
+        /* Timers are late, so a short time since the end of the last window counts too. */
+        uint64_t late_us = (uint64_t)(at->now_ns - heal->window_end_ns) / 1000;
+        uint64_t us =
+            DKV_HEAL_WINDOW_MS * 1000 + (late_us < DKV_HEAL_WINDOW_MS * 1000 ? late_us : 0);
+        if (heal->budget > 0) heal->budget = 0;
+        uint64_t bytes_per_s = dkv_replica_repair_speed(heal->replica, at->now_ns);
+        heal->budget += (int64_t)(bytes_per_s * us / 1000000);
+        heal->window_end_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_WINDOW_MS);
+    }
+    return heal->budget > 0;
 }
 
 /* ---- space ---- */

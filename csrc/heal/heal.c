@@ -4,7 +4,9 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "heal/arrivals.h"
 #include "heal/internal.h"
+#include "store/pages.h"
 
 /* ---- lost records ---- */
 
@@ -400,6 +402,9 @@ void dkv_heal_status_get(const dkv_heal *heal, dkv_heal_status *out) {
         .has_caught_up = dkv_heal_has_caught_up(heal),
         .repairs = heal->n_repairs,
         .fetched = heal->fetched,
+        .fetched_pages = heal->replica->counts.fetched_pages,
+        .collections = dkv_arrivals_count(heal->replica) +
+                       dkv_store_anchors(heal->replica->options.store)->n_holes,
         .bytes_per_s = dkv_replica_repair_speed(heal->replica, heal->ticked_ns),
         .sent = heal->sent,
         .round_ns = INT64_MAX,

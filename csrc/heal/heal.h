@@ -162,6 +162,8 @@ typedef struct dkv_heal_status {
     bool has_caught_up;     /* see dkv_heal_has_caught_up */
     uint32_t repairs;       /* repairs that are running */
     uint64_t fetched, sent; /* records transferred since the start */
+    uint64_t fetched_pages; /* likewise */
+    uint64_t collections;   /* tokens that wait for pages, or have a hole */
     uint64_t bytes_per_s;   /* permitted while clients are served */
     int64_t round_ns; /* each peer was compared completely at this time or later; 0: some peer never
                          was */

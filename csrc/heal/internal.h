@@ -4,6 +4,7 @@
  * - heal.c: decides when a repair runs
  * - missed.c: lets others heal a peer that cannot be reached
  * - repair.c: works with one peer
+ * - arrivals.c, sweeps.c, and then walk.c: fetch and free the pages of large collections
  * - horizon.c: judges records of keys whose deletion was forgotten
  * - differences.c: knows what may differ
  * - catch_up.c: knows where this node may have missed writes */
@@ -13,6 +14,10 @@
 #include "base/rand.h"
 #include "heal/heal.h"
 #include "replica/state.h"
+
+#define DKV_HEAL_WINDOW_MS 5u /* while clients are served, transfers begin in groups */
+#define DKV_HEAL_AWAITS_PAGES \
+    0x8000u /* in `compared`: only holes keep the share from being in sync */
 
 typedef struct repair repair;
 
@@ -138,6 +143,10 @@ bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share);
 /* True while clients are served: transfers give way to them. */
 bool dkv_heal_gives_way(const dkv_heal *heal, const dkv_moment *at);
 
+/* Whether the permitted speed leaves room for a transfer. If not, `window_end_ns` is in the future.
+ */
+bool dkv_heal_has_budget(dkv_heal *heal, const dkv_moment *at);
+
 /* True if this node's store refuses new values for lack of space. */
 bool dkv_heal_is_full(const dkv_heal *heal);
 
@@ -174,6 +183,9 @@ void dkv_heal_share_compared(dkv_heal *heal, const dkv_moment *at, uint16_t peer
 
 /* Marks the share as in sync if it needs no more comparisons. */
 void dkv_heal_regain(dkv_heal *heal, const dkv_moment *at, uint32_t share);
+
+/* The same for the shares that have waited for the last hole (sweeps.h). */
+void dkv_heal_holes_mended(dkv_heal *heal, const dkv_moment *at);
 
 /* ---- missed.c ---- */
 

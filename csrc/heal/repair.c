@@ -14,8 +14,10 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "base/plant.h"
+#include "heal/arrivals.h"
 #include "heal/horizon.h"
 #include "heal/internal.h"
+#include "store/pages.h"
 
 #define ASKS_MAX 32u                /* requests for sums and lists in flight */
 #define FEW_RECORDS 8u              /* on both sides together: listed, not cut */
@@ -23,7 +25,6 @@
 #define SEND_PAGE 256u              /* records looked up at a time in a range that the peer lacks */
 #define PAUSE_MS 50u                /* pause after BUSY */
 #define LEFT_OUT_MAX 4096u          /* transfers that are left out before other events come first */
-#define WINDOW_MS 5u                /* while clients are served, transfers begin in groups */
 
 /* What is done next with a range. */
 typedef enum range_step {
@@ -567,24 +568,9 @@ static bool gives_way(const repair *rep, const dkv_moment *at) {
     return !rep->heal->is_urgent && (rep->peer_serves || dkv_heal_gives_way(rep->heal, at));
 }
 
-/* Whether the permitted speed leaves room for a transfer. Records go in groups, because one at a
- * time would cost several times as much CPU time. */
-static bool has_budget(dkv_heal *heal, const dkv_moment *at) {
-    if (at->now_ns >= heal->window_end_ns) {
-        /* Timers are late, so a short time since the end of the last window counts too. */
-        uint64_t late_us = (uint64_t)(at->now_ns - heal->window_end_ns) / 1000;
-        uint64_t us = WINDOW_MS * 1000 + (late_us < WINDOW_MS * 1000 ? late_us : 0);
-        if (heal->budget > 0) heal->budget = 0;
-        uint64_t bytes_per_s = dkv_replica_repair_speed(heal->replica, at->now_ns);
-        heal->budget += (int64_t)(bytes_per_s * us / 1000000);
-        heal->window_end_ns = at->now_ns + dkv_ns_of_ms(WINDOW_MS);
-    }
-    return heal->budget > 0;
-}
-
 static bool may_transfer(const repair *rep, const dkv_moment *at) {
     bool is_limited = gives_way(rep, at);
-    if (is_limited && !has_budget(rep->heal, at)) return false;
+    if (is_limited && !dkv_heal_has_budget(rep->heal, at)) return false;
     uint32_t most = is_limited ? DKV_HEAL_TRANSFERS_BUSY : DKV_HEAL_TRANSFERS_MAX;
     if (rep->transfers_in_flight >= most) return false;
     const transfer *t = &rep->transfers[rep->transfers_len - 1];
@@ -729,7 +715,7 @@ void dkv_repair_pump(repair *rep, const dkv_moment *at) {
     bool lacks_budget = rep->transfers_len > 0 && gives_way(rep, at) && rep->heal->budget <= 0;
     if (rep->works && !lacks_budget) return;
     if (rep->transfers_len == 0 && rep->stack_len == 0) return;
-    rep->resume_ns = at->now_ns + dkv_ns_of_ms(WINDOW_MS);
+    rep->resume_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_WINDOW_MS);
     if (rep->heal->window_end_ns > at->now_ns) rep->resume_ns = rep->heal->window_end_ns;
     if (!rep->works) rep->heard_ns = at->now_ns; /* not waiting for the peer: not stalled */
 }
@@ -740,6 +726,15 @@ void dkv_repair_pump(repair *rep, const dkv_moment *at) {
 static void note_serves(repair *rep, const dkv_moment *at, bool serves) {
     rep->peer_serves = serves;
     if (serves) rep->heal->peer_served_ns = at->now_ns;
+}
+
+/* The root that was fetched has its pages now, or the repair has waited long enough for them. */
+static void walked(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
+                   const dkv_message *message, int err) {
+    (void)link;
+    dkv_message again = *message;
+    again.fetch_reply.err = err;
+    dkv_replica_tasks_answered(replica, at, peer, &again);
 }
 
 /* Stores the record that was fetched. */
@@ -768,6 +763,10 @@ static void fetched(work *w, const dkv_moment *at, const dkv_message *message) {
         dkv_store_let_wait(store_of(rep), gives_way(rep, at));
         err = dkv_horizon_apply(replica_of(rep), record, late, w->task.id, &verdict, &applied);
         dkv_store_let_wait(store_of(rep), false);
+        if (err == DKV_LACKS_PAGES) {
+            err = dkv_arrivals_hold(replica_of(rep), at, 0, rep->peer, message, walked);
+            if (!err) return;
+        }
     }
     if (err) {
         transfer_failed(w, at, err);

@@ -301,17 +301,28 @@ void dkv_host_close(void *user, dkv_link id) {
 /* A link breaks when too many bytes are queued, and then the other node counts as dead. So a node
  * that reads slowly gets no more values. */
 static bool must_refuse(const peer_link *link, const dkv_message *message) {
-    return message->kind == DKV_MSG_FETCH_REPLY && !message->fetch_reply.err &&
-           dkv_connection_backlog(&link->conn) > VALUES_MAX;
+    bool has_values = (message->kind == DKV_MSG_FETCH_REPLY && !message->fetch_reply.err) ||
+                      message->kind == DKV_MSG_PAGES_REPLY || message->kind == DKV_MSG_PAGES;
+    return has_values && dkv_connection_backlog(&link->conn) > VALUES_MAX;
 }
 
 void dkv_host_send(void *user, dkv_link id, const dkv_message *message) {
     dkv_host *host = user;
     peer_link *link = dkv_map_get(&host->links, id);
     if (!link || host->failure) return;
-    dkv_message refusal = {.kind = DKV_MSG_FETCH_REPLY, .id = message->id};
-    refusal.fetch_reply.err = DKV_ERR_BUSY;
-    if (must_refuse(link, message)) message = &refusal;
+    dkv_message refusal;
+    if (must_refuse(link, message)) {
+        if (message->kind == DKV_MSG_PAGES) return; /* the peer fetches them when it needs them */
+        refusal = (dkv_message){.kind = message->kind, .id = message->id};
+        if (message->kind == DKV_MSG_FETCH_REPLY) {
+            refusal.fetch_reply.err = DKV_ERR_BUSY;
+        } else {
+            refusal.page_batch = message->page_batch;
+            refusal.page_batch.list = (dkv_slice){0};
+            refusal.page_batch.err = DKV_ERR_BUSY;
+        }
+        message = &refusal;
+    }
     host->scratch.len = 0;
     if (dkv_wire_put_message(&host->scratch, message)) {
         dkv_connection_fail(&link->conn, DKV_ERR_NO_MEMORY, dkv_err_sentence(DKV_ERR_NO_MEMORY));

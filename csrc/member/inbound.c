@@ -215,6 +215,10 @@ int dkv_peers_inbound_message(dkv_peers *peers, const dkv_moment *at, dkv_link l
     return -1;
 }
 
+bool dkv_peers_has_accepted(const dkv_peers *peers, dkv_link link) {
+    return dkv_map_get(&peers->inbound, link) != NULL;
+}
+
 void dkv_peers_inbound_closed(dkv_peers *peers, dkv_link link) {
     inbound *in = dkv_map_remove(&peers->inbound, link);
     if (!in) return;

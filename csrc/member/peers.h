@@ -132,6 +132,9 @@ bool dkv_peers_is_cut_off(const dkv_peers *peers);
 /* Wants links, so that dkv_peers_is_cut_off soon has the right answer. */
 void dkv_peers_look_for_company(dkv_peers *peers, const dkv_moment *at);
 
+/* Whether this link, which a peer has opened, is still open. */
+bool dkv_peers_has_accepted(const dkv_peers *peers, dkv_link link);
+
 /* Sends a request that the peer must answer. Returns false, and sends nothing, if the peer is not
  * UP. */
 bool dkv_peers_send(dkv_peers *peers, const dkv_moment *at, uint16_t peer,

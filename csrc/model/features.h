@@ -18,6 +18,7 @@
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED
  *                     BROADCAST and its reply (node/broadcast.h)
  *   3       0.3.0     META 5
+ *                     pages (store/pages.h), the messages about them, and their fields in APPLY
  *                     CommandReply.missing and Error.reason in replies to peers
  *                     roots and pages (model/tree.h)
  *

@@ -8,7 +8,10 @@
 #include "coordinator/level1.h"
 #include "coordinator/restart.h"
 #include "coordinator/steps.h"
+#include "heal/arrivals.h"
 #include "heal/heal.h"
+#include "heal/sweeps.h"
+#include "replica/loads.h"
 #include "transaction/transaction.h"
 #include "value/request.h"
 #include "watch/waits.h"
@@ -16,19 +19,27 @@
 static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next);
 
+static void root_has_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
+    dkv_coordinator_delete_ended(replica, at, record, DKV_IF_ABSENT);
+}
+
 int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
     dkv_replica *replica = calloc(1, sizeof *replica);
     if (!replica) return DKV_ERR_NO_MEMORY;
     replica->options = *options;
     replica->rand.state = options->seed;
     replica->commands_rand.state = dkv_checksum(dkv_slice_of("commands"), options->seed);
+    replica->next_page_id =
+        DKV_PLANTED(REUSE_IDS) ? 1 : dkv_checksum(dkv_slice_of("pages"), options->seed);
     replica->hooks = (dkv_replica_hooks){.stored = dkv_waits_stored,
                                          .lock_is_stale = dkv_attempt_resolve,
                                          .awaits_transaction = dkv_transactions_await,
+                                         .root_has_ended = root_has_ended,
                                          .try_again = try_again};
     int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_coordinator_new(replica);
     if (!err) err = dkv_transactions_new(replica);
+    if (!err) err = dkv_sweeps_new(replica);
     if (!err) err = dkv_heal_new(replica, options->seed, options->hints_max, &replica->heal);
     if (err) {
         dkv_replica_del(replica);
@@ -41,6 +52,8 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
 void dkv_replica_del(dkv_replica *replica) {
     if (!replica) return;
     dkv_heal_del(replica->heal);
+    dkv_arrivals_free(replica);
+    dkv_sweeps_del(replica);
     dkv_waits_free(replica);
     dkv_replica_tasks_free(replica);
     dkv_transactions_del(replica);
@@ -164,6 +177,8 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     if (is_repair_request(message)) dkv_heal_peer_asked(replica->heal, at, peer);
     switch (message->kind) {
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
+    case DKV_MSG_PAGES: dkv_arrivals_take_pages(replica, &message->page_batch); break;
+    case DKV_MSG_FETCH_PAGES: dkv_load_serve(replica, at, link, message); break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: dkv_waits_message(replica, at, link, peer, message); break;
     case DKV_MSG_FORWARD:
@@ -247,6 +262,7 @@ static void tick_restart(dkv_replica *replica, const dkv_moment *at) {
 
 void dkv_replica_tick(dkv_replica *replica, const dkv_moment *at) {
     dkv_replica_tasks_tick(replica, at);
+    dkv_sweeps_tick(replica, at);
     dkv_coordinator_end_countdowns(replica, at);
     dkv_waits_tick(replica, at);
     dkv_leftovers_tick(replica, at);
@@ -263,6 +279,8 @@ int64_t dkv_replica_next_timer(const dkv_replica *replica) {
     if (restart_ns < request_ns) request_ns = restart_ns;
     int64_t waits_ns = dkv_waits_next_timer(replica);
     if (waits_ns < request_ns) request_ns = waits_ns;
+    int64_t sweeps_ns = dkv_sweeps_next_timer(replica);
+    if (sweeps_ns < request_ns) request_ns = sweeps_ns;
     if (dkv_leftovers_are_due(replica)) return 0;
     return request_ns < heal_ns ? request_ns : heal_ns;
 }

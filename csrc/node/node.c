@@ -103,6 +103,8 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
             .repair_bytes_per_s = options->repair_bytes_per_s,
             .scatters_updates = options->scatters_updates,
             .is_crowded = options->is_crowded,
+            .leaf_bytes = options->leaf_bytes,
+            .sweep_ms = options->sweep_ms,
         },
         &node->replica);
 }
@@ -539,7 +541,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
     if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
         dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
-        dkv_message_is_about_waits(message->kind)) {
+        dkv_message_is_about_waits(message->kind) || dkv_message_is_about_pages(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);

@@ -123,6 +123,8 @@ typedef struct dkv_node_options {
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
     bool is_crowded;       /* for tests: always, also in a small cluster (coordinator/relay.h) */
+    uint32_t leaf_bytes;   /* for tests: tiny pages and small batches of them; 0: DKV_LEAF_BYTES */
+    uint32_t sweep_ms;     /* for tests; 0: DKV_SWEEP_MS (heal/sweeps.h) */
     dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
 } dkv_node_options;
 

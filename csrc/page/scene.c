@@ -178,6 +178,8 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
         }
         break;
     case DKV_MSG_FORWARD: key = m->forward.key; break;
+    case DKV_MSG_PAGES: break;
+    case DKV_MSG_FETCH_PAGES:
     case DKV_MSG_SUMS:
     case DKV_MSG_LIST: f.kind = DKV_SCENE_HEAL; break;
     case DKV_MSG_BROADCAST:

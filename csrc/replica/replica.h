@@ -35,8 +35,10 @@ typedef struct dkv_replica_options {
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal/heal.h */
     uint64_t repair_bytes_per_s; /* 0: see speed.h */
-    bool scatters_updates;       /* see dkv_node_options, like the next two */
+    bool scatters_updates;       /* see dkv_node_options, like the rest */
     bool is_crowded;
+    uint32_t leaf_bytes;
+    uint32_t sweep_ms;
     dkv_command_run *run_script;
 } dkv_replica_options;
 
@@ -61,6 +63,7 @@ typedef struct dkv_replica_counts {
     uint64_t
         misses_alone; /* reads that ended with the miss of one replica (coordinator/leases.h) */
     uint64_t revoked; /* leases that this node has revoked */
+    uint64_t fetched_pages; /* that walks have stored (heal/walk.h) */
     /* See transaction/transaction.h: */
     uint64_t transactions, conflicts; /* of clients: applied, and answered with CONDITION */
     uint64_t aborted_attempts, resolved_attempts;

@@ -27,6 +27,8 @@ typedef struct dkv_replica_hooks {
     /* A request of any kind has waited for a restart, and is admitted again. */
     void (*try_again)(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next);
+    /* A record that names pages has expired some time ago. */
+    void (*root_has_ended)(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
 } dkv_replica_hooks;
 
 struct dkv_replica {
@@ -50,9 +52,12 @@ struct dkv_replica {
     dkv_rand commands_rand; /* for dkv_context; clients see these numbers */
     uint64_t free_time_us;  /* see replica/given_time.h */
     int64_t served_ns;      /* when a client last asked this node, as far as it can tell */
+    uint64_t next_page_id;  /* begins at a random number, so no id is used twice */
     dkv_speed speed;
     /* The states of the parts: */
     struct dkv_heal *heal;
+    struct dkv_arrivals *arrivals; /* NULL: no root has ever lacked pages */
+    struct dkv_sweeps *sweeps;
     struct dkv_coordinator *coordinator;
     struct dkv_transactions *transactions;
     struct dkv_waits *waits; /* NULL: nobody waits for a key here */
@@ -83,6 +88,11 @@ void dkv_replica_give_up(dkv_replica *replica);
  * NO_MEMORY. Before `buf` is freed, call dkv_replica_drop. */
 int dkv_replica_keep(dkv_replica *replica, dkv_buf *buf, dkv_slice value);
 void dkv_replica_drop(dkv_replica *replica, dkv_buf *buf);
+
+/* A message has about so many bytes of pages at most. */
+static inline size_t dkv_replica_page_batch_bytes(const dkv_replica *replica) {
+    return replica->options.leaf_bytes ? 8 * (size_t)replica->options.leaf_bytes : DKV_VALUE_MAX;
+}
 
 /* ---- the own store ---- */
 

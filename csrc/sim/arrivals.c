@@ -52,6 +52,9 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_LEASE_REPLY] = "lease_reply",
         [DKV_MSG_REVOKE] = "revoke",
         [DKV_MSG_REVOKE_REPLY] = "revoke_reply",
+        [DKV_MSG_PAGES] = "pages",
+        [DKV_MSG_FETCH_PAGES] = "fetch_pages",
+        [DKV_MSG_PAGES_REPLY] = "pages_reply",
         [DKV_MSG_BROADCAST] = "broadcast",
         [DKV_MSG_BROADCAST_REPLY] = "broadcast_reply",
     };
@@ -61,6 +64,11 @@ static const char *name_of(const dkv_message *message) {
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
+    if (message->kind == DKV_MSG_APPLY && dkv_type_has_roots(message->apply.type)) return 3;
+    if (message->kind == DKV_MSG_FETCH_REPLY &&
+        dkv_type_has_roots(message->fetch_reply.record.type))
+        return 3;
+    if (message->pages.proof || message->pages.list.len || message->is_awaited) return 3;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
     if (message->kind == DKV_MSG_FETCH && message->fetch.is_first) return 2;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.record.type) return 2;

@@ -95,8 +95,10 @@ int dkv_store_bring_pages(dkv_store *store, const dkv_record *record, dkv_versio
     if (!is_newer(store, hash, record->version)) return DKV_OK;
     dkv_anchor *anchor = dkv_anchors_get(&store->anchors, hash.token);
     if (!anchor) return DKV_ERR_NO_MEMORY;
-    bool fits = pages.are_all || dkv_store_has_base(store, hash, base) ||
-                (DKV_PLANTED(IGNORE_BASE) && !dkv_version_is_none(base));
+    bool fits = pages.proof == DKV_PAGES_ALL;
+    if (pages.proof == DKV_PAGES_AND_BASE) {
+        fits = dkv_store_has_base(store, hash, base) || DKV_PLANTED(IGNORE_BASE);
+    }
     fits = fits && (has_named(store, hash.token, pages.list) || DKV_PLANTED(TRUST_NAMED));
     bool marks = (fits || DKV_PLANTED(MARK_REFUSED)) && !DKV_PLANTED(LEAVE_NEW_UNMARKED);
     int err = DKV_OK;
@@ -198,12 +200,13 @@ void dkv_store_note_hole(dkv_store *store, dkv_anchor *anchor) {
     dkv_store_note_damage(store, anchor->token);
 }
 
-void dkv_store_give_up_root(dkv_store *store, dkv_key_hash hash, dkv_version version) {
+bool dkv_store_give_up_root(dkv_store *store, dkv_key_hash hash, dkv_version version) {
     dkv_index_entry entry;
-    if (!dkv_index_get(&store->index, hash, &entry)) return;
-    if (dkv_version_cmp(entry.version, version) != 0) return;
+    if (!dkv_index_get(&store->index, hash, &entry)) return false;
+    if (dkv_version_cmp(entry.version, version) != 0) return false;
     dkv_store_drop_damaged(store, &entry);
     /* Unlike a damaged record, it would return with the next start. */
     (void)dkv_store_log_dropped(
         store, &(dkv_log_dropped){hash.token, hash.token, dkv_append_place(&store->append)});
+    return true;
 }

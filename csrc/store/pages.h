@@ -92,7 +92,7 @@ bool dkv_store_remove_unmarked(dkv_store *store, dkv_anchor *anchor, uint64_t *n
 /* A record of the token lacks a page. This counts as damage, so DKV_STORE_DAMAGED follows. */
 void dkv_store_note_hole(dkv_store *store, dkv_anchor *anchor);
 
-/* Gives up a record like a damaged one, if it still has this version. */
-void dkv_store_give_up_root(dkv_store *store, dkv_key_hash hash, dkv_version version);
+/* Gives up a record like a damaged one, if it still has this version. Returns whether it has. */
+bool dkv_store_give_up_root(dkv_store *store, dkv_key_hash hash, dkv_version version);
 
 #endif

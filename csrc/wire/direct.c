@@ -189,6 +189,9 @@ static const field message_fields[] = {
     FIELD(9, BODY, fetch_reply, .which = AT(kind), .max = DKV_MSG_FETCH_REPLY,
           .fields = with_record),
     MESSAGE_REST,
+    FIELD(64, SLICE, pages.list, .max = UINT32_MAX),
+    FIELD(65, NUMBER, pages.proof, .max = DKV_PAGES_ALL),
+    FIELD(66, FLAG, is_awaited),
     {0},
 };
 static const field miss_fields[] = {
@@ -472,6 +475,7 @@ bool dkv_direct_get_message(dkv_slice item, dkv_message *out) {
         *out = (dkv_message){0};
         return decode(miss_fields, item, (uint8_t *)out) && out->fetch_reply.err;
     }
+    if (!dkv_page_list_is_valid(out->pages.list)) return false;
     if (out->kind == DKV_MSG_APPLY) return out->apply.key.len && is_valid_record(&out->apply);
     if (out->kind == DKV_MSG_FETCH) return out->fetch.key.len;
     if (out->kind == DKV_MSG_FETCH_REPLY) return is_valid_record(&out->fetch_reply.record);

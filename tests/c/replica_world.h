@@ -103,6 +103,7 @@ static answer answers[ANSWERS_MAX];
 static uint64_t n_asked;
 static uint32_t hints_max;               /* for nodes that start from now on */
 static bool is_crowded;                  /* likewise */
+static uint32_t leaf_bytes, sweep_ms;    /* likewise */
 static uint32_t scrub_interval_ms;       /* the same; 0: one day */
 static uint32_t read_jobs_max;           /* the same; 0: the store's default */
 static uint32_t forgets_after_ms;        /* the same; 0: the default */
@@ -378,9 +379,12 @@ static inline void start(int i) {
     CHECK(dkv_store_open(&options, dkv_sim_disk_run, n->disk, &store, &report) == DKV_OK);
     dkv_node_options node_options = {
         .map = map, .id = map->members[i].id, .store = store, .seed = check_seed};
+    if (leaf_bytes) node_options.seed += runs; /* the ids of pages must differ */
     node_options.hints_max = hints_max;
     node_options.run_script = run_script;
     node_options.is_crowded = is_crowded;
+    node_options.leaf_bytes = leaf_bytes;
+    node_options.sweep_ms = sweep_ms;
     node_options.timing.forget_ms = forgets_after_ms;
     CHECK(dkv_node_new(&node_options, &n->node) == DKV_OK);
 }

@@ -61,7 +61,7 @@ static int change(world *w, tree *t, unsigned n) {
     dkv_buf list = {0};
     tree next = changed(*t, t->number ? n : LEAVES, &list);
     dkv_record root = root_of(&next);
-    dkv_new_pages pages = {dkv_buf_slice(&list), .are_all = !t->number};
+    dkv_new_pages pages = {dkv_buf_slice(&list), t->number ? DKV_PAGES_AND_BASE : DKV_PAGES_ALL};
     int err = dkv_store_bring_pages(w->store, &root, version_of(t->number), pages);
     if (!err) err = dkv_store_apply(w->store, &root, COOKIE, NULL);
     if (!err) *t = next;
@@ -181,7 +181,7 @@ static void a_root_needs_its_base_or_marks(void) {
     dkv_buf missed = {0}, list = {0};
     tree base = changed(t, 1, &missed), next = changed(base, LEAVES - 1, &list);
     dkv_record root = root_of(&next);
-    dkv_new_pages pages = {.list = dkv_buf_slice(&list)};
+    dkv_new_pages pages = {dkv_buf_slice(&list), DKV_PAGES_AND_BASE};
     CHECK(!dkv_store_bring_pages(w->store, &root, version_of(base.number), pages));
     CHECK(dkv_store_apply(w->store, &root, COOKIE, NULL) == DKV_LACKS_PAGES);
     dkv_page_entry entry = dkv_store_peek_page(w->store, key_hash().token, last_id);
@@ -207,7 +207,7 @@ static void pages_that_went_ahead_must_have_arrived(void) {
     tree next = changed(t, 1, &list);
     dkv_record root = root_of(&next);
     CHECK(!dkv_page_list_name(&names, dkv_buf_slice(&list)));
-    dkv_new_pages pages = {.list = dkv_buf_slice(&names)};
+    dkv_new_pages pages = {dkv_buf_slice(&names), DKV_PAGES_AND_BASE};
     CHECK(!dkv_store_bring_pages(w->store, &root, version_of(t.number), pages));
     CHECK(dkv_store_lacks_pages(w->store, &root));
     CHECK(!dkv_store_add_page(w->store, key_hash().token, page_of(last_id), false,

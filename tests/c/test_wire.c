@@ -8,43 +8,16 @@
 #define ITEMS_MAX 8u
 
 static const dkv_message_kind kinds[] = {
-    DKV_MSG_HELLO,
-    DKV_MSG_HELLO_REPLY,
-    DKV_MSG_PING,
-    DKV_MSG_PONG,
-    DKV_MSG_APPLY,
-    DKV_MSG_APPLY_REPLY,
-    DKV_MSG_FETCH,
-    DKV_MSG_FETCH_REPLY,
-    DKV_MSG_FORWARD,
-    DKV_MSG_FORWARD_REPLY,
-    DKV_MSG_SUMS,
-    DKV_MSG_SUMS_REPLY,
-    DKV_MSG_LIST,
-    DKV_MSG_LIST_REPLY,
-    DKV_MSG_CANCEL,
-    DKV_MSG_MAP,
-    DKV_MSG_VOTE,
-    DKV_MSG_VOTE_REPLY,
-    DKV_MSG_MOVE,
-    DKV_MSG_MOVE_REPLY,
-    DKV_MSG_CLOSE,
-    DKV_MSG_CLOSE_REPLY,
-    DKV_MSG_UPGRADE,
-    DKV_MSG_UPGRADE_REPLY,
-    DKV_MSG_LEAVING,
-    DKV_MSG_LEAVING_REPLY,
-    DKV_MSG_RETURNED,
-    DKV_MSG_RETURNED_REPLY,
-    DKV_MSG_MISSED,
-    DKV_MSG_WATCH,
-    DKV_MSG_CHANGED,
-    DKV_MSG_LEASE,
-    DKV_MSG_LEASE_REPLY,
-    DKV_MSG_REVOKE,
-    DKV_MSG_REVOKE_REPLY,
-    DKV_MSG_BROADCAST,
-    DKV_MSG_BROADCAST_REPLY,
+    DKV_MSG_HELLO,       DKV_MSG_HELLO_REPLY,   DKV_MSG_PING,         DKV_MSG_PONG,
+    DKV_MSG_APPLY,       DKV_MSG_APPLY_REPLY,   DKV_MSG_FETCH,        DKV_MSG_FETCH_REPLY,
+    DKV_MSG_FORWARD,     DKV_MSG_FORWARD_REPLY, DKV_MSG_SUMS,         DKV_MSG_SUMS_REPLY,
+    DKV_MSG_LIST,        DKV_MSG_LIST_REPLY,    DKV_MSG_CANCEL,       DKV_MSG_MAP,
+    DKV_MSG_VOTE,        DKV_MSG_VOTE_REPLY,    DKV_MSG_MOVE,         DKV_MSG_MOVE_REPLY,
+    DKV_MSG_CLOSE,       DKV_MSG_CLOSE_REPLY,   DKV_MSG_UPGRADE,      DKV_MSG_UPGRADE_REPLY,
+    DKV_MSG_LEAVING,     DKV_MSG_LEAVING_REPLY, DKV_MSG_RETURNED,     DKV_MSG_RETURNED_REPLY,
+    DKV_MSG_MISSED,      DKV_MSG_WATCH,         DKV_MSG_CHANGED,      DKV_MSG_LEASE,
+    DKV_MSG_LEASE_REPLY, DKV_MSG_REVOKE,        DKV_MSG_REVOKE_REPLY, DKV_MSG_PAGES,
+    DKV_MSG_FETCH_PAGES, DKV_MSG_PAGES_REPLY,   DKV_MSG_BROADCAST,    DKV_MSG_BROADCAST_REPLY,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
 
@@ -89,16 +62,26 @@ static void check_reply(const dkv_reply *reply) {
     check_bytes(reply->detail, 0, DKV_DETAIL_MAX - 1);
 }
 
+static void check_hello(const dkv_message *m) {
+    check_bytes(m->hello.cluster, 1, DKV_NAME_MAX);
+    check_bytes(m->hello.node_id, 1, DKV_NAME_MAX);
+    check_err(m->hello.err);
+    check_err(m->hello.write_err);
+}
+
+static void check_sums(const dkv_message *m) {
+    CHECK(m->sums.n >= 1 && m->sums.n <= DKV_SUMS_RANGES_MAX);
+    CHECK(m->sums.parts >= 1 && m->sums.parts <= DKV_SUMS_PARTS_MAX);
+    for (uint32_t i = 0; i < m->sums.n; i++) {
+        CHECK(m->sums.bounds[2 * i] <= m->sums.bounds[2 * i + 1]);
+    }
+}
+
 static void each_message_within_limits(void *user, const dkv_message *m) {
     (void)user;
     switch (m->kind) {
     case DKV_MSG_HELLO:
-    case DKV_MSG_HELLO_REPLY:
-        check_bytes(m->hello.cluster, 1, DKV_NAME_MAX);
-        check_bytes(m->hello.node_id, 1, DKV_NAME_MAX);
-        check_err(m->hello.err);
-        check_err(m->hello.write_err);
-        return;
+    case DKV_MSG_HELLO_REPLY: check_hello(m); return;
     case DKV_MSG_PING: return;
     case DKV_MSG_PONG: check_err(m->pong.write_err); return;
     case DKV_MSG_APPLY: check_record(&m->apply, 1, DKV_KEY_MAX); return;
@@ -116,13 +99,7 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         touched = touch(m->forward.key) ^ touch(m->forward.value);
         return;
     case DKV_MSG_FORWARD_REPLY: check_reply(&m->forward_reply); return;
-    case DKV_MSG_SUMS:
-        CHECK(m->sums.n >= 1 && m->sums.n <= DKV_SUMS_RANGES_MAX);
-        CHECK(m->sums.parts >= 1 && m->sums.parts <= DKV_SUMS_PARTS_MAX);
-        for (uint32_t i = 0; i < m->sums.n; i++) {
-            CHECK(m->sums.bounds[2 * i] <= m->sums.bounds[2 * i + 1]);
-        }
-        return;
+    case DKV_MSG_SUMS: check_sums(m); return;
     case DKV_MSG_SUMS_REPLY:
         CHECK(m->sums_reply.n <= DKV_SUMS_RANGES_MAX * DKV_SUMS_PARTS_MAX);
         touched = touch((dkv_slice){(const void *)m->sums_reply.counts, 8u * m->sums_reply.n}) ^
@@ -132,6 +109,12 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
     case DKV_MSG_BROADCAST_REPLY:
         check_bytes(m->broadcast.publication.channel, 0, DKV_KEY_MAX);
         check_bytes(m->broadcast.publication.payload, 0, DKV_VALUE_MAX);
+        return;
+    case DKV_MSG_PAGES:
+    case DKV_MSG_FETCH_PAGES:
+    case DKV_MSG_PAGES_REPLY:
+        CHECK(m->page_batch.n_ids <= DKV_FETCH_PAGES_MAX &&
+              dkv_page_list_is_valid(m->page_batch.list));
         return;
     case DKV_MSG_MISSED:
         CHECK(m->missed.member < DKV_NUMBERS_MAX && m->missed.n <= DKV_MISSED_MAX);

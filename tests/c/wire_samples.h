@@ -271,6 +271,22 @@ static inline dkv_missed any_missed(void) {
     return (dkv_missed){(uint16_t)below(DKV_NUMBERS_MAX), list.n, list.tokens};
 }
 
+static inline dkv_slice any_page_list(void) {
+    static const uint8_t two[] = {7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,  8,
+                                  0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 'x'};
+    return (dkv_slice){two, below(2) ? sizeof two : 0};
+}
+
+static inline dkv_page_batch any_page_batch(void) {
+    fill_numbers();
+    dkv_page_batch batch = {.token = dkv_rand_next(&dice), .ids = numbers[0]};
+    batch.n_ids = 1 + (uint32_t)below(DKV_FETCH_PAGES_MAX);
+    batch.is_for_run = below(2);
+    batch.err = below(2) ? any_err() : 0;
+    batch.list = any_page_list();
+    return batch;
+}
+
 static inline dkv_sums any_sums_reply(void) {
     fill_numbers();
     dkv_sums sums = {.counts = numbers[1], .digests = numbers[2], .horizons = numbers[3]};
@@ -327,6 +343,9 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         m.apply = any_record();
         m.apply.key = any_key();
         m.is_tentative = below(2) == 1;
+        m.pages.list = any_page_list();
+        m.pages.proof = (dkv_pages_proof)below(3);
+        m.is_awaited = below(2) == 1;
         break;
     case DKV_MSG_APPLY_REPLY: fill_apply_reply(&m); break;
     case DKV_MSG_FETCH: fill_fetch(&m); break;
@@ -353,6 +372,9 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_LEASE_REPLY: m.lease = any_lease(); break;
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY: m.broadcast = any_broadcast(); break;
+    case DKV_MSG_PAGES:
+    case DKV_MSG_FETCH_PAGES:
+    case DKV_MSG_PAGES_REPLY: m.page_batch = any_page_batch(); break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
     case DKV_MSG_LEAVING_REPLY:
@@ -483,9 +505,20 @@ static inline bool same_subscription(const dkv_subscription *a, const dkv_subscr
            a->ends == b->ends;
 }
 
-static inline bool same_message(const dkv_message *a, const dkv_message *b) {
+static inline bool same_page_batch(const dkv_page_batch *a, const dkv_page_batch *b) {
+    return a->token == b->token && a->n_ids == b->n_ids && same_numbers(a->ids, b->ids, a->n_ids) &&
+           a->is_for_run == b->is_for_run && a->err == b->err && dkv_slice_eq(a->list, b->list);
+}
+
+static inline bool same_head(const dkv_message *a, const dkv_message *b) {
     if (a->kind != b->kind || a->id != b->id) return false;
     if (a->horizon != b->horizon || a->late != b->late) return false;
+    if (a->pages.proof != b->pages.proof || a->is_awaited != b->is_awaited) return false;
+    return dkv_slice_eq(a->pages.list, b->pages.list);
+}
+
+static inline bool same_message(const dkv_message *a, const dkv_message *b) {
+    if (!same_head(a, b)) return false;
     switch (a->kind) {
     case DKV_MSG_HELLO:
     case DKV_MSG_HELLO_REPLY: return same_hello(&a->hello, &b->hello);
@@ -524,6 +557,9 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_CHANGED: return same_subscription(&a->subscription, &b->subscription);
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY: return same_broadcast(&a->broadcast, &b->broadcast);
+    case DKV_MSG_PAGES:
+    case DKV_MSG_FETCH_PAGES:
+    case DKV_MSG_PAGES_REPLY: return same_page_batch(&a->page_batch, &b->page_batch);
     case DKV_MSG_MISSED:
         return a->missed.member == b->missed.member && a->missed.n == b->missed.n &&
                (!a->missed.n || !memcmp(a->missed.tokens, b->missed.tokens, 8u * a->missed.n));

@@ -78,6 +78,13 @@ static void check_message(const dkv_message *message) {
         FUZZ_CHECK(message->broadcast.publication.channel.len <= DKV_KEY_MAX);
         FUZZ_CHECK(message->broadcast.publication.database < DKV_DATABASES);
         return;
+    case DKV_MSG_PAGES:
+    case DKV_MSG_FETCH_PAGES:
+    case DKV_MSG_PAGES_REPLY:
+        check_err(message->page_batch.err);
+        FUZZ_CHECK(message->page_batch.n_ids <= DKV_FETCH_PAGES_MAX);
+        FUZZ_CHECK(dkv_page_list_is_valid(message->page_batch.list));
+        return;
     case DKV_MSG_MISSED: FUZZ_CHECK(message->missed.n <= DKV_MISSED_MAX); return;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED:

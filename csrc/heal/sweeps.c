@@ -1,0 +1,340 @@
+#include "heal/sweeps.h"
+
+#include <stdlib.h>
+
+#include "heal/internal.h"
+#include "heal/walk.h"
+#include "store/pages.h"
+
+#define MARKINGS_MAX 32u       /* at a time */
+#define STEP_COST 2048u        /* of one step, in pages that are looked at ... */
+#define BEGIN_COST 64u         /* ... of which a sweep counts so many */
+#define REST_MS 1u             /* after such a step */
+#define PATIENT_PAGES 1000u    /* so many pages delay a sweep for small changes by DKV_SWEEP_MS */
+#define EXPIRED_MAX_MS 180000u /* rule 6 waits for forget_ms, but not for longer */
+
+typedef enum sweep_phase { RESTS, MARKS, REMOVES } sweep_phase;
+
+/* The walk of a sweep, and the reads of its records. */
+typedef struct marking {
+    task task; /* first: a task is cast to its marking */
+    dkv_anchor *anchor;
+    dkv_walk *walk;
+    bool mends;
+    unsigned reads; /* in flight */
+    int err;
+    dkv_buf records; /* dkv_unfinished: those that were read */
+} marking;
+
+typedef struct dkv_sweeps {
+    dkv_timers timers; /* of anchors */
+    marking *markings[MARKINGS_MAX];
+    unsigned n_markings;
+    int64_t rests_until_ns;
+} dkv_sweeps;
+
+static dkv_anchors *anchors_of(const dkv_replica *replica) {
+    return dkv_store_anchors(replica->options.store);
+}
+
+static bool lacks_room(const dkv_replica *replica) {
+    const dkv_store *store = replica->options.store;
+    return dkv_store_index_is_full(store) || dkv_store_is_almost_full(store);
+}
+
+static int64_t usual_delay_ns(const dkv_replica *replica) {
+    return dkv_ns_of_ms(replica->options.sweep_ms ? replica->options.sweep_ms : DKV_SWEEP_MS);
+}
+
+static int64_t delay_ns(const dkv_replica *replica) {
+    return usual_delay_ns(replica) / (lacks_room(replica) ? 10 : 1);
+}
+
+static bool is_in_sync(const dkv_replica *replica, uint64_t token) {
+    const dkv_trust *trust = replica->options.trust;
+    int64_t share = dkv_shares_find(trust->shares, token);
+    return share >= 0 && trust->states[share] == DKV_SHARE_IN_SYNC;
+}
+
+/* Finds the next record of the token from *hash on. */
+static bool next_record(const dkv_replica *replica, uint64_t token, dkv_key_hash *hash,
+                        dkv_store_entry *entry) {
+    return hash->token == token && !dkv_store_next(replica->options.store, *hash, hash, entry) &&
+           hash->token == token;
+}
+
+/* ---- when a sweep begins ---- */
+
+/* Without memory, the anchor is looked at again later. */
+static void set_timer(dkv_replica *replica, dkv_anchor *anchor, int64_t due_ns) {
+    dkv_timers *timers = &replica->sweeps->timers;
+    if (due_ns == INT64_MAX) {
+        dkv_timers_cancel(timers, &anchor->sweep.timer);
+    } else if (dkv_timers_set(timers, &anchor->sweep.timer, due_ns)) {
+        dkv_anchors_touch(anchors_of(replica), anchor);
+    }
+}
+
+static uint64_t expired_delay_ms(const dkv_replica *replica) {
+    uint32_t forget_ms = replica->options.timing.forget_ms;
+    return forget_ms < EXPIRED_MAX_MS ? forget_ms : EXPIRED_MAX_MS;
+}
+
+/* Rule 6. The wall clock may jump, so a distant end is only approached. */
+static int64_t expiry_due_ns(const dkv_replica *replica, const dkv_moment *at,
+                             const dkv_anchor *anchor) {
+    if (!anchor->end_ms || DKV_PLANTED(KEEP_EXPIRED_PAGES)) return INT64_MAX;
+    uint64_t wait_ms = expired_delay_ms(replica), due_ms = anchor->end_ms + wait_ms;
+    if (due_ms <= at->wall_ms) return anchor->sweep.swept_ns + dkv_ns_of_ms(wait_ms);
+    uint64_t left_ms = due_ms - at->wall_ms, day_ms = 86400000;
+    return at->now_ns + dkv_ns_of_ms(left_ms < day_ms ? left_ms : day_ms);
+}
+
+/* Rule 3. */
+static int64_t due_ns_of(const dkv_replica *replica, const dkv_moment *at,
+                         const dkv_anchor *anchor) {
+    const dkv_anchor_sweep *s = &anchor->sweep;
+    int64_t expiry_ns = expiry_due_ns(replica, at, anchor);
+    if (!s->swept_ns) return at->now_ns;
+    if (!s->has_changed) return expiry_ns;
+    bool has_changed_much = anchor->n_pages > s->kept_pages + s->kept_pages / 2 ||
+                            anchor->items <= s->kept_items - s->kept_items / 4;
+    if (anchor->has_hole || has_changed_much) return s->swept_ns + usual_delay_ns(replica) / 10;
+    uint64_t pages = lacks_room(replica) ? anchor->n_pages / 100 : anchor->n_pages;
+    int64_t due_ns = s->swept_ns + delay_ns(replica) * (int64_t)(1 + pages / PATIENT_PAGES);
+    return due_ns < expiry_ns ? due_ns : expiry_ns;
+}
+
+static bool is_needed(const dkv_replica *replica, const dkv_anchor *anchor) {
+    dkv_key_hash hash = {anchor->token, 0};
+    dkv_store_entry entry;
+    if (anchor->n_pages || anchor->has_hole || anchor->walks || anchor->is_listed) return true;
+    for (; next_record(replica, anchor->token, &hash, &entry); dkv_key_hash_next(&hash)) {
+        if (entry.names_pages) return true;
+    }
+    return false;
+}
+
+/* Sets the timer of an anchor that has changed, or whose phase has. May free it. */
+static void plan(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor) {
+    dkv_anchor_sweep *s = &anchor->sweep;
+    if (s->phase == REMOVES && anchor->has_hole) s->phase = RESTS;
+    if (s->phase == MARKS) return;
+    if (s->phase == REMOVES) {
+        int64_t latest_ns = at->now_ns + delay_ns(replica);
+        if (!s->timer.place || s->timer.at_ns > latest_ns) set_timer(replica, anchor, latest_ns);
+    } else if (is_needed(replica, anchor)) {
+        bool waits = anchor->walks && !anchor->has_hole; /* their end touches the anchor */
+        set_timer(replica, anchor, waits ? INT64_MAX : due_ns_of(replica, at, anchor));
+    } else {
+        set_timer(replica, anchor, INT64_MAX);
+        dkv_anchors_remove(anchors_of(replica), anchor);
+    }
+}
+
+/* ---- marking ---- */
+
+static void marking_del(dkv_replica *replica, marking *m) {
+    dkv_sweeps *sweeps = replica->sweeps;
+    marking **place = sweeps->markings;
+    while (*place != m) place++;
+    *place = sweeps->markings[--sweeps->n_markings];
+    dkv_walk_del(replica, m->walk);
+    dkv_replica_task_remove(replica, &m->task);
+    dkv_buf_free(&m->records);
+    free(m);
+}
+
+static void give_up(dkv_replica *replica, const dkv_moment *at, const marking *m) {
+    const dkv_unfinished *records = (const dkv_unfinished *)(const void *)m->records.data;
+    for (size_t i = 0; i < m->records.len / sizeof *records; i++) {
+        if (!dkv_store_give_up_root(replica->options.store, records[i].hash, records[i].version))
+            continue;
+        dkv_notice_log(at, DKV_LOG_ERROR, "collection_lost",
+                       "a page of a large collection is damaged, and no other replica has it: this "
+                       "node gives up its copy of the key, and takes that of another replica if "
+                       "there is one");
+    }
+}
+
+static void marked(dkv_replica *replica, const dkv_moment *at, void *user, int err) {
+    marking *m = user;
+    dkv_anchor *anchor = m->anchor;
+    dkv_anchor_sweep *s = &anchor->sweep;
+    bool mends = m->mends;
+    m->walk = NULL;
+    if (err == DKV_ERR_NOT_FOUND && mends && !DKV_PLANTED(NEVER_GIVE_UP)) give_up(replica, at, m);
+    if (err == DKV_ERR_NOT_FOUND && !mends) dkv_store_note_hole(replica->options.store, anchor);
+    marking_del(replica, m);
+    s->has_changed |= err || mends;
+    s->phase = !err && !mends && anchor->n_marked < anchor->n_pages ? REMOVES : RESTS;
+    s->kept_pages = err || mends ? 0 : anchor->n_marked;
+    s->next_id = 0;
+    if (err) s->swept_ns = at->now_ns;
+    if (!err && mends) {
+        dkv_anchors_set_hole(anchors_of(replica), anchor, false);
+        if (anchors_of(replica)->n_holes == 0) dkv_heal_holes_mended(replica->heal, at);
+    }
+    plan(replica, at, anchor);
+}
+
+static void walk_records(dkv_replica *replica, const dkv_moment *at, marking *m) {
+    if (m->err) {
+        dkv_walk_del(replica, m->walk);
+        marked(replica, at, m, DKV_ERR_UNAVAILABLE);
+    } else {
+        dkv_walk_begin(replica, at, m->walk);
+    }
+}
+
+static void read_records(dkv_replica *replica, marking *m) {
+    dkv_key_hash hash = {m->anchor->token, 0};
+    dkv_store_entry entry;
+    for (; !m->err && next_record(replica, m->anchor->token, &hash, &entry);
+         dkv_key_hash_next(&hash)) {
+        if (!entry.names_pages) continue;
+        m->err = dkv_store_read(replica->options.store, (dkv_slice){0}, hash, m->task.id);
+        m->reads += !m->err;
+    }
+}
+
+static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
+                        const dkv_store_event *event) {
+    marking *m = (marking *)t;
+    dkv_anchor *anchor = m->anchor;
+    const dkv_record *record = &event->record;
+    if (!m->err) m->err = event->err;
+    if (!m->err) {
+        dkv_unfinished read = {dkv_record_hash(record), record->version};
+        m->err = dkv_buf_append(&m->records, (dkv_slice){(const uint8_t *)&read, sizeof read});
+    }
+    if (!m->err) m->err = dkv_walk_add(m->walk, record);
+    if (!m->err) {
+        uint64_t end_ms = dkv_end_ms(record->expires_ms);
+        anchor->sweep.kept_items = dkv_roots_items(record->type, record->value);
+        if (!anchor->items && !anchor->is_listed && !anchor->sweep.has_changed) { /* a start */
+            anchor->items = anchor->sweep.kept_items;
+            anchor->end_ms = end_ms;
+        }
+        bool has_ended = end_ms && end_ms + expired_delay_ms(replica) <= at->wall_ms;
+        if (has_ended && replica->ready && !DKV_PLANTED(KEEP_EXPIRED_PAGES)) {
+            replica->hooks.root_has_ended(replica, at, record);
+        }
+    }
+    if (--m->reads == 0) walk_records(replica, at, m);
+}
+
+/* dkv_sweeps_del frees the markings. */
+static const dkv_task_kind marking_kind = {.stored = record_read};
+
+/* Rule 4. */
+static bool may_be_repaired(const dkv_replica *replica, uint64_t token) {
+    dkv_store_entry entry;
+    return dkv_shares_find(replica->options.trust->shares, token) >= 0 &&
+           !is_in_sync(replica, token) &&
+           !next_record(replica, token, &(dkv_key_hash){token, 0}, &entry);
+}
+
+static void begin(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor) {
+    dkv_anchor_sweep *s = &anchor->sweep;
+    bool waits = !anchor->has_hole && (anchor->walks || may_be_repaired(replica, anchor->token));
+    marking *m = waits ? NULL : calloc(1, sizeof *m);
+    if (!m) {
+        set_timer(replica, anchor, at->now_ns + usual_delay_ns(replica));
+        return;
+    }
+    replica->sweeps->markings[replica->sweeps->n_markings++] = m;
+    m->anchor = anchor;
+    m->mends = anchor->has_hole;
+    s->phase = MARKS;
+    s->swept_ns = at->now_ns;
+    s->has_changed = false;
+    s->kept_items = 0;
+    if (!m->mends) dkv_anchor_renew_mark(anchor); /* the hole has done that */
+    dkv_walk_options options = {.anchor = anchor, .fetches = m->mends, .ended = marked, .user = m};
+    m->err = dkv_replica_task_add(replica, &m->task, &marking_kind);
+    if (!m->err) m->err = dkv_walk_new(replica, &options, &m->walk);
+    read_records(replica, m);
+    if (m->reads == 0) walk_records(replica, at, m);
+}
+
+/* ---- removing ---- */
+
+/* The anchor keeps its place in front of the others until it is done. */
+static void remove_some(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor,
+                        size_t most) {
+    dkv_anchor_sweep *s = &anchor->sweep;
+    if (anchor->walks && !anchor->has_hole) {
+        set_timer(replica, anchor, at->now_ns + delay_ns(replica));
+    } else if (!anchor->has_hole &&
+               dkv_store_remove_unmarked(replica->options.store, anchor, &s->next_id, most)) {
+        set_timer(replica, anchor, s->timer.at_ns);
+    } else {
+        s->phase = RESTS;
+        plan(replica, at, anchor);
+    }
+}
+
+void dkv_sweeps_delay(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
+    dkv_anchor *anchor = dkv_anchors_find(anchors_of(replica), token);
+    if (!anchor || anchor->sweep.phase != REMOVES || lacks_room(replica)) return;
+    set_timer(replica, anchor, at->now_ns + usual_delay_ns(replica));
+}
+
+/* ---- events ---- */
+
+int64_t dkv_sweeps_next_timer(const dkv_replica *replica) {
+    const dkv_sweeps *sweeps = replica->sweeps;
+    if (replica->is_stopping) return INT64_MAX;
+    if (anchors_of(replica)->changed) return sweeps->rests_until_ns;
+    if (sweeps->n_markings == MARKINGS_MAX) return INT64_MAX;
+    int64_t due_ns = dkv_timers_next(&sweeps->timers);
+    return due_ns > sweeps->rests_until_ns ? due_ns : sweeps->rests_until_ns;
+}
+
+void dkv_sweeps_tick(dkv_replica *replica, const dkv_moment *at) {
+    dkv_sweeps *sweeps = replica->sweeps;
+    if (at->now_ns < dkv_sweeps_next_timer(replica)) return;
+    uint64_t cost = 0;
+    dkv_anchor *anchor;
+    for (; cost < STEP_COST / 2 && (anchor = dkv_anchors_next_changed(anchors_of(replica)));
+         cost++) {
+        anchor->sweep.has_changed = true;
+        plan(replica, at, anchor);
+    }
+    dkv_timer *timer;
+    while (cost < STEP_COST && sweeps->n_markings < MARKINGS_MAX &&
+           (timer = dkv_timers_pop(&sweeps->timers, at->now_ns))) {
+        anchor = (dkv_anchor *)(void *)((char *)timer - offsetof(dkv_anchor, sweep.timer));
+        if (anchor->sweep.phase == REMOVES) {
+            size_t most = (size_t)(STEP_COST - cost);
+            cost += anchor->n_pages + 1;
+            remove_some(replica, at, anchor, most);
+        } else {
+            cost += BEGIN_COST;
+            begin(replica, at, anchor);
+        }
+    }
+    if (cost >= STEP_COST / 2) sweeps->rests_until_ns = at->now_ns + dkv_ns_of_ms(REST_MS);
+}
+
+int dkv_sweeps_new(dkv_replica *replica) {
+    replica->sweeps = calloc(1, sizeof *replica->sweeps);
+    if (!replica->sweeps) return DKV_ERR_NO_MEMORY;
+    dkv_anchors *anchors = anchors_of(replica);
+    for (size_t i = 0; i < anchors->by_token.cap; i++) {
+        dkv_anchor *anchor = anchors->by_token.slots[i].value;
+        if (anchor && !is_in_sync(replica, anchor->token))
+            dkv_anchors_set_hole(anchors, anchor, true);
+    }
+    return DKV_OK;
+}
+
+void dkv_sweeps_del(dkv_replica *replica) {
+    dkv_sweeps *sweeps = replica->sweeps;
+    if (!sweeps) return;
+    while (sweeps->n_markings > 0) marking_del(replica, sweeps->markings[0]);
+    dkv_timers_free(&sweeps->timers);
+    free(sweeps);
+    replica->sweeps = NULL;
+}
