@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from dkv import aio as aio
     from dkv import bench as bench
     from dkv import certificate as certificate
+    from dkv import channels as channels
     from dkv import cli as cli
     from dkv import client as client
     from dkv import cluster as cluster
@@ -75,8 +76,10 @@ if TYPE_CHECKING:
     from dkv.results import ClientStats, ClusterStatus, GetResult, NodeStatus, PeerStatus, PutResult
     from dkv.ring import Member, Ring, RingChange, WhatIf
     from dkv.settings import Durability, Limits
+    from dkv.transactions import AsyncTransaction, Transaction
 
 __all__ = [
+    "AsyncTransaction",
     "BusyError",
     "CancelledError",
     "Certificate",
@@ -111,6 +114,7 @@ __all__ = [
     "Ring",
     "RingChange",
     "TimeoutError",
+    "Transaction",
     "UnauthenticatedError",
     "UnavailableError",
     "Version",
@@ -145,6 +149,7 @@ _LAZY = {
     ),
     "ring": ("Member", "Ring", "RingChange", "WhatIf"),
     "settings": ("Durability", "Limits"),
+    "transactions": ("AsyncTransaction", "Transaction"),
 }
 
 

@@ -8,10 +8,11 @@ import operator
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, ValuesView
 from typing import Any, ClassVar, Generic, TypeVar
 
-from dkv import _contention, _encoding
+from dkv import _blocking, _contention, _encoding
 from dkv._calls import Missing, key_bytes, key_text
 from dkv._drivers import Driver, complete
 from dkv._requests import NO_WATCH, Command, Watch, argument, checked, too_large
+from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import ConditionError, Error, NotFoundError
 from dkv.ring import Key
@@ -74,6 +75,16 @@ class AsyncCollection(Generic[Item]):
 
     async def _ask_all(self, *commands: Command) -> list[Any]:
         return (await self._run(*commands))[0]
+
+    async def _pop_within(self, timeout: Seconds | None, *command: Any) -> Any:
+        """The answer to a pop, as soon as it has an item; None if it has none in time."""
+
+        async def attempt() -> Any:
+            answer = await self._ask(*command)
+            return None if answer == [] else answer
+
+        seconds = 0 if timeout is None else wait_seconds(timeout)
+        return await _blocking.until(self._client, self._driver, [self._key], attempt, seconds)
 
     async def _add(self, name: str, arguments: list[Any]) -> int:
         """Runs a command that takes any number of items, and returns its number; 0 for none."""

@@ -7,6 +7,8 @@ runs it without an event loop.
 
 import asyncio
 import contextlib
+import select
+import socket
 import threading
 import time
 from collections.abc import Callable, Coroutine
@@ -53,6 +55,24 @@ class Driver:
         """Waits until the signal is set, for `seconds` at most."""
         signal.wait(seconds)
 
+    def lock(self) -> Any:
+        """A lock for `acquire`, with the method `release`."""
+        return threading.Lock()
+
+    async def acquire(self, lock: Any, seconds: float) -> bool:
+        """Takes the lock, if it gets free within `seconds`."""
+        return bool(lock.acquire(timeout=seconds))
+
+    async def resolve(self, host: str, port: int) -> list[Any]:
+        """The results of `getaddrinfo` for TCP."""
+        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+    async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
+        """Whether a socket can be read, or written, within `seconds`."""
+        poll = select.poll()
+        poll.register(descriptor, select.POLLOUT if writes else select.POLLIN)
+        return bool(poll.poll(seconds * 1000))
+
     def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
         """Repeats `step` in the background. Returns a function that stops it."""
         stopped = threading.Event()
@@ -91,6 +111,37 @@ class _AsyncDriver(Driver):
             await signal.wait()
         finally:
             timer.cancel()
+
+    def lock(self) -> Any:
+        return asyncio.Lock()
+
+    async def acquire(self, lock: Any, seconds: float) -> bool:
+        if not lock.locked():
+            return bool(await lock.acquire())
+        try:
+            return bool(await asyncio.wait_for(lock.acquire(), seconds))
+        except asyncio.TimeoutError:
+            return False
+
+    async def resolve(self, host: str, port: int) -> list[Any]:
+        with contextlib.suppress(socket.gaierror):  # a number needs no thread
+            flags = socket.AI_NUMERICHOST
+            return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
+        return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+    async def ready(self, descriptor: int, writes: bool, seconds: float) -> bool:
+        loop, signal, times = asyncio.get_running_loop(), asyncio.Event(), []
+
+        def note() -> None:
+            times.append(True)
+            signal.set()
+
+        (loop.add_writer if writes else loop.add_reader)(descriptor, note)
+        try:
+            await self.wait(signal, seconds)
+        finally:
+            (loop.remove_writer if writes else loop.remove_reader)(descriptor)
+        return bool(times)
 
     def repeat(self, step: Step, first_s: float) -> Callable[[], object]:
         async def run() -> None:

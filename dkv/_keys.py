@@ -33,6 +33,7 @@ from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
 from dkv._typed import Collections
 from dkv._values import Bytes, Value, storable
 from dkv._waiting import BlockingWaits
+from dkv.channels import Subscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
 from dkv.errors import (
     ConditionError,
@@ -76,6 +77,7 @@ class Keys(Collections):
     _write: int
     _timeout: Seconds
     _database: int
+    _channels: _Channels
     _failed_to_list: dict[str, float]
 
     @property
@@ -302,6 +304,8 @@ class Keys(Collections):
 
         An error of the command is a `WrongTypeError` or an `InvalidArgumentError`, and has changed
         nothing. Only the writes of a script before its error stay.
+
+        BLPOP and the other blocking pops wait as in Redis. `timeout` limits each request meanwhile.
         """
         return complete(_requests.run(self, BLOCKING, (name, *arguments), write, timeout))
 
@@ -408,6 +412,44 @@ class Keys(Collections):
         `TimeoutError`. After any error, the watch can go on. It needs feature level 2.
         """
         return Watch(self, keys, _decoder(codec_of(codec)), timeout)
+
+    def publish(
+        self,
+        channel: Key,
+        value: Any,
+        *,
+        codec: AnyCodec = "bytes",
+        timeout: Seconds | None = None,
+    ) -> int:
+        """Sends a message to the subscribers of a channel, and returns their number.
+
+        Messages are not stored. `codec` is as for `mapping`. Redis clients share the channels.
+        """
+        return complete(self._channels.publish(channel, value, codec, self._ms(timeout)))
+
+    def subscribe(
+        self,
+        *channels: Key,
+        patterns: Key | Iterable[Key] = (),
+        codec: AnyCodec = "bytes",
+        timeout: Seconds | None = None,
+    ) -> Subscription:
+        """The messages of these channels, and of those that match `patterns`, from now on.
+
+        >>> with client.subscribe("news", codec="str") as news:
+        ...     client.publish("news", "hello"), next(news)
+        (1, Message(channel='news', value='hello', pattern=None))
+
+        Each message comes once, in the order of its publisher. If the subscription loses its node,
+        it goes on at another one. It may have missed messages then, so it gives a `RuntimeWarning`
+        and counts this in `gaps`.
+
+        The loop runs until `close` is called. If `timeout` seconds pass without a message, it
+        raises `TimeoutError`. After any error, the subscription can go on.
+        """
+        subscription = Subscription(self._channels, channels, patterns, codec, timeout)
+        complete(subscription._subscribe())
+        return subscription
 
     def _waits(self, keys: tuple[bytes, ...]) -> BlockingWaits:
         return BlockingWaits(self._native, keys)

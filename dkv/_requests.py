@@ -1,9 +1,11 @@
 """Commands as Redis takes them: their arguments, their key, and the errors among their answers."""
 
+import contextlib
+import math
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeAlias
 
-from dkv import _net
+from dkv import _blocking, _net
 from dkv._calls import key_text
 from dkv._drivers import Driver
 from dkv._encoding import VALUE_MAX
@@ -28,6 +30,11 @@ class Row(NamedTuple):
     key_at: int = 0
     is_script: bool = False
     writes: bool = False
+    timeout_at: int = 0
+    """The place of the timeout of a blocking pop; 0: it is none."""
+
+    has_target: bool = False
+    """Whether only the first of its two keys is a source."""
 
 
 def row_of(command: list[bytes]) -> Row:
@@ -95,6 +102,34 @@ async def run(
     command = [argument(word) for word in words]
     places, _ = _net.command_keys([command], client.database)
     row = row_of(command)
+    if not row.timeout_at or len(command) < 2:
+        return await _run_once(client, driver, command, places, row, write, timeout)
+    return await _blocking.until(
+        client,
+        driver,
+        [key for _, key in places[: 1 if row.has_target else None]],
+        lambda: _run_once(client, driver, command, places, row, write, timeout),
+        _pop_seconds(command[row.timeout_at]),
+    )
+
+
+def _pop_seconds(timeout: bytes) -> float:
+    """The node refuses a timeout that is not valid."""
+    for parse in (float, float.fromhex):
+        with contextlib.suppress(ValueError, OverflowError):
+            return parse(timeout.decode()) or math.inf
+    return 0
+
+
+async def _run_once(
+    client: Any,
+    driver: Driver,
+    command: list[bytes],
+    places: list[tuple[int, bytes]],
+    row: Row,
+    write: str | None,
+    timeout: Seconds | None,
+) -> Any:
     declares_none = not places and row.is_script
     key = b"" if declares_none else key_of(command)
     answers = None

@@ -4,7 +4,9 @@ They have classes of their own, because the methods `list` and `set` hide these 
 annotations of their class.
 """
 
-from typing import Any, Literal, overload
+import functools
+from collections.abc import Callable
+from typing import Any, Literal, TypeVar, cast, overload
 
 from dkv._drivers import ASYNC, BLOCKING
 from dkv.codecs import AnyCodec, Codec, Item
@@ -13,6 +15,22 @@ from dkv.lists import AsyncList, List
 from dkv.ring import Key
 from dkv.sets import AsyncSet, Set
 from dkv.sorted_sets import AsyncSortedSet, SortedSet
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+
+
+def _pointing_to_put(method: _Method) -> _Method:
+    """For users of redis-py, whose `set` stores a value."""
+
+    @functools.wraps(method)
+    def checked(*arguments: Any, **options: Any) -> Any:
+        if len(arguments) > 2 or "value" in options:
+            raise TypeError(
+                "set(key) returns the set under a key; to store a value, use put(key, value)"
+            )
+        return method(*arguments, **options)
+
+    return cast(_Method, checked)
 
 
 class Collections:
@@ -38,6 +56,7 @@ class Collections:
     def set(self, key: Key, *, codec: Literal["json", "pickle"]) -> Set[Any]: ...
     @overload
     def set(self, key: Key, *, codec: Codec[Item]) -> Set[Item]: ...
+    @_pointing_to_put
     def set(self, key: Key, *, codec: AnyCodec = "bytes") -> Set[Any]:
         """The set under `key` as a `MutableSet`, whose members go through a codec."""
         return Set(AsyncSet(self, BLOCKING, key, codec))
@@ -90,6 +109,7 @@ class AsyncCollections:
     def set(self, key: Key, *, codec: Literal["json", "pickle"]) -> AsyncSet[Any]: ...
     @overload
     def set(self, key: Key, *, codec: Codec[Item]) -> AsyncSet[Item]: ...
+    @_pointing_to_put
     def set(self, key: Key, *, codec: AnyCodec = "bytes") -> AsyncSet[Any]:
         """The set under `key`; see `dkv.Client.set`."""
         return AsyncSet(self, ASYNC, key, codec)

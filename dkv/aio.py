@@ -8,7 +8,7 @@ Calls that run at the same time share messages, so many of them cost little more
 is cancelled, so is its call. A cancelled write may or may not take effect.
 
 A read or a write of one key begins when you call it, not when you await it. `exists`, `expire`,
-`command`, `transaction` and `increment` with `ttl` begin with the next turn of the event loop.
+`command`, `transaction`, `publish` and `increment` with `ttl` begin with the loop's next turn.
 
 Methods take the place of operators: `get`, `put`, `delete` and `exists`.
 
@@ -62,6 +62,7 @@ from dkv._typed import AsyncCollections
 from dkv._values import Bytes, Value, storable
 from dkv._waiting import AsyncWaits
 from dkv.certificate import Certificate
+from dkv.channels import AsyncSubscription, _Channels
 from dkv.codecs import AnyCodec, Codec, Item, codec_of
 from dkv.errors import Error, WrongTypeError
 from dkv.mappings import AsyncTypedMapping
@@ -218,6 +219,7 @@ class Client(AsyncCollections):
         self._client = client
         self._read, self._write = client._read, client._write
         self._timeout_ms = client._ms(None)
+        self._channels = _Channels(client, ASYNC)
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         kind: type[Call[Any]] = type("Call", (Call,), {"__slots__": (), "__doc__": Call.__doc__})
@@ -452,6 +454,27 @@ class Client(AsyncCollections):
     ) -> AsyncWatch:
         """Follows keys, for `async for`; see `dkv.Client.watch`."""
         return AsyncWatch(self, keys, _decoder(codec_of(codec)), timeout)
+
+    def publish(
+        self,
+        channel: Key,
+        value: Any,
+        *,
+        codec: AnyCodec = "bytes",
+        timeout: Seconds | None = None,
+    ) -> "Call[int]":
+        """Sends a message to the subscribers of a channel; see `dkv.Client.publish`."""
+        return self._begin(self._channels.publish(channel, value, codec, self._ms(timeout)))
+
+    def subscribe(
+        self,
+        *channels: Key,
+        patterns: Key | Iterable[Key] = (),
+        codec: AnyCodec = "bytes",
+        timeout: Seconds | None = None,
+    ) -> AsyncSubscription:
+        """The messages of channels, for `async with` and `async for`; see `Client.subscribe`."""
+        return AsyncSubscription(self._channels, channels, patterns, codec, timeout)
 
     def _waits(self, keys: tuple[bytes, ...]) -> AsyncWaits:
         return AsyncWaits(self._turns, keys)
@@ -705,6 +728,7 @@ class Client(AsyncCollections):
             self._loop.remove_reader(descriptor)
         self._descriptors = ()
         self._turns.close()
+        self._channels.close()
         await _in_thread(self._client.close)
 
     async def __aenter__(self) -> "Client":

@@ -22,8 +22,10 @@ from dkv._calls import Items as Items
 from dkv._calls import Level as Level
 from dkv._calls import level_number
 from dkv._closing import Closing
+from dkv._drivers import BLOCKING
 from dkv._timeout import Seconds, milliseconds
 from dkv._values import Value as Value
+from dkv.channels import _Channels
 from dkv.errors import (
     PreconditionError,
 )
@@ -146,11 +148,14 @@ class Client(Admin, Closing, _display.Tabular):
         self._timeout = timeout
         self._failed_to_list = {}
         self._known = None
+        self._files, self._login = files, login
+        self._channels = _Channels(self, BLOCKING)
 
     # ---- closing ----
 
     def close(self) -> None:
         """Closes all connections. Calls in progress in other threads end with an error."""
+        self._channels.close()
         self._native.close()
 
     def __repr__(self) -> str:

@@ -6,6 +6,7 @@ from typing import Any, TypeVar, overload
 from dkv._calls import as_list, key_text
 from dkv._collection import AsyncCollection, Collection, first_and_last, position
 from dkv._drivers import complete
+from dkv._timeout import Seconds
 from dkv.errors import InvalidArgumentError
 
 Item = TypeVar("Item")
@@ -38,22 +39,24 @@ class AsyncList(AsyncCollection[Item]):
         """Adds many items at the left end, at once. The last one becomes the first."""
         await self._add("LPUSH", self._all_stored(values))
 
-    async def pop(self, index: int = -1) -> Item:
+    async def pop(self, index: int = -1, *, timeout: Seconds | None = None) -> Item:
         """Removes an item and returns it."""
-        return self._removed(await self._take(position(index)))
+        return self._removed(await self._take(position(index), timeout))
 
-    async def popleft(self) -> Item:
+    async def popleft(self, *, timeout: Seconds | None = None) -> Item:
         """Removes the first item and returns it."""
-        return await self.pop(0)
+        return await self.pop(0, timeout=timeout)
 
     async def trim(self, start: int | None, stop: int | None = None) -> None:
         """Keeps only the items `[start:stop]`."""
         await self._ask("LTRIM", *first_and_last(start, stop))
 
-    async def _take(self, index: int) -> bytes:
+    async def _take(self, index: int, timeout: Seconds | None = None) -> bytes:
         if index not in (0, -1):
+            if timeout is not None:
+                raise InvalidArgumentError("only a pop at the position 0 or -1 can have a timeout")
             return await self._edit(lambda items: items.pop(index))
-        stored: bytes | None = await self._ask("RPOP" if index else "LPOP")
+        stored: bytes | None = await self._pop_within(timeout, "RPOP" if index else "LPOP")
         if stored is None:
             raise IndexError(self._empty())
         return stored
@@ -229,13 +232,16 @@ class List(Collection, MutableSequence[Item]):
         """Adds many items at the left end, at once. The last one becomes the first."""
         complete(self._async.extendleft(values))
 
-    def pop(self, index: int = -1) -> Item:
+    def pop(self, index: int = -1, *, timeout: Seconds | None = None) -> Item:
         """Removes an item and returns it; by default the last one. Only one caller gets it."""
-        return complete(self._async.pop(index))
+        return complete(self._async.pop(index, timeout=timeout))
 
-    def popleft(self) -> Item:
-        """Removes the first item and returns it. Raises `IndexError` if there is none."""
-        return complete(self._async.popleft())
+    def popleft(self, *, timeout: Seconds | None = None) -> Item:
+        """Removes the first item and returns it. Raises `IndexError` if there is none.
+
+        With a `timeout`, which may be `math.inf`, this waits so long for an item; so does `pop`.
+        """
+        return complete(self._async.popleft(timeout=timeout))
 
     def trim(self, start: int | None, stop: int | None = None) -> None:
         """Keeps only the items `[start:stop]`: `trim(-100)` keeps the last hundred."""

@@ -15,7 +15,7 @@ from collections.abc import (
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from dkv import _contention
-from dkv._calls import Default, Missing, as_pairs, key_bytes, like_a_put, no_such_key
+from dkv._calls import Default, Missing, as_list, as_pairs, key_bytes, like_a_put, no_such_key
 from dkv._drivers import ASYNC, BLOCKING, Driver, complete
 from dkv._listing import Form
 from dkv._timeout import Seconds, ttl_milliseconds
@@ -39,21 +39,16 @@ BATCH = 2000
 _MISSING = Missing.MISSING
 
 
-class _Shared(Generic[Item]):
-    """The code that both kinds of mappings share; see dkv._drivers."""
+class _Coded(Generic[Item]):
+    """Converts the keys and the values of a mapping."""
 
-    _driver: Driver
-
-    def __init__(
-        self, client: "Keys | aio.Client", prefix: Key, codec: AnyCodec, ttl: Seconds | None
-    ) -> None:
+    def __init__(self, prefix: Key, codec: AnyCodec, ttl: Seconds | None) -> None:
         ttl_milliseconds(ttl)
-        self._client: Any = client
-        self._write = like_a_put(client._write)  # so that the next listing shows each write
         self._prefix, self._codec, self._ttl = key_bytes(prefix), codec_of(codec), ttl
 
     def __repr__(self) -> str:
-        return f"<dkv.mappings.{type(self).__name__} of the keys with the prefix {self._prefix!r}>"
+        kind = type(self)
+        return f"<{kind.__module__}.{kind.__name__} of the keys with the prefix {self._prefix!r}>"
 
     def _key(self, name: str) -> bytes:
         if not isinstance(name, str):
@@ -66,6 +61,37 @@ class _Shared(Generic[Item]):
     def _item(self, key: bytes, stored: bytes) -> Item:
         item: Item = decoded(self._codec, key, stored)
         return item
+
+    def _items(self, keys: list[bytes], found: list[bytes | None], default: Any) -> list[Any]:
+        pairs = zip(keys, found, strict=True)
+        return [default if stored is None else self._item(key, stored) for key, stored in pairs]
+
+    def _keys(self, names: Iterable[str]) -> list[bytes]:
+        return [self._key(name) for name in as_list(names, "keys")]
+
+
+class _Shared(_Coded[Item]):
+    """The code that both kinds of mappings share; see dkv._drivers."""
+
+    _driver: Driver
+
+    def __init__(
+        self, client: "Keys | aio.Client", prefix: Key, codec: AnyCodec, ttl: Seconds | None
+    ) -> None:
+        super().__init__(prefix, codec, ttl)
+        self._client: Any = client
+        self._write = like_a_put(client._write)  # so that the next listing shows each write
+
+    async def _get_many(self, names: Iterable[str], default: Any) -> list[Any]:
+        keys = self._keys(names)
+        return self._items(keys, await self._driver.result(self._client.get_many(keys)), default)
+
+    async def _expire(self, name: str, ttl: Seconds | None) -> bool:
+        return bool(await self._driver.result(self._client.expire(self._key(name), ttl)))
+
+    async def _time_left(self, name: str) -> float | None:
+        left: float | None = await self._driver.result(self._client.ttl(self._key(name)))
+        return left
 
     def _put(self, name: str, item: Item, ttl: Seconds | None) -> Any:
         ttl = self._ttl if ttl is None else ttl
@@ -210,6 +236,22 @@ class TypedMapping(_Shared[Item], MutableMapping[str, Item]):
         """Deletes `key`, and returns whether it existed."""
         return complete(self._delete(key))
 
+    @overload
+    def get_many(self, keys: Iterable[str]) -> list[Item | None]: ...
+    @overload
+    def get_many(self, keys: Iterable[str], default: Default) -> list[Item | Default]: ...
+    def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """The values of `keys`, in the same order, and `default` for those that do not exist."""
+        return complete(self._get_many(keys, default))
+
+    def expire(self, key: str, ttl: Seconds | None) -> bool:
+        """Lets `key` expire after `ttl` seconds, or with None never. Returns whether it exists."""
+        return complete(self._expire(key, ttl))
+
+    def ttl(self, key: str) -> float | None:
+        """The seconds until `key` expires, or None if it never does; see `Client.ttl`."""
+        return complete(self._time_left(key))
+
     def update_value(
         self, key: str, change: Callable[[Item], Item], default: Item | Missing = _MISSING
     ) -> Item:
@@ -313,6 +355,22 @@ class AsyncTypedMapping(_Shared[Item]):
         """The values, for `async for`."""
         async for _, item in self.items():
             yield item
+
+    @overload
+    async def get_many(self, keys: Iterable[str]) -> list[Item | None]: ...
+    @overload
+    async def get_many(self, keys: Iterable[str], default: Default) -> list[Item | Default]: ...
+    async def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """The values of `keys`, in the same order, and `default` for those that do not exist."""
+        return await self._get_many(keys, default)
+
+    async def expire(self, key: str, ttl: Seconds | None) -> bool:
+        """Lets `key` expire after `ttl` seconds, or with None never. Returns whether it exists."""
+        return await self._expire(key, ttl)
+
+    async def ttl(self, key: str) -> float | None:
+        """The seconds until `key` expires, or None if it never does; see `Client.ttl`."""
+        return await self._time_left(key)
 
     async def update_value(
         self, key: str, change: Callable[[Item], Item], default: Item | Missing = _MISSING

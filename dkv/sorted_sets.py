@@ -7,6 +7,7 @@ from typing import Any, Literal, TypeVar, cast, overload
 from dkv._calls import Default, Missing, as_pairs
 from dkv._collection import AsyncCollection, Collection, Items, Values, first_and_last, position
 from dkv._drivers import complete
+from dkv._timeout import Seconds
 from dkv.errors import InvalidArgumentError, NotFoundError
 
 Item = TypeVar("Item")
@@ -80,9 +81,12 @@ class AsyncSortedSet(AsyncCollection[Item]):
         score, _ = await self._ask_all(("ZSCORE", member), ("ZREM", member))
         return self._or_raise(key, default) if score is None else score
 
-    async def popitem(self, last: bool = True) -> tuple[Item, float]:
+    async def popitem(
+        self, last: bool = True, *, timeout: Seconds | None = None
+    ) -> tuple[Item, float]:
         """Removes the member with the highest score, or the lowest, and returns both."""
-        for stored, score in await self._ask("ZPOPMAX" if last else "ZPOPMIN", 1):
+        command = "ZPOPMAX" if last else "ZPOPMIN"
+        for stored, score in await self._pop_within(timeout, command, 1) or ():
             return self._removed(stored), score
         raise NotFoundError(self._empty())
 
@@ -223,9 +227,13 @@ class SortedSet(Collection, MutableMapping[Item, float]):
         """Removes a member and returns its score. Of several callers, only one gets it."""
         return complete(self._async.pop(key, default))
 
-    def popitem(self, last: bool = True) -> tuple[Item, float]:
-        """Removes the member with the highest score, and returns both. `last=False`: the lowest."""
-        return complete(self._async.popitem(last))
+    def popitem(self, last: bool = True, *, timeout: Seconds | None = None) -> tuple[Item, float]:
+        """Removes the member with the highest score, and returns both. `last=False`: the lowest.
+
+        With a `timeout`, which may be `math.inf`, this waits so long for a member. Raises
+        `NotFoundError` if there is none.
+        """
+        return complete(self._async.popitem(last, timeout=timeout))
 
     def update(self, other: Any = (), /, **more: float) -> None:
         """Sets the scores of many members at once."""

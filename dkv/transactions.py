@@ -17,7 +17,7 @@ import json
 import math
 import time
 from collections.abc import Callable, Iterable
-from typing import Any, TypeAlias, overload
+from typing import Any, Literal, NoReturn, TypeAlias, overload
 
 from dkv import _net, _requests
 from dkv._calls import Default, Level, Missing, as_list, key_bytes, key_text, no_such_key
@@ -26,6 +26,7 @@ from dkv._drivers import BLOCKING, Driver, complete
 from dkv._requests import NO_WATCH, Conditions, Proposal, Watch, argument, checked
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
 from dkv._values import Value
+from dkv.codecs import AnyCodec, Codec
 from dkv.errors import (
     ConditionError,
     Error,
@@ -34,9 +35,10 @@ from dkv.errors import (
     PreconditionError,
     WrongTypeError,
 )
+from dkv.mappings import Item, _Coded
 from dkv.ring import Key
 
-__all__ = ["AsyncTransaction", "Transaction"]
+__all__ = ["AsyncTransaction", "AsyncTransactionMapping", "Transaction", "TransactionMapping"]
 
 KEYS_MAX = 100
 ID_MAX = 256
@@ -204,8 +206,128 @@ class _Writes:
         self.delete(key)
 
 
+class _Mapping(_Coded[Item]):
+    """The code that both kinds of mappings in transactions share."""
+
+    def __init__(self, run: _Run, prefix: Key, codec: AnyCodec, ttl: Seconds | None) -> None:
+        super().__init__(prefix, codec, ttl)
+        self._run = run
+
+    def put(self, key: str, value: Item, *, ttl: Seconds | None = None) -> None:
+        """Like an assignment. `ttl` replaces the time to live of the mapping."""
+        self._run.put(self._key(key), self._codec.dumps(value), self._ttl if ttl is None else ttl)
+
+    def delete(self, key: str) -> None:
+        """Deletes a key when the transaction commits. It need not exist."""
+        self._run.delete(self._key(key))
+
+    def __setitem__(self, key: str, value: Item) -> None:
+        self.put(key, value)
+
+    def __iter__(self) -> NoReturn:
+        raise TypeError("a transaction cannot list keys: list them before, with client.mapping")
+
+    async def _get_many(self, names: Iterable[str], default: Any) -> list[Any]:
+        keys = self._keys(names)
+        return self._items(keys, await self._run.get_many(keys), default)
+
+    async def _exists(self, name: str) -> bool:
+        try:
+            return await self._run.get(self._key(name), None) is not None
+        except WrongTypeError:
+            return False
+
+    async def _pop(self, name: str, default: Any) -> Any:
+        key = self._key(name)
+        stored = await self._run.get(key, default if default is Missing.MISSING else None)
+        item = default if stored is None else self._item(key, stored)
+        if stored is not None:
+            self._run.delete(key)
+        return item
+
+
+class TransactionMapping(_Mapping[Item]):
+    """A `dkv.mappings.TypedMapping` within a transaction. It cannot list its keys."""
+
+    @overload
+    def get(self, key: str) -> Item | None: ...
+    @overload
+    def get(self, key: str, default: Default) -> Item | Default: ...
+    def get(self, key: str, default: Any = None) -> Any:
+        """The value of `key`, or `default` if it does not exist."""
+        return complete(self._get_many([key], default))[0]
+
+    @overload
+    def get_many(self, keys: Iterable[str]) -> list[Item | None]: ...
+    @overload
+    def get_many(self, keys: Iterable[str], default: Default) -> list[Item | Default]: ...
+    def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """The values of several keys, read at once."""
+        return complete(self._get_many(keys, default))
+
+    @overload
+    def pop(self, key: str) -> Item: ...
+    @overload
+    def pop(self, key: str, default: Default) -> Item | Default: ...
+    def pop(self, key: str, default: Any = Missing.MISSING) -> Any:
+        """Deletes `key` and returns its value."""
+        return complete(self._pop(key, default))
+
+    def __getitem__(self, key: str) -> Item:
+        whole = self._key(key)
+        return self._item(whole, complete(self._run.get(whole, Missing.MISSING)))
+
+    def __delitem__(self, key: str) -> None:
+        if key not in self:
+            raise NotFoundError(no_such_key(self._key(key)))
+        self.delete(key)
+
+    def __contains__(self, key: str) -> bool:
+        return complete(self._exists(key))
+
+
+class AsyncTransactionMapping(_Mapping[Item]):
+    """A `TransactionMapping` for asyncio. Await reads, but not `put` and `delete`."""
+
+    @overload
+    async def get(self, key: str) -> Item | None: ...
+    @overload
+    async def get(self, key: str, default: Default) -> Item | Default: ...
+    async def get(self, key: str, default: Any = None) -> Any:
+        """The value of `key`, or `default` if it does not exist."""
+        return (await self._get_many([key], default))[0]
+
+    @overload
+    async def get_many(self, keys: Iterable[str]) -> list[Item | None]: ...
+    @overload
+    async def get_many(self, keys: Iterable[str], default: Default) -> list[Item | Default]: ...
+    async def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """The values of several keys, read at once."""
+        return await self._get_many(keys, default)
+
+    @overload
+    async def pop(self, key: str) -> Item: ...
+    @overload
+    async def pop(self, key: str, default: Default) -> Item | Default: ...
+    async def pop(self, key: str, default: Any = Missing.MISSING) -> Any:
+        """Deletes `key` and returns its value."""
+        return await self._pop(key, default)
+
+    async def exists(self, key: str) -> bool:
+        """Whether `key` exists."""
+        return await self._exists(key)
+
+
 class Transaction(_Writes):
-    """What the function of `dkv.Client.transaction` reads and writes with."""
+    """What the function of `dkv.Client.transaction` reads and writes with.
+
+    >>> def buy(tx: dkv.Transaction) -> int:
+    ...     stock = tx.mapping("stock:", codec="json")
+    ...     stock["tea"] = stock.get("tea", 10) - 1
+    ...     return stock["tea"]
+    >>> client.transaction(buy)
+    9
+    """
 
     @overload
     def get(self, key: Key) -> bytes: ...
@@ -227,6 +349,28 @@ class Transaction(_Writes):
         """
         return complete(self._run.command((name, *arguments)))
 
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["bytes"] = ..., ttl: Seconds | None = ...
+    ) -> TransactionMapping[bytes]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["str"], ttl: Seconds | None = ...
+    ) -> TransactionMapping[str]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+    ) -> TransactionMapping[Any]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Codec[Item], ttl: Seconds | None = ...
+    ) -> TransactionMapping[Item]: ...
+    def mapping(
+        self, prefix: Key = b"", *, codec: AnyCodec = "bytes", ttl: Seconds | None = None
+    ) -> TransactionMapping[Any]:
+        """The keys that begin with `prefix`, with a codec; see `dkv.Client.mapping`."""
+        return TransactionMapping(self._run, prefix, codec, ttl)
+
     def __getitem__(self, key: Key) -> bytes:
         return self.get(key)
 
@@ -238,7 +382,11 @@ class Transaction(_Writes):
 
 
 class AsyncTransaction(_Writes):
-    """A `Transaction` for asyncio. Await reads and commands, but not `put` and `delete`."""
+    """A `Transaction` for asyncio. Await reads and commands, but not `put` and `delete`.
+
+    >>> async def buy(tx: dkv.AsyncTransaction) -> None:
+    ...     tx.put("stock", int(await tx.get("stock")) - 1)
+    """
 
     @overload
     async def get(self, key: Key) -> bytes: ...
@@ -255,6 +403,28 @@ class AsyncTransaction(_Writes):
     async def command(self, name: str, /, *arguments: Value) -> Any:
         """See `Transaction.command`."""
         return await self._run.command((name, *arguments))
+
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["bytes"] = ..., ttl: Seconds | None = ...
+    ) -> AsyncTransactionMapping[bytes]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["str"], ttl: Seconds | None = ...
+    ) -> AsyncTransactionMapping[str]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Literal["json", "pickle"], ttl: Seconds | None = ...
+    ) -> AsyncTransactionMapping[Any]: ...
+    @overload
+    def mapping(
+        self, prefix: Key = ..., *, codec: Codec[Item], ttl: Seconds | None = ...
+    ) -> AsyncTransactionMapping[Item]: ...
+    def mapping(
+        self, prefix: Key = b"", *, codec: AnyCodec = "bytes", ttl: Seconds | None = None
+    ) -> AsyncTransactionMapping[Any]:
+        """The keys that begin with `prefix`, with a codec; see `dkv.Client.mapping`."""
+        return AsyncTransactionMapping(self._run, prefix, codec, ttl)
 
 
 async def _call(function: Callable[[Any], Any], run: _Run, driver: Driver) -> Any:

@@ -16,7 +16,7 @@ from dkv._claims import PATIENCE_S, Waiter
 from dkv._drivers import ASYNC, BLOCKING, Driver, complete
 from dkv._lookout import Lookout
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
-from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError
+from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError, WrongTypeError
 from dkv.errors import TimeoutError as DkvTimeoutError
 from dkv.version import Version
 
@@ -52,6 +52,8 @@ LEASE_S = 10.0
 
 RENEWALS = 3
 """How often a lock renews itself within its time to live."""
+
+_OWNER_BYTES = 16
 
 ATTEMPTS = 3
 """How often a write is tried, at most, while its outcome is unknown."""
@@ -212,6 +214,7 @@ class _Owned:
         self._owner = b""
         self._version: Version | None = None
         self._lease: _Lease | None = None
+        self._obstacle = ""  # other data that the latest wait has found in the key
 
     @property
     def token(self) -> int:
@@ -237,7 +240,8 @@ class _Owned:
     async def _enter(self) -> None:
         if not await self._wait(math.inf if self._timeout is None else self._timeout):
             raise DkvTimeoutError(
-                f"the lock {key_text(self._name)} was not free within {self._timeout:g} s",
+                f"the lock {key_text(self._name)} was not free within {self._timeout:g} s"
+                + (self._obstacle and f": {self._obstacle}"),
                 outcome="not applied",
             )
         self._begin_renewing()
@@ -259,8 +263,12 @@ class _Owned:
         """Tries until this object has the lock, in turn with other waiters."""
         waiter = Waiter(self._client, self._driver, self._name)
         lookout = Lookout(self._client, self._driver)
+        self._obstacle, has_looked = "", False
         try:
             while not ((has_turn := await waiter.has_turn()) and await self._try()):
+                if not has_looked and waiter.waited_s >= min(seconds, PATIENCE_S):
+                    has_looked = True
+                    await self._warn_of_other_data()
                 if (left := seconds - waiter.waited_s) <= 0:
                     return False
                 await lookout.wait(
@@ -273,12 +281,31 @@ class _Owned:
         finally:
             await waiter.leave()
 
+    async def _warn_of_other_data(self) -> None:
+        """A lock has a short random value, and always ends."""
+        is_lock = True
+        try:
+            value = await self._driver.result(self._client.get(self._name))
+            is_lock = len(value) == _OWNER_BYTES
+            is_lock = (
+                is_lock and await self._driver.result(self._client.ttl(self._name)) is not None
+            )
+        except Error as error:
+            is_lock = not isinstance(error, WrongTypeError)
+        if not is_lock:
+            self._obstacle = "its key holds other data; give the lock a name of its own"
+            warnings.warn(
+                f"the lock {key_text(self._name)} waits, because {self._obstacle}",
+                RuntimeWarning,
+                stacklevel=6 if self._driver is BLOCKING else 5,
+            )
+
     async def _try(self) -> bool:
         if self._version and await self._find():
             raise InvalidArgumentError(
                 "this object has the lock already: give each thread or task an object of its own"
             )
-        owner, began = secrets.token_bytes(16), time.monotonic()
+        owner, began = secrets.token_bytes(_OWNER_BYTES), time.monotonic()
         version = await self._or_give_back(owner, self._take(owner))
         if version:
             self._owner, self._version = owner, version

@@ -3,6 +3,7 @@
 import functools
 import math
 import time
+import warnings
 from collections import deque
 from collections.abc import Callable, Sequence
 from types import TracebackType
@@ -87,6 +88,17 @@ def _checked(names: Sequence[Any], to_key: Callable[[Any], bytes]) -> dict[bytes
     return named
 
 
+def _warn_of_patterns(named: dict[bytes, Any]) -> None:
+    """Keys of arbitrary bytes contain stars by chance."""
+    for key, name in named.items():
+        if "*" in name if isinstance(name, str) else key.endswith(b":*"):
+            warnings.warn(
+                f"a watch takes no pattern: this one follows only the key {key_text(key)}",
+                stacklevel=4,
+            )
+            return
+
+
 class _Shared:
     """The code that both kinds of watches share; see dkv._drivers.
 
@@ -104,6 +116,8 @@ class _Shared:
     ) -> None:
         named = _checked(names, to_key)
         self._keys, self._names = tuple(named), tuple(named.values())
+        if convert:
+            _warn_of_patterns(named)
         self._convert = convert  # None: the nodes send no values
         self._timeout = math.inf if timeout is None else wait_seconds(timeout)
         self._patience_s = client._ms(None) / 1000

@@ -67,8 +67,11 @@ PyObject *dkv_net_command_row(PyObject *module, PyObject *args) {
     const dkv_command *command = dkv_command_find((dkv_slice){name.buf, (size_t)name.len});
     PyBuffer_Release(&name);
     if (!command) return Py_NewRef(Py_None);
-    return Py_BuildValue("(iNN)", command->key_at, PyBool_FromLong(command->is_script),
-                         PyBool_FromLong(command->writes));
+    bool pops = command->type == DKV_TYPE_LIST || command->type == DKV_TYPE_SORTED_SET;
+    int timeout_at = !command->blocks || !pops ? 0 : command->keys == DKV_KEYS_COUNTED ? 1 : -1;
+    return Py_BuildValue("(iNNiN)", command->key_at, PyBool_FromLong(command->is_script),
+                         PyBool_FromLong(command->writes), timeout_at,
+                         PyBool_FromLong(command->keys == DKV_KEYS_TWO));
 }
 
 /* ---- answers ---- */

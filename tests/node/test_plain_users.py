@@ -404,3 +404,19 @@ def test_anybody_may_ask_for_the_health_but_only_users_for_the_metrics(secured):
     assert ask("/metrics", certificate="reports") == "200"
     assert ask("/metrics", "alice:wrong", certificate="reports") == "401"
     assert ask("/metrics", certificate="unknown") == "401"
+
+
+def test_the_python_client_logs_in_to_publish_and_subscribe(secured):
+    with dkv.connect(
+        f"127.0.0.1:{secured.port}",
+        tls={"authority": secured.certificates / "authority.pem"},
+        user="alice",
+        password="open sesame",
+        timeout=TIMEOUT_S,
+    ) as alice:
+        wait_for_success(lambda: alice.publish("app:news", "nobody listens"))
+        with alice.subscribe("app:news", timeout=TIMEOUT_S) as news:
+            assert alice.publish("app:news", "hello") == 1 and next(news).value == b"hello"
+        for refused in (lambda: alice.subscribe("other"), lambda: alice.publish("other", "")):
+            with pytest.raises(dkv.PermissionDeniedError, match="alice"):
+                refused()

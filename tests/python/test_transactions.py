@@ -250,3 +250,44 @@ def test_too_much_work_is_the_reason_of_its_error(client3):
     with pytest.raises(dkv.InvalidArgumentError) as raised:
         client3.transaction(sort_often, timeout=60)
     assert raised.value.reason == "TOO_MUCH_WORK"
+
+
+def test_a_mapping_in_a_transaction_matches_that_of_the_client(client3):
+    outside = client3.mapping("stock:", codec="json")
+    outside.update(tea=3, rice=[1], salt=None)
+
+    def buy(tx: dkv.Transaction):
+        stock = tx.mapping("stock:", codec="json", ttl=600)
+        stock["tea"] -= 1
+        assert stock.get_many(["tea", "salt", "oil"], 0) == [2, None, 0]
+        assert (stock.pop("rice"), stock.pop("rice", 5), stock.get("rice")) == ([1], 5, None)
+        del stock["salt"]
+        assert "tea" in stock and "salt" not in stock
+        for missing in (stock.__getitem__, stock.__delitem__, stock.pop):
+            with pytest.raises(KeyError):
+                missing("salt")
+        with pytest.raises(TypeError, match="cannot list"):
+            list(stock)
+
+    client3.transaction(buy)
+    assert outside.get_many(["tea", "rice", "salt"], "gone") == [2, "gone", "gone"]
+    assert 0 < outside.ttl("tea") <= 600
+    assert outside.expire("tea", None) and not outside.expire("oil", 5)
+    assert outside.ttl("tea") is None
+
+
+def test_mappings_with_asyncio(cluster3):
+    async def buy(tx: dkv.AsyncTransaction):
+        stock = tx.mapping("shelf:", codec="json")
+        stock["tea"] = await stock.get("tea", 0) - 1
+        return await stock.exists("oil"), await stock.pop("rice")
+
+    async def main():
+        async with dkv.aio.connect(cluster3.address("n1")) as db:
+            stock = db.mapping("shelf:", codec="json")
+            await stock.update(tea=3, rice=1)
+            assert await db.transaction(buy) == (False, 1)
+            assert await stock.get_many(["tea", "rice"]) == [2, None]
+            assert await stock.expire("tea", 600) and 0 < await stock.ttl("tea") <= 600
+
+    asyncio.run(main())

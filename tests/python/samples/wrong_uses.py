@@ -38,7 +38,7 @@ dkv.connect(5)  # arg-type
 dkv.connect("a:1", timeout=None)  # arg-type
 dkv.Ring(5)  # arg-type
 dkv.conect()  # attr-defined
-tx: dkv.Transaction  # name-defined
+tx: dkv.Transfer  # name-defined
 dkv.transactions.Transactoin()  # attr-defined
 dkv.bench.runn()  # attr-defined
 print(dkv.NodeStatus({}).recrods)  # attr-defined
