@@ -428,14 +428,24 @@ static dkv_slice rebuild_middle(builder *b, const side *front, const side *back,
     return rebuild(b, (splices){all, next});
 }
 
+/* An item that is inserted beside a leaf that moves may belong beyond that leaf's separators. If
+ * the end overflowed, it would take the place of that leaf nevertheless. */
+static bool may_take_leaves(const dkv_sequence *s, splices list) {
+    while (s->shape.order != DKV_ORDER_NONE && list.at < list.end) {
+        if (!list.at++->removes) return false;
+    }
+    return true;
+}
+
 static dkv_root_part rebuild_with_ends(builder *b, splices list) {
     const dkv_sequence *s = b->s;
     side front = {.before = s->front}, back = {.before = s->back};
     const dkv_splice *last = list.end - 1;
     size_t middle = s->n - s->front.n - s->back.n;
-    if (middle && !s->front.n && !list.at->at && list.at->removes)
+    bool may_take = middle && may_take_leaves(s, list);
+    if (may_take && !s->front.n && !list.at->at && list.at->removes)
         take_leaf(b, &front, 0, list.at->removes, middle);
-    if (middle && !s->back.n && last->removes && end_of(last) == s->n)
+    if (may_take && !s->back.n && last->removes && end_of(last) == s->n)
         take_leaf(b, &back, s->n - 1, last->removes, middle - front.taken);
 
     /* An insertion between an end and the tree belongs to the end. */
