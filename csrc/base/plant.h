@@ -213,6 +213,42 @@
     X(SHARE_TIME)           /* two calls of scripts get the same TIME */                           \
     X(KEEP_LEFTOVERS)       /* a lock stays until somebody needs its key */                        \
     X(NEVER_YIELD)          /* transactions wait for each other until they are aborted */          \
+    X(HOME_BY_RING)         /* the updates of a key meet at its first replica */                   \
+    X(TWO_HOMES)            /* a replica that cannot reach the home stands in at once */           \
+    X(UNFIT_HOME)           /* a home coordinates although it is unfit */                          \
+    X(AWAIT_SUSPECT)        /* each node finds out by itself that a home hangs */                  \
+    X(MEET_AT_JOB)          /* transactions meet at their lowest key, hot or not */                \
+    X(BLOCK_LINE)           /* a locked key holds up the transactions of other keys */             \
+    X(FEW_LOCKS)            /* an attempt has few steps in flight, however small */                \
+    X(STAY_BLIND)           /* a replica that misses ballots coordinates its own clients */        \
+    X(NO_OWN_PROMISE)       /* a coordinator offers without a promise to itself */                 \
+    X(IGNORE_PREVIOUS)      /* a replica takes an offer although it has a newer record */          \
+    X(OWN_STORE_FIRST)      /* the own store gets an offer that all may decline */                 \
+    X(VOTE_LATE)            /* the own vote for an offer ignores a later promise */                \
+    X(COUNT_FORMER_RUN)     /* a replica's answer to an offer counts after its restart */          \
+    X(VOTE_WITHOUT_OWN)     /* votes count although the own store has refused the offer */         \
+    X(WITHDRAW_OFFER)       /* an offer is withdrawn although a replica may have taken it */       \
+    X(HINT_OLD_RECORD)      /* an offer that the own store lacks leaves only hints */              \
+    X(OFFER_OUT_OF_SYNC)    /* a replica that has lost records makes or takes an offer */          \
+    X(OFFER_UNCOVERED)      /* a replica takes an offer whose promise it could forget */           \
+    X(OFFER_WHILE_MOVING)   /* a round makes an offer while its key moves */                       \
+    X(COUNT_UNSYNCED)       /* the own store votes for an offer before its sync */                 \
+    X(TRUST_GUESS)          /* a transaction does not read a key that it has guessed */            \
+    X(SKIP_OWN_CHECK)       /* the coordinator of a commit ignores its checks */                   \
+    X(SKIP_PEER_CHECK)      /* the receiver of an offer ignores its checks */                      \
+    X(FOLD_ONLY_LOCKS)      /* the checks of a commit lack the keys that are only read */          \
+    X(RUN_PAST_FENCE)       /* an update runs under any ballot, whatever its ticket */             \
+    X(SEAL_BY_READ)         /* a seal writes nothing */                                            \
+    X(SEAL_IN_LEASE)        /* a seal does not wait for the holders of leases */                   \
+    X(BELIEVE_ANY_RECEIPT)  /* a receipt counts although its round has lost */                     \
+    X(SEAL_EARLY)           /* an update is repeated after a seal before its fence */              \
+    X(GAP_IS_NO)            /* an update is repeated although its trace has a gap */               \
+    X(COMMIT_UNNOTICED)     /* an attempt commits without the confirmation of a notice */          \
+    X(CONFIRM_NOTICE_LATE)  /* an entry node confirms a notice after it has repeated */            \
+    X(DECIDE_BY_READ)       /* an entry node takes a missing decision for an abort */              \
+    X(BELIEVE_ANY_COMMIT)   /* an entry node takes its member for a part of any commit */          \
+    X(NOTICE_DIRECTLY)      /* a notice does not go back through the node between */               \
+    X(CONCLUDE_ON_TIMER)    /* a read at QUORUM whose peer is slow ends like one at ONE */         \
     X(POP_AGAIN)            /* a session repeats a pop whose outcome is unknown */                 \
     X(POP_FOR_GONE)         /* a pop takes an item for a client that has closed its connection */  \
     X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \

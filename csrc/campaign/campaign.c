@@ -214,7 +214,8 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         err = dkv_check_new(&assumed, &c->check);
         if (!err) err = dkv_world_new(&options, &c->world);
     }
-    const dkv_sim_observer observer = {.user = c->check, .message = dkv_check_on_message};
+    const dkv_sim_observer observer = {
+        .user = c->check, .message = dkv_check_on_message, .taken = dkv_check_on_record};
     if (!err) dkv_world_observe(c->world, &observer);
     dkv_cluster_map_del(map);
     return err;

@@ -229,12 +229,16 @@ bool dkv_check_see_record(dkv_check *check, const dkv_record *record, dkv_violat
            dkv_check_see_end(check, content, dkv_end_ms(record->expires_ms), out);
 }
 
-void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
+void dkv_check_on_record(void *user, const dkv_record *record) {
     dkv_check *check = user;
+    if (!check->reused) check->reused = !dkv_check_see_record(check, record, &check->reuse);
+}
+
+void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
     (void)from;
     (void)to;
-    if (message->kind != DKV_MSG_APPLY || check->reused) return;
-    check->reused = !dkv_check_see_record(check, &message->apply, &check->reuse);
+    bool is_record = message->kind == DKV_MSG_APPLY && message->terms.kind != DKV_TERMS_OFFER;
+    if (is_record) dkv_check_on_record(user, &message->apply);
 }
 
 bool dkv_check_is_not_applied(const dkv_world *world, uint64_t number) {

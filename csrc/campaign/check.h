@@ -128,6 +128,9 @@ void dkv_check_del(dkv_check *check);
 /* For dkv_sim_observer.message, with the check as its user. */
 void dkv_check_on_message(void *check, uint16_t from, uint16_t to, const dkv_message *message);
 
+/* The same for dkv_sim_observer.taken. */
+void dkv_check_on_record(void *check, const dkv_record *record);
+
 /* The following functions return false and fill in *out at the first violation. All calls must use
  * the same world. */
 

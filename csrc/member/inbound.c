@@ -200,6 +200,7 @@ int dkv_peers_inbound_message(dkv_peers *peers, const dkv_moment *at, dkv_link l
         return -1;
     }
     if (in->replied) note_reached(peers, in);
+    if (in->replied) dkv_peers_note_heard(&peers->all[in->peer], at);
     if (in->replied) dkv_peers_note_log_end(peers, (uint16_t)in->peer, in->run, message->log_end);
     if (in->replied && message->kind == DKV_MSG_PING) {
         on_ping(peers, at, in, message);

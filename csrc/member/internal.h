@@ -49,9 +49,11 @@ typedef struct peer {
     /* The start of its silence, in listening time: its last message, the first request that it has
      * not answered, or the start of `link`. */
     int64_t silent_since_ns;
-    int64_t wanted_ns; /* when a request last needed it */
-    int64_t retry_ns;  /* DOWN and without a link: when to try again */
-    uint32_t failures; /* in a row */
+    int64_t heard_ns;           /* when its latest message came, on any link */
+    int64_t suspected_until_ns; /* see dkv_peers_suspect */
+    int64_t wanted_ns;          /* when a request last needed it */
+    int64_t retry_ns;           /* DOWN and without a link: when to try again */
+    uint32_t failures;          /* in a row */
     const char
         /* Why it went DOWN while it was not needed; NULL: already logged. */
         *unlogged_reason;
@@ -74,6 +76,11 @@ typedef struct peer {
     bool has_connected;      /* it has opened such a link since this node was started */
     bool is_awaited;         /* see dkv_company_awaits */
 } peer;
+
+static inline void dkv_peers_note_heard(peer *p, const dkv_moment *at) {
+    p->heard_ns = at->now_ns;
+    p->suspected_until_ns = 0;
+}
 
 /* A link that a peer opened to us. */
 typedef struct inbound {

@@ -170,6 +170,20 @@ void dkv_peers_note_missing(dkv_peers *peers, const dkv_moment *at, const dkv_no
     }
 }
 
+void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    peer *p = &peers->all[index];
+    int64_t silence_ns = dkv_ns_of_ms(peers->options.timing.silence_ms);
+    if (p->heard_ns && at->now_ns - p->heard_ns < silence_ns / 3 * 2) return;
+    p->suspected_until_ns = at->now_ns + 2 * silence_ns;
+    if (dkv_peers_want(peers, at, index) == DKV_REACH_UP && !p->pinged) {
+        dkv_peers_ping(peers, at, index);
+    }
+}
+
+bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    return at->now_ns < peers->all[index].suspected_until_ns;
+}
+
 dkv_peer_activity dkv_peers_activity(const dkv_peers *peers, uint16_t index) {
     const peer *p = &peers->all[index];
     return (dkv_peer_activity){.requests = p->sent_requests,
@@ -228,6 +242,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     peer *p = dkv_peers_of_link(peers, link, &index);
     if (!p) return -1;
     p->silent_since_ns = dkv_peers_listened(peers, at);
+    dkv_peers_note_heard(p, at);
     if (message->kind == DKV_MSG_HELLO_REPLY) { /* a second one, if there were two HELLOs */
         if (!p->handshake_done) dkv_peers_handle_hello_reply(peers, at, index, &message->hello);
         return -1;
@@ -237,8 +252,9 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     if (message->kind == DKV_MSG_MISSED && message->missed.member == peers->options.self) {
         peers->company.is_sure = false;
     }
-    if (message->kind == DKV_MSG_MISSED) return index;  /* it answers nothing */
-    if (message->kind == DKV_MSG_CHANGED) return index; /* nobody has counted on it */
+    if (message->kind == DKV_MSG_MISSED) return index; /* it answers nothing */
+    bool is_unasked = message->kind == DKV_MSG_CHANGED || message->kind == DKV_MSG_NOTICE;
+    if (is_unasked) return index; /* nobody has counted on it */
     if (p->outstanding) p->outstanding--;
     if (message->kind != DKV_MSG_PONG) dkv_peers_repeat_ping(peers, at, index);
     switch (message->kind) {
@@ -264,6 +280,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     case DKV_MSG_REVOKE_REPLY:
     case DKV_MSG_LEAVING_REPLY:
     case DKV_MSG_RETURNED_REPLY:
+    case DKV_MSG_TRACE_REPLY:
     case DKV_MSG_LIST_REPLY: return index;
     default:
         dkv_peers_go_down(peers, at, index, "was disconnected: it sent an invalid reply");

@@ -153,6 +153,12 @@ dkv_pace *dkv_peers_pace(dkv_peers *peers, uint16_t peer);
 bool dkv_peers_lags(const dkv_peers *peers, const dkv_moment *at, uint16_t member);
 void dkv_peers_note_missing(dkv_peers *peers, const dkv_moment *at, const dkv_node_names *names);
 
+/* Another member cannot reach the peer. Unless this node has heard from it lately, it is
+ * *suspected* until its next message, or until it would be DOWN if it hangs. So a request that has
+ * waited for a peer that hangs does not wait for it again at each further node. */
+void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
 /* The random id of the latest run of `peer` that this node has met; 0: none. */
 uint64_t dkv_peers_run(const dkv_peers *peers, uint16_t peer);
 

@@ -20,6 +20,8 @@
  *   3       0.3.0     META 5
  *                     pages (store/pages.h), the messages about them, and their fields in APPLY
  *                     CommandReply.missing and Error.reason in replies to peers
+ *                     homes (coordinator/meeting.h); tickets, Message.terms, TRACE, NOTICE and
+ *                     their replies (coordinator/doubt.h); offers (coordinator/offer.h)
  *                     roots and pages (model/tree.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
@@ -55,6 +57,9 @@ typedef enum dkv_feature {
     DKV_FEATURE_BROADCASTS = 2,
     DKV_FEATURE_REASONS = 3,
     DKV_FEATURE_OWN_WRITES = 3, /* CommandReply.missing */
+    DKV_FEATURE_HOMES = 3,
+    DKV_FEATURE_TICKETS = 3,
+    DKV_FEATURE_OFFERS = 3,
     DKV_FEATURE_PAGES = 3,
 } dkv_feature;
 

@@ -62,6 +62,16 @@ static inline bool dkv_version_is_none(dkv_version v) {
     return v.hlc == 0 && v.origin == 0;
 }
 
+/* A version as 16 bytes. */
+static inline void dkv_put_version(uint8_t *to, dkv_version version) {
+    dkv_put_le64(to, version.hlc);
+    dkv_put_le64(to + 8, version.origin);
+}
+
+static inline dkv_version dkv_version_at(const uint8_t *from) {
+    return (dkv_version){dkv_le64(from), dkv_le64(from + 8)};
+}
+
 /* Writes that a majority of the replicas decides on have a *ballot* as their version (see
  * coordinator/update.c). Its origin begins with these bits. Another origin can begin with them by
  * chance, which does no harm. */

@@ -103,8 +103,8 @@ typedef struct dkv_request {
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
     bool in_bulk;    /* PUT, DELETE, not on the wire: this node has many such requests, so it
                         lets them share messages (coordinator/relay.h) */
-    bool stays;      /* TRANSACTION, not on the wire: this node coordinates it, so the failure of
-                        another one cannot hide its outcome. Not while transactions compete */
+    bool stays;      /* TRANSACTION below feature level 3, not on the wire: this node coordinates
+                        it, so the failure of another one cannot hide its outcome */
     bool may_stop;   /* COMMAND, QUERY: the commands need not be atomic as a whole. The node may
                         run only the first ones, at least one. The others get no answer */
     union {
@@ -127,6 +127,14 @@ typedef struct dkv_request {
     uint32_t conflicts;
     bool is_strict;
     bool is_step; /* COMMAND, only between nodes: a step of a transaction (coordinator/steps.h) */
+    /* Requests on which a majority decides, at feature level 3. See coordinator/doubt.h: */
+    dkv_version ticket; /* names this try; none: the node gives it one. A client may choose it,
+                           except for a TRANSACTION */
+    bool is_repeated;   /* nothing runs: the client only asks what has become of `ticket` */
+    bool is_plain;      /* not on the wire: the client has sent it as an ordinary write */
+    /* Only between nodes, see coordinator/meeting.h: */
+    uint8_t passes;  /* how often it was passed on */
+    uint16_t avoids; /* 1 + the number of a member that the sender cannot reach; 0: none */
 } dkv_request;
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {

@@ -491,6 +491,7 @@ static void submit_jobs(dkv_node *node, const dkv_moment *at) {
     dkv_disk_job *job;
     while (!node->failed && (job = dkv_store_next_job(node->store))) {
         node->jobs_in_flight++;
+        dkv_replica_note_job(node->replica, at, job, true);
         at->effects->disk(at->effects->user, job);
     }
 }
@@ -541,7 +542,8 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     dkv_trust_learn_horizon(&node->trust, 0, UINT64_MAX, message->horizon);
     if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
         dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
-        dkv_message_is_about_waits(message->kind) || dkv_message_is_about_pages(message->kind)) {
+        dkv_message_is_about_waits(message->kind) || dkv_message_is_about_pages(message->kind) ||
+        dkv_message_is_about_doubts(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
@@ -590,6 +592,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         break;
     case DKV_EVENT_DISK_DONE:
         node->jobs_in_flight--;
+        dkv_replica_note_job(node->replica, &at, event->job, false);
         dkv_store_job_done(node->store, event->job);
         break;
     case DKV_EVENT_DECLARE_LOST:

@@ -68,6 +68,8 @@ typedef struct dkv_replica_counts {
     uint64_t transactions, conflicts; /* of clients: applied, and answered with CONDITION */
     uint64_t aborted_attempts, resolved_attempts;
     uint64_t lock_waits; /* how often a request has found a key locked */
+    /* Requests in doubt that were found to be applied, or were repeated (coordinator/doubt.h): */
+    uint64_t traced, repeated;
 } dkv_replica_counts;
 
 #endif

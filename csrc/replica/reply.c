@@ -1,7 +1,25 @@
 #include "replica/reply.h"
 
+#include <stdio.h>
+
 #include "base/err.h"
 #include "replica/state.h"
+
+dkv_node_names dkv_kept_names_get(const dkv_kept_names *kept) {
+    dkv_node_names names = {.n = kept->n};
+    for (unsigned i = 0; i < kept->n; i++) names.ids[i] = dkv_slice_of(kept->ids[i]);
+    return names;
+}
+
+void dkv_kept_names_add(dkv_kept_names *kept, const dkv_node_names *names) {
+    for (unsigned i = 0; i < names->n && kept->n < DKV_REPLICAS_MAX; i++) {
+        dkv_node_names known = dkv_kept_names_get(kept);
+        dkv_slice id = names->ids[i];
+        if (dkv_node_names_contain(&known, id)) continue;
+        snprintf(kept->ids[kept->n++], sizeof kept->ids[0], "%.*s", (int)id.len,
+                 (const char *)id.data);
+    }
+}
 
 /* During a change, a node that transfers nothing may still wait for nodes that do. */
 static void note_wait(dkv_replica *replica, const dkv_moment *at, int64_t begun_ns, dkv_op op) {

@@ -23,6 +23,23 @@ typedef struct reply_to {
 /* In place of a link: this node has made the request, and needs no answer. */
 #define NOBODY UINT64_MAX
 
+/* Node ids that outlive their reply. All zero: none. */
+typedef struct dkv_kept_names {
+    uint8_t n;
+    char ids[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1];
+} dkv_kept_names;
+
+/* Adds the ids that it lacks, while it has room. */
+void dkv_kept_names_add(dkv_kept_names *kept, const dkv_node_names *names);
+
+static inline void dkv_kept_names_set(dkv_kept_names *kept, const dkv_node_names *names) {
+    kept->n = 0;
+    dkv_kept_names_add(kept, names);
+}
+
+/* Borrows. */
+dkv_node_names dkv_kept_names_get(const dkv_kept_names *kept);
+
 /* Sends the reply and updates the counters. Does not end the request. */
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply);

@@ -24,7 +24,7 @@ typedef struct dkv_replica_hooks {
                           uint8_t database, dkv_slice key);
     /* Whether the peer still owes the answer to a transaction. */
     bool (*awaits_transaction)(const dkv_replica *replica, uint16_t peer);
-    /* A request of any kind has waited for a restart, and is admitted again. */
+    /* A request of any kind was not applied, has waited, and is admitted again. */
     void (*try_again)(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next);
     /* A record that names pages has expired some time ago. */
@@ -54,6 +54,8 @@ struct dkv_replica {
     int64_t served_ns;      /* when a client last asked this node, as far as it can tell */
     uint64_t next_page_id;  /* begins at a random number, so no id is used twice */
     dkv_speed speed;
+    uint32_t disk_writes;  /* jobs in flight that write or sync */
+    int64_t disk_moved_ns; /* when the first of them began, or the latest one ended */
     /* The states of the parts: */
     struct dkv_heal *heal;
     struct dkv_arrivals *arrivals; /* NULL: no root has ever lacked pages */
@@ -99,6 +101,19 @@ static inline size_t dkv_replica_page_batch_bytes(const dkv_replica *replica) {
 /* What this node would answer to a peer's write of a new key now: 0, BUSY, NO_SPACE or
  * NO_MEMORY. */
 int dkv_replica_write_err(const dkv_replica *replica);
+
+/* A disk job begins or has ended. */
+static inline void dkv_replica_note_job(dkv_replica *replica, const dkv_moment *at,
+                                        const dkv_disk_job *job, bool begins) {
+    if (job->op != DKV_DISK_WRITE && job->op != DKV_DISK_SYNC) return;
+    if (!begins || !replica->disk_writes) replica->disk_moved_ns = at->now_ns;
+    replica->disk_writes = begins ? replica->disk_writes + 1 : replica->disk_writes - 1;
+}
+
+static inline bool dkv_replica_disk_hangs(const dkv_replica *replica, const dkv_moment *at) {
+    return replica->disk_writes &&
+           at->now_ns > dkv_replica_patient_until(replica, replica->disk_moved_ns);
+}
 
 /* dkv_store_apply, for records that a client's write sends. A store forgets at a restart which
  * versions it has replaced. A client may send a write again that the store had before, so for

@@ -57,6 +57,10 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_PAGES_REPLY] = "pages_reply",
         [DKV_MSG_BROADCAST] = "broadcast",
         [DKV_MSG_BROADCAST_REPLY] = "broadcast_reply",
+        [DKV_MSG_TRACE] = "trace",
+        [DKV_MSG_TRACE_REPLY] = "trace_reply",
+        [DKV_MSG_NOTICE] = "notice",
+        [DKV_MSG_CONFIRM] = "confirm",
     };
     return names[message->kind];
 }
@@ -69,12 +73,14 @@ static uint8_t level_of(const dkv_message *message) {
         dkv_type_has_roots(message->fetch_reply.record.type))
         return 3;
     if (message->pages.proof || message->pages.list.len || message->is_awaited) return 3;
+    const dkv_request *asked = &message->forward;
+    bool is_forward = message->kind == DKV_MSG_FORWARD;
+    if (message->terms.kind || (is_forward && asked->ticket.hlc)) return DKV_FEATURE_TICKETS;
+    if (is_forward && (asked->passes || asked->avoids)) return DKV_FEATURE_HOMES;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
     if (message->kind == DKV_MSG_FETCH && message->fetch.is_first) return 2;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.record.type) return 2;
     if (message->kind == DKV_MSG_APPLY && message->apply.type) return 2;
-    const dkv_request *asked = &message->forward;
-    bool is_forward = message->kind == DKV_MSG_FORWARD;
     if (is_forward && (dkv_op_has_answers(asked->op) || asked->type || asked->any_type)) return 2;
     bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
     dkv_cluster_map *map;
@@ -111,6 +117,15 @@ static void note_message(const delivery *d, const dkv_message *message) {
                   d->link->ends[d->to_side].number, more);
 }
 
+static void note_offer(const dkv_sim_node *sn, const dkv_record *offered) {
+    const dkv_sim_observer *observer = &sn->world->observer;
+    dkv_store_entry stored = {0};
+    if (!observer->taken || !sn->node || sn->own_disk) return;
+    dkv_store_peek(dkv_node_store(sn->node), dkv_record_hash(offered), &stored);
+    if (!dkv_version_cmp(stored.version, offered->version))
+        observer->taken(observer->user, offered);
+}
+
 static void deliver_one(void *user, const dkv_message *message) {
     delivery *d = user;
     /* An earlier message of the batch may have made the node close the link or stop. */
@@ -124,6 +139,7 @@ static void deliver_one(void *user, const dkv_message *message) {
     event.message.link = d->link->ends[d->to_side].number;
     event.message.message = message;
     dkv_sim_step(d->to, &event);
+    if (message->terms.kind == DKV_TERMS_OFFER) note_offer(d->to, &message->apply);
 }
 
 static void notify(dkv_sim_node *sn, dkv_event_kind kind, dkv_link number) {

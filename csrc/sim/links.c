@@ -249,7 +249,7 @@ void dkv_sim_link_send(dkv_sim_node *sn, dkv_link number, const dkv_message *mes
     }
     int err = dkv_wire_put_message(&pipe->out, message);
     pipe->no_duplicate |= message->kind == DKV_MSG_FORWARD || message->kind == DKV_MSG_BROADCAST;
-    pipe->no_duplicate |= message->is_tentative;
+    pipe->no_duplicate |= message->is_tentative || message->terms.kind == DKV_TERMS_OFFER;
     if (err) world->err = err;
 }
 

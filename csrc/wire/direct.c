@@ -143,6 +143,16 @@ static const field record[] = {
     {0},
 };
 #undef AT
+#define AT(member) offsetof(dkv_terms, member)
+static const field terms[] = {
+    FIELD(1, NUMBER, kind, .max = DKV_TERMS_OFFER),
+    FIELD(2, FIXED, previous.hlc),
+    FIELD(3, FIXED, previous.origin),
+    FIELD(4, SLICE, receipts, .max = UINT32_MAX),
+    FIELD(5, SLICE, checks, .max = UINT32_MAX),
+    {0},
+};
+#undef AT
 #define AT(member) offsetof(dkv_fetched, member)
 #define FETCHED_REST                                                              \
     FIELD(4, FLAG, version_only), FIELD(5, NUMBER, len_bytes, .max = UINT32_MAX), \
@@ -189,6 +199,7 @@ static const field message_fields[] = {
     FIELD(9, BODY, fetch_reply, .which = AT(kind), .max = DKV_MSG_FETCH_REPLY,
           .fields = with_record),
     MESSAGE_REST,
+    FIELD(36, PART, terms, .fields = terms),
     FIELD(64, SLICE, pages.list, .max = UINT32_MAX),
     FIELD(65, NUMBER, pages.proof, .max = DKV_PAGES_ALL),
     FIELD(66, FLAG, is_awaited),

@@ -19,7 +19,9 @@ static void begin(uint16_t machines, uint16_t spares, uint8_t replication) {
     setup(machines, spares, replication);
     CHECK(dkv_check_new(&(dkv_check_options){.is_calm = is_calm}, &judge) == DKV_OK);
     is_calm = false;
-    dkv_world_observe(world, &(dkv_sim_observer){.user = judge, .message = dkv_check_on_message});
+    dkv_world_observe(
+        world, &(dkv_sim_observer){
+                   .user = judge, .message = dkv_check_on_message, .taken = dkv_check_on_record});
 }
 
 static void expect(bool is_kept, const dkv_violation *violation) {
