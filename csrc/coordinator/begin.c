@@ -110,6 +110,9 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
             return;
         }
         if (asked->is_step) dkv_step_prepare(w->update, dkv_step_kind_of(asked));
+        if (w->update && !to.link && !to.callee && !asked->is_plain) {
+            w->update->is_on_time = at->wall_ms <= asked->begin_by_ms;
+        }
         dkv_write_begin(replica, at, w);
     }
 }

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "coordinator/doubt.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
 #include "coordinator/restart.h"
@@ -22,6 +23,7 @@ void dkv_coordinator_del(dkv_replica *replica) {
     dkv_map_free(&self->blocked);
     dkv_map_free(&self->leaders);
     dkv_origins_free(&self->relayed);
+    dkv_journal_free(&self->journal);
     free(self->grants.to);
     free(self->restart.peers);
     free(self);
@@ -94,6 +96,7 @@ bool dkv_coordinator_message(dkv_replica *replica, const dkv_moment *at, dkv_lin
     case DKV_MSG_SUMS: dkv_serve_sums(replica, at, link, message); break;
     case DKV_MSG_LIST: dkv_serve_list(replica, at, link, message); break;
     case DKV_MSG_CANCEL: dkv_serve_cancel(replica, link, message); break;
+    case DKV_MSG_TRACE: dkv_doubt_serve(replica, at, link, message); break;
     case DKV_MSG_LEASE:
     case DKV_MSG_REVOKE_REPLY: dkv_grants_message(replica, at, link, peer, message); break;
     case DKV_MSG_LEASE_REPLY:

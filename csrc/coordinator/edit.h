@@ -12,10 +12,13 @@
 typedef struct dkv_edit {
     dkv_record before; /* borrows; a tombstone without a version if the key has no record */
     dkv_value value;
-    uint64_t end;        /* of the value, as records have it (dkv_end_in_doubt) */
-    uint32_t changes;    /* updates that have changed the key */
-    uint64_t work;       /* of all commands so far, see dkv_value */
-    dkv_hlc ballot;      /* of the round */
+    uint64_t end;               /* of the value, as records have it (dkv_end_in_doubt) */
+    uint32_t changes;           /* updates that have changed the key */
+    uint64_t work;              /* of all commands so far, see dkv_value */
+    dkv_version ballot;         /* of the round */
+    bool is_offer;              /* only the own replica has promised, see offer.h */
+    bool seals;                 /* the round must write even without changes, see doubt.h */
+    dkv_slice checks, receipts; /* of a COMMIT; they borrow from its update */
     bool may_have_ended; /* an UNLOCK has set the end, so only the next round can judge the value */
 } dkv_edit;
 

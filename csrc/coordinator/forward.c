@@ -13,9 +13,11 @@
  * c. A write that another node has forwarded is not tried again, so none goes round in a circle.
  * d. Neither is a write with a chosen version. It comes from dkv's client, which tries the other
  *    replicas itself, and remembers which one has worked.
- * e. Neither is a write that only a restart prevents: all replicas would refuse it (restart.h). */
+ * e. Neither is a write that only a restart prevents: all replicas would refuse it (restart.h).
+ * f. An update that has come too late for its ticket is tried again, at any replica (doubt.h). */
 #include "base/err.h"
 #include "coordinator/internal.h"
+#include "coordinator/meeting.h"
 #include "coordinator/restart.h"
 
 static dkv_pace *pace_of(const dkv_replica *replica, const write_request *w, unsigned i) {
@@ -59,9 +61,20 @@ int dkv_forward_find_other(const write_request *w, progress wanted) {
 }
 
 void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i) {
+    bool is_last = w->update && dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+    dkv_way way = {.place = (uint8_t)i, .passes = is_last ? DKV_PASSES_MAX : 0};
+    dkv_forward_meet(replica, at, w, &way);
+}
+
+void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                      const dkv_way *way) {
+    unsigned i = way->place;
+    if (w->update) dkv_write_begin_try(replica, at, w, true);
     uint32_t left_ms = (uint32_t)((w->r.deadline_ns - at->now_ns) / 1000000);
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = w->r.task.id};
     message.forward = dkv_write_request(w);
+    message.forward.passes = way->passes;
+    message.forward.avoids = way->avoids;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TYPES))
         message.forward.any_type = false;
     message.forward.timeout_ms = left_ms - left_ms / 16 + 1; /* it must answer before this node */
@@ -71,7 +84,7 @@ void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request 
     w->forwarding.tried |= (uint16_t)(1u << i);
     w->forwarding.sent_ns = at->now_ns;
     dkv_peers_send(replica->options.peers, at, w->r.list[i], &message);
-    if (dkv_forward_may_repeat(w) || w->r.waits_until_ns) {
+    if (dkv_forward_may_repeat(w) || w->r.waits_until_ns || w->update) {
         w->value_lost = dkv_write_keep_value(w) != DKV_OK;
     } else {
         dkv_buf_free(&w->value_copy);
@@ -101,10 +114,32 @@ static void note_missing(write_request *w, const dkv_node_names *missing) {
     }
 }
 
+bool dkv_forward_may_resend(write_request *w) {
+    if (w->r.phase != WRITE_FORWARDED || dkv_op_writes(w->r.op)) return false;
+    w->r.phase = WRITE_STARTING;
+    return true;
+}
+
+/* Rule f. */
+static bool is_too_late(const dkv_moment *at, write_request *w, const dkv_reply *reply) {
+    dkv_update *u = w->update;
+    if (!u || !reply->stale || reply->outcome == DKV_OUTCOME_UNKNOWN || w->value_lost) return false;
+    if (!dkv_op_writes(w->r.op)) return !u->refusals++;
+    if (!u->gives_tickets || !u->asked.ticket.hlc) return false;
+    u->refusals++;
+    return u->is_on_time || !w->begin_by_ms || at->wall_ms <= w->begin_by_ms;
+}
+
 bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
                          const dkv_reply *reply) {
     if (!reply->err && depends_on_pace(w) && w->value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
+    }
+    if (reply->err && is_too_late(at, w, reply)) {
+        w->forwarding.tried &= (uint16_t) ~(1u << i);
+        w->r.phase = WRITE_STARTING;
+        w->r.progress[i] = NOT_ASKED;
+        return true;
     }
     bool repeats = dkv_reply_names_missing(reply) && !reply->restarting;
     if (DKV_PLANTED(FORWARD_UNKNOWN)) repeats |= reply->outcome == DKV_OUTCOME_UNKNOWN;

@@ -8,8 +8,10 @@
  * - read.c: one client's get; read_many.c: the part for the levels QUORUM and ALL; read_steps.c:
  *   what both use
  * - leases.h: lets a replica answer alone that it has no value
- * - write_end.c: what writes and updates have in common
- * - update.c: conditional writes, which a majority of the replicas decides on
+ * - write_end.c: what writes and updates have in common; write_try.c: whether they are tried again
+ * - update.c: conditional writes, which a majority of the replicas decides on; round_reply.c: their
+ *   answers; offer.h: in one round trip; meeting.h: at which node
+ * - doubt.h: finds out what has become of one; journal.h: what replicas remember for that
  * - edit.h: what these writes, and commands, do to a value
  * - steps.h: what a transaction does to one key; blocked.c: requests that find its lock
  * - query.c: commands that only read; level1.h: commands at feature level 1
@@ -22,6 +24,7 @@
 
 #include "base/text.h"
 #include "coordinator/coordinator.h"
+#include "coordinator/journal.h"
 #include "coordinator/steps.h"
 #include "store/origins.h"
 
@@ -60,6 +63,9 @@ typedef struct dkv_coordinator {
     int64_t deletes_ns;        /* no key whose countdown is over is deleted before this time */
     int64_t reclaims_ns;       /* no pass of reclaim.c begins before this time */
     int64_t unsure_ns;         /* until then, a replica may not be in sync; see inquiry.c */
+    dkv_journal journal;
+    uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
+    int64_t replaces_until_ns; /* see meeting.h, rule 2 */
     /* Fetches that peers have cancelled. A later one may replace an earlier one, which is then
      * performed although nobody needs it. */
     reply_to cancelled[CANCELLED_MAX];
@@ -147,6 +153,10 @@ typedef struct dkv_update {
     struct dkv_round *round; /* NULL: not in a round yet */
     struct write_request *next;
     int64_t joined_ns; /* when it joined the round */
+    /* See doubt.h. The ticket is in `asked`: */
+    bool gives_tickets; /* this node gives each try one */
+    bool is_on_time;    /* its client has sent it in time, so it may begin while the client waits */
+    uint8_t refusals;   /* of tickets */
     /* See blocked.c: */
     bool is_blocked;     /* in the latest round */
     dkv_version blocker; /* the id in the lock that it has met last */
@@ -344,6 +354,15 @@ int dkv_forward_find_other(const write_request *w, progress wanted);
 /* Forwards the write to replica `i`, which is UP. */
 void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i);
 
+/* The same for an update that meets others there. */
+struct dkv_way;
+void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                      const struct dkv_way *way);
+
+/* The coordinator has failed. Returns true if the request changes nothing, and so is in the phase
+ * STARTING again. */
+bool dkv_forward_may_resend(write_request *w);
+
 /* Replica `i` has answered. Returns true if the write is in the phase STARTING again; otherwise the
  * reply is the result. */
 bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
@@ -398,15 +417,22 @@ bool dkv_write_let_decide(write_request *w, const dkv_request *asked);
 /* The write as a request, without time limits. Borrows from the write. */
 dkv_request dkv_write_request(const write_request *w);
 
-/* Answers the client, unless the write waits for a restart instead. */
-void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                     const dkv_reply *reply);
-
 /* The outcome to report when the decision about an update has ended with `outcome`. */
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail);
 
 /* Leaves a hint for each replica that has not confirmed the record of this request. */
 void dkv_write_leave_hints(dkv_replica *replica, const request *r);
+
+/* ---- write_try.c ---- */
+
+/* The update is about to be forwarded, or to join a round: gives it a ticket, and more time to
+ * begin, if it is entitled to them. */
+void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                         bool is_forwarded);
+
+/* Answers the client, unless the write waits for a restart or is in doubt instead. */
+void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                     const dkv_reply *reply);
 
 /* ---- update.c ---- */
 

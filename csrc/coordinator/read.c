@@ -34,6 +34,8 @@
 #include "base/plant.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
+#include "coordinator/meeting.h"
+#include "coordinator/restart.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
 
@@ -84,6 +86,8 @@ static void proceed_one(dkv_replica *replica, const dkv_moment *at, read_request
 /* Asks more replicas, waits for answers, or ends the read. */
 static void proceed(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     if (dkv_read_asks_many(q)) {
+        unsigned useless = DKV_SET(FAILED) | DKV_SET(NOT_IN_SYNC);
+        if (dkv_replica_count(&q->r, useless)) ask_all(replica, at, q);
         dkv_read_proceed_many(replica, at, q);
     } else {
         proceed_one(replica, at, q);
@@ -147,13 +151,33 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
     return true;
 }
 
+/* The place of the only other replica that a read at QUORUM asks at first, or −1. It is the same
+ * for all keys of a set, so that their reads share messages. */
+static int find_partner(dkv_replica *replica, const dkv_moment *at, const read_request *q) {
+    const request *r = &q->r;
+    if (r->own_place < 0 || r->n != 3 || r->quotas[0].needs != 2 || r->placement->former) return -1;
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_HOMES)) return -1;
+    dkv_homes homes = dkv_homes_of(replica, r->list, r->quotas[0].places);
+    unsigned k = dkv_replica_is_own(r, homes.places[0]);
+    bool is_up = dkv_restart_want(replica, at, homes.members[k]) == DKV_REACH_UP &&
+                 !dkv_peers_is_suspected(replica->options.peers, at, homes.members[k]);
+    return is_up ? homes.places[k] : -1;
+}
+
 void dkv_read_begin(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     q->r.phase = dkv_read_asks_many(q) ? READ_COLLECTING : READ_SEARCHING;
     q->begun_ns = at->now_ns;
     q->asks_until_ns = dkv_replica_patient_until(replica, at->now_ns);
     if (dkv_read_asks_many(q)) {
+        int partner = find_partner(replica, at, q);
         if (q->r.own_place >= 0) ask(replica, at, q, (unsigned)q->r.own_place);
-        ask_all(replica, at, q);
+        if (partner < 0) {
+            ask_all(replica, at, q);
+        } else {
+            ask(replica, at, q, (unsigned)partner);
+            dkv_replica_set_timer(replica, &q->r,
+                                  at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms));
+        }
     }
     proceed(replica, at, q);
 }
@@ -257,6 +281,15 @@ static void read_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     }
     if (q->waits) {
         q->waits = false;
+        proceed(replica, at, q);
+        return;
+    }
+    if (dkv_read_asks_many(q) && !q->asks_again) { /* the partner is slow */
+        if (DKV_PLANTED(CONCLUDE_ON_TIMER)) {
+            dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
+            return;
+        }
+        ask_all(replica, at, q);
         proceed(replica, at, q);
         return;
     }

@@ -1,7 +1,8 @@
 /* A get at the levels QUORUM and ALL.
  *
  * 1. The coordinator asks all replicas: one for its record with the value, the others for their
- *    versions only.
+ *    versions only. At QUORUM, one of three replicas first asks itself and one other, and the third
+ *    only after `attempt_ms` or a failure.
  * 2. When as many replicas as the level asks for have answered, the newest record among the answers
  *    is the result.
  * 3. If the replica that sent a value has an older record, the coordinator fetches the newest

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "coordinator/internal.h"
+#include "coordinator/meeting.h"
 
 #define TELL_ALL_MAX 128u /* members; rule 2 */
 #define PASS_ON_MS 5000u  /* rule 7; longer than the pause before a node tries a peer again */
@@ -156,12 +157,19 @@ bool dkv_restart_prevents(const dkv_replica *replica, const dkv_moment *at, cons
     return any && dkv_replica_reaches(&later, DKV_SET_ALL & ~DKV_SET(FAILED));
 }
 
+/* Whether the member would coordinate the request's key rather than this node. */
+static bool comes_first(const dkv_replica *replica, const request *r, uint16_t member) {
+    dkv_homes homes = dkv_homes_of(replica, r->list, r->quotas[0].places);
+    return dkv_homes_precede(&homes, member, replica->options.placement->self);
+}
+
 bool dkv_restart_defers(dkv_replica *replica, const dkv_moment *at, const request *r) {
     bool waits = false;
     if (!may_send(replica) || DKV_PLANTED(DECIDE_AT_ONCE)) return false;
-    for (unsigned i = (unsigned)(r->own_place + 1); i < r->n; i++) {
+    for (unsigned i = 0; i < r->n; i++) {
         restart_peer *p = &replica->coordinator->restart.peers[r->list[i]];
         if (p->returned == SETTLED || r->progress[i] == FAILED) continue;
+        if (dkv_replica_is_own(r, i) || comes_first(replica, r, r->list[i])) continue;
         if (p->returned == UNASKED) {
             p->returned_by_ns = dkv_replica_patient_until(replica, at->now_ns);
         }
@@ -181,10 +189,12 @@ static bool is_back(const dkv_replica *replica, const dkv_moment *at, uint16_t p
 }
 
 bool dkv_restart_passes_on(const dkv_replica *replica, const dkv_moment *at, const request *r) {
-    for (int i = 0; i < r->own_place && r->to.link != NOBODY; i++) {
+    for (unsigned i = 0; i < r->n; i++) {
         int64_t since_ns = replica->coordinator->restart.peers[r->list[i]].its_return.since_ns;
         bool is_recent = since_ns && at->now_ns < since_ns + dkv_ns_of_ms(PASS_ON_MS);
-        if (is_recent && is_back(replica, at, r->list[i])) return true;
+        if (is_recent && is_back(replica, at, r->list[i]) && comes_first(replica, r, r->list[i])) {
+            return true;
+        }
     }
     return false;
 }
@@ -207,8 +217,7 @@ static bool is_needed(const dkv_replica *replica, uint16_t peer, int64_t heard_n
 /* Rule 6: whether this node has a round, or would begin one, that the peer should coordinate. */
 static bool stands_in(const dkv_replica *replica, const dkv_moment *at, uint16_t peer) {
     for (const request *r = replica->coordinator->rounds; r; r = r->next) {
-        int i = dkv_replica_place(r, peer);
-        if (i >= 0 && i < r->own_place) return true;
+        if (comes_first(replica, r, peer)) return true;
     }
     return !is_back(replica, at, peer);
 }

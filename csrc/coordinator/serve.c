@@ -1,12 +1,14 @@
 /* Serves peers' requests: store a record (APPLY), return a record (FETCH), and what a repair asks
  * for (SUMS, LIST). A replica refuses a new write only if its store cannot take it (full or busy),
- * if the write comes too late (dkv_horizon_is_closed), or if it is tentative (relay.h). */
+ * if the write comes too late (dkv_horizon_is_closed), or if it is tentative (relay.h) or an offer
+ * (offer.h). */
 #include <stdlib.h>
 
 #include "base/err.h"
 #include "base/plant.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
+#include "coordinator/offer.h"
 #include "coordinator/relay.h"
 #include "coordinator/steps.h"
 #include "heal/arrivals.h"
@@ -130,6 +132,16 @@ static bool overflows(const dkv_store *store, dkv_key_hash hash, const dkv_recor
            dkv_store_admits_key(store, hash) && !dkv_record_is_abort(record);
 }
 
+/* Whether the ballot is ahead of the cluster's time. A node without links does not know this time
+ * yet, and asks its peers for it before the coordinator tries again. */
+static bool is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_version ballot) {
+    dkv_time now;
+    if (ballot.hlc & DKV_HLC_FAR) return false;
+    if (!dkv_hlc_is_ahead(ballot.hlc, at->wall_ms + DKV_DRIFT_MAX_MS)) return false;
+    dkv_peers_time(replica->options.peers, at, &now);
+    return dkv_hlc_is_ahead(ballot.hlc, now.earliest_ms + DKV_DRIFT_MAX_MS);
+}
+
 /* Gives the record to the store, unless this node has forgotten its key: then *needs is false. */
 static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *message, serve *s,
                  bool *needs) {
@@ -138,6 +150,17 @@ static int apply(dkv_replica *replica, const dkv_moment *at, const dkv_message *
     *needs = true;
     if (dkv_relay_declines(replica, message)) return DKV_RELAY_DECLINED;
     if (overflows(replica->options.store, hash, &message->apply)) return DKV_ERR_NO_MEMORY;
+    if (message->terms.kind == DKV_TERMS_OFFER &&
+        (is_from_future(replica, at, message->apply.version) ||
+         !dkv_offer_take(replica, hash, message))) {
+        return DKV_OFFER_DECLINED;
+    }
+    dkv_journal_add(&replica->coordinator->journal, hash.token, message->apply.version,
+                    &message->terms);
+    /* An UNLOCK may have run at another node. */
+    if (message->terms.kind && !dkv_type_is_unfinished(message->apply.type)) {
+        dkv_blocked_wake(replica, at, hash.token);
+    }
     if (DKV_PLANTED(DECIDE_IN_KEY)) erase_decisions(replica->options.store, &message->apply);
     int err = dkv_arrivals_bring_pages(replica, message);
     if (err) return err;
@@ -222,16 +245,6 @@ static void promise(dkv_replica *replica, const dkv_moment *at, serve *s, dkv_sl
     dkv_key_hash hash = s->hash;
     serve_end(replica, s);
     reply_fetch(replica, at, link, message_id, hash, answer);
-}
-
-/* Whether the ballot is ahead of the cluster's time. A node without links does not know this time
- * yet, and asks its peers for it before the coordinator tries again. */
-static bool is_from_future(dkv_replica *replica, const dkv_moment *at, dkv_version ballot) {
-    dkv_time now;
-    if (ballot.hlc & DKV_HLC_FAR) return false;
-    if (!dkv_hlc_is_ahead(ballot.hlc, at->wall_ms + DKV_DRIFT_MAX_MS)) return false;
-    dkv_peers_time(replica->options.peers, at, &now);
-    return dkv_hlc_is_ahead(ballot.hlc, now.earliest_ms + DKV_DRIFT_MAX_MS);
 }
 
 /* Prepares the store for the promise if necessary. */

@@ -4,12 +4,14 @@
 
 #include "base/err.h"
 #include "coordinator/internal.h"
+#include "coordinator/offer.h"
 #include "heal/horizon.h"
 
 #define STATE_HEAD 10u
 #define LOCK_HEAD 24u
 #define CHANGE_HEAD 7u
-/* kind 1, has_state 1, was_present 1, id 16, age 8, version 16, since 8, horizon 8 */
+/* kind 1, has_state 1, was_present 1, id 16, age 8, version 16, since 8, horizon 8. In place of the
+ * age, a COMMIT has the lengths of its checks and its receipts, which follow the state. */
 #define STEP_HEAD 59u
 #define COMMAND_HEAD 8u /* of a list with one command of one argument */
 #define ANSWER_HEAD 5u
@@ -18,15 +20,6 @@
 
 static dkv_slice after(dkv_slice bytes, size_t skipped) {
     return (dkv_slice){bytes.data + skipped, bytes.len - skipped};
-}
-
-static void put_version(uint8_t *to, dkv_version version) {
-    dkv_put_le64(to, version.hlc);
-    dkv_put_le64(to + 8, version.origin);
-}
-
-static dkv_version version_at(const uint8_t *from) {
-    return (dkv_version){dkv_le64(from), dkv_le64(from + 8)};
 }
 
 /* Appends `head`, and then the state. */
@@ -49,28 +42,42 @@ static bool read_state(dkv_slice from, dkv_state *out) {
 /* `head` has `at` bytes, which end with the place for the length of the step. */
 static int append_step(dkv_buf *to, uint8_t *head, size_t at, const dkv_step *step) {
     uint8_t *own = head + at;
-    dkv_put_le32(own - 4, (uint32_t)(STEP_HEAD + STATE_HEAD + step->state.bytes.len));
+    size_t len = step->state.bytes.len + step->checks.len + step->receipts.len;
+    uint64_t lengths = step->checks.len | (uint64_t)step->receipts.len << 32;
+    dkv_put_le32(own - 4, (uint32_t)(STEP_HEAD + STATE_HEAD + len));
     own[0] = (uint8_t)step->kind;
     own[1] = step->has_state;
     own[2] = step->watch.was_present;
-    put_version(own + 3, step->id);
-    dkv_put_le64(own + 19, step->age);
-    put_version(own + 27, step->watch.version);
+    dkv_put_version(own + 3, step->id);
+    dkv_put_le64(own + 19, step->kind == DKV_STEP_COMMIT ? lengths : step->age);
+    dkv_put_version(own + 27, step->watch.version);
     dkv_put_le64(own + 43, step->watch.since);
     dkv_put_le64(own + 51, step->horizon);
-    return append_state(to, (dkv_slice){head, at + STEP_HEAD}, &step->state);
+    int err = append_state(to, (dkv_slice){head, at + STEP_HEAD}, &step->state);
+    if (!err) err = dkv_buf_append(to, step->checks);
+    return err ? err : dkv_buf_append(to, step->receipts);
+}
+
+static bool cut_end(dkv_slice *from, uint32_t len, dkv_slice *out) {
+    if (len > from->len) return false;
+    from->len -= len;
+    *out = (dkv_slice){from->data + from->len, len};
+    return true;
 }
 
 static bool read_step(dkv_slice from, size_t at, dkv_step *out) {
-    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_LATE) return false;
+    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_SEAL) return false;
     const uint8_t *own = from.data + at;
     *out = (dkv_step){.kind = own[0],
-                      .id = version_at(own + 3),
+                      .id = dkv_version_at(own + 3),
                       .age = dkv_le64(own + 19),
-                      .watch = {version_at(own + 27), dkv_le64(own + 43), own[2] != 0},
+                      .watch = {dkv_version_at(own + 27), dkv_le64(own + 43), own[2] != 0},
                       .horizon = dkv_le64(own + 51),
                       .has_state = own[1] != 0};
-    return read_state(after(from, at + STEP_HEAD), &out->state);
+    if (!read_state(after(from, at + STEP_HEAD), &out->state)) return false;
+    return out->kind != DKV_STEP_COMMIT ||
+           (cut_end(&out->state.bytes, dkv_le32(own + 23), &out->receipts) &&
+            cut_end(&out->state.bytes, dkv_le32(own + 19), &out->checks));
 }
 
 int dkv_step_write(dkv_buf *commands, const dkv_step *step) {
@@ -85,7 +92,8 @@ dkv_step_kind dkv_step_kind_of(const dkv_request *asked) {
 }
 
 bool dkv_step_read_result(dkv_slice answers, dkv_step *out) {
-    return read_step(answers, ANSWER_HEAD, out) && out->kind >= DKV_STEP_DONE;
+    return read_step(answers, ANSWER_HEAD, out) && out->kind >= DKV_STEP_DONE &&
+           out->kind != DKV_STEP_SEAL;
 }
 
 dkv_state dkv_state_of(const dkv_edit *edit) {
@@ -115,12 +123,12 @@ bool dkv_key_changes_next(dkv_slice *changes, dkv_key_change *out) {
 
 void dkv_decision_key(dkv_version id, uint8_t out[DKV_DECISION_KEY_BYTES]) {
     out[0] = 'd';
-    put_version(out + 1, id);
+    dkv_put_version(out + 1, id);
 }
 
 bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out) {
     if (type != DKV_TYPE_LOCK || bytes.len < LOCK_HEAD) return false;
-    *out = (dkv_step){.id = version_at(bytes.data), .age = dkv_le64(bytes.data + 16)};
+    *out = (dkv_step){.id = dkv_version_at(bytes.data), .age = dkv_le64(bytes.data + 16)};
     return read_state(after(bytes, LOCK_HEAD), &out->state);
 }
 
@@ -138,7 +146,7 @@ dkv_version dkv_unfinished_id(const dkv_record *record) {
     dkv_step lock;
     if (dkv_lock_read(record->type, record->value, &lock)) return lock.id;
     bool is_commit = record->type == DKV_TYPE_COMMIT && record->key.len == DKV_DECISION_KEY_BYTES;
-    return is_commit ? version_at(record->key.data + 1) : (dkv_version){0};
+    return is_commit ? dkv_version_at(record->key.data + 1) : (dkv_version){0};
 }
 
 /* ---- keys ---- */
@@ -163,7 +171,7 @@ static int lock(dkv_edit *edit, const dkv_step *step) {
     uint8_t head[LOCK_HEAD];
     dkv_buf made = {0};
     dkv_state state = dkv_state_of(edit);
-    put_version(head, step->id);
+    dkv_put_version(head, step->id);
     dkv_put_le64(head + 16, step->age);
     if (append_state(&made, (dkv_slice){head, sizeof head}, &state)) return DKV_ERR_NO_MEMORY;
     dkv_value_free(&edit->value);
@@ -202,7 +210,7 @@ static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
     dkv_record stored = dkv_edit_record(edit); /* it counts even if it has expired */
     uint64_t fence_ms = dkv_hlc_ms(step->id.hlc) + DKV_FENCE_MS;
     bool is_decided = stored.kind == DKV_KIND_VALUE && stored.value.len;
-    bool is_late = dkv_hlc_ms(edit->ballot) >= fence_ms || !dkv_version_is_none(stored.version);
+    bool is_late = dkv_hlc_ms(edit->ballot.hlc) >= fence_ms || !dkv_version_is_none(stored.version);
     if (step->kind == DKV_STEP_FINISH) {
         if (stored.type == DKV_TYPE_COMMIT)
             set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, dkv_slice_of("f")});
@@ -217,7 +225,8 @@ static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
         return (dkv_step){.kind = DKV_STEP_COMMITTED};
     }
     dkv_slice letter = is_decided ? stored.value : dkv_slice_of(is_late ? "l" : "a");
-    if (!is_decided && !DKV_PLANTED(ABORT_BY_READ)) {
+    bool only_reads = step->kind == DKV_STEP_SEAL && DKV_PLANTED(DECIDE_BY_READ);
+    if (!is_decided && !DKV_PLANTED(ABORT_BY_READ) && !only_reads) {
         set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, letter});
     }
     if (letter.data[0] == 'f') return (dkv_step){.kind = DKV_STEP_COMMITTED};
@@ -233,7 +242,7 @@ static void assert_decision(const dkv_edit *before, const dkv_edit *now, const d
     assert((step->kind == DKV_STEP_FINISH ? stored.type == DKV_TYPE_COMMIT : !was_decided) &&
            "rule 5");
     if (now->value.type == DKV_TYPE_COMMIT) {
-        assert((dkv_hlc_ms(now->ballot) < fence_ms || DKV_PLANTED(NO_FENCE)) && "rule 5");
+        assert((dkv_hlc_ms(now->ballot.hlc) < fence_ms || DKV_PLANTED(NO_FENCE)) && "rule 5");
         assert((!now->end || DKV_PLANTED(END_DECISION_EARLY)) && "rule 7");
     } else {
         assert(now->end == fence_ms && "rules 1 and 7");
@@ -255,6 +264,25 @@ static int keep_result(dkv_replica *replica, dkv_update *u, const dkv_step *resu
         return DKV_ERR_BUSY;
     int err = append_step(&u->value, head, ANSWER_HEAD, result);
     replica->kept_bytes += u->value.len;
+    return err;
+}
+
+static int run_decision(dkv_replica *replica, dkv_edit *edit, write_request *w,
+                        const dkv_step *step) {
+    dkv_edit before = *edit;
+    dkv_step result = {.kind = DKV_STEP_UNCHECKED};
+    bool is_checked = !step->checks.len ||
+                      (edit->is_offer && (DKV_PLANTED(SKIP_OWN_CHECK) ||
+                                          dkv_checks_hold(replica, w->r.hash.token, step->checks)));
+    if (is_checked) result = decide(edit, step);
+    if (edit->changes != before.changes) assert_decision(&before, edit, step);
+    if (edit->changes != before.changes && result.kind == DKV_STEP_COMMITTED) {
+        edit->checks = step->checks;
+        edit->receipts = step->receipts;
+    }
+    if (step->kind == DKV_STEP_SEAL) result = (dkv_step){.kind = result.kind, .id = edit->ballot};
+    int err = keep_result(replica, w->update, &result);
+    if (err) *edit = before;
     return err;
 }
 
@@ -287,14 +315,12 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
     }
     case DKV_STEP_COMMIT:
     case DKV_STEP_ABORT:
-    case DKV_STEP_FINISH: {
-        dkv_edit before = *edit;
-        result = decide(edit, &step);
-        if (edit->changes != before.changes) assert_decision(&before, edit, &step);
-        int err = keep_result(replica, u, &result);
-        if (err) *edit = before;
-        return err;
-    }
+    case DKV_STEP_FINISH: return run_decision(replica, edit, w, &step);
+    case DKV_STEP_SEAL:
+        edit->seals = !DKV_PLANTED(SEAL_BY_READ);
+        if (!dkv_version_is_none(step.id)) return run_decision(replica, edit, w, &step);
+        result.id = edit->seals ? edit->ballot : edit->before.version;
+        break;
     default: return DKV_ERR_PROTOCOL;
     }
     return keep_result(replica, u, &result);
@@ -319,7 +345,7 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     u->why = u->err == DKV_ERR_BUSY ? TOO_MANY_VALUES : dkv_err_sentence(u->err);
     if (u->err) dkv_replica_drop(replica, &u->value);
     u->was_present = true; /* so the reply has the version of a tombstone, too */
-    u->has_changed = edit->changes > changes;
+    u->has_changed = edit->changes > changes || (u->step == DKV_STEP_SEAL && edit->seals);
     u->change = edit->changes;
     return true;
 }

@@ -9,6 +9,10 @@
  *   COMMIT   decision   stores the changes, if nothing is decided              COMMITTED, ABORTED
  *   ABORT    decision   stores "aborted", if nothing is decided                the same, or LATE
  *   FINISH   decision   replaces the changes by "finished"                     DONE
+ *   SEAL     any        writes the key again (doubt.h); a decision as ABORT    DONE, or as ABORT
+ *
+ * At feature level 3, a COMMIT has the receipts of its members (journal.h), and may have checks
+ * (offer.h). If these cannot be made, or fail, it does nothing, and its result is UNCHECKED.
  *
  * Records, with little-endian integers:
  *
@@ -44,6 +48,9 @@ typedef enum dkv_step_kind {
     DKV_STEP_COMMITTED, /* ABORT: with the changes, unless they are finished */
     DKV_STEP_ABORTED,
     DKV_STEP_LATE, /* aborted, unless a commit was finished and forgotten before */
+    /* Feature level 3: */
+    DKV_STEP_UNCHECKED, /* a result */
+    DKV_STEP_SEAL,      /* its result has the ballot as its id */
 } dkv_step_kind;
 
 /* What a key holds. */
@@ -63,6 +70,7 @@ typedef struct dkv_step {
     dkv_hlc horizon; /* FOUND: of the key */
     bool has_state;  /* UNLOCK: there is a new one */
     dkv_state state; /* the bytes of COMMIT and COMMITTED are changes */
+    dkv_slice checks, receipts; /* COMMIT */
 } dkv_step;
 
 /* Appends a step as a list of commands. NO_MEMORY. */

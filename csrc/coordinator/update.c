@@ -20,10 +20,10 @@
  *
  * Rules:
  * a. An update never runs again after its record was sent. If too few replicas vote for it, its
- *    outcome is UNKNOWN: a later round may have adopted the record.
- * b. The coordinator is a replica, and its own store gets the record first. So a replica that has
- *    lost its disk, which counts again when it was compared with all others, finds every record for
- *    which its former store may have voted.
+ *    outcome is UNKNOWN: a later round may have adopted the record. doubt.h finds that out.
+ * b. The coordinator is a replica, and its own store gets the record before any vote counts. So a
+ *    replica that has lost its disk, which counts again when it was compared with all others, finds
+ *    every record for which its former store may have voted.
  * c. Only replicas in sync count, because the others may have lost votes. But if all replicas have
  *    answered, nobody can know more. A promise is void if the replica was started again since then:
  *    it may have lost its disk.
@@ -39,7 +39,9 @@
  * What an update does to the value is the matter of edit.c and steps.c. Replicas get only the
  * result. An update that finds the lock of a transaction leaves its round, and waits (blocked.c).
  *
- * All updates of a key meet at one coordinator if possible (`meet` in write.c), and those that wait
+ * With three replicas, both steps usually take one round trip (offer.h).
+ *
+ * All updates of a key meet at one coordinator if possible (meeting.h), and those that wait
  * there share the next round. Only the last change in a round has the ballot as its version. The
  * ones before it, which nobody can read any more, get earlier versions of their own.
  *
@@ -50,6 +52,7 @@
  *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer
  *   ASKS -> end       end_unchanged: nothing changes
  *   ASKS -> WRITES    run: the record was sent
+ *   WRITES -> ASKS    withdraw: both replicas have declined the offer
  *   WRITES -> end     settle: all replicas have answered or failed, or round_due has given
  *                     them up
  *
@@ -61,40 +64,16 @@
 
 #include "base/err.h"
 #include "base/plant.h"
-#include "coordinator/edit.h"
-#include "coordinator/internal.h"
+#include "coordinator/doubt.h"
 #include "coordinator/leases.h"
+#include "coordinator/offer.h"
 #include "coordinator/restart.h"
+#include "coordinator/round.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
-#include "model/paxos.h"
 
 #define PAUSE_MAX_MS 64u /* before the next attempt */
 #define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
-
-typedef enum round_phase { ROUND_ASKS, ROUND_PAUSES, ROUND_WRITES } round_phase;
-
-typedef struct dkv_round {
-    request r;                     /* `next` and `link` belong to the list dkv_coordinator.rounds */
-    write_request *first, *last;   /* updates that take part, in order */
-    write_request *later, *latest; /* updates that came after the record was sent */
-    dkv_proposer proposer;         /* `accepted`: the version of the newest record of all answers */
-    int64_t asked_ns;              /* when the replicas were last asked for promises */
-    unsigned tries;
-    bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
-    bool fetches_all;  /* asks all replicas for the value, not only this node's */
-    uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
-    uint16_t votes; /* mask of places: the replica has voted for the newest record, or has none */
-    dkv_kind kind;  /* of the newest record */
-    uint8_t type;
-    uint64_t expires_ms;
-    dkv_buf value;     /* its value ... */
-    bool has_value;    /* ... if a replica has sent it */
-    bool is_doubtful;  /* the newest record may have been deleted, see rule 4 of heal/horizon.h */
-    bool has_sure;     /* a replica in sync has answered */
-    bool lacks_memory; /* for this value */
-    dkv_store_applied own_applied;
-} dkv_round;
 
 static const dkv_task_kind round_kind;
 
@@ -121,6 +100,7 @@ static void round_free(dkv_replica *replica, dkv_round *round) {
     if (round->r.next) round->r.next->link = round->r.link;
     dkv_placement_release(round->r.placement);
     dkv_replica_drop(replica, &round->value);
+    dkv_buf_free(&round->receipts);
     replica->coordinator->n_rounds--;
     free(round);
 }
@@ -172,59 +152,13 @@ static void take_out(write_request *w) {
     w->update->next = NULL;
 }
 
-/* Answers the client and ends the update, which is in no list. */
-static void answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                   const dkv_round *round, int err, dkv_outcome outcome, const char *detail) {
-    const dkv_update *u = w->update;
-    bool has_run = !err || err == u->err;
-    assert((w->r.phase != WRITE_VOTED || outcome != DKV_OUTCOME_NOT_APPLIED) && "rule a");
-    dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail), .is_decided = true};
-    reply.outcome = dkv_write_outcome(w, outcome, &reply.detail);
-    if (outcome == DKV_OUTCOME_UNKNOWN) reply.version = u->version;
-    if (has_run) {
-        reply.version = u->version;
-        reply.was_present = u->was_present;
-        reply.value = dkv_buf_slice(&u->value);
-        reply.number = u->number;
-        reply.type = u->type;
-        if (err && reply.outcome != DKV_OUTCOME_UNKNOWN) reply.reason = u->reason;
-        reply.has_answers = !err && w->r.op == DKV_OP_COMMAND;
-        dkv_replica_tell_end(replica, at, u->expires_ms, &reply);
-    }
-    if (round) {
-        request seen = round->r;
-        for (unsigned i = 0; round->r.phase != ROUND_WRITES && i < seen.n; i++) {
-            if (!(round->votes >> i & 1)) seen.progress[i] = FAILED;
-        }
-        reply.holding = dkv_replica_names(&seen, CONFIRMED);
-        /* WAIT of Redis counts these copies, but only of writes. */
-        if (!err && u->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
-        bool is_awaited = u->asked.awaits_all && u->has_changed;
-        if (err || is_awaited) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
-    }
-    if (w->borrows) reply.lent = dkv_replica_lend(replica, at);
-    dkv_replica_reply(replica, at, w->r.to, w->r.op, &reply);
-    dkv_replica_drop(replica, &w->update->value);
-    dkv_replica_forget(replica, &w->r);
-    dkv_write_del(w);
-}
-
-/* Answers an update with its result. */
-static void answer_result(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                          const dkv_round *round) {
-    int err = w->update->err;
-    if (DKV_PLANTED(DOUBT_UPDATES) && w->r.op == DKV_OP_INCREMENT) w->update->number = -1;
-    answer(replica, at, w, round, err, err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
-           err ? w->update->why : "");
-}
-
 /* Answers all updates of a round that has written nothing. */
 static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
                        const char *detail) {
     while (round->first) {
         write_request *w = round->first;
         take_out(w);
-        answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, detail);
+        dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, detail);
     }
 }
 
@@ -301,6 +235,15 @@ static void forget_newest(dkv_round *round) {
     round->votes = 0;
 }
 
+static void ask_others(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    round->offer = OFFER_NONE;
+    for (unsigned i = 0; i < round->r.n; i++) {
+        if (dkv_replica_is_own(&round->r, i)) continue;
+        ask_one(replica, at, round, i);
+        round->is_impatient |= dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
+    }
+}
+
 /* Begins round 1. May end the round. */
 static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     bool can_ask = issue_ballot(replica, at, round);
@@ -315,13 +258,17 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
     forget_newest(round);
     round->has_sure = false;
-    for (unsigned i = 0; i < round->r.n; i++) {
-        if (!dkv_replica_is_own(&round->r, i)) ask_one(replica, at, round, i);
+    if (replica->promises && dkv_promises_cover(replica->promises, round->proposer.ballot) &&
+        dkv_offer_is_possible(replica, at, round)) {
+        round->offer = OFFER_PREPARED;
+        memset(round->r.progress, NOT_ASKED, sizeof round->r.progress);
+    } else {
+        ask_others(replica, at, round);
     }
     dkv_message own = {.kind = DKV_MSG_FETCH, .id = round->r.task.id};
     own.fetch.database = round->r.database;
     own.fetch.key = round->r.key;
-    own.fetch.ballot = round->proposer.ballot;
+    if (!round->offer || !DKV_PLANTED(NO_OWN_PROMISE)) own.fetch.ballot = round->proposer.ballot;
     round->r.progress[round->r.own_place] = ASKED;
     dkv_serve_fetch(replica, at, 0, &own); /* last, because its answer may end the round */
 }
@@ -333,8 +280,8 @@ static void pause(dkv_replica *replica, const dkv_moment *at, dkv_round *round, 
         next = w->update->next;
         if (at->now_ns < dkv_replica_patient_until(replica, w->begun_ns)) continue;
         take_out(w);
-        answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
-               "too few replicas that are in sync can be reached; nothing was written");
+        dkv_round_answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
+                         "too few replicas that are in sync can be reached; nothing was written");
     }
     if (!round->first) {
         round_free(replica, round);
@@ -420,7 +367,9 @@ static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round 
     bool has_just_expired =
         found == EXPIRED &&
         dkv_replica_life(replica, at, round->asked_ns, until_ns, round->expires_ms) == LIVES;
-    if (found == UNDECIDED || has_just_expired) {
+    if (found == MAY_HAVE_EXPIRED && round->offer) {
+        ask_others(replica, at, round); /* they may have a newer record */
+    } else if (found == UNDECIDED || has_just_expired) {
         pause(replica, at, round, false);
     } else if (found == MAY_HAVE_EXPIRED) {
         refuse_all(replica, at, round, DKV_ERR_UNAVAILABLE,
@@ -437,6 +386,13 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
         round_free(replica, round);
         return;
     }
+    progress own = round->r.progress[round->r.own_place];
+    bool is_sure = own == HAS || (own == NOT_IN_SYNC && DKV_PLANTED(OFFER_OUT_OF_SYNC));
+    if (round->offer && is_sure && (round->has_value || !has_record(round))) {
+        consider_life(replica, at, round);
+        return;
+    }
+    if (round->offer) ask_others(replica, at, round);
     drop_void_promises(replica, round);
     if (!has_majority(round, DKV_SET(HAS))) {
         if (has_majority(round, DKV_SET(HAS) | PENDING)) return;
@@ -454,13 +410,20 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
 
 static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round);
 
+static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    round->r.phase = ROUND_WRITES;
+    dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
+    for (write_request *w = round->first; w; w = w->update->next) {
+        if (w->update->has_changed) w->r.phase = WRITE_VOTED;
+    }
+}
+
 /* Sends the new record, first to this node's own store, which can still refuse it. */
 static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                          const dkv_edit *now) {
-    dkv_message apply = {.kind = DKV_MSG_APPLY, .apply = dkv_edit_record(now)};
-    apply.apply.version = round->proposer.ballot;
+    dkv_message apply;
     int err = dkv_replica_task_renew(replica, &round->r.task);
-    apply.id = round->r.task.id;
+    if (!err) err = dkv_round_make_apply(replica, round, now, &apply);
     if (!err) err = dkv_replica_apply(replica, at, &apply.apply, apply.id, &round->own_applied);
     if (err) {
         refuse_all(replica, at, round, err, dkv_err_sentence(err));
@@ -477,11 +440,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
         if (u->was_present && !is_replaced)
             u->version = round->proposer.ballot; /* which the key has now */
     }
-    round->r.phase = ROUND_WRITES;
-    dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
-    for (write_request *w = round->first; w; w = w->update->next) {
-        if (w->update->has_changed) w->r.phase = WRITE_VOTED;
-    }
+    begin_writing(replica, at, round);
     for (unsigned i = 0; i < round->r.n; i++) {
         bool is_sent = dkv_replica_is_own(&round->r, i) ||
                        dkv_peers_send(replica->options.peers, at, round->r.list[i], &apply);
@@ -546,7 +505,7 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
         if (w->update->joined_ns > round->asked_ns) {
             leave_to_later(round, w);
         } else {
-            answer_result(replica, at, w, round);
+            dkv_round_answer_result(replica, at, w, round);
         }
     }
     begin_next(replica, at, round);
@@ -573,10 +532,48 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
     return n;
 }
 
+/* Runs the updates, and takes out those that must wait or have come too late. Returns false if one
+ * keeps finding a lock in the own record alone, which may be outdated. */
+static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                        dkv_edit *now) {
+    size_t receipts_len = 0;
+    bool have_run = true;
+    for (write_request *w = round->first, *next; w; w = next) {
+        dkv_update *u = w->update;
+        next = u->next;
+        assert(w->r.phase == WRITE_IN_ROUND && "rule a");
+        bool is_run = !dkv_steps_intercept(replica, at, now, w) && !u->is_blocked;
+        if (is_run && u->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
+            u->is_blocked = true;
+            u->blocker = (dkv_version){0};
+        } else if (is_run && !u->gives_tickets &&
+                   !dkv_ticket_allows(replica, u->asked.ticket, now->ballot)) {
+            take_out(w);
+            w->stale = true;
+            u->err = DKV_OK;
+            dkv_round_answer(replica, at, w, NULL, DKV_ERR_DEADLINE, DKV_OUTCOME_NOT_APPLIED,
+                             "the write has waited too long for its turn; nothing was written");
+            continue;
+        } else if (is_run) {
+            dkv_edit_update(replica, at, now, w);
+            if (u->asked.ticket.hlc && u->has_changed)
+                receipts_len += dkv_receipt_len(u->value.len);
+        }
+        if (!u->is_blocked) continue;
+        if (now->is_offer && u->blocker.hlc && u->blocked_ns < at->now_ns) {
+            have_run = false;
+            continue;
+        }
+        take_out(w);
+        dkv_blocked_add(replica, at, w);
+    }
+    return have_run;
+}
+
 /* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
  * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
-    assert_majority(round, UINT_MAX);
+    if (!round->offer) assert_majority(round, UINT_MAX);
     dkv_version newest = round->proposer.accepted;
     dkv_record record = {.database = round->r.database,
                          .key = round->r.key,
@@ -591,15 +588,9 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         record.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
     }
     dkv_edit now = dkv_edit_begin(&record, has_expired && !DKV_PLANTED(IGNORE_END));
-    now.ballot = round->proposer.ballot.hlc;
-    for (write_request *w = round->first, *next; w; w = next) {
-        next = w->update->next;
-        assert(w->r.phase == WRITE_IN_ROUND && "rule a");
-        if (!dkv_steps_intercept(replica, at, &now, w)) dkv_edit_update(replica, at, &now, w);
-        if (!w->update->is_blocked) continue;
-        take_out(w);
-        dkv_blocked_add(replica, at, w);
-    }
+    now.ballot = round->proposer.ballot;
+    now.is_offer = round->offer == OFFER_PREPARED;
+    bool have_run = run_updates(replica, at, round, &now);
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
         u->version = u->was_present ? newest : (dkv_version){0};
@@ -608,9 +599,18 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
     }
-    bool must_write = now.changes || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
+    bool must_write =
+        now.changes || now.seals || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
     if (!round->first) {
         round_free(replica, round);
+    } else if (now.is_offer) {
+        if (have_run && now.changes && dkv_offer_send(replica, at, round, &now)) {
+            begin_writing(replica, at, round);
+            settle(replica, at, round);
+        } else {
+            ask_others(replica, at, round);
+            consider_promises(replica, at, round);
+        }
     } else if (!must_write && is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
     } else if (must_write || !await_votes(replica, at, round)) {
@@ -638,10 +638,11 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round
         write_request *w = round->first;
         take_out(w);
         if (w->update->has_changed && !DKV_PLANTED(RUN_AGAIN)) {
-            answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
-                   "the outcome of the write is unknown: too few replicas have voted for it, "
-                   "because some failed, or another node has written the key at the same time; "
-                   "read the key");
+            dkv_round_answer(
+                replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
+                "the outcome of the write is unknown: too few replicas have voted for it, "
+                "because some failed, or another node has written the key at the same time; "
+                "read the key");
             continue;
         }
         leave_to_later(round, w);
@@ -653,7 +654,14 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round
 static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
                         write_request *w) {
     dkv_update *u = w->update;
-    if (!u->asked.awaits_all || !dkv_replica_count(&round->r, DKV_SET(ASKED))) return false;
+    bool is_owed = false;
+    for (unsigned i = 0; u->asked.awaits_all && i < round->r.n; i++) {
+        if (round->r.progress[i] != ASKED) continue;
+        is_owed |= dkv_replica_is_own(&round->r, i)
+                       ? !dkv_round_only_syncs(round)
+                       : !dkv_peers_is_suspected(replica->options.peers, at, round->r.list[i]);
+    }
+    if (!is_owed) return false;
     if (!u->is_decided) dkv_replica_set_timer(replica, &w->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
     u->is_decided = true;
     return true;
@@ -663,11 +671,32 @@ static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_ro
 static bool is_held_up(dkv_replica *replica, const dkv_moment *at, const dkv_round *round,
                        write_request *w) {
     if (!w->update->has_changed || w->update->is_decided) return false;
+    if (w->update->step == DKV_STEP_SEAL && DKV_PLANTED(SEAL_IN_LEASE)) return false;
     return !DKV_PLANTED(DECIDE_IN_LEASE) && dkv_grants_hold_up(replica, at, w, &round->r);
+}
+
+/* Nothing was written, so the updates run again, together with those that have come since. */
+static void withdraw(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    for (write_request *w = round->first; w; w = w->update->next) w->r.phase = WRITE_IN_ROUND;
+    if (round->later) {
+        *(round->last ? &round->last->update->next : &round->first) = round->later;
+        round->last = round->latest;
+        round->later = round->latest = NULL;
+    }
+    if (round->first) {
+        ask_all(replica, at, round);
+    } else {
+        round_free(replica, round);
+    }
 }
 
 /* Answers all updates whose outcome is certain. May end the round. */
 static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    if (round->offer == OFFER_OPEN) {
+        dkv_offer_fate fate = dkv_offer_settle(replica, round);
+        if (fate == DKV_OFFER_WITHDRAWN) withdraw(replica, at, round);
+        if (fate != DKV_OFFER_FAILED) return;
+    }
     bool is_decided = has_majority(round, DKV_SET(HAS));
     if (is_decided) assert_majority(round, UINT_MAX);
     bool is_pending = dkv_replica_count(&round->r, DKV_SET(ASKED)) > 0;
@@ -679,10 +708,11 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         if (may_reach && awaits_rest(replica, at, round, w)) continue;
         take_out(w);
         if (may_reach || w->update->err) {
-            answer_result(replica, at, w, round);
+            dkv_round_answer_result(replica, at, w, round);
         } else {
-            answer(replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
-                   "a majority of the replicas has applied the write, but not all of them");
+            dkv_round_answer(
+                replica, at, w, round, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
+                "a majority of the replicas has applied the write, but not all of them");
         }
     }
     if (!is_decided && !has_majority(round, DKV_SET(HAS) | DKV_SET(ASKED))) {
@@ -708,15 +738,15 @@ static void note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool
 void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (DKV_PLANTED(DOUBT_UPDATES) &&
         (w->r.level != DKV_LEVEL_ALL || w->r.deadline_ns - at->now_ns < dkv_ns_of_ms(4000))) {
-        answer(replica, at, w, NULL, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN, "");
+        dkv_round_answer(replica, at, w, NULL, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN, "");
         return;
     }
     dkv_round *round = current_round(replica, w);
     bool is_new = !round;
     if (is_new) round = round_new(replica, w);
     if (!round) {
-        answer(replica, at, w, NULL, DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED,
-               "the key has just moved to other nodes, or memory is short; try again");
+        dkv_round_answer(replica, at, w, NULL, DKV_ERR_BUSY, DKV_OUTCOME_NOT_APPLIED,
+                         "the key has just moved to other nodes, or memory is short; try again");
         return;
     }
     w->r.phase = WRITE_IN_ROUND;
@@ -734,9 +764,15 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
         *(*last ? &(*last)->update->next : first) = w;
         *last = w;
     }
+    dkv_clock_observe(&replica->clock, at->wall_ms, w->update->asked.ticket.hlc);
     dkv_hlc seen = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms); /* only a hint */
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
-    if (is_new) ask_all(replica, at, round);
+    if (is_new && dkv_offer_is_possible(replica, at, round)) { /* others of this moment can join */
+        round->r.phase = ROUND_PAUSES;
+        dkv_replica_set_timer(replica, &round->r, at->now_ns);
+    } else if (is_new) {
+        ask_all(replica, at, round);
+    }
 }
 
 void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request *w) {
@@ -748,18 +784,18 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
     }
     take_out(w);
     if (w->update->is_decided) {
-        answer_result(replica, at, w, round);
+        dkv_round_answer_result(replica, at, w, round);
         return;
     }
-    answer(replica, at, w, round, DKV_ERR_DEADLINE,
-           has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
-           is_held ? "the deadline passed while a replica without the write held a lease: its "
-                     "outcome is unknown; read the key"
-           : has_voted
-               ? "the deadline passed before a majority of the replicas had voted for the "
-                 "write: its outcome is unknown; read the key"
-               : "the deadline passed before a majority of the replicas could decide; nothing "
-                 "was written");
+    dkv_round_answer(
+        replica, at, w, round, DKV_ERR_DEADLINE,
+        has_voted ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED,
+        is_held     ? "the deadline passed while a replica without the write held a lease: its "
+                      "outcome is unknown; read the key"
+        : has_voted ? "the deadline passed before a majority of the replicas had voted for the "
+                      "write: its outcome is unknown; read the key"
+                    : "the deadline passed before a majority of the replicas could decide; nothing "
+                      "was written");
     if (is_held) {
         settle(replica, at, round);
     } else if (!round->first && round->r.phase != ROUND_WRITES) {
@@ -776,8 +812,11 @@ static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
         note_promise(replica, round, (unsigned)i, &message->fetch_reply);
         consider_promises(replica, at, round);
     } else if (message->kind == DKV_MSG_APPLY_REPLY && round->r.phase == ROUND_WRITES) {
-        note_vote(round, (unsigned)i, message->apply_reply.err, message->apply_reply.held,
-                  !message->apply_reply.not_in_sync);
+        int err = message->apply_reply.err;
+        if (!round->offer || dkv_offer_answered(replica, at, round, (unsigned)i, err)) {
+            note_vote(round, (unsigned)i, err, message->apply_reply.held,
+                      !message->apply_reply.not_in_sync);
+        }
         settle(replica, at, round);
     }
 }
@@ -795,6 +834,8 @@ static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     request *r = (request *)t;
     if (r->phase != ROUND_WRITES) {
         ((dkv_round *)r)->is_impatient |= r->phase == ROUND_ASKS;
+        ((dkv_round *)r)->fetches_all |=
+            r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
         ask_all(replica, at, (dkv_round *)r);
         return;
     }
@@ -814,7 +855,7 @@ static const dkv_task_kind round_kind = {
 static void peer_changed(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i) {
     bool is_up = dkv_peers_reach(replica->options.peers, round->r.list[i]) == DKV_REACH_UP;
     progress was = round->r.progress[i];
-    if (round->r.phase == ROUND_ASKS) {
+    if (round->r.phase == ROUND_ASKS && !round->offer) {
         if (is_up && was == CONNECTING) ask_one(replica, at, round, i);
         if (!is_up && was == HAS && DKV_PLANTED(FORGET_PROMISES)) return;
         if (!is_up) round->r.progress[i] = FAILED;

@@ -93,6 +93,7 @@
 #include "base/plant.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
+#include "coordinator/meeting.h"
 #include "coordinator/relay.h"
 #include "coordinator/restart.h"
 #include "heal/heal.h"
@@ -161,7 +162,9 @@ static progress check_replica(dkv_replica *replica, const dkv_moment *at, write_
     if (!dkv_replica_is_own(&w->r, i)) {
         dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
         if (reach == DKV_REACH_DOWN) return FAILED;
-        if (reach != DKV_REACH_UP) return CONNECTING;
+        bool is_suspected = dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]);
+        bool is_spared = w->update && w->r.level != DKV_LEVEL_ALL && is_suspected;
+        if (reach != DKV_REACH_UP) return is_spared ? FAILED : CONNECTING;
     }
     int err = dkv_write_expected_err(replica, w, i);
     if (err == DKV_ERR_NO_MEMORY && passes_full_index(replica, w)) err = DKV_OK;
@@ -303,7 +306,7 @@ static void join_updates(dkv_replica *replica, const dkv_moment *at, write_reque
     }
     /* Without the chosen version, it must begin in time (see DKV_BEGIN_MS). */
     if (is_chosen(w)) w->begin_by_ms = dkv_hlc_ms(w->chosen.hlc) + DKV_BEGIN_MS;
-    if (dkv_write_let_decide(w, &(dkv_request){.condition = DKV_IF_ANY})) {
+    if (dkv_write_let_decide(w, &(dkv_request){.condition = DKV_IF_ANY, .is_plain = true})) {
         attempt(replica, at, w);
     } else {
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
@@ -548,6 +551,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
 
 static void let_majority_decide(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     bool has_begun = w->update->asked.condition == DKV_IF_WRITTEN;
+    dkv_write_begin_try(replica, at, w, false);
     if (!has_begun && is_late(at, w)) {
         w->stale = true;
         dkv_write_refuse(
@@ -610,37 +614,47 @@ static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request 
     return replica->ready || waits;
 }
 
-/* Updates of a key should meet at one coordinator, so that they do not disturb each other: at the
- * first replica in ring order that can be reached. */
+/* Rule 5 of meeting.h. Other updates have no ticket, or a client that waits at another node. */
+static bool may_stay(dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                     const dkv_homes *homes) {
+    const dkv_request *asked = &w->update->asked;
+    if (w->r.to.link || asked->is_plain || asked->condition == DKV_IF_WRITTEN) return false;
+    return dkv_meeting_sees_ballots(replica, at, homes, w->r.hash.token) &&
+           !dkv_meeting_is_contended(replica, at, w->r.hash);
+}
+
+/* Whether the node that has sent the update, or this one, has chosen this node for good. */
+static bool has_met(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    if (replica->options.scatters_updates || w->r.to.link == NOBODY) return true;
+    if (!w->r.to.link || w->update->asked.avoids) return false;
+    return !dkv_restart_passes_on(replica, at, &w->r);
+}
+
+/* Updates of a key should meet at one coordinator, see meeting.h. */
 static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    bool has_met = w->r.to.link && !dkv_restart_passes_on(replica, at, &w->r);
-    if ((has_met || replica->options.scatters_updates) && w->r.own_place >= 0) {
-        coordinate(replica, at, w);
-        return;
+    dkv_homes homes = dkv_homes_of(replica, w->r.list, w->r.quotas[0].places);
+    unsigned excluded = w->forwarding.tried | w->forwarding.missing;
+    dkv_way way = {.kind = DKV_WAY_HERE};
+    if (w->r.own_place >= 0 && has_met(replica, at, w)) {
+        bool may_pass = w->r.to.link != NOBODY && !replica->options.scatters_updates;
+        if (may_pass && w->update->asked.passes < DKV_PASSES_MAX) {
+            way = dkv_meeting_way_if_unfit(replica, at, &homes, w->r.hash.token, excluded);
+        }
+    } else if (!may_stay(replica, at, w, &homes)) {
+        way = dkv_meeting_way(replica, at, &homes, w->r.hash.token, &w->update->asked,
+                              w->r.to.link != 0, excluded);
     }
-    for (unsigned i = 0; i < w->r.n; i++) {
-        if (!(w->r.quotas[0].places >> i & 1)) continue;
-        if (dkv_replica_is_own(&w->r, i)) {
-            coordinate(replica, at, w);
-            return;
-        }
-        if (dkv_forward_is_excluded(w, i)) continue;
-        /* Without a link, this node does not know whether a peer that has left is back. */
-        dkv_reach reach = dkv_peers_want(replica->options.peers, at, w->r.list[i]);
-        if (reach == DKV_REACH_UP) reach = dkv_restart_want(replica, at, w->r.list[i]);
-        w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
-        if (reach == DKV_REACH_UP) {
-            dkv_forward_send(replica, at, w, i);
-            return;
-        }
-        if (reach != DKV_REACH_DOWN) {
-            wait_until(replica, at, w, w->r.deadline_ns);
-            return;
-        }
-    }
-    if (w->r.own_place >= 0) {
+    if (way.kind == DKV_WAY_THERE) {
+        dkv_forward_meet(replica, at, w, &way);
+    } else if (way.kind == DKV_WAY_WAITS) {
+        w->r.progress[way.place] = CONNECTING;
+        wait_until(replica, at, w, w->r.deadline_ns);
+    } else if (w->r.own_place >= 0) {
         coordinate(replica, at, w);
     } else {
+        for (unsigned k = 0; k < homes.n; k++) {
+            if (!(excluded >> homes.places[k] & 1)) w->r.progress[homes.places[k]] = FAILED;
+        }
         dkv_write_refuse_for_obstacles(replica, at, w);
     }
 }
@@ -788,7 +802,11 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
     } else if (w->r.progress[i] == ASKED &&
                dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_UP) {
         w->r.progress[i] = FAILED;
-        settle(replica, at, w);
+        if (dkv_forward_may_resend(w)) {
+            attempt(replica, at, w);
+        } else {
+            settle(replica, at, w);
+        }
     }
 }
 

@@ -34,6 +34,8 @@ bool dkv_write_let_decide(write_request *w, const dkv_request *asked) {
     w->update->needs_space = w->r.op == DKV_OP_COMMAND
                                  ? dkv_commands_needs(asked->commands).space
                                  : w->r.op == DKV_OP_PUT || w->r.op == DKV_OP_INCREMENT;
+    w->update->gives_tickets = dkv_op_writes(w->r.op) && !asked->ticket.hlc && !asked->is_step &&
+                               asked->condition != DKV_IF_WRITTEN && w->r.to.link != NOBODY;
     w->chosen = (dkv_version){0};
     w->r.level = dkv_op_level(w->r.op, w->r.level); /* other nodes may know another default */
     return true;
@@ -54,17 +56,6 @@ dkv_request dkv_write_request(const write_request *w) {
     asked.key = w->r.key;
     asked.value = w->value;
     return asked;
-}
-
-void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                     const dkv_reply *reply) {
-    bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
-    bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
-    if (may_wait && !w->value_lost) {
-        dkv_request asked = dkv_write_request(w);
-        dkv_retry_later(replica, at, &w->r.to, w->r.waits_until_ns, &asked);
-    }
-    dkv_replica_reply(replica, at, w->r.to, w->r.op, reply);
 }
 
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {

@@ -5,7 +5,9 @@
 
 #include "base/err.h"
 #include "coordinator/coordinator.h"
+#include "coordinator/doubt.h"
 #include "coordinator/level1.h"
+#include "coordinator/meeting.h"
 #include "coordinator/restart.h"
 #include "coordinator/steps.h"
 #include "heal/arrivals.h"
@@ -150,9 +152,13 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         asked = &sorted;
     }
     /* The requests that a node still has may wait for an UNLOCK. */
-    if (dkv_replica_leave_phase(replica) == DKV_LEAVE_STAYS ||
-        (dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS &&
-         dkv_step_kind_of(asked) == DKV_STEP_UNLOCK)) {
+    bool is_taken = dkv_replica_leave_phase(replica) == DKV_LEAVE_STAYS ||
+                    (dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS &&
+                     dkv_step_kind_of(asked) == DKV_STEP_UNLOCK);
+    if (asked->is_repeated && !dkv_request_check(asked, NULL)) {
+        dkv_doubt_ask(replica, at, to,
+                      asked); /* no refusal may say that the first try has failed */
+    } else if (is_taken) {
         admit(replica, at, to, asked);
     } else {
         dkv_coordinator_refuse_leaving(replica, at, to, asked->op);
@@ -181,7 +187,9 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_FETCH_PAGES: dkv_load_serve(replica, at, link, message); break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: dkv_waits_message(replica, at, link, peer, message); break;
+    case DKV_MSG_CONFIRM: dkv_transactions_confirmed(replica, at, link, message); break;
     case DKV_MSG_FORWARD:
+        dkv_meeting_note(replica, at, &message->forward);
         begin_new(replica, at, (reply_to){.link = link, .id = message->id}, &message->forward);
         break;
     default:

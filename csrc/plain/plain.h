@@ -41,11 +41,11 @@
 #define DKV_PLAIN_PUSHED_MAX 8388608u  /* unsent bytes with which a subscriber is closed */
 #define DKV_PLAIN_DECIDED 1024u        /* see dkv_plain_decided */
 #define DKV_PLAIN_DECIDED_MS 10000u    /* far longer than healthy replicas need to become equal */
-#define DKV_PLAIN_TIMEOUT_MS 2000u     /* clients give up after 5 s, and then repeat the command */
-#define DKV_PLAIN_TRANSACTION_MS 2800u /* instead: outlasts a hung peer; some clients wait 3 s */
-#define DKV_PLAIN_WAIT_MS 4000u        /* instead, for a request that waits for a restart */
-#define DKV_PLAIN_LATE_MS 1000u        /* a client may have given up a command that is so old */
-#define DKV_PLAIN_LISTINGS_MAX 64u     /* commands such as SCAN that run at once in a node */
+#define DKV_PLAIN_TIMEOUT_MS \
+    2800u                       /* outlasts a hung peer; some clients repeat a command after 3 s */
+#define DKV_PLAIN_WAIT_MS 4000u /* instead, for a request that waits for a restart */
+#define DKV_PLAIN_LATE_MS 1000u /* a client may have given up a command that is so old */
+#define DKV_PLAIN_LISTINGS_MAX 64u /* commands such as SCAN that run at once in a node */
 
 /* Bytes of long values on other nodes that all connections wait for. More bytes would fill the
  * links to these nodes, delay writes, and make every read so slow that it asks further replicas. */

@@ -121,10 +121,9 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
                          plain->write_level == DKV_LEVEL_DEFAULT;
     request.trusts_one = request.op == DKV_OP_QUERY && request.level == DKV_LEVEL_ONE;
     bool is_transaction = request.op == DKV_OP_TRANSACTION;
-    /* Redis clients have no id with which to repeat a transaction whose coordinator hangs. Those
-     * with watches still meet at one node, where they do not break each other's watches. */
+    /* Transactions with watches meet at one node, where they do not break each other's watches. */
     request.stays = is_transaction && !request.conditions.len;
-    request.timeout_ms = is_transaction ? DKV_PLAIN_TRANSACTION_MS : DKV_PLAIN_TIMEOUT_MS;
+    request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
     const char *refusal = dkv_plain_limit_wait(c, &request);
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */

@@ -336,7 +336,10 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
         stop(s, slot);
     }
     batch->n_unrun -= (uint32_t)n;
-    unsigned copies = slot->writes ? reply->holding.n : 0;
+    /* A coordinator that has the write in memory is neither holding nor missing. */
+    bool has_all = !reply->missing.n &&
+                   dkv_has(s->redis->port->now(s).feature_level, DKV_FEATURE_OWN_WRITES);
+    unsigned copies = slot->writes && !has_all ? reply->holding.n : 0;
     if (copies && (!s->fewest_copies || copies < s->fewest_copies)) s->fewest_copies = copies;
     int err = dkv_buf_append(&batch->answers, reply->answers);
     dkv_redis_batch_count(s, batch);

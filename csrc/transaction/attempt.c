@@ -2,6 +2,7 @@
  *
  *   READS -> CHECKS       read: all keys are read, and the results of the run are final
  *   CHECKS -> COMMITS     commit: all keys are intact, and some change
+ *   COMMITS -> CHECKS     await_commit: its offer could not make the checks
  *   COMMITS -> RESOLVES   await_commit: its outcome is unknown. A resolver begins in this phase
  *   any -> UNLOCKS        succeed: the members get their results
  *                         give_up: they return to the line, or fail
@@ -16,16 +17,19 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "coordinator/journal.h"
+#include "coordinator/meeting.h"
+#include "coordinator/offer.h"
 #include "transaction/internal.h"
 
 #define MEMBERS_MAX 256u
-#define READS_MAX 24u      /* in flight: each may bring a large value */
-#define FAILURES_MAX 3u    /* then a transaction fails with the error of the step */
-#define LOSSES_MAX 2u      /* then it locks all its keys */
-#define PAUSE_MS 20u       /* after an error, at most */
-#define REPEAT_MS 3000u    /* so long a coordinator tries to unlock; then resolvers take over */
-#define FINISH_MS 20u      /* nobody waits for the last step, so many attempts share its messages */
-#define CONTENDED_MS 2000u /* see dkv_transactions.contended_until_ns */
+#define READS_BYTES (24 * DKV_VALUE_MAX) /* that the reads in flight may bring */
+#define RUN_WORK 20000u                  /* that each run counts at least */
+#define FAILURES_MAX 3u                  /* then a transaction fails with the error of the step */
+#define LOSSES_MAX 2u                    /* then it locks all its keys */
+#define PAUSE_MS 20u                     /* after an error, at most */
+#define REPEAT_MS 3000u /* so long a coordinator tries to unlock; then resolvers take over */
+#define FINISH_MS 20u   /* nobody waits for the last step, so many attempts share its messages */
 
 /* After so many conflicts, the line waits for the next try of a client that may be slower than its
  * rivals: for HOLD_MS per conflict. */
@@ -48,6 +52,8 @@ static void attempt_del(dkv_replica *replica, task *self) {
     if (a->is_resolver) dkv_map_remove(&replica->transactions->resolvers, resolver_key(a->id));
     for (size_t i = 0; i < a->n_slots; i++) slot_del(replica, a->slots[i]);
     slot_del(replica, a->decision);
+    free(a->slots);
+    dkv_map_free(&a->slots_by_token);
     dkv_replica_task_remove(replica, self);
     replica->counts.requests--;
     free(a);
@@ -69,26 +75,6 @@ static dkv_reply failure(int err, const char *why) {
     return (dkv_reply){.err = err, .outcome = DKV_OUTCOME_NOT_APPLIED, .detail = dkv_slice_of(why)};
 }
 
-/* Keeps a result whose bytes are needed. Returns false if there is no room. */
-static bool keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
-    dkv_attempt *a = slot->attempt;
-    a->read_bytes -= slot->kept.len;
-    int err = dkv_replica_keep(replica, &slot->kept, result->state.bytes);
-    a->read_bytes += slot->kept.len;
-    slot->found = *result;
-    slot->found.state.bytes = dkv_buf_slice(&slot->kept);
-    return !err;
-}
-
-static void note_missing(dkv_attempt *a, dkv_slice id) {
-    for (unsigned i = 0; i < a->n_missing; i++) {
-        if (dkv_slice_eq(id, dkv_slice_of(a->missing[i]))) return;
-    }
-    if (a->n_missing == DKV_REPLICAS_MAX) return;
-    snprintf(a->missing[a->n_missing++], sizeof a->missing[0], "%.*s", (int)id.len,
-             (const char *)id.data);
-}
-
 static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                      const dkv_reply *reply) {
     dkv_slot *slot = (dkv_slot *)callee;
@@ -98,14 +84,15 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     dkv_reply other = failure(DKV_ERR_PROTOCOL, "a step has a malformed result");
     slot->step = DKV_STEP_NONE;
     a->n_in_flight--;
+    a->expected_bytes -= slot->expected_bytes;
+    slot->expected_bytes = 0;
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
     other.outcome = DKV_OUTCOME_UNKNOWN;
     if (!reply->err && !dkv_step_read_result(reply->answers, &result)) reply = &other;
     bool is_refused = reply->outcome == DKV_OUTCOME_NOT_APPLIED || result.kind == DKV_STEP_YIELD;
     if (step == DKV_STEP_LOCK) slot->is_locked = !is_refused;
-    for (unsigned i = 0; step == DKV_STEP_LOCK && !reply->err && i < reply->missing.n; i++) {
-        note_missing(a, reply->missing.ids[i]);
-    }
+    if (step == DKV_STEP_LOCK && !reply->err) dkv_kept_names_add(&a->missing, &reply->missing);
+    if (step == DKV_STEP_LOCK || step == DKV_STEP_PEEK) slot->version = reply->version;
     if (step == DKV_STEP_UNLOCK && !reply->err) slot->is_locked = false;
     if (step == DKV_STEP_PEEK) result.watch.version = reply->version;
     if (a->phase == DKV_ATTEMPT_UNLOCKS && step != DKV_STEP_UNLOCK) return; /* it has given up */
@@ -114,7 +101,7 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     } else if (step == DKV_STEP_COMMIT) {
         slot->found.kind = result.kind;
     } else if (step == DKV_STEP_PEEK || step == DKV_STEP_LOCK || step == DKV_STEP_ABORT) {
-        slot->is_read = keep(replica, slot, &result);
+        slot->is_read = dkv_slot_keep(replica, slot, &result);
         other = failure(DKV_ERR_BUSY, TOO_MANY_VALUES);
         if (!slot->is_read) set_back(a, slot, DKV_STEP_NONE, &other);
     }
@@ -274,13 +261,16 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
              setback->is_unknown ? "too few replicas have confirmed a step" : setback->why);
     dkv_reply reply = failure(setback->err, why);
     reply.restarting = setback->restarting;
-    if (setback->result == DKV_STEP_YIELD) {
-        replica->transactions->contended_until_ns = at->now_ns + dkv_ns_of_ms(CONTENDED_MS);
-    }
+    bool is_shared = a->line && a->line->is_shared;
+    /* After a collision or the failure of one node, the next attempt will probably succeed. */
+    bool is_passing =
+        setback->is_unknown && dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
     replica->counts.aborted_attempts += a->members.first != NULL;
     for (dkv_transaction *t; (t = a->members.first);) {
-        bool has_failed = setback->err && is_concerned(a, t);
-        t->is_cautious = true;
+        bool is_cause = setback->slot && is_concerned(a, t);
+        bool has_failed = setback->err && is_cause && !is_passing;
+        if (is_cause || !is_shared) t->is_cautious = t->has_tried = true;
+        t->is_apart |= is_cause;
         t->losses += setback->result == DKV_STEP_LOST;
         if (has_failed && (setback->restarting || ++t->failures >= FAILURES_MAX)) {
             dkv_transaction_end(replica, at, t, &reply);
@@ -288,7 +278,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
             dkv_transaction_return(replica, t, a->line);
         }
     }
-    if (a->line && setback->err) {
+    if (a->line && setback->err && !is_shared) {
         uint64_t pause_ns = dkv_rand_below(&replica->rand, (uint64_t)dkv_ns_of_ms(PAUSE_MS));
         a->line->held_until_ns = at->now_ns + 1 + (int64_t)pause_ns;
     }
@@ -312,6 +302,7 @@ void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transa
     if (a->phase == DKV_ATTEMPT_UNLOCKS) {
         dkv_transaction_answer(replica, at, t);
     } else if (a->phase >= DKV_ATTEMPT_COMMITS) {
+        a->has_lost_member = true;
         end_unknown(replica, at, t, DKV_ERR_DEADLINE);
     } else {
         /* The results of the others may depend on this one. */
@@ -372,9 +363,16 @@ static void resolve(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
     }
 }
 
+static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
+
 static void await_commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     if (a->n_in_flight) return;
-    if (a->setback.slot && a->setback.is_unknown && !DKV_PLANTED(UNDO_UNKNOWN)) {
+    bool is_unchecked = !a->setback.slot && a->decision->found.kind == DKV_STEP_UNCHECKED;
+    if (is_unchecked && a->has_lost_member) { /* the changes may borrow from it */
+        give_up(replica, at, a);
+    } else if (is_unchecked) {
+        check(replica, at, a);
+    } else if (a->setback.slot && a->setback.is_unknown && !DKV_PLANTED(UNDO_UNKNOWN)) {
         a->phase = DKV_ATTEMPT_RESOLVES;
         a->setback = (dkv_setback){0};
         a->until_ns = at->now_ns + dkv_ns_of_ms(REPEAT_MS);
@@ -389,30 +387,54 @@ static void await_commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt
     }
 }
 
-static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    dkv_buf changes = {0};
+/* The parts of a COMMIT. */
+typedef struct parts {
+    dkv_buf changes, checks, receipts;
+} parts;
+
+static int make_parts(const dkv_attempt *a, parts *made) {
     int err = DKV_OK;
-    assert(!a->n_in_flight && !a->setback.slot && "rule 4");
     for (size_t i = 0; !err && i < a->n_slots; i++) {
         const dkv_slot *slot = a->slots[i];
         assert((slot->is_locked || !slot->edit.changes) && "rule 3");
         /* A slot stays unread if its member had no memory for the key. No result depends on it. */
-        assert((slot->is_checked || !slot->is_read || DKV_PLANTED(SKIP_CHECK)) && "rule 4");
+        assert((slot->is_checked || a->folds || !slot->is_read || DKV_PLANTED(SKIP_CHECK)) &&
+               "rule 4");
         dkv_key_change change = {slot->database, slot->key, dkv_state_of(&slot->edit)};
-        if (slot->edit.changes) err = dkv_key_changes_add(&changes, &change);
+        if (slot->edit.changes) err = dkv_key_changes_add(&made->changes, &change);
+        if (!err && a->folds && (slot->is_locked || !DKV_PLANTED(FOLD_ONLY_LOCKS))) {
+            err = dkv_checks_add(&made->checks, slot->hash, slot->version, slot->found.watch.since);
+        }
     }
-    dkv_step step = {.kind = DKV_STEP_COMMIT, .state.bytes = dkv_buf_slice(&changes)};
-    if (!err && !changes.len) {
+    for (const dkv_transaction *t = a->members.first; !err && t; t = t->next) {
+        if (!t->has_changed || !dkv_transaction_needs_notice(t)) continue;
+        assert((t->noticed.hlc || DKV_PLANTED(COMMIT_UNNOTICED)) && "rule 14");
+        err = dkv_receipt_add(&made->receipts, t->asked.ticket,
+                              &(dkv_reply){.answers = dkv_buf_slice(&t->answers)});
+    }
+    return err;
+}
+
+static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    parts made = {0};
+    assert(!a->n_in_flight && !a->setback.slot && "rule 4");
+    int err = make_parts(a, &made);
+    dkv_step step = {.kind = DKV_STEP_COMMIT, .state.bytes = dkv_buf_slice(&made.changes)};
+    if (!err && !made.changes.len) {
         succeed(replica, at, a);
-    } else if (err || !keep(replica, a->decision, &step) || !take_changes(a)) {
+    } else if (err || !dkv_slot_keep(replica, a->decision, &step) || !take_changes(a)) {
         dkv_reply reply = failure(DKV_ERR_BUSY, TOO_MANY_VALUES);
         set_back(a, a->decision, DKV_STEP_NONE, &reply);
         give_up(replica, at, a);
     } else {
         a->phase = DKV_ATTEMPT_COMMITS;
+        step.checks = dkv_buf_slice(&made.checks);
+        step.receipts = dkv_buf_slice(&made.receipts);
         send(replica, at, a->decision, step);
     }
-    dkv_buf_free(&changes);
+    dkv_buf_free(&made.changes);
+    dkv_buf_free(&made.checks);
+    dkv_buf_free(&made.receipts);
 }
 
 /* ---- reading ---- */
@@ -428,9 +450,26 @@ static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
     }
 }
 
+/* Whether the offer of the commit can make the checks. Versions do not show that a key has
+ * expired. */
+static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attempt *a) {
+    if (a->has_folded || DKV_PLANTED(SKIP_CHECK) || DKV_PLANTED(CHECK_EARLY)) return false;
+    uint64_t set = dkv_set_at(replica, a->decision->hash.token);
+    bool changes = false;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        const dkv_slot *slot = a->slots[i];
+        if (!slot->is_read || dkv_set_at(replica, slot->hash.token) != set) return false;
+        if (!slot->is_locked && slot->found.state.end) return false;
+        changes |= slot->edit.changes != 0;
+    }
+    return changes && dkv_offer_fits(replica, at, a->decision->hash.token);
+}
+
 static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     a->phase = DKV_ATTEMPT_CHECKS;
-    send_checks(replica, at, a);
+    a->folds = may_fold(replica, at, a);
+    a->has_folded = true;
+    if (!a->folds) send_checks(replica, at, a);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
 
@@ -447,10 +486,13 @@ static size_t count_lacking(const dkv_attempt *a, const dkv_transaction *t) {
 static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv_transaction *t) {
     const dkv_transaction *first = a->members.first;
     assert((!first || (!first->is_alone && !t->is_alone)) && "rule 10");
-    assert(!a->has_run && t->token == a->line->token && "rule 11");
+    assert(!a->has_run && (a->line->is_shared || t->token == a->line->id) && "rule 12");
     for (dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
+        size_t n = a->n_slots;
         key->slot = dkv_attempt_slot(a, key->database, key->key, key->hash);
         if (key->slot) {
+            key->slot->only_reads =
+                (a->n_slots > n || key->slot->only_reads) && !key->writes && !t->is_cautious;
             key->slot->wants_lock |= key->changes && !t->is_cautious && !a->is_cautious;
             continue;
         }
@@ -462,16 +504,21 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     t->seed = dkv_rand_next(&replica->commands_rand);
     a->awaits_all |= t->asked.awaits_all;
     a->locks_all |= t->losses >= LOSSES_MAX;
+    a->guesses &= !t->has_tried;
+    if (dkv_transaction_needs_notice(t)) dkv_notice_send(at, t, a->id);
 }
 
-/* Takes transactions from the line, with at most so many further keys. */
+/* Takes transactions from the line, with at most so many further keys. If that is none, the keys
+ * are read, and it is too late for a notice. */
 static void take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, size_t room) {
     dkv_transaction *t = a->line->waiting.first;
+    bool is_late = !room;
     for (unsigned i = 0; t && i < MEMBERS_MAX; i++) {
         dkv_transaction *next = t->next, *first = a->members.first;
         if (first && first->is_alone) return;
         size_t lacking = count_lacking(a, t);
-        if (t->asked.level == a->level && lacking <= room && !(first && t->is_alone)) {
+        bool fits = t->asked.level == a->level && lacking <= room && !(first && t->is_alone);
+        if (fits && !(is_late && dkv_transaction_needs_notice(t))) {
             room -= lacking;
             join(replica, at, a, t);
         }
@@ -491,20 +538,80 @@ static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     give_up(replica, at, a);
 }
 
+static bool needs_step(const dkv_slot *slot) {
+    return !slot->is_guess && !(slot->wants_lock ? slot->is_locked : slot->is_read);
+}
+
+/* How many bytes a read of the slot will probably bring. */
+static size_t expect_bytes(const dkv_replica *replica, const dkv_slot *slot) {
+    dkv_store_entry entry = {0};
+    if (DKV_PLANTED(FEW_LOCKS) ||
+        !dkv_trust_proves_absence(replica->options.trust, slot->hash.token)) {
+        return DKV_VALUE_MAX;
+    }
+    dkv_store_peek(replica->options.store, slot->hash, &entry);
+    return entry.len_bytes;
+}
+
 static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     bool may_lock = false, may_yield = false;
+    a->has_guesses = false;
     for (size_t i = 0; i < a->n_slots; i++) {
         const dkv_slot *slot = a->slots[i];
         may_lock |= slot->wants_lock;
-        may_yield |= !slot->is_watched && !(slot->wants_lock ? slot->is_locked : slot->is_read);
+        may_yield |= !slot->is_watched && needs_step(slot);
+        a->has_guesses |= slot->is_guess;
     }
-    for (size_t i = 0; i < a->n_slots && a->n_in_flight < READS_MAX && !a->setback.slot; i++) {
+    uint64_t age = may_lock ? a->age : 0;
+    if (a->line->is_shared && !DKV_PLANTED(BLOCK_LINE)) age = UINT64_MAX;
+    for (size_t i = 0; i < a->n_slots && a->expected_bytes < READS_BYTES && !a->setback.slot; i++) {
         dkv_slot *slot = a->slots[i];
-        if (slot->step || (slot->wants_lock ? slot->is_locked : slot->is_read)) continue;
+        if (slot->step || !needs_step(slot)) continue;
         if (slot->is_watched && may_yield && !DKV_PLANTED(LOCK_WATCHED_FIRST)) continue;
         dkv_step_kind kind = slot->wants_lock ? DKV_STEP_LOCK : DKV_STEP_PEEK;
-        send(replica, at, slot, (dkv_step){.kind = kind, .age = may_lock ? a->age : 0});
+        a->expected_bytes += slot->expected_bytes = expect_bytes(replica, slot);
+        slot->was_guessed = true;
+        send(replica, at, slot, (dkv_step){.kind = kind, .age = age});
     }
+}
+
+/* Returns false if the attempt waits for confirmations, or has dropped its last member. */
+static bool settle_notices(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    dkv_transaction *t = DKV_PLANTED(COMMIT_UNNOTICED) ? NULL : dkv_notices_find_unconfirmed(a);
+    if (t && !a->notices_until_ns) {
+        a->notices_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+    }
+    bool waits = t && at->now_ns < a->notices_until_ns;
+    for (; t && !waits; t = dkv_notices_find_unconfirmed(a)) {
+        dkv_transaction_refuse(replica, at, t, DKV_ERR_UNAVAILABLE,
+                               "the node of the client has not answered; nothing was changed");
+    }
+    if (!waits && a->members.first) return true;
+    dkv_replica_task_wake(replica, &a->task, waits ? a->notices_until_ns : at->now_ns);
+    return false;
+}
+
+/* Guesses or reads the keys. Returns true if the members can run. */
+static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    if (!a->n_guessing) dkv_guesses_begin(replica, at, a);
+    if (a->n_guessing) return false;
+    send_reads(replica, at, a);
+    if (DKV_PLANTED(CHECK_EARLY)) send_checks(replica, at, a);
+    if (a->n_in_flight || a->setback.slot) return false;
+    if (a->read_bytes > DKV_TRANSACTION_READ_MAX) {
+        dkv_replica_task_wake(replica, &a->task, at->now_ns);
+        return false;
+    }
+    if (a->has_run) return true;
+    if (!a->has_guesses && !settle_notices(replica, at, a)) return false;
+    if (!dkv_replica_time(replica, at, a->until_ns, &a->now)) {
+        dkv_replica_task_wake(replica, &a->task, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
+        return false;
+    }
+    if (!a->has_guesses) take_members(replica, at, a, 0);
+    dkv_attempt_give_times(replica, at, a);
+    a->has_run = !a->has_guesses;
+    return true;
 }
 
 static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
@@ -512,23 +619,15 @@ static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
         divide(replica, at, a);
         return;
     }
-    send_reads(replica, at, a);
-    if (DKV_PLANTED(CHECK_EARLY)) send_checks(replica, at, a);
-    if (a->n_in_flight || a->setback.slot || a->read_bytes > DKV_TRANSACTION_READ_MAX) return;
-    if (!a->has_run) {
-        if (!dkv_replica_time(replica, at, a->until_ns, &a->now)) {
-            dkv_replica_task_wake(replica, &a->task, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
+    for (uint64_t work = 0; work <= DKV_EDIT_TURN_WORK && a->members.first;
+         work += RUN_WORK + a->work) {
+        if (!prepare_run(replica, at, a)) return;
+        if (dkv_attempt_run(replica, a)) {
+            check(replica, at, a);
             return;
         }
-        take_members(replica, at, a, 0);
-        dkv_attempt_give_times(replica, at, a);
-        a->has_run = true;
     }
-    if (dkv_attempt_run(replica, a)) {
-        check(replica, at, a);
-    } else { /* a moment later, so that the node does other work between long runs */
-        dkv_replica_task_wake(replica, &a->task, at->now_ns + 1);
-    }
+    dkv_replica_task_wake(replica, &a->task, at->now_ns + 1); /* the node does other work first */
 }
 
 /* ---- events ---- */
@@ -557,14 +656,15 @@ static void attempt_due(dkv_replica *replica, const dkv_moment *at, task *self) 
     }
 }
 
-static const dkv_task_kind attempt_kind = {.due = attempt_due, .del = attempt_del};
+static const dkv_task_kind attempt_kind = {
+    .stored = dkv_guess_read, .due = attempt_due, .del = attempt_del};
 
 static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_version id) {
     uint8_t bytes[DKV_DECISION_KEY_BYTES];
     dkv_slice key = {bytes, sizeof bytes};
-    dkv_attempt *a = malloc(sizeof *a);
+    dkv_attempt *a = calloc(1, sizeof *a);
     if (!a) return NULL;
-    memset(a, 0, offsetof(dkv_attempt, slots));
+    a->shared_keys_max = DKV_SHARED_KEYS_MAX;
     a->task.kind = &attempt_kind;
     a->id = id;
     dkv_decision_key(id, bytes);
@@ -580,7 +680,7 @@ static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_
 }
 
 void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *line) {
-    assert(!line->attempt && "rule 11");
+    assert(!line->attempt && "rule 12");
     dkv_transaction *first = line->waiting.first;
     dkv_version id = {dkv_replica_issue(replica, at, 0),
                       dkv_store_position(replica->options.store).run};
@@ -596,7 +696,10 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
     a->is_cautious = first->is_cautious;
     a->until_ns = dkv_replica_patient_until(replica, at->now_ns);
     a->age = first->age;
-    take_members(replica, at, a, DKV_SHARED_KEYS_MAX);
+    bool has_homes = dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+    if (!has_homes) a->shared_keys_max = DKV_SHARED_KEYS_FORMER;
+    a->guesses = has_homes && !dkv_replica_task_add(replica, &a->task, &attempt_kind);
+    take_members(replica, at, a, a->shared_keys_max);
     for (const dkv_transaction *t = a->members.first; t; t = t->next) {
         if (t->age < a->age) a->age = t->age;
     }

@@ -3,9 +3,13 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/grow.h"
+#include "coordinator/journal.h"
 #include "replica/given_time.h"
 #include "transaction/internal.h"
 #include "value/keyspace.h"
+
+#define CHANGE_BYTES 17u /* of a key in a decision, without its name and value */
 
 /* What has become of a member in a run. */
 typedef enum fate { HAS_RESULT, NEEDS_KEY, HAS_NO_ROOM } fate;
@@ -16,7 +20,9 @@ typedef struct run {
     dkv_transaction *t;
     dkv_value values[DKV_TRANSACTION_KEYS_MAX + 1]; /* by key */
     dkv_answers answers;
-    uint64_t work; /* of all members so far */
+    /* Of all members so far: */
+    uint64_t work;
+    size_t changed_bytes, receipts_len;
 } run;
 
 /* ---- slots ---- */
@@ -30,18 +36,41 @@ dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_
     return slot;
 }
 
+bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
+    dkv_attempt *a = slot->attempt;
+    a->read_bytes -= slot->kept.len;
+    int err = dkv_replica_keep(replica, &slot->kept, result->state.bytes);
+    a->read_bytes += slot->kept.len;
+    slot->found = *result;
+    slot->found.state.bytes = dkv_buf_slice(&slot->kept);
+    return !err;
+}
+
 dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash) {
-    for (size_t i = 0; i < a->n_slots; i++) {
+    dkv_slot *slot = dkv_map_get(&a->slots_by_token, hash.token);
+    if (!slot || slot->hash.tag == hash.tag) return slot;
+    for (size_t i = 0; i < a->n_slots; i++) { /* two keys have the token */
         if (!dkv_key_hash_cmp(a->slots[i]->hash, hash)) return a->slots[i];
     }
     return NULL;
 }
 
+static bool is_full(const dkv_attempt *a) {
+    return a->n_slots > a->shared_keys_max + DKV_TRANSACTION_KEYS_MAX;
+}
+
 dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash) {
     dkv_slot *slot = dkv_attempt_find(a, hash);
-    if (slot || a->n_slots == DKV_SLOTS_OF_ATTEMPT) return slot;
+    if (slot || is_full(a)) return slot;
+    dkv_slot **slots = dkv_grow(a->slots, a->n_slots, &a->slots_cap, sizeof(dkv_slot *));
+    if (!slots) return NULL;
+    a->slots = slots;
     slot = dkv_slot_new(a, database, key, hash);
-    if (slot) a->slots[a->n_slots++] = slot;
+    if (!slot || dkv_map_set(&a->slots_by_token, hash.token, slot)) {
+        free(slot);
+        return NULL;
+    }
+    slots[a->n_slots++] = slot;
     return slot;
 }
 
@@ -124,12 +153,12 @@ static fate add_key(run *r, uint8_t database, dkv_slice key) {
                     "a script has touched a key that the user may not read; nothing was changed");
     }
     bool is_first = t == r->attempt->members.first;
-    if (!is_first && r->attempt->n_slots >= DKV_SHARED_KEYS_MAX) return HAS_NO_ROOM;
+    if (!is_first && r->attempt->n_slots >= r->attempt->shared_keys_max) return HAS_NO_ROOM;
     if (t->n_keys == DKV_TRANSACTION_KEYS_MAX + (t->asked.transaction_id.len > 0)) {
         return fail(t, DKV_ERR_INVALID, DKV_TOO_MANY_KEYS);
     }
     dkv_slot *slot = dkv_attempt_slot(r->attempt, database, key, hash);
-    if (!slot) return r->attempt->n_slots == DKV_SLOTS_OF_ATTEMPT ? HAS_NO_ROOM : lack_memory(t);
+    if (!slot) return is_full(r->attempt) ? HAS_NO_ROOM : lack_memory(t);
     dkv_used_key used = {.database = database, .key = slot->key, .hash = hash, .slot = slot};
     return dkv_transaction_add_key(t, used) ? lack_memory(t) : NEEDS_KEY;
 }
@@ -217,19 +246,10 @@ static dkv_value receipt_of(const dkv_transaction *t, dkv_time now) {
                        .has_new_end = true};
 }
 
-static size_t changed_bytes(const dkv_attempt *a) {
-    size_t len = 0;
-    for (size_t i = 0; i < a->n_slots; i++) {
-        const dkv_edit *edit = &a->slots[i]->edit;
-        if (edit->changes && edit->value.is_present) len += edit->value.bytes.len;
-    }
-    return len;
-}
-
 /* Whether the member may make these changes. */
 static fate check_changes(run *r) {
     dkv_transaction *t = r->t;
-    size_t own = 0, replaced = 0;
+    size_t own = 0, replaced = 0, names = 0;
     for (size_t i = 0; i < t->n_keys; i++) {
         const dkv_used_key *key = &t->keys[i];
         const dkv_value *value = &r->values[i];
@@ -250,14 +270,19 @@ static fate check_changes(run *r) {
         }
         own += value->is_present ? value->bytes.len : 0;
         replaced += edit->changes && edit->value.is_present ? edit->value.bytes.len : 0;
+        names += edit->changes ? 0 : CHANGE_BYTES + key->key.len;
     }
     if (own > DKV_TRANSACTION_BYTES_MAX) {
         return fail(
             t, DKV_ERR_INVALID,
             "the new values of a transaction can have at most 1.5 MiB; nothing was changed");
     }
-    bool fits = changed_bytes(r->attempt) - replaced + own <= DKV_TRANSACTION_BYTES_MAX;
-    return fits ? HAS_RESULT : HAS_NO_ROOM;
+    size_t all = r->changed_bytes - replaced + own + names;
+    if (r->changed_bytes && names + own > replaced && all > DKV_TRANSACTION_BYTES_MAX) {
+        return HAS_NO_ROOM;
+    }
+    r->changed_bytes = all;
+    return HAS_RESULT;
 }
 
 /* Runs the commands, and keeps their answers and changes if all is well. */
@@ -297,7 +322,7 @@ static fate apply(dkv_replica *replica, run *r) {
 static fate run_member(dkv_replica *replica, run *r) {
     dkv_transaction *t = r->t;
     const dkv_value *receipt = t->asked.transaction_id.len ? &t->keys[0].slot->edit.value : NULL;
-    assert((!receipt || t->keys[0].database == DKV_DATABASE_RESERVED) && "rule 12");
+    assert((!receipt || t->keys[0].database == DKV_DATABASE_RESERVED) && "rule 13");
     t->err = DKV_OK;
     t->reason = DKV_REASON_NONE;
     t->has_changed = t->is_too_large = false;
@@ -335,19 +360,26 @@ bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a) {
     bool is_final = true;
     r.attempt = a;
     r.answers = (dkv_answers){0};
-    r.work = 0;
+    r.work = r.changed_bytes = r.receipts_len = 0;
     for (size_t i = 0; i < a->n_slots; i++) reset(a->slots[i]);
     for (dkv_transaction *next = a->members.first; (r.t = next);) {
         next = r.t->next;
-        fate result = r.work > DKV_EDIT_TURN_WORK ? HAS_NO_ROOM : run_member(replica, &r);
+        bool has_room = r.work <= DKV_EDIT_TURN_WORK && r.receipts_len < DKV_RECEIPTS_FULL;
+        fate result = has_room ? run_member(replica, &r) : HAS_NO_ROOM;
+        if (result == HAS_RESULT && r.t->has_changed && dkv_transaction_needs_notice(r.t)) {
+            r.receipts_len += dkv_receipt_len(r.t->answers.len);
+        }
         is_final &= result != NEEDS_KEY;
         if (result == HAS_NO_ROOM) dkv_transaction_return(replica, r.t, a->line);
     }
     bool has_all_keys = is_final;
+    a->work = r.work;
     for (size_t i = 0; has_all_keys && i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
         slot->wants_lock |= slot->edit.changes || a->locks_all;
-        is_final &= slot->is_locked || !slot->wants_lock;
+        if (slot->is_guess) slot->is_read = !slot->wants_lock && DKV_PLANTED(TRUST_GUESS);
+        slot->is_guess = false;
+        is_final &= slot->wants_lock ? slot->is_locked : slot->is_read;
     }
     for (dkv_transaction *t = a->members.first; is_final && t; t = t->next) {
         if (t->err == DKV_ERR_CONDITION && t->asked.wants_previous) tell_values(replica, t);

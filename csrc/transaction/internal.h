@@ -4,7 +4,9 @@
  * - leftovers.c: finds attempts whose coordinator has gone
  * - attempt.c: sends the steps
  * - attempt_run.c: runs the commands
- * - lines.c: keeps transactions in their queues, and answers them */
+ * - guess.c: takes states from the own store
+ * - lines.c: keeps transactions in their queues, and answers them
+ * - notices.c: lets entry nodes find out outcomes */
 #ifndef DKV_TRANSACTION_INTERNAL_H
 #define DKV_TRANSACTION_INTERNAL_H
 
@@ -13,16 +15,27 @@
 #include "model/transaction.h"
 #include "transaction/transaction.h"
 
-#define DKV_SHARED_KEYS_MAX 128u /* an attempt with so many takes only keys of its first member */
-#define DKV_SLOTS_OF_ATTEMPT (DKV_SHARED_KEYS_MAX + DKV_TRANSACTION_KEYS_MAX + 1)
+/* An attempt with so many keys takes only those of its first member. Resolvers of feature level 2
+ * have less room. */
+#define DKV_SHARED_KEYS_MAX 1024u
+#define DKV_SHARED_KEYS_FORMER 128u
+
+#define DKV_HEATS 1024u
+
+/* How often transactions have lately named a key. */
+typedef struct dkv_heat {
+    uint64_t token;
+    uint32_t uses;
+    uint32_t second; /* of the latest one */
+} dkv_heat;
 
 typedef struct dkv_transactions {
     struct dkv_transaction *all;     /* as a list */
-    dkv_map lines;                   /* by token */
+    dkv_map lines;                   /* by token, or by set of replicas */
     dkv_map resolvers;               /* by the id of their attempt */
+    dkv_map ticketed;                /* those of peers that need notices, by link and id */
     struct dkv_leftovers *leftovers; /* NULL: no pass */
-    int64_t contended_until_ns; /* an attempt has lately yielded to another one: until this time all
-                                   transactions go to the node where they can share attempts */
+    dkv_heat *heats;                 /* DKV_HEATS, by token; NULL: none yet */
 } dkv_transactions;
 
 /* Transactions, lines and attempts are tasks whose timer is always set. Replies to steps arrive
@@ -38,11 +51,15 @@ typedef struct dkv_slot {
     dkv_step_kind step; /* that is in flight */
     bool is_watched;    /* by a member */
     bool wants_lock;
-    bool is_locked; /* or may be */
-    bool is_read;   /* `found` is valid */
+    bool is_locked;             /* or may be */
+    bool is_read;               /* `found` is valid */
+    bool is_guess, was_guessed; /* `found` is a guess; it has had its one chance for that */
+    bool only_reads;            /* no member can change it */
     bool is_checked;
-    bool changes;   /* the commit has `next` for it */
-    dkv_step found; /* borrows from `kept` */
+    size_t expected_bytes; /* of the read that is in flight */
+    dkv_version version;   /* of its lock, or of the record that was read */
+    bool changes;          /* the commit has `next` for it */
+    dkv_step found;        /* borrows from `kept` */
     dkv_buf kept;
     dkv_edit edit; /* the key after the latest run */
     dkv_state next;
@@ -70,19 +87,23 @@ typedef struct dkv_transaction {
     dkv_request asked; /* its slices are stored after the struct */
     size_t len_bytes;  /* of these */
     int64_t deadline_ns, waits_until_ns;
-    uint64_t age, token;
+    uint64_t age;
+    uint64_t token;     /* of its meeting key */
     dkv_used_key *keys; /* the receipt comes first; those that it does not name, last */
     size_t n_keys, n_named, keys_cap;
     int forwarded_to; /* a member; -1: this node coordinates it */
     dkv_queue *queue; /* of its line or attempt; NULL: it is in none */
     struct dkv_transaction *next, *previous;
     struct dkv_attempt *attempt;
-    bool is_cautious;  /* it peeks before it locks */
-    bool is_alone;     /* it shares no attempt */
-    unsigned losses;   /* checks that have failed */
-    unsigned failures; /* steps that have failed */
-    uint64_t seed;     /* so that each run in an attempt gives the same result */
-    uint64_t time_us;  /* likewise: the TIME of its first script; the next ones are reserved */
+    bool is_cautious; /* it peeks before it locks */
+    bool is_alone;    /* it shares no attempt */
+    bool is_apart;    /* it belongs in the line of its meeting key */
+    bool has_tried;   /* an attempt has failed for it, so it waits for its keys without guesses */
+    dkv_version noticed; /* the attempt whose notice its entry node has confirmed; none: none */
+    unsigned losses;     /* checks that have failed */
+    unsigned failures;   /* steps that have failed */
+    uint64_t seed;       /* so that each run in an attempt gives the same result */
+    uint64_t time_us;    /* likewise: the TIME of its first script; the next ones are reserved */
     /* The result of the latest run: */
     int err;
     const char *why; /* static; NULL: `answers` has this text */
@@ -92,8 +113,9 @@ typedef struct dkv_transaction {
 } dkv_transaction;
 
 typedef struct dkv_line {
-    task task; /* first */
-    uint64_t token;
+    task task;      /* first */
+    uint64_t id;    /* in dkv_transactions.lines */
+    bool is_shared; /* by a set of replicas */
     dkv_queue waiting;
     struct dkv_attempt *attempt; /* until its outcome is known */
     int64_t held_until_ns;       /* no attempt begins before, unless ... */
@@ -128,20 +150,60 @@ typedef struct dkv_attempt {
     dkv_queue members;
     dkv_level level;
     bool awaits_all, is_cautious, locks_all;
-    bool has_run, is_committed;
-    bool is_resolver;  /* it is in dkv_transactions.resolvers */
-    dkv_time now;      /* for all runs */
-    int64_t until_ns;  /* failed steps are repeated until then, but ... */
-    int64_t pauses_ns; /* ... not before this time */
+    bool guesses, has_guesses; /* it may; some slots have one */
+    bool has_run;              /* on states that steps have read */
+    bool folds, has_folded;    /* the COMMIT has the checks; one has had them */
+    bool has_lost_member;      /* since it has sent the COMMIT */
+    bool is_committed;
+    bool is_resolver;         /* it is in dkv_transactions.resolvers */
+    dkv_time now;             /* for all runs */
+    int64_t until_ns;         /* failed steps are repeated until then, but ... */
+    int64_t pauses_ns;        /* ... not before this time */
+    int64_t notices_until_ns; /* see notices.c, rule 2; 0: it does not wait yet */
     unsigned n_in_flight;
-    size_t read_bytes;
+    unsigned n_guessing; /* reads of the own store */
+    size_t read_bytes, expected_bytes;
+    uint64_t work; /* of the latest run */
     dkv_setback setback;
-    uint8_t n_missing; /* replicas that may lack a lock, so they would return the former value */
-    char missing[DKV_REPLICAS_MAX][DKV_NAME_MAX + 1];
-    dkv_slot *decision; /* its `kept` has the changes */
-    size_t n_slots;
-    dkv_slot *slots[DKV_SLOTS_OF_ATTEMPT];
+    dkv_kept_names missing; /* replicas that may lack a lock, and so return the former value */
+    dkv_slot *decision;     /* its `kept` has the changes */
+    size_t shared_keys_max;
+    dkv_slot **slots;
+    size_t n_slots, slots_cap;
+    dkv_map slots_by_token; /* one slot for each token */
 } dkv_attempt;
+
+/* ---- notices.c ---- */
+
+static inline bool dkv_transaction_needs_notice(const dkv_transaction *t) {
+    return t->to.link && t->asked.ticket.hlc;
+}
+
+/* For a new transaction, and one that ends. NO_MEMORY. */
+int dkv_notices_expect(dkv_replica *replica, dkv_transaction *t);
+void dkv_notices_forget(dkv_replica *replica, const dkv_transaction *t);
+
+void dkv_notice_send(const dkv_moment *at, dkv_transaction *t, dkv_version attempt);
+
+/* The first member that waits for its confirmation, or NULL. */
+dkv_transaction *dkv_notices_find_unconfirmed(const dkv_attempt *a);
+
+/* A NOTICE has come for a transaction that this node has forwarded. */
+void dkv_notice_received(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                         uint16_t peer, dkv_version attempt);
+
+/* Rule 3, after a confirmed notice. The caller then ends the transaction with `reply`, which goes
+ * to the client only if the node cannot find out more. */
+void dkv_notice_doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                      const dkv_reply *reply);
+
+/* ---- guess.c ---- */
+
+/* Guesses the slots that are not read, if that may save a step. Some may need the disk: then
+ * a->n_guessing is not 0, and dkv_guess_read gets the records. */
+void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
+void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
+                    const dkv_store_event *event);
 
 /* ---- lines.c ---- */
 
@@ -182,13 +244,17 @@ void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transa
 /* NULL if there is no memory. */
 dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
 
+/* Keeps a result whose bytes are needed. Returns false if there is no room. */
+bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result);
+
 dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash);
 
 /* Finds the slot of a key, or adds one. NULL if there is no memory or no room. */
 dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
 
 /* Runs all members on the states that were found. Returns false if the results are not final:
- * slots were added, or want a lock now. Members for which there is no room return to the line. */
+ * slots were added, were guessed, or want a lock now. Members for which there is no room return to
+ * the line. */
 bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a);
 
 /* Before the first run: reserves a TIME for each script of each member. */

@@ -60,6 +60,7 @@ int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key) {
 void dkv_transaction_del(dkv_replica *replica, task *self) {
     dkv_transaction *t = (dkv_transaction *)self;
     dkv_replica_task_remove(replica, self);
+    dkv_notices_forget(replica, t);
     *t->link = t->next_of_all;
     if (t->next_of_all) t->next_of_all->link = t->link;
     dkv_replica_drop(replica, &t->answers);
@@ -92,9 +93,7 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
         reply.detail = reply.answers;
         reply.answers = (dkv_slice){0};
     }
-    for (unsigned i = 0; !t->err && t->has_changed && i < t->attempt->n_missing; i++) {
-        reply.missing.ids[reply.missing.n++] = dkv_slice_of(t->attempt->missing[i]);
-    }
+    if (!t->err && t->has_changed) reply.missing = dkv_kept_names_get(&t->attempt->missing);
     dkv_transaction_end(replica, at, t, &reply);
 }
 

@@ -9,10 +9,13 @@
  *    lock is a record without an end that contains the key's state. Expiry is judged when the key
  *    is read. A needless lock would give the key a new version, and so break the watches of others.
  * 3. Run: the commands run on copies. If they touch or change a further key, the attempt reads or
- *    locks that one, and runs them again. With scripts or watches, it first only peeks.
+ *    locks that one, and runs them again. With scripts or watches, it first only peeks. If it can,
+ *    it *guesses* instead: it runs on the records of the own store, only to learn which keys to
+ *    read and to lock. The results count only when all keys were read by steps.
  * 4. Check: after the last read, each key must still have its lock, or the record that was seen. So
  *    all keys had these states when the check began: the transactions take effect at that moment.
- *    The check is necessary because an ordinary write may replace a lock without knowing of it.
+ *    The check is necessary because an ordinary write may replace a lock without knowing of it. If
+ *    all keys have the replicas of the decision, its offer makes the check (coordinator/offer.h).
  * 5. Commit: the *decision* is a record of its own, which is written only if there is none. A
  *    commit contains all changes, and needs a ballot before the fence. Then the clients get their
  *    answers. An attempt that changes nothing, or fails before, needs no decision.
@@ -30,9 +33,16 @@
  *    One whose checks keep failing locks all its keys. Unlocking gives a key a new version, which
  *    would break a watch in the next attempt. So watched keys are locked last, and a transaction
  *    with a watch shares no attempt.
- * 11. Transactions meet at the first replica of their first key in ring order. Those that wait in
- *    the same *line* there share an attempt, in which they run one after the other.
- * 12. A receipt is one more key of the transaction, in the reserved database. */
+ * 11. Transactions meet at the home of their *meeting key* (coordinator/meeting.h): the lowest hot
+ *    key, or else the lowest key. One stays at its entry node if no other node uses its keys. With
+ *    more nodes than copies, that cannot be seen, so one with a hot key always goes home.
+ * 12. Those that wait in the same *line* share an attempt, in which they run one after the other. A
+ *    coordinator has one line for each set of replicas. Its attempts yield to any lock. Then the
+ *    members with that key move to a line of their meeting key, so that other keys notice nothing.
+ *    So do members whose step has failed. Transactions with conditions can hold a line up, so they
+ *    begin in such a line, like all below feature level 3.
+ * 13. The receipt of an id is one more key of the transaction, in the reserved database.
+ * 14. An entry node finds out the outcome if the coordinator fails (notices.c). */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H
 
@@ -50,6 +60,10 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
 
 /* Whether this node has forwarded a transaction to the peer, and waits for the answer. */
 bool dkv_transactions_await(const dkv_replica *replica, uint16_t peer);
+
+/* Takes CONFIRM. */
+void dkv_transactions_confirmed(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                                const dkv_message *message);
 
 void dkv_transactions_peer_changed(dkv_replica *replica, const dkv_moment *at, uint16_t peer);
 

@@ -1,17 +1,19 @@
-/* Takes the transactions of clients, and brings each to its line: at this node, or at the first
- * replica of its first key (transaction.h, rule 11). Any node can coordinate any transaction, so
- * this one does it itself if it has no link to that replica, or if the replica has refused.
- * It also keeps one that `stays`: then no other node that hangs can hide the outcome. */
+/* Takes the transactions of clients, and brings each to its line: at this node, or at the home of
+ * its meeting key (transaction.h, rules 11 and 12). Any node can coordinate any transaction, so
+ * this one does it itself if it has no link to the home, or if the home has refused or failed. */
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/restart.h"
+#include "coordinator/doubt.h"
+#include "coordinator/meeting.h"
 #include "transaction/internal.h"
 #include "value/request.h"
 #include "value/transaction.h"
 
 /* "r", the database, the length of the user's name, that name, the id. */
 #define RECEIPT_KEY_MAX (3 + UINT8_MAX + DKV_TRANSACTION_ID_MAX)
+
+#define HOT_USES 8u /* in about a second */
 
 #define NO_MEMORY_TEXT "the node is out of memory; nothing was changed"
 
@@ -24,6 +26,8 @@ void dkv_transactions_del(dkv_replica *replica) {
     if (!replica->transactions) return;
     dkv_map_free(&replica->transactions->lines);
     dkv_map_free(&replica->transactions->resolvers);
+    dkv_map_free(&replica->transactions->ticketed);
+    free(replica->transactions->heats);
     free(replica->transactions);
     replica->transactions = NULL;
 }
@@ -31,14 +35,20 @@ void dkv_transactions_del(dkv_replica *replica) {
 /* ---- lines ---- */
 
 static void line_del(dkv_replica *replica, task *self) {
-    dkv_map_remove(&replica->transactions->lines, ((dkv_line *)self)->token);
+    dkv_map_remove(&replica->transactions->lines, ((dkv_line *)self)->id);
     dkv_replica_task_remove(replica, self);
     free(self);
 }
 
+static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
+
 static void line_due(dkv_replica *replica, const dkv_moment *at, task *self) {
     dkv_line *line = (dkv_line *)self;
     if (line->attempt) return; /* it wakes the line when it leaves */
+    for (dkv_transaction *t = line->waiting.first, *next; line->is_shared && t; t = next) {
+        next = t->next;
+        if (t->is_apart) line_up(replica, at, t);
+    }
     if (at->now_ns < line->held_until_ns) {
         dkv_replica_task_wake(replica, self, line->held_until_ns);
     } else if (line->waiting.first) {
@@ -51,23 +61,28 @@ static void line_due(dkv_replica *replica, const dkv_moment *at, task *self) {
 
 static const dkv_task_kind line_kind = {.due = line_due, .del = line_del};
 
-static dkv_line *line_of(dkv_replica *replica, uint64_t token) {
-    dkv_line *line = dkv_map_get(&replica->transactions->lines, token);
+/* While the meeting key has a line, new transactions join that one, so that no two attempts of this
+ * node compete for the key. */
+static dkv_line *line_of(dkv_replica *replica, const dkv_transaction *t) {
+    dkv_map *lines = &replica->transactions->lines;
+    bool is_shared = !t->is_apart && !dkv_map_get(lines, t->token);
+    uint64_t id = is_shared ? dkv_set_at(replica, t->token) : t->token;
+    dkv_line *line = dkv_map_get(lines, id);
     if (line) return line;
     line = malloc(sizeof *line);
     if (!line) return NULL;
-    *line = (dkv_line){.task.kind = &line_kind, .token = token};
+    *line = (dkv_line){.task.kind = &line_kind, .id = id, .is_shared = is_shared};
     if (dkv_replica_task_set_timer(replica, &line->task, INT64_MAX)) {
         free(line);
         return NULL;
     }
-    if (!dkv_map_set(&replica->transactions->lines, token, line)) return line;
+    if (!dkv_map_set(lines, id, line)) return line;
     line_del(replica, &line->task);
     return NULL;
 }
 
 static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
-    dkv_line *line = line_of(replica, t->token);
+    dkv_line *line = line_of(replica, t);
     t->forwarded_to = -1;
     if (!line) {
         dkv_transaction_refuse(replica, at, t, DKV_ERR_NO_MEMORY, NO_MEMORY_TEXT);
@@ -80,62 +95,127 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
 
 /* ---- forwarding ---- */
 
-/* The first replica that is not down, if this is another node and has a link; otherwise -1. */
-static int find_coordinator(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
-    dkv_replicas replicas;
-    dkv_placement_find(replica->options.placement, token, &replicas);
-    for (unsigned i = 0; i < replicas.n; i++) {
-        uint16_t m = replicas.list[i];
-        if (!(replicas.reads >> i & 1)) continue;
-        if (m == replica->options.placement->self) return -1;
-        dkv_reach reach = dkv_restart_want(replica, at, m);
-        if (reach != DKV_REACH_DOWN) return reach == DKV_REACH_UP ? m : -1;
+static bool has_homes(const dkv_replica *replica) {
+    return dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+}
+
+/* Counts a use of the key. One that is used once or twice, like that of a job, cannot drive a hot
+ * one out of the table. */
+static bool is_hot(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
+    dkv_heat *heat = &heats[token % DKV_HEATS];
+    uint32_t second = (uint32_t)(at->now_ns / dkv_ns_of_ms(1000));
+    if (heat->second != second) heat->uses = second - heat->second == 1 ? heat->uses / 2 : 0;
+    heat->second = second;
+    if (heat->token != token && heat->uses) heat->uses--;
+    if (!heat->uses) heat->token = token;
+    return heat->token == token && ++heat->uses >= HOT_USES;
+}
+
+/* Makes the lowest hot key the meeting key. Returns false if there is none. */
+static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    dkv_transactions *self = replica->transactions;
+    bool has_hot = false;
+    if (!self->heats) self->heats = calloc(DKV_HEATS, sizeof *self->heats);
+    for (size_t i = 0; self->heats && i < t->n_keys; i++) {
+        uint64_t token = t->keys[i].hash.token;
+        if (!is_hot(self->heats, at, token) || (has_hot && token > t->token)) continue;
+        has_hot = true;
+        if (!DKV_PLANTED(MEET_AT_JOB)) t->token = token;
     }
-    return -1;
+    return has_hot;
+}
+
+/* Rule 11. Transactions with watches always meet, or they would break each other's watches. */
+static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
+                  const dkv_homes *homes, bool has_hot) {
+    const dkv_placement *placement = replica->options.placement;
+    if (!has_homes(replica)) return t->asked.stays;
+    if (t->is_alone || (has_hot && placement->map->n_members > homes->n)) return false;
+    for (size_t i = 0; i < t->n_keys; i++) {
+        if (dkv_meeting_is_contended(replica, at, t->keys[i].hash)) return false;
+    }
+    return !dkv_homes_contain(homes, placement->self) ||
+           dkv_meeting_sees_ballots(replica, at, homes, t->token);
+}
+
+static dkv_way find_way(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    const dkv_way here = {.kind = DKV_WAY_HERE};
+    bool has_hot = !t->is_apart && meet_at_hot_key(replica, at, t);
+    if (replica->options.scatters_updates || t->asked.passes >= DKV_PASSES_MAX) return here;
+    dkv_homes homes = dkv_homes_at(replica, t->token);
+    if (!t->to.link && stays(replica, at, t, &homes, has_hot)) return here;
+    if (t->to.link && !t->asked.avoids) {
+        return dkv_meeting_way_if_unfit(replica, at, &homes, t->token, 0);
+    }
+    return dkv_meeting_way(replica, at, &homes, t->token, &t->asked, t->to.link != 0, 0);
+}
+
+static bool may_change(const dkv_transaction *t) {
+    return dkv_commands_needs(t->asked.commands).writes || t->asked.transaction_id.len;
 }
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
-    bool stays = t->asked.stays && at->now_ns >= replica->transactions->contended_until_ns;
-    bool may = !t->to.link && !stays && !replica->options.scatters_updates;
-    t->forwarded_to = may ? find_coordinator(replica, at, t->token) : -1;
-    if (t->forwarded_to < 0 || dkv_replica_task_add(replica, &t->task, t->task.kind)) return false;
+    dkv_way way = find_way(replica, at, t);
+    if (way.kind != DKV_WAY_THERE || dkv_replica_task_add(replica, &t->task, t->task.kind)) {
+        return false;
+    }
+    if (!t->to.link && dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
+        may_change(t)) {
+        t->asked.ticket = dkv_ticket_issue(replica, at);
+    }
     uint32_t left_ms = (uint32_t)((t->deadline_ns - at->now_ns) / DKV_NS_PER_MS);
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = t->task.id};
     message.forward = t->asked;
     message.forward.timeout_ms = left_ms - left_ms / 16; /* it must answer before this node */
     message.forward.wait_ms = 0;
+    message.forward.passes = way.passes;
+    message.forward.avoids = way.avoids;
     if (!t->asked.begin_by_ms) message.forward.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
-    dkv_peers_send(replica->options.peers, at, (uint16_t)t->forwarded_to, &message);
+    t->forwarded_to = way.member;
+    dkv_peers_send(replica->options.peers, at, way.member, &message);
     return true;
 }
 
-/* The coordinator has not answered. */
-static void end_forwarded(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err) {
-    if (dkv_commands_needs(t->asked.commands).writes || t->asked.transaction_id.len) {
-        const char *why =
-            "the outcome of the transaction is unknown: its coordinator has failed or stopped "
-            "answering; read its keys, or give it an id and repeat it";
-        dkv_reply reply = {.err = err, .outcome = DKV_OUTCOME_UNKNOWN, .detail = dkv_slice_of(why)};
-        dkv_transaction_end(replica, at, t, &reply);
+/* The coordinator does not know the outcome, or has not answered. */
+static void end_unknown(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                        const dkv_reply *reply) {
+    bool is_entry = !t->to.link && t->asked.ticket.hlc;
+    if (is_entry ? t->noticed.hlc : may_change(t)) {
+        if (is_entry) dkv_notice_doubt(replica, at, t, reply);
+        dkv_transaction_end(replica, at, t, reply);
     } else if (at->now_ns < t->deadline_ns) {
         line_up(replica, at, t);
     } else {
-        dkv_transaction_refuse(replica, at, t, err, "the coordinator has not answered in time");
+        dkv_transaction_refuse(replica, at, t, reply->err,
+                               "the coordinator has not answered in time; nothing was changed");
     }
+}
+
+static void end_forwarded(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err) {
+    const char *why =
+        "the outcome of the transaction is unknown: its coordinator has failed or stopped "
+        "answering; read its keys, or give it an id and repeat it";
+    dkv_reply reply = {.err = err, .outcome = DKV_OUTCOME_UNKNOWN, .detail = dkv_slice_of(why)};
+    end_unknown(replica, at, t, &reply);
 }
 
 static void transaction_answered(dkv_replica *replica, const dkv_moment *at, task *asked,
                                  uint16_t peer, const dkv_message *message) {
     dkv_transaction *t = (dkv_transaction *)asked;
     const dkv_reply *reply = &message->forward_reply;
+    if (message->kind == DKV_MSG_NOTICE)
+        dkv_notice_received(replica, at, t, peer, message->attempt);
     if (message->kind != DKV_MSG_FORWARD_REPLY || t->forwarded_to != peer) return;
     bool is_applied = reply->outcome == DKV_OUTCOME_APPLIED;
     bool is_valid = reply->err ? !is_applied && reply->outcome != DKV_OUTCOME_NONE &&
                                      dkv_answers_check(reply->answers) >= 0
                                : is_applied && reply->has_answers;
+    bool is_refused = reply->err == DKV_ERR_UNAVAILABLE || (reply->stale && has_homes(replica));
     if (!is_valid) {
         end_forwarded(replica, at, t, DKV_ERR_PROTOCOL);
-    } else if (reply->err == DKV_ERR_UNAVAILABLE && reply->outcome == DKV_OUTCOME_NOT_APPLIED) {
+    } else if (reply->outcome == DKV_OUTCOME_UNKNOWN) {
+        end_unknown(replica, at, t, reply);
+    } else if (is_refused && !t->to.link) {
         line_up(replica, at, t);
     } else {
         dkv_transaction_end(replica, at, t, reply);
@@ -194,12 +274,14 @@ static dkv_transaction *transaction_new(dkv_replica *replica, const dkv_moment *
                            .asked = *asked,
                            .len_bytes = len,
                            .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms),
-                           .age = at->wall_ms + 1};
+                           .age = at->wall_ms + 1,
+                           .forwarded_to = -1};
     if (asked->wait_ms) t->waits_until_ns = at->now_ns + dkv_ns_of_ms(asked->wait_ms);
     dkv_request_move(&t->asked, (uint8_t *)(t + 1));
     *room = (uint8_t *)(t + 1) + dkv_request_bytes(asked);
     t->asked.level = dkv_request_level(asked);
     t->asked.borrows = t->asked.is_spelled_out = false;
+    if (!to.link) t->asked.ticket = (dkv_version){0};
     if (dkv_replica_task_set_timer(replica, &t->task, t->deadline_ns)) {
         free(t);
         return NULL;
@@ -263,9 +345,11 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     }
     int err = asked->transaction_id.len ? add_receipt(t, room) : DKV_OK;
     if (!err) err = dkv_transaction_keys(&t->asked, add_named, t);
+    if (!err) err = dkv_notices_expect(replica, t);
     if (!t->token && t->n_keys) t->token = t->keys[0].hash.token;
     t->n_named = t->n_keys;
     t->is_alone = has_watch(asked->conditions);
+    t->is_apart = asked->conditions.len || !has_homes(replica);
     t->is_cautious = t->is_alone || dkv_commands_needs(asked->commands).is_script;
     if (err) {
         dkv_transaction_refuse(replica, at, t, err,

@@ -120,11 +120,14 @@ def test_no_files_of_a_folder_depend_on_each_other_in_a_circle():
 def test_the_parts_of_the_replica_keep_their_private_headers_to_themselves():
     """No other header includes one either, so the other parts compile without it."""
     private = {f"{part}/internal.h" for part in ("heal", "coordinator", "transaction")}
+    private.add("coordinator/round.h")
     wrong = [
         f"{name} includes {header}"
         for name, folder, text in c_files()
         for _, header in INCLUDE.findall(text)
-        if header in private and (f"csrc/{header}" != f"{folder}/internal.h" or name.endswith(".h"))
+        if header in private
+        if not f"csrc/{header}".startswith(f"{folder}/")
+        or (name.endswith(".h") and name.removeprefix("csrc/") not in private)
     ]
     assert not wrong, "\n".join(wrong)
 

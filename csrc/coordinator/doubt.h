@@ -1,0 +1,61 @@
+/* Known outcomes. The *entry node* of an update, which has the client's connection, is *in doubt*
+ * if the coordinator has failed, or if two rounds have collided. Then it finds out what has become
+ * of the update. It repeats the update only after a proof that it was not applied. All this needs
+ * feature level 3.
+ *
+ * Rules:
+ * 1. Each try has a *ticket*, a version of the entry node. Another node runs it only under a ballot
+ *    from DKV_TICKET_EARLY_MS before the ticket to its *fence*, DKV_BEGIN_MS after. Otherwise the
+ * try is refused as `stale`, and the next one has a new ticket, or none after three refusals. Then
+ *    the coordinator gives it one, like an ordinary write that becomes an update.
+ * 2. A round names the version on which it builds, and has a receipt for each ticket whose update
+ *    has changed the key. Replicas keep this in their journals (journal.h).
+ * 3. In doubt, the entry node *seals* the key: a round writes it again, so that no earlier record
+ *    can win later. A seal waits for leases like a change.
+ * 4. Then it *traces*: it follows the previous versions from the seal back to the ticket, in any
+ *    replica's journal. A receipt on this path is the answer. Other rounds have lost.
+ * 5. No receipt means *not applied* if the seal is past the fence. Otherwise the node seals again
+ *    at that time. If the coordinator has named the ballot of the try, that is its fence.
+ * 6. A gap in all journals means *unknown*: an ordinary write has replaced the key, or the replicas
+ *    were started again. So does a horizon after the ticket, and a receipt without a result.
+ * 7. A client may choose the ticket, so that it can ask another node if this one hangs. No node
+ *    gives such an update another ticket: the client gets `stale`, and sends it again.
+ * 8. For a transaction, the seal is the step ABORT of the attempt that may commit it
+ *    (transaction/notices.c). If the attempt has committed, the trace goes to the first round of
+ * its decision, which has the receipts of its members. */
+#ifndef DKV_COORDINATOR_DOUBT_H
+#define DKV_COORDINATOR_DOUBT_H
+
+#include "replica/state.h"
+
+#define DKV_TICKET_EARLY_MS 100u
+
+/* A new ticket of this node. */
+dkv_version dkv_ticket_issue(dkv_replica *replica, const dkv_moment *at);
+
+/* Rule 1. Any ballot may run an update without a ticket. */
+bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot);
+
+/* What the entry node knows of a try. */
+typedef struct dkv_doubt_case {
+    const dkv_request *asked; /* with the ticket */
+    const dkv_reply *reply;   /* the answer if the doubt remains; with the ballot, if it is known */
+    dkv_version attempt;      /* of a transaction */
+    bool may_repeat;          /* the ticket is this node's */
+    int64_t deadline_ns, waits_until_ns;
+} dkv_doubt_case;
+
+/* Takes the request over if there is time and memory: copies it, and sets to->link to NOBODY. The
+ * caller then ends the request as usual, and its reply goes nowhere. */
+void dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, reply_to *to,
+                     const dkv_doubt_case *known);
+
+/* Takes a valid request with `is_repeated`. */
+void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                   const dkv_request *asked);
+
+/* Answers TRACE. */
+void dkv_doubt_serve(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                     const dkv_message *message);
+
+#endif

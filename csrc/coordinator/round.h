@@ -1,0 +1,65 @@
+/* A round, as update.c, offer.c and round_reply.c share it. update.c has the rules. */
+#ifndef DKV_COORDINATOR_ROUND_H
+#define DKV_COORDINATOR_ROUND_H
+
+#include "coordinator/internal.h"
+#include "model/paxos.h"
+
+typedef enum round_phase { ROUND_ASKS, ROUND_PAUSES, ROUND_WRITES } round_phase;
+
+/* See offer.h. */
+typedef enum offer_phase {
+    OFFER_NONE,
+    OFFER_PREPARED, /* ASKS: only the own replica was asked */
+    OFFER_OPEN,     /* WRITES: the own store lacks the record */
+    OFFER_TAKEN,    /* WRITES: a replica has taken it, and so has the own store */
+} offer_phase;
+
+typedef struct dkv_round {
+    request r;                     /* `next` and `link` belong to the list dkv_coordinator.rounds */
+    write_request *first, *last;   /* updates that take part, in order */
+    write_request *later, *latest; /* updates that came after the record was sent */
+    dkv_proposer proposer;         /* `accepted`: the version of the newest record of all answers */
+    int64_t asked_ns;              /* when the replicas were last asked for promises */
+    unsigned tries;
+    bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
+    bool fetches_all;  /* asks all replicas for the value, not only this node's */
+    uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
+    uint16_t votes; /* mask of places: the replica has voted for the newest record, or has none */
+    dkv_kind kind;  /* of the newest record */
+    uint8_t type;
+    uint64_t expires_ms;
+    dkv_buf value;     /* its value ... */
+    bool has_value;    /* ... if a replica has sent it */
+    bool is_doubtful;  /* the newest record may have been deleted, see rule 4 of heal/horizon.h */
+    bool has_sure;     /* a replica in sync has answered */
+    bool lacks_memory; /* for this value */
+    dkv_store_applied own_applied;
+    dkv_buf receipts; /* of the record that was sent */
+    offer_phase offer;
+    bool has_offered;    /* so it makes no further offer */
+    uint16_t declined;   /* mask of places: still ASKED, but has declined the offer */
+    dkv_message offered; /* borrows from `value` and `receipts` */
+} dkv_round;
+
+/* Whether the own store has the offered record, but not on disk yet (offer.h, rule 7). */
+static inline bool dkv_round_only_syncs(const dkv_round *round) {
+    return round->offer == OFFER_TAKEN && round->r.progress[round->r.own_place] == ASKED;
+}
+
+/* ---- round_reply.c ---- */
+
+/* Answers the client and ends the update, which is in no list. `round` may be NULL. */
+void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                      const dkv_round *round, int err, dkv_outcome outcome, const char *detail);
+
+/* The same with the result of the update. */
+void dkv_round_answer_result(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                             const dkv_round *round);
+
+/* Makes the message with the round's record, which borrows from the edit and the round, and notes
+ * it in the own journal. NO_MEMORY. */
+int dkv_round_make_apply(dkv_replica *replica, dkv_round *round, const dkv_edit *edit,
+                         dkv_message *out);
+
+#endif

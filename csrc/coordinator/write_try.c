@@ -1,0 +1,60 @@
+/* The tries of a write at its entry node: how one begins, and whether another one follows its
+ * reply. That is so after a restart (retry.c), and may be after a doubt (doubt.h). */
+#include "coordinator/doubt.h"
+#include "coordinator/internal.h"
+
+#define REFUSALS_MAX 3u /* doubt.h, rule 1 */
+
+void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                         bool is_forwarded) {
+    dkv_update *u = w->update;
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) {
+        if (u->gives_tickets) u->asked.ticket = (dkv_version){0};
+        return;
+    }
+    if (u->is_on_time && at->effects->is_awaited(at->effects->user, w->r.to.id)) {
+        w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    }
+    if (!u->gives_tickets) return;
+    bool is_in_vain = is_forwarded && u->refusals >= REFUSALS_MAX;
+    u->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_ticket_issue(replica, at);
+}
+
+/* At level ALL, no seal can succeed without all replicas. */
+static bool can_seal(const dkv_replica *replica, const write_request *w) {
+    for (unsigned i = 0; w->r.level == DKV_LEVEL_ALL && i < w->r.n; i++) {
+        if (dkv_peers_reach(replica->options.peers, w->r.list[i]) != DKV_REACH_UP) return false;
+    }
+    return true;
+}
+
+static void doubt(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                  const dkv_reply *reply) {
+    const dkv_update *u = w->update;
+    bool is_entry = u->gives_tickets || !w->r.to.link;
+    if (!u->asked.ticket.hlc || !is_entry || !can_seal(replica, w)) return;
+    dkv_request asked = dkv_write_request(w);
+    asked.begin_by_ms = w->begin_by_ms;
+    asked.borrows = w->borrows;
+    asked.passes = 0;
+    dkv_doubt_begin(replica, at, &w->r.to,
+                    &(dkv_doubt_case){.asked = &asked,
+                                      .reply = reply,
+                                      .may_repeat = u->gives_tickets,
+                                      .deadline_ns = w->r.deadline_ns,
+                                      .waits_until_ns = w->r.waits_until_ns});
+}
+
+void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                     const dkv_reply *reply) {
+    bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
+    bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
+    if (may_wait && !w->value_lost) {
+        dkv_request asked = dkv_write_request(w);
+        if (w->update && w->update->gives_tickets) asked.ticket = (dkv_version){0};
+        dkv_retry_later(replica, at, &w->r.to, w->r.waits_until_ns, &asked);
+    } else if (is_unknown && w->update && !w->value_lost) {
+        doubt(replica, at, w, reply);
+    }
+    dkv_replica_reply(replica, at, w->r.to, w->r.op, reply);
+}

@@ -1,0 +1,63 @@
+/* Guesses: the states of keys in the own store, without a round (transaction.h, rule 3). They only
+ * say which keys to read and to lock. */
+#include "coordinator/meeting.h"
+#include "heal/horizon.h"
+#include "transaction/internal.h"
+
+static void take(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_record record) {
+    dkv_step found = {.kind = DKV_STEP_FOUND, .horizon = dkv_horizon_at(replica, slot->hash.token)};
+    dkv_record_unwrap_lock(&record);
+    bool has_ended = record.expires_ms && dkv_end_ms(record.expires_ms) <= at->wall_ms;
+    if (record.kind == DKV_KIND_VALUE && !has_ended) {
+        found.state = (dkv_state){true, record.type, record.expires_ms, record.value};
+    }
+    found.watch = dkv_watch_of(replica, record.version, found.state.is_present);
+    slot->is_read = slot->is_guess = dkv_slot_keep(replica, slot, &found);
+}
+
+static bool is_unknown(const dkv_slot *slot) {
+    return !slot->is_read && !slot->step && !slot->was_guessed;
+}
+
+/* If some keys need a round anyway, the others share its time. */
+static bool is_worth_it(const dkv_replica *replica, const dkv_moment *at, const dkv_attempt *a) {
+    bool is_open = false;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        const dkv_slot *slot = a->slots[i];
+        if (!is_unknown(slot)) continue;
+        if (!dkv_meeting_is_fit(replica, at, slot->hash.token)) return false;
+        is_open |= !slot->wants_lock && !slot->only_reads;
+    }
+    return is_open;
+}
+
+void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    dkv_store *store = replica->options.store;
+    if (!a->guesses || a->n_in_flight || !is_worth_it(replica, at, a)) return;
+    size_t bytes = a->read_bytes;
+    for (size_t i = 0; i < a->n_slots && bytes <= DKV_TRANSACTION_READ_MAX; i++) {
+        dkv_slot *slot = a->slots[i];
+        dkv_store_entry entry = {.kind = DKV_KIND_TOMBSTONE};
+        dkv_record record = {.kind = DKV_KIND_TOMBSTONE};
+        if (!is_unknown(slot)) continue;
+        slot->was_guessed = true;
+        dkv_store_peek(store, slot->hash, &entry);
+        record.version = entry.version;
+        bytes += entry.len_bytes;
+        if (entry.kind == DKV_KIND_TOMBSTONE ||
+            dkv_store_find(store, slot->key, slot->hash, &record)) {
+            take(replica, at, slot, record);
+        } else {
+            a->n_guessing += !dkv_store_read(store, slot->key, slot->hash, a->task.id);
+        }
+    }
+}
+
+void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
+                    const dkv_store_event *event) {
+    dkv_attempt *a = (dkv_attempt *)self;
+    if (a->phase != DKV_ATTEMPT_READS) return;
+    dkv_slot *slot = event->err ? NULL : dkv_attempt_find(a, dkv_record_hash(&event->record));
+    if (slot) take(replica, at, slot, event->record);
+    if (!--a->n_guessing) dkv_replica_task_wake(replica, self, at->now_ns);
+}

@@ -1,0 +1,94 @@
+/* Lets the entry node of a forwarded transaction find out its outcome (coordinator/doubt.h). Such a
+ * transaction has a ticket. Rules:
+ *
+ * 1. An attempt commits it only after the entry node has confirmed a *notice* with the attempt's
+ * id. The notice travels beside the LOCKs, and goes back by the way that the transaction came.
+ * 2. If the confirmation is not there `attempt_ms` after the keys were read, the member is dropped,
+ *    and its entry node coordinates it. So a node that hangs delays the others only once.
+ * 3. An entry node in doubt confirms no more notices. If it has confirmed none, it repeats the
+ *    transaction at once. Otherwise it resolves the latest attempt, and traces its decision.
+ *    Earlier attempts have ended without the transaction. */
+#include "base/err.h"
+#include "coordinator/doubt.h"
+#include "coordinator/meeting.h"
+#include "transaction/internal.h"
+
+/* Links and ids are small numbers. */
+static uint64_t key_of(dkv_link link, uint64_t id) {
+    return link << 40 ^ id;
+}
+
+int dkv_notices_expect(dkv_replica *replica, dkv_transaction *t) {
+    if (!dkv_transaction_needs_notice(t)) return DKV_OK;
+    return dkv_map_set(&replica->transactions->ticketed, key_of(t->to.link, t->to.id), t);
+}
+
+void dkv_notices_forget(dkv_replica *replica, const dkv_transaction *t) {
+    dkv_map *ticketed = &replica->transactions->ticketed;
+    uint64_t key = key_of(t->to.link, t->to.id);
+    if (dkv_map_get(ticketed, key) == t) dkv_map_remove(ticketed, key);
+}
+
+/* ---- the coordinator, and a node between ---- */
+
+void dkv_notice_send(const dkv_moment *at, dkv_transaction *t, dkv_version attempt) {
+    dkv_message notice = {.kind = DKV_MSG_NOTICE, .id = t->to.id, .attempt = attempt};
+    t->noticed = (dkv_version){0};
+    at->effects->send(at->effects->user, t->to.link, &notice);
+}
+
+static void confirm(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
+                    uint16_t peer, dkv_version attempt) {
+    dkv_message message = {.kind = DKV_MSG_CONFIRM, .id = t->task.id, .attempt = attempt};
+    dkv_peers_send(replica->options.peers, at, peer, &message);
+}
+
+void dkv_transactions_confirmed(dkv_replica *replica, const dkv_moment *at, dkv_link link,
+                                const dkv_message *message) {
+    dkv_transaction *t = dkv_map_get(&replica->transactions->ticketed, key_of(link, message->id));
+    if (!t || t->to.link != link || t->to.id != message->id) return;
+    if (t->forwarded_to >= 0) {
+        confirm(replica, at, t, (uint16_t)t->forwarded_to, message->attempt);
+    } else if (t->attempt && !dkv_version_cmp(t->attempt->id, message->attempt)) {
+        t->noticed = message->attempt;
+        if (t->attempt->notices_until_ns) {
+            dkv_replica_task_wake(replica, &t->attempt->task, at->now_ns);
+        }
+    }
+}
+
+dkv_transaction *dkv_notices_find_unconfirmed(const dkv_attempt *a) {
+    for (dkv_transaction *t = a->members.first; t; t = t->next) {
+        if (dkv_transaction_needs_notice(t) && !t->noticed.hlc) return t;
+    }
+    return NULL;
+}
+
+/* ---- the entry node, and a node between ---- */
+
+void dkv_notice_received(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                         uint16_t peer, dkv_version attempt) {
+    if (t->forwarded_to != peer && !DKV_PLANTED(CONFIRM_NOTICE_LATE)) return;
+    if (t->to.link) {
+        if (!DKV_PLANTED(NOTICE_DIRECTLY)) dkv_notice_send(at, t, attempt);
+    } else if (dkv_version_cmp(attempt, t->noticed) >= 0) {
+        t->noticed = attempt;
+        confirm(replica, at, t, peer, attempt);
+    }
+}
+
+void dkv_notice_doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                      const dkv_reply *reply) {
+    dkv_request asked = t->asked;
+    asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
+    for (size_t i = 0; i < t->n_keys; i++) {
+        replica->hooks.lock_is_stale(replica, at, t->noticed, t->keys[i].database, t->keys[i].key);
+    }
+    dkv_doubt_begin(replica, at, &t->to,
+                    &(dkv_doubt_case){.asked = &asked,
+                                      .reply = reply,
+                                      .attempt = t->noticed,
+                                      .may_repeat = true,
+                                      .deadline_ns = t->deadline_ns,
+                                      .waits_until_ns = t->waits_until_ns});
+}
