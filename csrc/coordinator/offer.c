@@ -82,11 +82,25 @@ bool dkv_offer_is_possible(dkv_replica *replica, const dkv_moment *at, const dkv
            is_in_sync(replica, r->hash.token);
 }
 
+/* Rule 7: whether nobody gains from the own vote, as long as both others answer. */
+static bool needs_no_own_vote(const dkv_round *round) {
+    for (const write_request *w = round->first; w; w = w->update->next) {
+        const dkv_update *u = w->update;
+        bool is_patient = u->asked.awaits_all || u->is_patient || dkv_step_only_tidies(u->step);
+        if (!is_patient || w->r.level == DKV_LEVEL_ALL) return false;
+    }
+    return true;
+}
+
 /* Returns false if the own store refuses the record. */
 static bool apply_here(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     const dkv_record *record = &round->offered.apply;
     if (dkv_horizon_is_closed(replica, round->r.hash, record->version)) return false;
-    if (dkv_replica_apply(replica, at, record, round->r.task.id, &round->own_applied)) return false;
+    dkv_store_let_wait(replica->options.store, needs_no_own_vote(round));
+    int err = dkv_replica_apply(replica, at, record, round->r.task.id, &round->own_applied);
+    dkv_store_let_wait(replica->options.store, false);
+    if (err) return false;
+    dkv_store_keep_in_cache(replica->options.store, round->r.hash); /* for the next offer */
     if (DKV_PLANTED(VOTE_LATE)) round->own_applied.held = DKV_HELD;
     if (DKV_PLANTED(COUNT_UNSYNCED)) round->r.progress[round->r.own_place] = HAS;
     return true;

@@ -18,7 +18,8 @@
  * 6. A round makes no offer if it changes nothing, if N is not 3, if a replica is down, or while
  * the key moves.
  * 7. `awaits_all` does not wait for the own sync, which comes last: two disks have the record, and
- *    this node has it in memory. Only synced votes count towards the majority and the level.
+ *    this node has it in memory. So that sync may wait for others (store/append.h, rule 7). Only
+ *    synced votes count towards the majority and the level.
  * 8. The offer of a commit may list *checks*: keys with the same replicas, for which both sides
  * must have nothing newer than the attempt has seen, and no horizon after its read. They replace
  * the steps CHECK (transaction/transaction.h).

@@ -36,6 +36,7 @@ typedef struct dkv_round {
     bool lacks_memory; /* for this value */
     dkv_store_applied own_applied;
     dkv_buf receipts; /* of the record that was sent */
+    bool is_idle;     /* PAUSES: nobody waits for its updates, so it waits for company */
     offer_phase offer;
     bool has_offered;    /* so it makes no further offer */
     uint16_t declined;   /* mask of places: still ASKED, but has declined the offer */

@@ -274,6 +274,7 @@ static int run_decision(dkv_replica *replica, dkv_edit *edit, write_request *w,
     bool is_checked = !step->checks.len ||
                       (edit->is_offer && (DKV_PLANTED(SKIP_OWN_CHECK) ||
                                           dkv_checks_hold(replica, w->r.hash.token, step->checks)));
+    w->update->is_patient = step->has_state;
     if (is_checked) result = decide(edit, step);
     if (edit->changes != before.changes) assert_decision(&before, edit, step);
     if (edit->changes != before.changes && result.kind == DKV_STEP_COMMITTED) {

@@ -53,6 +53,11 @@ typedef enum dkv_step_kind {
     DKV_STEP_SEAL,      /* its result has the ballot as its id */
 } dkv_step_kind;
 
+/* Whether the step comes after the answer to the client. */
+static inline bool dkv_step_only_tidies(unsigned kind) {
+    return kind == DKV_STEP_UNLOCK || kind == DKV_STEP_FINISH;
+}
+
 /* What a key holds. */
 typedef struct dkv_state {
     bool is_present;
@@ -68,7 +73,7 @@ typedef struct dkv_step {
     uint64_t age;    /* when its oldest transaction began; 0: it holds no lock, so it can wait */
     dkv_watch watch; /* FOUND; CHECK of a key without a lock. A PEEK's version is in its reply */
     dkv_hlc horizon; /* FOUND: of the key */
-    bool has_state;  /* UNLOCK: there is a new one */
+    bool has_state;  /* UNLOCK: there is a new one. COMMIT: the LOCKs had `awaits_all` */
     dkv_state state; /* the bytes of COMMIT and COMMITTED are changes */
     dkv_slice checks, receipts; /* COMMIT */
 } dkv_step;

@@ -73,6 +73,7 @@
 #include "heal/horizon.h"
 
 #define PAUSE_MAX_MS 64u /* before the next attempt */
+#define IDLE_MS 2u       /* a round for which nobody waits may wait so long for company */
 #define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
 
 static const dkv_task_kind round_kind;
@@ -254,6 +255,7 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
         return;
     }
     round->r.phase = ROUND_ASKS;
+    round->is_idle = false;
     round->asked_ns = at->now_ns;
     dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
     forget_newest(round);
@@ -720,6 +722,8 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         is_decided = true;
     }
     if (is_decided) begin_next(replica, at, round);
+    bool only_syncs = dkv_round_only_syncs(round) && dkv_replica_count(&round->r, DKV_SET(ASKED)) == 1;
+    if (only_syncs) dkv_replica_drop(replica, &round->value); /* no replica can decline it now */
     bool is_needed = round->first || round->later;
     if (round->first && round->first->held_ns) return;
     if (is_pending && (is_needed || replica->coordinator->n_rounds <= DKV_REQUESTS_MAX)) return;
@@ -734,6 +738,16 @@ static void note_vote(dkv_round *round, unsigned i, int err, dkv_held held, bool
 }
 
 /* ---- events ---- */
+
+/* The last steps of transactions leave with the next round of any key, and share its messages and
+ * syncs. A request that needs their key begins such a round. */
+static void wake_idle_rounds(dkv_replica *replica, const dkv_moment *at) {
+    if (!replica->coordinator->has_idle_rounds) return;
+    replica->coordinator->has_idle_rounds = false;
+    for (request *r = replica->coordinator->rounds; r; r = r->next) {
+        if (((dkv_round *)r)->is_idle) dkv_replica_set_timer(replica, r, at->now_ns);
+    }
+}
 
 void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (DKV_PLANTED(DOUBT_UPDATES) &&
@@ -767,9 +781,14 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_clock_observe(&replica->clock, at->wall_ms, w->update->asked.ticket.hlc);
     dkv_hlc seen = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms); /* only a hint */
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
+    bool is_idle = dkv_step_only_tidies(w->update->step) && !w->update->asked.awaits_all &&
+                   !dkv_map_get(&replica->coordinator->blocked, w->r.hash.token);
+    if (!is_idle) wake_idle_rounds(replica, at);
     if (is_new && dkv_offer_is_possible(replica, at, round)) { /* others of this moment can join */
         round->r.phase = ROUND_PAUSES;
-        dkv_replica_set_timer(replica, &round->r, at->now_ns);
+        round->is_idle = is_idle;
+        replica->coordinator->has_idle_rounds |= is_idle;
+        dkv_replica_set_timer(replica, &round->r, at->now_ns + (is_idle ? dkv_ns_of_ms(IDLE_MS) : 0));
     } else if (is_new) {
         ask_all(replica, at, round);
     }

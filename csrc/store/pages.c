@@ -30,14 +30,6 @@ static void mark(dkv_store *store, dkv_anchor *anchor, dkv_index_entry entry) {
 
 /* ---- writing ---- */
 
-/* Rounds soon need the pages that they have made, and walks those that are not marked yet. */
-static void cache_appended(dkv_store *store, const dkv_index_entry *entry) {
-    dkv_location at = dkv_location_unpack(entry->location);
-    const dkv_segment *segment = dkv_segments_at(&store->segments, at.slot);
-    dkv_cache_add(&store->cache, entry->hash.tag, dkv_cache_id(segment->number, at.offset),
-                  dkv_append_peek(&store->append, segment, at.offset), at.len_bytes);
-}
-
 static int add(dkv_store *store, dkv_anchor *anchor, dkv_tree_page page, bool marks, bool caches,
                dkv_reserve use) {
     dkv_index_entry entry = {.hash = {anchor->token, page.id}};
@@ -56,7 +48,8 @@ static int add(dkv_store *store, dkv_anchor *anchor, dkv_tree_page page, bool ma
     anchor->n_pages++;
     anchor->n_marked += marks;
     dkv_merge_add_credit(&store->merge, len);
-    if (caches) cache_appended(store, &entry);
+    /* Rounds soon need the pages that they have made, and walks those that are not marked yet. */
+    if (caches) dkv_store_cache_appended(store, &entry);
     return DKV_OK;
 }
 

@@ -157,6 +157,11 @@ int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
     return DKV_OK;
 }
 
+void dkv_store_keep_in_cache(dkv_store *store, dkv_key_hash hash) {
+    dkv_index_entry entry;
+    if (dkv_index_get(&store->index, hash, &entry)) dkv_store_cache_appended(store, &entry);
+}
+
 void dkv_store_let_wait(dkv_store *store, bool may_wait) {
     store->append.is_patient = may_wait;
 }

@@ -135,6 +135,9 @@ typedef struct dkv_store_applied {
 int dkv_store_apply(dkv_store *store, const dkv_record *record, uint64_t cookie,
                     dkv_store_applied *out);
 
+/* The record of this key was just applied, and will soon be read. */
+void dkv_store_keep_in_cache(dkv_store *store, dkv_key_hash hash);
+
 /* Whether records that are applied from now on may wait for others before they are written, for up
  * to DKV_PATIENCE_NS, so that most of them need no sync of their own. */
 void dkv_store_let_wait(dkv_store *store, bool may_wait);

@@ -138,6 +138,15 @@ void dkv_store_note_end(dkv_store *store, uint64_t location, const dkv_record *r
     dkv_catalogs_add_end(&store->catalogs, at_ms, at.len_bytes);
 }
 
+void dkv_store_cache_appended(dkv_store *store, const dkv_index_entry *entry) {
+    dkv_location at = dkv_location_unpack(entry->location);
+    const dkv_segment *segment = dkv_segments_at(&store->segments, at.slot);
+    const uint8_t *bytes = dkv_append_peek(&store->append, segment, at.offset);
+    if (!bytes) return;
+    dkv_cache_add(&store->cache, entry->hash.tag, dkv_cache_id(segment->number, at.offset), bytes,
+                  at.len_bytes);
+}
+
 int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *record,
                      const dkv_index_entry *old) {
     uint32_t len = dkv_log_length(&record->record);

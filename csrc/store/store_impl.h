@@ -108,6 +108,9 @@ void dkv_store_note_end(dkv_store *store, uint64_t location, const dkv_record *r
 int dkv_store_append(dkv_store *store, dkv_key_hash hash, const dkv_log_record *record,
                      const dkv_index_entry *old);
 
+/* Caches the record of this entry, unless it was written to its file already. */
+void dkv_store_cache_appended(dkv_store *store, const dkv_index_entry *entry);
+
 /* Appends a page with the hash and the mark of `entry`, and sets its location. If it has one, the
  * page is a copy. NO_MEMORY, NO_SPACE: nothing has changed. */
 int dkv_store_append_page(dkv_store *store, dkv_index_entry *entry, dkv_slice bytes);

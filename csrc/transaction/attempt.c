@@ -37,10 +37,6 @@
 #define HOLD_MS 4u
 #define HOLD_MAX_MS 250u
 
-static uint64_t resolver_key(dkv_version id) {
-    return id.hlc ^ id.origin;
-}
-
 static void slot_del(dkv_replica *replica, dkv_slot *slot) {
     dkv_replica_drop(replica, &slot->kept);
     dkv_edit_free(&slot->edit);
@@ -49,7 +45,7 @@ static void slot_del(dkv_replica *replica, dkv_slot *slot) {
 
 static void attempt_del(dkv_replica *replica, task *self) {
     dkv_attempt *a = (dkv_attempt *)self;
-    if (a->is_resolver) dkv_map_remove(&replica->transactions->resolvers, resolver_key(a->id));
+    if (a->is_listed) dkv_map_remove(&replica->transactions->finishers, dkv_attempt_key(a->id));
     for (size_t i = 0; i < a->n_slots; i++) slot_del(replica, a->slots[i]);
     slot_del(replica, a->decision);
     free(a->slots);
@@ -216,6 +212,10 @@ static void begin_unlocking(dkv_replica *replica, const dkv_moment *at, dkv_atte
     a->setback = (dkv_setback){0};
     a->pauses_ns = 0;
     if (!a->is_resolver) a->until_ns = at->now_ns + dkv_ns_of_ms(REPEAT_MS);
+    dkv_map *finishers = &replica->transactions->finishers;
+    if (a->is_committed && a->guesses && !dkv_map_get(finishers, dkv_attempt_key(a->id))) {
+        a->is_listed = !dkv_map_set(finishers, dkv_attempt_key(a->id), a);
+    }
     leave_line(replica, at, a);
     unlock(replica, at, a);
 }
@@ -428,6 +428,7 @@ static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
         give_up(replica, at, a);
     } else {
         a->phase = DKV_ATTEMPT_COMMITS;
+        step.has_state = a->awaits_all && dkv_has(replica->options.features->level, DKV_FEATURE_OFFERS);
         step.checks = dkv_buf_slice(&made.checks);
         step.receipts = dkv_buf_slice(&made.receipts);
         send(replica, at, a->decision, step);
@@ -707,12 +708,13 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
 
 void dkv_attempt_resolve(dkv_replica *replica, const dkv_moment *at, dkv_version id,
                          uint8_t database, dkv_slice key) {
-    dkv_attempt *a = dkv_map_get(&replica->transactions->resolvers, resolver_key(id));
+    dkv_attempt *a = dkv_map_get(&replica->transactions->finishers, dkv_attempt_key(id));
     if (!a && replica->counts.requests < DKV_REQUESTS_MAX / 4 * 3) {
         a = attempt_new(replica, at, id);
         if (!a) return;
         a->phase = DKV_ATTEMPT_RESOLVES;
-        a->is_resolver = !dkv_map_set(&replica->transactions->resolvers, resolver_key(id), a);
+        a->is_resolver = true;
+        a->is_listed = !dkv_map_set(&replica->transactions->finishers, dkv_attempt_key(id), a);
         replica->counts.resolved_attempts++;
     }
     if (!a || !key.len || a->phase != DKV_ATTEMPT_RESOLVES || dkv_version_cmp(a->id, id)) return;

@@ -4,9 +4,22 @@
 #include "heal/horizon.h"
 #include "transaction/internal.h"
 
+/* If this node is about to unlock the key, the record gets the new state. */
+static void look_through_lock(const dkv_replica *replica, dkv_key_hash hash, dkv_record *record) {
+    dkv_version id = dkv_unfinished_id(record);
+    if (!dkv_record_unwrap_lock(record)) return;
+    const dkv_attempt *a = dkv_map_get(&replica->transactions->finishers, dkv_attempt_key(id));
+    const dkv_slot *slot = a && a->is_committed ? dkv_attempt_find(a, hash) : NULL;
+    if (!slot || !slot->changes) return;
+    record->kind = slot->next.is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
+    record->type = slot->next.type;
+    record->expires_ms = slot->next.end;
+    record->value = slot->next.bytes;
+}
+
 static void take(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_record record) {
     dkv_step found = {.kind = DKV_STEP_FOUND, .horizon = dkv_horizon_at(replica, slot->hash.token)};
-    dkv_record_unwrap_lock(&record);
+    look_through_lock(replica, slot->hash, &record);
     bool has_ended = record.expires_ms && dkv_end_ms(record.expires_ms) <= at->wall_ms;
     if (record.kind == DKV_KIND_VALUE && !has_ended) {
         found.state = (dkv_state){true, record.type, record.expires_ms, record.value};

@@ -32,7 +32,7 @@ typedef struct dkv_heat {
 typedef struct dkv_transactions {
     struct dkv_transaction *all;     /* as a list */
     dkv_map lines;                   /* by token, or by set of replicas */
-    dkv_map resolvers;               /* by the id of their attempt */
+    dkv_map finishers; /* resolvers, and attempts that have committed, by id */
     dkv_map ticketed;                /* those of peers that need notices, by link and id */
     struct dkv_leftovers *leftovers; /* NULL: no pass */
     dkv_heat *heats;                 /* DKV_HEATS, by token; NULL: none yet */
@@ -155,7 +155,8 @@ typedef struct dkv_attempt {
     bool folds, has_folded;    /* the COMMIT has the checks; one has had them */
     bool has_lost_member;      /* since it has sent the COMMIT */
     bool is_committed;
-    bool is_resolver;         /* it is in dkv_transactions.resolvers */
+    bool is_resolver;
+ bool is_listed; /* in dkv_transactions.finishers */
     dkv_time now;             /* for all runs */
     int64_t until_ns;         /* failed steps are repeated until then, but ... */
     int64_t pauses_ns;        /* ... not before this time */
@@ -172,6 +173,10 @@ typedef struct dkv_attempt {
     size_t n_slots, slots_cap;
     dkv_map slots_by_token; /* one slot for each token */
 } dkv_attempt;
+
+static inline uint64_t dkv_attempt_key(dkv_version id) {
+    return id.hlc ^ id.origin;
+}
 
 /* ---- notices.c ---- */
 

@@ -25,7 +25,7 @@ int dkv_transactions_new(dkv_replica *replica) {
 void dkv_transactions_del(dkv_replica *replica) {
     if (!replica->transactions) return;
     dkv_map_free(&replica->transactions->lines);
-    dkv_map_free(&replica->transactions->resolvers);
+    dkv_map_free(&replica->transactions->finishers);
     dkv_map_free(&replica->transactions->ticketed);
     free(replica->transactions->heats);
     free(replica->transactions);
