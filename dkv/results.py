@@ -176,6 +176,8 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         transaction_aborts: int
         transaction_takeovers: int
         transaction_waits: int
+        doubts_applied: int
+        doubts_repeated: int
         request_duration_us: tuple[Durations, ...]
         records: int
         tombstones: int

@@ -95,6 +95,12 @@ const dkv_metric dkv_metrics[] = {
     {"transaction_waits", DKV_METRIC_COUNTER, "requests",
      "how often a request had to wait because a transaction had locked its key",
      OF(node.lock_waits)},
+    {"doubts_applied", DKV_METRIC_COUNTER, "requests",
+     "writes that a failure had interrupted, and whose answer it has got from the replicas",
+     OF(node.traced)},
+    {"doubts_repeated", DKV_METRIC_COUNTER, "requests",
+     "writes that it has repeated, after the replicas had proved that they were not applied",
+     OF(node.repeated)},
     {"request_duration_us", DKV_METRIC_HISTOGRAM, "us",
      "how long successful requests took in the node, by operation and level", 0, 0},
 

@@ -719,6 +719,8 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .aborted_attempts = counts.aborted_attempts,
         .resolved_attempts = counts.resolved_attempts,
         .lock_waits = counts.lock_waits,
+        .traced = counts.traced,
+        .repeated = counts.repeated,
         .shares = node->placement->shares.n,
         .shares_in_sync = node->trust.n_in_sync,
         .scrub_ms = node->scrub_ms,

@@ -200,6 +200,7 @@ typedef struct dkv_node_status {
     bool clock_off;    /* more than DKV_DRIFT_MAX_MS off most peers, whose time it uses instead */
     uint32_t requests; /* client requests in flight */
     uint64_t transactions, conflicts, aborted_attempts, resolved_attempts, lock_waits;
+    uint64_t traced, repeated; /* see dkv_replica_counts */
     uint32_t waits, waited_keys, subscriptions; /* see dkv_replica_counts */
     uint64_t gets, puts, deletes;               /* client requests answered since the start */
     uint64_t failed; /* of these, answered with an error other than NOT_FOUND */
