@@ -10,8 +10,8 @@
  * to one coordinator, which is the same node for as many keys as possible (ring/route.c). If that
  * one is lost, the client sends the same write to a replica, with the version that it has
  * chosen for it, so that it stays one write. It chooses versions that a node has lent it. The first
- * writes of a client have none yet, and conditional writes never have one; these are never sent
- * twice. */
+ * writes of a client have none yet, and are never sent twice. Conditional writes, increments and
+ * commands have tickets instead, by which another node finds their outcome (tickets.c). */
 #ifndef DKV_CLIENT_CLIENT_H
 #define DKV_CLIENT_CLIENT_H
 

@@ -24,7 +24,8 @@
  * it stays one write. If the client had no version to choose, the outcome is unknown, and the write
  * is not sent again. If a node refuses the write because of itself, the next replica gets it. So it
  * does if the node cannot reach enough others: only a link may be broken.
- * A transaction needs no version to be sent again if it has an id, or only reads. A write on
+ * A transaction needs no version to be sent again if it has an id, or only reads. For an update
+ * with a ticket, the next replica finds out what has become of it (tickets.c). A write on
  * which a majority decides also leaves a node that hangs (hangs.c), as if the connection had
  * broken.
  *
@@ -71,6 +72,11 @@ static bool is_prompt_read(const flight *f) {
 static bool has_effects(const flight *f) {
     const dkv_request *request = &f->op->request;
     return !is_read(f) && (request->transaction_id.len || !dkv_transaction_may_repeat(request));
+}
+
+/* Whether another node can continue a write without a version that is in doubt. */
+static bool can_move(const flight *f) {
+    return f->ticket.hlc || dkv_transaction_may_repeat(&f->op->request);
 }
 
 /* Begins the list of failures in op->detail. */
@@ -362,7 +368,7 @@ static void go_on(dkv_client *client, flight *f) {
     if (is_wait(f) && dkv_monotonic_ns() >= f->deadline_ns - dkv_ns_of_ms(WAIT_GRACE_MS)) {
         fail_with(client, f, f->err, DKV_OUTCOME_NONE);
     } else if (f->is_in_doubt && dkv_version_is_none(f->version) && !f->meets_restart &&
-               !dkv_transaction_may_repeat(&f->op->request)) {
+               !can_move(f)) {
         fail_with(client, f, f->err, DKV_OUTCOME_UNKNOWN);
     } else {
         try_next(client, f, dkv_monotonic_ns());
@@ -490,6 +496,12 @@ static bool is_unsettled(const flight *f, const dkv_reply *reply) {
     return f->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !goes_on;
 }
 
+/* The outcome is unknown. A node that names no missing replica may just be stopping. */
+static bool other_may_know(const flight *f, const dkv_reply *reply) {
+    if (!f->ticket.hlc) return can_move(f);
+    return !f->is_in_doubt && reply->err == DKV_ERR_UNAVAILABLE && !reply->missing.n;
+}
+
 /* The node's answer, or the values of a transaction whose condition does not hold. */
 static bool has_value(const flight *f, const dkv_reply *reply) {
     if (reply->err != DKV_ERR_CONDITION) return !reply->err;
@@ -504,7 +516,12 @@ static void send_again(dkv_client *client, flight *f, attempt *a, const dkv_repl
     target *t = a->target;
     dkv_client_target_forget(t, a);
     f->is_in_doubt |= reply->outcome == DKV_OUTCOME_UNKNOWN;
-    if (dkv_version_is_none(f->version)) {
+    if (f->ticket.hlc) { /* that try has not run, and never will */
+        f->is_in_doubt = f->was_lost = false;
+        f->n_stale++;
+        f->tried = (uint8_t)(1u << (a - f->attempts));
+        forget_failures(f);
+    } else if (dkv_version_is_none(f->version)) {
         f->late = true;
     } else {
         f->stale = true;
@@ -552,10 +569,13 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
         dkv_loan_begin(&client->loan, reply->lent, t->heard_ns);
         client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / DKV_NS_PER_MS;
     }
+    client->takes_tickets |= reply->takes_tickets;
     if (is_prompt_read(f)) sample(a, t->heard_ns - a->since_ns);
     if (is_write && !reply->err) dkv_client_note_applied(client, f, a, reply);
     bool is_new = dkv_version_is_none(f->version) ? !f->late : !f->stale;
-    if (reply->stale && is_new && !is_unsettled(f, reply)) {
+    bool sends_again = f->ticket.hlc ? reply->outcome == DKV_OUTCOME_NOT_APPLIED
+                                     : is_new && !is_unsettled(f, reply);
+    if (reply->stale && sends_again) {
         send_again(client, f, a, reply);
         return;
     }
@@ -563,7 +583,7 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
         is_write ? is_unsettled(f, reply) || is_own_refusal(reply) : is_node_specific(reply->err);
     f->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
     if (f->meets_restart && reply->missing.n) f->tried = UINT8_MAX; /* all would say the same */
-    if (reply->outcome == DKV_OUTCOME_UNKNOWN && dkv_transaction_may_repeat(&op->request)) {
+    if (reply->outcome == DKV_OUTCOME_UNKNOWN && other_may_know(f, reply)) {
         f->is_in_doubt = has_effects(f);
         other_may_succeed = true;
     }
@@ -657,11 +677,11 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
     set_timer(client, f, silent_ns > now_ns ? silent_ns : now_ns + client->hedge_ns);
 }
 
-/* Leaves a node that hangs. A transaction that can be repeated stays at its last replica. */
+/* Leaves a node that hangs. A write that could move stays at its last replica. */
 static void advance_decided(dkv_client *client, flight *f, attempt *a, int64_t now_ns) {
     int64_t again_ns;
     bool hangs = dkv_client_hangs(client, a, now_ns, &again_ns);
-    if (!hangs || (dkv_transaction_may_repeat(&f->op->request) && choose(f, now_ns) < 0)) {
+    if (!hangs || (can_move(f) && choose(f, now_ns) < 0)) {
         set_timer(client, f, again_ns);
         return;
     }

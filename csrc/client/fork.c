@@ -107,6 +107,7 @@ int dkv_client_reopen(dkv_client *client) {
         for (target *t = client->targets; t; t = t->next) dkv_client_target_reset(t);
         err = dkv_transport_reopen(&client->transport);
         client->loan = (dkv_loan){0};
+        client->last_ticket = (dkv_version){0};
         if (!err) client->forks = forks;
     }
     dkv_lock_release(&client->mutex);

@@ -19,6 +19,7 @@
  *   hangs.c          whether the node that has a write hangs
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
+ *   tickets.c        names the tries of updates
  *   transport.c      connections; grpc.c, registry.c: those that need gRPC
  *   followers.c      threads that sleep
  *
@@ -28,7 +29,7 @@
  * 2. At most one thread polls. If none does, one of the followers has been woken to take over.
  * 3. A request is sent only on a lane that the server has accepted. So no node has performed an
  *    attempt that is not `sent`. A write that was sent is tried on another node only with the
- *    version that the client has chosen for it.
+ *    version that the client has chosen for it, or after a proof that it was not applied.
  * 4. Callbacks of rpc only record what happened. dkv_client_settle, called before the mutex is
  *    released, starts what follows from it. So callbacks never nest, however many operations end at
  *    once.
@@ -124,6 +125,8 @@ struct flight {
     uint8_t latest;      /* the replica tried last */
     uint8_t n_in_flight; /* attempts in flight */
     dkv_version version; /* a write: the version that the client has chosen; none: not yet */
+    dkv_version ticket;  /* an update: of its latest try (tickets.c); may be none */
+    uint8_t n_stale;     /* tickets that were stale */
     uint64_t expires_ms; /* a put with a time to live: the end, set with the first such version */
     bool is_in_doubt;    /* a write: an earlier attempt may have reached some replicas ... */
     bool was_lost;       /* ... and its answer was lost, so anything may have become of it */
@@ -244,7 +247,9 @@ struct dkv_client {
     dkv_version last_seen;
     dkv_loan loan;      /* the versions for writes */
     int64_t cluster_ms; /* a node's wall clock minus this client's monotonic clock; 0: not known */
-    int64_t clock_gap_ms; /* dkv_clock_gap_ms, while `loan` and `cluster_ms` are valid */
+    int64_t clock_gap_ms;    /* dkv_clock_gap_ms, while `loan` and `cluster_ms` are valid */
+    bool takes_tickets;      /* the cluster does, see tickets.c */
+    dkv_version last_ticket; /* none: it has issued none in this process */
     dkv_buf scratch;
     list batches;
     list unsettled; /* batches that may start an operation or are finished */
@@ -447,6 +452,12 @@ static inline int dkv_client_member_err(int err, const char **detail) {
     *detail = "connection closed";
     return DKV_ERR_UNAVAILABLE;
 }
+
+/* ---- tickets.c ---- */
+
+/* Completes the `request` of a write that is about to be sent: as a new try, or as the question for
+ * the outcome of the try that is in doubt. */
+void dkv_client_choose_ticket(dkv_client *client, flight *f, dkv_request *request, int64_t now_ns);
 
 /* ---- member_calls.c ---- */
 

@@ -353,7 +353,10 @@ static int encode(dkv_client *client, const attempt *a, int64_t now_ns) {
     dkv_request request = a->flight->op->request;
     request.timeout_ms = left_ms(a->flight, now_ns);
     request.failover = !dkv_op_writes(request.op) && a != a->flight->attempts;
-    if (dkv_op_writes(request.op)) choose_version(client, a->flight, &request, now_ns);
+    if (dkv_op_writes(request.op)) {
+        choose_version(client, a->flight, &request, now_ns);
+        dkv_client_choose_ticket(client, a->flight, &request, now_ns);
+    }
     return dkv_wire_put_request(&client->scratch, a->id, &request);
 }
 

@@ -16,6 +16,10 @@ static session *session_of(dkv_connection *conn) {
 
 #define UNSENT_MAX 50331648u /* bytes queued for one client, including a new answer */
 
+static bool takes_tickets(const dkv_host *host) {
+    return dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_TICKETS);
+}
+
 /* ---- answering ---- */
 
 #define SLOW_TEXT "the client reads its answers too slowly; try again later"
@@ -33,6 +37,12 @@ static int put_reply(dkv_host *host, const dkv_running *request, const dkv_reply
         .err = DKV_ERR_BUSY,
         .detail = {(const uint8_t *)SLOW_TEXT, sizeof SLOW_TEXT - 1},
     };
+    dkv_reply told;
+    if (reply->lent.hlc && reply->is_decided) {
+        told = *reply;
+        told.takes_tickets = takes_tickets(host);
+        reply = &told;
+    }
     bool fits = dkv_connection_backlog(request->client) + reply->value.len <= UNSENT_MAX;
     return dkv_wire_put_reply(&host->scratch, request->id, request->op, fits ? reply : &too_slow);
 }
@@ -87,6 +97,16 @@ static void each_request(void *user, uint64_t id, const dkv_request *request) {
     if (!id && request->op == DKV_OP_GET && !request->key.len) { /* counts as no request */
         running.op = DKV_OP_GET;
         dkv_host_refuse(conn->host, &running, DKV_ERR_INVALID, "a get needs a key");
+        return;
+    }
+    if (request->ticket.hlc && !request->is_repeated && !takes_tickets(conn->host)) {
+        running.op = request->op; /* older nodes must not see the ticket */
+        answer(conn->host, &running,
+               &(dkv_reply){.err = DKV_ERR_PRECONDITION,
+                            .reason = DKV_REASON_FEATURE_LEVEL,
+                            .outcome = DKV_OUTCOME_NOT_APPLIED,
+                            .stale = true,
+                            .detail = dkv_slice_of("tickets need feature level 3")});
         return;
     }
     dkv_host_request(conn->host, running, &session_of(conn)->caller, request);

@@ -215,6 +215,7 @@ typedef struct dkv_reply {
     int64_t number;   /* after INCREMENT: the value; after a put that appends: its length */
     dkv_version lent; /* the first of the versions that the client may choose; none: it did not
                          ask, or the node has lent too many */
+    bool takes_tickets;   /* with `lent`, only for clients: they may choose dkv_request.ticket */
     const dkv_page *page; /* only in the answer to a dkv_keys_request with err 0 */
 } dkv_reply;
 

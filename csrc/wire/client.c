@@ -10,10 +10,26 @@
 #include "wire/unknown.h"
 #include "wire/wire.h"
 
+/* Request.outcome_of has the form of a request for another database than 0. */
+static void fill_question(uint64_t id, dkv_request request, dkv_wire_request *to) {
+    uint8_t database = request.database;
+    request.database = 1;
+    dkv_wire_fill_request(id, &request, to);
+    to->in_database.database = database;
+    to->request.body_case = DKV__V1__REQUEST__BODY_OUTCOME_OF;
+    to->request.outcome_of = &to->in_database;
+}
+
 int dkv_wire_put_request(dkv_buf *out, uint64_t id, const dkv_request *request) {
     if (dkv_direct_put_request(out, id, request)) return DKV_OK;
     dkv_wire_request parts;
-    dkv_wire_fill_request(id, request, &parts);
+    Dkv__V1__Version ticket; /* nodes pass it on in Forward, so only this file handles it */
+    if (request->is_repeated) {
+        fill_question(id, *request, &parts);
+    } else {
+        dkv_wire_fill_request(id, request, &parts);
+    }
+    parts.request.ticket = dkv_wire_fill_version(request->ticket, &ticket);
     return dkv_wire_append_item(out, &parts.request.base);
 }
 
@@ -33,9 +49,15 @@ static bool deliver_request_directly(void *user, dkv_slice item) {
 
 static int deliver_request(void *user, const ProtobufCMessage *item) {
     const request_sink *sink = user;
-    const Dkv__V1__Request *packed = (const Dkv__V1__Request *)item;
+    Dkv__V1__Request copy = *(const Dkv__V1__Request *)item, *packed = &copy;
+    bool is_question = packed->body_case == DKV__V1__REQUEST__BODY_OUTCOME_OF;
+    if (is_question) packed->body_case = DKV__V1__REQUEST__BODY_IN_DATABASE;
     dkv_request request;
     dkv_wire_read_request(packed, &request);
+    request.is_repeated = is_question;
+    if (dkv_request_is_decided(&request) && request.op != DKV_OP_TRANSACTION) {
+        request.ticket = dkv_wire_read_version(packed->ticket);
+    }
     if (dkv_op_writes(request.op)) request.unknown = dkv_wire_find_unknown(item, 0);
     dkv_buf list = {0};
     bool is_inside = packed->body_case == DKV__V1__REQUEST__BODY_IN_DATABASE;

@@ -16,9 +16,10 @@ enum { VARINT = 0, FIXED64 = 1, BYTES = DKV_WIRE_BYTES, FIXED32 = 5 };
 #define CALL_CLUSTER_ID_KEY (15u << 3 | FIXED64)
 #define MAP_TIME_KEY (6u << 3 | FIXED64)
 #define MAP_USERS_KEY (13u << 3 | FIXED64)
-#define PACK_MAX 16384u /* see pack */
-#define DEPTH_MAX 80u   /* messages within messages */
-#define HEADER_MAX 6u   /* key and length before an item */
+#define MAP_TICKETS_KEY (16u << 3 | FIXED64) /* two bytes long */
+#define PACK_MAX 16384u                      /* see pack */
+#define DEPTH_MAX 80u                        /* messages within messages */
+#define HEADER_MAX 6u                        /* key and length before an item */
 
 /* A buffer for protobuf-c that has enough memory already. */
 typedef struct sink {
@@ -159,6 +160,15 @@ int dkv_wire_put_map_users(dkv_buf *out, uint64_t sum) {
 
 uint64_t dkv_wire_get_map_users(dkv_slice bytes) {
     return get_fixed64(bytes, MAP_USERS_KEY);
+}
+
+int dkv_wire_put_map_takes_tickets(dkv_buf *out) {
+    static const uint8_t field[10] = {MAP_TICKETS_KEY, MAP_TICKETS_KEY >> 7, 1};
+    return dkv_buf_append(out, (dkv_slice){field, sizeof field});
+}
+
+bool dkv_wire_get_map_takes_tickets(dkv_slice bytes) {
+    return get_fixed64(bytes, MAP_TICKETS_KEY) != 0;
 }
 
 int dkv_wire_put_cluster_id(dkv_buf *out, uint64_t cluster_id) {

@@ -500,6 +500,7 @@ void dkv_wire_fill_reply(uint64_t id, dkv_op op, const dkv_reply *from, dkv_wire
     dkv__v1__reply__init(&to->reply);
     to->reply.id = id;
     to->reply.lent = dkv_wire_fill_version(from->lent, &to->lent);
+    to->reply.takes_tickets = from->takes_tickets;
     if (from->err) {
         fill_error(from, to);
         return;
@@ -563,7 +564,8 @@ static int read_wait_reply(const Dkv__V1__WaitReply *from, dkv_reply *out) {
 }
 
 int dkv_wire_read_reply(const Dkv__V1__Reply *from, dkv_reply *out) {
-    *out = (dkv_reply){.lent = dkv_wire_read_version(from->lent)};
+    *out = (dkv_reply){.lent = dkv_wire_read_version(from->lent),
+                       .takes_tickets = from->takes_tickets != 0};
     switch (from->body_case) {
     case DKV__V1__REPLY__BODY_GET:
         if (from->get->value.len > DKV_VALUE_MAX) return DKV_ERR_PROTOCOL;

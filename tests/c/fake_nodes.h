@@ -29,12 +29,12 @@ typedef enum fake_mood {
     SILENT,      /* receives requests, never answers */
     HOLD,        /* as SILENT, but answers them all when the mood changes to ANSWER */
     HOLD_WRITES, /* as HOLD, but answers gets at once */
-    NO_KEYS,     /* as ANSWER, but has none of the keys */
+    NO_KEYS,     /* as ANSWER, but has none of the keys and tickets */
     BREAK,       /* ends the stream instead of answering */
     FINISH,      /* ends the stream gracefully instead of answering, as a node that has stopped */
     ERROR,       /* answers with `err` and `outcome` */
     STOPPING,    /* refuses everything, as a node that is stopping */
-    REFUSE,      /* refuses the version that the client has chosen for a write, with `outcome` */
+    REFUSE,      /* refuses the version or the ticket of a write, with `outcome` */
     WRONG_ID,    /* answers with unknown request ids, then correctly */
     WRONG_KIND,  /* answers reads as writes and writes as reads */
     GARBAGE,     /* answers with bytes that are not a message */
@@ -66,6 +66,8 @@ typedef struct fake_node {
     atomic_bool resent;      /* `resent` of the latest write */
     atomic_ullong ttl_ms;    /* the same for these */
     atomic_ullong expires_ms;
+    atomic_ullong ticket;    /* its hlc */
+    atomic_ullong asked_for; /* the same of the latest question for an outcome */
 } fake_node;
 
 /* The server's end of a session. */
@@ -88,7 +90,8 @@ static pthread_t fake_thread;
 static atomic_bool fake_running;
 static atomic_ullong fake_hlc;
 static atomic_ullong fake_epoch; /* set by a test: that of a later map; 0: fake_map is the latest */
-static atomic_bool fake_tells_epoch; /* the next answer mentions it */
+static atomic_bool fake_takes_tickets; /* set by a test before it begins */
+static atomic_bool fake_tells_epoch;   /* the next answer mentions it */
 static dkv_cluster_map *fake_map;
 static uint8_t fake_large[LARGE_VALUE];
 static uint8_t fake_huge[2u << 20];
@@ -121,7 +124,9 @@ static inline dkv_reply fake_reply(fake_node *node, const dkv_request *request) 
     reply.holding = (dkv_node_names){1, {dkv_slice_of(node->id)}};
     int mood = atomic_load(&node->mood);
     if (request->borrows) reply.lent = (dkv_version){dkv_hlc_of_ms(1000), 9};
-    if (mood == REFUSE && request->version.hlc) {
+    bool is_stale = mood == REFUSE ? request->version.hlc || request->ticket.hlc
+                                   : mood == NO_KEYS && request->is_repeated;
+    if (is_stale) {
         reply.err = DKV_ERR_CLOCK;
         reply.outcome = (dkv_outcome)atomic_load(&node->outcome);
         reply.stale = true;
@@ -203,7 +208,10 @@ static inline void fake_on_request(void *user, uint64_t id, const dkv_request *r
     if (request->op == DKV_OP_GET) {
         atomic_fetch_add(&node->reads, 1);
         atomic_fetch_add(&node->failovers, request->failover);
+    } else if (request->is_repeated) {
+        atomic_store(&node->asked_for, request->ticket.hlc);
     } else {
+        atomic_store(&node->ticket, request->ticket.hlc);
         atomic_store(&node->last_seen, request->last_seen.hlc);
         atomic_store(&node->chosen, request->version.hlc);
         atomic_store(&node->resent, request->resent);
@@ -260,6 +268,9 @@ static inline void fake_on_map(void *user, dkv_rpc_call *call, dkv_slice request
     map->cluster_id += atomic_load(&node->mood) == ELSEWHERE;
     if (atomic_load(&fake_epoch)) map->epoch = atomic_load(&fake_epoch);
     MUST(dkv_wire_put_map(&out, map) == 0);
+    if (atomic_load(&fake_takes_tickets)) {
+        MUST(dkv_wire_put_map_time(&out, 1000) == 0 && dkv_wire_put_map_takes_tickets(&out) == 0);
+    }
     dkv_cluster_map_del(map);
     dkv_rpc_call_reply(call, DKV_OK, "", dkv_buf_slice(&out));
     dkv_buf_free(&out);
@@ -413,6 +424,7 @@ static inline void fake_stop(void) {
     close(fake_epoll);
     dkv_rpc_loop_del(fake_loop);
     dkv_cluster_map_del(fake_map);
+    atomic_store(&fake_takes_tickets, false);
 }
 
 /* ---- the client of a test ---- */

@@ -1,4 +1,4 @@
-/* What the client does with a write whose node hangs (csrc/client/hangs.c), with fake nodes. */
+/* What the client does with a write whose node hangs (hangs.c and tickets.c in csrc/client). */
 #include "fake_nodes.h"
 #include "model/commands.h"
 
@@ -46,12 +46,72 @@ static void a_transaction_with_an_id_goes_to_another_node(void) {
 }
 
 /* P4. */
-static void a_transaction_without_an_id_is_unknown_and_not_repeated(void) {
-    prepare(DKV_OP_TRANSACTION, "incr");
+static void is_unknown_and_not_repeated(dkv_op kind) {
+    prepare(kind, "incr");
     start_at_a_node_that(HOLD);
     await_end();
     CHECK(op.err == DKV_ERR_DEADLINE && op.outcome == DKV_OUTCOME_UNKNOWN && writes() == 1);
     CHECK(strstr(op.detail, "hangs") && strcmp(op.missing[0], fakes[first].id) == 0);
+    end();
+}
+
+static void a_transaction_without_an_id_is_unknown_and_not_repeated(void) {
+    atomic_store(&fake_takes_tickets, true);
+    is_unknown_and_not_repeated(DKV_OP_TRANSACTION);
+}
+
+static void older_nodes_get_neither_tickets_nor_questions(void) {
+    is_unknown_and_not_repeated(DKV_OP_COMMAND);
+    CHECK(!fakes[first].ticket);
+}
+
+static void prepare_with_ticket(void) {
+    atomic_store(&fake_takes_tickets, true);
+    prepare(DKV_OP_COMMAND, "incr");
+    for (int i = 0; i < FAKES; i++) atomic_store(&fakes[i].outcome, DKV_OUTCOME_NOT_APPLIED);
+}
+
+static bool has_asked_for(uint64_t ticket) {
+    return fakes[0].asked_for == ticket || fakes[1].asked_for == ticket ||
+           fakes[2].asked_for == ticket;
+}
+
+static void another_node_tells_the_outcome_of_a_command(void) {
+    prepare_with_ticket();
+    start_at_a_node_that(HOLD);
+    await_end();
+    CHECK(!op.err && writes() == 1 && fakes[first].ticket && has_asked_for(fakes[first].ticket));
+    end();
+}
+
+static void a_command_that_has_not_run_gets_a_new_ticket(void) {
+    prepare_with_ticket();
+    start_at_a_node_that(HOLD);
+    for (int i = 0; i < FAKES; i++) set_mood(i, i == first ? HOLD : NO_KEYS);
+    await_end();
+    CHECK(!op.err && writes() == 2 && has_asked_for(fakes[first].ticket));
+    for (int i = 0; i < FAKES; i++) {
+        CHECK(i == first || !fakes[i].writes || fakes[i].ticket > fakes[first].ticket);
+    }
+    end();
+}
+
+/* P4. */
+static void a_refused_question_proves_nothing(void) {
+    prepare_with_ticket();
+    start_at_a_node_that(HOLD);
+    for (int i = 0; i < FAKES; i++) set_mood(i, i == first ? HOLD : STOPPING);
+    await_end();
+    CHECK(op.outcome == DKV_OUTCOME_UNKNOWN && writes() == 1);
+    end();
+}
+
+static void the_fourth_try_has_no_ticket(void) {
+    prepare_with_ticket();
+    set_moods(REFUSE);
+    CHECK(dkv_client_start(client, &op, 1) == DKV_OK);
+    await_end();
+    CHECK(!op.err && writes() == 4);
     end();
 }
 
@@ -96,6 +156,11 @@ static void a_node_keeps_its_write_if_all_others_are_silent_too(void) {
 static const check_test tests[] = {
     CHECK_TEST(a_transaction_with_an_id_goes_to_another_node),
     CHECK_TEST(a_transaction_without_an_id_is_unknown_and_not_repeated),
+    CHECK_TEST(older_nodes_get_neither_tickets_nor_questions),
+    CHECK_TEST(another_node_tells_the_outcome_of_a_command),
+    CHECK_TEST(a_command_that_has_not_run_gets_a_new_ticket),
+    CHECK_TEST(a_refused_question_proves_nothing),
+    CHECK_TEST(the_fourth_try_has_no_ticket),
     CHECK_TEST(a_transaction_that_only_reads_is_never_unknown),
     CHECK_TEST(a_node_that_shows_signs_of_life_keeps_its_write),
     CHECK_TEST(a_node_keeps_its_write_if_all_others_are_silent_too),
