@@ -2,6 +2,7 @@
  *
  * - campaign.c: chooses the cluster, the faults and the workload from the seed
  * - misses.c: clients that read missing keys
+ * - large.c: clients of collections that are deep trees
  * - workload.c: the clients; keys.c: their keys
  * - restarts.c: planned restarts
  * - watchers.c: clients that watch keys; watchers_end.c: the step that ends their work
@@ -63,6 +64,16 @@ typedef struct misses {
     int64_t read_ns, write_ns; /* of the next ones */
 } misses;
 
+#define LARGE_CLIENTS 3u
+
+/* See large.c. */
+typedef struct large {
+    bool is_on;
+    dkv_rand rand;
+    uint64_t ops[LARGE_CLIENTS]; /* in flight; NO_OP: none */
+    int64_t next_ns[LARGE_CLIENTS];
+} large;
+
 #define WATCHERS 8u
 #define FIRST_WATCHER 5000000u /* other clients have lower numbers */
 
@@ -94,6 +105,7 @@ typedef struct campaign {
     dkv_upgrades upgrades;
     restarts restarts;
     misses misses;
+    large large;
     watching watching;
     const dkv_campaign_options *options;
     uint32_t faults;
@@ -247,5 +259,16 @@ int dkv_campaign_pass_full_index(campaign *c);
 
 /* Runs all steps of the campaign. */
 bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out);
+
+/* ---- large.c ---- */
+
+/* Chooses tiny pages, and how soon dead ones are removed. */
+void dkv_large_init(campaign *c, dkv_world_options *options);
+
+/* Checks TORN_TREE. If `begins`, lets clients begin their next operations. */
+bool dkv_large_step(campaign *c, bool begins, int *err, dkv_violation *out);
+
+/* After all faults have ended: reads the hashes if `reads`, and checks KEEPS_PAGES. */
+bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out);
 
 #endif

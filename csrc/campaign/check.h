@@ -21,7 +21,7 @@
  *   P4  FALSE_NOT_APPLIED, WRONG_ANSWERS, INVENTED_VALUE, REPEATED_WRITE
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
  *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED, FALSE_CONFLICT
- *   --  DELIVERED_TWICE, LOST_JOB, HALF_DONE, NOT_WOKEN
+ *   --  DELIVERED_TWICE, LOST_JOB, HALF_DONE, NOT_WOKEN, TORN_TREE, KEEPS_PAGES
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -74,6 +74,8 @@
     X(LOST_JOB, "a job reaches a consumer, unless a pop is unknown or its connection fails")       \
     X(HALF_DONE, "a MULTI or a script is atomic, so a job has its body until it is finished")      \
     X(NOT_WOKEN, "after all faults have ended, no consumer sleeps on next to a job")               \
+    X(TORN_TREE, "a replica has all pages of each root that it stores, and a read gets these") \
+    X(KEEPS_PAGES, "after all faults have ended, all dead pages are freed") \
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \

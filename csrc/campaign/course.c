@@ -309,7 +309,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!wait_for_scrub(c, err, out) || !close_bank(c, err, out)) return false;
     if (!dkv_queues_end(c, is_healed(c), err, out)) return false;
     if (!check_converged(c, err, out)) return false;
-    if (!dkv_watchers_end(c, err, out)) return false;
+    if (!dkv_watchers_end(c, err, out) || !dkv_large_end(c, is_healed(c), err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     keep_to_level(c);

@@ -8,7 +8,7 @@
 
 void dkv_check_see_attempt(seen_version *seen, const dkv_record *record) {
     seen->is_reserved = record->database == DKV_DATABASE_RESERVED;
-    if (record->type == DKV_TYPE_LOCK) seen->attempt = dkv_unfinished_id(record);
+    if (dkv_type_is_lock(record->type)) seen->attempt = dkv_unfinished_id(record);
 }
 
 /* The machines that are replicas of the token by the map of any running node. */

@@ -230,8 +230,9 @@ static const dkv_task_kind marking_kind = {.stored = record_read};
 /* Rule 4. */
 static bool may_be_repaired(const dkv_replica *replica, uint64_t token) {
     dkv_store_entry entry;
-    return dkv_shares_find(replica->options.trust->shares, token) >= 0 &&
-           !is_in_sync(replica, token) &&
+    const dkv_shares *shares = replica->options.trust->shares;
+    int64_t share = dkv_shares_find(shares, token);
+    return share >= 0 && shares->all[share].n > 1 && !is_in_sync(replica, token) &&
            !next_record(replica, token, &(dkv_key_hash){token, 0}, &entry);
 }
 

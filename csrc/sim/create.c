@@ -103,6 +103,7 @@ void dkv_world_del(dkv_world *world) {
     if (!world) return;
     for (uint16_t i = 0; world->nodes && i < world->n_nodes; i++) {
         dkv_sim_node *sn = &world->nodes[i];
+        dkv_sim_forget_trees(sn);
         dkv_node_del(sn->node);
         dkv_sim_disk_del(sn->disk);
         dkv_sim_disk_del(sn->disk_copy);

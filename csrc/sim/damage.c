@@ -75,6 +75,7 @@ typedef struct scan_result {
     uint32_t synced; /* according to its records, all bytes before this were synced (store/log.h) */
     uint32_t from;   /* look for records that touch the bytes from here ... */
     uint32_t to;     /* ... up to here */
+    bool also_later_roots; /* recovery ignores them if it takes the damage for a torn write */
     dkv_buf
         found; /* a dkv_sim_loss for each one found, except control records; the caller frees it */
 } scan_result;
@@ -82,9 +83,14 @@ typedef struct scan_result {
 static int add_record(scan_result *result, const dkv_scan *scan, const dkv_log_record *record) {
     if (record->synced_upto > result->synced) result->synced = record->synced_upto;
     bool touches = result->from < scan->item_end && scan->item_at < result->to;
-    if (!touches || record->record.key.len == 0) return DKV_OK;
-    dkv_sim_loss loss = {.token = dkv_record_hash(&record->record).token,
-                         .version = record->record.version};
+    bool is_page = record->kind == DKV_LOG_PAGE;
+    touches |= result->also_later_roots && result->found.len && dkv_record_names_pages(&record->record);
+    if (!touches || (record->record.key.len == 0 && !is_page)) return DKV_OK;
+    dkv_sim_loss loss = {record->record.version.hlc, {UINT64_MAX, UINT64_MAX}, .is_page = true};
+    if (!is_page) {
+        loss = (dkv_sim_loss){.token = dkv_record_hash(&record->record).token,
+                              .version = record->record.version};
+    }
     return dkv_buf_append(&result->found, (dkv_slice){(const uint8_t *)&loss, sizeof loss});
 }
 
@@ -182,7 +188,7 @@ static void note_losses(dkv_sim_node *sn, const scan_result *result, bool silent
             return;
         }
         sn->losses[sn->n_losses++] =
-            (dkv_sim_loss){found[i].token, found[i].version, world->now, silent};
+            (dkv_sim_loss){found[i].token, found[i].version, world->now, silent, found[i].is_page};
     }
 }
 
@@ -192,6 +198,7 @@ int dkv_world_flip_bit(dkv_world *world, uint16_t node) {
     int err = dkv_sim_disk_choose_byte(sn->disk, DKV_FILE_SEGMENT, &at);
     if (err) return err;
     scan_result result = {.from = (uint32_t)at.size_bytes, .to = (uint32_t)at.size_bytes + 1};
+    result.also_later_roots = sn->world->options.leaf_bytes && is_silent(sn, at);
     scan_records(sn, at.number, &result);
     dkv_sim_disk_flip(sn->disk, at, at.size_bytes, (unsigned)dkv_sim_between(world, 0, 7));
     note(sn, DKV_TRACE_FLIP, at);

@@ -74,6 +74,7 @@ typedef struct dkv_sim_loss {
     dkv_version version;
     int64_t at;
     bool silent; /* the store cannot detect it, see dkv_world_lost_silently_at */
+    bool is_page; /* so it concerns every version of the key */
 } dkv_sim_loss;
 
 typedef struct dkv_sim_node {
@@ -109,6 +110,9 @@ typedef struct dkv_sim_node {
     uint64_t store_id;                                           /* of the store opened last */
     dkv_sim_loss *losses;                                        /* in order of time */
     size_t n_losses, losses_cap;
+    dkv_map trees;                      /* by token: see trees.c, like the next three */
+    uint64_t tree_changes, tree_damage; /* of the store at the last check */
+    bool has_hole;                      /* a page has been missing in this run */
     int declare_err;                 /* result of the last dkv_world_declare_lost */
     char *declare_why;               /* where its sentence goes; NULL after the call */
     bool was_stopped;                /* for the next event, see dkv_event */
@@ -166,6 +170,7 @@ struct dkv_world {
     dkv_trace trace;
     dkv_sim_observer observer;
     uint64_t n_messages, n_events, n_broken, n_disturbed;
+    char torn_tree[160]; /* see dkv_world_torn_tree */
     uint64_t n_misses_alone; /* of the processes that have ended */
 
     dkv_sim_node *nodes;
@@ -403,5 +408,11 @@ int dkv_sim_store_event(dkv_store *store, dkv_sim_disk *disk, dkv_store_event *e
 
 /* Opens the store of a stopped node. *out is owned by the caller. */
 int dkv_sim_open_store(dkv_sim_node *sn, dkv_store **out);
+
+/* ---- trees.c ---- */
+
+/* After a step: notes in dkv_world.torn_tree if the node has a root that is not whole. */
+void dkv_sim_check_trees(dkv_sim_node *sn);
+void dkv_sim_forget_trees(dkv_sim_node *sn);
 
 #endif

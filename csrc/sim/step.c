@@ -132,6 +132,7 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
     if (!sn->node) return;
     sn->disturbed_at = sn->world->now;
     sn->world->n_misses_alone += dkv_node_misses_alone(sn->node);
+    dkv_sim_forget_trees(sn);
     dkv_node_del(sn->node);
     sn->node = NULL;
     sn->must_stop = false;
@@ -188,6 +189,7 @@ void dkv_sim_step(dkv_sim_node *sn, dkv_event *event) {
     sn->was_stopped = false;
     sn->steps++;
     dkv_node_step(sn->node, event, &effects);
+    if (sn->world->options.leaf_bytes) dkv_sim_check_trees(sn);
 }
 
 void dkv_sim_end_step(dkv_sim_node *sn) {

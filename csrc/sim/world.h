@@ -327,6 +327,14 @@ uint8_t dkv_world_installed(const dkv_world *world, uint16_t node);
  * NULL: there was none. */
 const char *dkv_world_received_above_level(const dkv_world *world, uint16_t node);
 
+/* With tiny pages, the world checks after each step that the node has all pages of its roots. Only
+ * a damaged store that is not in sync may lack some, and not of a root that it has just taken.
+ * Describes the first exception; NULL: there was none. */
+const char *dkv_world_torn_tree(const dkv_world *world);
+
+/* The pages of a running node that none of its records reaches, plus its needless anchors. */
+uint64_t dkv_world_dead_pages(dkv_world *world, uint16_t node);
+
 /* The latest cluster map that a node has adopted. Borrows until the world runs. */
 const dkv_cluster_map *dkv_world_map(const dkv_world *world);
 
