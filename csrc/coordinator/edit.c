@@ -39,7 +39,13 @@ dkv_record dkv_edit_record(const dkv_edit *edit) {
     return record;
 }
 
+int dkv_edit_new_pages(const dkv_edit *edit, dkv_buf *list) {
+    if (!edit->workspace || !edit->changes || !edit->value.is_present) return DKV_OK;
+    return dkv_workspace_list_new(edit->workspace, edit->value.type, edit->value.bytes, list);
+}
+
 const char *dkv_edit_why_wrong(dkv_type type) {
+    type = dkv_type_plain(type);
     bool is_known = type != DKV_TYPE_STRING && (unsigned)type <= DKV_TYPE_LAST;
     return is_known ? dkv_types[type].no_string : dkv_err_sentence(DKV_ERR_WRONGTYPE);
 }
@@ -146,30 +152,83 @@ void dkv_edit_adopt(dkv_edit *edit, dkv_value *made, dkv_time now) {
     }
 }
 
+static uint64_t count_scripts(dkv_slice list) {
+    uint64_t n = 0;
+    while (list.len) {
+        const dkv_command *row = dkv_command_find(dkv_commands_skip(&list));
+        n += row && row->is_script;
+    }
+    return n;
+}
+
+uint64_t dkv_edit_reserve_times(dkv_replica *replica, const dkv_moment *at, dkv_time now,
+                                dkv_slice commands) {
+    uint64_t first_us = dkv_given_time_next_us(replica, at->now_ns, now.earliest_ms);
+    dkv_given_time_take(replica, first_us, count_scripts(commands));
+    return first_us;
+}
+
+/* The first run takes its random numbers and times from the node. It also takes the times of
+ * scripts that only a later run may reach. */
+static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *asked,
+                       dkv_rerun *rerun, dkv_value *value, dkv_answers *made, const char **why,
+                       uint8_t *reason) {
+    dkv_lack lack;
+    lack.kind = DKV_LACKS_NOTHING;
+    dkv_pages *pages = &edit->workspace->pages;
+    dkv_rand rand = rerun->rand;
+    uint64_t time_us = rerun->time_us;
+    dkv_context context = {.key = edit->before.key,
+                           .now_ms = rerun->now.earliest_ms,
+                           .time_us = &time_us,
+                           .rand = rerun->has_run ? &rand : &replica->commands_rand,
+                           .run_script = replica->options.run_script,
+                           .database = edit->before.database,
+                           .feature_level = replica->options.features->level,
+                           .lack = &lack,
+                           .pages = pages};
+    size_t lacks = pages->lacks;
+    dkv_pages_begin_request(pages);
+    int err = run_list(&context, asked, edit->work, value, made, why, reason);
+    if (pages->lacks != lacks) rerun->lost_work += value->work;
+    if (!rerun->has_run && (pages->lacks || edit->work + value->work > DKV_EDIT_TURN_WORK)) {
+        time_us = rerun->time_us + count_scripts(asked->commands);
+    }
+    if (!rerun->has_run) dkv_given_time_take(replica, rerun->time_us, time_us - rerun->time_us);
+    rerun->has_run = true;
+    return err;
+}
+
 int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
-                      const dkv_request *asked, dkv_time now, dkv_buf *answers, const char **why,
-                      uint8_t *reason) {
+                      const dkv_request *asked, dkv_time now, dkv_rerun *rerun, dkv_buf *answers,
+                      const char **why, uint8_t *reason) {
     *reason = DKV_REASON_NONE;
     if (asked->watch.since && !is_unchanged(replica, edit, &asked->watch)) {
         *why = "the key has changed since it was watched; nothing was changed";
         return DKV_ERR_CONDITION;
     }
-    dkv_lack lack;
-    lack.kind = DKV_LACKS_NOTHING;
-    uint64_t first_us = dkv_given_time_next_us(replica, at->now_ns, now.earliest_ms);
-    uint64_t time_us = first_us;
-    dkv_context context = {.key = edit->before.key,
-                           .now_ms = now.earliest_ms,
-                           .time_us = &time_us,
-                           .rand = &replica->commands_rand,
-                           .run_script = replica->options.run_script,
-                           .database = edit->before.database,
-                           .feature_level = replica->options.features->level,
-                           .lack = &lack};
+    if (rerun->lost_work > DKV_LOST_WORK_MAX) {
+        *why = DKV_TOO_MUCH_WORK;
+        *reason = DKV_REASON_TOO_MUCH_WORK;
+        return DKV_ERR_INVALID;
+    }
+    if (!dkv_workspace_fits(replica, edit->workspace)) {
+        *why = TOO_MANY_VALUES;
+        return DKV_ERR_BUSY;
+    }
+    if (!rerun->has_run || !edit->workspace->reruns || DKV_PLANTED(DRAW_AGAIN) ||
+        dkv_version_cmp(rerun->version, edit->before.version)) {
+        *rerun =
+            (dkv_rerun){.version = edit->before.version,
+                        .rand = replica->commands_rand,
+                        .now = now,
+                        .time_us = dkv_given_time_next_us(replica, at->now_ns, now.earliest_ms),
+                        .lost_work = rerun->lost_work};
+    }
+    now = rerun->now;
     dkv_value value = dkv_edit_copy(edit, now);
     dkv_answers made = {0};
-    int err = run_list(&context, asked, edit->work, &value, &made, why, reason);
-    dkv_given_time_take(replica, first_us, time_us - first_us);
+    int err = run_request(replica, edit, asked, rerun, &value, &made, why, reason);
     edit->work += value.work;
     if (!value.has_changed) edit->value.checked = value.checked;
     if (!err && now.is_guess && value.has_new_end && value.expires_ms) {
@@ -196,7 +255,8 @@ static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     dkv_time now;
     dkv_replica_time(replica, at, at->now_ns, &now);
     dkv_replica_drop(replica, &u->value);
-    u->err = dkv_edit_commands(replica, at, edit, &asked, now, &u->value, &u->why, &u->reason);
+    u->err = dkv_edit_commands(replica, at, edit, &asked, now, &u->rerun, &u->value, &u->why,
+                               &u->reason);
 }
 
 /* ---- the conditional writes of gRPC ---- */

@@ -6,12 +6,14 @@
 #ifndef DKV_COORDINATOR_EDIT_H
 #define DKV_COORDINATOR_EDIT_H
 
+#include "coordinator/workspace.h"
 #include "replica/state.h"
 
 /* A key between two updates. */
 typedef struct dkv_edit {
     dkv_record before; /* borrows; a tombstone without a version if the key has no record */
     dkv_value value;
+    dkv_workspace *workspace;   /* borrows; has the new pages of the value. NULL: there are none */
     uint64_t end;               /* of the value, as records have it (dkv_end_in_doubt) */
     uint32_t changes;           /* updates that have changed the key */
     uint64_t work;              /* of all commands so far, see dkv_value */
@@ -38,11 +40,31 @@ void dkv_edit_free(dkv_edit *edit);
  * has expired. Borrows from the edit and from its updates. */
 dkv_record dkv_edit_record(const dkv_edit *edit);
 
+/* Appends the new pages that the result reaches to a list (model/page_list.h), children before
+ * their parents. The record before has all others. NO_MEMORY. */
+int dkv_edit_new_pages(const dkv_edit *edit, dkv_buf *list);
+
+/* What the next run of a request needs if this one lacks pages, see workspace.h. It begins as all
+ * zero. */
+typedef struct dkv_rerun {
+    bool has_run;
+    dkv_version version; /* of the key */
+    dkv_rand rand;
+    dkv_time now;
+    uint64_t time_us; /* of its first script */
+    uint64_t lost_work;
+} dkv_rerun;
+
 /* Runs the commands of a valid request, and keeps their answers (dkv_replica_keep). If the request
- * fails as a whole, the edit is as it was, *why is a static sentence, and *reason a dkv_reason. */
+ * fails as a whole, the edit is as it was, *why is a static sentence, and *reason a dkv_reason.
+ * The edit has a workspace, whose run has begun. */
 int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
-                      const dkv_request *asked, dkv_time now, dkv_buf *answers, const char **why,
-                      uint8_t *reason);
+                      const dkv_request *asked, dkv_time now, dkv_rerun *rerun, dkv_buf *answers,
+                      const char **why, uint8_t *reason);
+
+/* Reserves a TIME for each script in a list of commands, and returns the first one. */
+uint64_t dkv_edit_reserve_times(dkv_replica *replica, const dkv_moment *at, dkv_time now,
+                                dkv_slice commands);
 
 /* A copy of the value for commands, which borrows its bytes. If they change it, dkv_edit_adopt
  * takes it. */

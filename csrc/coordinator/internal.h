@@ -154,6 +154,7 @@ typedef struct dkv_update {
     struct dkv_round *round; /* NULL: not in a round yet */
     struct write_request *next;
     int64_t joined_ns; /* when it joined the round */
+    dkv_rerun rerun;
     /* See doubt.h. The ticket is in `asked`: */
     bool gives_tickets; /* this node gives each try one */
     bool is_on_time;    /* its client has sent it in time, so it may begin while the client waits */

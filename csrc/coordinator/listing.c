@@ -301,7 +301,7 @@ static void look_up(dkv_replica *replica, const dkv_moment *at, listing *l,
         note_read(replica, at, l, &(dkv_store_event){.err = DKV_ERR_NO_MEMORY});
         return;
     }
-    one->is_locked = record->type == DKV_TYPE_LOCK;
+    one->is_locked = dkv_type_is_lock(record->type);
     memcpy(one + 1, record->key.data, record->key.len);
     one->record = (dkv_record){.database = record->database,
                                .key = {(uint8_t *)(one + 1), record->key.len},
@@ -328,7 +328,7 @@ static void listing_stored(dkv_replica *replica, const dkv_moment *at, task *t,
     listing *l = (listing *)t;
     if (event->kind == DKV_STORE_SEARCHED) {
         proceed(replica, at, l);
-    } else if (!event->err && (event->record.type == DKV_TYPE_LOCK ||
+    } else if (!event->err && (dkv_type_is_lock(event->record.type) ||
                                may_be_renewed(replica, at, &event->record))) {
         look_up(replica, at, l, &event->record);
     } else {

@@ -15,7 +15,10 @@
  *   RUNS -> end          get_ended
  *   RIDES -> end         get_ended, or query_due at the deadline
  *   RIDES -> WAITS       get_ended: the result is of no use, or the node has worked for long; it
- *                        may also ride again */
+ *                        may also ride again
+ *   any -> LOADS         answer_query: its commands lack pages (workspace.h)
+ *   LOADS -> end         pages_loaded, or query_due at the deadline
+ *   LOADS -> others      pages_loaded: a page is gone, so it needs a newer root */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -25,8 +28,19 @@
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
 
+#define GONE_MAX 8u /* so often a query begins again because a page is gone */
+
 /* While a query RUNS, its get counts as a request. Otherwise it does itself, and has a timer. */
-typedef enum query_phase { RUNS, FORWARDED, WAITS, RIDES } query_phase;
+typedef enum query_phase { RUNS, FORWARDED, WAITS, RIDES, LOADS } query_phase;
+
+/* What a query keeps while it LOADS. */
+typedef struct loading {
+    dkv_workspace workspace; /* first */
+    struct dkv_query *query;
+    dkv_reply got; /* its slices borrow from the next two */
+    dkv_buf root;
+    dkv_kept_names holding;
+} loading;
 
 typedef struct dkv_query {
     task task;         /* first: a task is cast to its query */
@@ -38,14 +52,36 @@ typedef struct dkv_query {
     unsigned ahead;        /* overlapping gets of the key before its own, up to SINGLE_GETS */
     uint64_t successor_id; /* of the query that waits for its get; 0: none */
     struct dkv_query *next, *previous; /* a ring of a leader and its riders, in their order */
-    dkv_request asked;                 /* its key and commands are stored after the struct */
+    dkv_rerun rerun;
+    loading *loading; /* NULL: it has lacked no page of its root */
+    unsigned gone;
+    dkv_request asked; /* its key and commands are stored after the struct */
 } dkv_query;
+
+static void drop_loading(dkv_replica *replica, dkv_query *q) {
+    if (!q->loading) return;
+    dkv_workspace_clear(replica, &q->loading->workspace);
+    dkv_replica_drop(replica, &q->loading->root);
+    free(q->loading);
+    q->loading = NULL;
+}
+
+static void query_del(dkv_replica *replica, task *t) {
+    dkv_query *q = (dkv_query *)t;
+    drop_loading(replica, q);
+    replica->kept_bytes -= q->asked.commands.len;
+    free(q);
+}
 
 static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
     dkv_replica_reply(replica, at, q->to, q->asked.op, reply);
     dkv_replica_task_remove(replica, &q->task);
-    replica->kept_bytes -= q->asked.commands.len;
-    free(q);
+    query_del(replica, &q->task);
+}
+
+static void fail(dkv_replica *replica, const dkv_moment *at, dkv_query *q, int err,
+                 const char *why) {
+    end(replica, at, q, &(dkv_reply){.err = err, .detail = dkv_slice_of(why)});
 }
 
 /* Leaves the phase RUNS until this time at most. Returns false if it cannot. */
@@ -143,7 +179,30 @@ static dkv_edit edit_of(const dkv_query *q, const dkv_reply *got) {
     return dkv_edit_begin(&record, false);
 }
 
-/* Ends a query, given the reply to a get. */
+static dkv_workspace_ready pages_loaded;
+
+/* Takes the workspace, unless the query has it already. Returns false if there is no room. */
+static bool load_pages(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
+                       const dkv_reply *got, dkv_workspace *workspace) {
+    if (!q->loading) {
+        loading *l = q->loading = calloc(1, sizeof *l);
+        if (!l || dkv_replica_keep(replica, &l->root, got->value)) return false;
+        l->workspace = *workspace;
+        *workspace = (dkv_workspace){0};
+        l->query = q;
+        dkv_kept_names_add(&l->holding, &got->holding);
+        l->got = (dkv_reply){.version = got->version,
+                             .value = dkv_buf_slice(&l->root),
+                             .type = got->type,
+                             .expires_ms = got->expires_ms,
+                             .ttl_ms = got->ttl_ms,
+                             .holding = dkv_kept_names_get(&l->holding)};
+    }
+    return !dkv_workspace_load(replica, at, &q->loading->workspace, pages_loaded) &&
+           suspend(replica, q, LOADS, q->deadline_ns);
+}
+
+/* Ends a query, given the reply to a get, or lets it load pages. */
 static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
                          const dkv_reply *got, dkv_edit *edit) {
     if (has_failed(got)) {
@@ -155,13 +214,43 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     dkv_buf answers = {0};
     const char *why = "";
     dkv_reply reply = {.version = got->version, .holding = got->holding};
-    reply.err = dkv_edit_commands(replica, at, edit, &q->asked, now, &answers, &why, &reply.reason);
+    dkv_workspace first = {0};
+    edit->workspace = q->loading ? &q->loading->workspace : &first;
+    dkv_workspace_begin_run(replica, edit->workspace);
+    reply.err = dkv_edit_commands(replica, at, edit, &q->asked, now, &q->rerun, &answers, &why,
+                                  &reply.reason);
     if (reply.err) reply.detail = dkv_slice_of(why);
     if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);
     reply.has_answers = !reply.err;
-    end(replica, at, q, &reply);
+    if (!dkv_workspace_lacks(edit->workspace)) {
+        end(replica, at, q, &reply);
+    } else if (!load_pages(replica, at, q, got, edit->workspace)) {
+        fail(replica, at, q, DKV_ERR_BUSY, TOO_MANY_VALUES);
+    }
+    edit->workspace = NULL;
+    dkv_workspace_clear(replica, &first);
     dkv_replica_drop(replica, &answers);
+}
+
+static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
+    loading *l = (loading *)workspace;
+    dkv_query *q = l->query;
+    int err = workspace->err;
+    resume(replica, at, q);
+    if (err == DKV_ERR_NOT_FOUND && DKV_PLANTED(EMPTY_IF_GONE)) l->got.err = err, err = DKV_OK;
+    if (!err) {
+        dkv_edit edit = edit_of(q, &l->got);
+        answer_query(replica, at, q, &l->got, &edit);
+        dkv_edit_free(&edit);
+    } else if (err == DKV_ERR_BUSY) {
+        fail(replica, at, q, err, TOO_MANY_VALUES);
+    } else if (err == DKV_ERR_NOT_FOUND && ++q->gone <= GONE_MAX) {
+        drop_loading(replica, q);
+        line_up(replica, at, q);
+    } else {
+        fail(replica, at, q, DKV_ERR_UNAVAILABLE, DKV_PAGES_UNAVAILABLE);
+    }
 }
 
 /* Answers the riders, and last their leader, because the edit borrows its key. */
@@ -242,12 +331,13 @@ static void query_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     } else if (was == WAITS) {
         get(replica, at, q);
     } else {
-        const char *why = "the deadline passed before enough replicas answered";
-        end(replica, at, q, &(dkv_reply){.err = DKV_ERR_DEADLINE, .detail = dkv_slice_of(why)});
+        fail(replica, at, q, DKV_ERR_DEADLINE,
+             "the deadline passed before enough replicas answered");
     }
 }
 
-static const dkv_task_kind query_kind = {.answered = query_answered, .due = query_due};
+static const dkv_task_kind query_kind = {
+    .answered = query_answered, .due = query_due, .del = query_del};
 
 static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                             const dkv_request *asked) {

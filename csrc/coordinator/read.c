@@ -132,7 +132,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
         return entry.kind == DKV_KIND_TOMBSTONE &&
                miss_at_once(replica, at, to, hash.token, entry.version);
     }
-    if (record.type == DKV_TYPE_LOCK) return false;
+    if (dkv_type_is_lock(record.type)) return false;
     dkv_replica_note_end(replica, at, &record);
     bool may_be_gone = dkv_horizon_is_old(replica, hash.token, record.version);
     if (may_be_gone && !dkv_trust_proves_absence(trust, hash.token)) return false;

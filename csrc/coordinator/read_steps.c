@@ -91,7 +91,7 @@ static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request
         q->type = lock.state.type;
         value = lock.state.bytes;
     }
-    if (q->type == DKV_TYPE_LOCK) {
+    if (dkv_type_is_lock(q->type)) {
         dkv_read_let_decide(replica, at, q);
         return;
     }

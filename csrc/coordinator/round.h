@@ -37,6 +37,9 @@ typedef struct dkv_round {
     dkv_store_applied own_applied;
     dkv_buf receipts; /* of the record that was sent */
     bool is_idle;     /* PAUSES: nobody waits for its updates, so it waits for company */
+    dkv_workspace workspace;
+    int64_t
+        closed_ns; /* while its runs lack pages: updates that join later wait for the next round */
     offer_phase offer;
     bool has_offered;    /* so it makes no further offer */
     uint16_t declined;   /* mask of places: still ASKED, but has declined the offer */

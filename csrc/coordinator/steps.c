@@ -6,12 +6,14 @@
 #include "coordinator/internal.h"
 #include "coordinator/offer.h"
 #include "heal/horizon.h"
+#include "model/page_list.h"
 
 #define STATE_HEAD 10u
 #define LOCK_HEAD 24u
 #define CHANGE_HEAD 7u
 /* kind 1, has_state 1, was_present 1, id 16, age 8, version 16, since 8, horizon 8. In place of the
- * age, a COMMIT has the lengths of its checks and its receipts, which follow the state. */
+ * age, a COMMIT has the lengths of its checks and its receipts, which follow the state. A STAGE
+ * has that of its pages. */
 #define STEP_HEAD 59u
 #define COMMAND_HEAD 8u /* of a list with one command of one argument */
 #define ANSWER_HEAD 5u
@@ -33,10 +35,14 @@ static int append_state(dkv_buf *to, dkv_slice head, const dkv_state *state) {
 }
 
 static bool read_state(dkv_slice from, dkv_state *out) {
-    if (from.len < STATE_HEAD || from.data[1] > DKV_TYPE_LAST) return false;
+    if (from.len < STATE_HEAD || dkv_type_plain(from.data[1]) > DKV_TYPE_LAST) return false;
     *out = (dkv_state){from.data[0] != 0, from.data[1], dkv_le64(from.data + 2),
                        after(from, STATE_HEAD)};
     return true;
+}
+
+static bool has_lengths(dkv_step_kind kind) {
+    return kind == DKV_STEP_COMMIT || kind == DKV_STEP_STAGE;
 }
 
 /* `head` has `at` bytes, which end with the place for the length of the step. */
@@ -49,7 +55,7 @@ static int append_step(dkv_buf *to, uint8_t *head, size_t at, const dkv_step *st
     own[1] = step->has_state;
     own[2] = step->watch.was_present;
     dkv_put_version(own + 3, step->id);
-    dkv_put_le64(own + 19, step->kind == DKV_STEP_COMMIT ? lengths : step->age);
+    dkv_put_le64(own + 19, has_lengths(step->kind) ? lengths : step->age);
     dkv_put_version(own + 27, step->watch.version);
     dkv_put_le64(own + 43, step->watch.since);
     dkv_put_le64(own + 51, step->horizon);
@@ -66,7 +72,7 @@ static bool cut_end(dkv_slice *from, uint32_t len, dkv_slice *out) {
 }
 
 static bool read_step(dkv_slice from, size_t at, dkv_step *out) {
-    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_SEAL) return false;
+    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_STAGE) return false;
     const uint8_t *own = from.data + at;
     *out = (dkv_step){.kind = own[0],
                       .id = dkv_version_at(own + 3),
@@ -75,7 +81,7 @@ static bool read_step(dkv_slice from, size_t at, dkv_step *out) {
                       .horizon = dkv_le64(own + 51),
                       .has_state = own[1] != 0};
     if (!read_state(after(from, at + STEP_HEAD), &out->state)) return false;
-    return out->kind != DKV_STEP_COMMIT ||
+    return !has_lengths(out->kind) ||
            (cut_end(&out->state.bytes, dkv_le32(own + 23), &out->receipts) &&
             cut_end(&out->state.bytes, dkv_le32(own + 19), &out->checks));
 }
@@ -93,7 +99,7 @@ dkv_step_kind dkv_step_kind_of(const dkv_request *asked) {
 
 bool dkv_step_read_result(dkv_slice answers, dkv_step *out) {
     return read_step(answers, ANSWER_HEAD, out) && out->kind >= DKV_STEP_DONE &&
-           out->kind != DKV_STEP_SEAL;
+           out->kind < DKV_STEP_SEAL;
 }
 
 dkv_state dkv_state_of(const dkv_edit *edit) {
@@ -127,9 +133,11 @@ void dkv_decision_key(dkv_version id, uint8_t out[DKV_DECISION_KEY_BYTES]) {
 }
 
 bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out) {
-    if (type != DKV_TYPE_LOCK || bytes.len < LOCK_HEAD) return false;
+    if (!dkv_type_is_lock(type) || bytes.len < LOCK_HEAD) return false;
+    dkv_slice states[2] = {after(bytes, LOCK_HEAD)};
+    if (type == DKV_TYPE_ROOT_LOCK && !dkv_root_lock_read(bytes, states)) return false;
     *out = (dkv_step){.id = dkv_version_at(bytes.data), .age = dkv_le64(bytes.data + 16)};
-    return read_state(after(bytes, LOCK_HEAD), &out->state);
+    return read_state(states[0], &out->state);
 }
 
 bool dkv_record_unwrap_lock(dkv_record *record) {
@@ -167,18 +175,45 @@ static dkv_step found(const dkv_replica *replica, const dkv_edit *edit, uint64_t
         .state = dkv_state_of(edit)};
 }
 
-static int lock(dkv_edit *edit, const dkv_step *step) {
-    uint8_t head[LOCK_HEAD];
+/* Makes the lock of the attempt in `step`. `staged` may be NULL. */
+static int lock(dkv_edit *edit, const dkv_step *step, dkv_state state, const dkv_state *staged) {
+    uint8_t head[LOCK_HEAD + 4];
     dkv_buf made = {0};
-    dkv_state state = dkv_state_of(edit);
+    bool has_root = staged || dkv_type_is_root(state.type);
     dkv_put_version(head, step->id);
     dkv_put_le64(head + 16, step->age);
-    if (append_state(&made, (dkv_slice){head, sizeof head}, &state)) return DKV_ERR_NO_MEMORY;
+    dkv_put_le32(head + LOCK_HEAD, (uint32_t)(STATE_HEAD + state.bytes.len));
+    if (append_state(&made, (dkv_slice){head, has_root ? sizeof head : LOCK_HEAD}, &state) ||
+        (staged && append_state(&made, (dkv_slice){0}, staged))) {
+        dkv_buf_free(&made);
+        return DKV_ERR_NO_MEMORY;
+    }
     dkv_value_free(&edit->value);
     edit->value.own = made;
     uint64_t end = DKV_PLANTED(LOCK_WITH_END) ? state.end : 0;
-    set_state(edit, (dkv_state){true, DKV_TYPE_LOCK, end, dkv_buf_slice(&made)});
+    uint8_t type = has_root ? DKV_TYPE_ROOT_LOCK : DKV_TYPE_LOCK;
+    set_state(edit, (dkv_state){true, type, end, dkv_buf_slice(&made)});
     return DKV_OK;
+}
+
+/* The key has the lock `holder` of this step's attempt. */
+static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv_step *step,
+                 const dkv_step *holder) {
+    dkv_pages *pages = &edit->workspace->pages;
+    dkv_slice list = step->pages;
+    if (!dkv_type_is_root(step->state.type) || !dkv_root_read(step->state.bytes, &(dkv_root){0}) ||
+        !dkv_page_list_is_valid(list)) {
+        return DKV_ERR_PROTOCOL;
+    }
+    if (!dkv_workspace_fits(replica, edit->workspace)) return DKV_ERR_BUSY;
+    if (step->source && step->source <= replica->options.placement->map->n_numbers)
+        edit->workspace->source = (uint16_t)step->source;
+    int err = DKV_OK;
+    for (dkv_tree_page page; !err && dkv_page_list_next(&list, &page);) {
+        if (page.bytes.len) err = dkv_pages_add(pages, page);
+        if (!err) err = dkv_pages_adopt(pages, token, page.id);
+    }
+    return err ? err : lock(edit, holder, holder->state, &step->state);
 }
 
 /* `holder`: the lock of the key, or NULL. */
@@ -303,12 +338,18 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
         } else {
             result = found(replica, edit, w->r.hash.token);
             int err = keep_result(replica, u, &result);
-            return err || step.kind == DKV_STEP_PEEK ? err : lock(edit, &step);
+            return err || step.kind == DKV_STEP_PEEK ? err : lock(edit, &step, result.state, NULL);
         }
         break;
     case DKV_STEP_CHECK:
         if (!is_intact(replica, edit, w->r.hash.token, &step, holder)) result.kind = DKV_STEP_LOST;
         break;
+    case DKV_STEP_STAGE: {
+        bool is_own = holder && !dkv_version_cmp(holder->id, step.id);
+        if (!is_own) result.kind = DKV_STEP_LOST;
+        int err = keep_result(replica, u, &result);
+        return err || !is_own ? err : stage(replica, edit, w->r.hash.token, &step, holder);
+    }
     case DKV_STEP_UNLOCK: {
         int err = keep_result(replica, u, &result);
         if (!err) unlock(edit, &step, holder);

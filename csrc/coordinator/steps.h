@@ -5,6 +5,7 @@
  *   PEEK     any        none; returns the state                                FOUND, YIELD
  *   LOCK     any        locks the key, and returns its state                   FOUND, YIELD
  *   CHECK    any        none; is the lock there, or the state that was seen?   DONE, LOST
+ *   STAGE    any        like CHECK; puts the new root into the lock            DONE, LOST
  *   UNLOCK   any        if the key has this lock: stores the new or old state  DONE
  *   COMMIT   decision   stores the changes, if nothing is decided              COMMITTED, ABORTED
  *   ABORT    decision   stores "aborted", if nothing is decided                the same, or LATE
@@ -14,10 +15,13 @@
  * At feature level 3, a COMMIT has the receipts of its members (journal.h), and may have checks
  * (offer.h). If these cannot be made, or fail, it does nothing, and its result is UNCHECKED.
  *
+ * A STAGE brings the new pages of its root. If they are too many for a message, it only names them,
+ * and the round loads them from the store of its sender.
+ *
  * Records, with little-endian integers:
  *
  *   state      present 1, type 1, end 8, value
- *   lock       DKV_TYPE_LOCK, no end: id 16, age 8, state
+ *   lock       DKV_TYPE_LOCK, no end: id 16, age 8, state. With a root, see model/tree.h
  *   decision   in the reserved database, with the key "d" and the id. Either DKV_TYPE_COMMIT
  *              without an end, or a string of one letter with the fence as its end: "a"borted,
  *              aborted "l"ate, "f"inished
@@ -51,6 +55,7 @@ typedef enum dkv_step_kind {
     /* Feature level 3: */
     DKV_STEP_UNCHECKED, /* a result */
     DKV_STEP_SEAL,      /* its result has the ballot as its id */
+    DKV_STEP_STAGE,
 } dkv_step_kind;
 
 /* Whether the step comes after the answer to the client. */
@@ -72,10 +77,17 @@ typedef struct dkv_step {
     dkv_version id;  /* of the attempt */
     uint64_t age;    /* when its oldest transaction began; 0: it holds no lock, so it can wait */
     dkv_watch watch; /* FOUND; CHECK of a key without a lock. A PEEK's version is in its reply */
-    dkv_hlc horizon; /* FOUND: of the key */
+    union {
+        dkv_hlc horizon; /* FOUND: of the key */
+        uint64_t source; /* STAGE: see dkv_workspace */
+    };
     bool has_state;  /* UNLOCK: there is a new one. COMMIT: the LOCKs had `awaits_all` */
     dkv_state state; /* the bytes of COMMIT and COMMITTED are changes */
-    dkv_slice checks, receipts; /* COMMIT */
+    union {
+        dkv_slice checks; /* COMMIT, like the receipts */
+        dkv_slice pages;  /* STAGE, see model/page_list.h */
+    };
+    dkv_slice receipts;
 } dkv_step;
 
 /* Appends a step as a list of commands. NO_MEMORY. */

@@ -38,6 +38,7 @@
  *
  * What an update does to the value is the matter of edit.c and steps.c. Replicas get only the
  * result. An update that finds the lock of a transaction leaves its round, and waits (blocked.c).
+ * If commands lack pages, the round loads them, and runs all updates again (workspace.h).
  *
  * With three replicas, both steps usually take one round trip (offer.h).
  *
@@ -75,6 +76,7 @@
 #define PAUSE_MAX_MS 64u /* before the next attempt */
 #define IDLE_MS 2u       /* a round for which nobody waits may wait so long for company */
 #define ANSWER_MS 1000u  /* how long a round waits for a replica that is up and does not answer */
+#define OPEN_RERUNS 4u   /* then further updates would keep a round that lacks pages from ending */
 
 static const dkv_task_kind round_kind;
 
@@ -102,6 +104,7 @@ static void round_free(dkv_replica *replica, dkv_round *round) {
     dkv_placement_release(round->r.placement);
     dkv_replica_drop(replica, &round->value);
     dkv_buf_free(&round->receipts);
+    dkv_workspace_clear(replica, &round->workspace);
     replica->coordinator->n_rounds--;
     free(round);
 }
@@ -414,6 +417,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
 
 static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     round->r.phase = ROUND_WRITES;
+    dkv_workspace_clear(replica, &round->workspace);
     dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(DKV_TIMEOUT_DEFAULT_MS));
     for (write_request *w = round->first; w; w = w->update->next) {
         if (w->update->has_changed) w->r.phase = WRITE_VOTED;
@@ -544,6 +548,12 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
         dkv_update *u = w->update;
         next = u->next;
         assert(w->r.phase == WRITE_IN_ROUND && "rule a");
+        if (round->workspace.reruns > OPEN_RERUNS && u->joined_ns > round->closed_ns) {
+            take_out(w);
+            u->blocker = (dkv_version){0};
+            dkv_blocked_add(replica, at, w);
+            continue;
+        }
         bool is_run = !dkv_steps_intercept(replica, at, now, w) && !u->is_blocked;
         if (is_run && u->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
             u->is_blocked = true;
@@ -572,9 +582,30 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     return have_run;
 }
 
+/* If a page is gone, the other replicas have a newer record by now, or it is lost. */
+static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
+    dkv_round *round = (dkv_round *)(void *)((char *)workspace - offsetof(dkv_round, workspace));
+    if (workspace->err == DKV_ERR_BUSY) {
+        refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
+        round_free(replica, round);
+    } else if (workspace->err) {
+        pause(replica, at, round, true);
+    } else if (round->r.phase == ROUND_ASKS) {
+        consider_promises(replica, at, round);
+    }
+}
+
+static void load_pages(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
+    dkv_workspace *workspace = &round->workspace;
+    if (workspace->reruns <= OPEN_RERUNS) round->closed_ns = at->now_ns;
+    workspace->err = dkv_workspace_load(replica, at, workspace, pages_loaded);
+    if (workspace->err) pages_loaded(replica, at, workspace);
+}
+
 /* Runs all updates of the round on the newest record. If rule (e) makes the round wait, they run
  * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
+    if (dkv_workspace_is_loading(&round->workspace)) return;
     if (!round->offer) assert_majority(round, UINT_MAX);
     dkv_version newest = round->proposer.accepted;
     dkv_record record = {.database = round->r.database,
@@ -592,6 +623,8 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     dkv_edit now = dkv_edit_begin(&record, has_expired && !DKV_PLANTED(IGNORE_END));
     now.ballot = round->proposer.ballot;
     now.is_offer = round->offer == OFFER_PREPARED;
+    now.workspace = &round->workspace;
+    dkv_workspace_begin_run(replica, now.workspace);
     bool have_run = run_updates(replica, at, round, &now);
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
@@ -605,6 +638,8 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         now.changes || now.seals || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
     if (!round->first) {
         round_free(replica, round);
+    } else if (dkv_workspace_lacks(now.workspace)) {
+        load_pages(replica, at, round);
     } else if (now.is_offer) {
         if (have_run && now.changes && dkv_offer_send(replica, at, round, &now)) {
             begin_writing(replica, at, round);

@@ -1,6 +1,7 @@
 #include "model/tree.h"
 
 #include "base/err.h"
+#include "base/plant.h"
 
 #define ROOT_HEAD 8u
 #define PART_HEAD 12u
@@ -141,6 +142,7 @@ static int read_roots(uint32_t type, dkv_slice value, dkv_root roots[2]) {
     dkv_slice states[2], head;
     int n = 0;
     if (!dkv_root_lock_read(value, states)) return -1;
+    if (DKV_PLANTED(HIDE_STAGED)) states[1].len = 0;
     for (size_t i = 0; i < 2 && take(&states[i], STATE_HEAD, &head); i++) {
         if (dkv_type_is_root(head.data[1]) && !dkv_root_read(states[i], &roots[n++])) return -1;
     }

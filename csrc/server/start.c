@@ -269,6 +269,14 @@ static uint64_t script_clock(void) {
     return (uint64_t)used.tv_sec * 1000000 + (uint64_t)used.tv_nsec / 1000;
 }
 
+/* Tiny pages make deep trees of a few items. 0: the usual size. */
+static uint32_t leaf_bytes_for_tests(void) {
+    const char *text = getenv("DKV_TEST_LEAF_BYTES");
+    int64_t bytes;
+    bool is_valid = text && dkv_slice_is_number(dkv_slice_of(text), &bytes);
+    return is_valid && bytes >= 8 && bytes <= 1024 ? (uint32_t)bytes : 0;
+}
+
 static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_report *report,
                      char *why) {
     dkv_store *store;
@@ -284,6 +292,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .seed = dkv_host_random(),
         .timing = options->timing,
         .takes_addresses = options->takes_addresses,
+        .leaf_bytes = leaf_bytes_for_tests(),
         .run_script = dkv_script_run,
     };
     dkv_script_use_clock(script_clock);

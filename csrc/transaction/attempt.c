@@ -48,6 +48,7 @@ static void attempt_del(dkv_replica *replica, task *self) {
     if (a->is_listed) dkv_map_remove(&replica->transactions->finishers, dkv_attempt_key(a->id));
     for (size_t i = 0; i < a->n_slots; i++) slot_del(replica, a->slots[i]);
     slot_del(replica, a->decision);
+    dkv_workspace_clear(replica, &a->workspace);
     free(a->slots);
     dkv_map_free(&a->slots_by_token);
     dkv_replica_task_remove(replica, self);
@@ -92,6 +93,7 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     if (step == DKV_STEP_UNLOCK && !reply->err) slot->is_locked = false;
     if (step == DKV_STEP_PEEK) result.watch.version = reply->version;
     if (a->phase == DKV_ATTEMPT_UNLOCKS && step != DKV_STEP_UNLOCK) return; /* it has given up */
+    if (step == DKV_STEP_STAGE && reply->err && DKV_PLANTED(COMMIT_UNSTAGED)) return;
     if (reply->err || result.kind == DKV_STEP_YIELD || result.kind == DKV_STEP_LOST) {
         set_back(a, slot, reply->err ? DKV_STEP_NONE : result.kind, reply);
     } else if (step == DKV_STEP_COMMIT) {
@@ -110,6 +112,7 @@ static void assert_step(const dkv_attempt *a, const dkv_slot *slot, const dkv_st
     case DKV_STEP_PEEK:
     case DKV_STEP_LOCK: assert(a->phase == DKV_ATTEMPT_READS && "rules 2 and 4"); break;
     case DKV_STEP_CHECK:
+    case DKV_STEP_STAGE:
         assert((a->phase == DKV_ATTEMPT_CHECKS || DKV_PLANTED(CHECK_EARLY)) && "rule 4");
         break;
     case DKV_STEP_COMMIT:
@@ -209,6 +212,7 @@ static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 /* May free the attempt. The line begins its next one after the UNLOCKs were sent. */
 static void begin_unlocking(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     a->phase = DKV_ATTEMPT_UNLOCKS;
+    dkv_workspace_clear(replica, &a->workspace);
     a->setback = (dkv_setback){0};
     a->pauses_ns = 0;
     if (!a->is_resolver) a->until_ns = at->now_ns + dkv_ns_of_ms(REPEAT_MS);
@@ -440,6 +444,19 @@ static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 
 /* ---- reading ---- */
 
+static void send_stage(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot) {
+    dkv_buf list = {0};
+    dkv_step step;
+    int err = dkv_slot_make_stage(replica, slot, &list, &step);
+    if (err) {
+        dkv_reply reply = failure(err, dkv_err_sentence(err));
+        set_back(slot->attempt, slot, DKV_STEP_NONE, &reply);
+    } else {
+        send(replica, at, slot, step);
+    }
+    dkv_buf_free(&list);
+}
+
 static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (size_t i = 0; i < a->n_slots && !DKV_PLANTED(SKIP_CHECK); i++) {
         dkv_slot *slot = a->slots[i];
@@ -447,7 +464,11 @@ static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
         if (slot->is_checked || slot->step || !slot->is_read) continue;
         if (!slot->is_locked) step.watch = slot->found.watch;
         slot->is_checked = true;
-        send(replica, at, slot, step);
+        if (dkv_slot_needs_stage(slot)) {
+            send_stage(replica, at, slot);
+        } else {
+            send(replica, at, slot, step);
+        }
     }
 }
 
@@ -461,6 +482,7 @@ static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attem
         const dkv_slot *slot = a->slots[i];
         if (!slot->is_read || dkv_set_at(replica, slot->hash.token) != set) return false;
         if (!slot->is_locked && slot->found.state.end) return false;
+        if (dkv_slot_needs_stage(slot)) return false;
         changes |= slot->edit.changes != 0;
     }
     return changes && dkv_offer_fits(replica, at, a->decision->hash.token);
@@ -471,6 +493,7 @@ static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     a->folds = may_fold(replica, at, a);
     a->has_folded = true;
     if (!a->folds) send_checks(replica, at, a);
+    dkv_workspace_clear(replica, &a->workspace);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
 
@@ -603,7 +626,7 @@ static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
         dkv_replica_task_wake(replica, &a->task, at->now_ns);
         return false;
     }
-    if (a->has_run) return true;
+    if (a->has_run || (a->has_guesses && dkv_workspace_lacks(&a->workspace))) return true;
     if (!a->has_guesses && !settle_notices(replica, at, a)) return false;
     if (!dkv_replica_time(replica, at, a->until_ns, &a->now)) {
         dkv_replica_task_wake(replica, &a->task, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
@@ -615,16 +638,38 @@ static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
     return true;
 }
 
+/* Returns false if the attempt waits for pages, or must begin again (rule 15). */
+static bool has_pages(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    int err = a->workspace.err;
+    bool is_loading = dkv_workspace_is_loading(&a->workspace);
+    if (is_loading && at->now_ns < a->loads_until_ns) {
+        dkv_replica_task_wake(replica, &a->task, a->loads_until_ns);
+        return false;
+    }
+    if (!is_loading && !err) return true;
+    dkv_reply reply = err == DKV_ERR_BUSY ? failure(err, TOO_MANY_VALUES)
+                      : err               ? failure(DKV_ERR_UNAVAILABLE, DKV_PAGES_UNAVAILABLE)
+                                          : (dkv_reply){0};
+    set_back(a, a->loads_for, err ? DKV_STEP_NONE : DKV_STEP_YIELD, &reply);
+    give_up(replica, at, a);
+    return false;
+}
+
 static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     if (a->read_bytes > DKV_TRANSACTION_READ_MAX) {
         divide(replica, at, a);
         return;
     }
+    if (!has_pages(replica, at, a)) return;
     for (uint64_t work = 0; work <= DKV_EDIT_TURN_WORK && a->members.first;
          work += RUN_WORK + a->work) {
         if (!prepare_run(replica, at, a)) return;
         if (dkv_attempt_run(replica, a)) {
             check(replica, at, a);
+            return;
+        }
+        if (dkv_workspace_lacks(&a->workspace)) {
+            dkv_attempt_load(replica, at, a);
             return;
         }
     }

@@ -5,7 +5,6 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "coordinator/journal.h"
-#include "replica/given_time.h"
 #include "transaction/internal.h"
 #include "value/keyspace.h"
 
@@ -86,6 +85,7 @@ static void reset(dkv_slot *slot) {
                          .expires_ms = state->end};
     dkv_edit_free(&slot->edit);
     slot->edit = dkv_edit_begin(&record, false);
+    slot->edit.workspace = &slot->attempt->workspace;
 }
 
 /* ---- conditions ---- */
@@ -145,6 +145,12 @@ static fate lack_memory(dkv_transaction *t) {
     return fail(t, DKV_ERR_BUSY, TOO_MANY_VALUES);
 }
 
+static fate fail_for_work(dkv_transaction *t) {
+    t->reason = DKV_REASON_TOO_MUCH_WORK;
+    return fail(t, DKV_ERR_INVALID,
+                "the commands would keep the node busy for too long; nothing was changed");
+}
+
 static fate add_key(run *r, uint8_t database, dkv_slice key) {
     dkv_transaction *t = r->t;
     dkv_key_hash hash = dkv_hash_key(database, key);
@@ -174,6 +180,7 @@ static fate run_commands(dkv_replica *replica, run *r) {
         copies[i] = (dkv_copy){t->keys[i].database, t->keys[i].key, value};
     }
     dkv_keyspace keyspace = {.copies = copies, .n = t->n_keys};
+    dkv_pages *pages = &r->attempt->workspace.pages;
     dkv_rand rand = {t->seed};
     uint64_t time_us = t->time_us;
     dkv_lack lack;
@@ -183,21 +190,25 @@ static fate run_commands(dkv_replica *replica, run *r) {
                            .rand = &rand,
                            .run_script = replica->options.run_script,
                            .feature_level = replica->options.features->level,
-                           .lack = &lack};
+                           .lack = &lack,
+                           .pages = pages};
+    size_t lacks = pages->lacks;
+    dkv_pages_begin_request(pages);
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->asked.database, t->asked.commands,
                                       DKV_EDIT_WORK_MAX, &r->answers);
     fate result = HAS_RESULT;
     r->work += keyspace.work;
+    if (pages->lacks != lacks) t->lost_work += keyspace.work;
     if (r->answers.lacks_memory) {
         lack_memory(t);
+    } else if (lack.kind == DKV_LACKS_KEY && dkv_workspace_lacks(&r->attempt->workspace)) {
+        result = NEEDS_KEY; /* but perhaps not this one */
     } else if (lack.kind == DKV_LACKS_KEY) {
         result = add_key(r, lack.database, dkv_lack_key(&lack));
     } else if (r->answers.encoded.len > DKV_ANSWERS_BYTES_MAX) {
         fail(t, DKV_ERR_INVALID, "the answers would have more than 2 MiB; nothing was changed");
     } else if (!has_ended) {
-        fail(t, DKV_ERR_INVALID,
-             "the commands would keep the node busy for too long; nothing was changed");
-        t->reason = DKV_REASON_TOO_MUCH_WORK;
+        fail_for_work(t);
     }
     return result;
 }
@@ -334,24 +345,15 @@ static fate run_member(dkv_replica *replica, run *r) {
     if (!all_hold(t)) {
         return fail(t, DKV_ERR_CONDITION, "a condition does not hold; nothing was changed");
     }
-    return apply(replica, r);
+    if (t->lost_work > DKV_LOST_WORK_MAX) return fail_for_work(t);
+    return dkv_workspace_fits(replica, &r->attempt->workspace) ? apply(replica, r) : lack_memory(t);
 }
 
 /* ---- all members ---- */
 
-static uint64_t count_scripts(dkv_slice list) {
-    uint64_t n = 0;
-    while (list.len) {
-        const dkv_command *row = dkv_command_find(dkv_commands_skip(&list));
-        n += row && row->is_script;
-    }
-    return n;
-}
-
 void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (dkv_transaction *t = a->members.first; t; t = t->next) {
-        t->time_us = dkv_given_time_next_us(replica, at->now_ns, a->now.earliest_ms);
-        dkv_given_time_take(replica, t->time_us, count_scripts(t->asked.commands));
+        t->time_us = dkv_edit_reserve_times(replica, at, a->now, t->asked.commands);
     }
 }
 
@@ -361,6 +363,7 @@ bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a) {
     r.attempt = a;
     r.answers = (dkv_answers){0};
     r.work = r.changed_bytes = r.receipts_len = 0;
+    dkv_workspace_begin_run(replica, &a->workspace);
     for (size_t i = 0; i < a->n_slots; i++) reset(a->slots[i]);
     for (dkv_transaction *next = a->members.first; (r.t = next);) {
         next = r.t->next;
@@ -372,6 +375,7 @@ bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a) {
         is_final &= result != NEEDS_KEY;
         if (result == HAS_NO_ROOM) dkv_transaction_return(replica, r.t, a->line);
     }
+    is_final &= !dkv_workspace_lacks(&a->workspace);
     bool has_all_keys = is_final;
     a->work = r.work;
     for (size_t i = 0; has_all_keys && i < a->n_slots; i++) {

@@ -5,6 +5,7 @@
  * - attempt.c: sends the steps
  * - attempt_run.c: runs the commands
  * - guess.c: takes states from the own store
+ * - stage.c: loads pages, and brings new ones to their keys
  * - lines.c: keeps transactions in their queues, and answers them
  * - notices.c: lets entry nodes find out outcomes */
 #ifndef DKV_TRANSACTION_INTERNAL_H
@@ -104,6 +105,7 @@ typedef struct dkv_transaction {
     unsigned failures;   /* steps that have failed */
     uint64_t seed;       /* so that each run in an attempt gives the same result */
     uint64_t time_us;    /* likewise: the TIME of its first script; the next ones are reserved */
+    uint64_t lost_work;  /* of runs in which it has lacked pages */
     /* The result of the latest run: */
     int err;
     const char *why; /* static; NULL: `answers` has this text */
@@ -165,6 +167,9 @@ typedef struct dkv_attempt {
     unsigned n_guessing; /* reads of the own store */
     size_t read_bytes, expected_bytes;
     uint64_t work; /* of the latest run */
+    dkv_workspace workspace;
+    const dkv_slot *loads_for; /* one of the keys whose pages it loads ... */
+    int64_t loads_until_ns;    /* ... until this time at most */
     dkv_setback setback;
     dkv_kept_names missing; /* replicas that may lack a lock, and so return the former value */
     dkv_slot *decision;     /* its `kept` has the changes */
@@ -209,6 +214,16 @@ void dkv_notice_doubt(dkv_replica *replica, const dkv_moment *at, dkv_transactio
 void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
 void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
                     const dkv_store_event *event);
+
+/* ---- stage.c ---- */
+
+/* Loads the pages that the run has lacked, and wakes the attempt then. */
+void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
+
+bool dkv_slot_needs_stage(const dkv_slot *slot);
+
+/* The step borrows from `list`, which the caller frees. Errors of the own store; NO_MEMORY. */
+int dkv_slot_make_stage(dkv_replica *replica, const dkv_slot *slot, dkv_buf *list, dkv_step *out);
 
 /* ---- lines.c ---- */
 
@@ -258,8 +273,8 @@ dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash);
 dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
 
 /* Runs all members on the states that were found. Returns false if the results are not final:
- * slots were added, were guessed, or want a lock now. Members for which there is no room return to
- * the line. */
+ * pages are lacking, or slots were added, were guessed, or want a lock now. Members for which there
+ * is no room return to the line. */
 bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a);
 
 /* Before the first run: reserves a TIME for each script of each member. */

@@ -42,7 +42,13 @@
  *    So do members whose step has failed. Transactions with conditions can hold a line up, so they
  *    begin in such a line, like all below feature level 3.
  * 13. The receipt of an id is one more key of the transaction, in the reserved database.
- * 14. An entry node finds out the outcome if the coordinator fails (notices.c). */
+ * 14. An entry node finds out the outcome if the coordinator fails (notices.c).
+ * 15. A run that lacks pages of a large collection finds no keys and locks none. The attempt loads
+ *    the pages (coordinator/workspace.h). If one is gone, it begins again. If that takes long, the
+ *    members with this key leave a line of a set, as in rule 12.
+ * 16. A decision has roots, never pages. If a key has new pages, its check is a STAGE: it brings
+ *    them, and puts the new root into the lock, beside the old one. So the replicas keep the pages
+ *    of both until the UNLOCK. No offer replaces these checks. */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H
 

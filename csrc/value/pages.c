@@ -12,6 +12,7 @@ typedef struct page {
     uint64_t era;     /* in which it was made */
     size_t len;
     bool is_new;
+    bool is_adopted; /* so it outlasts a run, although it is new */
     uint8_t bytes[];
 } page;
 
@@ -41,6 +42,8 @@ static page *insert(dkv_pages *pages, uint64_t id, size_t len) {
 static void remove_new(dkv_pages *pages, uint64_t id) {
     page *p = present(pages, id);
     if (!p || !p->is_new) return;
+    p->is_new = false;
+    if (p->is_adopted) return;
     pages->bytes -= memory_of(p->len);
     if (p->request == pages->request) pages->made_bytes -= memory_of(p->len);
     free(dkv_map_remove(&pages->by_id, id));
@@ -59,6 +62,7 @@ static int append_id(dkv_buf *ids, uint64_t id) {
 /* ---- for the caller of commands ---- */
 
 void dkv_pages_free(dkv_pages *pages) {
+    if (!pages->by_id.slots && !pages->made.data && !pages->wanted.data) return;
     for (size_t i = 0; i < pages->by_id.cap; i++) {
         if (pages->by_id.slots[i].value != &wanted_mark) free(pages->by_id.slots[i].value);
     }
@@ -76,8 +80,8 @@ void dkv_pages_begin_run(dkv_pages *pages) {
         if (!present(pages, wanted[i].id)) dkv_map_remove(&pages->by_id, wanted[i].id);
     }
     if (pages->lacks_by_place && pages->ahead < AHEAD_MAX) pages->ahead++;
-    pages->wanted.len = pages->wanted_bytes = pages->repeats = 0;
-    pages->lacks = pages->lacks_by_place = false;
+    pages->wanted.len = pages->wanted_bytes = pages->repeats = pages->lacks = 0;
+    pages->lacks_by_place = false;
     dkv_pages_begin_request(pages);
 }
 
@@ -91,9 +95,9 @@ void dkv_pages_keep(dkv_pages *pages) {
     pages->era++;
 }
 
-const dkv_wanted_page *dkv_pages_wanted(const dkv_pages *pages, size_t *n) {
+dkv_wanted_page *dkv_pages_wanted(const dkv_pages *pages, size_t *n) {
     *n = pages->wanted.len / sizeof(dkv_wanted_page);
-    return (const dkv_wanted_page *)pages->wanted.data;
+    return (dkv_wanted_page *)pages->wanted.data;
 }
 
 int dkv_pages_add(dkv_pages *pages, dkv_tree_page added) {
@@ -125,6 +129,25 @@ int dkv_pages_list_new(const dkv_pages *pages, uint32_t type, dkv_slice value, d
     return dkv_roots_visit(type, value, list_page, &l);
 }
 
+static int is_new(void *user, const dkv_child *child) {
+    const page *p = present(((const listing *)user)->pages, child->id);
+    return p && p->is_new;
+}
+
+bool dkv_pages_has_new(const dkv_pages *pages, uint32_t type, dkv_slice value) {
+    return pages->made.len && dkv_roots_visit(type, value, is_new, &(listing){.pages = pages}) > 0;
+}
+
+int dkv_pages_adopt(dkv_pages *pages, uint64_t token, uint64_t id) {
+    int err = dkv_pages_get(pages, (dkv_wanted_page){token, id, 0}, false, &(dkv_slice){0});
+    if (err) return err == DKV_ERR_NO_MEMORY ? err : DKV_OK;
+    if (append_id(&pages->made, id)) return DKV_ERR_NO_MEMORY;
+    page *p = present(pages, id);
+    p->is_new = p->is_adopted = true;
+    pages->command_at = pages->made.len;
+    return DKV_OK;
+}
+
 void dkv_pages_drop_new(dkv_pages *pages) {
     remove_all(pages, &pages->made, 0);
     pages->made.len = pages->command_at = 0;
@@ -141,6 +164,7 @@ int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_
         found = dkv_map_get(&pages->by_id, wanted.id);
     }
     if (found == &wanted_mark) {
+        pages->lacks++;
         pages->repeats += is_needed;
         return DKV_ERR_BUSY;
     }
@@ -150,7 +174,7 @@ int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_
             return DKV_ERR_NO_MEMORY;
         }
         dkv_buf_append(&pages->wanted, (dkv_slice){(const uint8_t *)&wanted, sizeof wanted});
-        pages->lacks = true;
+        pages->lacks++;
         pages->repeats = 0;
         pages->wanted_bytes += memory_of(wanted.bytes);
         if (is_needed) pages->read_bytes += memory_of(wanted.bytes);

@@ -32,11 +32,12 @@ typedef struct dkv_pages {
     /* A page that is at hand without waiting, or no bytes. They are copied at once. May be NULL. */
     dkv_slice (*find)(void *user, uint64_t token, uint64_t id);
     void *user;
-    uint64_t *next_id; /* of the node, which begins at a random number. NULL: nothing changes */
-    uint32_t
-        leaf_bytes; /* 0: DKV_LEAF_BYTES. Tests choose 16 or more. Nodes need not agree on it */
+    uint64_t *next_id;   /* of the node, which begins at a random number. NULL: nothing changes */
+    uint32_t leaf_bytes; /* 0: DKV_LEAF_BYTES. Tests choose 8 or more. Nodes need not agree on it */
 
-    size_t bytes; /* the memory of all pages here */
+    size_t bytes;        /* the memory of all pages here */
+    size_t wanted_bytes; /* that of those which the run wants */
+    size_t lacks;        /* how often the run has lacked a page */
 
     /* Private: */
     dkv_map by_id;
@@ -46,10 +47,9 @@ typedef struct dkv_pages {
     dkv_buf replaced;  /* ids of the new pages that it has replaced */
     uint64_t request, era;
     size_t read_bytes, made_bytes; /* of the request */
-    size_t wanted_bytes;
-    size_t repeats; /* of lacks, since the run has found a further page to want */
-    unsigned ahead; /* how many runs have lacked a leaf by its place */
-    bool lacks, lacks_by_place;
+    size_t repeats;                /* of lacks, since the run has found a further page to want */
+    unsigned ahead;                /* how many runs have lacked a leaf by its place */
+    bool lacks_by_place;
 } dkv_pages;
 
 /* Frees all pages. The first four fields stay. */
@@ -75,8 +75,8 @@ static inline bool dkv_pages_is_stuck(const dkv_pages *pages) {
     return pages && pages->repeats > 1000;
 }
 
-/* The different pages that the run wants. Borrows until the next run. */
-const dkv_wanted_page *dkv_pages_wanted(const dkv_pages *pages, size_t *n);
+/* The different pages that the run wants. Borrows until the next run; their order may change. */
+dkv_wanted_page *dkv_pages_wanted(const dkv_pages *pages, size_t *n);
 
 /* Copies a page that was read or fetched. Commands check its bytes. NO_MEMORY. */
 int dkv_pages_add(dkv_pages *pages, dkv_tree_page page);
@@ -84,6 +84,13 @@ int dkv_pages_add(dkv_pages *pages, dkv_tree_page page);
 /* Appends a dkv_tree_page for each new page that the value of a record reaches, children before
  * their parents. They borrow from `pages`. NO_MEMORY. */
 int dkv_pages_list_new(const dkv_pages *pages, uint32_t type, dkv_slice value, dkv_buf *out);
+
+/* Whether that list would have a page. */
+bool dkv_pages_has_new(const dkv_pages *pages, uint32_t type, dkv_slice value);
+
+/* A page that is here counts as new, because the commands of another workspace have made it. Notes
+ * a lack if it is not here. NO_MEMORY. */
+int dkv_pages_adopt(dkv_pages *pages, uint64_t token, uint64_t id);
 
 /* Frees the new pages, because their run is thrown away. */
 void dkv_pages_drop_new(dkv_pages *pages);

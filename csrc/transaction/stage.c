@@ -1,0 +1,50 @@
+/* The pages of an attempt (transaction.h, rules 15 and 16). */
+#include "base/err.h"
+#include "store/pages.h"
+#include "transaction/internal.h"
+
+static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
+    dkv_attempt *a = (dkv_attempt *)(void *)((char *)workspace - offsetof(dkv_attempt, workspace));
+    dkv_replica_task_wake(replica, &a->task, at->now_ns);
+}
+
+void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    size_t n;
+    a->loads_for =
+        dkv_map_get(&a->slots_by_token, dkv_pages_wanted(&a->workspace.pages, &n)->token);
+    a->loads_until_ns = INT64_MAX;
+    if (a->line->is_shared)
+        a->loads_until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
+    a->workspace.err = dkv_workspace_load(replica, at, &a->workspace, pages_loaded);
+    dkv_replica_task_wake(replica, &a->task, a->workspace.err ? at->now_ns : a->loads_until_ns);
+}
+
+bool dkv_slot_needs_stage(const dkv_slot *slot) {
+    const dkv_value *value = &slot->edit.value;
+    return slot->edit.changes && value->is_present &&
+           dkv_pages_has_new(&slot->attempt->workspace.pages, value->type, value->bytes);
+}
+
+/* Nothing reaches these pages in the own store, so a sweep frees them if the key has no root with
+ * them by then. */
+static int lay_out(dkv_replica *replica, uint64_t token, dkv_slice list) {
+    int err = DKV_OK;
+    for (dkv_tree_page page; !err && dkv_page_list_next(&list, &page);)
+        err = dkv_store_add_page(replica->options.store, token, page, false, DKV_RESERVE_DECISION);
+    return err;
+}
+
+int dkv_slot_make_stage(dkv_replica *replica, const dkv_slot *slot, dkv_buf *list, dkv_step *out) {
+    *out = (dkv_step){.kind = DKV_STEP_STAGE, .state = dkv_state_of(&slot->edit)};
+    int err = dkv_edit_new_pages(&slot->edit, list);
+    if (!err && list->len > dkv_replica_page_batch_bytes(replica)) {
+        dkv_buf names = {0};
+        err = lay_out(replica, slot->hash.token, dkv_buf_slice(list));
+        if (!err) err = dkv_page_list_name(&names, dkv_buf_slice(list));
+        dkv_buf_free(list);
+        *list = names;
+        out->source = replica->options.placement->self + 1u;
+    }
+    out->pages = dkv_buf_slice(list);
+    return err;
+}
