@@ -74,8 +74,8 @@
     X(LOST_JOB, "a job reaches a consumer, unless a pop is unknown or its connection fails")       \
     X(HALF_DONE, "a MULTI or a script is atomic, so a job has its body until it is finished")      \
     X(NOT_WOKEN, "after all faults have ended, no consumer sleeps on next to a job")               \
-    X(TORN_TREE, "a replica has all pages of each root that it stores, and a read gets these") \
-    X(KEEPS_PAGES, "after all faults have ended, all dead pages are freed") \
+    X(TORN_TREE, "a replica has all pages of each root that it stores, and a read gets these")     \
+    X(KEEPS_PAGES, "after all faults have ended, all dead pages are freed")                        \
     X(JOINS_EARLY,                                                                                 \
       "a new replica is complete only when it has what each former replica had confirmed")         \
     X(TWO_MAPS, "nodes with the same epoch have the same cluster map")                             \

@@ -1,6 +1,6 @@
 /* Campaigns with commands also have two hashes that are deep trees, because pages are tiny. A few
- * clients move amounts between the fields of a hash, some in transactions, delete the hashes, and let
- * them expire. The sum of a hash stays 0 whatever is lost, so a read that mixes the pages of
+ * clients move amounts between the fields of a hash, some in transactions, delete the hashes, and
+ * let them expire. The sum of a hash stays 0 whatever is lost, so a read that mixes the pages of
  * different roots is noticed. The other workloads check the order of the roots. */
 #include <inttypes.h>
 #include <stdio.h>
@@ -73,7 +73,8 @@ static int submit(campaign *c, unsigned number) {
     int err = choose(c, key, &request, &list);
     request.commands = dkv_buf_slice(&list);
     if (!err) {
-        err = dkv_world_submit(c->world, FIRST_CLIENT + number, via, &request, &c->large.ops[number]);
+        err =
+            dkv_world_submit(c->world, FIRST_CLIENT + number, via, &request, &c->large.ops[number]);
     }
     dkv_buf_free(&list);
     return err;
@@ -92,7 +93,8 @@ static bool check_answer(const campaign *c, uint64_t number, dkv_violation *out)
         }
         if (is_bytes) sum += amount;
     }
-    return !sum || dkv_check_fail(out, DKV_RULE_TORN_TREE, number, NO_OP, "the sum is %" PRId64, sum);
+    return !sum ||
+           dkv_check_fail(out, DKV_RULE_TORN_TREE, number, NO_OP, "the sum is %" PRId64, sum);
 }
 
 bool dkv_large_step(campaign *c, bool begins, int *err, dkv_violation *out) {
@@ -141,7 +143,8 @@ bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out) {
     }
     int64_t end = dkv_world_now(c->world) + SWEPT_NS;
     for (uint16_t i = 0; i < c->chaos.n_nodes; i++) {
-        for (uint64_t dead; dkv_world_is_member(c->world, i) && (dead = dkv_world_dead_pages(c->world, i));) {
+        for (uint64_t dead;
+             dkv_world_is_member(c->world, i) && (dead = dkv_world_dead_pages(c->world, i));) {
             if (dkv_world_now(c->world) >= end) {
                 return dkv_check_fail(out, DKV_RULE_KEEPS_PAGES, NO_OP, NO_OP,
                                       "node %u still has %" PRIu64 " dead pages", i, dead);

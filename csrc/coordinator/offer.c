@@ -1,6 +1,7 @@
 #include "coordinator/offer.h"
 
 #include "base/err.h"
+#include "coordinator/bases.h"
 #include "coordinator/restart.h"
 #include "coordinator/round.h"
 #include "heal/heal.h"
@@ -35,6 +36,7 @@ bool dkv_offer_take(dkv_replica *replica, dkv_key_hash hash, const dkv_message *
         !dkv_checks_hold(replica, hash.token, message->terms.checks)) {
         return false;
     }
+    if (!dkv_base_fits_offer(replica, hash, message)) return false;
     dkv_promises_give(promises, hash, ballot);
     return true;
 }
@@ -97,7 +99,7 @@ static bool apply_here(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     const dkv_record *record = &round->offered.apply;
     if (dkv_horizon_is_closed(replica, round->r.hash, record->version)) return false;
     dkv_store_let_wait(replica->options.store, needs_no_own_vote(round));
-    int err = dkv_replica_apply(replica, at, record, round->r.task.id, &round->own_applied);
+    int err = dkv_base_apply_here(replica, at, round, &round->offered);
     dkv_store_let_wait(replica->options.store, false);
     if (err) return false;
     dkv_store_keep_in_cache(replica->options.store, round->r.hash); /* for the next offer */
@@ -114,6 +116,8 @@ bool dkv_offer_send(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     dkv_buf value = {0};
     if (dkv_store_admits(store, record.kind, record.key.len + record.value.len) ||
         dkv_store_admits_key(store, round->r.hash) ||
+        dkv_base_list_pages(replica, round, edit, &(const char *){0}) ||
+        !dkv_base_pages_fit(replica, round, &record) ||
         dkv_replica_keep(replica, &value, record.value) ||
         dkv_replica_task_renew(replica, &round->r.task) ||
         dkv_round_make_apply(replica, round, edit, offer)) {

@@ -57,7 +57,7 @@ bool dkv_offer_is_possible(dkv_replica *replica, const dkv_moment *at,
                            const struct dkv_round *round);
 
 /* Sends the result of the edit. Returns false, and sends nothing, if the own store would not take
- * it, or if memory is short. */
+ * it, if its pages need several messages, or if memory is short. */
 bool dkv_offer_send(dkv_replica *replica, const dkv_moment *at, struct dkv_round *round,
                     const dkv_edit *edit);
 

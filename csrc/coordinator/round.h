@@ -1,4 +1,4 @@
-/* A round, as update.c, offer.c and round_reply.c share it. update.c has the rules. */
+/* A round, as update.c, offer.c, bases.c and round_reply.c share it. update.c has the rules. */
 #ifndef DKV_COORDINATOR_ROUND_H
 #define DKV_COORDINATOR_ROUND_H
 
@@ -25,8 +25,9 @@ typedef struct dkv_round {
     bool is_impatient; /* a replica has not answered in time, so rule (e) waits for none */
     bool fetches_all;  /* asks all replicas for the value, not only this node's */
     uint64_t runs[DKV_REPLICAS_MAX]; /* of the replicas when they were asked, by place */
-    uint16_t votes; /* mask of places: the replica has voted for the newest record, or has none */
-    dkv_kind kind;  /* of the newest record */
+    uint16_t votes;   /* mask of places: the replica has voted for the newest record, or has none */
+    uint16_t holders; /* likewise: it has reported that record, durable or not */
+    dkv_kind kind;    /* of the newest record */
     uint8_t type;
     uint64_t expires_ms;
     dkv_buf value;     /* its value ... */
@@ -38,12 +39,15 @@ typedef struct dkv_round {
     dkv_buf receipts; /* of the record that was sent */
     bool is_idle;     /* PAUSES: nobody waits for its updates, so it waits for company */
     dkv_workspace workspace;
+    bool has_expired;      /* the newest record, in the last run */
+    dkv_buf pages;         /* the new ones of the record that was sent, see bases.h */
+    int64_t sends_base_ns; /* not again before this time */
     int64_t
         closed_ns; /* while its runs lack pages: updates that join later wait for the next round */
     offer_phase offer;
     bool has_offered;    /* so it makes no further offer */
     uint16_t declined;   /* mask of places: still ASKED, but has declined the offer */
-    dkv_message offered; /* borrows from `value` and `receipts` */
+    dkv_message offered; /* borrows from `value`, `receipts` and `pages` */
 } dkv_round;
 
 /* Whether the own store has the offered record, but not on disk yet (offer.h, rule 7). */

@@ -3,6 +3,7 @@
 #include <assert.h>
 
 #include "base/err.h"
+#include "coordinator/bases.h"
 #include "coordinator/round.h"
 #include "heal/horizon.h"
 
@@ -76,6 +77,7 @@ int dkv_round_make_apply(dkv_replica *replica, dkv_round *round, const dkv_edit 
     *out = (dkv_message){
         .kind = DKV_MSG_APPLY, .id = round->r.task.id, .apply = dkv_edit_record(edit)};
     out->apply.version = round->proposer.ballot;
+    dkv_base_add_pages(round, edit, out);
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) return DKV_OK;
     int err = make_receipts(round, edit);
     if (err) return err;

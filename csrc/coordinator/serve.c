@@ -179,9 +179,14 @@ void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, u
                     const dkv_message *message, int err) {
     if (err) {
         reply_apply(replica, at, link, message->id, err, &(dkv_store_applied){0});
-    } else {
-        dkv_serve_apply(replica, at, link, peer, message);
+        return;
     }
+    dkv_message again = *message;
+    dkv_promises *promises = replica->promises;
+    if (DKV_PLANTED(JUDGE_AT_ARRIVAL)) again.late = DKV_LATE_CONFIRMED;
+    if (DKV_PLANTED(VOTE_AT_ARRIVAL)) replica->promises = NULL;
+    dkv_serve_apply(replica, at, link, peer, &again);
+    if (DKV_PLANTED(VOTE_AT_ARRIVAL)) replica->promises = promises;
 }
 
 void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,

@@ -65,6 +65,7 @@
 
 #include "base/err.h"
 #include "base/plant.h"
+#include "coordinator/bases.h"
 #include "coordinator/doubt.h"
 #include "coordinator/leases.h"
 #include "coordinator/offer.h"
@@ -72,6 +73,7 @@
 #include "coordinator/round.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
+#include "store/pages.h"
 
 #define PAUSE_MAX_MS 64u /* before the next attempt */
 #define IDLE_MS 2u       /* a round for which nobody waits may wait so long for company */
@@ -103,6 +105,7 @@ static void round_free(dkv_replica *replica, dkv_round *round) {
     if (round->r.next) round->r.next->link = round->r.link;
     dkv_placement_release(round->r.placement);
     dkv_replica_drop(replica, &round->value);
+    dkv_replica_drop(replica, &round->pages);
     dkv_buf_free(&round->receipts);
     dkv_workspace_clear(replica, &round->workspace);
     replica->coordinator->n_rounds--;
@@ -236,7 +239,7 @@ static void forget_newest(dkv_round *round) {
     dkv_proposer_forget_value(&round->proposer);
     round->expires_ms = 0;
     round->has_value = round->is_doubtful = false;
-    round->votes = 0;
+    round->votes = round->holders = 0;
 }
 
 static void ask_others(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -312,13 +315,14 @@ static void note_record(dkv_replica *replica, dkv_round *round, unsigned i,
         round->kind = record->kind;
         round->expires_ms = record->expires_ms;
         round->has_value = record->kind == DKV_KIND_TOMBSTONE;
-        round->votes = 0;
+        round->votes = round->holders = 0;
     } else if (record->kind != round->kind) {
         /* It is a value that has expired, and one of the stores has a tombstone instead. */
         round->kind = DKV_KIND_TOMBSTONE;
         round->expires_ms = 0;
         round->has_value = true;
     }
+    round->holders |= (uint16_t)(1u << i);
     if (answer->durable) round->votes |= (uint16_t)(1u << i);
     if (answer->version_only || round->has_value) return;
     round->expires_ms = record->expires_ms;
@@ -428,11 +432,13 @@ static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round 
 static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                          const dkv_edit *now) {
     dkv_message apply;
-    int err = dkv_replica_task_renew(replica, &round->r.task);
+    const char *why = NULL;
+    int err = dkv_base_list_pages(replica, round, now, &why);
+    if (!err) err = dkv_replica_task_renew(replica, &round->r.task);
     if (!err) err = dkv_round_make_apply(replica, round, now, &apply);
-    if (!err) err = dkv_replica_apply(replica, at, &apply.apply, apply.id, &round->own_applied);
+    if (!err) err = dkv_base_apply_here(replica, at, round, &apply);
     if (err) {
-        refuse_all(replica, at, round, err, dkv_err_sentence(err));
+        refuse_all(replica, at, round, err, why ? why : dkv_err_sentence(err));
         round_free(replica, round);
         return;
     }
@@ -449,26 +455,34 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     begin_writing(replica, at, round);
     for (unsigned i = 0; i < round->r.n; i++) {
         bool is_sent = dkv_replica_is_own(&round->r, i) ||
-                       dkv_peers_send(replica->options.peers, at, round->r.list[i], &apply);
+                       dkv_base_send_apply(replica, at, round, round->r.list[i], &apply);
         round->r.progress[i] = is_sent ? ASKED : FAILED;
     }
     dkv_replica_drop(replica, &round->value);
+    dkv_replica_drop(replica, &round->pages);
     settle(replica, at, round);
 }
 
 static bool reaches_level(const dkv_round *round, const write_request *w, unsigned set);
 
-/* Whether enough replicas for each update have voted for the newest record, or have none. The
- * replicas with a progress in `assumed` count as if they had. */
-static bool is_chosen(const dkv_round *round, unsigned assumed) {
+/* The round as if only the replicas at these places had answered, and those with a progress in
+ * `assumed` too. */
+static dkv_round narrowed(const dkv_round *round, unsigned places, unsigned assumed) {
     dkv_round voters = *round;
     for (unsigned i = 0; i < round->r.n; i++) {
         if (DKV_SET(round->r.progress[i]) & assumed) {
             voters.r.progress[i] = HAS;
-        } else if (!(round->votes >> i & 1)) {
+        } else if (!(places >> i & 1)) {
             voters.r.progress[i] = FAILED;
         }
     }
+    return voters;
+}
+
+/* Whether enough replicas for each update have voted for the newest record, or have none. The
+ * replicas with a progress in `assumed` count as if they had. */
+static bool is_chosen(const dkv_round *round, unsigned assumed) {
+    dkv_round voters = narrowed(round, round->votes, assumed);
     bool is_enough = has_majority(&voters, DKV_SET(HAS));
     for (const write_request *w = round->first; is_enough && w; w = w->update->next) {
         is_enough = reaches_level(&voters, w, DKV_SET(HAS) | DKV_SET(NOT_IN_SYNC));
@@ -528,6 +542,29 @@ static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     if (!is_early || w->update->asked.condition == DKV_IF_WRITTEN) return false;
     if (!is_chosen(round, PENDING | DKV_SET(HAS))) return false;
     pause(replica, at, round, false);
+    return true;
+}
+
+static bool is_held_by_majority(const dkv_round *round, unsigned assumed) {
+    dkv_round holders = narrowed(round, round->holders, assumed);
+    return has_majority(&holders, DKV_SET(HAS));
+}
+
+/* Rule 3 of bases.h. Returns false if the round need not wait. */
+static bool await_base(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                       const dkv_edit *now) {
+    if (!dkv_base_is_needed(round, now)) return false;
+    bool is_here = dkv_store_has_base(replica->options.store, round->r.hash, now->before.version);
+    if (is_here && (is_held_by_majority(round, 0) || DKV_PLANTED(SEND_TO_FEW))) return false;
+    bool may_come = is_here && is_held_by_majority(round, PENDING);
+    if (!may_come || round->is_impatient) dkv_base_send(replica, at, round);
+    if (may_come) { /* those that have answered may catch up before the others answer */
+        uint64_t wait_ms = replica->options.timing.attempt_ms;
+        wait_ms <<= round->tries < 5 ? round->tries++ : 5;
+        dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(wait_ms));
+    } else {
+        pause(replica, at, round, false);
+    }
     return true;
 }
 
@@ -620,7 +657,8 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         record.type = round->type;
         record.expires_ms = dkv_replica_end_to_keep(replica, at, newest, round->expires_ms);
     }
-    dkv_edit now = dkv_edit_begin(&record, has_expired && !DKV_PLANTED(IGNORE_END));
+    round->has_expired = has_expired && !DKV_PLANTED(IGNORE_END);
+    dkv_edit now = dkv_edit_begin(&record, round->has_expired);
     now.ballot = round->proposer.ballot;
     now.is_offer = round->offer == OFFER_PREPARED;
     now.workspace = &round->workspace;
@@ -651,7 +689,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     } else if (!must_write && is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
     } else if (must_write || !await_votes(replica, at, round)) {
-        write_record(replica, at, round, &now);
+        if (!await_base(replica, at, round, &now)) write_record(replica, at, round, &now);
     }
     dkv_edit_free(&now);
 }

@@ -26,7 +26,6 @@ typedef struct line {
     dkv_walk *walk;            /* NULL: none runs */
     dkv_version walked;        /* of its root */
     int64_t walked_ns;         /* when it began */
-    int64_t begun_ns;          /* when the first one was wanted */
     struct line *next, **link; /* in dkv_arrivals.waiting; `link` is NULL otherwise */
 } line;
 
@@ -45,14 +44,9 @@ static dkv_version version_of(const held *h) {
     return record_of(&h->message)->version;
 }
 
-static dkv_version base_of(const dkv_message *apply) {
-    (void)apply;
-    return (dkv_version){0};
-}
-
 int dkv_arrivals_bring_pages(dkv_replica *replica, const dkv_message *apply) {
     if (!apply->pages.proof && !apply->pages.list.len) return DKV_OK;
-    return dkv_store_bring_pages(replica->options.store, &apply->apply, base_of(apply),
+    return dkv_store_bring_pages(replica->options.store, &apply->apply, apply->terms.previous,
                                  apply->pages);
 }
 
@@ -72,7 +66,7 @@ static uint8_t *copy_to(uint8_t *to, dkv_slice *slice) {
     return to + slice->len;
 }
 
-/* The store has got the new pages, so the copy only names them. */
+/* The store has got the new pages, so the copy only names them. The journal has got the terms. */
 static held *held_new(const dkv_message *message) {
     const dkv_record *record = record_of(message);
     dkv_buf names = {0};
@@ -86,6 +80,7 @@ static held *held_new(const dkv_message *message) {
         *h = (held){.bytes = bytes, .message = *message};
         dkv_message *copy = &h->message;
         dkv_record *kept = copy->kind == DKV_MSG_APPLY ? &copy->apply : &copy->fetch_reply.record;
+        copy->terms = (dkv_terms){.previous = message->terms.previous};
         copy->pages.list = dkv_buf_slice(&names);
         uint8_t *to = copy_to((uint8_t *)(h + 1), &kept->key);
         to = copy_to(to, &kept->value);
@@ -267,7 +262,7 @@ static line *line_of(dkv_replica *replica, const dkv_moment *at, uint64_t token)
     dkv_anchor *anchor = dkv_anchors_get(dkv_store_anchors(replica->options.store), token);
     l = anchor ? malloc(sizeof *l) : NULL;
     if (!l) return NULL;
-    *l = (line){.task.kind = &line_kind, .anchor = anchor, .begun_ns = at->now_ns};
+    *l = (line){.task.kind = &line_kind, .anchor = anchor};
     anchor->walks++;
     if (!dkv_replica_task_set_timer(replica, &l->task, at->now_ns) &&
         !dkv_map_set(&replica->arrivals->lines, token, l))
@@ -292,8 +287,8 @@ int dkv_arrivals_hold(dkv_replica *replica, const dkv_moment *at, dkv_link link,
     h->link = link;
     h->peer = peer;
     h->until_ns = at->now_ns + dkv_ns_of_ms(DKV_HELD_MS);
-    if (message->pages.proof == DKV_PAGES_AND_BASE &&
-        !dkv_store_has_base(replica->options.store, hash, base_of(message))) {
+    if (message->pages.proof == DKV_PAGES_AND_BASE && !message->is_awaited &&
+        !dkv_store_has_base(replica->options.store, hash, message->terms.previous)) {
         int64_t from_ns = l->walk ? l->walked_ns : at->now_ns;
         h->until_ns = from_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     }
@@ -304,11 +299,6 @@ int dkv_arrivals_hold(dkv_replica *replica, const dkv_moment *at, dkv_link link,
     replica->arrivals->bytes += h->bytes;
     dkv_replica_task_wake(replica, &l->task, at->now_ns);
     return DKV_OK;
-}
-
-bool dkv_arrivals_are_slow(const dkv_replica *replica, const dkv_moment *at, uint64_t token) {
-    const line *l = replica->arrivals ? dkv_map_get(&replica->arrivals->lines, token) : NULL;
-    return l && at->now_ns > l->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
 }
 
 uint32_t dkv_arrivals_count(const dkv_replica *replica) {

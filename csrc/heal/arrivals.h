@@ -13,7 +13,8 @@
  *    repair then fetches the latest root. The walk goes on, and turns to the newest root
  * afterwards, or when a page is gone. The rounds since then have brought their pages, so it catches
  * up with a busy key.
- * 4. Meanwhile the replica counts as behind for this token (catch_up.c).
+ * 4. Meanwhile the replica counts as behind for this token (catch_up.c), so it leaves the
+ *    key's updates to another one.
  * 5. At most DKV_WALKS_MAX walks run for which no request waits. */
 #ifndef DKV_HEAL_ARRIVALS_H
 #define DKV_HEAL_ARRIVALS_H
@@ -39,9 +40,6 @@ int dkv_arrivals_bring_pages(dkv_replica *replica, const dkv_message *apply);
 
 /* Stores the pages in a PAGES, as far as there is room. A walk would fetch the others. */
 void dkv_arrivals_take_pages(dkv_replica *replica, const dkv_page_batch *batch);
-
-/* Whether this node has been fetching pages of the token for longer than `attempt_ms`. */
-bool dkv_arrivals_are_slow(const dkv_replica *replica, const dkv_moment *at, uint64_t token);
 
 /* The number of tokens whose roots wait for pages. */
 uint32_t dkv_arrivals_count(const dkv_replica *replica);

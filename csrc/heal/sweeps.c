@@ -204,6 +204,15 @@ static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
     dkv_anchor *anchor = m->anchor;
     const dkv_record *record = &event->record;
     if (!m->err) m->err = event->err;
+    dkv_store_entry newest;
+    if (DKV_PLANTED(WALK_NEWEST) && !m->err &&
+        !dkv_store_peek(replica->options.store, dkv_record_hash(record), &newest) &&
+        dkv_version_cmp(newest.version, record->version) != 0) {
+        m->reads--;
+        read_records(replica, m);
+        if (m->reads == 0) walk_records(replica, at, m);
+        return;
+    }
     if (!m->err) {
         dkv_unfinished read = {dkv_record_hash(record), record->version};
         m->err = dkv_buf_append(&m->records, (dkv_slice){(const uint8_t *)&read, sizeof read});

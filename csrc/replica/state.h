@@ -93,7 +93,7 @@ void dkv_replica_drop(dkv_replica *replica, dkv_buf *buf);
 
 /* A message has about so many bytes of pages at most. */
 static inline size_t dkv_replica_page_batch_bytes(const dkv_replica *replica) {
-    return replica->options.leaf_bytes ? 8 * (size_t)replica->options.leaf_bytes : DKV_VALUE_MAX;
+    return replica->options.leaf_bytes ? 64 * (size_t)replica->options.leaf_bytes : DKV_VALUE_MAX;
 }
 
 /* ---- the own store ---- */

@@ -84,7 +84,8 @@ static int add_record(scan_result *result, const dkv_scan *scan, const dkv_log_r
     if (record->synced_upto > result->synced) result->synced = record->synced_upto;
     bool touches = result->from < scan->item_end && scan->item_at < result->to;
     bool is_page = record->kind == DKV_LOG_PAGE;
-    touches |= result->also_later_roots && result->found.len && dkv_record_names_pages(&record->record);
+    touches |=
+        result->also_later_roots && result->found.len && dkv_record_names_pages(&record->record);
     if (!touches || (record->record.key.len == 0 && !is_page)) return DKV_OK;
     dkv_sim_loss loss = {record->record.version.hlc, {UINT64_MAX, UINT64_MAX}, .is_page = true};
     if (!is_page) {

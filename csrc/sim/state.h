@@ -73,7 +73,7 @@ typedef struct dkv_sim_loss {
     uint64_t token;
     dkv_version version;
     int64_t at;
-    bool silent; /* the store cannot detect it, see dkv_world_lost_silently_at */
+    bool silent;  /* the store cannot detect it, see dkv_world_lost_silently_at */
     bool is_page; /* so it concerns every version of the key */
 } dkv_sim_loss;
 
@@ -113,12 +113,12 @@ typedef struct dkv_sim_node {
     dkv_map trees;                      /* by token: see trees.c, like the next three */
     uint64_t tree_changes, tree_damage; /* of the store at the last check */
     bool has_hole;                      /* a page has been missing in this run */
-    int declare_err;                 /* result of the last dkv_world_declare_lost */
-    char *declare_why;               /* where its sentence goes; NULL after the call */
-    bool was_stopped;                /* for the next event, see dkv_event */
-    int64_t paused_since, paused_ns; /* the latter with the time of blocking syncs */
-    uint32_t disk_max_us;            /* 0: the world's */
-    uint64_t disk_bytes_per_s;       /* 0: no limit */
+    int declare_err;                    /* result of the last dkv_world_declare_lost */
+    char *declare_why;                  /* where its sentence goes; NULL after the call */
+    bool was_stopped;                   /* for the next event, see dkv_event */
+    int64_t paused_since, paused_ns;    /* the latter with the time of blocking syncs */
+    uint32_t disk_max_us;               /* 0: the world's */
+    uint64_t disk_bytes_per_s;          /* 0: no limit */
     int64_t disk_busy_until;
     uint32_t event_max_us; /* see dkv_world_slow_cpu */
     int64_t busy_until;    /* when the process will have handled all events that it has received */
@@ -170,7 +170,7 @@ struct dkv_world {
     dkv_trace trace;
     dkv_sim_observer observer;
     uint64_t n_messages, n_events, n_broken, n_disturbed;
-    char torn_tree[160]; /* see dkv_world_torn_tree */
+    char torn_tree[160];     /* see dkv_world_torn_tree */
     uint64_t n_misses_alone; /* of the processes that have ended */
 
     dkv_sim_node *nodes;

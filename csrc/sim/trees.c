@@ -64,7 +64,8 @@ static bool is_in_sync(const dkv_sim_node *sn, uint64_t token) {
 
 /* Until the store finds a damaged page, it builds further roots on it. */
 static void prolong_losses(dkv_sim_node *sn, uint64_t token) {
-    for (dkv_sim_loss *loss = sn->losses; sn->n_losses && loss < sn->losses + sn->n_losses; loss++) {
+    for (dkv_sim_loss *loss = sn->losses; sn->n_losses && loss < sn->losses + sn->n_losses;
+         loss++) {
         if (loss->is_page && loss->token == token) loss->at = sn->world->now;
     }
 }
