@@ -281,6 +281,7 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     case DKV_MSG_LEAVING_REPLY:
     case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_TRACE_REPLY:
+    case DKV_MSG_PAGES_REPLY:
     case DKV_MSG_LIST_REPLY: return index;
     default:
         dkv_peers_go_down(peers, at, index, "was disconnected: it sent an invalid reply");

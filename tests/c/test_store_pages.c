@@ -1,5 +1,6 @@
 /* Pages in a store (store/pages.h). One key has a root with LEAVES children, whose bytes follow
  * from their ids. The tests sweep by hand, like heal/sweeps.c. */
+#include "base/plant.h"
 #include "store/pages.h"
 #include "store_world.h"
 
@@ -108,6 +109,7 @@ static tree whole_tree(world *w) {
 }
 
 static world *opened(uint64_t seed, tree *t) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     world *w = world_new(seed);
     w->options.cache_bytes = 65536;
     CHECK(!world_open(w));
