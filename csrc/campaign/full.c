@@ -174,7 +174,8 @@ int dkv_campaign_pass_full_index(campaign *c) {
     if (running) dkv_node_status_get(running, &status);
     /* At feature level 1, the node would hear of the missed keys only in its next round. */
     if (status.store.records < RESERVE_KEYS || dkv_node_feature_level(running) < 2) return DKV_OK;
-    dkv_world_limit_index(c->world, node, status.store.records * LEAST_ENTRY_BYTES);
+    uint64_t entries = dkv_store_index_entries(dkv_node_store(running));
+    dkv_world_limit_index(c->world, node, entries * LEAST_ENTRY_BYTES);
     int err = DKV_OK;
     for (unsigned i = 0, key = MISSED_FIRST; !err && i < MISSED_KEYS; i++) {
         uint64_t number;

@@ -114,6 +114,12 @@ bool dkv_large_step(campaign *c, bool begins, int *err, dkv_violation *out) {
     return !*err && (!torn || dkv_check_fail(out, DKV_RULE_TORN_TREE, NO_OP, NO_OP, "%s", torn));
 }
 
+/* Damage may take a minute to be found and mended. */
+static bool is_temporary(int failure) {
+    return failure == DKV_ERR_BUSY || failure == DKV_ERR_UNAVAILABLE ||
+           failure == DKV_ERR_DATA_LOSS;
+}
+
 static bool must_read(campaign *c, const char *key, int *err, dkv_violation *out) {
     dkv_buf list = {0};
     bool good = !(*err = add(&list, "HVALS", key, NULL, NULL));
@@ -128,7 +134,7 @@ static bool must_read(campaign *c, const char *key, int *err, dkv_violation *out
         good = !*err && check_answer(c, number, out);
         const dkv_sim_result *result = good ? &dkv_world_op(c->world, number)->result : NULL;
         if (!good || !result->err || result->reason == DKV_REASON_FEATURE_LEVEL) break;
-        good = left && dkv_campaign_is_temporary(c, result->err)
+        good = left && is_temporary(result->err)
                    ? !(*err = dkv_world_run_for(c->world, 500 * MS))
                    : dkv_check_fail(out, DKV_RULE_UNAVAILABLE, number, NO_OP, "%s: %s",
                                     dkv_err_name(result->err), result->detail);
@@ -149,7 +155,7 @@ bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out) {
                 return dkv_check_fail(out, DKV_RULE_KEEPS_PAGES, NO_OP, NO_OP,
                                       "node %u still has %" PRIu64 " dead pages", i, dead);
             }
-            if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+            if ((*err = dkv_world_run_for(c->world, 500 * MS))) return false;
         }
     }
     return true;

@@ -53,7 +53,7 @@ typedef struct dkv_coordinator {
     uint32_t lingering;       /* answered writes that still wait for some replicas */
     struct request *rounds;   /* all rounds of update.c, as a list */
     size_t n_rounds;
-    bool has_idle_rounds; /* some rounds wait for company, see update.c */
+    bool has_idle_rounds;   /* some rounds wait for company, see update.c */
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
     dkv_map blocked;        /* by token: the first update that waits for a lock */
     dkv_map leaders;        /* by dkv_query.line: the latest query with a get of its own */
@@ -170,7 +170,7 @@ typedef struct dkv_update {
     uint8_t reason;   /* a dkv_reason */
     uint32_t change;  /* number of changes in this round up to this one */
     bool has_changed; /* the last of them is its own */
-    bool is_patient; /* a COMMIT whose client has waited for all replicas anyway */
+    bool is_patient;  /* a COMMIT whose client has waited for all replicas anyway */
     bool is_decided;  /* its level is reached: it only waits because of `awaits_all` */
     bool was_present; /* see dkv_reply, like the others */
     uint8_t type;

@@ -795,7 +795,8 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         is_decided = true;
     }
     if (is_decided) begin_next(replica, at, round);
-    bool only_syncs = dkv_round_only_syncs(round) && dkv_replica_count(&round->r, DKV_SET(ASKED)) == 1;
+    bool only_syncs =
+        dkv_round_only_syncs(round) && dkv_replica_count(&round->r, DKV_SET(ASKED)) == 1;
     if (only_syncs) dkv_replica_drop(replica, &round->value); /* no replica can decline it now */
     bool is_needed = round->first || round->later;
     if (round->first && round->first->held_ns) return;
@@ -861,7 +862,8 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
         round->r.phase = ROUND_PAUSES;
         round->is_idle = is_idle;
         replica->coordinator->has_idle_rounds |= is_idle;
-        dkv_replica_set_timer(replica, &round->r, at->now_ns + (is_idle ? dkv_ns_of_ms(IDLE_MS) : 0));
+        dkv_replica_set_timer(replica, &round->r,
+                              at->now_ns + (is_idle ? dkv_ns_of_ms(IDLE_MS) : 0));
     } else if (is_new) {
         ask_all(replica, at, round);
     }

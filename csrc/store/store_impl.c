@@ -251,8 +251,7 @@ uint64_t dkv_store_index_bytes(const dkv_store *store) {
     return dkv_index_bytes(&store->index) + store->pages.node_bytes + anchor_bytes(store);
 }
 
-/* An anchor counts as several. */
-static uint64_t count_entries(const dkv_store *store) {
+uint64_t dkv_store_index_entries(const dkv_store *store) {
     return store->index.total.count + store->pages.total.count +
            anchor_bytes(store) / ENTRY_BYTES_MAX;
 }
@@ -261,8 +260,8 @@ bool dkv_store_index_is_full(const dkv_store *store) {
     if (!store->index_max_bytes || dkv_store_index_bytes(store) < store->index_max_bytes) {
         return false;
     }
-    uint64_t most =
-        (count_entries(store) + 1) * ENTRY_BYTES_MAX + dkv_origins_bytes(&store->index.origins);
+    uint64_t most = (dkv_store_index_entries(store) + 1) * ENTRY_BYTES_MAX +
+                    dkv_origins_bytes(&store->index.origins);
     return most >= store->index_max_bytes || DKV_PLANTED(SPARSE_IS_FULL);
 }
 
@@ -270,5 +269,6 @@ bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
     if (!dkv_store_index_is_full(store) || DKV_PLANTED(ENDLESS_RESERVE)) return true;
     uint64_t most =
         store->index_max_bytes / (use == DKV_RESERVE_DECISION ? DECISION_BYTES : REPAIR_BYTES);
-    return count_entries(store) < most + (use == DKV_RESERVE_STARTED ? STARTED_ENTRIES : 0);
+    return dkv_store_index_entries(store) <
+           most + (use == DKV_RESERVE_STARTED ? STARTED_ENTRIES : 0);
 }

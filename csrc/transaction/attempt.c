@@ -432,7 +432,8 @@ static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
         give_up(replica, at, a);
     } else {
         a->phase = DKV_ATTEMPT_COMMITS;
-        step.has_state = a->awaits_all && dkv_has(replica->options.features->level, DKV_FEATURE_OFFERS);
+        step.has_state =
+            a->awaits_all && dkv_has(replica->options.features->level, DKV_FEATURE_OFFERS);
         step.checks = dkv_buf_slice(&made.checks);
         step.receipts = dkv_buf_slice(&made.receipts);
         send(replica, at, a->decision, step);

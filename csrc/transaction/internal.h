@@ -33,7 +33,7 @@ typedef struct dkv_heat {
 typedef struct dkv_transactions {
     struct dkv_transaction *all;     /* as a list */
     dkv_map lines;                   /* by token, or by set of replicas */
-    dkv_map finishers; /* resolvers, and attempts that have committed, by id */
+    dkv_map finishers;               /* resolvers, and attempts that have committed, by id */
     dkv_map ticketed;                /* those of peers that need notices, by link and id */
     struct dkv_leftovers *leftovers; /* NULL: no pass */
     dkv_heat *heats;                 /* DKV_HEATS, by token; NULL: none yet */
@@ -158,7 +158,7 @@ typedef struct dkv_attempt {
     bool has_lost_member;      /* since it has sent the COMMIT */
     bool is_committed;
     bool is_resolver;
- bool is_listed; /* in dkv_transactions.finishers */
+    bool is_listed;           /* in dkv_transactions.finishers */
     dkv_time now;             /* for all runs */
     int64_t until_ns;         /* failed steps are repeated until then, but ... */
     int64_t pauses_ns;        /* ... not before this time */
