@@ -54,9 +54,8 @@ static void send_to_peer(const dkv_replica *replica, const dkv_moment *at, reply
 /* Clients never see a root. */
 static dkv_reply without_root(dkv_op op, dkv_reply reply) {
     reply.type = (uint8_t)dkv_type_plain(reply.type);
-    if (reply.err || (op != DKV_OP_GET && op != DKV_OP_WAIT)) return reply;
+    if (reply.err || op != DKV_OP_GET) return reply;
     reply.value = (dkv_slice){0};
-    if (op == DKV_OP_WAIT) return reply;
     reply.err = DKV_ERR_INVALID;
     reply.detail = dkv_slice_of("the collection is too large to get at once: use scans or ranges");
     return reply;

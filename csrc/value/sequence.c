@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "value/paths.h"
 
-#define WORK_PAGE 100u /* finding one, or making one */
+#define WORK_PAGE 250u /* finding one, or making one */
 
 /* ---- keys ---- */
 

@@ -82,7 +82,10 @@ static bool create(dkv_replica *replica, const dkv_moment *at) {
 static void answer(dkv_replica *replica, const dkv_moment *at, waiter *w, const dkv_reply *reply) {
     bool is_fresh = w->first_get <= w->of->gets || DKV_PLANTED(JOIN_EARLIER_GET);
     assert((!reply->has_changed || (w->of->phase == READS && is_fresh)) && "rule 1");
-    at->effects->reply(at->effects->user, w->handle, reply);
+    dkv_reply plain = *reply; /* clients never see a root */
+    plain.type = (uint8_t)dkv_type_plain(reply->type);
+    if (plain.type != reply->type) plain.value = (dkv_slice){0};
+    at->effects->reply(at->effects->user, w->handle, &plain);
     *w->link = w->next;
     *(w->next ? &w->next->link : &w->of->last) = w->link;
     w->of->used_ns = at->now_ns;
