@@ -18,6 +18,7 @@
 #   make bench    dkv beside Redis, Valkey, etcd and memcached, in one run (a quarter of an hour)
 #   make bench-report    turns its results into the tables and the chart of docs/benchmarks.md
 #   make bench-queues    its rows for job queues alone, with the build of this tree
+#   make bench-large     the same for collections of a million items
 #   make bench-micro     the cost of hash, index and codec alone
 #   make bench-stages    where the CPU time of a put and a get goes (needs Linux's perf)
 #   make bench-open      how long a store with many records takes to open and to close
@@ -142,7 +143,7 @@ test-grpc: test-packages build
 	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m 'not long' $(GRPC_TESTS) $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
-    bench-queues bench-report bench-restarts bench-thousand bench-wear
+    bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench: build
 	@csrc/apt.sh install bench
@@ -159,6 +160,10 @@ bench-queues: build
 	@csrc/apt.sh install bench
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk build/release/loads/tcp_load
 	@$(PY) tests/bench/queues.py $(BENCH_ARGS)
+
+bench-large: build
+	@csrc/apt.sh install bench
+	@$(PY) tests/bench/large.py $(BENCH_ARGS)
 
 bench-micro: build
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk loads

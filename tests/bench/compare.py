@@ -5,7 +5,7 @@
 Every store runs with three copies of all data. Each round measures all stores in turn, so that
 other work on this machine affects all of them. The table shows the round with the median CPU time.
 Its last two columns compare each run with the yardstick's in the same round, and show the median
-ratio. The measurements of queues.py and situations.py follow. report.py reads the file with the
+ratio. The measurements of queues.py, large.py and situations.py follow. report.py reads the file with the
 results.
 """
 
@@ -20,6 +20,7 @@ import tempfile
 from dataclasses import asdict
 from pathlib import Path
 
+import large
 import peers
 import queues
 import situations
@@ -306,6 +307,7 @@ def main():
         print(f"\nMedian of {arguments.rounds} runs of {arguments.seconds:g} s.\n{NOTES}")
     arguments.json.write_text(json.dumps(results, indent=1) + "\n")
     results["queues"] = queues.measure_all(arguments.only, arguments.seconds, arguments.rounds)
+    results["large"] = large.measure_all(arguments.only, arguments.seconds, arguments.rounds)
     arguments.json.write_text(json.dumps(results, indent=1) + "\n")
     for name, situation in situations.ALL.items():
         if arguments.only in name:

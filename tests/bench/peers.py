@@ -321,6 +321,10 @@ class DkvPlain(Peer):
     def pids(self):
         return [self._cluster.pid(node) for node in self._cluster.nodes]
 
+    def status(self):
+        """The metrics of each node."""
+        return self._cluster.status()
+
 
 class Redis(Peer):
     """Primaries with two replicas each, of Redis or Valkey. A put waits for both replicas."""

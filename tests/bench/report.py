@@ -9,6 +9,7 @@ import json
 import sys
 from pathlib import Path
 
+import large
 import queues
 from matplotlib import rc_context
 from matplotlib.figure import Figure
@@ -119,6 +120,8 @@ def main(results=ROOT / "build/bench/results.json", chart=ROOT / "docs/benchmark
             print(f"{section}, CPU µs\n\n{markdown(lines, 'cpu_us')}\n")
     if found.get("queues"):
         print(f"job queues\n\n{queues.markdown(found['queues'])}\n")
+    if found.get("large"):
+        print(f"large collections\n\n{large.markdown(found['large'])}\n")
     lines = lines_of(found["rows"], "main")
     single = {label: line for label, line in lines.items() if label.endswith(" 1 in flight")}
     for field in ("p50_us", "p99_us"):
