@@ -18,6 +18,12 @@ pytestmark = pytest.mark.long
         ("RENAME_ROOT_ONLY", "test_trees", "commands_do_to_trees_what_they_do_to_flat_values"),
         ("SCAN_BY_PLACE", "test_trees", "a_scan_misses_no_item_that_stays"),
         ("CUT_TOO_EARLY", "test_trees", "nothing_is_cut_below_level_3"),
+        # In campaigns, nearly all pages are in memory.
+        ("BELIEVE_PARTIAL_RUN", "test_tree_runs", "a_run_that_lacks_pages_has_no_effect"),
+        ("DRAW_AGAIN", "test_tree_runs", "each_run_has_the_same_time_and_random_numbers"),
+        ("EMPTY_IF_GONE", "test_tree_runs", "a_reader_begins_again_if_a_page_is_gone"),
+        ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
+        ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
         # No campaign recovers a cluster.
         ("RECOVER_HALF", "test_change", "recoveries_work_at_any_moment_of_a_change"),
         # In campaigns, only dead nodes are declared lost.

@@ -236,6 +236,23 @@ static void the_largest_value_can_be_locked_and_survives_a_restart(void) {
     teardown();
 }
 
+/* Below feature level 3, a queue can be full. Celery moves a job back into it after a WATCH. */
+static void after_a_watch_nothing_changes_if_a_value_would_be_too_large(void) {
+    begin();
+    const answer *seen = ask(A, &(dkv_request){.op = DKV_OP_QUERY, .key = dkv_slice_of(x)});
+    ADVANCE_UNTIL(seen->times);
+    dkv_buf conditions = {0};
+    dkv_expectation watch = {
+        .kind = DKV_EXPECT_WATCH, .key = dkv_slice_of(x), .watch = seen->watch};
+    CHECK(!dkv_conditions_add(&conditions, &watch));
+    const answer *a = send_with(A, "DEL x; SETRANGE y 1048575 ab",
+                                (dkv_request){.conditions = dkv_buf_slice(&conditions)});
+    dkv_buf_free(&conditions);
+    ADVANCE_UNTIL(a->times);
+    CHECK(a->err == DKV_ERR_INVALID && finds(A, x, "10"));
+    teardown();
+}
+
 static void opposite_attempts_do_not_wait_for_each_other(void) {
     begin();
     const answer *a = stop_at(DKV_STEP_LOCK, TRANSFER);
@@ -583,6 +600,7 @@ static const check_test tests[] = {
     CHECK_TEST(keys_that_are_only_read_keep_their_versions),
     CHECK_TEST(an_id_counts_once_for_each_user),
     CHECK_TEST(the_largest_value_can_be_locked_and_survives_a_restart),
+    CHECK_TEST(after_a_watch_nothing_changes_if_a_value_would_be_too_large),
     CHECK_TEST(opposite_attempts_do_not_wait_for_each_other),
     CHECK_TEST(a_slow_client_gets_its_turn),
     CHECK_TEST(a_lock_that_was_replaced_fails_the_check),

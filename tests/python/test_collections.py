@@ -260,14 +260,13 @@ def test_another_type_is_refused_and_stays(client3):
     assert client3["string"] == b"value"
 
 
-def test_a_collection_has_at_most_one_mib(client3):
+def test_an_item_has_at_most_one_mib(client3):
     items = client3.list("list")
     items.extend([b"a", bytes(MIB - 18)])
-    items.insert(1, b"b")  # the list has exactly 1 MiB now
-    for call in (lambda: items.append(b""), lambda: items.insert(1, b"")):
-        with pytest.raises(dkv.InvalidArgumentError, match=r"'list': .* 1,048,576 bytes") as caught:
-            call()
-        assert caught.value.outcome == "not applied"
+    items.insert(1, b"b")
+    with pytest.raises(dkv.InvalidArgumentError, match=r"'list': .* 1,048,576 bytes") as caught:
+        items.append(bytes(MIB - 7))
+    assert caught.value.outcome == "not applied"
     with pytest.raises(dkv.InvalidArgumentError, match="bytes"):
         items.append(bytes(3 * MIB))
     assert items[:2] == [b"a", b"b"] and len(items) == 3

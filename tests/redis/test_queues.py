@@ -135,58 +135,10 @@ def test_a_celery_worker_finishes_all_jobs_during_a_rolling_restart(tmp_path):
 
 def test_the_examples_of_the_manual(cluster3, client, tmp_path):
     page = (support.ROOT / "docs/queues.md").read_text()
-    error, code = (
-        re.search(f"```{kind}\n(.*?)\n```", page, re.S)[1] for kind in ("text", "python")
-    )
+    code = re.search("```python\n(.*?)\n```", page, re.S)[1]
     source = code.replace("127.0.0.1:8001", cluster3.plain_address("n1"))
     Application(cluster3, tmp_path, source).run("n1", "app.send_task('work')")
-    with pytest.raises(redis.ResponseError) as caught:
-        client.lpush("celery", bytes(1 << 20))
-    assert f"ERR {caught.value}" == error and client.llen("celery") == 1
-
-
-@pytest.mark.long
-def test_a_full_celery_queue_refuses_jobs_and_loses_none(cluster3, client, tmp_path):
-    application = Application(cluster3, tmp_path, CELERY)
-    count, error = application.run(
-        "n2",
-        """
-        try:
-            for i in range(10_000):
-                note.delay(i, padding="x" * 5000)
-        except Exception as error:
-            print(i, repr(error), sep="\\n")
-        """,
-    )
-    assert "OperationalError" in error and "1,048,576 bytes" in error
-    assert 100 < client.llen("celery") == int(count)
-    with application.worker("n1", CELERY_WORKER):
-        wait_until(lambda: len(noted(tmp_path)) == int(count), "the queue is drained")
-    assert sorted(noted(tmp_path)) == list(range(int(count)))
-
-
-def test_a_celery_job_that_cannot_return_to_its_full_queue_is_kept(cluster3, client, tmp_path):
-    """A worker that stops puts the jobs back that it has fetched."""
-    printed = Application(cluster3, tmp_path, "import kombu, redis").run(
-        "n1",
-        """
-        with kombu.Connection(URL) as connection, connection.SimpleQueue("jobs") as queue:
-            client, qos = redis.Redis.from_url(URL), queue.channel.qos
-            queue.put("job")
-            tag = queue.get().delivery_tag
-            client.lpush("jobs", "x" * (2**20 - 100))
-            try:
-                qos.restore_by_tag(tag)
-            except redis.ResponseError as error:
-                print(error)
-            client.rpop("jobs")
-            qos.restore_by_tag(tag)
-            job = queue.get(timeout=60)
-            job.ack()
-            print(job.payload)
-        """,
-    )
-    assert printed == ["a value would exceed 1,048,576 bytes; nothing was changed", "job"]
+    assert client.llen("celery") == 1
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ from processes import wait_until
 from random_commands import ANY_TYPE, FAMILIES, SEVERAL, Episode
 
 import support
+from dkv import Cluster
 
 SEED = int(os.environ.get("DKV_DIFFERENTIAL_SEED", "1"))
 EPISODES = int(os.environ.get("DKV_DIFFERENTIAL_EPISODES", "12"))  # for each family and protocol
@@ -138,6 +139,49 @@ def test_so_are_those_for_several_keys(family, protocol, cluster3, redis_port):
             commands = Episode(random.Random(key), key).transactions(family, 2 * LENGTH)
             difference = first_difference(commands, dkv.run(commands), redis.run(commands))
             assert not difference, difference
+
+
+def with_items(name, words):
+    return lambda key: [name, key, *(word for i in range(40) for word in words.format(i).split())]
+
+
+# A first command that makes a deep tree.
+MANY = {
+    "hashes": with_items("HSET", "f{0} {0}"),
+    "sets": with_items("SADD", "{}"),
+    "sorted sets": with_items("ZADD", "{0}e-1 g{0}"),
+    "names": with_items("ZADD", "0 g{}"),
+    "lists": with_items("RPUSH", "{}"),
+}
+
+
+@pytest.fixture(scope="module")
+def tiny_pages(tmp_path_factory):
+    """Five nodes that cut a collection into pages when it has more than 32 bytes."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DKV_TEST_LEAF_BYTES", "8")
+        cluster = Cluster(5, 3, directory=tmp_path_factory.mktemp("tiny"))
+    with cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("family", MANY)
+def test_so_are_those_with_tiny_pages(family, tiny_pages, redis_port):
+    print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
+    for number in range(EPISODES):
+        key = f"{SEED}/tiny {family}/{number}"
+        port = int(tiny_pages.plain_address(f"n{1 + number % 5}").rpartition(":")[2])
+        episode = Episode(random.Random(key), key)
+        several = number % 3 == 2 and family in SEVERAL
+        commands = [
+            MANY[family](name) for name in episode.keys[: (number % 4 > 0) * (1 + 2 * several)]
+        ]
+        commands += (episode.transactions if several else episode.commands)(family, 2 * LENGTH)
+        batches = [commands] if number % 6 else [[words] for words in commands]
+        with Connection(port, 3) as dkv, Connection(redis_port, 3) as redis:
+            ours = [reply for batch in batches for reply in dkv.run(batch)]
+            difference = first_difference(commands, ours, redis.run(commands))
+        assert not difference, difference
 
 
 def test_every_command_of_the_table_has_a_template():

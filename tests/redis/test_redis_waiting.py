@@ -225,20 +225,15 @@ def test_waiters_outlast_the_restart_of_another_node_and_do_not_hold_up_their_ow
             stays.expect(array("k", "item"))
 
 
-def test_a_full_queue_refuses_jobs_and_loses_none(clients):
+def test_a_queue_holds_more_than_a_mib(clients):
     a, b, _ = clients
-    jobs = [f"{i:1024}" for i in range(1021)]
-    a.lpush("full", *jobs[:1015])
-    with pytest.raises(redis.ResponseError, match="1,048,576 bytes"):
-        for job in jobs[1015:]:
-            a.lpush("full", job)
-    assert (job, b.llen("full")) == (jobs[1020], 1020)
-    assert b.blmove("full", "working", TIMEOUT_S, "RIGHT", "LEFT") == jobs[0]
-    assert a.lpush("full", job) == 1020
-    with pytest.raises(redis.ResponseError, match="1,048,576 bytes"):
-        b.brpoplpush("working", "full", TIMEOUT_S)
-    assert b.lrange("working", 0, -1) == jobs[:1]
-    assert [b.brpop("full", TIMEOUT_S)[1], *b.rpop("full", 2000)] == jobs[1:]
+    jobs = [f"{i:1024}" for i in range(1500)]
+    a.lpush("long", *jobs[:1015])
+    assert [a.lpush("long", job) for job in jobs[1015:1030]] == list(range(1016, 1031))
+    a.lpush("long", *jobs[1030:])
+    assert b.blmove("long", "working", TIMEOUT_S, "RIGHT", "LEFT") == jobs[0]
+    assert b.brpoplpush("working", "long", TIMEOUT_S) == jobs[0]
+    assert [b.brpop("long", TIMEOUT_S)[1], *b.rpop("long", 2000)] == [*jobs[1:], jobs[0]]
 
 
 POPS = [

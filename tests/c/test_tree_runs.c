@@ -1,0 +1,217 @@
+/* Rounds, queries and attempts that lack pages, step by step (coordinator/workspace.h), and the
+ * STAGE of a transaction (transaction/transaction.h, rule 16).
+ *
+ * There are four nodes with tiny pages. The node `outsider` is no replica of the key. */
+#define FEATURE_LEVEL 3
+#define VALUE_BYTES 128
+#include "base/plant.h"
+#include "coordinator/steps.h"
+#include "replica_world.h"
+#include "script/script.h"
+
+#define ITEMS 400
+
+static int outsider;
+
+/* Commands are separated by ";". The word K stands for the key, and ~ for a space. A word with %d
+ * stands for ITEMS words. */
+static const answer *send(int i, dkv_op op, const char *commands) {
+    static char text[256], many[ITEMS][16];
+    static dkv_slice args[ITEMS + 8];
+    dkv_buf list = {0};
+    size_t n = 0;
+    snprintf(text, sizeof text, "%s", commands);
+    for (char *at = text; *at; at += strspn(at, " ;")) {
+        dkv_slice word = {(uint8_t *)at, strcspn(at, " ;")};
+        for (size_t j = 0; j < word.len; j++) at[j] = at[j] == '~' ? ' ' : at[j];
+        bool is_many = word.len == 3 && at[1] == '%';
+        for (int j = 0; is_many && j < ITEMS; j++) {
+            snprintf(many[j], sizeof *many, "%c%d", *at, j);
+            args[n++] = dkv_slice_of(many[j]);
+        }
+        if (!is_many) args[n++] = word.len == 1 && *at == 'K' ? dkv_slice_of(KEY) : word;
+        at += word.len;
+        if (*at == ' ') continue;
+        CHECK(!dkv_commands_add(&list, (dkv_args){args, n}));
+        n = 0;
+    }
+    dkv_request asked = {.op = op, .commands = dkv_buf_slice(&list), .timeout_ms = 60000};
+    if (op != DKV_OP_TRANSACTION) asked.key = dkv_slice_of(KEY);
+    const answer *a = ask(i, &asked);
+    dkv_buf_free(&list);
+    return a;
+}
+
+static dkv_answer result_of(const answer *a) {
+    ADVANCE_UNTIL(a->times);
+    CHECK(!a->err && a->len < sizeof a->value);
+    return dkv_answers_next(&(dkv_slice){(const uint8_t *)a->value, a->len});
+}
+
+static dkv_answer run(int i, dkv_op op, const char *commands) {
+    return result_of(send(i, op, commands));
+}
+
+static bool is(dkv_answer answer_, const char *text) {
+    return answer_.kind == DKV_ANSWER_BYTES && dkv_slice_eq(answer_.bytes, dkv_slice_of(text));
+}
+
+static void begin(const char *commands) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    leaf_bytes = 32;
+    sweep_ms = 20;
+    run_script = dkv_script_run;
+    setup(4, 3);
+    find_replicas();
+    outsider = 6 - owner - second - third;
+    advance(1000);
+    CHECK(run(owner, DKV_OP_COMMAND, commands).number == ITEMS);
+    advance(100);
+}
+
+/* Afterwards no page is in memory. */
+static void restart_all(void) {
+    for (int i = 0; i < n_nodes; i++) kill(i);
+    for (int i = 0; i < n_nodes; i++) start(i);
+    advance(3000);
+    meet();
+    advance(100);
+}
+
+static void go_on(void) {
+    memset(parks, 0, sizeof parks);
+    release_parked();
+}
+
+static void park_from_outsider(dkv_message_kind kind) {
+    for (int i = 0; i < n_nodes; i++) park(outsider, i, kind, true);
+}
+
+static unsigned fetches(void) {
+    unsigned n = 0;
+    for (int i = 0; i < n_nodes; i++) n += delivered[i][DKV_MSG_FETCH_PAGES];
+    return n;
+}
+
+static void a_run_that_lacks_pages_has_no_effect(void) {
+    static const dkv_op ops[] = {DKV_OP_COMMAND, DKV_OP_TRANSACTION};
+    for (size_t i = 0; i < 2; i++) {
+        begin("RPUSH K a%d");
+        restart_all();
+        CHECK(is(run(second, DKV_OP_QUERY, "LINDEX K 100"), "a100"));
+        CHECK(is(run(i ? outsider : owner, ops[i],
+                     "EVAL return~redis.call('lindex',KEYS[1],200)~or~redis.call('del',KEYS[1]) 1 K"
+                     ";RPUSH K last"),
+                 "a200"));
+        CHECK(run(third, DKV_OP_QUERY, "LLEN K").number == ITEMS + 1);
+        teardown();
+    }
+}
+
+/* The outsider fetches one page of each height for a member, and a few neighbours. */
+static void each_run_has_the_same_time_and_random_numbers(void) {
+    static const char *const commands[] = {
+        "SRANDMEMBER K",
+        "EVAL_RO return~redis.call('sismember',KEYS[1],redis.call('time')[2]) 1 K"};
+    for (size_t i = 0; i < 2; i++) {
+        begin("SADD K a%d");
+        park_from_outsider(DKV_MSG_FORWARD);
+        unsigned before = fetches();
+        CHECK(run(outsider, DKV_OP_QUERY, commands[i]).kind != DKV_ANSWER_NIL);
+        CHECK(fetches() > before && fetches() - before <= 8);
+        teardown();
+    }
+}
+
+static void a_reader_begins_again_if_a_page_is_gone(void) {
+    static const dkv_op ops[] = {DKV_OP_QUERY, DKV_OP_TRANSACTION};
+    for (size_t i = 0; i < 2; i++) {
+        begin("RPUSH K a%d");
+        park_from_outsider(i ? DKV_MSG_FETCH_PAGES : DKV_MSG_FORWARD);
+        park_from_outsider(DKV_MSG_FETCH_PAGES);
+        const answer *a = send(outsider, ops[i], "LINDEX K 200");
+        advance(1000);
+        CHECK(!a->times && run(owner, DKV_OP_COMMAND, "DEL K; RPUSH K b%d").number == 1);
+        advance(2000);
+        go_on();
+        CHECK(is(result_of(a), "b200"));
+        teardown();
+    }
+}
+
+static void note_step(void *user, const dkv_message *message) {
+    *(dkv_step_kind *)user = dkv_step_kind_of(&message->forward);
+}
+
+/* The outsider begins a transaction. This step for the key does not arrive. */
+static const answer *stop_at(dkv_step_kind wanted, const char *commands) {
+    park_from_outsider(DKV_MSG_FORWARD);
+    const answer *a = send(outsider, DKV_OP_TRANSACTION, commands);
+    for (dkv_step_kind kind = DKV_STEP_NONE;;) {
+        ADVANCE_UNTIL(n_parked);
+        CHECK(!dkv_wire_each_message(dkv_buf_slice(&parked[0].bytes), note_step, &kind));
+        if (kind == wanted) return a;
+        push(parked[0]);
+        memmove(parked, parked + 1, (size_t)--n_parked * sizeof *parked);
+        settle();
+    }
+}
+
+/* Each replica has all pages of a list with a%d, and then perhaps b%d. */
+static void check_whole(bool has_both) {
+    for (int i = 0; i < n_nodes; i++) {
+        if (!nodes[i].node || i == outsider) continue;
+        dkv_answer found = run(i, DKV_OP_QUERY, has_both ? "LPOS K b399" : "LPOS K a399");
+        CHECK(found.number == (has_both ? 2 * ITEMS - 1 : ITEMS - 1));
+        CHECK(run(i, DKV_OP_QUERY, "LLEN K").number == found.number + 1);
+    }
+}
+
+/* The starts void all marks, so sweeps walk the lock. */
+static void a_lock_keeps_the_pages_of_both_roots(void) {
+    static const dkv_step_kind steps[] = {DKV_STEP_COMMIT, DKV_STEP_UNLOCK};
+    for (size_t i = 0; i < 2; i++) {
+        begin("RPUSH K a%d");
+        if (!i) { /* the decision may have the outsider as a replica */
+            stop_at(DKV_STEP_STAGE, "LTRIM K 0 9; RPUSH K b%d");
+            for (int j = 0; j < n_nodes; j++) park(j, outsider, DKV_MSG_FORWARD_REPLY, true);
+            release_parked();
+            advance(50);
+        } else {
+            stop_at(steps[i], "RPUSH K b%d");
+        }
+        kill(outsider);
+        drop_parked();
+        memset(parks, 0, sizeof parks);
+        for (int j = 0; j < n_nodes; j++) {
+            if (j != outsider) kill(j), start(j);
+        }
+        advance(3000);
+        check_whole(i);
+        teardown();
+    }
+}
+
+/* Its pages are too many for a message, and the replicas do not get them. */
+static void a_transaction_commits_only_after_its_stages(void) {
+    begin("RPUSH K a%d");
+    park_all_to(outsider, DKV_MSG_FETCH_PAGES, true);
+    const answer *a = send(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d");
+    for (int i = 0; i < 70 && !a->times; i++) advance(1000);
+    CHECK(a->err && a->outcome == DKV_OUTCOME_NOT_APPLIED);
+    go_on();
+    advance(3000);
+    check_whole(false);
+    CHECK(run(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d").number == 2 * ITEMS);
+    check_whole(true);
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_run_that_lacks_pages_has_no_effect),
+    CHECK_TEST(each_run_has_the_same_time_and_random_numbers),
+    CHECK_TEST(a_reader_begins_again_if_a_page_is_gone),
+    CHECK_TEST(a_lock_keeps_the_pages_of_both_roots),
+    CHECK_TEST(a_transaction_commits_only_after_its_stages),
+};
+CHECK_MAIN(tests)
