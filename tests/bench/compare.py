@@ -5,8 +5,8 @@
 Every store runs with three copies of all data. Each round measures all stores in turn, so that
 other work on this machine affects all of them. The table shows the round with the median CPU time.
 Its last two columns compare each run with the yardstick's in the same round, and show the median
-ratio. The measurements of queues.py, large.py and situations.py follow. report.py reads the file with the
-results.
+ratio. The measurements of queues.py, large.py and situations.py follow. report.py reads the file
+with the results.
 """
 
 import argparse

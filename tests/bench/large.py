@@ -174,7 +174,9 @@ def measure_all(only, seconds, rounds, items=1_000_000, with_redis=True):
     """Measures the chosen rows, prints their table, and returns the results."""
     results = {}
     for kind in ADD:
-        chosen = [work for work in WORK if WORK[work][0] == kind and only in f"large {kind}: {work}"]
+        chosen = [
+            work for work in WORK if WORK[work][0] == kind and only in f"large {kind}: {work}"
+        ]
         for name in ["dkv", "Redis"][: 1 + with_redis] if chosen else []:
             with tempfile.TemporaryDirectory(prefix="dkv-bench-", dir=ROOT / "build") as directory:
                 place = Path(directory) / name
