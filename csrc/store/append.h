@@ -21,8 +21,9 @@
  *    complete or the store closes, a TRUNCATE removes the remaining zeros.
  * 6. If a WRITE finds no space, its chunk stays in memory, where it can be read, and is written
  *    again after dkv_append_retry. Each waiter for it gets NO_SPACE once.
- * 7. *Patient* records, like those that a repair has fetched, cause no WRITE for up to DKV_PATIENCE_NS. Most
- *    of them share a SYNC with the next write of a client, so that clients wait less for the disk.
+ * 7. *Patient* records, like those that a repair has fetched, cause no WRITE for up to
+ *    DKV_PATIENCE_NS. Most of them share a SYNC with the next write of a client, so that clients
+ * wait less for the disk.
  *
  * The zeros of rule 5 can be almost half of all bytes that reach the disk. They are worth it:
  * without them the journal of the file system grows instead, and puts on a busy machine are slower

@@ -328,6 +328,28 @@ static inline dkv_subscription any_subscription(void) {
     return one;
 }
 
+static inline dkv_trace_body any_trace(void) {
+    dkv_trace_body trace = {.token = dkv_rand_next(&dice), .ticket = any_version()};
+    trace.start = dkv_rand_next(&dice);
+    trace.from = any_version();
+    trace.traced = (dkv_traced)below(3);
+    trace.receipt = any_key();
+    return trace;
+}
+
+static inline void fill_apply(dkv_message *m) {
+    m->apply = any_record();
+    m->apply.key = any_key();
+    m->is_tentative = below(2) == 1;
+    m->pages.list = any_page_list();
+    m->pages.proof = (dkv_pages_proof)below(3);
+    m->is_awaited = below(2) == 1;
+    m->terms.kind = (dkv_terms_kind)below(3);
+    if (m->terms.kind && below(2)) m->terms.previous = any_version();
+    if (m->terms.kind && below(2)) m->terms.receipts = any_key();
+    if (m->terms.kind && below(2)) m->terms.checks = any_key();
+}
+
 static inline dkv_message any_message(dkv_message_kind kind) {
     dkv_message m = {.kind = kind};
     if (kind != DKV_MSG_HELLO && kind != DKV_MSG_HELLO_REPLY) m.id = dkv_rand_next(&dice);
@@ -339,14 +361,11 @@ static inline dkv_message any_message(dkv_message_kind kind) {
         m.pong.time = any_time();
         m.pong.write_err = below(2) ? DKV_ERR_BUSY : 0;
         break;
-    case DKV_MSG_APPLY:
-        m.apply = any_record();
-        m.apply.key = any_key();
-        m.is_tentative = below(2) == 1;
-        m.pages.list = any_page_list();
-        m.pages.proof = (dkv_pages_proof)below(3);
-        m.is_awaited = below(2) == 1;
-        break;
+    case DKV_MSG_TRACE:
+    case DKV_MSG_TRACE_REPLY: m.trace = any_trace(); break;
+    case DKV_MSG_NOTICE:
+    case DKV_MSG_CONFIRM: m.attempt = any_version(); break;
+    case DKV_MSG_APPLY: fill_apply(&m); break;
     case DKV_MSG_APPLY_REPLY: fill_apply_reply(&m); break;
     case DKV_MSG_FETCH: fill_fetch(&m); break;
     case DKV_MSG_FETCH_REPLY: m.fetch_reply = any_fetched(); break;
@@ -514,7 +533,16 @@ static inline bool same_head(const dkv_message *a, const dkv_message *b) {
     if (a->kind != b->kind || a->id != b->id) return false;
     if (a->horizon != b->horizon || a->late != b->late) return false;
     if (a->pages.proof != b->pages.proof || a->is_awaited != b->is_awaited) return false;
-    return dkv_slice_eq(a->pages.list, b->pages.list);
+    return dkv_slice_eq(a->pages.list, b->pages.list) && a->terms.kind == b->terms.kind &&
+           same_version(a->terms.previous, b->terms.previous) &&
+           dkv_slice_eq(a->terms.receipts, b->terms.receipts) &&
+           dkv_slice_eq(a->terms.checks, b->terms.checks);
+}
+
+static inline bool same_trace(const dkv_trace_body *a, const dkv_trace_body *b) {
+    return a->token == b->token && same_version(a->ticket, b->ticket) && a->start == b->start &&
+           same_version(a->from, b->from) && a->traced == b->traced &&
+           dkv_slice_eq(a->receipt, b->receipt);
 }
 
 static inline bool same_message(const dkv_message *a, const dkv_message *b) {
@@ -525,6 +553,10 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_PING: return a->ping.remembers == b->ping.remembers;
     case DKV_MSG_PONG:
         return same_time(a->pong.time, b->pong.time) && a->pong.write_err == b->pong.write_err;
+    case DKV_MSG_TRACE:
+    case DKV_MSG_TRACE_REPLY: return same_trace(&a->trace, &b->trace);
+    case DKV_MSG_NOTICE:
+    case DKV_MSG_CONFIRM: return same_version(a->attempt, b->attempt);
     case DKV_MSG_APPLY: return same_apply(a, b);
     case DKV_MSG_APPLY_REPLY:
         return a->apply_reply.err == b->apply_reply.err &&

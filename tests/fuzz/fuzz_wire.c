@@ -86,6 +86,10 @@ static void check_message(const dkv_message *message) {
         FUZZ_CHECK(dkv_page_list_is_valid(message->page_batch.list));
         return;
     case DKV_MSG_MISSED: FUZZ_CHECK(message->missed.n <= DKV_MISSED_MAX); return;
+    case DKV_MSG_TRACE:
+    case DKV_MSG_TRACE_REPLY: FUZZ_CHECK(message->trace.traced <= DKV_TRACED_ABSENT); return;
+    case DKV_MSG_NOTICE:
+    case DKV_MSG_CONFIRM:
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED:
     case DKV_MSG_LIST:
