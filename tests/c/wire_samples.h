@@ -539,6 +539,13 @@ static inline bool same_head(const dkv_message *a, const dkv_message *b) {
            dkv_slice_eq(a->terms.checks, b->terms.checks);
 }
 
+static inline bool same_fetch(const dkv_message *a, const dkv_message *b) {
+    return dkv_slice_eq(a->fetch.key, b->fetch.key) && a->fetch.database == b->fetch.database &&
+           dkv_key_hash_cmp(a->fetch.hash, b->fetch.hash) == 0 &&
+           a->fetch.version_only == b->fetch.version_only &&
+           a->fetch.is_first == b->fetch.is_first && same_version(a->fetch.ballot, b->fetch.ballot);
+}
+
 static inline bool same_trace(const dkv_trace_body *a, const dkv_trace_body *b) {
     return a->token == b->token && same_version(a->ticket, b->ticket) && a->start == b->start &&
            same_version(a->from, b->from) && a->traced == b->traced &&
@@ -564,12 +571,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
                a->apply_reply.not_in_sync == b->apply_reply.not_in_sync &&
                a->apply_reply.held == b->apply_reply.held &&
                dkv_version_cmp(a->apply_reply.newer, b->apply_reply.newer) == 0;
-    case DKV_MSG_FETCH:
-        return dkv_slice_eq(a->fetch.key, b->fetch.key) && a->fetch.database == b->fetch.database &&
-               dkv_key_hash_cmp(a->fetch.hash, b->fetch.hash) == 0 &&
-               a->fetch.version_only == b->fetch.version_only &&
-               a->fetch.is_first == b->fetch.is_first &&
-               same_version(a->fetch.ballot, b->fetch.ballot);
+    case DKV_MSG_FETCH: return same_fetch(a, b);
     case DKV_MSG_FETCH_REPLY: return same_fetched(&a->fetch_reply, &b->fetch_reply);
     case DKV_MSG_FORWARD: return same_request(&a->forward, &b->forward);
     case DKV_MSG_FORWARD_REPLY: return same_reply(&a->forward_reply, &b->forward_reply);
