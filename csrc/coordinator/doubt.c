@@ -198,9 +198,10 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
 
 static void traced_absence(dkv_replica *replica, const dkv_moment *at, doubt *d) {
     uint64_t after_ms = dkv_hlc_ms(d->fence) + 1;
+    bool is_past = DKV_PLANTED(SEAL_BY_READ) ? at->wall_ms >= after_ms : d->seal.hlc > d->fence;
     if (is_transaction(d) && DKV_PLANTED(BELIEVE_ANY_COMMIT)) {
         end(replica, at, d, &(dkv_reply){.outcome = DKV_OUTCOME_APPLIED, .has_answers = true});
-    } else if (d->seal.hlc > d->fence || DKV_PLANTED(SEAL_EARLY)) {
+    } else if (is_past || DKV_PLANTED(SEAL_EARLY)) {
         go_to(replica, at, d, REPEATS, 0);
     } else {
         go_to(replica, at, d, SEALS, after_ms > at->wall_ms ? after_ms - at->wall_ms : PAUSE_MS);

@@ -316,6 +316,7 @@ static int run_decision(dkv_replica *replica, dkv_edit *edit, write_request *w,
         edit->checks = step->checks;
         edit->receipts = step->receipts;
     }
+    if (DKV_PLANTED(DECIDE_BY_READ)) edit->seals = false;
     if (step->kind == DKV_STEP_SEAL) result = (dkv_step){.kind = result.kind, .id = edit->ballot};
     int err = keep_result(replica, w->update, &result);
     if (err) *edit = before;

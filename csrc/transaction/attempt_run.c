@@ -381,7 +381,11 @@ bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a) {
     for (size_t i = 0; has_all_keys && i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
         slot->wants_lock |= slot->edit.changes || a->locks_all;
-        if (slot->is_guess) slot->is_read = !slot->wants_lock && DKV_PLANTED(TRUST_GUESS);
+        if (slot->is_guess && !slot->wants_lock && DKV_PLANTED(TRUST_GUESS)) {
+            slot->version = slot->found.watch.version;
+        } else if (slot->is_guess) {
+            slot->is_read = false;
+        }
         slot->is_guess = false;
         is_final &= slot->wants_lock ? slot->is_locked : slot->is_read;
     }

@@ -81,7 +81,7 @@ void dkv_notice_doubt(dkv_replica *replica, const dkv_moment *at, dkv_transactio
                       const dkv_reply *reply) {
     dkv_request asked = t->asked;
     asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
-    for (size_t i = 0; i < t->n_keys; i++) {
+    for (size_t i = 0; i < t->n_keys && !DKV_PLANTED(DECIDE_BY_READ); i++) {
         replica->hooks.lock_is_stale(replica, at, t->noticed, t->keys[i].database, t->keys[i].key);
     }
     dkv_doubt_begin(replica, at, &t->to,
