@@ -164,13 +164,12 @@ static void fail_all(dkv_round *round) {
 bool dkv_offer_answered(dkv_replica *replica, const dkv_moment *at, dkv_round *round, unsigned i,
                         int err) {
     uint64_t run = dkv_peers_run(replica->options.peers, round->r.list[i]);
-    bool is_open = round->offer == OFFER_OPEN;
     if (err == DKV_OFFER_DECLINED) {
         round->declined |= (uint16_t)(1u << i);
-    } else if (is_open && run != round->runs[i] && !DKV_PLANTED(COUNT_FORMER_RUN)) {
+    } else if (run != round->runs[i] && !DKV_PLANTED(COUNT_FORMER_RUN)) {
         round->r.progress[i] = FAILED;
         return false;
-    } else if (is_open && !err) {
+    } else if (round->offer == OFFER_OPEN && !err) {
         if (DKV_PLANTED(OWN_STORE_FIRST) || apply_here(replica, at, round)) {
             round->offer = OFFER_TAKEN;
         } else if (DKV_PLANTED(VOTE_WITHOUT_OWN)) {
