@@ -92,7 +92,8 @@ static bool has_ended(const dkv_trace_body *trace) {
 /* Returns true if it has found the receipt. */
 static bool search(const dkv_buf *half, dkv_trace_body *trace) {
     entry e;
-    for (size_t end = half->len; end && !has_ended(trace); end -= sizeof e + e.len) {
+    for (size_t end = half->len; end; end -= sizeof e + e.len) {
+        if (has_ended(trace) && !DKV_PLANTED(BELIEVE_ANY_RECEIPT)) break;
         memcpy(&e, half->data + end - sizeof e, sizeof e);
         if (e.token != trace->token) continue;
         bool is_next = !dkv_version_cmp(e.version, trace->from);
