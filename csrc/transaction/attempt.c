@@ -559,7 +559,7 @@ static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
                                "the values of a transaction's keys can have at most 16 MiB; "
                                "nothing was changed");
     }
-    for (dkv_transaction *t = a->members.first; t; t = t->next) t->is_alone = true;
+    for (dkv_transaction *t = a->members.first; t; t = t->next) t->is_alone = t->has_tried = true;
     give_up(replica, at, a);
 }
 
@@ -587,6 +587,7 @@ static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *
         may_yield |= !slot->is_watched && needs_step(slot);
         a->has_guesses |= slot->is_guess;
     }
+    a->has_guessed |= a->has_guesses;
     uint64_t age = may_lock ? a->age : 0;
     if (a->line->is_shared && !DKV_PLANTED(BLOCK_LINE)) age = UINT64_MAX;
     for (size_t i = 0; i < a->n_slots && a->expected_bytes < READS_BYTES && !a->setback.slot; i++) {

@@ -161,7 +161,11 @@ static fate add_key(run *r, uint8_t database, dkv_slice key) {
     bool is_first = t == r->attempt->members.first;
     if (!is_first && r->attempt->n_slots >= r->attempt->shared_keys_max) return HAS_NO_ROOM;
     if (t->n_keys == DKV_TRANSACTION_KEYS_MAX + (t->asked.transaction_id.len > 0)) {
-        return fail(t, DKV_ERR_INVALID, DKV_TOO_MANY_KEYS);
+        if (t->has_tried || !r->attempt->has_guessed) {
+            return fail(t, DKV_ERR_INVALID, DKV_TOO_MANY_KEYS);
+        }
+        t->has_tried = true; /* a wrong guess may have added keys that it does not need */
+        return HAS_NO_ROOM;
     }
     dkv_slot *slot = dkv_attempt_slot(r->attempt, database, key, hash);
     if (!slot) return is_full(r->attempt) ? HAS_NO_ROOM : lack_memory(t);

@@ -153,6 +153,7 @@ typedef struct dkv_attempt {
     dkv_level level;
     bool awaits_all, is_cautious, locks_all;
     bool guesses, has_guesses; /* it may; some slots have one */
+    bool has_guessed;          /* some slots have had one */
     bool has_run;              /* on states that steps have read */
     bool folds, has_folded;    /* the COMMIT has the checks; one has had them */
     bool has_lost_member;      /* since it has sent the COMMIT */
