@@ -228,7 +228,6 @@
     X(COUNT_FORMER_RUN)     /* a replica's answer to an offer counts after its restart */          \
     X(VOTE_WITHOUT_OWN)     /* votes count although the own store has refused the offer */         \
     X(WITHDRAW_OFFER)       /* an offer is withdrawn although a replica may have taken it */       \
-    X(HINT_OLD_RECORD)      /* an offer that the own store lacks leaves only hints */              \
     X(OFFER_OUT_OF_SYNC)    /* a replica that has lost records makes or takes an offer */          \
     X(OFFER_UNCOVERED)      /* a replica takes an offer whose promise it could forget */           \
     X(OFFER_WHILE_MOVING)   /* a round makes an offer while its key moves */                       \

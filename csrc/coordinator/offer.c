@@ -4,7 +4,6 @@
 #include "coordinator/bases.h"
 #include "coordinator/restart.h"
 #include "coordinator/round.h"
-#include "heal/heal.h"
 #include "heal/horizon.h"
 
 #define ALL_THREE 7u /* a mask of places */
@@ -184,7 +183,7 @@ bool dkv_offer_answered(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     return err != DKV_OFFER_DECLINED;
 }
 
-dkv_offer_fate dkv_offer_settle(dkv_replica *replica, dkv_round *round) {
+dkv_offer_fate dkv_offer_settle(dkv_round *round) {
     const request *r = &round->r;
     unsigned others = ((1u << r->n) - 1) & ~(1u << r->own_place);
     if (round->declined == others || (round->declined && DKV_PLANTED(WITHDRAW_OFFER))) {
@@ -194,9 +193,6 @@ dkv_offer_fate dkv_offer_settle(dkv_replica *replica, dkv_round *round) {
     }
     for (unsigned i = 0; i < r->n; i++) {
         if ((others & ~round->declined) >> i & 1 && r->progress[i] == ASKED) return DKV_OFFER_WAITS;
-    }
-    for (unsigned i = 0; i < r->n && !DKV_PLANTED(HINT_OLD_RECORD); i++) {
-        if (others >> i & 1) dkv_heal_note_lack(replica->heal, r->list[i], r->hash.token);
     }
     round->offer = OFFER_NONE;
     fail_all(round);

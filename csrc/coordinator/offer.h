@@ -11,8 +11,7 @@
  *    the offer: it may have lost its disk, and been compared before any other store had the record.
  *    For the same reason, no vote counts if the own store refuses the record.
  * 4. If both decline, nothing was written, and an ordinary round follows. Silence is no refusal. If
- *    the round ends without the own store, the share is compared: a hint would send the older
- *    record.
+ *    the round ends without the own store, its hints fetch the record from a replica that has it.
  * 5. Both sides must be in sync, and the time on their disks must cover the promise
  *    (replica/promises.h). So the first round in each step of that time is an ordinary one.
  * 6. A round makes no offer if it changes nothing, if N is not 3, if a replica is down, or while
@@ -73,6 +72,6 @@ typedef enum dkv_offer_fate {
 } dkv_offer_fate;
 
 /* What has become of an offer that the own store lacks. */
-dkv_offer_fate dkv_offer_settle(dkv_replica *replica, struct dkv_round *round);
+dkv_offer_fate dkv_offer_settle(struct dkv_round *round);
 
 #endif

@@ -768,7 +768,7 @@ static void withdraw(dkv_replica *replica, const dkv_moment *at, dkv_round *roun
 /* Answers all updates whose outcome is certain. May end the round. */
 static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (round->offer == OFFER_OPEN) {
-        dkv_offer_fate fate = dkv_offer_settle(replica, round);
+        dkv_offer_fate fate = dkv_offer_settle(round);
         if (fate == DKV_OFFER_WITHDRAWN) withdraw(replica, at, round);
         if (fate != DKV_OFFER_FAILED) return;
     }

@@ -125,12 +125,6 @@ bool dkv_heal_mark_sender(dkv_heal *heal, uint16_t peer, uint32_t share) {
     return p->sent != NULL;
 }
 
-void dkv_heal_note_lack(dkv_heal *heal, uint16_t peer, uint64_t token) {
-    int64_t share = dkv_shares_find(heal->shares, token);
-    if (share < 0 || dkv_share_place(heal->shares, (uint32_t)share, peer) < 0) return;
-    dkv_heal_mark_dirty(heal, peer, (uint32_t)share);
-}
-
 void dkv_heal_note_sender(dkv_heal *heal, const dkv_moment *at, uint16_t peer, uint64_t token) {
     int64_t share = dkv_shares_find(heal->shares, token);
     if (share < 0) return;

@@ -104,9 +104,6 @@ void dkv_heal_del(dkv_heal *heal);
 /* The peer's record at `token` may differ from this node's. */
 void dkv_heal_add_hint(dkv_heal *heal, uint16_t peer, uint64_t token);
 
-/* The peer may have a record at `token` that this node lacks. */
-void dkv_heal_note_lack(dkv_heal *heal, uint16_t peer, uint64_t token);
-
 /* `peer` has sent the record at `token`, which this node has stored. Perhaps no other replica has
  * it. If the peer is a replica, this node compares the share with the others when the peer goes
  * DOWN. If this node has no link to the peer, it would not notice that. If the peer is no replica,
