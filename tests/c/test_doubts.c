@@ -1,0 +1,187 @@
+/* An entry node finds out what has become of an update (coordinator/doubt.h). */
+#include "coordinator/journal.h"
+#include "heal/horizon.h"
+#include "round_world.h"
+
+/* After this increment, the other nodes forward the updates of `x`. */
+static void begin_at_home(void) {
+    begin();
+    CHECK(number(command(H, "INCR x")) == 1);
+}
+
+/* H applies the commands of C, but its answer is lost. */
+static const answer *apply_unheard(const char *text) {
+    park(H, C, DKV_MSG_FORWARD_REPLY, true);
+    const answer *a = command(C, text);
+    flow();
+    CHECK(n_parked == 1 && !a->times);
+    lose_parked();
+    return a;
+}
+
+/* ---- tickets of nodes ---- */
+
+static void the_answer_outlives_its_coordinator(void) {
+    begin_at_home();
+    const answer *a = apply_unheard("INCR x");
+    CHECK(number(command(B, "INCR x")) == 3);
+    kill(H);
+    CHECK(number(a) == 2 && finds(B, "x", "3"));
+    teardown();
+}
+
+/* It wakes up before the fence, or after it. */
+static void a_paused_coordinator_runs_nothing_twice(void) {
+    for (unsigned ms = 200; ms <= 2000; ms *= 10) {
+        begin_at_home();
+        park(C, H, DKV_MSG_FORWARD, true);
+        const answer *a = command(C, "INCR x");
+        pause_home_after(DKV_MSG_FORWARD, ms);
+        CHECK(number(a) == 2);
+        advance(3000);
+        CHECK(finds(H, "x", "2"));
+        teardown();
+    }
+}
+
+static void an_ordinary_write_hides_the_outcome(void) {
+    begin_at_home();
+    const answer *a = apply_unheard("INCR x");
+    advance(5);
+    for (int i = 0; i < 3; i++) plant(i, "x", "100", dkv_hlc_of_ms(wall_ms(H)));
+    kill(H);
+    CHECK(await(a)->outcome == DKV_OUTCOME_UNKNOWN && finds(B, "x", "100"));
+    teardown();
+}
+
+static void only_answers_up_to_64_kib_are_kept(void) {
+    const size_t most = DKV_RECEIPT_VALUE_MAX - 5 - 9; /* a string and an integer */
+    for (size_t len = most; len <= most + 1; len++) {
+        char text[64];
+        begin();
+        snprintf(text, sizeof text, "SETRANGE x %zu a", len - 1);
+        CHECK(number(command(H, text)) == (int64_t)len);
+        const answer *a = apply_unheard("GET x; APPEND x b");
+        kill(H);
+        await(a);
+        CHECK(len == most ? !a->err && a->len == DKV_RECEIPT_VALUE_MAX
+                          : a->outcome == DKV_OUTCOME_UNKNOWN && strstr(last_detail, "64 KiB"));
+        CHECK(number(command(B, "STRLEN x")) == (int64_t)len + 1);
+        teardown();
+    }
+}
+
+/* The ballots of this key are far ahead, so no ticket allows them. */
+static void the_fourth_try_has_no_ticket(void) {
+    begin();
+    for (int i = 0; i < 3; i++) plant(i, "x", "0", dkv_hlc_of_ms(wall_ms(H) + 3600000));
+    CHECK(number(command(H, "INCR x")) == 1);
+    CHECK(number(command(C, "INCR x")) == 2 && arrived(DKV_MSG_FORWARD) == 4);
+    CHECK(finds(B, "x", "2"));
+    teardown();
+}
+
+/* ---- tickets of clients ---- */
+
+static dkv_request with_ticket(void) {
+    static uint64_t clients;
+    return (dkv_request){DKV_OP_COMMAND, .ticket = {dkv_hlc_of_ms(wall_ms(H)), 1000 + ++clients}};
+}
+
+static const answer *ask_outcome(int i, const char *text, dkv_request first) {
+    first.is_repeated = true;
+    return send_with(i, text, first);
+}
+
+static bool is_stale(const answer *a) {
+    return await(a)->outcome == DKV_OUTCOME_NOT_APPLIED && a->stale;
+}
+
+static void any_node_tells_the_outcome_of_a_ticket(void) {
+    begin_at_home();
+    dkv_request sent = with_ticket(), unsent = with_ticket();
+    CHECK(number(send_with(C, "INCR x", sent)) == 2 && number(command(B, "INCR x")) == 3);
+    for (int i = 0; i < 3; i++) CHECK(number(ask_outcome(i, "INCR x", sent)) == 2);
+    CHECK(is_stale(ask_outcome(B, "INCR x", unsent)));
+    for (int i = 0; i < 3; i++) CHECK(is_stale(send_with(i, "INCR x", unsent)));
+    CHECK(finds(H, "x", "3"));
+    teardown();
+}
+
+/* Only the dead coordinator has the record. */
+static void an_update_that_was_not_applied_never_wins(void) {
+    begin_at_home();
+    next_step(); /* so the round makes no offer */
+    dkv_request sent = with_ticket();
+    park_everywhere(DKV_MSG_APPLY, true);
+    send_with(H, "INCR x", sent);
+    flow();
+    kill(H);
+    lose_parked();
+    CHECK(is_stale(ask_outcome(C, "INCR x", sent)));
+    start(H);
+    advance(2000);
+    CHECK(!strcmp(await(get(H, "x", DKV_LEVEL_ALL))->value, "1"));
+    teardown();
+}
+
+static const answer *get_own(int i, const char *key) {
+    return await(ask(i, &(dkv_request){DKV_OP_GET, .failover = true, .key = dkv_slice_of(key)}));
+}
+
+static void a_traced_answer_waits_for_leases(void) {
+    begin();
+    for (int i = 0; i < 10; i++) CHECK(get_own(C, "x")->err == DKV_ERR_NOT_FOUND);
+    CHECK(dkv_node_misses_alone(nodes[C].node));
+    park_all_to(C, DKV_MSG_APPLY, true);
+    park_all_to(C, DKV_MSG_REVOKE, true);
+    dkv_request sent = with_ticket();
+    const answer *a = send_with(H, "INCR x", sent);
+    flow();
+    CHECK(!a->times && number(ask_outcome(B, "INCR x", sent)) == 1 && !get_own(C, "x")->err);
+    teardown();
+}
+
+static void a_forgotten_deletion_hides_the_outcome(void) {
+    uint64_t token = hash_of("x").token;
+    forgets_after_ms = 1000;
+    begin_at_home();
+    forgets_after_ms = 0;
+    dkv_request sent = with_ticket();
+    CHECK(number(send_with(H, "DEL x", sent)) == 1);
+    for (int i = 0; i < 3; i++) {
+        for (int n = 0; holds(i, "x"); n++, advance(100)) CHECK(n < 600);
+        CHECK(dkv_horizon_at(nodes[i].node->replica, token) > sent.ticket.hlc);
+    }
+    CHECK(await(ask_outcome(C, "DEL x", sent))->outcome == DKV_OUTCOME_UNKNOWN);
+    teardown();
+}
+
+static void a_full_journal_forgets_its_older_half(void) {
+    const unsigned half = DKV_JOURNAL_BYTES / 2 / 60000;
+    begin_at_home();
+    dkv_request sent = with_ticket();
+    CHECK(number(send_with(H, "INCR x", sent)) == 2 && number(command(H, "SETRANGE y 59999 a")));
+    for (unsigned i = 0; i < 2 * half + 4; i++) {
+        CHECK(!await(command(H, "GET y; SETRANGE y 0 a"))->err);
+        if (i == half + 2) CHECK(number(ask_outcome(C, "INCR x", sent)) == 2);
+    }
+    CHECK(await(ask_outcome(C, "INCR x", sent))->outcome == DKV_OUTCOME_UNKNOWN);
+    CHECK(finds(B, "x", "2"));
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(the_answer_outlives_its_coordinator),
+    CHECK_TEST(a_paused_coordinator_runs_nothing_twice),
+    CHECK_TEST(an_ordinary_write_hides_the_outcome),
+    CHECK_TEST(only_answers_up_to_64_kib_are_kept),
+    CHECK_TEST(the_fourth_try_has_no_ticket),
+    CHECK_TEST(any_node_tells_the_outcome_of_a_ticket),
+    CHECK_TEST(an_update_that_was_not_applied_never_wins),
+    CHECK_TEST(a_traced_answer_waits_for_leases),
+    CHECK_TEST(a_forgotten_deletion_hides_the_outcome),
+    CHECK_TEST(a_full_journal_forgets_its_older_half),
+};
+
+CHECK_MAIN(tests)

@@ -1,0 +1,101 @@
+/* Where updates and transactions meet (coordinator/meeting.h), and which replicas a read asks. */
+#include "round_world.h"
+
+static void a_transaction_finds_all_its_keys_at_one_home(void) {
+    const char *text = "INCR a; INCR b; INCR c; INCR d; INCR e; INCR f; INCR g; INCR h";
+    begin();
+    CHECK(number(transact(B, text)) == 1 && !arrived(DKV_MSG_FORWARD));
+    advance(5); /* for the UNLOCKs */
+    CHECK(number(transact(C, text)) == 2 && arrived(DKV_MSG_FORWARD) == 1);
+    teardown();
+}
+
+static void a_broken_link_leaves_one_coordinator(void) {
+    begin_with_cut();
+    for (int i = 0; i < 10; i++) {
+        const answer *a = command(B, "INCR x"), *b = command(H, "INCR x");
+        CHECK(number(a) + number(b) == 4 * i + 3);
+    }
+    CHECK(delivered[H][DKV_MSG_FORWARD] == 10 && !arrived(DKV_MSG_TRACE));
+    teardown();
+}
+
+static void a_home_whose_disk_hangs_delays_nothing(void) {
+    begin();
+    nodes[H].slow_disk = true;
+    CHECK(number(command(H, "INCR x")) == 1);
+    advance(3000);
+    for (int i = 0; i < 6; i++, advance(300)) {
+        const answer *a = i < 3 ? command(i, "INCR x") : transact(i - 3, "INCR x; INCR y");
+        flow();
+        CHECK(a->times && number(a) == i + 2);
+    }
+    teardown();
+}
+
+/* C finds out after 1.5 s. B takes its word for it. */
+static void a_home_that_hangs_is_awaited_once(void) {
+    begin();
+    CHECK(number(command(H, "INCR x")) == 1);
+    cut(H, C);
+    const answer *a = send_with(C, "INCR x", (dkv_request){DKV_OP_COMMAND, .timeout_ms = 1700});
+    advance(400);
+    CHECK(!get(B, "x", DKV_LEVEL_ALL)->err);
+    cut(H, B);
+    CHECK(number(a) == 2);
+    teardown();
+}
+
+static void the_jobs_of_a_queue_meet_at_one_node(void) {
+    char hot[16], text[64];
+    unsigned n = 0;
+    choose_plant();
+    setup(5, 3);
+    advance(1000);
+    do snprintf(hot, sizeof hot, "queue%u", n++);
+    while (hash_of(hot).token < UINT64_MAX / 16 * 15);
+    find_homes(hot);
+    for (int job = 1; job <= 40; job++) {
+        if (job == 21) memset(delivered, 0, sizeof delivered); /* the key is hot by now */
+        snprintf(text, sizeof text, "INCR %s; SET job%d 1", hot, job);
+        CHECK(number(transact(C, text)) == job);
+    }
+    CHECK(delivered[H][DKV_MSG_CONFIRM] == 20); /* only a coordinator gets these */
+    teardown();
+}
+
+static void a_replica_coordinates_a_key_that_others_have_left(void) {
+    begin();
+    CHECK(number(command(H, "INCR x")) == 1 && number(command(C, "INCR x")) == 2);
+    CHECK(arrived(DKV_MSG_FORWARD) == 1);
+    advance(1100);
+    CHECK(number(command(C, "INCR x")) == 3 && number(command(C, "INCR x")) == 4);
+    CHECK(arrived(DKV_MSG_FORWARD) == 1);
+    teardown();
+}
+
+static void a_read_asks_the_third_replica_if_the_second_is_slow(void) {
+    begin();
+    CHECK(!put(H, "x", "1", DKV_LEVEL_ALL)->err && finds(C, "x", "1"));
+    CHECK(arrived(DKV_MSG_FETCH) == 1);
+    advance(5);
+    plant(H, "x", "2", dkv_hlc_of_ms(wall_ms(H)));
+    plant(B, "x", "2", dkv_hlc_of_ms(wall_ms(H)));
+    cut(C, H);
+    const answer *a = get(C, "x", DKV_LEVEL_QUORUM);
+    advance(50);
+    CHECK(a->times && !a->err && !strcmp(a->value, "2"));
+    teardown();
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_transaction_finds_all_its_keys_at_one_home),
+    CHECK_TEST(a_broken_link_leaves_one_coordinator),
+    CHECK_TEST(a_home_whose_disk_hangs_delays_nothing),
+    CHECK_TEST(a_home_that_hangs_is_awaited_once),
+    CHECK_TEST(the_jobs_of_a_queue_meet_at_one_node),
+    CHECK_TEST(a_replica_coordinates_a_key_that_others_have_left),
+    CHECK_TEST(a_read_asks_the_third_replica_if_the_second_is_slow),
+};
+
+CHECK_MAIN(tests)
