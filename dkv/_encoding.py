@@ -16,6 +16,7 @@ class Type(IntEnum):
     SET = 2
     ZSET = 3
     LIST = 4
+    STREAM = 5
 
 
 NAMES = tuple(kind.name.lower() for kind in Type)

@@ -61,6 +61,8 @@ def _content(codec: Codec[Any], key: bytes, stored: bytes, kind: int) -> Any:
     item = functools.partial(decoded, codec, key)
     if kind == _encoding.Type.STRING:
         return item(stored)
+    if kind == _encoding.Type.STREAM:
+        return None
     content = _encoding.decode(kind, stored)
     try:
         if not isinstance(content, dict):

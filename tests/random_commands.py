@@ -9,6 +9,7 @@ letters are drawn from WORDS. Commands are sometimes damaged, unless their templ
 import random
 
 MOST, LEAST = 2**63 - 1, -(2**63)
+TOP = 2**64 - 1  # in the id of an entry
 NO_INTEGERS = ["", " 1", "1 ", "+1", "01", "-0", "1.0", "1e3", "0x10", "x", MOST + 1, LEAST - 1]
 REALS = ["inf", "-inf", "nan", "1e3", "1e300", "1e-310", "1e5000", "0x1p3", "-0", ".1", "1.", "x"]
 NO_TIMES = [0, -1, LEAST, "x", "1.5", ""]
@@ -43,11 +44,24 @@ WORDS = {
     "one": ([1], [0, -1, "x", 99]),
     "database": ([0, 1], [16, -1, "x", 2**31]),
     "timeout": ([0, 1, "0.01"], [-1, "x", "", "1e300", "-0.0001", "inf", 9223372036854775]),
+    "id": (
+        [1, 2, 3, 4, 5, 6, 8, "2-1", "3-0", 0],
+        ["-", "+", "$", ">", "", "x", "1-", "-1", "1-2-3", "02", "+3", " 4", "2-*", f"{TOP}-{TOP}"],
+    ),
+    "start": (["-", "-", 0, 2, "(2", "2-1"], ["+", "(-", "(", "x", f"({TOP}-{TOP}", "3-*"]),
+    "stop": (["+", "+", 9, 4, "(4", "2-0"], ["-", "(+", "(0-0", "(0", "x", TOP + 1]),
+    "group": (["g", "g", "g", "gg"], ["", "\xff", "g\xff\xff", "n" * 100]),
+    "consumer": (["a", "b", "ab"], ["", "\xff\xff", "c" * 100]),
+    "idle": ([0, 0, 0, 1_000_000], [-1, "x", MOST]),
+    "ago": ([0, 5_000_000], [-1, "x", MOST]),
     "text": (["ohmytext", "mynewtext", "abcabc", "cbacba"], ["", "\xff" * 20, 10]),
 }
 ENDS = "EX,seconds|PX,ms|EXAT,at|PXAT,atms"
 SCAN = "key cursor COUNT,1000 MATCH,pattern|MATCH,pattern|COUNT,all*"
 PAGE = "WITHSCORES|LIMIT,index,index*"
+# How many entries a trim with ~ removes depends on the encoding, unless it is none or all.
+TRIM = "MAXLEN,index|MAXLEN,=,7|MINID,id|MAXLEN,~,1000|MINID,~,0,LIMIT,index|MAXLEN,5,LIMIT,index"
+READ = "XREADGROUP GROUP group consumer COUNT,index|COUNT,2|NOACK?"
 
 FAMILIES = {
     "strings": [
@@ -150,6 +164,44 @@ FAMILIES = {
         "!LMOVE key key LEFT|RIGHT LEFT|RIGHT|X",
         "!SORT|SORT_RO key ALPHA? BY,NOSORT|DESC|ASC|LIMIT,index,index|GET,#|GET,X|STORE,key*",
     ],
+    "streams": [
+        *["XADD key next member,value+"] * 4,
+        f"XADD key NOMKSTREAM|{TRIM}* next|next|id member,value",
+        f"XTRIM key {TRIM}|MAXLEN,~,0|LIMIT,0 LIMIT,0|MINID,1|NOMKSTREAM?",
+        "XDEL key id+",
+        "XLEN key",
+        "XRANGE key start stop COUNT,index*",
+        "XREVRANGE key stop start COUNT,index?",
+        "!XREAD COUNT,index|COUNT,2|NOACK|GROUP,g,a? STREAMS key,id|key,id|key,key,id,id|key,id,id",
+        "XSETID key id|later ENTRIESADDED,index|ENTRIESADDED,50|MAXDELETEDID,id*",
+        "!XINFO STREAM key FULL|FULL,COUNT,index|FULL,X|COUNT,1?",
+    ],
+    "groups": [
+        *["!XADD key next member,value"] * 4,
+        "!XDEL,key,id|XTRIM,key,MINID,id|XSETID,key,later",
+        "!XGROUP CREATE key group id|$ MKSTREAM|ENTRIESREAD,index|ENTRIESREAD,1|X*",
+        "!XGROUP SETID key group id|$ ENTRIESREAD,index|ENTRIESREAD,1|MKSTREAM*",
+        "!XGROUP CREATECONSUMER|DELCONSUMER|DELCONSUMER|DESTROY|X key group consumer|consumer,X?",
+        *[f"!{READ} STREAMS key >"] * 3,
+        f"!{READ} STREAMS key,id|key,0|key,key,>,id|key,key,>,>|key,>,>",
+        "XACK key group id+",
+        "XPENDING key group",
+        "XPENDING key group IDLE,idle? start stop index|9 consumer?",
+        "XCLAIM key group consumer idle id+ "
+        "FORCE|FORCE|JUSTID|IDLE,ago|TIME,ago|RETRYCOUNT,index|LASTID,id*",
+        "XAUTOCLAIM key group consumer idle start COUNT,index|JUSTID*",
+        "!XINFO GROUPS,key|GROUPS,key|CONSUMERS,key,group|CONSUMERS,key|X,key",
+        "!XINFO STREAM key FULL COUNT,index?",
+    ],
+}
+# The episodes of these families begin with more than one command could build.
+BEGINNINGS = {
+    "streams": ["!XADD key next member,value"] * 4,
+    "groups": [
+        *["!XADD key next member,value"] * 6,
+        "!XGROUP CREATE key g 0|0|2 MKSTREAM",
+        "!XREADGROUP GROUP g consumer COUNT 3 STREAMS key >",
+    ],
 }
 SEVERAL = {
     "keys": [
@@ -202,6 +254,15 @@ SEVERAL = {
         "!BLMOVE any any LEFT|RIGHT LEFT|RIGHT|X timeout",
         "!BLMPOP timeout counted LEFT|RIGHT|X COUNT,index?",
     ],
+    "streams": [
+        *["!XADD any next member,value"] * 3,
+        *["!XGROUP CREATE any g 0 MKSTREAM"] * 2,
+        "!XREAD COUNT,2? STREAMS any,any,id,id|any,any,any,0,$,id",
+        "!XREADGROUP GROUP g consumer COUNT,1? STREAMS any any >|0 >",
+        "!XACK any g id+",
+        "!RENAME,any,any|COPY,any,any,REPLACE",
+        "!XINFO STREAM any FULL",
+    ],
 }
 BLOCKING = ("BL", "BR", "BZ")
 OF_ANY_KEY = ["!EXPIRE any seconds", "!DEL|TTL any", "!SET,any,1|SADD,any,f|RPUSH,any,f"]
@@ -210,6 +271,7 @@ NOT_IN_SCRIPTS = ("SELECT", "BLPOP", "BLMOVE", "BR", "BZPOP")  # Redis 7.0 refus
 ANY_TYPE = ["TYPE|TTL|GET key", "EXPIRE key seconds", "EXPIRE key seconds", "!DEL|UNLINK key"]
 FIRST = "!SET,key,1|HSET,key,f,1|SADD,key,f|ZADD,key,0,f|RPUSH,key,f"
 LAST = ["TTL", "GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCORES"]
+LAST += ["XRANGE - +", "XPENDING g"]
 
 
 class Episode:
@@ -217,6 +279,7 @@ class Episode:
         self.rng, self.key = rng, key
         self.keys = [key, key + "/2", key + "/3"]
         self.hours = rng.sample(range(1, 2000), 200)
+        self.last_ms = 0  # of the ids that `next` has given
 
     def time(self, word):
         """No two ends are close, so that GT and LT do not depend on the moment."""
@@ -230,6 +293,9 @@ class Episode:
             return self.rng.choice(WORDS[word][self.rng.random() < 0.15])
         if word in ("seconds", "ms", "at", "atms"):
             return self.time(word)
+        if word in ("next", "later"):
+            self.last_ms += self.rng.random() < 0.8
+            return f"{self.last_ms}-{'*' if word == 'next' else 5}"
         if word == "key":
             return self.key
         if word == "any":
@@ -253,7 +319,7 @@ class Episode:
 
     def commands(self, family, n):
         """Some episodes begin with a key of another type. All end by reading the whole value."""
-        templates = [FIRST] * (self.rng.random() < 0.2)
+        templates = [FIRST] * (self.rng.random() < 0.2) + BEGINNINGS.get(family, [])
         for _ in range(n):
             templates.append(
                 self.rng.choice(ANY_TYPE if self.rng.random() < 0.1 else FAMILIES[family])
@@ -265,6 +331,7 @@ class Episode:
                 "SORT"
             ) + [words]
         reads = [[name, self.key, *rest] for name, *rest in map(str.split, LAST)]
+        reads += [["XINFO", "STREAM", self.key, "FULL", "COUNT", "0"]] * (family in BEGINNINGS)
         return [*commands, *reads, ["DEL", self.key]]
 
     def on_several(self, family):

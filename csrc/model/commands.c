@@ -106,7 +106,7 @@ static bool begins_with_answer(dkv_slice list) {
     if (has_number(kind)) return list.len >= 8;
     if (has_bytes(kind)) return begins_with_bytes(list);
     if (!has_items(kind)) return true;
-    if (kind > DKV_ANSWER_PAIRS || list.len < 4) return false;
+    if (kind > DKV_ANSWER_BY_KEY || list.len < 4) return false;
     return kind < DKV_ANSWER_MAP || dkv_le32(list.data) % 2 == 0;
 }
 

@@ -19,6 +19,7 @@
  *                     BROADCAST and its reply (node/broadcast.h)
  *   3       0.3.0     META 5
  *                     pages (store/pages.h), the messages about them, and their fields in APPLY
+ *                     streams (value/stream.h); answers of the kind BY_KEY
  *                     CommandReply.missing and Error.reason in replies to peers
  *                     homes (coordinator/meeting.h); tickets, Message.terms, TRACE, NOTICE and
  *                     their replies (coordinator/doubt.h); offers (coordinator/offer.h)

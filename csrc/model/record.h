@@ -114,9 +114,10 @@ typedef enum dkv_type {
     DKV_TYPE_SET = 2,
     DKV_TYPE_SORTED_SET = 3,
     DKV_TYPE_LIST = 4,
+    DKV_TYPE_STREAM = 5, /* always stored as a root */
 } dkv_type;
 
-#define DKV_TYPE_LAST DKV_TYPE_LIST
+#define DKV_TYPE_LAST DKV_TYPE_STREAM
 
 /* A record with the root of a large collection (model/tree.h) has this type plus that of the
  * collection. Clients never see it. */

@@ -9,7 +9,7 @@ static const dkv_py_errors *errors_of(PyObject *module) {
 }
 
 static bool is_collection(int type) {
-    return type > DKV_TYPE_STRING && type <= DKV_TYPE_LAST;
+    return type > DKV_TYPE_STRING && type <= DKV_TYPE_LIST;
 }
 
 static bool has_pairs(dkv_type type) {

@@ -159,7 +159,7 @@ bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     if (s->is_stranger && !dkv_redis_is(found, STRANGERS)) return dkv_redis_refuse_stranger(s);
     if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
     const char *name = found->own ? found->own->name : found->row->name;
-    if (!found->fits) return dkv_redis_fail_arity(s, name);
+    if (!found->fits) return dkv_redis_refuse_count(s, name, found);
     return dkv_redis_only_listens(s) && !dkv_redis_is(found, SUBSCRIBERS) &&
            refuse_subscriber(s, name, found);
 }
@@ -254,9 +254,9 @@ typedef struct description {
 
 static void describe_keys(description *known) {
     dkv_key_places keys = known->row->keys;
-    known->has_movable_keys =
-        keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_TARGET || keys == DKV_KEYS_SORT;
-    if (keys == DKV_KEYS_COUNTED) return;
+    known->has_movable_keys = keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_TARGET ||
+                              keys == DKV_KEYS_SORT || keys == DKV_KEYS_STREAMS;
+    if (keys == DKV_KEYS_COUNTED || keys == DKV_KEYS_STREAMS) return;
     known->first_key = known->last_key = known->row->key_at;
     known->key_step = keys == DKV_KEYS_PAIRS ? 2 : 1;
     if (keys == DKV_KEYS_TWO || keys == DKV_KEYS_COPY) known->last_key++;

@@ -13,8 +13,8 @@
  *   cluster.c    CLUSTER
  *   refused.c    why dkv lacks some commands
  *   channels.c   SUBSCRIBE, PUBLISH and their relatives
- *   sleepers.c   commands that wait until one of their keys exists
- *   pops.c       BLPOP and its relatives
+ *   sleepers.c   commands that wait for keys
+ *   pops.c       BLPOP and its relatives, XREAD and XREADGROUP
  *   commands.c   the table of the commands above; all others are in value/table.c
  *   survey.c     decides how the commands after EXEC run
  *   exec.c       runs the commands after EXEC
@@ -470,6 +470,9 @@ dkv_redis_begin_command dkv_redis_info, dkv_redis_config, dkv_redis_time, dkv_re
 dkv_redis_begin_command dkv_redis_cluster;
 dkv_redis_begin_command dkv_redis_refuse_unknown;
 
+/* Answers a command with a wrong number of arguments, or a request for HELP. Returns true. */
+bool dkv_redis_refuse_count(dkv_redis_session *s, const char *name, const dkv_redis_command *found);
+
 /* ---- channels.c ---- */
 
 dkv_redis_begin_command dkv_redis_subscribe, dkv_redis_unsubscribe, dkv_redis_publish,
@@ -490,12 +493,20 @@ void dkv_redis_channels_end(dkv_redis_session *s);
 
 /* ---- sleepers.c ---- */
 
+/* What a sleeper knows of a stream. */
+typedef struct dkv_redis_mark {
+    dkv_version version; /* that it has read */
+    uint64_t n_states;   /* of the lookout, when the sleeper last looked */
+} dkv_redis_mark;
+
 /* A blocking command, as far as it concerns waiting; see sleepers.h. */
 typedef struct dkv_redis_sleeper {
     const dkv_slice *keys; /* borrows */
     size_t n_keys;
-    dkv_type type; /* that a key must have to wake it */
-    bool sleeps;   /* since dkv_redis_sleep */
+    dkv_type type;          /* that a key must have to wake it */
+    const dkv_slice *group; /* of XREADGROUP, or NULL; borrows. The command sets it */
+    dkv_redis_mark *marks;  /* by key; NULL unless they are streams */
+    bool sleeps;            /* since dkv_redis_sleep */
     bool is_time_up;
     char *error;                /* not NULL: a lookout has failed, and this is the answer */
     dkv_roster_entry entries[]; /* by key */
@@ -517,7 +528,7 @@ int dkv_redis_sleep(dkv_redis_session *s);
 
 typedef enum dkv_redis_sight {
     DKV_REDIS_SEES_NOTHING, /* the session is woken when that changes */
-    DKV_REDIS_SEES_KEY,     /* which probably exists */
+    DKV_REDIS_SEES_KEY,     /* which probably exists; a stream has changed */
     DKV_REDIS_LOOKS_AGAIN,  /* a lookout has got its reply at once */
 } dkv_redis_sight;
 
@@ -527,9 +538,15 @@ dkv_redis_sight dkv_redis_sleeper_look(dkv_redis_session *s, size_t *i);
 /* The command has found key `i` absent after all. */
 void dkv_redis_sleeper_missed(dkv_redis_session *s, size_t i);
 
+/* The command has read this version of stream `i`. NULL: it sleeps, and has failed to read it. */
+void dkv_redis_sleeper_has_read(dkv_redis_session *s, size_t i, const dkv_version *version);
+
 /* ---- pops.c ---- */
 
-/* Begins a command whose row `blocks`. Returns false if it must wait. After EXEC, such a command
+/* Whether the command may have to wait for an item or an entry. */
+bool dkv_redis_blocks(const dkv_redis_command *command);
+
+/* Begins a command that blocks. Returns false if it must wait. After EXEC, such a command
  * goes the way of all others, and does not block. */
 bool dkv_redis_pop_begin(dkv_redis_session *s, const dkv_redis_command *command);
 

@@ -4,21 +4,24 @@
  *   any -> ANSWERED      dkv_redis_pop_reply, dkv_redis_pop_continue: there is an item or an
  *                        error, or the time is up
  *
- * In both phases, `take` may ask for an item. If the key is empty by then, the phase goes on. */
+ * In both phases, `take` may ask for an item. If the key is empty by then, the phase goes on. A
+ * sleeper reads the length of a stream again before that, because most changes bring no entry. */
 #include <assert.h>
 #include <stdlib.h>
 
 #include "redis/internal.h"
 #include "value/keyspace.h"
 #include "value/numbers.h"
+#include "value/stream_reads.h"
 
 #define ARGS_MAX 7u /* of a pop for one key */
 
 typedef dkv_redis_session session;
 
 typedef struct place {
-    bool has_items; /* READS: according to the read */
-    char *error;    /* likewise; may be NULL */
+    bool has_items;              /* READS: according to the read */
+    char *error;                 /* likewise; may be NULL */
+    char id[DKV_STREAM_ID_TEXT]; /* of a stream: what `$` stands for, once it is known */
 } place;
 
 typedef struct dkv_redis_pop {
@@ -28,12 +31,20 @@ typedef struct dkv_redis_pop {
     dkv_args args;
     unsigned n_unanswered; /* requests */
     bool is_taking;
-    size_t n_keys;
+    size_t key_at, n_keys;
     place places[]; /* by key */
 } pop;
 
 static dkv_slice key_of(const pop *p, size_t i) {
-    return p->args.at[p->row->key_at + i];
+    return p->args.at[p->key_at + i];
+}
+
+static bool has_streams(const dkv_command *row) {
+    return row->keys == DKV_KEYS_STREAMS;
+}
+
+static dkv_slice id_of(const pop *p, size_t i) {
+    return *p->places[i].id ? dkv_slice_of(p->places[i].id) : key_of(p, p->n_keys + i);
 }
 
 /* No other answer is due while a session has a pop. */
@@ -58,7 +69,7 @@ void dkv_redis_pop_end(session *s) {
     if (!p) return;
     dkv_redis_sleeper_end(s);
     for (size_t i = 0; i < p->n_keys; i++) free(p->places[i].error);
-    s->redis->pops.n_taking -= p->is_taking;
+    s->redis->pops.n_taking -= p->is_taking && p->row->writes;
     s->pop = NULL;
     dkv_buf_free(&p->command);
     dkv_buf_free(&p->room);
@@ -81,6 +92,50 @@ static void submit(session *s, size_t i, dkv_op op, dkv_args args) {
     dkv_buf_free(&list);
 }
 
+/* Rules 1 and 5. */
+static void read_length(session *s, size_t i) {
+    const pop *p = s->pop;
+    if (!has_streams(p->row)) {
+        dkv_slice args[] = {dkv_slice_of(dkv_types[p->row->type].length), key_of(p, i)};
+        submit(s, i, DKV_OP_QUERY, (dkv_args){args, 2});
+        return;
+    }
+    const dkv_slice *group = s->sleeper->group;
+    dkv_slice args[5] = {dkv_slice_of("xinfo"), dkv_slice_of("unread"), key_of(p, i), id_of(p, i)};
+    if (group) args[4] = *group;
+    submit(s, i, DKV_OP_QUERY, (dkv_args){args, group ? 5 : 4});
+}
+
+static void submit_take(session *s, size_t i, bool has_several_keys, dkv_args args) {
+    bool writes = s->pop->row->writes;
+    s->pop->is_taking = true;
+    s->redis->pops.n_taking += writes;
+    s->n_writes += writes;
+    submit(s, i,
+           has_several_keys ? DKV_OP_TRANSACTION
+           : writes         ? DKV_OP_COMMAND
+                            : DKV_OP_QUERY,
+           args);
+}
+
+/* Rule 5. Stream `first` has entries. */
+static void take_entries(session *s, size_t first) {
+    const pop *p = s->pop;
+    size_t n = 0;
+    for (size_t i = first; i < p->n_keys; i++) n += p->places[i].has_items;
+    dkv_slice *args = calloc(p->args.n, sizeof *args);
+    s->is_broken |= !args;
+    if (!args) return;
+    memcpy(args, p->args.at, p->key_at * sizeof *args);
+    for (size_t i = first, at = p->key_at; i < p->n_keys; i++) {
+        if (!p->places[i].has_items) continue;
+        args[at + n] = id_of(p, i);
+        args[at++] = key_of(p, i);
+    }
+    submit_take(s, first, n > 1, (dkv_args){args, p->key_at + 2 * n});
+    free(args);
+}
+
 /* Rule 2. */
 static void take(session *s, size_t i) {
     pop *p = s->pop;
@@ -93,11 +148,7 @@ static void take(session *s, size_t i) {
     one[at] = key_of(p, i);
     memcpy(one + at + 1, args.at + at + p->n_keys, n_after * sizeof *one);
     bool has_target = p->row->keys == DKV_KEYS_TWO && !dkv_slice_eq(args.at[1], args.at[2]);
-    p->is_taking = true;
-    s->redis->pops.n_taking++;
-    s->n_writes++;
-    submit(s, i, has_target ? DKV_OP_TRANSACTION : DKV_OP_COMMAND,
-           (dkv_args){one, at + 1 + n_after});
+    submit_take(s, i, has_target, (dkv_args){one, at + 1 + n_after});
 }
 
 static void note_length(session *s, place *at, const dkv_reply *reply) {
@@ -112,19 +163,43 @@ static void note_length(session *s, place *at, const dkv_reply *reply) {
     s->is_broken |= !at->error;
 }
 
+/* The reply to XINFO UNREAD. A sleeper outlasts a failure, and waits for the next state. */
+static void note_unread(session *s, size_t i, const dkv_reply *reply) {
+    pop *p = s->pop;
+    dkv_stream_unread unread;
+    bool sleeps = p->phase == SLEEPS;
+    if (sleeps && (reply->err == DKV_ERR_UNAVAILABLE || reply->err == DKV_ERR_DEADLINE)) {
+        dkv_redis_sleeper_has_read(s, i, NULL);
+    } else if (reply->err || !dkv_stream_unread_of(reply->answers, &unread)) {
+        note_length(s, &p->places[i], reply);
+    } else if (sleeps && unread.n < 0 && s->sleeper->group) {
+        fail(s, unread.n == DKV_STREAM_NO_GROUP
+                    ? "NOGROUP the consumer group this client was blocked on no longer exists"
+                    : "UNBLOCKED the stream key no longer exists");
+    } else {
+        p->places[i].has_items = sleeps ? unread.n > 0 : unread.n != 0;
+        if (!sleeps && !s->sleeper->group) memcpy(p->places[i].id, unread.id, sizeof unread.id);
+        dkv_redis_sleeper_has_read(s, i, &reply->watch.version);
+    }
+}
+
 static void note_item(session *s, place *at, const dkv_reply *reply) {
     char text[DKV_REDIS_ERROR_MAX];
     dkv_slice answers = reply->answers;
+    bool writes = s->pop->row->writes;
     s->pop->is_taking = false;
-    s->redis->pops.n_taking--;
+    s->redis->pops.n_taking -= writes;
     if (DKV_PLANTED(POP_AGAIN) && reply->outcome == DKV_OUTCOME_UNKNOWN) return;
     if (reply->err) {
-        dkv_redis_describe(s, reply, true, text);
+        dkv_redis_describe(s, reply, writes, text);
         fail(s, text);
     } else if (answers.data[0] != DKV_ANSWER_NIL && answers.data[0] != DKV_ANSWER_NIL_ARRAY) {
-        s->redis->pops.n_taken += answers.data[0] != DKV_ANSWER_ERROR;
+        s->redis->pops.n_taken += writes && answers.data[0] != DKV_ANSWER_ERROR;
         dkv_redis_check(s, dkv_resp_put_answer(&s->out, &answers, s->protocol));
         s->pop->phase = ANSWERED;
+    } else if (has_streams(s->pop->row)) {
+        s->n_writes -= writes;
+        for (size_t i = 0; i < s->pop->n_keys; i++) s->pop->places[i].has_items = false;
     } else {
         s->n_writes--;
         at->has_items = false;
@@ -139,6 +214,8 @@ void dkv_redis_pop_reply(session *s, uint64_t id, const dkv_reply *reply) {
         s->is_broken = true;
     } else if (s->pop->is_taking) {
         note_item(s, at, reply);
+    } else if (has_streams(s->pop->row)) {
+        note_unread(s, id & ~DKV_REDIS_POPS, reply);
     } else {
         note_length(s, at, reply);
     }
@@ -162,12 +239,31 @@ static bool use_lengths(session *s) {
     return false;
 }
 
+/* The same for streams. */
+static bool use_unread(session *s) {
+    const pop *p = s->pop;
+    size_t first = p->n_keys;
+    for (size_t i = p->n_keys; i--;) {
+        if (p->places[i].has_items) first = i;
+        if (!p->places[i].error) continue;
+        fail(s, p->places[i].error);
+        return true;
+    }
+    if (first == p->n_keys || s->redis->pops.is_paused) return false;
+    take_entries(s, first);
+    return true;
+}
+
 /* Returns false if the pop must sleep on. */
 static bool use_lookouts(session *s) {
     size_t i = 0;
     if (s->redis->pops.is_paused) return false;
+    if (has_streams(s->pop->row)) {
+        if (use_unread(s)) return true;
+        if (s->sleeper->is_time_up) return false; /* a busy stream always has news */
+    }
     dkv_redis_sight sight = dkv_redis_sleeper_look(s, &i);
-    if (sight == DKV_REDIS_SEES_KEY) take(s, i);
+    if (sight == DKV_REDIS_SEES_KEY) (has_streams(s->pop->row) ? read_length : take)(s, i);
     return sight != DKV_REDIS_SEES_NOTHING;
 }
 
@@ -187,7 +283,7 @@ bool dkv_redis_pop_continue(session *s) {
     if (p->phase == ANSWERED || s->closes) {
         dkv_redis_pop_end(s);
     } else if (p->phase == READS) {
-        if (!use_lengths(s)) begin_sleep(s);
+        if (!(has_streams(p->row) ? use_unread : use_lengths)(s)) begin_sleep(s);
     } else if (!use_lookouts(s)) {
         if (!s->sleeper->is_time_up) return false;
         dkv_redis_check(
@@ -240,14 +336,16 @@ static uint64_t timeout_ms(const dkv_redis_command *command) {
 
 /* Answers and returns true if the keys exceed a limit, or the client lacks a right. Otherwise it
  * would notice that only when an item comes. */
-static bool refuse_keys(session *s, const dkv_redis_command *command, size_t n_keys) {
+static bool refuse_keys(session *s, const dkv_redis_command *command, const dkv_wanted *wanted) {
     char why[DKV_DETAIL_MAX];
-    const dkv_slice *keys = command->args.at + command->row->key_at;
+    const dkv_slice *keys = command->args.at + wanted->key_at;
+    size_t n_keys = wanted->n_keys;
     if (n_keys > DKV_POP_KEYS_MAX)
-        return dkv_redis_fail(s, "ERR a blocking pop has at most 100 keys");
+        return dkv_redis_fail(s, "ERR a blocking %s has at most 100 keys",
+                              has_streams(command->row) ? "read" : "pop");
     for (size_t i = 0; i < n_keys + (command->row->keys == DKV_KEYS_TWO); i++) {
         if (!dkv_key_is_valid(keys[i])) return dkv_redis_fail(s, DKV_INVALID_KEY);
-        if (!dkv_redis_may(s, DKV_REDIS_READS | DKV_REDIS_WRITES, keys[i], why)) {
+        if (!dkv_redis_may(s, dkv_redis_rights_of(command->row), keys[i], why)) {
             return dkv_redis_fail(s, "NOPERM %s", why);
         }
     }
@@ -255,28 +353,44 @@ static bool refuse_keys(session *s, const dkv_redis_command *command, size_t n_k
 }
 
 /* Returns false if there is no memory. */
-static bool keep(session *s, const dkv_redis_command *command, size_t n_keys) {
+static bool keep(session *s, const dkv_redis_command *command, const dkv_wanted *wanted) {
+    size_t n_keys = wanted->n_keys;
     pop *p = s->pop = calloc(1, sizeof *p + n_keys * sizeof(place));
     if (!p || dkv_commands_add(&p->command, command->args)) return false;
     dkv_slice list = dkv_buf_slice(&p->command);
     if (dkv_commands_next(&list, &p->room, &p->args)) return false;
     p->row = command->row;
+    p->key_at = wanted->key_at;
     p->n_keys = n_keys;
-    size_t bytes = p->command.cap + p->room.cap + p->command.len;
-    return !dkv_redis_sleeper_begin(s, (dkv_type)p->row->type, p->args.at + p->row->key_at, n_keys,
-                                    bytes, timeout_ms(command));
+    const dkv_slice *group = wanted->group_at ? &p->args.at[wanted->group_at] : NULL;
+    size_t bytes =
+        p->command.cap + p->room.cap + p->command.len + (group ? n_keys * group->len : 0);
+    if (dkv_redis_sleeper_begin(s, (dkv_type)p->row->type, p->args.at + p->key_at, n_keys, bytes,
+                                wanted->timeout_ms))
+        return false;
+    s->sleeper->group = group;
+    return true;
+}
+
+bool dkv_redis_blocks(const dkv_redis_command *command) {
+    dkv_wanted wanted;
+    if (!command->row || !command->row->blocks) return false;
+    return !has_streams(command->row) ||
+           dkv_stream_read_blocks(command->row, command->args, &wanted);
 }
 
 bool dkv_redis_pop_begin(session *s, const dkv_redis_command *command) {
+    dkv_wanted wanted;
     if (dkv_redis_has_due(s)) return false;
-    if (refuse_arguments(s, command)) return true;
-    size_t n_keys = count_keys(command);
-    if (refuse_keys(s, command, n_keys)) return true;
-    s->is_broken = !keep(s, command, n_keys);
-    if (s->is_broken) return true;
-    for (size_t i = 0; i < n_keys; i++) {
-        dkv_slice args[] = {dkv_slice_of(dkv_types[command->row->type].length), key_of(s->pop, i)};
-        submit(s, i, DKV_OP_QUERY, (dkv_args){args, 2});
+    if (has_streams(command->row)) {
+        dkv_stream_read_blocks(command->row, command->args, &wanted);
+    } else if (refuse_arguments(s, command)) {
+        return true;
+    } else {
+        wanted = (dkv_wanted){command->row->key_at, count_keys(command), 0, timeout_ms(command)};
     }
+    if (refuse_keys(s, command, &wanted)) return true;
+    s->is_broken = !keep(s, command, &wanted);
+    for (size_t i = 0; i < wanted.n_keys && !s->is_broken; i++) read_length(s, i);
     return true;
 }

@@ -1,4 +1,5 @@
-/* Blocking pops for the sessions of one node: BLPOP and its relatives.
+/* Blocking pops for the sessions of one node: BLPOP and its relatives. XREAD and XREADGROUP with
+ * BLOCK count as pops, too.
  *
  * Rules:
  * 1. A pop first reads the lengths of its keys, so a client that only waits writes nothing.
@@ -7,7 +8,10 @@
  * 3. A pop that finds nothing sleeps (sleepers.h). So does one that finds sleepers on its key, so
  *    that they get their items in the order in which they came.
  * 4. No item is taken for a client that has gone. Once that has begun, the pop is answered, even
- *    after its timeout. */
+ *    after its timeout.
+ * 5. For a stream, the length is the number of unread entries. The first such read also replaces
+ *    the id `$`. The command then runs for all its streams that have some, or that make it fail. It
+ *    does not wait for sleepers. */
 #ifndef DKV_REDIS_POPS_H
 #define DKV_REDIS_POPS_H
 

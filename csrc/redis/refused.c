@@ -10,9 +10,6 @@ static const struct {
 } refused[] = {
     {" FCALL FCALL_RO FUNCTION ", "dkv stores no functions: use EVAL"},
     {" MONITOR ", "no node sees all commands: `dkv watch` shows what the cluster does"},
-    {" XADD XREAD XREADGROUP XRANGE XREVRANGE XLEN XACK XDEL XGROUP XTRIM XINFO XPENDING XCLAIM "
-     "XAUTOCLAIM ",
-     "dkv has no streams: use a message broker, such as Redis or NATS"},
     {" SWAPDB ", "dkv cannot change many keys at once: let the clients SELECT the other database"},
 };
 
@@ -44,4 +41,29 @@ bool dkv_redis_refuse_unknown(dkv_redis_session *s, dkv_args args) {
     }
     return dkv_redis_fail(s, "ERR unknown command '%.*s', with args beginning with: %s",
                           DKV_REDIS_QUOTED(args.at[0]), quoted);
+}
+
+static const char *const group_help[] = {"XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD n]",
+                                         "XGROUP CREATECONSUMER key group consumer",
+                                         "XGROUP DELCONSUMER key group consumer",
+                                         "XGROUP DESTROY key group",
+                                         "XGROUP SETID key group id|$ [ENTRIESREAD n]",
+                                         NULL};
+static const char *const info_help[] = {"XINFO CONSUMERS key group", "XINFO GROUPS key",
+                                        "XINFO STREAM key [FULL [COUNT n]]", NULL};
+
+/* A row of value/table.c needs a key, so it has no subcommand HELP. */
+bool dkv_redis_refuse_count(dkv_redis_session *s, const char *name,
+                            const dkv_redis_command *found) {
+    const dkv_command *row = found->row;
+    if (!row || !row->has_subcommands || row->type != DKV_TYPE_STREAM || s->queue.is_open ||
+        dkv_redis_only_listens(s) || !dkv_redis_has(found->args, 1, "HELP"))
+        return dkv_redis_fail_arity(s, name);
+    const char *const *lines = row->writes ? group_help : info_help;
+    size_t n = 0;
+    while (lines[n]) n++;
+    dkv_redis_begin(s);
+    dkv_redis_array(s, n);
+    for (size_t i = 0; i < n; i++) dkv_redis_status(s, lines[i]);
+    return true;
 }

@@ -127,7 +127,7 @@ static size_t gather(session *s, dkv_redis_batch *batch, const dkv_command *firs
                      batch->commands.len + reader->len + next.source.len <= GATHERED_BYTES &&
                      !dkv_redis_must_wait(s, next.key, dkv_redis_rights_of(next.row)) &&
                      dkv_redis_may_join(s, batch->rights, &next);
-        if (!joins || next.row->blocks || next.row->level > level) break;
+        if (!joins || dkv_redis_blocks(&next) || next.row->level > level) break;
         dkv_redis_batch_add(s, batch, &next);
         advance(&left, reader->len);
     }
@@ -176,7 +176,7 @@ static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
     if (s->queue.is_open && !dkv_redis_is(&command, DKV_REDIS_IS_IMMEDIATE)) {
         return dkv_redis_refuse_forbidden(s, &command) || dkv_redis_enqueue(s, &command);
     }
-    if (command.row && command.row->blocks && s->redis->port->look_out) {
+    if (dkv_redis_blocks(&command) && s->redis->port->look_out) {
         return dkv_redis_pop_begin(s, &command);
     }
     if (dkv_redis_is_for_batch(&command)) return begin_batch(s, &command, rest);

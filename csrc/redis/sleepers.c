@@ -2,9 +2,13 @@
 #include <stdlib.h>
 
 #include "redis/internal.h"
+#include "value/stream_reads.h"
 
 #define LOOKOUT_MS 60000u /* the timeout of each wait */
-#define NAME_HEAD 2u      /* the name of a roster: database, type, key */
+
+/* The name of a roster: database, type, whether it has a group, 2 bytes length, key, group. */
+#define NAME_HEAD 5u
+#define NAME_BYTES (NAME_HEAD + DKV_KEY_MAX + DKV_STREAM_NAME_MAX)
 
 typedef dkv_redis_session session;
 
@@ -14,6 +18,8 @@ struct dkv_redis_lookout {
     bool is_asking;
     bool is_submitting; /* a reply now comes at once */
     bool has_key;       /* probably */
+    bool is_stale;      /* rule 6 */
+    uint64_t n_states;  /* that it has reported */
 };
 
 /* ---- lookouts ---- */
@@ -22,17 +28,27 @@ static dkv_redis_lookout *lookout_of(const dkv_roster *roster) {
     return (dkv_redis_lookout *)roster->first;
 }
 
-/* `to` has NAME_HEAD + DKV_KEY_MAX bytes. */
-static dkv_slice name_of(const session *s, size_t i, uint8_t *to) {
+static dkv_slice name_of(const session *s, size_t i, uint8_t to[NAME_BYTES]) {
     dkv_slice key = s->sleeper->keys[i];
+    dkv_slice group = s->sleeper->group ? *s->sleeper->group : (dkv_slice){0};
     to[0] = s->database;
     to[1] = (uint8_t)s->sleeper->type;
+    to[2] = s->sleeper->group != NULL;
+    dkv_put_le16(to + 3, (uint16_t)key.len);
     memcpy(to + NAME_HEAD, key.data, key.len);
-    return (dkv_slice){to, NAME_HEAD + key.len};
+    if (group.len) memcpy(to + NAME_HEAD + key.len, group.data, group.len);
+    return (dkv_slice){to, NAME_HEAD + key.len + group.len};
+}
+
+/* Rule 5. */
+static bool is_first(const dkv_roster_entry *entry) {
+    const dkv_redis_sleeper *sleeper = entry->session->sleeper;
+    return entry->prev == entry->roster->first ||
+           (sleeper->type == DKV_TYPE_STREAM && !sleeper->group);
 }
 
 bool dkv_redis_lookout_is_needed(const dkv_redis_lookout *lookout) {
-    return lookout->entry.next;
+    return lookout->entry.next && !lookout->is_stale;
 }
 
 /* Wakes the first sleeper if it has something to do. Frees a lookout that has no more use. */
@@ -48,12 +64,14 @@ static void pass_on(dkv_redis *redis, dkv_redis_lookout *lookout) {
 
 static void look_out(session *s, dkv_redis_lookout *lookout) {
     dkv_slice name = lookout->entry.roster->name;
+    if (lookout->is_stale) lookout->seen = (dkv_seen){0};
+    lookout->is_stale = false;
     dkv_request request = {.op = DKV_OP_WAIT,
                            .timeout_ms = LOOKOUT_MS,
                            .seen = lookout->seen,
                            .omits_value = true,
                            .database = name.data[0],
-                           .key = {name.data + NAME_HEAD, name.len - NAME_HEAD}};
+                           .key = {name.data + NAME_HEAD, dkv_le16(name.data + 3)}};
     lookout->is_asking = lookout->is_submitting = true;
     s->redis->port->look_out(s, lookout, &request);
     lookout->is_submitting = false;
@@ -68,9 +86,12 @@ void dkv_redis_lookout_reply(dkv_redis *redis, dkv_redis_lookout *lookout, const
     bool fails = err && (lookout->is_submitting || !has_lasted);
     lookout->is_asking = false;
     if (!err && reply->has_changed) {
+        lookout->n_states += lookout->seen.is_known || !DKV_PLANTED(WAIT_FROM_NOW);
         lookout->seen = reply->seen;
         lookout->has_key =
             dkv_seen_is_present(&reply->seen) && reply->type == lookout->entry.roster->name.data[1];
+        for (dkv_roster_entry *at = lookout->entry.next; at && is_first(at); at = at->next)
+            dkv_redis_wake(at->session);
     }
     for (dkv_roster_entry *entry = lookout->entry.next; fails && entry; entry = entry->next) {
         session *s = entry->session;
@@ -87,20 +108,21 @@ void dkv_redis_lookout_reply(dkv_redis *redis, dkv_redis_lookout *lookout, const
 /* ---- sleeping ---- */
 
 bool dkv_redis_has_sleepers(const session *s, size_t i) {
-    uint8_t room[NAME_HEAD + DKV_KEY_MAX];
+    uint8_t room[NAME_BYTES];
     const dkv_roster *roster = dkv_rosters_find(&s->redis->sleepers.rosters, name_of(s, i, room));
     return roster && roster->n > 1;
 }
 
 /* BUSY if the node has too many lookouts; NO_MEMORY. */
 static int join(session *s, size_t i) {
-    uint8_t room[NAME_HEAD + DKV_KEY_MAX];
+    uint8_t room[NAME_BYTES];
     dkv_rosters *rosters = &s->redis->sleepers.rosters;
     dkv_slice name = name_of(s, i, room);
     if (!dkv_rosters_find(rosters, name)) {
         if (rosters->by_sum.len >= DKV_LOOKOUTS_MAX) return DKV_ERR_BUSY;
         dkv_redis_lookout *lookout = malloc(sizeof *lookout);
-        if (lookout) *lookout = (dkv_redis_lookout){.seen = DKV_SEEN_ABSENT};
+        dkv_seen seen = s->sleeper->type == DKV_TYPE_STREAM ? (dkv_seen){0} : DKV_SEEN_ABSENT;
+        if (lookout) *lookout = (dkv_redis_lookout){.seen = seen};
         if (!lookout || dkv_rosters_add(rosters, name, &lookout->entry, s->redis->rand)) {
             free(lookout);
             return DKV_ERR_NO_MEMORY;
@@ -120,12 +142,25 @@ int dkv_redis_sleep(session *s) {
     return err;
 }
 
+/* Rules 4 and 6. A stream that has expired keeps its version, and only groups need to know. */
+static bool has_news(const dkv_redis_sleeper *self, dkv_redis_mark *mark,
+                     dkv_redis_lookout *lookout) {
+    int order = dkv_version_cmp(lookout->seen.version, mark->version);
+    bool is_new = mark->n_states != lookout->n_states;
+    mark->n_states = lookout->n_states;
+    if (order < 0 && dkv_seen_is_present(&lookout->seen)) {
+        lookout->is_stale = true;
+        mark->version = (dkv_version){0};
+    }
+    return is_new && (order > 0 || (self->group && !lookout->has_key));
+}
+
 dkv_redis_sight dkv_redis_sleeper_look(session *s, size_t *i) {
     dkv_redis_sleeper *self = s->sleeper;
     for (size_t at = 0; at < self->n_keys; at++) {
         dkv_redis_lookout *lookout = lookout_of(self->entries[at].roster);
-        if (lookout->entry.next != &self->entries[at]) continue;
-        if (lookout->has_key) {
+        if (!is_first(&self->entries[at])) continue;
+        if (self->marks ? has_news(self, &self->marks[at], lookout) : lookout->has_key) {
             *i = at;
             return DKV_REDIS_SEES_KEY;
         }
@@ -146,6 +181,15 @@ void dkv_redis_sleeper_missed(session *s, size_t i) {
     s->sleeper->error = NULL;
 }
 
+void dkv_redis_sleeper_has_read(session *s, size_t i, const dkv_version *version) {
+    dkv_redis_mark *mark = &s->sleeper->marks[i];
+    mark->version = version ? *version : (dkv_version){0};
+    if (version) return;
+    dkv_redis_lookout *lookout = lookout_of(s->sleeper->entries[i].roster);
+    lookout->is_stale = true;
+    mark->n_states = lookout->n_states;
+}
+
 void dkv_redis_alarm(session *s) {
     if (s->sleeper) s->sleeper->is_time_up = true;
 }
@@ -156,6 +200,10 @@ int dkv_redis_sleeper_begin(session *s, dkv_type type, const dkv_slice *keys, si
                             size_t bytes, uint64_t timeout_ms) {
     dkv_redis_sleeper *self = calloc(1, sizeof *self + n_keys * sizeof *self->entries);
     if (!self) return DKV_ERR_NO_MEMORY;
+    if (type == DKV_TYPE_STREAM && !(self->marks = calloc(n_keys, sizeof *self->marks))) {
+        free(self);
+        return DKV_ERR_NO_MEMORY;
+    }
     self->keys = keys;
     self->n_keys = n_keys;
     self->type = type;
@@ -181,5 +229,6 @@ void dkv_redis_sleeper_end(session *s) {
     s->sleeper_bytes = 0;
     s->sleeper = NULL;
     free(self->error);
+    free(self->marks);
     free(self);
 }

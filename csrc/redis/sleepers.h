@@ -1,12 +1,19 @@
-/* Commands that wait until one of their keys exists, for the sessions of one node. This module
- * knows keys and their types. The command decides what it does with a key (pops.h).
+/* Commands that wait until one of their keys exists, or one of their streams changes, for the
+ * sessions of one node. This module knows keys and their types. The command decides what it does
+ * with a key (pops.h).
  *
  * Rules:
  * 1. A command *sleeps* in the roster of each of its keys. Only the first sleeper of a roster
  *    learns that the key exists; when it ends, the next one does. Different nodes compete.
  * 2. Each roster has a *lookout*, which waits until the key exists (model/wait.h). It belongs to
  *    the node, so a thousand sleepers cost one wait, and a client that comes again finds it there.
- * 3. Sleepers outlast a time in which their key cannot be read. */
+ * 3. Sleepers outlast a time in which their key cannot be read.
+ * 4. A stream exists without entries, so its lookout reports each state, beginning with the present
+ *    one. A sleeper learns of those that are newer than the one that it has read.
+ * 5. Each consumer group of a stream has its own roster. The readers without a group share another
+ *    one, in which all sleepers count as the first.
+ * 6. A wait does not notice a stream that returns to the state that the lookout knows. So if a
+ *    sleeper has read a newer state, or has failed to read one, the lookout begins again. */
 #ifndef DKV_REDIS_SLEEPERS_H
 #define DKV_REDIS_SLEEPERS_H
 
@@ -22,7 +29,7 @@ typedef struct dkv_redis_lookout dkv_redis_lookout;
 
 /* The sleepers of all sessions. */
 typedef struct dkv_redis_sleepers {
-    dkv_rosters rosters; /* by database, type and key */
+    dkv_rosters rosters; /* by database, type, key and group */
     size_t bytes;
     uint64_t n;
 } dkv_redis_sleepers;

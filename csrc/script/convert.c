@@ -20,7 +20,7 @@ static void push_array(lua_State *lua, dkv_slice *list, uint32_t n) {
     }
 }
 
-/* The kinds that scripts see only after redis.setresp(3). */
+/* The kinds that scripts see only after redis.setresp(3), and arrays of pairs. */
 static void push_collection(lua_State *lua, dkv_slice *list, dkv_answer answer) {
     lua_newtable(lua);
     uint32_t n = answer.kind == DKV_ANSWER_SET ? answer.n : answer.n / 2;
@@ -60,6 +60,9 @@ void dkv_lua_push_answer(lua_State *lua, dkv_slice *list) {
         dkv_lua_push_bytes(lua, answer.bytes);
         if (answer.kind == DKV_ANSWER_STATUS) dkv_lua_wrap(lua, "ok");
         if (answer.kind == DKV_ANSWER_ERROR) dkv_lua_wrap(lua, "err");
+    } else if (answer.kind == DKV_ANSWER_BY_KEY) {
+        answer.kind = has_resp3 ? DKV_ANSWER_MAP : DKV_ANSWER_PAIRS;
+        push_collection(lua, list, answer);
     } else if (answer.kind == DKV_ANSWER_ARRAY || !has_resp3) {
         push_array(lua, list, answer.n);
     } else {

@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "model/request.h"
 #include "value/call.h"
+#include "value/stream_reads.h"
 
 /* ---- the keys that commands name ---- */
 
@@ -58,6 +59,9 @@ static void visit_copy(walk *w) {
 /* A value that looks like an option only makes the answer more cautious. */
 static bool is_sure_to_change(const dkv_command *command, dkv_args args) {
     if (!command->always_changes) return false;
+    for (size_t at = 2; command->type == DKV_TYPE_STREAM && at < args.n; at++) {
+        if (dkv_slice_is_word(args.at[at], "nomkstream")) return false;
+    }
     for (size_t at = 3; at < args.n; at++) {
         if (dkv_slice_is_word(args.at[at], "nx") || dkv_slice_is_word(args.at[at], "xx"))
             return false;
@@ -80,6 +84,11 @@ int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args
     size_t first = command->key_at;
     if (command->keys == DKV_KEYS_COUNTED) {
         if (!visit_counted(&w, first) && !command->is_script) visit_one(&w, first);
+        return w.result;
+    }
+    size_t streams_at = command->keys == DKV_KEYS_STREAMS ? dkv_stream_keys_at(args) : 0;
+    if (streams_at) {
+        visit_range(&w, streams_at, (streams_at + args.n) / 2, 1);
         return w.result;
     }
     w.named.writes &= command->keys != DKV_KEYS_COPY;

@@ -24,6 +24,7 @@ enum {
     SET = DKV_TYPE_SET,
     ZSET = DKV_TYPE_SORTED_SET,
     LIST = DKV_TYPE_LIST,
+    STREAM = DKV_TYPE_STREAM,
 };
 
 /* X(name, function, type, arity, key_at, keys, flags, variant, level), sorted by name. See
@@ -142,6 +143,21 @@ enum {
     X("ttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                      \
     X("type", type, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                    \
     X("unlink", del, ANY, -2, 1, REST, RW | SHORT | DELETES, 0, LEVEL(1))                    \
+    X("xack", xack, STREAM, -4, 1, ONE, RW | SHORT, 0, LEVEL(3))                             \
+    X("xadd", xadd, STREAM, -5, 1, ONE, RW | SHORT | ALWAYS | ADDS, 0, LEVEL(3))             \
+    X("xautoclaim", xautoclaim, STREAM, -6, 1, ONE, RW, 0, LEVEL(3))                         \
+    X("xclaim", xclaim, STREAM, -6, 1, ONE, RW, 0, LEVEL(3))                                 \
+    X("xdel", xdel, STREAM, -3, 1, ONE, RW | SHORT, 0, LEVEL(3))                             \
+    X("xgroup", xgroup, STREAM, -3, 2, ONE, RW | SHORT | HAS_SUBCOMMANDS, 0, LEVEL(3))       \
+    X("xinfo", xinfo, STREAM, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(3))                  \
+    X("xlen", xlen, STREAM, 2, 1, ONE, R | SHORT, 0, LEVEL(3))                               \
+    X("xpending", xpending, STREAM, -3, 1, ONE, R, 0, LEVEL(3))                              \
+    X("xrange", xrange, STREAM, -4, 1, ONE, R, 0, LEVEL(3))                                  \
+    X("xread", xread, STREAM, -4, 2, STREAMS, R | BLOCKS, 0, LEVEL(3))                       \
+    X("xreadgroup", xread, STREAM, -7, 5, STREAMS, RW | BLOCKS, 0, LEVEL(3))                 \
+    X("xrevrange", xrange, STREAM, -4, 1, ONE, R, DKV_REVERSE, LEVEL(3))                     \
+    X("xsetid", xsetid, STREAM, -3, 1, ONE, RW | SHORT, 0, LEVEL(3))                         \
+    X("xtrim", xtrim, STREAM, -4, 1, ONE, RW | SHORT, 0, LEVEL(3))                           \
     X("zadd", zadd, ZSET, -4, 1, ONE, RW | SHORT | ADDS, 0, LEVEL(2))                        \
     X("zcard", count, ZSET, 2, 1, ONE, R, 0, LEVEL(1))                                       \
     X("zcount", zcount, ZSET, 4, 1, ONE, R, DKV_BY_SCORE, LEVEL(1))                          \
@@ -250,7 +266,8 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
         dkv_fail(&call, "ERR unknown command '%.*s'", DKV_QUOTED(args.at[0]));
     } else if (!dkv_command_fits(command, args)) {
         dkv_fail_arity(&call);
-    } else if (command->is_script || dkv_call_turn(&call, command->key_at)) {
+    } else if (command->is_script || command->keys == DKV_KEYS_STREAMS ||
+               dkv_call_turn(&call, command->key_at)) {
         command->run(&call);
     }
     value->work += call.work;
@@ -259,7 +276,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
 
 bool dkv_value_is_valid(dkv_type type, dkv_slice bytes) {
     if (type == DKV_TYPE_STRING) return bytes.len <= DKV_VALUE_MAX;
-    return (unsigned)type <= DKV_TYPE_LAST && dkv_items_are_valid(type, bytes);
+    return (unsigned)type <= DKV_TYPE_LIST && dkv_items_are_valid(type, bytes);
 }
 
 void dkv_value_free(dkv_value *value) {

@@ -31,6 +31,12 @@ const dkv_type_facts dkv_types[DKV_TYPE_LAST + 1] = {
                            "use LRANGE with shorter ranges, LPOS with MAXLEN, LTRIM or pops",
                        .level = 2,
                        ENCODING(0, "quicklist", "quicklist")},
+    [DKV_TYPE_STREAM] = {.name = "stream",
+                         NOUN("stream"),
+                         .length = "xlen",
+                         .in_parts = "use a smaller COUNT, or name fewer entries",
+                         .level = 3,
+                         ENCODING(0, "stream", "stream")},
 };
 
 const char *dkv_type_name(dkv_type type) {

@@ -116,6 +116,7 @@ typedef enum dkv_key_places {
     DKV_KEYS_SORT,     /* one key, and that after STORE */
     DKV_KEYS_COPY,     /* two keys; the option DB concerns the second one */
     DKV_KEYS_MOVE,     /* one key, also in the database that follows it */
+    DKV_KEYS_STREAMS,  /* half of those after the word STREAMS, which may be later than key_at */
 } dkv_key_places;
 
 /* A row of the table in table.c. */

@@ -262,6 +262,7 @@ static int put_one(dkv_buf *out, const dkv_answer *answer, unsigned protocol) {
     case DKV_ANSWER_SET: return dkv_resp_put_number(out, is_3 ? '~' : '*', answer->n);
     case DKV_ANSWER_MAP: return dkv_resp_put_number(out, is_3 ? '%' : '*', answer->n >> is_3);
     case DKV_ANSWER_PAIRS: return dkv_resp_put_number(out, '*', answer->n >> is_3);
+    case DKV_ANSWER_BY_KEY: return dkv_resp_put_number(out, is_3 ? '%' : '*', answer->n / 2);
     }
     return DKV_ERR_INTERNAL;
 }
@@ -281,7 +282,8 @@ int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol) {
         open[depth].left--;
         if (answer.n) {
             open[++depth].left = answer.n;
-            open[depth].has_pairs = answer.kind == DKV_ANSWER_PAIRS && protocol == 3;
+            open[depth].has_pairs =
+                answer.kind == (protocol == 3 ? DKV_ANSWER_PAIRS : DKV_ANSWER_BY_KEY);
         }
         while (depth && !open[depth].left) depth--;
     }

@@ -11,6 +11,7 @@
 #include "redis/redis.h"
 #include "script/script.h"
 #include "value/keyspace.h"
+#include "value/pages.h"
 #include "value/request.h"
 
 #define OWNER_KEYS_MAX 2048u
@@ -63,6 +64,11 @@ typedef struct redis_owner {
     uint64_t alarm_ms; /* likewise */
 } redis_owner;
 
+/* The pages of the streams of all owners. They are tiny, and last until no owner is left. */
+static uint64_t owner_page_id;
+static dkv_pages owner_pages = {.next_id = &owner_page_id, .leaf_bytes = 128};
+static unsigned owner_count;
+
 static inline void owner_need(bool holds) {
     if (!holds) abort();
 }
@@ -103,7 +109,9 @@ static inline bool owner_run(const owner_key *key, dkv_value *draft, dkv_args ar
                            .rand = &(dkv_rand){1},
                            .run_script = dkv_script_run,
                            .database = key->database,
-                           .lack = &lack};
+                           .lack = &lack,
+                           .pages = &owner_pages};
+    dkv_pages_begin_request(&owner_pages);
     dkv_value_run(&context, args, draft, answers);
     return !lack.kind;
 }
@@ -148,7 +156,9 @@ static inline void owner_transact(redis_owner *o, const dkv_request *request, dk
         dkv_context context = {.now_ms = OWNER_NOW_MS,
                                .rand = &(dkv_rand){1},
                                .run_script = dkv_script_run,
-                               .lack = &lack};
+                               .lack = &lack,
+                               .pages = &owner_pages};
+        dkv_pages_begin_request(&owner_pages);
         for (size_t i = 0; i < n; i++) {
             drafts[i] = owner_draft(keys[i]);
             copies[i] = (dkv_copy){keys[i]->database, dkv_buf_slice(&keys[i]->name), &drafts[i]};
@@ -208,7 +218,7 @@ static inline void owner_perform(redis_owner *o, uint64_t id, const dkv_request 
     } else if (!reply.err && dkv_op_has_commands(request->op)) {
         owner_run_all(o, key, request, &answers, &reply);
         reply.answers = dkv_buf_slice(&answers.encoded);
-        reply.watch.since = key->changes + 1;
+        reply.watch = (dkv_watch){{key->changes, 1}, key->changes + 1, false};
     } else if (!reply.err) {
         owner_run_plain(key, request, &reply);
     }
@@ -252,12 +262,14 @@ static inline void owner_end_waits(redis_owner *o) {
     for (size_t i = 0; i < o->n_waits;) {
         owner_wait one = o->waits[i];
         const dkv_value *value = &one.key->value;
-        dkv_reply reply = {
-            .has_changed = true, .type = (uint8_t)value->type, .seen = DKV_SEEN_ABSENT};
+        dkv_reply reply = {.has_changed = true,
+                           .type = (uint8_t)dkv_type_plain(value->type),
+                           .seen = DKV_SEEN_ABSENT};
+        reply.seen.version = (dkv_version){one.key->changes, 1};
         if (value->is_present) reply.seen.digest = dkv_seen_digest(reply.type, value->bytes);
         if (!dkv_redis_lookout_is_needed(one.lookout))
             reply = (dkv_reply){.err = DKV_ERR_CANCELLED};
-        if (!reply.err && reply.seen.digest == one.seen.digest) {
+        if (!reply.err && one.seen.is_known && reply.seen.digest == one.seen.digest) {
             i++;
             continue;
         }
@@ -331,6 +343,7 @@ static inline redis_owner *owner_new(void) {
                                                       dkv_script_name};
     redis_owner *o = calloc(1, sizeof *o);
     owner_need(o);
+    owner_count++;
     o->redis.port = &port;
     o->first = o;
     o->redis.interpreter = &interpreter;
@@ -383,6 +396,7 @@ static inline void owner_del(redis_owner *o) {
         dkv_value_free(&o->keys[i].value);
     }
     dkv_buf_free(&o->in);
+    if (!--owner_count) dkv_pages_free(&owner_pages);
     free(o);
 }
 

@@ -79,6 +79,12 @@ pytestmark = pytest.mark.long
         # In campaigns, no value comes near the limit of its size.
         ("KEEP_HALF_CHANGE", "test_value", "a_value_cannot_grow_beyond_the_limit"),
         ("KEEP_EMPTY", "test_value", "an_empty_collection_is_absent"),
+        # Campaigns have no streams.
+        (
+            "WAIT_FROM_NOW",
+            "test_session_waiting",
+            "an_entry_between_the_read_and_the_wait_is_found",
+        ),
         # Most of these need a fault at one moment of a lease.
         (
             "COORDINATE_WHEN_NEW",

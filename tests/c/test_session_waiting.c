@@ -1,4 +1,4 @@
-/* Tests of csrc/redis: subscribers, blocking pops, and KEYS in scripts. */
+/* Tests of csrc/redis: subscribers, blocking pops and reads, and KEYS in scripts. */
 #include "check.h"
 #include "redis_owner.h"
 
@@ -61,6 +61,110 @@ static void send_names(redis_owner *o, const char *head, int n, int len, const c
     o->session.out.len = 0;
     owner_send(o, dkv_buf_slice(&text));
     dkv_buf_free(&text);
+}
+
+/* ---- streams ---- */
+
+#define ENTRY(key, ms)                                   \
+    "*1\r\n*2\r\n$1\r\n" key "\r\n*1\r\n*2\r\n$3\r\n" ms \
+    "-0\r\n*2\r\n$1\r\nf\r\n"                            \
+    "$1\r\nv\r\n"
+#define READ_GROUP(group) "XREADGROUP GROUP " group " c COUNT 1 BLOCK 0 STREAMS k >\n"
+
+static void begin_with_stream(void) {
+    begin();
+    for (int i = 0; i < CLIENTS; i++) all[i]->feature_level = 3;
+    send_text(d, "XADD k 1 f v\nXGROUP CREATE k g $\nXGROUP CREATE k h $\n");
+}
+
+static void an_entry_between_the_read_and_the_wait_is_found(void) {
+    begin_with_stream();
+    a->defers = true;
+    send_text(a, "XREAD BLOCK 0 STREAMS k $\n");
+    owner_request read = a->waiting[--a->n_waiting];
+    owner_perform(a, read.id, &read.request);
+    dkv_buf_free(&read.bytes);
+    send_text(d, "XADD k 2 f v\n");
+    a->defers = false;
+    send_text(a, "");
+    CHECK(said(a, ENTRY("k", "2")));
+    end();
+}
+
+static void an_entry_wakes_all_readers_and_the_first_of_each_group(void) {
+    begin_with_stream();
+    send_text(a, "XREAD BLOCK 0 STREAMS l k $ $\n");
+    send_text(b, "XREAD BLOCK 0 STREAMS k 1\n");
+    send_text(c, READ_GROUP("g"));
+    CHECK(a->submits == 2 && b->submits == 1 && c->submits == 1 && a->n_waits == 3);
+    send_text(d, "XADD k 2 f v\n");
+    CHECK(said(a, ENTRY("k", "2")) && said(b, ENTRY("k", "2")) && said(c, ENTRY("k", "2")));
+    send_text(d, "XGROUP SETID k h $\n");
+    send_text(a, READ_GROUP("g"));
+    send_text(b, READ_GROUP("g"));
+    send_text(c, READ_GROUP("h"));
+    unsigned submits = b->submits;
+    send_text(d, "XACK k g 2\n");
+    CHECK(a->latest.op == DKV_OP_QUERY && b->submits == submits);
+    send_text(d, "XADD k 3 f v\n");
+    CHECK(said(a, ENTRY("k", "3")) && said(b, "") && said(c, ENTRY("k", "3")));
+    send_text(d, "XADD k 4 f v\n");
+    CHECK(said(b, ENTRY("k", "4")));
+    end();
+}
+
+static void a_consumer_that_loses_an_entry_sleeps_on(void) {
+    begin_with_stream();
+    send_text(a, READ_GROUP("g"));
+    a->defers = true;
+    send_text(d, "XADD k 2 f v\n");
+    owner_answer(a, 0);
+    CHECK(a->redis.pops.n_taking == 1);
+    send_text(b, READ_GROUP("g"));
+    a->defers = false;
+    answer_all(a);
+    CHECK(said(a, "") && said(b, ENTRY("k", "2")) && !a->redis.pops.n_taking);
+    send_text(d, "XADD k 3 f v\n");
+    CHECK(said(a, ENTRY("k", "3")));
+    end();
+}
+
+static void a_reader_outlasts_a_read_that_fails(void) {
+    begin_with_stream();
+    send_text(b, "XREAD BLOCK 0 STREAMS k $\n");
+    b->defers = true;
+    send_text(d, "XADD k 2 f v\n");
+    b->err = DKV_ERR_UNAVAILABLE;
+    owner_answer(b, 0);
+    b->err = b->defers = 0;
+    answer_all(b);
+    CHECK(said(b, ENTRY("k", "2")));
+    end();
+}
+
+/* The wait of the node sees neither the deletion nor, in the equal stream, a change. */
+static void a_stream_that_returns_to_a_former_state_wakes_its_reader(void) {
+    static const char add[] = "XADD l 1 f v\n", delete[] = "DEL l\n";
+    begin_with_stream();
+    send_text(d, add);
+    send_text(a, "XREAD BLOCK 0 STREAMS l $\n");
+    dkv_redis_run(&d->session, dkv_slice_of(delete));
+    dkv_redis_run(&b->session, dkv_slice_of("XREAD BLOCK 0 STREAMS l 0\n"));
+    send_text(d, add);
+    CHECK(said(a, "") && said(b, ENTRY("l", "1")));
+    end();
+}
+
+static void a_reader_of_a_busy_stream_has_its_timeout(void) {
+    begin_with_stream();
+    send_text(a, "XREAD BLOCK 5 STREAMS k 9\n");
+    a->defers = true;
+    send_text(d, "XADD k 2 f v\n");
+    dkv_redis_alarm(&a->session);
+    send_text(d, "XADD k 3 f v\n");
+    owner_answer(a, 0);
+    CHECK(said(a, NIL));
+    end();
 }
 
 /* ---- pops ---- */
@@ -283,6 +387,12 @@ static void a_script_lists_keys_with_its_own_changes_and_runs_once(void) {
 }
 
 static const check_test tests[] = {
+    CHECK_TEST(an_entry_between_the_read_and_the_wait_is_found),
+    CHECK_TEST(an_entry_wakes_all_readers_and_the_first_of_each_group),
+    CHECK_TEST(a_consumer_that_loses_an_entry_sleeps_on),
+    CHECK_TEST(a_reader_outlasts_a_read_that_fails),
+    CHECK_TEST(a_stream_that_returns_to_a_former_state_wakes_its_reader),
+    CHECK_TEST(a_reader_of_a_busy_stream_has_its_timeout),
     CHECK_TEST(sleepers_only_read_and_share_a_wait),
     CHECK_TEST(a_newcomer_does_not_overtake_a_sleeper),
     CHECK_TEST(a_sleeper_that_finds_nothing_keeps_its_place),

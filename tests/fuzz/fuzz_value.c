@@ -1,11 +1,13 @@
 /* Runs any commands on any stored bytes. Each command gives one answer. It changes nothing if it
  * fails or only reads, keeps a valid value valid, and does the same to a borrowed copy of the
- * value. In a keyspace, it touches only the keys that the table finds among its arguments.
+ * value. In a keyspace, it touches only the keys that the table finds among its arguments. A stream
+ * that commands have built counts as valid, and none may find it malformed.
  *
  * The input is a type, the length of the stored value, and its bytes. Then each command is its
  * place in the table, the number of further arguments, and these arguments. */
 #include "fuzz.h"
 #include "value/keyspace.h"
+#include "value/pages.h"
 
 #define ARGS_MAX 16u
 
@@ -94,9 +96,53 @@ static const char *const words[] = {"k",
                                     "and",
                                     "not",
                                     "idx",
-                                    "len"};
+                                    "len",
+                                    "streams",
+                                    "group",
+                                    "noack",
+                                    "block",
+                                    ">",
+                                    "$",
+                                    "~",
+                                    "minid",
+                                    "nomkstream",
+                                    "1-*",
+                                    "2-1",
+                                    "create",
+                                    "setid",
+                                    "destroy",
+                                    "createconsumer",
+                                    "delconsumer",
+                                    "mkstream",
+                                    "entriesread",
+                                    "entriesadded",
+                                    "maxdeletedid",
+                                    "force",
+                                    "justid",
+                                    "idle",
+                                    "time",
+                                    "retrycount",
+                                    "lastid",
+                                    "stream",
+                                    "full",
+                                    "groups",
+                                    "consumers",
+                                    "unread",
+                                    "18446744073709551615-18446744073709551615"};
 
 #define WORDS (sizeof words / sizeof *words)
+
+#define STREAM ((dkv_type)(DKV_TYPE_ROOT + DKV_TYPE_STREAM))
+
+/* Without a feature level, only streams have pages. fuzz_tree.c has those of other types. */
+static uint64_t page_id;
+static dkv_pages pages = {.next_id = &page_id, .leaf_bytes = 128};
+static bool begins_with_stream;
+
+static bool is_valid(const dkv_value *value) {
+    if (value->type == STREAM) return !begins_with_stream;
+    return !value->is_present || dkv_value_is_valid(value->type, value->bytes);
+}
 
 /* Without spare bytes, so that the sanitizer sees every read beyond them. */
 static dkv_slice copy_of(dkv_slice bytes) {
@@ -112,7 +158,9 @@ static bool are_equal(const dkv_value *a, const dkv_value *b) {
 
 static dkv_answers run(dkv_args args, dkv_value *value, uint64_t seed) {
     dkv_rand rand = {seed};
-    dkv_context context = {.key = dkv_slice_of("k"), .now_ms = 1700000000000, .rand = &rand};
+    dkv_context context = {
+        .key = dkv_slice_of("k"), .now_ms = 1700000000000, .rand = &rand, .pages = &pages};
+    dkv_pages_begin_run(&pages);
     dkv_answers answers = {0};
     value->has_changed = value->has_new_end = false;
     dkv_value_run(&context, args, value, &answers);
@@ -126,16 +174,19 @@ static void check_command(const dkv_command *command, dkv_args args, dkv_value *
     const dkv_value before = {value->is_present, value->type, copy_of(value->bytes),
                               .expires_ms = value->expires_ms};
     dkv_value borrowed = before;
+    uint64_t first_id = page_id;
     dkv_answers answers = run(args, value, seed);
     if (answers.encoded.data[0] == DKV_ANSWER_ERROR || !command->writes)
         FUZZ_CHECK(!value->has_changed);
     FUZZ_CHECK(value->has_changed || (!value->has_new_end && are_equal(value, &before)));
     FUZZ_CHECK(value->has_new_end || value->expires_ms == before.expires_ms);
-    if (!before.is_present || dkv_value_is_valid(before.type, before.bytes)) {
-        FUZZ_CHECK(!value->is_present || dkv_value_is_valid(value->type, value->bytes));
+    if (is_valid(&before) && !begins_with_stream) {
+        FUZZ_CHECK(is_valid(value) && !dkv_pages_lack(&pages));
+        FUZZ_CHECK(answers.encoded.data[0] != DKV_ANSWER_ERROR ||
+                   !memmem(answers.encoded.data, answers.encoded.len, "stored value is not", 19));
         dkv_answers again = run(args, &borrowed, seed);
         FUZZ_CHECK(dkv_slice_eq(dkv_buf_slice(&answers.encoded), dkv_buf_slice(&again.encoded)));
-        FUZZ_CHECK(are_equal(value, &borrowed));
+        FUZZ_CHECK(page_id != first_id || are_equal(value, &borrowed));
         dkv_buf_free(&again.encoded);
     }
     dkv_buf_free(&answers.encoded);
@@ -170,21 +221,26 @@ static void check_several(const dkv_command *command, dkv_args args, const dkv_v
     dkv_command_keys(command, 0, args, add_copy, &all);
     dkv_keyspace keyspace = {.copies = all.copies, .n = all.n};
     dkv_lack lack = {0};
-    dkv_context context = {
-        .now_ms = 1700000000000, .rand = &(dkv_rand){1}, .keyspace = &keyspace, .lack = &lack};
+    dkv_context context = {.now_ms = 1700000000000,
+                           .rand = &(dkv_rand){1},
+                           .keyspace = &keyspace,
+                           .lack = &lack,
+                           .pages = &pages};
+    dkv_pages_begin_run(&pages);
     dkv_answers answers = {0};
     dkv_keyspace_run_one(&context, args, &answers);
     FUZZ_CHECK(!lack.kind && dkv_answers_check(dkv_buf_slice(&answers.encoded)) == 1);
     for (const dkv_value *was = all.before; was < all.before + all.n; was++)
-        are_valid &= !was->is_present || dkv_value_is_valid(was->type, was->bytes);
+        are_valid &= is_valid(was);
     for (size_t i = 0; i < all.n; i++) {
         dkv_value *value = &all.values[i];
-        if (answers.encoded.data[0] == DKV_ANSWER_ERROR || !command->writes)
+        /* XREADGROUP may find its second stream malformed after it has changed the first one. */
+        if ((answers.encoded.data[0] == DKV_ANSWER_ERROR && !begins_with_stream) ||
+            !command->writes)
             FUZZ_CHECK(!value->has_changed);
         FUZZ_CHECK(value->has_changed || are_equal(value, &all.before[i]));
         FUZZ_CHECK(value->has_new_end || value->expires_ms == all.before[i].expires_ms);
-        FUZZ_CHECK(!are_valid || !value->is_present ||
-                   dkv_value_is_valid(value->type, value->bytes));
+        FUZZ_CHECK(!are_valid || begins_with_stream || is_valid(value));
         dkv_value_free(value);
     }
     dkv_buf_free(&answers.encoded);
@@ -212,19 +268,80 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     dkv_slice in = {data, size};
     dkv_type type = fuzz_below(&in, DKV_TYPE_LAST + 1);
     dkv_slice stored = copy_of(fuzz_slice(&in, fuzz_byte(&in)));
+    if (type == DKV_TYPE_STREAM) type = STREAM;
+    begins_with_stream = type == STREAM && stored.len;
     dkv_value value = stored.len ? (dkv_value){true, type, .bytes = stored} : (dkv_value){0};
     const dkv_value first = value;
     for (int i = 0; in.len && i < 20; i++) step(&in, &value, first);
     dkv_value_free(&value);
     free((void *)stored.data);
+    dkv_pages_free(&pages);
+    page_id = 0;
     return 0;
+}
+
+/* Appends the input for a command whose arguments are among the words. */
+static size_t encode(const char *line, uint8_t *to) {
+    char text[80];
+    snprintf(text, sizeof text, "%s", line);
+    const dkv_command *command = dkv_command_find(dkv_slice_of(strtok(text, " ")));
+    size_t len = command->arity < 0 ? 2 : 1, n = 1;
+    for (const char *word; (word = strtok(NULL, " "));) {
+        uint8_t choice = 0;
+        while (strcmp(words[choice], word) != 0) choice++;
+        if (n++ != command->key_at) to[len++] = choice;
+    }
+    to[0] = (uint8_t)(command - dkv_commands);
+    if (command->arity < 0) to[1] = (uint8_t)(n - (size_t)-command->arity);
+    return len;
+}
+
+/* Commands on a stream that the first ones build, and on one that is stored. */
+static void seed_streams(void) {
+    static const char *const lines[] = {"xadd k 1 a b",
+                                        "xgroup create k a 0",
+                                        "xadd k 2 a b ab 1",
+                                        "xadd k maxlen 9 3 a b",
+                                        "xadd k * a b",
+                                        "xreadgroup group a b streams k >",
+                                        "xclaim k a ab 0 2 3 force",
+                                        "xdel k 2",
+                                        "xack k a 1",
+                                        "xautoclaim k a a 0 - count 2",
+                                        "xpending k a",
+                                        "xpending k a - + 9 b",
+                                        "xinfo stream k full",
+                                        "xreadgroup group a b streams k 0",
+                                        "xinfo unread k > a",
+                                        "xread streams k 1",
+                                        "xrevrange k + -",
+                                        "xgroup delconsumer k a b",
+                                        "xgroup setid k a 1",
+                                        "xtrim k minid ~ 3"};
+    dkv_value value = {0};
+    dkv_slice at[] = {dkv_slice_of("xgroup"), dkv_slice_of("create"), dkv_slice_of("k"),
+                      dkv_slice_of("a"),      dkv_slice_of("0"),      dkv_slice_of("mkstream")};
+    dkv_answers answers = run((dkv_args){at, 6}, &value, 0);
+    for (size_t stored = 0; stored <= value.bytes.len; stored += value.bytes.len) {
+        uint8_t seed[512] = {DKV_TYPE_STREAM, (uint8_t)stored};
+        size_t len = 2 + stored;
+        memcpy(seed + 2, value.bytes.data, stored);
+        for (size_t i = 0; i < sizeof lines / sizeof *lines; i++)
+            len += encode(lines[i], seed + len);
+        fuzz_seed((dkv_slice){seed, len});
+    }
+    dkv_buf_free(&answers.encoded);
+    dkv_value_free(&value);
+    dkv_pages_free(&pages);
 }
 
 /* Each command, on a value of its type. */
 static void seeds(void) {
+    seed_streams();
     static const char *const makers[] = {"set", "hset", "sadd", "zadd", "rpush"};
     dkv_rand rand = {1};
     for (size_t i = 0; i < dkv_commands_n; i++) {
+        if (dkv_commands[i].type == DKV_TYPE_STREAM) continue;
         size_t type = dkv_commands[i].type < 0 ? i % 5 : (size_t)dkv_commands[i].type, n = 0;
         const char *texts[] = {makers[type], "k", "1", "2", "3", "4", "5", "66"};
         dkv_slice at[8];

@@ -161,6 +161,22 @@ def test_rights_apply_to_each_key_of_a_command_or_a_script(secured):
     assert jobs(*call, "rename", "app:1", "app:4") == "OK"
 
 
+def test_rights_apply_to_each_stream_of_a_read(secured):
+    jobs, reports, alice = secured.connect("jobs"), secured.connect("reports"), secured.connect()
+    assert alice("auth", "alice", "open sesame") == "OK"
+    wait_until(lambda: jobs("xgroup", "create", "app:s", "g", "0", "mkstream") == "OK", "it runs")
+    assert jobs("xadd", "app:s", "1", "f", "v") == "1-0"
+    for block in "", "block 0":
+        read = f"xread {block} streams app:s other 0 0".split()
+        assert reports(*read) == [["app:s", [["1-0", ["f", "v"]]]]]
+        assert alice(*read).startswith("NOPERM")
+        group = f"xreadgroup group g c {block} streams app:s"
+        assert reports(*f"{group} >".split()).startswith("NOPERM")
+        assert jobs(*f"{group} other > >".split()).startswith("NOPERM")
+    assert reports("xgroup", "destroy", "app:s", "g").startswith("NOPERM")
+    assert reports("xpending", "app:s", "g")[0] == 0
+
+
 def test_a_transaction_reaches_only_the_keys_of_its_user(secured, ports):
     jobs = secured.connect("jobs")
     source = "return {redis.call('incr', KEYS[1]), redis.call(ARGV[1], ARGV[2])}"

@@ -7,6 +7,7 @@ import os
 import random
 import re
 import socket
+import time
 
 import pytest
 import real_redis
@@ -83,9 +84,29 @@ def normal(words, reply):
     return (kind, in_order(items, 1 + has_pairs)) if name in UNORDERED else reply
 
 
+def without_moments(name, reply):
+    """Hides the size of Redis's radix tree, and rounds times to what the templates tell apart."""
+    kind, items = reply
+    if not isinstance(items, list):
+        return reply
+    items = [without_moments(name, item) for item in items]
+    is_pending = len(items) in (3, 4) and items[0][0] == "$" and items[-2][0] == items[-1][0] == ":"
+    for i, (_, text) in enumerate(items):
+        before = str(items[i - 1][1]) if i else ""
+        if before.startswith("radix-tree"):
+            items[i] = ":", "any"
+        elif before in ("idle", "seen-time") or (is_pending and i == len(items) - 2):
+            is_idle = before == "idle" or name == "XPENDING"
+            ms = int(text) if is_idle else time.time() * 1000 - int(text)
+            items[i] = ":", "long ago" if ms > 1e11 else round(ms / 1e6)
+    return kind, items
+
+
 def agree(words, ours, theirs):
     if words[0] == "EVAL":
         words = words[3 + int(words[2]) :]
+    if (name := words[0].upper()) in ("XINFO", "XPENDING"):
+        return without_moments(name, ours) == without_moments(name, theirs)
     if ours[0] == theirs[0] == ":" and min(int(ours[1]), int(theirs[1])) > 0:
         return abs(int(ours[1]) - int(theirs[1])) <= TOLERANCE.get(words[0].upper(), 0)
     return normal(words, ours) == normal(words, theirs)
@@ -152,6 +173,8 @@ MANY = {
     "sorted sets": with_items("ZADD", "{0}e-1 g{0}"),
     "names": with_items("ZADD", "0 g{}"),
     "lists": with_items("RPUSH", "{}"),
+    "streams": lambda key: ["XADD", key, "0-1", "f", "v"],  # each entry has a leaf of its own
+    "groups": lambda key: ["XGROUP", "CREATE", key, "gg", "0", "MKSTREAM"],
 }
 
 
@@ -223,6 +246,58 @@ def test_so_are_the_errors_and_timeouts_of_blocking_pops(protocol, cluster3, red
     ours, theirs = both(cluster3, redis_port, protocol, lambda one, _: one.run(commands))
     difference = first_difference(commands, ours, theirs)
     assert not difference, difference
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_so_are_those_of_blocking_reads(protocol, cluster3, redis_port):
+    read = "XREADGROUP GROUP g c BLOCK"
+    commands = split(
+        "DEL a b s e; SET s 1; XADD a 1 f v; XADD a 2 f v; XADD b 3 f v; XGROUP CREATE a g 0;"
+        "XREAD BLOCK -1 STREAMS e 0; XREAD BLOCK .5 STREAMS e 0; XREAD BLOCK 0 STREAMS e x;"
+        "XREAD BLOCK 9223372036854775807 STREAMS b 0; XREAD BLOCK 0 STREAMS e >;"
+        "XREAD BLOCK 0 STREAMS a s 0 0; XREAD BLOCK 0 STREAMS e a 0; XREAD BLOCK 0 COUNT 1 e 0;"
+        "XREAD BLOCK 1 STREAMS e a $ $; XREAD BLOCK 0 STREAMS e a b 0 1 0;"
+        "XREAD BLOCK 1 STREAMS a 2;"
+        f"XREAD COUNT 1 BLOCK 0 STREAMS a a b 0 1 $; {read} 0 STREAMS e >; {read} 0 STREAMS s >;"
+        f"{read} 0 STREAMS a b > >; {read} 0 STREAMS a $; {read} 0 STREAMS a 0;"
+        "XGROUP CREATE b g 0;"
+        f"{read} 0 COUNT 1 STREAMS a b > >; {read} 0 NOACK STREAMS b a > >;"
+        f"{read} 1 STREAMS a b > >; {read} 0 STREAMS a b > 0;"
+        f"MULTI; XREAD BLOCK 0 STREAMS a $; {read} 0 STREAMS a b > >; EXEC;"
+        "XREADGROUP COUNT 1 BLOCK 0 STREAMS a >; XINFO STREAM a FULL; TYPE a; OBJECT ENCODING a;"
+        "COMMAND GETKEYS XREAD COUNT 1 STREAMS a b 0 0; XGROUP DESTROY a g; XGROUP DESTROY a g;"
+        "COMMAND GETKEYS XREADGROUP GROUP streams streams NOACK STREAMS a >"
+    )
+    ours, theirs = both(cluster3, redis_port, protocol, lambda one, _: one.run(commands))
+    difference = first_difference(commands, ours, theirs)
+    assert not difference, difference
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_so_are_the_wake_ups_of_readers(protocol, cluster3, redis_port):
+    def scenario(one, other):
+        group = "XREADGROUP GROUP g c BLOCK 0 STREAMS a >"
+        for wait, wake in [
+            ("XREAD BLOCK 0 STREAMS a $", "XGROUP CREATE a h 0; XADD a 2 f v"),
+            ("XREAD BLOCK 0 STREAMS a b $ $", "SET b 1; DEL b; XADD b 1 f v"),
+            ("XREAD BLOCK 0 STREAMS a 5", "XADD a 5 f v; DEL a; XADD a 6 f v"),
+            ("XREAD BLOCK 0 COUNT 1 STREAMS b 0", "XADD a 2 f v; RENAME a b"),
+            (group, "XGROUP CREATECONSUMER a g d; XADD a 2 f v"),
+            (group, "XGROUP DESTROY a g"),
+            (group, "DEL a"),
+            (group, "SET a 1"),
+            (group, "PEXPIRE a 50"),
+        ]:
+            other.run(split("DEL a b; XADD a 1 f v; XGROUP CREATE a g $"))
+            one.socket.sendall(f"{wait}\r\n".encode())
+            with Connection(one.socket.getpeername()[1], 2) as asks:
+                wait_until(lambda: "blocked_clients:1" in asks.run([["INFO"]])[0][1], "it waits")
+            for words in split(wake):
+                other.run([words])
+            yield wait, one.read(), one.run(split("XPENDING a g"))
+
+    ours, theirs = both(cluster3, redis_port, protocol, scenario)
+    assert ours == theirs
 
 
 @pytest.mark.parametrize("protocol", [2, 3])

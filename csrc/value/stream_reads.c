@@ -1,0 +1,213 @@
+/* XREAD and XREADGROUP. The streams share one portion (value/stream.h), so a reader that is far
+ * behind catches up in several calls, and no answer is too long after a stream has changed. */
+#include "value/stream_rows.h"
+
+typedef struct reading {
+    dkv_wanted wanted; /* the consumer follows the group */
+    int64_t count;     /* not positive: any */
+    bool blocks, needs_no_ack;
+    size_t end_bytes; /* the answer takes no entry of this stream beyond that */
+} reading;
+
+/* ---- arguments ---- */
+
+size_t dkv_stream_keys_at(dkv_args args) {
+    for (size_t at = 1; at + 1 < args.n; at++) {
+        dkv_slice word = args.at[at];
+        if (dkv_slice_is_word(word, "streams")) return (args.n - at) % 2 ? at + 1 : 0;
+        if (!dkv_slice_is_word(word, "noack")) at += dkv_slice_is_word(word, "group") ? 2 : 1;
+    }
+    return 0;
+}
+
+static void read_timeout(dkv_call *call, size_t at, reading *r) {
+    int64_t ms;
+    if (!dkv_slice_is_number(call->arg[at], &ms)) {
+        dkv_fail(call, "ERR timeout is not an integer or out of range");
+    } else if (ms < 0) {
+        dkv_fail(call, "ERR timeout is negative");
+    } else {
+        r->blocks = true;
+        r->wanted.timeout_ms = (uint64_t)ms;
+    }
+}
+
+static void need_group_command(dkv_call *call, const char *option) {
+    if (call->command->writes) return;
+    dkv_fail(call, "ERR The %s option is only supported by XREADGROUP. You called XREAD instead.",
+             option);
+}
+
+static bool read_options(dkv_call *call, reading *r) {
+    dkv_wanted *wanted = &r->wanted;
+    bool has_group = call->command->writes;
+    for (size_t at = 1; at < call->n && !wanted->key_at && !call->has_failed; at++) {
+        size_t more = call->n - at - 1;
+        if (more && dkv_call_has(call, at, "block")) {
+            read_timeout(call, ++at, r);
+        } else if (more && dkv_call_has(call, at, "count")) {
+            dkv_arg_integer(call, ++at, &r->count);
+        } else if (more && dkv_call_has(call, at, "streams")) {
+            wanted->key_at = at + 1;
+            wanted->n_keys = more / 2;
+            if (more % 2 == 0) break;
+            dkv_fail(call,
+                     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must "
+                     "be specified.");
+        } else if (more >= 2 && dkv_call_has(call, at, "group")) {
+            need_group_command(call, "GROUP");
+            wanted->group_at = ++at;
+            dkv_arg_stream_name(call, at++);
+            dkv_arg_stream_name(call, at);
+        } else if (dkv_call_has(call, at, "noack")) {
+            need_group_command(call, "NOACK");
+            r->needs_no_ack = true;
+        } else {
+            dkv_fail_syntax(call);
+        }
+    }
+    if (!wanted->key_at) dkv_fail_syntax(call);
+    if (has_group && !wanted->group_at) dkv_fail(call, "ERR Missing GROUP option for XREADGROUP");
+    return !call->has_failed;
+}
+
+/* The id after which stream `i` is read. `$` and `>` give the highest one, as in Redis. */
+static bool read_id(dkv_call *call, const reading *r, size_t i, dkv_id *id) {
+    size_t at = r->wanted.key_at + r->wanted.n_keys + i;
+    *id = DKV_ID_MAX;
+    if (dkv_call_has(call, at, "$")) {
+        return !r->wanted.group_at ||
+               dkv_fail(
+                   call,
+                   "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read "
+                   "the history of this consumer by specifying a proper ID, or use the > ID to "
+                   "get new messages. The $ ID would just return an empty result set.");
+    }
+    if (!dkv_call_has(call, at, ">")) return dkv_arg_id(call, at, id);
+    return r->wanted.group_at ||
+           dkv_fail(call,
+                    "ERR The > ID can be specified only when calling XREADGROUP using the "
+                    "GROUP <group> <consumer> option.");
+}
+
+bool dkv_stream_read_blocks(const dkv_command *command, dkv_args args, dkv_wanted *out) {
+    dkv_answers errors = {0};
+    dkv_context none = {0};
+    dkv_call call = {
+        .context = &none, .command = command, .arg = args.at, .n = args.n, .answers = &errors};
+    reading r = {0};
+    dkv_id id;
+    bool blocks = read_options(&call, &r) && r.blocks;
+    for (size_t i = 0; blocks && i < r.wanted.n_keys; i++)
+        blocks = read_id(&call, &r, i, &id) && (!r.wanted.group_at || !dkv_id_cmp(id, DKV_ID_MAX));
+    dkv_buf_free(&errors.encoded);
+    *out = r.wanted;
+    return blocks;
+}
+
+bool dkv_stream_unread_of(dkv_slice answers, dkv_stream_unread *out) {
+    dkv_answer both = dkv_answers_next(&answers);
+    if (both.kind != DKV_ANSWER_ARRAY || both.n != 2) return false;
+    dkv_answer id = dkv_answers_next(&answers);
+    if (!id.bytes.len || id.bytes.len >= sizeof out->id) return false;
+    *out = (dkv_stream_unread){.n = dkv_answers_next(&answers).number};
+    memcpy(out->id, id.bytes.data, id.bytes.len);
+    return true;
+}
+
+/* ---- reading ---- */
+
+static bool open_one(dkv_call *call, const reading *r, size_t i, dkv_stream *s, dkv_group *group) {
+    if (!dkv_call_turn(call, r->wanted.key_at + i) || !dkv_stream_open(call, s)) return false;
+    dkv_slice name = call->arg[r->wanted.group_at];
+    if (!r->wanted.group_at || dkv_group_find(s, name, group)) return dkv_call_has_time(call);
+    dkv_fail(call,
+             "NOGROUP No such key '%.*s' or consumer group '%.*s' in XREADGROUP with GROUP option",
+             DKV_QUOTED(call->key), DKV_QUOTED(name));
+    return false;
+}
+
+static bool has_room(const dkv_call *call, const reading *r, size_t n) {
+    bool is_full =
+        (r->count > 0 && n >= (uint64_t)r->count) || (n && dkv_call_answered(call) >= r->end_bytes);
+    return !is_full;
+}
+
+/* Answers with the entries from a place on. `group` may be NULL. Returns their number. */
+static size_t say_new(dkv_stream *s, const reading *r, dkv_group *group, size_t at) {
+    dkv_call *call = s->call;
+    size_t n = 0;
+    for (; at + n < s->entries.n && has_room(call, r, n) && !call->has_failed; n++) {
+        dkv_id id = dkv_say_entry(s, at + n);
+        if (!group) continue;
+        dkv_group_pass(s, group, id);
+        if (r->needs_no_ack) continue;
+        dkv_pending former,
+            pending = {id, call->arg[r->wanted.group_at + 1], call->context->now_ms, 1};
+        bool was_pending = dkv_pending_find(s, group->name, id, &former);
+        dkv_pending_put(s, group->name, was_pending ? &former : NULL, &pending);
+    }
+    if (group) dkv_group_put(s, group);
+    return n;
+}
+
+/* The same for the pending entries of the consumer, from an id on. */
+static size_t say_again(dkv_stream *s, const reading *r, dkv_slice group, dkv_id first) {
+    dkv_call *call = s->call;
+    const dkv_slice *consumer = &call->arg[r->wanted.group_at + 1];
+    dkv_pendings list = dkv_pendings_between(s, group, consumer, first, DKV_ID_MAX);
+    size_t n = 0, at;
+    for (; n < list.span.n && has_room(call, r, n) && dkv_stream_goes_on(s); n++) {
+        dkv_pending pending = dkv_pending_at(s, &list, n);
+        if (dkv_stream_find(s, pending.id, &at)) {
+            dkv_say_entry(s, at);
+            pending.delivered_ms = call->context->now_ms;
+            pending.n_deliveries++;
+            dkv_pending_put(s, group, &pending, &pending);
+        } else {
+            dkv_say_many(call, DKV_ANSWER_ARRAY, 2);
+            dkv_say_id(call, pending.id);
+            dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_NIL_ARRAY});
+        }
+    }
+    return n;
+}
+
+/* Returns whether it has answered with the stream. */
+static bool read_one(dkv_call *call, reading *r, size_t i) {
+    dkv_stream s;
+    dkv_group found = {0}, *group = r->wanted.group_at ? &found : NULL;
+    dkv_id id;
+    if (!open_one(call, r, i, &s, &found) || !read_id(call, r, i, &id)) return false;
+    bool is_again = group && dkv_id_advance(&id);
+    size_t at = is_again ? 0 : dkv_stream_after(&s, group ? group->last_id : id);
+    if (!is_again && at == s.entries.n) return false;
+    size_t said = dkv_call_answered(call);
+    r->end_bytes = said + (DKV_STREAM_PORTION_BYTES - said) / (r->wanted.n_keys - i);
+    dkv_say_bytes(call, call->key);
+    size_t array = dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
+    dkv_say_count(call, array,
+                  is_again ? say_again(&s, r, found.name, id) : say_new(&s, r, group, at));
+    if (!group) return true;
+    dkv_consumer_touch(&s, group->name, call->arg[r->wanted.group_at + 1]);
+    return dkv_stream_store(&s);
+}
+
+void dkv_run_xread(dkv_call *call) {
+    reading r = {0};
+    dkv_stream s;
+    dkv_group group;
+    dkv_id id;
+    if (!read_options(call, &r)) return;
+    for (size_t i = 0; i < r.wanted.n_keys; i++) {
+        if (!open_one(call, &r, i, &s, &group) || !read_id(call, &r, i, &id)) return;
+    }
+    size_t map = dkv_say_many(call, DKV_ANSWER_BY_KEY, 0), n = 0;
+    for (size_t i = 0; i < r.wanted.n_keys; i++) {
+        if (dkv_call_answered(call) < DKV_STREAM_PORTION_BYTES) n += read_one(call, &r, i);
+    }
+    dkv_say_count(call, map, 2 * n);
+    if (n || call->has_failed) return;
+    call->answers->encoded.len = map;
+    dkv_say(call, (dkv_answer){.kind = DKV_ANSWER_NIL_ARRAY});
+}

@@ -1,0 +1,134 @@
+/* Streams in pages. tests/redis compares their answers with those of Redis. */
+#include <stdarg.h>
+
+#include "tree_world.h"
+
+static tree_world paged, whole;
+static dkv_rand dice;
+static dkv_buf command;
+
+static unsigned below(unsigned n) {
+    return (unsigned)dkv_rand_below(&dice, n);
+}
+
+/* The word #N stands for N bytes. */
+__attribute__((format(printf, 1, 2))) static dkv_answer run(const char *format, ...) {
+    static const uint8_t zeros[DKV_VALUE_MAX];
+    char text[200];
+    dkv_slice at[16];
+    size_t n = 0;
+    va_list rest;
+    va_start(rest, format);
+    vsnprintf(text, sizeof text, format, rest);
+    va_end(rest);
+    for (char *word = strtok(text, " "); word; word = strtok(NULL, " "))
+        at[n++] =
+            *word == '#' ? (dkv_slice){zeros, strtoul(word + 1, NULL, 10)} : dkv_slice_of(word);
+    command.len = 0;
+    CHECK(!dkv_commands_add(&command, (dkv_args){at, n}));
+    return tree_world_run(&paged, dkv_buf_slice(&command));
+}
+
+#define RUN(...) CHECK(run(__VA_ARGS__).kind != DKV_ANSWER_ERROR)
+
+/* Entries with the ids 1 to n, and the group g before them. */
+static void begin(unsigned n, unsigned bytes) {
+    tree_world_begin(&paged, DKV_LEAF_BYTES);
+    RUN("XGROUP CREATE x g 0 MKSTREAM");
+    for (unsigned i = 1; i <= n; i++) RUN("XADD x %u f #%u", i, bytes);
+}
+
+static void run_any(unsigned *last) {
+    static const char *const names[] = {"a", "ab", "b", "#1", "#90"};
+    const char *group = names[below(2) * below(5)], *consumer = names[below(5)];
+    unsigned id = *last - below(*last < 40 ? *last + 1 : 40), n = below(12);
+    switch (below(24)) {
+    case 0: run("XGROUP CREATE x %s %u", group, id); break;
+    case 1: run("XGROUP SETID x %s %u", group, id); break;
+    case 2: run("XGROUP DELCONSUMER x %s %s", group, consumer); break;
+    case 3: below(8) ? run("XPENDING x %s", group) : run("XGROUP DESTROY x %s", group); break;
+    case 4: run("XTRIM x MAXLEN %u", 10 * n); break;
+    case 5: run("XDEL x %u %u %u", id, id + 1, id + n); break;
+    case 6: run("XREVRANGE x %u - COUNT %u", id, n); break;
+    case 7: run("XPENDING x %s %u + %u %s", group, id, n, consumer); break;
+    case 8: run("XREADGROUP GROUP %s %s COUNT %u STREAMS x %u", group, consumer, n, id); break;
+    case 9: run("XCLAIM x %s %s 0 %u %u %u FORCE", group, consumer, id, id + n, id); break;
+    case 10:
+    case 11: run("XAUTOCLAIM x %s %s 0 %u COUNT %u", group, consumer, id, n); break;
+    case 12:
+    case 13: run("XACK x %s %u %u %u", group, id, id + 1, id + n); break;
+    case 14:
+    case 15: run("XREADGROUP GROUP %s %s COUNT %u STREAMS x >", group, consumer, n); break;
+    case 16: run("XINFO GROUPS x"); break;
+    default: run("XADD x %u f #%u", ++*last, below(8) ? n : 300);
+    }
+}
+
+/* In the second world, everything is in the root. */
+static void pages_change_no_answer(void) {
+    dice = (dkv_rand){check_seed};
+    for (unsigned episode = 0; episode < check_runs / 5; episode++) {
+        tree_world_begin(&paged, 64u << below(3));
+        tree_world_begin(&whole, 1u << 18);
+        for (unsigned step = 0, last = 0; step < 600; step++) {
+            run_any(&last);
+            tree_world_run(&whole, dkv_buf_slice(&command));
+            CHECK(dkv_slice_eq(dkv_buf_slice(&paged.answers.encoded),
+                               dkv_buf_slice(&whole.answers.encoded)));
+        }
+        CHECK(paged.store.len && !whole.store.len);
+    }
+}
+
+static void a_small_stream_needs_no_page(void) {
+    begin(6, 100);
+    RUN("XREADGROUP GROUP g c STREAMS x >");
+    RUN("XACK x g 1 2");
+    CHECK(!paged.store.len);
+}
+
+static void work_at_the_ends_of_a_long_stream_stores_little(void) {
+    enum { JOBS = 1000 };
+    size_t pages = 0, bytes = 0;
+    begin(20000, 100);
+    for (unsigned i = 1; i <= JOBS; i++) {
+        RUN("XADD x * f #100");
+        pages += paged.pages_stored;
+        bytes += paged.bytes_stored + value_of(&paged, "x")->bytes.len;
+        RUN("XREADGROUP GROUP g c COUNT 1 STREAMS x >");
+        CHECK(!paged.pages_stored && paged.pages_read < 12);
+        CHECK(run("XACK x g %u", i).number == 1 && !paged.pages_stored && !paged.pages_read);
+    }
+    CHECK(pages < JOBS && bytes < JOBS * 2500);
+    RUN("XINFO UNREAD x $");
+    CHECK(!paged.pages_read);
+    CHECK(run("XTRIM x MAXLEN 10").number == 20990 && paged.pages_read < 20);
+}
+
+static void scattered_pending_entries_need_few_runs(void) {
+    begin(5000, 100);
+    for (unsigned i = 1; i <= 5000; i += 25) RUN("XCLAIM x g c 0 %u FORCE", i);
+    RUN("XREADGROUP GROUP g c STREAMS x 0");
+    CHECK(paged.answers.encoded.len > 200 * 100 && paged.runs < 20);
+    RUN("XAUTOCLAIM x g d 0 0 COUNT 200");
+    CHECK(paged.answers.encoded.len > 200 * 100 && paged.runs < 20);
+}
+
+static void reads_of_large_entries_stay_within_the_limits(void) {
+    begin(60, 400000);
+    for (unsigned i = 0; i < 30; i++) RUN("XREADGROUP GROUP g c STREAMS x >");
+    CHECK(run("XREADGROUP GROUP g c STREAMS x >").kind == DKV_ANSWER_NIL_ARRAY);
+    RUN("XREADGROUP GROUP g c STREAMS x x x x 0 0 0 0");
+    RUN("XAUTOCLAIM x g d 0 0");
+    RUN("XAUTOCLAIM x g d 1 0");
+    CHECK(run("XACK x g 1 30 60").number == 3 && paged.pages_read < 20);
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(pages_change_no_answer),
+    CHECK_TEST(a_small_stream_needs_no_page),
+    CHECK_TEST(work_at_the_ends_of_a_long_stream_stores_little),
+    CHECK_TEST(scattered_pending_entries_need_few_runs),
+    CHECK_TEST(reads_of_large_entries_stay_within_the_limits),
+};
+CHECK_MAIN(tests)
