@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     from dkv import settings as settings
     from dkv import sim as sim
     from dkv import sorted_sets as sorted_sets
+    from dkv import streams as streams
     from dkv import tls as tls
     from dkv import transactions as transactions
     from dkv import updates as updates

@@ -102,14 +102,24 @@ async def run(
     command = [argument(word) for word in words]
     places, _ = _net.command_keys([command], client.database)
     row = row_of(command)
-    if not row.timeout_at or len(command) < 2:
+    if wanted := _net.command_wanted([command]):
+        key_at, n_keys, timeout_ms = wanted
+        seconds = timeout_ms / 1000 or math.inf
+        for at in range(key_at, key_at + n_keys):
+            if command[at + n_keys] == b"$":
+                unread = ("XINFO", "UNREAD", command[at], "$")
+                command[at + n_keys], _ = await run(client, driver, unread, None, timeout)
+    elif row.timeout_at and len(command) > 1:
+        seconds = _pop_seconds(command[row.timeout_at])
+    else:
         return await _run_once(client, driver, command, places, row, write, timeout)
     return await _blocking.until(
         client,
         driver,
         [key for _, key in places[: 1 if row.has_target else None]],
         lambda: _run_once(client, driver, command, places, row, write, timeout),
-        _pop_seconds(command[row.timeout_at]),
+        seconds,
+        on_change=bool(wanted),
     )
 
 
@@ -131,7 +141,7 @@ async def _run_once(
     timeout: Seconds | None,
 ) -> Any:
     declares_none = not places and row.is_script
-    key = b"" if declares_none else key_of(command)
+    key = places[0][1] if places else b"" if declares_none else key_of(command)
     answers = None
     if len(set(places)) <= 1 and not declares_none:
         try:

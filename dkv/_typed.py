@@ -15,6 +15,7 @@ from dkv.lists import AsyncList, List
 from dkv.ring import Key
 from dkv.sets import AsyncSet, Set
 from dkv.sorted_sets import AsyncSortedSet, SortedSet
+from dkv.streams import AsyncStream, Stream
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 
@@ -85,6 +86,18 @@ class Collections:
         """The list under `key` as a `MutableSequence` that also has the ends of a deque."""
         return List(AsyncList(self, BLOCKING, key, codec))
 
+    @overload
+    def stream(self, key: Key, *, codec: Literal["bytes"] = ...) -> Stream[bytes]: ...
+    @overload
+    def stream(self, key: Key, *, codec: Literal["str"]) -> Stream[str]: ...
+    @overload
+    def stream(self, key: Key, *, codec: Literal["json", "pickle"]) -> Stream[Any]: ...
+    @overload
+    def stream(self, key: Key, *, codec: Codec[Item]) -> Stream[Item]: ...
+    def stream(self, key: Key, *, codec: AnyCodec = "bytes") -> Stream[Any]:
+        """The stream under `key`, whose entries have fields with values that go through a codec."""
+        return Stream(AsyncStream(self, BLOCKING, key, codec))
+
 
 class AsyncCollections:
     """The base class of `dkv.aio.Client`."""
@@ -137,3 +150,15 @@ class AsyncCollections:
     def list(self, key: Key, *, codec: AnyCodec = "bytes") -> AsyncList[Any]:
         """The list under `key`; see `dkv.Client.list`."""
         return AsyncList(self, ASYNC, key, codec)
+
+    @overload
+    def stream(self, key: Key, *, codec: Literal["bytes"] = ...) -> AsyncStream[bytes]: ...
+    @overload
+    def stream(self, key: Key, *, codec: Literal["str"]) -> AsyncStream[str]: ...
+    @overload
+    def stream(self, key: Key, *, codec: Literal["json", "pickle"]) -> AsyncStream[Any]: ...
+    @overload
+    def stream(self, key: Key, *, codec: Codec[Item]) -> AsyncStream[Item]: ...
+    def stream(self, key: Key, *, codec: AnyCodec = "bytes") -> AsyncStream[Any]:
+        """The stream under `key`; see `dkv.Client.stream`."""
+        return AsyncStream(self, ASYNC, key, codec)

@@ -3,7 +3,7 @@
 #include "model/commands.h"
 #include "py/args.h"
 #include "py/net_module.h"
-#include "value/value.h"
+#include "value/stream_reads.h"
 
 /* ---- commands ---- */
 
@@ -74,6 +74,27 @@ PyObject *dkv_net_command_row(PyObject *module, PyObject *args) {
                          PyBool_FromLong(command->keys == DKV_KEYS_TWO));
 }
 
+PyObject *dkv_net_command_wanted(PyObject *module, PyObject *args) {
+    PyObject *commands;
+    if (!PyArg_ParseTuple(args, "O:command_wanted", &commands)) return NULL;
+    PyObject *packed = dkv_net_commands_new(PyModule_GetState(module), commands);
+    if (!packed) return NULL;
+    dkv_slice list = {(const uint8_t *)PyBytes_AsString(packed), (size_t)PyBytes_Size(packed)};
+    dkv_buf room = {0};
+    dkv_args words;
+    dkv_wanted wanted;
+    bool has_words = dkv_commands_check(list) > 0;
+    int err = has_words ? dkv_commands_next(&list, &room, &words) : DKV_OK;
+    const dkv_command *row = has_words && !err ? dkv_command_find(words.at[0]) : NULL;
+    bool blocks =
+        row && row->keys == DKV_KEYS_STREAMS && dkv_stream_read_blocks(row, words, &wanted);
+    dkv_buf_free(&room);
+    Py_DECREF(packed);
+    if (!blocks) return err ? PyErr_NoMemory() : Py_NewRef(Py_None);
+    return Py_BuildValue("(nnK)", (Py_ssize_t)wanted.key_at, (Py_ssize_t)wanted.n_keys,
+                         (unsigned long long)wanted.timeout_ms);
+}
+
 /* ---- answers ---- */
 
 static PyObject *answer_new(const dkv_net_state *state, dkv_slice *list);
@@ -124,6 +145,7 @@ static PyObject *answer_new(const dkv_net_state *state, dkv_slice *list) {
     case DKV_ANSWER_ERROR: return error_new(state, answer.bytes);
     case DKV_ANSWER_ARRAY: return items_new(state, list, answer.n, false);
     case DKV_ANSWER_SET: return hashed_new(&PySet_Type, items_new(state, list, answer.n, false));
+    case DKV_ANSWER_BY_KEY:
     case DKV_ANSWER_MAP: return hashed_new(&PyDict_Type, items_new(state, list, answer.n, true));
     case DKV_ANSWER_PAIRS: return items_new(state, list, answer.n, true);
     }

@@ -97,6 +97,9 @@ static PyMethodDef net_methods[] = {
     {"command_row", dkv_net_command_row, METH_VARARGS,
      "command_row($module, name, /)\n--\n\nThe place of the key among the arguments of a command, "
      "whether it is a script, and whether it writes. None if there is no such command."},
+    {"command_wanted", dkv_net_command_wanted, METH_VARARGS,
+     "command_wanted($module, commands, /)\n--\n\nIf the first command is a read of streams that "
+     "blocks: the place of its first key, their number, and its timeout in ms. Otherwise None."},
     {"metrics", dkv_net_metrics, METH_NOARGS,
      "metrics()\n--\n\nAll metrics of a node: tuples of name, type, unit and meaning."},
     {0},

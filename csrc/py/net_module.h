@@ -136,6 +136,9 @@ PyObject *dkv_net_transaction_get(const dkv_net_state *state, PyObject *args, ui
 /* The function dkv._net.command_keys. */
 PyObject *dkv_net_command_keys(PyObject *module, PyObject *args);
 
+/* The function dkv._net.command_wanted. */
+PyObject *dkv_net_command_wanted(PyObject *module, PyObject *args);
+
 /* ---- net_results.c ---- */
 
 typedef enum dkv_net_form {
