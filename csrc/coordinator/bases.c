@@ -3,8 +3,6 @@
 #include "coordinator/round.h"
 #include "store/pages.h"
 
-#define SEND_AGAIN_MS 250u /* a base; a replica holds each copy for much longer */
-
 /* ---- the base ---- */
 
 static bool base_has_pages(const dkv_round *round, const dkv_edit *edit) {
@@ -15,28 +13,6 @@ bool dkv_base_is_needed(const dkv_round *round, const dkv_edit *edit) {
     if (!base_has_pages(round, edit)) return false;
     dkv_record result = dkv_edit_record(edit);
     return dkv_record_names_pages(&result);
-}
-
-void dkv_base_send(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
-    const request *r = &round->r;
-    if (at->now_ns < round->sends_base_ns) return;
-    round->sends_base_ns = at->now_ns + dkv_ns_of_ms(SEND_AGAIN_MS);
-    dkv_message apply = {.kind = DKV_MSG_APPLY,
-                         .is_awaited = true}; /* the next ask is its answer */
-    apply.apply = (dkv_record){.database = r->database,
-                               .key = r->key,
-                               .value = dkv_buf_slice(&round->value),
-                               .version = round->proposer.accepted,
-                               .type = round->type,
-                               .expires_ms = round->expires_ms};
-    if (replica->options.trust->closed) apply.late = DKV_LATE_UNSURE;
-    for (unsigned i = 0; i < r->n; i++) {
-        if (dkv_replica_is_own(r, i)) {
-            dkv_serve_apply(replica, at, 0, r->list[i], &apply);
-        } else if (DKV_SET(r->progress[i]) & CONFIRMED && !(round->holders >> i & 1)) {
-            dkv_peers_send(replica->options.peers, at, r->list[i], &apply);
-        }
-    }
 }
 
 bool dkv_base_fits_offer(const dkv_replica *replica, dkv_key_hash hash, const dkv_message *offer) {
@@ -139,6 +115,7 @@ bool dkv_base_send_apply(dkv_replica *replica, const dkv_moment *at, const dkv_r
     if (!err) err = dkv_buf_append(&list, rest);
     dkv_message last = *apply;
     last.pages.list = dkv_buf_slice(&list);
+    if (DKV_PLANTED(OMIT_PREVIOUS)) last.terms.previous = (dkv_version){0};
     if (err || list.len > room) { /* the replica walks */
         last.pages = (dkv_new_pages){0};
         last.is_awaited = true;

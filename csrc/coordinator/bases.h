@@ -3,7 +3,8 @@
  *
  * 1. The APPLY brings the new pages and names the base. A replica that has the base stores both
  * with one sync. Any other one keeps the pages, and fetches what else it lacks (heal/arrivals.h).
- * 2. Pages that do not fit into the APPLY go ahead of it, and it names them.
+ * 2. Pages that do not fit into the APPLY go ahead of it, and it names them. It still names its
+ *    base, or a search for an outcome (journal.h) would end there.
  * 3. A round sends a record that needs pages of its base only if the own store has the base, and a
  *    majority has reported it. Otherwise it sends the base first, and its updates wait. So a
  * replica that is far behind makes no outcome unknown.

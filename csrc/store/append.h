@@ -23,7 +23,7 @@
  *    again after dkv_append_retry. Each waiter for it gets NO_SPACE once.
  * 7. *Patient* records, like those that a repair has fetched, cause no WRITE for up to
  *    DKV_PATIENCE_NS. Most of them share a SYNC with the next write of a client, so that clients
- * wait less for the disk.
+ *    wait less for the disk.
  *
  * The zeros of rule 5 can be almost half of all bytes that reach the disk. They are worth it:
  * without them the journal of the file system grows instead, and puts on a busy machine are slower

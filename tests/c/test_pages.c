@@ -203,14 +203,29 @@ static void rounds_bring_their_pages(void) {
     teardown();
 }
 
+static void a_round_whose_pages_go_ahead_names_its_base(void) {
+    dkv_message apply;
+    begin();
+    dkv_version base = version_at(owner);
+    park(owner, third, DKV_MSG_APPLY, true);
+    set(0, FIELDS, "second");
+    CHECK(take_parked(DKV_MSG_APPLY, &apply) && apply.pages.proof == DKV_PAGES_AND_BASE);
+    CHECK(dkv_version_cmp(apply.terms.previous, base) == 0);
+    teardown();
+}
+
 /* After a start, the coordinator's pages get other ids than before. */
 static void no_id_is_used_twice(void) {
     begin();
-    kill(owner);
-    start(owner);
-    advance(1000);
-    set(0, FIELDS, "second");
-    CHECK(are_all_whole() && has_value("f0", "second") && has_value("f199", "second"));
+    for (unsigned field = 0; field < 3; field++) {
+        for (int i = 0; i < n_nodes; i++) {
+            kill(i);
+            start(i);
+        }
+        advance(1000);
+        set(field, 1, "second");
+    }
+    CHECK(are_all_whole() && has_value("f0", "second") && has_value("f2", "second"));
     teardown();
 }
 
@@ -441,6 +456,7 @@ static void a_root_whose_page_nobody_has_is_given_up(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(rounds_bring_their_pages),
+    CHECK_TEST(a_round_whose_pages_go_ahead_names_its_base),
     CHECK_TEST(no_id_is_used_twice),
     CHECK_TEST(a_replica_without_the_base_fetches_first),
     CHECK_TEST(an_offer_needs_exactly_the_base),

@@ -130,7 +130,7 @@ pytestmark = pytest.mark.long
         ("READ_IN_WALK", "test_pages", "a_replica_that_walks_is_behind"),
         ("VOTE_AT_ARRIVAL", "test_pages", "a_promise_during_a_walk_voids_the_vote"),
         ("JUDGE_AT_ARRIVAL", "test_pages", "a_time_that_closes_during_a_walk_refuses_the_root"),
-        ("OMIT_PREVIOUS", "test_pages", "rounds_bring_their_pages"),
+        ("OMIT_PREVIOUS", "test_pages", "a_round_whose_pages_go_ahead_names_its_base"),
         ("LEAVE_NEW_UNMARKED", "test_pages", "sweeps_free_only_dead_pages"),
         ("WALK_NEWEST", "test_pages", "sweeps_free_only_dead_pages"),
         ("KEEP_ORPHANS", "test_pages", "the_pages_of_a_deleted_key_go"),

@@ -154,23 +154,23 @@ static void roots_are_whole_after_any_crash(void) {
 static void swept_pages_stay_until_their_successor_is_durable(void) {
     tree t;
     world *w = opened(check_seed, &t);
+    world_stop(w, STOP_KILL);
+    w->options.merge_at_once = false;
+    CHECK(!world_open(w));
     dkv_record filler = {.key = dkv_slice_of("filler"), .value = {(uint8_t[40000]){0}, 40000}};
     for (unsigned i = 0; i < 3; i++) { /* only the pages stay alive in the first segment */
         filler.version = version_of(++last_number);
         CHECK(!dkv_store_apply(w->store, &filler, COOKIE, NULL));
         CHECK(!change(w, &t, 0));
     }
-    for (dkv_store_entry entry = {0}; !entry.durable; world_step(w)) {
-        CHECK(!dkv_store_peek(w->store, key_hash(), &entry));
-    }
-    dkv_sim_disk_limit(w->disk, dkv_sim_disk_bytes(w->disk)); /* merge waits for no REMOVED */
-    filler.version = version_of(++last_number);
-    CHECK(!change(w, &t, LEAVES));
-    CHECK(!dkv_store_apply(w->store, &filler, COOKIE, NULL));
-    sweep(w, &t, 0);
     world_settle(w);
+    uint32_t segments = world_stats(w).segments;
+    dkv_sim_disk_limit(w->disk, dkv_sim_disk_bytes(w->disk)); /* merge waits for no REMOVED */
+    CHECK(!change(w, &t, LEAVES));
+    sweep(w, &t, 0);
+    while (world_stats(w).segments == segments && world_step(w)) continue;
     dkv_sim_disk_limit(w->disk, 0);
-    world_stop(w, STOP_POWER);
+    world_stop(w, STOP_KILL);
     CHECK(!world_open(w));
     CHECK(whole_tree(w).number);
 }

@@ -1,6 +1,6 @@
 """A large collection is repaired, moved and freed while it is being written.
 
-    DKV_LARGE_ITEMS=10000000 pytest -s tests/cluster/test_large_collections.py -k life
+    DKV_LARGE_ITEMS=10000000 pytest -s tests/cluster/test_large_repairs.py -k life
     DKV_LARGE_ITEMS=1000000 DKV_LARGE_BYTES=1074 DKV_LARGE_TYPE=list pytest -s ... -k life
 
 These print the time to load it, the memory and disk space of a node, the time to refill a lost
