@@ -46,8 +46,8 @@ static void keep_done(dkv_host *host, dkv_disk_job *job) {
 }
 
 /* Whether this thread performs a sync. The owner thread may do so if the plain thread goes on
- * meanwhile, and if nobody waits for answers through gRPC. That saves two context switches, and
- * writes that other nodes send meanwhile gather for the next sync. */
+ * meanwhile, and if nobody waits for quick answers through gRPC (links.c). That saves two context
+ * switches, and writes that other nodes send meanwhile gather for the next sync. */
 static bool may_block(const dkv_host *host, const dkv_disk_job *job) {
     if (job->blocking) return true;
     bool is_quiet = host->now_ns >= host->helper_until_ns;

@@ -280,6 +280,7 @@ struct dkv_host {
     size_t jobs_in_flight;
     dkv_disk_state disk_state;
     int64_t helper_until_ns; /* until then, the owner thread does not sync for several writes */
+    unsigned surplus_reads;  /* of peers, lately: their reads less their writes (links.c) */
 
     dkv_connection *connections;
     dkv_connection *unflushed;

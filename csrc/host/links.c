@@ -14,7 +14,8 @@
 #include "host/internal.h"
 
 #define EXCHANGE "/dkv.v1.Peer/Exchange"
-#define VALUES_MAX 16777216u /* bytes queued on a link; beyond that, fetches are refused */
+#define VALUES_MAX 16777216u  /* bytes queued on a link; beyond that, fetches are refused */
+#define SURPLUS_READS_MAX 32u /* see is_urgent */
 
 typedef struct peer_link {
     dkv_connection conn;         /* first: a connection is cast to its link */
@@ -127,6 +128,29 @@ static const char *trouble_of(const char *detail) {
     return NULL;
 }
 
+/* Whether such messages must not wait for a sync on the owner thread (effects.c). Gets must not.
+ * The steps of a write may: it waits for syncs anyway. Other reads are often steps of a transaction
+ * or a blocking pop, so they count only while there are more of them than of the writes. */
+static bool is_urgent(dkv_host *host, const dkv_message *message) {
+    bool reads;
+    switch (message->kind) {
+    case DKV_MSG_APPLY: reads = false; break;
+    case DKV_MSG_FETCH:
+        if (message->fetch.is_first) return true;
+        reads = dkv_version_is_none(message->fetch.ballot);
+        break;
+    case DKV_MSG_FORWARD:
+        if (message->forward.op == DKV_OP_GET && !message->forward.condition) return true;
+        reads = !dkv_op_writes(message->forward.op);
+        break;
+    default: return false;
+    }
+    if (reads && host->surplus_reads == SURPLUS_READS_MAX) return true;
+    if (reads) host->surplus_reads++;
+    if (!reads && host->surplus_reads) host->surplus_reads--;
+    return false;
+}
+
 static void each_message(void *user, const dkv_message *message) {
     peer_link *link = user;
     if (!link->id || link->is_refused) return;
@@ -139,8 +163,7 @@ static void each_message(void *user, const dkv_message *message) {
         dkv_slice id = message->hello.node_id;
         snprintf(link->name, sizeof link->name, "%.*s", (int)id.len, (const char *)id.data);
     }
-    bool is_urgent = message->kind == DKV_MSG_FETCH || message->kind == DKV_MSG_FORWARD;
-    if (is_urgent) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
+    if (is_urgent(host, message)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_MESSAGE, .message = {link->id, message}});
 }
 
