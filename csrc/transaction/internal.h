@@ -27,7 +27,7 @@
 typedef struct dkv_heat {
     uint64_t token;
     uint32_t uses;
-    uint32_t second; /* of the latest one */
+    uint32_t period; /* of the latest one */
 } dkv_heat;
 
 typedef struct dkv_transactions {

@@ -13,7 +13,9 @@
 /* "r", the database, the length of the user's name, that name, the id. */
 #define RECEIPT_KEY_MAX (3 + UINT8_MAX + DKV_TRANSACTION_ID_MAX)
 
-#define HOT_USES 8u /* in about a second */
+#define WARM_USES 2u
+#define HOT_USES 8u
+#define PERIOD_MS 8000u /* each one halves the uses */
 
 #define NO_MEMORY_TEXT "the node is out of memory; nothing was changed"
 
@@ -99,30 +101,36 @@ static bool has_homes(const dkv_replica *replica) {
     return dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
 }
 
+typedef enum warmth { COLD, WARM, HOT } warmth;
+
 /* Counts a use of the key. One that is used once or twice, like that of a job, cannot drive a hot
  * one out of the table. */
-static bool is_hot(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
+static warmth count_use(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
     dkv_heat *heat = &heats[token % DKV_HEATS];
-    uint32_t second = (uint32_t)(at->now_ns / dkv_ns_of_ms(1000));
-    if (heat->second != second) heat->uses = second - heat->second == 1 ? heat->uses / 2 : 0;
-    heat->second = second;
+    uint32_t period = (uint32_t)(at->now_ns / dkv_ns_of_ms(PERIOD_MS));
+    if (heat->period != period) heat->uses = period - heat->period == 1 ? heat->uses / 2 : 0;
+    heat->period = period;
     if (heat->token != token && heat->uses) heat->uses--;
     if (!heat->uses) heat->token = token;
-    return heat->token == token && ++heat->uses >= HOT_USES;
+    if (heat->token != token || ++heat->uses < WARM_USES) return COLD;
+    return heat->uses < HOT_USES ? WARM : HOT;
 }
 
-/* Makes the lowest hot key the meeting key. Returns false if there is none. */
+/* Makes the lowest hot key the meeting key, or else the lowest warm one. Transactions that scatter
+ * fight for locks, and become so slow that their keys would never get hot. Returns false if all
+ * keys are cold. */
 static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_transactions *self = replica->transactions;
-    bool has_hot = false;
+    warmth most = COLD;
     if (!self->heats) self->heats = calloc(DKV_HEATS, sizeof *self->heats);
     for (size_t i = 0; self->heats && i < t->n_keys; i++) {
         uint64_t token = t->keys[i].hash.token;
-        if (!is_hot(self->heats, at, token) || (has_hot && token > t->token)) continue;
-        has_hot = true;
+        warmth found = count_use(self->heats, at, token);
+        if (found == COLD || found < most || (found == most && token > t->token)) continue;
+        most = found;
         if (!DKV_PLANTED(MEET_AT_JOB)) t->token = token;
     }
-    return has_hot;
+    return most != COLD;
 }
 
 /* Rule 11. Transactions with watches always meet, or they would break each other's watches. */

@@ -57,6 +57,7 @@ static void the_jobs_of_a_queue_meet_at_one_node(void) {
     find_homes(hot);
     for (int job = 1; job <= 40; job++) {
         if (job == 21) memset(delivered, 0, sizeof delivered); /* the key is hot by now */
+        if (job > 30) advance(1000);                           /* and stays so with few jobs */
         snprintf(text, sizeof text, "INCR %s; SET job%d 1", hot, job);
         CHECK(number(transact(C, text)) == job);
     }
