@@ -237,6 +237,7 @@
     X(SKIP_PEER_CHECK)      /* the receiver of an offer ignores its checks */                      \
     X(FOLD_ONLY_LOCKS)      /* the checks of a commit lack the keys that are only read */          \
     X(RUN_PAST_FENCE)       /* an update runs under any ballot, whatever its ticket */             \
+    X(STAY_IN_DOUBT)        /* an entry node does not find out an outcome */                       \
     X(SEAL_BY_READ)         /* a seal writes nothing */                                            \
     X(SEAL_IN_LEASE)        /* a seal does not wait for the holders of leases */                   \
     X(BELIEVE_ANY_RECEIPT)  /* a receipt counts although its round has lost */                     \

@@ -48,6 +48,11 @@ static bool has_queues(const campaign *c) {
     return c->seed % QUEUES_EACH == 6 && !only_restarts(c);
 }
 
+/* Whether clients send requests on which a majority decides. */
+static bool has_rounds(const campaign *c) {
+    return has_updates(c) || has_commands(c) || has_bank(c) || has_queues(c);
+}
+
 /* ---- the world ---- */
 
 /* The numbers of zones and hosts; 0: members name none. */
@@ -82,10 +87,12 @@ static uint16_t spares_of(const campaign *c) {
 static int make_map(campaign *c, dkv_cluster_map **out) {
     unsigned nodes = 1 + (unsigned)below(c, NODES_MAX);
     if (c->has_two_nodes || (only_restarts(c) && nodes == 1)) nodes = 2;
+    if (c->single.is_on) nodes = nodes > 6 ? nodes - 4 : 3;
     unsigned most = nodes < DKV_REPLICATION_MAX ? nodes : DKV_REPLICATION_MAX;
     uint8_t replication = (uint8_t)(1 + below(c, most));
     if (nodes >= 3 && below(c, 2)) replication = 3;
     if (only_restarts(c) && replication == 1) replication = 2;
+    if (c->single.is_on && replication < 3) replication = 3;
     failure_domains domains = {.zones = below(c, 2) ? (unsigned)below(c, nodes) : 0,
                                .hosts = below(c, 4) ? 0 : (unsigned)below(c, nodes)};
     int err = dkv_cluster_map_new("sim", replication, out);
@@ -153,7 +160,8 @@ static bool is_calm(const campaign *c, const dkv_world_options *options) {
            2 * answer_us < options->timing.attempt_ms * 1000;
 }
 
-/* With planned restarts as the only fault, nothing else may make a request fail. */
+/* With planned restarts as the only fault, or one fault at a time, nothing else may make a request
+ * fail. */
 static void make_healthy(dkv_world_options *options) {
     options->net = (dkv_net_options){.latency.high_us = options->net.latency.high_us};
     if (options->net.latency.high_us > 2000) options->net.latency.high_us = 2000;
@@ -194,7 +202,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
             options.old_machines = dkv_upgrades_choose(c->seed);
             options.old_level = dkv_upgrades_old_level(c->seed);
         }
-        if (only_restarts(c)) make_healthy(&options);
+        if (only_restarts(c) || c->single.is_on) make_healthy(&options);
         options.relays = below(c, 2);
         options.is_crowded = options.relays && c->seed % 3 == 0;
         options.scatters_updates = has_updates(c) && c->seed / UPDATES_EACH % 2;
@@ -208,6 +216,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);
         options.timing = dkv_timing_or_default(options.timing);
         if (judges_reach(c, &options)) c->silence_ms = options.timing.silence_ms;
+        if (has_rounds(c)) dkv_outcomes_init(&c->outcomes, &options, c->single.is_on);
         c->segment_bytes = options.segment_bytes;
         c->starts_empty = options.durability == DKV_DURABILITY_MEMORY;
         dkv_check_options assumed = {.clocks_known = !(c->faults & ~(1u << DKV_FAULT_SKEW)),
@@ -279,11 +288,12 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
 }
 
 static int open_bank(campaign *c) {
+    bool kills = has_fault(c, DKV_FAULT_KILL) && !c->single.is_on;
     c->bank = dkv_bank_new(c->world, &(dkv_bank_options){.seed = c->seed,
                                                          .length_ns = c->length_ns,
                                                          .database = c->database,
                                                          .uses_ttl = c->uses_ttl,
-                                                         .kills = has_fault(c, DKV_FAULT_KILL),
+                                                         .kills = kills,
                                                          .is_safe = only_restarts(c)});
     return c->bank ? DKV_OK : DKV_ERR_NO_MEMORY;
 }
@@ -297,11 +307,13 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     c->ttl_rand.state = seed ^ TTL_SALT;
     c->restarts.rand.state = seed ^ RESTART_SALT;
     c->faults = dkv_chaos_choose(&c->rand, options->faults);
+    if (has_rounds(c)) dkv_single_choose(c);
     choose_work(c);
     choose_wrong_clock(c);
     dkv_campaign_report result = {0};
     int err = make_world(c, dkv_rand_next(&c->rand), options->keep_trace);
     uint32_t injected = c->wrong_ms ? c->faults & ~(1u << DKV_FAULT_SKEW) : c->faults;
+    if (c->single.is_on) injected = 0;
     if (!err)
         err = dkv_chaos_init(&c->chaos, c->world, injected, c->length_ns, dkv_rand_next(&c->rand));
     if (!err && c->wrong_ms) dkv_chaos_skew_first(&c->chaos, c->wrong_ms, c->length_ns);
@@ -339,6 +351,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     dkv_typed_del(c->typed);
     dkv_bank_del(c->bank);
     dkv_queues_del(c->queues);
+    dkv_outcomes_free(&c->outcomes);
     dkv_chaos_free(&c->chaos);
     dkv_world_del(c->world);
     dkv_check_del(c->check);

@@ -20,7 +20,8 @@
  * others commands (campaign/typed.h), transactions (campaign/bank.h) or job queues
  * (campaign/queues.h). Watchers and sleeping consumers stay until step 2 is over.
  *
- * If planned restarts are the only kind of fault, no request of step 1 may fail.
+ * If planned restarts are the only kind of fault, no request of step 1 may fail. In a third of the
+ * campaigns with further clients, faults come one at a time (campaign/single.c).
  *
  * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
 #ifndef DKV_CAMPAIGN_CAMPAIGN_H

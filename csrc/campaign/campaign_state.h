@@ -5,6 +5,7 @@
  * - large.c: clients of collections that are deep trees
  * - workload.c: the clients; keys.c: their keys
  * - restarts.c: planned restarts
+ * - single.c: one fault at a time
  * - watchers.c: clients that watch keys; watchers_end.c: the step that ends their work
  * - queues_end.c: the step that ends the work on job queues
  * - course.c: the steps that campaign.h lists
@@ -19,6 +20,7 @@
 
 #include "campaign/bank.h"
 #include "campaign/chaos.h"
+#include "campaign/outcomes.h"
 #include "campaign/queues.h"
 #include "campaign/typed.h"
 #include "campaign/updates.h"
@@ -52,6 +54,15 @@ typedef struct restarts {
     unsigned burst_left;               /* operations that have not begun */
     uint64_t burst_ops[BURST_CLIENTS]; /* in flight, plus one; 0: none */
 } restarts;
+
+/* See single.c. */
+typedef struct single {
+    bool is_on;
+    dkv_rand rand;
+    int64_t next_ns, change_ns; /* of the next fault, and the next change of the cluster */
+    bool bursts;                /* a burst will begin before the next fault */
+    uint64_t n_forwards;        /* at the last look */
+} single;
 
 /* See misses.c. */
 typedef struct misses {
@@ -104,6 +115,8 @@ typedef struct campaign {
     dkv_queues *queues; /* likewise */
     dkv_upgrades upgrades;
     restarts restarts;
+    single single;
+    dkv_outcomes outcomes;
     misses misses;
     large large;
     watching watching;
@@ -158,11 +171,22 @@ static inline bool only_restarts(const campaign *c) {
 /* Sometimes lets the node at `via` wait for restarts instead of the client. */
 void dkv_restarts_choose_edge(campaign *c, dkv_request *request, int via);
 
+/* Begins a burst of increments of a new key. dkv_restarts_act submits them. */
+void dkv_restarts_begin_burst(campaign *c);
+
 /* Goes on with the current restart, or begins the next one. NO_MEMORY. */
 int dkv_restarts_act(campaign *c);
 
 /* Checks NOTICED_RESTART for all operations so far. */
 bool dkv_restarts_check(const campaign *c, dkv_violation *out);
+
+/* ---- single.c ---- */
+
+/* Sometimes lets faults come one at a time, and then chooses their kinds again. */
+void dkv_single_choose(campaign *c);
+
+/* Injects the next fault, if it is due. */
+void dkv_single_act(campaign *c);
 
 /* ---- misses.c ---- */
 

@@ -342,6 +342,26 @@ static void inject(dkv_chaos *chaos, dkv_fault kind, uint16_t node) {
     chaos->n_faults[kind]++;
 }
 
+void dkv_chaos_inject_one(dkv_chaos *chaos, dkv_fault kind, uint16_t node, uint16_t peer) {
+    int64_t ns = one_in(chaos, 2) ? between(chaos, 1500 * MS, 3500 * MS) : duration(chaos);
+    if (kind == DKV_FAULT_ONE_WAY) {
+        dkv_world_cut(chaos->world, node, peer);
+        if (one_in(chaos, 2)) dkv_world_cut(chaos->world, peer, node);
+        end_in(chaos, ns, kind, node, peer);
+        end_in(chaos, ns, kind, peer, node);
+    } else if (kind == DKV_FAULT_PAUSE) {
+        dkv_world_pause(chaos->world, node);
+        end_in(chaos, ns, kind, node, 0);
+    } else if (kind == DKV_FAULT_POWER_CUT) {
+        dkv_world_power_cut(chaos->world, node);
+        chaos->restart_at[node] = dkv_world_now(chaos->world) + ns;
+    } else {
+        dkv_world_kill(chaos->world, node);
+        if (kind == DKV_FAULT_WIPE) dkv_world_wipe(chaos->world, node);
+    }
+    chaos->n_faults[kind]++;
+}
+
 static void inject_random(dkv_chaos *chaos) {
     dkv_fault kind;
     if (!chaos->faults) return;

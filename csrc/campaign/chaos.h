@@ -47,6 +47,10 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed);
  * does not start although its disk was never damaged. */
 bool dkv_chaos_act(dkv_chaos *chaos, dkv_violation *out);
 
+/* Injects a fault that concerns only this node, or for ONE_WAY its link to `peer`. The other kinds
+ * are KILL, POWER_CUT, PAUSE and WIPE. */
+void dkv_chaos_inject_one(dkv_chaos *chaos, dkv_fault kind, uint16_t node, uint16_t peer);
+
 /* Ends all faults and injects no more. dkv_chaos_act still restarts dead processes. */
 void dkv_chaos_end(dkv_chaos *chaos);
 

@@ -76,6 +76,8 @@ dkv_excuses dkv_check_excuses(const dkv_check *check) {
     for (unsigned kind = 0; kind < DKV_EXCUSES; kind++) {
         all.cases[kind] += check->of_watches.cases[kind] + check->of_queues.cases[kind];
         all.excused[kind] += check->of_watches.excused[kind] + check->of_queues.excused[kind];
+        all.cases[kind] += check->of_outcomes.cases[kind];
+        all.excused[kind] += check->of_outcomes.excused[kind];
     }
     dkv_excuses_add(&all, check->excused);
     for (const key_facts *key = check->first_key; key; key = key->next) {
@@ -235,10 +237,15 @@ void dkv_check_on_record(void *user, const dkv_record *record) {
 }
 
 void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
-    (void)from;
-    (void)to;
+    dkv_check *check = user;
+    if (message->kind == DKV_MSG_FORWARD && dkv_request_is_decided(&message->forward))
+        check->forwards = (dkv_forwards){check->forwards.n + 1, from, to};
     bool is_record = message->kind == DKV_MSG_APPLY && message->terms.kind != DKV_TERMS_OFFER;
     if (is_record) dkv_check_on_record(user, &message->apply);
+}
+
+dkv_forwards dkv_check_forwards(const dkv_check *check) {
+    return check->forwards;
 }
 
 bool dkv_check_is_not_applied(const dkv_world *world, uint64_t number) {

@@ -22,6 +22,7 @@
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
  *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED, FALSE_CONFLICT
  *   --  DELIVERED_TWICE, LOST_JOB, HALF_DONE, NOT_WOKEN, TORN_TREE, KEEPS_PAGES
+ *   --  NEEDLESS_UNKNOWN, NEEDLESS_ERROR
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -86,6 +87,8 @@
     X(WRONG_END, "a key can be read until its end, not afterwards, and all copies have this end")  \
     X(GOES_BACK, "a watcher gets only states that are later than those that it has seen")          \
     X(STAYS_BEHIND, "after all faults have ended, a watcher soon has the latest state")            \
+    X(NEEDLESS_UNKNOWN, "an update or a transaction is unknown only in the cases of the manual")   \
+    X(NEEDLESS_ERROR, "with one fault at a time, no command of a healthy node's client fails")     \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
 
 typedef enum dkv_rule {
@@ -132,6 +135,14 @@ void dkv_check_on_message(void *check, uint16_t from, uint16_t to, const dkv_mes
 
 /* The same for dkv_sim_observer.taken. */
 void dkv_check_on_record(void *check, const dkv_record *record);
+
+/* How many updates and transactions nodes have forwarded, and the way of the latest one. */
+typedef struct dkv_forwards {
+    uint64_t n;
+    uint16_t from, to;
+} dkv_forwards;
+
+dkv_forwards dkv_check_forwards(const dkv_check *check);
 
 /* The following functions return false and fill in *out at the first violation. All calls must use
  * the same world. */

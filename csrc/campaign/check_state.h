@@ -96,6 +96,8 @@ struct dkv_check {
     dkv_excuses of_bank;
     dkv_excuses of_watches;
     dkv_excuses of_queues;
+    dkv_excuses of_outcomes;
+    dkv_forwards forwards;
     uint64_t running_epochs; /* a hash of the epochs of all nodes, at the last look at the world */
     uint16_t n_nodes;
     dkv_horizons horizons; /* the latest ones that any node has known */

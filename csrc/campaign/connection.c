@@ -11,7 +11,7 @@
 #include "redis/redis.h"
 #include "value/transaction.h"
 
-#define TIMEOUT_MS 2000u
+#define TIMEOUT_MS 2800u
 #define WAIT_MS 5000u /* the world cannot cancel the wait of a lookout, so it ends after this */
 #define WORDS_MAX 12u
 

@@ -297,6 +297,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     dkv_upgrades_end(&c->upgrades);
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     if (!dkv_queues_wait_for_quiet(c, err, out)) return false;
+    dkv_outcomes_free(&c->outcomes);
     /* Now, because the next steps may lose data on purpose, which would excuse earlier answers. */
     if (!dkv_check_history(c->check, c->world, out)) return false;
     if (!dkv_typed_check(c->typed, c->check, out)) return false;

@@ -40,7 +40,9 @@
     X(EARLY_EXPIRY, 50, "keys with a time to live",                                           \
       "a node could not find out that its clock is wrong, so the key may expire early")       \
     X(LATE_EXPIRY, 350, "keys with a time to live",                                           \
-      "nodes may have had too few clocks to tell the wrong one, so the key may expire late")
+      "nodes may have had too few clocks to tell the wrong one, so the key may expire late")  \
+    X(SLOW_OUTCOME, 10, "updates, queries and transactions",                                  \
+      "the outcome is unknown after lost messages, or something slow has used up the time")
 
 typedef enum dkv_excuse {
 #define DKV_EXCUSE_ENUM(name, limit, cases, sentence) DKV_EXCUSE_##name,

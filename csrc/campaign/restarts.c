@@ -43,7 +43,7 @@ static dkv_slice burst_key(const campaign *c, char text[32]) {
     return dkv_slice_of(text);
 }
 
-static void begin_burst(campaign *c) {
+void dkv_restarts_begin_burst(campaign *c) {
     restarts *r = &c->restarts;
     char text[32];
     r->burst_left = BURST_OPS;
@@ -101,7 +101,7 @@ static void next_phase(campaign *c, int64_t now) {
     case RESTART_NONE:
         if (r->count == RESTARTS_MAX || (only_restarts(c) && !may_restart(c))) return;
         r->node = (uint16_t)draw(c, c->chaos.n_nodes);
-        begin_burst(c);
+        dkv_restarts_begin_burst(c);
         r->next_ns = now + (int64_t)draw(c, BURST_LEAD_NS);
         r->phase = RESTART_SOON;
         break;
@@ -118,7 +118,7 @@ static void next_phase(campaign *c, int64_t now) {
         r->phase = RESTART_AWAY;
         break;
     case RESTART_AWAY:
-        begin_burst(c);
+        dkv_restarts_begin_burst(c);
         r->next_ns = now + BURST_LEAD_NS + (int64_t)draw(c, 1000 * MS);
         r->phase = RESTART_NONE;
         break;
@@ -126,9 +126,11 @@ static void next_phase(campaign *c, int64_t now) {
 }
 
 int dkv_restarts_act(campaign *c) {
-    if (!has_fault(c, DKV_FAULT_RESTART)) return DKV_OK;
+    if (!has_fault(c, DKV_FAULT_RESTART) && !c->single.is_on) return DKV_OK;
     int64_t now = dkv_world_now(c->world);
     if (now >= c->restarts.next_ns) next_phase(c, now);
+    /* Then single.c begins the next restart. */
+    if (c->single.is_on && c->restarts.phase == RESTART_NONE) c->restarts.next_ns = INT64_MAX;
     return go_on_with_burst(c);
 }
 

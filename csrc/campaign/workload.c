@@ -113,7 +113,7 @@ static int submit_random(campaign *c, unsigned number) {
 
 /* Sometimes cuts the power of a node that has just confirmed a write. */
 static void cut_power_of_holder(campaign *c, const dkv_sim_result *result) {
-    bool may = has_fault(c, DKV_FAULT_POWER_CUT) && result->holding.n > 0;
+    bool may = has_fault(c, DKV_FAULT_POWER_CUT) && !c->single.is_on && result->holding.n > 0;
     if (!may || result->outcome != DKV_OUTCOME_APPLIED || below(c, 32)) return;
     dkv_world_power_cut(c->world, result->holding.nodes[below(c, result->holding.n)]);
 }
@@ -139,6 +139,7 @@ static int step_client(campaign *c, unsigned number) {
 bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + ns;
     while (dkv_world_now(c->world) < end) {
+        if (busy) dkv_single_act(c);
         if (busy) *err = dkv_restarts_act(c);
         if (*err || !dkv_chaos_act(&c->chaos, out) || !dkv_upgrades_act(&c->upgrades, out))
             return false;
@@ -153,6 +154,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
         uint64_t slice_us = busy ? 2000 : 50000;
         if (!*err) *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);
         if (*err || !dkv_check_running(c->check, c->world, out)) return false;
+        if (!dkv_outcomes_check(&c->outcomes, c->check, c->world, out)) return false;
         if (!dkv_check_maps(c->check, c->world, out)) return false;
         if (c->options->passed) c->options->passed(c->options->user, c->world);
         if (c->silence_ms && !dkv_check_reach(c->check, c->world, c->silence_ms, out)) return false;

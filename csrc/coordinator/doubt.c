@@ -293,7 +293,7 @@ void dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, reply_to *to,
     const dkv_reply *reply = known->reply;
     size_t len = dkv_request_bytes(known->asked);
     if (at->now_ns >= known->deadline_ns || replica->kept_bytes + len > KEPT_BYTES_MAX) return;
-    doubt *d = malloc(sizeof *d + len);
+    doubt *d = DKV_PLANTED(STAY_IN_DOUBT) ? NULL : malloc(sizeof *d + len);
     if (!d) return;
     *d = (doubt){.callee = {.reply = sealed},
                  .to = *to,

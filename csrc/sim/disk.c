@@ -554,3 +554,7 @@ void dkv_sim_disk_fail_syncs(dkv_sim_disk *disk, uint32_t count) {
 void dkv_sim_disk_fail_reads(dkv_sim_disk *disk, uint32_t count) {
     disk->failing_reads = count;
 }
+
+bool dkv_sim_disk_has_fault(const dkv_sim_disk *disk) {
+    return disk->limit_bytes || disk->failing_syncs || disk->failing_reads;
+}

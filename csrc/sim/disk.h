@@ -99,6 +99,9 @@ void dkv_sim_disk_tell_space(dkv_sim_disk *disk, bool report);
 void dkv_sim_disk_fail_syncs(dkv_sim_disk *disk, uint32_t count);
 void dkv_sim_disk_fail_reads(dkv_sim_disk *disk, uint32_t count);
 
+/* Whether it has a limit, or some of its next jobs will fail. */
+bool dkv_sim_disk_has_fault(const dkv_sim_disk *disk);
+
 /* The total size of all files, as the process sees them. */
 uint64_t dkv_sim_disk_bytes(const dkv_sim_disk *disk);
 

@@ -13,6 +13,15 @@ dkv_sim_condition dkv_world_condition(const dkv_world *world, uint16_t node) {
                                .disk_slow = sn->disk_max_us || sn->disk_bytes_per_s};
 }
 
+dkv_sim_fault dkv_world_node_fault(const dkv_world *world, uint16_t node) {
+    const dkv_sim_node *sn = &world->nodes[node];
+    if (!sn->node || sn->own_disk || sn->paused || sn->leaves) return DKV_SIM_FAILS;
+    if (sn->event_max_us || sn->disk_max_us || sn->disk_busy_until > world->now)
+        return DKV_SIM_SLOW;
+    if (sn->n_queued) return DKV_SIM_SLOW;
+    return sn->has_firewall || dkv_sim_disk_has_fault(sn->disk) ? DKV_SIM_FAILS : DKV_SIM_WORKS;
+}
+
 /* ---- clocks ---- */
 
 void dkv_world_skew(dkv_world *world, uint16_t node, int64_t ms) {

@@ -84,6 +84,14 @@ bool dkv_world_is_cut(const dkv_world *world, uint16_t from, uint16_t to) {
     return world->cuts[(size_t)from * world->n_nodes + to];
 }
 
+dkv_sim_fault dkv_world_link_fault(const dkv_world *world, uint16_t a, uint16_t b) {
+    const dkv_map *slow = &world->slow_paths;
+    if (dkv_world_is_cut(world, a, b) || dkv_world_is_cut(world, b, a)) return DKV_SIM_FAILS;
+    bool is_slow =
+        slow->len && (dkv_map_get(slow, key_of(a, b)) || dkv_map_get(slow, key_of(b, a)));
+    return is_slow ? DKV_SIM_SLOW : DKV_SIM_WORKS;
+}
+
 static void note(dkv_world *world, uint16_t from, uint16_t to, dkv_trace_kind kind, uint64_t a) {
     world->net_disturbed_at = world->now;
     dkv_trace_entry entry = {world->now, from, to, kind, a, 0, NULL};

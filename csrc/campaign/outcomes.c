@@ -1,0 +1,161 @@
+#include "campaign/outcomes.h"
+
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "base/grow.h"
+#include "campaign/check_state.h"
+#include "coordinator/doubt.h"
+
+#define US 1000LL
+#define STEPS 50       /* that a request may need, with those of its rivals */
+#define SLOW_FACTOR 40 /* see dkv_net_options */
+#define HOPS_SHARE 13  /* in sixteenths: what three forwards leave of a timeout */
+
+void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool forbids_errors) {
+    const dkv_net_options *net = &options->net;
+    bool is_even = !net->slow_ppm && !net->latency.heavy_tail;
+    int64_t way_ns = US * net->latency.high_us + US * options->loop_max_us;
+    int64_t longest_ns = 2 * way_ns * (is_even ? 1 : SLOW_FACTOR) + US * options->disk_max_us;
+    *o = (dkv_outcomes){.is_on = true,
+                        .forbids_errors = forbids_errors,
+                        .step_ns = 2 * way_ns * (is_even ? 1 : 2) + US * options->disk_max_us,
+                        .silence_ns = dkv_ns_of_ms(options->timing.silence_ms)};
+    o->failures.has_delays = 2 * longest_ns > o->silence_ns;
+}
+
+void dkv_outcomes_free(dkv_outcomes *o) {
+    free(o->open);
+    *o = (dkv_outcomes){0};
+}
+
+/* ---- causes ---- */
+
+static uint32_t concerned_nodes(const dkv_world *world, const dkv_sim_op *op) {
+    if (op->request.op == DKV_OP_TRANSACTION) return UINT32_MAX;
+    uint32_t nodes = 0;
+    uint64_t token = dkv_request_hash(&op->request).token, epoch = 0;
+    DKV_EACH_MEMBER(m, dkv_world_map(world)) {
+        const dkv_node *node = dkv_world_node(world, m);
+        if (!node || dkv_node_map(node)->epoch == epoch) continue;
+        epoch = dkv_node_map(node)->epoch;
+        dkv_replicas replicas;
+        dkv_placement_find(dkv_node_placement(node), token, &replicas);
+        for (unsigned i = 0; i < replicas.n; i++) nodes |= 1u << replicas.list[i];
+    }
+    return nodes;
+}
+
+/* A write that was given up may still begin later. */
+static bool meets_ordinary_write(const dkv_world *world, const op_list *list, int64_t since_ns) {
+    for (size_t i = 0; i < list->n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, list->at[i]);
+        if (!dkv_op_writes(op->request.op) || dkv_request_is_decided(&op->request)) continue;
+        if (dkv_check_is_not_applied(world, list->at[i])) continue;
+        int64_t late_ns = op->result.outcome == DKV_OUTCOME_UNKNOWN ? GIVEN_UP_NS : 0;
+        if (op->answered_ns < 0 || op->answered_ns + late_ns >= since_ns) return true;
+    }
+    return false;
+}
+
+/* Causes 3 and 4. */
+static bool leaves_gap(const dkv_check *check, const dkv_world *world, const dkv_sim_op *op) {
+    if (op->request.op == DKV_OP_TRANSACTION) return false;
+    uint64_t token = dkv_request_hash(&op->request).token;
+    const key_facts *key = dkv_map_get(&check->keys, token);
+    int64_t since_ns = op->invoked_ns - dkv_ns_of_ms(DKV_TICKET_EARLY_MS);
+    return meets_ordinary_write(world, &key->ops, since_ns) ||
+           dkv_hlc_ms(dkv_check_horizon(check, token)) + DKV_TICKET_EARLY_MS >=
+               dkv_sim_true_ms(op->invoked_ns);
+}
+
+static int64_t timeout_ns_of(const dkv_sim_op *op) {
+    uint32_t timeout_ms = op->request.timeout_ms;
+    return dkv_ns_of_ms(timeout_ms ? timeout_ms : DKV_TIMEOUT_DEFAULT_MS);
+}
+
+/* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. */
+static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t sent_ns,
+                         bool has_failure) {
+    int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns;
+    if (has_failure)
+        needed_ns += second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
+    return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
+}
+
+typedef enum verdict { NEEDLESS, EXCUSED, LISTED } verdict;
+
+static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
+                          const dkv_followed *one) {
+    const dkv_failures *f = &o->failures;
+    const dkv_sim_op *op = dkv_world_op(world, one->op);
+    const dkv_sim_attempt *last = dkv_world_attempt(world, op->last_attempt);
+    bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
+    if (f->faulty_ns[last->node] >= last->sent_ns) return LISTED;
+    if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return LISTED;
+    uint32_t nodes = one->nodes | concerned_nodes(world, op) | 1u << last->node;
+    unsigned n_failures = dkv_failures_count(f, nodes, last->sent_ns);
+    if (n_failures > (dkv_world_map(world)->replication >= 3 ? 1 : 0)) return LISTED;
+    if (is_unknown && leaves_gap(check, world, op)) return LISTED;
+    bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
+    bool has_failure = dkv_failures_count(f, UINT32_MAX, last->sent_ns - o->silence_ns) > 0;
+    if (has_timed_out && is_too_short(o, op, last->sent_ns, has_failure)) return LISTED;
+    if (f->lossy_ns >= last->sent_ns) return EXCUSED;
+    return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
+}
+
+/* ---- requests ---- */
+
+static bool is_failure(int err) {
+    return err && err != DKV_ERR_NOT_FOUND && err != DKV_ERR_CONDITION &&
+           err != DKV_ERR_WRONGTYPE && err != DKV_ERR_INVALID;
+}
+
+static bool judge(const dkv_outcomes *o, dkv_check *check, const dkv_world *world,
+                  const dkv_followed *one, dkv_violation *out) {
+    const dkv_sim_op *op = dkv_world_op(world, one->op);
+    const dkv_sim_attempt *last = dkv_world_attempt(world, op->last_attempt);
+    bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
+    if (o->former_ns[last->node] >= last->sent_ns) return true;
+    bool needs_cause = is_unknown || (o->forbids_errors && is_failure(op->result.err));
+    verdict found = needs_cause ? find_cause(o, check, world, one) : LISTED;
+    dkv_excused excused = {0};
+    dkv_excused_note(&excused, DKV_EXCUSE_SLOW_OUTCOME, found == EXCUSED);
+    dkv_excuses_add(&check->of_outcomes, excused);
+    return found != NEEDLESS ||
+           dkv_check_fail(out, is_unknown ? DKV_RULE_NEEDLESS_UNKNOWN : DKV_RULE_NEEDLESS_ERROR,
+                          one->op, NONE, "%s has answered %s: %s", node_id(world, last->node),
+                          dkv_err_name(op->result.err), op->result.detail);
+}
+
+static bool follow(dkv_outcomes *o, const dkv_world *world, uint64_t number) {
+    const dkv_sim_op *op = dkv_world_op(world, number);
+    bool needs_majority = dkv_request_is_decided(&op->request) || op->request.op == DKV_OP_QUERY;
+    if (!needs_majority || dkv_request_level(&op->request) != DKV_LEVEL_QUORUM) return true;
+    dkv_followed *grown = dkv_grow(o->open, o->n_open, &o->open_cap, sizeof *grown);
+    if (!grown) return false;
+    o->open = grown;
+    o->open[o->n_open++] = (dkv_followed){number, concerned_nodes(world, op)};
+    return true;
+}
+
+bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *world,
+                        dkv_violation *out) {
+    if (!o->is_on) return true;
+    dkv_failures_look(&o->failures, world);
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        const dkv_node *node = dkv_world_node(world, m);
+        if (node && !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TICKETS))
+            o->former_ns[m] = dkv_world_now(world);
+    }
+    while (o->ops_known < dkv_world_ops(world)) {
+        if (!follow(o, world, o->ops_known++)) check->no_memory = true;
+    }
+    for (size_t i = o->n_open; i-- > 0;) {
+        dkv_followed one = o->open[i];
+        if (dkv_world_op(world, one.op)->answered_ns < 0) continue;
+        o->open[i] = o->open[--o->n_open];
+        if (!judge(o, check, world, &one, out)) return false;
+    }
+    return true;
+}
