@@ -40,7 +40,7 @@ int dkv_receipt_add(dkv_buf *receipts, dkv_version ticket, const dkv_reply *repl
 }
 
 bool dkv_receipt_read(dkv_slice result, dkv_reply *reply) {
-    if (result.len < RESULT_HEAD || result.data[33] > DKV_TYPE_LAST) return false;
+    if (result.len < RESULT_HEAD || dkv_type_plain(result.data[33]) > DKV_TYPE_LAST) return false;
     reply->version = dkv_version_at(result.data);
     reply->number = (int64_t)dkv_le64(result.data + 16);
     reply->expires_ms = dkv_le64(result.data + 24);
