@@ -30,7 +30,7 @@ static bool is_impaired(const dkv_world *world, uint16_t node) {
 
 static void look_at_node(dkv_failures *f, const dkv_world *world, uint16_t node) {
     int64_t now = dkv_world_now(world);
-    dkv_sim_fault fault = dkv_world_node_fault(world, node);
+    dkv_sim_fault fault = dkv_world_node_fault(world, node, f->looked_ns);
     bool has_run = dkv_world_steps(world, node) > 0;
     if (dkv_world_condition(world, node).clock_ms) f->clock_ns[node] = now;
     if (fault == DKV_SIM_SLOW) f->slow_ns = now;

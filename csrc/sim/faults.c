@@ -13,8 +13,9 @@ dkv_sim_condition dkv_world_condition(const dkv_world *world, uint16_t node) {
                                .disk_slow = sn->disk_max_us || sn->disk_bytes_per_s};
 }
 
-dkv_sim_fault dkv_world_node_fault(const dkv_world *world, uint16_t node) {
+dkv_sim_fault dkv_world_node_fault(const dkv_world *world, uint16_t node, int64_t since_ns) {
     const dkv_sim_node *sn = &world->nodes[node];
+    if (sn->disturbed_at >= since_ns) return DKV_SIM_FAILS;
     if (!sn->node || sn->own_disk || sn->paused || sn->leaves) return DKV_SIM_FAILS;
     if (sn->event_max_us || sn->disk_max_us || sn->disk_busy_until > world->now)
         return DKV_SIM_SLOW;

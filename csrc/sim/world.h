@@ -372,8 +372,11 @@ dkv_sim_condition dkv_world_condition(const dkv_world *world, uint16_t node);
 
 typedef enum dkv_sim_fault { DKV_SIM_WORKS, DKV_SIM_SLOW, DKV_SIM_FAILS } dkv_sim_fault;
 
-/* The state of a node's process, disk and firewall now, and of the paths between two nodes. */
-dkv_sim_fault dkv_world_node_fault(const dkv_world *world, uint16_t node);
+/* The state of a node's process, disk and firewall now. It also FAILS if a process has died or was
+ * paused since that time. */
+dkv_sim_fault dkv_world_node_fault(const dkv_world *world, uint16_t node, int64_t since_ns);
+
+/* The state of the paths between two nodes now. */
 dkv_sim_fault dkv_world_link_fault(const dkv_world *world, uint16_t a, uint16_t b);
 
 /* The largest difference between the errors that clocks have ever had. */
