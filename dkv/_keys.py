@@ -330,7 +330,7 @@ class Keys(Collections):
         write: Level | None = None,
         timeout: Seconds | None = None,
     ) -> Result:
-        """Reads and writes up to 100 keys at once, all or nothing. Returns the function's result.
+        """Reads and writes several keys at once, all or nothing. Returns the function's result.
 
         >>> def transfer(tx):
         ...     tx.put("account:a", int(tx.get("account:a", 100)) - 10)

@@ -249,6 +249,12 @@
     X(BELIEVE_ANY_COMMIT)   /* an entry node takes its member for a part of any commit */          \
     X(NOTICE_DIRECTLY)      /* a notice does not go back through the node between */               \
     X(CONCLUDE_ON_TIMER)    /* a read at QUORUM whose peer is slow ends like one at ONE */         \
+    X(LOCK_ALL_AT_ONCE)     /* an attempt has any number of steps in flight */                     \
+    X(STOP_AT_FIRST_KEY)    /* a script runs again for each key that it does not name */           \
+    X(BELIEVE_ABSENT)       /* a run counts although it has taken an unread key for absent */      \
+    X(UNLOCK_TO_OLD)        /* an unlock ignores the state that was staged */                      \
+    X(FINISH_UNNAMED)       /* a decision leaves out the keys whose states are staged */           \
+    X(ABORT_LARGE)          /* a large attempt is resolved as early as any other */                \
     X(POP_AGAIN)            /* a session repeats a pop whose outcome is unknown */                 \
     X(POP_FOR_GONE)         /* a pop takes an item for a client that has closed its connection */  \
     X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \

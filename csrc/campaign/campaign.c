@@ -211,6 +211,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
             has_bank(c) && !only_restarts(c) && c->seed / BANK_EACH % 4 == 3;
         options.scatters_updates |= has_queues(c) && c->seed / QUEUES_EACH % 4 == 3;
         if (has_commands(c) || has_bank(c) || has_queues(c)) dkv_large_init(c, &options);
+        options.is_cramped = (has_bank(c) || has_queues(c)) && c->seed % 3 == 1;
         options.run_script = c->options->run_script ? c->options->run_script : dkv_scripts_imitate;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);

@@ -319,10 +319,10 @@ static int check_options(const dkv_bench_options *o, char *why) {
     } else if (o->value_len * o->outstanding > DKV_BENCH_BYTES_MAX) {
         snprintf(why, DKV_DETAIL_MAX, "the values in flight can have %u MiB in total",
                  DKV_BENCH_BYTES_MAX >> 20);
-    } else if (o->transfer && (o->keys < 2 || o->value_len > DKV_TRANSACTION_BYTES_MAX / 2)) {
+    } else if (o->transfer && (o->keys < 2 || o->value_len > DKV_TRANSACTION_BYTES_FORMER / 2)) {
         snprintf(why, DKV_DETAIL_MAX,
                  "transfers need two keys or more, with values of at most %u bytes",
-                 DKV_TRANSACTION_BYTES_MAX / 2);
+                 DKV_TRANSACTION_BYTES_FORMER / 2);
     } else if (o->transfer && (o->missing || o->if_absent)) {
         snprintf(why, DKV_DETAIL_MAX, "transfers need keys that exist");
     } else if (!(o->read_share >= 0 && o->read_share <= 1)) {

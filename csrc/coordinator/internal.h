@@ -160,9 +160,10 @@ typedef struct dkv_update {
     bool is_on_time;    /* its client has sent it in time, so it may begin while the client waits */
     uint8_t refusals;   /* of tickets */
     /* See blocked.c: */
-    bool is_blocked;     /* in the latest round */
-    dkv_version blocker; /* the id in the lock that it has met last */
-    int64_t blocked_ns;  /* since when */
+    bool is_blocked;      /* in the latest round */
+    dkv_version blocker;  /* the id in the lock that it has met last */
+    uint64_t blocker_age; /* and the age */
+    int64_t blocked_ns;   /* since when */
     struct write_request *next_blocked, *previous_blocked; /* a ring; NULL: it is in none */
     /* The result, once its function has run: */
     int err;

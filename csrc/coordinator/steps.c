@@ -26,7 +26,7 @@ static dkv_slice after(dkv_slice bytes, size_t skipped) {
 
 /* Appends `head`, and then the state. */
 static int append_state(dkv_buf *to, dkv_slice head, const dkv_state *state) {
-    uint8_t own[STATE_HEAD] = {state->is_present, state->type};
+    uint8_t own[STATE_HEAD] = {state->is_staged ? 2 : state->is_present, state->type};
     dkv_put_le64(own + 2, state->end);
     int err = dkv_buf_reserve(to, head.len + sizeof own + state->bytes.len);
     if (!err) err = dkv_buf_append(to, head);
@@ -37,7 +37,7 @@ static int append_state(dkv_buf *to, dkv_slice head, const dkv_state *state) {
 static bool read_state(dkv_slice from, dkv_state *out) {
     if (from.len < STATE_HEAD || dkv_type_plain(from.data[1]) > DKV_TYPE_LAST) return false;
     *out = (dkv_state){from.data[0] != 0, from.data[1], dkv_le64(from.data + 2),
-                       after(from, STATE_HEAD)};
+                       after(from, STATE_HEAD), from.data[0] == 2};
     return true;
 }
 
@@ -104,7 +104,7 @@ bool dkv_step_read_result(dkv_slice answers, dkv_step *out) {
 
 dkv_state dkv_state_of(const dkv_edit *edit) {
     if (!edit->value.is_present) return (dkv_state){0};
-    return (dkv_state){true, (uint8_t)edit->value.type, edit->end, edit->value.bytes};
+    return (dkv_state){true, (uint8_t)edit->value.type, edit->end, .bytes = edit->value.bytes};
 }
 
 int dkv_key_changes_add(dkv_buf *changes, const dkv_key_change *change) {
@@ -138,6 +138,18 @@ bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out) {
     if (type == DKV_TYPE_ROOT_LOCK && !dkv_root_lock_read(bytes, states)) return false;
     *out = (dkv_step){.id = dkv_version_at(bytes.data), .age = dkv_le64(bytes.data + 16)};
     return read_state(states[0], &out->state);
+}
+
+bool dkv_lock_is_spared(dkv_version id, uint64_t age, uint64_t wall_ms) {
+    uint64_t begun_ms = dkv_hlc_ms(id.hlc);
+    return age == DKV_AGE_LARGE && wall_ms < begun_ms + DKV_LARGE_MS &&
+           begun_ms < wall_ms + DKV_LARGE_MS && !DKV_PLANTED(ABORT_LARGE);
+}
+
+bool dkv_lock_read_staged(uint32_t type, dkv_slice bytes, dkv_state *out) {
+    dkv_slice states[2];
+    return type == DKV_TYPE_ROOT_LOCK && dkv_root_lock_read(bytes, states) &&
+           read_state(states[1], out);
 }
 
 bool dkv_record_unwrap_lock(dkv_record *record) {
@@ -192,7 +204,7 @@ static int lock(dkv_edit *edit, const dkv_step *step, dkv_state state, const dkv
     edit->value.own = made;
     uint64_t end = DKV_PLANTED(LOCK_WITH_END) ? state.end : 0;
     uint8_t type = has_root ? DKV_TYPE_ROOT_LOCK : DKV_TYPE_LOCK;
-    set_state(edit, (dkv_state){true, type, end, dkv_buf_slice(&made)});
+    set_state(edit, (dkv_state){true, type, end, .bytes = dkv_buf_slice(&made)});
     return DKV_OK;
 }
 
@@ -201,8 +213,11 @@ static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv
                  const dkv_step *holder) {
     dkv_pages *pages = &edit->workspace->pages;
     dkv_slice list = step->pages;
-    if (!dkv_type_is_root(step->state.type) || !dkv_root_read(step->state.bytes, &(dkv_root){0}) ||
-        !dkv_page_list_is_valid(list)) {
+    bool is_valid = dkv_type_is_root(step->state.type)
+                        ? dkv_root_read(step->state.bytes, &(dkv_root){0})
+                        : !list.len && !step->state.is_staged;
+    if (!is_valid || !dkv_page_list_is_valid(list) ||
+        holder->state.bytes.len + step->state.bytes.len > DKV_STAGED_BYTES_MAX) {
         return DKV_ERR_PROTOCOL;
     }
     if (!dkv_workspace_fits(replica, edit->workspace)) return DKV_ERR_BUSY;
@@ -220,7 +235,13 @@ static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv
 static void unlock(dkv_edit *edit, const dkv_step *step, const dkv_step *holder) {
     bool is_own = holder && !dkv_version_cmp(holder->id, step->id);
     if (!is_own && !(DKV_PLANTED(UNLOCK_BLINDLY) && step->has_state)) return;
-    set_state(edit, step->has_state ? step->state : holder->state);
+    dkv_state state = step->has_state ? step->state : holder->state;
+    if (state.is_staged && (DKV_PLANTED(UNLOCK_TO_OLD) ||
+                            !dkv_lock_read_staged(edit->value.type, edit->value.bytes, &state))) {
+        if (!holder) return;
+        state = holder->state; /* the replicas have lost the STAGE with their disks */
+    }
+    set_state(edit, state);
     edit->may_have_ended = edit->end != 0 && !DKV_PLANTED(UNLOCK_EXPIRED);
 }
 
@@ -248,7 +269,8 @@ static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
     bool is_late = dkv_hlc_ms(edit->ballot.hlc) >= fence_ms || !dkv_version_is_none(stored.version);
     if (step->kind == DKV_STEP_FINISH) {
         if (stored.type == DKV_TYPE_COMMIT)
-            set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, dkv_slice_of("f")});
+            set_state(edit,
+                      (dkv_state){true, DKV_TYPE_STRING, fence_ms, .bytes = dkv_slice_of("f")});
         return (dkv_step){.kind = DKV_STEP_DONE};
     }
     if (stored.type == DKV_TYPE_COMMIT) {
@@ -256,13 +278,13 @@ static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
     }
     if (!is_decided && step->kind == DKV_STEP_COMMIT && (!is_late || DKV_PLANTED(NO_FENCE))) {
         uint64_t end = DKV_PLANTED(END_DECISION_EARLY) ? fence_ms : 0;
-        set_state(edit, (dkv_state){true, DKV_TYPE_COMMIT, end, step->state.bytes});
+        set_state(edit, (dkv_state){true, DKV_TYPE_COMMIT, end, .bytes = step->state.bytes});
         return (dkv_step){.kind = DKV_STEP_COMMITTED};
     }
     dkv_slice letter = is_decided ? stored.value : dkv_slice_of(is_late ? "l" : "a");
     bool only_reads = step->kind == DKV_STEP_SEAL && DKV_PLANTED(DECIDE_BY_READ);
     if (!is_decided && !DKV_PLANTED(ABORT_BY_READ) && !only_reads) {
-        set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, letter});
+        set_state(edit, (dkv_state){true, DKV_TYPE_STRING, fence_ms, .bytes = letter});
     }
     if (letter.data[0] == 'f') return (dkv_step){.kind = DKV_STEP_COMMITTED};
     bool is_sure = letter.data[0] == 'a' || step->kind == DKV_STEP_COMMIT;
@@ -290,6 +312,7 @@ static void block(const dkv_moment *at, dkv_update *u, const dkv_step *holder) {
     dkv_version blocker = holder ? holder->id : (dkv_version){0};
     if (dkv_version_cmp(u->blocker, blocker)) u->blocked_ns = at->now_ns;
     u->blocker = blocker;
+    u->blocker_age = holder ? holder->age : 0;
     u->is_blocked = true;
 }
 

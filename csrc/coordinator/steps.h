@@ -5,7 +5,7 @@
  *   PEEK     any        none; returns the state                                FOUND, YIELD
  *   LOCK     any        locks the key, and returns its state                   FOUND, YIELD
  *   CHECK    any        none; is the lock there, or the state that was seen?   DONE, LOST
- *   STAGE    any        like CHECK; puts the new root into the lock            DONE, LOST
+ *   STAGE    any        like CHECK; puts the new state into the lock           DONE, LOST
  *   UNLOCK   any        if the key has this lock: stores the new or old state  DONE
  *   COMMIT   decision   stores the changes, if nothing is decided              COMMITTED, ABORTED
  *   ABORT    decision   stores "aborted", if nothing is decided                the same, or LATE
@@ -20,8 +20,9 @@
  *
  * Records, with little-endian integers:
  *
- *   state      present 1, type 1, end 8, value
- *   lock       DKV_TYPE_LOCK, no end: id 16, age 8, state. With a root, see model/tree.h
+ *   state      present 1, type 1, end 8, value. With "present" 2, the value is staged in the lock
+ *   lock       DKV_TYPE_LOCK, no end: id 16, age 8, state. With a root, or a staged
+ *              state, see model/tree.h
  *   decision   in the reserved database, with the key "d" and the id. Either DKV_TYPE_COMMIT
  *              without an end, or a string of one letter with the fence as its end: "a"borted,
  *              aborted "l"ate, "f"inished
@@ -34,6 +35,12 @@
 #define DKV_FENCE_MS 10000u
 #define DKV_YIELD_MS 4u /* a younger attempt waits so long for a lock, which may be about to go */
 #define DKV_DECISION_KEY_BYTES 17u
+#define DKV_CHANGE_BYTES 17u /* of a key in a decision, without its name and value */
+#define DKV_STAGED_BYTES_MAX (DKV_UNFINISHED_MAX - 64) /* of the two values in a lock */
+
+/* The age of an attempt with very many keys. Others resolve it only after DKV_LARGE_MS. */
+#define DKV_AGE_LARGE 1u
+#define DKV_LARGE_MS 3000u
 
 typedef enum dkv_step_kind {
     DKV_STEP_NONE,
@@ -69,6 +76,7 @@ typedef struct dkv_state {
     uint8_t type;
     uint64_t end;
     dkv_slice bytes; /* borrows */
+    bool is_staged;  /* in a decision or an UNLOCK: the bytes are in the lock instead */
 } dkv_state;
 
 /* A step, or its result. */
@@ -127,6 +135,12 @@ dkv_version dkv_unfinished_id(const dkv_record *record);
 
 /* Reads the id, the age and the state in a lock. False if the value is no lock. */
 bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out);
+
+/* Whether this lock must not be resolved yet, because it belongs to a large attempt. */
+bool dkv_lock_is_spared(dkv_version id, uint64_t age, uint64_t wall_ms);
+
+/* Reads the state that a STAGE has put into a lock. False if there is none. */
+bool dkv_lock_read_staged(uint32_t type, dkv_slice bytes, dkv_state *out);
 
 /* Whether the record is the lock of a transaction. If so, it gets the state that the key had when
  * it was locked. */

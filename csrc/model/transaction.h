@@ -25,7 +25,8 @@
  *
  *     CONDITION        a condition does not hold
  *     INVALID          with `is_too_large`: the transaction is beyond the limits below, or those of
- *                      a request with commands. Its commands may succeed one by one
+ *                      a request with commands. Its commands may succeed one by one. A DEADLINE or
+ *                      BUSY has this flag too, if it has more than DKV_TRANSACTION_KEYS_FORMER keys
  *     PERMISSION       also if a script touches a key that the user may not use
  *     PRECONDITION     the feature level is below 2, see value/request.h
  *
@@ -42,17 +43,27 @@
 #ifndef DKV_MODEL_TRANSACTION_H
 #define DKV_MODEL_TRANSACTION_H
 
+#include "model/features.h"
 #include "model/request.h"
 #include "model/user.h"
 
-#define DKV_TRANSACTION_KEYS_MAX 100u /* different ones, in conditions, commands and scripts */
-#define DKV_TRANSACTION_ID_MAX 256u   /* bytes */
+#define DKV_TRANSACTION_KEYS_MAX 10000u /* different ones, in conditions, commands and scripts */
+#define DKV_TRANSACTION_NAMES_MAX DKV_VALUE_MAX /* bytes of these keys */
+#define DKV_TRANSACTION_ID_MAX 256u             /* bytes */
 /* Of the new values, and of the answers if there is an id. Commands and conditions together may
  * have DKV_COMMANDS_BYTES_MAX. */
-#define DKV_TRANSACTION_BYTES_MAX (DKV_VALUE_MAX / 2 * 3)
+#define DKV_TRANSACTION_BYTES_MAX (16 * DKV_VALUE_MAX)
+/* The limits of keys and new values below feature level 3. */
+#define DKV_TRANSACTION_KEYS_FORMER 100u
+#define DKV_TRANSACTION_BYTES_FORMER (DKV_VALUE_MAX / 2 * 3)
 #define DKV_TRANSACTION_READ_MAX (16 * DKV_VALUE_MAX) /* of the values that its keys have */
 #define DKV_PREVIOUS_BYTES_MAX 65536u                 /* of the values in a CONDITION */
 #define DKV_RECEIPT_DEFAULT_MS 86400000u
+
+static inline size_t dkv_transaction_keys_max(unsigned feature_level) {
+    return dkv_has(feature_level, DKV_FEATURE_MANY_KEYS) ? DKV_TRANSACTION_KEYS_MAX
+                                                         : DKV_TRANSACTION_KEYS_FORMER;
+}
 
 typedef enum dkv_expect {
     DKV_EXPECT_ABSENT = 1,

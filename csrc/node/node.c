@@ -103,6 +103,7 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
             .repair_bytes_per_s = options->repair_bytes_per_s,
             .scatters_updates = options->scatters_updates,
             .is_crowded = options->is_crowded,
+            .is_cramped = options->is_cramped,
             .leaf_bytes = options->leaf_bytes,
             .sweep_ms = options->sweep_ms,
         },

@@ -123,6 +123,7 @@ typedef struct dkv_node_options {
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
     bool is_crowded;       /* for tests: always, also in a small cluster (coordinator/relay.h) */
+    bool is_cramped;       /* for tests: attempts have few steps in flight, and stage most values */
     uint32_t leaf_bytes;   /* for tests: tiny pages and small batches of them; 0: DKV_LEAF_BYTES */
     uint32_t sweep_ms;     /* for tests; 0: DKV_SWEEP_MS (heal/sweeps.h) */
     dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
@@ -200,7 +201,7 @@ typedef struct dkv_node_status {
     bool clock_off;    /* more than DKV_DRIFT_MAX_MS off most peers, whose time it uses instead */
     uint32_t requests; /* client requests in flight */
     uint64_t transactions, conflicts, aborted_attempts, resolved_attempts, lock_waits;
-    uint64_t traced, repeated; /* see dkv_replica_counts */
+    uint64_t traced, repeated;                  /* see dkv_replica_counts */
     uint32_t waits, waited_keys, subscriptions; /* see dkv_replica_counts */
     uint64_t gets, puts, deletes;               /* client requests answered since the start */
     uint64_t failed; /* of these, answered with an error other than NOT_FOUND */

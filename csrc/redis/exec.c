@@ -150,7 +150,7 @@ static bool begin_head(session *s) {
         exec->is_cancelled = true;
         dkv_redis_fail(s,
                        "EXECABORT Transaction discarded because after WATCH it must be atomic: at "
-                       "most 100 keys, 65,536 commands and 2 MiB, and no command for all keys.");
+                       "most 10,000 keys, 65,536 commands and 2 MiB, and no command for all keys.");
     } else {
         if (exec->way == DKV_REDIS_IN_PARTS && s->redis->port->count_batch)
             s->redis->port->count_batch(s);

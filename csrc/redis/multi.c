@@ -8,6 +8,8 @@
 #include "model/transaction.h"
 #include "redis/internal.h"
 
+#define WATCHED_MAX 100u /* keys */
+
 typedef dkv_redis_session session;
 
 void dkv_redis_watch_free(dkv_redis_watch *watch) {
@@ -102,7 +104,7 @@ static dkv_redis_watched *enter(session *s, dkv_slice key) {
     dkv_redis_watch *watch = &s->watch;
     dkv_redis_watched *entry = dkv_redis_watched_of(s, key);
     if (entry) return entry;
-    if (watch->n == DKV_TRANSACTION_KEYS_MAX) {
+    if (watch->n == WATCHED_MAX) {
         watch->refusal = "dkv can watch at most 100 keys";
         return NULL;
     }
@@ -120,7 +122,7 @@ static dkv_redis_watched *enter(session *s, dkv_slice key) {
 /* After a WATCH that has failed, the client may try the same key again. */
 bool dkv_redis_watch_key(session *s, dkv_args args) {
     dkv_redis_watch *watch = &s->watch;
-    bool asks[DKV_TRANSACTION_KEYS_MAX] = {0};
+    bool asks[WATCHED_MAX] = {0};
     if (s->queue.is_open) return object(s, "ERR WATCH inside MULTI is not allowed");
     if (args.n > 2 ? dkv_redis_has_due(s) : dkv_redis_must_wait(s, args.at[1], DKV_REDIS_READS))
         return false;

@@ -10,9 +10,10 @@ typedef dkv_redis_session session;
 
 typedef struct survey {
     session *s;
-    uint8_t database;       /* that the commands so far have selected */
-    dkv_named_key first;    /* its key is empty if there is none */
-    dkv_map others;         /* the checksums of all other keys */
+    uint8_t database;    /* that the commands so far have selected */
+    dkv_named_key first; /* its key is empty if there is none */
+    dkv_map others;      /* the checksums of all other keys */
+    size_t keys_max;
     size_t bytes;           /* of the request */
     size_t n_sent;          /* commands with keys, and scripts */
     bool needs_transaction; /* even for one key */
@@ -27,7 +28,7 @@ static int note_key(void *user, const dkv_named_key *key) {
         return 0;
     dkv_redis_check(found->s,
                     dkv_map_set(&found->others, dkv_checksum(key->key, key->database), found));
-    found->is_divided |= found->others.len >= DKV_TRANSACTION_KEYS_MAX;
+    found->is_divided |= found->others.len >= found->keys_max;
     return found->is_divided;
 }
 
@@ -82,6 +83,7 @@ static void look(survey *found, dkv_redis_exec *exec) {
 
 dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
     survey found = {.s = s, .database = s->database};
+    found.keys_max = dkv_transaction_keys_max(dkv_redis_now_of(s).feature_level);
     look(&found, s->exec);
     bool has_several = found.others.len || found.needs_transaction, is_watched = s->exec->watch.n;
     dkv_map_free(&found.others);

@@ -37,6 +37,7 @@ typedef struct dkv_replica_options {
     uint64_t repair_bytes_per_s; /* 0: see speed.h */
     bool scatters_updates;       /* see dkv_node_options, like the rest */
     bool is_crowded;
+    bool is_cramped;
     uint32_t leaf_bytes;
     uint32_t sweep_ms;
     dkv_command_run *run_script;

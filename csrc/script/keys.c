@@ -21,25 +21,19 @@ static bool find_listing(dkv_slice listings, dkv_slice pattern, dkv_slice *rest)
     return false;
 }
 
-static bool has_copy(const dkv_context *context, dkv_slice key) {
-    const dkv_keyspace *keyspace = context->keyspace;
-    for (const dkv_copy *copy = keyspace->copies; copy < keyspace->copies + keyspace->n; copy++) {
-        if (copy->database == context->database && dkv_slice_eq(copy->key, key)) return true;
-    }
-    return false;
-}
-
 /* The script may have created or deleted the keys that have a copy. Returns the number of the keys,
  * and adds them to `answers` unless that is NULL. */
 static uint32_t say_keys(dkv_machine *machine, dkv_slice pattern, dkv_slice listed,
                          dkv_answers *answers) {
     const dkv_context *context = machine->run.context;
-    const dkv_keyspace *keyspace = context->keyspace;
+    dkv_keyspace *keyspace = context->keyspace;
     uint32_t n = 0;
     while (listed.len) {
         dkv_answer key = {.kind = DKV_ANSWER_BYTES, .bytes = take_arg(&listed)};
-        dkv_machine_charge(machine, 1 + keyspace->n);
-        if (has_copy(context, key.bytes)) continue;
+        keyspace->work = 0;
+        bool has_copy = dkv_keyspace_copy(keyspace, context->database, key.bytes);
+        dkv_machine_charge(machine, 1 + keyspace->work / DKV_WORK_PER_STEP);
+        if (has_copy) continue;
         if (answers) dkv_answers_add(answers, key);
         n++;
     }

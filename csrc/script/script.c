@@ -159,7 +159,8 @@ static bool make_drafts(dkv_machine *machine, const dkv_keyspace *real, dkv_keys
         copies[i] = real->copies[i];
         copies[i].value = &values[i];
     }
-    *drafts = (dkv_keyspace){.copies = copies, .n = real->n};
+    *drafts = (dkv_keyspace){
+        .copies = copies, .n = real->n, .index = real->index, .strays = real->strays};
     return true;
 }
 
@@ -189,6 +190,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     } else if (!has_ended) {
         fail(answers, machine->why);
     }
+    if (has_ended || real->strays) real->grown_bytes += drafts.grown_bytes;
     real->work += work_of(machine) + real->n * DKV_WORK_PER_STEP;
 }
 

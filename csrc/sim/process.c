@@ -193,6 +193,7 @@ int dkv_sim_start(dkv_sim_node *sn) {
     options.run_script = world->options.run_script;
     options.scatters_updates = world->options.scatters_updates;
     options.is_crowded = world->options.is_crowded;
+    options.is_cramped = world->options.is_cramped;
     options.leaf_bytes = world->options.leaf_bytes;
     options.sweep_ms = world->options.sweep_ms;
     err = dkv_node_new(&options, &sn->node);

@@ -81,6 +81,7 @@ typedef struct dkv_world_options {
     uint32_t hints_max;          /* of a node, see dkv_node_options */
     bool scatters_updates;       /* likewise */
     bool is_crowded;             /* likewise */
+    bool is_cramped;             /* likewise */
     uint32_t leaf_bytes;         /* likewise */
     uint32_t sweep_ms;           /* likewise */
     dkv_command_run *run_script; /* likewise */

@@ -24,6 +24,7 @@
 
 #define MEMBERS_MAX 256u
 #define READS_BYTES (24 * DKV_VALUE_MAX) /* that the reads in flight may bring */
+#define CRAMPED_STEPS 3u                 /* see dkv_node_options */
 #define RUN_WORK 20000u                  /* that each run counts at least */
 #define FAILURES_MAX 3u                  /* then a transaction fails with the error of the step */
 #define LOSSES_MAX 2u                    /* then it locks all its keys */
@@ -37,20 +38,11 @@
 #define HOLD_MS 4u
 #define HOLD_MAX_MS 250u
 
-static void slot_del(dkv_replica *replica, dkv_slot *slot) {
-    dkv_replica_drop(replica, &slot->kept);
-    dkv_edit_free(&slot->edit);
-    free(slot);
-}
-
 static void attempt_del(dkv_replica *replica, task *self) {
     dkv_attempt *a = (dkv_attempt *)self;
     if (a->is_listed) dkv_map_remove(&replica->transactions->finishers, dkv_attempt_key(a->id));
-    for (size_t i = 0; i < a->n_slots; i++) slot_del(replica, a->slots[i]);
-    slot_del(replica, a->decision);
+    dkv_attempt_free_slots(replica, a);
     dkv_workspace_clear(replica, &a->workspace);
-    free(a->slots);
-    dkv_map_free(&a->slots_by_token);
     dkv_replica_task_remove(replica, self);
     replica->counts.requests--;
     free(a);
@@ -158,6 +150,10 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
     dkv_buf_free(&commands);
 }
 
+static bool may_send(const dkv_attempt *a) {
+    return a->n_in_flight < a->n_steps_max || DKV_PLANTED(LOCK_ALL_AT_ONCE);
+}
+
 /* Whether a failed step is sent again, after a pause. */
 static bool repeats(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     bool is_stopping = dkv_replica_leave_phase(replica) > DKV_LEAVE_DRAINS;
@@ -188,7 +184,7 @@ static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (size_t i = 0; i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
         is_left |= slot->is_locked;
-        if (!slot->is_locked || slot->step || at->now_ns < a->pauses_ns) continue;
+        if (!slot->is_locked || slot->step || at->now_ns < a->pauses_ns || !may_send(a)) continue;
         dkv_step step = {.kind = DKV_STEP_UNLOCK, .has_state = a->is_committed && slot->changes};
         if (step.has_state) step.state = slot->next;
         send(replica, at, slot, step);
@@ -254,6 +250,10 @@ static bool is_concerned(const dkv_attempt *a, const dkv_transaction *t) {
     return a->setback.slot == a->decision || dkv_transaction_key(t, a->setback.slot->hash);
 }
 
+static bool has_outgrown(const dkv_attempt *a) {
+    return !a->is_large && a->members.first && a->members.first->is_large;
+}
+
 /* Nothing was committed, and nothing will be. */
 static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     const dkv_setback *setback = &a->setback;
@@ -265,7 +265,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
              setback->is_unknown ? "too few replicas have confirmed a step" : setback->why);
     dkv_reply reply = failure(setback->err, why);
     reply.restarting = setback->restarting;
-    bool is_shared = a->line && a->line->is_shared;
+    bool is_shared = a->line && a->line->is_shared, has_grown = has_outgrown(a);
     /* After a collision or the failure of one node, the next attempt will probably succeed. */
     bool is_passing =
         setback->is_unknown && dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
@@ -273,7 +273,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
     for (dkv_transaction *t; (t = a->members.first);) {
         bool is_cause = setback->slot && is_concerned(a, t);
         bool has_failed = setback->err && is_cause && !is_passing;
-        if (is_cause || !is_shared) t->is_cautious = t->has_tried = true;
+        if (is_cause || (!is_shared && !has_grown)) t->is_cautious = t->has_tried = true;
         t->is_apart |= is_cause;
         t->losses += setback->result == DKV_STEP_LOST;
         if (has_failed && (setback->restarting || ++t->failures >= FAILURES_MAX)) {
@@ -321,12 +321,12 @@ void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transa
 /* ---- the decision ---- */
 
 /* The keys in the decision's `kept` get their new states. Returns false if there is no memory. */
-static bool take_changes(dkv_attempt *a) {
+static bool take_changes(dkv_replica *replica, dkv_attempt *a) {
     dkv_key_change change;
     for (dkv_slice list = dkv_buf_slice(&a->decision->kept);
          dkv_key_changes_next(&list, &change);) {
         dkv_key_hash hash = dkv_hash_key(change.database, change.key);
-        dkv_slot *slot = dkv_attempt_slot(a, change.database, change.key, hash);
+        dkv_slot *slot = dkv_attempt_slot(replica, a, change.database, change.key, hash);
         if (!slot) return false;
         slot->is_locked = slot->changes = true;
         slot->next = change.state;
@@ -359,7 +359,7 @@ static void resolve(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
     } else {
         for (size_t i = 0; i < a->n_slots; i++) a->slots[i]->changes = false; /* `kept` is new */
         a->is_committed = true;
-        if (take_changes(a)) {
+        if (take_changes(replica, a)) {
             succeed(replica, at, a);
         } else {
             leave_unresolved(replica, at, a);
@@ -405,6 +405,12 @@ static int make_parts(const dkv_attempt *a, parts *made) {
         assert((slot->is_checked || a->folds || !slot->is_read || DKV_PLANTED(SKIP_CHECK)) &&
                "rule 4");
         dkv_key_change change = {slot->database, slot->key, dkv_state_of(&slot->edit)};
+        if (slot->is_staged) change.state.bytes.len = 0, change.state.is_staged = true;
+        if (slot->is_staged && DKV_PLANTED(FINISH_UNNAMED) && made->changes.len) {
+            a->slots[i]->changes = true;
+            a->slots[i]->next = change.state;
+            continue;
+        }
         if (slot->edit.changes) err = dkv_key_changes_add(&made->changes, &change);
         if (!err && a->folds && (slot->is_locked || !DKV_PLANTED(FOLD_ONLY_LOCKS))) {
             err = dkv_checks_add(&made->checks, slot->hash, slot->version, slot->found.watch.since);
@@ -426,7 +432,7 @@ static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_step step = {.kind = DKV_STEP_COMMIT, .state.bytes = dkv_buf_slice(&made.changes)};
     if (!err && !made.changes.len) {
         succeed(replica, at, a);
-    } else if (err || !dkv_slot_keep(replica, a->decision, &step) || !take_changes(a)) {
+    } else if (err || !dkv_slot_keep(replica, a->decision, &step) || !take_changes(replica, a)) {
         dkv_reply reply = failure(DKV_ERR_BUSY, TOO_MANY_VALUES);
         set_back(a, a->decision, DKV_STEP_NONE, &reply);
         give_up(replica, at, a);
@@ -459,10 +465,12 @@ static void send_stage(dkv_replica *replica, const dkv_moment *at, dkv_slot *slo
 }
 
 static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
-    for (size_t i = 0; i < a->n_slots && !DKV_PLANTED(SKIP_CHECK); i++) {
+    for (size_t i = 0; i < a->n_slots && !a->setback.slot; i++) {
         dkv_slot *slot = a->slots[i];
         dkv_step step = {.kind = DKV_STEP_CHECK};
         if (slot->is_checked || slot->step || !slot->is_read) continue;
+        if (!may_send(a)) return; /* a later STAGE needs the workspace */
+        if (DKV_PLANTED(SKIP_CHECK) && !dkv_slot_needs_stage(slot)) continue;
         if (!slot->is_locked) step.watch = slot->found.watch;
         slot->is_checked = true;
         if (dkv_slot_needs_stage(slot)) {
@@ -471,12 +479,14 @@ static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
             send(replica, at, slot, step);
         }
     }
+    if (a->phase == DKV_ATTEMPT_CHECKS) dkv_workspace_clear(replica, &a->workspace);
 }
 
 /* Whether the offer of the commit can make the checks. Versions do not show that a key has
  * expired. */
 static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attempt *a) {
     if (a->has_folded || DKV_PLANTED(SKIP_CHECK) || DKV_PLANTED(CHECK_EARLY)) return false;
+    if (a->is_large) return false; /* its checks would not fit into a message */
     uint64_t set = dkv_set_at(replica, a->decision->hash.token);
     bool changes = false;
     for (size_t i = 0; i < a->n_slots; i++) {
@@ -491,10 +501,10 @@ static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attem
 
 static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     a->phase = DKV_ATTEMPT_CHECKS;
+    dkv_attempt_choose_staged(replica, a);
     a->folds = may_fold(replica, at, a);
     a->has_folded = true;
     if (!a->folds) send_checks(replica, at, a);
-    dkv_workspace_clear(replica, &a->workspace);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
 
@@ -514,14 +524,14 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     assert(!a->has_run && (a->line->is_shared || t->token == a->line->id) && "rule 12");
     for (dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
         size_t n = a->n_slots;
-        key->slot = dkv_attempt_slot(a, key->database, key->key, key->hash);
+        key->slot = dkv_attempt_slot(replica, a, key->database, key->key, key->hash);
         if (key->slot) {
             key->slot->only_reads =
                 (a->n_slots > n || key->slot->only_reads) && !key->writes && !t->is_cautious;
             key->slot->wants_lock |= key->changes && !t->is_cautious && !a->is_cautious;
             continue;
         }
-        dkv_transaction_refuse(replica, at, t, DKV_ERR_NO_MEMORY, "the node is out of memory");
+        dkv_transaction_refuse(replica, at, t, DKV_ERR_BUSY, TOO_MANY_VALUES);
         return;
     }
     dkv_transaction_move(t, &a->members);
@@ -541,8 +551,9 @@ static void take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt
     for (unsigned i = 0; t && i < MEMBERS_MAX; i++) {
         dkv_transaction *next = t->next, *first = a->members.first;
         if (first && first->is_alone) return;
-        size_t lacking = count_lacking(a, t);
-        bool fits = t->asked.level == a->level && lacking <= room && !(first && t->is_alone);
+        size_t lacking = first && t->is_alone ? SIZE_MAX : count_lacking(a, t);
+        if (!first && !is_late && lacking > room) lacking = room;
+        bool fits = t->asked.level == a->level && lacking <= room;
         if (fits && !(is_late && dkv_transaction_needs_notice(t))) {
             room -= lacking;
             join(replica, at, a, t);
@@ -569,10 +580,11 @@ static bool needs_step(const dkv_slot *slot) {
 
 /* How many bytes a read of the slot will probably bring. */
 static size_t expect_bytes(const dkv_replica *replica, const dkv_slot *slot) {
+    const dkv_attempt *a = slot->attempt;
     dkv_store_entry entry = {0};
-    if (DKV_PLANTED(FEW_LOCKS) ||
-        !dkv_trust_proves_absence(replica->options.trust, slot->hash.token)) {
-        return DKV_VALUE_MAX;
+    if (DKV_PLANTED(FEW_LOCKS)) return DKV_VALUE_MAX;
+    if (!dkv_trust_proves_absence(replica->options.trust, slot->hash.token)) {
+        return a->largest_read + DKV_VALUE_MAX / (1 + a->n_read);
     }
     dkv_store_peek(replica->options.store, slot->hash, &entry);
     return entry.len_bytes;
@@ -589,10 +601,11 @@ static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *
     }
     a->has_guessed |= a->has_guesses;
     uint64_t age = may_lock ? a->age : 0;
+    if (may_lock && a->is_large) age = DKV_AGE_LARGE;
     if (a->line->is_shared && !DKV_PLANTED(BLOCK_LINE)) age = UINT64_MAX;
     for (size_t i = 0; i < a->n_slots && a->expected_bytes < READS_BYTES && !a->setback.slot; i++) {
         dkv_slot *slot = a->slots[i];
-        if (slot->step || !needs_step(slot)) continue;
+        if (slot->step || !needs_step(slot) || !may_send(a)) continue;
         if (slot->is_watched && may_yield && !DKV_PLANTED(LOCK_WATCHED_FIRST)) continue;
         dkv_step_kind kind = slot->wants_lock ? DKV_STEP_LOCK : DKV_STEP_PEEK;
         a->expected_bytes += slot->expected_bytes = expect_bytes(replica, slot);
@@ -666,7 +679,12 @@ static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
     for (uint64_t work = 0; work <= DKV_EDIT_TURN_WORK && a->members.first;
          work += RUN_WORK + a->work) {
         if (!prepare_run(replica, at, a)) return;
-        if (dkv_attempt_run(replica, a)) {
+        bool is_final = dkv_attempt_run(replica, at, a);
+        if (has_outgrown(a)) { /* it begins again, with a line and an age for that */
+            give_up(replica, at, a);
+            return;
+        }
+        if (is_final) {
             check(replica, at, a);
             return;
         }
@@ -689,7 +707,12 @@ static void attempt_due(dkv_replica *replica, const dkv_moment *at, task *self) 
     switch (a->phase) {
     case DKV_ATTEMPT_READS: read_keys(replica, at, a); break;
     case DKV_ATTEMPT_CHECKS:
-        if (!a->n_in_flight) commit(replica, at, a);
+        if (!a->folds) send_checks(replica, at, a);
+        if (a->setback.slot) {
+            give_up(replica, at, a);
+        } else if (!a->n_in_flight) {
+            commit(replica, at, a);
+        }
         break;
     case DKV_ATTEMPT_COMMITS: await_commit(replica, at, a); break;
     case DKV_ATTEMPT_RESOLVES: resolve(replica, at, a); break;
@@ -713,6 +736,7 @@ static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_
     dkv_attempt *a = calloc(1, sizeof *a);
     if (!a) return NULL;
     a->shared_keys_max = DKV_SHARED_KEYS_MAX;
+    a->n_steps_max = replica->options.is_cramped ? CRAMPED_STEPS : DKV_SHARED_KEYS_MAX;
     a->task.kind = &attempt_kind;
     a->id = id;
     dkv_decision_key(id, bytes);
@@ -742,6 +766,7 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
     line->attempt = a;
     a->level = first->asked.level;
     a->is_cautious = first->is_cautious;
+    a->is_large = first->is_large;
     a->until_ns = dkv_replica_patient_until(replica, at->now_ns);
     a->age = first->age;
     bool has_homes = dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
@@ -765,6 +790,6 @@ void dkv_attempt_resolve(dkv_replica *replica, const dkv_moment *at, dkv_version
         replica->counts.resolved_attempts++;
     }
     if (!a || !key.len || a->phase != DKV_ATTEMPT_RESOLVES || dkv_version_cmp(a->id, id)) return;
-    dkv_slot *slot = dkv_attempt_slot(a, database, key, dkv_hash_key(database, key));
+    dkv_slot *slot = dkv_attempt_slot(replica, a, database, key, dkv_hash_key(database, key));
     if (slot) slot->is_locked = true;
 }

@@ -3,75 +3,39 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "base/grow.h"
 #include "coordinator/journal.h"
 #include "transaction/internal.h"
 #include "value/keyspace.h"
 
-#define CHANGE_BYTES 17u /* of a key in a decision, without its name and value */
+#define FEW_KEYS 16u
+#define SLOT_WORK 100u /* of preparing a slot for a run */
 
 /* What has become of a member in a run. */
 typedef enum fate { HAS_RESULT, NEEDS_KEY, HAS_NO_ROOM } fate;
 
+/* The value of a key that a member has found in this run (transaction.h, rule 17). */
+typedef struct dkv_stray {
+    dkv_value value;
+    dkv_slot *slot;
+    struct dkv_stray *next;
+} stray;
+
 /* One run of one member. */
 typedef struct run {
+    dkv_strays strays; /* first */
+    stray *first_stray;
+    fate strayed; /* HAS_RESULT: it has found no key, or the first one has failed it */
+    dkv_replica *replica;
+    const dkv_moment *at;
     dkv_attempt *attempt;
     dkv_transaction *t;
-    dkv_value values[DKV_TRANSACTION_KEYS_MAX + 1]; /* by key */
+    dkv_buf room;      /* for the values and their copies */
+    dkv_value *values; /* by key */
     dkv_answers answers;
     /* Of all members so far: */
     uint64_t work;
     size_t changed_bytes, receipts_len;
 } run;
-
-/* ---- slots ---- */
-
-dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash) {
-    dkv_slot *slot = malloc(sizeof *slot + key.len);
-    if (!slot) return NULL;
-    memcpy(slot + 1, key.data, key.len);
-    *slot = (dkv_slot){
-        .attempt = a, .database = database, .key = {(uint8_t *)(slot + 1), key.len}, .hash = hash};
-    return slot;
-}
-
-bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
-    dkv_attempt *a = slot->attempt;
-    a->read_bytes -= slot->kept.len;
-    int err = dkv_replica_keep(replica, &slot->kept, result->state.bytes);
-    a->read_bytes += slot->kept.len;
-    slot->found = *result;
-    slot->found.state.bytes = dkv_buf_slice(&slot->kept);
-    return !err;
-}
-
-dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash) {
-    dkv_slot *slot = dkv_map_get(&a->slots_by_token, hash.token);
-    if (!slot || slot->hash.tag == hash.tag) return slot;
-    for (size_t i = 0; i < a->n_slots; i++) { /* two keys have the token */
-        if (!dkv_key_hash_cmp(a->slots[i]->hash, hash)) return a->slots[i];
-    }
-    return NULL;
-}
-
-static bool is_full(const dkv_attempt *a) {
-    return a->n_slots > a->shared_keys_max + DKV_TRANSACTION_KEYS_MAX;
-}
-
-dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash) {
-    dkv_slot *slot = dkv_attempt_find(a, hash);
-    if (slot || is_full(a)) return slot;
-    dkv_slot **slots = dkv_grow(a->slots, a->n_slots, &a->slots_cap, sizeof(dkv_slot *));
-    if (!slots) return NULL;
-    a->slots = slots;
-    slot = dkv_slot_new(a, database, key, hash);
-    if (!slot || dkv_map_set(&a->slots_by_token, hash.token, slot)) {
-        free(slot);
-        return NULL;
-    }
-    slots[a->n_slots++] = slot;
-    return slot;
-}
 
 static void reset(dkv_slot *slot) {
     assert(slot->is_read && !slot->step && "rule 3");
@@ -92,6 +56,9 @@ static void reset(dkv_slot *slot) {
 
 static dkv_slot *slot_of(const dkv_transaction *t, const dkv_expectation *condition) {
     const dkv_used_key *key = t->keys;
+    if (t->n_keys > FEW_KEYS) {
+        return dkv_attempt_find(t->attempt, dkv_hash_key(condition->database, condition->key));
+    }
     while (key->database != condition->database || !dkv_slice_eq(key->key, condition->key)) key++;
     return key->slot;
 }
@@ -151,45 +118,97 @@ static fate fail_for_work(dkv_transaction *t) {
                 "the commands would keep the node busy for too long; nothing was changed");
 }
 
-static fate add_key(run *r, uint8_t database, dkv_slice key) {
+static dkv_value copy_of(const dkv_attempt *a, const dkv_slot *slot) {
+    dkv_value value = dkv_edit_copy(&slot->edit, a->now);
+    uint64_t now_ms = a->now.earliest_ms;
+    if (value.expires_ms && value.expires_ms <= now_ms) value.expires_ms = now_ms + 1;
+    return value;
+}
+
+/* Makes the key one of the member, and sets *out to its slot. */
+static fate add_key(run *r, uint8_t database, dkv_slice key, dkv_key_hash hash, dkv_slot **out) {
     dkv_transaction *t = r->t;
-    dkv_key_hash hash = dkv_hash_key(database, key);
+    dkv_attempt *a = r->attempt;
     if (!dkv_grant_allows(t->asked.grant, database, key, false)) {
         return fail(t, DKV_ERR_PERMISSION,
                     "a script has touched a key that the user may not read; nothing was changed");
     }
-    bool is_first = t == r->attempt->members.first;
-    if (!is_first && r->attempt->n_slots >= r->attempt->shared_keys_max) return HAS_NO_ROOM;
-    if (t->n_keys == DKV_TRANSACTION_KEYS_MAX + (t->asked.transaction_id.len > 0)) {
-        if (t->has_tried || !r->attempt->has_guessed) {
-            return fail(t, DKV_ERR_INVALID, DKV_TOO_MANY_KEYS);
-        }
+    if (t != a->members.first && a->n_slots >= a->shared_keys_max) return HAS_NO_ROOM;
+    const char *why = dkv_transaction_why_no_key(r->replica, t, key);
+    if (why && (r->strayed || t->has_tried || !a->has_guessed)) {
+        return fail(t, DKV_ERR_INVALID, why);
+    }
+    if (why) {
         t->has_tried = true; /* a wrong guess may have added keys that it does not need */
         return HAS_NO_ROOM;
     }
-    dkv_slot *slot = dkv_attempt_slot(r->attempt, database, key, hash);
-    if (!slot) return is_full(r->attempt) ? HAS_NO_ROOM : lack_memory(t);
+    dkv_slot *slot = dkv_attempt_slot(r->replica, a, database, key, hash);
+    if (!slot) return dkv_attempt_is_full(a) ? HAS_NO_ROOM : lack_memory(t);
     dkv_used_key used = {.database = database, .key = slot->key, .hash = hash, .slot = slot};
-    return dkv_transaction_add_key(t, used) ? lack_memory(t) : NEEDS_KEY;
+    if (dkv_transaction_add_key(t, used)) return lack_memory(t);
+    *out = slot;
+    return NEEDS_KEY;
+}
+
+static dkv_value *find_stray(dkv_strays *strays, uint8_t database, dkv_slice key) {
+    run *r = (run *)strays;
+    dkv_key_hash hash = dkv_hash_key(database, key);
+    dkv_slot *slot = dkv_attempt_find(r->attempt, hash);
+    if (slot && slot->stray) return &slot->stray->value;
+    slot = NULL;
+    fate result = add_key(r, database, key, hash, &slot);
+    /* After a wrong value, the commands may have asked for a wrong key. */
+    bool is_doubtful = r->strayed || dkv_workspace_lacks(&r->attempt->workspace);
+    if (is_doubtful && result == HAS_RESULT) r->t->err = DKV_OK, result = NEEDS_KEY;
+    r->strayed = result;
+    /* With few keys allowed, those that only wrong values name would matter. */
+    bool goes_on = dkv_has(r->replica->options.features->level, DKV_FEATURE_MANY_KEYS);
+    if (!slot || !goes_on || DKV_PLANTED(STOP_AT_FIRST_KEY)) return NULL;
+    if (!slot->is_read) {
+        dkv_guess_at_once(r->replica, r->at, slot);
+        if (DKV_PLANTED(BELIEVE_ABSENT) && !slot->is_read) {
+            slot->found.watch = dkv_watch_of(r->replica, (dkv_version){0}, false);
+            slot->is_read = slot->is_checked = true;
+        }
+        if (slot->is_read) reset(slot);
+    }
+    slot->stray = malloc(sizeof *slot->stray);
+    if (!slot->stray) return NULL;
+    *slot->stray = (stray){.slot = slot, .next = r->first_stray};
+    if (slot->is_read) slot->stray->value = copy_of(r->attempt, slot);
+    r->first_stray = slot->stray;
+    strays->n++;
+    return &slot->stray->value;
+}
+
+static void free_strays(run *r) {
+    for (stray *s = r->first_stray, *next; s; s = next) {
+        next = s->next;
+        s->slot->stray = NULL;
+        dkv_value_free(&s->value);
+        free(s);
+    }
+    r->first_stray = NULL;
+    r->strays.n = 0;
 }
 
 static fate run_commands(dkv_replica *replica, run *r) {
     dkv_transaction *t = r->t;
-    dkv_copy copies[DKV_TRANSACTION_KEYS_MAX + 1];
-    uint64_t now_ms = r->attempt->now.earliest_ms;
+    dkv_copy *copies = (dkv_copy *)(void *)(r->values + t->n_keys);
+    dkv_copies_index index;
     for (size_t i = 0; i < t->n_keys; i++) {
-        dkv_value *value = &r->values[i];
-        *value = dkv_edit_copy(&t->keys[i].slot->edit, r->attempt->now);
-        if (value->expires_ms && value->expires_ms <= now_ms) value->expires_ms = now_ms + 1;
-        copies[i] = (dkv_copy){t->keys[i].database, t->keys[i].key, value};
+        r->values[i] = copy_of(r->attempt, t->keys[i].slot);
+        copies[i] = (dkv_copy){t->keys[i].database, t->keys[i].key, &r->values[i]};
     }
-    dkv_keyspace keyspace = {.copies = copies, .n = t->n_keys};
+    dkv_copies_index_make(&index, copies, t->n_keys);
+    dkv_keyspace keyspace = {
+        .copies = copies, .n = t->n_keys, .index = &index, .strays = &r->strays};
     dkv_pages *pages = &r->attempt->workspace.pages;
     dkv_rand rand = {t->seed};
     uint64_t time_us = t->time_us;
     dkv_lack lack;
     lack.kind = DKV_LACKS_NOTHING;
-    dkv_context context = {.now_ms = now_ms,
+    dkv_context context = {.now_ms = r->attempt->now.earliest_ms,
                            .time_us = &time_us,
                            .rand = &rand,
                            .run_script = replica->options.run_script,
@@ -197,24 +216,21 @@ static fate run_commands(dkv_replica *replica, run *r) {
                            .lack = &lack,
                            .pages = pages};
     size_t lacks = pages->lacks;
+    r->strayed = HAS_RESULT;
     dkv_pages_begin_request(pages);
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->asked.database, t->asked.commands,
                                       DKV_EDIT_WORK_MAX, &r->answers);
-    fate result = HAS_RESULT;
+    dkv_map_free(&index.by_checksum);
+    free_strays(r);
     r->work += keyspace.work;
     if (pages->lacks != lacks) t->lost_work += keyspace.work;
-    if (r->answers.lacks_memory) {
-        lack_memory(t);
-    } else if (lack.kind == DKV_LACKS_KEY && dkv_workspace_lacks(&r->attempt->workspace)) {
-        result = NEEDS_KEY; /* but perhaps not this one */
-    } else if (lack.kind == DKV_LACKS_KEY) {
-        result = add_key(r, lack.database, dkv_lack_key(&lack));
-    } else if (r->answers.encoded.len > DKV_ANSWERS_BYTES_MAX) {
-        fail(t, DKV_ERR_INVALID, "the answers would have more than 2 MiB; nothing was changed");
-    } else if (!has_ended) {
-        fail_for_work(t);
+    if (r->strayed || t->err) return r->strayed;
+    if (r->answers.lacks_memory) return lack_memory(t);
+    if (r->answers.encoded.len > DKV_ANSWERS_BYTES_MAX) {
+        return fail(t, DKV_ERR_INVALID,
+                    "the answers would have more than 2 MiB; nothing was changed");
     }
-    return result;
+    return has_ended ? HAS_RESULT : fail_for_work(t);
 }
 
 /* A strict transaction fails with its first command that does. */
@@ -261,10 +277,25 @@ static dkv_value receipt_of(const dkv_transaction *t, dkv_time now) {
                        .has_new_end = true};
 }
 
+/* `own`: the bytes of a member's new values. `unstaged`: what it needs of the decision. */
+static const char *why_too_large(const run *r, size_t own, size_t unstaged) {
+    if (!dkv_has(r->replica->options.features->level, DKV_FEATURE_MANY_KEYS)) {
+        if (own <= DKV_TRANSACTION_BYTES_FORMER) return NULL;
+        return "the new values of a transaction can have at most 1.5 MiB until `dkv upgrade "
+               "finish`; nothing was changed";
+    }
+    if (own > DKV_TRANSACTION_BYTES_MAX) {
+        return "the new values of a transaction can have at most 16 MiB; nothing was changed";
+    }
+    if (unstaged <= DKV_DECISION_BYTES_MAX) return NULL;
+    return "a transaction can replace only one value if the old and the new one have over 1.7 MiB "
+           "together; nothing was changed";
+}
+
 /* Whether the member may make these changes. */
 static fate check_changes(run *r) {
     dkv_transaction *t = r->t;
-    size_t own = 0, replaced = 0, names = 0;
+    size_t own = 0, replaced = 0, names = 0, unstaged = 0;
     for (size_t i = 0; i < t->n_keys; i++) {
         const dkv_used_key *key = &t->keys[i];
         const dkv_value *value = &r->values[i];
@@ -285,15 +316,17 @@ static fate check_changes(run *r) {
         }
         own += value->is_present ? value->bytes.len : 0;
         replaced += edit->changes && edit->value.is_present ? edit->value.bytes.len : 0;
-        names += edit->changes ? 0 : CHANGE_BYTES + key->key.len;
+        names += edit->changes ? 0 : DKV_CHANGE_BYTES + key->key.len;
+        if (value->is_present && !dkv_slot_can_stage(key->slot, value->bytes.len)) {
+            unstaged += value->bytes.len;
+        }
     }
-    if (own > DKV_TRANSACTION_BYTES_MAX) {
-        return fail(
-            t, DKV_ERR_INVALID,
-            "the new values of a transaction can have at most 1.5 MiB; nothing was changed");
-    }
+    const char *why = why_too_large(r, own, names + unstaged);
+    if (why) return fail(t, DKV_ERR_INVALID, why);
     size_t all = r->changed_bytes - replaced + own + names;
-    if (r->changed_bytes && names + own > replaced && all > DKV_TRANSACTION_BYTES_MAX) {
+    bool is_first = !r->changed_bytes, grows = all > r->changed_bytes;
+    if (!is_first && (own || names) && all > DKV_TRANSACTION_BYTES_FORMER &&
+        (grows || r->changed_bytes > DKV_DECISION_BYTES_MAX)) {
         return HAS_NO_ROOM;
     }
     r->changed_bytes = all;
@@ -304,6 +337,10 @@ static fate check_changes(run *r) {
 static fate apply(dkv_replica *replica, run *r) {
     dkv_transaction *t = r->t;
     size_t n = t->n_keys;
+    if (dkv_buf_reserve(&r->room, (n + 1) * (sizeof(dkv_value) + sizeof(dkv_copy)))) {
+        return lack_memory(t);
+    }
+    r->values = (dkv_value *)(void *)r->room.data;
     fate result = run_commands(replica, r);
     if (result == HAS_RESULT && !t->err &&
         overflows_after_watch(t, dkv_buf_slice(&r->answers.encoded))) {
@@ -361,12 +398,10 @@ void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_atte
     }
 }
 
-bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a) {
-    run r;
+bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    run r = {.strays.find = find_stray, .replica = replica, .at = at, .attempt = a};
     bool is_final = true;
-    r.attempt = a;
-    r.answers = (dkv_answers){0};
-    r.work = r.changed_bytes = r.receipts_len = 0;
+    size_t n_slots = a->n_slots;
     dkv_workspace_begin_run(replica, &a->workspace);
     for (size_t i = 0; i < a->n_slots; i++) reset(a->slots[i]);
     for (dkv_transaction *next = a->members.first; (r.t = next);) {
@@ -376,12 +411,13 @@ bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a) {
         if (result == HAS_RESULT && r.t->has_changed && dkv_transaction_needs_notice(r.t)) {
             r.receipts_len += dkv_receipt_len(r.t->answers.len);
         }
-        is_final &= result != NEEDS_KEY;
+        is_final &= result != NEEDS_KEY && a->n_slots == n_slots;
         if (result == HAS_NO_ROOM) dkv_transaction_return(replica, r.t, a->line);
     }
     is_final &= !dkv_workspace_lacks(&a->workspace);
     bool has_all_keys = is_final;
-    a->work = r.work;
+    a->work = r.work + a->n_slots * SLOT_WORK;
+    dkv_buf_free(&r.room);
     for (size_t i = 0; has_all_keys && i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
         slot->wants_lock |= slot->edit.changes || a->locks_all;

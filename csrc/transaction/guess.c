@@ -7,14 +7,17 @@
 /* If this node is about to unlock the key, the record gets the new state. */
 static void look_through_lock(const dkv_replica *replica, dkv_key_hash hash, dkv_record *record) {
     dkv_version id = dkv_unfinished_id(record);
+    dkv_record lock = *record;
     if (!dkv_record_unwrap_lock(record)) return;
     const dkv_attempt *a = dkv_map_get(&replica->transactions->finishers, dkv_attempt_key(id));
     const dkv_slot *slot = a && a->is_committed ? dkv_attempt_find(a, hash) : NULL;
     if (!slot || !slot->changes) return;
-    record->kind = slot->next.is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
-    record->type = slot->next.type;
-    record->expires_ms = slot->next.end;
-    record->value = slot->next.bytes;
+    dkv_state next = slot->next;
+    if (next.is_staged && !dkv_lock_read_staged(lock.type, lock.value, &next)) return;
+    record->kind = next.is_present ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
+    record->type = next.type;
+    record->expires_ms = next.end;
+    record->value = next.bytes;
 }
 
 static void take(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_record record) {
@@ -22,7 +25,7 @@ static void take(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
     look_through_lock(replica, slot->hash, &record);
     bool has_ended = record.expires_ms && dkv_end_ms(record.expires_ms) <= at->wall_ms;
     if (record.kind == DKV_KIND_VALUE && !has_ended) {
-        found.state = (dkv_state){true, record.type, record.expires_ms, record.value};
+        found.state = (dkv_state){true, record.type, record.expires_ms, .bytes = record.value};
     }
     found.watch = dkv_watch_of(replica, record.version, found.state.is_present);
     slot->is_read = slot->is_guess = dkv_slot_keep(replica, slot, &found);
@@ -44,25 +47,39 @@ static bool is_worth_it(const dkv_replica *replica, const dkv_moment *at, const 
     return is_open;
 }
 
-void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+/* Returns 0 if it has guessed the slot, or else the length of the record on disk. */
+static size_t guess_from_memory(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot) {
     dkv_store *store = replica->options.store;
+    dkv_store_entry entry = {.kind = DKV_KIND_TOMBSTONE};
+    dkv_store_peek(store, slot->hash, &entry);
+    dkv_record record = {.kind = DKV_KIND_TOMBSTONE, .version = entry.version};
+    if (entry.kind == DKV_KIND_VALUE && !dkv_store_find(store, slot->key, slot->hash, &record)) {
+        return entry.len_bytes;
+    }
+    slot->was_guessed = true;
+    take(replica, at, slot, record);
+    return 0;
+}
+
+void dkv_guess_at_once(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot) {
+    const dkv_attempt *a = slot->attempt;
+    if (a->guesses && is_unknown(slot) && a->read_bytes <= DKV_TRANSACTION_READ_MAX &&
+        dkv_meeting_is_fit(replica, at, slot->hash.token)) {
+        guess_from_memory(replica, at, slot);
+    }
+}
+
+void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     if (!a->guesses || a->n_in_flight || !is_worth_it(replica, at, a)) return;
-    size_t bytes = a->read_bytes;
-    for (size_t i = 0; i < a->n_slots && bytes <= DKV_TRANSACTION_READ_MAX; i++) {
+    size_t asked = 0;
+    for (size_t i = 0; i < a->n_slots && a->read_bytes + asked <= DKV_TRANSACTION_READ_MAX; i++) {
         dkv_slot *slot = a->slots[i];
-        dkv_store_entry entry = {.kind = DKV_KIND_TOMBSTONE};
-        dkv_record record = {.kind = DKV_KIND_TOMBSTONE};
-        if (!is_unknown(slot)) continue;
+        size_t len = is_unknown(slot) ? guess_from_memory(replica, at, slot) : 0;
+        if (!len) continue;
+        asked += len;
         slot->was_guessed = true;
-        dkv_store_peek(store, slot->hash, &entry);
-        record.version = entry.version;
-        bytes += entry.len_bytes;
-        if (entry.kind == DKV_KIND_TOMBSTONE ||
-            dkv_store_find(store, slot->key, slot->hash, &record)) {
-            take(replica, at, slot, record);
-        } else {
-            a->n_guessing += !dkv_store_read(store, slot->key, slot->hash, a->task.id);
-        }
+        a->n_guessing += !dkv_store_read(replica->options.store, slot->key, slot->hash, a->task.id);
+        if (a->n_guessing == a->n_steps_max) return;
     }
 }
 

@@ -4,8 +4,9 @@
  * - leftovers.c: finds attempts whose coordinator has gone
  * - attempt.c: sends the steps
  * - attempt_run.c: runs the commands
+ * - slots.c: the keys of an attempt
  * - guess.c: takes states from the own store
- * - stage.c: loads pages, and brings new ones to their keys
+ * - stage.c: loads pages; brings new ones, and large values, to their keys
  * - lines.c: keeps transactions in their queues, and answers them
  * - notices.c: lets entry nodes find out outcomes */
 #ifndef DKV_TRANSACTION_INTERNAL_H
@@ -57,10 +58,12 @@ typedef struct dkv_slot {
     bool is_guess, was_guessed; /* `found` is a guess; it has had its one chance for that */
     bool only_reads;            /* no member can change it */
     bool is_checked;
-    size_t expected_bytes; /* of the read that is in flight */
-    dkv_version version;   /* of its lock, or of the record that was read */
-    bool changes;          /* the commit has `next` for it */
-    dkv_step found;        /* borrows from `kept` */
+    bool is_staged;          /* the decision has no room for its new value */
+    struct dkv_stray *stray; /* during a run that has found the key, see attempt_run.c */
+    size_t expected_bytes;   /* of the read that is in flight */
+    dkv_version version;     /* of its lock, or of the record that was read */
+    bool changes;            /* the commit has `next` for it */
+    dkv_step found;          /* borrows from `kept` */
     dkv_buf kept;
     dkv_edit edit; /* the key after the latest run */
     dkv_state next;
@@ -92,12 +95,14 @@ typedef struct dkv_transaction {
     uint64_t token;     /* of its meeting key */
     dkv_used_key *keys; /* the receipt comes first; those that it does not name, last */
     size_t n_keys, n_named, keys_cap;
-    int forwarded_to; /* a member; -1: this node coordinates it */
-    dkv_queue *queue; /* of its line or attempt; NULL: it is in none */
+    size_t names_len, named_len; /* bytes of these keys */
+    int forwarded_to;            /* a member; -1: this node coordinates it */
+    dkv_queue *queue;            /* of its line or attempt; NULL: it is in none */
     struct dkv_transaction *next, *previous;
     struct dkv_attempt *attempt;
     bool is_cautious; /* it peeks before it locks */
     bool is_alone;    /* it shares no attempt */
+    bool is_large;    /* see rule 19 */
     bool is_apart;    /* it belongs in the line of its meeting key */
     bool has_tried;   /* an attempt has failed for it, so it waits for its keys without guesses */
     dkv_version noticed; /* the attempt whose notice its entry node has confirmed; none: none */
@@ -156,6 +161,7 @@ typedef struct dkv_attempt {
     bool has_guessed;          /* some slots have had one */
     bool has_run;              /* on states that steps have read */
     bool folds, has_folded;    /* the COMMIT has the checks; one has had them */
+    bool is_large;             /* see rule 19 */
     bool has_lost_member;      /* since it has sent the COMMIT */
     bool is_committed;
     bool is_resolver;
@@ -175,6 +181,8 @@ typedef struct dkv_attempt {
     dkv_kept_names missing; /* replicas that may lack a lock, and so return the former value */
     dkv_slot *decision;     /* its `kept` has the changes */
     size_t shared_keys_max;
+    size_t n_steps_max;          /* in flight */
+    size_t n_read, largest_read; /* how many results of reads it has kept, and their most bytes */
     dkv_slot **slots;
     size_t n_slots, slots_cap;
     dkv_map slots_by_token; /* one slot for each token */
@@ -213,6 +221,10 @@ void dkv_notice_doubt(dkv_replica *replica, const dkv_moment *at, dkv_transactio
 /* Guesses the slots that are not read, if that may save a step. Some may need the disk: then
  * a->n_guessing is not 0, and dkv_guess_read gets the records. */
 void dkv_guesses_begin(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
+
+/* Guesses a slot that is not read, if the attempt may, and needs no disk for it. */
+void dkv_guess_at_once(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot);
+
 void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
                     const dkv_store_event *event);
 
@@ -220,6 +232,17 @@ void dkv_guess_read(dkv_replica *replica, const dkv_moment *at, task *self,
 
 /* Loads the pages that the run has lacked, and wakes the attempt then. */
 void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
+
+/* How many bytes of changes a decision can have. */
+#define DKV_DECISION_BYTES_MAX (DKV_TRANSACTION_BYTES_FORMER + (128u << 10))
+
+/* Whether the key's lock has room for a new value of this length. */
+static inline bool dkv_slot_can_stage(const dkv_slot *slot, size_t len) {
+    return slot->found.state.bytes.len + len <= DKV_STAGED_BYTES_MAX;
+}
+
+/* After the last run: chooses the values for which the decision has no room. */
+void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a);
 
 bool dkv_slot_needs_stage(const dkv_slot *slot);
 
@@ -234,7 +257,11 @@ void dkv_transaction_move(dkv_transaction *t, dkv_queue *queue);
 /* The key with this hash; NULL if the transaction has none. */
 dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash);
 
-/* INVALID if the transaction has too many keys; NO_MEMORY. */
+/* NULL if the transaction may have this further key; otherwise a static sentence. */
+const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_transaction *t,
+                                       dkv_slice key);
+
+/* NO_MEMORY. */
 int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key);
 
 /* The transaction leaves its attempt, and waits in the line again. */
@@ -250,8 +277,6 @@ void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_tran
 
 void dkv_transaction_del(dkv_replica *replica, task *self);
 
-#define DKV_TOO_MANY_KEYS "a transaction can have at most 100 keys; nothing was changed"
-
 /* ---- attempt.c ---- */
 
 /* Begins an attempt with the transactions that wait in the line. */
@@ -260,7 +285,7 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
 /* Answers a member of an attempt whose deadline has passed. */
 void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
 
-/* ---- attempt_run.c ---- */
+/* ---- slots.c ---- */
 
 /* NULL if there is no memory. */
 dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
@@ -271,12 +296,20 @@ bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result)
 dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash);
 
 /* Finds the slot of a key, or adds one. NULL if there is no memory or no room. */
-dkv_slot *dkv_attempt_slot(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
+dkv_slot *dkv_attempt_slot(dkv_replica *replica, dkv_attempt *a, uint8_t database, dkv_slice key,
+                           dkv_key_hash hash);
+
+bool dkv_attempt_is_full(const dkv_attempt *a);
+
+/* Frees all slots, and the decision. */
+void dkv_attempt_free_slots(dkv_replica *replica, dkv_attempt *a);
+
+/* ---- attempt_run.c ---- */
 
 /* Runs all members on the states that were found. Returns false if the results are not final:
  * pages are lacking, or slots were added, were guessed, or want a lock now. Members for which there
  * is no room return to the line. */
-bool dkv_attempt_run(dkv_replica *replica, dkv_attempt *a);
+bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
 
 /* Before the first run: reserves a TIME for each script of each member. */
 void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);

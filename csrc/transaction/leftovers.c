@@ -51,6 +51,11 @@ static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
     ((pass *)t)->reads--;
     dkv_version id = event->err ? (dkv_version){0} : dkv_unfinished_id(record);
     if (dkv_version_is_none(id) || DKV_PLANTED(KEEP_LEFTOVERS)) return;
+    dkv_step lock;
+    if (dkv_lock_read(record->type, record->value, &lock) &&
+        dkv_lock_is_spared(id, lock.age, at->wall_ms)) {
+        return; /* the next pass looks again */
+    }
     dkv_slice key = dkv_type_is_lock(record->type) ? record->key : (dkv_slice){0};
     dkv_attempt_resolve(replica, at, id, record->database, key);
 }

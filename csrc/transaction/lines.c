@@ -33,6 +33,7 @@ void dkv_transaction_return(dkv_replica *replica, dkv_transaction *t, dkv_line *
     dkv_replica_drop(replica, &t->answers);
     t->attempt = NULL;
     t->n_keys = t->n_named;
+    t->names_len = t->named_len;
     dkv_transaction_move(t, &line->waiting);
 }
 
@@ -45,13 +46,26 @@ dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash) {
     return NULL;
 }
 
+const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_transaction *t,
+                                       dkv_slice key) {
+    size_t most = dkv_transaction_keys_max(replica->options.features->level);
+    if (t->n_keys >= most + (t->asked.transaction_id.len > 0)) {
+        return most == DKV_TRANSACTION_KEYS_MAX
+                   ? "a transaction can have at most 10,000 keys; nothing was changed"
+                   : "a transaction can have at most 100 keys until `dkv upgrade finish`; nothing "
+                     "was changed";
+    }
+    if (t->names_len + key.len <= DKV_TRANSACTION_NAMES_MAX) return NULL;
+    return "the keys of a transaction can have at most 1 MiB together; nothing was changed";
+}
+
 int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key) {
-    size_t most = DKV_TRANSACTION_KEYS_MAX + (t->asked.transaction_id.len > 0);
-    if (t->n_keys == most) return DKV_ERR_INVALID;
     dkv_used_key *keys = dkv_grow(t->keys, t->n_keys, &t->keys_cap, sizeof *keys);
     if (!keys) return DKV_ERR_NO_MEMORY;
     t->keys = keys;
     keys[t->n_keys++] = key;
+    t->names_len += key.key.len;
+    if (t->n_keys > DKV_SHARED_KEYS_MAX) t->is_large = t->is_alone = t->is_apart = true;
     return DKV_OK;
 }
 
@@ -100,9 +114,11 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
 void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err,
                             const char *why) {
     assert((!t->attempt || t->attempt->phase < DKV_ATTEMPT_COMMITS) && "rule 9");
+    bool is_much = t->n_named > DKV_TRANSACTION_KEYS_FORMER &&
+                   (err == DKV_ERR_DEADLINE || err == DKV_ERR_BUSY);
     dkv_reply reply = {.err = err,
                        .outcome = DKV_OUTCOME_NOT_APPLIED,
-                       .is_too_large = err == DKV_ERR_INVALID,
+                       .is_too_large = err == DKV_ERR_INVALID || is_much,
                        .detail = dkv_slice_of(why)};
     dkv_transaction_end(replica, at, t, &reply);
 }

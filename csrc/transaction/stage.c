@@ -1,4 +1,4 @@
-/* The pages of an attempt (transaction.h, rules 15 and 16). */
+/* The pages of an attempt, and what it stages (transaction.h, rules 15, 16 and 18). */
 #include "base/err.h"
 #include "store/pages.h"
 #include "transaction/internal.h"
@@ -19,8 +19,30 @@ void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
     dkv_replica_task_wake(replica, &a->task, a->workspace.err ? at->now_ns : a->loads_until_ns);
 }
 
+#define CRAMPED_BYTES 4u /* of values in a decision, see dkv_node_options */
+
+void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a) {
+    size_t used = 0;
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_MANY_KEYS)) return;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        dkv_slot *slot = a->slots[i];
+        size_t len = dkv_state_of(&slot->edit).bytes.len;
+        slot->is_staged = slot->edit.changes && len && dkv_slot_can_stage(slot, len);
+        if (slot->edit.changes)
+            used += DKV_CHANGE_BYTES + slot->key.len + (slot->is_staged ? 0 : len);
+    }
+    size_t most = replica->options.is_cramped ? used + CRAMPED_BYTES : DKV_DECISION_BYTES_MAX;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        dkv_slot *slot = a->slots[i];
+        if (!slot->is_staged || used + slot->edit.value.bytes.len > most) continue;
+        used += slot->edit.value.bytes.len;
+        slot->is_staged = false;
+    }
+}
+
 bool dkv_slot_needs_stage(const dkv_slot *slot) {
     const dkv_value *value = &slot->edit.value;
+    if (slot->is_staged) return true;
     return slot->edit.changes && value->is_present &&
            dkv_pages_has_new(&slot->attempt->workspace.pages, value->type, value->bytes);
 }

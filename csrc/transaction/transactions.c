@@ -138,7 +138,8 @@ static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transact
                   const dkv_homes *homes, bool has_hot) {
     const dkv_placement *placement = replica->options.placement;
     if (!has_homes(replica)) return t->asked.stays;
-    if (t->is_alone || (has_hot && placement->map->n_members > homes->n)) return false;
+    if ((t->is_alone && !t->is_large) || (has_hot && placement->map->n_members > homes->n))
+        return false;
     for (size_t i = 0; i < t->n_keys; i++) {
         if (dkv_meeting_is_contended(replica, at, t->keys[i].hash)) return false;
     }
@@ -319,20 +320,50 @@ static int add_receipt(dkv_transaction *t, uint8_t *room) {
                                                   .changes = t->asked.commands.len > 0});
 }
 
+/* The keys that a new transaction names. */
+typedef struct naming {
+    const dkv_replica *replica;
+    dkv_transaction *t;
+    dkv_map places;  /* by token, once the keys are many: an address in `place_marks` */
+    const char *why; /* after INVALID */
+} naming;
+
+#define FEW_KEYS 32u
+
+static char place_marks[DKV_TRANSACTION_KEYS_MAX + 1]; /* only their addresses are used */
+
+static dkv_used_key *find_named(const naming *n, dkv_key_hash hash) {
+    const dkv_transaction *t = n->t;
+    for (size_t i = 0; i < t->n_keys && i < FEW_KEYS; i++) {
+        if (!dkv_key_hash_cmp(t->keys[i].hash, hash)) return &t->keys[i];
+    }
+    const char *mark = dkv_map_get(&n->places, hash.token);
+    dkv_used_key *key = mark ? &t->keys[mark - place_marks] : NULL;
+    return !key || key->hash.tag == hash.tag ? key : dkv_transaction_key(t, hash);
+}
+
 static int add_named(void *user, const dkv_named_key *named) {
-    dkv_transaction *t = user;
+    naming *n = user;
+    dkv_transaction *t = n->t;
     dkv_key_hash hash = dkv_hash_key(named->database, named->key);
-    dkv_used_key *known = dkv_transaction_key(t, hash);
+    dkv_used_key *known = find_named(n, hash);
     if (!t->token || hash.token < t->token) t->token = hash.token;
     bool changes = DKV_PLANTED(LOCK_UNCHANGED) ? named->writes : named->changes;
-    if (known) known->writes |= named->writes;
-    if (known) known->changes |= changes;
-    dkv_used_key key = {.database = named->database,
-                        .key = named->key,
-                        .hash = hash,
-                        .writes = named->writes,
-                        .changes = changes};
-    return known ? DKV_OK : dkv_transaction_add_key(t, key);
+    if (known) {
+        known->writes |= named->writes;
+        known->changes |= changes;
+        return DKV_OK;
+    }
+    n->why = dkv_transaction_why_no_key(n->replica, t, named->key);
+    if (n->why) return DKV_ERR_INVALID;
+    if (t->n_keys >= FEW_KEYS && dkv_map_set(&n->places, hash.token, &place_marks[t->n_keys])) {
+        return DKV_ERR_NO_MEMORY;
+    }
+    return dkv_transaction_add_key(t, (dkv_used_key){.database = named->database,
+                                                     .key = named->key,
+                                                     .hash = hash,
+                                                     .writes = named->writes,
+                                                     .changes = changes});
 }
 
 static bool has_watch(dkv_slice conditions) {
@@ -352,16 +383,18 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
         return;
     }
     int err = asked->transaction_id.len ? add_receipt(t, room) : DKV_OK;
-    if (!err) err = dkv_transaction_keys(&t->asked, add_named, t);
+    naming named = {.replica = replica, .t = t};
+    if (!err) err = dkv_transaction_keys(&t->asked, add_named, &named);
+    dkv_map_free(&named.places);
     if (!err) err = dkv_notices_expect(replica, t);
     if (!t->token && t->n_keys) t->token = t->keys[0].hash.token;
     t->n_named = t->n_keys;
-    t->is_alone = has_watch(asked->conditions);
-    t->is_apart = asked->conditions.len || !has_homes(replica);
-    t->is_cautious = t->is_alone || dkv_commands_needs(asked->commands).is_script;
+    t->named_len = t->names_len;
+    t->is_alone |= has_watch(asked->conditions);
+    t->is_apart |= asked->conditions.len || !has_homes(replica);
+    t->is_cautious = has_watch(asked->conditions) || dkv_commands_needs(asked->commands).is_script;
     if (err) {
-        dkv_transaction_refuse(replica, at, t, err,
-                               err == DKV_ERR_INVALID ? DKV_TOO_MANY_KEYS : NO_MEMORY_TEXT);
+        dkv_transaction_refuse(replica, at, t, err, named.why ? named.why : NO_MEMORY_TEXT);
     } else if (asked->begin_by_ms && at->wall_ms > asked->begin_by_ms) {
         const char *why = "the transaction reached its coordinator too late: nothing was changed";
         dkv_transaction_end(replica, at, t,

@@ -8,6 +8,7 @@
 #ifndef DKV_VALUE_KEYSPACE_H
 #define DKV_VALUE_KEYSPACE_H
 
+#include "base/map.h"
 #include "value/value.h"
 
 /* A key that a list of commands names, and what the commands may do with it. */
@@ -47,19 +48,45 @@ typedef struct dkv_copy {
     dkv_value *value;
 } dkv_copy;
 
+/* Finds many copies quickly, also in any other array with the same keys in the same order. */
+typedef struct dkv_copies_index {
+    const dkv_copy *first;
+    dkv_map by_checksum;
+} dkv_copies_index;
+
+/* Leaves the index empty if the copies are few, or if there is no memory. */
+void dkv_copies_index_make(dkv_copies_index *index, const dkv_copy *copies, size_t n);
+
+/* Gives commands a value for a key without a copy, so that they go on and find further keys. The
+ * caller then throws the results of the run away. */
+typedef struct dkv_strays {
+    /* The same value for each call with this key; NULL: the command stops for lack of it. */
+    dkv_value *(*find)(struct dkv_strays *strays, uint8_t database, dkv_slice key);
+    size_t n; /* values that it has given */
+} dkv_strays;
+
 struct dkv_keyspace {
     const dkv_copy *copies; /* of different keys */
     size_t n;
-    uint64_t work; /* commands add to it, see dkv_value */
+    uint64_t work;                 /* commands add to it, see dkv_value */
+    const dkv_copies_index *index; /* may be NULL, like the next one */
+    dkv_strays *strays;
+    /* See dkv_keyspace_is_full: */
+    size_t grown_bytes;      /* what commands may have allocated, except in ... */
+    const dkv_value *latest; /* ... the value that was found last, which had ... */
+    size_t latest_bytes;     /* ... so many then */
 };
 
 /* The copy of a key, or NULL. */
+const dkv_copy *dkv_keyspace_copy(dkv_keyspace *keyspace, uint8_t database, dkv_slice key);
+
+/* The value that a command may change: that of the copy, or a stray one; or NULL. */
 dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key);
 
 #define DKV_KEYSPACE_MEMORY_MAX (32u << 20)
 
 /* Whether commands have allocated more than that for the values. */
-bool dkv_keyspace_is_full(const dkv_keyspace *keyspace);
+bool dkv_keyspace_is_full(dkv_keyspace *keyspace);
 
 /* Runs one command on context->keyspace, in context->database. */
 void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers);

@@ -148,9 +148,9 @@ static inline void owner_transact(redis_owner *o, const dkv_request *request, dk
         if (seen.watch.since != owner_find(o, seen.database, seen.key)->changes + 1)
             reply->err = DKV_ERR_CONDITION;
     }
-    owner_key *keys[DKV_TRANSACTION_KEYS_MAX];
-    dkv_value drafts[DKV_TRANSACTION_KEYS_MAX];
-    dkv_copy copies[DKV_TRANSACTION_KEYS_MAX];
+    owner_key *keys[DKV_TRANSACTION_KEYS_FORMER];
+    dkv_value drafts[DKV_TRANSACTION_KEYS_FORMER];
+    dkv_copy copies[DKV_TRANSACTION_KEYS_FORMER];
     dkv_lack lack = {.kind = DKV_LACKS_KEY};
     for (size_t n = 0; lack.kind && !reply->err; n++) {
         dkv_context context = {.now_ms = OWNER_NOW_MS,
@@ -348,7 +348,7 @@ static inline redis_owner *owner_new(void) {
     o->first = o;
     o->redis.interpreter = &interpreter;
     o->feature_level = 2;
-    o->keys_max = DKV_TRANSACTION_KEYS_MAX;
+    o->keys_max = DKV_TRANSACTION_KEYS_FORMER;
     dkv_redis_session_init(&o->session, &o->redis, NULL);
     return o;
 }

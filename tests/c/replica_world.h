@@ -17,6 +17,11 @@
 #define FEATURE_LEVEL 1
 #endif
 
+/* How often `settle` may go round. */
+#ifndef ROUNDS_MAX
+#define ROUNDS_MAX 200
+#endif
+
 /* Room for the value in an answer. */
 #ifndef VALUE_BYTES
 #define VALUE_BYTES 16
@@ -299,7 +304,7 @@ static inline bool finish_jobs(node *n) {
 static inline void settle(void) {
     bool more = true;
     for (int round = 0; more; round++) {
-        CHECK(round < 200);
+        CHECK(round < ROUNDS_MAX);
         more = false;
         for (int i = 0; i < n_queued; i++) {
             item it = queue[i]; /* deliver may append to the queue */

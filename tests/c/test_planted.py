@@ -179,6 +179,12 @@ pytestmark = pytest.mark.long
         ("FAVOUR_FAST", "test_transactions", "a_slow_client_gets_its_turn"),
         ("IGNORE_RECEIPT", "test_transactions", "an_id_counts_once_for_each_user"),
         ("SHARE_TIME", "test_given_time", "each_script_has_its_own_time"),
+        ("STOP_AT_FIRST_KEY", "test_many_keys", "independent_keys_share_a_run"),
+        ("BELIEVE_ABSENT", "test_many_keys", "keys_of_other_nodes_are_read"),
+        ("LOCK_ALL_AT_ONCE", "test_many_keys", "a_large_attempt_has_few_steps_in_flight"),
+        ("ABORT_LARGE", "test_many_keys", "a_large_attempt_may_take_three_seconds"),
+        ("UNLOCK_TO_OLD", "test_many_keys", "staged_values_outlive_their_coordinator"),
+        ("FINISH_UNNAMED", "test_many_keys", "staged_values_outlive_their_coordinator"),
         # These rules concern only the cost, or need messages in one particular order.
         ("HOME_BY_RING", "test_meeting", "a_transaction_finds_all_its_keys_at_one_home"),
         ("TWO_HOMES", "test_meeting", "a_broken_link_leaves_one_coordinator"),

@@ -154,5 +154,5 @@ def test_a_transaction_checks_each_kind_of_condition(kv, d, request_of, error_of
     assert first.answers == second.answers and plain(first.answers[0]) == b"OK"
     assert second.is_repeated and not first.is_repeated
     assert kv.Get(d.GetRequest(key=b"tx:b")).value == b"5"
-    many = [d.Command(arguments=[b"GET", b"tx:%d" % i]) for i in range(101)]
+    many = [d.Command(arguments=[b"GET", b"tx:%d" % i]) for i in range(10_001)]
     assert error_of(kv.Transaction, d.TransactionRequest(commands=many))[1].too_large

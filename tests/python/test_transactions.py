@@ -194,10 +194,10 @@ def test_mistakes_get_clear_errors_and_change_nothing(bank):
     def with_transfer(more):
         return lambda tx: (transfer(tx), more(tx))
 
-    many = with_transfer(lambda tx: [tx.put(f"many:{i}", i) for i in range(99)])
-    large = with_transfer(lambda tx: [tx.put(f"many:{i}", bytes(900_000)) for i in range(2)])
+    many = with_transfer(lambda tx: [tx.put(f"many:{i}", i) for i in range(9_999)])
+    large = with_transfer(lambda tx: [tx.put(f"many:{i}", bytes(900_000)) for i in range(3)])
     for function, options, kind, said in (
-        (many, {}, dkv.InvalidArgumentError, "at most 100 keys"),
+        (many, {}, dkv.InvalidArgumentError, "at most 10,000 keys"),
         (large, {}, dkv.InvalidArgumentError, "bytes|MiB"),
         (with_transfer(lambda tx: tx.put("", 1)), {}, dkv.InvalidArgumentError, "key"),
         (with_transfer(lambda tx: tx.put("k", None)), {}, TypeError, "None"),

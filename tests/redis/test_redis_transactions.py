@@ -85,7 +85,7 @@ def test_each_item_is_moved_by_one_client(cluster3, client):
 
 @pytest.mark.parametrize(
     ("keys", "size", "is_batch"),
-    [(100, 1, False), (101, 1, True), (3000, 1, True), (2, 900_000, True)],
+    [(101, 1, False), (1100, 1, False), (10_001, 1, True), (2, 900_000, False), (3, 900_000, True)],
 )
 def test_a_multi_beyond_the_limits_is_a_batch_and_is_counted(
     cluster3, client, keys, size, is_batch
@@ -171,10 +171,10 @@ def test_a_script_is_told_how_to_publish(client):
 
 
 def test_a_script_or_a_command_beyond_the_limits_changes_nothing(client):
-    with pytest.raises(redis.ResponseError, match="100 keys"):
-        client.eval("for i = 0, 100 do redis.call('set', i, 1) end", 0)
-    with pytest.raises(redis.ResponseError, match="100 keys"):
-        client.msetnx(dict.fromkeys(range(101), 1))
+    with pytest.raises(redis.ResponseError, match="10,000 keys"):
+        client.eval("for i = 0, 10000 do redis.call('set', i, 1) end", 0)
+    with pytest.raises(redis.ResponseError, match="10,000 keys"):
+        client.msetnx(dict.fromkeys(range(10_001), 1))
     assert client.dbsize() == 0
 
 
