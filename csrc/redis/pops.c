@@ -31,12 +31,17 @@ typedef struct dkv_redis_pop {
     dkv_args args;
     unsigned n_unanswered; /* requests */
     bool is_taking;
+    bool guesses; /* READS: rule 6 applies, so no length was read yet */
     size_t key_at, n_keys;
     place places[]; /* by key */
 } pop;
 
 static dkv_slice key_of(const pop *p, size_t i) {
     return p->args.at[p->key_at + i];
+}
+
+static uint64_t first_sum(const session *s) {
+    return dkv_checksum(key_of(s->pop, 0), s->database);
 }
 
 static bool has_streams(const dkv_command *row) {
@@ -104,6 +109,11 @@ static void read_length(session *s, size_t i) {
     dkv_slice args[5] = {dkv_slice_of("xinfo"), dkv_slice_of("unread"), key_of(p, i), id_of(p, i)};
     if (group) args[4] = *group;
     submit(s, i, DKV_OP_QUERY, (dkv_args){args, group ? 5 : 4});
+}
+
+static void read_lengths(session *s) {
+    s->pop->guesses = false;
+    for (size_t i = 0; i < s->pop->n_keys && !s->is_broken; i++) read_length(s, i);
 }
 
 static void submit_take(session *s, size_t i, bool has_several_keys, dkv_args args) {
@@ -194,7 +204,10 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
         dkv_redis_describe(s, reply, writes, text);
         fail(s, text);
     } else if (answers.data[0] != DKV_ANSWER_NIL && answers.data[0] != DKV_ANSWER_NIL_ARRAY) {
-        s->redis->pops.n_taken += writes && answers.data[0] != DKV_ANSWER_ERROR;
+        bool is_taken = writes && answers.data[0] != DKV_ANSWER_ERROR;
+        s->redis->pops.n_taken += is_taken;
+        if (is_taken && s->pop->phase == READS && at == s->pop->places)
+            s->filled_sum = first_sum(s);
         dkv_redis_check(s, dkv_resp_put_answer(&s->out, &answers, s->protocol));
         s->pop->phase = ANSWERED;
     } else if (has_streams(s->pop->row)) {
@@ -283,7 +296,8 @@ bool dkv_redis_pop_continue(session *s) {
     if (p->phase == ANSWERED || s->closes) {
         dkv_redis_pop_end(s);
     } else if (p->phase == READS) {
-        if (!(has_streams(p->row) ? use_unread : use_lengths)(s)) begin_sleep(s);
+        if ((has_streams(p->row) ? use_unread : use_lengths)(s)) return true;
+        (p->guesses ? read_lengths : begin_sleep)(s);
     } else if (!use_lookouts(s)) {
         if (!s->sleeper->is_time_up) return false;
         dkv_redis_check(
@@ -391,6 +405,10 @@ bool dkv_redis_pop_begin(session *s, const dkv_redis_command *command) {
     }
     if (refuse_keys(s, command, &wanted)) return true;
     s->is_broken = !keep(s, command, &wanted);
-    for (size_t i = 0; i < wanted.n_keys && !s->is_broken; i++) read_length(s, i);
+    if (s->is_broken) return true;
+    pop *p = s->pop;
+    p->guesses = p->places[0].has_items = !has_streams(p->row) && s->filled_sum == first_sum(s);
+    s->filled_sum = 0;
+    if (!p->guesses) read_lengths(s);
     return true;
 }

@@ -263,7 +263,8 @@ struct dkv_redis_session {
     struct dkv_redis_pop *pop;         /* a blocking pop that runs, or NULL */
     struct dkv_redis_sleeper *sleeper; /* how a blocking command waits, or NULL */
     size_t sleeper_bytes;              /* the memory of that command */
-    const struct dkv_redis_own *own;   /* the row of the command whose function is being called */
+    uint64_t filled_sum;             /* checksum of the key of rule 6 in pops.h; 0: there is none */
+    const struct dkv_redis_own *own; /* the row of the command whose function is being called */
 
     dkv_redis_watch watch;
     dkv_redis_queue queue;

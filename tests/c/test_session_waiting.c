@@ -184,6 +184,30 @@ static void sleepers_only_read_and_share_a_wait(void) {
     end();
 }
 
+static void a_busy_worker_reads_no_lengths(void) {
+    begin();
+    send_text(c, "RPUSH k x y\nRPUSH l z\n");
+    send_text(a, "BLPOP k l 0\n");
+    CHECK(said(a, ITEM("k", "x")) && a->submits == 3);
+    send_text(a, "BLPOP k l 0\n");
+    CHECK(said(a, ITEM("k", "y")) && a->submits == 4);
+    send_text(a, "BLPOP k l 0\n"); /* tries k in vain */
+    CHECK(said(a, ITEM("l", "z")) && a->submits == 8);
+    send_text(a, "BLPOP k l 0\n");
+    CHECK(said(a, "") && a->submits == 10 && a->latest.op == DKV_OP_QUERY);
+    end();
+}
+
+static void a_busy_worker_does_not_overtake_a_sleeper(void) {
+    begin();
+    send_text(a, "RPUSH k x\nBLPOP k 0\n");
+    CHECK(said(a, ":1\r\n" ITEM("k", "x")));
+    send_text(b, "BLPOP k 0\n");
+    send_text(a, "RPUSH k y\nBLPOP k 0\n");
+    CHECK(said(b, ITEM("k", "y")) && said(a, ":1\r\n"));
+    end();
+}
+
 static void a_newcomer_does_not_overtake_a_sleeper(void) {
     begin();
     send_text(a, "BLPOP k 0\n");
@@ -394,6 +418,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_stream_that_returns_to_a_former_state_wakes_its_reader),
     CHECK_TEST(a_reader_of_a_busy_stream_has_its_timeout),
     CHECK_TEST(sleepers_only_read_and_share_a_wait),
+    CHECK_TEST(a_busy_worker_reads_no_lengths),
+    CHECK_TEST(a_busy_worker_does_not_overtake_a_sleeper),
     CHECK_TEST(a_newcomer_does_not_overtake_a_sleeper),
     CHECK_TEST(a_sleeper_that_finds_nothing_keeps_its_place),
     CHECK_TEST(sleepers_for_other_types_and_databases_hold_up_nobody),
