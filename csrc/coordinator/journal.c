@@ -45,7 +45,7 @@ bool dkv_receipt_read(dkv_slice result, dkv_reply *reply) {
     reply->number = (int64_t)dkv_le64(result.data + 16);
     reply->expires_ms = dkv_le64(result.data + 24);
     reply->was_present = result.data[32] != 0;
-    reply->type = result.data[33];
+    reply->type = (uint8_t)dkv_type_plain(result.data[33]);
     reply->value = (dkv_slice){result.data + RESULT_HEAD, result.len - RESULT_HEAD};
     return true;
 }

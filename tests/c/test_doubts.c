@@ -30,6 +30,17 @@ static void the_answer_outlives_its_coordinator(void) {
     teardown();
 }
 
+static void so_does_the_answer_about_a_large_collection(void) {
+    leaf_bytes = 16;
+    begin();
+    leaf_bytes = 0;
+    for (int n = 1; n < 20; n++) CHECK(number(command(H, "RPUSH x an_item_for_a_leaf")) == n);
+    const answer *a = apply_unheard("RPUSH x z");
+    kill(H);
+    CHECK(number(a) == 20);
+    teardown();
+}
+
 /* It wakes up before the fence, or after it. */
 static void a_paused_coordinator_runs_nothing_twice(void) {
     for (unsigned ms = 200; ms <= 2000; ms *= 10) {
@@ -173,6 +184,7 @@ static void a_full_journal_forgets_its_older_half(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(the_answer_outlives_its_coordinator),
+    CHECK_TEST(so_does_the_answer_about_a_large_collection),
     CHECK_TEST(a_paused_coordinator_runs_nothing_twice),
     CHECK_TEST(an_ordinary_write_hides_the_outcome),
     CHECK_TEST(only_answers_up_to_64_kib_are_kept),
