@@ -206,6 +206,7 @@ def test_a_client_that_only_waits_writes_nothing():
         client.rpush("celery", "job")
         keys = ["celery", "celery3", "celery6", "celery9"]
         assert client.brpop(keys, 1) == ("celery", "job")
+        assert client.brpop(keys, 0.5) is None  # tries at once, because it has just had a job
         before = metric(cluster, "syncs"), metric(cluster, "log_bytes")
         assert [client.brpop(keys, 0.01) for _ in range(30)] == [None] * 30
         assert (metric(cluster, "syncs"), metric(cluster, "log_bytes")) == before
