@@ -291,6 +291,7 @@
     X(READ_IN_WALK)         /* a replica that fetches the pages of a newer root answers alone */   \
     X(SEND_TO_FEW)          /* a round changes a tree although only a minority has its base */     \
     X(OMIT_PREVIOUS)        /* a round whose pages go ahead does not name its base */              \
+    X(RETURN_EXPIRED_ROOT)  /* merge forgets an expired root without a guard */                    \
     X(TAKE_WITHOUT_BASE)    /* a replica takes the offer of a root if it has nothing newer */      \
     X(STARVE_FULL_INDEX)    /* a full index gets none of the keys that it has missed */            \
     X(REFUSE_DECISION)      /* a full index has no room for the decision of a transaction */       \

@@ -343,7 +343,9 @@ static int forget(dkv_store *store, dkv_key_hash hash, const dkv_log_record *rec
     const dkv_segment *victim = merge->victim;
     uint32_t upto = record->covers_upto ? record->covers_upto : victim->number;
     if (victim->recovered && upto < victim->older_upto) upto = victim->older_upto;
-    if (needs_guard(merge, upto)) {
+    /* An expired root must not return with a start, because its pages may be gone by then. */
+    bool is_root = live && dkv_location_names_pages(live->location);
+    if (needs_guard(merge, upto) || (is_root && !DKV_PLANTED(RETURN_EXPIRED_ROOT))) {
         uint64_t before = store->segments.guard_bytes;
         int err = dkv_store_append_guard(store, hash, &record->record, upto);
         if (err) return err;

@@ -115,6 +115,7 @@ pytestmark = pytest.mark.long
         ("KEEP_TORN_ROOT", "test_store_pages", "roots_are_whole_after_any_crash"),
         ("MERGE_DROPS_MARK", "test_store_pages", "roots_are_whole_after_any_crash"),
         ("SWEEP_UNSYNCED", "test_store_pages", "swept_pages_stay_until_their_successor_is_durable"),
+        ("RETURN_EXPIRED_ROOT", "test_store_pages", "a_forgotten_root_does_not_return"),
         ("MARK_REFUSED", "test_store_pages", "a_root_needs_its_base_or_marks"),
         ("MARK_AT_START", "test_store_pages", "a_root_needs_its_base_or_marks"),
         ("TRUST_PRESENT", "test_store_pages", "a_root_needs_its_base_or_marks"),

@@ -175,6 +175,36 @@ static void swept_pages_stay_until_their_successor_is_durable(void) {
     CHECK(whole_tree(w).number);
 }
 
+/* Merge removes the index entry of an expired root, and leaves its segment. The pages go. */
+static void a_forgotten_root_does_not_return(void) {
+    static uint8_t bytes[30000];
+    tree t;
+    world *w = opened(check_seed, &t);
+    t.number = ++last_number;
+    dkv_record root = root_of(&t);
+    root.expires_ms = t.number + 1;
+    const char *names[] = {"dead", "stays", "expires", "last"};
+    const size_t lengths[] = {30000, 30000, 10000, 30000};
+    for (unsigned i = 0; i < 5; i++) { /* the second segment has the root, and half of it stays */
+        dkv_record filler = {.key = dkv_slice_of(names[i % 4]),
+                             .version = version_of(++last_number)};
+        filler.value = (dkv_slice){bytes, i == 4 ? 0 : lengths[i]};
+        if (i == 2) filler.expires_ms = last_number + 1;
+        CHECK(!dkv_store_apply(w->store, &filler, COOKIE, NULL));
+        if (i == 1) CHECK(!dkv_store_apply(w->store, &root, COOKIE, NULL));
+    }
+    world_settle(w);
+    set_horizon(w->store, dkv_hlc_of_ms(last_number + 10));
+    world_wait(w, w->now_ns + 1000000000);
+    CHECK(!whole_tree(w).number);
+    sweep(w, &(tree){0}, 0);
+    world_wait(w, w->now_ns + 1000000000);
+    world_stop(w, STOP_KILL);
+    CHECK(!world_open(w));
+    dkv_store_entry entry;
+    CHECK(dkv_store_peek(w->store, key_hash(), &entry) || !entry.names_pages);
+}
+
 /* Without its base, a root needs marked pages. Those that a round has brought, or a start has
  * found, are not marked. */
 static void a_root_needs_its_base_or_marks(void) {
@@ -275,6 +305,7 @@ static void a_large_sweep_holds_no_write_up(void) {
 static const check_test tests[] = {
     CHECK_TEST(roots_are_whole_after_any_crash),
     CHECK_TEST(swept_pages_stay_until_their_successor_is_durable),
+    CHECK_TEST(a_forgotten_root_does_not_return),
     CHECK_TEST(a_root_needs_its_base_or_marks),
     CHECK_TEST(pages_that_went_ahead_must_have_arrived),
     CHECK_TEST(a_damaged_page_is_a_hole),
