@@ -46,8 +46,10 @@ static int64_t usual_delay_ns(const dkv_replica *replica) {
     return dkv_ns_of_ms(replica->options.sweep_ms ? replica->options.sweep_ms : DKV_SWEEP_MS);
 }
 
+/* Rule 2. A busy key makes a hundred thousand dead pages in a second. */
 static int64_t delay_ns(const dkv_replica *replica) {
-    return usual_delay_ns(replica) / (lacks_room(replica) ? 10 : 1);
+    bool hurries = lacks_room(replica) || dkv_store_index_is_half_full(replica->options.store);
+    return usual_delay_ns(replica) / (hurries ? 10 : 1);
 }
 
 static bool is_in_sync(const dkv_replica *replica, uint64_t token) {
@@ -100,8 +102,9 @@ static int64_t due_ns_of(const dkv_replica *replica, const dkv_moment *at,
     bool has_changed_much = anchor->n_pages > s->kept_pages + s->kept_pages / 2 ||
                             anchor->items <= s->kept_items - s->kept_items / 4;
     if (anchor->has_hole || has_changed_much) return s->swept_ns + usual_delay_ns(replica) / 10;
-    uint64_t pages = lacks_room(replica) ? anchor->n_pages / 100 : anchor->n_pages;
-    int64_t due_ns = s->swept_ns + delay_ns(replica) * (int64_t)(1 + pages / PATIENT_PAGES);
+    int64_t rest_ns = usual_delay_ns(replica) * (int64_t)(1 + anchor->n_pages / PATIENT_PAGES);
+    if (lacks_room(replica)) rest_ns = usual_delay_ns(replica) / 10 + rest_ns / 1000;
+    int64_t due_ns = s->swept_ns + rest_ns;
     return due_ns < expiry_ns ? due_ns : expiry_ns;
 }
 

@@ -5,7 +5,8 @@
  * 1. A sweep of a token takes a new mark, and walks the records that the token has at that moment
  *    (walk.h). Later records consist of these pages and of marked ones.
  * 2. DKV_SWEEP_MS later it removes all pages with another mark. The delay only saves work: a reader
- *    or another replica that needs such a page afterwards turns to a newer root.
+ *    or another replica that needs such a page afterwards turns to a newer root. So it is much
+ *    shorter if the disk is almost full, or the index half full.
  * 3. A sweep begins after a start, when the pages have grown by half, and when a quarter of the
  *    items is gone. After smaller changes it waits, the longer the more pages there are.
  * 4. No sweep begins or removes pages while the token's roots wait for pages (arrivals.h). Nor does

@@ -310,6 +310,8 @@ struct dkv_host {
 
     dkv_activity activity;
 
+    uint64_t most_entries; /* of the index, since memory was last returned to the kernel */
+
     bool was_stopped; /* for the next event, see dkv_event */
     bool is_behind;   /* more completions of gRPC are probably waiting */
     atomic_bool stop_requested;

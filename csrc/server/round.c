@@ -5,9 +5,12 @@
  *
  * After that it may perform a sync (store/sync_choice.h, effects.c). The next round handles what
  * has arrived meanwhile before it returns the job, so that the store can count these requests. */
+#include <malloc.h>
+
 #include "server/internal.h"
 
-#define DISK_MAX_NS 2000000 /* in one round: merges and large reads must not delay other events */
+#define DISK_MAX_NS 2000000   /* in one round: merges and large reads must not delay other events */
+#define FREED_ENTRIES 100000u /* of the index: their memory is worth returning */
 
 /* Returns true if disk jobs are left for the next round. */
 static bool run_disk(dkv_host *host) {
@@ -23,10 +26,21 @@ static bool run_disk(dkv_host *host) {
     return true;
 }
 
+/* The heap keeps what is freed, for the next values. But most of an index goes only when large
+ * collections or many keys have been deleted, so that memory returns to the kernel. */
+static void return_memory(dkv_host *host) {
+    uint64_t entries = dkv_store_index_entries(dkv_node_store(host->node));
+    if (entries > host->most_entries) host->most_entries = entries;
+    if (entries > host->most_entries / 4 || host->most_entries < entries + FREED_ENTRIES) return;
+    host->most_entries = entries;
+    malloc_trim(0);
+}
+
 bool dkv_host_end_round(dkv_host *host) {
     bool jobs_left = run_disk(host);
     if (host->failure) return false;
     dkv_host_check_disk(host);
+    return_memory(host);
     dkv_watches_check(host);
     bool answered = host->plain && dkv_plain_flush(host->plain);
     dkv_connections_flush(host);

@@ -165,6 +165,9 @@ int dkv_store_admits_key(const dkv_store *store, dkv_key_hash hash);
  * size, while it has fewer keys than always fit into the limit. */
 bool dkv_store_index_is_full(const dkv_store *store);
 
+/* Whether the index has half of its limit. */
+bool dkv_store_index_is_half_full(const dkv_store *store);
+
 /* Those of keys and pages. An anchor (pages.h) counts as several. */
 uint64_t dkv_store_index_entries(const dkv_store *store);
 

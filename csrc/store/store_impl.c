@@ -265,6 +265,10 @@ bool dkv_store_index_is_full(const dkv_store *store) {
     return most >= store->index_max_bytes || DKV_PLANTED(SPARSE_IS_FULL);
 }
 
+bool dkv_store_index_is_half_full(const dkv_store *store) {
+    return store->index_max_bytes && dkv_store_index_bytes(store) >= store->index_max_bytes / 2;
+}
+
 bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
     if (!dkv_store_index_is_full(store) || DKV_PLANTED(ENDLESS_RESERVE)) return true;
     uint64_t most =

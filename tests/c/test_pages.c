@@ -239,10 +239,13 @@ static void a_replica_without_the_base_fetches_first(void) {
     const answer *a = send_set(150, 1, "second", (dkv_request){.awaits_all = true});
     advance(100);
     CHECK(a->times && !a->err && a->missing == bit(third));
+    a = send_set(152, 1, "second", (dkv_request){.awaits_all = true});
+    advance(25); /* less than `attempt_ms` */
+    CHECK(a->times && !a->err);
     CHECK(dkv_version_cmp(version_at(third), former) == 0 && live_pages(third));
     release_pages();
     set(151, 1, "second");
-    CHECK(are_all_whole() && status_of(third).heal.fetched_pages < 8);
+    CHECK(are_all_whole() && status_of(third).heal.fetched_pages < live_pages(owner) / 4);
     teardown();
 }
 

@@ -132,7 +132,9 @@ def memory_mib(cluster, node, field="VmRSS"):
 
 def describe(cluster, client, node):
     status = client.status()[node]
+    ticks = Path(f"/proc/{cluster.pid(node)}/stat").read_text().split()[13:15]
     return (
+        f"CPU {sum(map(int, ticks)) / os.sysconf('SC_CLK_TCK'):.1f} s, "
         f"{status.pages:,} pages, index {status.index_bytes >> 20} MiB, "
         f"memory {memory_mib(cluster, node)} MiB (at most {memory_mib(cluster, node, 'VmHWM')}), "
         f"log {status.log_bytes >> 20} MiB, of which {status.live_bytes >> 20} MiB are live"
@@ -176,12 +178,14 @@ def test_the_life_of_a_large_collection(cluster, client):
     """A lost disk fills while the key is being written, and after DEL the space comes back."""
     print("after loading:", describe(cluster, client, "n2"))
     with writing(cluster, "n1") as writer:
+        with timed("200 writes"):
+            writer.write_some(200)
         cluster.kill("n3")
         cluster.wipe("n3")
         with timed("refilling a lost disk"):
             cluster.start("n3", wait=False)
             filled = wait_until_healed(client, "n3")
-    print(f"meanwhile {writer.items - ITEMS:,} writes;", describe(cluster, client, "n3"))
+    print(f"meanwhile {writer.items - ITEMS - 200:,} writes;", describe(cluster, client, "n3"))
     assert filled.live_bytes > ITEMS * ITEM_BYTES
     with timed("restarting a node"):
         cluster.restart("n2")
