@@ -4,11 +4,10 @@ The checks are in tests/redis/node. npm installs the packages that its lock file
 temporary directory.
 """
 
-import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
+import task_queues
 from processes import PATIENCE_S
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("node_js")]
@@ -17,13 +16,11 @@ pytestmark = [pytest.mark.long, pytest.mark.xdist_group("node_js")]
 @pytest.fixture(scope="module")
 def project(tmp_path_factory):
     directory = tmp_path_factory.mktemp("node_js")
-    shutil.copytree(Path(__file__).parent / "node", directory, dirs_exist_ok=True)
-    options = ["--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund"]
-    subprocess.run(["npm", "ci", "--no-update-notifier", *options], cwd=directory, check=True)
+    task_queues.install_node_js(directory)
     return directory
 
 
-@pytest.mark.parametrize("library", ["rate-limiter-flexible", "redlock-4", "redlock-5"])
+@pytest.mark.parametrize("library", ["bullmq", "rate-limiter-flexible", "redlock-4", "redlock-5"])
 def test_a_library_works_through_all_nodes(project, cluster3, library):
     command = ["node", "libraries.js", library, *map(cluster3.plain_address, cluster3.nodes)]
     done = subprocess.run(command, cwd=project, capture_output=True, text=True, timeout=PATIENCE_S)

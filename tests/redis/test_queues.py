@@ -260,6 +260,35 @@ def test_dramatiq_also_with_the_jobs_of_a_dead_worker(cluster3, client, tmp_path
 
 
 @pytest.mark.long
+def test_rq_with_its_results_in_streams(cluster3, client, tmp_path):
+    source = """
+        from datetime import timedelta
+        import redis, rq
+
+        queue = rq.Queue(connection=redis.Redis.from_url(URL))
+
+        def add(a, b):
+            return a + b
+    """
+    application = Application(cluster3, tmp_path, source)
+    worker = f"rq.cli worker --with-scheduler --url redis://{cluster3.plain_address('n1')}"
+    with application.worker("n1", worker):
+        printed = application.run(
+            "n2",
+            """
+            jobs = [queue.enqueue(add, i, i) for i in range(10)]
+            jobs += [queue.enqueue(add, 1, 2, depends_on=jobs[-1])]
+            jobs += [queue.enqueue_in(timedelta(seconds=0.2), add, 5, 6)]
+            print(sum(job.latest_result(timeout=120).return_value for job in jobs))
+            failed = queue.enqueue(add, 1, "text")
+            print(failed.latest_result(timeout=120).type.name, len(failed.results()))
+            print(queue.finished_job_registry.count, queue.failed_job_registry.count, queue.count)
+            """,
+        )
+    assert printed == ["104", "FAILED 1", "12 1 0"]
+
+
+@pytest.mark.long
 def test_arq(cluster3, client, tmp_path):
     home = support.ROOT / "build/arq"
     if not home.exists():

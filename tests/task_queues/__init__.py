@@ -5,7 +5,8 @@ Each library has a program in this folder, which gets the address of its server 
     produce   adds a job for each number on its standard input, and answers each empty line
     work      runs one job at a time. A job writes its number to the pipe that FINISHED names
 
-Sidekiq needs Debian's ruby-sidekiq, and asynq needs Go.
+Sidekiq needs Debian's ruby-sidekiq, and asynq needs Go. BullMQ needs Node.js, and comes from the
+lock file in tests/redis/node.
 """
 
 import contextlib
@@ -22,6 +23,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ASYNQ = HERE.parents[1] / "build/asynq"
+NODE_JS = HERE.parents[1] / "build/node_js"
 PATIENCE_S = 60  # without any finished job
 
 PROGRAMS = {
@@ -29,18 +31,29 @@ PROGRAMS = {
     "dramatiq": [sys.executable, HERE / "dramatiq_jobs.py"],
     "Sidekiq": ["ruby", HERE / "sidekiq_jobs.rb"],
     "asynq": [ASYNQ],
+    "RQ": [sys.executable, HERE / "rq_jobs.py"],
+    "BullMQ": ["node", HERE / "bullmq_jobs.js"],
 }
+
+
+def install_node_js(directory):
+    """Copies tests/redis/node to a directory, and installs its packages there."""
+    shutil.copytree(HERE.parent / "redis/node", directory, dirs_exist_ok=True)
+    options = ["--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund"]
+    subprocess.run(["npm", "ci", "--no-update-notifier", *options], cwd=directory, check=True)
 
 
 @functools.cache
 def prepare(library):
     """Builds the program if necessary. Returns false if this machine lacks its tools."""
-    tool = {"Sidekiq": "sidekiq", "asynq": "go"}.get(library)
+    tool = {"Sidekiq": "sidekiq", "asynq": "go", "BullMQ": "npm"}.get(library)
     if tool and not shutil.which(tool):
         return False
     if library == "asynq":
         build = ["go", "build", "-buildvcs=false", "-o", ASYNQ]
         subprocess.run(build, cwd=HERE / "asynq", check=True)
+    if library == "BullMQ":
+        install_node_js(NODE_JS)
     return True
 
 
@@ -76,6 +89,7 @@ class Queue:
 
     def _start(self, role, address, **pipes):
         environment = os.environ | {"ADDRESS": address, "FINISHED": self.directory / "finished"}
+        environment["NODE_PATH"] = NODE_JS / "node_modules"
         with (self.directory / f"{len(self._processes)}.log").open("wb") as log:
             files = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log} | pipes
             command = [*PROGRAMS[self.library], role]
@@ -87,6 +101,14 @@ class Queue:
 
     def start_worker(self, address):
         self._start("work", address)
+
+    @contextlib.contextmanager
+    def paused_workers(self):
+        for worker in self._processes[1:]:
+            os.killpg(worker.pid, signal.SIGSTOP)
+        yield
+        for worker in self._processes[1:]:
+            os.killpg(worker.pid, signal.SIGCONT)
 
     def wait_working(self):
         """Waits until every worker has run a job, and adds jobs for this."""

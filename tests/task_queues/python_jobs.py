@@ -1,4 +1,4 @@
-"""What the programs for Celery and dramatiq share."""
+"""What the programs for Celery, dramatiq and RQ share."""
 
 import functools
 import os

@@ -75,7 +75,43 @@ async function redlock(Redlock, release, refusal) {
   assert.equal(await c.exists('other', 'lock'), 0);
 }
 
+// A producer, a worker and a listener to the stream of events, each at its own node.
+async function bullmq() {
+  const { FlowProducer, Queue, QueueEvents, Worker } = require('bullmq');
+  const [a, b, c] = clients.map((client) => client.duplicate({ maxRetriesPerRequest: null }));
+  const queue = new Queue('jobs', { connection: a });
+  const flows = new FlowProducer({ connection: a });
+  const events = new QueueEvents('jobs', { connection: b, lastEventId: '0' });
+  const work = async (job) => {
+    if (job.attemptsMade < job.data.failures) throw new Error('not yet');
+    await job.updateProgress(50);
+    const children = Object.values(await job.getChildrenValues());
+    return children.reduce((sum, child) => sum + child, job.data.n);
+  };
+  const worker = new Worker('jobs', work, { connection: c, concurrency: 4 });
+  const result = async (job) => (await job).waitUntilFinished(events);
+
+  const numbers = Array.from({ length: 20 }, (_, n) => n);
+  const jobs = await queue.addBulk(numbers.map((n) => ({ name: 'sum', data: { n } })));
+  assert.deepEqual(await Promise.all(jobs.map(result)), numbers);
+  assert.equal(await result(queue.add('sum', { n: 1 }, { delay: 100, priority: 3 })), 1);
+  const retries = { attempts: 3, backoff: 20 };
+  assert.equal(await result(queue.add('sum', { n: 2, failures: 2 }, retries)), 2);
+  await assert.rejects(result(queue.add('sum', { n: 3, failures: 1 })), /not yet/);
+  const step = (n, children) => ({ name: 'sum', queueName: 'jobs', data: { n }, children });
+  assert.equal(await result((await flows.add(step(1, [step(2), step(4)]))).job), 7);
+
+  await queue.pause();
+  const held = await queue.add('sum', { n: 5 });
+  await queue.resume();
+  assert.equal(await result(held), 5);
+  assert.deepEqual(await queue.getJobCounts('completed', 'failed'), { completed: 26, failed: 1 });
+  await Promise.all([worker, events, flows, queue].map((each) => each.close()));
+  await Promise.all([a, b, c].map((client) => client.quit()));
+}
+
 const checks = {
+  bullmq,
   'rate-limiter-flexible': rateLimiter,
   'redlock-4': () => redlock(require('redlock'), 'unlock', 'LockError'),
   'redlock-5': () => redlock(require('redlock-5').default, 'release', 'ExecutionError'),
