@@ -254,8 +254,10 @@
     X(BELIEVE_ABSENT)       /* a run counts although it has taken an unread key for absent */      \
     X(UNLOCK_TO_OLD)        /* an unlock ignores the state that was staged */                      \
     X(FINISH_UNNAMED)       /* a decision leaves out the keys whose states are staged */           \
-    X(ABORT_LARGE)          /* a large attempt is resolved as early as any other */                \
-    X(POP_AGAIN)            /* a session repeats a pop whose outcome is unknown */                 \
+    X(PUBLISH_IN_RUN)       /* each run of a script sends what it publishes */                     \
+    X(PUBLISH_AT_COORDINATOR) /* the coordinator sends that, not the node of the client */         \
+    X(ABORT_LARGE)            /* a large attempt is resolved as early as any other */              \
+    X(POP_AGAIN)              /* a session repeats a pop whose outcome is unknown */               \
     X(POP_FOR_GONE)         /* a pop takes an item for a client that has closed its connection */  \
     X(REPEAT_TRANSACTION)   /* a session repeats a MULTI or a script whose outcome is unknown */   \
     X(HIDE_UNKNOWN)         /* a session reports an unknown outcome like a refusal */              \

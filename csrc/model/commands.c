@@ -77,11 +77,12 @@ static bool has_number(unsigned kind) {
 }
 
 static bool has_bytes(unsigned kind) {
-    return kind >= DKV_ANSWER_BYTES && kind <= DKV_ANSWER_ERROR;
+    return (kind >= DKV_ANSWER_BYTES && kind <= DKV_ANSWER_ERROR) ||
+           kind == DKV_ANSWER_PUBLICATIONS;
 }
 
 static bool has_items(unsigned kind) {
-    return kind >= DKV_ANSWER_ARRAY;
+    return kind >= DKV_ANSWER_ARRAY && kind != DKV_ANSWER_PUBLICATIONS;
 }
 
 void dkv_answers_add(dkv_answers *answers, dkv_answer answer) {

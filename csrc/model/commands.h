@@ -11,8 +11,8 @@
  *
  *     NIL, NIL_ARRAY            nothing else
  *     INTEGER, DOUBLE           8 bytes
- *     BYTES, STATUS, ERROR      4 bytes length, the bytes
- *     ARRAY and the later ones  4 bytes number of answers, these answers
+ *     BYTES, STATUS, ERROR      4 bytes length, the bytes; likewise PUBLICATIONS
+ *     ARRAY to BY_KEY           4 bytes number of answers, these answers
  *
  * Bytes from the network must pass dkv_commands_check or dkv_answers_check before they are read. */
 #ifndef DKV_MODEL_COMMANDS_H
@@ -57,6 +57,7 @@ typedef enum dkv_answer_kind {
     DKV_ANSWER_MAP = 9,     /* name, value, name, value, ... */
     DKV_ANSWER_PAIRS = 10,  /* the same; an array of pairs in RESP3, a flat array in RESP2 */
     DKV_ANSWER_BY_KEY = 11, /* the same; a map in RESP3, an array of pairs in RESP2. Level 3 */
+    DKV_ANSWER_PUBLICATIONS = 12, /* only between nodes, see model/publication.h. Level 3 */
 } dkv_answer_kind;
 
 /* One answer. The items of an array follow it in the list. */
@@ -65,7 +66,7 @@ typedef struct dkv_answer {
     int64_t number;  /* INTEGER */
     double real;     /* DOUBLE */
     dkv_slice bytes; /* BYTES, STATUS, ERROR; borrows */
-    uint32_t n;      /* from ARRAY on: how many answers belong to it, names included */
+    uint32_t n;      /* ARRAY to BY_KEY: how many answers belong to it, names included */
 } dkv_answer;
 
 /* A list of answers that grows. All zero is an empty one. */

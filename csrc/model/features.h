@@ -61,7 +61,8 @@ typedef enum dkv_feature {
     DKV_FEATURE_HOMES = 3,
     DKV_FEATURE_TICKETS = 3,
     DKV_FEATURE_OFFERS = 3,
-    DKV_FEATURE_MANY_KEYS = 3, /* in a transaction; decisions with staged states */
+    DKV_FEATURE_SCRIPTS_PUBLISH = 3, /* answers with publications */
+    DKV_FEATURE_MANY_KEYS = 3,       /* in a transaction; decisions with staged states */
     DKV_FEATURE_PAGES = 3,
 } dkv_feature;
 

@@ -3,6 +3,8 @@
 #ifndef DKV_MODEL_PUBLICATION_H
 #define DKV_MODEL_PUBLICATION_H
 
+#include <stdbool.h>
+
 #include "base/bytes.h"
 
 /* The slices borrow. */
@@ -12,6 +14,22 @@ typedef struct dkv_publication {
     uint8_t database;  /* of the publisher; it matters only for the rights of subscribers */
     bool is_sharded;   /* SPUBLISH: such channels are separate, and match no pattern */
 } dkv_publication;
+
+/* What the scripts of a transaction publish is one more answer, PUBLICATIONS, before the others. So
+ * a run that is thrown away sends nothing, and whoever finds out the answers also finds these. The
+ * node of the client takes it out, publishes them, and then answers. A receipt has none.
+ *
+ * Its bytes are a list of commands, each with three arguments: two bytes for `database` and
+ * `is_sharded`, the channel, and the payload. */
+
+/* NO_MEMORY. */
+int dkv_publications_add(dkv_buf *list, const dkv_publication *publication);
+
+/* Takes the first publication from any bytes. False: there is none. */
+bool dkv_publications_next(dkv_slice *list, dkv_publication *out);
+
+/* Takes the list from valid answers. It is empty if they have none. */
+dkv_slice dkv_publications_take(dkv_slice *answers);
 
 /* What one node tells another about the publications that it had for this one. */
 typedef struct dkv_ledger {

@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/map.h"
 #include "base/plant.h"
+#include "replica/reply.h"
 
 #define POLL_MS 1000u           /* rule 4: from one question to the next ... */
 #define POLL_MS_PER_MEMBER 100u /* ... and in large clusters */
@@ -20,11 +21,22 @@
 typedef enum purpose { PUBLISHES, LISTENS, POLLS, SAYS_FAREWELL } purpose;
 typedef enum progress { SETTLED, UNSENT, SENT } progress;
 
+/* See dkv_broadcast_series. */
+typedef struct series {
+    uint64_t handle;
+    bool has_reply;
+    dkv_reply reply; /* without names */
+    dkv_kept_names holding, missing;
+    dkv_slice rest;  /* of the list */
+    uint8_t bytes[]; /* of the list and the answers */
+} series;
+
 typedef struct flight {
     struct flight *next, *prev; /* by their deadlines */
     uint64_t id;
     purpose purpose;
     uint64_t handle; /* PUBLISHES, LISTENS */
+    series *series;  /* owns; it goes on after this flight, in place of a reply */
     int64_t deadline_ns;
     dkv_publication publication; /* PUBLISHES; its bytes follow `progress` */
     int64_t receivers;
@@ -126,28 +138,6 @@ static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16
     }
 }
 
-/* Frees the flight if no member is left. */
-static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
-    if (f->n_unsettled) return;
-    *(f->prev ? &f->prev->next : &b->first) = f->next;
-    *(f->next ? &f->next->prev : &b->last) = f->prev;
-    dkv_map_remove(&b->flights, f->id);
-    b->n_publishing -= f->purpose == PUBLISHES;
-    b->n_awaited -= f->purpose != POLLS;
-    b->listens |= f->purpose == LISTENS;
-    if (f->purpose == PUBLISHES || f->purpose == LISTENS) {
-        at->effects->reply(at->effects->user, f->handle, &(dkv_reply){.number = f->receivers});
-    }
-    free(f);
-}
-
-static void go_on(dkv_broadcast *b, const dkv_moment *at, flight *f) {
-    for (uint16_t m = 0; m < f->n_numbers; m++) {
-        if (f->progress[m] == UNSENT) go_on_with(b, at, f, m);
-    }
-    end_if_settled(b, at, f);
-}
-
 /* The caller goes on with the flight. NULL: there is no memory. */
 static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, size_t more_bytes) {
     flight *f = malloc(sizeof *f + b->n_numbers + more_bytes);
@@ -172,6 +162,77 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
         f->n_unsettled += is_meant;
     }
     return f;
+}
+
+static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
+                                 const dkv_publication *asked) {
+    flight *f = flight_new(b, at, PUBLISHES, asked->channel.len + asked->payload.len);
+    if (!f) return NULL;
+    uint8_t *bytes = f->progress + f->n_numbers;
+    f->publication = *asked;
+    f->publication.channel = copy_to(bytes, asked->channel);
+    f->publication.payload = copy_to(bytes + asked->channel.len, asked->payload);
+    f->receivers = deliver(at, asked);
+    b->n_published++;
+    return f;
+}
+
+static void send_unsent(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    for (uint16_t m = 0; m < f->n_numbers; m++) {
+        if (f->progress[m] == UNSENT) go_on_with(b, at, f, m);
+    }
+}
+
+static void unlist(dkv_broadcast *b, const flight *f) {
+    *(f->prev ? &f->prev->next : &b->first) = f->next;
+    *(f->next ? &f->next->prev : &b->last) = f->prev;
+    dkv_map_remove(&b->flights, f->id);
+    b->n_publishing -= f->purpose == PUBLISHES;
+    b->n_awaited -= f->purpose != POLLS;
+    b->listens |= f->purpose == LISTENS;
+}
+
+/* For lack of memory, nobody gets a publication that should have begun. */
+static void lose_publication(dkv_broadcast *b, const dkv_moment *at) {
+    for (uint16_t m = 0; m < b->n_numbers; m++) b->members[m].losses++;
+    close_subscribers(at);
+}
+
+/* Takes the series. */
+static void go_on_in_series(dkv_broadcast *b, const dkv_moment *at, series *s) {
+    for (dkv_publication next; dkv_publications_next(&s->rest, &next);) {
+        flight *f = begin_publication(b, at, &next);
+        if (!f) {
+            lose_publication(b, at);
+            break;
+        }
+        send_unsent(b, at, f);
+        f->series = s;
+        if (f->n_unsettled) return;
+        unlist(b, f);
+        free(f);
+    }
+    s->reply.holding = dkv_kept_names_get(&s->holding);
+    s->reply.missing = dkv_kept_names_get(&s->missing);
+    if (s->has_reply) at->effects->reply(at->effects->user, s->handle, &s->reply);
+    free(s);
+}
+
+/* Frees the flight if no member is left. */
+static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    if (f->n_unsettled) return;
+    unlist(b, f);
+    if (f->series) {
+        go_on_in_series(b, at, f->series);
+    } else if (f->purpose == PUBLISHES || f->purpose == LISTENS) {
+        at->effects->reply(at->effects->user, f->handle, &(dkv_reply){.number = f->receivers});
+    }
+    free(f);
+}
+
+static void go_on(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    send_unsent(b, at, f);
+    end_if_settled(b, at, f);
 }
 
 /* Without memory, the others close their subscribers later than they could, or needlessly. */
@@ -223,6 +284,7 @@ void dkv_broadcast_del(dkv_broadcast *b) {
     if (!b) return;
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
+        free(f->series);
         free(f);
     }
     dkv_map_free(&b->flights);
@@ -260,19 +322,6 @@ static int64_t poll_pause_ns(const dkv_broadcast *b) {
     return dkv_ns_of_ms(ms > POLL_MS ? ms : POLL_MS);
 }
 
-static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
-                                 const dkv_publication *asked) {
-    flight *f = flight_new(b, at, PUBLISHES, asked->channel.len + asked->payload.len);
-    if (!f) return NULL;
-    uint8_t *bytes = f->progress + f->n_numbers;
-    f->publication = *asked;
-    f->publication.channel = copy_to(bytes, asked->channel);
-    f->publication.payload = copy_to(bytes + asked->channel.len, asked->payload);
-    f->receivers = deliver(at, asked);
-    b->n_published++;
-    return f;
-}
-
 void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
                            const dkv_publication *publication) {
     if (!dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_BROADCASTS)) {
@@ -301,6 +350,26 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
     }
     f->handle = handle;
     go_on(b, at, f);
+}
+
+void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
+                          const dkv_reply *reply) {
+    series *s = malloc(sizeof *s + list.len + (reply ? reply->answers.len : 0));
+    if (!s) {
+        lose_publication(b, at);
+        if (reply) at->effects->reply(at->effects->user, handle, reply);
+        return;
+    }
+    *s = (series){.handle = handle, .has_reply = reply != NULL};
+    s->rest = copy_to(s->bytes, list);
+    if (reply) {
+        s->reply = *reply;
+        s->reply.detail = (dkv_slice){0};
+        s->reply.answers = copy_to(s->bytes + list.len, reply->answers);
+        dkv_kept_names_add(&s->holding, &reply->holding);
+        dkv_kept_names_add(&s->missing, &reply->missing);
+    }
+    go_on_in_series(b, at, s);
 }
 
 static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, uint16_t peer,
@@ -344,7 +413,8 @@ void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link
 }
 
 void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t peer) {
-    for (flight *f = b->first, *next; f; f = next) {
+    uint64_t last_id = b->last_id; /* a series may begin further flights */
+    for (flight *f = b->first, *next; f && f->id <= last_id; f = next) {
         next = f->next;
         if (peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
         if (f->progress[peer] == SENT && f->purpose == PUBLISHES && !DKV_PLANTED(PUBLISH_AGAIN)) {

@@ -59,6 +59,11 @@ int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluste
 void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t handle,
                            const dkv_publication *publication);
 
+/* Publishes a list (model/publication.h) one by one, also while the node stops, because its
+ * transaction has committed. Then it gives the client the reply of that, unless it is NULL. */
+void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
+                          const dkv_reply *reply);
+
 /* BROADCAST, or the reply to it. */
 void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link, uint16_t peer,
                            const dkv_message *message);

@@ -13,6 +13,7 @@
 #include "heal/arrivals.h"
 #include "heal/heal.h"
 #include "heal/sweeps.h"
+#include "node/broadcast.h"
 #include "replica/loads.h"
 #include "transaction/transaction.h"
 #include "value/request.h"
@@ -23,6 +24,11 @@ static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
 
 static void root_has_ended(dkv_replica *replica, const dkv_moment *at, const dkv_record *record) {
     dkv_coordinator_delete_ended(replica, at, record, DKV_IF_ABSENT);
+}
+
+static void publish(dkv_replica *replica, const dkv_moment *at, dkv_slice list, uint64_t handle,
+                    const dkv_reply *reply) {
+    dkv_broadcast_series(replica->options.broadcast, at, list, handle, reply);
 }
 
 int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
@@ -37,6 +43,7 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
                                          .lock_is_stale = dkv_attempt_resolve,
                                          .awaits_transaction = dkv_transactions_await,
                                          .root_has_ended = root_has_ended,
+                                         .publish = publish,
                                          .try_again = try_again};
     int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_coordinator_new(replica);

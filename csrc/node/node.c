@@ -96,6 +96,7 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
             .peers = node->peers,
             .trust = &node->trust,
             .features = &node->feature.kept,
+            .broadcast = node->broadcast,
             .timing = timing,
             .seed = options->seed,
             .run_script = options->run_script,
@@ -209,8 +210,8 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     if (stats.damaged_records && facts.trust.len == 0) dkv_trust_facts_lost(&node->trust);
     err = make_peers(node, options, timing);
     if (err) goto fail;
-    err = make_replica(node, options, timing);
-    if (!err) err = make_broadcast(node);
+    err = make_broadcast(node);
+    if (!err) err = make_replica(node, options, timing);
     if (err) goto fail;
     dkv_store_set_is_wanted(node->store, is_wanted, node);
     *out = node;

@@ -31,7 +31,8 @@ typedef struct dkv_replica_options {
     dkv_peers *peers;
     dkv_trust *trust;
     const dkv_features *features;
-    dkv_timing timing; /* without zeros */
+    struct dkv_broadcast *broadcast; /* only for the hook `publish` */
+    dkv_timing timing;               /* without zeros */
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal/heal.h */
     uint64_t repair_bytes_per_s; /* 0: see speed.h */

@@ -3,6 +3,8 @@
 #include <stdio.h>
 
 #include "base/err.h"
+#include "base/plant.h"
+#include "model/publication.h"
 #include "replica/state.h"
 
 dkv_node_names dkv_kept_names_get(const dkv_kept_names *kept) {
@@ -61,6 +63,20 @@ static dkv_reply without_root(dkv_op op, dkv_reply reply) {
     return reply;
 }
 
+static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
+                          const dkv_reply *reply) {
+    dkv_slice answers = reply->answers;
+    dkv_slice list = reply->has_answers ? dkv_publications_take(&answers) : (dkv_slice){0};
+    if (!list.data) {
+        at->effects->reply(at->effects->user, handle, reply);
+        return;
+    }
+    dkv_reply rest = *reply;
+    rest.answers = answers;
+    if (DKV_PLANTED(PUBLISH_AT_COORDINATOR)) list.len = 0;
+    replica->hooks.publish(replica, at, list, handle, &rest);
+}
+
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
     if (to.link == NOBODY) return;
@@ -76,7 +92,7 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
         at->effects->reply(at->effects->user, to.id, &plain);
     } else {
         count_reply(replica, op, reply->err);
-        at->effects->reply(at->effects->user, to.id, reply);
+        answer_client(replica, at, to.id, reply);
     }
 }
 

@@ -29,6 +29,9 @@ typedef struct dkv_replica_hooks {
                       const dkv_request *next);
     /* A record that names pages has expired some time ago. */
     void (*root_has_ended)(dkv_replica *replica, const dkv_moment *at, const dkv_record *record);
+    /* Publishes a list (model/publication.h), and then gives a client the reply, if any. */
+    void (*publish)(dkv_replica *replica, const dkv_moment *at, dkv_slice list, uint64_t handle,
+                    const dkv_reply *reply);
 } dkv_replica_hooks;
 
 struct dkv_replica {

@@ -2,6 +2,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "model/features.h"
+#include "model/publication.h"
+#include "model/transaction.h"
 #include "script/convert.h"
 #include "script/libraries.h"
 #include "value/pages.h"
@@ -9,6 +12,10 @@
 #define COMMAND_STEPS 10u /* besides the work that the command counts */
 
 #define WRONG_COUNT "ERR Wrong number of args calling Redis command from script"
+#define READ_ONLY "ERR Write commands are not allowed from read-only scripts."
+#define NEEDS_LEVEL                                                                           \
+    "ERR this command needs a higher feature level: upgrade all nodes, and run `dkv upgrade " \
+    "finish`"
 
 static void push_error(lua_State *lua, const char *text) {
     lua_pushstring(lua, text);
@@ -85,12 +92,37 @@ static const char *list_keys(dkv_machine *machine, dkv_args args) {
     return args.n == 2 ? dkv_script_list_keys(machine, args.at[1]) : WRONG_COUNT;
 }
 
+/* Nobody gets the publication before the commit, so the answer is 0. */
+static const char *publish(dkv_machine *machine, dkv_args args) {
+    const dkv_context *context = machine->run.context;
+    if (args.n != 3) return WRONG_COUNT;
+    if (machine->run.is_read_only) return READ_ONLY;
+    if (!dkv_has(machine->run.feature_level, DKV_FEATURE_SCRIPTS_PUBLISH)) return NEEDS_LEVEL;
+    dkv_publication publication = {args.at[1], args.at[2], context->database,
+                                   dkv_slice_is_word(args.at[0], "spublish")};
+    if (publication.channel.len > DKV_KEY_MAX || publication.payload.len > DKV_VALUE_MAX) {
+        return "ERR the name of a channel has at most 1,024 bytes, and a message 1 MiB";
+    }
+    if (!context->publications) {
+        dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});
+        dkv_machine_stop(machine, "ERR the script publishes, which needs a transaction");
+    }
+    if (!dkv_grant_allows(context->grant, context->database, publication.channel, true)) {
+        return "NOPERM the user may not publish to this channel: name one that it may write";
+    }
+    if (dkv_publications_add(context->publications, &publication)) {
+        dkv_machine_stop_without_memory(machine);
+    }
+    if (context->publications->len > DKV_ANSWER_MAX) {
+        dkv_machine_stop_at_limit(machine, DKV_ANSWER_MAX, "bytes for what it publishes");
+    }
+    dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_INTEGER});
+    return NULL;
+}
+
 #define AS_IN_REDIS "ERR This Redis command is not allowed from script"
 #define NOT_IN_DKV \
     "ERR dkv does not allow this command in a script: send it before or after the script"
-#define NO_PUBLISH                                                                                \
-    "ERR dkv does not allow PUBLISH in a script: publish after the script has returned, or send " \
-    "both in one MULTI"
 
 /* A command that has no row in value/table.c. It has a function or a refusal. */
 typedef struct keyless {
@@ -109,12 +141,12 @@ static const keyless keyless_commands[] = {
     {"flushdb", NULL, NOT_IN_DKV},       {"hello", NULL, AS_IN_REDIS},
     {"info", NULL, NOT_IN_DKV},          {"keys", list_keys, NULL},
     {"multi", NULL, AS_IN_REDIS},        {"ping", ping, NULL},
-    {"psubscribe", NULL, AS_IN_REDIS},   {"publish", NULL, NO_PUBLISH},
+    {"psubscribe", NULL, AS_IN_REDIS},   {"publish", publish, NULL},
     {"pubsub", NULL, NOT_IN_DKV},        {"punsubscribe", NULL, AS_IN_REDIS},
     {"quit", NULL, AS_IN_REDIS},         {"readonly", NULL, NOT_IN_DKV},
     {"readwrite", NULL, NOT_IN_DKV},     {"reset", NULL, AS_IN_REDIS},
     {"scan", NULL, NOT_IN_DKV},          {"script", NULL, AS_IN_REDIS},
-    {"select", NULL, AS_IN_REDIS},       {"spublish", NULL, NO_PUBLISH},
+    {"select", NULL, AS_IN_REDIS},       {"spublish", publish, NULL},
     {"ssubscribe", NULL, AS_IN_REDIS},   {"subscribe", NULL, AS_IN_REDIS},
     {"sunsubscribe", NULL, AS_IN_REDIS}, {"time", tell_time, NULL},
     {"unsubscribe", NULL, AS_IN_REDIS},  {"unwatch", NULL, AS_IN_REDIS},
@@ -128,9 +160,19 @@ static const keyless *find_keyless(dkv_slice name) {
     return NULL;
 }
 
+static const char *name_unknown(dkv_machine *machine, dkv_slice name) {
+    char shown[65] = {0};
+    for (size_t i = 0; i < name.len && i < sizeof shown - 1; i++) {
+        shown[i] = (char)(name.data[i] < ' ' || name.data[i] > '~' ? '?' : name.data[i]);
+    }
+    snprintf(machine->why, sizeof machine->why,
+             "ERR Unknown Redis command called from script: '%s'", shown);
+    return machine->why;
+}
+
 static const char *run_keyless(dkv_machine *machine, dkv_args args) {
     const keyless *command = find_keyless(args.at[0]);
-    if (!command) return "ERR Unknown Redis command called from script";
+    if (!command) return name_unknown(machine, args.at[0]);
     return command->run ? command->run(machine, args) : command->refusal;
 }
 
@@ -140,14 +182,9 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
     if (!command) return run_keyless(machine, args);
     if (command->is_script) return AS_IN_REDIS;
     if (!dkv_command_fits(command, args)) return WRONG_COUNT;
-    if (command->writes && run->is_read_only) {
-        return "ERR Write commands are not allowed from read-only scripts.";
-    }
+    if (command->writes && run->is_read_only) return READ_ONLY;
     /* A script can catch this error, as it could while the nodes did not know the command. */
-    if (command->level > run->feature_level) {
-        return "ERR this command needs a higher feature level: upgrade all nodes, and run `dkv "
-               "upgrade finish`";
-    }
+    if (command->level > run->feature_level) return NEEDS_LEVEL;
     dkv_keyspace *keyspace = run->context->keyspace;
     keyspace->work = 0;
     dkv_keyspace_run_one(run->context, args, &machine->answers);
@@ -202,7 +239,13 @@ static int may_run(lua_State *lua) {
     if (!command && !(other && other->run)) {
         return raise_error(lua, "ERR Invalid command passed to redis.acl_check_cmd()");
     }
-    lua_pushboolean(lua, !command || !(command->writes && machine->run.is_read_only));
+    const dkv_context *context = machine->run.context;
+    bool publishes = other && other->run == publish;
+    bool is_refused = (command ? command->writes : publishes) && machine->run.is_read_only;
+    if (publishes && args.n > 1) {
+        is_refused |= !dkv_grant_allows(context->grant, context->database, args.at[1], true);
+    }
+    lua_pushboolean(lua, !is_refused);
     return 1;
 }
 

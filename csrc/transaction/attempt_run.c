@@ -29,8 +29,9 @@ typedef struct run {
     const dkv_moment *at;
     dkv_attempt *attempt;
     dkv_transaction *t;
-    dkv_buf room;      /* for the values and their copies */
-    dkv_value *values; /* by key */
+    dkv_buf room;         /* for the values and their copies */
+    dkv_value *values;    /* by key */
+    dkv_buf publications; /* of the member that runs */
     dkv_answers answers;
     /* Of all members so far: */
     uint64_t work;
@@ -192,6 +193,16 @@ static void free_strays(run *r) {
     r->strays.n = 0;
 }
 
+static void put_publications_first(run *r) {
+    dkv_answers all = {.lacks_memory = r->answers.lacks_memory};
+    dkv_slice list = dkv_buf_slice(&r->publications);
+    dkv_answers_add(&all, (dkv_answer){.kind = DKV_ANSWER_PUBLICATIONS, .bytes = list});
+    all.lacks_memory |= dkv_buf_append(&all.encoded, dkv_buf_slice(&r->answers.encoded)) != DKV_OK;
+    dkv_buf_free(&r->answers.encoded);
+    r->answers = all;
+    if (DKV_PLANTED(PUBLISH_IN_RUN)) r->replica->hooks.publish(r->replica, r->at, list, 0, NULL);
+}
+
 static fate run_commands(dkv_replica *replica, run *r) {
     dkv_transaction *t = r->t;
     dkv_copy *copies = (dkv_copy *)(void *)(r->values + t->n_keys);
@@ -214,9 +225,12 @@ static fate run_commands(dkv_replica *replica, run *r) {
                            .run_script = replica->options.run_script,
                            .feature_level = replica->options.features->level,
                            .lack = &lack,
-                           .pages = pages};
+                           .pages = pages,
+                           .publications = &r->publications,
+                           .grant = t->asked.grant};
     size_t lacks = pages->lacks;
     r->strayed = HAS_RESULT;
+    r->publications.len = 0;
     dkv_pages_begin_request(pages);
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->asked.database, t->asked.commands,
                                       DKV_EDIT_WORK_MAX, &r->answers);
@@ -224,6 +238,7 @@ static fate run_commands(dkv_replica *replica, run *r) {
     free_strays(r);
     r->work += keyspace.work;
     if (pages->lacks != lacks) t->lost_work += keyspace.work;
+    if (r->publications.len) put_publications_first(r);
     if (r->strayed || t->err) return r->strayed;
     if (r->answers.lacks_memory) return lack_memory(t);
     if (r->answers.encoded.len > DKV_ANSWERS_BYTES_MAX) {
@@ -269,8 +284,10 @@ static bool overflows_after_watch(const dkv_transaction *t, dkv_slice answers) {
 
 static dkv_value receipt_of(const dkv_transaction *t, dkv_time now) {
     uint64_t ttl_ms = t->asked.ttl_ms ? t->asked.ttl_ms : DKV_RECEIPT_DEFAULT_MS;
+    dkv_slice answers = dkv_buf_slice(&t->answers);
+    dkv_publications_take(&answers);
     return (dkv_value){.is_present = true,
-                       .bytes = dkv_buf_slice(&t->answers),
+                       .bytes = answers,
                        .expires_ms = now.latest_ms + ttl_ms,
                        .ttl_ms = ttl_ms,
                        .has_changed = true,
@@ -418,6 +435,7 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
     bool has_all_keys = is_final;
     a->work = r.work + a->n_slots * SLOT_WORK;
     dkv_buf_free(&r.room);
+    dkv_buf_free(&r.publications);
     for (size_t i = 0; has_all_keys && i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
         slot->wants_lock |= slot->edit.changes || a->locks_all;

@@ -107,6 +107,10 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
         reply.detail = reply.answers;
         reply.answers = (dkv_slice){0};
     }
+    if (DKV_PLANTED(PUBLISH_AT_COORDINATOR) && !t->err) {
+        dkv_slice answers = reply.answers;
+        replica->hooks.publish(replica, at, dkv_publications_take(&answers), 0, NULL);
+    }
     if (!t->err && t->has_changed) reply.missing = dkv_kept_names_get(&t->attempt->missing);
     dkv_transaction_end(replica, at, t, &reply);
 }

@@ -55,7 +55,7 @@ const char *dkv_type_name(dkv_type type);
 typedef enum dkv_lack_kind {
     DKV_LACKS_NOTHING,
     DKV_LACKS_KEY,      /* the value of `key` in `database` */
-    DKV_LACKS_KEYSPACE, /* a script lists keys, and the context has no keyspace */
+    DKV_LACKS_KEYSPACE, /* a script lists keys or publishes, and is in no transaction */
 } dkv_lack_kind;
 
 /* The first thing that a command has needed and its context does not have. Such a command stops,
@@ -95,6 +95,8 @@ struct dkv_context {
     uint8_t feature_level;       /* of the cluster: scripts cannot call later commands */
     dkv_lack *lack;              /* commands write it; NULL: the caller would not run them again */
     struct dkv_pages *pages;     /* see value/pages.h; NULL: all collections stay flat */
+    dkv_buf *publications; /* of scripts, see model/publication.h; only in a transaction, ... */
+    dkv_slice grant;       /* ... which has the rights of its user */
 };
 
 #define DKV_ANY_TYPE (-1)

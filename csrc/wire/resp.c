@@ -255,6 +255,7 @@ static int put_one(dkv_buf *out, const dkv_answer *answer, unsigned protocol) {
     case DKV_ANSWER_NIL_ARRAY: return dkv_buf_append(out, dkv_slice_of(is_3 ? "_\r\n" : "*-1\r\n"));
     case DKV_ANSWER_INTEGER: return dkv_resp_put_number(out, ':', answer->number);
     case DKV_ANSWER_DOUBLE: return put_double(out, answer->real, protocol);
+    case DKV_ANSWER_PUBLICATIONS:
     case DKV_ANSWER_BYTES: return dkv_resp_put_string(out, answer->bytes);
     case DKV_ANSWER_STATUS: return dkv_resp_put_line(out, '+', answer->bytes);
     case DKV_ANSWER_ERROR: return dkv_resp_put_line(out, '-', answer->bytes);

@@ -183,6 +183,8 @@ pytestmark = pytest.mark.long
         ("STOP_AT_FIRST_KEY", "test_many_keys", "independent_keys_share_a_run"),
         ("BELIEVE_ABSENT", "test_many_keys", "keys_of_other_nodes_are_read"),
         ("LOCK_ALL_AT_ONCE", "test_many_keys", "a_large_attempt_has_few_steps_in_flight"),
+        ("PUBLISH_IN_RUN", "test_scripts_publish", "only_the_run_that_commits_publishes"),
+        ("PUBLISH_AT_COORDINATOR", "test_scripts_publish", "a_coordinator_may_die_at_any_step"),
         ("ABORT_LARGE", "test_many_keys", "a_large_attempt_may_take_three_seconds"),
         ("UNLOCK_TO_OLD", "test_many_keys", "staged_values_outlive_their_coordinator"),
         ("FINISH_UNNAMED", "test_many_keys", "staged_values_outlive_their_coordinator"),
