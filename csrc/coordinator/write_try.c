@@ -20,10 +20,12 @@ void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_reque
     u->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_ticket_issue(replica, at);
 }
 
-/* At level ALL, no seal can succeed without all replicas. */
-static bool can_seal(const dkv_replica *replica, const write_request *w) {
+/* At level ALL, no seal can succeed without all replicas. It can wait for one that restarts. */
+static bool can_seal(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    const dkv_peers *peers = replica->options.peers;
     for (unsigned i = 0; w->r.level == DKV_LEVEL_ALL && i < w->r.n; i++) {
-        if (dkv_peers_reach(replica->options.peers, w->r.list[i]) != DKV_REACH_UP) return false;
+        bool is_down = dkv_peers_reach(peers, w->r.list[i]) == DKV_REACH_DOWN;
+        if (is_down && !dkv_peers_is_restarting(peers, at, w->r.list[i])) return false;
     }
     return true;
 }
@@ -32,7 +34,7 @@ static void doubt(dkv_replica *replica, const dkv_moment *at, write_request *w,
                   const dkv_reply *reply) {
     const dkv_update *u = w->update;
     bool is_entry = u->gives_tickets || !w->r.to.link;
-    if (!u->asked.ticket.hlc || !is_entry || !can_seal(replica, w)) return;
+    if (!u->asked.ticket.hlc || !is_entry || !can_seal(replica, at, w)) return;
     dkv_request asked = dkv_write_request(w);
     asked.begin_by_ms = w->begin_by_ms;
     asked.borrows = w->borrows;
