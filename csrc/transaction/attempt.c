@@ -630,13 +630,22 @@ static bool settle_notices(dkv_replica *replica, const dkv_moment *at, dkv_attem
     return false;
 }
 
+/* With a single replica, a read can end at once, after a watched key was left for later. Its reply
+ * has woken the attempt. */
+static bool has_reads_left(const dkv_attempt *a) {
+    for (size_t i = 0; i < a->n_slots; i++) {
+        if (a->slots[i]->is_watched && needs_step(a->slots[i])) return true;
+    }
+    return false;
+}
+
 /* Guesses or reads the keys. Returns true if the members can run. */
 static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     if (!a->n_guessing) dkv_guesses_begin(replica, at, a);
     if (a->n_guessing) return false;
     send_reads(replica, at, a);
     if (DKV_PLANTED(CHECK_EARLY)) send_checks(replica, at, a);
-    if (a->n_in_flight || a->setback.slot) return false;
+    if (a->n_in_flight || a->setback.slot || has_reads_left(a)) return false;
     if (a->read_bytes > DKV_TRANSACTION_READ_MAX) {
         dkv_replica_task_wake(replica, &a->task, at->now_ns);
         return false;

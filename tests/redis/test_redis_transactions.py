@@ -188,3 +188,13 @@ def test_the_setting_for_batches_does_not_apply_after_watch():
             assert client.pipeline().incr("a").decr("a").execute() == [2, 1]
             after_watch(client, "a", "b")
             assert client.mget("a", "b") == ["-6", "8"] and batches(cluster) == 1
+
+
+def test_a_single_node_locks_a_watched_key_after_a_read_that_ends_at_once():
+    """Without other replicas, the read of an absent key needs neither a message nor the disk."""
+    with dkv.Cluster(1) as cluster, connect(cluster) as client:
+        for count in range(1, 21):
+            with client.pipeline() as pipe:
+                pipe.watch("watched")
+                pipe.multi()
+                assert pipe.get("absent").incr("watched").execute() == [None, count]
