@@ -23,7 +23,7 @@
       "checked")                                                                              \
     X(LOST_QUEUE, 350, "job queues",                                                          \
       "most replicas of a key or a decision may have lost data, so the queue has no audit")   \
-    X(UNKNOWN_POP, 15, "jobs", "a pop has got UNKNOWN, and its job is lost")                  \
+    X(UNKNOWN_POP, 3, "jobs", "a pop has got UNKNOWN, and its job is lost")                   \
     X(FAILED_CONNECTION, 15, "jobs", "a connection has failed in a pop, and its job is lost") \
     X(NEW_VERSION, 30, "keys with conditional writes",                                        \
       "the version has changed without a write, so if_version may fail")                      \
@@ -41,7 +41,7 @@
       "a node could not find out that its clock is wrong, so the key may expire early")       \
     X(LATE_EXPIRY, 350, "keys with a time to live",                                           \
       "nodes may have had too few clocks to tell the wrong one, so the key may expire late")  \
-    X(SLOW_OUTCOME, 10, "updates, queries and transactions",                                  \
+    X(SLOW_OUTCOME, 1, "updates, queries and transactions",                                   \
       "the outcome is unknown after lost messages, or something slow has used up the time")
 
 typedef enum dkv_excuse {
