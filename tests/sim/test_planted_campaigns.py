@@ -134,7 +134,7 @@ PLANTS = {
     "SPLIT_MULTI": Plant("HALF_DONE", "kill", 22, "body"),
     "WAKE_NO_NEXT": Plant("NOT_WOKEN", "", 46),
     "LOOK_ONCE": Plant("NOT_WOKEN", "", 6),
-    "STAY_IN_DOUBT": Plant("NEEDLESS_UNKNOWN", "kill pause"),
+    "STAY_IN_DOUBT": Plant("NEEDLESS_UNKNOWN", "kill pause", 6),
     "WAIT_AT_LEVEL_ONE": Plant("GOES_BACK", "partition", 104),
     "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 269),
 }
