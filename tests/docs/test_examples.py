@@ -41,7 +41,7 @@ LANGUAGES = {
     "docs/monitoring.md": {"sh", "yaml", "console"},
     "docs/operations.md": {"sh", "text"},
     "docs/python.md": {"python"},
-    "docs/queues.md": {"python", "text"},  # tests/redis/test_queues.py
+    "docs/queues.md": {"python"},  # tests/redis/test_queues.py
     "docs/redis.md": {"sh", "python"},
     "docs/scripts.md": {"python"},
     "docs/security.md": {"sh", "python", "yaml"},
