@@ -1,4 +1,5 @@
 /* Tests of csrc/redis: subscribers, blocking pops and reads, and KEYS in scripts. */
+#include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"
 
@@ -10,6 +11,7 @@ enum { CLIENTS = 4 };
 static redis_owner *all[CLIENTS], *a, *b, *c, *d;
 
 static void begin(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == 0);
     for (int i = 0; i < CLIENTS; i++) {
         all[i] = i ? owner_new_beside(all[0]) : owner_new();
         all[i]->is_patient = true;
