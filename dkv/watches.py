@@ -50,7 +50,10 @@ class Change(NamedTuple):
     """As it was passed to `watch`."""
 
     value: Any
-    """None if the key does not exist. A collection is a dict, a set or a list."""
+    """None if the key does not exist. A collection is a dict, a set or a list.
+
+    Also None for a stream, and for a collection of more than 1 MiB.
+    """
 
     exists: bool
     """Tells an absent key from a value that the codec reads as None."""
@@ -61,7 +64,7 @@ def _content(codec: Codec[Any], key: bytes, stored: bytes, kind: int) -> Any:
     item = functools.partial(decoded, codec, key)
     if kind == _encoding.Type.STRING:
         return item(stored)
-    if kind == _encoding.Type.STREAM:
+    if not stored:
         return None
     content = _encoding.decode(kind, stored)
     try:

@@ -10,6 +10,9 @@
  * Keys that had expired when the request came (replica/expiry.h) are left out. A node that is
  * behind may have missed their renewal, so it first asks the other replicas.
  *
+ * A root counts with the bytes of its flat form (flat.h). The listing makes these forms last, when
+ * it knows which of them fit on the page.
+ *
  * The client continues where the page ended, at a node that holds that place of the ring. Only few
  * reads are in flight at a time, so that other requests do not wait behind a long list.
  *
@@ -23,19 +26,27 @@
 #include "base/err.h"
 #include "base/grow.h"
 #include "base/plant.h"
+#include "coordinator/flat.h"
 #include "coordinator/internal.h"
+#include "coordinator/workspace.h"
 #include "heal/heal.h"
 #include "store/search.h"
+#include "value/dump.h"
 
 #define LIST_RECORDS_MAX 2000u
 #define LIST_BYTES_MAX (1u << 20) /* of the records; a larger one gets a page of its own */
 #define LIST_STEPS_MAX 20000u     /* entries of the index, of which many may be tombstones */
 #define LIST_READS_MAX 32u        /* in flight */
 
+#define KNOWS_NO_TYPES                                                                        \
+    "some keys hold hashes, sets, sorted sets or lists, and this client would take them for " \
+    "strings: upgrade it, or list the keys without their values"
+
 /* A record in `text`. */
 typedef struct listed {
     dkv_key_hash hash;
     size_t at;
+    size_t flat_bytes; /* not 0: its value is still a root, which has a flat form */
     dkv_record record; /* its slices have only their lengths */
 } listed;
 
@@ -56,7 +67,8 @@ typedef struct listing {
     size_t n, cap;
     bool has_ends; /* at least one of them expires */
     dkv_buf text;  /* keys and values */
-    bool with_values, with_gaps, any_type;
+    dkv_workspace workspace;
+    bool with_values, with_gaps, any_type, any_size;
     uint8_t database;
     size_t prefix_len;
     uint8_t prefix[];
@@ -64,7 +76,7 @@ typedef struct listing {
 
 static void listing_del(dkv_replica *replica, task *t) {
     listing *l = (listing *)t;
-    (void)replica;
+    dkv_workspace_clear(replica, &l->workspace);
     dkv_buf_free(&l->text);
     free(l->all);
     free(l);
@@ -116,31 +128,38 @@ static int compare(const void *a, const void *b) {
     return dkv_key_hash_cmp(((const listed *)a)->hash, ((const listed *)b)->hash);
 }
 
+static dkv_record record_of(const listing *l, const listed *one) {
+    dkv_record record = one->record;
+    record.key.data = l->text.data + one->at;
+    record.value.data = record.key.data + record.key.len;
+    return record;
+}
+
 /* `now_ms`: the time by which keys expire. */
 static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, uint64_t now_ms) {
     size_t n = 0;
-    bool is_understood = true;
+    const char *refusal = NULL;
     dkv_record *records = calloc(l->n + 1, sizeof *records);
     if (!records) return DKV_ERR_NO_MEMORY;
-    if (l->n) qsort(l->all, l->n, sizeof *l->all, compare); /* reads end in any order */
     for (size_t i = 0; i < l->n; i++) {
-        dkv_record record = l->all[i].record;
-        record.key.data = l->text.data + l->all[i].at;
-        record.value.data = record.key.data + record.key.len;
+        dkv_record record = record_of(l, &l->all[i]);
         if (record.expires_ms && record.expires_ms <= now_ms) continue;
-        is_understood &= !record.type || !l->with_values || l->any_type;
+        if (dkv_type_is_root(record.type)) {
+            record.type = (uint8_t)dkv_type_plain(record.type);
+            record.value.len = 0;
+            if (l->with_values && !l->any_size) refusal = DKV_NO_FLAT_FORM;
+        }
+        if (record.type && l->with_values && !l->any_type) refusal = KNOWS_NO_TYPES;
         records[n++] = record;
     }
     uint64_t *gaps = l->with_gaps ? calloc(trust->shares->n + 1, 2 * sizeof *gaps) : NULL;
     dkv_page page = {records, n, l->next, false, gaps, gaps ? find_gaps(trust, l, gaps) : 0};
     page.is_last = l->next.token == 0 && l->next.tag == 0; /* it has wrapped around */
     dkv_reply reply = {.page = &page};
-    if (is_understood) {
-        at->effects->reply(at->effects->user, l->handle, &reply);
+    if (refusal) {
+        refuse(at, l->handle, DKV_ERR_INVALID, refusal);
     } else {
-        refuse(at, l->handle, DKV_ERR_INVALID,
-               "some keys hold hashes, sets, sorted sets or lists, and this client would take them "
-               "for strings: upgrade it, or list the keys without their values");
+        at->effects->reply(at->effects->user, l->handle, &reply);
     }
     free(gaps);
     free(records);
@@ -189,6 +208,59 @@ static void listing_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     end(replica, at, (listing *)t);
 }
 
+/* ---- roots ---- */
+
+/* Ends the page earlier if the flat forms do not fit. */
+static void sort_and_cut(listing *l) {
+    size_t bytes = 0;
+    bool has_roots = false;
+    if (l->n) qsort(l->all, l->n, sizeof *l->all, compare); /* reads end in any order */
+    for (size_t i = 0; i < l->n; i++) {
+        const listed *one = &l->all[i];
+        bytes += one->record.key.len + (one->flat_bytes ? one->flat_bytes : one->record.value.len);
+        has_roots |= one->flat_bytes != 0;
+        if (i && has_roots && bytes > LIST_BYTES_MAX) {
+            l->next = one->hash;
+            l->n = i;
+        }
+    }
+}
+
+static int flatten_one(listing *l, listed *one) {
+    dkv_record record = record_of(l, one);
+    dkv_buf both = {0};
+    int err = dkv_buf_append(&both, record.key);
+    if (!err) err = dkv_flat_write(&record, &l->workspace.pages, &both);
+    if (!err) err = dkv_buf_append(&l->text, dkv_buf_slice(&both));
+    if (!err) {
+        one->at = l->text.len - both.len;
+        one->flat_bytes = 0;
+        one->record.type = (uint8_t)dkv_type_plain(record.type);
+        one->record.value.len = both.len - record.key.len;
+    }
+    dkv_buf_free(&both);
+    return err;
+}
+
+static void flatten(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
+    listing *l = (listing *)(void *)((char *)workspace - offsetof(listing, workspace));
+    if (workspace->err)
+        l->err = workspace->err == DKV_ERR_BUSY ? DKV_ERR_BUSY : DKV_ERR_UNAVAILABLE;
+    dkv_workspace_begin_run(replica, workspace);
+    for (size_t i = 0; i < l->n && !l->err; i++) {
+        int err = l->all[i].flat_bytes ? flatten_one(l, &l->all[i]) : DKV_OK;
+        if (err && err != DKV_ERR_NOT_FOUND) l->err = DKV_ERR_UNAVAILABLE;
+    }
+    if (!l->err && dkv_pages_lack(&workspace->pages)) {
+        /* With a timer, the listing is freed before its workspace when the node ends. */
+        l->err = dkv_replica_task_set_timer(replica, &l->task, INT64_MAX);
+        if (!l->err) l->err = dkv_workspace_load(replica, at, workspace, flatten);
+        if (!l->err) return;
+    }
+    dkv_workspace_clear(replica, workspace);
+    end(replica, at, l);
+}
+
 /* ---- reading ---- */
 
 /* Starts to read the record of an entry. False if it does not fit on the page. */
@@ -230,7 +302,9 @@ static void step(dkv_replica *replica, listing *l) {
 
 static void proceed(dkv_replica *replica, const dkv_moment *at, listing *l) {
     while (!l->is_full && !l->err && l->reads_in_flight < LIST_READS_MAX) step(replica, l);
-    if (l->reads_in_flight == 0) end(replica, at, l);
+    if (l->reads_in_flight) return;
+    sort_and_cut(l);
+    flatten(replica, at, &l->workspace);
 }
 
 static int add(listing *l, const dkv_record *record) {
@@ -243,7 +317,9 @@ static int add(listing *l, const dkv_record *record) {
     if (!all) return DKV_ERR_NO_MEMORY;
     l->all = all;
     listed *one = &l->all[l->n];
-    *one = (listed){dkv_record_hash(record), l->text.len, *record};
+    *one = (listed){dkv_record_hash(record), l->text.len, dkv_flat_bytes(record->type, value),
+                    *record};
+    l->read_bytes += one->flat_bytes;
     one->record.value.len = value.len;
     one->record.expires_ms = dkv_end_ms(record->expires_ms);
     l->has_ends |= record->expires_ms != 0;
@@ -392,6 +468,7 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->with_values = asked->with_values;
     l->with_gaps = asked->with_gaps;
     l->any_type = asked->any_type;
+    l->any_size = asked->any_size;
     l->database = asked->database;
     l->prefix_len = asked->prefix.len;
     if (l->prefix_len) memcpy(l->prefix, asked->prefix.data, l->prefix_len);

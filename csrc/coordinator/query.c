@@ -25,6 +25,7 @@
 #include "coordinator/edit.h"
 #include "coordinator/internal.h"
 #include "coordinator/restart.h"
+#include "heal/sweeps.h"
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
 
@@ -217,8 +218,11 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     dkv_workspace first = {0};
     edit->workspace = q->loading ? &q->loading->workspace : &first;
     dkv_workspace_begin_run(replica, edit->workspace);
+    edit->workspace->pages.is_for_query = true;
     reply.err = dkv_edit_commands(replica, at, edit, &q->asked, now, &q->rerun, &answers, &why,
                                   &reply.reason);
+    if (edit->workspace->pages.has_handle)
+        dkv_sweeps_delay(replica, at, dkv_request_hash(&q->asked).token);
     if (reply.err) reply.detail = dkv_slice_of(why);
     if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);

@@ -113,6 +113,7 @@ static void serve_listing(dkv_host *host, dkv_rpc_call *call, dkv_slice bytes, b
                                 .with_values = request->with_values,
                                 .with_gaps = request->with_gaps,
                                 .any_type = request->any_type,
+                                .any_size = request->any_size,
                                 .database = dkv_wire_read_database(request->database)});
     }
     dkv__v1__list_keys_request__free_unpacked(request, NULL);

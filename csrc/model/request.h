@@ -97,7 +97,8 @@ typedef struct dkv_request {
     int64_t by;            /* INCREMENT: to add to the value */
     dkv_unknown_field unknown; /* writes: the node refuses them if they have one */
     uint8_t type;              /* PUT with `copies`: the dkv_type of the value */
-    bool any_type;   /* GET: a collection is returned as it is stored. Otherwise it is WRONGTYPE */
+    bool any_type;             /* GET: a collection is returned, too. Otherwise it is WRONGTYPE */
+    bool any_size;             /* GET, WAIT, not between nodes: see coordinator/flat.h */
     bool awaits_all; /* COMMAND: the reply waits for every replica that is up, so that a get at
                         level ONE finds the result. Only `level` decides on success */
     bool trusts_one; /* QUERY, not on the wire: level ONE is not raised to QUORUM at this node */
@@ -156,6 +157,7 @@ typedef struct dkv_keys_request {
     bool with_values;
     bool with_gaps; /* see dkv_page */
     bool any_type;  /* the client knows types. Otherwise it is refused the value of a collection */
+    bool any_size;  /* see coordinator/flat.h */
     uint8_t database;
 } dkv_keys_request;
 

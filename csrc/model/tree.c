@@ -53,6 +53,7 @@ bool dkv_child_next(dkv_slice *rest, dkv_child *out) {
     at = read_number(read_number(at, end, &bytes), end, &len);
     if (!at || !n || n > UINT32_MAX || len > (size_t)(end - at) || !dkv_le64(rest->data))
         return false;
+    if (bytes > n * DKV_PAGE_MAX) return false;
     out->id = dkv_le64(rest->data);
     out->n = (uint32_t)n;
     out->bytes = bytes;

@@ -7,7 +7,7 @@
  * - err 0 and `has_changed`: the key has another state, or the client knew none. The state is the
  *   result of a get at level QUORUM that began after the request had arrived. `seen` describes it,
  *   and goes into the next request. If the key is present, the reply has its `value`, `type`,
- *   `version` and end, but no value with `omits_value`. A collection is returned as it is stored.
+ *   `version` and end, but no value with `omits_value`. For collections, see coordinator/flat.h.
  * - err 0 without `has_changed`: the timeout has passed. `seen` is that of the request.
  * - An error. The client may send the same request to any node. UNAVAILABLE with `restarting`: the
  *   node stops. BUSY: the node, or a replica of the key, is at one of the limits below. CANCELLED:
@@ -17,7 +17,8 @@
  * also if it changes nodes. It may skip states.
  *
  * A state is the content of a key: its type and value, or that it is absent. A write that leaves
- * the content as it is, or changes only the end of the key, is no change.
+ * the content as it is, or changes only the end of the key, is no change. A stream, or a
+ * collection without a flat form, changes with its root.
  *
  * A wait needs no message to cancel it: within DKV_WAIT_CHECK_MS after dkv_effects.is_awaited has
  * become false, the node answers CANCELLED. */

@@ -264,7 +264,7 @@ static PyObject *turns_start(PyObject *object, PyObject *const *args, Py_ssize_t
                            .timeout_ms = (uint32_t)PyLong_AsUnsignedLong(args[4])};
     dkv_net_form form = (dkv_net_form)PyLong_AsUnsignedLong(args[5]);
     bool is_put = request.op == DKV_OP_PUT;
-    request.any_type = dkv_net_takes_any_type(form);
+    request.any_type = request.any_size = dkv_net_takes_any_type(form);
     if (n_args == 7 && is_put) request.ttl_ms = PyLong_AsUnsignedLongLong(args[6]);
     if (PyErr_Occurred() || is_closed(self)) return NULL;
     call *c = call_new(self, 1);

@@ -152,7 +152,7 @@ static PyObject *run_key(PyObject *object, PyObject *args, dkv_op kind, dkv_net_
     if (dkv_py_bytes_get(&dkv_net_state_of(object)->errors, key, "a key", &pin)) return NULL;
     dkv_client_op op = {.request = {.op = kind, .level = (dkv_level)level}};
     op.request.timeout_ms = timeout_ms;
-    op.request.any_type = dkv_net_takes_any_type(form);
+    op.request.any_type = op.request.any_size = dkv_net_takes_any_type(form);
     op.request.key = pin.slice;
     PyObject *result = result_of((client_object *)object, &op, form);
     dkv_py_bytes_release(&pin);
@@ -672,7 +672,7 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     request.tag = tag;
     request.prefix = (ProtobufCBinaryData){(size_t)prefix.len, prefix.buf};
     request.with_values = form != LIST_KEYS && form != LIST_TYPES;
-    request.any_type = form == LIST_TYPED;
+    request.any_type = request.any_size = form == LIST_TYPED;
     request.with_gaps = with_gaps;
     PyObject *page = NULL;
     uint8_t *bytes = PyMem_Malloc(dkv__v1__list_keys_request__get_packed_size(&request) + 1);

@@ -174,6 +174,7 @@ int dkv_net_wait_get(PyObject *from, dkv_request *to) {
     to->op = DKV_OP_WAIT;
     to->seen = (dkv_seen){{hlc, origin}, digest, is_known != 0};
     to->omits_value = omits_value != 0;
+    to->any_size = true;
     to->timeout_ms = timeout_ms;
     return 0;
 }

@@ -53,16 +53,6 @@ static void send_to_peer(const dkv_replica *replica, const dkv_moment *at, reply
     at->effects->send(at->effects->user, to.link, &message);
 }
 
-/* Clients never see a root. */
-static dkv_reply without_root(dkv_op op, dkv_reply reply) {
-    reply.type = (uint8_t)dkv_type_plain(reply.type);
-    if (reply.err || op != DKV_OP_GET) return reply;
-    reply.value = (dkv_slice){0};
-    reply.err = DKV_ERR_INVALID;
-    reply.detail = dkv_slice_of("the collection is too large to get at once: use scans or ranges");
-    return reply;
-}
-
 static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                           const dkv_reply *reply) {
     dkv_slice answers = reply->answers;
@@ -86,10 +76,11 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
         to.callee->reply(replica, at, to.callee, reply);
     } else if (to.link) {
         send_to_peer(replica, at, to, reply);
-    } else if (dkv_type_is_root(reply->type)) {
-        dkv_reply plain = without_root(op, *reply);
+    } else if (dkv_type_is_root(reply->type)) { /* only its type, see coordinator/flat.h */
+        dkv_reply plain = *reply;
+        plain.type = (uint8_t)dkv_type_plain(reply->type);
         count_reply(replica, op, plain.err);
-        at->effects->reply(at->effects->user, to.id, &plain);
+        answer_client(replica, at, to.id, &plain);
     } else {
         count_reply(replica, op, reply->err);
         answer_client(replica, at, to.id, reply);

@@ -39,6 +39,10 @@ typedef struct dkv_pages {
     size_t wanted_bytes; /* that of those which the run wants */
     size_t lacks;        /* how often the run has lacked a page */
 
+    /* See value/dump.h: */
+    bool is_for_query; /* the caller allows handles */
+    bool has_handle;   /* a command has used one */
+
     /* Private: */
     dkv_map by_id;
     dkv_buf wanted;    /* dkv_wanted_page */

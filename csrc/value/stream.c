@@ -4,8 +4,9 @@
 #include <stdlib.h>
 
 #include "value/pages.h"
+#include "value/tree.h"
 
-#define HEAD_BYTES (2 * DKV_ID_BYTES + 8)
+#define HEAD_BYTES DKV_STREAM_HEAD_BYTES
 #define ID_TEXT_MAX 127u  /* of an argument, as in Redis */
 #define NOTE_HEAD 8u      /* of a noted change: the lengths of the name and of the value */
 #define REPEATS_MAX 1000u /* searches that find no further page */
@@ -123,8 +124,8 @@ bool dkv_stream_goes_on(const dkv_stream *s) {
 }
 
 bool dkv_stream_open(dkv_call *call, dkv_stream *out) {
-    static const dkv_shape shapes[] = {{DKV_TYPE_HASH, DKV_ORDER_NAME, true},
-                                       {DKV_TYPE_HASH, DKV_ORDER_NAME, true}};
+    dkv_shape shapes[DKV_SEQUENCES_MAX];
+    dkv_tree_shapes(DKV_TYPE_STREAM, shapes);
     dkv_sequence both[2];
     dkv_slice head;
     if (call->has_failed || !dkv_root_open(call, DKV_TYPE_STREAM, shapes, 2, both, &head))

@@ -21,6 +21,8 @@
  * 2. So all lists that commands need are spans of rows, and places give their lengths.
  * 3. An entry can be deleted while it is pending.
  *
+ * dkv/_transfer/_streams.py knows these bytes too (value/dump.h).
+ *
  * A command notes its changes of rows, at most one for each name, and reads the rows without them
  * until dkv_stream_apply. Nothing has an effect until dkv_stream_store. All functions may stop the
  * command, like those of value/sequence.h. */
@@ -41,6 +43,7 @@ typedef struct dkv_id {
 } dkv_id;
 
 #define DKV_ID_BYTES 16u
+#define DKV_STREAM_HEAD_BYTES (2 * DKV_ID_BYTES + 8)
 #define DKV_ID_ZERO ((dkv_id){0, 0})
 #define DKV_ID_MAX ((dkv_id){UINT64_MAX, UINT64_MAX})
 

@@ -48,6 +48,8 @@ enum {
     X("decr", incr, STRING, 2, 1, ONE, RW | SHORT | ALWAYS, DKV_REVERSE, LEVEL(1))           \
     X("decrby", incr, STRING, 3, 1, ONE, RW | SHORT | ALWAYS, DKV_REVERSE, LEVEL(1))         \
     X("del", del, ANY, -2, 1, REST, RW | SHORT | DELETES, 0, LEVEL(1))                       \
+    X("dkv.dump", dump, ANY, -2, 1, ONE, R, 0, LEVEL(3))                                     \
+    X("dkv.load", load, ANY, -6, 1, ONE, RW | SHORT, 0, LEVEL(3))                            \
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                           \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                         \
     X("exists", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))              \

@@ -4,8 +4,11 @@
 #include "model/features.h"
 #include "value/paths.h"
 
-/* Returns the number of sequences. */
-static size_t shapes_of(dkv_type type, dkv_shape shapes[DKV_SEQUENCES_MAX]) {
+size_t dkv_tree_shapes(dkv_type type, dkv_shape shapes[DKV_SEQUENCES_MAX]) {
+    if (type == DKV_TYPE_STREAM) {
+        shapes[0] = shapes[1] = (dkv_shape){DKV_TYPE_HASH, DKV_ORDER_NAME, true};
+        return 2;
+    }
     bool is_list = type == DKV_TYPE_LIST, is_sorted = type == DKV_TYPE_SORTED_SET;
     dkv_order order = is_list ? DKV_ORDER_NONE : is_sorted ? DKV_ORDER_SCORE : DKV_ORDER_HASH;
     shapes[0] = (dkv_shape){type, order, is_list};
@@ -15,7 +18,7 @@ static size_t shapes_of(dkv_type type, dkv_shape shapes[DKV_SEQUENCES_MAX]) {
 
 bool dkv_tree_open(dkv_call *call, dkv_type type) {
     dkv_shape shapes[DKV_SEQUENCES_MAX];
-    size_t n = shapes_of(type, shapes);
+    size_t n = dkv_tree_shapes(type, shapes);
     dkv_sequence *tree = dkv_call_room(call, n, sizeof *tree);
     dkv_slice head;
     if (!tree || !dkv_root_open(call, type, shapes, n, tree, &head)) return false;
@@ -106,7 +109,7 @@ bool dkv_tree_is_due(const dkv_call *call, size_t n, uint64_t len) {
 void dkv_tree_cut(dkv_call *call, const dkv_items *items) {
     dkv_shape shapes[DKV_SEQUENCES_MAX];
     dkv_sequence tree[DKV_SEQUENCES_MAX];
-    size_t n = shapes_of(items->type, shapes);
+    size_t n = dkv_tree_shapes(items->type, shapes);
     dkv_splice *splices = dkv_call_room(call, items->n, sizeof *splices);
     if (!splices) return;
     for (size_t i = 0; i < items->n; i++) splices[i].item = dkv_items_at(items, i);

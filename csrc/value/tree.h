@@ -34,6 +34,9 @@ void dkv_tree_cut(dkv_call *call, const dkv_items *items);
 
 /* ---- roots of any type ---- */
 
+/* Fills in the shapes of the type's sequences, and returns their number. */
+size_t dkv_tree_shapes(dkv_type type, dkv_shape shapes[DKV_SEQUENCES_MAX]);
+
 /* The bytes of a value, and those of the leaves below it if it is a root. */
 uint64_t dkv_tree_bytes(dkv_type type, dkv_slice root);
 

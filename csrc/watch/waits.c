@@ -14,6 +14,8 @@
 
 #include "base/err.h"
 #include "coordinator/coordinator.h"
+#include "coordinator/flat.h"
+#include "value/dump.h"
 #include "watch/subscriptions.h"
 
 #define GETS_MAX 32u                   /* so their values take at most half of KEPT_BYTES_MAX */
@@ -33,7 +35,7 @@ typedef struct waiter {
     uint64_t handle;
     uint64_t first_get; /* the number of the first get that began after it had arrived */
     dkv_seen seen;
-    bool omits_value;
+    bool omits_value, any_size;
 } waiter;
 
 typedef struct dkv_waited {
@@ -82,10 +84,7 @@ static bool create(dkv_replica *replica, const dkv_moment *at) {
 static void answer(dkv_replica *replica, const dkv_moment *at, waiter *w, const dkv_reply *reply) {
     bool is_fresh = w->first_get <= w->of->gets || DKV_PLANTED(JOIN_EARLIER_GET);
     assert((!reply->has_changed || (w->of->phase == READS && is_fresh)) && "rule 1");
-    dkv_reply plain = *reply; /* clients never see a root */
-    plain.type = (uint8_t)dkv_type_plain(reply->type);
-    if (plain.type != reply->type) plain.value = (dkv_slice){0};
-    at->effects->reply(at->effects->user, w->handle, &plain);
+    at->effects->reply(at->effects->user, w->handle, reply);
     *w->link = w->next;
     *(w->next ? &w->next->link : &w->of->last) = w->link;
     w->of->used_ns = at->now_ns;
@@ -302,7 +301,9 @@ static void deliver(dkv_replica *replica, const dkv_moment *at, waited *k, const
         if (dkv_version_is_none(reply.seen.version)) reply.seen.version = w->seen.version;
         reply.value = got->err || w->omits_value ? (dkv_slice){0} : got->value;
         bytes += reply.value.len;
-        answer(replica, at, w, &reply);
+        dkv_reply given = reply;
+        dkv_flat_omit(&given, w->any_size || w->omits_value);
+        answer(replica, at, w, &given);
     }
 }
 
@@ -317,6 +318,10 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
     waited *k = (waited *)(void *)((char *)callee - offsetof(waited, callee));
     dkv_waits *all = replica->waits;
     assert(k->phase == READS && "rule 2");
+    if (!got->err && dkv_flat_bytes(got->type, got->value)) { /* a state is the content */
+        dkv_flat_reply(replica, at, (reply_to){.callee = callee}, k->database, k->key, got);
+        return;
+    }
     all->n_gets--;
     if (DKV_PLANTED(CLEAR_AFTER_GET)) k->heard = (dkv_version){0};
     k->err = got->err == DKV_ERR_NOT_FOUND ? DKV_OK : got->err;
@@ -386,7 +391,8 @@ static int add_waiter(dkv_replica *replica, const dkv_moment *at, uint64_t handl
                   .handle = handle,
                   .first_get = k->gets + 1,
                   .seen = asked->seen,
-                  .omits_value = asked->omits_value};
+                  .omits_value = asked->omits_value,
+                  .any_size = asked->any_size};
     uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     if (dkv_timers_set(&all->waiter_timers, &w->timer, at->now_ns + dkv_ns_of_ms(timeout_ms))) {
         free(w);

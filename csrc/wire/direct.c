@@ -67,6 +67,7 @@ static const field get[] = {
     FIELD(3, NUMBER, timeout_ms, .max = INT32_MAX),
     FIELD(4, FLAG, failover),
     FIELD(5, FLAG, any_type),
+    FIELD(6, FLAG, any_size),
     {0},
 };
 static const field put[] = {

@@ -96,6 +96,7 @@ static void fill_get(const dkv_request *from, dkv_wire_request *to) {
     to->get.timeout_ms = from->timeout_ms;
     to->get.failover = from->failover;
     to->get.any_type = from->any_type;
+    to->get.any_size = from->any_size;
     to->request.body_case = DKV__V1__REQUEST__BODY_GET;
     to->request.get = &to->get;
 }
@@ -164,6 +165,7 @@ static void fill_wait(const dkv_request *from, dkv_wire_request *to) {
     to->wait.known = fill_seen(&from->seen, &to->known, &to->if_version);
     to->wait.timeout_ms = from->timeout_ms;
     to->wait.omits_value = from->omits_value;
+    to->wait.any_size = from->any_size;
     to->request.body_case = DKV__V1__REQUEST__BODY_WAIT;
     to->request.wait = &to->wait;
 }
@@ -249,6 +251,7 @@ static void read_wait(const Dkv__V1__WaitRequest *from, dkv_request *out) {
     out->seen = read_seen(from->known);
     out->timeout_ms = from->timeout_ms;
     out->omits_value = from->omits_value != 0;
+    out->any_size = from->any_size != 0;
 }
 
 static void read_transaction(const Dkv__V1__TransactionRequest *from, dkv_request *out) {
@@ -275,6 +278,7 @@ void dkv_wire_read_body(const ProtobufCMessage *body, dkv_op op, dkv_request *ou
         out->timeout_ms = get->timeout_ms;
         out->failover = get->failover != 0;
         out->any_type = get->any_type != 0;
+        out->any_size = get->any_size != 0;
         out->key = dkv_wire_read_bytes(get->key);
         break;
     }

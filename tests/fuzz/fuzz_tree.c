@@ -85,8 +85,34 @@ static int walk(void *visits, const dkv_child *child) {
     return dkv_children_visit(child->height, find(NULL, 0, child->id), walk, visits);
 }
 
+/* A client can make up a handle, and the parts of an import. */
+static void transfer(dkv_slice *in, dkv_pages *pages, dkv_value values[2]) {
+    dkv_buf handle = {0};
+    uint8_t type = (uint8_t)dkv_type_plain(values->type);
+    FUZZ_CHECK(!dkv_buf_append(&handle, (dkv_slice){&type, 1}));
+    FUZZ_CHECK(!dkv_buf_append(&handle, values->bytes));
+    dkv_slice key = dkv_slice_of("k"), id = dkv_slice_of("12345678"), zero = dkv_slice_of("0");
+    dkv_slice place = dkv_slice_of(words[fuzz_below(in, WORDS)]), load = dkv_slice_of("dkv.load");
+    dkv_slice dump[] = {dkv_slice_of("dkv.dump"), key, dkv_buf_slice(&handle), zero, place};
+    pages->is_for_query = true;
+    run(pages, values, (dkv_args){dump, 5});
+    dkv_buf_free(&handle);
+    char digit = (char)('1' + fuzz_below(in, DKV_TYPE_LAST)), given[12] = "0";
+    dkv_slice begin[] = {load, key, id, zero, dkv_slice_of("begin"), {(uint8_t *)&digit, 1}};
+    run(pages, values, (dkv_args){begin, 6});
+    for (uint32_t n = 0, left = fuzz_below(in, 5); left; left--) {
+        dkv_slice part = dkv_buf_slice(&stored[1 + fuzz_below(in, 8)]);
+        dkv_slice add[] = {load, key, id, dkv_slice_of(given), dkv_slice_of("add"), zero, part};
+        if (run(pages, values, (dkv_args){add, 7}) != DKV_ANSWER_ERROR) n += dkv_le32(part.data);
+        snprintf(given, sizeof given, "%u", n);
+    }
+    dkv_slice end[] = {load, key, id, dkv_slice_of(given), dkv_slice_of("end"), {0}, zero};
+    run(pages, values, (dkv_args){end, 7});
+}
+
 static void step(dkv_slice *in, dkv_pages *pages, dkv_value values[2]) {
     const dkv_command *command = &dkv_commands[fuzz_byte(in) % dkv_commands_n];
+    if (command == dkv_command_find(dkv_slice_of("dkv.load"))) transfer(in, pages, values);
     dkv_slice at[ARGS_MAX] = {dkv_slice_of(command->name)};
     size_t n = (size_t)abs(command->arity) + (command->arity < 0 ? fuzz_below(in, 6) : 0);
     FUZZ_TRACE("\n%s", command->name);

@@ -1,0 +1,139 @@
+#include "coordinator/flat.h"
+
+#include <stdlib.h>
+
+#include "base/err.h"
+#include "coordinator/internal.h"
+#include "coordinator/workspace.h"
+#include "value/dump.h"
+
+/* A reply that waits for a get, or for pages. Both end by themselves. */
+typedef struct flattening {
+    task task; /* first. It gets no event */
+    dkv_callee callee;
+    dkv_workspace workspace;
+    reply_to to;
+    bool any_size;
+    dkv_reply got; /* its slices borrow from the next two */
+    dkv_buf root;
+    dkv_kept_names holding;
+    uint8_t database;
+    dkv_slice key; /* stored after the struct */
+} flattening;
+
+#define FLATTENING_OF(pointer, field) \
+    ((flattening *)(void *)((char *)(pointer)-offsetof(flattening, field)))
+
+static void flattening_del(dkv_replica *replica, task *t) {
+    flattening *f = (flattening *)t;
+    dkv_workspace_clear(replica, &f->workspace);
+    dkv_replica_drop(replica, &f->root);
+    free(f);
+}
+
+static const dkv_task_kind flattening_kind = {.del = flattening_del};
+
+/* Refuses the request if it returns NULL. */
+static flattening *flattening_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                                  uint8_t database, dkv_slice key) {
+    flattening *f = malloc(sizeof *f + key.len);
+    if (f) *f = (flattening){.task.kind = &flattening_kind, .to = to, .database = database};
+    if (!f || dkv_replica_task_set_timer(replica, &f->task, INT64_MAX)) {
+        free(f);
+        dkv_replica_refuse(replica, at, to, DKV_OP_GET, DKV_ERR_NO_MEMORY,
+                           "the node is out of memory");
+        return NULL;
+    }
+    memcpy(f + 1, key.data, key.len);
+    f->key = (dkv_slice){(const uint8_t *)(f + 1), key.len};
+    return f;
+}
+
+static void end(dkv_replica *replica, const dkv_moment *at, flattening *f, const dkv_reply *reply) {
+    dkv_replica_reply(replica, at, f->to, DKV_OP_GET, reply);
+    dkv_replica_task_remove(replica, &f->task);
+    flattening_del(replica, &f->task);
+}
+
+static void fail(dkv_replica *replica, const dkv_moment *at, flattening *f, int err) {
+    const char *why = err == DKV_ERR_BUSY ? TOO_MANY_VALUES : DKV_PAGES_UNAVAILABLE;
+    dkv_reply reply = {.err = err == DKV_ERR_BUSY ? err : DKV_ERR_UNAVAILABLE,
+                       .detail = dkv_slice_of(why)};
+    end(replica, at, f, &reply);
+}
+
+static void run(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
+    flattening *f = FLATTENING_OF(workspace, workspace);
+    dkv_record record = {
+        .database = f->database, .key = f->key, .type = f->got.type, .value = f->got.value};
+    dkv_buf flat = {0};
+    int err = workspace->err;
+    if (!err) {
+        dkv_workspace_begin_run(replica, workspace);
+        err = dkv_flat_write(&record, &workspace->pages, &flat);
+        if (err == DKV_ERR_NOT_FOUND && !(err = dkv_workspace_load(replica, at, workspace, run)))
+            return;
+    }
+    f->got.type = (uint8_t)dkv_type_plain(f->got.type);
+    f->got.value = dkv_buf_slice(&flat);
+    if (err) {
+        fail(replica, at, f, err);
+    } else {
+        end(replica, at, f, &f->got);
+    }
+    dkv_buf_free(&flat);
+}
+
+static void flatten(dkv_replica *replica, const dkv_moment *at, flattening *f,
+                    const dkv_reply *got) {
+    if (dkv_replica_keep(replica, &f->root, got->value)) {
+        fail(replica, at, f, DKV_ERR_BUSY);
+        return;
+    }
+    dkv_kept_names_add(&f->holding, &got->holding);
+    f->got = (dkv_reply){.version = got->version,
+                         .value = dkv_buf_slice(&f->root),
+                         .type = got->type,
+                         .expires_ms = got->expires_ms,
+                         .ttl_ms = got->ttl_ms,
+                         .holding = dkv_kept_names_get(&f->holding)};
+    run(replica, at, &f->workspace);
+}
+
+void dkv_flat_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, uint8_t database,
+                    dkv_slice key, const dkv_reply *got) {
+    flattening *f = flattening_new(replica, at, to, database, key);
+    if (f) flatten(replica, at, f, got);
+}
+
+void dkv_flat_omit(dkv_reply *reply, bool any_size) {
+    if (reply->err || !dkv_type_is_root(reply->type)) return;
+    reply->type = (uint8_t)dkv_type_plain(reply->type);
+    reply->value = (dkv_slice){0};
+    if (any_size) return;
+    *reply = (dkv_reply){.err = DKV_ERR_INVALID, .detail = dkv_slice_of(DKV_NO_FLAT_FORM)};
+}
+
+static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
+                      const dkv_reply *got) {
+    flattening *f = FLATTENING_OF(callee, callee);
+    if (!got->err && dkv_flat_bytes(got->type, got->value)) {
+        flatten(replica, at, f, got);
+        return;
+    }
+    dkv_reply reply = *got;
+    dkv_flat_omit(&reply, f->any_size);
+    end(replica, at, f, &reply);
+}
+
+void dkv_flat_get(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                  const dkv_request *asked) {
+    flattening *f = flattening_new(replica, at, to, asked->database, asked->key);
+    if (!f) return;
+    dkv_request get = *asked;
+    get.any_size = false; /* peers do not know it */
+    f->any_size = asked->any_size;
+    f->callee.reply = get_ended;
+    to.callee = &f->callee;
+    dkv_coordinator_begin(replica, at, to, &get);
+}

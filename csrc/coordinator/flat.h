@@ -1,0 +1,26 @@
+/* Clients never see a root. Gets with `any_type`, listings and watches give a collection of up to
+ * DKV_VALUE_MAX in its flat form (value/items.h), however it is stored. For a larger one, a stream
+ * or an unfinished import they give the type and no bytes. A client that has not asked for
+ * `any_size` would take these for a value, so it gets an error instead. */
+#ifndef DKV_COORDINATOR_FLAT_H
+#define DKV_COORDINATOR_FLAT_H
+
+#include "replica/reply.h"
+
+#define DKV_NO_FLAT_FORM                                                                       \
+    "a key holds a collection of more than 1 MiB, a stream or an unfinished import, and this " \
+    "client knows none of these: upgrade it, or read that key with commands"
+
+/* Takes the reply to a get of this key, whose value is a root with a flat form (value/dump.h).
+ * Sends it on to `to` with that form, or an error. This may happen before the function returns. */
+void dkv_flat_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, uint8_t database,
+                    dkv_slice key, const dkv_reply *got);
+
+/* Begins a client's GET with `any_type`. */
+void dkv_flat_get(dkv_replica *replica, const dkv_moment *at, reply_to to,
+                  const dkv_request *asked);
+
+/* Makes a reply that still has a root fit for a client. */
+void dkv_flat_omit(dkv_reply *reply, bool any_size);
+
+#endif

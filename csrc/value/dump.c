@@ -1,0 +1,307 @@
+#include "value/dump.h"
+
+#include "base/err.h"
+#include "value/ends.h"
+#include "value/paths.h"
+#include "value/stream.h"
+#include "value/tree.h"
+
+/* A part has at most so much, or one item. An import can add it in one request, even if each item
+ * belongs into another leaf. */
+#define PART_ITEMS 2048u
+#define PART_BYTES (256u << 10)
+
+#define IMPORT_ID_BYTES 8u
+#define IMPORT_HEAD_BYTES (IMPORT_ID_BYTES + 8) /* the id, and the number of given items */
+
+/* A root of any type, which need not be that of the key. */
+typedef struct tree {
+    dkv_type type;
+    size_t n;
+    dkv_sequence sequences[DKV_SEQUENCES_MAX];
+} tree;
+
+static void tree_empty(dkv_call *call, dkv_type type, tree *t) {
+    dkv_shape shapes[DKV_SEQUENCES_MAX];
+    call->items.type = t->type = type;
+    t->n = dkv_tree_shapes(type, shapes);
+    for (size_t i = 0; i < t->n; i++) dkv_sequence_empty(call, shapes[i], &t->sequences[i]);
+}
+
+static bool tree_open(dkv_call *call, dkv_type type, const dkv_root *root, tree *t) {
+    tree_empty(call, type, t);
+    if (root->parts_n != t->n) dkv_fail_invalid(call);
+    for (size_t i = 0; i < t->n && !call->has_failed; i++)
+        dkv_sequence_begin(call, &t->sequences[i], root->parts[i]);
+    return !call->has_failed;
+}
+
+/* The sequence that the argument names, or NULL after a failure. */
+static dkv_sequence *sequence_in(dkv_call *call, size_t at, tree *t) {
+    if (dkv_call_has(call, at, "0")) return &t->sequences[0];
+    if (dkv_call_has(call, at, "1") && t->type == DKV_TYPE_STREAM) return &t->sequences[1];
+    dkv_fail_syntax(call);
+    return NULL;
+}
+
+/* ---- reading ---- */
+
+size_t dkv_flat_bytes(uint32_t type, dkv_slice root) {
+    dkv_root read;
+    if (!dkv_type_is_root(type) || dkv_type_plain(type) == DKV_TYPE_STREAM) return 0;
+    if (!dkv_root_read(root, &read) || read.flags || !read.parts_n) return 0;
+    const dkv_root_part *part = &read.parts[0];
+    uint64_t len = 4;
+    if (part->front.len > 4) len += part->front.len - 4;
+    if (part->back.len > 4) len += part->back.len - 4;
+    dkv_slice rest = {0};
+    if (part->top.len) rest = (dkv_slice){part->top.data + 1, part->top.len - 1};
+    for (dkv_child child; len <= DKV_VALUE_MAX && dkv_child_next(&rest, &child);)
+        len += child.bytes <= DKV_VALUE_MAX ? child.bytes : DKV_VALUE_MAX;
+    return len <= DKV_VALUE_MAX ? (size_t)len : 0;
+}
+
+static bool write_flat(dkv_call *call, dkv_buf *out) {
+    dkv_type type = dkv_type_plain(call->value->type);
+    dkv_item *items = dkv_call_open_as(call, type) ? dkv_call_all(call) : NULL;
+    if (items && dkv_items_encode(type, items, dkv_call_count(call), out)) dkv_fail_memory(call);
+    return !call->has_failed;
+}
+
+int dkv_flat_write(const dkv_record *record, dkv_pages *pages, dkv_buf *out) {
+    dkv_context context = {.key = record->key, .database = record->database, .pages = pages};
+    dkv_value value = {.is_present = true, .type = record->type, .bytes = record->value};
+    dkv_answers answers = {0};
+    dkv_call call = {.context = &context,
+                     .command = dkv_command_find(dkv_slice_of("dkv.dump")),
+                     .key = record->key,
+                     .database = record->database,
+                     .value = &value,
+                     .answers = &answers};
+    size_t before = out->len;
+    dkv_pages_begin_request(pages);
+    bool is_done = write_flat(&call, out) && out->len - before <= DKV_VALUE_MAX;
+    dkv_call_end(&call);
+    dkv_buf_free(&answers.encoded);
+    return is_done ? DKV_OK : call.lacks_page ? DKV_ERR_NOT_FOUND : DKV_ERR_INVALID;
+}
+
+/* A handle is the type and the root. */
+static void say_value(dkv_call *call) {
+    const dkv_value *value = call->value;
+    uint8_t type = (uint8_t)dkv_type_plain(value->type);
+    dkv_slice bytes = value->bytes;
+    dkv_buf flat = {0}, handle = {0};
+    dkv_root root;
+    if (dkv_flat_bytes(value->type, bytes)) {
+        write_flat(call, &flat);
+        bytes = dkv_buf_slice(&flat);
+    } else if (dkv_type_is_root(value->type) && dkv_root_read(bytes, &root) && !root.flags) {
+        if (dkv_buf_append(&handle, (dkv_slice){&type, 1}) || dkv_buf_append(&handle, bytes))
+            dkv_fail_memory(call);
+        bytes = root.head;
+    } else if (dkv_type_is_root(value->type)) {
+        bytes.len = 0;
+    }
+    dkv_say_many(call, DKV_ANSWER_ARRAY, 3);
+    dkv_say_integer(call, type);
+    dkv_say_bytes(call, bytes);
+    dkv_say_bytes(call, dkv_buf_slice(&handle));
+    dkv_buf_free(&flat);
+    dkv_buf_free(&handle);
+}
+
+static void say_part(dkv_call *call, dkv_sequence *s, size_t from) {
+    size_t most = s->n - from < PART_ITEMS ? s->n - from : PART_ITEMS, n = 0;
+    size_t likely = 1 + (size_t)(PART_BYTES / (s->bytes / s->n + 1));
+    dkv_item *items = dkv_call_room(call, most, sizeof *items);
+    if (!items || !dkv_sequence_want(call, s, from, likely < most ? likely : most)) return;
+    for (size_t bytes = 0; n < most && !call->has_failed; n++) {
+        items[n] = dkv_sequence_at(call, s, from + n);
+        bytes += 8 + dkv_item_bytes(s->shape.leaf, &items[n]);
+        if (n && bytes > PART_BYTES) break;
+    }
+    dkv_buf part = {0};
+    if (!call->has_failed && dkv_items_encode(s->shape.leaf, items, n, &part))
+        dkv_fail_memory(call);
+    call->work += n * DKV_WORK_SORT;
+    dkv_say_bytes(call, dkv_buf_slice(&part));
+    dkv_buf_free(&part);
+}
+
+static bool open_handle(dkv_call *call, dkv_slice handle, tree *t) {
+    dkv_pages *pages = call->context->pages;
+    dkv_root root;
+    if (!pages || !pages->is_for_query) {
+        dkv_fail(call, "ERR a handle is of no use in a transaction, or next to a write");
+    } else if (!handle.len || !dkv_type_is_root(DKV_TYPE_ROOT + handle.data[0]) ||
+               !dkv_root_read((dkv_slice){handle.data + 1, handle.len - 1}, &root)) {
+        dkv_fail(call, "ERR invalid handle");
+    } else {
+        pages->has_handle = true;
+        return tree_open(call, (dkv_type)handle.data[0], &root, t);
+    }
+    return false;
+}
+
+void dkv_run_dump(dkv_call *call) {
+    tree t;
+    int64_t place;
+    if (call->n == 2) {
+        (call->value->is_present ? say_value : dkv_say_nil)(call);
+    } else if (call->n != 5) {
+        dkv_fail_arity(call);
+    } else if (open_handle(call, call->arg[2], &t)) {
+        dkv_sequence *s = sequence_in(call, 3, &t);
+        if (!s || !dkv_arg_at_least(call, 4, 0, "ERR invalid place", &place)) return;
+        if ((uint64_t)place < s->n) {
+            say_part(call, s, (size_t)place);
+        } else {
+            dkv_say_nil(call);
+        }
+    }
+}
+
+/* ---- writing ---- */
+
+static void store_unfinished(dkv_call *call, const tree *t, uint64_t given) {
+    uint8_t head[IMPORT_HEAD_BYTES];
+    memcpy(head, call->arg[2].data, IMPORT_ID_BYTES);
+    dkv_put_le64(head + IMPORT_ID_BYTES, given);
+    if (dkv_root_store(call, t->type, t->sequences, t->n, (dkv_slice){head, sizeof head}))
+        call->value->own.data[0] = DKV_ROOT_UNFINISHED; /* the flags come first */
+}
+
+static void begin(dkv_call *call) {
+    int64_t type;
+    tree t;
+    if (!dkv_arg_integer(call, 5, &type)) return;
+    if (type <= DKV_TYPE_STRING || type > DKV_TYPE_LAST) {
+        dkv_fail_syntax(call);
+        return;
+    }
+    tree_empty(call, (dkv_type)type, &t);
+    store_unfinished(call, &t, 0);
+    dkv_call_persist(call);
+}
+
+/* Opens the unfinished root of this import. Sets the number of items that it has got. */
+static bool resume(dkv_call *call, tree *t, uint64_t *given) {
+    const dkv_value *value = call->value;
+    dkv_root root;
+    if (!value->is_present || !dkv_type_is_root(value->type) ||
+        !dkv_root_read(value->bytes, &root) || !root.flags || root.head.len != IMPORT_HEAD_BYTES ||
+        memcmp(root.head.data, call->arg[2].data, IMPORT_ID_BYTES) != 0) {
+        dkv_fail(call, "ERR another client has replaced or deleted the key during its import");
+        return false;
+    }
+    *given = dkv_le64(root.head.data + IMPORT_ID_BYTES);
+    return tree_open(call, dkv_type_plain(value->type), &root, t);
+}
+
+/* Notes that an item goes into an ordered sequence. Returns the end of the splices. */
+static dkv_splice *note_put(dkv_call *call, dkv_sequence *s, dkv_item item, dkv_splice *to) {
+    *to = (dkv_splice){.item = item};
+    if (!dkv_sequence_find(call, s, item, &to->at)) return to + 1;
+    to[1] = (dkv_splice){.at = to->at, .removes = 1};
+    return to + 2;
+}
+
+/* Puts the items into the order by score, and removes those that they replace. */
+static void add_scores(dkv_call *call, tree *t, const dkv_items *items, dkv_splice *splices) {
+    dkv_sequence *scores = &t->sequences[0], *names = &t->sequences[1];
+    dkv_splice *next = splices;
+    for (size_t i = 0, at; i < items->n && dkv_path_is_open(call); i++) {
+        dkv_item item = dkv_items_at(items, i);
+        if (dkv_sequence_find(call, names, item, &at)) {
+            *next = (dkv_splice){.removes = 1};
+            if (!dkv_sequence_find(call, scores, dkv_sequence_at(call, names, at), &next++->at))
+                dkv_fail_invalid(call);
+        }
+        *next = (dkv_splice){.item = item};
+        dkv_sequence_find(call, scores, item, &next++->at);
+    }
+    if (!call->has_failed) dkv_sequence_splice(call, scores, splices, (size_t)(next - splices));
+}
+
+static void add_items(dkv_call *call, tree *t, dkv_sequence *s, const dkv_items *items) {
+    dkv_splice *splices = dkv_call_room(call, 2 * (size_t)items->n, sizeof *splices);
+    dkv_splice *next = splices;
+    if (!splices) return;
+    if (t->type == DKV_TYPE_SORTED_SET) {
+        add_scores(call, t, items, splices);
+        s = &t->sequences[1];
+    }
+    for (size_t i = 0; i < items->n && dkv_path_is_open(call); i++) {
+        if (t->type == DKV_TYPE_LIST) {
+            *next++ = (dkv_splice){.at = s->n, .item = dkv_items_at(items, i)};
+        } else {
+            next = note_put(call, s, dkv_items_at(items, i), next);
+        }
+    }
+    if (!call->has_failed) dkv_sequence_splice(call, s, splices, (size_t)(next - splices));
+}
+
+#define LACKS_PART "ERR the import of this key has left out a part"
+
+static void add(dkv_call *call, uint64_t before) {
+    tree t;
+    uint64_t given;
+    dkv_sequence *s = resume(call, &t, &given) ? sequence_in(call, 5, &t) : NULL;
+    if (!s) return;
+    if (!dkv_items_are_valid(s->shape.leaf, call->arg[6])) {
+        dkv_fail(call, "ERR the part is no %s", dkv_types[s->shape.leaf].noun);
+        return;
+    }
+    dkv_items items = dkv_items_of(s->shape.leaf, call->arg[6]);
+    call->work += (uint64_t)items.n * DKV_WORK_EDIT;
+    if (given == before) {
+        add_items(call, &t, s, &items);
+        store_unfinished(call, &t, given + items.n);
+    } else if (given != before + items.n) {
+        dkv_fail(call, LACKS_PART);
+    }
+}
+
+/* Whether the items and the head make a value. An entry above a stream's last id would be in the
+ * way of XADD. */
+static bool is_complete(dkv_call *call, tree *t, dkv_slice head) {
+    dkv_sequence *s = &t->sequences[0];
+    if (t->type != DKV_TYPE_STREAM) return s->n && !head.len;
+    if (head.len != DKV_STREAM_HEAD_BYTES) return false;
+    dkv_slice last_id = {head.data, DKV_ID_BYTES};
+    return !s->n || dkv_name_cmp(dkv_sequence_at(call, s, s->n - 1).name, last_id) <= 0;
+}
+
+static void end(dkv_call *call, uint64_t before) {
+    tree t;
+    uint64_t given;
+    dkv_end key_end;
+    if (!dkv_end_read(call, 6, DKV_IN_MS | DKV_ABSOLUTE, 0, &key_end) ||
+        !dkv_end_fits(call, key_end) || !resume(call, &t, &given)) {
+        return;
+    }
+    if (given != before) dkv_fail(call, LACKS_PART);
+    if (!is_complete(call, &t, call->arg[5]))
+        dkv_fail(call, "ERR the parts and the head make no %s", dkv_types[t.type].noun);
+    dkv_root_store(call, t.type, t.sequences, t.n, call->arg[5]);
+    if (key_end.at_ms) dkv_end_set(call, key_end);
+}
+
+void dkv_run_load(dkv_call *call) {
+    int64_t given;
+    if (!dkv_arg_at_least(call, 3, 0, "ERR invalid number of items", &given)) return;
+    bool has_id = call->arg[2].len == IMPORT_ID_BYTES;
+    dkv_say_ok(call);
+    if (!dkv_tree_is_allowed(call)) {
+        dkv_fail(call, "ERR this node cannot make pages");
+    } else if (has_id && call->n == 6 && dkv_call_has(call, 4, "begin") && !given) {
+        begin(call);
+    } else if (has_id && call->n == 7 && dkv_call_has(call, 4, "add")) {
+        add(call, (uint64_t)given);
+    } else if (has_id && call->n == 7 && dkv_call_has(call, 4, "end")) {
+        end(call, (uint64_t)given);
+    } else {
+        dkv_fail_syntax(call);
+    }
+}

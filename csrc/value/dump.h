@@ -1,0 +1,40 @@
+/* Reads and writes a collection of any size as a whole, for clients that never see a root.
+ *
+ * A *part* is a value in the format of value/items.h with some items of one sequence. A stream has
+ * the sequences 0 and 1, whose parts are hashes, and a head (value/stream.h). Other types have only
+ * the sequence 0, and no head.
+ *
+ *     DKV.DUMP key                         nil, or the type, some bytes and a handle
+ *     DKV.DUMP key handle sequence place   the part that begins there; nil after the last one
+ *
+ * 1. If the value is a string or has a flat form, the bytes are that value, and the handle is
+ *    empty. Both are empty for a collection whose import has not ended. Otherwise the bytes are the
+ *    head.
+ * 2. A handle names one root, so its parts show one moment, whatever happens to the key. It is good
+ *    only in a query. Each use delays the sweep of the pages (heal/sweeps.h). If one is gone all
+ *    the same, the request fails with UNAVAILABLE.
+ * 3. A client can make up a handle, but pages belong to a key, so it reads no other key that way.
+ *
+ *     DKV.LOAD key id 0 BEGIN type
+ *     DKV.LOAD key id given ADD sequence part
+ *     DKV.LOAD key id given END head end_ms
+ *
+ * 4. BEGIN replaces the key with an unfinished root, which other commands refuse until END.
+ * 5. That root has the 8 bytes of `id`, and the number of items that were given so far. So two
+ *    imports never mix, no part is left out, and an ADD that is repeated changes nothing.
+ * 6. An item replaces an earlier one with its name, except in a list. */
+#ifndef DKV_VALUE_DUMP_H
+#define DKV_VALUE_DUMP_H
+
+#include "value/pages.h"
+#include "value/value.h"
+
+/* The length of the flat form of a root. 0 if it has none: it is a stream, unfinished, or above
+ * DKV_VALUE_MAX. Also 0 for other values. */
+size_t dkv_flat_bytes(uint32_t type, dkv_slice root);
+
+/* Appends the flat form of the record's root, which has one. NOT_FOUND: it has noted the pages that
+ * it lacks. INVALID: they are malformed, or there is no memory. */
+int dkv_flat_write(const dkv_record *record, dkv_pages *pages, dkv_buf *out);
+
+#endif
