@@ -4,9 +4,10 @@ Each operation is written once, in the class for asyncio. The blocking class wra
 that has the blocking driver (dkv/_drivers.py), and adds Python's operators.
 """
 
+import itertools
 import operator
-from collections.abc import Callable, Coroutine, ItemsView, Iterator, ValuesView
-from typing import Any, ClassVar, Generic, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, ItemsView, Iterator, ValuesView
+from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
 
 from dkv import _blocking, _contention, _encoding
 from dkv._calls import Missing, key_bytes, key_text
@@ -14,14 +15,30 @@ from dkv._drivers import Driver, complete
 from dkv._requests import NO_WATCH, Command, Watch, argument, checked, too_large
 from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
-from dkv.errors import ConditionError, Error, NotFoundError
+from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError
 from dkv.ring import Key
 
 Item = TypeVar("Item")
 Name = TypeVar("Name")
 Result = TypeVar("Result")
 
+Portions: TypeAlias = AsyncIterator[list[Item]]
+"""The items of a collection: all at once if it has up to 1 MiB, and otherwise some at a time."""
+
 _INDEX_MAX = 1 << 62
+
+_PORTION_ITEMS = 4096
+_PORTION_BYTES = 512 << 10
+
+
+def one_by_one(portions: Portions[Item]) -> Iterator[Item]:
+    """An iterator for the blocking client. Reads the first portion at once."""
+
+    async def following() -> list[Item] | None:
+        return await anext(portions, None)
+
+    rest = iter(lambda: complete(following()), None)
+    return itertools.chain(next(rest, []), itertools.chain.from_iterable(rest))
 
 
 def position(index: Any) -> int:
@@ -89,6 +106,44 @@ class AsyncCollection(Generic[Item]):
     async def _add(self, name: str, arguments: list[Any]) -> int:
         """Runs a command that takes any number of items, and returns its number; 0 for none."""
         return int(await self._ask(name, *arguments)) if arguments else 0
+
+    async def _scanned(self, name: str) -> Portions[bytes]:
+        """The answers to HSCAN or SSCAN."""
+        cursor = None
+        while cursor != b"0":
+            cursor, found = await self._ask(name, cursor or 0, "COUNT", _PORTION_ITEMS)
+            yield found
+
+    async def _ranges(
+        self,
+        read: Callable[[int, int], Awaitable[list[Any]]],
+        is_after: Callable[[Any, Any], bool] | None = None,
+    ) -> Portions[Any]:
+        """The items that `read` returns for ranges of places, each with both its ends.
+
+        Other clients shift the places. If `is_after` gives the order, each range begins with the
+        item that ended the one before, or earlier. So none that stays is missed or repeated.
+        """
+        place, count, back, last = 0, _INDEX_MAX, 1, None
+        while True:
+            start = max(0, place - (is_after is not None and count > 1))
+            try:
+                found = await read(start, start + count - 1)
+            except InvalidArgumentError:  # the answer may be too long
+                if count == 1:
+                    raise
+                count = min(count // 4 or 1, _PORTION_ITEMS // 16)
+                continue
+            if is_after and 0 < start < place and (not found or is_after(found[0], last)):
+                place, back = max(0, place - back), 2 * back
+                continue
+            new = [one for one in found if not (is_after and last) or is_after(one, last)]
+            yield new
+            if len(found) < count:
+                return
+            place, back, last = start + count, count, new[-1] if new else last
+            size = sum(len(one[0] if is_after else one) + 16 for one in found)
+            count = max(2, min(count * _PORTION_BYTES // size, _PORTION_ITEMS))
 
     async def _rewrite(
         self, read: Command, add: str, change: Callable[[list[bytes]], Result]
@@ -165,7 +220,7 @@ class Collection:
 
 # ---- views that need one command instead of one for each item ----
 
-Pairs = Callable[[], Coroutine[Any, Any, list[tuple[Name, Item]]]]
+Pairs = Callable[[], Portions[tuple[Name, Item]]]
 
 
 class Items(ItemsView[Name, Item]):
@@ -176,7 +231,7 @@ class Items(ItemsView[Name, Item]):
         self._pairs = pairs
 
     def __iter__(self) -> Iterator[tuple[Name, Item]]:
-        return iter(complete(self._pairs()))
+        return one_by_one(self._pairs())
 
 
 class Values(ValuesView[Item]):
@@ -187,7 +242,7 @@ class Values(ValuesView[Item]):
         self._pairs = pairs
 
     def __iter__(self) -> Iterator[Item]:
-        return (item for _, item in complete(self._pairs()))
+        return (item for _, item in one_by_one(self._pairs()))
 
     def __contains__(self, value: object) -> bool:
         return any(value == one for one in self)

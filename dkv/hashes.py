@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, ItemsView, Iterator, MutableMapping, 
 from typing import Any, TypeVar, cast, overload
 
 from dkv._calls import Default, Missing, as_pairs
-from dkv._collection import AsyncCollection, Collection, Items, Values
+from dkv._collection import AsyncCollection, Collection, Items, Portions, Values, one_by_one
 from dkv._drivers import complete
 from dkv.errors import NotFoundError
 
@@ -91,31 +91,35 @@ class AsyncHash(AsyncCollection[Item]):
 
     async def copy(self) -> dict[str, Item]:
         """All fields, as they were at one moment."""
-        return dict(await self._pairs())
-
-    async def _names(self) -> list[str]:
-        return [_name(field) for field in await self._ask("HKEYS")]
-
-    async def _pairs(self) -> list[tuple[str, Item]]:
         fields = await self._ask("HGETALL")
-        return [(_name(field), self._item(stored)) for field, stored in fields.items()]
+        return {_name(field): self._item(stored) for field, stored in fields.items()}
+
+    async def _names(self) -> Portions[str]:
+        async for found in self._scanned("HSCAN"):
+            yield list(map(_name, found[::2]))
+
+    async def _pairs(self) -> Portions[tuple[str, Item]]:
+        async for found in self._scanned("HSCAN"):
+            yield list(zip(map(_name, found[::2]), map(self._item, found[1::2]), strict=True))
 
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
     async def keys(self) -> AsyncIterator[str]:
         """The names of the fields, for `async for`."""
-        for name in await self._names():
-            yield name
+        async for names in self._names():
+            for name in names:
+                yield name
 
     async def items(self) -> AsyncIterator[tuple[str, Item]]:
         """The pairs of name and value, for `async for`."""
-        for pair in await self._pairs():
-            yield pair
+        async for pairs in self._pairs():
+            for pair in pairs:
+                yield pair
 
     async def values(self) -> AsyncIterator[Item]:
         """The values, for `async for`."""
-        for _, item in await self._pairs():
+        async for _, item in self.items():
             yield item
 
 
@@ -151,7 +155,7 @@ class Hash(Collection, MutableMapping[str, Item]):
         return complete(self._async.exists(key))
 
     def __iter__(self) -> Iterator[str]:
-        return iter(complete(self._async._names()))
+        return one_by_one(self._async._names())
 
     def delete(self, key: str) -> bool:
         """Deletes a field, and returns whether it existed."""
@@ -193,7 +197,7 @@ class Hash(Collection, MutableMapping[str, Item]):
         return complete(self._async.copy())
 
     def items(self) -> ItemsView[str, Item]:
-        """The pairs of name and value. An iteration sees those of one moment."""
+        """The pairs of name and value. An iteration sees those of one moment, up to 1 MiB."""
         return Items(self, self._async._pairs)
 
     def values(self) -> ValuesView[Item]:

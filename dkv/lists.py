@@ -4,7 +4,14 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mutable
 from typing import Any, TypeVar, overload
 
 from dkv._calls import as_list, key_text
-from dkv._collection import AsyncCollection, Collection, first_and_last, position
+from dkv._collection import (
+    AsyncCollection,
+    Collection,
+    Portions,
+    first_and_last,
+    one_by_one,
+    position,
+)
 from dkv._drivers import complete
 from dkv._timeout import Seconds
 from dkv.errors import InvalidArgumentError
@@ -152,8 +159,19 @@ class AsyncList(AsyncCollection[Item]):
         return await self.get(slice(None))
 
     async def __aiter__(self) -> AsyncIterator[Item]:
-        for item in await self.copy():
-            yield item
+        async for items in self._items():
+            for item in items:
+                yield item
+
+    async def _items(self, *, reverse: bool = False) -> Portions[Item]:
+        async for found in self._ranges(self._backwards if reverse else self._forwards):
+            yield list(map(self._item, found))
+
+    async def _forwards(self, first: int, last: int) -> Any:
+        return await self._ask("LRANGE", first, last)
+
+    async def _backwards(self, first: int, last: int) -> Any:
+        return (await self._ask("LRANGE", -1 - last, -1 - first))[::-1]
 
     async def _edit(self, change: Callable[[list[bytes]], Result]) -> Result:
         return await self._rewrite(("LRANGE", 0, -1), "RPUSH", change)
@@ -208,10 +226,10 @@ class List(Collection, MutableSequence[Item]):
         return complete(self._async.exists(value))
 
     def __iter__(self) -> Iterator[Item]:
-        return iter(self.copy())
+        return one_by_one(self._async._items())
 
     def __reversed__(self) -> Iterator[Item]:
-        return reversed(self.copy())
+        return one_by_one(self._async._items(reverse=True))
 
     def __eq__(self, other: object) -> bool:
         return self.copy() == other

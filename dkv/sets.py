@@ -6,7 +6,7 @@ from collections.abc import Set as AbstractSet
 from typing import Any, TypeVar
 
 from dkv._calls import as_list
-from dkv._collection import AsyncCollection, Collection
+from dkv._collection import AsyncCollection, Collection, Portions, one_by_one
 from dkv._drivers import complete
 from dkv.errors import NotFoundError
 
@@ -71,18 +71,20 @@ class AsyncSet(AsyncCollection[Item]):
 
     async def copy(self) -> set[Item]:
         """All members, as they were at one moment."""
-        return set(await self._members())
+        return set(map(self._item, await self._ask("SMEMBERS")))
 
     def _all_stored(self, *others: Iterable[Item]) -> list[bytes]:
         members = itertools.chain.from_iterable(as_list(other, "members") for other in others)
         return [self._stored(member) for member in members]
 
-    async def _members(self) -> list[Item]:
-        return [self._item(stored) for stored in sorted(await self._ask("SMEMBERS"))]
+    async def _members(self) -> Portions[Item]:
+        async for found in self._scanned("SSCAN"):
+            yield list(map(self._item, found))
 
     async def __aiter__(self) -> AsyncIterator[Item]:
-        for member in await self._members():
-            yield member
+        async for members in self._members():
+            for member in members:
+                yield member
 
 
 def _still(other: Any) -> Any:
@@ -112,7 +114,7 @@ class Set(Collection, MutableSet[Item]):
         return complete(self._async.exists(value))
 
     def __iter__(self) -> Iterator[Item]:
-        return iter(complete(self._async._members()))
+        return one_by_one(self._async._members())
 
     def add(self, value: Item) -> None:
         """Adds a member. `update` also says whether it was new."""

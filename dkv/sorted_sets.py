@@ -5,7 +5,16 @@ from collections.abc import AsyncIterator, ItemsView, Iterator, MutableMapping, 
 from typing import Any, Literal, TypeVar, cast, overload
 
 from dkv._calls import Default, Missing, as_pairs
-from dkv._collection import AsyncCollection, Collection, Items, Values, first_and_last, position
+from dkv._collection import (
+    AsyncCollection,
+    Collection,
+    Items,
+    Portions,
+    Values,
+    first_and_last,
+    one_by_one,
+    position,
+)
 from dkv._drivers import complete
 from dkv._timeout import Seconds
 from dkv.errors import InvalidArgumentError, NotFoundError
@@ -150,22 +159,33 @@ class AsyncSortedSet(AsyncCollection[Item]):
         pairs = await self._ask("ZRANGE", *options, "WITHSCORES")
         return [(self._item(stored), score) for stored, score in pairs]
 
+    async def _pairs(self, *, reverse: bool = False) -> Portions[tuple[Item, float]]:
+        async def read(first: int, last: int) -> Any:
+            return await self._ask("ZRANGE", first, last, *["REV"] * reverse, "WITHSCORES")
+
+        def is_after(one: Any, other: Any) -> bool:
+            return bool(one[::-1] < other[::-1] if reverse else one[::-1] > other[::-1])
+
+        async for found in self._ranges(read, is_after):
+            yield [(self._item(stored), score) for stored, score in found]
+
     def __aiter__(self) -> AsyncIterator[Item]:
         return self.keys()
 
     async def keys(self) -> AsyncIterator[Item]:
         """The members, for `async for`."""
-        for member, _ in await self.by_rank():
+        async for member, _ in self.items():
             yield member
 
     async def items(self) -> AsyncIterator[tuple[Item, float]]:
         """The pairs of member and score, for `async for`."""
-        for pair in await self.by_rank():
-            yield pair
+        async for pairs in self._pairs():
+            for pair in pairs:
+                yield pair
 
     async def values(self) -> AsyncIterator[float]:
         """The scores, for `async for`."""
-        for _, score in await self.by_rank():
+        async for _, score in self.items():
             yield score
 
 
@@ -202,10 +222,10 @@ class SortedSet(Collection, MutableMapping[Item, float]):
             self._async._or_raise(key)
 
     def __iter__(self) -> Iterator[Item]:
-        return (member for member, _ in self.by_rank())
+        return (member for member, _ in one_by_one(self._async._pairs()))
 
     def __reversed__(self) -> Iterator[Item]:
-        return (member for member, _ in self.by_rank(reverse=True))
+        return (member for member, _ in one_by_one(self._async._pairs(reverse=True)))
 
     def delete(self, key: Item) -> bool:
         """Removes a member, and returns whether it was one."""
@@ -293,9 +313,9 @@ class SortedSet(Collection, MutableMapping[Item, float]):
         return complete(self._async.copy())
 
     def items(self) -> ItemsView[Item, float]:
-        """The pairs of member and score. An iteration sees those of one moment."""
-        return Items(self, self._async.by_rank)
+        """The pairs of member and score. An iteration sees those of one moment, up to 1 MiB."""
+        return Items(self, self._async._pairs)
 
     def values(self) -> ValuesView[float]:
         """The scores, like `items`."""
-        return Values(self, self._async.by_rank)
+        return Values(self, self._async._pairs)
