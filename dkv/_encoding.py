@@ -31,9 +31,9 @@ def size(items: list[bytes]) -> int:
     return len(encode(Type.LIST, items))
 
 
-def encode(kind: int, content: Content) -> bytes:
-    """The bytes of a collection. Sorts its items, and drops repeated members of a set."""
-    items = tuple(content.items()) if isinstance(content, dict) else tuple(content)
+def encode(kind: int, content: Content | list[tuple[bytes, Any]]) -> bytes:
+    """The bytes of a collection. Sorts its items, and drops repeated ones, except in a list."""
+    items: Any = tuple(content.items()) if isinstance(content, dict) else tuple(content)
     return _core.encode_items(kind, items)
 
 

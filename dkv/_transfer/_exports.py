@@ -11,13 +11,17 @@ that of dkv/_encoding.py. An export uses format 2 as long as it can, so that ear
 it. The line "dkv export 3" stands before the first block that needs more: at the beginning of the
 file, or between two blocks. Earlier releases stop there.
 
+Format 4 adds streams, and collections of more than 1 MiB. Each of their parts (_parts.py) is a
+record with the same key, version and end. In all but the last one, the type is higher by 128. Its
+line "dkv export 4" stands before the first block that needs it, too.
+
 The readable form has one JSON object per line: {"key": ..., "value": ..., "version": [..., ...]}.
 Keys that expire have "expires_ms", too, and those outside database 0 have "database". A collection
 has "type" and "items" instead of "value". Bytes that are not UTF-8 are in "key_base64",
 "value_base64" and "items_base64". Earlier releases would ignore "database", so the line
-{"format": 3} stops them before the first record that needs format 3. The last line has the number
-of records and the CRC-32 of their lines: {"records": 2, "crc32": 305419896}. _json_lines.py
-reads this form.
+{"format": 3} stops them before the first record that needs format 3, and likewise for 4. A part
+that is not the last one has "more": true. The last line has the number of records and the CRC-32 of
+their lines: {"records": 2, "crc32": 305419896}. _json_lines.py reads this form.
 
 The readers refuse all that they do not know, because it may change what a record means. So a later
 compact form needs a higher number, and a later readable form a new field.
@@ -32,16 +36,20 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO, NamedTuple, TypeAlias
 
-from dkv import _encoding
+from dkv import _encoding, errors
 from dkv._addresses import DATABASES
+from dkv._calls import key_text
+from dkv._encoding import VALUE_MAX, Type
+from dkv._transfer import _streams
+from dkv._transfer._parts import Parts, content_of
 from dkv._version import __version__
 from dkv.errors import InvalidArgumentError
 from dkv.version import Version
 
-FORMAT = 3
+FORMAT = 4
 MAGIC = b"dkv export 2\n"
 TYPED_MAGIC = b"dkv export 3\n"
-TYPED_LINE = b'{"format": 3}\n'
+PARTS_MAGIC = b"dkv export 4\n"
 ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
 BLOCK_BYTES = 1 << 20
 BLOCK_MAX = 64 << 20
@@ -49,7 +57,13 @@ BLOCK_MAX = 64 << 20
 _HEAD = struct.Struct("<II")
 _RECORD = struct.Struct("<HIQQQ")
 _TYPED_RECORD = struct.Struct("<HIQQQBB")
-_FORMS = {b"dkv export 1\n": struct.Struct("<HIQQ"), MAGIC: _RECORD, TYPED_MAGIC: _TYPED_RECORD}
+_FORMS = {
+    b"dkv export 1\n": struct.Struct("<HIQQ"),
+    MAGIC: _RECORD,
+    TYPED_MAGIC: _TYPED_RECORD,
+    PARTS_MAGIC: _TYPED_RECORD,
+}
+_MORE = 128
 _MAGIC_BYTES_MAX = 32
 _ENCODER = json.JSONEncoder(ensure_ascii=False)
 
@@ -69,11 +83,18 @@ class Record(NamedTuple):
 
     type: int = _encoding.Type.STRING
     database: int = 0
+    parts: Parts | None = None
+    """In place of `value`, for a stream or a collection of more than 1 MiB."""
+
+    has_more: bool = False
+    """Only in a file: `value` is a part, and the next record has another one."""
 
     @property
-    def needs_format_3(self) -> bool:
-        """Whether earlier releases cannot store this record."""
-        return bool(self.type or self.database)
+    def format(self) -> int:
+        """The lowest format that can hold this record of a file."""
+        if self.has_more or self.type == Type.STREAM:
+            return 4
+        return 3 if self.type or self.database else 2
 
 
 Write: TypeAlias = Callable[[bytes], object]
@@ -83,14 +104,60 @@ class DamagedError(InvalidArgumentError):
     """The file is damaged or incomplete, or has something that dkv cannot import."""
 
 
+# ---- parts ----
+
+
+def split(records: Iterable[Record]) -> Iterator[Record]:
+    """The records for a file, which has one for each part."""
+    for record in records:
+        if not (parts := record.parts):
+            yield record
+            continue
+        for number, part in enumerate(parts, 1):
+            yield record._replace(value=part, parts=None, has_more=number < parts.count)
+
+
+def _owner(record: Record) -> tuple[object, ...]:
+    return record.key, record.version, record.type, record.database
+
+
+def _with_parts(first: Record, rest: Iterator[Record]) -> Record:
+    parts, latest = Parts(first.type), first
+    parts.add(first.value)
+    while latest.has_more:
+        following = next(rest, None)
+        if not following or _owner(following) != _owner(first):
+            raise DamagedError(f"the file lacks the last part of the key {key_text(first.key)}")
+        latest = following
+        parts.add(latest.value)
+    return first._replace(value=b"", parts=parts.end(), has_more=False)
+
+
+def joined(records: Iterator[Record]) -> Iterator[Record]:
+    """The opposite of `split`."""
+    for record in records:
+        if record.format < 4 and len(record.value) <= VALUE_MAX:
+            yield record
+            continue
+        try:
+            whole = _with_parts(record, records) if record.type else record
+        except (errors.Error, UnicodeError):
+            raise
+        except ValueError as error:
+            name = f"{_encoding.NAMES[record.type]} {key_text(record.key)}"
+            raise DamagedError(f"the {name} has {error}") from None
+        yield whole
+
+
 # ---- the compact form ----
 
 
 def _block(records: list[Record], is_typed: bool) -> bytes:
     parts: list[bytes] = []
-    for key, value, version, expires_ms, kind, database in records:
+    for key, value, version, expires_ms, kind, database, _, has_more in records:
         if is_typed:
-            head = _TYPED_RECORD.pack(len(key), len(value), *version, expires_ms, kind, database)
+            marked = kind + _MORE * has_more
+            head = _TYPED_RECORD.pack(len(key), len(value), *version, expires_ms, marked, database)
         else:
             head = _RECORD.pack(len(key), len(value), *version, expires_ms)
         parts += (head, key, value)
@@ -114,15 +181,13 @@ def _groups(records: Iterable[Record]) -> Iterator[list[Record]]:
 
 def write_compact(records: Iterable[Record], write: Write) -> int:
     """Writes the records and returns their number."""
-    count, is_typed = 0, False
-    for group in _groups(records):
-        if not is_typed and any(record.needs_format_3 for record in group):
-            is_typed = True
-            write(TYPED_MAGIC)
-        elif not count:
-            write(MAGIC)
-        write(_block(group, is_typed))
-        count += len(group)
+    count = number = 0
+    for group in _groups(split(records)):
+        if (needed := max(record.format for record in group)) > number:
+            number = needed
+            write(b"dkv export %d\n" % number)
+        write(_block(group, number > 2))
+        count += sum(not record.has_more for record in group)
     write((b"" if count else MAGIC) + _HEAD.pack(0, 0))
     return count
 
@@ -156,16 +221,16 @@ def later_format(number: int) -> DamagedError:
     )
 
 
-def _form_of(magic: bytes) -> struct.Struct:
+def _known(magic: bytes) -> bytes:
     if magic in _FORMS:
-        return _FORMS[magic]
+        return magic
     if (later := ANY_MAGIC.match(magic)) and int(later[1]) > FORMAT:
         raise later_format(int(later[1]))
     raise DamagedError("the line with the format of this export is damaged")
 
 
-def _records_of(block: bytes, form: struct.Struct) -> Iterator[Record]:
-    at = 0
+def _records_of(block: bytes, magic: bytes) -> Iterator[Record]:
+    at, form = 0, _FORMS[magic]
     while at < len(block):
         key_at = at + form.size
         if key_at > len(block):
@@ -174,7 +239,10 @@ def _records_of(block: bytes, form: struct.Struct) -> Iterator[Record]:
         value_at = key_at + key_len
         at = value_at + value_len
         found = Record(block[key_at:value_at], block[value_at:at], Version(hlc, origin), *more)
-        is_known = not found.type or _encoding.is_valid(found.type, found.value)
+        if magic == PARTS_MAGIC and found.type > _MORE:
+            found = found._replace(type=found.type - _MORE, has_more=True)
+        is_stream = magic == PARTS_MAGIC and found.type == Type.STREAM
+        is_known = not found.type or is_stream or _encoding.is_valid(found.type, found.value)
         if at > len(block) or not is_known or found.database >= DATABASES:
             raise DamagedError(_UNKNOWN_BLOCK)
         yield found
@@ -182,13 +250,17 @@ def _records_of(block: bytes, form: struct.Struct) -> Iterator[Record]:
 
 def read_compact(file: BinaryIO) -> Iterator[Record]:
     """The records of a file. Raises `DamagedError` after the records before the damage."""
-    form = _form_of(file.readline(_MAGIC_BYTES_MAX))
+    return joined(_read_blocks(file))
+
+
+def _read_blocks(file: BinaryIO) -> Iterator[Record]:
+    magic = _known(file.readline(_MAGIC_BYTES_MAX))
     while True:
         head = file.read(_HEAD.size)
-        if form is _RECORD and head == MAGIC[: _HEAD.size]:  # as a length, far above BLOCK_MAX
-            form = _form_of(head + file.readline(_MAGIC_BYTES_MAX))
+        if magic >= MAGIC and head == MAGIC[: _HEAD.size]:  # as a length, far above BLOCK_MAX
+            magic = _known(head + file.readline(_MAGIC_BYTES_MAX))
         elif block := _read_block(head, file):
-            yield from _records_of(block, form)
+            yield from _records_of(block, magic)
         else:
             break
     if file.read(1):
@@ -208,7 +280,9 @@ def text_fields(name: str, data: bytes) -> dict[str, str]:
 
 def items_of(record: Record, text: Callable[[bytes], str]) -> Any:
     """The items of a collection for JSON: an object for a hash or a sorted set, or an array."""
-    content = _encoding.decode(record.type, record.value)
+    if record.type == Type.STREAM:
+        return _streams.converted(json.loads(record.value), lambda name: text(_streams.raw(name)))
+    content = content_of(record.type, record.value)
     if isinstance(content, list):
         return list(map(text, content))
     if record.type == _encoding.Type.HASH:
@@ -221,11 +295,12 @@ def value_fields(record: Record) -> dict[str, Any]:
     if not record.type:
         return text_fields("value", record.value)
     fields = {"type": _encoding.NAMES[record.type]}
+    more = {"more": True} if record.has_more else {}
     try:
-        return fields | {"items": items_of(record, bytes.decode)}
+        return fields | {"items": items_of(record, bytes.decode)} | more
     except UnicodeDecodeError:
         items = items_of(record, lambda data: base64.b64encode(data).decode())
-        return fields | {"items_base64": items}
+        return fields | {"items_base64": items} | more
 
 
 def readable_line(record: Record) -> bytes:
@@ -241,15 +316,16 @@ def readable_line(record: Record) -> bytes:
 
 def write_readable(records: Iterable[Record], write: Write) -> int:
     """Writes the records as lines of JSON and returns their number."""
-    count = checksum = 0
-    is_typed = False
-    for record in records:
-        if not is_typed and record.needs_format_3:
-            is_typed = True
-            write(TYPED_LINE)
+    count = keys = checksum = 0
+    number = 2
+    for record in split(records):
+        if record.format > number:
+            number = record.format
+            write(b'{"format": %d}\n' % number)
+        keys += not record.has_more
         line = readable_line(record)
         checksum = zlib.crc32(line, checksum)
         count += 1
         write(line)
     write(json.dumps({"records": count, "crc32": checksum}).encode() + b"\n")
-    return count
+    return keys

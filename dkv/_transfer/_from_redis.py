@@ -1,19 +1,21 @@
 """Reads the keys of a running Redis, for `dkv import redis://host:port`.
 
-It only reads there. It asks for the size of each value first, so it never fetches one that is far
-too large for dkv, and holds a bounded number of bytes.
+It only reads there. It asks for the size of each value first, and reads streams and large
+collections in parts (_redis_parts.py). So it holds a bounded number of bytes.
 """
 
 import contextlib
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from dkv import errors
 from dkv._addresses import DATABASES
 from dkv._encoding import NAMES, Type, encode
+from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
+from dkv._transfer._parts import Parts, items_in
 from dkv._transfer._redis_connection import Command, Connection, connected
 from dkv._transfer._rows import EXPIRES_MAX_MS, KEY_MAX, NEW, VALUE_MAX, Reading, now_ms, shown
 
@@ -25,10 +27,10 @@ PROBED_DATABASES = 4096
 """Without INFO, the import looks for keys in so many databases at most."""
 
 ITEMS_MAX = VALUE_MAX // 4
-"""Each item of a collection takes 4 bytes besides its own."""
+"""Each item of a collection takes 4 bytes besides its own, so one with more is above 1 MiB."""
 
 MEMORY_MAX = 32 << 20
-"""Redis needs less memory than this for each collection that dkv can store."""
+"""Redis needs less memory than this for each collection of up to 1 MiB."""
 
 _GONE, _NO_END = -2, -1
 """Answers to PTTL and HTTL."""
@@ -51,20 +53,23 @@ _KINDS = {
     b"set": _Kind(Type.SET, "SCARD", "SMEMBERS"),
     b"zset": _Kind(Type.ZSET, "ZCARD", "ZRANGE 0 -1 WITHSCORES"),
     b"list": _Kind(Type.LIST, "LLEN", "LRANGE 0 -1"),
+    b"stream": _Kind(Type.STREAM, "XLEN", ""),
 }
 _STRING = _KINDS[b"string"]
 
+_TOO_LARGE = f"with a value of more than {VALUE_MAX:,} bytes"
+_FIELDS_EXPIRE = "with hash fields that expire, which dkv would keep for ever"
+
 _Found = tuple[bytes, _Kind]
+
+
+class _FieldsExpireError(Exception):
+    """A large hash has a field that expires."""
 
 
 def _command(words: str, key: bytes) -> Command:
     name, *rest = words.split()
     return name, key, *rest
-
-
-def _too_large(kind: _Kind) -> str:
-    what = "value" if kind is _STRING else NAMES[kind.type]
-    return f"with a {what} of more than {VALUE_MAX:,} bytes"
 
 
 def _value(kind: _Kind, answer: Any) -> bytes | None:
@@ -142,17 +147,19 @@ class Source:
             else:
                 yield key, _KINDS[name]
 
-    def _sized(self, found: list[_Found]) -> Iterator[tuple[_Found, int]]:
-        """The keys whose values may fit into dkv, each with about its size."""
+    def _sized(self, found: list[_Found], large: list[_Found]) -> Iterator[tuple[_Found, int]]:
+        """The keys to read at once, each with about its size. Adds the others to `large`."""
         collections: list[_Found] = []
         lengths = self._ask(_command(kind.length, key) for key, kind in found)
         for (key, kind), length in zip(found, lengths, strict=True):
             if isinstance(length, Exception):
                 self._refuse_for(key, length)
-            elif length > (VALUE_MAX if kind is _STRING else ITEMS_MAX):
-                self._refuse(key, _too_large(kind))
+            elif kind is _STRING and length > VALUE_MAX:
+                self._refuse(key, _TOO_LARGE)
             elif kind is _STRING:
                 yield (key, kind), length
+            elif kind.type == Type.STREAM or length > ITEMS_MAX:
+                large.append((key, kind))
             else:
                 collections.append((key, kind))
         usages = self._ask(("MEMORY", "USAGE", key, "SAMPLES", 0) for key, _ in collections)
@@ -160,15 +167,15 @@ class Source:
             if not isinstance(usage, int):  # the command may be disabled
                 yield (key, kind), FETCH_BYTES
             elif usage > MEMORY_MAX:
-                self._refuse(key, _too_large(kind))
+                large.append((key, kind))
             else:
                 yield (key, kind), usage
 
-    def _groups(self, keys: list[bytes]) -> Iterator[list[_Found]]:
+    def _groups(self, keys: list[bytes], large: list[_Found]) -> Iterator[list[_Found]]:
         """The keys to fetch, in groups with about FETCH_BYTES."""
         group: list[_Found] = []
         total = 0
-        for found, size in self._sized(list(self._typed(keys))):
+        for found, size in self._sized(list(self._typed(keys)), large):
             group.append(found)
             total += size
             if total >= FETCH_BYTES:
@@ -207,7 +214,7 @@ class Source:
             if failed := [one for one in (answer, left_ms, ends) if isinstance(one, Exception)]:
                 self._refuse_for(key, failed[0])
             elif any(end >= 0 for end in ends):
-                self._refuse(key, "with hash fields that expire, which dkv would keep for ever")
+                self._refuse(key, _FIELDS_EXPIRE)
             elif _GONE in ends:  # these fields have expired or were deleted since HGETALL
                 kept = [part for at, part in enumerate(answer) if ends[at // 2] != _GONE]
                 yield (key, kind), kept, left_ms
@@ -219,16 +226,77 @@ class Source:
         for (key, kind), answer, left_ms in self._read(group):
             if (value := _value(kind, answer)) is None or left_ms == _GONE:
                 self._note_gone(key)
+            elif len(value) > VALUE_MAX and kind is _STRING:
+                self._refuse(key, _TOO_LARGE)
             elif len(value) > VALUE_MAX:
-                self._refuse(key, _too_large(kind))
-            elif asked_ms + left_ms > EXPIRES_MAX_MS:
-                self._refuse(key, "with an expiry after the year 10889")
+                yield from self._in_parts(key, kind, items_in(kind.type, value), database)
             else:
                 if kind is _STRING and _HYPERLOGLOG.match(value):
                     text = "are HyperLogLogs: dkv keeps their bytes, but has no PFCOUNT"
                     self._reading.note("HyperLogLog", f"keys such as {shown(key)} {text}")
-                end_ms = 0 if left_ms == _NO_END else asked_ms + left_ms
-                yield Record(key, value, NEW, end_ms, kind.type, database)
+                record = Record(key, value, NEW, 0, kind.type, database)
+                yield from self._ending(record, asked_ms, left_ms)
+
+    def _ending(self, record: Record, asked_ms: int, left_ms: int) -> Iterator[Record]:
+        """The record with its end, if dkv can take that."""
+        if asked_ms + left_ms > EXPIRES_MAX_MS:
+            self._refuse(record.key, "with an expiry after the year 10889")
+        else:
+            yield record._replace(expires_ms=0 if left_ms == _NO_END else asked_ms + left_ms)
+
+    def _lasting_fields(self, key: bytes) -> Iterator[tuple[bytes, bytes]]:
+        for pairs in _redis_parts.scanned(self._server, "HSCAN", key):
+            asked = {key: pairs[::2]} if pairs else {}
+            if isinstance(ends := self._ends_of_fields(asked).get(key, []), Exception):
+                raise ends
+            if any(end >= 0 for end in ends):
+                raise _FieldsExpireError
+            for at in range(0, len(pairs), 2):
+                if not ends or ends[at // 2] != _GONE:
+                    yield pairs[at], pairs[at + 1]
+
+    def _in_parts(
+        self, key: bytes, kind: _Kind, items: Iterable[Any], database: int
+    ) -> Iterator[Record]:
+        """The record with these items, which may still come from Redis, unless it is refused."""
+        import redis
+
+        try:
+            parts = Parts.of(kind.type, items)
+            asked_ms, left_ms = now_ms(), self._server.one("PTTL", key)
+        except errors.Error:
+            raise
+        except redis.ResponseError as error:
+            if self._ask([("EXISTS", key)]) == [0]:
+                self._note_gone(key)
+            else:
+                self._refuse_for(key, error)
+        except _FieldsExpireError:
+            self._refuse(key, _FIELDS_EXPIRE)
+        except ValueError:
+            self._refuse(key, f"with an item in a {NAMES[kind.type]} that is beyond dkv's limits")
+        else:
+            if left_ms == _GONE or not parts.count:
+                self._note_gone(key)
+            else:
+                record = Record(key, b"", NEW, 0, kind.type, database, parts)
+                yield from self._ending(record, asked_ms, left_ms)
+
+    def _fetch_large(self, key: bytes, kind: _Kind, database: int) -> Iterator[Record]:
+        before = self._ask([(kind.length, key)])
+        items: Iterable[Any] = (
+            self._lasting_fields(key)
+            if kind.type == Type.HASH
+            else _redis_parts.items(self._server, kind.type, key)
+        )
+        records = list(self._in_parts(key, kind, items, database))
+        if records and kind.type == Type.LIST and self._ask([(kind.length, key)]) != before:
+            self._reading.note(
+                "changed",
+                f"large lists such as {shown(key)} changed while they were read, so items may be "
+                "missing or repeated: stop the writers, and import again",
+            )
+        yield from records
 
     def records(self, *, any_database: bool = False) -> Iterator[Record]:
         """All keys that exist from the beginning to the end. Redis may list some of them twice.
@@ -241,8 +309,11 @@ class Source:
             while cursor != b"0":
                 cursor, keys = self._server.one("SCAN", cursor or 0, "COUNT", SCAN_KEYS)
                 if database < DATABASES or any_database:
-                    for group in self._groups(keys):
+                    large: list[_Found] = []
+                    for group in self._groups(keys, large):
                         yield from self._fetch(group, database)
+                    for key, kind in large:
+                        yield from self._fetch_large(key, kind, database)
                 else:
                     for key in keys:
                         self._refuse(key, f"in database {database}, which dkv does not have")

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, NoReturn
 
-from dkv._transfer._exports import FORMAT, DamagedError, Record, later_format, readable_line
+from dkv._transfer._exports import FORMAT, DamagedError, Record, joined, later_format, readable_line
 from dkv._transfer._rows import (
     NEW,
     LineError,
@@ -41,7 +41,7 @@ _RECORD_FIELDS = frozenset(
     ("key", "key_base64", "value", "value_base64", "version", "expires_ms", "ttl", "database")
 )
 _ITEMS_FIELDS = frozenset(("items", "items_base64"))
-_COLLECTION_FIELDS = _RECORD_FIELDS - {"value", "value_base64"} | _ITEMS_FIELDS | {"type"}
+_COLLECTION_FIELDS = _RECORD_FIELDS - {"value", "value_base64"} | _ITEMS_FIELDS | {"type", "more"}
 _LAST_FIELDS = frozenset(("records", "crc32"))
 _TOO_DEEP = f"has objects or lists that are nested more than {DEPTH_MAX} deep"
 
@@ -219,7 +219,7 @@ def _unknown(name: str) -> LineError:
 def _chosen_record(fields: Fields, reading: Reading) -> Record:
     """The record of a line whose fields --key and --value name."""
     is_record = _is_version(fields.get("version")) and fields.keys() <= _known_fields(fields)
-    if is_record or fields == {"format": FORMAT}:
+    if is_record or fields in ({"format": 3}, {"format": FORMAT}):
         raise LineError("comes from `dkv export`: import the file without --key and --value")
     if "ttl" in fields or "expires_ms" in fields:
         reading.note_idle_expiry("field")
@@ -274,6 +274,10 @@ class _Standard:
         end = end_of(_number(fields.get("ttl")), _number(fields.get("expires_ms")), self.reading)
         database = database_of(fields.get("database"), hints.get("db"))
         found = record(key, value, version, end, kind, database)
+        if "more" in known and "more" in fields:
+            if not isinstance(fields["more"], bool):
+                raise LineError('has a "more" that is neither true nor false')
+            found = found._replace(has_more=fields["more"])
         self.count += 1
         self.checksum = zlib.crc32(line.encode(), self.checksum)
         if self.is_export:
@@ -288,7 +292,7 @@ class _Standard:
         if "type" not in unknown:
             return hints
         if fields["type"] == "stream" and isinstance(fields.get("value"), dict | list):
-            raise type_error("has a stream, which dkv cannot store")
+            raise type_error('has a stream, which dkv reads only from "items", as it exports them')
         kind = type_named(fields["type"])
         return hints if kind is None else hints | {"type": kind}
 
@@ -314,6 +318,10 @@ class _Standard:
 
 def read(lines: Iterable[str], reading: Reading) -> Iterator[Record]:
     """The records of the lines. Raises `DamagedError` after the records before the damage."""
+    return joined(_read_lines(lines, reading))
+
+
+def _read_lines(lines: Iterable[str], reading: Reading) -> Iterator[Record]:
     standard = _Standard(reading) if reading.is_standard else None
     for number, line in enumerate(lines, 1):
         if NO_DATA.match(line):

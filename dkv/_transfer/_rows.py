@@ -13,6 +13,7 @@ from dkv import _encoding
 from dkv._addresses import DATABASES
 from dkv._encoding import VALUE_MAX as VALUE_MAX
 from dkv._timeout import TTL_MAX_S
+from dkv._transfer import _parts, _streams
 from dkv._transfer._exports import Record
 from dkv.version import Version
 
@@ -29,9 +30,11 @@ _SECONDS_SINCE_1970 = range(10**9, 10**11)
 """As seconds these are the years 2001 to 5138; as milliseconds, 1970 to 1973."""
 
 _ABOUT_EXPIRY = re.compile(r"(?<![a-z])(p?ttl|ex|exp|px)(?![a-z])|expir", re.IGNORECASE)
-_TYPE_NAMES = {name: number for number, name in enumerate(_encoding.NAMES)} | dict.fromkeys(
-    ("sortedset", "sorted_set", "sorted set"), _encoding.Type.ZSET
-)
+_TYPE_NAMES = {
+    name: number for number, name in enumerate(_encoding.NAMES) if name != "stream"
+} | dict.fromkeys(("sortedset", "sorted_set", "sorted set"), _encoding.Type.ZSET)
+"""Other tools write streams in other forms, so only `type_of` knows them."""
+
 _DATABASE = re.compile(r"\s*(?:db)?([-+]?[0-9]+(\.[0-9]*)?(e[-+]?[0-9]+)?)\s*", re.IGNORECASE)
 _NOTES_MAX = 20
 _SHOWN_MAX = 60
@@ -182,7 +185,7 @@ def type_error(cause: object) -> LineError:
 
 def type_of(name: Any) -> int:
     """The number of the type of a collection."""
-    if not (kind := type_named(name)):
+    if not (kind := _encoding.Type.STREAM if name == "stream" else type_named(name)):
         raise LineError(f'needs a "type" for its items: {", ".join(_encoding.NAMES[1:])}')
     return kind
 
@@ -205,6 +208,19 @@ def _is_pair(item: Any) -> bool:
 
 def collection(kind: int, items: Any, stored: Callable[[Any], bytes]) -> bytes:
     """The bytes of a collection whose items come from JSON. `stored` converts each of them."""
+    try:
+        if kind == _encoding.Type.STREAM:
+            return _streams.encode(
+                _streams.converted(items, lambda name: _streams.text(stored(name)))
+            )
+        value = _flat(kind, items, stored)
+        _parts.check_sizes(kind, value)
+    except ValueError as error:
+        raise LineError(f"has a {_encoding.NAMES[kind]} with {error}") from None
+    return value
+
+
+def _flat(kind: int, items: Any, stored: Callable[[Any], bytes]) -> bytes:
     has_names = kind in (_encoding.Type.HASH, _encoding.Type.ZSET)
     if has_names and isinstance(items, list) and all(map(_is_pair, items)):
         pairs, items = items, dict(items)
@@ -239,6 +255,6 @@ def record(
         raise LineError("has an empty key")
     if len(key) > KEY_MAX:
         raise LineError(f"has a key of {len(key):,} bytes; the limit is {KEY_MAX:,}")
-    if len(value) > VALUE_MAX:
+    if len(value) > VALUE_MAX and not kind:
         raise LineError(f"has a value of {len(value):,} bytes; the limit is {VALUE_MAX:,}")
     return Record(key, value, version, expires_ms, kind, database)

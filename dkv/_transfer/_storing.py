@@ -1,5 +1,7 @@
 """Stores the records of an import."""
 
+import contextlib
+import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
@@ -8,6 +10,7 @@ from dkv import _encoding
 from dkv._calls import Level, level_number
 from dkv._encoding import Type
 from dkv._requests import NO_WATCH, checked
+from dkv._transfer import _large
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import NEW
 from dkv.errors import Error
@@ -21,6 +24,9 @@ THREADS = 32
 REQUEST_BYTES = (2 << 20) - (64 << 10)
 """The items in one request: DKV_COMMANDS_BYTES_MAX, less room for the keys and other arguments."""
 
+_LARGE = threading.Semaphore(2)
+"""Each request for a large collection may fill 32 MiB of a node's memory."""
+
 _ADDS = {Type.HASH: b"HSET", Type.SET: b"SADD", Type.ZSET: b"ZADD", Type.LIST: b"RPUSH"}
 
 
@@ -33,8 +39,8 @@ def store(
     """
     if as_new:
         records = [record._replace(version=NEW) for record in records]
-    # Only the copy of a write can bring a type. A new collection needs commands.
-    by_commands = [bool(record.type) and record.version == NEW for record in records]
+    # Only the copy of a write can bring a type. A new or large collection needs commands.
+    by_commands = [bool(one.parts or (one.type and one.version == NEW)) for one in records]
     puts = [record for record, is_new in zip(records, by_commands, strict=True) if not is_new]
     others = [record for record, is_new in zip(records, by_commands, strict=True) if is_new]
     copied = iter(
@@ -77,6 +83,9 @@ def _replace(client: "Client", record: Record, write: Level) -> bool | Error:
     first = [[b"DEL", key]]
     last = [[b"PEXPIREAT", key, b"%d" % record.expires_ms]] if record.expires_ms else []
     try:
+        if record.parts:
+            with _LARGE if record.parts.size > _large.AT_ONCE_BYTES else contextlib.nullcontext():
+                return _large.store(client, record, record.parts, write)
         for part in _parts(record):
             commands = [*first, [_ADDS[Type(record.type)], key, *part], *last]
             for answer in client._commands(key, commands, NO_WATCH, write, None)[0]:

@@ -6,9 +6,9 @@ text: the reader guesses no numbers and no dates.
 `write` makes the columns key, value, expires_ms, escaped, type and database. If "escaped" says
 "percent", the key and the value of that row are percent-encoded, as in a URL. This carries bytes
 that are no text, and keeps a spreadsheet from running a cell as a formula. The value of a
-collection is JSON, like "items" in _exports.py. In other tables, "type" and "database" may mean
-something else. There, a type counts only if it is one of dkv's, and a database only if it is a
-number.
+collection is JSON, like "items" in _exports.py. A large one has a row for each part, and in all but
+the last one, a plus follows the type. In other tables, "type" and "database" may mean something
+else. There, a type counts only if it is one of dkv's, and a database only if it is a number.
 """
 
 import csv
@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator
 from urllib.parse import unquote_to_bytes
 
 from dkv._encoding import NAMES
-from dkv._transfer._exports import DamagedError, Record, Write, items_of
+from dkv._transfer._exports import DamagedError, Record, Write, items_of, joined, split
 from dkv._transfer._json_lines import collection_in
 from dkv._transfer._rows import (
     LINE_MAX,
@@ -74,18 +74,19 @@ def write(records: Iterable[Record], out: Write) -> int:
     writer = csv.writer(line, lineterminator="\n")
     out(b"key,value,expires_ms,escaped,type,database\n")
     count = 0
-    for one in records:
+    for one in split(records):
         value = _ENCODER.encode(items_of(one, _text)) if one.type else _text(one.value)
         cells = [_text(one.key), value]
         is_unsafe = any(_UNSAFE.search(cell) and not _NUMBER.fullmatch(cell) for cell in cells)
         if is_unsafe:
             cells = [_ESCAPED.sub(_percent, cell) for cell in cells]
         escaped = PERCENT if is_unsafe else ""
-        writer.writerow([*cells, one.expires_ms or "", escaped, NAMES[one.type], one.database])
+        kind = NAMES[one.type] + "+" * one.has_more
+        writer.writerow([*cells, one.expires_ms or "", escaped, kind, one.database])
         out(line.getvalue().encode())
         line.seek(0)
         line.truncate()
-        count += 1
+        count += not one.has_more
     return count
 
 
@@ -213,9 +214,12 @@ class _Columns:
             raise LineError(f'has {shown(escaped)} in the column "escaped", instead of "{PERCENT}"')
         decoded = unquote_to_bytes if escaped else str.encode
         end = end_of(more.get("ttl"), more.get("expires_ms"), self.reading)
-        value, kind = self._typed(decoded(cells[self.value]), more.get("type", ""))
+        name = more.get("type", "")
+        has_more = "escaped" in more and name.endswith("+") and name[:-1] in NAMES[1:]
+        value, kind = self._typed(decoded(cells[self.value]), name[:-1] if has_more else name)
         database = database_of(self._database(more, "database"), self._database(more, "db"))
-        return record(decoded(key), value, NEW, end, kind, database)
+        found = record(decoded(key), value, NEW, end, kind, database)
+        return found._replace(has_more=True) if has_more else found
 
     def _typed(self, cell: bytes, name: str) -> tuple[bytes, int]:
         """The value of a row, and its type."""
@@ -308,6 +312,10 @@ def _is_rule(cells: list[str]) -> bool:
 
 def read(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Record]:
     """The records of a table whose header is among the lines in `head`."""
+    return joined(_read_rows(head, rest, reading))
+
+
+def _read_rows(head: list[str], rest: Iterable[str], reading: Reading) -> Iterator[Record]:
     csv.field_size_limit(LINE_MAX)
     above, separator = _find_header(head, reading)
     if any(line.strip() for line in head[:above]):

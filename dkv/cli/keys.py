@@ -12,8 +12,9 @@ import click
 from dkv import errors
 from dkv._calls import level_number, no_such_key
 from dkv._commands import connected, connection_options, database_option
-from dkv._encoding import VALUE_MAX
-from dkv._transfer._exports import Record, value_fields
+from dkv._encoding import NAMES, VALUE_MAX
+from dkv._transfer import _large
+from dkv._transfer._exports import Record, split, value_fields
 from dkv.cli.common import EXIT_OTHER, EXIT_UNKNOWN, LEVELS, Level, exit_status, writing
 from dkv.cli.ls import for_terminal
 from dkv.version import Version
@@ -85,11 +86,15 @@ def put(
         client.put(os.fsencode(key), data, ttl=ttl, write=write)
 
 
-def _printable(key: bytes, value: bytes, kind: int) -> bytes:
-    if not kind:
-        return value
-    fields = value_fields(Record(key, value, Version(0, 0), type=kind))
+def _printed(record: Record) -> bytes:
+    if not record.type:
+        return record.value
+    fields = value_fields(record) if record.value else {"type": NAMES[record.type]}
     return json.dumps(fields, ensure_ascii=False).encode() + b"\n"
+
+
+def _printable(key: bytes, value: bytes, kind: int) -> bytes:
+    return _printed(Record(key, value, Version(0, 0), type=kind))
 
 
 def _follow(watch: Watch) -> None:
@@ -124,9 +129,10 @@ def get(
     """Print the value of KEY, byte for byte.
 
     A hash, set, sorted set or list is a line of JSON: {"type": "hash", "items": {"name": "Ada"}}
+    So is a stream. A large one takes several lines, of which all but the last have "more": true.
 
     --follow may skip values, but always reaches the latest one. When the key does not exist, it
-    prints a line to standard error.
+    prints a line to standard error. Of a stream, or a collection above 1 MiB, it prints the type.
     """
     name = os.fsencode(key)
     with connected(connect, timeout, database) as client:
@@ -138,8 +144,13 @@ def get(
         except errors.NotFoundError as error:
             error.message = no_such_key(name)
             raise
-    value = _printable(name, found[0], found[3])
-    sys.stdout.buffer.write(value)
+        record: Record | None = Record(name, *found)
+        if found[3] and not found[0]:
+            record = _large.read(client, name)
+    if not record:
+        raise errors.NotFoundError(no_such_key(name))
+    for value in map(_printed, split([record])):
+        sys.stdout.buffer.write(value)
     if sys.stdout.isatty() and not value.endswith(b"\n"):
         click.echo()
 

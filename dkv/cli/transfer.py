@@ -14,7 +14,7 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
@@ -25,7 +25,7 @@ from dkv._commands import connected, connection_options, database_option
 from dkv._encoding import NAMES
 from dkv._listing import START, Form
 from dkv._timeout import ttl_milliseconds
-from dkv._transfer import _exports, _from_redis, _imports, _storing, _tables
+from dkv._transfer import _exports, _from_redis, _imports, _large, _storing, _tables
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import KEY_MAX, NEW, Reading, now_ms, shown
 from dkv.cli.common import EXIT_OTHER, LEVELS, Level, counted, interrupt_on_signals, progress
@@ -48,6 +48,12 @@ EXAMPLES = 3
 FILE = click.Path(dir_okay=False, allow_dash=True)
 
 Report = Callable[[str, float, int], None]
+ClientOf = Callable[[int | None], "dkv.Client"]
+
+
+def _clients(stack: contextlib.ExitStack, connect: str | None, timeout: float) -> ClientOf:
+    """Connects once for each database. `stack` closes the clients."""
+    return functools.cache(lambda number: stack.enter_context(connected(connect, timeout, number)))
 
 
 # ---- export ----
@@ -86,8 +92,12 @@ def _output(path: str) -> Iterator[BinaryIO]:
 class _Export:
     """Lists the records of one database, or of all that the user may read."""
 
-    def __init__(self, client: "dkv.Client", database: int | None) -> None:
-        self.client = client
+    def __init__(self, client_of: ClientOf, database: int | None) -> None:
+        self.client_of = client_of
+        self.client = client_of(None)
+        self.unfinished: list[bytes] = []
+        """The first keys that were left out, because their import has not ended."""
+
         self.databases = [database or 0]
         self.used: set[int] = set()
         self.denied: list[int] = []
@@ -113,7 +123,7 @@ class _Export:
             before = done
             try:
                 for page in self.client._pages(Form.RECORDS, prefix, None, database).pages(START):
-                    yield from (Record._make((*item, database)) for item in page.items)
+                    yield from self._completed(page.items, database)
                     done += len(page.items)
                     share = place + (page.next.token / CIRCLE if page.next else 1.0)
                     report("exporting", share / len(self.databases), done)
@@ -124,6 +134,18 @@ class _Export:
                 self.denied += [database] * (database in self.used)
         if len(refusals) == len(self.databases):
             raise self._explained(refusals)
+
+    def _completed(self, items: list[Any], database: int) -> Iterator[Record]:
+        """A listing has no value for a stream or a large collection."""
+        for key, value, version, expires_ms, kind in items:
+            if value or not kind:
+                yield Record(key, value, version, expires_ms, kind, database)
+                continue
+            try:
+                if record := _large.read(self.client_of(database), key):
+                    yield record
+            except _large.UnfinishedError:
+                self.unfinished = [*self.unfinished, key][:EXAMPLES]
 
     def _explained(self, refusals: list[errors.PermissionDeniedError]) -> errors.Error:
         """The refusal in one of the user's own databases says most."""
@@ -161,7 +183,7 @@ def export_command(
     replicas have it; `dkv verify` says whether they do.
 
     If a database has keys that your user may not read, the others are exported, and the exit
-    status is 5.
+    status is 5. The same holds for keys whose import has not ended.
 
     A table is no backup: it has no versions, and an import cannot notice that rows are missing.
     Rows that a spreadsheet would run as formulas, or that are no text, are percent-encoded.
@@ -172,9 +194,10 @@ def export_command(
     write: Callable[[Iterable[Record], _exports.Write], int] = _exports.write_compact
     if readable or as_table:
         write = _exports.write_readable if readable else _tables.write
-    with connected(connect, timeout) as client, progress("keys") as report, _output(file) as out:
-        job = _Export(client, database)
-        count = write(job.records(os.fsencode(prefix), report), out.write)
+    with contextlib.ExitStack() as stack:
+        job = _Export(_clients(stack, connect, timeout), database)
+        with progress("keys") as report, _output(file) as out:
+            count = write(job.records(os.fsencode(prefix), report), out.write)
     click.echo(f"{counted(count, 'key', 'keys')} exported", err=True)
     if not count and "*" in prefix:
         click.echo("dkv: --prefix takes the beginning of the keys, without *", err=True)
@@ -184,6 +207,9 @@ def export_command(
         click.echo(
             "dkv: this file is not compressed; for that, export to - and add | gzip", err=True
         )
+    if job.unfinished:
+        names = ", ".join(map(shown, job.unfinished))
+        click.echo(f"dkv: the export lacks keys whose import has not ended: {names}", err=True)
     if job.denied:
         numbers = ", ".join(map(str, job.denied))
         click.echo(
@@ -191,6 +217,7 @@ def export_command(
             f"{numbers}; give it the right, or choose one with --database",
             err=True,
         )
+    if job.denied or job.unfinished:
         raise SystemExit(EXIT_OTHER)
 
 
@@ -204,7 +231,7 @@ def _batches(records: Iterable[Record]) -> Iterator[list[Record]]:
     for record in records:
         batches.setdefault(record.database, []).append(record)
         count += 1
-        size += len(record.key) + len(record.value)
+        size += len(record.key) + (record.parts.size if record.parts else len(record.value))
         if count == BATCH_RECORDS or size >= BATCH_BYTES:
             yield from batches.values()
             batches, count, size = {}, 0, 0
@@ -415,9 +442,7 @@ def _storer(
     restore: bool,
 ) -> Callable[[list[Record]], int]:
     """The function with which an import stores its batches. `stack` closes the clients."""
-    client_of = functools.cache(
-        lambda number: stack.enter_context(connected(connect, timeout, number))
-    )
+    client_of = _clients(stack, connect, timeout)
     client_of(database or 0)  # so that a missing cluster is an error for any source
     return lambda batch: _store(client_of(batch[0].database), batch, write, restore)
 
@@ -501,9 +526,9 @@ def import_command(
     sources overwrite their keys: give each table its own --prefix if their ids overlap.
 
     A file with an error is refused before anything is written. From a pipe, the keys before that
-    place may have been imported. If Redis has keys that dkv cannot take as they are, such as
-    streams or hashes with fields that expire, the others are imported, and the exit status is 5. If
-    Redis restarts or fails over meanwhile, the import fails.
+    place may have been imported. If Redis has keys that dkv cannot take as they are, such as hashes
+    with fields that expire, the others are imported, and the exit status is 5. If Redis restarts or
+    fails over meanwhile, the import fails.
     """
     reading = Reading(key, value, encoding, keep_spaces)
     redis = None

@@ -78,22 +78,73 @@ def test_collections_are_copied_with_their_times_to_live(user, source, address, 
     assert len(client3.hash("full")["field"]) == (1 << 20) - 17
 
 
+@pytest.mark.parametrize("in_parts", [False, True])
+def test_large_collections_are_copied(in_parts, source, address, load, client3, monkeypatch):
+    if in_parts:
+        monkeypatch.setattr(_from_redis, "MEMORY_MAX", 1 << 20)
+    items = [b"%0500d" % i for i in range(2500)]
+    fields, scores = {str(i): one for i, one in enumerate(items)}, dict.fromkeys(items, 0.1)
+    source.hset("hash", mapping=fields)
+    source.sadd("set", *items)
+    source.zadd("zset", scores)
+    source.rpush("list", *items)
+    source.expire("zset", 3600)
+    client3.put("hash", "another type", ttl=3600)
+    assert load(f"redis://{address}") == (0, "4 keys imported\n")
+    assert dict(client3.hash("hash").items()) == fields and client3.ttl("hash") is None
+    assert sorted(client3.set("set")) == items == list(client3.list("list"))
+    assert dict(client3.sorted_set("zset").items()) == scores and 3000 < client3.ttl("zset") < 3601
+    assert ("cmdstat_smembers" in source.info("commandstats")) != in_parts
+
+
+def without_times(info):
+    """The answer to XINFO STREAM FULL, without times and the sizes of Redis's tree."""
+    for group in info["groups"]:
+        group["pending"] = [[*one[:2], one[3]] for one in group["pending"]]
+        group["consumers"] = [(one["name"], one["pel-count"]) for one in group["consumers"]]
+    return {name: value for name, value in info.items() if not name.startswith("radix")}
+
+
+def test_streams_are_copied_with_their_groups(source, address, load, cluster3):
+    with source.pipeline() as pipeline:
+        for i in range(1, 2501):
+            pipeline.xadd("events", {"n": i, b"\xff": ""}, f"{i // 2}-{i}")
+        pipeline.execute()
+    source.xgroup_create("events", "workers", 0)
+    source.xgroup_create("events", "late", "7-0")
+    source.xgroup_createconsumer("events", "late", "idle")
+    source.xreadgroup("workers", "b", {"events": ">"}, 1200)
+    source.xclaim("events", "workers", "a", 0, ["1-2"], idle=500_000)
+    source.xdel("events", "1-3", "1250-2500")
+    source.xgroup_create("empty", "g", mkstream=True)
+    source.expire("events", 3600)
+    assert load(f"redis://{address}") == (0, "2 keys imported\n")
+    with redis.from_url(f"redis://{cluster3.plain_address('n1')}") as copy:
+        for key in ("events", "empty"):
+            found, expected = (
+                one.execute_command("XINFO STREAM", key, "FULL", "COUNT", 0, full=True)
+                for one in (copy, source)
+            )
+            assert without_times(found) == without_times(expected)
+        (claimed,) = copy.xpending_range("events", "workers", "-", "+", 9, "a")
+        assert claimed["time_since_delivered"] >= 499_000 and 3000 < copy.ttl("events") < 3601
+
+
 def test_other_keys_are_reported_by_reason(source, address, load, client3):
     source.mset({"good": 1, "": 1, "k" * 1025: 1, "large": bytes((1 << 20) + 1)})
     source.set("far", 1, px=1 << 50)
-    source.rpush("list\x1b", *[b""] * ((1 << 18) + 1))
+    source.rpush("list\x1b", "a", bytes(1 << 20))
     source.hset("hash", "field", bytes((1 << 20) - 16))  # one byte too many
-    source.sadd("huge", bytes(_from_redis.MEMORY_MAX))
     for i in range(5):
-        source.xadd(f"stream {i}", {"field": 1})
+        source.xadd(f"stream {i}", {"field": bytes(1 << 20)})
     status, output = load(f"redis://{address}")
     assert status == 5 and dict(client3.scan()) == {b"good": b"1"}
     assert output.startswith(
-        '1 key imported\ndkv: 12 keys could not be imported:\n  5 of the type "stream": "stream '
+        "1 key imported\ndkv: 11 keys could not be imported:\n"
+        "  5 with an item in a stream that is beyond dkv's limits: \"stream "
     )
-    for kind, key in (("list", "list\\u001b"), ("hash", "hash"), ("set", "huge")):
-        assert f'1 with a {kind} of more than 1,048,576 bytes: "{key}"\n' in output
-    assert "cmdstat_smembers" not in source.info("commandstats")
+    for kind, key in (("list", "list\\u001b"), ("hash", "hash")):
+        assert f'1 with an item in a {kind} that is beyond dkv\'s limits: "{key}"\n' in output
     assert "2 with a key that is empty or has more than 1,024 bytes" in output
     assert '1 with a value of more than 1,048,576 bytes: "large"\n' in output
     assert '1 with an expiry after the year 10889: "far"\n' in output

@@ -1,0 +1,182 @@
+"""Reads and writes streams, and collections of more than 1 MiB; see csrc/value/dump.h."""
+
+import os
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from dkv import errors
+from dkv._calls import Level, key_text
+from dkv._encoding import Type
+from dkv._requests import NO_WATCH, Watch, checked
+from dkv._transfer import _parts, _streams
+from dkv._transfer._exports import Record
+from dkv._transfer._parts import Parts
+from dkv._transfer._rows import NEW
+from dkv.version import Version
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+
+ATTEMPTS = 10
+PAUSE_S = 0.5
+"""How often an export begins a key, or an import sends a part, and the pause in between."""
+
+AT_ONCE_BYTES = 64 << 10
+"""An import writes so small a stream with one request."""
+
+_TEMPORARY = (errors.UnavailableError, errors.TimeoutError, errors.BusyError)
+
+
+class UnfinishedError(errors.PreconditionError):
+    """The key has only some of its items."""
+
+
+def _run(
+    client: "Client",
+    key: bytes,
+    *commands: list[bytes],
+    watch: Watch = NO_WATCH,
+    write: Level | None = None,
+) -> tuple[list[Any], Watch]:
+    whole = [[name, key, *rest] for name, *rest in commands]
+    answers, state = client._commands(key, whole, watch, write, None)
+    return [checked(key, answer) for answer in answers], state
+
+
+def _is_unfinished(dumped: list[Any] | None) -> bool:
+    return dumped is not None and bool(dumped[0]) and not any(dumped[1:])
+
+
+# ---- reading ----
+
+
+def _count(part: bytes) -> int:
+    return int.from_bytes(part[:4], "little")
+
+
+def _sequence(client: "Client", key: bytes, handle: bytes, number: int) -> Iterator[bytes]:
+    place = 0
+    while part := _run(client, key, [b"DKV.DUMP", handle, b"%d" % number, b"%d" % place])[0][0]:
+        yield part
+        place += _count(part)
+
+
+def _pairs(parts: Iterator[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    return (pair for part in parts for pair in _parts.items_in(Type.HASH, part))
+
+
+def _read_once(client: "Client", key: bytes) -> Record | None:
+    (dumped, end_ms), state = _run(client, key, [b"DKV.DUMP"], [b"PEXPIRETIME"])
+    if dumped is None:
+        return None
+    if _is_unfinished(dumped):
+        raise UnfinishedError(
+            f"an import of the key {key_text(key)} has not ended: repeat it, or delete the key"
+        )
+    kind, value, handle = dumped
+    record = Record(key, value, Version(*state[:2]), max(end_ms, 0), kind, client.database)
+    if not handle:
+        return record
+    if kind == Type.STREAM:
+        entries, others = (_pairs(_sequence(client, key, handle, number)) for number in (0, 1))
+        parts = Parts.of(kind, _streams.rows_of(value, entries, others))
+    else:
+        parts = Parts(kind)
+        for part in _sequence(client, key, handle, 0):
+            parts.add(part)
+    return record._replace(value=b"", parts=parts)
+
+
+def read(client: "Client", key: bytes) -> Record | None:
+    """A key of any type and size, as it was at one moment. None if it does not exist."""
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return _read_once(client, key)
+        except _TEMPORARY:  # perhaps the nodes have freed the pages of that moment
+            time.sleep(PAUSE_S)
+    return _read_once(client, key)
+
+
+# ---- writing ----
+
+
+def _portions(parts: Parts) -> Iterator[tuple[int, list[Any]]]:
+    """The number of a sequence, and as many items for it as a request should add."""
+    for part in parts:
+        items = _parts.items_in(parts.type, part)
+        if parts.type != Type.STREAM:
+            yield from ((0, some) for some in _parts.divided(parts.type, items))
+            continue
+        for number in (0, 1):
+            rows = (row for row in items if ("fields" not in row) == number)
+            pairs = (pair for row in rows for pair in _streams.stored(row))
+            yield from ((number, some) for some in _parts.divided(Type.HASH, pairs))
+
+
+class _Load:
+    """One try to replace a key."""
+
+    def __init__(self, client: "Client", record: Record, write: Level) -> None:
+        self._client, self._record, self._write = client, record, write
+        self._kind = Type.HASH if record.type == Type.STREAM else record.type
+        self._id = os.urandom(8)
+        self._given = 0
+
+    def run(self, parts: Parts, watch: Watch) -> None:
+        """Raises `ConditionError` if the key has changed since `watch`."""
+        steps = [self._step(b"BEGIN", b"%d" % parts.type)]
+        if parts.size > AT_ONCE_BYTES:
+            self._send(*steps, watch=watch)
+            steps, watch = [], NO_WATCH
+        for number, items in _portions(parts):
+            if not steps:
+                self._add(number, items)
+                continue
+            part = _parts.encode(self._kind, items)
+            steps.append(self._step(b"ADD", b"%d" % number, part))
+            self._given += _count(part)
+        end = self._step(b"END", parts.head, b"%d" % self._record.expires_ms)
+        self._send(*steps, end, watch=watch)
+
+    def _step(self, *words: bytes) -> list[bytes]:
+        return [b"DKV.LOAD", self._id, b"%d" % self._given, *words]
+
+    def _send(self, *steps: list[bytes], watch: Watch = NO_WATCH) -> None:
+        _run(self._client, self._record.key, *steps, watch=watch, write=self._write)
+
+    def _add(self, number: int, items: list[Any]) -> None:
+        part = _parts.encode(self._kind, items)
+        for left in reversed(range(ATTEMPTS)):
+            try:
+                self._send(self._step(b"ADD", b"%d" % number, part))
+            except errors.InvalidArgumentError:  # perhaps they touch too many pages
+                if len(items) == 1:
+                    raise
+                self._add(number, items[: len(items) // 2])
+                self._add(number, items[len(items) // 2 :])
+                return
+            except _TEMPORARY:
+                if not left:
+                    raise
+                time.sleep(PAUSE_S)
+            else:
+                self._given += _count(part)
+                return
+
+
+def store(client: "Client", record: Record, parts: Parts, write: Level) -> bool:
+    """Replaces the key, and returns whether the record is its newest value now.
+
+    This is a new write. But if the record has a version, a key with a later one stays as it is.
+    """
+    watch = NO_WATCH
+    if record.version != NEW:
+        (dumped,), watch = _run(client, record.key, [b"DKV.DUMP"])
+        if watch[:2] >= record.version and not _is_unfinished(dumped):
+            return watch[:2] == record.version
+    try:
+        _Load(client, record, write).run(parts, watch)
+    except errors.ConditionError as error:  # this can also happen without a change
+        raise errors.BusyError(f"the key {key_text(record.key)} changes all the time") from error
+    return True

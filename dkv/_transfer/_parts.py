@@ -1,0 +1,125 @@
+"""Holds a stream, or a collection of more than 1 MiB, between its source and its target.
+
+Such a value is a series of *parts*. Each is a small collection of the same type
+(dkv/_encoding.py), or some rows of a stream (_streams.py). All parts of a key wait in a temporary
+file. So memory is bounded, no target gets a key that the source could not deliver to its end, and
+reading or writing a key can begin again.
+"""
+
+import itertools
+import struct
+import tempfile
+import weakref
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from dkv import _encoding
+from dkv._encoding import VALUE_MAX, Type
+from dkv._transfer import _streams
+
+PART_ITEMS = 2048
+PART_BYTES = 256 << 10
+"""A part has at most so much, or one item; as in csrc/value/dump.c."""
+
+
+def content_of(kind: int, part: bytes) -> _encoding.Content:
+    """Like `_encoding.decode`, also for the result of `encode` if it is above 1 MiB."""
+    if len(part) <= VALUE_MAX:
+        return _encoding.decode(kind, part)
+    count = int.from_bytes(part[:4], "little") * (2 if kind == Type.HASH else 1)
+    first = 4 + 4 * count
+    ends = itertools.pairwise((0, *struct.unpack_from(f"<{count}I", part, 4)))
+    items = [part[first + start : first + end] for start, end in ends]
+    if kind == Type.ZSET:
+        return {item[:-8]: struct.unpack("<d", item[-8:])[0] for item in items}
+    return dict(zip(items[::2], items[1::2], strict=True)) if kind == Type.HASH else items
+
+
+def items_in(kind: int, part: bytes) -> list[Any]:
+    """The members, pairs or rows of a part."""
+    if kind == Type.STREAM:
+        return _streams.decode(part)
+    content = content_of(kind, part)
+    return content if isinstance(content, list) else list(content.items())
+
+
+def encode(kind: int, items: list[Any]) -> bytes:
+    """The opposite of `items_in`."""
+    return _streams.encode(items) if kind == Type.STREAM else _encoding.encode(kind, items)
+
+
+_SIZES: dict[int, Callable[[Any], int]] = {
+    Type.HASH: lambda pair: 8 + len(pair[0]) + len(pair[1]),
+    Type.SET: lambda member: 4 + len(member),
+    Type.ZSET: lambda pair: 12 + len(pair[0]),
+    Type.LIST: lambda item: 4 + len(item),
+    Type.STREAM: _streams.size,
+}
+
+
+def divided(kind: int, items: Iterable[Any]) -> Iterator[list[Any]]:
+    """The items of each part."""
+    some: list[Any] = []
+    total, size_of = 0, _SIZES[kind]
+    for item in items:
+        size = size_of(item)
+        if some and (len(some) == PART_ITEMS or total + size > PART_BYTES):
+            yield some
+            some, total = [], 0
+        some.append(item)
+        total += size
+    if some:
+        yield some
+
+
+def check_sizes(kind: int, part: bytes) -> None:
+    """Raises `ValueError` if an item of a collection is too large."""
+    if len(part) > VALUE_MAX and kind != Type.STREAM:
+        size = 4 + max(map(_SIZES[kind], items_in(kind, part)))
+        if size > VALUE_MAX:
+            raise ValueError(f"an item that needs {size:,} bytes; the limit is {VALUE_MAX:,}")
+
+
+class Parts:
+    """The parts of one key. Their methods raise `ValueError` for what dkv cannot store."""
+
+    def __init__(self, kind: int) -> None:
+        self.type = kind
+        self.count = self.size = 0
+        self.head = b""
+        """Of a stream, after `end`."""
+
+        self._check = _streams.Check()
+        self._file = tempfile.SpooledTemporaryFile(VALUE_MAX)  # noqa: SIM115
+        weakref.finalize(self, self._file.close)
+
+    @classmethod
+    def of(cls, kind: int, items: Iterable[Any]) -> "Parts":
+        """The parts for these members, pairs or rows."""
+        parts = cls(kind)
+        for some in divided(kind, items):
+            parts._add(encode(kind, some), some)
+        return parts.end()
+
+    def add(self, part: bytes) -> None:
+        """Appends a part."""
+        self._add(part, _streams.decode(part) if self.type == Type.STREAM else [])
+
+    def _add(self, part: bytes, items: list[Any]) -> None:
+        check_sizes(self.type, part)
+        for row in items if self.type == Type.STREAM else ():
+            self._check.add(row)
+        self._file.write(len(part).to_bytes(4, "little") + part)
+        self.count += 1
+        self.size += len(part)
+
+    def end(self) -> "Parts":
+        """Follows the last part."""
+        if self.type == Type.STREAM:
+            self.head = self._check.head()
+        return self
+
+    def __iter__(self) -> Iterator[bytes]:
+        self._file.seek(0)
+        for _ in range(self.count):
+            yield self._file.read(int.from_bytes(self._file.read(4), "little"))
