@@ -85,8 +85,8 @@ class Connection:
 
 
 def fill(store, kind, size):
-    """Makes a collection with pipelines. Returns the seconds that this takes."""
-    key, began = f"k{size}", time.monotonic()
+    """Makes a collection with pipelines. Returns the CPU seconds of the servers."""
+    key, began = f"k{size}", store.cpu_seconds()
     with contextlib.closing(Connection(store.addresses[0])) as connection:
         for first in range(0, size, BATCH):
             numbers = range(first, min(size, first + BATCH))
@@ -95,7 +95,7 @@ def fill(store, kind, size):
             )
         if kind == "stream":
             connection.run([f"XGROUP CREATE {key} g 0"])
-    return time.monotonic() - began
+    return store.cpu_since(began)[0]
 
 
 def keep_busy(store, connections, work, size, seconds):
@@ -146,18 +146,15 @@ def measure_kind(store, kind, chosen, items, seconds, rounds):
     return rows
 
 
-def bytes_of_a_push(store, items):
-    """What the log of one replica grows by for a push of 1 KB to the large list."""
-
-    def written():
-        status = store.status()["n1"]
-        return status["log_bytes"] - status["merged_bytes_total"]
-
+def bytes_of_a_push(store, size):
+    """What the log of one replica grows by for a push of 1 KB. The median leaves out merges."""
+    sizes = []
     with contextlib.closing(Connection(store.addresses[0])) as connection:
-        before = written()
-        for i in range(BATCH):
-            connection.run([f"LPUSH k{items} {i:01000}"])
-        return (written() - before) / BATCH
+        for _ in range(8):
+            sizes.append(store.status()["n1"]["log_bytes"])
+            for i in range(100):
+                connection.run([f"LPUSH k{size} {i:01000}"])
+    return statistics.median(after - before for before, after in itertools.pairwise(sizes)) / 100
 
 
 def markdown(results):
