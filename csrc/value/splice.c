@@ -305,15 +305,14 @@ static bool pass_beside(builder *b, const dkv_child *leaf, uint64_t start, splic
 }
 
 static void pass(builder *b, const dkv_child *child, uint64_t start, splices list) {
-    if (list.at == list.end) {
-        keep(b, child);
-    } else if (list.end - list.at == 1 && list.at->at <= start &&
-               end_of(list.at) >= start + child->n) {
+    bool changes = list.at != list.end;
+    if (changes && list.at + 1 == list.end && list.at->at <= start &&
+        end_of(list.at) >= start + child->n) {
         dkv_pages_replace(b->call->context->pages, child->id);
-    } else if ((child->height || !pass_beside(b, child, start, list)) &&
-               !open_page(b, child, start, list)) {
-        keep(b, child);
+        return;
     }
+    if (changes && !child->height && pass_beside(b, child, start, list)) return;
+    if (!changes || !open_page(b, child, start, list)) keep(b, child);
 }
 
 static bool has_levels_above(const builder *b, unsigned height) {

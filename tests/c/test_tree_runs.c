@@ -23,7 +23,9 @@ static const answer *send(int i, dkv_op op, const char *commands) {
     snprintf(text, sizeof text, "%s", commands);
     for (char *at = text; *at; at += strspn(at, " ;")) {
         dkv_slice word = {(uint8_t *)at, strcspn(at, " ;")};
-        for (size_t j = 0; j < word.len; j++) at[j] = at[j] == '~' ? ' ' : at[j];
+        for (size_t j = 0; j < word.len; j++) {
+            if (at[j] == '~') at[j] = ' ';
+        }
         bool is_many = word.len == 3 && at[1] == '%';
         for (int j = 0; is_many && j < ITEMS; j++) {
             snprintf(many[j], sizeof *many, "%c%d", *at, j);

@@ -36,7 +36,9 @@ __attribute__((format(printf, 1, 2))) static void add(const char *format, ...) {
     vsnprintf(text, sizeof text, format, rest);
     va_end(rest);
     for (char *word = text, *end; *word; word = end + (*end == ' ')) {
-        for (end = word; *end && *end != ' '; end++) *end = *end == '_' ? ' ' : *end;
+        for (end = word; *end && *end != ' '; end++) {
+            if (*end == '_') *end = ' ';
+        }
         size_t size = *word == '*' ? strtoul(word + 1, NULL, 10) : 0;
         add_bytes(size ? (dkv_slice){zeros, size}
                        : (dkv_slice){(uint8_t *)word, (size_t)(end - word)});

@@ -160,8 +160,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
 static void seeds(void) {
     dkv_rand rand = {1};
     for (size_t i = 0; i < dkv_commands_n; i++) {
-        int type = dkv_commands[i].type;
-        uint8_t seed[14] = {(uint8_t)(type > 0 ? (size_t)type - 1 : i), 40, 1};
+        int8_t type = dkv_commands[i].type;
+        uint8_t seed[14] = {type > 0 ? (uint8_t)(type - 1) : (uint8_t)i, 40, 1};
         for (size_t j = 3; j < sizeof seed; j++) seed[j] = (uint8_t)dkv_rand_below(&rand, 11);
         seed[7] = (uint8_t)i;
         fuzz_seed((dkv_slice){seed, sizeof seed});
