@@ -20,18 +20,21 @@ MAP = "/dkv.v1.KV/Map"
 
 
 @contextlib.contextmanager
-def relayed(cluster: dkv.Cluster, clients: tuple[str, ...], delay_s=0.0) -> Iterator[Relay]:
-    """Restarts the nodes of `cluster` with a relay between them and `clients`."""
+def relayed(
+    cluster: dkv.Cluster, clients: tuple[str, ...], delay_s=0.0, pairs=None
+) -> Iterator[Relay]:
+    """Restarts the nodes of `cluster` with a relay between them and `clients`, or only `pairs`."""
     ports = {node: int(address.split(":")[1]) for node, address in cluster.addresses.items()}
     ends = itertools.product(cluster.nodes + clients, cluster.nodes)
-    with Relay({(a, b): ports[b] for a, b in ends if a != b}, delay_s) as relay:
+    pairs = pairs or [(a, b) for a, b in ends if a != b]
+    with Relay({(a, b): ports[b] for a, b in pairs}, delay_s) as relay:
         for node in cluster.nodes:
             cluster.stop(node)
             file = cluster.configuration(node)
             addresses = {
                 cluster.address(peer): relay.address(node, peer)
                 for peer in cluster.nodes
-                if peer != node
+                if (node, peer) in pairs
             }
             file.write_bytes(replaced(file.read_bytes(), addresses))
         for node in cluster.nodes:
