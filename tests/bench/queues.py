@@ -31,7 +31,7 @@ LOADS = {
     "MULTI of 2 keys, 1 client": Case("MULTI", 8, 1, 1),
     "script with 7 undeclared keys, 1 client": Case("undeclared", 8, 1, 1),
 }
-WORK = [*LOADS, *task_queues.PROGRAMS]
+WORK = [*LOADS, "Celery", "dramatiq", "Sidekiq", "asynq"]
 
 
 def chosen(text):

@@ -193,7 +193,7 @@ static void a_busy_worker_reads_no_lengths(void) {
     CHECK(said(a, ITEM("k", "x")) && a->submits == 3);
     send_text(a, "BLPOP k l 0\n");
     CHECK(said(a, ITEM("k", "y")) && a->submits == 4);
-    send_text(a, "BLPOP k l 0\n"); /* tries k in vain */
+    send_text(a, "BLPOP k l 0\n"); /* tries k first */
     CHECK(said(a, ITEM("l", "z")) && a->submits == 8);
     send_text(a, "BLPOP k l 0\n");
     CHECK(said(a, "") && a->submits == 10 && a->latest.op == DKV_OP_QUERY);
