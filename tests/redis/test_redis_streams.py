@@ -78,7 +78,7 @@ def test_a_stream_is_a_key_like_others(clients):
     a.xgroup_create("s", "g", 0)
     a.xreadgroup("g", "ada", {"s": ">"}, count=200)
     assert a.expire("s", 1000) and a.xadd("s", {"v": 1}) and b.ttl("s") > 0
-    assert b.type("s") == "stream"
+    assert list(b.scan_iter(_type="stream")) == ["s"] and b.type("s") == "stream"
     whole = a.xinfo_stream("s", full=True), a.xrange("s")
     assert b.copy("s", "t") and b.delete("s") and c.rename("t", "s")
     assert (c.xinfo_stream("s", full=True), c.xrange("s")) == whole and c.ttl("s") > 0
