@@ -257,6 +257,10 @@ static uint8_t *own_string(dkv_call *call, uint64_t len, size_t kept) {
     dkv_value *value = call->value;
     if (len > DKV_VALUE_MAX) dkv_fail_size(call);
     if (call->has_failed) return NULL;
+    size_t offset = (uintptr_t)value->bytes.data - (uintptr_t)value->own.data;
+    if (kept && offset && offset < value->own.len) { /* `own` may move */
+        value->bytes.data = memmove(value->own.data, value->bytes.data, value->bytes.len);
+    }
     bool is_own = value->bytes.data == value->own.data;
     size_t more = len > value->own.len ? (size_t)len - value->own.len : 1;
     if (dkv_buf_reserve(&value->own, more)) {

@@ -278,6 +278,15 @@ static void one_command_takes_many_items(void) {
     }
 }
 
+/* As after an UNLOCK in the round that has made the lock. */
+static void a_string_may_borrow_the_middle_of_its_own_bytes(void) {
+    begin("SET k lock:value");
+    value.bytes = (dkv_slice){value.own.data + 5, 5};
+    CHECK(run("APPEND k *500000").number == 500005 && !memcmp(value.bytes.data, "value", 6));
+    value.bytes = (dkv_slice){value.own.data + 1, 400000};
+    CHECK(run("APPEND k *600000").number == 1000000 && !memcmp(value.bytes.data, "alue", 5));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(every_command_is_found_by_its_name),
     CHECK_TEST(a_failed_command_changes_nothing),
@@ -290,5 +299,6 @@ static const check_test tests[] = {
     CHECK_TEST(encodings_and_sizes_are_told),
     CHECK_TEST(random_commands_reach_every_item),
     CHECK_TEST(one_command_takes_many_items),
+    CHECK_TEST(a_string_may_borrow_the_middle_of_its_own_bytes),
 };
 CHECK_MAIN(tests)
