@@ -1,12 +1,17 @@
 /* XREAD and XREADGROUP. The streams share one portion (value/stream.h), so a reader that is far
- * behind catches up in several calls, and no answer is too long after a stream has changed. */
+ * behind catches up in several calls, and no answer is too long after a stream has changed. For the
+ * same reasons, XREADGROUP uses only a share of a request's pages and work. */
+#include "value/pages.h"
 #include "value/stream_rows.h"
+
+#define SHARE 4u /* one in so many; storing the noted rows may need the others */
 
 typedef struct reading {
     dkv_wanted wanted; /* the consumer follows the group */
     int64_t count;     /* not positive: any */
     bool blocks, needs_no_ack;
     size_t end_bytes; /* the answer takes no entry of this stream beyond that */
+    size_t earlier_pages_bytes;
 } reading;
 
 /* ---- arguments ---- */
@@ -127,10 +132,20 @@ static bool open_one(dkv_call *call, const reading *r, size_t i, dkv_stream *s, 
     return false;
 }
 
+static size_t pages_bytes(const dkv_call *call) {
+    const dkv_pages *pages = call->context->pages;
+    return pages ? pages->read_bytes + pages->made_bytes : 0;
+}
+
+static bool has_used_share(const dkv_call *call, const reading *r) {
+    size_t bytes = pages_bytes(call) - r->earlier_pages_bytes + call->edits.len;
+    return r->wanted.group_at && (bytes >= DKV_PAGES_BYTES_MAX / SHARE ||
+                                  call->work - call->earlier_work >= DKV_WORK_KEYS_MAX / SHARE);
+}
+
 static bool has_room(const dkv_call *call, const reading *r, size_t n) {
-    bool is_full =
-        (r->count > 0 && n >= (uint64_t)r->count) || (n && dkv_call_answered(call) >= r->end_bytes);
-    return !is_full;
+    if (r->count > 0 && n >= (uint64_t)r->count) return false;
+    return !n || (dkv_call_answered(call) < r->end_bytes && !has_used_share(call, r));
 }
 
 /* Answers with the entries from a place on. `group` may be NULL. Returns their number. */
@@ -203,7 +218,8 @@ void dkv_run_xread(dkv_call *call) {
         if (!open_one(call, &r, i, &s, &group) || !read_id(call, &r, i, &id)) return;
     }
     size_t map = dkv_say_many(call, DKV_ANSWER_BY_KEY, 0), n = 0;
-    for (size_t i = 0; i < r.wanted.n_keys; i++) {
+    r.earlier_pages_bytes = pages_bytes(call);
+    for (size_t i = 0; i < r.wanted.n_keys && !(n && has_used_share(call, &r)); i++) {
         if (dkv_call_answered(call) < DKV_STREAM_PORTION_BYTES) n += read_one(call, &r, i);
     }
     dkv_say_count(call, map, 2 * n);

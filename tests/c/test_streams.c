@@ -124,11 +124,26 @@ static void reads_of_large_entries_stay_within_the_limits(void) {
     CHECK(run("XACK x g 1 30 60").number == 3 && paged.pages_read < 20);
 }
 
+/* The rows of these names are far longer than the answer. */
+static void a_read_of_two_streams_does_not_fail_after_the_first(void) {
+    begin(5000, 1);
+    RUN("XGROUP CREATE x #1024 0");
+    RUN("XADD l 1 f v");
+    RUN("XGROUP CREATE l #1024 0");
+    for (const char *id = ">"; id; id = *id == '>' ? "0" : NULL) {
+        RUN("XREADGROUP GROUP #1024 #1024 STREAMS l x %s %s", id, id);
+        for (unsigned i = 0; i < 9; i++) RUN("XREADGROUP GROUP #1024 #1024 STREAMS x >");
+    }
+    CHECK(run("XGROUP DELCONSUMER l #1024 #1024").number == 1);
+    CHECK(run("XACK x #1024 1 2500 5000").number == 3);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(pages_change_no_answer),
     CHECK_TEST(a_small_stream_needs_no_page),
     CHECK_TEST(work_at_the_ends_of_a_long_stream_stores_little),
     CHECK_TEST(scattered_pending_entries_need_few_runs),
     CHECK_TEST(reads_of_large_entries_stay_within_the_limits),
+    CHECK_TEST(a_read_of_two_streams_does_not_fail_after_the_first),
 };
 CHECK_MAIN(tests)
