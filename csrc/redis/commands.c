@@ -110,7 +110,9 @@ static int note_key(void *user, const dkv_named_key *key) {
 static void find_keys(session *s, dkv_redis_command *found) {
     const dkv_command *row = found->row;
     dkv_named_key first = {0};
-    found->key = row->is_script ? first.key : found->args.at[row->key_at];
+    /* A read of streams that names no valid key fails on any other one, and says why. */
+    size_t key_at = row->keys == DKV_KEYS_STREAMS ? 0 : row->key_at;
+    found->key = row->is_script ? first.key : found->args.at[key_at];
     if (row->keys != DKV_KEYS_ONE) {
         found->has_several_keys = dkv_command_keys(row, s->database, found->args, note_key, &first);
         if (first.key.len) found->key = first.key;

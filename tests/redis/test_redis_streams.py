@@ -110,6 +110,14 @@ def test_limits_are_refused(clients):
     assert a.xlen("s") == 3 and "XINFO GROUPS key" in a.execute_command("XINFO", "HELP")
 
 
+def test_an_option_of_a_malformed_read_is_not_taken_for_a_key(clients):
+    a, *_ = clients
+    with pytest.raises(redis.ResponseError, match="not an integer"):
+        a.execute_command("XREAD", "COUNT", "", "STREAMS", "s", "3-0", 0)
+    with pytest.raises(redis.ResponseError, match="key"):
+        a.execute_command("XREAD", "STREAMS", "", 0)
+
+
 def test_a_script_does_not_wait(clients):
     a, *_ = clients
     script = "return redis.call('xread', 'block', 0, 'streams', KEYS[1], 0)"
