@@ -40,7 +40,7 @@ from dkv.ring import Key
 
 __all__ = ["AsyncTransaction", "AsyncTransactionMapping", "Transaction", "TransactionMapping"]
 
-KEYS_MAX = 100
+KEYS_MAX = 10_000
 ID_MAX = 256
 REMEMBER_S = 86_400
 
@@ -78,7 +78,7 @@ class _Run:
         name = key_bytes(key)
         if name not in self._keys and len(self._keys) == KEYS_MAX:
             raise InvalidArgumentError(
-                f"a transaction has at most {KEYS_MAX} keys", outcome="not applied"
+                f"a transaction has at most {KEYS_MAX:,} keys", outcome="not applied"
             )
         self._keys.add(name)
         return name

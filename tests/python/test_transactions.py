@@ -187,6 +187,18 @@ def test_a_command_that_fails_undoes_the_whole_transaction(bank):
     assert bank.transaction(transfer, id="wrong") == 990
 
 
+def test_a_function_may_use_more_than_a_hundred_keys(client3):
+    keys = [f"wide:{i}" for i in range(300)]
+
+    def count_up(tx):
+        for key, value in zip(keys, tx.get_many(keys), strict=True):
+            tx.put(key, int(value or 0) + 1)
+
+    client3.transaction(count_up)
+    client3.transaction(count_up)
+    assert client3.get_many(keys) == [b"2"] * 300
+
+
 def test_mistakes_get_clear_errors_and_change_nothing(bank):
     async def asynchronous(tx):
         transfer(tx)
