@@ -260,6 +260,12 @@ def _store(client: "dkv.Client", batch: list[Record], write: Level, as_new: bool
     return newest
 
 
+def _without_parts(ended: Record) -> Record:
+    """The value of an expired key does not matter. Parts would make it a new write, which would
+    outrank a later backup in which the key is alive."""
+    return ended._replace(parts=None, type=0) if ended.parts else ended
+
+
 class _Import:
     """Stores records, and counts what becomes of them."""
 
@@ -286,7 +292,7 @@ class _Import:
                     continue
                 self._count_expired(record)
                 if record.version != NEW:  # from a backup: it replaces older values of its key
-                    ended.append(record)
+                    ended.append(_without_parts(record))
             if ended:
                 self.store(ended)
             if alive:

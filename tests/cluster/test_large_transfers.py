@@ -216,6 +216,20 @@ def test_later_changes_stay_unless_the_import_restores(other, target, tmp_path):
     assert list(target.list("jobs")) == items
 
 
+def test_an_expired_stream_of_a_backup_does_not_outrank_a_later_backup(other, target, tmp_path):
+    older, newer = tmp_path / "older", tmp_path / "newer"
+    version = target.put("stamp", "").version
+    parts = Parts.of(Type.STREAM, [{"id": "1-0", "fields": ["a", "b"]}])
+    for file, later, expires_ms in ((older, 0, 1_700_000_000_000), (newer, 1 << 16, 0)):
+        stamp = dkv.Version(version[0] - (2 << 16) + later, version[1])
+        with file.open("wb") as out:
+            record = Record(b"renewed", b"", stamp, expires_ms, Type.STREAM, 0, parts)
+            _exports.write_compact([record], out.write)
+    assert "1 key had already expired" in run(other, "import", older)
+    assert run(other, "import", newer) == "1 key imported\n"
+    assert len(target.stream("renewed")) == 1
+
+
 def interfere(monkeypatch, after, action):
     """Calls `action` once, before the request that follows so many others."""
     real, calls = _large._run, iter(range(1 << 30))
