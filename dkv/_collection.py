@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
 from dkv import _blocking, _contention, _encoding
 from dkv._calls import Missing, key_bytes, key_text
 from dkv._drivers import Driver, complete
-from dkv._requests import NO_WATCH, Command, Watch, argument, checked, too_large
+from dkv._requests import NO_WATCH, Command, Watch, argument, checked
 from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
 from dkv.errors import ConditionError, Error, InvalidArgumentError, NotFoundError
@@ -161,7 +161,11 @@ class AsyncCollection(Generic[Item]):
                 return True, result
             # A command that fails does not stop the others, so DEL alone would remain.
             if _encoding.size(items) > _encoding.VALUE_MAX:
-                raise too_large(self._key)
+                raise InvalidArgumentError(
+                    f"key {key_text(self._key)}: this method rewrites all items, so they may "
+                    f"have at most {_encoding.VALUE_MAX:,} bytes together",
+                    outcome="not applied",
+                )
             commands: list[Command] = [("DEL",)]
             if items:
                 commands.append((add, *items))

@@ -8,7 +8,6 @@ from typing import Any, NamedTuple, TypeAlias
 from dkv import _blocking, _net
 from dkv._calls import key_text
 from dkv._drivers import Driver
-from dkv._encoding import VALUE_MAX
 from dkv._timeout import Seconds
 from dkv._values import Value, storable
 from dkv.errors import Error, InvalidArgumentError, WrongTypeError
@@ -59,15 +58,6 @@ def argument(value: Value) -> bytes:
         return value
     stored = storable(value)
     return stored.encode() if isinstance(stored, str) else bytes(stored)
-
-
-def too_large(key: bytes) -> InvalidArgumentError:
-    """The error of a change that the client has not sent."""
-    return InvalidArgumentError(
-        f"key {key_text(key)}: the value would exceed the maximum allowed size of "
-        f"{VALUE_MAX:,} bytes",
-        outcome="not applied",
-    )
 
 
 def checked(key: bytes, answer: Any) -> Any:

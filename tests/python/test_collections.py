@@ -269,6 +269,8 @@ def test_an_item_has_at_most_one_mib(client3):
     assert caught.value.outcome == "not applied"
     with pytest.raises(dkv.InvalidArgumentError, match="bytes"):
         items.append(bytes(3 * MIB))
+    with pytest.raises(dkv.InvalidArgumentError, match="rewrites all items"):
+        items.insert(1, b"c")
     assert items[:2] == [b"a", b"b"] and len(items) == 3
 
 
