@@ -136,7 +136,8 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_query_begin(replica, at, to, asked);
     } else if (asked->op == DKV_OP_COMMAND && !dkv_has(level, DKV_FEATURE_COMMANDS)) {
         dkv_former_begin(replica, at, to, asked);
-    } else if (asked->op == DKV_OP_GET && asked->any_type && !to.link && !to.callee) {
+    } else if (asked->op == DKV_OP_GET && (asked->any_type || asked->any_size) && !to.link &&
+               !to.callee) {
         dkv_flat_get(replica, at, to, asked);
     } else {
         dkv_coordinator_begin(replica, at, to, asked);
