@@ -144,6 +144,42 @@ def test_django_redis_counts_and_locks(clients, urls):
         assert one.get(":1:visits") == b"25" and clients[0].keys() == []
 
 
+CACHEOPS = """
+import sys
+import django
+from django.conf import settings
+settings.configure(
+    INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "cacheops"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+    CACHEOPS={"auth.*": {"ops": "all", "timeout": 3600}},
+    CACHEOPS_REDIS=sys.argv[1],
+    DEBUG=True)
+django.setup()
+from django.contrib.auth.models import Group
+from django.db import connection
+with connection.schema_editor() as editor:
+    editor.create_model(Group)
+
+def read_all():
+    connection.queries_log.clear()
+    names = {Group.objects.filter(pk__gt=-n)[0].name for n in range(2000)}
+    print(*names, len(connection.queries))
+
+group = Group.objects.create(name="old")
+read_all()
+read_all()
+group.name = "new"
+group.save()
+read_all()
+"""
+
+
+@pytest.mark.long
+def test_django_cacheops_invalidates_2000_queries_at_once(clients, urls):
+    done = run_python(CACHEOPS, urls[1])
+    assert (done.stdout, done.stderr) == ("old 2000\nold 0\nnew 2000\n", "")
+
+
 def limited_app(url, strategy):
     app = flask.Flask("shop")
     app.limiter = flask_limiter.Limiter(

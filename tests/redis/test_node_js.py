@@ -20,7 +20,10 @@ def project(tmp_path_factory):
     return directory
 
 
-@pytest.mark.parametrize("library", ["bullmq", "rate-limiter-flexible", "redlock-4", "redlock-5"])
+@pytest.mark.parametrize(
+    "library",
+    ["bull", "bullmq", "bullmq-delayed", "rate-limiter-flexible", "redlock-4", "redlock-5"],
+)
 def test_a_library_works_through_all_nodes(project, cluster3, library):
     command = ["node", "libraries.js", library, *map(cluster3.plain_address, cluster3.nodes)]
     done = subprocess.run(command, cwd=project, capture_output=True, text=True, timeout=PATIENCE_S)

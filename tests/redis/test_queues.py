@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 import kombu
 import pytest
 import redis
+import task_queues
 from processes import PATIENCE_S, wait_until
 
 import dkv
@@ -330,6 +331,53 @@ def test_arq(cluster3, client, tmp_path):
             """,
         )
     assert printed == ["None", "391"]
+
+
+@pytest.mark.long
+def test_taskiq_with_streams(cluster3, client, tmp_path):
+    source = """
+        import asyncio
+        from taskiq_redis import RedisAsyncResultBackend, RedisStreamBroker
+
+        broker = RedisStreamBroker(URL).with_result_backend(RedisAsyncResultBackend(URL))
+
+        @broker.task(task_name="add")
+        async def add(a, b):
+            return a + b
+    """
+    application = Application(cluster3, tmp_path, source)
+    worker = "taskiq worker --workers 1 jobs:broker"
+    with application.worker("n1", worker), application.worker("n3", worker):
+        printed = application.run(
+            "n2",
+            """
+            async def main():
+                await broker.startup()
+                tasks = [await add.kiq(i, i) for i in range(100)]
+                print(sum([(await task.wait_result()).return_value for task in tasks]))
+                await broker.shutdown()
+
+            asyncio.run(main())
+            """,
+        )
+        wait_until(lambda: not client.xpending("taskiq", "taskiq")["pending"], "all are confirmed")
+    assert printed == ["9900"] and client.xinfo_groups("taskiq")[0]["entries-read"] == 100
+
+
+@pytest.mark.long
+def test_asynq_runs_1000_tasks_that_are_due_at_once(cluster3, client, tmp_path, monkeypatch):
+    monkeypatch.setenv("DELAY", "1s")
+    with task_queues.Queue("asynq", tmp_path, cluster3.plain_address("n1")) as queue:
+        queue.add(1000)
+        queue.wait_added()
+        scheduled = "asynq:{default}:scheduled"
+        assert client.zcard(scheduled) == 1000
+        due = client.zrange(scheduled, -1, -1, withscores=True)[0][1]
+        wait_until(lambda: client.time()[0] > due, "all tasks are due")
+        queue.start_worker(cluster3.plain_address("n2"))
+        queue.start_worker(cluster3.plain_address("n3"))
+        queue.wait_finished()
+        assert set(queue.finished.values()) == {1} and "ERROR" not in queue.logs()
 
 
 def test_workers_break_no_watch_of_a_new_job(cluster3, client):

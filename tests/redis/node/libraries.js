@@ -110,7 +110,57 @@ async function bullmq() {
   await Promise.all([a, b, c].map((client) => client.quit()));
 }
 
+// The worker starts when all jobs are due, so one script moves them all.
+async function runDelayed(queue, startWorker) {
+  const numbers = Array.from({ length: 1000 }, (_, n) => n);
+  await queue.addBulk(numbers.map((n) => ({ name: 'late', data: { n }, opts: { delay: 200 } })));
+  assert.equal(await queue.getDelayedCount(), 1000);
+  await sleep(200);
+  const done = [];
+  const worker = startWorker(async (job) => void done.push(job.data.n));
+  while ((await queue.getCompletedCount()) < 1000) await sleep(100);
+  assert.deepEqual(
+    done.sort((a, b) => a - b),
+    numbers,
+  );
+  await Promise.all([worker.close(), queue.close()]);
+}
+
+async function bullmqDelayed() {
+  const { Queue, Worker } = require('bullmq');
+  const [a, b] = clients.map((client) => client.duplicate({ maxRetriesPerRequest: null, lazyConnect: true }));
+  await runDelayed(new Queue('jobs', { connection: a }), (work) =>
+    new Worker('jobs', work, { connection: b, concurrency: 8 }).on('error', assert.ifError),
+  );
+  await Promise.all([a.quit(), b.quit()]);
+}
+
+// Bull's scripts publish its events. A producer gets the results that way.
+async function bull() {
+  const Bull = require('bull');
+  const at = (node, name) => new Bull(name, `redis://${addresses[node]}`).on('error', assert.ifError);
+  const [producer, worker] = [at(0, 'jobs'), at(1, 'jobs')];
+  worker.process(4, async (job) => {
+    if (job.attemptsMade < job.data.failures) throw new Error('not yet');
+    return 2 * job.data.n;
+  });
+  const result = async (data, options) => (await producer.add(data, options)).finished();
+  for (let n = 0; n < 20; n++) assert.equal(await result({ n }), 2 * n);
+  assert.equal(await result({ n: 1, failures: 2 }, { attempts: 3, backoff: 20 }), 2);
+  await assert.rejects(result({ n: 1, failures: 1 }), /not yet/);
+  assert.deepEqual([await producer.getCompletedCount(), await producer.getFailedCount()], [21, 1]);
+  await Promise.all([producer.close(), worker.close()]);
+
+  await runDelayed(at(0, 'later'), (work) => {
+    const late = at(2, 'later');
+    late.process('late', 8, work);
+    return late;
+  });
+}
+
 const checks = {
+  bull,
+  'bullmq-delayed': bullmqDelayed,
   bullmq,
   'rate-limiter-flexible': rateLimiter,
   'redlock-4': () => redlock(require('redlock'), 'unlock', 'LockError'),

@@ -1,4 +1,5 @@
-// asynq. Its workers poll, and here they sleep only briefly if they find no job.
+// asynq. Its workers poll, and here they sleep only briefly if they find no job. A producer
+// schedules its tasks for later if DELAY is set.
 package main
 
 import (
@@ -33,13 +34,17 @@ func finish(_ context.Context, job *asynq.Task) error {
 
 func produce() {
 	client := asynq.NewClient(server)
+	var options []asynq.Option
+	if delay, err := time.ParseDuration(os.Getenv("DELAY")); err == nil {
+		options = append(options, asynq.ProcessIn(delay))
+	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if lines.Text() == "" {
 			fmt.Println()
 			continue
 		}
 		payload := []byte(lines.Text() + strings.Repeat("x", 100))
-		if _, err := client.Enqueue(asynq.NewTask("finish", payload)); err != nil {
+		if _, err := client.Enqueue(asynq.NewTask("finish", payload), options...); err != nil {
 			log.Fatal(err)
 		}
 	}
