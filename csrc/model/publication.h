@@ -16,7 +16,7 @@ typedef struct dkv_publication {
 } dkv_publication;
 
 /* What the scripts of a transaction publish is one more answer, PUBLICATIONS, before the others. So
- * a run that is thrown away sends nothing, and whoever finds out the answers also finds these. The
+ * a run that is thrown away sends nothing, and a node that traces the answers also finds these. The
  * node of the client takes it out, publishes them, and then answers. A receipt has none.
  *
  * Its bytes are a list of commands, each with three arguments: two bytes for `database` and

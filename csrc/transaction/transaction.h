@@ -51,14 +51,14 @@
  *    of both until the UNLOCK. No offer replaces these checks.
  * 17. A run that touches an unknown key guesses it, if that needs no disk, or else takes it for
  *    absent, and goes on. Such a run only finds keys. Only the first of them can fail it, by a
- * right or a limit. So only keys that depend on each other cost a run each.
+ *    right or a limit. So only keys that depend on each other cost a run each.
  * 18. Values for which the decision has no room are staged too, and UNLOCK takes them from the
- * lock. The decision still names their keys. Otherwise a resolver would finish it while locks
- * remain.
+ *    lock. The decision still names their keys. Otherwise a resolver would finish it while locks
+ *    remain.
  * 19. An attempt has at most DKV_SHARED_KEYS_MAX steps in flight, because replicas keep few
- * promises. A transaction with more keys is *large*: it has a line and an attempt of its own, which
- * counts as the oldest one, and which others resolve later. Otherwise any waiting pop could abort
- * it. */
+ *    promises. A transaction with more keys is *large*: it has a line and an attempt of its own,
+ *    which counts as the oldest one, and which others resolve later. Otherwise any waiting pop
+ *    could abort it. */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H
 

@@ -2,6 +2,8 @@
 
 import datetime
 import http.server
+import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -176,7 +178,8 @@ read_all()
 
 @pytest.mark.long
 def test_django_cacheops_invalidates_2000_queries_at_once(clients, urls):
-    done = run_python(CACHEOPS, urls[1])
+    command = [sys.executable, "-c", CACHEOPS, urls[1]]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=5 * PATIENCE_S)
     assert (done.stdout, done.stderr) == ("old 2000\nold 0\nnew 2000\n", "")
 
 

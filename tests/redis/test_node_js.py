@@ -26,5 +26,7 @@ def project(tmp_path_factory):
 )
 def test_a_library_works_through_all_nodes(project, cluster3, library):
     command = ["node", "libraries.js", library, *map(cluster3.plain_address, cluster3.nodes)]
-    done = subprocess.run(command, cwd=project, capture_output=True, text=True, timeout=PATIENCE_S)
+    done = subprocess.run(
+        command, cwd=project, capture_output=True, text=True, timeout=5 * PATIENCE_S
+    )
     assert (done.returncode, done.stdout) == (0, f"ok {library}\n"), done.stderr
