@@ -256,6 +256,7 @@
     X(FINISH_UNNAMED)       /* a decision leaves out the keys whose states are staged */           \
     X(PUBLISH_IN_RUN)       /* each run of a script sends what it publishes */                     \
     X(PUBLISH_AT_COORDINATOR) /* the coordinator sends that, not the node of the client */         \
+    X(SWEEP_STAGED)           /* the pages that a STAGE names are swept while it is in flight */   \
     X(ABORT_LARGE)            /* a large attempt is resolved as early as any other */              \
     X(POP_AGAIN)              /* a session repeats a pop whose outcome is unknown */               \
     X(POP_FOR_GONE)         /* a pop takes an item for a client that has closed its connection */  \

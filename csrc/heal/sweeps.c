@@ -108,10 +108,15 @@ static int64_t due_ns_of(const dkv_replica *replica, const dkv_moment *at,
     return due_ns < expiry_ns ? due_ns : expiry_ns;
 }
 
+/* Rule 4. Whatever holds the anchor touches it at its end. */
+static bool is_held(const dkv_anchor *anchor) {
+    return !anchor->has_hole && (anchor->walks || (anchor->stages && !DKV_PLANTED(SWEEP_STAGED)));
+}
+
 static bool is_needed(const dkv_replica *replica, const dkv_anchor *anchor) {
     dkv_key_hash hash = {anchor->token, 0};
     dkv_store_entry entry;
-    if (anchor->n_pages || anchor->has_hole || anchor->walks || anchor->is_listed) return true;
+    if (anchor->n_pages || anchor->has_hole || is_held(anchor) || anchor->is_listed) return true;
     for (; next_record(replica, anchor->token, &hash, &entry); dkv_key_hash_next(&hash)) {
         if (entry.names_pages) return true;
     }
@@ -127,8 +132,7 @@ static void plan(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor)
         int64_t latest_ns = at->now_ns + delay_ns(replica);
         if (!s->timer.place || s->timer.at_ns > latest_ns) set_timer(replica, anchor, latest_ns);
     } else if (is_needed(replica, anchor)) {
-        bool waits = anchor->walks && !anchor->has_hole; /* their end touches the anchor */
-        set_timer(replica, anchor, waits ? INT64_MAX : due_ns_of(replica, at, anchor));
+        set_timer(replica, anchor, is_held(anchor) ? INT64_MAX : due_ns_of(replica, at, anchor));
     } else {
         set_timer(replica, anchor, INT64_MAX);
         dkv_anchors_remove(anchors_of(replica), anchor);
@@ -250,7 +254,7 @@ static bool may_be_repaired(const dkv_replica *replica, uint64_t token) {
 
 static void begin(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor) {
     dkv_anchor_sweep *s = &anchor->sweep;
-    bool waits = !anchor->has_hole && (anchor->walks || may_be_repaired(replica, anchor->token));
+    bool waits = is_held(anchor) || (!anchor->has_hole && may_be_repaired(replica, anchor->token));
     marking *m = waits ? NULL : calloc(1, sizeof *m);
     if (!m) {
         set_timer(replica, anchor, at->now_ns + usual_delay_ns(replica));
@@ -277,7 +281,7 @@ static void begin(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor
 static void remove_some(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor,
                         size_t most) {
     dkv_anchor_sweep *s = &anchor->sweep;
-    if (anchor->walks && !anchor->has_hole) {
+    if (is_held(anchor)) {
         set_timer(replica, anchor, at->now_ns + delay_ns(replica));
     } else if (!anchor->has_hole &&
                dkv_store_remove_unmarked(replica->options.store, anchor, &s->next_id, most)) {

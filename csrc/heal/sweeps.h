@@ -9,12 +9,13 @@
  *    shorter if the disk is almost full, or the index half full.
  * 3. A sweep begins after a start, when the pages have grown by half, and when a quarter of the
  *    items is gone. After smaller changes it waits, the longer the more pages there are.
- * 4. No sweep begins or removes pages while the token's roots wait for pages (arrivals.h). Nor does
- *    one begin for a token without a record in a share that is not in sync: a repair may need them.
+ * 4. No sweep begins or removes pages while the token's roots wait for pages (arrivals.h), or a
+ *    STAGE names them. Nor does one begin for a token without a record in a share that is not in
+ *    sync: a repair may need them.
  * 5. A token with a hole is *mended* instead: the walk fetches what is missing. If no replica has
  *    a page, the record is given up like a damaged one. No share gets in sync again while there is
- * a hole, because equal digests say nothing about pages. At a start, all tokens outside the shares
- *    that are in sync count as having one.
+ *    a hole, because equal digests say nothing about pages. At a start, all tokens outside the
+ *    shares that are in sync count as having one.
  * 6. Merge would overlook a small root that has expired, so a majority is asked to delete it.
  *
  * The phases of an anchor, and the functions that change them:

@@ -26,6 +26,7 @@ typedef struct dkv_anchor {
     uint64_t end_ms;     /* of that record; 0: none, or not known */
     dkv_version vouched; /* the record with this version would be whole, by rule 2 of pages.h */
     uint32_t walks;      /* that are fetching its pages */
+    uint32_t stages;     /* in flight, for which another node fetches its pages */
     bool has_hole;       /* a record may lack a page */
     bool is_listed;      /* in dkv_anchors.changed */
     struct dkv_anchor *next;

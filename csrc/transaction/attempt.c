@@ -73,6 +73,7 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     dkv_reply other = failure(DKV_ERR_PROTOCOL, "a step has a malformed result");
     slot->step = DKV_STEP_NONE;
     a->n_in_flight--;
+    dkv_slot_release_pages(replica, slot);
     a->expected_bytes -= slot->expected_bytes;
     slot->expected_bytes = 0;
     dkv_replica_task_wake(replica, &a->task, at->now_ns);

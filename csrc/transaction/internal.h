@@ -59,6 +59,7 @@ typedef struct dkv_slot {
     bool only_reads;            /* no member can change it */
     bool is_checked;
     bool is_staged;          /* the decision has no room for its new value */
+    bool holds_pages;        /* in the own store, for its STAGE */
     struct dkv_stray *stray; /* during a run that has found the key, see attempt_run.c */
     size_t expected_bytes;   /* of the read that is in flight */
     dkv_version version;     /* of its lock, or of the record that was read */
@@ -247,7 +248,10 @@ void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a);
 bool dkv_slot_needs_stage(const dkv_slot *slot);
 
 /* The step borrows from `list`, which the caller frees. Errors of the own store; NO_MEMORY. */
-int dkv_slot_make_stage(dkv_replica *replica, const dkv_slot *slot, dkv_buf *list, dkv_step *out);
+int dkv_slot_make_stage(dkv_replica *replica, dkv_slot *slot, dkv_buf *list, dkv_step *out);
+
+/* Call it when a step of the slot has ended. */
+void dkv_slot_release_pages(dkv_replica *replica, dkv_slot *slot);
 
 /* ---- lines.c ---- */
 

@@ -47,8 +47,8 @@ bool dkv_slot_needs_stage(const dkv_slot *slot) {
            dkv_pages_has_new(&slot->attempt->workspace.pages, value->type, value->bytes);
 }
 
-/* Nothing reaches these pages in the own store, so a sweep frees them if the key has no root with
- * them by then. */
+/* Nothing reaches these pages in the own store, so a sweep frees them after the STAGE, unless the
+ * key has a root with them by then. */
 static int lay_out(dkv_replica *replica, uint64_t token, dkv_slice list) {
     int err = DKV_OK;
     for (dkv_tree_page page; !err && dkv_page_list_next(&list, &page);)
@@ -56,17 +56,30 @@ static int lay_out(dkv_replica *replica, uint64_t token, dkv_slice list) {
     return err;
 }
 
-int dkv_slot_make_stage(dkv_replica *replica, const dkv_slot *slot, dkv_buf *list, dkv_step *out) {
+int dkv_slot_make_stage(dkv_replica *replica, dkv_slot *slot, dkv_buf *list, dkv_step *out) {
     *out = (dkv_step){.kind = DKV_STEP_STAGE, .state = dkv_state_of(&slot->edit)};
     int err = dkv_edit_new_pages(&slot->edit, list);
     if (!err && list->len > dkv_replica_page_batch_bytes(replica)) {
         dkv_buf names = {0};
         err = lay_out(replica, slot->hash.token, dkv_buf_slice(list));
         if (!err) err = dkv_page_list_name(&names, dkv_buf_slice(list));
+        dkv_anchors *anchors = dkv_store_anchors(replica->options.store);
+        dkv_anchor *anchor = err ? NULL : dkv_anchors_find(anchors, slot->hash.token);
+        if (anchor) anchor->stages++;
+        slot->holds_pages = anchor != NULL;
         dkv_buf_free(list);
         *list = names;
         out->source = replica->options.placement->self + 1u;
     }
     out->pages = dkv_buf_slice(list);
     return err;
+}
+
+void dkv_slot_release_pages(dkv_replica *replica, dkv_slot *slot) {
+    if (!slot->holds_pages) return;
+    dkv_anchors *anchors = dkv_store_anchors(replica->options.store);
+    dkv_anchor *anchor = dkv_anchors_find(anchors, slot->hash.token);
+    slot->holds_pages = false;
+    anchor->stages--;
+    dkv_anchors_touch(anchors, anchor);
 }

@@ -185,6 +185,7 @@ pytestmark = pytest.mark.long
         ("LOCK_ALL_AT_ONCE", "test_many_keys", "a_large_attempt_has_few_steps_in_flight"),
         ("PUBLISH_IN_RUN", "test_scripts_publish", "only_the_run_that_commits_publishes"),
         ("PUBLISH_AT_COORDINATOR", "test_scripts_publish", "a_coordinator_may_die_at_any_step"),
+        ("SWEEP_STAGED", "test_tree_runs", "the_pages_of_a_stage_outlast_sweeps"),
         ("ABORT_LARGE", "test_many_keys", "a_large_attempt_may_take_three_seconds"),
         ("UNLOCK_TO_OLD", "test_many_keys", "staged_values_outlive_their_coordinator"),
         ("FINISH_UNNAMED", "test_many_keys", "staged_values_outlive_their_coordinator"),

@@ -6,6 +6,7 @@
 #define VALUE_BYTES 128
 #include "base/plant.h"
 #include "coordinator/steps.h"
+#include "node/internal.h"
 #include "replica_world.h"
 #include "script/script.h"
 
@@ -209,11 +210,25 @@ static void a_transaction_commits_only_after_its_stages(void) {
     teardown();
 }
 
+static void the_pages_of_a_stage_outlast_sweeps(void) {
+    begin("RPUSH K a%d");
+    park_all_to(outsider, DKV_MSG_FETCH_PAGES, true);
+    const answer *a = send(outsider, DKV_OP_TRANSACTION, "RPUSH K b%d");
+    advance(4 * sweep_ms);
+    CHECK(n_parked && !a->times);
+    go_on();
+    CHECK(result_of(a).number == ITEMS + ITEMS);
+    CHECK(!nodes[outsider].node->replica->counts.aborted_attempts);
+    check_whole(true);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_run_that_lacks_pages_has_no_effect),
     CHECK_TEST(each_run_has_the_same_time_and_random_numbers),
     CHECK_TEST(a_reader_begins_again_if_a_page_is_gone),
     CHECK_TEST(a_lock_keeps_the_pages_of_both_roots),
     CHECK_TEST(a_transaction_commits_only_after_its_stages),
+    CHECK_TEST(the_pages_of_a_stage_outlast_sweeps),
 };
 CHECK_MAIN(tests)
