@@ -4,6 +4,7 @@ In a template, `a|b` is one of the two, and `a,b` are two words. A term that end
 optional, one with `*` occurs up to three times, and one with `+` at least once. Words in small
 letters are drawn from WORDS. Commands are sometimes damaged, unless their template begins with `!`.
 `any` is one of three keys, and `counted` is a number followed by so many of them.
+`crowd` is up to 1,500 elements. The points and lengths of an episode have one region and scale.
 """
 
 import random
@@ -54,6 +55,8 @@ WORDS = {
     "consumer": (["a", "b", "ab"], ["", "\xff\xff", "c" * 100]),
     "idle": ([0, 0, 0, 1_000_000], [-1, "x", MOST]),
     "ago": ([0, 5_000_000], [-1, "x", MOST]),
+    "place": (list("abcdefghijkl"), ["", "\xff\0", "STORE", "m" * 100]),
+    "unit": (["km", "km", "KM", "mi"], ["m", "ft", "x", ""]),
     "text": (["ohmytext", "mynewtext", "abcabc", "cbacba"], ["", "\xff" * 20, 10]),
 }
 ENDS = "EX,seconds|PX,ms|EXAT,at|PXAT,atms"
@@ -62,6 +65,15 @@ PAGE = "WITHSCORES|LIMIT,index,index*"
 # How many entries a trim with ~ removes depends on the encoding, unless it is none or all.
 TRIM = "MAXLEN,index|MAXLEN,=,7|MINID,id|MAXLEN,~,1000|MINID,~,0,LIMIT,index|MAXLEN,5,LIMIT,index"
 READ = "XREADGROUP GROUP group consumer COUNT,index|COUNT,2|NOACK?"
+AREA = "BYRADIUS,length,unit|BYBOX,length,length,unit"
+MIDDLE = "FROMMEMBER,place|FROMLONLAT,longitude,latitude"
+ORDER = "ASC|DESC|COUNT,index|COUNT,2|COUNT,3,ANY"
+DETAILS = f"WITHDIST|WITHHASH|WITHCOORD|{ORDER}"
+ODD_NUMBERS = {
+    "longitude": [180, -180, 0, "180.1", "-inf", "nan", "x"],
+    "latitude": ["85.05112878", "-85.05112878", 0, 86, "1e30", ""],
+    "length": [0, "1e-9", 30000, "1e300", "inf", -1, "x"],
+}
 
 FAMILIES = {
     "strings": [
@@ -193,9 +205,28 @@ FAMILIES = {
         "!XINFO GROUPS,key|GROUPS,key|CONSUMERS,key,group|CONSUMERS,key|X,key",
         "!XINFO STREAM key FULL COUNT,index?",
     ],
+    "hyperloglogs": [
+        "PFADD key member|element*",
+        "PFADD key crowd",
+        "!PFCOUNT|PFCOUNT|PFMERGE key+",
+        "!GET,key|PFCOUNT,key",
+    ],
+    "places": [
+        "GEOADD key NX|XX|CH|CH|GT* longitude,latitude,place+",
+        # Small scores are one point, and with COUNT, Redis has no order for equal distances.
+        "!ZADD,key,score,a|ZREM,key,place",
+        "GEOPOS|GEOHASH key place*",
+        "GEODIST key place place unit?",
+        f"GEOSEARCH key {MIDDLE} {AREA} {DETAILS}*",
+        f"GEOSEARCH key {AREA} {DETAILS}* {MIDDLE}",
+        f"GEOSEARCH key {MIDDLE}|{AREA}|{MIDDLE}|{AREA}|ANY|STOREDIST|STORE,key+ {AREA}?",
+        f"GEORADIUS|GEORADIUS_RO key longitude latitude length unit {DETAILS}*",
+        f"GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO key place length unit {DETAILS}*",
+    ],
 }
 # The episodes of these families begin with more than one command could build.
 BEGINNINGS = {
+    "places": ["!GEOADD key longitude,latitude,place+"] * 8,
     "streams": ["!XADD key next member,value"] * 4,
     "groups": [
         *["!XADD key next member,value"] * 6,
@@ -263,6 +294,19 @@ SEVERAL = {
         "!RENAME,any,any|COPY,any,any,REPLACE",
         "!XINFO STREAM any FULL",
     ],
+    "hyperloglogs": [
+        "!PFADD any crowd|element|member",
+        "!PFCOUNT|PFMERGE any+",
+        "!GET,any|COPY,any,any,REPLACE",
+    ],
+    "places": [
+        *["!GEOADD any longitude,latitude,place+ longitude,latitude,place+"] * 3,
+        f"!GEOSEARCHSTORE any any {MIDDLE} {AREA} {ORDER}|{ORDER}|WITHDIST?",
+        f"!GEOSEARCHSTORE any any FROMLONLAT longitude latitude {AREA} STOREDIST {ORDER}?",
+        f"!GEORADIUS any longitude latitude length unit STORE,any|STOREDIST,any+ {DETAILS}?",
+        f"!GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO any place length unit {ORDER}? STORE any",
+        "!GEOPOS,any,place|ZRANGE,any,0,-1,WITHSCORES",
+    ],
 }
 BLOCKING = ("BL", "BR", "BZ")
 OF_ANY_KEY = ["!EXPIRE any seconds", "!DEL|TTL any", "!SET,any,1|SADD,any,f|RPUSH,any,f"]
@@ -280,6 +324,8 @@ class Episode:
         self.keys = [key, key + "/2", key + "/3"]
         self.hours = rng.sample(range(1, 2000), 200)
         self.last_ms = 0  # of the ids that `next` has given
+        self.region = random.Random(key).choice([(13, 38), (-179, -70), (0, 0), (90, 82)])
+        self.degrees = random.Random(key + "/").choice([0.01, 0.5, 3, 20, 90])
 
     def time(self, word):
         """No two ends are close, so that GT and LT do not depend on the moment."""
@@ -288,7 +334,20 @@ class Episode:
         seconds = 3600 * self.hours.pop() + 8_000_000_000 * word.startswith("at")
         return seconds * 1000 + 700 if word.endswith("ms") else seconds
 
+    def number(self, word):
+        if self.rng.random() < 0.04:
+            return self.rng.choice(ODD_NUMBERS[word])
+        if word == "length":
+            return self.degrees * self.rng.uniform(0, 15) ** 2
+        most = 180 if word == "longitude" else 85
+        degrees = self.region[word == "latitude"] + self.rng.uniform(-1, 1) * self.degrees
+        return (degrees + most) % (2 * most) - most
+
     def word(self, word):
+        if word in ODD_NUMBERS:
+            return self.number(word)
+        if word == "element":
+            return self.rng.randbytes(self.rng.randrange(20)).decode("latin1")
         if word in WORDS:
             return self.rng.choice(WORDS[word][self.rng.random() < 0.15])
         if word in ("seconds", "ms", "at", "atms"):
@@ -308,6 +367,9 @@ class Episode:
             n = self.rng.randint(1, 3)
             count = n if self.rng.random() < 0.9 else self.rng.choice([0, -1, "x", 99])
             template = template.replace("counted", f"{count}" + ",any" * n)
+        if "crowd" in template:
+            n = self.rng.choice([10, 100, 500, 1500])
+            template = template.replace("crowd", ",".join(["element"] * n))
         for term in template.lstrip("!").split():
             counts = {"?": [0, 1], "*": [0, 0, 1, 1, 2, 3], "+": [1, 2, 3]}.get(term[-1], [1])
             for _ in range(self.rng.choice(counts)):

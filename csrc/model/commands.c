@@ -1,6 +1,7 @@
 #include "model/commands.h"
 
 #include <limits.h>
+#include <stdio.h>
 
 #include "base/err.h"
 
@@ -85,6 +86,16 @@ static bool has_items(unsigned kind) {
     return kind >= DKV_ANSWER_ARRAY && kind != DKV_ANSWER_PUBLICATIONS;
 }
 
+void dkv_double_text(double real, bool is_in_point, char text[DKV_DOUBLE_TEXT]) {
+    if (!is_in_point || !(real >= -180 && real <= 180)) {
+        snprintf(text, DKV_DOUBLE_TEXT, "%.17g", real);
+        return;
+    }
+    int len = snprintf(text, DKV_DOUBLE_TEXT, "%.17f", real);
+    while (text[len - 1] == '0') len--;
+    text[text[len - 1] == '.' ? len - 1 : len] = 0;
+}
+
 void dkv_answers_add(dkv_answers *answers, dkv_answer answer) {
     dkv_buf *buf = &answers->encoded;
     if (dkv_buf_reserve(buf, 9 + answer.bytes.len)) {
@@ -107,7 +118,7 @@ static bool begins_with_answer(dkv_slice list) {
     if (has_number(kind)) return list.len >= 8;
     if (has_bytes(kind)) return begins_with_bytes(list);
     if (!has_items(kind)) return true;
-    if (kind > DKV_ANSWER_BY_KEY || list.len < 4) return false;
+    if (kind > DKV_ANSWER_POINT || list.len < 4) return false;
     return kind < DKV_ANSWER_MAP || dkv_le32(list.data) % 2 == 0;
 }
 

@@ -12,7 +12,7 @@
  *     NIL, NIL_ARRAY            nothing else
  *     INTEGER, DOUBLE           8 bytes
  *     BYTES, STATUS, ERROR      4 bytes length, the bytes; likewise PUBLICATIONS
- *     ARRAY to BY_KEY           4 bytes number of answers, these answers
+ *     ARRAY to BY_KEY, POINT    4 bytes number of answers, these answers
  *
  * Bytes from the network must pass dkv_commands_check or dkv_answers_check before they are read. */
 #ifndef DKV_MODEL_COMMANDS_H
@@ -58,7 +58,13 @@ typedef enum dkv_answer_kind {
     DKV_ANSWER_PAIRS = 10,  /* the same; an array of pairs in RESP3, a flat array in RESP2 */
     DKV_ANSWER_BY_KEY = 11, /* the same; a map in RESP3, an array of pairs in RESP2. Level 3 */
     DKV_ANSWER_PUBLICATIONS = 12, /* only between nodes, see model/publication.h. Level 3 */
+    DKV_ANSWER_POINT = 13,        /* an array of a longitude and a latitude. Level 3 */
 } dkv_answer_kind;
+
+#define DKV_DOUBLE_TEXT 32u
+
+/* A DOUBLE as Redis writes it: with 17 digits, or in a POINT with 17 decimals. */
+void dkv_double_text(double real, bool is_in_point, char text[DKV_DOUBLE_TEXT]);
 
 /* One answer. The items of an array follow it in the list. */
 typedef struct dkv_answer {
@@ -66,7 +72,7 @@ typedef struct dkv_answer {
     int64_t number;  /* INTEGER */
     double real;     /* DOUBLE */
     dkv_slice bytes; /* BYTES, STATUS, ERROR; borrows */
-    uint32_t n;      /* ARRAY to BY_KEY: how many answers belong to it, names included */
+    uint32_t n;      /* ARRAY to BY_KEY, POINT: how many answers belong to it, names included */
 } dkv_answer;
 
 /* A list of answers that grows. All zero is an empty one. */

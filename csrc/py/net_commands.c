@@ -144,6 +144,7 @@ static PyObject *answer_new(const dkv_net_state *state, dkv_slice *list) {
     case DKV_ANSWER_BYTES: return PyBytes_FromStringAndSize(bytes, len);
     case DKV_ANSWER_STATUS: return PyUnicode_DecodeUTF8(bytes, len, "replace");
     case DKV_ANSWER_ERROR: return error_new(state, answer.bytes);
+    case DKV_ANSWER_POINT:
     case DKV_ANSWER_ARRAY: return items_new(state, list, answer.n, false);
     case DKV_ANSWER_SET: return hashed_new(&PySet_Type, items_new(state, list, answer.n, false));
     case DKV_ANSWER_BY_KEY:

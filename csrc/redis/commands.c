@@ -65,6 +65,7 @@ static const dkv_redis_own owns[] = {
     {"pubsub", dkv_redis_pubsub, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"punsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS, NO_RIGHT},
     {"quit", dkv_redis_quit, -1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS, NO_RIGHT},
+    {"randomkey", dkv_redis_random_key, 1, 0, BARRIER, RIGHT(LISTS, ALL)},
     {"readonly", accept, 1, 0, 0, NO_RIGHT},
     {"readwrite", accept, 1, 0, 0, NO_RIGHT},
     {"reset", dkv_redis_reset, 1, 0, IMMEDIATE | STRANGERS | SUBSCRIBERS, NO_RIGHT},

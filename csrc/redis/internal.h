@@ -431,7 +431,8 @@ void dkv_redis_slot_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *re
 /* ---- many.c ---- */
 
 dkv_redis_begin_command dkv_redis_mget, dkv_redis_mset, dkv_redis_del, dkv_redis_exists,
-    dkv_redis_scan, dkv_redis_keys, dkv_redis_dbsize, dkv_redis_flush, dkv_redis_flush_all;
+    dkv_redis_scan, dkv_redis_keys, dkv_redis_dbsize, dkv_redis_random_key, dkv_redis_flush,
+    dkv_redis_flush_all;
 
 /* Sends the next requests of s->many, and answers when it is complete. Returns true if it is. */
 bool dkv_redis_many_continue(dkv_redis_session *s);

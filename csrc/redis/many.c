@@ -5,6 +5,7 @@
  *   DEL, EXISTS    runs this command for each key, and adds the answers
  *   SCAN, KEYS     fetches one page of keys, or all
  *   DBSIZE         fetches pages, and counts their keys
+ *   RANDOMKEY      fetches pages from a random place of the ring on, and draws one of their keys
  *   FLUSHDB        fetches a page of keys, then deletes each, and so on
  *   FLUSHALL       does that for one database after the other
  *
@@ -23,6 +24,7 @@
 #define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
 #define SEARCH_KEYS 500      /* SCAN joins pages until it has so many keys ... */
 #define SEARCH_MS 100u       /* ... or for so long */
+#define DRAW_KEYS 100        /* RANDOMKEY goes on until it has so many, or some after SEARCH_MS */
 #define PAGE_MS 200u /* a page that takes longer has waited for a node that does not answer */
 
 /* DBSIZE estimates the rest when it has counted so many keys, for so long. A page counts for at
@@ -34,7 +36,7 @@ static const struct {
 
 typedef dkv_redis_session session;
 
-typedef enum many_kind { MGET, MSET, DEL, EXISTS, SCAN, KEYS, COUNT, CLEAR } many_kind;
+typedef enum many_kind { MGET, MSET, DEL, EXISTS, SCAN, KEYS, COUNT, DRAW, CLEAR } many_kind;
 
 typedef struct dkv_redis_many {
     many_kind kind;
@@ -53,11 +55,12 @@ typedef struct dkv_redis_many {
     dkv_reply error; /* the first one; `unknown` if the outcome of any write is unknown */
     char detail[DKV_DETAIL_MAX];
     dkv_redis_pages pages;
-    uint64_t cursor;       /* SCAN: where the answer begins */
+    uint64_t cursor;       /* SCAN: where the answer begins. DRAW: the first token */
+    bool has_wrapped;      /* DRAW: it has passed the end of the ring */
     dkv_slice pattern;     /* SCAN, KEYS: borrows from `text`, like the next one */
     dkv_slice type;        /* without data: any */
     size_t compared_bytes; /* of the page */
-    dkv_buf matching;      /* the keys that match, encoded */
+    dkv_buf matching;      /* the keys that match, encoded. DRAW: the drawn one */
     uint64_t began_ms;     /* COUNT: the latest page */
     uint64_t counted_ms;   /* see `samples` */
     uint8_t database;      /* of the items */
@@ -194,6 +197,8 @@ static void answer_success(session *s) {
             dkv_redis_null(s);
         }
     }
+    if (m->kind == DRAW && m->found) dkv_redis_bytes(s, dkv_buf_slice(&m->matching));
+    if (m->kind == DRAW && !m->found) dkv_redis_null(s);
     if (m->kind == MSET || m->kind == CLEAR) dkv_redis_status(s, "OK");
     if (m->kind == DEL || m->kind == EXISTS || m->kind == COUNT) dkv_redis_number(s, m->found);
     dkv_redis_many_end(s);
@@ -327,6 +332,30 @@ static void count_page(session *s) {
     answer_success(s);
 }
 
+/* Each key that the listing meets has the same chance. It goes around the ring at most once. */
+static void draw_from_page(session *s) {
+    many *m = s->many;
+    dkv_redis_pages *pages = &m->pages;
+    bool is_round = m->has_wrapped && (pages->is_last || pages->request.from.token >= m->cursor);
+    for (size_t at = 0; at < pages->keys.len;) {
+        dkv_slice key = key_at(pages->keys.data + at);
+        at += DKV_REDIS_KEY_HEAD + key.len;
+        if (is_round && dkv_hash_key(m->database, key).token >= m->cursor) break;
+        if (dkv_rand_below(&s->redis->rand, (uint64_t)++m->found)) continue;
+        m->matching.len = 0;
+        dkv_redis_check(s, dkv_buf_append(&m->matching, key));
+    }
+    pages->has_page = false;
+    bool is_late = dkv_redis_now_of(s).ms >= m->began_ms + SEARCH_MS;
+    if (is_round || m->found >= (is_late ? 1 : DRAW_KEYS)) {
+        answer_success(s);
+    } else if (pages->is_last) {
+        pages->request.from = (dkv_key_hash){0};
+        pages->is_last = false;
+        m->has_wrapped = true;
+    }
+}
+
 /* Makes the keys of the page the items. */
 static void take_page(session *s) {
     many *m = s->many;
@@ -376,6 +405,8 @@ static bool go_on_with_pages(session *s) {
         take_page(s);
     } else if (m->kind == COUNT) {
         count_page(s);
+    } else if (m->kind == DRAW) {
+        draw_from_page(s);
     } else {
         match_page(s);
     }
@@ -466,6 +497,7 @@ static bool prepare_pages(session *s) {
     m->pattern = m->kind == KEYS ? m->args[0] : dkv_slice_of("*");
     m->began_ms = dkv_redis_now_of(s).ms;
     const char *error = m->kind == SCAN ? read_scan(m) : NULL;
+    if (m->kind == DRAW) m->pages.request.from.token = m->cursor = dkv_rand_next(&s->redis->rand);
     dkv_redis_pages_choose(&m->pages, s->database, m->pattern);
     if (m->pages.wild_len > DKV_KEY_MAX) error = "ERR the pattern is longer than any key";
     if (!s->redis->port->next_page) error = "ERR this node cannot list keys";
@@ -538,6 +570,10 @@ bool dkv_redis_keys(session *s, dkv_args args) {
 
 bool dkv_redis_dbsize(session *s, dkv_args args) {
     return begin(s, args, COUNT, DKV_OP_GET);
+}
+
+bool dkv_redis_random_key(session *s, dkv_args args) {
+    return begin(s, args, DRAW, DKV_OP_GET);
 }
 
 bool dkv_redis_flush(session *s, dkv_args args) {

@@ -12,10 +12,12 @@ void dkv_lua_wrap(lua_State *lua, const char *field) {
     lua_setfield(lua, -2, field);
 }
 
-static void push_array(lua_State *lua, dkv_slice *list, uint32_t n) {
+static void push_answer(lua_State *lua, dkv_slice *list, bool is_in_point);
+
+static void push_array(lua_State *lua, dkv_slice *list, uint32_t n, bool is_point) {
     lua_createtable(lua, (int)n, 0);
     for (int i = 1; i <= (int)n; i++) {
-        dkv_lua_push_answer(lua, list);
+        push_answer(lua, list, is_point);
         lua_rawseti(lua, -2, i);
     }
 }
@@ -27,7 +29,7 @@ static void push_collection(lua_State *lua, dkv_slice *list, dkv_answer answer) 
     for (uint32_t i = 1; i <= n; i++) {
         if (answer.kind == DKV_ANSWER_PAIRS) {
             lua_pushinteger(lua, i);
-            push_array(lua, list, 2);
+            push_array(lua, list, 2, false);
         } else {
             dkv_lua_push_answer(lua, list);
             if (answer.kind == DKV_ANSWER_MAP) dkv_lua_push_answer(lua, list);
@@ -39,7 +41,7 @@ static void push_collection(lua_State *lua, dkv_slice *list, dkv_answer answer) 
     if (answer.kind == DKV_ANSWER_SET) dkv_lua_wrap(lua, "set");
 }
 
-void dkv_lua_push_answer(lua_State *lua, dkv_slice *list) {
+static void push_answer(lua_State *lua, dkv_slice *list, bool is_in_point) {
     dkv_machine *machine = dkv_machine_of(lua);
     bool has_resp3 = machine->run.has_resp3;
     dkv_answer answer = dkv_answers_next(list);
@@ -53,8 +55,8 @@ void dkv_lua_push_answer(lua_State *lua, dkv_slice *list) {
         lua_pushnumber(lua, answer.real);
         dkv_lua_wrap(lua, "double");
     } else if (answer.kind == DKV_ANSWER_DOUBLE) {
-        char text[32];
-        snprintf(text, sizeof text, "%.17g", answer.real);
+        char text[DKV_DOUBLE_TEXT];
+        dkv_double_text(answer.real, is_in_point, text);
         lua_pushstring(lua, text);
     } else if (answer.kind < DKV_ANSWER_ARRAY) {
         dkv_lua_push_bytes(lua, answer.bytes);
@@ -63,11 +65,15 @@ void dkv_lua_push_answer(lua_State *lua, dkv_slice *list) {
     } else if (answer.kind == DKV_ANSWER_BY_KEY) {
         answer.kind = has_resp3 ? DKV_ANSWER_MAP : DKV_ANSWER_PAIRS;
         push_collection(lua, list, answer);
-    } else if (answer.kind == DKV_ANSWER_ARRAY || !has_resp3) {
-        push_array(lua, list, answer.n);
+    } else if (answer.kind == DKV_ANSWER_ARRAY || answer.kind == DKV_ANSWER_POINT || !has_resp3) {
+        push_array(lua, list, answer.n, answer.kind == DKV_ANSWER_POINT);
     } else {
         push_collection(lua, list, answer);
     }
+}
+
+void dkv_lua_push_answer(lua_State *lua, dkv_slice *list) {
+    push_answer(lua, list, false);
 }
 
 /* ---- to answers ---- */

@@ -90,6 +90,14 @@ dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size
     return names;
 }
 
+dkv_named *dkv_collection_look_up_each(dkv_call *call) {
+    size_t n;
+    const dkv_named *names = dkv_collection_look_up(call, 2, 1, &n);
+    dkv_named *as_asked = names ? dkv_call_room(call, n, sizeof *as_asked) : NULL;
+    for (size_t i = 0; as_asked && i < n; i++) as_asked[names[i].arg - 2] = names[i];
+    return as_asked;
+}
+
 size_t dkv_collection_add(dkv_call *call) {
     bool is_hash = call->command->type == DKV_TYPE_HASH;
     size_t n, added = 0;

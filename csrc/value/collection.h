@@ -37,6 +37,9 @@ void dkv_say_all(dkv_call *call, dkv_answer_kind kind, bool only_values);
  * Returns *n of them, sorted by name and then as they came, or NULL after a failure. */
 dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size_t *n);
 
+/* The same for each argument after the key, but in the order of the arguments. */
+dkv_named *dkv_collection_look_up_each(dkv_call *call);
+
 /* Opens the hash or set, and gives it the names, or pairs of name and value, from argument 2 on.
  * Returns how many names are new. */
 size_t dkv_collection_add(dkv_call *call);

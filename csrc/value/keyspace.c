@@ -35,11 +35,11 @@ static bool visit_counted(walk *w, size_t from) {
     return true;
 }
 
-static void visit_sort(walk *w) {
+static void visit_sort(walk *w, size_t options_at) {
     size_t store_at = 0;
-    for (size_t at = 2; at + 1 < w->args.n; at++) {
+    for (size_t at = options_at; at + 1 < w->args.n; at++) {
         dkv_slice word = w->args.at[at];
-        if (dkv_slice_is_word(word, "store")) {
+        if (dkv_slice_is_word(word, "store") || dkv_slice_is_word(word, "storedist")) {
             store_at = ++at;
         } else if (dkv_slice_is_word(word, "by") || dkv_slice_is_word(word, "get")) {
             at++;
@@ -100,7 +100,7 @@ int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args
     case DKV_KEYS_PAIRS: visit_range(&w, first + 2, args.n, 2); break;
     case DKV_KEYS_BUT_LAST: visit_range(&w, first + 1, args.n - 1, 1); break;
     case DKV_KEYS_TARGET: visit_counted(&w, first + 2); break;
-    case DKV_KEYS_SORT: visit_sort(&w); break;
+    case DKV_KEYS_SORT: visit_sort(&w, (size_t)-command->arity); break;
     case DKV_KEYS_COPY: visit_copy(&w); break;
     case DKV_KEYS_MOVE:
         if (!dkv_database_read(args.at[2], &w.named.database)) visit_one(&w, first);

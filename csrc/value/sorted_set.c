@@ -1,27 +1,34 @@
-/* Commands for the members of sorted sets. See also ranges.c and combine.c. */
+/* Commands for the members of sorted sets. See also ranges.c, combine.c and geo.c. */
 #include <math.h>
 
 #include "value/collection.h"
+#include "value/earth.h"
 #include "value/numbers.h"
 
 typedef struct adding {
     bool nx, xx, gt, lt, ch, incr; /* the options of ZADD */
     size_t first;                  /* the place of the first score among the arguments */
+    bool has_points;               /* GEOADD: a pair has two arguments instead of a score */
     double *scores;                /* one for each pair of arguments */
     size_t added, updated;
 } adding;
 
+static size_t pair_width(const adding *a) {
+    return a->has_points ? 3 : 2;
+}
+
 static bool read_options(dkv_call *call, adding *a) {
-    static const char *const words[] = {"nx", "xx", "gt", "lt", "ch", "incr"};
-    bool *flags[] = {&a->nx, &a->xx, &a->gt, &a->lt, &a->ch, &a->incr};
+    static const char *const words[] = {"nx", "xx", "ch", "gt", "lt", "incr"};
+    bool *flags[] = {&a->nx, &a->xx, &a->ch, &a->gt, &a->lt, &a->incr};
     for (a->first = 2;; a->first++) {
-        size_t i = 0, n = sizeof words / sizeof *words;
+        size_t i = 0, n = a->has_points ? 3 : sizeof words / sizeof *words;
         while (i < n && !dkv_call_has(call, a->first, words[i])) i++;
         if (i == n) break;
         *flags[i] = true;
     }
     size_t left = call->n - a->first;
-    if (!left || left % 2) return dkv_fail_syntax(call);
+    if (!left || left % pair_width(a) || (a->has_points && a->nx && a->xx))
+        return dkv_fail_syntax(call);
     if (a->nx && a->xx)
         return dkv_fail(call, "ERR XX and NX options at the same time are not compatible");
     if (a->nx + a->gt + a->lt > 1) {
@@ -34,9 +41,15 @@ static bool read_options(dkv_call *call, adding *a) {
 
 static bool read_scores(dkv_call *call, adding *a) {
     a->scores = dkv_call_room(call, call->n / 2, sizeof *a->scores);
-    for (size_t i = a->first; a->scores && i < call->n; i += 2) {
-        if (!dkv_number_is_double(call->arg[i], &a->scores[(i - a->first) / 2]))
+    for (size_t i = a->first; a->scores && i < call->n; i += pair_width(a)) {
+        double *score = &a->scores[(i - a->first) / pair_width(a)];
+        if (a->has_points) {
+            dkv_point point;
+            if (!dkv_arg_point(call, i, &point)) return false;
+            *score = dkv_point_score(point);
+        } else if (!dkv_number_is_double(call->arg[i], score)) {
             return dkv_fail_float(call);
+        }
     }
     return a->scores;
 }
@@ -59,7 +72,8 @@ static bool add_member(dkv_call *call, adding *a, const dkv_named **named, dkv_i
     *item = (dkv_item){.name = pair->name, .score = stored};
     do {
         pair = (*named)++;
-        double score = next_score(call, a, item->score, a->scores[(pair->arg - a->first) / 2]);
+        double given = a->scores[(pair->arg - a->first) / pair_width(a)];
+        double score = next_score(call, a, item->score, given);
         if (a->incr && isnan(score)) dkv_say_nil(call);
         if (a->incr && !isnan(score)) dkv_say_double(call, score);
         if (isnan(score) || score == item->score) continue;
@@ -73,8 +87,8 @@ static bool add_member(dkv_call *call, adding *a, const dkv_named **named, dkv_i
 
 static void add(dkv_call *call, adding a) {
     if (!read_options(call, &a) || !read_scores(call, &a)) return;
-    size_t n, moved = 0;
-    const dkv_named *names = dkv_collection_look_up(call, a.first + 1, 2, &n);
+    size_t n, moved = 0, width = pair_width(&a);
+    const dkv_named *names = dkv_collection_look_up(call, a.first + width - 1, width, &n);
     dkv_item *items = names ? dkv_call_room(call, n, sizeof *items) : NULL;
     if (!items) return;
     for (const dkv_named *next = names; next < names + n;)
@@ -94,6 +108,10 @@ void dkv_run_zincrby(dkv_call *call) {
     add(call, (adding){.incr = true});
 }
 
+void dkv_run_geoadd(dkv_call *call) {
+    add(call, (adding){.has_points = true});
+}
+
 static void say_score(dkv_call *call, const dkv_named *named) {
     if (named->is_present) {
         dkv_say_double(call, named->score);
@@ -109,13 +127,9 @@ void dkv_run_zscore(dkv_call *call) {
 }
 
 void dkv_run_zmscore(dkv_call *call) {
-    size_t n;
-    const dkv_named *names = dkv_collection_look_up(call, 2, 1, &n);
-    const dkv_named **as_asked = names ? dkv_call_room(call, n, sizeof *as_asked) : NULL;
-    if (!as_asked) return;
-    for (size_t i = 0; i < n; i++) as_asked[names[i].arg - 2] = &names[i];
-    dkv_say_many(call, DKV_ANSWER_ARRAY, n);
-    for (size_t i = 0; i < n; i++) say_score(call, as_asked[i]);
+    const dkv_named *names = dkv_collection_look_up_each(call);
+    dkv_say_many(call, DKV_ANSWER_ARRAY, call->n - 2);
+    for (size_t i = 0; names && i < call->n - 2; i++) say_score(call, &names[i]);
 }
 
 void dkv_run_zrank(dkv_call *call) {

@@ -56,6 +56,16 @@ enum {
     X("expire", expire, ANY, -3, 1, ONE, RW | SHORT, 0, LEVEL(1))                            \
     X("expireat", expire, ANY, -3, 1, ONE, RW | SHORT, DKV_ABSOLUTE, LEVEL(1))               \
     X("expiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE, LEVEL(1))    \
+    X("geoadd", geoadd, ZSET, -5, 1, ONE, RW | SHORT | ADDS, 0, LEVEL(3))                    \
+    X("geodist", geodist, ZSET, -4, 1, ONE, R | SHORT, 0, LEVEL(3))                          \
+    X("geohash", geohash, ZSET, -2, 1, ONE, R, 0, LEVEL(3))                                  \
+    X("geopos", geopos, ZSET, -2, 1, ONE, R, 0, LEVEL(3))                                    \
+    X("georadius", georadius, ZSET, -6, 1, SORT, RW, 0, LEVEL(3))                            \
+    X("georadius_ro", georadius, ZSET, -6, 1, ONE, R, 0, LEVEL(3))                           \
+    X("georadiusbymember", georadius, ZSET, -5, 1, SORT, RW, DKV_BY_NAME, LEVEL(3))          \
+    X("georadiusbymember_ro", georadius, ZSET, -5, 1, ONE, R, DKV_BY_NAME, LEVEL(3))         \
+    X("geosearch", geosearch, ZSET, -7, 1, ONE, R, 0, LEVEL(3))                              \
+    X("geosearchstore", geosearch, ZSET, -8, 1, TWO, RW | SHORT, DKV_STORES, LEVEL(3))       \
     X("get", get, STRING, 2, 1, ONE, R | ONE_REPLICA, 0, LEVEL(1))                           \
     X("getbit", getbit, STRING, 3, 1, ONE, R, 0, LEVEL(1))                                   \
     X("getdel", getdel, STRING, 2, 1, ONE, RW | DELETES, 0, LEVEL(1))                        \
@@ -106,6 +116,9 @@ enum {
     X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT, DKV_ABSOLUTE | DKV_IN_MS, LEVEL(1))  \
     X("pexpiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE | DKV_IN_MS, \
       LEVEL(1))                                                                              \
+    X("pfadd", pfadd, STRING, -2, 1, ONE, RW | SHORT, 0, LEVEL(3))                           \
+    X("pfcount", pfcount, STRING, -2, 1, REST, R | SHORT, 0, LEVEL(3))                       \
+    X("pfmerge", pfmerge, STRING, -2, 1, REST, RW | SHORT, DKV_STORES, LEVEL(3))             \
     X("psetex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS, DKV_IN_MS, LEVEL(1))              \
     X("pttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))             \
     X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                             \

@@ -115,7 +115,7 @@ typedef enum dkv_key_places {
     DKV_KEYS_BUT_LAST, /* the last argument is a timeout */
     DKV_KEYS_COUNTED,  /* their number is before the first one */
     DKV_KEYS_TARGET,   /* one key, a number, and so many further keys */
-    DKV_KEYS_SORT,     /* one key, and that after STORE */
+    DKV_KEYS_SORT,     /* one key, and that after the option STORE or STOREDIST */
     DKV_KEYS_COPY,     /* two keys; the option DB concerns the second one */
     DKV_KEYS_MOVE,     /* one key, also in the database that follows it */
     DKV_KEYS_STREAMS,  /* half of those after the word STREAMS, which may be later than key_at */

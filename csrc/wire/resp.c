@@ -240,25 +240,26 @@ int dkv_resp_put_lines(dkv_buf *out, dkv_slice text, unsigned protocol) {
     return dkv_buf_append(out, dkv_slice_of("\r\n"));
 }
 
-static int put_double(dkv_buf *out, double real, unsigned protocol) {
-    char text[32];
-    snprintf(text, sizeof text, "%.17g", real);
+static int put_double(dkv_buf *out, double real, bool is_in_point, unsigned protocol) {
+    char text[DKV_DOUBLE_TEXT];
+    dkv_double_text(real, is_in_point, text);
     return protocol == 3 ? dkv_resp_put_line(out, ',', dkv_slice_of(text))
                          : dkv_resp_put_string(out, dkv_slice_of(text));
 }
 
 /* Writes an answer without its items. */
-static int put_one(dkv_buf *out, const dkv_answer *answer, unsigned protocol) {
+static int put_one(dkv_buf *out, const dkv_answer *answer, bool is_in_point, unsigned protocol) {
     bool is_3 = protocol == 3;
     switch (answer->kind) {
     case DKV_ANSWER_NIL: return dkv_resp_put_null(out, protocol);
     case DKV_ANSWER_NIL_ARRAY: return dkv_buf_append(out, dkv_slice_of(is_3 ? "_\r\n" : "*-1\r\n"));
     case DKV_ANSWER_INTEGER: return dkv_resp_put_number(out, ':', answer->number);
-    case DKV_ANSWER_DOUBLE: return put_double(out, answer->real, protocol);
+    case DKV_ANSWER_DOUBLE: return put_double(out, answer->real, is_in_point, protocol);
     case DKV_ANSWER_PUBLICATIONS:
     case DKV_ANSWER_BYTES: return dkv_resp_put_string(out, answer->bytes);
     case DKV_ANSWER_STATUS: return dkv_resp_put_line(out, '+', answer->bytes);
     case DKV_ANSWER_ERROR: return dkv_resp_put_line(out, '-', answer->bytes);
+    case DKV_ANSWER_POINT:
     case DKV_ANSWER_ARRAY: return dkv_resp_put_number(out, '*', answer->n);
     case DKV_ANSWER_SET: return dkv_resp_put_number(out, is_3 ? '~' : '*', answer->n);
     case DKV_ANSWER_MAP: return dkv_resp_put_number(out, is_3 ? '%' : '*', answer->n >> is_3);
@@ -271,18 +272,19 @@ static int put_one(dkv_buf *out, const dkv_answer *answer, unsigned protocol) {
 int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol) {
     struct {
         uint32_t left; /* items */
-        bool has_pairs;
+        bool has_pairs, is_point;
     } open[DKV_ANSWER_DEPTH_MAX + 1] = {{.left = 1}};
     for (unsigned depth = 0; depth || open[0].left;) {
         dkv_answer answer = dkv_answers_next(answers);
         bool begins_pair = open[depth].has_pairs && open[depth].left % 2 == 0;
         int err = begins_pair ? dkv_resp_put_number(out, '*', 2) : DKV_OK;
-        if (!err) err = put_one(out, &answer, protocol);
+        if (!err) err = put_one(out, &answer, open[depth].is_point, protocol);
         if (!err && answer.n && depth == DKV_ANSWER_DEPTH_MAX) err = DKV_ERR_PROTOCOL;
         if (err) return err;
         open[depth].left--;
         if (answer.n) {
             open[++depth].left = answer.n;
+            open[depth].is_point = answer.kind == DKV_ANSWER_POINT;
             open[depth].has_pairs =
                 answer.kind == (protocol == 3 ? DKV_ANSWER_PAIRS : DKV_ANSWER_BY_KEY);
         }

@@ -36,7 +36,6 @@ _GONE, _NO_END = -2, -1
 """Answers to PTTL and HTTL."""
 
 _UNKNOWN_COMMAND = re.compile(r"(unknown|unsupported) command", re.IGNORECASE)
-_HYPERLOGLOG = re.compile(rb"HYLL[\0\1]\0\0\0")
 
 
 class _Kind(NamedTuple):
@@ -231,9 +230,6 @@ class Source:
             elif len(value) > VALUE_MAX:
                 yield from self._in_parts(key, kind, items_in(kind.type, value), database)
             else:
-                if kind is _STRING and _HYPERLOGLOG.match(value):
-                    text = "are HyperLogLogs: dkv keeps their bytes, but has no PFCOUNT"
-                    self._reading.note("HyperLogLog", f"keys such as {shown(key)} {text}")
                 record = Record(key, value, NEW, 0, kind.type, database)
                 yield from self._ending(record, asked_ms, left_ms)
 

@@ -498,6 +498,22 @@ static void random_commands_reach_every_item_of_a_tree(void) {
     CHECK(!value_of(&tree, "s")->is_present);
 }
 
+/* 200 x 100 points that are 1.1 km apart, in hundreds of leaves. */
+static void a_search_reads_only_the_pages_near_its_area(void) {
+    begin(DKV_LEAF_BYTES);
+    for (int x = 0; x < 200; x++) {
+        COMMAND("GEOADD z");
+        for (int y = 0; y < 100; y++) add("%de-2 %de-2 %d/%d", x, y, x, y);
+        CHECK(run().number == 100);
+    }
+    CHECK(RUN("GEOSEARCH z FROMLONLAT 1 0.5 BYRADIUS 1.2 km").n == 5);
+    CHECK(tree.pages_read < 20 && tree.runs < 6);
+    CHECK(RUN("GEOSEARCHSTORE Z z FROMMEMBER 70/70 BYBOX 3 5 km").number == 3 * 5);
+    CHECK(tree.pages_read < 30);
+    CHECK(RUN("GEORADIUS z 1 0.5 999 km COUNT 3 ANY").n == 3 && tree.pages_read < 20);
+    CHECK(RUN("GEORADIUS z 1 0.5 999 km STOREDIST z").number == 20000 && tree.runs < 8);
+}
+
 static void a_scan_misses_no_item_that_stays(void) {
     static unsigned seen[6000];
     char cursor[24] = "0";
@@ -604,6 +620,7 @@ static const check_test tests[] = {
     CHECK_TEST(pages_join_when_items_leave),
     CHECK_TEST(a_request_needs_few_runs),
     CHECK_TEST(random_commands_reach_every_item_of_a_tree),
+    CHECK_TEST(a_search_reads_only_the_pages_near_its_area),
     CHECK_TEST(a_scan_misses_no_item_that_stays),
     CHECK_TEST(a_command_beyond_a_limit_changes_nothing),
     CHECK_TEST(nothing_is_cut_below_level_3),

@@ -9,7 +9,7 @@
 #include "value/keyspace.h"
 #include "value/pages.h"
 
-#define ARGS_MAX 16u
+#define ARGS_MAX 17u
 
 static const char *const words[] = {"k",
                                     "k",
@@ -128,6 +128,17 @@ static const char *const words[] = {"k",
                                     "groups",
                                     "consumers",
                                     "unread",
+                                    "km",
+                                    "frommember",
+                                    "fromlonlat",
+                                    "byradius",
+                                    "bybox",
+                                    "storedist",
+                                    "any",
+                                    "withcoord",
+                                    "withdist",
+                                    "180",
+                                    "85.05112878",
                                     "18446744073709551615-18446744073709551615"};
 
 #define WORDS (sizeof words / sizeof *words)
@@ -335,9 +346,37 @@ static void seed_streams(void) {
     dkv_pages_free(&pages);
 }
 
+/* Commands on a stored HyperLogLog, which mutations damage, and searches among points. */
+static void seed_counts_and_points(void) {
+    static const char *const lines[] = {
+        "pfadd k a b ab 1 2",
+        "pfcount k",
+        "pfcount k a b",
+        "pfmerge k a b",
+        "setrange k 9 a",
+        "pfcount k",
+        "del k",
+        "geoadd k 1 2 a 180 85.05112878 b",
+        "zadd k -inf ab",
+        "geopos k a ab",
+        "geohash k a b ab",
+        "geodist k a b km",
+        "georadius k 1 1 1000 km withcoord withdist desc",
+        "georadiusbymember k b inf km storedist a",
+        "geosearch k frommember a bybox 9 1e308 km",
+        "geosearchstore k k fromlonlat 1 2 byradius 9 km count 1 any"};
+    /* An empty head with a stale count, and four runs. */
+    uint8_t seed[256] = {
+        DKV_TYPE_STRING, 21, 'H', 'Y', 'L', 'L', 1, [17] = 0x80, 9, 0x85, 0x80, 0x7f, 0xf2};
+    size_t len = 2u + seed[1];
+    for (size_t i = 0; i < sizeof lines / sizeof *lines; i++) len += encode(lines[i], seed + len);
+    fuzz_seed((dkv_slice){seed, len});
+}
+
 /* Each command, on a value of its type. */
 static void seeds(void) {
     seed_streams();
+    seed_counts_and_points();
     static const char *const makers[] = {"set", "hset", "sadd", "zadd", "rpush"};
     dkv_rand rand = {1};
     for (size_t i = 0; i < dkv_commands_n; i++) {

@@ -223,7 +223,10 @@ def test_a_forbidden_command_discards_its_transaction(secured):
         "rename app:2 other",
         "copy app:2 app:3 db 1",
         "zunionstore app:2 2 app:3 other",
+        "pfmerge app:2 other",
+        "georadius app:2 0 0 1 m storedist other",
         "keys *",
+        "randomkey",
         "scan 0 match other*",
         "flushdb",
         "select 1; get app:1",
@@ -267,7 +270,15 @@ def test_rights_apply_only_in_the_databases_of_a_user(secured):
         wait_until(lambda: node("set", "key", "value") == "OK", "a write succeeds")
     for client, name, database in ((reports, "reports", 1), (cache, "cache", 2)):
         assert client("select", str(database)) == "OK"
-        for command in ("get key", "set key 1", "ttl key", "keys *", "dbsize", "flushall"):
+        for command in (
+            "get key",
+            "set key 1",
+            "ttl key",
+            "keys *",
+            "randomkey",
+            "dbsize",
+            "flushall",
+        ):
             refused = client(*command.split())
             assert refused == f"NOPERM the user {name} may not use database {database}"
     assert reports("reset") == "RESET" and reports("get", "key") == "value"

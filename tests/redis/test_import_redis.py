@@ -211,8 +211,10 @@ def test_what_dkv_cannot_use_is_named(source, address, load, client3):
     source.function_load("#!lua name=own\nredis.register_function('f', function() end)")
     status, output = load(f"redis://{address}")
     source.function_flush()
-    assert status == 0 and '"visitors" are HyperLogLogs' in output and "functions" in output
+    assert status == 0 and "functions" in output and "visitors" not in output
     assert client3["visitors"] == source.get("visitors")
+    assert client3.command("PFADD", "visitors", "ada", "bob") == 1
+    assert client3.command("PFCOUNT", "visitors") == 2
 
 
 def test_no_database_is_skipped_silently_without_info(source, address, load):

@@ -73,7 +73,12 @@ def without_negative_zero(reply):
 
 
 def normal(words, reply):
-    """Hides what depends on Redis's encoding of a value: some orders, and the sign of a score 0."""
+    """Hides what depends on Redis's encoding of a value: some orders, and the sign of a score 0.
+
+    Also hides the cached count of a HyperLogLog, which only Redis's PFCOUNT writes.
+    """
+    if reply[0] == "$" and reply[1].startswith("HYLL"):
+        return reply[1][:8], reply[1][16:]
     name = words[0].upper()
     kind, items = reply = without_negative_zero(reply) if "Z" in name[:2] else reply
     if not isinstance(items, list) or not items:
@@ -173,6 +178,7 @@ MANY = {
     "sorted sets": with_items("ZADD", "{0}e-1 g{0}"),
     "names": with_items("ZADD", "0 g{}"),
     "lists": with_items("RPUSH", "{}"),
+    "places": with_items("GEOADD", "13.{0}1 38.{0}7 g{0}"),
     "streams": lambda key: ["XADD", key, "0-1", "f", "v"],  # each entry has a leaf of its own
     "groups": lambda key: ["XGROUP", "CREATE", key, "gg", "0", "MKSTREAM"],
 }
@@ -205,6 +211,31 @@ def test_so_are_those_with_tiny_pages(family, tiny_pages, redis_port):
             ours = [reply for batch in batches for reply in dkv.run(batch)]
             difference = first_difference(commands, ours, redis.run(commands))
         assert not difference, difference
+
+
+def test_so_are_those_for_damaged_hyperloglogs(cluster3, redis_port):
+    port, chance = int(cluster3.plain_address("n1").rpartition(":")[2]), random.Random(SEED)
+    with Connection(port, 2) as dkv, Connection(redis_port, 2) as redis:
+        errors = set()
+        for number in range(5 * EPISODES):
+            elements = [f"{number}/{i}" for i in range(chance.choice([0, 5, 300, 300, 2500]))]
+            making = [["DEL", "h"], ["PFADD", "h", *elements], *[["PFCOUNT", "h"]] * (number % 2)]
+            text = redis.run([*making, ["GET", "h"]])[-1][1]
+            at = chance.randrange(chance.choice([16, len(text), len(text)]))
+            byte = chr(chance.randrange(256))
+            text = text[:at] + chance.choice(["", byte + text[at + 1 :], byte + text[at:]])
+            if "@" <= text[-1:] < "\x80":  # may be half a run: Redis would read on
+                text += "\0"
+            commands = [
+                words
+                for line in (f"PFADD h {number}", "PFCOUNT h", "PFCOUNT no h", "PFMERGE h")
+                for words in (["SET", "h", text], line.split(), ["GET", "h"])
+            ]
+            theirs = redis.run(commands)
+            difference = first_difference(commands, dkv.run(commands), theirs)
+            assert not difference, difference
+            errors |= {error.split()[0] for kind, error in theirs if kind == "-"}
+    assert errors == {"WRONGTYPE", "INVALIDOBJ"}
 
 
 def test_every_command_of_the_table_has_a_template():

@@ -236,6 +236,18 @@ def test_dbsize_counts_no_expired_key(client):
     assert client.dbsize() == 1000
 
 
+def test_randomkey_draws_each_key_of_its_database_alike(client, cluster3):
+    with connect(cluster3, db=7) as seventh:
+        seventh.mset({f"other {i}": "" for i in range(300)})
+        assert client.set("expired", "", exat=1) and client.randomkey() is None
+        assert client.set("a", "") and client.hset("b", "f", "") and client.xadd("c", {"f": ""})
+        drawn = [client.randomkey() for _ in range(300)]
+        assert set(drawn) == set("abc") and min(map(drawn.count, "abc")) > 50
+        others = {seventh.randomkey() for _ in range(30)}
+        assert len(others) > 15 and all(key.startswith("other") for key in others)
+        seventh.flushdb()
+
+
 def test_dbsize_goes_on_at_another_replica_if_a_node_hangs():
     with dkv.Cluster(5, 3) as cluster, connect(cluster) as client:
         for i in range(105):
