@@ -107,6 +107,7 @@ class Cluster(Closing, _display.Tabular):
     - `limits`: how much a node may use, see `dkv.Limits`.
     - `timing`: how long nodes wait for each other, in milliseconds; `dkv-node --help` lists the
       names.
+    - `listen`: settings for Redis clients, as in a node's file: `{"plain_write": "quorum"}`.
 
     While a cluster exists, SIGTERM and SIGHUP stop its nodes and remove its temporary directory
     before they end the program as usual, unless the program handles or ignores them.
@@ -133,6 +134,7 @@ class Cluster(Closing, _display.Tabular):
         plain: bool = True,
         limits: Limits | None = None,
         timing: Mapping[str, int] | None = None,
+        listen: Mapping[str, str | list[str]] | None = None,
     ) -> None:
         self._name = name
         self._registry = registry
@@ -141,6 +143,7 @@ class Cluster(Closing, _display.Tabular):
             "durability": _durability_field(durability, interval),
             "limits": settings.checked(limits),
             "timing": dict(timing or {}),
+            **({"listen": dict(listen)} if listen else {}),
         }
         self._program = node_program.path()
         members, copies = _wanted_members(nodes, replication, directory)

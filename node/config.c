@@ -419,12 +419,47 @@ static int read_multi(dkv_fields_file *file, const char *key, const yaml_node_t 
     return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: atomic, batch", key, text);
 }
 
+static int read_mode(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    bool *is_standalone = to;
+    *is_standalone = strcasecmp(text, "standalone") == 0;
+    if (*is_standalone || strcasecmp(text, "cluster") == 0) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: cluster, standalone", key,
+                            text);
+}
+
+static int add_master(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                      char *names) {
+    const char *name = dkv_fields_text(file, key, value);
+    if (!name) return DKV_ERR_INVALID;
+    size_t len = strlen(names), room = DKV_REDIS_LISTED_MAX + 1 - len;
+    if (!name[0] || strpbrk(name, " \t\r\n"))
+        return dkv_fields_error(file, value, "%s: \"%.80s\" is not one word", key, name);
+    if ((size_t)snprintf(names + len, room, "%s%s", len ? " " : "", name) < room) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: the names have more than %u bytes together", key,
+                            DKV_REDIS_LISTED_MAX);
+}
+
+static int read_masters(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                        void *to) {
+    if (value->type != YAML_SEQUENCE_NODE) return add_master(file, key, value, to);
+    int err = DKV_OK;
+    for (const yaml_node_item_t *item = value->data.sequence.items.start;
+         !err && item < value->data.sequence.items.top; item++) {
+        err = add_master(file, key, dkv_fields_node(file, *item), to);
+    }
+    return err;
+}
+
 static const dkv_field listen_fields[] = {
     {"grpc", DKV_OPTIONAL, read_address, offsetof(dkv_config, listen)},
     {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
     {"plain_write", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_level)},
     {"plain_read", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_read_level)},
     {"plain_multi", DKV_OPTIONAL, read_multi, offsetof(dkv_config, plain_batches)},
+    {"plain_mode", DKV_OPTIONAL, read_mode, offsetof(dkv_config, plain_standalone)},
+    {"plain_masters", DKV_OPTIONAL, read_masters, offsetof(dkv_config, plain_masters)},
 };
 
 static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {

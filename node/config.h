@@ -29,6 +29,7 @@
 #define DKV_NODE_CONFIG_H
 
 #include "fields.h"
+#include "redis/sentinel.h"
 #include "server/server.h"
 
 /* All NULL: connections are not encrypted. The paths are relative to the working directory, or
@@ -49,7 +50,9 @@ typedef struct dkv_config {
     char *listen; /* NULL: the node's address */
     char *plain;  /* to bind for the Redis protocol; NULL: the node's `plain` */
     dkv_level plain_level, plain_read_level;
-    bool plain_batches; /* plain_multi: batch */
+    bool plain_batches;                           /* plain_multi: batch */
+    bool plain_standalone;                        /* plain_mode: standalone */
+    char plain_masters[DKV_REDIS_LISTED_MAX + 1]; /* with a space between two names */
     dkv_config_tls tls;
     dkv_users users; /* empty: every client may do everything */
     dkv_durability durability;

@@ -147,6 +147,8 @@ static dkv_host_options host_options_of(const dkv_serve_options *options, tls_pa
         .plain_level = config->plain_level,
         .plain_read_level = config->plain_read_level,
         .plain_batches = config->plain_batches,
+        .plain_standalone = config->plain_standalone,
+        .plain_masters = config->plain_masters,
         .data_dir = options->data,
         .tls = tls_files_of(options, paths),
         .users = &config->users,

@@ -31,6 +31,11 @@ static bool has_subscribers(void *user) {
     return host->redis && host->redis->channels.n_subscriptions;
 }
 
+static int on_question(void *user, dkv_slice question, dkv_buf *to) {
+    const dkv_host *host = user;
+    return host->redis ? dkv_redis_answer_question(host->redis, question, to) : DKV_OK;
+}
+
 /* ---- disk jobs ---- */
 
 /* Keeps a job that is done until the next call of dkv_host_finish_jobs. */
@@ -106,5 +111,6 @@ dkv_effects dkv_host_effects(dkv_host *host) {
         .deliver = on_deliver,
         .miss = on_miss,
         .has_subscribers = has_subscribers,
+        .answer = on_question,
     };
 }

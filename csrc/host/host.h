@@ -40,6 +40,8 @@ typedef struct dkv_host_options {
     dkv_level plain_level;      /* how many replicas confirm its writes; 0: all */
     dkv_level plain_read_level; /* how many replicas its gets ask; 0: one */
     bool plain_batches;         /* see dkv_redis.prefers_batches */
+    bool plain_standalone;      /* see dkv_redis.is_standalone */
+    const char *plain_masters;  /* see dkv_redis_sentinel.listed; borrows; may be NULL */
     const char *data_dir;       /* created if missing (mode 0700) */
     dkv_tls_files tls;          /* all NULL: connections are not encrypted */
     const dkv_users *users;     /* borrows; needs `tls`. NULL or empty: every client may do

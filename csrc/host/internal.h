@@ -424,7 +424,7 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,
                         const dkv_keys_request *request);
 
-/* The same for a DKV_EVENT_BROADCAST. The caller checks the rights of a subscriber. */
+/* The same for a DKV_EVENT_BROADCAST. The caller checks the rights, unless it publishes. */
 void dkv_host_broadcast(dkv_host *host, dkv_running running, const dkv_caller *caller,
                         const dkv_publication *publication);
 

@@ -240,7 +240,7 @@ void dkv_host_broadcast(dkv_host *host, dkv_running running, const dkv_caller *c
                         const dkv_publication *publication) {
     dkv_publication asked = publication ? *publication : (dkv_publication){0};
     running.len_bytes = asked.channel.len + asked.payload.len;
-    dkv_action action = publication ? DKV_ACTION_PUBLISH : DKV_ACTION_STATUS;
+    dkv_action action = publication && !asked.kind ? DKV_ACTION_PUBLISH : DKV_ACTION_STATUS;
     uint64_t handle = admit(host, &running, caller, action, asked.database, asked.channel);
     if (!handle) return;
     dkv_host_step(host,

@@ -62,6 +62,12 @@ int64_t dkv_peers_ping_due(const dkv_peers *peers, const peer *p) {
     return due;
 }
 
+bool dkv_peers_is_heard(const dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    const peer *p = &peers->all[index];
+    int64_t lately_ns = dkv_ns_of_ms(CLOCK_SAMPLE_MS + peers->options.timing.ping_ms);
+    return p->reach == DKV_REACH_UP && at->now_ns - p->heard_ns < lately_ns;
+}
+
 int64_t dkv_peers_due_up(const dkv_peers *peers, const peer *p) {
     int64_t due = dkv_peers_ping_due(peers, p);
     if (p->outstanding) return earlier(due, dkv_peers_silence_due(peers, p));

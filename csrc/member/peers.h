@@ -159,6 +159,13 @@ void dkv_peers_note_missing(dkv_peers *peers, const dkv_moment *at, const dkv_no
 void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 
+/* Wants the peer without a request. If this is repeated, the peer is pinged once a second, so it is
+ * DOWN at most a second and `silence_ms` after it hangs. */
+void dkv_peers_observe(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
+/* True if the peer is UP, and has sent something as lately as an observed one does. */
+bool dkv_peers_is_heard(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+
 /* The random id of the latest run of `peer` that this node has met; 0: none. */
 uint64_t dkv_peers_run(const dkv_peers *peers, uint16_t peer);
 

@@ -37,7 +37,7 @@ typedef struct dkv_notice {
 } dkv_notice;
 
 /* dkv_node_step calls these functions; they must not call the node. Their arguments borrow for the
- * call. All functions but the last three are required. */
+ * call. All functions but the last four are required. */
 typedef struct dkv_effects {
     void *user;
     /* Open `link` to member `peer` of the map. LINK_OPENED or LINK_CLOSED follows. */
@@ -65,6 +65,8 @@ typedef struct dkv_effects {
     /* They may have missed one: close the connections of all whose subscription is confirmed. */
     void (*miss)(void *user);
     bool (*has_subscribers)(void *user);
+    /* Append what this node says to a question about its clients. NO_MEMORY. */
+    int (*answer)(void *user, dkv_slice question, dkv_buf *to);
 } dkv_effects;
 
 /* The context of one step: its time and its effects. */

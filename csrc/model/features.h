@@ -24,6 +24,7 @@
  *                     homes (coordinator/meeting.h); tickets, Message.terms, TRACE, NOTICE and
  *                     their replies (coordinator/doubt.h); offers (coordinator/offer.h)
  *                     roots and pages (model/tree.h)
+ *                     Broadcast.kind (node/broadcast.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -64,6 +65,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_SCRIPTS_PUBLISH = 3, /* answers with publications */
     DKV_FEATURE_MANY_KEYS = 3,       /* in a transaction; decisions with staged states */
     DKV_FEATURE_PAGES = 3,
+    DKV_FEATURE_QUESTIONS = 3,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

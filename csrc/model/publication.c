@@ -27,6 +27,7 @@ bool dkv_publications_next(dkv_slice *list, dkv_publication *out) {
     }
     out->database = head.data[0];
     out->is_sharded = head.data[1];
+    out->kind = DKV_PUBLICATION_DELIVERS;
     *list = rest;
     return true;
 }

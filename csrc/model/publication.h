@@ -7,12 +7,20 @@
 
 #include "base/bytes.h"
 
+/* Only a publication of the first kind is delivered. The others need DKV_FEATURE_QUESTIONS. */
+typedef enum dkv_publication_kind {
+    DKV_PUBLICATION_DELIVERS,
+    DKV_PUBLICATION_ASKS,  /* the payload is a question for dkv_effects.answer, or its answer */
+    DKV_PUBLICATION_WARNS, /* the sender is about to close its client port */
+} dkv_publication_kind;
+
 /* The slices borrow. */
 typedef struct dkv_publication {
     dkv_slice channel; /* at most DKV_KEY_MAX bytes; may be empty */
     dkv_slice payload; /* at most DKV_VALUE_MAX bytes */
     uint8_t database;  /* of the publisher; it matters only for the rights of subscribers */
     bool is_sharded;   /* SPUBLISH: such channels are separate, and match no pattern */
+    dkv_publication_kind kind;
 } dkv_publication;
 
 /* What the scripts of a transaction publish is one more answer, PUBLICATIONS, before the others. So
@@ -42,7 +50,8 @@ typedef struct dkv_ledger {
 /* The body of BROADCAST and of its reply. */
 typedef struct dkv_broadcast_body {
     dkv_ledger ledger;
-    bool has_publication; /* request; otherwise the nodes only exchange their ledgers */
+    bool has_publication; /* otherwise the nodes only exchange their ledgers, or the answer to a
+                             question is too long */
     dkv_publication publication;
     uint32_t receivers; /* reply: subscribers that have got the publication */
     bool is_unreached;  /* reply: the sender considers the receiver DOWN */

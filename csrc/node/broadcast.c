@@ -18,7 +18,7 @@
 #define LINGER_MS 60000u        /* a node listens for so long without subscribers */
 #define UNREACHED_PAUSE_MS 20u  /* rule 7: before a member is asked again */
 
-typedef enum purpose { PUBLISHES, LISTENS, POLLS, SAYS_FAREWELL } purpose;
+typedef enum purpose { PUBLISHES, ASKS, WARNS, LISTENS, POLLS, SAYS_FAREWELL } purpose;
 typedef enum progress { SETTLED, UNSENT, SENT } progress;
 
 /* See dkv_broadcast_series. */
@@ -35,10 +35,12 @@ typedef struct flight {
     struct flight *next, *prev; /* by their deadlines */
     uint64_t id;
     purpose purpose;
-    uint64_t handle; /* PUBLISHES, LISTENS */
+    uint64_t handle; /* of a request */
     series *series;  /* owns; it goes on after this flight, in place of a reply */
     int64_t deadline_ns;
-    dkv_publication publication; /* PUBLISHES; its bytes follow `progress` */
+    dkv_publication publication; /* if it carries one; its bytes follow `progress` */
+    dkv_buf answers;             /* ASKS */
+    bool lacks_room;             /* for one of them */
     int64_t receivers;
     unsigned n_unsettled;
     uint16_t n_numbers;
@@ -49,6 +51,7 @@ typedef struct member {
     bool is_member;   /* of the map, and not lost */
     bool has_asked;   /* it may listen */
     uint64_t losses;  /* rule 2 */
+    uint64_t warned;  /* its latest run that has sent a warning */
     dkv_ledger heard; /* its latest one; all zero: none */
 } member;
 
@@ -67,6 +70,7 @@ struct dkv_broadcast {
     bool is_ending;    /* this run begins no further publication */
     bool has_said_farewell;
     uint64_t n_published;
+    size_t answer_bytes; /* of all flights */
 };
 
 /* ---- ledgers ---- */
@@ -105,7 +109,29 @@ static bool hear(dkv_broadcast *b, const dkv_moment *at, uint16_t peer, dkv_ledg
     return true;
 }
 
+/* ---- questions ---- */
+
+/* Returns false if the answer of this node does not fit into a message. */
+static bool answer_question(const dkv_moment *at, dkv_slice question, dkv_buf *to) {
+    const dkv_effects *effects = at->effects;
+    return !(effects->answer && effects->answer(effects->user, question, to)) &&
+           to->len <= DKV_VALUE_MAX;
+}
+
+static void collect(dkv_broadcast *b, flight *f, bool fits, dkv_slice answer) {
+    if (!fits || b->answer_bytes + answer.len > DKV_BROADCAST_ANSWERS_MAX ||
+        dkv_buf_append(&f->answers, answer)) {
+        f->lacks_room = true;
+    } else {
+        b->answer_bytes += answer.len;
+    }
+}
+
 /* ---- flights ---- */
+
+static bool carries_publication(const flight *f) {
+    return f->purpose == PUBLISHES || f->purpose == ASKS || f->purpose == WARNS;
+}
 
 static void reply(const dkv_moment *at, uint64_t handle, int err, const char *detail) {
     at->effects->reply(at->effects->user, handle,
@@ -129,7 +155,7 @@ static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16
     dkv_message message = {.kind = DKV_MSG_BROADCAST,
                            .id = f->id,
                            .broadcast = {.ledger = ledger_for(b, peer),
-                                         .has_publication = f->purpose == PUBLISHES,
+                                         .has_publication = carries_publication(f),
                                          .publication = f->publication}};
     if (dkv_peers_send(b->options.peers, at, peer, &message)) {
         f->progress[peer] = SENT;
@@ -158,6 +184,7 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
         const member *other = &b->members[m];
         bool is_meant =
             other->is_member && m != b->options.self && (why != SAYS_FAREWELL || other->has_asked);
+        if (why == WARNS) is_meant = is_meant && dkv_peers_may_ask(b->options.peers, m);
         f->progress[m] = is_meant ? UNSENT : SETTLED;
         f->n_unsettled += is_meant;
     }
@@ -166,14 +193,24 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
 
 static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
                                  const dkv_publication *asked) {
-    flight *f = flight_new(b, at, PUBLISHES, asked->channel.len + asked->payload.len);
+    static const purpose purposes[] = {[DKV_PUBLICATION_DELIVERS] = PUBLISHES,
+                                       [DKV_PUBLICATION_ASKS] = ASKS,
+                                       [DKV_PUBLICATION_WARNS] = WARNS};
+    flight *f = flight_new(b, at, purposes[asked->kind], asked->channel.len + asked->payload.len);
     if (!f) return NULL;
     uint8_t *bytes = f->progress + f->n_numbers;
     f->publication = *asked;
     f->publication.channel = copy_to(bytes, asked->channel);
     f->publication.payload = copy_to(bytes + asked->channel.len, asked->payload);
-    f->receivers = deliver(at, asked);
-    b->n_published++;
+    if (f->purpose == PUBLISHES) {
+        f->receivers = deliver(at, asked);
+        b->n_published++;
+    } else if (f->purpose == ASKS) {
+        dkv_buf own = {0};
+        bool fits = answer_question(at, asked->payload, &own);
+        collect(b, f, fits, dkv_buf_slice(&own));
+        dkv_buf_free(&own);
+    }
     return f;
 }
 
@@ -224,9 +261,15 @@ static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
     unlist(b, f);
     if (f->series) {
         go_on_in_series(b, at, f->series);
-    } else if (f->purpose == PUBLISHES || f->purpose == LISTENS) {
-        at->effects->reply(at->effects->user, f->handle, &(dkv_reply){.number = f->receivers});
+    } else if (f->lacks_room) {
+        reply(at, f->handle, DKV_ERR_INVALID,
+              "the answer would have more than 1 MiB from one node, or 8 MiB from all");
+    } else if (carries_publication(f) || f->purpose == LISTENS) {
+        dkv_reply done = {.number = f->receivers, .value = dkv_buf_slice(&f->answers)};
+        at->effects->reply(at->effects->user, f->handle, &done);
     }
+    b->answer_bytes -= f->answers.len;
+    dkv_buf_free(&f->answers);
     free(f);
 }
 
@@ -285,6 +328,7 @@ void dkv_broadcast_del(dkv_broadcast *b) {
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
         free(f->series);
+        dkv_buf_free(&f->answers);
         free(f);
     }
     dkv_map_free(&b->flights);
@@ -305,6 +349,11 @@ int dkv_broadcast_adopt(dkv_broadcast *b, const dkv_moment *at, const dkv_cluste
 void dkv_broadcast_stop(dkv_broadcast *b, const dkv_moment *at) {
     b->is_ending = true;
     say_farewell_if_due(b, at);
+}
+
+bool dkv_broadcast_has_warned(const dkv_broadcast *b, uint16_t peer) {
+    uint64_t run = peer < b->n_numbers ? b->members[peer].warned : 0;
+    return run && run == dkv_peers_run(b->options.peers, peer);
 }
 
 bool dkv_broadcast_is_idle(const dkv_broadcast *b) {
@@ -328,6 +377,13 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
         reply(at, handle, DKV_ERR_PRECONDITION,
               "messages need feature level 2: start all nodes; if they run, see `dkv upgrade "
               "finish`");
+        return;
+    }
+    if (publication && publication->kind &&
+        !dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_QUESTIONS)) {
+        reply(at, handle, DKV_ERR_PRECONDITION,
+              "asking all nodes needs feature level 3: start all nodes; if they run, see `dkv "
+              "upgrade finish`");
         return;
     }
     if (b->is_ending) {
@@ -376,7 +432,15 @@ static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, ui
                        const dkv_message *message) {
     const dkv_broadcast_body *body = &message->broadcast;
     dkv_message answer = {.kind = DKV_MSG_BROADCAST_REPLY, .id = message->id};
-    if (hear(b, at, peer, body->ledger) && body->has_publication) {
+    dkv_buf own = {0};
+    bool is_in_order = hear(b, at, peer, body->ledger);
+    if (body->publication.kind == DKV_PUBLICATION_ASKS) {
+        answer.broadcast.has_publication = answer_question(at, body->publication.payload, &own);
+        if (answer.broadcast.has_publication)
+            answer.broadcast.publication.payload = dkv_buf_slice(&own);
+    } else if (body->publication.kind == DKV_PUBLICATION_WARNS) {
+        b->members[peer].warned = dkv_peers_run(b->options.peers, peer);
+    } else if (is_in_order && body->has_publication) {
         answer.broadcast.receivers = deliver(at, &body->publication);
     }
     b->members[peer].has_asked |= !body->has_publication;
@@ -385,6 +449,7 @@ static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, ui
         answer.broadcast.is_unreached = dkv_peers_want(b->options.peers, at, peer) != DKV_REACH_UP;
     }
     at->effects->send(at->effects->user, link, &answer);
+    dkv_buf_free(&own);
 }
 
 static void on_reply(dkv_broadcast *b, const dkv_moment *at, uint16_t peer,
@@ -397,6 +462,8 @@ static void on_reply(dkv_broadcast *b, const dkv_moment *at, uint16_t peer,
         if (b->again_ns == INT64_MAX) b->again_ns = at->now_ns + dkv_ns_of_ms(UNREACHED_PAUSE_MS);
         return;
     }
+    if (f->purpose == ASKS)
+        collect(b, f, message->broadcast.has_publication, message->broadcast.publication.payload);
     f->receivers += message->broadcast.receivers;
     settle(b, f, peer, true);
     end_if_settled(b, at, f);

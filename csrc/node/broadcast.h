@@ -26,6 +26,10 @@
  * and reaches this node, or is DOWN, or has had its time. Otherwise earlier losses would close the
  *    new subscribers.
  *
+ * Two other things travel the same way, from feature level 3 on. Their loss is not counted. A
+ * *question* collects the answers of all members that reply in time (redis/pubsub.c). A *warning*
+ * tells the members with a link to this node to send no more clients here (plain/master.c).
+ *
  * The alternative is to register each subscription with the replicas of the channel's name. A
  * publication then costs N messages in a cluster of any size, but takes two hops, each SUBSCRIBE
  * costs a round trip, nodes keep the subscriptions of others, and these must move with the keys.
@@ -35,7 +39,8 @@
 
 #include "member/peers.h"
 
-#define DKV_BROADCAST_MS 2000u /* the time that members have for an answer */
+#define DKV_BROADCAST_MS 2000u             /* the time that members have for an answer */
+#define DKV_BROADCAST_ANSWERS_MAX 8388608u /* bytes that all questions in flight have collected */
 
 typedef struct dkv_broadcast dkv_broadcast;
 
@@ -69,6 +74,9 @@ void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link
                            const dkv_message *message);
 
 void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t peer);
+
+/* Whether the latest run of the peer has sent a warning. */
+bool dkv_broadcast_has_warned(const dkv_broadcast *b, uint16_t peer);
 
 /* The node stops: it refuses further requests, and sends its final ledgers. */
 void dkv_broadcast_stop(dkv_broadcast *b, const dkv_moment *at);

@@ -609,6 +609,7 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         break;
     case DKV_EVENT_COMPARE: dkv_heal_compare(node->replica->heal, &at); break;
     case DKV_EVENT_PROBE: dkv_readiness_probe(node, &at); break;
+    case DKV_EVENT_OBSERVE: dkv_peers_observe(node->peers, &at, event->observed); break;
     case DKV_EVENT_REGISTRY: dkv_registry_answered(node, &at, &event->registry); break;
     case DKV_EVENT_STOP: stop(node, &at, event->returns); break;
     }
@@ -749,6 +750,15 @@ const dkv_trust *dkv_node_trust(const dkv_node *node) {
 
 dkv_reach dkv_node_reach(const dkv_node *node, uint16_t peer) {
     return dkv_peers_reach(node->peers, peer);
+}
+
+dkv_presence dkv_node_presence(const dkv_node *node, int64_t now_ns, uint16_t peer) {
+    const dkv_moment at = {.now_ns = now_ns};
+    if (dkv_peers_reach(node->peers, peer) == DKV_REACH_DOWN ||
+        node->placement->map->members[peer].leaves || dkv_peers_is_away(node->peers, &at, peer) ||
+        dkv_broadcast_has_warned(node->broadcast, peer))
+        return DKV_PRESENCE_GONE;
+    return dkv_peers_is_heard(node->peers, &at, peer) ? DKV_PRESENCE_THERE : DKV_PRESENCE_UNSURE;
 }
 
 dkv_peer_activity dkv_node_peer_activity(const dkv_node *node, uint16_t peer) {

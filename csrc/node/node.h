@@ -34,7 +34,7 @@ typedef enum dkv_event_kind {
     DKV_EVENT_LIST,    /* a client's request for a list of keys; likewise */
     /* A client publishes, or wants to subscribe. Answered by one `reply` with its handle: with the
      * receivers in `number`, or when the subscription may be confirmed. After an error, nothing was
-     * sent. */
+     * sent. A question gets the answers of all members in `value`, one after the other. */
     DKV_EVENT_BROADCAST,
     DKV_EVENT_LINK_OPENED,   /* a link opened with `connect` is ready */
     DKV_EVENT_LINK_ACCEPTED, /* a peer opened `link` */
@@ -48,6 +48,7 @@ typedef enum dkv_event_kind {
     DKV_EVENT_UPGRADE,       /* the operator finishes or cancels an upgrade; answered like CHANGE */
     DKV_EVENT_COMPARE,       /* somebody has seen that replicas differ: compares all shares now */
     DKV_EVENT_PROBE,    /* somebody asks whether the node is ready: it looks for another member */
+    DKV_EVENT_OBSERVE,  /* somebody needs the dkv_node_presence of member `observed` */
     DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */
     DKV_EVENT_STOP,     /* the node is stopping: see dkv_node_leave_phase */
 } dkv_event_kind;
@@ -88,6 +89,7 @@ typedef struct dkv_event {
         } message;
         dkv_disk_job *job; /* DISK_DONE: returned to the node */
         bool is_behind;    /* TICK: other events have happened already and follow soon */
+        uint16_t observed; /* OBSERVE: see dkv_peers_observe */
         bool returns;      /* STOP: the node will start again at once */
         struct {
             uint64_t handle;  /* as for a request */
@@ -235,6 +237,15 @@ const dkv_trust *dkv_node_trust(const dkv_node *node);
 
 /* How this node sees member `peer`; it sees itself as UP. */
 dkv_reach dkv_node_reach(const dkv_node *node, uint16_t peer);
+
+typedef enum dkv_presence {
+    DKV_PRESENCE_UNSURE, /* nothing has come from it lately: DKV_EVENT_OBSERVE finds out */
+    DKV_PRESENCE_THERE,
+    DKV_PRESENCE_GONE, /* it is DOWN, or is about to stop or to leave the cluster */
+} dkv_presence;
+
+/* Whether clients can be sent to another member. */
+dkv_presence dkv_node_presence(const dkv_node *node, int64_t now_ns, uint16_t peer);
 
 /* What this node has sent to another one, and how their clocks differ. */
 dkv_peer_activity dkv_node_peer_activity(const dkv_node *node, uint16_t peer);

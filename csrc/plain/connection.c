@@ -184,6 +184,7 @@ const dkv_redis_port dkv_plain_port = {
     .next_page = dkv_plain_next_page,
     .end_pages = dkv_plain_end_pages,
     .describe = dkv_plain_describe,
+    .observe = dkv_plain_observe,
     .list_servers = dkv_plain_list_servers,
     .give_time_us = dkv_plain_give_time_us,
     .count_batch = dkv_plain_count_batch,
@@ -379,6 +380,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
     dkv_native_run(&plain->native);
     unclog(plain);
     dkv_plain_ring_alarms(plain);
+    dkv_plain_tend_master(plain);
     if (plain->hangs_up_ns && plain->host->now_ns >= plain->hangs_up_ns) dkv_plain_hang_up(plain);
     plain->redis.work_bytes = 0;
     take_postponed_turns(plain);

@@ -85,7 +85,7 @@ void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
     count_keys(host, facts->keys);
 }
 
-/* ---- CLUSTER ---- */
+/* ---- CLUSTER and SENTINEL ---- */
 
 static void set_address(server *s, const char *address) {
     dkv_address_host(address, s->host, sizeof s->host);
@@ -112,12 +112,13 @@ server *dkv_plain_list_servers(dkv_redis_session *s, unsigned *n) {
     if (!all) return NULL;
     DKV_EACH_MEMBER(i, map) {
         const dkv_member *member = &map->members[i];
-        dkv_reach reach = i == self ? DKV_REACH_UP : dkv_node_reach(node, i);
-        if (i != self && (!member->plain[0] || member->lost || reach == DKV_REACH_DOWN)) continue;
+        dkv_presence presence = dkv_plain_presence(c->plain, i);
+        if (i != self && presence == DKV_PRESENCE_GONE) continue;
         server *one = &all[(*n)++];
         *one = (server){.name = member->id,
                         .is_self = i == self,
-                        .is_up = reach == DKV_REACH_UP,
+                        .is_up = presence == DKV_PRESENCE_THERE || i == c->plain->master.member,
+                        .is_master = i == c->plain->master.member,
                         .has_tls = c->socket.tls != NULL};
         if (member->plain[0]) set_address(one, member->plain);
         if (i == self && !one->port) set_own_address(c, one);

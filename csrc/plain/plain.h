@@ -11,6 +11,7 @@
  *   waiting.c      subscribers and blocking pops
  *   pages.c        the keys of the whole cluster, page by page
  *   facts.c        what sessions ask about the node and the cluster
+ *   master.c       the node that Sentinel clients use, and which nodes answer
  *   http.c         GET /health and GET /metrics
  *   gather.c       lets the requests of many connections wait for each other
  *   native.c       dkv's own protocol
@@ -92,6 +93,19 @@ typedef struct dkv_plain_group {
     bool waits;          /* for these requests */
 } dkv_plain_group;
 
+/* See master.c. */
+typedef struct dkv_plain_master {
+    int64_t until_ns;     /* this node observes the first candidates until then ... */
+    int64_t all_until_ns; /* ... and the other members */
+    int64_t next_ns;      /* when it observes them again; 0: it has ended */
+    int64_t waits_ns;     /* not 0: until then, clients wait for the first signs of life */
+    uint16_t member;      /* the master */
+    char announced[DKV_ADDRESS_MAX + 1]; /* the address that subscribers know; "": none */
+    bool is_asking;                      /* the members for the names of the master */
+    bool stops;                          /* this node is no candidate any more */
+    bool is_warning;                     /* it is telling the others so */
+} dkv_plain_master;
+
 typedef struct dkv_plain dkv_plain;
 
 typedef struct dkv_plain_connection {
@@ -128,8 +142,9 @@ typedef struct dkv_plain_connection {
     unsigned n_writes;      /* since its last read; stops growing when there are enough */
     dkv_plain_group *group; /* whose epoll has its socket; NULL: none */
 
-    bool has_begun;  /* it speaks the Redis protocol */
-    dkv_timer alarm; /* in plain->alarms */
+    bool has_begun;     /* it speaks the Redis protocol */
+    bool awaits_master; /* see dkv_plain_master.waits_ns */
+    dkv_timer alarm;    /* in plain->alarms */
 
     int64_t passed_ns; /* when its latest request was passed to the node */
     bool is_late;      /* that request was older than DKV_PLAIN_LATE_MS, after a standstill */
@@ -207,6 +222,7 @@ struct dkv_plain {
     size_t long_due;              /* bytes of long values that all connections probably wait for */
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
     dkv_plain_group writers, fetchers;
+    dkv_plain_master master;
     dkv_timers alarms;      /* the timeouts of blocking pops */
     uint64_t n_taken_items; /* by these pops, at the latest look */
     int64_t stays_until_ns; /* the node does not close its connections earlier, see waiting.c */
@@ -422,6 +438,21 @@ bool dkv_plain_is_ending(dkv_redis_session *s);
 
 /* Activates the connections whose pop has timed out, and notes when a pop last got an item. */
 void dkv_plain_ring_alarms(dkv_plain *plain);
+
+/* ---- master.c ---- */
+
+/* See dkv_redis_port. */
+bool dkv_plain_observe(dkv_redis_session *s, bool wants_all);
+
+/* Whether clients can be sent to the member, which may be this node. */
+dkv_presence dkv_plain_presence(const dkv_plain *plain, uint16_t member);
+
+/* Call it in each round, and at the latest at dkv_plain_master_due_ns. */
+void dkv_plain_tend_master(dkv_plain *plain);
+int64_t dkv_plain_master_due_ns(const dkv_plain *plain);
+
+/* This node is about to close its port: it names another master, and tells the other nodes. */
+void dkv_plain_resign(dkv_plain *plain);
 
 /* ---- requests.c, facts.c, pages.c: see dkv_redis_port ---- */
 

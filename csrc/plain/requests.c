@@ -1,4 +1,6 @@
 /* Passes the requests of Redis clients to the node, with this listener's levels and time limits. */
+#include <stdio.h>
+
 #include "base/err.h"
 #include "base/hash.h"
 #include "plain/plain.h"
@@ -16,6 +18,29 @@ static void note_len(dkv_plain_connection *c, size_t len) {
     if (c->recent_len < len) c->recent_len = len;
 }
 
+static bool writes_reach_all(const dkv_plain *plain) {
+    return plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
+}
+
+/* Passes the reply on. If a SET has failed because it needs all replicas, names the remedy. */
+static void pass_reply(dkv_plain_connection *c, uint64_t id, dkv_op op, const dkv_reply *reply) {
+    static const char advice[] =
+        "; to SET while a node is down, use `listen: {plain_write: quorum}`";
+    if (reply->err != DKV_ERR_UNAVAILABLE || op != DKV_OP_PUT || !writes_reach_all(c->plain) ||
+        !reply->detail.len || dkv_node_map(c->plain->host->node)->replication < 3) {
+        dkv_redis_reply(&c->session, id, reply);
+        return;
+    }
+    char text[DKV_DETAIL_MAX];
+    size_t room = sizeof text - sizeof advice;
+    snprintf(text, sizeof text, "%.*s%s",
+             (int)(reply->detail.len < room ? reply->detail.len : room),
+             (const char *)reply->detail.data, advice);
+    dkv_reply advised = *reply;
+    advised.detail = dkv_slice_of(text);
+    dkv_redis_reply(&c->session, id, &advised);
+}
+
 static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
     dkv_plain_connection *c = request->client;
     (void)host;
@@ -27,7 +52,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     if (was_late || (reply->err && reply->restarting)) dkv_plain_give_up(c);
     note_len(c, reply->value.len);
     dkv_plain_activate(c);
-    dkv_redis_reply(&c->session, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE), reply);
+    pass_reply(c, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE), request->op, reply);
 }
 
 /* A client that has closed its side may still read. But it may also have given a write up. The node
@@ -44,10 +69,6 @@ static int note_decided(void *user, const dkv_named_key *key) {
     plain->decided_until_ns = plain->host->now_ns + dkv_ns_of_ms(DKV_PLAIN_DECIDED_MS);
     plain->decided[sum % DKV_PLAIN_DECIDED] = (dkv_plain_decided){sum, plain->decided_until_ns};
     return 0;
-}
-
-static bool writes_reach_all(const dkv_plain *plain) {
-    return plain->write_level == DKV_LEVEL_DEFAULT || plain->write_level == DKV_LEVEL_ALL;
 }
 
 /* See dkv_plain_decided. */

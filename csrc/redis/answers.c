@@ -13,7 +13,7 @@ typedef dkv_redis_session session;
 size_t dkv_redis_memory(const session *s) {
     return s->out.cap + s->queue.commands.cap + s->queue.scripts.cap + s->watch.memory +
            s->held_bytes + s->batch_bytes + s->many_bytes + s->sleeper_bytes + s->subscriber.bytes +
-           s->subscriber.inbox.cap;
+           s->subscriber.inbox.cap + s->subscriber.answers.cap;
 }
 
 /* ---- batches ---- */

@@ -34,6 +34,20 @@ static dkv_slice start_of(dkv_channel_kind kind, dkv_slice name) {
     return name;
 }
 
+/* Whether only the node itself publishes there. Clients send their passwords to the address in such
+ * an event, so nobody may imitate it. */
+static bool is_for_events(dkv_channel_kind kind, dkv_slice name) {
+    static const char *const names[] = {DKV_REDIS_SWITCH, "+slave",  "+slave-reconf-done",
+                                        "+sentinel",      "+reboot", "+sdown",
+                                        "-sdown",         "+odown",  "-odown"};
+    if (kind != DKV_CHANNEL || !name.len || (name.data[0] != '+' && name.data[0] != '-'))
+        return false;
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        if (dkv_slice_eq(name, dkv_slice_of(names[i]))) return true;
+    }
+    return false;
+}
+
 static int put_head(const session *s, dkv_buf *to, int64_t n, const char *word) {
     int err = dkv_resp_put_number(to, s->protocol == 3 ? '>' : '*', n);
     return err ? err : dkv_resp_put_string(to, dkv_slice_of(word));
@@ -59,6 +73,7 @@ static void add(session *s, dkv_channel_kind kind, dkv_slice name) {
     s->subscriber.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.bytes += DKV_ROSTER_ENTRY_BYTES + name.len;
     s->redis->channels.n_subscriptions++;
+    s->redis->sentinel.lacks_names |= is_for_events(kind, name);
 }
 
 static void drop(session *s, dkv_channel_kind kind, dkv_roster_entry *entry) {
@@ -102,6 +117,7 @@ void dkv_redis_channels_end(session *s) {
     for (dkv_channel_kind kind = 0; kind < DKV_CHANNEL_KINDS; kind++) drop_all(s, kind, false);
     dkv_buf_free(&s->subscriber.inbox);
     dkv_buf_free(&s->subscriber.refusal);
+    dkv_buf_free(&s->subscriber.answers);
 }
 
 /* Answers with an error unless the client may have all these subscriptions. Returns true if it did.
@@ -111,7 +127,8 @@ static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
     size_t bytes = 0, pattern_bytes = table_of(s, DKV_CHANNEL_PATTERN)->name_bytes;
     for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
         if (name->len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
-        if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, *name), why)) {
+        if (!is_for_events(kind, *name) &&
+            !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, *name), why)) {
             return dkv_redis_fail(s, "NOPERM %s", why);
         }
         if (!find(s, kind, *name)) bytes += DKV_ROSTER_ENTRY_BYTES + name->len;
@@ -142,12 +159,24 @@ static bool ask_to_listen(session *s) {
     return !self->is_asking;
 }
 
-void dkv_redis_listen_reply(session *s, const dkv_reply *reply) {
+void dkv_redis_listen_reply(session *s, uint64_t id, const dkv_reply *reply) {
     char text[DKV_REDIS_ERROR_MAX];
     s->subscriber.is_asking = false;
-    if (!reply->err) return;
+    s->subscriber.has_answers = id == DKV_REDIS_ASKS;
+    if (!reply->err) {
+        dkv_redis_check(s, dkv_buf_append(&s->subscriber.answers, reply->value));
+        return;
+    }
     dkv_redis_describe(s, reply, false, text);
     dkv_redis_check(s, dkv_buf_append(&s->subscriber.refusal, dkv_slice_of(text)));
+}
+
+bool dkv_redis_pass_refusal(session *s) {
+    dkv_buf *refusal = &s->subscriber.refusal;
+    if (!refusal->len) return false;
+    dkv_redis_fail(s, "%.*s", (int)refusal->len, (const char *)refusal->data);
+    dkv_buf_free(refusal);
+    return true;
 }
 
 static bool refuse_in_queue(session *s) {
@@ -156,14 +185,10 @@ static bool refuse_in_queue(session *s) {
 
 bool dkv_redis_subscribe(session *s, dkv_args args) {
     dkv_channel_kind kind = kind_of(s);
-    dkv_buf *refusal = &s->subscriber.refusal;
     if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
     if (refuse_in_queue(s)) return true;
     if (!ask_to_listen(s)) return false;
-    if (refusal->len) {
-        dkv_redis_fail(s, "%.*s", (int)refusal->len, (const char *)refusal->data);
-        dkv_buf_free(refusal);
-    } else if (!refuse(s, kind, args)) {
+    if (!dkv_redis_pass_refusal(s) && !refuse(s, kind, args)) {
         dkv_redis_begin(s);
         for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
             if (!find(s, kind, *name)) add(s, kind, *name);
@@ -195,9 +220,11 @@ bool dkv_redis_unsubscribe(session *s, dkv_args args) {
  * get its publications in order. */
 bool dkv_redis_publish(session *s, dkv_args args) {
     dkv_publication publication = {args.at[1], args.at[2], s->database,
-                                   kind_of(s) == DKV_CHANNEL_SHARDED};
+                                   kind_of(s) == DKV_CHANNEL_SHARDED, DKV_PUBLICATION_DELIVERS};
     if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
     if (publication.channel.len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
+    if (is_for_events(kind_of(s), publication.channel))
+        return dkv_redis_fail(s, "ERR only nodes publish on the channels of Sentinel");
     if (dkv_redis_has_due(s)) return false;
     uint64_t id = s->next_slot;
     dkv_redis_slot *slot = dkv_redis_slot_add(s, DKV_REDIS_RECEIVERS);
@@ -228,8 +255,10 @@ static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_pu
     const dkv_redis_port *port = s->redis->port;
     char why[DKV_DETAIL_MAX];
     size_t len = PUSH_BYTES + name.len + p->channel.len + p->payload.len;
-    if (s->closes || s->is_broken || !dkv_redis_has_database(s, p->database)) return false;
-    if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
+    bool is_event = !p->is_sharded && is_for_events(DKV_CHANNEL, p->channel);
+    if (s->closes || s->is_broken) return false;
+    if (!is_event && !dkv_redis_has_database(s, p->database)) return false;
+    if (!is_event && !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
         s->closes = true;
     } else if (port->may_push && !port->may_push(s, len)) {
         s->redis->channels.n_slow++;
@@ -257,7 +286,7 @@ static uint32_t push_to_all(const dkv_roster *roster, dkv_channel_kind kind,
     return n;
 }
 
-uint32_t dkv_redis_deliver(dkv_redis *redis, const dkv_publication *publication) {
+static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication) {
     const dkv_rosters *tables = redis->channels.tables, *patterns = &tables[DKV_CHANNEL_PATTERN];
     dkv_channel_kind kind = publication->is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL;
     dkv_slice channel = publication->channel;
@@ -273,89 +302,31 @@ uint32_t dkv_redis_deliver(dkv_redis *redis, const dkv_publication *publication)
     return n;
 }
 
+uint32_t dkv_redis_deliver(dkv_redis *redis, const dkv_publication *publication) {
+    bool imitates = !publication->is_sharded && is_for_events(DKV_CHANNEL, publication->channel);
+    return imitates ? 0 : deliver(redis, publication);
+}
+
+void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event) {
+    deliver(redis, event);
+}
+
+/* Events come from this node, so none of them is lost. */
+static bool has_only_events(const session *s) {
+    const dkv_map *entries = &s->subscriber.entries[DKV_CHANNEL];
+    for (size_t i = 0; i < entries->cap; i++) {
+        const dkv_roster_entry *entry = entries->slots[i].value;
+        if (entry && !is_for_events(DKV_CHANNEL, entry->roster->name)) return false;
+    }
+    return !s->subscriber.entries[DKV_CHANNEL_PATTERN].len &&
+           !s->subscriber.entries[DKV_CHANNEL_SHARDED].len;
+}
+
 void dkv_redis_miss(dkv_redis *redis) {
     for (session *s = redis->sessions; s && redis->channels.bytes; s = s->next) {
-        if (!s->subscriber.bytes || s->closes) continue;
+        if (s->closes || has_only_events(s)) continue;
         s->closes = true;
         redis->channels.n_missing++;
         dkv_redis_wake(s);
     }
-}
-
-/* ---- PUBSUB: only about this node, as in Redis Cluster ---- */
-
-/* The subscribers in databases that this client may use. */
-static int64_t count_visible(session *s, const dkv_roster *roster) {
-    int64_t n = 0;
-    for (const dkv_roster_entry *entry = roster ? roster->first : NULL; entry;
-         entry = entry->next) {
-        n += dkv_redis_has_database(s, entry->session->database);
-        s->redis->work_bytes += sizeof *entry;
-    }
-    return n;
-}
-
-/* Returns the number of the names that match, and appends them to `list` unless it is NULL. */
-static size_t find_names(session *s, dkv_channel_kind kind, dkv_slice pattern, dkv_buf *list) {
-    const dkv_roster *one = NULL;
-    size_t n = 0;
-    for (size_t at = 0; (one = dkv_rosters_next(table_of(s, kind), one, &at));) {
-        s->redis->work_bytes += pattern.len * one->name.len;
-        if (!dkv_glob_matches(pattern, one->name) || !count_visible(s, one)) continue;
-        if (list) dkv_redis_check(s, dkv_resp_put_string(list, one->name));
-        n++;
-    }
-    return n;
-}
-
-static bool list_channels(session *s, dkv_channel_kind kind, dkv_args args) {
-    char why[DKV_DETAIL_MAX];
-    dkv_slice pattern = args.n == 3 ? args.at[2] : dkv_slice_of("*");
-    if (pattern.len > 64) return dkv_redis_fail(s, "ERR this pattern has at most 64 bytes");
-    if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(DKV_CHANNEL_PATTERN, pattern), why)) {
-        return dkv_redis_fail(s, "NOPERM %s", why);
-    }
-    dkv_buf list = {0};
-    size_t n = find_names(s, kind, pattern, &list);
-    dkv_redis_begin(s);
-    dkv_redis_array(s, n);
-    dkv_redis_check(s, dkv_buf_append(s->to, dkv_buf_slice(&list)));
-    dkv_buf_free(&list);
-    return true;
-}
-
-static bool count_subscribers(session *s, dkv_channel_kind kind, dkv_args args) {
-    char why[DKV_DETAIL_MAX];
-    for (size_t i = 2; i < args.n; i++) {
-        if (!dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, args.at[i], why)) {
-            return dkv_redis_fail(s, "NOPERM %s", why);
-        }
-    }
-    dkv_redis_begin(s);
-    dkv_redis_array(s, 2 * (args.n - 2));
-    for (size_t i = 2; i < args.n; i++) {
-        dkv_redis_bytes(s, args.at[i]);
-        dkv_redis_number(s, count_visible(s, dkv_rosters_find(table_of(s, kind), args.at[i])));
-    }
-    return true;
-}
-
-bool dkv_redis_pubsub(session *s, dkv_args args) {
-    if (dkv_redis_has(args, 1, "NUMSUB")) return count_subscribers(s, DKV_CHANNEL, args);
-    if (dkv_redis_has(args, 1, "SHARDNUMSUB")) {
-        return count_subscribers(s, DKV_CHANNEL_SHARDED, args);
-    }
-    bool is_sharded = dkv_redis_has(args, 1, "SHARDCHANNELS");
-    if (is_sharded || dkv_redis_has(args, 1, "CHANNELS")) {
-        if (args.n > 3) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
-        return list_channels(s, is_sharded ? DKV_CHANNEL_SHARDED : DKV_CHANNEL, args);
-    }
-    if (!dkv_redis_has(args, 1, "NUMPAT")) {
-        return dkv_redis_fail_subcommand(
-            s, args, "PUBSUB has CHANNELS, NUMPAT, NUMSUB, SHARDCHANNELS and SHARDNUMSUB.");
-    }
-    if (args.n > 2) return dkv_redis_fail_arity(s, "pubsub|numpat");
-    dkv_redis_begin(s);
-    dkv_redis_number(s, (int64_t)find_names(s, DKV_CHANNEL_PATTERN, dkv_slice_of("*"), NULL));
-    return true;
 }

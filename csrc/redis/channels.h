@@ -39,12 +39,20 @@ typedef struct dkv_redis_subscriber {
     dkv_map entries[DKV_CHANNEL_KINDS]; /* by the number of their roster */
     size_t bytes;                       /* 0: it has none */
     dkv_buf inbox;                      /* publications that must not interrupt an answer */
-    bool is_asking;                     /* whether the node listens */
+    bool is_asking;                     /* whether the node listens, or what all nodes answer */
     dkv_buf refusal;                    /* the node's error; empty: none */
+    bool has_answers;                   /* to a question of PUBSUB ... */
+    dkv_buf answers;                    /* ... which these are */
 } dkv_redis_subscriber;
 
 /* See dkv_effects.deliver and dkv_effects.miss. A step of the node may call them. */
 uint32_t dkv_redis_deliver(struct dkv_redis *redis, const dkv_publication *publication);
 void dkv_redis_miss(struct dkv_redis *redis);
+
+/* See dkv_effects.answer, and pubsub.c for the format. */
+int dkv_redis_answer_question(struct dkv_redis *redis, dkv_slice question, dkv_buf *to);
+
+/* The question for the names of the master, whose answers dkv_redis_learn_names takes. */
+dkv_slice dkv_redis_question_for_names(void);
 
 #endif

@@ -107,7 +107,7 @@ static bool greet(session *s) {
     dkv_redis_number(s, s->protocol);
     dkv_redis_text(s, "id");
     dkv_redis_number(s, (int64_t)s->number);
-    dkv_redis_pair(s, "mode", "cluster");
+    dkv_redis_pair(s, "mode", dkv_redis_mode(s));
     dkv_redis_pair(s, "role", "master");
     dkv_redis_text(s, "modules");
     dkv_redis_array(s, 0);
@@ -260,6 +260,11 @@ bool dkv_redis_client(session *s, dkv_args args) {
         if (!all[i].n_args || args.n == all[i].n_args) return all[i].begin(s, args);
         snprintf(name, sizeof name, "client|%s", all[i].name);
         return dkv_redis_fail_arity(s, name);
+    }
+    if (dkv_redis_has(args, 1, "TRACKING") || dkv_redis_has(args, 1, "CACHING") ||
+        dkv_redis_has(args, 1, "TRACKINGINFO") || dkv_redis_has(args, 1, "GETREDIR")) {
+        return dkv_redis_fail_subcommand(
+            s, args, "dkv has no client tracking: turn the cache of your client off.");
     }
     return dkv_redis_fail_subcommand(s, args,
                                      "CLIENT has GETNAME, ID, INFO, LIST, SETINFO and SETNAME.");

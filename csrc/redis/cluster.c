@@ -16,21 +16,20 @@
 #include "redis/internal.h"
 
 #define SLOTS 16384u
-#define ID_DIGITS 40
 
 typedef dkv_redis_session session;
 typedef dkv_redis_server server;
 
 /* Redis has random ids. These are derived from the names, so that all nodes say the same. */
-static const char *id_of(const server *one, char id[ID_DIGITS + 1]) {
+const char *dkv_redis_id_of(const server *one, char id[DKV_REDIS_ID_DIGITS + 1]) {
     dkv_key_hash hash = dkv_hash_key(0, dkv_slice_of(one->name));
-    snprintf(id, ID_DIGITS + 1, "%016" PRIx64 "%016" PRIx64 "%08" PRIx32, hash.token, hash.tag,
-             (uint32_t)(hash.token ^ hash.tag));
+    snprintf(id, DKV_REDIS_ID_DIGITS + 1, "%016" PRIx64 "%016" PRIx64 "%08" PRIx32, hash.token,
+             hash.tag, (uint32_t)(hash.token ^ hash.tag));
     return id;
 }
 
-/* Moves the client's primary to the front. It must be up for certain: if it had died, this node
- * would get no request that makes it notice. */
+/* Moves the client's primary to the front. It must be up for certain, because some clients ask
+ * only once a minute. */
 static void choose_primary(const session *s, server *all, unsigned n) {
     const char *address = s->caller ? s->caller->address : "";
     const char *port = strrchr(address, ':');
@@ -48,8 +47,9 @@ static void choose_primary(const session *s, server *all, unsigned n) {
     all[best] = first;
 }
 
-static void put_slots(session *s, server *all, unsigned n) {
-    char id[ID_DIGITS + 1];
+static void put_slots(session *s, server *all, unsigned n, dkv_args args) {
+    (void)args;
+    char id[DKV_REDIS_ID_DIGITS + 1];
     choose_primary(s, all, n);
     dkv_redis_array(s, 1);
     dkv_redis_array(s, 2 + n);
@@ -59,12 +59,13 @@ static void put_slots(session *s, server *all, unsigned n) {
         dkv_redis_array(s, 3);
         dkv_redis_text(s, all[i].host);
         dkv_redis_number(s, all[i].port);
-        dkv_redis_text(s, id_of(&all[i], id));
+        dkv_redis_text(s, dkv_redis_id_of(&all[i], id));
     }
 }
 
-static void put_shards(session *s, server *all, unsigned n) {
-    char id[ID_DIGITS + 1];
+static void put_shards(session *s, server *all, unsigned n, dkv_args args) {
+    (void)args;
+    char id[DKV_REDIS_ID_DIGITS + 1];
     choose_primary(s, all, n);
     dkv_redis_array(s, 1);
     dkv_redis_map(s, 2);
@@ -76,7 +77,7 @@ static void put_shards(session *s, server *all, unsigned n) {
     dkv_redis_array(s, n);
     for (unsigned i = 0; i < n; i++) {
         dkv_redis_map(s, 7);
-        dkv_redis_pair(s, "id", id_of(&all[i], id));
+        dkv_redis_pair(s, "id", dkv_redis_id_of(&all[i], id));
         dkv_redis_text(s, all[i].has_tls ? "tls-port" : "port");
         dkv_redis_number(s, all[i].port);
         dkv_redis_pair(s, "ip", all[i].host);
@@ -89,19 +90,21 @@ static void put_shards(session *s, server *all, unsigned n) {
 }
 
 /* One line for each node, as in the file nodes.conf of Redis. */
-static void put_nodes(session *s, server *all, unsigned n) {
-    char id[ID_DIGITS + 1];
+static void put_nodes(session *s, server *all, unsigned n, dkv_args args) {
+    (void)args;
+    char id[DKV_REDIS_ID_DIGITS + 1];
     dkv_buf text = {0};
     for (unsigned i = 0; i < n; i++) {
         dkv_redis_print(s, &text, "%s %s:%d@%d %smaster - 0 0 1 connected %u-%u\n",
-                        id_of(&all[i], id), all[i].host, all[i].port, all[i].port,
+                        dkv_redis_id_of(&all[i], id), all[i].host, all[i].port, all[i].port,
                         all[i].is_self ? "myself," : "", SLOTS * i / n, SLOTS * (i + 1) / n - 1);
     }
     dkv_redis_bytes(s, dkv_buf_slice(&text));
     dkv_buf_free(&text);
 }
 
-static void put_state(session *s, server *all, unsigned n) {
+static void put_state(session *s, server *all, unsigned n, dkv_args args) {
+    (void)args;
     char text[256];
     (void)all;
     snprintf(text, sizeof text,
@@ -111,32 +114,41 @@ static void put_state(session *s, server *all, unsigned n) {
     dkv_redis_text(s, text);
 }
 
-static void put_own_id(session *s, server *all, unsigned n) {
-    char id[ID_DIGITS + 1];
+static void put_own_id(session *s, server *all, unsigned n, dkv_args args) {
+    (void)args;
+    char id[DKV_REDIS_ID_DIGITS + 1];
     for (unsigned i = 0; i < n; i++) {
-        if (all[i].is_self) dkv_redis_text(s, id_of(&all[i], id));
+        if (all[i].is_self) dkv_redis_text(s, dkv_redis_id_of(&all[i], id));
     }
+}
+
+bool dkv_redis_with_servers(session *s, bool wants_all, dkv_redis_put_servers *put, dkv_args args) {
+    const dkv_redis_port *port = s->redis->port;
+    unsigned n;
+    if (!port->list_servers) return dkv_redis_fail(s, "ERR this node has no addresses");
+    if (!port->observe(s, wants_all)) return false;
+    server *all = port->list_servers(s, &n);
+    s->is_broken |= !all;
+    dkv_redis_begin(s);
+    if (all) put(s, all, n, args);
+    free(all);
+    return true;
 }
 
 bool dkv_redis_cluster(session *s, dkv_args args) {
     static const struct {
         const char *name;
-        void (*put)(session *s, server *all, unsigned n);
+        dkv_redis_put_servers *put;
     } answers[] = {{"SLOTS", put_slots},
                    {"SHARDS", put_shards},
                    {"NODES", put_nodes},
                    {"INFO", put_state},
                    {"MYID", put_own_id}};
-    if (!s->redis->port->list_servers) return dkv_redis_fail(s, "ERR this node has no addresses");
+    if (s->redis->is_standalone)
+        return dkv_redis_fail(s, "ERR This instance has cluster support disabled");
     for (size_t i = 0; i < sizeof answers / sizeof *answers; i++) {
-        if (!dkv_redis_has(args, 1, answers[i].name)) continue;
-        unsigned n;
-        server *all = s->redis->port->list_servers(s, &n);
-        s->is_broken |= !all;
-        dkv_redis_begin(s);
-        if (all) answers[i].put(s, all, n);
-        free(all);
-        return true;
+        if (dkv_redis_has(args, 1, answers[i].name))
+            return dkv_redis_with_servers(s, true, answers[i].put, args);
     }
     return dkv_redis_fail_subcommand(
         s, args, "CLUSTER has SLOTS, SHARDS, NODES, INFO and MYID; `dkv plan` changes a cluster.");

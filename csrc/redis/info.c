@@ -26,9 +26,9 @@ bool dkv_redis_info(session *s, dkv_args args) {
     dkv_buf text = {0};
     if (begin_section(s, &text, args, "Server")) {
         dkv_redis_print(s, &text,
-                        "redis_version:%s\r\nredis_mode:cluster\r\ndkv_version:%s\r\n"
+                        "redis_version:%s\r\nredis_mode:%s\r\ndkv_version:%s\r\n"
                         "uptime_in_seconds:%" PRIu64 "\r\n",
-                        DKV_REDIS_VERSION, DKV_VERSION, facts.uptime_s);
+                        DKV_REDIS_VERSION, dkv_redis_mode(s), DKV_VERSION, facts.uptime_s);
     }
     if (begin_section(s, &text, args, "Clients")) {
         dkv_redis_print(s, &text, "connected_clients:%u\r\nblocked_clients:%" PRIu64 "\r\n",
@@ -52,8 +52,8 @@ bool dkv_redis_info(session *s, dkv_args args) {
         dkv_redis_print(s, &text, "role:master\r\nconnected_slaves:0\r\n");
     }
     if (begin_section(s, &text, args, "Cluster")) {
-        dkv_redis_print(s, &text, "cluster_enabled:1\r\ndkv_cluster:%s\r\ndkv_node:%s\r\n",
-                        facts.cluster, facts.node);
+        dkv_redis_print(s, &text, "cluster_enabled:%d\r\ndkv_cluster:%s\r\ndkv_node:%s\r\n",
+                        !s->redis->is_standalone, facts.cluster, facts.node);
     }
     if (begin_section(s, &text, args, "Keyspace")) {
         for (uint8_t i = 0; i < DKV_DATABASES; i++) {
@@ -92,6 +92,10 @@ static bool is_asked_for(dkv_args args, const char *name) {
 bool dkv_redis_config(session *s, dkv_args args) {
     bool is_wanted[N_SETTINGS];
     size_t n = 0;
+    if (dkv_redis_has(args, 1, "SET") && dkv_redis_has(args, 2, "notify-keyspace-events")) {
+        return dkv_redis_fail(
+            s, "ERR dkv has no keyspace notifications: use PUBLISH, or a watch of dkv's client");
+    }
     if (!dkv_redis_has(args, 1, "GET")) {
         return dkv_redis_fail(s, "ERR dkv is configured by its file, see dkv-node(8)");
     }

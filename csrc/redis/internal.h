@@ -10,9 +10,11 @@
  *   multi.c      MULTI, WATCH and their relatives
  *   client.c     commands about the connection
  *   info.c       commands about the node
- *   cluster.c    CLUSTER
+ *   cluster.c    CLUSTER, and the ids of nodes
  *   refused.c    why dkv lacks some commands
  *   channels.c   SUBSCRIBE, PUBLISH and their relatives
+ *   sentinel.c   SENTINEL, ROLE and +switch-master
+ *   pubsub.c     PUBSUB, and what nodes ask each other about their clients
  *   sleepers.c   commands that wait for keys
  *   pops.c       BLPOP and its relatives, XREAD and XREADGROUP
  *   commands.c   the table of the commands above; all others are in value/table.c
@@ -38,6 +40,7 @@
 
 /* Bits in the ids of requests that have no slot. */
 #define DKV_REDIS_LISTENS (UINT64_C(1) << 56)
+#define DKV_REDIS_ASKS (DKV_REDIS_LISTENS | 1)
 #define DKV_REDIS_POPS (UINT64_C(1) << 57)
 
 /* The arguments of "%.*s" for the beginning of a slice. */
@@ -471,26 +474,59 @@ dkv_redis_begin_command dkv_redis_info, dkv_redis_config, dkv_redis_time, dkv_re
 dkv_redis_begin_command dkv_redis_cluster;
 dkv_redis_begin_command dkv_redis_refuse_unknown;
 
+static inline const char *dkv_redis_mode(const dkv_redis_session *s) {
+    return s->redis->is_standalone ? "standalone" : "cluster";
+}
+
+#define DKV_REDIS_ID_DIGITS 40
+
+/* Writes the id of a node, and returns it. */
+const char *dkv_redis_id_of(const dkv_redis_server *one, char id[DKV_REDIS_ID_DIGITS + 1]);
+
+typedef void dkv_redis_put_servers(dkv_redis_session *s, dkv_redis_server *all, unsigned n,
+                                   dkv_args args);
+
+/* Answers with `put`. Returns false if the command must wait, see dkv_redis_port.observe. */
+bool dkv_redis_with_servers(dkv_redis_session *s, bool wants_all, dkv_redis_put_servers *put,
+                            dkv_args args);
+
 /* Answers a command with a wrong number of arguments, or a request for HELP. Returns true. */
 bool dkv_redis_refuse_count(dkv_redis_session *s, const char *name, const dkv_redis_command *found);
 
 /* ---- channels.c ---- */
 
-dkv_redis_begin_command dkv_redis_subscribe, dkv_redis_unsubscribe, dkv_redis_publish,
-    dkv_redis_pubsub;
+dkv_redis_begin_command dkv_redis_subscribe, dkv_redis_unsubscribe, dkv_redis_publish;
 
 /* Whether the client takes every array for a publication, so that few commands are allowed. */
 static inline bool dkv_redis_only_listens(const dkv_redis_session *s) {
     return s->subscriber.bytes && s->protocol == 2;
 }
 
-void dkv_redis_listen_reply(dkv_redis_session *s, const dkv_reply *reply);
+void dkv_redis_listen_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+
+/* Answers with the error of that reply, if there is one. Returns true if it did. */
+bool dkv_redis_pass_refusal(dkv_redis_session *s);
+
+/* Passes an event of a Sentinel to the subscribers of this node, whatever their rights are. */
+void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event);
 
 /* Moves the publications that have waited to `out`, if the answers before them are complete. */
 void dkv_redis_empty_inbox(dkv_redis_session *s);
 
 /* Ends all subscriptions. */
 void dkv_redis_channels_end(dkv_redis_session *s);
+
+/* ---- sentinel.c, pubsub.c ---- */
+
+dkv_redis_begin_command dkv_redis_sentinel_command, dkv_redis_role, dkv_redis_pubsub;
+
+/* Takes the first name of a list in a question or an answer. Returns false if there is none. */
+static inline bool dkv_redis_next_name(dkv_slice *list, dkv_slice *name) {
+    if (list->len < 2 || list->len - 2 < dkv_le16(list->data)) return false;
+    *name = (dkv_slice){list->data + 2, dkv_le16(list->data)};
+    *list = (dkv_slice){name->data + name->len, list->len - 2 - name->len};
+    return true;
+}
 
 /* ---- sleepers.c ---- */
 

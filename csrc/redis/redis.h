@@ -20,6 +20,7 @@
 #include "model/user.h"
 #include "redis/channels.h"
 #include "redis/pops.h"
+#include "redis/sentinel.h"
 #include "redis/sleepers.h"
 #include "value/value.h"
 #include "wire/resp.h"
@@ -79,7 +80,8 @@ typedef struct dkv_redis_server {
     char host[DKV_ADDRESS_MAX + 1];
     int port;
     bool is_self;
-    bool is_up; /* for certain; otherwise nothing speaks against it */
+    bool is_up;     /* for certain; otherwise nothing speaks against it */
+    bool is_master; /* the one that SENTINEL names */
     bool has_tls;
 } dkv_redis_server;
 
@@ -125,8 +127,11 @@ typedef struct dkv_redis_port {
     void (*end_pages)(dkv_redis_session *s, dkv_redis_pages *pages);
     /* Fills in what it knows. NULL: nothing. */
     void (*describe)(dkv_redis_session *s, dkv_redis_facts *facts);
-    /* Returns an array that the session frees, with this node among others; NULL without memory.
-     * NULL instead of the function: CLUSTER fails. */
+    /* The client wants to know the master, or all nodes. Returns false if the owner must find out
+     * first which of them answer; then it wakes the session. Required with the next function. */
+    bool (*observe)(dkv_redis_session *s, bool wants_all);
+    /* Returns an array that the session frees, with this node and the master among others; NULL
+     * without memory. NULL instead of the function: CLUSTER and SENTINEL fail. */
     dkv_redis_server *(*list_servers)(dkv_redis_session *s, unsigned *n);
     /* Counts a MULTI that is not atomic. NULL: nobody does. */
     void (*count_batch)(dkv_redis_session *s);
@@ -156,12 +161,13 @@ typedef struct dkv_redis_interpreter {
     void (*name)(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 1]);
 } dkv_redis_interpreter;
 
-/* What the sessions of one node share. The owner sets the first four fields and zeroes the rest. */
+/* What the sessions of one node share. The owner sets the first five fields and zeroes the rest. */
 typedef struct dkv_redis {
     const dkv_redis_port *port;
     const dkv_redis_interpreter *interpreter; /* NULL: scripts fail */
     dkv_rand rand;                            /* for scripts without a key */
     bool prefers_batches; /* a MULTI for several keys is atomic only after WATCH */
+    bool is_standalone;   /* the cluster looks like one server without cluster support */
     size_t work_bytes;    /* sessions add to it; the owner may reset it */
 
     dkv_redis_session *sessions; /* that have not ended, the newest first */
@@ -172,6 +178,7 @@ typedef struct dkv_redis {
     dkv_redis_channels channels;
     dkv_redis_pops pops;
     dkv_redis_sleepers sleepers;
+    dkv_redis_sentinel sentinel;
 } dkv_redis;
 
 /* Why dkv_redis_run has returned. */

@@ -9,6 +9,9 @@ static const struct {
     const char *why;
 } refused[] = {
     {" FCALL FCALL_RO FUNCTION ", "dkv stores no functions: use EVAL"},
+    {" HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HPERSIST HTTL HPTTL HEXPIRETIME HPEXPIRETIME HGETEX "
+     "HSETEX ",
+     "dkv has no fields that expire: use a key for each of them"},
     {" MONITOR ", "no node sees all commands: `dkv watch` shows what the cluster does"},
     {" SWAPDB ", "dkv cannot change many keys at once: let the clients SELECT the other database"},
 };

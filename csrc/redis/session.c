@@ -68,6 +68,7 @@ void dkv_redis_session_free(session *s) {
 void dkv_redis_free(dkv_redis *redis) {
     assert(!redis->sessions);
     dkv_redis_scripts_free(redis);
+    dkv_redis_sentinel_free(&redis->sentinel);
     free(redis->reader.args);
 }
 
@@ -83,7 +84,7 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     s->redis->work_bytes += reply->value.len;
     if (dkv_version_cmp(reply->version, s->last_seen) > 0) s->last_seen = reply->version;
     if (id & DKV_REDIS_LISTENS) {
-        dkv_redis_listen_reply(s, reply);
+        dkv_redis_listen_reply(s, id, reply);
     } else if (id & DKV_REDIS_POPS) {
         dkv_redis_pop_reply(s, id, reply);
     } else if (s->many) {

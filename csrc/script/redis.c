@@ -99,7 +99,8 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     if (machine->run.is_read_only) return READ_ONLY;
     if (!dkv_has(machine->run.feature_level, DKV_FEATURE_SCRIPTS_PUBLISH)) return NEEDS_LEVEL;
     dkv_publication publication = {args.at[1], args.at[2], context->database,
-                                   dkv_slice_is_word(args.at[0], "spublish")};
+                                   dkv_slice_is_word(args.at[0], "spublish"),
+                                   DKV_PUBLICATION_DELIVERS};
     if (publication.channel.len > DKV_KEY_MAX || publication.payload.len > DKV_VALUE_MAX) {
         return "ERR the name of a channel has at most 1,024 bytes, and a message 1 MiB";
     }

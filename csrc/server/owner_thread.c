@@ -11,7 +11,8 @@
 #define COMPLETIONS_MAX 16u  /* gRPC completions in one round: their answers wait for its end */
 #define WAIT_MS 1000u        /* the longest wait, so that a gap of DKV_STOPPED_MS shows a stop */
 #define LOOK_MS 20u          /* between two looks at the connections that a stop waits for */
-#define STOP_POPS_MS 500u    /* how long a stop waits for blocking pops that take an item, ... */
+#define STOP_WARN_MS 250u    /* how long a stop waits until the others name another master, ... */
+#define STOP_POPS_MS 500u    /* ... waits for blocking pops that take an item, ... */
 #define STOP_REDIS_MS 5000u  /* ... serves the pipelines of Redis clients, ... */
 #define STOP_REFUSE_MS 2000u /* ... answers their rest with errors, ... */
 #define STOP_JOBS_MS 3000u   /* ... and, after DKV_LEAVE_MS, waits for disk jobs */
@@ -87,9 +88,15 @@ static void serve_redis(dkv_host *host, unsigned ms) {
              !host->failure && host->now_ns < until_ns);
 }
 
-/* See plain/restarts.c. The peers know nothing yet, so none of their requests waits meanwhile. */
+static bool has_warned(const dkv_host *host) {
+    return !host->plain->master.is_warning;
+}
+
+/* See plain/restarts.c. No request of the peers waits meanwhile: they get LEAVING only later. */
 static void end_pipelines(dkv_host *host) {
     pause_pops(host);
+    dkv_plain_resign(host->plain);
+    run_until(host, has_warned, host->now_ns + dkv_ns_of_ms(STOP_WARN_MS));
     serve_redis(host, DKV_PLANTED(CUT_PIPELINE) ? 0 : STOP_REDIS_MS);
     host->plain->refuses = true;
     serve_redis(host, DKV_PLANTED(CUT_PIPELINE) ? 0 : STOP_REFUSE_MS);

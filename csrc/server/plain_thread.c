@@ -230,6 +230,9 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis = (dkv_redis){
             .port = &dkv_plain_port, .interpreter = &interpreter, .rand = {dkv_host_random()}};
         plain->redis.prefers_batches = options->plain_batches;
+        plain->redis.is_standalone = options->plain_standalone;
+        snprintf(plain->redis.sentinel.listed, sizeof plain->redis.sentinel.listed, "%s",
+                 options->plain_masters ? options->plain_masters : "");
         plain->write_level = options->plain_level;
         plain->read_level = options->plain_read_level;
         plain->connections_max = connections_max();

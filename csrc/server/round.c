@@ -53,6 +53,9 @@ bool dkv_host_end_round(dkv_host *host) {
 
 int64_t dkv_host_next_timer(const dkv_host *host) {
     int64_t node_ns = dkv_node_next_timer(host->node);
-    int64_t alarm_ns = host->plain ? dkv_timers_next(&host->plain->alarms) : INT64_MAX;
+    if (!host->plain) return node_ns;
+    int64_t alarm_ns = dkv_timers_next(&host->plain->alarms);
+    int64_t master_ns = dkv_plain_master_due_ns(host->plain);
+    if (master_ns < alarm_ns) alarm_ns = master_ns;
     return alarm_ns < node_ns ? alarm_ns : node_ns;
 }

@@ -73,6 +73,8 @@ static uint8_t level_of(const dkv_message *message) {
         dkv_type_has_roots(message->fetch_reply.record.type))
         return 3;
     if (message->pages.proof || message->pages.list.len || message->is_awaited) return 3;
+    if (message->kind == DKV_MSG_BROADCAST && message->broadcast.publication.kind)
+        return DKV_FEATURE_QUESTIONS;
     const dkv_request *asked = &message->forward;
     bool is_forward = message->kind == DKV_MSG_FORWARD;
     if (message->terms.kind || (is_forward && asked->ticket.hlc)) return DKV_FEATURE_TICKETS;

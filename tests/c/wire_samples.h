@@ -250,7 +250,8 @@ static inline dkv_closing any_closing(void) {
 static inline dkv_broadcast_body any_broadcast(void) {
     dkv_broadcast_body body = {.has_publication = below(2), .is_unreached = below(2)};
     body.ledger = (dkv_ledger){dkv_rand_next(&dice), dkv_rand_next(&dice), below(1000), below(2)};
-    body.publication = (dkv_publication){any_key(), any_key(), (uint8_t)below(16), below(2)};
+    body.publication = (dkv_publication){any_key(), any_key(), (uint8_t)below(16), below(2),
+                                         (dkv_publication_kind)below(3)};
     body.receivers = (uint32_t)below(1000);
     return body;
 }
@@ -262,7 +263,7 @@ static inline bool same_broadcast(const dkv_broadcast_body *a, const dkv_broadca
            a->has_publication == b->has_publication && a->receivers == b->receivers &&
            a->is_unreached == b->is_unreached && dkv_slice_eq(one->channel, other->channel) &&
            dkv_slice_eq(one->payload, other->payload) && one->database == other->database &&
-           one->is_sharded == other->is_sharded;
+           one->is_sharded == other->is_sharded && one->kind == other->kind;
 }
 
 static inline dkv_missed any_missed(void) {

@@ -16,6 +16,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import failover
 import pytest
 import redis
 from processes import wait_until
@@ -122,6 +123,15 @@ def test_go_redis_repeats_no_increment_while_a_node_is_down(go_redis):
             wait_until(knows_that_n3_is_dead, lambda: cluster.logs("n1"))
         done = subprocess.run([go_redis, address], env={"A_NODE_IS_DOWN": "1"}, capture_output=True)
         assert done.returncode == 0, done.stdout.decode()
+
+
+@pytest.mark.parametrize("fault", failover.FAULTS)
+@pytest.mark.parametrize("kind", failover.KINDS)
+def test_go_redis_goes_on_without_its_node(go, tmp_path, kind, fault):
+    directory, run = go
+    build = run("build", "-o", "bin/failover", "./failover")
+    assert build.returncode == 0, build.stdout
+    failover.check(tmp_path, fault, [directory / "bin/failover", kind], failover.KINDS[kind])
 
 
 def test_redsync_excludes_clients_of_all_nodes(go, cluster3):

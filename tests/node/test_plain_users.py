@@ -123,6 +123,21 @@ def test_a_user_may_do_what_its_rights_allow(secured):
     secured.log.await_log("refused alice at 127.0.0.1")
 
 
+def test_a_sentinel_needs_a_login_but_no_right(secured):
+    alice, cache = secured.connect(), secured.connect("cache")
+    question = ("sentinel", "get-master-addr-by-name", "shop")
+    assert alice(*question).startswith("NOAUTH") and alice("role").startswith("NOAUTH")
+    assert alice("auth", "alice", "open sesame") == "OK"
+    assert alice(*question) == cache(*question) == ["127.0.0.1", str(secured.port)]
+    for client in alice, cache:
+        confirmed = ["subscribe", "+switch-master", 1]
+        wait_until(lambda c=client, e=confirmed: c("subscribe", e[1]) == e, "nodes listen")
+    assert alice("subscribe", "+other").startswith("NOPERM")
+    secured.log.process.terminate()
+    for client in alice, cache:
+        assert client.read()[2].startswith(f"shop 127.0.0.1 {secured.port} 127.0.0.1 ")
+
+
 def test_scripts_need_a_right_of_their_own_on_all_ports(secured, ports):
     alice, jobs = secured.connect(), secured.connect("jobs")
     assert alice("auth", "alice", "open sesame") == "OK"

@@ -6,9 +6,12 @@ temporary directory.
 
 import subprocess
 
+import failover
 import pytest
 import task_queues
 from processes import PATIENCE_S
+
+import dkv
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("node_js")]
 
@@ -30,3 +33,18 @@ def test_a_library_works_through_all_nodes(project, cluster3, library):
         command, cwd=project, capture_output=True, text=True, timeout=5 * PATIENCE_S
     )
     assert (done.returncode, done.stdout) == (0, f"ok {library}\n"), done.stderr
+
+
+@pytest.mark.parametrize("adapter", ["redis", "sharded", "streams"])
+def test_socket_io_finds_the_servers_at_all_nodes(project, adapter):
+    with dkv.Cluster(3, listen={"plain_mode": "standalone"}) as cluster:
+        command = ["node", "socket-io.js", adapter, *map(cluster.plain_address, cluster.nodes)]
+        done = subprocess.run(command, cwd=project, capture_output=True, timeout=PATIENCE_S)
+    assert (done.returncode, done.stdout.decode()) == (0, f"ok {adapter}\n"), done.stderr.decode()
+
+
+@pytest.mark.parametrize("fault", failover.FAULTS)
+@pytest.mark.parametrize("kind", failover.KINDS)
+def test_ioredis_goes_on_without_its_node(project, tmp_path, kind, fault):
+    command = ["node", "failover.js", kind]
+    failover.check(tmp_path, fault, command, failover.KINDS[kind], cwd=project)

@@ -347,7 +347,7 @@ def test_asyncio(cluster3):
 def test_the_examples_in_the_manual_work(cluster3, client3):
     page = (support.ROOT / "docs/redis.md").read_text()
     for example in re.findall(r"```python\n(.*?)```", page, re.DOTALL):
-        exec(example.replace("8001", str(port_of(cluster3))), {})
+        exec(re.sub("800([123])", lambda port: str(port_of(cluster3, f"n{port[1]}")), example), {})
     assert client3.get("greeting") == b"hello"
 
 

@@ -1,0 +1,179 @@
+/* SENTINEL, ROLE and +switch-master, see sentinel.h. */
+#include <stdio.h>
+
+#include "redis/internal.h"
+
+#define PLACE_MAX (DKV_ADDRESS_MAX + 1u) /* bytes of a host and a port in an event */
+
+typedef dkv_redis_session session;
+typedef dkv_redis_server server;
+
+/* ---- names ---- */
+
+/* Moves the name to the front. Without room, the last one is forgotten. */
+static void remember(dkv_redis_sentinel *sentinel, dkv_slice name) {
+    dkv_buf *names = sentinel->names;
+    size_t at = 0;
+    if (!name.len || name.len > DKV_REDIS_NAME_MAX) return;
+    while (at + 1 < DKV_REDIS_NAMES_MAX && !dkv_slice_eq(dkv_buf_slice(&names[at]), name)) at++;
+    dkv_buf first = names[at];
+    first.len = 0;
+    if (dkv_buf_append(&first, name)) return;
+    memmove(names + 1, names, at * sizeof *names);
+    names[0] = first;
+}
+
+void dkv_redis_learn_names(dkv_redis_sentinel *sentinel, dkv_slice answers) {
+    for (dkv_slice name; dkv_redis_next_name(&answers, &name);) remember(sentinel, name);
+}
+
+void dkv_redis_sentinel_free(dkv_redis_sentinel *sentinel) {
+    for (size_t i = 0; i < DKV_REDIS_NAMES_MAX; i++) dkv_buf_free(&sentinel->names[i]);
+}
+
+/* ---- events ---- */
+
+bool dkv_redis_has_followers(const dkv_redis *redis) {
+    return dkv_rosters_find(&redis->channels.tables[DKV_CHANNEL], dkv_slice_of(DKV_REDIS_SWITCH));
+}
+
+void dkv_redis_announce(dkv_redis *redis, const char *from, const char *to) {
+    char text[DKV_REDIS_NAME_MAX + 2 * PLACE_MAX + 1];
+    for (size_t i = 0; i < DKV_REDIS_NAMES_MAX && redis->sentinel.names[i].len; i++) {
+        const dkv_buf *name = &redis->sentinel.names[i];
+        snprintf(text, sizeof text, "%.*s %s %s", (int)name->len, (const char *)name->data, from,
+                 to);
+        dkv_redis_push_event(redis, &(dkv_publication){.channel = dkv_slice_of(DKV_REDIS_SWITCH),
+                                                       .payload = dkv_slice_of(text)});
+    }
+}
+
+/* ---- answers: a Sentinel writes all numbers as texts ---- */
+
+static void put_digits(session *s, unsigned number) {
+    char text[16];
+    snprintf(text, sizeof text, "%u", number);
+    dkv_redis_text(s, text);
+}
+
+static const server *master_of(const server *all, unsigned n) {
+    while (n > 1 && !all[n - 1].is_master) n--;
+    return &all[n - 1];
+}
+
+/* Begins the description of a node, which has `more` further fields. */
+static void put_node(session *s, const server *one, dkv_slice name, const char *role, size_t more) {
+    char id[DKV_REDIS_ID_DIGITS + 1];
+    dkv_redis_map(s, 5 + more);
+    dkv_redis_text(s, "name");
+    dkv_redis_bytes(s, name);
+    dkv_redis_pair(s, "ip", one->host);
+    dkv_redis_text(s, "port");
+    put_digits(s, (unsigned)one->port);
+    dkv_redis_pair(s, "runid", dkv_redis_id_of(one, id));
+    dkv_redis_pair(s, "flags", role);
+}
+
+static void put_named(session *s, const server *all, unsigned n, dkv_slice name) {
+    remember(&s->redis->sentinel, name);
+    put_node(s, master_of(all, n), name, "master", 5);
+    dkv_redis_pair(s, "role-reported", "master");
+    dkv_redis_pair(s, "config-epoch", "0");
+    dkv_redis_pair(s, "num-slaves", "0");
+    dkv_redis_pair(s, "quorum", "1");
+    dkv_redis_text(s, "num-other-sentinels");
+    put_digits(s, n - 1);
+}
+
+static void put_master(session *s, server *all, unsigned n, dkv_args args) {
+    put_named(s, all, n, args.at[2]);
+}
+
+static size_t add_unless_there(dkv_slice *names, size_t n, dkv_slice name) {
+    for (size_t i = 0; i < n; i++) {
+        if (dkv_slice_eq(names[i], name)) return n;
+    }
+    names[n] = name;
+    return n + (name.len > 0);
+}
+
+static void put_masters(session *s, server *all, unsigned n, dkv_args args) {
+    dkv_slice names[3 + DKV_REDIS_LISTED_MAX / 2] = {dkv_slice_of("mymaster")};
+    size_t n_names = add_unless_there(names, 1, dkv_slice_of(dkv_redis_facts_of(s).cluster));
+    (void)args;
+    for (const char *at = s->redis->sentinel.listed; *at; at += strspn(at, " ")) {
+        dkv_slice name = {(const uint8_t *)at, strcspn(at, " ")};
+        n_names = add_unless_there(names, n_names, name);
+        at += name.len;
+    }
+    dkv_redis_array(s, n_names);
+    for (size_t i = 0; i < n_names; i++) put_named(s, all, n, names[i]);
+}
+
+static void put_address(session *s, server *all, unsigned n, dkv_args args) {
+    const server *master = master_of(all, n);
+    remember(&s->redis->sentinel, args.at[2]);
+    dkv_redis_array(s, 2);
+    dkv_redis_text(s, master->host);
+    put_digits(s, (unsigned)master->port);
+}
+
+static void put_sentinels(session *s, server *all, unsigned n, dkv_args args) {
+    char id[DKV_REDIS_ID_DIGITS + 1];
+    (void)args;
+    dkv_redis_array(s, n - 1);
+    for (const server *one = all; one < all + n; one++) {
+        if (!one->is_self) put_node(s, one, dkv_slice_of(dkv_redis_id_of(one, id)), "sentinel", 0);
+    }
+}
+
+static void put_replicas(session *s, server *all, unsigned n, dkv_args args) {
+    (void)all, (void)n, (void)args;
+    dkv_redis_array(s, 0);
+}
+
+static void put_own_id(session *s, server *all, unsigned n, dkv_args args) {
+    char id[DKV_REDIS_ID_DIGITS + 1];
+    (void)args;
+    for (const server *one = all; one < all + n; one++) {
+        if (one->is_self) dkv_redis_text(s, dkv_redis_id_of(one, id));
+    }
+}
+
+bool dkv_redis_sentinel_command(session *s, dkv_args args) {
+    static const struct {
+        const char *name;
+        dkv_redis_put_servers *put;
+        size_t n_args;
+    } answers[] = {{"get-master-addr-by-name", put_address, 3},
+                   {"master", put_master, 3},
+                   {"masters", put_masters, 2},
+                   {"myid", put_own_id, 2},
+                   {"replicas", put_replicas, 3},
+                   {"sentinels", put_sentinels, 3},
+                   {"slaves", put_replicas, 3}};
+    for (size_t i = 0; i < sizeof answers / sizeof *answers; i++) {
+        char name[40];
+        if (!dkv_redis_has(args, 1, answers[i].name)) continue;
+        snprintf(name, sizeof name, "sentinel|%s", answers[i].name);
+        if (args.n != answers[i].n_args) return dkv_redis_fail_arity(s, name);
+        if (args.n == 3 && args.at[2].len > DKV_REDIS_NAME_MAX)
+            return dkv_redis_fail(s, "ERR the name of a master has at most 256 bytes");
+        return dkv_redis_with_servers(s, false, answers[i].put, args);
+    }
+    return dkv_redis_fail_subcommand(
+        s, args,
+        "SENTINEL has GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, MYID, "
+        "REPLICAS, SENTINELS and SLAVES; nodes fail over by themselves.");
+}
+
+/* Each node takes writes, so a client that another node has sent here may stay. */
+bool dkv_redis_role(session *s, dkv_args args) {
+    (void)args;
+    dkv_redis_begin(s);
+    dkv_redis_array(s, 3);
+    dkv_redis_text(s, "master");
+    dkv_redis_number(s, 0);
+    dkv_redis_array(s, 0);
+    return true;
+}

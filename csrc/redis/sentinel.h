@@ -1,0 +1,40 @@
+/* Every node also answers as a Sentinel. Its owner chooses the master (plain/master.c).
+ *
+ * There is one master, and it has every name. But clients ignore a +switch-master without their own
+ * name. So a node remembers the names for which clients have asked, and sends one event for each.
+ * Some clients subscribe at nodes that they have never asked, so such a node asks the others.
+ *
+ * The master has no replicas: clients check that a replica calls itself one, and no node can know
+ * what its client takes it for. Without replicas, they read from the master. */
+#ifndef DKV_REDIS_SENTINEL_H
+#define DKV_REDIS_SENTINEL_H
+
+#include "base/bytes.h"
+
+#define DKV_REDIS_SWITCH "+switch-master"
+#define DKV_REDIS_NAMES_MAX 64u   /* names that a node remembers ... */
+#define DKV_REDIS_NAME_MAX 256u   /* ... and the bytes of each */
+#define DKV_REDIS_LISTED_MAX 256u /* bytes of `listed` */
+
+struct dkv_redis;
+
+typedef struct dkv_redis_sentinel {
+    /* SENTINEL MASTERS gets no name, so the operator must give those that its clients look for.
+     * There is a space between two of them. The owner may set it. */
+    char listed[DKV_REDIS_LISTED_MAX + 1];
+    dkv_buf names[DKV_REDIS_NAMES_MAX]; /* the latest one first; empty: unused */
+    bool lacks_names; /* a client has subscribed to events; the owner clears it, and asks */
+} dkv_redis_sentinel;
+
+/* Whether a client has subscribed to +switch-master. */
+bool dkv_redis_has_followers(const struct dkv_redis *redis);
+
+/* Publishes +switch-master at this node. `from` and `to` are a host, a space and a port. */
+void dkv_redis_announce(struct dkv_redis *redis, const char *from, const char *to);
+
+/* Remembers the names in the answers to dkv_redis_question_for_names. */
+void dkv_redis_learn_names(dkv_redis_sentinel *sentinel, dkv_slice answers);
+
+void dkv_redis_sentinel_free(dkv_redis_sentinel *sentinel);
+
+#endif

@@ -1,0 +1,213 @@
+"""Every node answers as a Sentinel, so clients outlast the loss of their node.
+
+test_node_js.py and tests/foreign/test_go.py check the same for ioredis and go-redis.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import failover
+import pytest
+import redis
+import redis.sentinel
+from failover import connect, master_of, primary_of, wait_for_agreement
+from processes import PATIENCE_S, wait_until
+
+import dkv
+
+
+def ask(client, *words):
+    return client.execute_command("SENTINEL", *words)
+
+
+def place(cluster, node):
+    return cluster.plain_address(node).replace(":", " ")
+
+
+def follow(client):
+    events = client.pubsub()
+    events.subscribe("+switch-master")
+    assert events.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+    return events
+
+
+def wait_for_event(events, name, new_master):
+    """Returns the former master. A busy machine may cause other events before."""
+    while True:
+        words = events.get_message(timeout=PATIENCE_S)["data"].split()
+        if words[0] == name and " ".join(words[3:]) == new_master:
+            return " ".join(words[1:3])
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_all_nodes_name_the_same_master_under_any_name(cluster3, protocol):
+    assert wait_for_agreement(cluster3) == "n1"
+    host, port = place(cluster3, "n1").split()
+    with connect(cluster3, "n2", protocol=protocol) as client:
+        words = ask(client, "MASTER", "any")
+        master = (
+            words if isinstance(words, dict) else dict(zip(words[::2], words[1::2], strict=True))
+        )
+        assert [master[key] for key in ("name", "ip", "port", "flags")] == [
+            "any",
+            host,
+            port,
+            "master",
+        ]
+        assert master["num-other-sentinels"] == "2" == str(len(ask(client, "SENTINELS", "any")))
+        assert ask(client, "REPLICAS", "any") == ask(client, "SLAVES", "any") == []
+        assert ask(client, "MYID") == client.execute_command("CLUSTER", "MYID")
+        assert client.role() == ["master", 0, []]
+    for name in "mymaster", "local":
+        with redis.sentinel.Sentinel(
+            [(host, int(port))], sentinel_kwargs={"protocol": protocol}
+        ) as sentinel:
+            assert sentinel.discover_master(name) == (host, int(port))
+            with sentinel.slave_for(name) as reader:
+                assert reader.ping()
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        ("SENTINEL FAILOVER shop", "nodes fail over by themselves"),
+        ("SENTINEL MASTER", "wrong number of arguments for 'sentinel.master'"),
+        ("SENTINEL MASTER " + "x" * 257, "at most 256 bytes"),
+        ("PUBLISH +switch-master elsewhere", "only nodes publish"),
+        ("FUNCTION LIST", "dkv stores no functions"),
+        ("CONFIG SET notify-keyspace-events Egx", "dkv has no keyspace notifications"),
+        ("CLIENT TRACKING ON", "dkv has no client tracking"),
+        ("HEXPIRE key 1 FIELDS 1 field", "dkv has no fields that expire"),
+    ],
+    ids=lambda text: text[:24],
+)
+def test_errors_name_their_cause(cluster3, command, error):
+    with connect(cluster3, "n1") as client, pytest.raises(redis.ResponseError, match=error):
+        client.execute_command(*command.split())
+
+
+def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked():
+    with dkv.Cluster(3) as cluster, connect(cluster, "n3") as client:
+        n1, n2 = place(cluster, "n1"), place(cluster, "n2")
+        with connect(cluster, "n1") as first:
+            ask(first, "GET-MASTER-ADDR-BY-NAME", "shop")
+        with follow(client) as events:
+            assert client.pubsub_numsub("+switch-master") == [("+switch-master", 1)]
+            cluster.restart("n2")  # so n3 has had time to learn the name
+            for fault, repair in (cluster.pause, cluster.resume), (cluster.kill, cluster.start):
+                fault("n1")
+                wait_for_event(events, "shop", n2)
+                wait_until(lambda: master_of(cluster, "n2") == "n2", "n2 names itself")
+                assert primary_of(cluster, "n3") != "n1"
+                with pytest.raises(redis.ResponseError, match="plain_write: quorum"):
+                    client.set("key", "value")
+                repair("n1")
+                assert wait_for_event(events, "shop", n1) == n2
+
+
+def test_the_master_changes_before_its_node_stops():
+    """Half a command keeps the node from telling its peers that it leaves."""
+    with dkv.Cluster(3) as cluster, connect(cluster, "n1") as own, connect(cluster, "n3") as other:
+        assert wait_for_agreement(cluster) == "n1"
+        with follow(own) as here, follow(other) as there:
+            slow = own.connection_pool.get_connection()
+            slow.send_packed_command([b"*2\r\n$4\r\nECHO\r\n$1000000\r\n"])
+            os.kill(cluster.pid("n1"), signal.SIGTERM)
+            wait_for_event(here, "x", place(cluster, "n2"))
+            sent = 0
+            while not (event := there.get_message(timeout=0.05)):
+                slow.send_packed_command([b"."])
+                sent += 1
+            assert event["data"] == f"x {place(cluster, 'n1')} {place(cluster, 'n2')}"
+            slow.send_packed_command([b"." * (1000000 - sent) + b"\r\n"])
+            assert len(slow.read_response()) == 1000000
+
+
+def test_a_node_without_links_names_no_node_that_hangs():
+    with dkv.Cluster(3, timing={"idle_ms": 100}) as cluster:
+        wait_until(lambda: not links(cluster), "idle nodes close their links")
+        cluster.pause("n1")
+        assert master_of(cluster, "n3") != "n1" != primary_of(cluster, "n2")
+        wait_until(lambda: master_of(cluster, "n3") == "n2", "n3 names n2")
+
+
+def links(cluster):
+    """The number of open connections to the nodes' ports for each other."""
+    ports = tuple(f":{int(a.rpartition(':')[2]):04X}" for a in cluster.addresses.values())
+    tables = [Path("/proc/net", name) for name in ("tcp", "tcp6")]
+    rows = [row.split() for t in tables if t.exists() for row in t.read_text().splitlines()]
+    return sum(row[1].endswith(ports) and row[3] == "01" for row in rows)
+
+
+# ---- libraries ----
+
+REDIS_PY = """
+import sys, time, redis, redis.sentinel
+
+nodes = [(address.split(":")[0], int(address.split(":")[1])) for address in sys.argv[1:]]
+sentinel = redis.sentinel.Sentinel(nodes, socket_timeout=0.5)
+client = sentinel.master_for("shop", socket_timeout=3)
+while True:
+    try:
+        client.set("key", "value")
+        client.incr("turns")
+    except redis.RedisError as error:
+        print(repr(error), file=sys.stderr)
+    time.sleep(0.05)
+"""
+
+# The worker has a thread that sends jobs. It counts only those that were sent a moment ago.
+CELERY = """
+import sys, threading, time, celery, redis.sentinel
+
+app = celery.Celery(broker=";".join(f"sentinel://{address}" for address in sys.argv[1:]))
+app.conf.broker_transport_options = {
+    "master_name": "shop", "socket_timeout": 3, "health_check_interval": 1,
+    "sentinel_kwargs": {"socket_timeout": 0.5},
+}
+counter = redis.Redis.from_url(f"redis://{sys.argv[-1]}")
+
+@app.task(name="count")
+def count(sent):
+    if time.time() - sent < 1:
+        counter.incr("turns")
+
+def produce():
+    while True:
+        try:
+            count.delay(time.time())
+        except Exception as error:
+            print(repr(error), file=sys.stderr)
+        time.sleep(0.1)
+
+threading.Thread(target=produce, daemon=True).start()
+app.worker_main(["--quiet", "worker", "--pool", "solo", "--without-mingle"])
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", failover.FAULTS)
+@pytest.mark.parametrize("source", [REDIS_PY, CELERY], ids=["redis-py", "celery"])
+def test_a_python_library_goes_on(tmp_path, source, fault):
+    failover.check(tmp_path, fault, [sys.executable, "-c", source])
+
+
+@pytest.fixture(scope="module")
+def jedis(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("java")
+    shutil.copytree(Path(__file__).parent / "java", directory, dirs_exist_ok=True)
+    goal = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
+    subprocess.run(["mvn", "-q", "-B", goal, "-DoutputDirectory=lib"], cwd=directory, check=True)
+    return directory
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("java")
+@pytest.mark.parametrize("fault", failover.FAULTS)
+def test_jedis_goes_on(tmp_path, jedis, fault):
+    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", "lib/*", "Failover.java"]
+    failover.check(tmp_path, fault, command, cwd=jedis)
