@@ -10,11 +10,19 @@ typedef dkv_redis_server server;
 
 /* ---- names ---- */
 
+/* Clients split an event at its spaces, so a name of several words could give them any address. */
+static bool is_valid_name(dkv_slice name) {
+    for (size_t i = 0; i < name.len; i++) {
+        if (name.data[i] <= ' ') return false;
+    }
+    return name.len <= DKV_REDIS_NAME_MAX;
+}
+
 /* Moves the name to the front. Without room, the last one is forgotten. */
 static void remember(dkv_redis_sentinel *sentinel, dkv_slice name) {
     dkv_buf *names = sentinel->names;
     size_t at = 0;
-    if (!name.len || name.len > DKV_REDIS_NAME_MAX) return;
+    if (!name.len || !is_valid_name(name)) return;
     while (at + 1 < DKV_REDIS_NAMES_MAX && !dkv_slice_eq(dkv_buf_slice(&names[at]), name)) at++;
     dkv_buf first = names[at];
     first.len = 0;
@@ -157,8 +165,8 @@ bool dkv_redis_sentinel_command(session *s, dkv_args args) {
         if (!dkv_redis_has(args, 1, answers[i].name)) continue;
         snprintf(name, sizeof name, "sentinel|%s", answers[i].name);
         if (args.n != answers[i].n_args) return dkv_redis_fail_arity(s, name);
-        if (args.n == 3 && args.at[2].len > DKV_REDIS_NAME_MAX)
-            return dkv_redis_fail(s, "ERR the name of a master has at most 256 bytes");
+        if (args.n == 3 && !is_valid_name(args.at[2]))
+            return dkv_redis_fail(s, "ERR the name of a master is one word of at most 256 bytes");
         return dkv_redis_with_servers(s, false, answers[i].put, args);
     }
     return dkv_redis_fail_subcommand(

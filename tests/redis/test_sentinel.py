@@ -90,6 +90,13 @@ def test_errors_name_their_cause(cluster3, command, error):
         client.execute_command(*command.split())
 
 
+@pytest.mark.parametrize("question", ["MASTER", "GET-MASTER-ADDR-BY-NAME"])
+@pytest.mark.parametrize("name", ["shop 127.0.0.1 1 127.0.0.1 2", "shop\t1", "shop\0"])
+def test_a_name_cannot_bring_an_address_into_events(cluster3, question, name):
+    with connect(cluster3, "n1") as client, pytest.raises(redis.ResponseError, match="one word"):
+        ask(client, question, name)
+
+
 def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked():
     with dkv.Cluster(3) as cluster, connect(cluster, "n3") as client:
         n1, n2 = place(cluster, "n1"), place(cluster, "n2")
