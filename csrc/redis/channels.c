@@ -116,8 +116,7 @@ static void drop_all(session *s, dkv_channel_kind kind, bool confirms) {
 void dkv_redis_channels_end(session *s) {
     for (dkv_channel_kind kind = 0; kind < DKV_CHANNEL_KINDS; kind++) drop_all(s, kind, false);
     dkv_buf_free(&s->subscriber.inbox);
-    dkv_buf_free(&s->subscriber.refusal);
-    dkv_buf_free(&s->subscriber.answers);
+    dkv_redis_forget_reply(s);
 }
 
 /* Answers with an error unless the client may have all these subscriptions. Returns true if it did.
@@ -177,6 +176,12 @@ bool dkv_redis_pass_refusal(session *s) {
     dkv_redis_fail(s, "%.*s", (int)refusal->len, (const char *)refusal->data);
     dkv_buf_free(refusal);
     return true;
+}
+
+void dkv_redis_forget_reply(session *s) {
+    s->subscriber.has_answers = false;
+    dkv_buf_free(&s->subscriber.answers);
+    dkv_buf_free(&s->subscriber.refusal);
 }
 
 static bool refuse_in_queue(session *s) {

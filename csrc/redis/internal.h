@@ -507,6 +507,9 @@ void dkv_redis_listen_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *
 /* Answers with the error of that reply, if there is one. Returns true if it did. */
 bool dkv_redis_pass_refusal(dkv_redis_session *s);
 
+/* Drops that reply, so that no later command takes it for its own. */
+void dkv_redis_forget_reply(dkv_redis_session *s);
+
 /* Passes an event of a Sentinel to the subscribers of this node, whatever their rights are. */
 void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event);
 

@@ -198,10 +198,7 @@ static bool begin_subcommand(session *s, dkv_args args) {
 }
 
 bool dkv_redis_pubsub(session *s, dkv_args args) {
-    dkv_redis_subscriber *self = &s->subscriber;
-    if (self->is_asking || !begin_subcommand(s, args)) return false;
-    self->has_answers = false;
-    dkv_buf_free(&self->answers);
-    dkv_buf_free(&self->refusal);
+    if (s->subscriber.is_asking || !begin_subcommand(s, args)) return false;
+    dkv_redis_forget_reply(s);
     return true;
 }

@@ -315,6 +315,8 @@ static bool step(session *s, dkv_slice *in) {
     if (s->exec) return dkv_redis_exec_step(s);
     if (s->subscriber.inbox.len) return false;
     if (!s->n_refused) return read_next(s, in);
+    if (s->subscriber.is_asking) return false; /* for a command that was refused meanwhile */
+    dkv_redis_forget_reply(s);
     answer_refused(s);
     return true;
 }
