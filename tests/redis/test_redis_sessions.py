@@ -165,7 +165,7 @@ def test_exec_notices_that_an_absent_key_was_set_and_deleted(client, other, comm
     ("watched", "command", "reason"),
     [
         (range(101), ("SET", "b", 1), "watch at most 100 keys"),
-        (["a"], ("DEL", *range(100)), "after WATCH it must be atomic"),
+        (["a"], ("DEL", *range(10000)), "after WATCH it must be atomic"),
         (["a"], ("DBSIZE",), "after WATCH it must be atomic"),
     ],
 )
