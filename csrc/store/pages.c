@@ -64,7 +64,7 @@ bool dkv_store_has_base(const dkv_store *store, dkv_key_hash hash, dkv_version b
     dkv_index_entry entry;
     if (anchor && anchor->has_hole && !DKV_PLANTED(BUILD_ON_HOLE)) return false;
     return dkv_index_get(&store->index, hash, &entry) && !dkv_index_is_tombstone(&entry) &&
-           dkv_version_cmp(entry.version, base) == 0;
+           dkv_location_names_pages(entry.location) && dkv_version_cmp(entry.version, base) == 0;
 }
 
 static bool is_newer(const dkv_store *store, dkv_key_hash hash, dkv_version version) {

@@ -36,8 +36,8 @@ dkv_anchors *dkv_store_anchors(dkv_store *store);
 
 /* ---- writing ---- */
 
-/* Whether a round can build on this version here: it is the key's record, it is a value, and the
- * token has no hole. */
+/* Whether a round can build on this version here: it is the key's record, it names pages, and the
+ * token has no hole. After an import, a replica may have the flat form with the same version. */
 bool dkv_store_has_base(const dkv_store *store, dkv_key_hash hash, dkv_version base);
 
 /* Stores the new pages for `record` by rule 2, unless the store has this or a newer record. The

@@ -91,11 +91,14 @@ int dkv_store_admits_key(const dkv_store *store, dkv_key_hash hash) {
 }
 
 /* Two records with the same version must be the same write. This checks what is known without
- * reading the old record. After a restart, a tombstone may stand for an expired value. */
+ * reading the old record. After a restart, a tombstone may stand for an expired value. An import
+ * brings the flat form of a tree with the version of its root. */
 static bool contradicts(const dkv_index_entry *stored, const dkv_record *record, uint32_t len) {
     dkv_location location = dkv_location_unpack(stored->location);
     if (location.tombstone) return record->kind != DKV_KIND_TOMBSTONE && !record->expires_ms;
-    return record->kind == DKV_KIND_TOMBSTONE || location.len_bytes != len;
+    if (record->kind == DKV_KIND_TOMBSTONE) return true;
+    if (dkv_location_names_pages(stored->location) != dkv_record_names_pages(record)) return false;
+    return location.len_bytes != len;
 }
 
 /* Whether the store has held `version`, given the entry that it has now. */

@@ -302,11 +302,25 @@ static void a_large_sweep_holds_no_write_up(void) {
     CHECK(world_stats(w).log_bytes < 4 * w->options.segment_bytes && whole_tree(w).number);
 }
 
+static void the_flat_form_of_a_root_is_no_contradiction_and_no_base(void) {
+    tree t;
+    world *w = opened(check_seed, &t);
+    dkv_record flat = {.key = key, .value = key, .version = version_of(t.number)};
+    CHECK(!dkv_store_apply(w->store, &flat, COOKIE, NULL));
+    world_settle(w);
+    CHECK(whole_tree(w).number == t.number);
+    flat.version = version_of(t.number = ++last_number);
+    CHECK(!dkv_store_apply(w->store, &flat, COOKIE, NULL));
+    sweep(w, &(tree){0}, 0);
+    CHECK(change(w, &t, 1) == DKV_LACKS_PAGES);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(roots_are_whole_after_any_crash),
     CHECK_TEST(swept_pages_stay_until_their_successor_is_durable),
     CHECK_TEST(a_forgotten_root_does_not_return),
     CHECK_TEST(a_root_needs_its_base_or_marks),
+    CHECK_TEST(the_flat_form_of_a_root_is_no_contradiction_and_no_base),
     CHECK_TEST(pages_that_went_ahead_must_have_arrived),
     CHECK_TEST(a_damaged_page_is_a_hole),
     CHECK_TEST(pages_fill_the_index),

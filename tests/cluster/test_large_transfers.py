@@ -204,6 +204,13 @@ def test_only_files_with_parts_have_format_4(source, cluster3, tmp_path):
         assert file.read_bytes().startswith(b"dkv export %d\n" % number)
 
 
+def test_a_tree_below_a_mib_can_be_imported_into_its_own_cluster(other, target, tmp_path):
+    items = fill(target, "list", "jobs", 100)
+    run(other, "export", tmp_path / "backup")
+    assert run(other, "import", tmp_path / "backup") == "1 key imported\n"
+    assert list(target.list("jobs")) == items
+
+
 def test_later_changes_stay_unless_the_import_restores(other, target, tmp_path):
     file = tmp_path / "backup"
     items = fill(target, "list", "jobs", 3000)
