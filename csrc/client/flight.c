@@ -553,11 +553,27 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
     go_on(client, f);
 }
 
+/* A node takes a command that it does not know for a read, and answers it with an error. */
+static bool is_unknown_to_node(const flight *f, const dkv_reply *reply) {
+    return f->op->request.op == DKV_OP_COMMAND && !reply->err && !reply->outcome &&
+           reply->has_answers && reply->answers.len && reply->answers.data[0] == DKV_ANSWER_ERROR;
+}
+
 static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     flight *f = a->flight;
     dkv_client_op *op = f->op;
     target *t = a->target;
     bool is_write = !is_read(f);
+    dkv_reply too_old;
+    if (is_unknown_to_node(f, reply)) {
+        too_old =
+            (dkv_reply){.err = DKV_ERR_PRECONDITION,
+                        .outcome = DKV_OUTCOME_NOT_APPLIED,
+                        .reason = DKV_REASON_FEATURE_LEVEL,
+                        .detail = dkv_slice_of("the node is too old for this command: upgrade "
+                                               "all nodes, and run `dkv upgrade finish`")};
+        reply = &too_old;
+    }
     bool fits = is_write == (reply->outcome == DKV_OUTCOME_APPLIED) &&
                 reply->has_answers == dkv_op_has_answers(op->request.op);
     if (!reply->err && !fits) {

@@ -168,6 +168,12 @@ def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
         assert old.eval(touches_another_key, 1, f"counter {number}", "total") == number + 1
 
 
+@from_0_2_0
+def test_a_write_that_an_old_node_does_not_know_is_refused(machines):
+    with pytest.raises(dkv.PreconditionError, match="too old for this command"):
+        machines.client.stream("events").append({"kind": "new"})
+
+
 @from_0_1_0
 def test_without_watches_locks_poll(machines):
     client = machines.client
