@@ -337,8 +337,8 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
     }
     batch->n_unrun -= (uint32_t)n;
     /* A coordinator that has the write in memory is neither holding nor missing. */
-    bool has_all = !reply->missing.n &&
-                   dkv_has(s->redis->port->now(s).feature_level, DKV_FEATURE_OWN_WRITES);
+    bool has_all =
+        !reply->missing.n && dkv_has(s->redis->port->now(s).feature_level, DKV_FEATURE_OWN_WRITES);
     unsigned copies = slot->writes && !has_all ? reply->holding.n : 0;
     if (copies && (!s->fewest_copies || copies < s->fewest_copies)) s->fewest_copies = copies;
     int err = dkv_buf_append(&batch->answers, reply->answers);
