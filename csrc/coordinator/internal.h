@@ -61,6 +61,7 @@ typedef struct dkv_coordinator {
     dkv_grants grants;
     struct dkv_leases *leases; /* those that this node holds; NULL: none */
     dkv_origins relayed;       /* unknown to the own store, see relay.c */
+    int64_t offers_ns;         /* no offer is made before this time, see offer.h */
     int64_t deletes_ns;        /* no key whose countdown is over is deleted before this time */
     int64_t reclaims_ns;       /* no pass of reclaim.c begins before this time */
     int64_t unsure_ns;         /* until then, a replica may not be in sync; see inquiry.c */

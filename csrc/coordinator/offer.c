@@ -44,6 +44,7 @@ bool dkv_offer_take(dkv_replica *replica, dkv_key_hash hash, const dkv_message *
 
 static bool are_three_up(dkv_replica *replica, const dkv_moment *at, const uint16_t *list,
                          unsigned reads, unsigned others) {
+    if (at->now_ns < replica->coordinator->offers_ns) return false;
     const dkv_peers *peers = replica->options.peers;
     bool is_replica = false;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_OFFERS)) return false;
@@ -58,6 +59,12 @@ static bool are_three_up(dkv_replica *replica, const dkv_moment *at, const uint1
         }
     }
     return is_replica;
+}
+
+#define PAUSE_MS 10000u
+
+void dkv_offers_pause(dkv_replica *replica, const dkv_moment *at) {
+    replica->coordinator->offers_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS);
 }
 
 bool dkv_offer_fits(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
@@ -192,7 +199,8 @@ dkv_offer_fate dkv_offer_settle(dkv_round *round) {
         return DKV_OFFER_WITHDRAWN;
     }
     for (unsigned i = 0; i < r->n; i++) {
-        if ((others & ~round->declined) >> i & 1 && r->progress[i] == ASKED) return DKV_OFFER_WAITS;
+        if ((others & ~(unsigned)round->declined) >> i & 1 && r->progress[i] == ASKED)
+            return DKV_OFFER_WAITS;
     }
     round->offer = OFFER_NONE;
     fail_all(round);

@@ -7,21 +7,23 @@
  *    offer if it has nothing newer, and could give the promise. Then it promises, stores and votes.
  *    Otherwise it *declines*, and stores nothing.
  * 3. The own store gets the record when a replica has taken it, and before any vote counts. One
- * that has declined then gets it as usual. An answer is void if its replica was started again since
- *    the offer: it may have lost its disk, and been compared before any other store had the record.
- *    For the same reason, no vote counts if the own store refuses the record.
- * 4. If both decline, nothing was written, and an ordinary round follows. Silence is no refusal. If
- *    the round ends without the own store, its hints fetch the record from a replica that has it.
+ *    that has declined then gets it as usual. An answer is void if its replica was started again
+ *    since the offer: it may have lost its disk, and been compared before any other store had the
+ *    record. For the same reason, no vote counts if the own store refuses the record.
+ * 4. If both decline, nothing was written, and an ordinary round follows. Silence is no refusal: a
+ *    second after one has declined, the round fails. If it ends without the own store, its hints
+ *    fetch the record from a replica that has it.
  * 5. Both sides must be in sync, and the time on their disks must cover the promise
  *    (replica/promises.h). So the first round in each step of that time is an ordinary one.
  * 6. A round makes no offer if it changes nothing, if N is not 3, if a replica is down, or while
- * the key moves.
+ *    the key moves. Nor does it for ten seconds after a replica has been silent although it is up,
+ *    as with a disk that hangs: an ordinary round can do without its answer.
  * 7. `awaits_all` does not wait for the own sync, which comes last: two disks have the record, and
  *    this node has it in memory. So that sync may wait for others (store/append.h, rule 7). Only
  *    synced votes count towards the majority and the level.
  * 8. The offer of a commit may list *checks*: keys with the same replicas, for which both sides
- * must have nothing newer than the attempt has seen, and no horizon after its read. They replace
- * the steps CHECK (transaction/transaction.h).
+ *    must have nothing newer than the attempt has seen, and no horizon after its read. They replace
+ *    the steps CHECK (transaction/transaction.h).
  *
  *   check   hash of the key 16, version 16, the closed time at the read 8 */
 #ifndef DKV_COORDINATOR_OFFER_H
@@ -73,5 +75,8 @@ typedef enum dkv_offer_fate {
 
 /* What has become of an offer that the own store lacks. */
 dkv_offer_fate dkv_offer_settle(struct dkv_round *round);
+
+/* Rule 6. */
+void dkv_offers_pause(dkv_replica *replica, const dkv_moment *at);
 
 #endif

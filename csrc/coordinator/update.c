@@ -878,6 +878,7 @@ void dkv_update_timer(dkv_replica *replica, const dkv_moment *at, write_request 
     }
     take_out(w);
     if (w->update->is_decided) {
+        dkv_offers_pause(replica, at);
         dkv_round_answer_result(replica, at, w, round);
         return;
     }
@@ -911,6 +912,9 @@ static void round_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
             note_vote(round, (unsigned)i, err, message->apply_reply.held,
                       !message->apply_reply.not_in_sync);
         }
+        if (round->offer == OFFER_OPEN && round->declined) { /* the other's disk may hang */
+            dkv_replica_set_timer(replica, &round->r, at->now_ns + dkv_ns_of_ms(ANSWER_MS));
+        }
         settle(replica, at, round);
     }
 }
@@ -933,6 +937,7 @@ static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
         ask_all(replica, at, (dkv_round *)r);
         return;
     }
+    if (((dkv_round *)r)->offer == OFFER_OPEN) dkv_offers_pause(replica, at);
     for (unsigned i = 0; i < r->n; i++) {
         if (r->progress[i] == ASKED) r->progress[i] = FAILED;
     }

@@ -77,6 +77,20 @@ static void one_refusal_does_not_withdraw_an_offer(void) {
     teardown();
 }
 
+/* C gets no record, as if its disk hung, but it stays up. */
+static void a_refusal_and_a_silent_replica_cost_a_second(void) {
+    begin();
+    park_all_to(C, DKV_MSG_APPLY, true);
+    dkv_message later = {.kind = DKV_MSG_FETCH, .id = UINT32_MAX};
+    later.fetch.key = dkv_slice_of("x");
+    later.fetch.ballot = (dkv_version){dkv_hlc_of_ms(wall_ms(C) + 50), DKV_BALLOT_ORIGIN | 7};
+    send_request_as(C, B, &later);
+    const answer *a = increment(H);
+    advance(1100);
+    CHECK(a->times && number(a) == 1);
+    teardown();
+}
+
 /* H takes the offer of C, and loses its disk while its answer is on the way. Then it increments the
  * key together with `partner`. B gets the offer only after that. */
 static void lose_disk_before_answer(const int *partner) {
@@ -257,6 +271,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_coordinator_that_takes_a_later_offer_has_no_vote),
     CHECK_TEST(an_offer_on_an_old_record_leaves_no_trace),
     CHECK_TEST(one_refusal_does_not_withdraw_an_offer),
+    CHECK_TEST(a_refusal_and_a_silent_replica_cost_a_second),
     CHECK_TEST(the_vote_of_a_lost_disk_is_void),
     CHECK_TEST(no_vote_counts_without_the_own_store),
     CHECK_TEST(a_record_that_only_the_receiver_has_spreads),

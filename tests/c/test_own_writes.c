@@ -2,7 +2,9 @@
  * write and does not know it (replica/read.c, dkv_peers_lags). */
 #define FEATURE_LEVEL 3
 #include "base/plant.h"
+#include "coordinator/meeting.h"
 #include "model/commands.h"
+#include "node/internal.h"
 #include "replica_world.h"
 
 static int outsider; /* no replica of KEY */
@@ -73,10 +75,21 @@ static const dkv_request writes[] = {
     {.op = DKV_OP_TRANSACTION, .stays = true},
 };
 
+/* Afterwards `second` is not the home of the key, and forwards its updates there. The outsider
+ * still asks it before `third`. */
+static void meet_elsewhere(void) {
+    uint64_t token = dkv_hash_key(0, dkv_slice_of(KEY)).token;
+    int home = dkv_homes_at(nodes[0].node->replica, token).members[0];
+    if (home == second) second = owner, owner = home;
+    run(home, "DECR", writes[0]);
+    old = run(home, "INCR", writes[0])->version;
+}
+
 static void check_writes(const int *via) {
     for (size_t i = 0; i < 2 * sizeof writes / sizeof *writes; i++) {
         bool deletes = i % 2;
         begin();
+        meet_elsewhere();
         let_second_miss(true);
         CHECK(run(*via, deletes ? "DEL" : "INCR", writes[i / 2])->missing == bit(second));
         park(outsider, owner, DKV_MSG_FETCH, true); /* so it asks `second` */
