@@ -34,8 +34,7 @@ static dkv_slice start_of(dkv_channel_kind kind, dkv_slice name) {
     return name;
 }
 
-/* Whether only the node itself publishes there. Clients send their passwords to the address in such
- * an event, so nobody may imitate it. */
+/* Whether Sentinel clients expect events there. */
 static bool is_for_events(dkv_channel_kind kind, dkv_slice name) {
     static const char *const names[] = {DKV_REDIS_SWITCH, "+slave",  "+slave-reconf-done",
                                         "+sentinel",      "+reboot", "+sdown",
@@ -221,6 +220,13 @@ bool dkv_redis_unsubscribe(session *s, dkv_args args) {
 
 /* ---- publishing ---- */
 
+/* Clients send their passwords to the address in an event, so nobody may imitate one. Until a node
+ * serves as a Sentinel, these are channels like any other. */
+static bool is_like_event(const dkv_redis *redis, const dkv_publication *publication) {
+    return redis->sentinel.names[0].len && !publication->is_sharded &&
+           is_for_events(DKV_CHANNEL, publication->channel);
+}
+
 /* It waits for all earlier commands. So subscribers find what the client has written before, and
  * get its publications in order. */
 bool dkv_redis_publish(session *s, dkv_args args) {
@@ -228,7 +234,7 @@ bool dkv_redis_publish(session *s, dkv_args args) {
                                    kind_of(s) == DKV_CHANNEL_SHARDED, DKV_PUBLICATION_DELIVERS};
     if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
     if (publication.channel.len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
-    if (is_for_events(kind_of(s), publication.channel))
+    if (is_like_event(s->redis, &publication))
         return dkv_redis_fail(s, "ERR only nodes publish on the channels of Sentinel");
     if (dkv_redis_has_due(s)) return false;
     uint64_t id = s->next_slot;
@@ -260,7 +266,7 @@ static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_pu
     const dkv_redis_port *port = s->redis->port;
     char why[DKV_DETAIL_MAX];
     size_t len = PUSH_BYTES + name.len + p->channel.len + p->payload.len;
-    bool is_event = !p->is_sharded && is_for_events(DKV_CHANNEL, p->channel);
+    bool is_event = is_like_event(s->redis, p); /* only the node itself gets so far with one */
     if (s->closes || s->is_broken) return false;
     if (!is_event && !dkv_redis_has_database(s, p->database)) return false;
     if (!is_event && !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
@@ -308,8 +314,7 @@ static uint32_t deliver(dkv_redis *redis, const dkv_publication *publication) {
 }
 
 uint32_t dkv_redis_deliver(dkv_redis *redis, const dkv_publication *publication) {
-    bool imitates = !publication->is_sharded && is_for_events(DKV_CHANNEL, publication->channel);
-    return imitates ? 0 : deliver(redis, publication);
+    return is_like_event(redis, publication) ? 0 : deliver(redis, publication);
 }
 
 void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event) {

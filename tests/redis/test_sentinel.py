@@ -77,7 +77,6 @@ def test_all_nodes_name_the_same_master_under_any_name(cluster3, protocol):
         ("SENTINEL FAILOVER shop", "nodes fail over by themselves"),
         ("SENTINEL MASTER", "wrong number of arguments for 'sentinel.master'"),
         ("SENTINEL MASTER " + "x" * 257, "at most 256 bytes"),
-        ("PUBLISH +switch-master elsewhere", "only nodes publish"),
         ("FUNCTION LIST", "dkv stores no functions"),
         ("CONFIG SET notify-keyspace-events Egx", "dkv has no keyspace notifications"),
         ("CLIENT TRACKING ON", "dkv has no client tracking"),
@@ -95,6 +94,20 @@ def test_errors_name_their_cause(cluster3, command, error):
 def test_a_name_cannot_bring_an_address_into_events(cluster3, question, name):
     with connect(cluster3, "n1") as client, pytest.raises(redis.ResponseError, match="one word"):
         ask(client, question, name)
+
+
+def test_nobody_imitates_an_event_once_the_cluster_serves_as_a_sentinel():
+    with dkv.Cluster(1) as cluster, connect(cluster, "n1") as client, client.pubsub() as events:
+        events.subscribe("+switch-master", "end")
+        assert [events.get_message(timeout=60)["data"] for _ in range(2)] == [1, 2]
+        assert client.publish("+switch-master", "of an earlier program") == 1
+        ask(client, "MASTER", "shop")
+        with pytest.raises(redis.ResponseError, match="only nodes publish"):
+            client.publish("+switch-master", "elsewhere")
+        client.eval("redis.call('publish', '+switch-master', 'elsewhere')", 0)
+        client.publish("end", "last")
+        got = [events.get_message(timeout=60)["data"] for _ in range(2)]
+        assert got == ["of an earlier program", "last"]
 
 
 def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked():
