@@ -228,7 +228,7 @@ void dkv_redis_pop_reply(session *s, uint64_t id, const dkv_reply *reply) {
     } else if (s->pop->is_taking) {
         note_item(s, at, reply);
     } else if (has_streams(s->pop->row)) {
-        note_unread(s, id & ~DKV_REDIS_POPS, reply);
+        note_unread(s, (size_t)(id & ~DKV_REDIS_POPS), reply);
     } else {
         note_length(s, at, reply);
     }

@@ -1,4 +1,5 @@
 /* Shared lines, guesses and the checks of a commit (transaction/transaction.h, rules 3, 4, 12). */
+#define ROUNDS_MAX 1000 /* a store reads few records at a time */
 #include "round_world.h"
 #include "value/keyspace.h"
 
@@ -8,12 +9,13 @@ static void call(const dkv_context *context, const char *key, dkv_answers *said)
 }
 
 /* Like a script that takes the next jobs of a queue: increments `next`, and then undeclared keys
- * whose names depend on the result. The source is their number, in two digits. */
+ * whose names depend on the result. The source is their number. */
 static void take_jobs(const dkv_context *context, dkv_args args, dkv_value *value,
                       dkv_answers *said) {
     (void)value;
     dkv_answers others = {0};
-    int n = (args.at[1].data[0] - '0') * 10 + args.at[1].data[1] - '0';
+    int64_t n = 0;
+    CHECK(dkv_slice_is_number(args.at[1], &n));
     call(context, "next", said);
     for (int i = 0; i < n && !context->lack->kind; i++) {
         char key[32];
@@ -43,7 +45,7 @@ static void two_keys_take_two_round_trips(void) {
 static void undeclared_keys_need_no_round_of_their_own(void) {
     begin_with_scripts();
     hold_all();
-    CHECK(count_round_trips(transact(C, "EVAL 07 0")) == 2 && finds(B, "job1:6", "1"));
+    CHECK(count_round_trips(transact(C, "EVAL 7 0")) == 2 && finds(B, "job1:6", "1"));
     teardown();
 }
 
@@ -99,9 +101,9 @@ static void keys_of_a_wrong_guess_do_not_count_towards_the_limit(void) {
     begin_with_scripts();
     plant(B, "next", "1", dkv_hlc_of_ms(wall_ms(H)));
     plant(C, "next", "1", dkv_hlc_of_ms(wall_ms(H)));
-    const answer *a = transact(H, "EVAL 60 0");
-    CHECK(number(a) == 2 && finds(C, "job2:59", "1"));
-    a = await(transact(H, "EVAL 99 0; MSET a 1 b 1"));
+    const answer *a = transact(H, "EVAL 5100 1 next");
+    CHECK(number(a) == 2 && finds(C, "job2:5099", "1"));
+    a = await(transact(H, "EVAL 9999 1 next; MSET a 1 b 1"));
     CHECK(a->err == DKV_ERR_INVALID && a->is_too_large);
     teardown();
 }

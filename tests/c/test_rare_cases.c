@@ -151,6 +151,9 @@ static void move_horizon(void) {
 static bool may_drop(const char *key) {
     uint64_t token = dkv_hash_key(0, dkv_slice_of(key)).token;
     CHECK(dkv_store_forget(store_of(0), token, token, 1) == 1);
+    for (uint64_t steps = dkv_world_steps(world, 0); dkv_world_steps(world, 0) == steps;) {
+        CHECK(dkv_world_run_for(world, MS) == DKV_OK); /* the check looks only after a step */
+    }
     dkv_violation violation;
     if (dkv_check_running(judge, world, &violation)) return true;
     CHECK(violation.rule == DKV_RULE_LOST_WRITE || violation.rule == DKV_RULE_EARLY_HORIZON);

@@ -13,7 +13,8 @@ from processes import wait_until
 import dkv
 
 ACCOUNTS = [f"account:{i}" for i in range(4)]
-COSTLY = 6000  # so many changes of 1 MB are too much work for one request
+COSTLY = 6000  # so many of the next script are too much work for one request
+SLOW_COUNT = "for i = 1, 5000 do end return redis.call('hincrby', KEYS[1], 'n', 1)"
 DECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', KEYS[2], 7)"
 UNDECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', ARGV[1], 7)"
 
@@ -99,10 +100,10 @@ def test_a_multi_beyond_the_limits_is_a_batch_and_is_counted(
 
 
 def much_work(client, pipe):
-    """Each of these commands counts as a change of 1 MB. Returns their answers."""
+    """Returns the answers of these commands."""
     client.hset("h", "padding", "x" * 1_000_000)
     for _ in range(COSTLY):
-        pipe.hincrby("h", "n")
+        pipe.eval(SLOW_COUNT, 1, "h")
     return list(range(1, COSTLY + 1))
 
 
@@ -119,11 +120,10 @@ def test_a_multi_with_too_much_work_for_one_key_is_a_batch_in_order(cluster3, cl
 
 def test_too_much_work_after_watch_changes_nothing(cluster3, client):
     with client.pipeline() as pipe:
-        client.hset("h", "padding", "x" * 1_000_000)
         pipe.watch("h")
         pipe.multi()
         for _ in range(COSTLY):
-            pipe.hincrby("h", "n")
+            pipe.eval(SLOW_COUNT, 1, "h")
         with pytest.raises(redis.ResponseError, match="too long; nothing was changed"):
             pipe.execute()
     assert not client.hexists("h", "n")
