@@ -273,15 +273,16 @@ static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     uint32_t left_ms = left_ns > 0 ? (uint32_t)(left_ns / DKV_NS_PER_MS) : 0;
     if (d->phase == REPEATS) {
         repeat(replica, at, d, left_ms);
-    } else if (d->phase == REMAINS || !left_ms ||
-               replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) {
-        remain(replica, at, d);
-    } else if (d->phase == TRACES) {
+        return;
+    }
+    bool goes_on =
+        d->phase != REMAINS && left_ms && replica->coordinator->restart.phase <= DKV_LEAVE_DRAINS;
+    if (goes_on && d->phase == TRACES) {
         trace(replica, at, d);
-    } else if (dkv_replica_task_renew(replica, t)) { /* no earlier trace counts for this seal */
-        remain(replica, at, d);
-    } else {
+    } else if (goes_on && !dkv_replica_task_renew(replica, t)) { /* so no earlier trace counts */
         seal(replica, at, d, left_ms);
+    } else {
+        remain(replica, at, d);
     }
 }
 
