@@ -83,6 +83,7 @@ typedef struct seen_version {
     uint64_t content;
     dkv_kind kind;
     bool is_erased;      /* a value; there is also a tombstone with its version */
+    bool is_computed;    /* its key has updates, see key_facts; perhaps no request begins with it */
     bool is_reserved;    /* of a decision or a receipt, whose keys have no facts */
     uint64_t replicas;   /* with `is_reserved`: a bit for each machine that has been one since */
     dkv_version attempt; /* of a lock; otherwise none */

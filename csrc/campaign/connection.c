@@ -198,7 +198,7 @@ static dkv_reply reply_of(const dkv_sim_op *op) {
 }
 
 static void run(dkv_connection *c) {
-    dkv_slice in = {c->in.data + c->used, c->in.len - c->used};
+    dkv_slice in = {c->used ? c->in.data + c->used : c->in.data, c->in.len - c->used};
     c->must_run = false;
     c->used += dkv_redis_run(&c->s, in);
     if (c->s.is_broken) note(c->node, DKV_ERR_NO_MEMORY);

@@ -4,10 +4,12 @@
 #include <assert.h>
 
 #include "campaign/check_state.h"
+#include "campaign/updates.h"
 #include "coordinator/steps.h"
 
 void dkv_check_see_attempt(seen_version *seen, const dkv_record *record) {
     seen->is_reserved = record->database == DKV_DATABASE_RESERVED;
+    seen->is_computed = dkv_updates_own_key(record->key);
     if (dkv_type_is_lock(record->type)) seen->attempt = dkv_unfinished_id(record);
 }
 

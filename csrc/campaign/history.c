@@ -410,7 +410,9 @@ static bool check_seen_tombstones(const dkv_check *check, const dkv_world *world
 static bool check_seen_values(const dkv_check *check, const dkv_world *world, dkv_violation *out) {
     for (const seen_version *s = check->seen_versions; s; s = s->next) {
         key_facts *key = dkv_map_get(&check->keys, s->token);
-        if (s->kind != DKV_KIND_VALUE || s->is_reserved || (key && key->has_updates)) continue;
+        if (s->kind != DKV_KIND_VALUE || s->is_reserved ||
+            (key ? key->has_updates : s->is_computed))
+            continue;
         if (!dkv_check_written(check, world, s->content, NONE, "a message", out)) return false;
         if (key && !check_chosen_version(check, world, key, s, out)) return false;
     }

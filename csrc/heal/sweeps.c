@@ -116,7 +116,8 @@ static bool is_held(const dkv_anchor *anchor) {
 static bool is_needed(const dkv_replica *replica, const dkv_anchor *anchor) {
     dkv_key_hash hash = {anchor->token, 0};
     dkv_store_entry entry;
-    if (anchor->n_pages || anchor->has_hole || is_held(anchor) || anchor->is_listed) return true;
+    if (anchor->n_pages || anchor->has_hole || anchor->walks || anchor->stages || anchor->is_listed)
+        return true;
     for (; next_record(replica, anchor->token, &hash, &entry); dkv_key_hash_next(&hash)) {
         if (entry.names_pages) return true;
     }
