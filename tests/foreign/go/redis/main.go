@@ -58,7 +58,7 @@ func countOnce(ctx context.Context, client *redis.Client) {
 	} {
 		set := pipe.Set(ctx, "last visit", "now", 0)
 		pipe.Incr(ctx, name)
-		for i := 0; name == "batch" && i < 100; i++ {
+		for i := 0; name == "batch" && i < 10000; i++ {
 			pipe.Incr(ctx, fmt.Sprint("further ", i))
 		}
 		_, _ = pipe.Exec(ctx)
