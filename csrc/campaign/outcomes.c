@@ -95,6 +95,11 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return LISTED;
     uint32_t nodes = one->nodes | concerned_nodes(world, op) | 1u << last->node;
     unsigned n_failures = dkv_failures_count(f, nodes, last->sent_ns);
+    /* An entry node that has not caught up still runs, so its links can fail as well. */
+    for (uint16_t m = 0; f->node_ns[last->node] >= last->sent_ns && m < DKV_FAILURES_NODES; m++) {
+        int64_t link_ns = m < last->node ? f->link_ns[m][last->node] : f->link_ns[last->node][m];
+        n_failures += nodes >> m & 1 && link_ns >= last->sent_ns;
+    }
     if (n_failures > (dkv_world_map(world)->replication >= 3 ? 1 : 0)) return LISTED;
     if (is_unknown && leaves_gap(check, world, op)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
@@ -139,13 +144,24 @@ static bool follow(dkv_outcomes *o, const dkv_world *world, uint64_t number) {
     return true;
 }
 
+/* Until then, the ids of its attempts come from no clock, and are past their fences. */
+static bool reaches_another(const dkv_node *node, uint16_t self) {
+    DKV_EACH_MEMBER(m, dkv_node_map(node)) {
+        if (m != self && dkv_node_reach(node, m) == DKV_REACH_UP) return true;
+    }
+    return dkv_node_map(node)->n_members == 1;
+}
+
 bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *world,
                         dkv_violation *out) {
     if (!o->is_on) return true;
     dkv_failures_look(&o->failures, world);
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
         const dkv_node *node = dkv_world_node(world, m);
-        if (node && !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TICKETS))
+        if (!node) o->have_met &= ~(1u << m);
+        if (node && !(o->have_met >> m & 1) && reaches_another(node, m)) o->have_met |= 1u << m;
+        bool is_alone = !(o->have_met >> m & 1);
+        if (node && (is_alone || !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_TICKETS)))
             o->former_ns[m] = dkv_world_now(world);
     }
     while (o->ops_known < dkv_world_ops(world)) {
