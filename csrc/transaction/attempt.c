@@ -512,7 +512,8 @@ static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 /* The number of slots that the attempt lacks for a transaction, or would have to lock. */
 static size_t count_lacking(const dkv_attempt *a, const dkv_transaction *t) {
     size_t n = 0;
-    for (const dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
+    for (size_t i = 0; i < t->n_keys; i++) {
+        const dkv_used_key *key = &t->keys[i];
         const dkv_slot *slot = dkv_attempt_find(a, key->hash);
         n += !slot || (key->changes && !slot->wants_lock && !a->is_cautious);
     }
@@ -523,7 +524,8 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     const dkv_transaction *first = a->members.first;
     assert((!first || (!first->is_alone && !t->is_alone)) && "rule 10");
     assert(!a->has_run && (a->line->is_shared || t->token == a->line->id) && "rule 12");
-    for (dkv_used_key *key = t->keys; key < t->keys + t->n_keys; key++) {
+    for (size_t i = 0; i < t->n_keys; i++) {
+        dkv_used_key *key = &t->keys[i];
         size_t n = a->n_slots;
         key->slot = dkv_attempt_slot(replica, a, key->database, key->key, key->hash);
         if (key->slot) {
