@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "campaign/campaign_state.h"
 #include "campaign/scripts.h"
 #include "sim/operator.h"
@@ -171,6 +172,12 @@ static void make_healthy(dkv_world_options *options) {
     options->in_sync = true;
 }
 
+/* These bugs show only with many unknown outcomes, or with collections that stay flat. */
+static bool plant_needs_level_2(void) {
+    return DKV_PLANTED(DOUBT_UPDATES) || DKV_PLANTED(POP_AGAIN) || DKV_PLANTED(HIDE_UNKNOWN) ||
+           DKV_PLANTED(REPEAT_TRANSACTION) || DKV_PLANTED(KEEP_HALF_CHANGE);
+}
+
 static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
     dkv_cluster_map *map = NULL;
     int err = make_map(c, &map);
@@ -201,6 +208,10 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         if (has_fault(c, DKV_FAULT_UPGRADE)) {
             options.old_machines = dkv_upgrades_choose(c->seed);
             options.old_level = dkv_upgrades_old_level(c->seed);
+        }
+        if (plant_needs_level_2()) {
+            options.old_machines = UINT32_MAX;
+            options.old_level = DKV_FEATURE_TICKETS - 1;
         }
         if (only_restarts(c) || c->single.is_on) make_healthy(&options);
         options.relays = below(c, 2);
