@@ -196,6 +196,7 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
     }
     if (!rerun->has_run) dkv_given_time_take(replica, rerun->time_us, time_us - rerun->time_us);
     rerun->has_run = true;
+    rerun->was_costly |= value->work > DKV_EDIT_WORK_MAX;
     return err;
 }
 
@@ -216,7 +217,8 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         *why = TOO_MANY_VALUES;
         return DKV_ERR_BUSY;
     }
-    if (!rerun->has_run || !edit->workspace->reruns || DKV_PLANTED(DRAW_AGAIN) ||
+    bool is_again = edit->workspace->reruns || rerun->was_costly;
+    if (!rerun->has_run || !is_again || DKV_PLANTED(DRAW_AGAIN) ||
         dkv_version_cmp(rerun->version, edit->before.version)) {
         *rerun =
             (dkv_rerun){.version = edit->before.version,

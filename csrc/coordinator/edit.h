@@ -48,6 +48,7 @@ int dkv_edit_new_pages(const dkv_edit *edit, dkv_buf *list);
  * zero. */
 typedef struct dkv_rerun {
     bool has_run;
+    bool was_costly;     /* so a script may have used up its time, see script/script.c */
     dkv_version version; /* of the key */
     dkv_rand rand;
     dkv_time now;

@@ -15,6 +15,10 @@
 static _Atomic(dkv_machine *) idle;
 static _Atomic(dkv_script_clock *) cpu_clock;
 
+/* The TIME of the latest call that has used up its CPU time. It is the same in all runs of a call,
+ * and another run would keep the node busy for as long again. */
+static _Atomic(uint64_t) exhausted_us = UINT64_MAX;
+
 void dkv_script_use_clock(dkv_script_clock *clock) {
     cpu_clock = clock;
 }
@@ -111,6 +115,9 @@ static void execute(dkv_machine *machine, dkv_args args, size_t n_keys, dkv_answ
 static bool try_to_execute(dkv_machine *machine, dkv_args args, size_t n_keys,
                            dkv_answers *answers) {
     if (setjmp(machine->stop)) return false;
+    if (machine->run.context->time_us && machine->run.time_us == exhausted_us) {
+        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_CPU_MAX_US / 1000, "ms of CPU time");
+    }
     execute(machine, args, n_keys, answers);
     return true;
 }
@@ -211,6 +218,7 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
     uint64_t time_us = context->time_us ? (*context->time_us)++ : context->now_ms * 1000;
     machine->run = (dkv_run){.time_us = time_us};
     run_on(machine, &with_keys, args, n_keys, answers);
+    if (machine->used_us > DKV_SCRIPT_CPU_MAX_US) exhausted_us = time_us;
     value->work += alone.work;
     if (machine->run.needs_listing && !context->keyspace)
         dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});
