@@ -240,7 +240,9 @@ void dkv_check_on_message(void *user, uint16_t from, uint16_t to, const dkv_mess
     dkv_check *check = user;
     if (message->kind == DKV_MSG_FORWARD && dkv_request_is_decided(&message->forward))
         check->forwards = (dkv_forwards){check->forwards.n + 1, from, to};
-    bool is_record = message->kind == DKV_MSG_APPLY && message->terms.kind != DKV_TERMS_OFFER;
+    /* All replicas may decline an offer or a tentative record. They count once one takes them. */
+    bool is_record = message->kind == DKV_MSG_APPLY && message->terms.kind != DKV_TERMS_OFFER &&
+                     !message->is_tentative;
     if (is_record) dkv_check_on_record(user, &message->apply);
 }
 
