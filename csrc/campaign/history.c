@@ -2,6 +2,7 @@
  * because histories have only some hundred operations. */
 #include "base/err.h"
 #include "campaign/check_state.h"
+#include "model/hlc.h"
 
 /* A node may answer this much after the deadline: one round of its event loop and a message to
  * itself. */
@@ -63,6 +64,16 @@ static bool check_false_alarm(const dkv_world *world, uint64_t number, dkv_viola
     return true;
 }
 
+/* The version that a write must exceed. A node follows `last_seen` only up to DKV_DRIFT_MAX_MS
+ * ahead of its clock. Versions can be further ahead although the clocks agree: a node that is
+ * killed skips the times that it may have promised, and quick restarts add up. */
+static dkv_version to_exceed(const dkv_world *world, const dkv_sim_op *op) {
+    dkv_version seen = op->request.last_seen;
+    if (!(seen.hlc & DKV_HLC_FAR)) return seen;
+    uint64_t slowest_ms = dkv_sim_true_ms(op->invoked_ns) - dkv_world_clock_spread_ms(world);
+    return (dkv_version){dkv_hlc_bounded(seen.hlc, slowest_ms), seen.origin};
+}
+
 /* The version of a write must appear nowhere if the write was not applied, and must be unique
  * otherwise. */
 static bool check_version(dkv_check *check, const dkv_world *world, const key_facts *key,
@@ -78,7 +89,7 @@ static bool check_version(dkv_check *check, const dkv_world *world, const key_fa
     /* A write that joins a round gets its ballot, which is later than all versions of this key. */
     bool has_joined = dkv_version_is_ballot(version);
     if (dkv_world_clocks_agreed(world) && !has_joined &&
-        dkv_version_cmp(version, op->request.last_seen) <= 0) {
+        dkv_version_cmp(version, to_exceed(world, op)) <= 0) {
         return dkv_check_fail(out, DKV_RULE_WRITE_ORDER, number, NONE,
                               "version " VERSION_FORMAT
                               " is not newer than last_seen " VERSION_FORMAT,
