@@ -174,6 +174,21 @@ static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_
     return found;
 }
 
+/* Whether the tombstone may be the proposal of a delete that has lost its round. The delete was
+ * then refused for the sake of a later record. The search for an order checks that it had no
+ * effect. */
+static bool is_lost_proposal(const dkv_world *world, const key_facts *key,
+                             const seen_version *seen) {
+    for (size_t i = 0; i < key->ops.n && dkv_version_is_ballot(seen->version); i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        if (op->request.op == DKV_OP_DELETE && op->invoked_ns <= seen_by(world, seen) &&
+            op->result.err == DKV_ERR_CONDITION &&
+            dkv_version_cmp(op->result.version, seen->version) > 0)
+            return true;
+    }
+    return false;
+}
+
 bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_facts *key,
                          const seen_version *seen, dkv_violation *out) {
     if (seen->is_erased) {
@@ -188,7 +203,8 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_fac
     if (number == NONE) return true;
     const dkv_sim_op *put = dkv_world_op(world, number);
     bool has_cause =
-        dkv_check_may_be_deleted(check, world, key, put->result.version, seen_by(world, seen));
+        dkv_check_may_be_deleted(check, world, key, put->result.version, seen_by(world, seen)) ||
+        is_lost_proposal(world, key, seen);
     bool needs_command = !has_cause && key->has_commands;
     if (dkv_excused_note(&key->excused, DKV_EXCUSE_DELETED_BY_COMMAND, needs_command) || has_cause)
         return true;
