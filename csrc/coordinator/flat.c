@@ -14,9 +14,7 @@ typedef struct flattening {
     dkv_workspace workspace;
     reply_to to;
     bool any_size;
-    dkv_reply got; /* its slices borrow from the next two */
-    dkv_buf root;
-    dkv_kept_names holding;
+    dkv_kept_get root;
     uint8_t database;
     dkv_slice key; /* stored after the struct */
 } flattening;
@@ -27,7 +25,7 @@ typedef struct flattening {
 static void flattening_del(dkv_replica *replica, task *t) {
     flattening *f = (flattening *)t;
     dkv_workspace_clear(replica, &f->workspace);
-    dkv_replica_drop(replica, &f->root);
+    dkv_kept_get_drop(replica, &f->root);
     free(f);
 }
 
@@ -64,8 +62,9 @@ static void fail(dkv_replica *replica, const dkv_moment *at, flattening *f, int 
 
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     flattening *f = FLATTENING_OF(workspace, workspace);
+    dkv_reply reply = f->root.reply;
     dkv_record record = {
-        .database = f->database, .key = f->key, .type = f->got.type, .value = f->got.value};
+        .database = f->database, .key = f->key, .type = reply.type, .value = reply.value};
     dkv_buf flat = {0};
     int err = workspace->err;
     if (!err) {
@@ -74,30 +73,23 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_workspace *works
         if (err == DKV_ERR_NOT_FOUND && !(err = dkv_workspace_load(replica, at, workspace, run)))
             return;
     }
-    f->got.type = (uint8_t)dkv_type_plain(f->got.type);
-    f->got.value = dkv_buf_slice(&flat);
+    reply.type = (uint8_t)dkv_type_plain(reply.type);
+    reply.value = dkv_buf_slice(&flat);
     if (err) {
         fail(replica, at, f, err);
     } else {
-        end(replica, at, f, &f->got);
+        end(replica, at, f, &reply);
     }
     dkv_buf_free(&flat);
 }
 
 static void flatten(dkv_replica *replica, const dkv_moment *at, flattening *f,
                     const dkv_reply *got) {
-    if (dkv_replica_keep(replica, &f->root, got->value)) {
+    if (dkv_kept_get_set(replica, &f->root, got)) {
         fail(replica, at, f, DKV_ERR_BUSY);
-        return;
+    } else {
+        run(replica, at, &f->workspace);
     }
-    dkv_kept_names_add(&f->holding, &got->holding);
-    f->got = (dkv_reply){.version = got->version,
-                         .value = dkv_buf_slice(&f->root),
-                         .type = got->type,
-                         .expires_ms = got->expires_ms,
-                         .ttl_ms = got->ttl_ms,
-                         .holding = dkv_kept_names_get(&f->holding)};
-    run(replica, at, &f->workspace);
 }
 
 void dkv_flat_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, uint8_t database,

@@ -38,9 +38,7 @@ typedef enum query_phase { RUNS, FORWARDED, WAITS, RIDES, LOADS } query_phase;
 typedef struct loading {
     dkv_workspace workspace; /* first */
     struct dkv_query *query;
-    dkv_reply got; /* its slices borrow from the next two */
-    dkv_buf root;
-    dkv_kept_names holding;
+    dkv_kept_get root;
 } loading;
 
 typedef struct dkv_query {
@@ -62,7 +60,7 @@ typedef struct dkv_query {
 static void drop_loading(dkv_replica *replica, dkv_query *q) {
     if (!q->loading) return;
     dkv_workspace_clear(replica, &q->loading->workspace);
-    dkv_replica_drop(replica, &q->loading->root);
+    dkv_kept_get_drop(replica, &q->loading->root);
     free(q->loading);
     q->loading = NULL;
 }
@@ -187,17 +185,10 @@ static bool load_pages(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
                        const dkv_reply *got, dkv_workspace *workspace) {
     if (!q->loading) {
         loading *l = q->loading = calloc(1, sizeof *l);
-        if (!l || dkv_replica_keep(replica, &l->root, got->value)) return false;
+        if (!l || dkv_kept_get_set(replica, &l->root, got)) return false;
         l->workspace = *workspace;
         *workspace = (dkv_workspace){0};
         l->query = q;
-        dkv_kept_names_add(&l->holding, &got->holding);
-        l->got = (dkv_reply){.version = got->version,
-                             .value = dkv_buf_slice(&l->root),
-                             .type = got->type,
-                             .expires_ms = got->expires_ms,
-                             .ttl_ms = got->ttl_ms,
-                             .holding = dkv_kept_names_get(&l->holding)};
     }
     return !dkv_workspace_load(replica, at, &q->loading->workspace, pages_loaded) &&
            suspend(replica, q, LOADS, q->deadline_ns);
@@ -240,12 +231,13 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
 static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     loading *l = (loading *)workspace;
     dkv_query *q = l->query;
+    dkv_reply *got = &l->root.reply;
     int err = workspace->err;
     resume(replica, at, q);
-    if (err == DKV_ERR_NOT_FOUND && DKV_PLANTED(EMPTY_IF_GONE)) l->got.err = err, err = DKV_OK;
+    if (err == DKV_ERR_NOT_FOUND && DKV_PLANTED(EMPTY_IF_GONE)) got->err = err, err = DKV_OK;
     if (!err) {
-        dkv_edit edit = edit_of(q, &l->got);
-        answer_query(replica, at, q, &l->got, &edit);
+        dkv_edit edit = edit_of(q, got);
+        answer_query(replica, at, q, got, &edit);
         dkv_edit_free(&edit);
     } else if (err == DKV_ERR_BUSY) {
         fail(replica, at, q, err, TOO_MANY_VALUES);

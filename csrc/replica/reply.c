@@ -23,6 +23,23 @@ void dkv_kept_names_add(dkv_kept_names *kept, const dkv_node_names *names) {
     }
 }
 
+int dkv_kept_get_set(dkv_replica *replica, dkv_kept_get *kept, const dkv_reply *got) {
+    int err = dkv_replica_keep(replica, &kept->value, got->value);
+    if (err) return err;
+    dkv_kept_names_set(&kept->holding, &got->holding);
+    kept->reply = (dkv_reply){.version = got->version,
+                              .value = dkv_buf_slice(&kept->value),
+                              .type = got->type,
+                              .expires_ms = got->expires_ms,
+                              .ttl_ms = got->ttl_ms,
+                              .holding = dkv_kept_names_get(&kept->holding)};
+    return DKV_OK;
+}
+
+void dkv_kept_get_drop(dkv_replica *replica, dkv_kept_get *kept) {
+    dkv_replica_drop(replica, &kept->value);
+}
+
 /* During a change, a node that transfers nothing may still wait for nodes that do. */
 static void note_wait(dkv_replica *replica, const dkv_moment *at, int64_t begun_ns, dkv_op op) {
     if (replica->options.placement->map->move != DKV_MOVE_NONE) {

@@ -40,6 +40,17 @@ static inline void dkv_kept_names_set(dkv_kept_names *kept, const dkv_node_names
 /* Borrows. */
 dkv_node_names dkv_kept_names_get(const dkv_kept_names *kept);
 
+/* The successful reply to a get, beyond the call that has brought it. All zero: none. */
+typedef struct dkv_kept_get {
+    dkv_reply reply; /* its slices borrow from the next two, so the struct cannot be moved */
+    dkv_buf value;
+    dkv_kept_names holding;
+} dkv_kept_get;
+
+/* Copies `got`. Errors as for dkv_replica_keep. Before `kept` is freed, call dkv_kept_get_drop. */
+int dkv_kept_get_set(dkv_replica *replica, dkv_kept_get *kept, const dkv_reply *got);
+void dkv_kept_get_drop(dkv_replica *replica, dkv_kept_get *kept);
+
 /* Sends the reply and updates the counters. Does not end the request. */
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply);
