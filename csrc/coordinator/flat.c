@@ -54,9 +54,7 @@ static void end(dkv_replica *replica, const dkv_moment *at, flattening *f, const
 }
 
 static void fail(dkv_replica *replica, const dkv_moment *at, flattening *f, int err) {
-    const char *why = err == DKV_ERR_BUSY ? TOO_MANY_VALUES : DKV_PAGES_UNAVAILABLE;
-    dkv_reply reply = {.err = err == DKV_ERR_BUSY ? err : DKV_ERR_UNAVAILABLE,
-                       .detail = dkv_slice_of(why)};
+    dkv_reply reply = dkv_workspace_failure(err);
     end(replica, at, f, &reply);
 }
 

@@ -244,8 +244,7 @@ static int flatten_one(listing *l, listed *one) {
 
 static void flatten(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
     listing *l = (listing *)(void *)((char *)workspace - offsetof(listing, workspace));
-    if (workspace->err)
-        l->err = workspace->err == DKV_ERR_BUSY ? DKV_ERR_BUSY : DKV_ERR_UNAVAILABLE;
+    if (workspace->err) l->err = dkv_workspace_failure(workspace->err).err;
     dkv_workspace_begin_run(replica, workspace);
     for (size_t i = 0; i < l->n && !l->err; i++) {
         int err = l->all[i].flat_bytes ? flatten_one(l, &l->all[i]) : DKV_OK;

@@ -239,13 +239,12 @@ static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspa
         dkv_edit edit = edit_of(q, got);
         answer_query(replica, at, q, got, &edit);
         dkv_edit_free(&edit);
-    } else if (err == DKV_ERR_BUSY) {
-        fail(replica, at, q, err, TOO_MANY_VALUES);
     } else if (err == DKV_ERR_NOT_FOUND && ++q->gone <= GONE_MAX) {
         drop_loading(replica, q);
         line_up(replica, at, q);
     } else {
-        fail(replica, at, q, DKV_ERR_UNAVAILABLE, DKV_PAGES_UNAVAILABLE);
+        dkv_reply failure = dkv_workspace_failure(err);
+        end(replica, at, q, &failure);
     }
 }
 

@@ -92,6 +92,13 @@ int dkv_workspace_load(dkv_replica *replica, const dkv_moment *at, dkv_workspace
     return err ? DKV_ERR_BUSY : DKV_OK;
 }
 
+dkv_reply dkv_workspace_failure(int err) {
+    if (err == DKV_ERR_BUSY)
+        return (dkv_reply){.err = err, .detail = dkv_slice_of(TOO_MANY_VALUES)};
+    const char *why = "no replica that answers has a page of the collection";
+    return (dkv_reply){.err = DKV_ERR_UNAVAILABLE, .detail = dkv_slice_of(why)};
+}
+
 int dkv_workspace_list_new(const dkv_workspace *w, uint32_t type, dkv_slice value, dkv_buf *list) {
     dkv_buf found = {0};
     int err = dkv_pages_list_new(&w->pages, type, value, &found);

@@ -7,7 +7,7 @@
  *    Otherwise SPOP would lack another page each time.
  * 3. The work of the runs in which a request has lacked pages adds up, and has a limit.
  * 4. The pages stay until the last run, and count as kept bytes.
- * 5. Readers hold nothing. If a page is gone, the owner reads the key again. */
+ * 5. Readers hold nothing. If a page is gone, the owner or its client reads the key again. */
 #ifndef DKV_COORDINATOR_WORKSPACE_H
 #define DKV_COORDINATOR_WORKSPACE_H
 
@@ -15,8 +15,6 @@
 #include "value/pages.h"
 
 #define DKV_LOST_WORK_MAX UINT64_C(1500000000) /* rule 3 */
-
-#define DKV_PAGES_UNAVAILABLE "no replica that answers has a page of the collection"
 
 typedef struct dkv_workspace dkv_workspace;
 
@@ -56,6 +54,9 @@ bool dkv_workspace_lacks(const dkv_workspace *w);
 /* Loads what the run has lacked. BUSY: `ready` is not called. */
 int dkv_workspace_load(dkv_replica *replica, const dkv_moment *at, dkv_workspace *w,
                        dkv_workspace_ready *ready);
+
+/* The reply to a request that has not got its pages because of `err`: BUSY or UNAVAILABLE. */
+dkv_reply dkv_workspace_failure(int err);
 
 /* Appends the new pages that a value reaches to a list (model/page_list.h). NO_MEMORY. */
 int dkv_workspace_list_new(const dkv_workspace *w, uint32_t type, dkv_slice value, dkv_buf *list);

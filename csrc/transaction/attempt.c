@@ -674,9 +674,7 @@ static bool has_pages(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
         return false;
     }
     if (!is_loading && !err) return true;
-    dkv_reply reply = err == DKV_ERR_BUSY ? failure(err, TOO_MANY_VALUES)
-                      : err               ? failure(DKV_ERR_UNAVAILABLE, DKV_PAGES_UNAVAILABLE)
-                                          : (dkv_reply){0};
+    dkv_reply reply = err ? dkv_workspace_failure(err) : (dkv_reply){0};
     set_back(a, a->loads_for, err ? DKV_STEP_NONE : DKV_STEP_YIELD, &reply);
     give_up(replica, at, a);
     return false;
