@@ -43,9 +43,8 @@ bool dkv_workspace_lacks(const dkv_workspace *w) {
     return dkv_pages_lack(&w->pages) && !DKV_PLANTED(BELIEVE_PARTIAL_RUN);
 }
 
-static void page_came(dkv_replica *replica, const dkv_moment *at, task *owner, uint64_t token,
-                      dkv_tree_page page) {
-    (void)at, (void)token;
+static void page_came(dkv_replica *replica, const dkv_moment *at, task *owner, dkv_tree_page page) {
+    (void)at;
     dkv_workspace *w = (dkv_workspace *)owner;
     w->pages.wanted_bytes = 0;
     if (w->err || dkv_pages_add(&w->pages, page) || !dkv_workspace_fits(replica, w))
@@ -78,7 +77,11 @@ int dkv_workspace_load(dkv_replica *replica, const dkv_moment *at, dkv_workspace
     dkv_wanted_page *wanted = dkv_pages_wanted(&w->pages, &n);
     uint64_t *ids = dkv_workspace_fits(replica, w) ? malloc(n * sizeof *ids) : NULL;
     int err = ids ? dkv_replica_task_add(replica, &w->task, &workspace_kind) : DKV_ERR_BUSY;
-    dkv_load load = {&w->task, 0, DKV_LOAD_FOR_RUN, w->source, page_came, load_ended};
+    dkv_load load = {.owner = &w->task,
+                     .use = DKV_LOAD_FOR_RUN,
+                     .first = w->source,
+                     .got = page_came,
+                     .ended = load_ended};
     w->ready = ready;
     w->err = DKV_OK;
     qsort(wanted, n, sizeof *wanted, by_token);

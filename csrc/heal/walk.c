@@ -166,9 +166,7 @@ static bool keep(dkv_replica *replica, const dkv_moment *at, dkv_walk *walk, dkv
     return true;
 }
 
-static void page_came(dkv_replica *replica, const dkv_moment *at, task *t, uint64_t token,
-                      dkv_tree_page page) {
-    (void)token;
+static void page_came(dkv_replica *replica, const dkv_moment *at, task *t, dkv_tree_page page) {
     visits *asked = &((batch *)t)->visits;
     dkv_walk *walk = ((batch *)t)->walk;
     size_t low = 0;

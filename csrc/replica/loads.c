@@ -60,7 +60,7 @@ static void take(dkv_replica *replica, const dkv_moment *at, load *l, dkv_tree_p
     l->heard_ns = at->now_ns;
     while (l->first < l->n && l->has[l->first]) l->first++;
     task *owner = dkv_replica_task_find(replica, l->owner_id);
-    if (owner) l->asked.got(replica, at, owner, l->asked.token, page);
+    if (owner) l->asked.got(replica, at, owner, page);
 }
 
 static void read_own(dkv_replica *replica, load *l) {

@@ -26,8 +26,7 @@ typedef struct dkv_load {
     dkv_load_use use;
     uint16_t first; /* 1 + the member to ask first; 0: any replica */
     /* Once for each different page, in any order. Borrows the bytes. */
-    void (*got)(dkv_replica *replica, const dkv_moment *at, task *owner, uint64_t token,
-                dkv_tree_page page);
+    void (*got)(dkv_replica *replica, const dkv_moment *at, task *owner, dkv_tree_page page);
     /* Once, in the end. 0: all pages have come. NOT_FOUND: one is gone. UNAVAILABLE: nobody that
      * answers has it. */
     void (*ended)(dkv_replica *replica, const dkv_moment *at, task *owner, int err);
