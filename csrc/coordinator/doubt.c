@@ -16,6 +16,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "coordinator/internal.h"
 #include "model/commands.h"
 
@@ -148,7 +149,7 @@ static void go_to(dkv_replica *replica, const dkv_moment *at, doubt *d, phase ne
 
 static void sealed(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                    const dkv_reply *reply) {
-    doubt *d = (doubt *)(void *)((char *)callee - offsetof(doubt, callee));
+    doubt *d = DKV_OWNER(callee, doubt, callee);
     dkv_step result;
     if (reply->err || !dkv_step_read_result(reply->answers, &result)) {
         d->refusals += reply->outcome == DKV_OUTCOME_NOT_APPLIED && !reply->restarting;

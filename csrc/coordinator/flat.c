@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "coordinator/internal.h"
 #include "coordinator/workspace.h"
 #include "value/dump.h"
@@ -18,9 +19,6 @@ typedef struct flattening {
     uint8_t database;
     dkv_slice key; /* stored after the struct */
 } flattening;
-
-#define FLATTENING_OF(pointer, field) \
-    ((flattening *)(void *)((char *)(pointer)-offsetof(flattening, field)))
 
 static void flattening_del(dkv_replica *replica, task *t) {
     flattening *f = (flattening *)t;
@@ -59,7 +57,7 @@ static void fail(dkv_replica *replica, const dkv_moment *at, flattening *f, int 
 }
 
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
-    flattening *f = FLATTENING_OF(workspace, workspace);
+    flattening *f = DKV_OWNER(workspace, flattening, workspace);
     dkv_reply reply = f->root.reply;
     dkv_record record = {
         .database = f->database, .key = f->key, .type = reply.type, .value = reply.value};
@@ -106,7 +104,7 @@ void dkv_flat_omit(dkv_reply *reply, bool any_size) {
 
 static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                       const dkv_reply *got) {
-    flattening *f = FLATTENING_OF(callee, callee);
+    flattening *f = DKV_OWNER(callee, flattening, callee);
     if (!got->err && dkv_flat_bytes(got->type, got->value)) {
         flatten(replica, at, f, got);
         return;

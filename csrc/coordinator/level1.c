@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "coordinator/coordinator.h"
 #include "coordinator/restart.h"
 #include "value/value.h"
@@ -161,7 +162,7 @@ static const dkv_task_kind translated_kind = {0};
 
 static void answer_command(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                            const dkv_reply *got) {
-    translated *c = (translated *)(void *)((char *)callee - offsetof(translated, callee));
+    translated *c = DKV_OWNER(callee, translated, callee);
     dkv_answers answers = {0};
     dkv_reply reply = *got;
     reply.err = make_answer(&c->asked, at->wall_ms, got, &answers);

@@ -25,6 +25,7 @@
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "base/owner.h"
 #include "base/plant.h"
 #include "coordinator/flat.h"
 #include "coordinator/internal.h"
@@ -243,7 +244,7 @@ static int flatten_one(listing *l, listed *one) {
 }
 
 static void flatten(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
-    listing *l = (listing *)(void *)((char *)workspace - offsetof(listing, workspace));
+    listing *l = DKV_OWNER(workspace, listing, workspace);
     if (workspace->err) l->err = dkv_workspace_failure(workspace->err).err;
     dkv_workspace_begin_run(replica, workspace);
     for (size_t i = 0; i < l->n && !l->err; i++) {
@@ -351,7 +352,7 @@ static const dkv_task_kind lookup_kind = {0};
 
 static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                       const dkv_reply *got) {
-    lookup *one = (lookup *)(void *)((char *)callee - offsetof(lookup, callee));
+    lookup *one = DKV_OWNER(callee, lookup, callee);
     dkv_store_event event = {.record = one->record};
     if (got->err && got->err != DKV_ERR_NOT_FOUND && one->is_locked)
         event.err = DKV_ERR_UNAVAILABLE;

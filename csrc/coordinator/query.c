@@ -22,6 +22,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "coordinator/edit.h"
 #include "coordinator/internal.h"
 #include "coordinator/restart.h"
@@ -251,7 +252,7 @@ static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspa
 /* Answers the riders, and last their leader, because the edit borrows its key. */
 static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                       const dkv_reply *got) {
-    dkv_query *leader = (dkv_query *)(void *)((char *)callee - offsetof(dkv_query, callee));
+    dkv_query *leader = DKV_OWNER(callee, dkv_query, callee);
     bool concerns_leader = got->err == DKV_ERR_DEADLINE || got->err == DKV_ERR_CANCELLED ||
                            (got->restarting && leader->asked.wait_ms);
     dkv_edit edit = edit_of(leader, got);

@@ -2,6 +2,7 @@
 
 #include <stdlib.h>
 
+#include "base/owner.h"
 #include "heal/internal.h"
 #include "heal/walk.h"
 #include "store/pages.h"
@@ -323,7 +324,7 @@ void dkv_sweeps_tick(dkv_replica *replica, const dkv_moment *at) {
     dkv_timer *timer;
     while (cost < STEP_COST && sweeps->n_markings < MARKINGS_MAX &&
            (timer = dkv_timers_pop(&sweeps->timers, at->now_ns))) {
-        anchor = (dkv_anchor *)(void *)((char *)timer - offsetof(dkv_anchor, sweep.timer));
+        anchor = DKV_OWNER(timer, dkv_anchor, sweep.timer);
         if (anchor->sweep.phase == REMOVES) {
             size_t most = (size_t)(STEP_COST - cost);
             cost += anchor->n_pages + 1;

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "replica/state.h"
 
 /* ---- tables ---- */
@@ -44,7 +45,7 @@ task *dkv_replica_task_find(const dkv_replica *replica, uint64_t id) {
 }
 
 static task *task_of(dkv_timer *timer) {
-    return (task *)(void *)((char *)timer - offsetof(task, timer));
+    return DKV_OWNER(timer, task, timer);
 }
 
 static void task_del(dkv_replica *replica, task *t) {

@@ -1,10 +1,11 @@
 /* The pages of an attempt, and what it stages (transaction.h, rules 15, 16 and 18). */
 #include "base/err.h"
+#include "base/owner.h"
 #include "store/pages.h"
 #include "transaction/internal.h"
 
 static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
-    dkv_attempt *a = (dkv_attempt *)(void *)((char *)workspace - offsetof(dkv_attempt, workspace));
+    dkv_attempt *a = DKV_OWNER(workspace, dkv_attempt, workspace);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
 

@@ -13,6 +13,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "coordinator/coordinator.h"
 #include "coordinator/flat.h"
 #include "value/dump.h"
@@ -315,7 +316,7 @@ static char *copy_of(dkv_slice text) {
 
 static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                       const dkv_reply *got) {
-    waited *k = (waited *)(void *)((char *)callee - offsetof(waited, callee));
+    waited *k = DKV_OWNER(callee, waited, callee);
     dkv_waits *all = replica->waits;
     assert(k->phase == READS && "rule 2");
     if (!got->err && dkv_flat_bytes(got->type, got->value)) { /* a state is the content */
