@@ -70,18 +70,24 @@ static void send_to_peer(const dkv_replica *replica, const dkv_moment *at, reply
     at->effects->send(at->effects->user, to.link, &message);
 }
 
+/* A client gets neither publications nor the type of a root (coordinator/flat.h). */
 static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                           const dkv_reply *reply) {
     dkv_slice answers = reply->answers;
     dkv_slice list = reply->has_answers ? dkv_publications_take(&answers) : (dkv_slice){0};
-    if (!list.data) {
+    if (!list.data && !dkv_type_is_root(reply->type)) {
         at->effects->reply(at->effects->user, handle, reply);
         return;
     }
-    dkv_reply rest = *reply;
-    rest.answers = answers;
+    dkv_reply plain = *reply;
+    plain.answers = answers;
+    plain.type = (uint8_t)dkv_type_plain(reply->type);
     if (DKV_PLANTED(PUBLISH_AT_COORDINATOR)) list.len = 0;
-    replica->hooks.publish(replica, at, list, handle, &rest);
+    if (list.data) {
+        replica->hooks.publish(replica, at, list, handle, &plain);
+    } else {
+        at->effects->reply(at->effects->user, handle, &plain);
+    }
 }
 
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
@@ -93,11 +99,6 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
         to.callee->reply(replica, at, to.callee, reply);
     } else if (to.link) {
         send_to_peer(replica, at, to, reply);
-    } else if (dkv_type_is_root(reply->type)) { /* only its type, see coordinator/flat.h */
-        dkv_reply plain = *reply;
-        plain.type = (uint8_t)dkv_type_plain(reply->type);
-        count_reply(replica, op, plain.err);
-        answer_client(replica, at, to.id, &plain);
     } else {
         count_reply(replica, op, reply->err);
         answer_client(replica, at, to.id, reply);
