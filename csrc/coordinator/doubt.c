@@ -47,11 +47,6 @@ typedef struct doubt {
 
 /* ---- tickets ---- */
 
-dkv_version dkv_ticket_issue(dkv_replica *replica, const dkv_moment *at) {
-    return (dkv_version){dkv_replica_issue(replica, at, 0),
-                         dkv_store_position(replica->options.store).run};
-}
-
 static dkv_hlc start_of(dkv_version ticket) {
     dkv_hlc early = dkv_hlc_of_ms(DKV_TICKET_EARLY_MS);
     return ticket.hlc > early ? ticket.hlc - early : 0;

@@ -30,9 +30,6 @@
 
 #define DKV_TICKET_EARLY_MS 100u
 
-/* A new ticket of this node. */
-dkv_version dkv_ticket_issue(dkv_replica *replica, const dkv_moment *at);
-
 /* Rule 1. Any ballot may run an update without a ticket. */
 bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot);
 

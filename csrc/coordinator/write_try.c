@@ -17,7 +17,7 @@ void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_reque
     }
     if (!u->gives_tickets) return;
     bool is_in_vain = is_forwarded && u->refusals >= REFUSALS_MAX;
-    u->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_ticket_issue(replica, at);
+    u->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_replica_issue_id(replica, at);
 }
 
 /* At level ALL, no seal can succeed without all replicas. It can wait for one that restarts. */

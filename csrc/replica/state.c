@@ -109,6 +109,11 @@ dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc af
     return dkv_clock_issue(&replica->clock, time_to_issue(replica, at, after), after);
 }
 
+dkv_version dkv_replica_issue_id(dkv_replica *replica, const dkv_moment *at) {
+    return (dkv_version){dkv_replica_issue(replica, at, 0),
+                         dkv_store_position(replica->options.store).run};
+}
+
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at) {
     dkv_time time;
     bool is_known = dkv_peers_time(replica->options.peers, at, &time) && !time.is_guess &&

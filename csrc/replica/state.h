@@ -151,6 +151,9 @@ dkv_fetched dkv_replica_fetched_record(const dkv_replica *replica, dkv_key_hash 
  * store accepts it. Returns 0 if no later time exists. */
 dkv_hlc dkv_replica_issue(dkv_replica *replica, const dkv_moment *at, dkv_hlc after);
 
+/* A new version that names a try or an attempt, not a record. Its time is 0 if none is left. */
+dkv_version dkv_replica_issue_id(dkv_replica *replica, const dkv_moment *at);
+
 /* The versions that this node lends to a client; none if it has lent too many. The client also
  * computes from them when its keys expire, so none are lent by a clock that may be wrong. */
 dkv_version dkv_replica_lend(dkv_replica *replica, const dkv_moment *at);

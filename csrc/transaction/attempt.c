@@ -764,8 +764,7 @@ static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_
 void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *line) {
     assert(!line->attempt && "rule 12");
     dkv_transaction *first = line->waiting.first;
-    dkv_version id = {dkv_replica_issue(replica, at, 0),
-                      dkv_store_position(replica->options.store).run};
+    dkv_version id = dkv_replica_issue_id(replica, at);
     dkv_attempt *a = id.hlc ? attempt_new(replica, at, id) : NULL;
     if (!a) {
         dkv_transaction_refuse(replica, at, first, DKV_ERR_NO_MEMORY, "the node is out of memory");

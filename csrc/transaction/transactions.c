@@ -170,7 +170,7 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
     }
     if (!t->to.link && dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
         may_change(t)) {
-        t->asked.ticket = dkv_ticket_issue(replica, at);
+        t->asked.ticket = dkv_replica_issue_id(replica, at);
     }
     uint32_t left_ms = (uint32_t)((t->deadline_ns - at->now_ns) / DKV_NS_PER_MS);
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = t->task.id};
