@@ -61,7 +61,7 @@ int dkv_forward_find_other(const write_request *w, progress wanted) {
 }
 
 void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i) {
-    bool is_last = w->update && dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+    bool is_last = w->update && dkv_has_homes(replica);
     dkv_way way = {.place = (uint8_t)i, .passes = is_last ? DKV_PASSES_MAX : 0};
     dkv_forward_meet(replica, at, w, &way);
 }

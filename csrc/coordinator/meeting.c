@@ -6,10 +6,6 @@
 #define CONTENDED_MS 1000u /* rule 5 */
 #define STAND_IN_MS 1000u  /* rule 2 */
 
-static bool has_homes(const dkv_replica *replica) {
-    return dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
-}
-
 /* ---- homes ---- */
 
 static uint64_t mix(uint64_t x) {
@@ -26,7 +22,7 @@ static uint64_t set_of(const uint16_t *list, unsigned reads) {
 dkv_homes dkv_homes_of(const dkv_replica *replica, const uint16_t *list, unsigned reads) {
     dkv_homes homes = {0};
     uint64_t set = set_of(list, reads);
-    bool sorts = has_homes(replica) && !DKV_PLANTED(HOME_BY_RING);
+    bool sorts = dkv_has_homes(replica) && !DKV_PLANTED(HOME_BY_RING);
     for (unsigned i = 0; reads >> i; i++) {
         if (!(reads >> i & 1)) continue;
         unsigned k = homes.n++;
@@ -91,7 +87,7 @@ static state state_of(dkv_replica *replica, const dkv_moment *at, uint16_t peer)
 bool dkv_meeting_sees_ballots(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
                               uint64_t token) {
     uint16_t self = replica->options.placement->self;
-    if (!has_homes(replica) || !dkv_homes_contain(homes, self)) return false;
+    if (!dkv_has_homes(replica) || !dkv_homes_contain(homes, self)) return false;
     if (DKV_PLANTED(STAY_BLIND)) return true;
     for (unsigned k = 0; k < homes->n; k++) {
         uint16_t m = homes->members[k];
@@ -151,7 +147,7 @@ static dkv_way way_from_here(dkv_replica *replica, const dkv_moment *at, const d
 
 dkv_way dkv_meeting_way_if_unfit(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
                                  uint64_t token, unsigned excluded) {
-    if (!has_homes(replica)) return (dkv_way){.kind = DKV_WAY_HERE};
+    if (!dkv_has_homes(replica)) return (dkv_way){.kind = DKV_WAY_HERE};
     return way_from_here(replica, at, homes, token, excluded, 0, false);
 }
 
@@ -166,7 +162,7 @@ dkv_way dkv_meeting_way(dkv_replica *replica, const dkv_moment *at, const dkv_ho
     if (is_home && asked->passes >= DKV_PASSES_MAX) return here;
     for (unsigned k = 0; k < homes->n; k++) {
         uint16_t m = homes->members[k];
-        if (m == self && !has_homes(replica)) return here;
+        if (m == self && !dkv_has_homes(replica)) return here;
         if (m == self) {
             return way_from_here(replica, at, homes, token, excluded, avoids, !is_forwarded);
         }
@@ -176,7 +172,7 @@ dkv_way dkv_meeting_way(dkv_replica *replica, const dkv_moment *at, const dkv_ho
         }
         state found = state_of(replica, at, m);
         if (found == OPENING) return (dkv_way){DKV_WAY_WAITS, homes->places[k], .member = m};
-        if (found == LIVE && !has_homes(replica)) return way_to(homes, k, 0, 0);
+        if (found == LIVE && !dkv_has_homes(replica)) return way_to(homes, k, 0, 0);
         if (found == LIVE) return way_to(homes, k, passes, avoids);
         if (found == UNREACHED && !avoids) avoids = m + 1;
         bool is_unsure = found == UNREACHED && dkv_peers_reach(peers, m) != DKV_REACH_DOWN;

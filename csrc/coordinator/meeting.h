@@ -22,6 +22,10 @@
 
 #define DKV_PASSES_MAX 2u
 
+static inline bool dkv_has_homes(const dkv_replica *replica) {
+    return dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+}
+
 /* The replicas that reads ask, in the order in which they coordinate. */
 typedef struct dkv_homes {
     uint8_t n;

@@ -156,7 +156,7 @@ bool dkv_read_at_once(dkv_replica *replica, const dkv_moment *at, reply_to to,
 static int find_partner(dkv_replica *replica, const dkv_moment *at, const read_request *q) {
     const request *r = &q->r;
     if (r->own_place < 0 || r->n != 3 || r->quotas[0].needs != 2 || r->placement->former) return -1;
-    if (!dkv_has(replica->options.features->level, DKV_FEATURE_HOMES)) return -1;
+    if (!dkv_has_homes(replica)) return -1;
     dkv_homes homes = dkv_homes_of(replica, r->list, r->quotas[0].places);
     unsigned k = dkv_replica_is_own(r, homes.places[0]);
     bool is_up = dkv_restart_want(replica, at, homes.members[k]) == DKV_REACH_UP &&

@@ -268,8 +268,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
     reply.restarting = setback->restarting;
     bool is_shared = a->line && a->line->is_shared, has_grown = has_outgrown(a);
     /* After a collision or the failure of one node, the next attempt will probably succeed. */
-    bool is_passing =
-        setback->is_unknown && dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+    bool is_passing = setback->is_unknown && dkv_has_homes(replica);
     replica->counts.aborted_attempts += a->members.first != NULL;
     for (dkv_transaction *t; (t = a->members.first);) {
         bool is_cause = setback->slot && is_concerned(a, t);
@@ -778,7 +777,7 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
     a->is_large = first->is_large;
     a->until_ns = dkv_replica_patient_until(replica, at->now_ns);
     a->age = first->age;
-    bool has_homes = dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
+    bool has_homes = dkv_has_homes(replica);
     if (!has_homes) a->shared_keys_max = DKV_SHARED_KEYS_FORMER;
     a->guesses = has_homes && !dkv_replica_task_add(replica, &a->task, &attempt_kind);
     take_members(replica, at, a, a->shared_keys_max);

@@ -97,10 +97,6 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
 
 /* ---- forwarding ---- */
 
-static bool has_homes(const dkv_replica *replica) {
-    return dkv_has(replica->options.features->level, DKV_FEATURE_HOMES);
-}
-
 typedef enum warmth { COLD, WARM, HOT } warmth;
 
 /* Counts a use of the key. One that is used once or twice, like that of a job, cannot drive a hot
@@ -137,7 +133,7 @@ static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_tran
 static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
                   const dkv_homes *homes, bool has_hot) {
     const dkv_placement *placement = replica->options.placement;
-    if (!has_homes(replica)) return t->asked.stays;
+    if (!dkv_has_homes(replica)) return t->asked.stays;
     if ((t->is_alone && !t->is_large) || (has_hot && placement->map->n_members > homes->n))
         return false;
     for (size_t i = 0; i < t->n_keys; i++) {
@@ -219,7 +215,7 @@ static void transaction_answered(dkv_replica *replica, const dkv_moment *at, tas
     bool is_valid = reply->err ? !is_applied && reply->outcome != DKV_OUTCOME_NONE &&
                                      dkv_answers_check(reply->answers) >= 0
                                : is_applied && reply->has_answers;
-    bool is_refused = reply->err == DKV_ERR_UNAVAILABLE || (reply->stale && has_homes(replica));
+    bool is_refused = reply->err == DKV_ERR_UNAVAILABLE || (reply->stale && dkv_has_homes(replica));
     if (!is_valid) {
         end_forwarded(replica, at, t, DKV_ERR_PROTOCOL);
     } else if (reply->outcome == DKV_OUTCOME_UNKNOWN) {
@@ -391,7 +387,7 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     t->n_named = t->n_keys;
     t->named_len = t->names_len;
     t->is_alone |= has_watch(asked->conditions);
-    t->is_apart |= asked->conditions.len || !has_homes(replica);
+    t->is_apart |= asked->conditions.len || !dkv_has_homes(replica);
     t->is_cautious = has_watch(asked->conditions) || dkv_commands_needs(asked->commands).is_script;
     if (err) {
         dkv_transaction_refuse(replica, at, t, err, named.why ? named.why : NO_MEMORY_TEXT);
