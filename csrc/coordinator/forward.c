@@ -114,14 +114,8 @@ static void note_missing(write_request *w, const dkv_node_names *missing) {
     }
 }
 
-bool dkv_forward_may_resend(write_request *w) {
-    if (w->r.phase != WRITE_FORWARDED || dkv_op_writes(w->r.op)) return false;
-    w->r.phase = WRITE_STARTING;
-    return true;
-}
-
-/* Rule f. */
-static bool is_too_late(const dkv_moment *at, write_request *w, const dkv_reply *reply) {
+/* Rule f. Counts the refusal, and returns whether another try follows. */
+static bool note_stale(const dkv_moment *at, write_request *w, const dkv_reply *reply) {
     dkv_update *u = w->update;
     if (!u || !reply->stale || reply->outcome == DKV_OUTCOME_UNKNOWN || w->value_lost) return false;
     if (!dkv_op_writes(w->r.op)) return !u->refusals++;
@@ -135,7 +129,7 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
     if (!reply->err && depends_on_pace(w) && w->value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
     }
-    if (reply->err && is_too_late(at, w, reply)) {
+    if (reply->err && note_stale(at, w, reply)) {
         w->forwarding.tried &= (uint16_t) ~(1u << i);
         w->r.phase = WRITE_STARTING;
         w->r.progress[i] = NOT_ASKED;

@@ -364,10 +364,6 @@ struct dkv_way;
 void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request *w,
                       const struct dkv_way *way);
 
-/* The coordinator has failed. Returns true if the request changes nothing, and so is in the phase
- * STARTING again. */
-bool dkv_forward_may_resend(write_request *w);
-
 /* Replica `i` has answered. Returns true if the write is in the phase STARTING again; otherwise the
  * reply is the result. */
 bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,

@@ -9,6 +9,7 @@
  *   STARTING -> FORWARDED    forward: this node is not a replica, and cannot be the relay
  *                            forward_or_refuse: it cannot reach enough replicas
  *   FORWARDED -> STARTING    dkv_forward_goes_on: neither can the coordinator; see forward.c
+ *                            dkv_write_peer_changed: it has failed, and the update only reads
  *   STARTING -> end          dkv_write_refuse: NOT_APPLIED
  *   STARTING -> IN_ROUND     let_majority_decide: the write has a condition; see update.c
  *   SENT -> STARTING         dkv_relay_withdraws: all replicas have declined the record
@@ -802,7 +803,8 @@ void dkv_write_peer_changed(dkv_replica *replica, const dkv_moment *at, write_re
     } else if (w->r.progress[i] == ASKED &&
                dkv_peers_reach(replica->options.peers, peer) != DKV_REACH_UP) {
         w->r.progress[i] = FAILED;
-        if (dkv_forward_may_resend(w)) {
+        if (w->r.phase == WRITE_FORWARDED && !dkv_op_writes(w->r.op)) {
+            w->r.phase = WRITE_STARTING;
             attempt(replica, at, w);
         } else {
             settle(replica, at, w);
