@@ -6,7 +6,8 @@
 #include "coordinator/round.h"
 #include "heal/horizon.h"
 
-#define ALL_THREE 7u /* a mask of places */
+#define ALL_THREE 7u    /* a mask of places */
+#define PAUSE_MS 10000u /* rule 6 */
 
 static bool is_in_sync(const dkv_replica *replica, uint64_t token) {
     return dkv_trust_proves_absence(replica->options.trust, token) ||
@@ -42,11 +43,12 @@ bool dkv_offer_take(dkv_replica *replica, dkv_key_hash hash, const dkv_message *
 
 /* ---- the coordinator ---- */
 
-static bool are_three_up(dkv_replica *replica, const dkv_moment *at, const uint16_t *list,
+/* Rule 6, for these replicas. `reads` and `others` are masks of places in `list`. */
+static bool may_offer_to(dkv_replica *replica, const dkv_moment *at, const uint16_t *list,
                          unsigned reads, unsigned others) {
-    if (at->now_ns < replica->coordinator->offers_ns) return false;
     const dkv_peers *peers = replica->options.peers;
     bool is_replica = false;
+    if (at->now_ns < replica->coordinator->offers_ns) return false;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_OFFERS)) return false;
     if (reads != ALL_THREE || (others != reads && !DKV_PLANTED(OFFER_WHILE_MOVING))) return false;
     for (unsigned i = 0; i < 3; i++) {
@@ -61,8 +63,6 @@ static bool are_three_up(dkv_replica *replica, const dkv_moment *at, const uint1
     return is_replica;
 }
 
-#define PAUSE_MS 10000u
-
 void dkv_offers_pause(dkv_replica *replica, const dkv_moment *at) {
     replica->coordinator->offers_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS);
 }
@@ -70,7 +70,7 @@ void dkv_offers_pause(dkv_replica *replica, const dkv_moment *at) {
 bool dkv_offer_fits(dkv_replica *replica, const dkv_moment *at, uint64_t token) {
     dkv_replicas replicas;
     dkv_placement_find(replica->options.placement, token, &replicas);
-    return are_three_up(replica, at, replicas.list, replicas.reads, replicas.others);
+    return may_offer_to(replica, at, replicas.list, replicas.reads, replicas.others);
 }
 
 static bool may_change(const write_request *w) {
@@ -86,7 +86,7 @@ bool dkv_offer_is_possible(dkv_replica *replica, const dkv_moment *at, const dkv
         return false;
     }
     while (w && !may_change(w)) w = w->update->next;
-    return w && are_three_up(replica, at, r->list, r->quotas[0].places, r->quotas[1].places) &&
+    return w && may_offer_to(replica, at, r->list, r->quotas[0].places, r->quotas[1].places) &&
            is_in_sync(replica, r->hash.token);
 }
 
