@@ -542,7 +542,7 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     a->awaits_all |= t->asked.awaits_all;
     a->locks_all |= t->losses >= LOSSES_MAX;
     a->guesses &= !t->has_tried;
-    if (dkv_transaction_needs_notice(t)) dkv_notice_send(at, t, a->id);
+    if (dkv_transaction_needs_notice(t)) dkv_notices_send(at, t, a->id);
 }
 
 /* Takes transactions from the line, with at most so many further keys. If that is none, the keys

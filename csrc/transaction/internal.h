@@ -203,19 +203,14 @@ static inline bool dkv_transaction_needs_notice(const dkv_transaction *t) {
 int dkv_notices_expect(dkv_replica *replica, dkv_transaction *t);
 void dkv_notices_forget(dkv_replica *replica, const dkv_transaction *t);
 
-void dkv_notice_send(const dkv_moment *at, dkv_transaction *t, dkv_version attempt);
+void dkv_notices_send(const dkv_moment *at, dkv_transaction *t, dkv_version attempt);
 
 /* The first member that waits for its confirmation, or NULL. */
 dkv_transaction *dkv_notices_find_unconfirmed(const dkv_attempt *a);
 
 /* A NOTICE has come for a transaction that this node has forwarded. */
-void dkv_notice_received(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+void dkv_notices_receive(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          uint16_t peer, dkv_version attempt);
-
-/* Rule 3, after a confirmed notice. The caller then ends the transaction with `reply`, which goes
- * to the client only if the node cannot find out more. */
-void dkv_notice_doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
-                      const dkv_reply *reply);
 
 /* ---- guess.c ---- */
 

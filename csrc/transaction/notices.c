@@ -9,8 +9,6 @@
  *    transaction at once. Otherwise it resolves the latest attempt, and traces its decision.
  *    Earlier attempts have ended without the transaction. */
 #include "base/err.h"
-#include "coordinator/doubt.h"
-#include "coordinator/meeting.h"
 #include "transaction/internal.h"
 
 /* Links and ids are small numbers. */
@@ -31,7 +29,7 @@ void dkv_notices_forget(dkv_replica *replica, const dkv_transaction *t) {
 
 /* ---- the coordinator, and a node between ---- */
 
-void dkv_notice_send(const dkv_moment *at, dkv_transaction *t, dkv_version attempt) {
+void dkv_notices_send(const dkv_moment *at, dkv_transaction *t, dkv_version attempt) {
     dkv_message notice = {.kind = DKV_MSG_NOTICE, .id = t->to.id, .attempt = attempt};
     t->noticed = (dkv_version){0};
     at->effects->send(at->effects->user, t->to.link, &notice);
@@ -66,29 +64,13 @@ dkv_transaction *dkv_notices_find_unconfirmed(const dkv_attempt *a) {
 
 /* ---- the entry node, and a node between ---- */
 
-void dkv_notice_received(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+void dkv_notices_receive(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          uint16_t peer, dkv_version attempt) {
     if (t->forwarded_to != peer && !DKV_PLANTED(CONFIRM_NOTICE_LATE)) return;
     if (t->to.link) {
-        if (!DKV_PLANTED(NOTICE_DIRECTLY)) dkv_notice_send(at, t, attempt);
+        if (!DKV_PLANTED(NOTICE_DIRECTLY)) dkv_notices_send(at, t, attempt);
     } else if (dkv_version_cmp(attempt, t->noticed) >= 0) {
         t->noticed = attempt;
         confirm(replica, at, t, peer, attempt);
     }
-}
-
-void dkv_notice_doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
-                      const dkv_reply *reply) {
-    dkv_request asked = t->asked;
-    asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
-    for (size_t i = 0; i < t->n_keys && !DKV_PLANTED(DECIDE_BY_READ); i++) {
-        replica->hooks.lock_is_stale(replica, at, t->noticed, t->keys[i].database, t->keys[i].key);
-    }
-    dkv_doubt_begin(replica, at, &t->to,
-                    &(dkv_doubt_case){.asked = &asked,
-                                      .reply = reply,
-                                      .attempt = t->noticed,
-                                      .may_repeat = true,
-                                      .deadline_ns = t->deadline_ns,
-                                      .waits_until_ns = t->waits_until_ns});
 }

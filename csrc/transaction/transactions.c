@@ -181,12 +181,30 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
     return true;
 }
 
+/* Rule 3 of notices.c, after a confirmed notice. The caller then ends the transaction with `reply`,
+ * which goes to the client only if the node cannot find out more. */
+static void doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
+                  const dkv_reply *reply) {
+    dkv_request asked = t->asked;
+    asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
+    for (size_t i = 0; i < t->n_keys && !DKV_PLANTED(DECIDE_BY_READ); i++) {
+        dkv_attempt_resolve(replica, at, t->noticed, t->keys[i].database, t->keys[i].key);
+    }
+    dkv_doubt_begin(replica, at, &t->to,
+                    &(dkv_doubt_case){.asked = &asked,
+                                      .reply = reply,
+                                      .attempt = t->noticed,
+                                      .may_repeat = true,
+                                      .deadline_ns = t->deadline_ns,
+                                      .waits_until_ns = t->waits_until_ns});
+}
+
 /* The coordinator does not know the outcome, or has not answered. */
 static void end_unknown(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                         const dkv_reply *reply) {
     bool is_entry = !t->to.link && t->asked.ticket.hlc;
     if (is_entry ? t->noticed.hlc : may_change(t)) {
-        if (is_entry) dkv_notice_doubt(replica, at, t, reply);
+        if (is_entry) doubt(replica, at, t, reply);
         dkv_transaction_end(replica, at, t, reply);
     } else if (at->now_ns < t->deadline_ns) {
         line_up(replica, at, t);
@@ -209,7 +227,7 @@ static void transaction_answered(dkv_replica *replica, const dkv_moment *at, tas
     dkv_transaction *t = (dkv_transaction *)asked;
     const dkv_reply *reply = &message->forward_reply;
     if (message->kind == DKV_MSG_NOTICE)
-        dkv_notice_received(replica, at, t, peer, message->attempt);
+        dkv_notices_receive(replica, at, t, peer, message->attempt);
     if (message->kind != DKV_MSG_FORWARD_REPLY || t->forwarded_to != peer) return;
     bool is_applied = reply->outcome == DKV_OUTCOME_APPLIED;
     bool is_valid = reply->err ? !is_applied && reply->outcome != DKV_OUTCOME_NONE &&
