@@ -22,12 +22,10 @@
 #include "coordinator/offer.h"
 #include "transaction/internal.h"
 
-#define MEMBERS_MAX 256u
 #define READS_BYTES (24 * DKV_VALUE_MAX) /* that the reads in flight may bring */
 #define CRAMPED_STEPS 3u                 /* see dkv_node_options */
 #define RUN_WORK 20000u                  /* that each run counts at least */
 #define FAILURES_MAX 3u                  /* then a transaction fails with the error of the step */
-#define LOSSES_MAX 2u                    /* then it locks all its keys */
 #define PAUSE_MS 20u                     /* after an error, at most */
 #define REPEAT_MS 3000u /* so long a coordinator tries to unlock; then resolvers take over */
 #define FINISH_MS 20u   /* nobody waits for the last step, so many attempts share its messages */
@@ -508,62 +506,6 @@ static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
 
-/* The number of slots that the attempt lacks for a transaction, or would have to lock. */
-static size_t count_lacking(const dkv_attempt *a, const dkv_transaction *t) {
-    size_t n = 0;
-    for (size_t i = 0; i < t->n_keys; i++) {
-        const dkv_used_key *key = &t->keys[i];
-        const dkv_slot *slot = dkv_attempt_find(a, key->hash);
-        n += !slot || (key->changes && !slot->wants_lock && !a->is_cautious);
-    }
-    return n;
-}
-
-static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv_transaction *t) {
-    const dkv_transaction *first = a->members.first;
-    assert((!first || (!first->is_alone && !t->is_alone)) && "rule 10");
-    assert(!a->has_run && (a->line->is_shared || t->token == a->line->id) && "rule 12");
-    for (size_t i = 0; i < t->n_keys; i++) {
-        dkv_used_key *key = &t->keys[i];
-        size_t n = a->n_slots;
-        key->slot = dkv_attempt_slot(replica, a, key->database, key->key, key->hash);
-        if (key->slot) {
-            key->slot->only_reads =
-                (a->n_slots > n || key->slot->only_reads) && !key->writes && !t->is_cautious;
-            key->slot->wants_lock |= key->changes && !t->is_cautious && !a->is_cautious;
-            continue;
-        }
-        dkv_transaction_refuse(replica, at, t, DKV_ERR_BUSY, TOO_MANY_VALUES);
-        return;
-    }
-    dkv_transaction_move(t, &a->members);
-    t->attempt = a;
-    t->seed = dkv_rand_next(&replica->commands_rand);
-    a->awaits_all |= t->asked.awaits_all;
-    a->locks_all |= t->losses >= LOSSES_MAX;
-    a->guesses &= !t->has_tried;
-    if (dkv_transaction_needs_notice(t)) dkv_notices_send(at, t, a->id);
-}
-
-/* Takes transactions from the line, with at most so many further keys. If that is none, the keys
- * are read, and it is too late for a notice. */
-static void take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, size_t room) {
-    dkv_transaction *t = a->line->waiting.first;
-    bool is_late = !room;
-    for (unsigned i = 0; t && i < MEMBERS_MAX; i++) {
-        dkv_transaction *next = t->next, *first = a->members.first;
-        if (first && first->is_alone) return;
-        size_t lacking = first && t->is_alone ? SIZE_MAX : count_lacking(a, t);
-        if (!first && !is_late && lacking > room) lacking = room;
-        bool fits = t->asked.level == a->level && lacking <= room;
-        if (fits && !(is_late && dkv_transaction_needs_notice(t))) {
-            room -= lacking;
-            join(replica, at, a, t);
-        }
-        t = next;
-    }
-}
-
 /* The values are too large for one attempt. */
 static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_transaction *first = a->members.first;
@@ -658,7 +600,7 @@ static bool prepare_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
         dkv_replica_task_wake(replica, &a->task, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
         return false;
     }
-    if (!a->has_guesses) take_members(replica, at, a, 0);
+    if (!a->has_guesses) dkv_attempt_take_members(replica, at, a, 0);
     dkv_attempt_give_times(replica, at, a);
     a->has_run = !a->has_guesses;
     return true;
@@ -780,7 +722,7 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
     bool has_homes = dkv_has_homes(replica);
     if (!has_homes) a->shared_keys_max = DKV_SHARED_KEYS_FORMER;
     a->guesses = has_homes && !dkv_replica_task_add(replica, &a->task, &attempt_kind);
-    take_members(replica, at, a, a->shared_keys_max);
+    dkv_attempt_take_members(replica, at, a, a->shared_keys_max);
     for (const dkv_transaction *t = a->members.first; t; t = t->next) {
         if (t->age < a->age) a->age = t->age;
     }

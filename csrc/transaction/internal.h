@@ -4,6 +4,7 @@
  * - leftovers.c: finds attempts whose coordinator has gone
  * - attempt.c: sends the steps
  * - attempt_run.c: runs the commands
+ * - members.c: chooses the transactions of an attempt
  * - slots.c: the keys of an attempt
  * - guess.c: takes states from the own store
  * - stage.c: loads pages; brings new ones, and large values, to their keys
@@ -283,6 +284,13 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
 
 /* Answers a member of an attempt whose deadline has passed. */
 void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
+
+/* ---- members.c ---- */
+
+/* Takes transactions from the line, with at most so many further keys. If that is none, the keys
+ * are read, and it is too late for a notice. */
+void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a,
+                              size_t room);
 
 /* ---- slots.c ---- */
 

@@ -1,0 +1,63 @@
+/* Which transactions share an attempt (transaction.h, rules 10, 12 and 19). */
+#include <assert.h>
+
+#include "base/err.h"
+#include "transaction/internal.h"
+
+#define MEMBERS_MAX 256u
+#define LOSSES_MAX 2u /* of checks; then a transaction locks all its keys */
+
+/* The number of slots that the attempt lacks for a transaction, or would have to lock. */
+static size_t count_lacking(const dkv_attempt *a, const dkv_transaction *t) {
+    size_t n = 0;
+    for (size_t i = 0; i < t->n_keys; i++) {
+        const dkv_used_key *key = &t->keys[i];
+        const dkv_slot *slot = dkv_attempt_find(a, key->hash);
+        n += !slot || (key->changes && !slot->wants_lock && !a->is_cautious);
+    }
+    return n;
+}
+
+static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv_transaction *t) {
+    const dkv_transaction *first = a->members.first;
+    assert((!first || (!first->is_alone && !t->is_alone)) && "rule 10");
+    assert(!a->has_run && (a->line->is_shared || t->token == a->line->id) && "rule 12");
+    for (size_t i = 0; i < t->n_keys; i++) {
+        dkv_used_key *key = &t->keys[i];
+        size_t n = a->n_slots;
+        key->slot = dkv_attempt_slot(replica, a, key->database, key->key, key->hash);
+        if (key->slot) {
+            key->slot->only_reads =
+                (a->n_slots > n || key->slot->only_reads) && !key->writes && !t->is_cautious;
+            key->slot->wants_lock |= key->changes && !t->is_cautious && !a->is_cautious;
+            continue;
+        }
+        dkv_transaction_refuse(replica, at, t, DKV_ERR_BUSY, TOO_MANY_VALUES);
+        return;
+    }
+    dkv_transaction_move(t, &a->members);
+    t->attempt = a;
+    t->seed = dkv_rand_next(&replica->commands_rand);
+    a->awaits_all |= t->asked.awaits_all;
+    a->locks_all |= t->losses >= LOSSES_MAX;
+    a->guesses &= !t->has_tried;
+    if (dkv_transaction_needs_notice(t)) dkv_notices_send(at, t, a->id);
+}
+
+void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a,
+                              size_t room) {
+    dkv_transaction *t = a->line->waiting.first;
+    bool is_late = !room;
+    for (unsigned i = 0; t && i < MEMBERS_MAX; i++) {
+        dkv_transaction *next = t->next, *first = a->members.first;
+        if (first && first->is_alone) return;
+        size_t lacking = first && t->is_alone ? SIZE_MAX : count_lacking(a, t);
+        if (!first && !is_late && lacking > room) lacking = room;
+        bool fits = t->asked.level == a->level && lacking <= room;
+        if (fits && !(is_late && dkv_transaction_needs_notice(t))) {
+            room -= lacking;
+            join(replica, at, a, t);
+        }
+        t = next;
+    }
+}
