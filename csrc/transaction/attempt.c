@@ -1,6 +1,6 @@
 /* Sends the steps of an attempt (transaction.h). The phases, and the functions that change them:
  *
- *   READS -> CHECKS       read: all keys are read, and the results of the run are final
+ *   READS -> CHECKS       read_keys: all keys are read, and the results of the run are final
  *   CHECKS -> COMMITS     commit: all keys are intact, and some change
  *   COMMITS -> CHECKS     await_commit: its offer could not make the checks
  *   COMMITS -> RESOLVES   await_commit: its outcome is unknown. A resolver begins in this phase
@@ -447,7 +447,7 @@ static void commit(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_buf_free(&made.receipts);
 }
 
-/* ---- reading ---- */
+/* ---- checking ---- */
 
 static void send_stage(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot) {
     dkv_buf list = {0};
@@ -483,7 +483,7 @@ static void send_checks(dkv_replica *replica, const dkv_moment *at, dkv_attempt 
 /* Whether the offer of the commit can make the checks. Versions do not show that a key has
  * expired. */
 static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attempt *a) {
-    if (a->has_folded || DKV_PLANTED(SKIP_CHECK) || DKV_PLANTED(CHECK_EARLY)) return false;
+    if (DKV_PLANTED(SKIP_CHECK) || DKV_PLANTED(CHECK_EARLY)) return false;
     if (a->is_large) return false; /* its checks would not fit into a message */
     uint64_t set = dkv_set_at(replica, a->decision->hash.token);
     bool changes = false;
@@ -498,13 +498,15 @@ static bool may_fold(dkv_replica *replica, const dkv_moment *at, const dkv_attem
 }
 
 static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    bool is_first = a->phase == DKV_ATTEMPT_READS; /* otherwise an offer has failed to check */
     a->phase = DKV_ATTEMPT_CHECKS;
     dkv_attempt_choose_staged(replica, a);
-    a->folds = may_fold(replica, at, a);
-    a->has_folded = true;
+    a->folds = is_first && may_fold(replica, at, a);
     if (!a->folds) send_checks(replica, at, a);
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
 }
+
+/* ---- reading ---- */
 
 /* The values are too large for one attempt. */
 static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {

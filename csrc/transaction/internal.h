@@ -162,7 +162,7 @@ typedef struct dkv_attempt {
     bool guesses, has_guesses; /* it may; some slots have one */
     bool has_guessed;          /* some slots have had one */
     bool has_run;              /* on states that steps have read */
-    bool folds, has_folded;    /* the COMMIT has the checks; one has had them */
+    bool folds;                /* the COMMIT has the checks */
     bool is_large;             /* see rule 19 */
     bool has_lost_member;      /* since it has sent the COMMIT */
     bool is_committed;
