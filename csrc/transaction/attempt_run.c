@@ -77,8 +77,9 @@ static bool holds(const dkv_slot *slot, const dkv_expectation *condition) {
 static bool all_hold(const dkv_transaction *t) {
     for (dkv_slice list = t->asked.conditions; list.len;) {
         dkv_expectation condition = dkv_conditions_next(&list);
-        slot_of(t, &condition)->is_watched |= condition.kind == DKV_EXPECT_WATCH;
-        if (!holds(slot_of(t, &condition), &condition)) return false;
+        dkv_slot *slot = slot_of(t, &condition);
+        slot->is_watched |= condition.kind == DKV_EXPECT_WATCH;
+        if (!holds(slot, &condition)) return false;
     }
     return true;
 }
@@ -203,7 +204,8 @@ static void put_publications_first(run *r) {
     if (DKV_PLANTED(PUBLISH_IN_RUN)) r->replica->hooks.publish(r->replica, r->at, list, 0, NULL);
 }
 
-static fate run_commands(dkv_replica *replica, run *r) {
+static fate run_commands(run *r) {
+    const dkv_replica *replica = r->replica;
     dkv_transaction *t = r->t;
     dkv_copy *copies = (dkv_copy *)(void *)(r->values + t->n_keys);
     dkv_copies_index index;
@@ -350,30 +352,33 @@ static fate check_changes(run *r) {
     return HAS_RESULT;
 }
 
+/* The commands have run to their end. Keeps their answers, unless these fail the member. */
+static fate check_result(run *r) {
+    dkv_transaction *t = r->t;
+    dkv_slice answers = dkv_buf_slice(&r->answers.encoded);
+    if (overflows_after_watch(t, answers)) {
+        return fail(t, DKV_ERR_INVALID,
+                    "a value would exceed 1,048,576 bytes; nothing was changed");
+    }
+    if (t->asked.is_strict) check_answers(r->replica, t, answers);
+    if (t->err) return HAS_RESULT;
+    if (dkv_replica_keep(r->replica, &t->answers, answers)) return lack_memory(t);
+    if (t->asked.transaction_id.len && t->asked.commands.len) {
+        r->values[0] = receipt_of(t, r->attempt->now);
+    }
+    return check_changes(r);
+}
+
 /* Runs the commands, and keeps their answers and changes if all is well. */
-static fate apply(dkv_replica *replica, run *r) {
+static fate apply(run *r) {
     dkv_transaction *t = r->t;
     size_t n = t->n_keys;
     if (dkv_buf_reserve(&r->room, (n + 1) * (sizeof(dkv_value) + sizeof(dkv_copy)))) {
         return lack_memory(t);
     }
     r->values = (dkv_value *)(void *)r->room.data;
-    fate result = run_commands(replica, r);
-    if (result == HAS_RESULT && !t->err &&
-        overflows_after_watch(t, dkv_buf_slice(&r->answers.encoded))) {
-        fail(t, DKV_ERR_INVALID, "a value would exceed 1,048,576 bytes; nothing was changed");
-    }
-    if (result == HAS_RESULT && !t->err && t->asked.is_strict) {
-        check_answers(replica, t, dkv_buf_slice(&r->answers.encoded));
-    }
-    if (result == HAS_RESULT && !t->err) {
-        if (dkv_replica_keep(replica, &t->answers, dkv_buf_slice(&r->answers.encoded))) {
-            lack_memory(t);
-        } else if (t->asked.transaction_id.len && t->asked.commands.len) {
-            r->values[0] = receipt_of(t, r->attempt->now);
-        }
-    }
-    if (result == HAS_RESULT && !t->err) result = check_changes(r);
+    fate result = run_commands(r);
+    if (result == HAS_RESULT && !t->err) result = check_result(r);
     for (size_t i = 0; i < n; i++) {
         if (result == HAS_RESULT && !t->err && r->values[i].has_changed) {
             dkv_edit_adopt(&t->keys[i].slot->edit, &r->values[i], r->attempt->now);
@@ -382,13 +387,14 @@ static fate apply(dkv_replica *replica, run *r) {
             dkv_value_free(&r->values[i]);
         }
     }
-    if (t->err && t->why) dkv_replica_drop(replica, &t->answers);
+    if (t->err && t->why) dkv_replica_drop(r->replica, &t->answers);
     dkv_buf_free(&r->answers.encoded);
     r->answers.lacks_memory = false;
     return result;
 }
 
-static fate run_member(dkv_replica *replica, run *r) {
+static fate run_member(run *r) {
+    dkv_replica *replica = r->replica;
     dkv_transaction *t = r->t;
     const dkv_value *receipt = t->asked.transaction_id.len ? &t->keys[0].slot->edit.value : NULL;
     assert((!receipt || t->keys[0].database == DKV_DATABASE_RESERVED) && "rule 13");
@@ -404,7 +410,7 @@ static fate run_member(dkv_replica *replica, run *r) {
         return fail(t, DKV_ERR_CONDITION, "a condition does not hold; nothing was changed");
     }
     if (t->lost_work > DKV_LOST_WORK_MAX) return fail_for_work(t);
-    return dkv_workspace_fits(replica, &r->attempt->workspace) ? apply(replica, r) : lack_memory(t);
+    return dkv_workspace_fits(replica, &r->attempt->workspace) ? apply(r) : lack_memory(t);
 }
 
 /* ---- all members ---- */
@@ -424,7 +430,7 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
     for (dkv_transaction *next = a->members.first; (r.t = next);) {
         next = r.t->next;
         bool has_room = r.work <= DKV_EDIT_TURN_WORK && r.receipts_len < DKV_RECEIPTS_FULL;
-        fate result = has_room ? run_member(replica, &r) : HAS_NO_ROOM;
+        fate result = has_room ? run_member(&r) : HAS_NO_ROOM;
         if (result == HAS_RESULT && r.t->has_changed && dkv_transaction_needs_notice(r.t)) {
             r.receipts_len += dkv_receipt_len(r.t->answers.len);
         }

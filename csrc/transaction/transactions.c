@@ -404,9 +404,10 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     if (!t->token && t->n_keys) t->token = t->keys[0].hash.token;
     t->n_named = t->n_keys;
     t->named_len = t->names_len;
-    t->is_alone |= has_watch(asked->conditions);
+    bool watches = has_watch(asked->conditions);
+    t->is_alone |= watches;
     t->is_apart |= asked->conditions.len || !dkv_has_homes(replica);
-    t->is_cautious = has_watch(asked->conditions) || dkv_commands_needs(asked->commands).is_script;
+    t->is_cautious = watches || dkv_commands_needs(asked->commands).is_script;
     if (err) {
         dkv_transaction_refuse(replica, at, t, err, named.why ? named.why : NO_MEMORY_TEXT);
     } else if (asked->begin_by_ms && at->wall_ms > asked->begin_by_ms) {
