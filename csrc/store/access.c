@@ -1,45 +1,8 @@
-/* What records and pages have in common: whether there is room for one, and how it is read. */
+/* Reads the record or the page of an index entry: from memory, by a job, or at once. */
 #include <string.h>
 
 #include "base/err.h"
 #include "store/store_impl.h"
-
-/* ---- room ---- */
-
-/* A write that dkv_store_admits has admitted must not fail because others started since then. */
-#define APPLY_SLACK 2u
-
-/* The space that must be free for a write; less if it has started already. */
-static dkv_space_need need_of(dkv_kind kind, bool has_started) {
-    if (kind == DKV_KIND_VALUE) return has_started ? DKV_SPACE_STARTED_VALUE : DKV_SPACE_NEW_VALUE;
-    return has_started ? DKV_SPACE_STARTED_DELETION : DKV_SPACE_NEW_DELETION;
-}
-
-/* 0 if there is room for a record. The limits are `slack` times those for new writes. */
-static int check_room(const dkv_store *store, dkv_kind kind, size_t record_bytes, unsigned slack) {
-    uint64_t waiting = dkv_append_unconfirmed(&store->append);
-    uint64_t most = store->unsynced_max_bytes * slack;
-    if (store->append.failed || store->meta.failed) return DKV_ERR_IO;
-    if (store->append.full) return DKV_ERR_NO_SPACE;
-    /* Records may be larger than a small segment, so their size counts when they are applied. */
-    uint64_t end = store->append.appended + (slack > 1 ? record_bytes : 0);
-    if (dkv_space_is_low(&store->space, end, need_of(kind, slack > 1))) return DKV_ERR_NO_SPACE;
-    if (waiting > 0 && waiting + record_bytes > most) return DKV_ERR_BUSY;
-    bool may_wait = kind == DKV_KIND_VALUE; /* deletions give merge something to free */
-    return may_wait && dkv_merge_holds_writes_up(store, slack) ? DKV_ERR_BUSY : DKV_OK;
-}
-
-int dkv_store_admits(const dkv_store *store, dkv_kind kind, size_t record_bytes) {
-    return check_room(store, kind, record_bytes, 1);
-}
-
-int dkv_store_check_started(dkv_store *store, dkv_kind kind, size_t record_bytes) {
-    int err = check_room(store, kind, record_bytes, APPLY_SLACK);
-    if (err == DKV_ERR_NO_SPACE) dkv_space_ask(&store->space); /* there may be more by now */
-    return err;
-}
-
-/* ---- reading ---- */
 
 #define PREFETCHED_MAX 2048u /* bytes of a record; the processor foresees the rest by itself */
 

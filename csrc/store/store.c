@@ -71,25 +71,6 @@ static int check_record(const dkv_record *record) {
     return record->version.hlc ? DKV_OK : DKV_ERR_INVALID; /* see catalogs.h */
 }
 
-bool dkv_store_is_almost_full(const dkv_store *store) {
-    uint64_t end = store->append.appended + DKV_LOG_RECORD_MAX;
-    return store->append.full || dkv_space_is_low(&store->space, end, DKV_SPACE_NEW_VALUE);
-}
-
-bool dkv_store_admits_origin(const dkv_store *store, uint64_t origin, size_t most) {
-    return dkv_origins_admit(&store->index.origins, origin, most);
-}
-
-void dkv_store_limit_index(dkv_store *store, uint64_t max_bytes) {
-    store->index_max_bytes = max_bytes;
-}
-
-int dkv_store_admits_key(const dkv_store *store, dkv_key_hash hash) {
-    dkv_index_entry entry;
-    if (!dkv_store_index_is_full(store)) return DKV_OK;
-    return dkv_index_get(&store->index, hash, &entry) ? DKV_OK : DKV_ERR_NO_MEMORY;
-}
-
 /* Two records with the same version must be the same write. This checks what is known without
  * reading the old record. After a restart, a tombstone may stand for an expired value. An import
  * brings the flat form of a tree with the version of its root. */

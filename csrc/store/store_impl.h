@@ -58,9 +58,6 @@ static inline dkv_index *dkv_store_index_of(dkv_store *store, uint64_t location)
     return dkv_location_is_page(location) ? &store->pages : &store->index;
 }
 
-/* The memory of both indexes, and of the anchors. */
-uint64_t dkv_store_index_bytes(const dkv_store *store);
-
 /* Puts the index entry of a record into the index and updates the statistics. `old` is the previous
  * entry of the key, or NULL; `replaced_at` is the log position after the new record. NO_MEMORY,
  * BUSY: nothing has changed. */
@@ -131,10 +128,17 @@ void dkv_store_list_unfinished(dkv_store *store, dkv_unfinished record);
 /* True while the disk has so little space that new values are refused. */
 bool dkv_store_space_is_low(const dkv_store *store);
 
-/* ---- access.c ---- */
+/* ---- index_limit.c ---- */
+
+/* The memory of both indexes, and of the anchors. */
+uint64_t dkv_store_index_bytes(const dkv_store *store);
+
+/* ---- room.c ---- */
 
 /* 0 if there is room for a record of a write that has started; see dkv_store_admits. */
 int dkv_store_check_started(dkv_store *store, dkv_kind kind, size_t record_bytes);
+
+/* ---- access.c ---- */
 
 /* dkv_store_find, dkv_store_read and dkv_store_read_now for an entry of either index. */
 bool dkv_store_find_entry(const dkv_store *store, const dkv_index_entry *entry, dkv_record *out);

@@ -1,0 +1,58 @@
+/* Whether the memory of the indexes has room for another key or page. */
+#include "base/err.h"
+#include "base/plant.h"
+#include "store/store_impl.h"
+
+#define ENTRY_BYTES_MAX 48u /* see index.h */
+/* With the reserve, an index has one entry for so many bytes of its limit ... */
+#define DECISION_BYTES 32u
+#define REPAIR_BYTES 30u
+#define STARTED_ENTRIES 32768u /* ... and these for writes in flight */
+
+static uint64_t anchor_bytes(const dkv_store *store) {
+    return store->anchors.by_token.len * DKV_ANCHOR_BYTES;
+}
+
+uint64_t dkv_store_index_bytes(const dkv_store *store) {
+    return dkv_index_bytes(&store->index) + store->pages.node_bytes + anchor_bytes(store);
+}
+
+uint64_t dkv_store_index_entries(const dkv_store *store) {
+    return store->index.total.count + store->pages.total.count +
+           anchor_bytes(store) / ENTRY_BYTES_MAX;
+}
+
+bool dkv_store_index_is_full(const dkv_store *store) {
+    if (!store->index_max_bytes || dkv_store_index_bytes(store) < store->index_max_bytes) {
+        return false;
+    }
+    uint64_t most = (dkv_store_index_entries(store) + 1) * ENTRY_BYTES_MAX +
+                    dkv_origins_bytes(&store->index.origins);
+    return most >= store->index_max_bytes || DKV_PLANTED(SPARSE_IS_FULL);
+}
+
+bool dkv_store_index_is_half_full(const dkv_store *store) {
+    return store->index_max_bytes && dkv_store_index_bytes(store) >= store->index_max_bytes / 2;
+}
+
+bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
+    if (!dkv_store_index_is_full(store) || DKV_PLANTED(ENDLESS_RESERVE)) return true;
+    uint64_t most =
+        store->index_max_bytes / (use == DKV_RESERVE_DECISION ? DECISION_BYTES : REPAIR_BYTES);
+    return dkv_store_index_entries(store) <
+           most + (use == DKV_RESERVE_STARTED ? STARTED_ENTRIES : 0);
+}
+
+bool dkv_store_admits_origin(const dkv_store *store, uint64_t origin, size_t most) {
+    return dkv_origins_admit(&store->index.origins, origin, most);
+}
+
+void dkv_store_limit_index(dkv_store *store, uint64_t max_bytes) {
+    store->index_max_bytes = max_bytes;
+}
+
+int dkv_store_admits_key(const dkv_store *store, dkv_key_hash hash) {
+    dkv_index_entry entry;
+    if (!dkv_store_index_is_full(store)) return DKV_OK;
+    return dkv_index_get(&store->index, hash, &entry) ? DKV_OK : DKV_ERR_NO_MEMORY;
+}
