@@ -207,10 +207,30 @@ static void read_records(dkv_replica *replica, marking *m) {
     }
 }
 
+/* Gives the record to the walk, and applies rule 6. NO_MEMORY. */
+static int add_root(dkv_replica *replica, const dkv_moment *at, marking *m,
+                    const dkv_record *record) {
+    dkv_anchor *anchor = m->anchor;
+    dkv_unfinished read = {dkv_record_hash(record), record->version};
+    int err = dkv_buf_append(&m->records, (dkv_slice){(const uint8_t *)&read, sizeof read});
+    if (!err) err = dkv_walk_add(m->walk, record);
+    if (err) return err;
+    uint64_t end_ms = dkv_end_ms(record->expires_ms);
+    anchor->sweep.kept_items = dkv_roots_items(record->type, record->value);
+    if (!anchor->items && !anchor->is_listed && !anchor->sweep.has_changed) { /* a start */
+        anchor->items = anchor->sweep.kept_items;
+        anchor->end_ms = end_ms;
+    }
+    bool has_ended = end_ms && end_ms + expired_delay_ms(replica) <= at->wall_ms;
+    if (has_ended && replica->ready && !DKV_PLANTED(KEEP_EXPIRED_PAGES)) {
+        replica->hooks.root_has_ended(replica, at, record);
+    }
+    return DKV_OK;
+}
+
 static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
                         const dkv_store_event *event) {
     marking *m = (marking *)t;
-    dkv_anchor *anchor = m->anchor;
     const dkv_record *record = &event->record;
     if (!m->err) m->err = event->err;
     dkv_store_entry newest;
@@ -222,23 +242,7 @@ static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
         if (m->reads == 0) walk_records(replica, at, m);
         return;
     }
-    if (!m->err) {
-        dkv_unfinished read = {dkv_record_hash(record), record->version};
-        m->err = dkv_buf_append(&m->records, (dkv_slice){(const uint8_t *)&read, sizeof read});
-    }
-    if (!m->err) m->err = dkv_walk_add(m->walk, record);
-    if (!m->err) {
-        uint64_t end_ms = dkv_end_ms(record->expires_ms);
-        anchor->sweep.kept_items = dkv_roots_items(record->type, record->value);
-        if (!anchor->items && !anchor->is_listed && !anchor->sweep.has_changed) { /* a start */
-            anchor->items = anchor->sweep.kept_items;
-            anchor->end_ms = end_ms;
-        }
-        bool has_ended = end_ms && end_ms + expired_delay_ms(replica) <= at->wall_ms;
-        if (has_ended && replica->ready && !DKV_PLANTED(KEEP_EXPIRED_PAGES)) {
-            replica->hooks.root_has_ended(replica, at, record);
-        }
-    }
+    if (!m->err) m->err = add_root(replica, at, m, record);
     if (--m->reads == 0) walk_records(replica, at, m);
 }
 

@@ -69,6 +69,20 @@ static int by_id(const void *left, const void *right) {
     return a->parent < b->parent ? -1 : a->parent > b->parent;
 }
 
+/* The first of the sorted visits that has this id or a higher one. */
+static visit *find_first(const visits *sorted, uint64_t id) {
+    size_t low = 0;
+    for (size_t high = sorted->len; low < high;) {
+        size_t middle = (low + high) / 2;
+        if (sorted->all[middle].id < id) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return sorted->all + low;
+}
+
 static bool has_failed(dkv_walk *walk) {
     if (!walk->err && walk->options.anchor->mark != walk->mark) walk->err = DKV_ERR_CANCELLED;
     return walk->err != DKV_OK;
@@ -169,16 +183,8 @@ static bool keep(dkv_replica *replica, const dkv_moment *at, dkv_walk *walk, dkv
 static void page_came(dkv_replica *replica, const dkv_moment *at, task *t, dkv_tree_page page) {
     visits *asked = &((batch *)t)->visits;
     dkv_walk *walk = ((batch *)t)->walk;
-    size_t low = 0;
-    for (size_t high = asked->len; low < high;) {
-        size_t middle = (low + high) / 2;
-        if (asked->all[middle].id < page.id) {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    for (visit *v = asked->all + low; v < asked->all + asked->len && v->id == page.id; v++) {
+    const visit *end = asked->all + asked->len;
+    for (visit *v = find_first(asked, page.id); v < end && v->id == page.id; v++) {
         if (has_failed(walk) || !keep(replica, at, walk, page, v->height == 0)) return;
         v->has_come = true;
         if (v->height) {
