@@ -65,24 +65,29 @@ static const char *name_of(const dkv_message *message) {
     return names[message->kind];
 }
 
+static bool has_field_of_level_3(const dkv_message *message) {
+    const dkv_request *asked = &message->forward;
+    if (message->pages.proof || message->pages.list.len || message->is_awaited) return true;
+    if (message->terms.kind) return true;
+    switch (message->kind) {
+    case DKV_MSG_APPLY: return dkv_type_has_roots(message->apply.type);
+    case DKV_MSG_FETCH_REPLY: return dkv_type_has_roots(message->fetch_reply.record.type);
+    case DKV_MSG_BROADCAST: return message->broadcast.publication.kind != DKV_PUBLICATION_DELIVERS;
+    case DKV_MSG_FORWARD: return asked->ticket.hlc || asked->passes || asked->avoids;
+    default: return false;
+    }
+}
+
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
-    if (message->kind == DKV_MSG_APPLY && dkv_type_has_roots(message->apply.type)) return 3;
-    if (message->kind == DKV_MSG_FETCH_REPLY &&
-        dkv_type_has_roots(message->fetch_reply.record.type))
-        return 3;
-    if (message->pages.proof || message->pages.list.len || message->is_awaited) return 3;
-    if (message->kind == DKV_MSG_BROADCAST && message->broadcast.publication.kind)
-        return DKV_FEATURE_QUESTIONS;
-    const dkv_request *asked = &message->forward;
-    bool is_forward = message->kind == DKV_MSG_FORWARD;
-    if (message->terms.kind || (is_forward && asked->ticket.hlc)) return DKV_FEATURE_TICKETS;
-    if (is_forward && (asked->passes || asked->avoids)) return DKV_FEATURE_HOMES;
+    if (has_field_of_level_3(message)) return 3;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
     if (message->kind == DKV_MSG_FETCH && message->fetch.is_first) return 2;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.record.type) return 2;
     if (message->kind == DKV_MSG_APPLY && message->apply.type) return 2;
+    const dkv_request *asked = &message->forward;
+    bool is_forward = message->kind == DKV_MSG_FORWARD;
     if (is_forward && (dkv_op_has_answers(asked->op) || asked->type || asked->any_type)) return 2;
     bool is_vote = message->kind == DKV_MSG_VOTE || message->kind == DKV_MSG_VOTE_REPLY;
     dkv_cluster_map *map;

@@ -87,11 +87,9 @@ static int add_record(scan_result *result, const dkv_scan *scan, const dkv_log_r
     touches |=
         result->also_later_roots && result->found.len && dkv_record_names_pages(&record->record);
     if (!touches || (record->record.key.len == 0 && !is_page)) return DKV_OK;
-    dkv_sim_loss loss = {record->record.version.hlc, {UINT64_MAX, UINT64_MAX}, .is_page = true};
-    if (!is_page) {
-        loss = (dkv_sim_loss){.token = dkv_record_hash(&record->record).token,
-                              .version = record->record.version};
-    }
+    dkv_sim_loss loss = {.version = record->record.version, .is_page = is_page};
+    loss.token = is_page ? record->record.version.hlc : dkv_record_hash(&record->record).token;
+    if (is_page) loss.version = (dkv_version){UINT64_MAX, UINT64_MAX};
     return dkv_buf_append(&result->found, (dkv_slice){(const uint8_t *)&loss, sizeof loss});
 }
 

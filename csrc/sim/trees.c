@@ -56,16 +56,10 @@ static bool find_root(const dkv_sim_node *sn, uint64_t token, dkv_key_hash *hash
            hash->token == token && entry->names_pages;
 }
 
-static bool is_in_sync(const dkv_sim_node *sn, uint64_t token) {
-    const dkv_trust *trust = dkv_node_trust(sn->node);
-    int64_t share = dkv_shares_find(trust->shares, token);
-    return share >= 0 && trust->states[share] == DKV_SHARE_IN_SYNC;
-}
-
 /* Until the store finds a damaged page, it builds further roots on it. */
 static void prolong_losses(dkv_sim_node *sn, uint64_t token) {
-    for (dkv_sim_loss *loss = sn->losses; sn->n_losses && loss < sn->losses + sn->n_losses;
-         loss++) {
+    for (size_t i = 0; i < sn->n_losses; i++) {
+        dkv_sim_loss *loss = &sn->losses[i];
         if (loss->is_page && loss->token == token) loss->at = sn->world->now;
     }
 }
@@ -93,7 +87,7 @@ static void check_tree(dkv_sim_node *sn, const dkv_anchor *anchor, bool may_be_d
     descend_from(&d, hash);
     if (!d.missing) return;
     sn->has_hole = true;
-    bool is_known = sn->damaged_at >= 0 && !is_in_sync(sn, anchor->token);
+    bool is_known = sn->damaged_at >= 0 && !dkv_node_has_share(sn->node, anchor->token);
     if ((is_known && (may_be_damaged || !is_new)) || sn->world->torn_tree[0]) return;
     snprintf(sn->world->torn_tree, sizeof sn->world->torn_tree,
              "at %" PRId64 " us, %s lacks page %" PRIx64 " of version %" PRIu64 ".%" PRIx64,
