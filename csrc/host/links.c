@@ -329,6 +329,19 @@ static bool must_refuse(const peer_link *link, const dkv_message *message) {
     return has_values && dkv_connection_backlog(&link->conn) > VALUES_MAX;
 }
 
+/* BUSY in place of a FETCH_REPLY or a PAGES_REPLY. Borrows from it. */
+static dkv_message refusal_of(const dkv_message *reply) {
+    dkv_message refusal = {.kind = reply->kind, .id = reply->id};
+    if (reply->kind == DKV_MSG_FETCH_REPLY) {
+        refusal.fetch_reply.err = DKV_ERR_BUSY;
+    } else {
+        refusal.page_batch = reply->page_batch;
+        refusal.page_batch.list = (dkv_slice){0};
+        refusal.page_batch.err = DKV_ERR_BUSY;
+    }
+    return refusal;
+}
+
 void dkv_host_send(void *user, dkv_link id, const dkv_message *message) {
     dkv_host *host = user;
     peer_link *link = dkv_map_get(&host->links, id);
@@ -336,14 +349,7 @@ void dkv_host_send(void *user, dkv_link id, const dkv_message *message) {
     dkv_message refusal;
     if (must_refuse(link, message)) {
         if (message->kind == DKV_MSG_PAGES) return; /* the peer fetches them when it needs them */
-        refusal = (dkv_message){.kind = message->kind, .id = message->id};
-        if (message->kind == DKV_MSG_FETCH_REPLY) {
-            refusal.fetch_reply.err = DKV_ERR_BUSY;
-        } else {
-            refusal.page_batch = message->page_batch;
-            refusal.page_batch.list = (dkv_slice){0};
-            refusal.page_batch.err = DKV_ERR_BUSY;
-        }
+        refusal = refusal_of(message);
         message = &refusal;
     }
     host->scratch.len = 0;
