@@ -3,8 +3,8 @@
  *
  * 1. Its entry node has failed or was slow, or had reached no other node since its start.
  * 2. There was a second failure (campaign/failures.h), or one that leaves no majority. For an
- * update only the entry node, the key's replicas and the links between these count. For a
- * transaction all members do, because any of them may keep its decision.
+ *    update only the entry node, the key's replicas and the links between these count. For a
+ *    transaction all members do, because any of them may keep its decision.
  * 3. An ordinary write of the update's key took place at the same time.
  * 4. The horizon has passed the update's ticket.
  * 5. The request has lasted until its deadline, and that was too short.
@@ -32,7 +32,7 @@ typedef struct dkv_outcomes {
     int64_t step_ns;    /* a round trip with a sync takes at most so long, without faults */
     int64_t silence_ns; /* then a silent peer counts as dead */
     dkv_failures failures;
-    int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone: */
+    int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
     uint32_t have_met; /* nodes that have reached another one since their start */
     uint64_t ops_known;
     dkv_followed *open;

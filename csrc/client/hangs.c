@@ -8,8 +8,7 @@
  *
  * A transaction that can be repeated freely has little patience, because a mistake costs only work.
  * Other writes have more, because their outcome may become unknown. If that is certain, because
- * they have no ticket, they wait for up to a quarter of their time: the node may just be busy.
- */
+ * they have no ticket, they wait for up to a quarter of their time: the node may be busy. */
 #include "client/internal.h"
 #include "value/transaction.h"
 

@@ -8,8 +8,8 @@ void dkv_base_send(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
     const request *r = &round->r;
     if (at->now_ns < round->sends_base_ns) return;
     round->sends_base_ns = at->now_ns + dkv_ns_of_ms(SEND_AGAIN_MS);
-    dkv_message apply = {.kind = DKV_MSG_APPLY,
-                         .is_awaited = true}; /* the next ask is its answer */
+    /* It has no id: the round learns from the next promises who has the base. */
+    dkv_message apply = {.kind = DKV_MSG_APPLY, .is_awaited = true};
     apply.apply = (dkv_record){.database = r->database,
                                .key = r->key,
                                .value = dkv_buf_slice(&round->value),

@@ -6,8 +6,8 @@
  * Rules:
  * 1. Each try has a *ticket*, a version of the entry node. Another node runs it only under a ballot
  *    from DKV_TICKET_EARLY_MS before the ticket to its *fence*, DKV_BEGIN_MS after. Otherwise the
- * try is refused as `stale`, and the next one has a new ticket, or none after three refusals. Then
- *    the coordinator gives it one, like an ordinary write that becomes an update.
+ *    try is refused as `stale`, and the next one has a new ticket, or none after three refusals.
+ *    Then the coordinator gives it one, like an ordinary write that becomes an update.
  * 2. A round names the version on which it builds, and has a receipt for each ticket whose update
  *    has changed the key. Replicas keep this in their journals (journal.h).
  * 3. In doubt, the entry node *seals* the key: a round writes it again, so that no earlier record
@@ -22,7 +22,7 @@
  *    gives such an update another ticket: the client gets `stale`, and sends it again.
  * 8. For a transaction, the seal is the step ABORT of the attempt that may commit it
  *    (transaction/notices.c). If the attempt has committed, the trace goes to the first round of
- * its decision, which has the receipts of its members. */
+ *    its decision, which has the receipts of its members. */
 #ifndef DKV_COORDINATOR_DOUBT_H
 #define DKV_COORDINATOR_DOUBT_H
 

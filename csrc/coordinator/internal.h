@@ -11,6 +11,7 @@
  * - write_end.c: what writes and updates have in common; write_try.c: whether they are tried again
  * - update.c: conditional writes, which a majority of the replicas decides on; round_reply.c: their
  *   answers; offer.h: in one round trip; meeting.h: at which node
+ * - bases.h: rounds of large collections; workspace.h: their pages; flat.h: what clients see
  * - doubt.h: finds out what has become of one; journal.h: what replicas remember for that
  * - edit.h: what these writes, and commands, do to a value
  * - steps.h: what a transaction does to one key; blocked.c: requests that find its lock
@@ -544,8 +545,7 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
 
 void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                      const dkv_message *message);
-/* Goes on with an APPLY that has waited for pages (heal/arrivals.h). Link 0: this node has sent it.
- */
+/* Goes on with an APPLY that has waited for pages (heal/arrivals.h). Link 0: from this node. */
 void dkv_serve_held(dkv_replica *replica, const dkv_moment *at, dkv_link link, uint16_t peer,
                     const dkv_message *message, int err);
 void dkv_serve_fetch(dkv_replica *replica, const dkv_moment *at, dkv_link link,

@@ -13,8 +13,8 @@
  *    Then it passes requests on to the next one.
  * 4. After DKV_PASSES_MAX passes, the receiver coordinates.
  * 5. A replica coordinates the requests of its own clients, unless the key has another node's
- * ballot of the last second. Rounds may collide then, so this needs tickets (doubt.h). A replica
- * that is unfit, or lacks a link to another one, misses ballots, so it never does this. */
+ *    ballot of the last second. Rounds may collide then, so this needs tickets (doubt.h). A replica
+ *    that is unfit, or lacks a link to another one, misses ballots, so it never does this. */
 #ifndef DKV_COORDINATOR_MEETING_H
 #define DKV_COORDINATOR_MEETING_H
 

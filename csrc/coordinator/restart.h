@@ -27,8 +27,8 @@
  *    client, or in the node that has the client's connection (retry.c). If a coordinator kept it,
  *    a write that its client has given up could replace a later one.
  * 6. While a node is away, the next home coordinates its updates (meeting.h). So before its first
- * round with a later replica, a node that has started sends RETURNED to that one. The peer answers
- * when it has a link to the node, and its rounds for the node's keys have ended.
+ *    round with a later replica, a node that has started sends RETURNED to that one. The peer
+ *    answers when it has a link to the node, and its rounds for the node's keys have ended.
  * 7. Nodes that are no replicas of these keys may not know yet that the node is back. So for a
  *    while, the peer passes on the updates that they forward to it.
  *

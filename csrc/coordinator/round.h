@@ -42,8 +42,7 @@ typedef struct dkv_round {
     bool has_expired;      /* the newest record, in the last run */
     dkv_buf pages;         /* the new ones of the record that was sent, see bases.h */
     int64_t sends_base_ns; /* not again before this time */
-    int64_t
-        closed_ns; /* while its runs lack pages: updates that join later wait for the next round */
+    int64_t closed_ns;     /* while runs lack pages: updates that join later get the next round */
     offer_phase offer;
     bool has_offered;    /* so it makes no further offer */
     uint16_t declined;   /* mask of places: still ASKED, but has declined the offer */

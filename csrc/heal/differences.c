@@ -236,8 +236,7 @@ bool dkv_heal_gives_way(const dkv_heal *heal, const dkv_moment *at) {
     return peer_serves || dkv_replica_serves(heal->replica, at);
 }
 
-/* Records go in groups, because one at a
- * time would cost several times as much CPU time. */
+/* Records go in groups, because one at a time would cost several times as much CPU time. */
 bool dkv_heal_has_budget(dkv_heal *heal, const dkv_moment *at) {
     if (at->now_ns >= heal->window_end_ns) {
         /* Timers are late, so a short time since the end of the last window counts too. */

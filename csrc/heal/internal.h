@@ -16,8 +16,9 @@
 #include "replica/state.h"
 
 #define DKV_HEAL_WINDOW_MS 5u /* while clients are served, transfers begin in groups */
-#define DKV_HEAL_AWAITS_PAGES \
-    0x8000u /* in `compared`: only holes keep the share from being in sync */
+
+/* In `compared`: only holes keep the share from being in sync. */
+#define DKV_HEAL_AWAITS_PAGES 0x8000u
 
 typedef struct repair repair;
 
@@ -143,8 +144,8 @@ bool dkv_heal_is_due(const dkv_heal *heal, uint16_t peer, uint32_t share);
 /* True while clients are served: transfers give way to them. */
 bool dkv_heal_gives_way(const dkv_heal *heal, const dkv_moment *at);
 
-/* Whether the permitted speed leaves room for a transfer. If not, `window_end_ns` is in the future.
- */
+/* Whether the permitted speed leaves room for a transfer. If not, it does at `window_end_ns` at
+ * the earliest. */
 bool dkv_heal_has_budget(dkv_heal *heal, const dkv_moment *at);
 
 /* True if this node's store refuses new values for lack of space. */

@@ -167,8 +167,8 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
                     (dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS &&
                      dkv_step_kind_of(asked) == DKV_STEP_UNLOCK);
     if (asked->is_repeated && !dkv_request_check(asked, NULL)) {
-        dkv_doubt_ask(replica, at, to,
-                      asked); /* no refusal may say that the first try has failed */
+        /* No refusal may say that the first try has failed. */
+        dkv_doubt_ask(replica, at, to, asked);
     } else if (is_taken) {
         admit(replica, at, to, asked);
     } else {

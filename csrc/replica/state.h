@@ -24,7 +24,7 @@ typedef struct dkv_replica_hooks {
                           uint8_t database, dkv_slice key);
     /* Whether the peer still owes the answer to a transaction. */
     bool (*awaits_transaction)(const dkv_replica *replica, uint16_t peer);
-    /* A request of any kind was not applied, has waited, and is admitted again. */
+    /* Admits a request of any kind that this node repeats, or the seal of a doubt. */
     void (*try_again)(dkv_replica *replica, const dkv_moment *at, reply_to to,
                       const dkv_request *next);
     /* A record that names pages has expired some time ago. */

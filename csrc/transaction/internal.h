@@ -18,8 +18,8 @@
 #include "model/transaction.h"
 #include "transaction/transaction.h"
 
-/* An attempt with so many keys takes only those of its first member. Resolvers of feature level 2
- * have less room. */
+/* An attempt with so many keys takes only further ones of its first member. Below feature level 3
+ * the limit is lower, because the resolvers of such nodes have less room. */
 #define DKV_SHARED_KEYS_MAX 1024u
 #define DKV_SHARED_KEYS_FORMER 128u
 

@@ -2,7 +2,7 @@
  * transaction has a ticket. Rules:
  *
  * 1. An attempt commits it only after the entry node has confirmed a *notice* with the attempt's
- * id. The notice travels beside the LOCKs, and goes back by the way that the transaction came.
+ *    id. The notice travels beside the LOCKs, and goes back by the way that the transaction came.
  * 2. If the confirmation is not there `attempt_ms` after the keys were read, the member is dropped,
  *    and its entry node coordinates it. So a node that hangs delays the others only once.
  * 3. An entry node in doubt confirms no more notices. If it has confirmed none, it repeats the
