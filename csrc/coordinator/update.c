@@ -48,6 +48,7 @@
  *
  * The phases of a round, and the functions that change them:
  *
+ *   new -> PAUSES     dkv_update_begin: it will make an offer, which other updates can still join
  *   ASKS -> PAUSES    pause: a later promise is in the way, too few replicas can answer, votes
  *                     may be in flight (rule e), or the record has just expired
  *   PAUSES -> ASKS    round_due; it also asks again if replicas do not answer
@@ -64,6 +65,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "base/owner.h"
 #include "base/plant.h"
 #include "coordinator/bases.h"
 #include "coordinator/doubt.h"
@@ -159,7 +161,7 @@ static void take_out(write_request *w) {
     w->update->next = NULL;
 }
 
-/* Answers all updates of a round that has written nothing. */
+/* Answers all updates of a round that has written nothing, and frees it. */
 static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
                        const char *detail) {
     while (round->first) {
@@ -167,6 +169,7 @@ static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
         take_out(w);
         dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, detail);
     }
+    round_free(replica, round);
 }
 
 /* ---- round 1: promises ---- */
@@ -257,7 +260,6 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, dkv_round *round
     if (!can_ask || dkv_replica_task_renew(replica, &round->r.task)) {
         refuse_all(replica, at, round, can_ask ? DKV_ERR_NO_MEMORY : DKV_ERR_CLOCK,
                    "no later version of the key can be made; nothing was written");
-        round_free(replica, round);
         return;
     }
     round->r.phase = ROUND_ASKS;
@@ -383,7 +385,6 @@ static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round 
     } else if (found == MAY_HAVE_EXPIRED) {
         refuse_all(replica, at, round, DKV_ERR_UNAVAILABLE,
                    TIME_IS_UNKNOWN "; nothing was written");
-        round_free(replica, round);
     } else {
         run(replica, at, round, found == EXPIRED);
     }
@@ -392,7 +393,6 @@ static void consider_life(dkv_replica *replica, const dkv_moment *at, dkv_round 
 static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (round->lacks_memory) {
         refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
-        round_free(replica, round);
         return;
     }
     progress own = round->r.progress[round->r.own_place];
@@ -439,7 +439,6 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     if (!err) err = dkv_base_apply_here(replica, at, round, &apply);
     if (err) {
         refuse_all(replica, at, round, err, why ? why : dkv_err_sentence(err));
-        round_free(replica, round);
         return;
     }
     dkv_store_entry own = {0};
@@ -621,10 +620,9 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
 
 /* If a page is gone, the other replicas have a newer record by now, or it is lost. */
 static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspace *workspace) {
-    dkv_round *round = (dkv_round *)(void *)((char *)workspace - offsetof(dkv_round, workspace));
+    dkv_round *round = DKV_OWNER(workspace, dkv_round, workspace);
     if (workspace->err == DKV_ERR_BUSY) {
         refuse_all(replica, at, round, DKV_ERR_BUSY, TOO_MANY_VALUES);
-        round_free(replica, round);
     } else if (workspace->err) {
         pause(replica, at, round, true);
     } else if (round->r.phase == ROUND_ASKS) {
@@ -929,19 +927,19 @@ static void round_stored(dkv_replica *replica, const dkv_moment *at, task *t,
 }
 
 static void round_due(dkv_replica *replica, const dkv_moment *at, task *t) {
-    request *r = (request *)t;
+    dkv_round *round = (dkv_round *)t;
+    request *r = &round->r;
     if (r->phase != ROUND_WRITES) {
-        ((dkv_round *)r)->is_impatient |= r->phase == ROUND_ASKS;
-        ((dkv_round *)r)->fetches_all |=
-            r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
-        ask_all(replica, at, (dkv_round *)r);
+        round->is_impatient |= r->phase == ROUND_ASKS;
+        round->fetches_all |= r->phase == ROUND_ASKS && r->progress[r->own_place] == ASKED;
+        ask_all(replica, at, round);
         return;
     }
-    if (((dkv_round *)r)->offer == OFFER_OPEN) dkv_offers_pause(replica, at);
+    if (round->offer == OFFER_OPEN) dkv_offers_pause(replica, at);
     for (unsigned i = 0; i < r->n; i++) {
         if (r->progress[i] == ASKED) r->progress[i] = FAILED;
     }
-    settle(replica, at, (dkv_round *)r);
+    settle(replica, at, round);
 }
 
 static void round_del(dkv_replica *replica, task *t) {
