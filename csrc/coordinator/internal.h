@@ -9,8 +9,8 @@
  *   what both use
  * - leases.h: lets a replica answer alone that it has no value
  * - write_end.c: what writes and updates have in common; write_try.c: whether they are tried again
- * - update.c: conditional writes, which a majority of the replicas decides on; round_reply.c: their
- *   answers; offer.h: in one round trip; meeting.h: at which node
+ * - update.c: conditional writes, which a majority of the replicas decides on; round_count.c: that
+ *   majority; round_reply.c: their answers; offer.h: in one round trip; meeting.h: at which node
  * - bases.h: rounds of large collections; workspace.h: their pages; flat.h: what clients see
  * - doubt.h: finds out what has become of one; journal.h: what replicas remember for that
  * - edit.h: what these writes, and commands, do to a value

@@ -1,4 +1,4 @@
-/* A round, as update.c, offer.c, bases.c and round_reply.c share it. update.c has the rules. */
+/* A round, as update.c, offer.c, bases.c and round_*.c share it. update.c has the rules. */
 #ifndef DKV_COORDINATOR_ROUND_H
 #define DKV_COORDINATOR_ROUND_H
 
@@ -53,6 +53,24 @@ typedef struct dkv_round {
 static inline bool dkv_round_only_syncs(const dkv_round *round) {
     return round->offer == OFFER_TAKEN && round->r.progress[round->r.own_place] == ASKED;
 }
+
+/* ---- round_count.c; `r` is that of a round ---- */
+
+/* Whether a majority has a progress in `set`. */
+bool dkv_round_has_majority(const request *r, unsigned set);
+
+/* Asserts the rules (c) and (d) for a decision that rests on the replicas at these places. */
+void dkv_round_assert_majority(const request *r, unsigned places);
+
+/* Whether as many replicas as the update's level asks for have a progress in `set`. */
+bool dkv_round_reaches_level(const request *r, const write_request *w, unsigned set);
+
+/* Whether enough replicas for each update have voted for the newest record, or have none. The
+ * replicas with a progress in `assumed` count as if they had. */
+bool dkv_round_is_chosen(const dkv_round *round, unsigned assumed);
+
+/* Likewise, whether a majority has reported that record, durable or not. */
+bool dkv_round_is_held_by_majority(const dkv_round *round, unsigned assumed);
 
 /* ---- round_reply.c ---- */
 

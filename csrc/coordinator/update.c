@@ -174,43 +174,6 @@ static void refuse_all(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
 
 /* ---- round 1: promises ---- */
 
-/* Whether a majority of these replicas has a progress in `set`. Those that are not in sync count
- * only if nobody else could know more: all others have answered, or have the key too (c, d). */
-static bool has_majority_of(const dkv_round *round, const quota *q, unsigned set) {
-    const request *r = &round->r;
-    dkv_tally tally = {.needs = q->needs,
-                       .yes = dkv_replica_count_in(r, q, set | DKV_SET(NOT_IN_SYNC))};
-    for (unsigned i = 0; i < r->n; i++) {
-        tally.voters += q->places >> i & 1 && !r->placement->map->members[r->list[i]].lost;
-    }
-    bool has_others = q != r->quotas || DKV_PLANTED(VOTE_TOO_EARLY);
-    if (!has_others) tally.forgot = tally.yes - dkv_replica_count_in(r, q, set);
-    return dkv_tally_is_enough(&tally);
-}
-
-static bool has_majority(const dkv_round *round, unsigned set) {
-    const quota *q = round->r.quotas;
-    bool is_moving = q[0].places != q[1].places;
-    return has_majority_of(round, q, set) && (!is_moving || has_majority_of(round, q + 1, set));
-}
-
-/* Asserts the rules (c) and (d) for a decision that rests on the replicas at these places. */
-static void assert_majority(const dkv_round *round, unsigned places) {
-    const request *r = &round->r;
-    if (DKV_PLANTED(VOTE_TOO_EARLY)) return;
-    for (const quota *q = r->quotas; q < r->quotas + 2; q++) {
-        unsigned sure = 0, yes = 0, voters = 0;
-        for (unsigned i = 0; i < r->n; i++) {
-            if (!(q->places >> i & 1)) continue;
-            voters += !r->placement->map->members[r->list[i]].lost;
-            if (!(places >> i & 1)) continue;
-            sure += r->progress[i] == HAS;
-            yes += r->progress[i] == HAS || r->progress[i] == NOT_IN_SYNC;
-        }
-        assert((2 * (q == r->quotas ? sure : yes) > q->n || yes >= voters) && "rules c and d");
-    }
-}
-
 static bool issue_ballot(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     dkv_store_entry stored = {0};
     dkv_store_peek(replica->options.store, round->r.hash, &stored);
@@ -403,8 +366,8 @@ static void consider_promises(dkv_replica *replica, const dkv_moment *at, dkv_ro
     }
     if (round->offer) ask_others(replica, at, round);
     drop_void_promises(replica, round);
-    if (!has_majority(round, DKV_SET(HAS))) {
-        if (has_majority(round, DKV_SET(HAS) | PENDING)) return;
+    if (!dkv_round_has_majority(&round->r, DKV_SET(HAS))) {
+        if (dkv_round_has_majority(&round->r, DKV_SET(HAS) | PENDING)) return;
         pause(replica, at, round, !dkv_proposer_is_refused(&round->proposer));
     } else if (has_record(round) && !round->has_value) {
         if (round->r.progress[round->r.own_place] == ASKED) return; /* it may have the value */
@@ -462,33 +425,6 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     settle(replica, at, round);
 }
 
-static bool reaches_level(const dkv_round *round, const write_request *w, unsigned set);
-
-/* The round as if only the replicas at these places had answered, and those with a progress in
- * `assumed` too. */
-static dkv_round narrowed(const dkv_round *round, unsigned places, unsigned assumed) {
-    dkv_round voters = *round;
-    for (unsigned i = 0; i < round->r.n; i++) {
-        if (DKV_SET(round->r.progress[i]) & assumed) {
-            voters.r.progress[i] = HAS;
-        } else if (!(places >> i & 1)) {
-            voters.r.progress[i] = FAILED;
-        }
-    }
-    return voters;
-}
-
-/* Whether enough replicas for each update have voted for the newest record, or have none. The
- * replicas with a progress in `assumed` count as if they had. */
-static bool is_chosen(const dkv_round *round, unsigned assumed) {
-    dkv_round voters = narrowed(round, round->votes, assumed);
-    bool is_enough = has_majority(&voters, DKV_SET(HAS));
-    for (const write_request *w = round->first; is_enough && w; w = w->update->next) {
-        is_enough = reaches_level(&voters, w, DKV_SET(HAS) | DKV_SET(NOT_IN_SYNC));
-    }
-    return is_enough;
-}
-
 /* The update, which is in no list, waits for the end of this round. */
 static void leave_to_later(dkv_round *round, write_request *w) {
     assert((w->r.phase != WRITE_VOTED || DKV_PLANTED(RUN_AGAIN)) && "rule a");
@@ -516,7 +452,7 @@ static void begin_next(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
  * have begun after a write that they have confirmed since they answered. So it runs again in the
  * next round. (If a round writes, the votes for its record prove that there is no such write.) */
 static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
-    assert_majority(round, round->votes); /* rule e */
+    dkv_round_assert_majority(&round->r, round->votes); /* rule e */
     while (round->first) {
         write_request *w = round->first;
         assert(!w->update->has_changed && "rule e");
@@ -535,18 +471,13 @@ static void end_unchanged(dkv_replica *replica, const dkv_moment *at, dkv_round 
  * a moment for those whose disks may be about to get it. Returns false if no wait can help. */
 static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
     if (round->is_impatient) return false;
-    if (is_chosen(round, PENDING)) return true;
+    if (dkv_round_is_chosen(round, PENDING)) return true;
     const write_request *w = round->first;
     bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
     if (!is_early || w->update->asked.condition == DKV_IF_WRITTEN) return false;
-    if (!is_chosen(round, PENDING | DKV_SET(HAS))) return false;
+    if (!dkv_round_is_chosen(round, PENDING | DKV_SET(HAS))) return false;
     pause(replica, at, round, false);
     return true;
-}
-
-static bool is_held_by_majority(const dkv_round *round, unsigned assumed) {
-    dkv_round holders = narrowed(round, round->holders, assumed);
-    return has_majority(&holders, DKV_SET(HAS));
 }
 
 /* Rule 3 of bases.h. Returns false if the round need not wait. */
@@ -554,8 +485,9 @@ static bool await_base(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
                        const dkv_edit *now) {
     if (!dkv_base_is_needed(round, now)) return false;
     bool is_here = dkv_store_has_base(replica->options.store, round->r.hash, now->before.version);
-    if (is_here && (is_held_by_majority(round, 0) || DKV_PLANTED(SEND_TO_FEW))) return false;
-    bool may_come = is_here && is_held_by_majority(round, PENDING);
+    if (is_here && (dkv_round_is_held_by_majority(round, 0) || DKV_PLANTED(SEND_TO_FEW)))
+        return false;
+    bool may_come = is_here && dkv_round_is_held_by_majority(round, PENDING);
     if (!may_come || round->is_impatient) dkv_base_send(replica, at, round);
     if (may_come) { /* those that have answered may catch up before the others answer */
         uint64_t wait_ms = replica->options.timing.attempt_ms;
@@ -641,7 +573,7 @@ static void load_pages(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
  * again after the next answer. */
 static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bool has_expired) {
     if (dkv_workspace_is_loading(&round->workspace)) return;
-    if (!round->offer) assert_majority(round, UINT_MAX);
+    if (!round->offer) dkv_round_assert_majority(&round->r, UINT_MAX);
     dkv_version newest = round->proposer.accepted;
     dkv_record record = {.database = round->r.database,
                          .key = round->r.key,
@@ -684,7 +616,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
             ask_others(replica, at, round);
             consider_promises(replica, at, round);
         }
-    } else if (!must_write && is_chosen(round, 0)) {
+    } else if (!must_write && dkv_round_is_chosen(round, 0)) {
         end_unchanged(replica, at, round);
     } else if (must_write || !await_votes(replica, at, round)) {
         if (!await_base(replica, at, round, &now)) write_record(replica, at, round, &now);
@@ -693,17 +625,6 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
 }
 
 /* ---- round 2: votes ---- */
-
-/* Whether as many replicas as the update's level asks for have the record on disk. */
-static bool reaches_level(const dkv_round *round, const write_request *w, unsigned set) {
-    const dkv_cluster_map *map = round->r.placement->map;
-    bool needs_all = dkv_op_level(w->r.op, w->r.level) == DKV_LEVEL_ALL;
-    for (unsigned i = 0; needs_all && i < round->r.n; i++) {
-        bool is_missing = !(DKV_SET(round->r.progress[i]) & set);
-        if (is_missing && !map->members[round->r.list[i]].lost) return false;
-    }
-    return true;
-}
 
 /* Too few replicas can vote for the record. Updates that changed nothing may run again (rule a). */
 static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_round *round) {
@@ -770,13 +691,13 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
         if (fate == DKV_OFFER_WITHDRAWN) withdraw(replica, at, round);
         if (fate != DKV_OFFER_FAILED) return;
     }
-    bool is_decided = has_majority(round, DKV_SET(HAS));
-    if (is_decided) assert_majority(round, UINT_MAX);
+    bool is_decided = dkv_round_has_majority(&round->r, DKV_SET(HAS));
+    if (is_decided) dkv_round_assert_majority(&round->r, UINT_MAX);
     bool is_pending = dkv_replica_count(&round->r, DKV_SET(ASKED)) > 0;
     for (write_request *w = round->first, *next; is_decided && w; w = next) {
         next = w->update->next;
-        bool may_reach = reaches_level(round, w, CONFIRMED | DKV_SET(ASKED));
-        if (!reaches_level(round, w, CONFIRMED) && may_reach) continue;
+        bool may_reach = dkv_round_reaches_level(&round->r, w, CONFIRMED | DKV_SET(ASKED));
+        if (!dkv_round_reaches_level(&round->r, w, CONFIRMED) && may_reach) continue;
         if (may_reach && is_held_up(replica, at, round, w)) continue;
         if (may_reach && awaits_rest(replica, at, round, w)) continue;
         take_out(w);
@@ -788,7 +709,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, dkv_round *round)
                 "a majority of the replicas has applied the write, but not all of them");
         }
     }
-    if (!is_decided && !has_majority(round, DKV_SET(HAS) | DKV_SET(ASKED))) {
+    if (!is_decided && !dkv_round_has_majority(&round->r, DKV_SET(HAS) | DKV_SET(ASKED))) {
         give_up(replica, at, round);
         is_decided = true;
     }
