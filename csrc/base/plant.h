@@ -218,6 +218,7 @@
     X(UNFIT_HOME)           /* a home coordinates although it is unfit */                          \
     X(AWAIT_SUSPECT)        /* each node finds out by itself that a home hangs */                  \
     X(MEET_AT_JOB)          /* transactions meet at their lowest key, hot or not */                \
+    X(MEET_APART)           /* transactions meet at their own hot keys only */                     \
     X(BLOCK_LINE)           /* a locked key holds up the transactions of other keys */             \
     X(FEW_LOCKS)            /* an attempt has few steps in flight, however small */                \
     X(STAY_BLIND)           /* a replica that misses ballots coordinates its own clients */        \

@@ -30,6 +30,7 @@ typedef struct dkv_heat {
     uint64_t token;
     uint32_t uses;
     uint32_t period; /* of the latest one */
+    uint64_t meets;  /* the token of their meeting key, once it was hot */
 } dkv_heat;
 
 typedef struct dkv_transactions {

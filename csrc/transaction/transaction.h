@@ -35,7 +35,8 @@
  *    with a watch shares no attempt.
  * 11. Transactions meet at the home of their *meeting key* (coordinator/meeting.h): the lowest hot
  *    key, or else the lowest key. One stays at its entry node if no other node uses its keys. With
- *    more nodes than copies, that cannot be seen, so one with a hot key always goes home.
+ *    more nodes than copies, that cannot be seen, so one with a hot key always goes home. Then hot
+ *    keys that transactions use together also get one meeting key, as far as the node sees them.
  * 12. Those that wait in the same *line* share an attempt, in which they run one after the other. A
  *    coordinator has one line for each set of replicas. Its attempts yield to any lock. Then the
  *    members with that key move to a line of their meeting key, so that other keys notice nothing.

@@ -99,17 +99,42 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
 
 typedef enum warmth { COLD, WARM, HOT } warmth;
 
-/* Counts a use of the key. One that is used once or twice, like that of a job, cannot drive a hot
- * one out of the table. */
-static warmth count_use(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
+static dkv_heat *heat_at(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
     dkv_heat *heat = &heats[token % DKV_HEATS];
     uint32_t period = (uint32_t)(at->now_ns / dkv_ns_of_ms(PERIOD_MS));
     if (heat->period != period) heat->uses = period - heat->period == 1 ? heat->uses / 2 : 0;
     heat->period = period;
+    return heat;
+}
+
+/* NULL unless the key is hot. */
+static dkv_heat *find_hot(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
+    dkv_heat *heat = heat_at(heats, at, token);
+    return heat->token == token && heat->uses >= HOT_USES ? heat : NULL;
+}
+
+/* Counts a use of the key. One that is used once or twice, like that of a job, cannot drive a hot
+ * one out of the table. */
+static warmth count_use(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
+    dkv_heat *heat = heat_at(heats, at, token);
     if (heat->token != token && heat->uses) heat->uses--;
-    if (!heat->uses) heat->token = token;
+    if (!heat->uses) heat->token = heat->meets = token;
     if (heat->token != token || ++heat->uses < WARM_USES) return COLD;
     return heat->uses < HOT_USES ? WARM : HOT;
+}
+
+/* The transactions of a queue use different parts of its hot keys. Each hot key passes the lowest
+ * meeting key on to the others, so all of them soon have the same one. */
+static void meet_with_neighbours(dkv_heat *heats, const dkv_moment *at, dkv_transaction *t) {
+    for (size_t i = 0; i < t->n_keys; i++) {
+        const dkv_heat *heat = find_hot(heats, at, t->keys[i].hash.token);
+        if (heat && heat->meets < t->token && find_hot(heats, at, heat->meets))
+            t->token = heat->meets;
+    }
+    for (size_t i = 0; i < t->n_keys; i++) {
+        dkv_heat *heat = find_hot(heats, at, t->keys[i].hash.token);
+        if (heat) heat->meets = t->token;
+    }
 }
 
 /* Makes the lowest hot key the meeting key, or else the lowest warm one. Transactions that scatter
@@ -117,6 +142,7 @@ static warmth count_use(dkv_heat *heats, const dkv_moment *at, uint64_t token) {
  * keys are cold. */
 static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     dkv_transactions *self = replica->transactions;
+    const dkv_cluster_map *map = replica->options.placement->map;
     warmth most = COLD;
     if (!self->heats) self->heats = calloc(DKV_HEATS, sizeof *self->heats);
     for (size_t i = 0; self->heats && i < t->n_keys; i++) {
@@ -126,6 +152,8 @@ static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_tran
         most = found;
         if (!DKV_PLANTED(MEET_AT_JOB)) t->token = token;
     }
+    if (most == HOT && map->n_members > map->replication && !DKV_PLANTED(MEET_APART))
+        meet_with_neighbours(self->heats, at, t);
     return most != COLD;
 }
 

@@ -65,6 +65,39 @@ static void the_jobs_of_a_queue_meet_at_one_node(void) {
     teardown();
 }
 
+/* The first key with this home in the given quarter of the ring. */
+static void find_key(char key[16], unsigned quarter, int home) {
+    unsigned n = 0;
+    do {
+        snprintf(key, 16, "key%u", n++);
+        find_homes(key);
+    } while (hash_of(key).token >> 62 != quarter || H != home);
+}
+
+static void transactions_that_share_hot_keys_meet_at_one_node(void) {
+    char keys[4][16], text[64];
+    choose_plant();
+    setup(5, 3);
+    advance(1000);
+    find_homes("x");
+    int home = H;
+    for (unsigned n = 0; H == home; n++) {
+        snprintf(text, sizeof text, "key%u", n);
+        find_homes(text);
+    }
+    int other = H;
+    for (unsigned i = 0; i < 4; i++) find_key(keys[i], i, i ? other : home);
+    int entry = 0;
+    while (entry == home || entry == other) entry++;
+    for (int i = 0; i < 45; i++) {
+        if (i == 36) memset(delivered, 0, sizeof delivered); /* the keys are hot by now */
+        snprintf(text, sizeof text, "INCR %s; INCR %s", keys[i % 3], keys[i % 3 + 1]);
+        CHECK(number(transact(entry, text)) > i / 3);
+    }
+    CHECK(delivered[home][DKV_MSG_CONFIRM] == 9);
+    teardown();
+}
+
 static void a_replica_coordinates_a_key_that_others_have_left(void) {
     begin();
     CHECK(number(command(H, "INCR x")) == 1 && number(command(C, "INCR x")) == 2);
@@ -95,6 +128,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_home_whose_disk_hangs_delays_nothing),
     CHECK_TEST(a_home_that_hangs_is_awaited_once),
     CHECK_TEST(the_jobs_of_a_queue_meet_at_one_node),
+    CHECK_TEST(transactions_that_share_hot_keys_meet_at_one_node),
     CHECK_TEST(a_replica_coordinates_a_key_that_others_have_left),
     CHECK_TEST(a_read_asks_the_third_replica_if_the_second_is_slow),
 };
