@@ -219,6 +219,7 @@
     X(AWAIT_SUSPECT)        /* each node finds out by itself that a home hangs */                  \
     X(MEET_AT_JOB)          /* transactions meet at their lowest key, hot or not */                \
     X(MEET_APART)           /* transactions meet at their own hot keys only */                     \
+    X(STARVE_WAITER)        /* a new LOCK overtakes those that have waited for the key */          \
     X(BLOCK_LINE)           /* a locked key holds up the transactions of other keys */             \
     X(FEW_LOCKS)            /* an attempt has few steps in flight, however small */                \
     X(STAY_BLIND)           /* a replica that misses ballots coordinates its own clients */        \

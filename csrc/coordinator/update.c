@@ -742,6 +742,24 @@ static void wake_idle_rounds(dkv_replica *replica, const dkv_moment *at) {
     }
 }
 
+/* An UNLOCK comes first, or the others would have to wait for it. Then come those that have waited.
+ * A busy coordinator sends its next LOCK together with the UNLOCK, and would starve them. */
+static bool goes_ahead(const dkv_update *u) {
+    return u->step == DKV_STEP_UNLOCK || (u->is_blocked && !DKV_PLANTED(STARVE_WAITER));
+}
+
+static void line_up(dkv_round *round, write_request *w) {
+    bool is_later = round->r.phase == ROUND_WRITES;
+    write_request **last = is_later ? &round->latest : &round->last;
+    write_request **place = is_later ? &round->later : &round->first;
+    if (!goes_ahead(w->update) && *last) place = &(*last)->update->next;
+    while (w->update->step != DKV_STEP_UNLOCK && *place && goes_ahead((*place)->update))
+        place = &(*place)->update->next;
+    w->update->next = *place;
+    *place = w;
+    if (!w->update->next) *last = w;
+}
+
 void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (DKV_PLANTED(DOUBT_UPDATES) &&
         (w->r.level != DKV_LEVEL_ALL || w->r.deadline_ns - at->now_ns < dkv_ns_of_ms(4000))) {
@@ -759,18 +777,8 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     w->r.phase = WRITE_IN_ROUND;
     w->update->round = round;
     w->update->joined_ns = at->now_ns;
-    bool is_later = round->r.phase == ROUND_WRITES;
-    write_request **first = is_later ? &round->later : &round->first;
-    write_request **last = is_later ? &round->latest : &round->last;
-    bool unlocks = w->update->step == DKV_STEP_UNLOCK;
-    if (unlocks) dkv_blocked_wake(replica, at, w->r.hash.token);
-    if (unlocks && *first) { /* the others would have to wait for it */
-        w->update->next = *first;
-        *first = w;
-    } else {
-        *(*last ? &(*last)->update->next : first) = w;
-        *last = w;
-    }
+    if (w->update->step == DKV_STEP_UNLOCK) dkv_blocked_wake(replica, at, w->r.hash.token);
+    line_up(round, w);
     dkv_clock_observe(&replica->clock, at->wall_ms, w->update->asked.ticket.hlc);
     dkv_hlc seen = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms); /* only a hint */
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});

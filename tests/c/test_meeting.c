@@ -98,6 +98,31 @@ static void transactions_that_share_hot_keys_meet_at_one_node(void) {
     teardown();
 }
 
+/* The coordinator is no replica, so each UNLOCK arrives together with the next LOCK. */
+static void a_busy_coordinator_lets_others_have_the_key(void) {
+    choose_plant();
+    setup(5, 3);
+    advance(1000);
+    find_homes("x");
+    int busy = 0;
+    while (busy == H || busy == B || busy == C) busy++;
+    dkv_request here = {.op = DKV_OP_TRANSACTION, .passes = DKV_PASSES_MAX};
+    CHECK(number(send_with(busy, "INCR x; INCR y", here)) == 1);
+    advance(5);
+    hold_all();
+    const answer *other = NULL, *running = send_with(busy, "INCR x; INCR y", here);
+    for (int turn = 0; turn < 4; turn++) {
+        for (int i = 0; i < 5; i++) hop();
+        const answer *next = send_with(busy, "INCR x; INCR y", here);
+        if (!other) other = command(H, "INCR x");
+        for (unsigned hops = 0; !running->times; hop()) CHECK(++hops < 100);
+        running = next;
+    }
+    CHECK(other->times && number(other) == 3);
+    go_on();
+    teardown();
+}
+
 static void a_replica_coordinates_a_key_that_others_have_left(void) {
     begin();
     CHECK(number(command(H, "INCR x")) == 1 && number(command(C, "INCR x")) == 2);
@@ -129,6 +154,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_home_that_hangs_is_awaited_once),
     CHECK_TEST(the_jobs_of_a_queue_meet_at_one_node),
     CHECK_TEST(transactions_that_share_hot_keys_meet_at_one_node),
+    CHECK_TEST(a_busy_coordinator_lets_others_have_the_key),
     CHECK_TEST(a_replica_coordinates_a_key_that_others_have_left),
     CHECK_TEST(a_read_asks_the_third_replica_if_the_second_is_slow),
 };
