@@ -6,10 +6,8 @@
 #include "value/pages.h"
 #include "value/tree.h"
 
-#define HEAD_BYTES DKV_STREAM_HEAD_BYTES
-#define ID_TEXT_MAX 127u  /* of an argument, as in Redis */
-#define NOTE_HEAD 8u      /* of a noted change: the lengths of the name and of the value */
-#define REPEATS_MAX 1000u /* searches that find no further page */
+#define ID_TEXT_MAX 127u /* of an argument, as in Redis */
+#define NOTE_HEAD 8u     /* of a noted change: the lengths of the name and of the value */
 #define NO_VALUE UINT32_MAX
 
 /* ---- ids ---- */
@@ -120,7 +118,7 @@ bool dkv_stream_goes_on(const dkv_stream *s) {
     const dkv_pages *pages = s->call->context->pages;
     return !s->call->has_failed ||
            (s->call->lacks_page && pages->wanted_bytes < DKV_STREAM_PORTION_BYTES &&
-            pages->repeats < REPEATS_MAX);
+            !dkv_pages_is_stuck(pages));
 }
 
 bool dkv_stream_open(dkv_call *call, dkv_stream *out) {
@@ -132,10 +130,10 @@ bool dkv_stream_open(dkv_call *call, dkv_stream *out) {
         return false;
     *out = (dkv_stream){call, call->value->is_present, .entries = both[0], .rows = both[1]};
     if (!out->is_present) return true;
-    if (head.len != HEAD_BYTES) return dkv_fail_invalid(call);
+    if (head.len != DKV_STREAM_HEAD_BYTES) return dkv_fail_invalid(call);
     out->last_id = dkv_id_read(head.data);
     out->deleted_id = dkv_id_read(head.data + DKV_ID_BYTES);
-    out->n_added = dkv_le64(head.data + HEAD_BYTES - 8);
+    out->n_added = dkv_le64(head.data + DKV_STREAM_HEAD_BYTES - 8);
     return true;
 }
 
@@ -180,14 +178,14 @@ void dkv_stream_apply(dkv_stream *s) {
 }
 
 bool dkv_stream_store(dkv_stream *s) {
-    uint8_t head[HEAD_BYTES];
+    uint8_t head[DKV_STREAM_HEAD_BYTES];
     dkv_stream_apply(s);
     dkv_id_write(head, s->last_id);
     dkv_id_write(head + DKV_ID_BYTES, s->deleted_id);
-    dkv_put_le64(head + HEAD_BYTES - 8, s->n_added);
+    dkv_put_le64(head + DKV_STREAM_HEAD_BYTES - 8, s->n_added);
     dkv_sequence both[] = {s->entries, s->rows};
-    return !s->call->has_failed &&
-           dkv_root_store(s->call, DKV_TYPE_STREAM, both, 2, (dkv_slice){head, HEAD_BYTES});
+    return !s->call->has_failed && dkv_root_store(s->call, DKV_TYPE_STREAM, both, 2,
+                                                  (dkv_slice){head, DKV_STREAM_HEAD_BYTES});
 }
 
 /* ---- entries ---- */
