@@ -1,6 +1,7 @@
 #include "model/request.h"
 
 #include <stdio.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "base/text.h"
@@ -34,7 +35,11 @@ static int check_condition(const dkv_request *request, char *why) {
 static int check_commands(const dkv_request *request, char *why) {
     size_t len = request->commands.len + request->conditions.len;
     if (len > DKV_COMMANDS_BYTES_MAX) {
-        return refuse(why, "the commands have", len, DKV_COMMANDS_BYTES_MAX, " bytes");
+        refuse(why, "the commands have", len, DKV_COMMANDS_BYTES_MAX, " bytes");
+        size_t at = why ? strlen(why) : 0;
+        if (why)
+            snprintf(why + at, DKV_DETAIL_MAX - at, ": split them, and send fewer items at once");
+        return DKV_ERR_INVALID;
     }
     int n = dkv_commands_check(request->commands);
     if (n > (int)DKV_COMMANDS_MAX) {

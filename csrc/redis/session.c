@@ -297,7 +297,8 @@ static bool read_next(session *s, dkv_slice *in) {
     case DKV_RESP_TOO_LONG:
         advance(in, begin_skip(s,
                                "ERR the command is too long: a value has at most 1,048,576 bytes, "
-                               "and a command 65,536 arguments and 16 MiB; nothing was changed"));
+                               "and a command 65,536 arguments and 16 MiB; nothing was changed: "
+                               "send fewer items at once"));
         return true;
     }
     return false;

@@ -184,7 +184,8 @@ static void a_value_cannot_contain_commands(void) {
     send_text(fd, "\r\nGET first\r\n");
     CHECK(receives(fd,
                    "-ERR the command is too long: a value has at most 1,048,576 bytes, and a "
-                   "command 65,536 arguments and 16 MiB; nothing was changed\r\n$1\r\nx\r\n"));
+                   "command 65,536 arguments and 16 MiB; nothing was changed: send fewer items at "
+                   "once\r\n$1\r\nx\r\n"));
     close(fd);
     end_cluster(c);
 }

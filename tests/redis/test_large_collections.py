@@ -76,6 +76,13 @@ def test_rename_brings_all_pages_to_the_replicas_of_the_other_key(clients):
     assert parts[0] + parts[1] == [item(i) for i in range(N)]
 
 
+def test_too_many_items_at_once_are_refused_with_advice(clients):
+    for items in ([item(0)] * N, ["x"] * 70_000):
+        with pytest.raises(redis.ResponseError, match="send fewer items at once"):
+            clients[0].rpush("at once", *items)
+    assert not clients[0].exists("at once")
+
+
 def test_workers_on_all_nodes_move_each_job_once(clients):
     fill(clients, "ZADD", "due", lambda i: (i, item(i)))
     fill(clients, "SADD", "pool", lambda i: [item(i)])
