@@ -273,15 +273,23 @@ static void check_answers(dkv_replica *replica, dkv_transaction *t, dkv_slice li
     }
 }
 
-/* After WATCH, Celery moves a job back into its queue. If that is full, the job must stay. */
-static bool overflows_after_watch(const dkv_transaction *t, dkv_slice answers) {
+/* After WATCH, Celery moves a job back into its queue. If that is full, the job must stay. Returns
+ * the sentence for the client, or NULL. */
+static const char *overflow_after_watch(const dkv_transaction *t, dkv_slice answers) {
     dkv_slice conditions = t->asked.conditions, error = dkv_slice_of(DKV_VALUE_TOO_LARGE);
-    if (!conditions.len || dkv_conditions_next(&conditions).kind != DKV_EXPECT_WATCH) return false;
+    if (!conditions.len || dkv_conditions_next(&conditions).kind != DKV_EXPECT_WATCH) return NULL;
     while (answers.len) {
         dkv_answer answer = dkv_answers_next(&answers);
-        if (answer.kind == DKV_ANSWER_ERROR && dkv_slice_eq(answer.bytes, error)) return true;
+        if (answer.kind != DKV_ANSWER_ERROR || answer.bytes.len < error.len ||
+            memcmp(answer.bytes.data, error.data, error.len) != 0) {
+            continue;
+        }
+        return answer.bytes.len == error.len /* see dkv_fail_flat_size */
+                   ? "a value would exceed 1,048,576 bytes; nothing was changed"
+                   : "a value would exceed 1,048,576 bytes; nothing was changed; a larger "
+                     "collection needs `dkv upgrade finish`";
     }
-    return false;
+    return NULL;
 }
 
 static dkv_value receipt_of(const dkv_transaction *t, dkv_time now) {
@@ -356,10 +364,8 @@ static fate check_changes(run *r) {
 static fate check_result(run *r) {
     dkv_transaction *t = r->t;
     dkv_slice answers = dkv_buf_slice(&r->answers.encoded);
-    if (overflows_after_watch(t, answers)) {
-        return fail(t, DKV_ERR_INVALID,
-                    "a value would exceed 1,048,576 bytes; nothing was changed");
-    }
+    const char *overflow = overflow_after_watch(t, answers);
+    if (overflow) return fail(t, DKV_ERR_INVALID, overflow);
     if (t->asked.is_strict) check_answers(r->replica, t, answers);
     if (t->err) return HAS_RESULT;
     if (dkv_replica_keep(r->replica, &t->answers, answers)) return lack_memory(t);

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "base/text.h"
+#include "model/features.h"
 #include "value/keyspace.h"
 #include "value/pages.h"
 
@@ -74,9 +75,16 @@ bool dkv_fail_size(dkv_call *call) {
     return dkv_fail(call, DKV_VALUE_TOO_LARGE);
 }
 
-/* What to use instead for the opened type. */
+bool dkv_fail_flat_size(dkv_call *call) {
+    if (dkv_has(call->context->feature_level, DKV_FEATURE_PAGES)) return dkv_fail_size(call);
+    return dkv_fail(call, DKV_VALUE_TOO_LARGE
+                    "; a larger collection needs feature level 3: upgrade all nodes, and run "
+                    "`dkv upgrade finish`");
+}
+
+/* What to use instead. dkv/_collection.py replaces an advice that begins with "use". */
 static const char *advice(const dkv_call *call) {
-    const char *text = dkv_types[call->items.type].in_parts;
+    const char *text = call->advice ? call->advice : dkv_types[call->items.type].in_parts;
     return text ? text : "work on fewer items at once";
 }
 

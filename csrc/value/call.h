@@ -57,6 +57,7 @@ struct dkv_call {
     uint64_t work;          /* see dkv_value. Each loop over the value adds to it */
     dkv_buf edits;          /* see value/edit.h */
     struct dkv_room *rooms; /* from dkv_call_room */
+    const char *advice;     /* for dkv_fail_too_much; NULL: that of the opened type */
 };
 
 static inline bool dkv_call_is(const dkv_call *call, unsigned variant) {
@@ -84,6 +85,9 @@ bool dkv_fail_answer_size(dkv_call *call);
 bool dkv_fail_type(dkv_call *call);
 bool dkv_fail_invalid(dkv_call *call);
 bool dkv_fail_item_size(dkv_call *call);
+
+/* A collection would be too large to stay flat, and cannot become a tree. */
+bool dkv_fail_flat_size(dkv_call *call);
 
 /* The command would read or change too much of a large collection. */
 bool dkv_fail_too_much(dkv_call *call);

@@ -111,7 +111,7 @@ static void check_size(dkv_call *call, const combining *c, size_t bytes) {
         if (bytes > DKV_PAGES_BYTES_MAX || c->n > DKV_EDITS_MAX) dkv_fail_too_much(call);
         return;
     }
-    if (bytes > DKV_VALUE_MAX && dkv_call_is(call, DKV_STORES)) dkv_fail_size(call);
+    if (bytes > DKV_VALUE_MAX && dkv_call_is(call, DKV_STORES)) dkv_fail_flat_size(call);
     if (bytes > DKV_ANSWER_MAX) dkv_fail_answer_size(call);
 }
 

@@ -21,7 +21,7 @@ typedef struct plan {
 static void note(dkv_call *call, edit e) {
     e.turn = call->edits.len / sizeof e;
     if (e.turn > (call->tree ? 0 : call->items.n) + DKV_EDITS_MAX)
-        (dkv_tree_is_allowed(call) ? dkv_fail_too_much : dkv_fail_size)(call);
+        (dkv_tree_is_allowed(call) ? dkv_fail_too_much : dkv_fail_flat_size)(call);
     if (call->has_failed) return;
     call->work += DKV_WORK_EDIT;
     if (dkv_buf_append(&call->edits, (dkv_slice){(const uint8_t *)&e, sizeof e}))
@@ -189,7 +189,7 @@ void dkv_items_edit_apply(dkv_call *call) {
         return;
     }
     if (p.len > DKV_VALUE_MAX) {
-        dkv_fail_size(call);
+        dkv_fail_flat_size(call);
         if (!DKV_PLANTED(KEEP_HALF_CHANGE)) return;
         p = make_plan(call, edits, n / 2);
     }

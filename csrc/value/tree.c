@@ -158,7 +158,7 @@ void dkv_tree_assign(dkv_call *call, uint64_t token, const dkv_value *other) {
     if (!dkv_root_read(other->bytes, &root)) dkv_fail_invalid(call);
     if (!call->context->pages || !call->context->pages->next_id)
         dkv_fail(call, "ERR this node cannot make pages");
-    call->items.type = dkv_type_plain(other->type); /* for the error */
+    call->advice = "read the items with scans or ranges, and add them to the other key in parts";
     if (dkv_tree_bytes(other->type, other->bytes) > DKV_PAGES_BYTES_MAX) dkv_fail_too_much(call);
     uint8_t *bytes = call->has_failed ? NULL : dkv_call_room(call, other->bytes.len, 1);
     if (!bytes) return;

@@ -561,6 +561,7 @@ static void a_command_beyond_a_limit_changes_nothing(void) {
     check_refused("LINSERT l BEFORE x y", "nothing was changed", 40000);
     check_refused("SORT l ALPHA STORE L", "too much", 0);
     check_refused("RENAME l L", "16 MiB", 0);
+    check_refused("COPY z Z", "add them to the other key in parts", 0);
     check_refused("ZUNIONSTORE Z 1 z", "ZSCAN", 0);
     check_refused("ZREMRANGEBYRANK z 0 30000", "shorter ranges", 40000);
     check_refused("RPUSH l *1048569", "an item would exceed", 20);
@@ -578,7 +579,11 @@ static void nothing_is_cut_below_level_3(void) {
     fill('z', 50000, 5);
     CHECK(value_of(&tree, "z")->type == DKV_TYPE_SORTED_SET);
     check_refused("ZADD z 1 *500000", "maximum allowed size of 1,048,576", 0);
+    check_refused("ZADD z 1 *500000", "run `dkv upgrade finish`", 0);
+    CHECK(RUN("ZADD Z 1 *1000000").number == 1);
+    check_refused("ZUNIONSTORE Z 2 z Z", "run `dkv upgrade finish`", 0);
     tree.level = 3;
+    CHECK(!says(RUN("RPUSH l *1048569"), "upgrade") && says(RUN("RPUSH l *1048569"), "1,048,576"));
     CHECK(RUN("ZSCORE z 00007").real == 7 && value_of(&tree, "z")->type == DKV_TYPE_SORTED_SET);
     CHECK(RUN("ZADD z 1 *500000").number == 1 && dkv_type_is_root(value_of(&tree, "z")->type));
     CHECK(inspect_key(4, 1)->items.len == 50001 * sizeof(dkv_item));

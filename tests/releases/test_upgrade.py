@@ -174,6 +174,23 @@ def test_a_write_that_an_old_node_does_not_know_is_refused(machines):
         machines.client.stream("events").append({"kind": "new"})
 
 
+@from_0_2_0
+def test_a_full_collection_names_the_upgrade_and_loses_no_job(machines):
+    """After WATCH, Celery moves a job back into its queue."""
+    machines.start("new", *NODES)
+    machines.write()
+    client = machines.redis("n1")
+    assert client.rpush("full", bytes(2**20 - 100)) and client.hset("unacked", "job", "")
+    with pytest.raises(redis.ResponseError, match=r"1,048,576 bytes.*dkv upgrade finish"):
+        client.rpush("full", bytes(200))
+    with client.pipeline() as pipe:
+        pipe.watch("unacked")
+        pipe.multi()
+        with pytest.raises(redis.ResponseError, match=r"1,048,576 bytes.*dkv upgrade finish"):
+            pipe.hdel("unacked", "job").rpush("full", bytes(200)).execute()
+    assert client.hlen("unacked") == client.llen("full") == 1
+
+
 @from_0_1_0
 def test_without_watches_locks_poll(machines):
     client = machines.client
