@@ -6,12 +6,21 @@ that has the blocking driver (dkv/_drivers.py), and adds Python's operators.
 
 import itertools
 import operator
-from collections.abc import AsyncIterator, Awaitable, Callable, ItemsView, Iterator, ValuesView
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    ItemsView,
+    Iterable,
+    Iterator,
+    Mapping,
+    ValuesView,
+)
 from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
 
 from dkv import _blocking, _contention, _encoding
 from dkv._calls import Missing, key_bytes, key_text
-from dkv._drivers import Driver, complete
+from dkv._drivers import Driver, complete, iterated
 from dkv._requests import NO_WATCH, Command, Watch, argument, checked
 from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
@@ -30,15 +39,29 @@ _INDEX_MAX = 1 << 62
 _PORTION_ITEMS = 4096
 _PORTION_BYTES = 512 << 10
 
+_ADVISES = ": use "
+"""In the error of a command that would handle too many items; see csrc/value/call.c."""
+
+_REWRITES = (
+    "this method rewrites all items, so they may have at most "
+    f"{_encoding.VALUE_MAX:,} bytes together"
+)
+
 
 def one_by_one(portions: Portions[Item]) -> Iterator[Item]:
     """An iterator for the blocking client. Reads the first portion at once."""
-
-    async def following() -> list[Item] | None:
-        return await anext(portions, None)
-
-    rest = iter(lambda: complete(following()), None)
+    rest = iterated(portions)
     return itertools.chain(next(rest, []), itertools.chain.from_iterable(rest))
+
+
+def has_same_pairs(mapping: Mapping[Any, Any], other: Mapping[Any, Any]) -> bool:
+    """Reads `mapping` only as long as `other` has its names."""
+    ours, theirs = {}, dict(other.items())
+    for name, item in mapping.items():
+        if name not in theirs:
+            return False
+        ours[name] = item
+    return ours == theirs
 
 
 def position(index: Any) -> int:
@@ -59,6 +82,9 @@ class AsyncCollection(Generic[Item]):
     _length: ClassVar[str]
     """The command that counts the items."""
 
+    _in_parts: ClassVar[str]
+    """What to do if a method would handle too many of them."""
+
     def __init__(self, client: Any, driver: Driver, key: Key, codec: AnyCodec) -> None:
         self._client, self._driver = client, driver
         self._key, self._codec = key_bytes(key), codec_of(codec)
@@ -77,15 +103,33 @@ class AsyncCollection(Generic[Item]):
 
     # ---- requests ----
 
-    async def _run(self, *commands: Command, watch: Watch = NO_WATCH) -> tuple[list[Any], Watch]:
-        """Runs commands, which are written without the key, with nothing between them.
+    async def _answers(
+        self, commands: Iterable[Command], watch: Watch = NO_WATCH
+    ) -> tuple[list[Any], Watch]:
+        """Runs whole commands, with nothing between them.
 
-        Returns their answers, and the state of the key for a later `watch`.
+        Returns their answers, which may be errors, and the state of the key for a later `watch`.
         """
-        whole = [[*map(argument, (name, self._key, *rest))] for name, *rest in commands]
+        whole = [[*map(argument, command)] for command in commands]
         call = self._client._commands(self._key, whole, watch, None, None)
         answers, state = await self._driver.result(call)
-        return [checked(self._key, answer) for answer in answers], state
+        return answers, state
+
+    async def _run(
+        self, *commands: Command, watch: Watch = NO_WATCH, advice: str = ""
+    ) -> tuple[list[Any], Watch]:
+        """The same for commands that are written without the key. Raises their first error.
+
+        Where a node advises to use other commands, the error has `advice` or `_in_parts` instead.
+        """
+        whole = [(name, self._key, *rest) for name, *rest in commands]
+        answers, state = await self._answers(whole, watch)
+        for answer in answers:
+            if isinstance(answer, InvalidArgumentError) and _ADVISES in answer.message:
+                cause, _, _ = answer.message.rpartition(_ADVISES)
+                answer.message = f"{cause}: {advice or self._in_parts}"
+            checked(self._key, answer)
+        return answers, state
 
     async def _ask(self, *command: Any) -> Any:
         return (await self._ask_all(command))[0]
@@ -154,7 +198,7 @@ class AsyncCollection(Generic[Item]):
         """
 
         async def attempt() -> tuple[bool, Result]:
-            (former, end_ms), state = await self._run(read, ("PEXPIRETIME",))
+            (former, end_ms), state = await self._run(read, ("PEXPIRETIME",), advice=_REWRITES)
             items = list(former)
             result = change(items)
             if items == list(former):
@@ -162,9 +206,7 @@ class AsyncCollection(Generic[Item]):
             # A command that fails does not stop the others, so DEL alone would remain.
             if _encoding.size(items) > _encoding.VALUE_MAX:
                 raise InvalidArgumentError(
-                    f"key {key_text(self._key)}: this method rewrites all items, so they may "
-                    f"have at most {_encoding.VALUE_MAX:,} bytes together",
-                    outcome="not applied",
+                    f"key {key_text(self._key)}: {_REWRITES}", outcome="not applied"
                 )
             commands: list[Command] = [("DEL",)]
             if items:

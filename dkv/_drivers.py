@@ -11,7 +11,7 @@ import select
 import socket
 import threading
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from dkv import _gevent
@@ -30,6 +30,18 @@ def complete(work: Coroutine[Any, Any, Result]) -> Result:
         result: Result = end.value
         return result
     raise RuntimeError("the coroutine has waited")
+
+
+def iterated(items: AsyncIterator[Result]) -> Iterator[Result]:
+    """The items of an asynchronous iterator that never waits."""
+
+    async def step() -> list[Result]:
+        async for item in items:
+            return [item]
+        return []
+
+    while found := complete(step()):
+        yield found[0]
 
 
 class Driver:

@@ -1,10 +1,18 @@
 """A hash as a dict, made by `Client.hash`."""
 
-from collections.abc import AsyncIterator, ItemsView, Iterator, MutableMapping, ValuesView
+from collections.abc import AsyncIterator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from typing import Any, TypeVar, cast, overload
 
 from dkv._calls import Default, Missing, as_pairs
-from dkv._collection import AsyncCollection, Collection, Items, Portions, Values, one_by_one
+from dkv._collection import (
+    AsyncCollection,
+    Collection,
+    Items,
+    Portions,
+    Values,
+    has_same_pairs,
+    one_by_one,
+)
 from dkv._drivers import complete
 from dkv.errors import NotFoundError
 
@@ -25,6 +33,7 @@ class AsyncHash(AsyncCollection[Item]):
     """A `Hash` for asyncio, with awaitable methods in place of operators."""
 
     _length = "HLEN"
+    _in_parts = "iterate over the hash or its `items()`, or name fewer fields"
 
     @overload
     async def get(self, key: str) -> Item | None: ...
@@ -156,6 +165,9 @@ class Hash(Collection, MutableMapping[str, Item]):
 
     def __iter__(self) -> Iterator[str]:
         return one_by_one(self._async._names())
+
+    def __eq__(self, other: object) -> bool:
+        return has_same_pairs(self, other) if isinstance(other, Mapping) else NotImplemented
 
     def delete(self, key: str) -> bool:
         """Deletes a field, and returns whether it existed."""

@@ -1,5 +1,6 @@
 """A list as a `MutableSequence` with the two ends of a deque, made by `Client.list`."""
 
+import itertools
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, MutableSequence
 from typing import Any, TypeVar, overload
 
@@ -23,10 +24,21 @@ _NO_SUCH_INDEX = ("index out of range", "no such key")
 """The ends of LSET's errors."""
 
 
+def _span(part: slice) -> tuple[int, int]:
+    """The two ends of the range in which a slice takes its steps."""
+    if part.step is None or position(part.step) > 0:
+        return first_and_last(part.start, part.stop)
+    if part.stop is not None and position(part.stop) == -1:
+        return 1, 0
+    first = 0 if part.stop is None else position(part.stop) + 1
+    return first, -1 if part.start is None else position(part.start)
+
+
 class AsyncList(AsyncCollection[Item]):
     """A `List` for asyncio, with awaitable methods in place of operators."""
 
     _length = "LLEN"
+    _in_parts = "iterate over the list, or use shorter slices, `trim` or pops"
 
     # ---- the ends ----
 
@@ -80,11 +92,8 @@ class AsyncList(AsyncCollection[Item]):
             if (stored := await self._ask("LINDEX", position(index))) is None:
                 raise self._no_index(index)
             return self._item(stored)
-        if index.step in (None, 1):
-            some = await self._ask("LRANGE", *first_and_last(index.start, index.stop))
-        else:
-            some = (await self._ask("LRANGE", 0, -1))[index]
-        return [self._item(stored) for stored in some]
+        some = await self._ask("LRANGE", *_span(index))
+        return [self._item(stored) for stored in some[:: index.step]]
 
     @overload
     async def put(self, index: int, value: Item) -> None: ...
@@ -232,7 +241,10 @@ class List(Collection, MutableSequence[Item]):
         return one_by_one(self._async._items(reverse=True))
 
     def __eq__(self, other: object) -> bool:
-        return self.copy() == other
+        if not isinstance(other, list | List):
+            return NotImplemented
+        pairs = itertools.zip_longest(self, other, fillvalue=object())
+        return all(ours is theirs or ours == theirs for ours, theirs in pairs)
 
     def append(self, value: Item) -> None:
         """Adds an item at the right end."""

@@ -1,9 +1,10 @@
 """A set as a `MutableSet`, made by `Client.set`."""
 
 import itertools
-from collections.abc import AsyncIterator, Iterable, Iterator, MutableSet
+import operator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, MutableSet
 from collections.abc import Set as AbstractSet
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from dkv._calls import as_list
 from dkv._collection import AsyncCollection, Collection, Portions, one_by_one
@@ -19,6 +20,7 @@ class AsyncSet(AsyncCollection[Item]):
     """A `Set` for asyncio, with awaitable methods in place of operators."""
 
     _length = "SCARD"
+    _in_parts = "iterate over the set, or name fewer members"
 
     async def exists(self, value: Item) -> bool:
         """Whether `value` is a member."""
@@ -87,11 +89,6 @@ class AsyncSet(AsyncCollection[Item]):
                 yield member
 
 
-def _still(other: Any) -> Any:
-    """An operand that does not change between two looks at it."""
-    return other.copy() if isinstance(other, Set) else other
-
-
 class Set(Collection, MutableSet[Item]):
     """A set under one key. Two members are the same if the codec gives them the same bytes.
 
@@ -102,7 +99,8 @@ class Set(Collection, MutableSet[Item]):
     >>> tags.update(["fast", "safe"])
     1
 
-    Each method is atomic. Operators such as `&` and `<=` work on a `copy`, and return a Python set.
+    Each method is atomic. Operators such as `&` and `<=` iterate over the set once, and return a
+    Python set.
     """
 
     _async: AsyncSet[Item]
@@ -176,37 +174,54 @@ class Set(Collection, MutableSet[Item]):
 
     def isdisjoint(self, other: Iterable[Any]) -> bool:
         """Whether no member is in `other`."""
-        return self.copy().isdisjoint(other)
+        return set(other).isdisjoint(self)
+
+    def _compared(self, other: object, holds: Callable[[Any, Any], bool]) -> Any:
+        """Of the members that `other` lacks, one says as much as all."""
+        if not isinstance(other, AbstractSet):
+            return NotImplemented
+        theirs = set(other) if isinstance(other, Set) else other
+        needs_all = holds in (operator.ge, operator.gt)
+        common: set[Item] = set()
+        further: set[Item] = set()
+        for member in self:
+            if member in theirs:
+                common.add(member)
+            else:
+                further = {member}
+            if further and (not needs_all or len(common) == len(theirs)):
+                break
+        return holds(common | further, theirs)
 
     def __eq__(self, other: object) -> bool:
-        return bool(self.copy() == _still(other))
+        return cast(bool, self._compared(other, operator.eq))
 
     def __le__(self, other: AbstractSet[Any]) -> bool:
-        return bool(self.copy() <= _still(other))
+        return cast(bool, self._compared(other, operator.le))
 
     def __lt__(self, other: AbstractSet[Any]) -> bool:
-        return bool(self.copy() < _still(other))
+        return cast(bool, self._compared(other, operator.lt))
 
     def __ge__(self, other: AbstractSet[Any]) -> bool:
-        return bool(self.copy() >= _still(other))
+        return cast(bool, self._compared(other, operator.ge))
 
     def __gt__(self, other: AbstractSet[Any]) -> bool:
-        return bool(self.copy() > _still(other))
+        return cast(bool, self._compared(other, operator.gt))
 
     def __and__(self, other: AbstractSet[Any]) -> set[Item]:
-        return self.copy().intersection(other)
+        return set(other).intersection(self)
 
     def __sub__(self, other: AbstractSet[Any]) -> set[Item]:
-        return self.copy().difference(other)
+        return set(itertools.filterfalse(set(other).__contains__, self))
 
     def __rsub__(self, other: Any) -> set[Any]:
         return set(other).difference(self)
 
     def __xor__(self, other: AbstractSet[Other]) -> set[Item | Other]:
-        return self.copy() ^ set(other)
+        return set(self) ^ set(other)
 
     def __rand__(self, other: Any) -> set[Item]:
-        return self.copy().intersection(other)
+        return self.__and__(other)
 
     def __rxor__(self, other: Any) -> set[Any]:
-        return self.copy().symmetric_difference(other)
+        return self.__xor__(other)

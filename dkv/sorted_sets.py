@@ -1,7 +1,7 @@
 """A sorted set as a dict from members to scores, made by `Client.sorted_set`."""
 
 import math
-from collections.abc import AsyncIterator, ItemsView, Iterator, MutableMapping, ValuesView
+from collections.abc import AsyncIterator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from typing import Any, Literal, TypeVar, cast, overload
 
 from dkv._calls import Default, Missing, as_pairs
@@ -12,6 +12,7 @@ from dkv._collection import (
     Portions,
     Values,
     first_and_last,
+    has_same_pairs,
     one_by_one,
     position,
 )
@@ -48,6 +49,7 @@ class AsyncSortedSet(AsyncCollection[Item]):
     """A `SortedSet` for asyncio, with awaitable methods in place of operators."""
 
     _length = "ZCARD"
+    _in_parts = "iterate over the sorted set, choose shorter ranges, or name fewer members"
 
     @overload
     async def get(self, key: Item) -> float | None: ...
@@ -226,6 +228,9 @@ class SortedSet(Collection, MutableMapping[Item, float]):
 
     def __reversed__(self) -> Iterator[Item]:
         return (member for member, _ in one_by_one(self._async._pairs(reverse=True)))
+
+    def __eq__(self, other: object) -> bool:
+        return has_same_pairs(self, other) if isinstance(other, Mapping) else NotImplemented
 
     def delete(self, key: Item) -> bool:
         """Removes a member, and returns whether it was one."""

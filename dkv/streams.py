@@ -8,13 +8,12 @@ from typing import Any, Generic, TypeVar
 from dkv import _blocking
 from dkv._calls import as_list
 from dkv._collection import AsyncCollection, Collection
-from dkv._drivers import complete
-from dkv._requests import NO_WATCH, Command, argument, checked
+from dkv._drivers import complete, iterated
+from dkv._requests import Command, checked
 from dkv._timeout import Seconds, wait_seconds
 from dkv.errors import Error, InvalidArgumentError
 
 Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 _PAGE = 1000
 """Entries in one request of an iteration. The node also limits their bytes."""
@@ -63,20 +62,11 @@ def _ids(entries: Iterable["Entry[Any] | Pending | str"]) -> list[str]:
     return [one.id if isinstance(one, Entry | Pending) else one for one in entries]
 
 
-def _blocking_iterator(items: AsyncIterator[Result]) -> Iterator[Result]:
-    async def step() -> list[Result]:
-        async for item in items:
-            return [item]
-        return []
-
-    while found := complete(step()):
-        yield found[0]
-
-
 class AsyncStream(AsyncCollection[Item]):
     """A `Stream` for asyncio, with awaitable methods in place of operators."""
 
     _length = "XLEN"
+    _in_parts = "iterate over the stream, pass a smaller `count`, or name fewer entries"
 
     # ---- changes ----
 
@@ -158,21 +148,16 @@ class AsyncStream(AsyncCollection[Item]):
         """The consumer group with this name. Creates it, and the stream, if necessary."""
         group = AsyncGroup(self, name)
         create = ("XGROUP", "CREATE", self._key, group._name, "$" if after is None else after)
-        created, (_, unread) = await self._answers((*create, "MKSTREAM"), group._unread)
+        (created, (_, unread)), _ = await self._answers([(*create, "MKSTREAM"), group._unread])
         if unread < 0:
             checked(self._key, created)
         return group
 
     # ---- requests whose key is not their first argument ----
 
-    async def _answers(self, *commands: Command) -> list[Any]:
-        whole = [[*map(argument, command)] for command in commands]
-        call = self._client._commands(self._key, whole, NO_WATCH, None, None)
-        answers: list[Any] = (await self._driver.result(call))[0]
-        return answers
-
     async def _send(self, *commands: Command) -> list[Any]:
-        return [checked(self._key, answer) for answer in await self._answers(*commands)]
+        answers, _ = await self._answers(commands)
+        return [checked(self._key, answer) for answer in answers]
 
     async def _read(self, command: Command) -> Any:
         """The entries that XREAD or XREADGROUP finds, or None."""
@@ -357,7 +342,7 @@ class Stream(Collection, Generic[Item]):
 
         By default, it begins after the entry that is the latest one when the iteration starts.
         """
-        return _blocking_iterator(self._async.follow(after, timeout=timeout))
+        return iterated(self._async.follow(after, timeout=timeout))
 
     def group(self, name: str, *, after: str | None = "0") -> "Group[Item]":
         """The consumer group with this name. Creates it, and the stream, if necessary.
@@ -404,7 +389,7 @@ class Group(Generic[Item]):
 
         It takes `count` entries at a time, and acknowledges none.
         """
-        return _blocking_iterator(self._async.consume(consumer, count=count, timeout=timeout))
+        return iterated(self._async.consume(consumer, count=count, timeout=timeout))
 
     def ack(self, *entries: Entry[Any] | Pending | str) -> int:
         """Notes that entries are done, and returns how many of them were pending."""

@@ -110,7 +110,7 @@ def test_a_list_is_a_list_with_the_ends_of_a_deque(client3):
             rng.randint(-7, 7),
         )
         start, stop = (rng.choice([None, 0, 2**70, rng.randint(-9, 9)]) for _ in range(2))
-        part = slice(start, stop, rng.choice([None, None, 2, -1]))
+        part = slice(start, stop, rng.choice([None, None, 2, -1, -2]))
         return [
             *[(name, item) for name in ("append", "appendleft", "contains", "count", "remove")],
             *[(name, some) for name in ("extend", "extendleft", "iadd")],
@@ -267,8 +267,8 @@ def test_an_item_has_at_most_one_mib(client3):
     with pytest.raises(dkv.InvalidArgumentError, match=r"'list': .* 1,048,576 bytes") as caught:
         items.append(bytes(MIB - 7))
     assert caught.value.outcome == "not applied"
-    with pytest.raises(dkv.InvalidArgumentError, match="bytes"):
-        items.append(bytes(3 * MIB))
+    with pytest.raises(dkv.InvalidArgumentError, match="send fewer items at once"):
+        items.extend([bytes(MIB - 100)] * 3)
     with pytest.raises(dkv.InvalidArgumentError, match="rewrites all items"):
         items.insert(1, b"c")
     assert items[:2] == [b"a", b"b"] and len(items) == 3

@@ -1,7 +1,9 @@
-"""Iteration over collections that are too large for one answer."""
+"""Iteration and operators on collections that are too large for one answer."""
 
 import asyncio
 import itertools
+import operator
+import tracemalloc
 
 import pytest
 
@@ -34,8 +36,43 @@ def test_both_clients_see_each_item_once(kind, cluster3, client3):
         assert found == ITEMS and list(reversed(collection)) == ITEMS[::-1]
     if kind in ("hash", "sorted_set"):
         assert list(zip(found, collection.values(), strict=True)) == list(collection.items())
-    with pytest.raises(dkv.InvalidArgumentError, match=r"SCAN|RANGE"):
+    with pytest.raises(dkv.InvalidArgumentError, match="bytes: iterate over the"):
         collection.copy()
+
+
+def test_the_operators_of_a_set_work_at_any_size(client3):
+    remote, local = filled(client3, "set", "operators"), set(ITEMS)
+    for other in ({ITEMS[7]}, local | {"x"}):
+        for name in ("and_", "sub", "xor", "eq", "le", "lt", "ge", "gt"):
+            operation = getattr(operator, name)
+            assert operation(remote, other) == operation(local, other), (name, len(other))
+    assert remote == remote and {ITEMS[7], "x"} & remote == {ITEMS[7]}
+    assert remote.isdisjoint(["x"]) and not remote.isdisjoint(ITEMS[-1:])
+    with pytest.raises(dkv.InvalidArgumentError, match="bytes: this method rewrites all items"):
+        remote &= {ITEMS[7]}
+    assert len(remote) == len(ITEMS)
+
+
+def test_so_do_comparisons_and_slices(client3):
+    items = filled(client3, "list", "compared list")
+    assert items == ITEMS and items == items and items != ITEMS[:-1] and items != [*ITEMS, "x"]
+    assert items[2:9:3] == ITEMS[2:9:3] and items[:-5:-1] == ITEMS[:-5:-1]
+    for kind in ("hash", "sorted_set"):
+        remote = filled(client3, kind, f"compared {kind}")
+        local = dict(remote.items())
+        assert remote == local and remote != {} and remote != local | {ITEMS[-1]: None}
+
+
+def test_an_operator_keeps_few_items_in_memory(client3):
+    large = client3.set("memory")
+    for i in range(120):
+        large.add(bytes([i]) * 100_000)
+    tracemalloc.start()
+    try:
+        assert large & {b"x"} == set() and not large >= {b"x"} and large != {b"x"}
+        assert tracemalloc.get_traced_memory()[1] < 6 << 20
+    finally:
+        tracemalloc.stop()
 
 
 @pytest.mark.parametrize("kind", ["hash", "set", "sorted_set", "list"])
