@@ -10,14 +10,11 @@ import dkv
 TASKS = 4
 
 
-def move(tx):
-    async def work():
-        a, b = await tx.get_many(["a", "b"])
-        tx.put("a", int(a or 0) - 1)
-        tx.put("b", int(b or 0) + 1)
-        return int(b or 0) + 1
-
-    return work()
+async def move(tx):
+    a, b = await tx.get_many(["a", "b"])
+    tx.put("a", int(a or 0) - 1)
+    tx.put("b", int(b or 0) + 1)
+    return int(b or 0) + 1
 
 
 @pytest.mark.parametrize("fault", ["pause", "kill"])

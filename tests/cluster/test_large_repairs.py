@@ -8,6 +8,7 @@ disk, and the time until the space is back after DEL.
 """
 
 import contextlib
+import functools
 import os
 import random
 import re
@@ -17,9 +18,11 @@ from pathlib import Path
 
 import pytest
 import redis
-from processes import PATIENCE_S, wait_for_status, wait_until
+import redis_clients
+from processes import PATIENCE_S, peak_mib, wait_for_status, wait_until
 
 import dkv
+from dkv import bench
 
 ITEMS = int(os.environ.get("DKV_LARGE_ITEMS", "20000"))
 ITEM_BYTES = int(os.environ.get("DKV_LARGE_BYTES", "100"))
@@ -36,9 +39,7 @@ def item(number):
     return b"item %09d." % number + b"." * (ITEM_BYTES - 15)
 
 
-def connect(cluster, node):
-    host, port = cluster.plain_address(node).rsplit(":", 1)
-    return redis.Redis(host, int(port), socket_timeout=PATIENCE_S, retry=None)
+connect = functools.partial(redis_clients.connect, decode_responses=False)
 
 
 def load(server):
@@ -125,18 +126,13 @@ def check_the_copy_of(cluster, client, node, count):
         check_items(server, count)
 
 
-def memory_mib(cluster, node, field="VmRSS"):
-    status = Path(f"/proc/{cluster.pid(node)}/status").read_text()
-    return int(re.search(rf"{field}:\s*(\d+)", status)[1]) >> 10
-
-
 def describe(cluster, client, node):
-    status = client.status()[node]
-    ticks = Path(f"/proc/{cluster.pid(node)}/stat").read_text().split()[13:15]
+    status, pid = client.status()[node], cluster.pid(node)
+    resident_kb = re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]
     return (
-        f"CPU {sum(map(int, ticks)) / os.sysconf('SC_CLK_TCK'):.1f} s, "
+        f"CPU {bench.cpu_seconds([pid]):.1f} s, "
         f"{status.pages:,} pages, index {status.index_bytes >> 20} MiB, "
-        f"memory {memory_mib(cluster, node)} MiB (at most {memory_mib(cluster, node, 'VmHWM')}), "
+        f"memory {int(resident_kb) >> 10} MiB (at most {peak_mib(pid)}), "
         f"log {status.log_bytes >> 20} MiB, of which {status.live_bytes >> 20} MiB are live"
     )
 

@@ -19,8 +19,7 @@ import task_queues
 from chaos import views
 from chaos.workers import Workers
 from processes import wait_until
-from redis.backoff import NoBackoff
-from redis.retry import Retry
+from redis_clients import connect
 
 import dkv
 
@@ -131,10 +130,7 @@ STYLES = {
 
 def port_of(cluster, node):
     """A client that repeats nothing, and waits longer than any fault lasts."""
-    address = cluster.plain_address(node).split(":")
-    return redis.Redis(
-        *address, retry=Retry(NoBackoff(), 0), socket_timeout=120, decode_responses=True
-    )
+    return connect(cluster, node, socket_timeout=120)
 
 
 class Queues(Workers):

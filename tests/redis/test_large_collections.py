@@ -5,8 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
+from redis_clients import connect
 
 import dkv
 
@@ -15,13 +14,6 @@ N = 8000
 
 def item(i):
     return f"{i:0400}"
-
-
-def connect(cluster, node):
-    port = int(cluster.plain_address(node).rpartition(":")[2])
-    return redis.Redis(
-        port=port, decode_responses=True, socket_timeout=60, retry=Retry(NoBackoff(), 0)
-    )
 
 
 @pytest.fixture(scope="module")

@@ -1,20 +1,17 @@
 """Streams on real nodes, where they are large or differ from those of Redis. The differential test
 compares the other answers."""
 
+import functools
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
+import redis_clients
 from processes import wait_until
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
 import dkv
 
-
-def connect(cluster, node="n1"):
-    url = f"redis://{cluster.plain_address(node)}?protocol=2&socket_timeout=60"
-    return redis.Redis.from_url(url, decode_responses=True, retry=Retry(NoBackoff(), 0))
+connect = functools.partial(redis_clients.connect, protocol=2)
 
 
 def await_blocked(client, count):
