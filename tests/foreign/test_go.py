@@ -19,6 +19,7 @@ from pathlib import Path
 import failover
 import pytest
 import redis
+import task_queues
 from processes import wait_until
 
 import dkv
@@ -189,3 +190,22 @@ def test_planned_restarts_repeat_no_pipeline(go):
         for prefix, counts in confirmed.items():
             print(f"{prefix}: {sum(counts)} INCRs were confirmed")
             assert counters(prefix) == counts and min(counts) > 0
+
+
+@pytest.mark.usefixtures("go")
+def test_asynq_runs_1000_tasks_that_are_due_at_once(cluster3, tmp_path, monkeypatch):
+    monkeypatch.setenv("DELAY", "1s")
+    with (
+        redis.Redis.from_url(f"redis://{cluster3.plain_address('n3')}") as client,
+        task_queues.Queue("asynq", tmp_path, cluster3.plain_address("n1")) as queue,
+    ):
+        queue.add(1000)
+        queue.wait_added()
+        scheduled = "asynq:{default}:scheduled"
+        assert client.zcard(scheduled) == 1000
+        due = client.zrange(scheduled, -1, -1, withscores=True)[0][1]
+        wait_until(lambda: client.time()[0] > due, "all tasks are due")
+        queue.start_worker(cluster3.plain_address("n2"))
+        queue.start_worker(cluster3.plain_address("n3"))
+        queue.wait_finished()
+        assert set(queue.finished.values()) == {1} and "ERROR" not in queue.logs()

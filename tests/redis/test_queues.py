@@ -17,7 +17,6 @@ from concurrent.futures import ThreadPoolExecutor
 import kombu
 import pytest
 import redis
-import task_queues
 from processes import PATIENCE_S, wait_until
 
 import dkv
@@ -362,22 +361,6 @@ def test_taskiq_with_streams(cluster3, client, tmp_path):
         )
         wait_until(lambda: not client.xpending("taskiq", "taskiq")["pending"], "all are confirmed")
     assert printed == ["9900"] and client.xinfo_groups("taskiq")[0]["entries-read"] == 100
-
-
-@pytest.mark.long
-def test_asynq_runs_1000_tasks_that_are_due_at_once(cluster3, client, tmp_path, monkeypatch):
-    monkeypatch.setenv("DELAY", "1s")
-    with task_queues.Queue("asynq", tmp_path, cluster3.plain_address("n1")) as queue:
-        queue.add(1000)
-        queue.wait_added()
-        scheduled = "asynq:{default}:scheduled"
-        assert client.zcard(scheduled) == 1000
-        due = client.zrange(scheduled, -1, -1, withscores=True)[0][1]
-        wait_until(lambda: client.time()[0] > due, "all tasks are due")
-        queue.start_worker(cluster3.plain_address("n2"))
-        queue.start_worker(cluster3.plain_address("n3"))
-        queue.wait_finished()
-        assert set(queue.finished.values()) == {1} and "ERROR" not in queue.logs()
 
 
 def test_workers_break_no_watch_of_a_new_job(cluster3, client):
