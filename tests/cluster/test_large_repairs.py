@@ -207,12 +207,12 @@ def test_the_life_of_a_large_collection(cluster, client):
 def test_damaged_pages_are_fetched_again(cluster, client, tmp_path):
     wanted = [item(number) for number in random.Random(1).sample(range(100, ITEMS - 100), 5)]
     with writing(cluster, "n1") as writer:
+        cluster.kill("n3")  # first, or a merge could remove the files, or the damage
         for path in (tmp_path / "n3").glob("*.seg"):
             with path.open("r+b") as file:
                 for found in re.finditer(b"|".join(map(re.escape, wanted)), file.read()):
                     file.seek(found.start())
                     file.write(b"X")
-        cluster.kill("n3")
         for catalog in (tmp_path / "n3").glob("*.cat"):
             catalog.unlink()  # so the start reads the whole log
         cluster.start("n3")

@@ -8,6 +8,7 @@ import tracemalloc
 import pytest
 import redis
 from click.testing import CliRunner
+from processes import PATIENCE_S, wait_for_status
 
 import dkv
 from dkv import _encoding, cli
@@ -78,7 +79,7 @@ def other():
 
 @pytest.fixture
 def target(other):
-    with other.client() as client:
+    with other.client(timeout=PATIENCE_S) as client:
         client.delete_many(client.keys())
         yield client
 
@@ -96,7 +97,7 @@ KINDS = ("hash", "set", "sorted_set", "list")
 @pytest.fixture(scope="module")
 def source(cluster3):
     """What the keys with the prefix "all:" hold."""
-    with cluster3.client() as client:
+    with cluster3.client(timeout=PATIENCE_S) as client:
         expected = {
             (kind, f"all:{kind} {n}"): fill(client, kind, f"all:{kind} {n}", n)
             for kind in KINDS
@@ -126,8 +127,8 @@ def test_up_to_a_mib_clients_get_the_flat_value(target):
     pages = list(target._pages(Form.RECORDS).pages(START))
     assert sorted(one[:2] for page in pages for one in page.items) == sorted(flat.items())
     assert max(sum(len(one[1]) for one in page.items) for page in pages) == VALUE_MAX
-    assert target._native.get_record(b"full", 0, 5000)[0] == flat[b"full"]
-    with target.watch("full", timeout=10) as watch:
+    assert target._native.get_record(b"full", 0, 1000 * PATIENCE_S)[0] == flat[b"full"]
+    with target.watch("full", timeout=PATIENCE_S) as watch:
         assert next(watch).value == items
         target.list("full")[-1] += b"!"
         assert next(watch) == ("full", None, True)
@@ -137,10 +138,11 @@ def test_up_to_a_mib_clients_get_the_flat_value(target):
 
 def test_a_watch_sees_no_change_if_only_the_pages_differ(target):
     fields = fill(target, "hash", "same", 100)
-    with target.watch("same", timeout=0.5) as watch:
+    with target.watch("same", timeout=PATIENCE_S) as watch:
         assert next(watch).value == fields
         script = "redis.call('DEL', KEYS[1]) redis.call('HSET', KEYS[1], unpack(ARGV))"
         target.command("EVAL", script, 1, "same", *(one for two in fields.items() for one in two))
+        watch._timeout = 0.5
         with pytest.raises(dkv.TimeoutError):
             next(watch)
 
@@ -272,7 +274,7 @@ def test_an_export_begins_a_key_again_after_a_failure(target, monkeypatch):
 
 
 @pytest.mark.long
-def test_pages_stay_as_long_as_an_export_reads_them(target):
+def test_pages_stay_as_long_as_an_export_reads_them(other, target):
     fill(target, "list", "jobs", 3000)
     handle = target.command("DKV.DUMP", "jobs")[2]
     target.delete("jobs")
@@ -280,7 +282,8 @@ def test_pages_stay_as_long_as_an_export_reads_them(target):
         part = target.command("DKV.DUMP", "jobs", handle, 0, place)
         assert _encoding.decode(Type.LIST, part)[0] == item(place)
         time.sleep(1)
-    time.sleep(12)
+    for node in other.nodes:
+        wait_for_status(target, node, lambda status: not status.pages)
     with pytest.raises(dkv.UnavailableError, match="page"):
         target.command("DKV.DUMP", "jobs", handle, 0, 1000)
 
@@ -299,7 +302,7 @@ def test_half_an_import_is_no_key_and_the_next_one_replaces_it(
     for command in (("HLEN",), ("HSCAN", 0), ("HSET", "a", 1), ("RENAME", "another")):
         with pytest.raises(dkv.InvalidArgumentError, match="import of this key has not ended"):
             target.command(command[0], key, *command[1:])
-    assert target._native.get_record(key.encode(), 0, 5000)[0] == b""
+    assert target._native.get_record(key.encode(), 0, 1000 * PATIENCE_S)[0] == b""
     assert "has not ended" in run(other, "get", key, status=5)
     output = run(other, "export", tmp_path / "second", status=5)
     assert output.startswith("0 keys exported") and f'has not ended: "{key}"' in output

@@ -52,7 +52,7 @@ def rates_with_backlog(queue, addresses):
         queue.start_worker(address)
     queue.wait_finished(SAMPLE // 2)
     before = len(queue.finished)
-    working = seconds(queue.wait_finished, before + SAMPLE)
+    working = seconds(queue.wait_finished, min(before + SAMPLE, BACKLOG))
     return SAMPLE / adding, (len(queue.finished) - before) / working
 
 

@@ -158,6 +158,7 @@ def test_each_entry_reaches_all_readers_and_one_consumer(clients):
 def test_waiting_writes_nothing_and_outlasts_a_time_without_a_majority():
     with dkv.Cluster(3, 3) as cluster, connect(cluster) as client:
         client.xgroup_create("s", "g", mkstream=True)
+        wait_until(lambda: all(one and one.records for one in cluster.status().values()), "copies")
         before = sum(status["log_bytes"] for status in cluster.status().values())
         assert not client.xreadgroup("g", "c", {"s": ">"}, block=20)
         assert sum(status["log_bytes"] for status in cluster.status().values()) == before
