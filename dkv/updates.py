@@ -266,10 +266,11 @@ class _Owned:
         self._obstacle, has_looked = "", False
         try:
             while not ((has_turn := await waiter.has_turn()) and await self._try()):
-                if not has_looked and waiter.waited_s >= min(seconds, PATIENCE_S):
+                left = seconds - waiter.waited_s
+                if not has_looked and (left <= 0 or waiter.waited_s >= PATIENCE_S):
                     has_looked = True
                     await self._warn_of_other_data()
-                if (left := seconds - waiter.waited_s) <= 0:
+                if left <= 0:
                     return False
                 await lookout.wait(
                     {key_bytes(self._name) if has_turn else waiter.key: False},
@@ -283,13 +284,10 @@ class _Owned:
 
     async def _warn_of_other_data(self) -> None:
         """A lock has a short random value, and always ends."""
-        is_lock = True
         try:
             value = await self._driver.result(self._client.get(self._name))
-            is_lock = len(value) == _OWNER_BYTES
-            is_lock = (
-                is_lock and await self._driver.result(self._client.ttl(self._name)) is not None
-            )
+            left = await self._driver.result(self._client.ttl(self._name))
+            is_lock = len(value) == _OWNER_BYTES and left is not None
         except Error as error:
             is_lock = not isinstance(error, WrongTypeError)
         if not is_lock:
