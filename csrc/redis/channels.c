@@ -220,10 +220,14 @@ bool dkv_redis_unsubscribe(session *s, dkv_args args) {
 
 /* ---- publishing ---- */
 
-/* Clients send their passwords to the address in an event, so nobody may imitate one. Until a node
- * serves as a Sentinel, these are channels like any other. */
+/* Clients send their passwords to the address in an event, so nobody may imitate one. But programs
+ * for 0.2.0 may use these channels, so they are ordinary ones until the master has a name. */
+static bool reserves_events(const dkv_redis *redis) {
+    return redis->sentinel.listed[0] || redis->sentinel.names[0].len;
+}
+
 static bool is_like_event(const dkv_redis *redis, const dkv_publication *publication) {
-    return redis->sentinel.names[0].len && !publication->is_sharded &&
+    return reserves_events(redis) && !publication->is_sharded &&
            is_for_events(DKV_CHANNEL, publication->channel);
 }
 
@@ -270,6 +274,7 @@ static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_pu
     if (s->closes || s->is_broken) return false;
     if (!is_event && !dkv_redis_has_database(s, p->database)) return false;
     if (!is_event && !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
+        if (is_for_events(kind, name)) return false; /* it has needed no right to subscribe */
         s->closes = true;
     } else if (port->may_push && !port->may_push(s, len)) {
         s->redis->channels.n_slow++;
@@ -321,20 +326,21 @@ void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event) {
     deliver(redis, event);
 }
 
-/* Events come from this node, so none of them is lost. */
-static bool has_only_events(const session *s) {
+/* Whether the session has a subscription for anything but events, which come from this node. */
+static bool hears_other_nodes(const session *s) {
     const dkv_map *entries = &s->subscriber.entries[DKV_CHANNEL];
+    if (!reserves_events(s->redis)) return s->subscriber.bytes;
     for (size_t i = 0; i < entries->cap; i++) {
         const dkv_roster_entry *entry = entries->slots[i].value;
-        if (entry && !is_for_events(DKV_CHANNEL, entry->roster->name)) return false;
+        if (entry && !is_for_events(DKV_CHANNEL, entry->roster->name)) return true;
     }
-    return !s->subscriber.entries[DKV_CHANNEL_PATTERN].len &&
-           !s->subscriber.entries[DKV_CHANNEL_SHARDED].len;
+    return s->subscriber.entries[DKV_CHANNEL_PATTERN].len ||
+           s->subscriber.entries[DKV_CHANNEL_SHARDED].len;
 }
 
 void dkv_redis_miss(dkv_redis *redis) {
     for (session *s = redis->sessions; s && redis->channels.bytes; s = s->next) {
-        if (s->closes || has_only_events(s)) continue;
+        if (s->closes || !hears_other_nodes(s)) continue;
         s->closes = true;
         redis->channels.n_missing++;
         dkv_redis_wake(s);

@@ -74,7 +74,7 @@ class Secured:
         lines += ["data: data", "tls: certs", "users:"]
         lines += [f'  alice: {{password: "{stored}", read: ["app:"], write: ["app:"]}}']
         lines += ['  cache: {read: [""], write: [""], databases: [1, 3], admin: true}']
-        lines += ['  jobs: {read: [""], write: ["app:"], scripts: true}']
+        lines += ['  jobs: {read: [""], write: ["app:", "+sdown"], scripts: true}']
         lines += ['  reports: {read: [""]}', "nodes:", *nodes, ""]
         config = directory / "dkv.yaml"
         config.write_text("\n".join(lines))
@@ -136,6 +136,19 @@ def test_a_sentinel_needs_a_login_but_no_right(secured):
     secured.log.process.terminate()
     for client in alice, cache:
         assert client.read()[2].startswith(f"shop 127.0.0.1 {secured.port} 127.0.0.1 ")
+
+
+def test_a_subscriber_of_events_without_a_right_stays_and_gets_no_other_message(secured):
+    alice, reports = secured.connect(), secured.connect("reports")
+    assert alice("auth", "alice", "open sesame") == "OK"
+    for i in range(20):  # a node that comes late would close the subscribers
+        wait_until(lambda i=i: alice("set", f"app:{i}", "1") == "OK", "all nodes answer")
+    for client in alice, reports:
+        confirmed = ["subscribe", "+sdown", 1]
+        wait_until(lambda c=client, e=confirmed: c("subscribe", e[1]) == e, "nodes listen")
+    assert secured.connect("jobs")("publish", "+sdown", "text") == 1
+    assert reports.read() == ["message", "+sdown", "text"]
+    assert alice("ping") == ["pong", ""]
 
 
 def test_scripts_need_a_right_of_their_own_on_all_ports(secured, ports):
