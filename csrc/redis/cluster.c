@@ -114,7 +114,7 @@ static void put_state(session *s, server *all, unsigned n, dkv_args args) {
     dkv_redis_text(s, text);
 }
 
-static void put_own_id(session *s, server *all, unsigned n, dkv_args args) {
+void dkv_redis_put_own_id(session *s, server *all, unsigned n, dkv_args args) {
     (void)args;
     char id[DKV_REDIS_ID_DIGITS + 1];
     for (unsigned i = 0; i < n; i++) {
@@ -143,7 +143,7 @@ bool dkv_redis_cluster(session *s, dkv_args args) {
                    {"SHARDS", put_shards},
                    {"NODES", put_nodes},
                    {"INFO", put_state},
-                   {"MYID", put_own_id}};
+                   {"MYID", dkv_redis_put_own_id}};
     if (s->redis->is_standalone)
         return dkv_redis_fail(s, "ERR This instance has cluster support disabled");
     for (size_t i = 0; i < sizeof answers / sizeof *answers; i++) {

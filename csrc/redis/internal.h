@@ -485,6 +485,7 @@ const char *dkv_redis_id_of(const dkv_redis_server *one, char id[DKV_REDIS_ID_DI
 
 typedef void dkv_redis_put_servers(dkv_redis_session *s, dkv_redis_server *all, unsigned n,
                                    dkv_args args);
+dkv_redis_put_servers dkv_redis_put_own_id;
 
 /* Answers with `put`. Returns false if the command must wait, see dkv_redis_port.observe. */
 bool dkv_redis_with_servers(dkv_redis_session *s, bool wants_all, dkv_redis_put_servers *put,

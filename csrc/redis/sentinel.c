@@ -84,7 +84,9 @@ static void put_node(session *s, const server *one, dkv_slice name, const char *
 
 static void put_named(session *s, const server *all, unsigned n, dkv_slice name) {
     remember(&s->redis->sentinel, name);
-    put_node(s, master_of(all, n), name, "master", 5);
+    put_node(s, master_of(all, n), name, "master", 6);
+    /* redis-py only says "No master found", and then its user looks here. */
+    dkv_redis_pair(s, "hint", "listen.plain_masters adds names to SENTINEL MASTERS");
     dkv_redis_pair(s, "role-reported", "master");
     dkv_redis_pair(s, "config-epoch", "0");
     dkv_redis_pair(s, "num-slaves", "0");
@@ -140,14 +142,6 @@ static void put_replicas(session *s, server *all, unsigned n, dkv_args args) {
     dkv_redis_array(s, 0);
 }
 
-static void put_own_id(session *s, server *all, unsigned n, dkv_args args) {
-    char id[DKV_REDIS_ID_DIGITS + 1];
-    (void)args;
-    for (const server *one = all; one < all + n; one++) {
-        if (one->is_self) dkv_redis_text(s, dkv_redis_id_of(one, id));
-    }
-}
-
 bool dkv_redis_sentinel_command(session *s, dkv_args args) {
     static const struct {
         const char *name;
@@ -156,7 +150,7 @@ bool dkv_redis_sentinel_command(session *s, dkv_args args) {
     } answers[] = {{"get-master-addr-by-name", put_address, 3},
                    {"master", put_master, 3},
                    {"masters", put_masters, 2},
-                   {"myid", put_own_id, 2},
+                   {"myid", dkv_redis_put_own_id, 2},
                    {"replicas", put_replicas, 3},
                    {"sentinels", put_sentinels, 3},
                    {"slaves", put_replicas, 3}};
