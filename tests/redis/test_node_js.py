@@ -45,6 +45,7 @@ def test_socket_io_finds_the_servers_at_all_nodes(project, adapter):
 
 @pytest.mark.parametrize("fault", failover.FAULTS)
 @pytest.mark.parametrize("kind", failover.KINDS)
-def test_ioredis_goes_on_without_its_node(project, tmp_path, kind, fault):
-    command = ["node", "failover.js", kind]
+@pytest.mark.parametrize("library", ["ioredis", "node-redis"])
+def test_a_client_goes_on_without_its_node(project, tmp_path, library, kind, fault):
+    command = ["node", "failover.js", library, kind]
     failover.check(tmp_path, fault, command, failover.KINDS[kind], cwd=project)

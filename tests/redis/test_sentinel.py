@@ -1,13 +1,15 @@
 """Every node answers as a Sentinel, so clients outlast the loss of their node.
 
-test_node_js.py and tests/foreign/test_go.py check the same for ioredis and go-redis.
+test_node_js.py and tests/foreign/test_go.py check the same for ioredis, node-redis and go-redis.
 """
 
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import failover
@@ -16,8 +18,11 @@ import redis
 import redis.sentinel
 from failover import connect, master_of, primary_of, wait_for_agreement
 from processes import PATIENCE_S, wait_until
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import dkv
+import support
 
 
 def ask(client, *words):
@@ -110,6 +115,25 @@ def test_nobody_imitates_an_event_once_the_cluster_serves_as_a_sentinel():
         assert got == ["of an earlier program", "last"]
 
 
+def test_a_listed_name_is_found_and_reserves_the_events_from_the_start():
+    with dkv.Cluster(1, listen=failover.LISTEN) as cluster, connect(cluster, "n1") as client:
+        with pytest.raises(redis.ResponseError, match="only nodes publish"):
+            client.publish("+switch-master", "elsewhere")
+        masters = client.sentinel_masters()
+        assert list(masters) == ["mymaster", "local", "shop"]
+        assert "listen.plain_masters" in masters["mymaster"]["hint"]
+
+
+def test_until_the_master_has_a_name_a_crash_closes_the_subscribers_of_events():
+    with dkv.Cluster(2) as cluster:
+        client = connect(cluster, "n1", retry=Retry(NoBackoff(), 0))
+        with client, follow(client) as events:
+            cluster.kill("n2")
+            cluster.start("n2")
+            with pytest.raises(redis.ConnectionError):
+                events.get_message(timeout=PATIENCE_S)
+
+
 def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked():
     with dkv.Cluster(3) as cluster, connect(cluster, "n3") as client:
         n1, n2 = place(cluster, "n1"), place(cluster, "n2")
@@ -127,6 +151,23 @@ def test_subscribers_learn_each_new_master_also_at_a_node_that_nobody_has_asked(
                     client.set("key", "value")
                 repair("n1")
                 assert wait_for_event(events, "shop", n1) == n2
+
+
+@pytest.mark.long
+def test_all_nodes_name_the_next_one():
+    """`pytest -rP` shows how long they have needed."""
+    with dkv.Cluster(3) as cluster:
+
+        def all_name(master, nodes):
+            wait_until(lambda: {master_of(cluster, n) for n in nodes} == {master}, master)
+
+        for fault, repair in ("kill", "start"), ("pause", "resume"), ("stop", "start"):
+            all_name("n1", cluster.nodes)
+            began = time.monotonic()
+            getattr(cluster, fault)("n1")
+            all_name("n2", ["n2", "n3"])
+            print(f"{fault}: {time.monotonic() - began:.2f} s")
+            getattr(cluster, repair)("n1")
 
 
 def test_the_master_changes_before_its_node_stops():
@@ -181,14 +222,13 @@ while True:
 """
 
 # The worker has a thread that sends jobs. It counts only those that were sent a moment ago.
-CELERY = """
+MANUAL = (support.ROOT / "docs/redis.md").read_text()
+CELERY = re.search(r"^broker_transport_options = .*?^}", MANUAL, re.DOTALL | re.MULTILINE)[0]
+CELERY += """
 import sys, threading, time, celery, redis.sentinel
 
 app = celery.Celery(broker=";".join(f"sentinel://{address}" for address in sys.argv[1:]))
-app.conf.broker_transport_options = {
-    "master_name": "shop", "socket_timeout": 3, "health_check_interval": 1,
-    "sentinel_kwargs": {"socket_timeout": 0.5},
-}
+app.conf.broker_transport_options = broker_transport_options
 counter = redis.Redis.from_url(f"redis://{sys.argv[-1]}")
 
 @app.task(name="count")
@@ -205,7 +245,7 @@ def produce():
         time.sleep(0.1)
 
 threading.Thread(target=produce, daemon=True).start()
-app.worker_main(["--quiet", "worker", "--pool", "solo", "--without-mingle"])
+app.worker_main(["--quiet", "worker", "--pool", "solo", "--without-heartbeat"])
 """
 
 

@@ -18,7 +18,7 @@ func main() {
 		client = redis.NewFailoverClient(&redis.FailoverOptions{
 			MasterName: "shop", SentinelAddrs: os.Args[2:],
 			// It leaves a Sentinel that hangs only if two questions fail within DialTimeout.
-			DialTimeout: 5 * timeout, ReadTimeout: timeout, MaxRetries: -1,
+			DialTimeout: 5 * time.Second, ReadTimeout: time.Second, MaxRetries: -1,
 		})
 	} else {
 		client = redis.NewClusterClient(&redis.ClusterOptions{
