@@ -49,7 +49,7 @@ static int64_t idle_due(const dkv_peers *peers, const peer *p) {
     return p->wanted_ns + dkv_ns_of_ms(peers->options.timing.idle_ms);
 }
 
-/* Any message ends a silence. But only a PONG shows that a peer accepts writes again and what its
+/* Any answer ends a silence. But only a PONG shows that a peer accepts writes again and what its
  * clock says, so these pings are sent even if other messages arrive. */
 int64_t dkv_peers_ping_due(const dkv_peers *peers, const peer *p) {
     uint32_t ping_ms = peers->options.timing.ping_ms;

@@ -246,7 +246,9 @@ static int own_message(dkv_peers *peers, const dkv_moment *at, dkv_link link,
     uint16_t index;
     peer *p = dkv_peers_of_link(peers, link, &index);
     if (!p) return -1;
-    p->silent_since_ns = dkv_peers_listened(peers, at);
+    /* A peer sends these also if it hears nothing of this node, so they replace no PONG. */
+    bool is_news = message->kind == DKV_MSG_MISSED || message->kind == DKV_MSG_CHANGED;
+    if (!is_news || !p->pinged) p->silent_since_ns = dkv_peers_listened(peers, at);
     dkv_peers_note_heard(p, at);
     if (message->kind == DKV_MSG_HELLO_REPLY) { /* a second one, if there were two HELLOs */
         if (!p->handshake_done) dkv_peers_handle_hello_reply(peers, at, index, &message->hello);

@@ -2,7 +2,7 @@
  *
  * This node opens a link to a peer when it needs one, and starts the handshake with HELLO. The peer
  * is UP when its HELLO_REPLY has arrived and what this node remembers of it is durable (trust.h).
- * It goes DOWN when a link fails, or when it owes an answer and has sent nothing for `silence_ms`.
+ * It goes DOWN when a link fails, or when it owes an answer and has sent none for `silence_ms`.
  * After `ping_ms` of silence this node sends a PING, so that a busy peer can show that it is alive.
  *
  * There are no regular heartbeats. Only these peers are pinged although they are not silent: a peer

@@ -55,6 +55,25 @@ static void a_paused_coordinator_runs_nothing_twice(void) {
     }
 }
 
+/* H gets nothing from C, but keeps telling it of writes. That is no answer to anything. */
+static void a_coordinator_that_talks_but_does_not_hear_is_given_up(void) {
+    const uint64_t token = hash_of("x").token;
+    for (int i = 0; i < 2; i++) {
+        begin_at_home();
+        dkv_message missed = {.kind = DKV_MSG_MISSED, .missed = {(uint16_t)C, 1, &token}};
+        dkv_message changed = {.kind = DKV_MSG_CHANGED, .subscription.hash = hash_of("x")};
+        memset(parks[C][H], true, sizeof parks[C][H]);
+        const answer *a = command(C, "INCR x");
+        for (unsigned ms = 0; ms < 2500; ms += 250) {
+            if (dkv_node_reach(nodes[C].node, (uint16_t)H) == DKV_REACH_UP)
+                send_reply_as(H, C, i ? &changed : &missed);
+            advance(250);
+        }
+        CHECK(a->times && number(a) == 2);
+        teardown();
+    }
+}
+
 static void an_ordinary_write_hides_the_outcome(void) {
     begin_at_home();
     const answer *a = apply_unheard("INCR x");
@@ -186,6 +205,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_answer_outlives_its_coordinator),
     CHECK_TEST(so_does_the_answer_about_a_large_collection),
     CHECK_TEST(a_paused_coordinator_runs_nothing_twice),
+    CHECK_TEST(a_coordinator_that_talks_but_does_not_hear_is_given_up),
     CHECK_TEST(an_ordinary_write_hides_the_outcome),
     CHECK_TEST(only_answers_up_to_64_kib_are_kept),
     CHECK_TEST(the_fourth_try_has_no_ticket),
