@@ -28,6 +28,11 @@ static bool is_impaired(const dkv_world *world, uint16_t node) {
            !dkv_trust_in_sync(dkv_node_trust(running));
 }
 
+/* A node or link has a fault now. `failed_ns`: when it had last failed before. */
+static void note_relapse(dkv_failures *f, int64_t failed_ns) {
+    if (failed_ns < f->looked_ns && failed_ns > f->relapsed_ns) f->relapsed_ns = failed_ns;
+}
+
 static void look_at_node(dkv_failures *f, const dkv_world *world, uint16_t node) {
     int64_t now = dkv_world_now(world);
     dkv_sim_fault fault = dkv_world_node_fault(world, node, f->looked_ns);
@@ -38,6 +43,7 @@ static void look_at_node(dkv_failures *f, const dkv_world *world, uint16_t node)
         f->faulty_ns[node] = now; /* for its own clients */
     } else if (fault || (f->clock_ns[node] && now < f->clock_ns[node] + CLOCK_LASTS_NS)) {
         f->faulty_ns[node] = now;
+        note_relapse(f, f->node_ns[node]);
         if (has_run) f->node_ns[node] = now;
     } else if (is_impaired(world, node) ||
                (f->node_ns[node] == f->looked_ns && !has_recovered(f, world, node))) {
@@ -49,6 +55,7 @@ static void look_at_link(dkv_failures *f, const dkv_world *world, uint16_t a, ui
     int64_t now = dkv_world_now(world), *link_ns = &f->link_ns[a][b];
     dkv_sim_fault fault = dkv_world_link_fault(world, a, b);
     if (fault == DKV_SIM_SLOW) f->slow_ns = now;
+    if (fault) note_relapse(f, *link_ns);
     bool may_seem_dead =
         f->has_delays || *link_ns == f->looked_ns || f->broken_ns[0] >= f->looked_ns || f->lossy_ns;
     if (f->node_ns[a] == now || f->node_ns[b] == now) may_seem_dead = false;

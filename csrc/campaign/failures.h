@@ -16,6 +16,7 @@ typedef struct dkv_failures {
     int64_t node_ns[DKV_FAILURES_NODES];                     /* ... or had not recovered from it */
     int64_t clock_ns[DKV_FAILURES_NODES];                    /* its clock was wrong */
     int64_t link_ns[DKV_FAILURES_NODES][DKV_FAILURES_NODES]; /* [lower node][higher node] */
+    int64_t relapsed_ns;  /* the end of a failure whose node or link has failed again since */
     int64_t broken_ns[2]; /* any connection broke; the latest one first */
     int64_t slow_ns;      /* a node or a link was slow */
     int64_t lossy_ns;     /* a message was lost or overtaken, which TCP rules out */

@@ -74,12 +74,14 @@ static int64_t timeout_ns_of(const dkv_sim_op *op) {
     return dkv_ns_of_ms(timeout_ms ? timeout_ms : DKV_TIMEOUT_DEFAULT_MS);
 }
 
-/* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. */
+/* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
+ * the same node or link recovers and fails again during the request, they must do so twice. */
 static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t sent_ns,
                          bool has_failure) {
     int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns;
-    if (has_failure)
-        needed_ns += second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
+    int64_t failure_ns = second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
+    if (has_failure) needed_ns += failure_ns;
+    if (o->failures.relapsed_ns > sent_ns) needed_ns += failure_ns;
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
 
