@@ -18,7 +18,8 @@
  *                        may also ride again
  *   any -> LOADS         answer_query: its commands lack pages (workspace.h)
  *   LOADS -> end         pages_loaded, or query_due at the deadline
- *   LOADS -> others      pages_loaded: a page is gone, so it needs a newer root */
+ *   LOADS -> others      pages_loaded: no replica that answers has a page, so it needs a newer root
+ */
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -30,7 +31,7 @@
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
 
-#define GONE_MAX 8u /* so often a query begins again because a page is gone */
+#define GONE_MAX 8u /* so often a query begins again because a page is or may be gone */
 
 /* While a query RUNS, its get counts as a request. Otherwise it does itself, and has a timer. */
 typedef enum query_phase { RUNS, FORWARDED, WAITS, RIDES, LOADS } query_phase;
@@ -240,7 +241,7 @@ static void pages_loaded(dkv_replica *replica, const dkv_moment *at, dkv_workspa
         dkv_edit edit = edit_of(q, got);
         answer_query(replica, at, q, got, &edit);
         dkv_edit_free(&edit);
-    } else if (err == DKV_ERR_NOT_FOUND && ++q->gone <= GONE_MAX) {
+    } else if (err != DKV_ERR_BUSY && ++q->gone <= GONE_MAX) {
         drop_loading(replica, q);
         line_up(replica, at, q);
     } else {

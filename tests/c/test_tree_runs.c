@@ -142,6 +142,24 @@ static void a_reader_begins_again_if_a_page_is_gone(void) {
     }
 }
 
+/* The dead replica cannot say that it lacks the page too. */
+static void so_does_a_reader_while_a_replica_is_dead(void) {
+    static const dkv_op ops[] = {DKV_OP_QUERY, DKV_OP_TRANSACTION};
+    for (size_t i = 0; i < 2; i++) {
+        begin("RPUSH K a%d");
+        kill(third);
+        if (!i) park_from_outsider(DKV_MSG_FORWARD);
+        park_from_outsider(DKV_MSG_FETCH_PAGES);
+        const answer *a = send(outsider, ops[i], "LINDEX K 200");
+        advance(500);
+        CHECK(!a->times && run(owner, DKV_OP_COMMAND, "DEL K; RPUSH K b%d").number == 1);
+        advance(500);
+        go_on();
+        CHECK(is(result_of(a), "b200"));
+        teardown();
+    }
+}
+
 static void note_step(void *user, const dkv_message *message) {
     *(dkv_step_kind *)user = dkv_step_kind_of(&message->forward);
 }
@@ -227,6 +245,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_run_that_lacks_pages_has_no_effect),
     CHECK_TEST(each_run_has_the_same_time_and_random_numbers),
     CHECK_TEST(a_reader_begins_again_if_a_page_is_gone),
+    CHECK_TEST(so_does_a_reader_while_a_replica_is_dead),
     CHECK_TEST(a_lock_keeps_the_pages_of_both_roots),
     CHECK_TEST(a_transaction_commits_only_after_its_stages),
     CHECK_TEST(the_pages_of_a_stage_outlast_sweeps),
