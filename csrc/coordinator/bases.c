@@ -15,6 +15,12 @@ bool dkv_base_is_needed(const dkv_round *round, const dkv_edit *edit) {
     return dkv_record_names_pages(&result);
 }
 
+bool dkv_base_is_flat_here(const dkv_replica *replica, const dkv_round *round) {
+    dkv_store_entry own;
+    return !dkv_store_peek(replica->options.store, round->r.hash, &own) && !own.names_pages &&
+           !dkv_version_cmp(own.version, round->proposer.accepted);
+}
+
 bool dkv_base_fits_offer(const dkv_replica *replica, dkv_key_hash hash, const dkv_message *offer) {
     if (!dkv_record_names_pages(&offer->apply) || DKV_PLANTED(TAKE_WITHOUT_BASE)) return true;
     return offer->pages.proof == DKV_PAGES_ALL ||

@@ -23,6 +23,10 @@ struct dkv_round;
 /* Whether the result of the edit needs pages of the base. */
 bool dkv_base_is_needed(const struct dkv_round *round, const dkv_edit *edit);
 
+/* Whether the own store has the flat form of the base, as after an import. It would never take the
+ * root, which has the same version. So the round must build on the own record instead. */
+bool dkv_base_is_flat_here(const dkv_replica *replica, const struct dkv_round *round);
+
 /* Sends the base to the replicas that have answered without it, unless that was just done. */
 void dkv_base_send(dkv_replica *replica, const dkv_moment *at, struct dkv_round *round);
 

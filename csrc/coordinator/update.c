@@ -487,6 +487,7 @@ static bool await_base(dkv_replica *replica, const dkv_moment *at, dkv_round *ro
     bool is_here = dkv_store_has_base(replica->options.store, round->r.hash, now->before.version);
     if (is_here && (dkv_round_is_held_by_majority(round, 0) || DKV_PLANTED(SEND_TO_FEW)))
         return false;
+    if (dkv_base_is_flat_here(replica, round)) round->fetches_all = false;
     bool may_come = is_here && dkv_round_is_held_by_majority(round, PENDING);
     if (!may_come || round->is_impatient) dkv_base_send(replica, at, round);
     if (may_come) { /* those that have answered may catch up before the others answer */

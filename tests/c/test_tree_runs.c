@@ -5,6 +5,7 @@
 #define FEATURE_LEVEL 3
 #define VALUE_BYTES 128
 #include "base/plant.h"
+#include "coordinator/meeting.h"
 #include "coordinator/steps.h"
 #include "node/internal.h"
 #include "replica_world.h"
@@ -160,6 +161,49 @@ static void so_does_a_reader_while_a_replica_is_dead(void) {
     }
 }
 
+/* As an import does, gives a node that has missed the last change its result in the flat form. */
+static void import_list(int i, dkv_version version, int items) {
+    dkv_value flat = {0};
+    dkv_answers said = {0};
+    dkv_slice words[] = {dkv_slice_of("RPUSH"), dkv_slice_of(KEY), dkv_slice_of("a")};
+    while (items--)
+        dkv_value_run(&(dkv_context){.key = words[1]}, (dkv_args){words, 3}, &flat, &said);
+    dkv_record record = {
+        .key = words[1], .value = flat.bytes, .version = version, .type = (uint8_t)flat.type};
+    CHECK(!dkv_store_apply(dkv_node_store(nodes[i].node), &record, UINT64_MAX >> 2, NULL));
+    dkv_value_free(&flat);
+    dkv_buf_free(&said.encoded);
+}
+
+/* The coordinator has the flat form, and the others have the root. Its disk is so slow at first
+ * that the round asks them for their values, and these always come before its own. */
+static void a_round_builds_on_its_own_flat_form(void) {
+    begin("RPUSH K a%d");
+    dkv_homes homes =
+        dkv_homes_at(nodes[0].node->replica, dkv_hash_key(0, dkv_slice_of(KEY)).token);
+    int home = homes.members[0];
+    kill(home);
+    const answer *a = send(homes.members[1], DKV_OP_COMMAND, "RPUSH K b");
+    CHECK(result_of(a).number == ITEMS + 1);
+    start(home);
+    import_list(home, a->version, ITEMS + 1);
+    advance(1000);
+    restart_all();
+    nodes[home].slow_reads = true;
+    a = send(home, DKV_OP_COMMAND, "RPUSH K c");
+    advance(1100);
+    CHECK(!a->times);
+    for (int i = 0; i < 200 && !a->times; i++) { /* each read takes up to 20 ms */
+        nodes[home].slow_reads = false;
+        settle();
+        nodes[home].slow_reads = true;
+        advance(20);
+    }
+    CHECK(a->times && result_of(a).number == ITEMS + 2);
+    CHECK(run(homes.members[2], DKV_OP_QUERY, "LLEN K").number == ITEMS + 2);
+    teardown();
+}
+
 static void note_step(void *user, const dkv_message *message) {
     *(dkv_step_kind *)user = dkv_step_kind_of(&message->forward);
 }
@@ -246,6 +290,7 @@ static const check_test tests[] = {
     CHECK_TEST(each_run_has_the_same_time_and_random_numbers),
     CHECK_TEST(a_reader_begins_again_if_a_page_is_gone),
     CHECK_TEST(so_does_a_reader_while_a_replica_is_dead),
+    CHECK_TEST(a_round_builds_on_its_own_flat_form),
     CHECK_TEST(a_lock_keeps_the_pages_of_both_roots),
     CHECK_TEST(a_transaction_commits_only_after_its_stages),
     CHECK_TEST(the_pages_of_a_stage_outlast_sweeps),
