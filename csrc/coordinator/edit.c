@@ -186,7 +186,8 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
                            .database = edit->before.database,
                            .feature_level = replica->options.features->level,
                            .lack = &lack,
-                           .pages = pages};
+                           .pages = pages,
+                           .stop = &rerun->stop};
     size_t lacks = pages->lacks;
     dkv_pages_begin_request(pages);
     int err = run_list(&context, asked, edit->work, value, made, why, reason);
@@ -196,7 +197,6 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
     }
     if (!rerun->has_run) dkv_given_time_take(replica, rerun->time_us, time_us - rerun->time_us);
     rerun->has_run = true;
-    rerun->was_costly |= value->work > DKV_EDIT_WORK_MAX;
     return err;
 }
 
@@ -204,6 +204,7 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
                       const dkv_request *asked, dkv_time now, dkv_rerun *rerun, dkv_buf *answers,
                       const char **why, uint8_t *reason) {
     *reason = DKV_REASON_NONE;
+    rerun->stop.is_current = false;
     if (asked->watch.since && !is_unchanged(replica, edit, &asked->watch)) {
         *why = "the key has changed since it was watched; nothing was changed";
         return DKV_ERR_CONDITION;
@@ -217,15 +218,13 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         *why = TOO_MANY_VALUES;
         return DKV_ERR_BUSY;
     }
-    bool is_again = edit->workspace->reruns || rerun->was_costly;
-    if (!rerun->has_run || !is_again || DKV_PLANTED(DRAW_AGAIN) ||
+    if (!rerun->has_run || !edit->workspace->reruns || DKV_PLANTED(DRAW_AGAIN) ||
         dkv_version_cmp(rerun->version, edit->before.version)) {
-        *rerun =
-            (dkv_rerun){.version = edit->before.version,
-                        .rand = replica->commands_rand,
-                        .now = now,
-                        .time_us = dkv_given_time_next_us(replica, at->now_ns, now.earliest_ms),
-                        .lost_work = rerun->lost_work};
+        rerun->has_run = false;
+        rerun->version = edit->before.version;
+        rerun->rand = replica->commands_rand;
+        rerun->now = now;
+        rerun->time_us = dkv_given_time_next_us(replica, at->now_ns, now.earliest_ms);
     }
     now = rerun->now;
     dkv_value value = dkv_edit_copy(edit, now);
@@ -248,6 +247,18 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         dkv_value_free(&value);
     }
     return err;
+}
+
+bool dkv_edit_blame_limit(const dkv_reply *reply, const char *limit, uint8_t reason,
+                          dkv_reply *out) {
+    bool is_late = reply->err == DKV_ERR_DEADLINE || reply->err == DKV_ERR_UNAVAILABLE;
+    if (!limit || !is_late || reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
+    *out = (dkv_reply){.err = DKV_ERR_INVALID,
+                       .outcome = DKV_OUTCOME_NOT_APPLIED,
+                       .is_decided = reply->is_decided,
+                       .reason = reason,
+                       .detail = dkv_slice_of(limit)};
+    return true;
 }
 
 static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,

@@ -44,17 +44,24 @@ dkv_record dkv_edit_record(const dkv_edit *edit);
  * their parents. The record before has all others. NO_MEMORY. */
 int dkv_edit_new_pages(const dkv_edit *edit, dkv_buf *list);
 
-/* What the next run of a request needs if this one lacks pages, see workspace.h. It begins as all
- * zero. */
+/* What the next run of a request needs, above all if this one lacks pages (workspace.h). It begins
+ * as all zero. */
 typedef struct dkv_rerun {
     bool has_run;
-    bool was_costly;     /* so a script may have used up its time, see script/script.c */
     dkv_version version; /* of the key */
     dkv_rand rand;
     dkv_time now;
     uint64_t time_us; /* of its first script */
     uint64_t lost_work;
+    dkv_stop stop;
 } dkv_rerun;
+
+/* A run that reaches a limit can last so long that its request's deadline passes, or that peers
+ * close their links. The client then needs the cause, and no invitation to try again. `limit`: the
+ * sentence about the one that the latest run has reached, or NULL. Returns whether `reply` is such
+ * a failure; then *out replaces it, and borrows `limit`. */
+bool dkv_edit_blame_limit(const dkv_reply *reply, const char *limit, uint8_t reason,
+                          dkv_reply *out);
 
 /* Runs the commands of a valid request, and keeps their answers (dkv_replica_keep). If the request
  * fails as a whole, the edit is as it was, *why is a static sentence, and *reason a dkv_reason.

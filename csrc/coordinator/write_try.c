@@ -47,8 +47,16 @@ static void doubt(dkv_replica *replica, const dkv_moment *at, write_request *w,
                                       .waits_until_ns = w->r.waits_until_ns});
 }
 
+static bool blame_limit(const dkv_update *u, const dkv_reply *reply, dkv_reply *out) {
+    if (u->reason == DKV_REASON_TOO_MUCH_WORK)
+        return dkv_edit_blame_limit(reply, u->why, u->reason, out);
+    return dkv_edit_blame_limit(reply, dkv_stop_why(&u->rerun.stop), DKV_REASON_NONE, out);
+}
+
 void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *w,
                      const dkv_reply *reply) {
+    dkv_reply blamed;
+    if (w->update && blame_limit(w->update, reply, &blamed)) reply = &blamed;
     bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
     bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
     if (may_wait && !w->value_lost) {

@@ -38,6 +38,7 @@ void dkv_machine_stop(dkv_machine *machine, const char *format, ...) {
 
 void dkv_machine_stop_at_limit(dkv_machine *machine, uint64_t limit, const char *unit) {
     char count[DKV_COUNT_TEXT];
+    machine->run.is_at_limit = true;
     dkv_machine_stop(machine, "ERR the script exceeds the limit of %s %s, so it changes nothing",
                      dkv_count_text(limit, count), unit);
 }
@@ -100,6 +101,7 @@ static size_t room_for(size_t len) {
 
 static void stop_at_memory_limit(dkv_machine *machine) {
     char count[DKV_COUNT_TEXT];
+    machine->run.is_at_limit = true;
     dkv_machine_stop(machine,
                      "ERR the script exceeds the limit of %s bytes of memory, so it changes "
                      "nothing; garbage counts too, so build long strings with table.concat",

@@ -37,6 +37,7 @@ typedef struct dkv_run {
     int error_line;
     dkv_slice listings; /* see value/listings.h */
     bool needs_listing;
+    bool is_at_limit; /* the machine has stopped for that reason */
 } dkv_run;
 
 typedef struct dkv_machine {

@@ -1,7 +1,9 @@
 #include "script/script.h"
 
 #include <stdatomic.h>
+#include <stdio.h>
 
+#include "base/hash.h"
 #include "script/convert.h"
 #include "script/libraries.h"
 #include "script/program.h"
@@ -14,10 +16,6 @@
  * does not depend on earlier ones, all nodes of a process can share it. */
 static _Atomic(dkv_machine *) idle;
 static _Atomic(dkv_script_clock *) cpu_clock;
-
-/* The TIME of the latest call that has used up its CPU time. It is the same in all runs of a call,
- * and another run would keep the node busy for as long again. */
-static _Atomic(uint64_t) exhausted_us = UINT64_MAX;
 
 void dkv_script_use_clock(dkv_script_clock *clock) {
     cpu_clock = clock;
@@ -115,9 +113,6 @@ static void execute(dkv_machine *machine, dkv_args args, size_t n_keys, dkv_answ
 static bool try_to_execute(dkv_machine *machine, dkv_args args, size_t n_keys,
                            dkv_answers *answers) {
     if (setjmp(machine->stop)) return false;
-    if (machine->run.context->time_us && machine->run.time_us == exhausted_us) {
-        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_CPU_MAX_US / 1000, "ms of CPU time");
-    }
     execute(machine, args, n_keys, answers);
     return true;
 }
@@ -203,6 +198,55 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     real->work += work_of(machine) + real->n * DKV_WORK_PER_STEP;
 }
 
+/* ---- scripts that were stopped at a limit, see dkv_stop ---- */
+
+/* Never 0. The time and the random numbers do not count: the stopped run had valid ones. */
+static uint64_t checksum_inputs(const dkv_context *context, dkv_args args) {
+    uint64_t sum = context->database;
+    for (size_t i = 0; i < args.n; i++) sum = dkv_checksum(args.at[i], sum);
+    for (size_t i = 0; i < context->keyspace->n; i++) {
+        const dkv_copy *copy = &context->keyspace->copies[i];
+        const dkv_value *value = copy->value;
+        sum = dkv_checksum(copy->key, sum + copy->database);
+        if (value->is_present)
+            sum = dkv_checksum(value->bytes, sum + value->type + (value->expires_ms << 8));
+    }
+    return sum | 1;
+}
+
+static void note_stop(const dkv_machine *machine, const dkv_context *context, dkv_args args,
+                      uint64_t work) {
+    const dkv_strays *strays = context->keyspace->strays;
+    bool has_seen_more = (strays && strays->n) || dkv_pages_lack(context->pages);
+    dkv_stop *stop = context->stop;
+    *stop = (dkv_stop){true, has_seen_more ? 0 : checksum_inputs(context, args), .work = work};
+    snprintf(stop->message, sizeof stop->message, "%.*s", (int)sizeof stop->message - 1,
+             machine->why + strlen("ERR "));
+}
+
+static void repeat_stop(const dkv_context *context, dkv_answers *answers) {
+    char error[sizeof "ERR " + sizeof context->stop->message];
+    snprintf(error, sizeof error, "ERR %s", context->stop->message);
+    fail(answers, error);
+    context->stop->is_current = true;
+    context->keyspace->work += context->stop->work;
+}
+
+static void run_unless_stopped(dkv_machine *machine, const dkv_context *context, dkv_args args,
+                               size_t n_keys, dkv_answers *answers) {
+    const dkv_stop *stop = context->stop;
+    if (stop && stop->inputs && stop->inputs == checksum_inputs(context, args)) {
+        repeat_stop(context, answers);
+        return;
+    }
+    uint64_t earlier_work = context->keyspace->work;
+    run_on(machine, context, args, n_keys, answers);
+    if (stop && machine->run.is_at_limit)
+        note_stop(machine, context, args, context->keyspace->work - earlier_work);
+}
+
+/* ---- the interface ---- */
+
 void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
                     dkv_answers *answers) {
     size_t n_keys = 0;
@@ -217,8 +261,7 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
     if (!context->lack) with_keys.lack = &lack;
     uint64_t time_us = context->time_us ? (*context->time_us)++ : context->now_ms * 1000;
     machine->run = (dkv_run){.time_us = time_us};
-    run_on(machine, &with_keys, args, n_keys, answers);
-    if (machine->used_us > DKV_SCRIPT_CPU_MAX_US) exhausted_us = time_us;
+    run_unless_stopped(machine, &with_keys, args, n_keys, answers);
     value->work += alone.work;
     if (machine->run.needs_listing && !context->keyspace)
         dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});

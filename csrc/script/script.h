@@ -22,8 +22,8 @@
 /* EVAL and EVAL_RO. The arguments are those of Redis: the name of the command, the source, the
  * number of keys, the keys, and further arguments. The script may touch the keys of
  * context->keyspace. Without one, it may touch context->key unless that is empty. Adds one answer.
- * A script that touches another key or exceeds a limit changes nothing. After other errors, its
- * earlier writes stay. */
+ * A script that touches another key changes nothing. Nor does one that exceeds a limit, which is
+ * noted in context->stop. After other errors, its earlier writes stay. */
 dkv_command_run dkv_script_run;
 
 /* Whether the source compiles, for SCRIPT LOAD. If not, it adds one answer, the error. */

@@ -229,7 +229,8 @@ static fate run_commands(run *r) {
                            .lack = &lack,
                            .pages = pages,
                            .publications = &r->publications,
-                           .grant = t->asked.grant};
+                           .grant = t->asked.grant,
+                           .stop = &t->stop};
     size_t lacks = pages->lacks;
     r->strayed = HAS_RESULT;
     r->publications.len = 0;
@@ -406,7 +407,7 @@ static fate run_member(run *r) {
     assert((!receipt || t->keys[0].database == DKV_DATABASE_RESERVED) && "rule 13");
     t->err = DKV_OK;
     t->reason = DKV_REASON_NONE;
-    t->has_changed = t->is_too_large = false;
+    t->has_changed = t->is_too_large = t->stop.is_current = false;
     t->is_repeated = receipt && receipt->is_present && !DKV_PLANTED(IGNORE_RECEIPT);
     dkv_replica_drop(replica, &t->answers);
     if (t->is_repeated) {

@@ -114,6 +114,7 @@ typedef struct dkv_transaction {
     uint64_t seed;       /* so that each run in an attempt gives the same result */
     uint64_t time_us;    /* likewise: the TIME of its first script; the next ones are reserved */
     uint64_t lost_work;  /* of runs in which it has lacked pages */
+    dkv_stop stop;
     /* The result of the latest run: */
     int err;
     const char *why; /* static; NULL: `answers` has this text */

@@ -86,6 +86,12 @@ void dkv_transaction_del(dkv_replica *replica, task *self) {
 
 void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          const dkv_reply *reply) {
+    dkv_reply blamed;
+    const char *limit = t->is_too_large ? t->why : dkv_stop_why(&t->stop);
+    if (dkv_edit_blame_limit(reply, limit, t->reason, &blamed)) {
+        blamed.is_too_large = t->is_too_large;
+        reply = &blamed;
+    }
     if (reply->restarting) dkv_retry_later(replica, at, &t->to, t->waits_until_ns, &t->asked);
     dkv_replica_reply(replica, at, t->to, DKV_OP_TRANSACTION, reply);
     dkv_transaction_move(t, NULL);

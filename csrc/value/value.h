@@ -75,6 +75,21 @@ static inline dkv_slice dkv_lack_key(const dkv_lack *lack) {
 /* Copies the key. Does nothing if `lack` is NULL, or has a kind already. */
 void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_slice key);
 
+/* The latest script of a request that was stopped at a limit. Such a run is costly and changes
+ * nothing, so a later run of the request on the same values only repeats its error. The request
+ * keeps this between its runs; it begins as all zero. */
+typedef struct dkv_stop {
+    bool is_current;   /* the latest run has met it. Scripts set it; the caller resets it */
+    uint64_t inputs;   /* a checksum of the script's arguments and values; 0: it must run again */
+    uint64_t work;     /* that it has cost */
+    char message[160]; /* its error, without "ERR " */
+} dkv_stop;
+
+/* NULL if the latest run has stopped no script. */
+static inline const char *dkv_stop_why(const dkv_stop *stop) {
+    return stop->is_current ? stop->message : NULL;
+}
+
 typedef struct dkv_context dkv_context;
 typedef struct dkv_keyspace dkv_keyspace;
 struct dkv_pages;
@@ -97,6 +112,7 @@ struct dkv_context {
     struct dkv_pages *pages;     /* see value/pages.h; NULL: all collections stay flat */
     dkv_buf *publications; /* of scripts, see model/publication.h; only in a transaction, ... */
     dkv_slice grant;       /* ... which has the rights of its user */
+    dkv_stop *stop;        /* scripts read and write it; NULL: each run is the first one */
 };
 
 #define DKV_ANY_TYPE (-1)

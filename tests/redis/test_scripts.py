@@ -8,6 +8,8 @@ import redis
 from processes import wait_until
 from redis._parsers import _RESP2Parser
 
+import dkv
+
 SERVER = shutil.which("redis-server") or shutil.which("redis-check-rdb")
 
 pytestmark = pytest.mark.skipif(not SERVER, reason="needs redis-tools")
@@ -162,6 +164,9 @@ class WholeErrors(_RESP2Parser):
         return ("error", response)
 
 
+OPTIONS = {"parser_class": WholeErrors, "protocol": 2, "socket_timeout": 60}
+
+
 @pytest.fixture(scope="module")
 def servers(cluster3, tmp_path_factory):
     """Connections to dkv and to Redis."""
@@ -169,13 +174,12 @@ def servers(cluster3, tmp_path_factory):
     path = directory / "socket"
     command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", ""]
     host, _, port = cluster3.plain_address("n1").rpartition(":")
-    options = {"parser_class": WholeErrors, "protocol": 2, "socket_timeout": 60}
     with subprocess.Popen(
         command, executable=SERVER, cwd=directory, stdout=subprocess.DEVNULL
     ) as process:
         both = [
-            redis.Connection(host=host, port=int(port), **options),
-            redis.UnixDomainSocketConnection(str(path), **options),
+            redis.Connection(host=host, port=int(port), **OPTIONS),
+            redis.UnixDomainSocketConnection(str(path), **OPTIONS),
         ]
         try:
             wait_until(path.exists, "Redis listens")
@@ -242,8 +246,19 @@ def test_libraries_treat_random_input_as_in_redis(servers, name):
     assert ours == theirs
 
 
-def test_a_node_stops_a_script_with_few_but_slow_steps(servers):
-    """Each comparison reads 4 MB, so the limit on steps would end this script after hours."""
+@pytest.mark.parametrize("keys", [["k"], ["k", "other"]], ids=["command", "transaction"])
+def test_a_node_stops_a_script_with_few_but_slow_steps(keys):
+    """Each comparison reads 4 MB, so the limit on steps would end this script after hours.
+
+    On a busy machine, its second lasts so long that other nodes would take this one for dead. So it
+    has none. tests/c/test_stopped_scripts.c has three nodes."""
     source = r"redis.call('set', 'k', 1) local s = ('a\0'):rep(2e6) while s <= s do end"
-    (((_, error), kind, _),) = answers(servers[:1], "EVAL", source, 1, "k")
-    assert "1,000 ms of CPU time" in error and kind == b"none"
+    with dkv.Cluster(1) as cluster:
+        host, _, port = cluster.plain_address("n1").rpartition(":")
+        server = redis.Connection(host=host, port=int(port), **OPTIONS)
+        try:
+            (((_, error), kind, _),) = answers([server], "EVAL", source, len(keys), *keys)
+        finally:
+            server.disconnect()
+    assert error.startswith("ERR the script exceeds the limit of 1,000 ms of CPU time")
+    assert kind == b"none"
