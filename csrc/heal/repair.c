@@ -610,7 +610,6 @@ static void transfer_failed(work *w, const dkv_moment *at, int err) {
 static bool may_be_forgotten(const repair *rep, const transfer *t) {
     dkv_store_entry own;
     return !t->fetch && rep->heal->map->move == DKV_MOVE_NONE &&
-           !dkv_peers_lacks_records(replica_of(rep)->options.peers, rep->peer) &&
            dkv_store_peek(store_of(rep), t->hash, &own) == DKV_OK &&
            dkv_horizon_is_old(replica_of(rep), t->hash.token, own.version);
 }
@@ -628,6 +627,16 @@ static bool receiver_is_full(const repair *rep, const transfer *t) {
                           : err != DKV_ERR_NO_MEMORY;
     if (err == DKV_ERR_NO_SPACE && t->is_value) return true;
     return !takes_keys && t->is_new && !may_be_forgotten(rep, t);
+}
+
+/* Whether a record that was read must not be sent after all. A full peer that has lost records
+ * would take old ones, so it only gets those that have expired. It may be in sync again by now:
+ * this node hears of that only in a handshake. */
+static bool would_overfill(const repair *rep, const transfer *t, const dkv_record *record) {
+    const dkv_replica *replica = replica_of(rep);
+    return t->is_new && dkv_peers_lacks_records(replica->options.peers, rep->peer) &&
+           dkv_peers_write_err(replica->options.peers, rep->peer) == DKV_ERR_NO_MEMORY &&
+           !dkv_horizon_has_ended(replica, t->hash.token, record->version, record->expires_ms);
 }
 
 /* Whether this node learns something by sending the record: if it has lost something, and the peer
@@ -900,6 +909,9 @@ void dkv_repair_stored(task *t, const dkv_moment *at, const dkv_store_event *eve
         transfer_end(w, at, true);
     } else if (w->erases) {
         erase(w, at, &event->record);
+    } else if (would_overfill(rep, &w->transfer, &event->record)) {
+        leave_out(rep, &w->transfer);
+        transfer_end(w, at, false);
     } else {
         dkv_message message = {.kind = DKV_MSG_APPLY, .id = w->task.id, .apply = event->record};
         message.late = dkv_horizon_late(replica_of(rep), w->transfer.hash.token);

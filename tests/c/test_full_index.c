@@ -105,9 +105,8 @@ static void changes_of_missed_keys_do_not_fill_the_memory(void) {
 }
 
 /* Only the full node removes a small value that has expired. The others learn that from it. */
-static void an_expired_key_that_a_full_index_lacks_stops_no_forgetting(void) {
+static void expire_at_full_node(void) {
     static const uint8_t value[1000];
-    begin(1000);
     for (unsigned i = 0; i < 50; i++) {
         CHECK(!perform(
             (dkv_request){.op = DKV_OP_PUT, .key = numbered(i), .value = {value, sizeof value}}));
@@ -125,6 +124,22 @@ static void an_expired_key_that_a_full_index_lacks_stops_no_forgetting(void) {
         advance(1000);
     }
     teardown();
+}
+
+static void an_expired_key_that_a_full_index_lacks_stops_no_forgetting(void) {
+    begin(1000);
+    expire_at_full_node();
+}
+
+/* At its latest handshake, the full node was not in sync. */
+static void neither_does_it_after_a_new_disk(void) {
+    begin(1000);
+    CHECK(!put(A, "key1", "v", DKV_LEVEL_ALL)->err);
+    kill(C);
+    wipe(C);
+    start(C);
+    advance(3000);
+    expire_at_full_node();
 }
 
 static int change_two_keys(void) {
@@ -172,6 +187,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_much_smaller_index_stays_small),
     CHECK_TEST(changes_of_missed_keys_do_not_fill_the_memory),
     CHECK_TEST(an_expired_key_that_a_full_index_lacks_stops_no_forgetting),
+    CHECK_TEST(neither_does_it_after_a_new_disk),
     CHECK_TEST(transactions_use_the_reserve_and_get_it_back),
     CHECK_TEST(a_full_index_lets_a_command_delete_an_absent_key),
 };
