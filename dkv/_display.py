@@ -48,7 +48,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A title and a row for each node."""
+    """A title and rows, usually one for each node."""
 
     title: str
     rows: Sequence[Row]
@@ -62,11 +62,16 @@ class Table:
     notes: tuple[str, ...] = ()
     """Sentences below the table."""
 
+    things: str = "nodes"
+    """What the rows are, for the line that counts those that are left out."""
+
+    rows_max: int = ROWS_MAX
+
     def shown(self) -> tuple[list[Column], list[list[str]], int]:
         """The columns that are not empty, the texts of the rows, and how many rows are left out."""
         rows = self.rows
-        if len(rows) > ROWS_MAX:
-            rows = sorted(rows, key=self.rank)[:ROWS_MAX]
+        if len(rows) > self.rows_max:
+            rows = sorted(rows, key=self.rank)[: self.rows_max]
         texts = {
             one: ["" if (value := row[one.name]) is None else one.text(value) for row in rows]
             for one in self.columns
@@ -88,7 +93,7 @@ class Table:
             )
             parts.append("  " + "  ".join(cells).rstrip())
         if left_out:
-            parts.append(f"  and {left_out:,} more nodes")
+            parts.append(f"  and {left_out:,} more {self.things}")
         return "\n".join([*parts, *self.notes])
 
     def to_html(self) -> str:
@@ -100,7 +105,7 @@ class Table:
             parts += ["<table><thead>", _line("th", [one.title for one in columns], sides)]
             parts += ["</thead><tbody>", *(_line("td", line, sides) for line in lines)]
             parts.append("</tbody></table>")
-        more = (f"and {left_out:,} more nodes",) if left_out else ()
+        more = (f"and {left_out:,} more {self.things}",) if left_out else ()
         parts += [f"<p>{escape(note)}</p>" for note in (*more, *self.notes)]
         return "\n".join([*parts, "</div>"])
 

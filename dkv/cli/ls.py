@@ -10,23 +10,13 @@ import click
 from dkv._commands import connected, connection_options, database_option
 from dkv._encoding import NAMES
 from dkv._listing import Form
+from dkv._report import key_text
 from dkv._transfer._exports import text_fields
-
-_ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\\": r"\\", "'": r"\'"}
-
-
-def _escaped(character: str) -> str:
-    if character in _ESCAPES or character.isprintable():
-        return _ESCAPES.get(character, character)
-    return "".join(f"\\x{byte:02x}" for byte in character.encode(errors="surrogateescape"))
 
 
 def for_terminal(key: bytes) -> bytes:
     """The key as it is, or quoted for the shell if a terminal would obey or hide a part of it."""
-    text = key.decode(errors="surrogateescape")
-    if text.isprintable() and text == text.strip() and not text.startswith("$'"):
-        return key
-    return f"$'{''.join(map(_escaped, text))}'".encode()
+    return key_text(key).encode()
 
 
 def _as_json(key: bytes, kind: str) -> bytes:
