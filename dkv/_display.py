@@ -204,6 +204,8 @@ def nodes_by(states: Iterable[str]) -> str:
 
 def status_table(answers: Mapping[str, "NodeStatus | None"], title: str = "") -> Table:
     """The table for `Client.status`: the status of each node."""
+    from dkv._trouble import sentences
+
     shown = ("live_bytes", "log_bytes", "puts", "gets", "failed", "uptime_ms")
     found = (item for answer in answers.values() if answer for item in answer.items())
     others = (name for name, value in found if not isinstance(value, tuple))
@@ -236,6 +238,7 @@ def status_table(answers: Mapping[str, "NodeStatus | None"], title: str = "") ->
             Column("cannot reach", "cannot_reach", listed, is_text=True),
         ),
         rank=lambda row: (row["state"] == "good", -len(row["cannot_reach"] or ())),
+        notes=tuple(sentences(answers)),
     )
 
 
@@ -251,10 +254,15 @@ REGISTRY_TROUBLES = {
 
 def state_of(answer: "NodeStatus | None") -> str:
     """The most important facts about a node."""
+    from dkv._trouble import overloads
+
     if answer is None:
         return "no answer"
     troubles = {
         "disk full": answer.full,
+        "index full": answer.get("index_full"),
+        "disk hangs": answer.get("disk_hangs"),
+        **dict.fromkeys(overloads(answer), True),
         "clock off": answer.clock_off,
         f"{answer.damaged_records} damaged records": answer.damaged_records,
         "not in sync": not answer.in_sync,

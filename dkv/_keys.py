@@ -536,7 +536,8 @@ class Keys(Collections):
 
         If several callers in any programs miss the same result, one computes it and the others
         wait. If that one fails or dies, the next one computes. Exceptions are not kept. Each caller
-        gets the result as `codec` returns it, so with "json" a tuple is a list.
+        gets the result as `codec` returns it, so with "json" a tuple is a list. If the cluster
+        cannot store a result, each caller computes it, and gets a `RuntimeWarning`.
 
         Functions with the same `name` share results. Default: the names of module and function,
         and for a closure the values that it has captured by now, as far as they could be arguments.

@@ -9,7 +9,8 @@ import inspect
 import json
 import numbers
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Set
+import warnings
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Set
 from enum import Enum
 from pathlib import Path, PurePath
 from typing import Any, ParamSpec, Protocol, TypeVar, cast
@@ -19,7 +20,7 @@ from dkv._drivers import ASYNC, Driver, complete
 from dkv._lookout import Lookout
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv.codecs import AnyCodec, codec_of, decoded
-from dkv.errors import Error, InvalidArgumentError
+from dkv.errors import Error, InvalidArgumentError, PreconditionError, UnauthenticatedError
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -163,27 +164,49 @@ class Memoizer:
 
         return key_of
 
+    @contextlib.contextmanager
+    def _optional(self, key: str) -> Iterator[None]:
+        """Turns a refusal of the cluster into a warning. A client that cannot work still fails."""
+        try:
+            yield
+        except (PreconditionError, UnauthenticatedError):
+            raise
+        except Error as error:
+            # The text is always the same, so Python shows it once.
+            name, kind = key.removeprefix("memoize:").rpartition(":")[0], type(error).__name__
+            text = f"memoize cannot keep a result of {name} ({kind}), and computes it at each call"
+            warnings.warn(text, RuntimeWarning, stacklevel=1)
+
     async def _stored(self, key: str, compute: Callable[[], Any]) -> bytes:
-        """The bytes of the result. Waiters look for the result, so they need not get the lock."""
+        """The bytes of the result. Errors of `compute` are never taken for those of the cluster."""
+        result, lock = self._driver.result, self._client.lock(f"{key}.lock", ttl=LOCK_S, renew=True)
+        has_lock = False
+        try:
+            with self._optional(key):
+                if (stored := await self._result_or_lock(key, lock)) is not None:
+                    return stored
+                has_lock = True
+                # The former owner of the lock may have left a result.
+                if (stored := await result(self._client.get(key, None, read="quorum"))) is not None:
+                    return cast(bytes, stored)
+            value = self._codec.dumps(await result(compute()))
+            computed = value.encode() if isinstance(value, str) else bytes(value)
+            if has_lock:
+                with self._optional(key):
+                    await result(self._client.put(key, computed, ttl=self._ttl))
+            return computed
+        finally:
+            if has_lock:
+                with contextlib.suppress(Error):  # the lock expires
+                    await result(lock.release())
+
+    async def _result_or_lock(self, key: str, lock: Any) -> bytes | None:
+        """None: the caller has the lock. Waiters look for the result, so they need not get it."""
         result, pause = self._driver.result, PAUSE_MIN_S
         lookout = Lookout(self._client, self._driver)
         while (stored := await result(self._client.get(key, None))) is None:
-            lock = self._client.lock(f"{key}.lock", ttl=LOCK_S, renew=True)
             if await result(lock.acquire()):
-                try:
-                    return await self._computed(key, compute)
-                finally:
-                    with contextlib.suppress(Error):  # the lock expires
-                        await result(lock.release())
+                return None
             await lookout.wait({key.encode(): True, f"{key}.lock".encode(): False}, LOCK_S, pause)
             pause = min(2 * pause, PAUSE_MAX_S)
         return cast(bytes, stored)
-
-    async def _computed(self, key: str, compute: Callable[[], Any]) -> bytes:
-        result = self._driver.result
-        stored: bytes | None = await result(self._client.get(key, None, read="quorum"))
-        if stored is None:  # the former owner of the lock has left no result
-            value = self._codec.dumps(await result(compute()))
-            stored = value.encode() if isinstance(value, str) else bytes(value)
-            await result(self._client.put(key, stored, ttl=self._ttl))
-        return stored

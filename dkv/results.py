@@ -77,6 +77,23 @@ class PeerStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class Refusals:
+    """The requests that a node has refused for one cause."""
+
+    cause: str
+    """Such as "no_memory" or "busy". The metric `refused_` + cause explains it."""
+
+    requests: int
+    """Since the start of the node."""
+
+    age_ms: int
+    """The time since the latest one."""
+
+    message: str
+    """The error of the latest one."""
+
+
+@dataclass(frozen=True, slots=True)
 class Durations:
     """How long successful requests took in a node, for one operation and level."""
 
@@ -137,6 +154,9 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
 
     peers: tuple[PeerStatus, ...]
 
+    refusals: tuple[Refusals, ...]
+    """One for each cause for which it has refused requests since its start."""
+
     if TYPE_CHECKING:  # the metrics of csrc/host/metrics.c, which also explains them
         epoch: int
         feature_level: int
@@ -149,6 +169,8 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         in_sync: bool
         clock_off: bool
         full: bool
+        index_full: bool
+        disk_hangs: bool
         caught_up: bool
         ready: bool
         unreachable: int
@@ -165,6 +187,16 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         puts: int
         deletes: int
         failed: int
+        refused_no_memory: int
+        refused_no_space: int
+        refused_busy: int
+        refused_connections: int
+        refused_unavailable: int
+        refused_deadline: int
+        refused_damage: int
+        refused_clock: int
+        refused_feature_level: int
+        refused_permission: int
         waits: int
         watched_keys: int
         key_subscriptions: int
@@ -186,6 +218,10 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         live_bytes: int
         log_bytes: int
         index_bytes: int
+        index_used_bytes: int
+        index_limit_bytes: int
+        disk_used_bytes: int
+        disk_limit_bytes: int
         segments: int
         pages: int
         swept_pages: int
@@ -217,6 +253,7 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         used = reply["databases"]
         reply["databases"] = tuple(bit for bit in range(used.bit_length()) if used >> bit & 1)
         reply["peers"] = tuple(PeerStatus(**peer) for peer in reply["peers"])
+        reply["refusals"] = tuple(Refusals(**one) for one in reply["refusals"])
         return cls(reply | {metric["name"]: _value_of(metric) for metric in metrics})
 
     if not TYPE_CHECKING:  # a type checker would accept any name

@@ -42,7 +42,7 @@ int dkv_base_list_pages(dkv_replica *replica, dkv_round *round, const dkv_edit *
             dkv_roots_items(edit->before.type, edit->before.value)) {
         *why =
             "the index is full, so no large collection can grow: delete keys or items, or raise "
-            "index_memory; nothing was written";
+            "limits.index_memory; nothing was written";
         return DKV_ERR_NO_MEMORY;
     }
     if (dkv_store_has_reserve(store, DKV_RESERVE_DECISION)) return DKV_OK;

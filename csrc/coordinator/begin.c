@@ -71,13 +71,13 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     }
     if (replica->counts.requests >= DKV_REQUESTS_MAX) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
-                           "too many requests in flight in this node");
+                           "too many requests in flight in this node: try again later");
         return;
     }
     size_t forwarded_bytes = to.link ? asked->key.len + asked->value.len : 0;
     if (replica->coordinator->forwarded_bytes + forwarded_bytes > DKV_FORWARDED_BYTES_MAX) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
-                           "too many forwarded bytes in flight in this node");
+                           "too many forwarded bytes in flight in this node: try again later");
         return;
     }
     replica->served_ns = at->now_ns;

@@ -381,6 +381,9 @@ int dkv_write_expected_err(const dkv_replica *replica, const write_request *w, u
 /* Why too few replicas have taken the write. */
 int dkv_write_why_short(const write_request *w);
 
+/* The cause and the cure of an error with which the own store has refused a record. */
+const char *dkv_write_why_refused(int err);
+
 /* These free a write whose client has its answer. dkv_write_finish first leaves hints, if this node
  * has sent the record. */
 void dkv_write_end(dkv_replica *replica, write_request *w);

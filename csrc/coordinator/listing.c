@@ -456,7 +456,8 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
         l = NULL;
     }
     if (!l) {
-        refuse(at, handle, DKV_ERR_BUSY, "too many requests in flight in this node");
+        refuse(at, handle, DKV_ERR_BUSY,
+               "too many requests in flight in this node: try again later");
         return;
     }
     l->handle = handle;

@@ -401,7 +401,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     if (!err) err = dkv_round_make_apply(replica, round, now, &apply);
     if (!err) err = dkv_base_apply_here(replica, at, round, &apply);
     if (err) {
-        refuse_all(replica, at, round, err, why ? why : dkv_err_sentence(err));
+        refuse_all(replica, at, round, err, why ? why : dkv_write_why_refused(err));
         return;
     }
     dkv_store_entry own = {0};

@@ -1,12 +1,14 @@
 /* How a write that is in no round answers its client and ends. write.c decides when. */
 #include <assert.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "base/err.h"
 #include "coordinator/internal.h"
 #include "coordinator/restart.h"
 
 #define OBSTACLES_TEXT 184u /* room for a list of replicas with reasons */
+#define OTHER_TEXT 104u     /* of the same error, without the advice */
 
 void dkv_write_end(dkv_replica *replica, write_request *w) {
     dkv_blocked_remove(replica, w);
@@ -122,7 +124,7 @@ static const char *obstacle(const dkv_replica *replica, const dkv_moment *at,
     switch (err) {
     case DKV_OK: return "not reachable"; /* it can take the write now, but could not before */
     case DKV_ERR_NO_SPACE: return "disk full";
-    case DKV_ERR_NO_MEMORY: return "no memory for more keys";
+    case DKV_ERR_NO_MEMORY: return "index full";
     case DKV_ERR_BUSY: return "busy";
     default: return dkv_err_sentence(err);
     }
@@ -142,6 +144,29 @@ static void list_obstacles(const dkv_replica *replica, const dkv_moment *at, con
     }
 }
 
+const char *dkv_write_why_refused(int err) {
+    switch (err) {
+    case DKV_ERR_NO_SPACE: return "the disk is full: " DKV_CURE_DISK;
+    case DKV_ERR_NO_MEMORY: return "the index is full, or the memory: " DKV_CURE_INDEX;
+    case DKV_ERR_BUSY: return "the disk is behind the writes: try again later";
+    default: return dkv_err_sentence(err);
+    }
+}
+
+/* `at_quorum`: "would" or "may" if the write could succeed at that level, or NULL. */
+static void advise(int err, const char *at_quorum, char *text, size_t size) {
+    const char *cure = err == DKV_ERR_NO_MEMORY  ? DKV_CURE_INDEX
+                       : err == DKV_ERR_NO_SPACE ? DKV_CURE_DISK
+                                                 : "";
+    if (at_quorum) {
+        snprintf(text, size, "%s%sat level quorum it %s succeed", cure, *cure ? "; " : "",
+                 at_quorum);
+        return;
+    }
+    if (!*cure) cure = err == DKV_ERR_BUSY ? "try again later" : "try again when more are back";
+    snprintf(text, size, "%s", cure);
+}
+
 void dkv_write_refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     const quota *q = dkv_replica_short(&w->r, DKV_SET_ALL & ~DKV_SET(FAILED));
     if (!q) q = w->r.quotas;
@@ -149,18 +174,19 @@ void dkv_write_refuse_for_obstacles(dkv_replica *replica, const dkv_moment *at, 
     unsigned connecting = dkv_replica_count_in(&w->r, q, DKV_SET(CONNECTING));
     unsigned quorum = dkv_quota_majority(q);
     int err = dkv_write_why_short(w);
-    const char *advice = err == DKV_ERR_BUSY ? "try again later" : "try again when more are back";
-    if (q->needs > quorum && able >= quorum) {
-        advice = able - connecting >= quorum ? "at level quorum it would succeed"
-                                             : "at level quorum it may succeed";
-    }
-    char obstacles[OBSTACLES_TEXT], detail[DKV_DETAIL_MAX];
-    list_obstacles(replica, at, w, obstacles, sizeof obstacles);
+    const char *at_quorum = NULL;
+    if (q->needs > quorum && able >= quorum)
+        at_quorum = able - connecting >= quorum ? "would" : "may";
+    char advice[96], obstacles[OBSTACLES_TEXT], detail[2 * DKV_DETAIL_MAX];
+    advise(err, at_quorum, advice, sizeof advice);
+    size_t room = DKV_DETAIL_MAX - OTHER_TEXT - strlen(advice);
+    list_obstacles(replica, at, w, obstacles, room < sizeof obstacles ? room : sizeof obstacles);
     w->restarting = dkv_restart_prevents(replica, at, &w->r);
     snprintf(
         detail, sizeof detail,
         "%s needs %u of %u replicas, %s %u can take it; unavailable: %s; nothing was written; %s",
         verb(w), q->needs, q->n, connecting ? "at most" : "only", able, obstacles, advice);
+    detail[DKV_DETAIL_MAX - 1] = 0;
     dkv_write_refuse(replica, at, w, err, detail);
 }
 
@@ -171,6 +197,7 @@ void dkv_write_end_unknown(dkv_replica *replica, const dkv_moment *at, write_req
     const char *why = w->held_ns ? "the deadline passed while another one held a lease"
                       : err == DKV_ERR_DEADLINE    ? "the deadline passed"
                       : err == DKV_ERR_UNAVAILABLE ? "a node has failed or stopped answering"
+                      : err == DKV_ERR_NO_MEMORY   ? "an index is full, see limits.index_memory"
                                                    : dkv_err_sentence(err);
     dkv_replica_list(names, sizeof names, dkv_replica_names(&w->r, DKV_SET_ALL & ~CONFIRMED));
     snprintf(detail, sizeof detail,

@@ -233,6 +233,7 @@ int dkv_disk_files_space(const dkv_disk_files *files, dkv_disk_job *job) {
     if (files->in_memory) return DKV_OK;
     if (fstatvfs(files->dir, &status)) return dkv_disk_err_of(errno);
     job->offset = (uint64_t)status.f_bavail * status.f_frsize;
+    job->file.size_bytes = (uint64_t)(status.f_blocks - status.f_bfree) * status.f_frsize;
     return DKV_OK;
 }
 

@@ -1,7 +1,8 @@
 /* Shared by the files of this folder:
  *
  *   effects.c        performs the node's effects
- *   disk_state.c     notices that the disk is full or hangs
+ *   disk_state.c     notices that the disk hangs
+ *   trouble.c        reports refused requests, and a full index or disk
  *   connection.c     groups streams into connections
  *   flow_control.c   limits how fast connections are read
  *   links.c          streams to and from other nodes
@@ -27,6 +28,7 @@
 #include "base/map.h"
 #include "host/disk.h"
 #include "host/host.h"
+#include "host/trouble.h"
 #include "rpc/rpc.h"
 #include "value/request.h"
 #include "wire/wire.h"
@@ -233,7 +235,6 @@ typedef struct dkv_disk_state {
     int64_t checks_ns;      /* the earliest next check */
     unsigned syncs;         /* in flight */
     unsigned silent_checks; /* since the latest sync has ended */
-    bool is_full;           /* as last logged */
 } dkv_disk_state;
 
 struct dkv_host {
@@ -279,6 +280,7 @@ struct dkv_host {
     size_t cap_inline_done;
     size_t jobs_in_flight;
     dkv_disk_state disk_state;
+    dkv_trouble trouble;
     int64_t helper_until_ns; /* until then, the owner thread does not sync for several writes */
     unsigned surplus_reads;  /* of peers, lately: their reads less their writes (links.c) */
 
@@ -408,7 +410,12 @@ void dkv_host_note_job_done(dkv_host *host, const dkv_disk_job *job);
 /* Logs changes in the state of the disk. Every round calls it, but it checks once a second. */
 void dkv_host_check_disk(dkv_host *host);
 
-bool dkv_host_disk_hangs(const dkv_host *host);
+#define DKV_HANG_CHECKS 4u
+
+/* Inline, because the Python client links metrics.c without the rest of this folder. */
+static inline bool dkv_host_disk_hangs(const dkv_host *host) {
+    return host->disk_state.silent_checks == DKV_HANG_CHECKS;
+}
 
 /* ---- requests.c ---- */
 

@@ -5,6 +5,7 @@
 #define DKV_HOST_METRICS_H
 
 #include "host/host.h"
+#include "host/trouble.h"
 #include "redis/redis.h"
 
 /* The numbers are the same as in proto/admin.proto. */
@@ -24,6 +25,8 @@ typedef struct dkv_metric_facts {
     uint64_t cpu_ms;
     uint64_t round_age_ms;
     uint64_t redis_batches;
+    uint64_t refused[DKV_CAUSES];
+    bool disk_hangs;
     uint32_t unreachable;
     uint32_t redis_clients;
     dkv_redis_channels channels;

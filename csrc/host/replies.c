@@ -21,6 +21,7 @@ static void reply_error(dkv_host *host, dkv_rpc_call *call, const dkv_reply *rep
 
 void dkv_call_refuse(dkv_host *host, dkv_rpc_call *call, int err, const char *detail) {
     dkv_reply reply = {.err = err, .detail = dkv_slice_of(detail)};
+    if (err == DKV_ERR_BUSY) dkv_trouble_answered(host, &reply);
     reply_error(host, call, &reply);
 }
 

@@ -2,6 +2,7 @@
  *
  * A front end turns what a client sends into a request, and the node's reply into an answer:
  * sessions.c, replies.c (unary calls) and csrc/plain (the Redis protocol). */
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/err.h"
@@ -64,6 +65,7 @@ static void reply_spelled_out(dkv_host *host, const dkv_running *request, dkv_re
 
 /* The rights of a wait were checked when it began, which may be a minute ago. */
 static void reply_to_wait(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
+    if (reply->err) dkv_trouble_answered(host, reply);
     if (reply->has_changed && request->began_ns < host->users_ns) {
         dkv_host_refuse(host, request, DKV_ERR_UNAVAILABLE,
                         "the users have changed while the request waited: send it again");
@@ -81,6 +83,8 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
         return;
     }
     dkv_activity_answered(host, &request, reply->err);
+    /* A listing or a change of the cluster goes on at another node by itself. */
+    if (reply->err && request.op) dkv_trouble_answered(host, reply);
     if (request.is_spelled_out && !reply->err) {
         reply_spelled_out(host, &request, *reply);
     } else {
@@ -96,6 +100,7 @@ bool dkv_host_is_awaited(void *user, uint64_t handle) {
 
 static void refuse_with(dkv_host *host, const dkv_running *request, dkv_reply reply) {
     if (dkv_op_writes(request->op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
+    dkv_trouble_answered(host, &reply);
     request->front_end->reply(host, request, &reply);
 }
 
@@ -138,9 +143,12 @@ static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_call
     }
     bool is_full = host->request_bytes + request->len_bytes > host->request_bytes_max;
     uint64_t handle = is_full ? 0 : add(host, request);
-    if (!handle)
-        dkv_host_refuse(host, request, DKV_ERR_BUSY, "too many requests in flight in this node");
-    return handle;
+    if (handle) return handle;
+    snprintf(why, sizeof why,
+             "too many requests in flight in this node: try again later, or raise limits.%s",
+             is_full ? "request_memory" : "requests");
+    dkv_host_refuse(host, request, DKV_ERR_BUSY, why);
+    return 0;
 }
 
 /* The answer to a conditional write tells whether the key existed. */

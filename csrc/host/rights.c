@@ -61,6 +61,9 @@ static void write_log(const dkv_host *host, dkv_log_level level, const char *eve
 void dkv_host_refused(void *user, const dkv_caller *caller, const char *why) {
     dkv_host *host = user;
     char text[2 * DKV_DETAIL_MAX], others[64] = "";
+    dkv_trouble_refused(host, DKV_CAUSE_PERMISSION,
+                        "a client lacks a valid certificate, password or right: the log of the "
+                        "node names it");
     if (!dkv_host_may_warn(host, &host->refusal_ns)) {
         host->n_refusals++;
         return;

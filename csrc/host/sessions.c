@@ -44,6 +44,7 @@ static int put_reply(dkv_host *host, const dkv_running *request, const dkv_reply
         reply = &told;
     }
     bool fits = dkv_connection_backlog(request->client) + reply->value.len <= UNSENT_MAX;
+    if (!fits) dkv_trouble_answered(host, &too_slow);
     return dkv_wire_put_reply(&host->scratch, request->id, request->op, fits ? reply : &too_slow);
 }
 

@@ -15,6 +15,7 @@ typedef struct status_reply {
     Dkv__V1__Durations durations[DKV_ACTIVITY_LEVELS], *duration_list[DKV_ACTIVITY_LEVELS];
     Dkv__V1__DurationBucket buckets[DKV_ACTIVITY_LEVELS][DKV_DURATION_BUCKETS];
     Dkv__V1__DurationBucket *bucket_lists[DKV_ACTIVITY_LEVELS][DKV_DURATION_BUCKETS];
+    Dkv__V1__Refusals refusals[DKV_CAUSES], *refusal_list[DKV_CAUSES];
 } status_reply;
 
 static void fill_identity(const dkv_host *host, const dkv_node_status *status,
@@ -52,6 +53,21 @@ static int fill_peers(const dkv_host *host, status_reply *r) {
         r->peer_list[r->reply.n_peers++] = to;
     }
     return DKV_OK;
+}
+
+static void fill_refusals(const dkv_host *host, status_reply *r) {
+    r->reply.refusals = r->refusal_list;
+    for (int cause = 0; cause < DKV_CAUSES; cause++) {
+        const dkv_refusals *from = &host->trouble.refusals[cause];
+        if (!from->n) continue;
+        Dkv__V1__Refusals *to = &r->refusals[cause];
+        dkv__v1__refusals__init(to);
+        to->cause = (char *)dkv_cause_names[cause];
+        to->requests = from->n;
+        to->age_ms = (uint64_t)(host->now_ns - from->latest_ns) / 1000000;
+        to->message = (char *)from->text;
+        r->refusal_list[r->reply.n_refusals++] = to;
+    }
 }
 
 /* ---- metrics ---- */
@@ -116,6 +132,7 @@ static int put_status(const dkv_host *host, dkv_buf *out) {
     dkv_metrics_look(host, &facts);
     dkv__v1__status_reply__init(&r.reply);
     fill_identity(host, &facts.node, &r.reply);
+    fill_refusals(host, &r);
     int err = fill_peers(host, &r);
     if (!err) err = fill_metrics(host, &facts, &r);
     if (!err) err = dkv_buf_reserve(out, dkv__v1__status_reply__get_packed_size(&r.reply));

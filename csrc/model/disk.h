@@ -41,7 +41,7 @@ typedef enum dkv_file_kind {
 typedef struct dkv_disk_file {
     dkv_file_kind kind;
     uint32_t number;
-    uint64_t size_bytes; /* filled in by LIST */
+    uint64_t size_bytes; /* filled in by LIST. SPACE may set it to the used bytes of the disk */
 } dkv_disk_file;
 
 typedef struct dkv_disk_job {

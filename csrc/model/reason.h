@@ -31,4 +31,8 @@ static inline const char *dkv_reason_name(dkv_reason reason) {
 #define DKV_NEEDS_LEVEL "this request needs feature level " /* the beginning of the detail */
 #define DKV_DATABASES_NEED_LEVEL "databases other than 0 need feature level " /* of a listing's */
 
+/* What an operator can do about a full index or disk, for errors and the log. */
+#define DKV_CURE_INDEX "raise limits.index_memory, add nodes, or delete keys"
+#define DKV_CURE_DISK "delete keys, free space on the disk, or add nodes"
+
 #endif

@@ -40,6 +40,10 @@ bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char 
     return dkv_host_may(host, caller, dkv_action_of(needs), s->database, start, why);
 }
 
+void dkv_plain_count_busy(dkv_redis_session *s, const char *why) {
+    dkv_trouble_refused(dkv_plain_of(s)->plain->host, DKV_CAUSE_BUSY, why);
+}
+
 void dkv_plain_count_batch(dkv_redis_session *s) {
     dkv_plain_of(s)->plain->host->plain_batches++;
 }

@@ -51,6 +51,7 @@ static const char *begin_check(connection *c, dkv_slice name, dkv_slice password
     explicit_bzero(secret, sizeof secret);
     if (err) {
         c->login_state = DKV_PLAIN_NO_LOGIN;
+        dkv_trouble_refused(host, DKV_CAUSE_BUSY, DKV_LOGIN_BUSY);
         return "TRYAGAIN " DKV_LOGIN_BUSY;
     }
     if (!is_known) {

@@ -264,6 +264,7 @@ void dkv_plain_next_page(dkv_redis_session *s, dkv_redis_pages *pages) {
     if (!l) {
         pages->err = DKV_ERR_BUSY;
         snprintf(pages->why, sizeof pages->why, "too many clients of this node are listing keys");
+        dkv_trouble_refused(host, DKV_CAUSE_BUSY, pages->why);
         return;
     }
     const dkv_placement *placement = dkv_node_placement(host->node);

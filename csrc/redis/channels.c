@@ -142,6 +142,7 @@ static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
     if (s->subscriber.bytes + bytes > DKV_SUBSCRIBED_MAX) {
         excess = "those of this connection need 16 MiB";
     }
+    if (excess) dkv_redis_count_busy(s, "too many subscriptions: end some, or use another node");
     return excess && dkv_redis_fail(s, "OOM too many subscriptions: %s or more", excess);
 }
 

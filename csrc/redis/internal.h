@@ -209,6 +209,10 @@ static inline dkv_redis_now dkv_redis_now_of(dkv_redis_session *s) {
     return s->redis->port->now(s);
 }
 
+static inline void dkv_redis_count_busy(dkv_redis_session *s, const char *why) {
+    if (s->redis->port->count_busy) s->redis->port->count_busy(s, why);
+}
+
 static inline uint64_t dkv_redis_give_time_us(dkv_redis_session *s) {
     const dkv_redis_port *port = s->redis->port;
     return port->give_time_us ? port->give_time_us(s) : port->now(s).ms * 1000;

@@ -64,7 +64,10 @@ static void begin_sleep(session *s) {
     s->pop->phase = SLEEPS;
     int err = dkv_redis_sleep(s);
     if (!err) return;
-    const char *why = "this node has too many blocking pops that wait; nothing was changed";
+    const char *why =
+        "this node has too many blocking pops that wait; nothing was changed; "
+        "try again later, or at another node";
+    dkv_redis_count_busy(s, why);
     dkv_redis_describe(s, &(dkv_reply){.err = err, .detail = dkv_slice_of(why)}, false, text);
     fail(s, text);
 }

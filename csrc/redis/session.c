@@ -224,7 +224,10 @@ size_t dkv_redis_skip(session *s, dkv_slice in) {
 
 static void answer_skipped(session *s) {
     char text[DKV_REDIS_ERROR_MAX];
-    const char *why = "this node is receiving too many large values; nothing was changed";
+    const char *why =
+        "this node is receiving too many large values; nothing was changed; "
+        "try again later";
+    if (!s->rest_error) dkv_redis_count_busy(s, why);
     dkv_redis_describe(s, &(dkv_reply){.err = DKV_ERR_BUSY, .detail = dkv_slice_of(why)}, false,
                        text);
     dkv_redis_fail(s, "%s", s->rest_error ? s->rest_error : text);

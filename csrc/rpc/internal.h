@@ -232,6 +232,9 @@ typedef struct dkv_rpc_fd_handler {
 int dkv_rpc_listener_new(dkv_rpc_loop *loop, grpc_server *server, dkv_rpc_fd_handler **tls,
                          const char *address, dkv_rpc_listener **out, uint16_t *port);
 
+/* How many connections it has closed because the server was full. */
+uint64_t dkv_rpc_listener_turned_away(dkv_rpc_listener *listener);
+
 /* See dkv_rpc_server_divert. */
 void dkv_rpc_listener_divert(dkv_rpc_listener *listener, uint8_t first,
                              void (*take)(void *user, int fd), void *user);

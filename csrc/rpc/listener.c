@@ -126,6 +126,7 @@ struct dkv_rpc_listener {
     opened *open;
     size_t n_open; /* includes connections that were closed since the last count */
     int64_t counted_ns;
+    uint64_t n_turned_away;
 };
 
 /* ---- the beginning of a connection ---- */
@@ -240,6 +241,9 @@ static void drop(const dkv_rpc_listener *l, arrival *a) {
 }
 
 static void drop_silent(dkv_rpc_listener *l, arrival *a) {
+    pthread_mutex_lock(&l->lock);
+    l->n_turned_away += a->uninvited;
+    pthread_mutex_unlock(&l->lock);
     leave_silent(l, a);
     drop(l, a);
 }
@@ -607,6 +611,13 @@ int dkv_rpc_listener_new(dkv_rpc_loop *loop, grpc_server *server, dkv_rpc_fd_han
     dkv_rpc_list_add(&loop->listeners, &l->link);
     *out = l;
     return DKV_OK;
+}
+
+uint64_t dkv_rpc_listener_turned_away(dkv_rpc_listener *l) {
+    pthread_mutex_lock(&l->lock);
+    uint64_t n = l->n_turned_away;
+    pthread_mutex_unlock(&l->lock);
+    return n;
 }
 
 void dkv_rpc_listener_divert(dkv_rpc_listener *l, uint8_t first, void (*take)(void *user, int fd),

@@ -230,6 +230,9 @@ void dkv_rpc_server_report_refusals(dkv_rpc_server *server,
                                     void (*refused)(void *user, const dkv_caller *caller,
                                                     const char *why));
 
+/* How many connections and calls it has refused because it had too many. */
+uint64_t dkv_rpc_server_overloaded(dkv_rpc_server *server);
+
 /* From now on, only users and nodes may call. Needs TLS. `logins` (borrows) must outlive the
  * server, but be stopped before dkv_rpc_server_del. */
 void dkv_rpc_server_set_logins(dkv_rpc_server *server, dkv_logins *logins);

@@ -46,6 +46,7 @@ struct dkv_rpc_server {
     method_entry *methods;
     size_t n_methods;
     size_t n_streams;
+    uint64_t n_overloaded;  /* calls beyond CALLS_MAX */
     dkv_rpc_link calls;     /* unanswered unary calls whose request has arrived */
     dkv_rpc_link receiving; /* unary calls whose request has not arrived, oldest first */
     size_t n_calls;         /* in both lists, or waiting after a pause */
@@ -288,6 +289,7 @@ static void receive_unless_cancelled(dkv_rpc_waiter *waiter) {
 static void receive_request(dkv_rpc_call *call) {
     dkv_rpc_server *server = call->server;
     if (server->n_calls >= CALLS_MAX && !cancel_oldest_without_request(server)) {
+        server->n_overloaded++;
         refuse(call, GRPC_STATUS_RESOURCE_EXHAUSTED, "this server has too many unanswered calls");
         return;
     }
@@ -434,6 +436,10 @@ void dkv_rpc_server_report_refusals(dkv_rpc_server *server,
                                     void (*refused)(void *user, const dkv_caller *caller,
                                                     const char *why)) {
     server->refused = refused;
+}
+
+uint64_t dkv_rpc_server_overloaded(dkv_rpc_server *server) {
+    return server->n_overloaded + dkv_rpc_listener_turned_away(server->listener);
 }
 
 void dkv_rpc_server_set_logins(dkv_rpc_server *server, dkv_logins *logins) {

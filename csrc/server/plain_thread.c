@@ -32,7 +32,10 @@ static void refuse(const dkv_plain *plain, int fd) {
     dkv_buf text = {0};
     ssize_t n = recv(fd, received, sizeof received, MSG_DONTWAIT);
     bool is_native = n > 0 && received[0] == DKV_NATIVE_MAGIC;
-    const char *why = "the node has too many clients, or is stopping";
+    const char *why =
+        "the node has too many clients, or is stopping: close idle clients, let the "
+        "node open more files (ulimit -n), or add nodes";
+    if (dkv_host_serves(plain->host)) dkv_trouble_refused(plain->host, DKV_CAUSE_CONNECTIONS, why);
     int err = is_native ? dkv_native_put_refusal(&text, DKV_ERR_BUSY, why)
                         : dkv_buf_append(&text, dkv_slice_of(FULL_TEXT));
     if (!err && !plain->host->tls) {

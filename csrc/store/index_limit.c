@@ -22,13 +22,18 @@ uint64_t dkv_store_index_entries(const dkv_store *store) {
            anchor_bytes(store) / ENTRY_BYTES_MAX;
 }
 
+uint64_t dkv_store_index_used_bytes(const dkv_store *store) {
+    uint64_t bytes = dkv_store_index_bytes(store);
+    uint64_t most = (dkv_store_index_entries(store) + 1) * ENTRY_BYTES_MAX +
+                    dkv_origins_bytes(&store->index.origins);
+    return most < bytes && !DKV_PLANTED(SPARSE_IS_FULL) ? most : bytes;
+}
+
 bool dkv_store_index_is_full(const dkv_store *store) {
     if (!store->index_max_bytes || dkv_store_index_bytes(store) < store->index_max_bytes) {
         return false;
     }
-    uint64_t most = (dkv_store_index_entries(store) + 1) * ENTRY_BYTES_MAX +
-                    dkv_origins_bytes(&store->index.origins);
-    return most >= store->index_max_bytes || DKV_PLANTED(SPARSE_IS_FULL);
+    return dkv_store_index_used_bytes(store) >= store->index_max_bytes;
 }
 
 bool dkv_store_index_is_half_full(const dkv_store *store) {

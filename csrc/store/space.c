@@ -30,6 +30,7 @@ void dkv_space_job_done(dkv_space *space, uint32_t segments_left) {
     if (segments_left >= DKV_SPACE_SLOTS_FEW) fits_bytes = UINT64_MAX;
     space->in_flight = false;
     space->free_bytes = space->job.err ? UINT64_MAX : space->job.offset;
+    space->used_bytes = space->job.err ? 0 : space->job.file.size_bytes;
     if (fits_bytes < space->free_bytes) space->free_bytes = fits_bytes;
     space->counted_to = space->asked_at;
     space->lent_bytes -= space->returned_bytes;
@@ -48,6 +49,12 @@ bool dkv_space_is_low(const dkv_space *space, uint64_t appended, dkv_space_need 
     uint64_t free_bytes = left(space, appended);
     uint64_t kept = DKV_PLANTED(SHARE_LAST_SPACE) ? need - DKV_SPACE_STARTED_DELETION : need;
     return free_bytes != UINT64_MAX && free_bytes + lent < space->unit_bytes / 8 * kept;
+}
+
+uint64_t dkv_space_limit(const dkv_space *space) {
+    if (space->free_bytes == UINT64_MAX) return 0;
+    uint64_t kept = space->unit_bytes / 8 * DKV_SPACE_NEW_VALUE;
+    return space->used_bytes + (space->free_bytes > kept ? space->free_bytes - kept : 0);
 }
 
 void dkv_space_use(dkv_space *space, uint64_t bytes) {

@@ -46,6 +46,7 @@ typedef enum dkv_space_need {
 typedef struct dkv_space {
     uint64_t unit_bytes;
     uint64_t free_bytes;     /* last answer of the disk; UINT64_MAX: unknown */
+    uint64_t used_bytes;     /* of the whole disk, in the same answer; 0: unknown */
     uint64_t counted_to;     /* log position up to which everything was in files at that time */
     uint64_t asked_at;       /* the same for the job in flight */
     uint64_t due_at;         /* log position at which to ask the disk again */
@@ -70,6 +71,9 @@ void dkv_space_job_done(dkv_space *space, uint32_t segments_left);
 
 /* True if there is too little space for `need` at log position `appended`. */
 bool dkv_space_is_low(const dkv_space *space, uint64_t appended, dkv_space_need need);
+
+/* The `used_bytes` from which new values are refused; 0: unknown. */
+uint64_t dkv_space_limit(const dkv_space *space);
 
 /* `bytes` were written to a file that is not part of the log. */
 void dkv_space_use(dkv_space *space, uint64_t bytes);

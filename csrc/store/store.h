@@ -191,6 +191,9 @@ bool dkv_store_is_almost_full(const dkv_store *store);
  * have freed some space. Merge calls it automatically when it has removed a segment. */
 void dkv_store_retry(dkv_store *store);
 
+/* Only asks the disk. Otherwise an idle store would not notice that other programs fill it. */
+void dkv_store_ask_space(dkv_store *store);
+
 /* Replaces the facts: a few bytes that the node stores beside its records (the store ids of its
  * peers, in-sync states). INVALID above DKV_FACTS_MAX. The event DKV_STORE_DURABLE with `cookie`
  * follows when they are durable. */
@@ -372,12 +375,17 @@ typedef struct dkv_store_stats {
     uint64_t live_bytes;         /* size of the live records in the log */
     uint64_t log_bytes;          /* size of all segments */
     uint64_t index_bytes;        /* size of the index in memory */
+    uint64_t index_used_bytes;   /* without the memory that deleted keys have left behind */
+    uint64_t index_limit_bytes;  /* 0: none */
+    uint64_t disk_used_bytes;    /* by all programs; 0 if the disk does not say it */
+    uint64_t disk_limit_bytes;   /* from this use on, values are refused; 0: not known */
     uint64_t pages;              /* in the index, also dead ones that await their sweep */
     uint64_t swept_pages;        /* since opening */
     uint64_t unsynced_bytes;     /* applied, not yet synced */
     uint64_t unconfirmed_bytes;  /* applied, not yet confirmed */
     uint32_t segments;
     bool full;                /* values are refused with NO_SPACE */
+    bool index_full;          /* new keys are refused with NO_MEMORY */
     uint64_t damaged_records; /* found while opening and since then */
     uint64_t merged_bytes;    /* copied by merge since opening */
     uint64_t syncs;           /* since opening */

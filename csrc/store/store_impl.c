@@ -226,6 +226,10 @@ bool dkv_store_space_is_low(const dkv_store *store) {
     return dkv_space_is_low(&store->space, store->append.appended, DKV_SPACE_NEW_VALUE);
 }
 
+void dkv_store_ask_space(dkv_store *store) {
+    dkv_space_ask(&store->space);
+}
+
 void dkv_store_retry(dkv_store *store) {
     dkv_append_retry(&store->append);
     dkv_meta_retry(&store->meta);

@@ -133,6 +133,9 @@ bool dkv_store_space_is_low(const dkv_store *store);
 /* The memory of both indexes, and of the anchors. */
 uint64_t dkv_store_index_bytes(const dkv_store *store);
 
+/* See dkv_store_stats. The index is full when this reaches the limit. */
+uint64_t dkv_store_index_used_bytes(const dkv_store *store);
+
 /* ---- room.c ---- */
 
 /* 0 if there is room for a record of a write that has started; see dkv_store_admits. */

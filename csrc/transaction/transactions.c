@@ -421,7 +421,7 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     dkv_transaction *t = transaction_new(replica, at, to, asked, &room);
     if (!t) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
-                           "too many requests in flight in this node");
+                           "too many requests in flight in this node: try again later");
         return;
     }
     int err = asked->transaction_id.len ? add_receipt(t, room) : DKV_OK;

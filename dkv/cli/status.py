@@ -1,4 +1,4 @@
-"""The commands that show a cluster: status, ring, verify and dashboard."""
+"""The commands that show a cluster: status, ring, verify, dashboard and alerts."""
 
 import json
 import os
@@ -13,7 +13,7 @@ from rich.filesize import decimal
 from rich.table import Table
 
 import dkv
-from dkv import _core, upgrade
+from dkv import _core, _trouble, upgrade
 from dkv._commands import connected, connection_options, database_option
 from dkv._display import REGISTRY_TROUBLES, state_of
 from dkv.certificate import Certificate
@@ -28,6 +28,15 @@ def dashboard() -> None:
     Write it to a file, and import that in Grafana: Dashboards, New, Import.
     """
     click.echo(Path(dkv.__file__).with_name("grafana.json").read_text(), nl=False)
+
+
+@click.command()
+def alerts() -> None:
+    """Print alert rules for Prometheus: dead nodes, full disks, refused requests and more.
+
+    Write them to a file, and name that under `rule_files` in the configuration of Prometheus.
+    """
+    click.echo(Path(dkv.__file__).with_name("alerts.yml").read_text(), nl=False)
 
 
 class StatusCommand(click.Command):
@@ -67,6 +76,9 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       all compared         when all its keys had been compared with all other replicas
       scrubbed             when it had read and checked all records on its disk
 
+    Below the tables, it warns of an index or a disk that is 80 % full. For each cause for which
+    nodes have refused requests in the last hour, it shows the latest error.
+
     \b
     --json prints {"nodes": {"n1": {...}, ...}, "change": ...}. `change` describes the change of the
     cluster that is running, or is null. The fields of each node:
@@ -80,6 +92,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
       deletions_wait_for   the node that keeps the others from forgetting deleted keys
       databases            those in which it holds keys
       peers                id, address, reach (up, down, connecting or unknown), declared_lost
+      refusals             for each cause: cause, requests, and age_ms and message of the latest
     """
     with connected(connect, timeout) as client:
         change, answers = client._observe(client._ms(timeout))
@@ -92,6 +105,8 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
         console().print(status_table(answers))
         click.echo()
         console().print(healing_table(answers))
+        for sentence in _trouble.sentences(answers):
+            click.echo("\n" + fill(sentence, 90))
         for number, line in enumerate(upgrade._describe(answers)):
             click.echo(fill(line, 90) if number else "\n" + fill(line, 90))
         for line in explanations(answers, is_changing=change is not None):
@@ -246,9 +261,8 @@ def explanations(
             )
     if any(answer.clock_off for answer in answering.values()):
         yield "\nclock off: the node uses the time of the others instead. Check NTP there."
-    if any(answer.full for answer in answering.values()):
-        yield "\ndisk full: the node refuses new values. Deleting keys frees space."
-        yield "A change that moves keys to this node waits for space, or for `dkv cancel`."
+    if is_changing and any(answer.full for answer in answering.values()):
+        yield "\nA change that moves keys to a full disk waits for space, or for `dkv cancel`."
     for answer in answering.values():
         if answer.deletions_wait_for:
             waiting = max(one.tombstones for one in answering.values())

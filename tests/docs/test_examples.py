@@ -38,7 +38,7 @@ LANGUAGES = {
     "docs/grpc.md": {"sh", "python"},
     "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
-    "docs/monitoring.md": {"sh", "yaml", "console"},
+    "docs/monitoring.md": {"sh", "yaml", "console", "text"},
     "docs/operations.md": {"sh", "text"},
     "docs/python.md": {"python"},
     "docs/queues.md": {"python"},  # tests/redis/test_queues.py

@@ -159,3 +159,23 @@ def test_idle_connections_leave_room_for_nodes(launch, tmp_path, ports, encrypte
             launch("--config", tmp_path / "n3.yaml").await_log("listening")
             wait_for_success(lambda: client.put("key", b"new", write="all"))
         wait_for_success(lambda: ask_once(address, files))
+
+
+@pytest.mark.parametrize("port", ["gRPC", "clients"])
+def test_refused_connections_show_in_status_and_log(launch, tmp_path, ports, port):
+    path = tmp_path / "n1.yaml"
+    path.write_text(
+        f"cluster: demo\ncluster_id: {'a' * 16}\nreplication: 1\nnode: n1\ndata: data\nnodes:\n"
+        f'  n1: {{address: "127.0.0.1:{ports[0]}", plain: "127.0.0.1:{ports[1]}"}}\n'
+    )
+    node = launch("--config", path, preexec_fn=limit_open_files)
+    node.await_log("listening")
+    with dkv.connect(f"127.0.0.1:{ports[0]}") as client:
+        with contextlib.ExitStack() as crowd:
+            if port == "gRPC":
+                connect_clients(crowd, ports[0])
+            else:
+                for _ in range(OPEN_FILES // 3):
+                    crowd.enter_context(socket.create_connection(("127.0.0.1", ports[1])))
+            node.await_log("(connections): the " + ("port" if port == "gRPC" else "node"))
+        wait_until(lambda: "too many clients" in repr(client.status()), "the state of the node")

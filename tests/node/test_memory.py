@@ -312,7 +312,7 @@ def test_a_full_index_refuses_new_keys_only():
     limits: dkv.Limits = {"index_memory": 1 << 20}
     with dkv.Cluster(3, limits=limits) as cluster, cluster.client() as client:
         client.put("old", b"value")
-        with pytest.raises(dkv.OutOfMemoryError, match="no memory for more keys") as caught:
+        with pytest.raises(dkv.OutOfMemoryError, match="index full") as caught:
             for i in range(100):
                 client.put_many({f"{i} {k}": b"value" for k in range(1_000)}, timeout=PATIENCE_S)
         assert caught.value.outcome == "not applied"

@@ -232,6 +232,7 @@ def test_the_wheel_contains_the_right_files(wheel: Path) -> None:
     assert {"dkv/_core.abi3.so", "dkv/_net.abi3.so", "dkv/_grpc.so"} <= names
     assert {"dkv/_core.pyi", "dkv/py.typed"} <= names
     assert {"dkv/page.html", "dkv/widget/picture.js", "dkv/grafana.json"} <= names
+    assert "dkv/alerts.yml" in names
     assert {"dkv/files/dkv-node.service", "dkv/files/dkv-node.8", "dkv/files/dkv.proto"} <= names
     assert not [name for name in names if name.startswith(("tests", "csrc", "node"))]
     assert wheel.stat().st_size < WHEEL_BYTES_MAX

@@ -121,7 +121,8 @@ def test_closed_clusters_and_clients_can_be_shown() -> None:
 def hundred(client3: dkv.Client) -> dkv.ClusterStatus:
     """The status of a hundred nodes. n77 does not answer, and the others cannot reach it."""
     status, peers = client3.status()["n1"], (PeerStatus("n77", "", "down"),)
-    answers = {f"n{i}": dkv.NodeStatus({**status, "peers": peers}) for i in range(100)}
+    fields = {**status, "peers": peers, "refusals": (), "disk_limit_bytes": 0}  # without notes
+    answers = {f"n{i}": dkv.NodeStatus(fields) for i in range(100)}
     return dkv.ClusterStatus({**answers, "n77": None})
 
 

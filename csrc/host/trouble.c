@@ -1,0 +1,144 @@
+#include "host/trouble.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/err.h"
+#include "host/internal.h"
+
+#define HIGH_PERCENT 80u
+#define LOW_PERCENT 75u
+#define SPACE_CHECKS 5u /* between two questions to the disk, which other programs fill too */
+
+const char *const dkv_cause_names[DKV_CAUSES] = {
+    [DKV_CAUSE_NO_MEMORY] = "no_memory",
+    [DKV_CAUSE_NO_SPACE] = "no_space",
+    [DKV_CAUSE_BUSY] = "busy",
+    [DKV_CAUSE_CONNECTIONS] = "connections",
+    [DKV_CAUSE_UNAVAILABLE] = "unavailable",
+    [DKV_CAUSE_DEADLINE] = "deadline",
+    [DKV_CAUSE_DAMAGE] = "damage",
+    [DKV_CAUSE_CLOCK] = "clock",
+    [DKV_CAUSE_FEATURE_LEVEL] = "feature_level",
+    [DKV_CAUSE_PERMISSION] = "permission",
+};
+
+/* ---- refusals ---- */
+
+static void count(dkv_host *host, dkv_cause cause, uint64_t n, dkv_slice text) {
+    dkv_refusals *of = &host->trouble.refusals[cause];
+    size_t len = text.len < sizeof of->text ? text.len : sizeof of->text - 1;
+    of->n += n;
+    of->latest_ns = host->now_ns;
+    /* The text may come from another node. */
+    for (size_t i = 0; i < len; i++) {
+        of->text[i] = (char)(text.data[i] < ' ' || text.data[i] > '~' ? '?' : text.data[i]);
+    }
+    of->text[len] = 0;
+    /* rights.c logs those itself, with the name of the user. */
+    if (cause == DKV_CAUSE_PERMISSION || !dkv_host_may_warn(host, &of->logged_ns)) return;
+    char line[2 * DKV_DETAIL_MAX];
+    uint64_t since = of->n - of->n_logged;
+    snprintf(line, sizeof line, "refused %" PRIu64 " %s%s (%s): %s", since,
+             cause == DKV_CAUSE_CONNECTIONS ? "client" : "request", since == 1 ? "" : "s",
+             dkv_cause_names[cause], of->text);
+    of->n_logged = of->n;
+    dkv_host_log(host, DKV_LOG_WARN, "requests_refused", line);
+}
+
+void dkv_trouble_refused(dkv_host *host, dkv_cause cause, const char *text) {
+    count(host, cause, 1, dkv_slice_of(text));
+}
+
+/* DKV_CAUSES: it is no refusal. rights.c counts those for which a right is missing. */
+static dkv_cause cause_of(const dkv_reply *reply) {
+    if (reply->stale || reply->restarting) return DKV_CAUSES;
+    if (reply->reason == DKV_REASON_FEATURE_LEVEL) return DKV_CAUSE_FEATURE_LEVEL;
+    switch (reply->err) {
+    case DKV_ERR_NO_MEMORY: return DKV_CAUSE_NO_MEMORY;
+    case DKV_ERR_NO_SPACE: return DKV_CAUSE_NO_SPACE;
+    case DKV_ERR_BUSY: return DKV_CAUSE_BUSY;
+    case DKV_ERR_UNAVAILABLE: return DKV_CAUSE_UNAVAILABLE;
+    case DKV_ERR_DEADLINE: return DKV_CAUSE_DEADLINE;
+    case DKV_ERR_IO:
+    case DKV_ERR_DATA_LOSS: return DKV_CAUSE_DAMAGE;
+    case DKV_ERR_CLOCK: return DKV_CAUSE_CLOCK;
+    default: return DKV_CAUSES;
+    }
+}
+
+void dkv_trouble_answered(dkv_host *host, const dkv_reply *reply) {
+    dkv_cause cause = cause_of(reply);
+    if (cause == DKV_CAUSES || host->stopping) return;
+    count(host, cause, 1,
+          reply->detail.len ? reply->detail : dkv_slice_of(dkv_err_sentence(reply->err)));
+}
+
+/* Another thread closes the connections to the port for gRPC. */
+static void check_grpc(dkv_host *host) {
+    uint64_t n = dkv_rpc_server_overloaded(host->server);
+    if (n <= host->trouble.n_overloaded) return;
+    count(host, DKV_CAUSE_CONNECTIONS, n - host->trouble.n_overloaded,
+          dkv_slice_of("the port for gRPC has too many connections or calls: close idle clients, "
+                       "let the node open more files (ulimit -n), or add nodes"));
+    host->trouble.n_overloaded = n;
+}
+
+/* ---- the index and the disk ---- */
+
+/* 0 if there is no limit. */
+static unsigned percent_of(uint64_t used, uint64_t limit) {
+    return limit ? (unsigned)(100 * (double)used / (double)limit) : 0;
+}
+
+static dkv_fill fill_of(dkv_fill before, bool is_full, unsigned percent) {
+    if (is_full) return DKV_FILL_FULL;
+    return percent >= (before ? LOW_PERCENT : HIGH_PERCENT) ? DKV_FILL_HIGH : DKV_FILL_LOW;
+}
+
+static void check_index(dkv_host *host, const dkv_store_stats *stats) {
+    char line[DKV_DETAIL_MAX];
+    unsigned percent = percent_of(stats->index_used_bytes, stats->index_limit_bytes);
+    dkv_fill before = host->trouble.index, now = fill_of(before, stats->index_full, percent);
+    host->trouble.index = now;
+    if (now == DKV_FILL_FULL && before != now) {
+        dkv_host_log(host, DKV_LOG_WARN, "index_full",
+                     "the index is full, so this node refuses new keys: " DKV_CURE_INDEX);
+    } else if (before == DKV_FILL_FULL && now != before) {
+        dkv_host_log(host, DKV_LOG_INFO, "index_has_room", "the index has room for new keys again");
+    } else if (now > before) {
+        snprintf(line, sizeof line,
+                 "the index is %u %% full, and at 100 %% this node refuses new keys: %s", percent,
+                 DKV_CURE_INDEX);
+        dkv_host_log(host, DKV_LOG_WARN, "index_fills", line);
+    }
+}
+
+static void check_disk(dkv_host *host, const dkv_store_stats *stats) {
+    char line[DKV_DETAIL_MAX];
+    unsigned percent = percent_of(stats->disk_used_bytes, stats->disk_limit_bytes);
+    bool is_full = dkv_store_is_almost_full(dkv_node_store(host->node));
+    dkv_fill before = host->trouble.disk, now = fill_of(before, is_full, percent);
+    host->trouble.disk = now;
+    if (now == DKV_FILL_FULL && before != now) {
+        dkv_host_log(host, DKV_LOG_WARN, "disk_full",
+                     "the disk is almost full, so this node refuses new values: " DKV_CURE_DISK);
+    } else if (before == DKV_FILL_FULL && now != before) {
+        dkv_host_log(host, DKV_LOG_INFO, "disk_has_room", "the disk has room for new values again");
+    } else if (now > before) {
+        snprintf(line, sizeof line,
+                 "the disk is %u %% full, and at 100 %% this node refuses new values: %s", percent,
+                 DKV_CURE_DISK);
+        dkv_host_log(host, DKV_LOG_WARN, "disk_fills", line);
+    }
+}
+
+void dkv_trouble_check(dkv_host *host) {
+    dkv_store *store = dkv_node_store(host->node);
+    dkv_store_stats stats;
+    dkv_store_stats_get(store, &stats);
+    check_index(host, &stats);
+    check_disk(host, &stats);
+    check_grpc(host);
+    if (++host->trouble.n_checks % SPACE_CHECKS == 0) dkv_store_ask_space(store);
+}

@@ -1,0 +1,182 @@
+"""Whatever makes a node refuse requests shows in the status, the log and a metric."""
+
+import asyncio
+import itertools
+import subprocess
+
+import pytest
+import redis
+from click.testing import CliRunner
+from processes import PATIENCE_S, wait_until
+
+import dkv
+import dkv.aio
+from dkv import cli
+
+
+def printed_status(cluster):
+    """Without its line breaks."""
+    arguments = ["status", "--connect", cluster.address("n1")]
+    return " ".join(CliRunner().invoke(cli.main, arguments).output.split())
+
+
+def assert_visible(cluster, client, cause, words):
+    """Some node has counted and logged the cause, and the status shows the error."""
+    refusing = {
+        node: one
+        for node, status in client.status(timeout=PATIENCE_S).items()
+        for one in (status.refusals if status else ())
+        if one.cause == cause and status[f"refused_{cause}"] == one.requests > 0
+    }
+    assert refusing
+    for node, one in refusing.items():
+        assert words in one.message
+        wait_until(lambda node=node: f"({cause}): " in cluster.logs(node), f"{node} logs {cause}")
+    shown = printed_status(cluster)
+    assert f"refused ({cause}): " in shown and words in shown
+
+
+def test_an_index_warns_before_it_is_full_and_says_what_to_do():
+    limits = {"index_memory": 1 << 20}
+    with dkv.Cluster(1, 1, limits=limits) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        numbers = itertools.count()
+
+        def add_keys():
+            client.put_many({f"key {next(numbers)}": "" for _ in range(500)})
+
+        client.put("old", "value")
+        while (status := client.status()["n1"]).index_used_bytes < 0.8 * (1 << 20):
+            assert "the index is" not in cluster.logs("n1") + printed_status(cluster)
+            add_keys()
+        assert status.index_limit_bytes == 1 << 20 and not status.index_full
+        wait_until(lambda: "the index is 8" in cluster.logs("n1"), "the warning")
+        assert "warning: the index is filling at n1 (8" in printed_status(cluster)
+
+        with pytest.raises(dkv.OutOfMemoryError):
+            for _ in range(100):
+                add_keys()
+        for write in (
+            lambda: client.put("new", "value"),
+            lambda: client.increment("new"),
+            lambda: client.command("HSET", "new", "a", "b"),
+            lambda: client.transaction(lambda tx: (tx.put("new", "1"), tx.put("old", "2"))),
+        ):
+            with pytest.raises(dkv.OutOfMemoryError, match=r"raise limits\.index_memory"):
+                write()
+        other = redis.from_url(f"redis://{cluster.plain_address('n1')}")
+        with other, pytest.raises(redis.OutOfMemoryError, match=r"raise limits\.index_memory"):
+            other.set("new", "value")
+        assert_visible(cluster, client, "no_memory", "limits.index_memory")
+        assert repr(client.status()).startswith("1 node: 1 index full")
+        assert "index full: n1 refuses new keys" in printed_status(cluster)
+        wait_until(lambda: "the index is full, so" in cluster.logs("n1"), "the log of the state")
+        assert "key 1" not in cluster.logs("n1")
+
+        @client.memoize(name="square")
+        def square(number):
+            return number * number
+
+        with pytest.warns(RuntimeWarning, match=r"result of square \(OutOfMemoryError\)"):
+            assert square(3) == 9
+
+
+@pytest.mark.long
+def test_a_disk_warns_when_another_program_fills_it(tmp_path):
+    """The node is idle, so only its own questions to the disk can tell it."""
+    disk = tmp_path / "n1"
+    disk.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", str(disk)]
+    if (mounted := subprocess.run(command, capture_output=True, text=True)).returncode:
+        pytest.skip(f"this user cannot mount a small disk: {mounted.stderr.strip()}")
+    try:
+        with (
+            dkv.Cluster(1, 1, directory=tmp_path, limits={"segment": 4 << 20}) as cluster,
+            cluster.client() as client,
+        ):
+            assert client.status()["n1"].disk_limit_bytes == pytest.approx(46 << 20, rel=0.05)
+            assert "disk" not in printed_status(cluster)
+            (disk / "other").write_bytes(bytes(39 << 20))
+            wait_until(lambda: "the disk is 8" in cluster.logs("n1"), "the warning")
+            assert "warning: the disk is filling at n1 (8" in printed_status(cluster)
+            (disk / "more").write_bytes(bytes(9 << 20))
+            wait_until(lambda: "disk is almost full" in cluster.logs("n1"), "the log of the state")
+            with pytest.raises(dkv.NoSpaceError, match=r"n1 \(disk full\).*free space"):
+                client.put("key", "value")
+            assert_visible(cluster, client, "no_space", "free space on the disk")
+            assert "disk full: n1 refuses new values" in printed_status(cluster)
+            (disk / "more").unlink()
+            wait_until(lambda: "the disk has room" in cluster.logs("n1"), "the end of the trouble")
+    finally:
+        subprocess.run(["umount", "--lazy", str(disk)], check=True)
+
+
+def test_a_dead_replica_is_a_cause_but_wrong_requests_are_none():
+    with dkv.Cluster(2, 2) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+
+        def refused():
+            return sum(one.requests for node in client.status().values() for one in node.refusals)
+
+        client.put("secret", "text")
+        before = refused()
+        with pytest.raises(dkv.InvalidArgumentError):
+            client.increment("secret")
+        assert client.get("absent", None) is None
+        assert refused() == before
+        cluster.kill("n2")
+        for _ in range(3):
+            with pytest.raises(dkv.UnavailableError):
+                client.put("secret", "text")
+        assert_visible(cluster, client, "unavailable", "n2")
+        assert "secret" not in cluster.logs("n1") + printed_status(cluster)
+
+
+def test_a_full_queue_names_its_limit():
+    with dkv.Cluster(1, 1, limits={"requests": 16}) as cluster, cluster.client() as client:
+
+        def is_refused():
+            results = client.put_many({str(i): "" for i in range(2000)}, errors="return")
+            return any(isinstance(one, dkv.BusyError) for one in results)
+
+        wait_until(is_refused, "a refusal")
+        assert_visible(cluster, client, "busy", "raise limits.requests")
+        assert repr(client.status()).startswith("1 node: 1 busy")
+
+
+def test_limits_of_redis_sessions_count(cluster3, client3):
+    before = client3.status()["n1"].refused_busy
+    other = redis.from_url(f"redis://{cluster3.plain_address('n1')}")
+    with other, pytest.raises(redis.OutOfMemoryError):
+        other.execute_command("PSUBSCRIBE", *(f"{i:01000}" for i in range(100)))
+    assert client3.status()["n1"].refused_busy == before + 1
+
+
+def test_memoize_computes_once_what_it_cannot_store():
+    calls = []
+    with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+
+        @client.memoize(name="text")
+        def text(length):
+            calls.append(length)
+            if length < 0:
+                raise dkv.BusyError("of the function itself")
+            return "x" * length
+
+        async def without_cluster():
+            async with await dkv.aio.connect(cluster.address("n1")) as db:
+
+                @db.memoize(name="answer")
+                async def answer():
+                    return 42
+
+                cluster.kill("n1")
+                return await answer()
+
+        with pytest.raises(dkv.BusyError, match="itself"):
+            text(-1)
+        with pytest.warns(RuntimeWarning, match="InvalidArgumentError"):
+            assert len(text(2 << 20)) == 2 << 20
+        assert calls == [-1, 2 << 20] and not list(client.keys())
+        with pytest.warns(RuntimeWarning, match="result of answer"):
+            assert asyncio.run(without_cluster()) == 42
+    with pytest.raises(dkv.PreconditionError):
+        text(1)
