@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 PAUSE_S = 0.05
 """Before a listing asks the replicas of a place again."""
 
+ONE_KEY = 6
+"""The native form that shows a node's copy of one key; see list_form in csrc/py/net_client.c."""
+
 _TRY_ANOTHER = (UnavailableError, DkvTimeoutError, BusyError, DataLossError)
 
 

@@ -124,7 +124,8 @@ class Client:
         /,
     ) -> list[bool | PutResult | Error]: ...
     # Forms: 0 key, 1 (key, value), 2 (key, value, version, expires_ms), 3 the same with the type,
-    # 4 (key, type). With 1 and 2, a collection is an error. Gaps are pairs of native uint64.
+    # 4 (key, type), 5 (key, type, size, items, ttl_ms), 6 like 3 with the number of items, only for
+    # `token`. With 1 and 2, a collection is an error. Gaps are pairs of native uint64.
     def list_keys(
         self,
         node: str,

@@ -6,13 +6,14 @@ tokens, not keys. `aim` is not known, and neither is `done` if no node joins.
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections import defaultdict
 from statistics import median
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
-from dkv import errors, running
+from dkv import _core, errors, running
+from dkv._encoding import NAMES
+from dkv._listing import ONE_KEY
 from dkv._timeout import milliseconds
 from dkv.certificate import certify
 from dkv.version import Version
@@ -44,6 +45,15 @@ OUTCOMES = (None, "applied", "not applied", "unknown")
 Message: TypeAlias = tuple[int, int, int, int, int, int, int]
 Counts: TypeAlias = dict[tuple[str, str], int]
 """What a node has counted: ("requests", "n2") or ("failed", "gets"), for example."""
+
+
+class Preview(NamedTuple):
+    """What the page shows of a version of a key."""
+
+    text: str | None
+    """None: there is no value."""
+
+    expires_ms: int = 0
 
 
 def describe_ring(ring: Ring, epoch: int = 0, nodes: Sequence[str] = ()) -> dict[str, Any]:
@@ -84,7 +94,7 @@ class Watch:
         self._lacking: defaultdict[str, int] = defaultdict(int)
         self._differ_since: dict[int, float] = {}
         self._held: dict[str, Version | None] = {}
-        self._values: dict[Version, str | None] = {}
+        self._values: dict[Version, Preview] = {}
         self._newest: tuple[str, Version | None, float] = ("", None, 0.0)
         self._known = self._follow()
 
@@ -225,14 +235,15 @@ class Watch:
                 version = Version(answer["held_hlc"], answer["held_origin"])
                 self._held[node] = version if answer["held_hlc"] else None
                 if answer["held_deleted"]:
-                    self._values[version] = None
+                    self._values[version] = Preview(None)
         held_now = [one for one in self._held.values() if one]
         self._values = {one: self._values[one] for one in held_now if one in self._values}
         newest = max(held_now, default=None)
         if self._newest[:2] != (key, newest):
             self._newest = (key, newest, time.monotonic())
-        if newest and newest not in self._values:
-            self._read(key)
+        for node, held in self._held.items():
+            if held and held not in self._values and activity.get(node):
+                self._read(node, key, held)
         return {
             "name": key,
             "position": ring.position(key) / 2**64,
@@ -241,18 +252,33 @@ class Watch:
                 {
                     "node": self._index[node],
                     "newest": self._held.get(node) == newest,
-                    "value": self._values.get(held, "older")
-                    if (held := self._held.get(node))
-                    else None,
+                    "value": self._text(self._held.get(node), newest),
                 }
                 for node in replicas
             ],
         }
 
-    def _read(self, key: str) -> None:
-        with contextlib.suppress(errors.Error):
-            found = self.client.get_versioned(key, read="one", timeout=TIMEOUT_S)
-            self._values[found.version] = _shown(found.value)
+    def _text(self, held: Version | None, newest: Version | None) -> str | None:
+        if held is None:
+            return None
+        text, expires_ms = self._values.get(held, Preview("?" if held == newest else "older"))
+        return None if 0 < expires_ms <= time.time() * 1000 else text
+
+    def _read(self, node: str, key: str, held: Version) -> None:
+        """Lists the node's own copy. Unlike a get, this repairs nothing and counts as no read."""
+        name, timeout_ms = key.encode(), milliseconds(TIMEOUT_S)
+        try:
+            found, *_ = self.client._native.list_keys(
+                node, *_core.key_hash(name, 0), name, ONE_KEY, timeout_ms, 0
+            )
+        except errors.Error:
+            return
+        self._values[held] = Preview(None)  # it has expired, or was deleted a moment ago
+        for listed, value, _, expires_ms, kind, items in found:
+            if listed == name:  # its version may be later by now, or lie under a lock
+                size = f" ({items:,})" if items else ""
+                text = NAMES[kind] + size if kind else _shown(value)
+                self._values[held] = Preview(text, expires_ms)
 
     # ---- what has happened since the last look ----
 

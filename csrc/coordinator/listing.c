@@ -31,6 +31,7 @@
 #include "coordinator/internal.h"
 #include "coordinator/workspace.h"
 #include "heal/heal.h"
+#include "model/tree.h"
 #include "store/search.h"
 #include "value/dump.h"
 
@@ -49,6 +50,7 @@ typedef struct listed {
     size_t at;
     size_t flat_bytes; /* not 0: its value is still a root, which has a flat form */
     dkv_record record; /* its slices have only their lengths */
+    dkv_key_size size; /* only with_sizes; without the time to live */
 } listed;
 
 typedef struct listing {
@@ -69,7 +71,7 @@ typedef struct listing {
     bool has_ends; /* at least one of them expires */
     dkv_buf text;  /* keys and values */
     dkv_workspace workspace;
-    bool with_values, with_gaps, any_type, any_size;
+    bool with_values, with_gaps, with_sizes, any_type, any_size;
     uint8_t database;
     size_t prefix_len;
     uint8_t prefix[];
@@ -141,7 +143,12 @@ static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, 
     size_t n = 0;
     const char *refusal = NULL;
     dkv_record *records = calloc(l->n + 1, sizeof *records);
-    if (!records) return DKV_ERR_NO_MEMORY;
+    dkv_key_size *sizes = l->with_sizes ? calloc(l->n + 1, sizeof *sizes) : NULL;
+    if (!records || (l->with_sizes && !sizes)) {
+        free(sizes);
+        free(records);
+        return DKV_ERR_NO_MEMORY;
+    }
     for (size_t i = 0; i < l->n; i++) {
         dkv_record record = record_of(l, &l->all[i]);
         if (record.expires_ms && record.expires_ms <= now_ms) continue;
@@ -151,10 +158,12 @@ static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, 
             if (l->with_values && !l->any_size) refusal = DKV_NO_FLAT_FORM;
         }
         if (record.type && l->with_values && !l->any_type) refusal = KNOWS_NO_TYPES;
+        if (sizes) sizes[n] = l->all[i].size;
+        if (sizes && record.expires_ms) sizes[n].ttl_ms = record.expires_ms - now_ms;
         records[n++] = record;
     }
     uint64_t *gaps = l->with_gaps ? calloc(trust->shares->n + 1, 2 * sizeof *gaps) : NULL;
-    dkv_page page = {records, n, l->next, false, gaps, gaps ? find_gaps(trust, l, gaps) : 0};
+    dkv_page page = {records, n, l->next, false, gaps, gaps ? find_gaps(trust, l, gaps) : 0, sizes};
     page.is_last = l->next.token == 0 && l->next.tag == 0; /* it has wrapped around */
     dkv_reply reply = {.page = &page};
     if (refusal) {
@@ -163,6 +172,7 @@ static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, 
         at->effects->reply(at->effects->user, l->handle, &reply);
     }
     free(gaps);
+    free(sizes);
     free(records);
     return DKV_OK;
 }
@@ -307,6 +317,24 @@ static void proceed(dkv_replica *replica, const dkv_moment *at, listing *l) {
     flatten(replica, at, &l->workspace);
 }
 
+static int add_child(void *user, const dkv_child *child) {
+    *(uint64_t *)user += child->bytes;
+    return DKV_OK;
+}
+
+/* A root says how large its pages are, so none of them is read. */
+static dkv_key_size size_of(const dkv_record *record) {
+    dkv_key_size size = {.bytes = record->key.len + record->value.len};
+    dkv_root root;
+    if (!dkv_type_is_root(record->type)) {
+        if (record->type && record->value.len >= 4) size.items = dkv_le32(record->value.data);
+    } else if (dkv_root_read(record->value, &root)) {
+        size.items = root.n;
+        dkv_roots_visit(record->type, record->value, add_child, &size.bytes);
+    }
+    return size;
+}
+
 static int add(listing *l, const dkv_record *record) {
     if (record->kind != DKV_KIND_VALUE || record->key.len < l->prefix_len) return DKV_OK;
     if (l->prefix_len && memcmp(record->key.data, l->prefix, l->prefix_len) != 0) return DKV_OK;
@@ -317,8 +345,12 @@ static int add(listing *l, const dkv_record *record) {
     if (!all) return DKV_ERR_NO_MEMORY;
     l->all = all;
     listed *one = &l->all[l->n];
-    *one = (listed){dkv_record_hash(record), l->text.len, dkv_flat_bytes(record->type, value),
-                    *record};
+    *one = (listed){.hash = dkv_record_hash(record), .at = l->text.len, .record = *record};
+    if (l->with_sizes) {
+        one->size = size_of(record);
+    } else {
+        one->flat_bytes = dkv_flat_bytes(record->type, value);
+    }
     l->read_bytes += one->flat_bytes;
     one->record.value.len = value.len;
     one->record.expires_ms = dkv_end_ms(record->expires_ms);
@@ -466,6 +498,8 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->epoch = trust->map->epoch;
     l->next = asked->from;
     l->last = trust->shares->all[end_of_stretch(trust, (uint32_t)share)].last;
+    if (asked->one_token) l->last = asked->from.token;
+    l->with_sizes = asked->with_sizes;
     l->with_values = asked->with_values;
     l->with_gaps = asked->with_gaps;
     l->any_type = asked->any_type;
@@ -474,6 +508,8 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     l->prefix_len = asked->prefix.len;
     if (l->prefix_len) memcpy(l->prefix, asked->prefix.data, l->prefix_len);
     replica->counts.requests++;
-    l->search = dkv_store_search(replica->options.store, l->database, asked->prefix, l->task.id);
+    if (!asked->one_token)
+        l->search =
+            dkv_store_search(replica->options.store, l->database, asked->prefix, l->task.id);
     if (!dkv_search_is_running(l->search)) proceed(replica, at, l);
 }

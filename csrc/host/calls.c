@@ -112,6 +112,8 @@ static void serve_listing(dkv_host *host, dkv_rpc_call *call, dkv_slice bytes, b
                                 .prefix = {request->prefix.data, request->prefix.len},
                                 .with_values = request->with_values,
                                 .with_gaps = request->with_gaps,
+                                .with_sizes = request->with_sizes,
+                                .one_token = request->one_token,
                                 .any_type = request->any_type,
                                 .any_size = request->any_size,
                                 .database = dkv_wire_read_database(request->database)});

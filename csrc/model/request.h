@@ -155,11 +155,20 @@ typedef struct dkv_keys_request {
     dkv_key_hash from; /* where to begin */
     dkv_slice prefix;  /* only keys that begin with it */
     bool with_values;
-    bool with_gaps; /* see dkv_page */
-    bool any_type;  /* the client knows types. Otherwise it is refused the value of a collection */
-    bool any_size;  /* see coordinator/flat.h */
+    bool with_gaps;  /* see dkv_page */
+    bool with_sizes; /* likewise. Large collections then come without their values */
+    bool one_token;  /* the page ends with the token of `from` */
+    bool any_type;   /* the client knows types. Otherwise it is refused the value of a collection */
+    bool any_size;   /* see coordinator/flat.h */
     uint8_t database;
 } dkv_keys_request;
+
+/* How large a listed key is, and how long it lives. */
+typedef struct dkv_key_size {
+    uint64_t bytes;  /* of the key and its value, with all pages */
+    uint64_t items;  /* 0 for a string */
+    uint64_t ttl_ms; /* 0: it does not expire */
+} dkv_key_size;
 
 /* A part of the keys that a node holds. */
 typedef struct dkv_page {
@@ -171,6 +180,7 @@ typedef struct dkv_page {
      * the last token of each. */
     const uint64_t *gaps;
     size_t n_gaps;
+    const dkv_key_size *sizes; /* one for each record; may be NULL */
 } dkv_page;
 
 /* The node ids of some replicas. The slices borrow from the map. */

@@ -598,6 +598,8 @@ typedef enum list_form {
     LIST_RECORDS, /* (key, value, version, expires_ms) */
     LIST_TYPED,   /* (key, value, version, expires_ms, type); only this one allows collections */
     LIST_TYPES,   /* (key, type) */
+    LIST_SIZES,   /* (key, type, size, items, ttl_ms) */
+    LIST_ONE,     /* (key, value, version, expires_ms, type, items), only for the first token */
 } list_form;
 
 static PyObject *bytes_new(ProtobufCBinaryData from) {
@@ -609,6 +611,9 @@ static PyObject *listed_new(const dkv_net_state *state, const Dkv__V1__ListedKey
     PyObject *key = bytes_new(from->key), *value = NULL, *version = NULL, *item = NULL;
     if (!key || form == LIST_KEYS) return key;
     if (form == LIST_TYPES) return Py_BuildValue("(Ni)", key, (int)from->type);
+    unsigned long long size = from->size, items = from->items, ttl_ms = from->ttl_ms;
+    if (form == LIST_SIZES)
+        return Py_BuildValue("(NiKKK)", key, (int)from->type, size, items, ttl_ms);
     value = bytes_new(from->value);
     if (value && form == LIST_PAIRS) item = PyTuple_Pack(2, key, value);
     if (value && form != LIST_PAIRS && !from->version) {
@@ -617,8 +622,11 @@ static PyObject *listed_new(const dkv_net_state *state, const Dkv__V1__ListedKey
         version =
             dkv_net_version_new(state, (dkv_version){from->version->hlc, from->version->origin});
         unsigned long long expires_ms = from->expires_ms;
-        const char *format = form == LIST_TYPED ? "(OOOKi)" : "(OOOK)";
-        if (version) item = Py_BuildValue(format, key, value, version, expires_ms, (int)from->type);
+        const char *format = form == LIST_ONE     ? "(OOOKiK)"
+                             : form == LIST_TYPED ? "(OOOKi)"
+                                                  : "(OOOK)";
+        if (version)
+            item = Py_BuildValue(format, key, value, version, expires_ms, (int)from->type, items);
     }
     Py_DECREF(key);
     Py_XDECREF(value);
@@ -671,8 +679,10 @@ static PyObject *client_list_keys(PyObject *object, PyObject *args) {
     request.token = token;
     request.tag = tag;
     request.prefix = (ProtobufCBinaryData){(size_t)prefix.len, prefix.buf};
-    request.with_values = form != LIST_KEYS && form != LIST_TYPES;
-    request.any_type = request.any_size = form == LIST_TYPED;
+    request.with_values = form != LIST_KEYS && form != LIST_TYPES && form != LIST_SIZES;
+    request.any_type = request.any_size = form == LIST_TYPED || form == LIST_ONE;
+    request.with_sizes = form == LIST_SIZES || form == LIST_ONE;
+    request.one_token = form == LIST_ONE;
     request.with_gaps = with_gaps;
     PyObject *page = NULL;
     uint8_t *bytes = PyMem_Malloc(dkv__v1__list_keys_request__get_packed_size(&request) + 1);

@@ -29,6 +29,11 @@ int dkv_wire_put_page(dkv_buf *out, const dkv_page *page) {
         key->version = dkv_wire_fill_version(page->records[i].version, &packed[i].version);
         key->expires_ms = page->records[i].expires_ms;
         key->type = (Dkv__V1__Type)page->records[i].type;
+        if (page->sizes) {
+            key->size = page->sizes[i].bytes;
+            key->items = page->sizes[i].items;
+            key->ttl_ms = page->sizes[i].ttl_ms;
+        }
         reply.keys[reply.n_keys++] = key;
     }
     if (!err) err = dkv_wire_append(out, &reply.base);

@@ -1,7 +1,7 @@
 """What `dkv watch` learns from the nodes of a running cluster."""
 
 import pytest
-from processes import wait_until
+from processes import PATIENCE_S, wait_until
 
 import dkv
 from dkv._scene import COPY, Watch
@@ -29,6 +29,33 @@ def test_a_look_shows_the_replicas_of_a_key_and_new_messages(cluster):
         assert {end for _, end in paths} == {0, 1, 2} - {coordinator}
         assert len(watch._values) == 1  # former values need no memory
         assert watch.look("nowhere")["key"]["replicas"][0]["value"] is None
+
+
+def test_a_look_shows_every_type_and_counts_as_no_request(cluster):
+    def shown(key):
+        return [replica["value"] for replica in watch.look(key)["key"]["replicas"]]
+
+    def requests():
+        return [(one.gets, one.failed) for one in client.status().values()]
+
+    with cluster.client() as client:
+        watch = Watch(client)
+        client.put("s", "text")  # the names of the set and the stream begin like it
+        client.command("HSET", "hash", "a", "1", "b", "2")
+        client.command("SADD", "set", "a")
+        client.command("ZADD", "zset", "1", "a")
+        client.command("RPUSH", "list", *["x" * 1000] * 1200)
+        client.command("XADD", "stream", "*", "a", "1")
+        client.put("ends", "soon", ttl=0.05)
+        wait_until(lambda: "ends" not in client, "the key expires")
+        assert client.verify(timeout=PATIENCE_S).converged
+        before = requests()
+        expected = {"s": "text", "hash": "hash (2)", "set": "set (1)", "zset": "zset (1)"}
+        expected |= {"list": "list (1,200)", "stream": "stream (1)", "ends": None}
+        for key, text in expected.items():
+            wait_until(lambda key=key, text=text: shown(key) == [text] * 3, f"{key} is {text}")
+        assert requests() == before
+        assert watch.look("s")["counts"]["reads"] == 0
 
 
 def test_a_look_shows_dead_and_silent_nodes_and_what_others_notice(cluster):
