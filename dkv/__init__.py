@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     from dkv import transactions as transactions
     from dkv import updates as updates
     from dkv import upgrade as upgrade
+    from dkv import usage as usage
     from dkv import version as version
     from dkv import viz as viz
     from dkv import watches as watches
@@ -78,6 +79,7 @@ if TYPE_CHECKING:
     from dkv.ring import Member, Ring, RingChange, WhatIf
     from dkv.settings import Durability, Limits
     from dkv.transactions import AsyncTransaction, Transaction
+    from dkv.usage import Usage
 
 __all__ = [
     "AsyncTransaction",
@@ -118,6 +120,7 @@ __all__ = [
     "Transaction",
     "UnauthenticatedError",
     "UnavailableError",
+    "Usage",
     "Version",
     "WhatIf",
     "WrongTypeError",
@@ -151,6 +154,7 @@ _LAZY = {
     "ring": ("Member", "Ring", "RingChange", "WhatIf"),
     "settings": ("Durability", "Limits"),
     "transactions": ("AsyncTransaction", "Transaction"),
+    "usage": ("Usage",),
 }
 
 

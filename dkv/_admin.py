@@ -3,11 +3,13 @@
 import functools
 import itertools
 from array import array
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from dkv._calls import key_bytes
 from dkv._keys import Keys
+from dkv._listing import Form
 from dkv._losses import declare_lost
 from dkv._spans import Range, Span, span_of
 from dkv._timeout import Seconds, milliseconds
@@ -23,6 +25,7 @@ from dkv.plan import Change, Plan, cancel, changed_ring, check_majority, make_ch
 from dkv.recovery import Recovery, make_recovery, recover
 from dkv.results import ClientStats, ClusterStatus, NodeStatus
 from dkv.ring import Key, Member, Nodes, Ring
+from dkv.usage import KeySize, Usage, _measure
 from dkv.version import Version
 
 
@@ -142,6 +145,49 @@ class Admin(Keys):
         nodes, lasts = tuple(last_notices), tuple(last_notices.values())
         answers = self._native.activity(nodes, lasts, key, milliseconds(timeout))
         return dict(zip(nodes, map(_answer_or_none, answers), strict=True))
+
+    def usage(
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        separator: Key = ":",
+        depth: int = 1,
+        largest: int = 10,
+        timeout: Seconds | None = None,
+    ) -> Usage:
+        """Counts keys and bytes by prefix, type and node, and finds the `largest` keys.
+
+        `prefix`, `match` and `timeout` are those of `keys`, and so are the cost and the rights that
+        it needs. The prefix of a key in the result ends with the `depth`-th `separator` after
+        `prefix`. The memory of the client does not depend on the number of keys.
+        """
+        return _measure(
+            self._chosen(Form.SIZES, prefix, match, None, timeout),
+            self._latest(self._ms(timeout))[0].ring,  # an idle client has not heard of changes
+            self.database,
+            start=len(key_bytes(prefix)),
+            separator=key_bytes(separator),
+            depth=depth,
+            largest=largest,
+        )
+
+    def sizes(
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        after: Key | None = None,
+        timeout: Seconds | None = None,
+    ) -> Iterator[KeySize]:
+        """Like `keys`, with the type, size and time to live of each. pandas accepts the result.
+
+        >>> result = client.put("sized", "12345")
+        >>> list(client.sizes("sized"))
+        [KeySize(key=b'sized', type='string', size=10, items=None, ttl=None)]
+        """
+        listed = self._chosen(Form.SIZES, prefix, match, after, timeout)
+        return (KeySize._of(one) for one in listed)
 
     def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests.

@@ -780,6 +780,8 @@ class Keys(Collections):
                     self._native.update(node, timeout_ms)
                 raise UnavailableError(str(error)) from None
             items, token, tag, last, packed = found
+            if form is Form.SIZES and items and not items[0][2]:
+                raise PreconditionError(f"{node} is too old for sizes: upgrade it", nodes=[node])
             gaps = list(struct.iter_unpack("QQ", packed))
             return Page(form.of(items), None if last else Place(token, tag), gaps)
 

@@ -66,6 +66,9 @@ class Form(Enum):
     RECORDS = auto()
     """Tuples of key, value, version, end and type; see dkv._transfer._exports.Record."""
 
+    SIZES = auto()
+    """Tuples of key, type, size, items and time to live; see dkv.usage."""
+
     STRING_KEYS = auto()
     PAIRS = auto()
     """Key and value. Like the form before, this leaves out collections."""
@@ -73,6 +76,8 @@ class Form(Enum):
     @property
     def native(self) -> int:
         """The form to ask for; see list_form in csrc/py/net_client.c."""
+        if self is Form.SIZES:
+            return 5
         return 0 if self is Form.KEYS else 4 if self in (Form.TYPES, Form.STRING_KEYS) else 3
 
     def of(self, items: list[Any]) -> list[Any]:

@@ -81,6 +81,7 @@ from dkv.updates import (
     increment_with_ttl,
     step,
 )
+from dkv.usage import KeySize, Usage
 from dkv.version import Version
 from dkv.watches import AsyncWatch, _decoder
 
@@ -689,6 +690,39 @@ class Client(AsyncCollections):
     async def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
         """The status of each node. None for a node that does not answer in time."""
         return await _in_thread(lambda: self._client.status(timeout=timeout))
+
+    async def usage(
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        separator: Key = ":",
+        depth: int = 1,
+        largest: int = 10,
+        timeout: Seconds | None = None,
+    ) -> Usage:
+        """Counts keys and bytes by prefix, type and node; see `dkv.Client.usage`."""
+        return await _in_thread(
+            lambda: self._client.usage(
+                prefix,
+                match=match,
+                separator=separator,
+                depth=depth,
+                largest=largest,
+                timeout=timeout,
+            )
+        )
+
+    def sizes(
+        self,
+        prefix: Key = b"",
+        *,
+        match: Key | None = None,
+        after: Key | None = None,
+        timeout: Seconds | None = None,
+    ) -> AsyncIterator[KeySize]:
+        """Like `keys`, with the type, size and time to live of each."""
+        return _listing(self._client.sizes(prefix, match=match, after=after, timeout=timeout))
 
     async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests."""

@@ -15,6 +15,7 @@ from dkv.cli import (
     bench,
     changes,
     credentials,
+    du,
     files,
     keys,
     ls,
@@ -57,6 +58,7 @@ main.add_command(keys.delete)
 main.add_command(keys.incr)
 main.add_command(keys.time_to_live)
 main.add_command(ls.ls_command)
+main.add_command(du.du_command)
 main.add_command(transfer.export_command)
 main.add_command(transfer.import_command)
 main.add_command(up.up)

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 TASKS = {
-    "Keys": ("put", "get", "del", "incr", "ttl", "ls", "export", "import"),
+    "Keys": ("put", "get", "del", "incr", "ttl", "ls", "du", "export", "import"),
     "Trying out": ("up", "demo", "play", "bench"),
     "Watching": ("status", "verify", "watch", "ring", "dashboard", "alerts"),
     "Setting up": ("new-config", "certificates", "password", "files"),

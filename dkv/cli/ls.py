@@ -1,6 +1,7 @@
 """The command `dkv ls`."""
 
 import json
+import math
 import os
 import shlex
 import sys
@@ -12,6 +13,8 @@ from dkv._encoding import NAMES
 from dkv._listing import Form
 from dkv._report import key_text
 from dkv._transfer._exports import text_fields
+from dkv.cli.du import json_fields
+from dkv.usage import KeySize
 
 
 def for_terminal(key: bytes) -> bytes:
@@ -23,12 +26,23 @@ def _as_json(key: bytes, kind: str) -> bytes:
     return json.dumps(text_fields("key", key) | {"type": kind}).encode()
 
 
+def _sized(row: KeySize) -> bytes:
+    ttl = "never" if row.ttl is None else math.ceil(row.ttl)
+    return f"{row.type:7}{row.size:11} {ttl:>9} ".encode()
+
+
 @click.command("ls")
 @click.argument("prefix", default="")
 @click.option("--match", metavar="PATTERN", help="Only keys that match, such as 'user:*:name'.")
 @click.option("--after", metavar="KEY", help="Continue after this key, the last one of a list.")
 @click.option("--type", "only", type=click.Choice(NAMES), help="Only keys of this type.")
 @click.option("-l", "--long", is_flag=True, help="Print the type before each key.")
+@click.option(
+    "-s",
+    "--sizes",
+    is_flag=True,
+    help="Print type, bytes and time to live before each key.",
+)
 @click.option("-0", "--null", is_flag=True, help="End each key with a zero byte, not a new line.")
 @click.option("--json", "as_json", is_flag=True, help='Print lines {"key": ..., "type": ...}.')
 @database_option()
@@ -39,6 +53,7 @@ def ls_command(
     after: str | None,
     only: str | None,
     long: bool,
+    sizes: bool,
     null: bool,
     as_json: bool,
     database: int | None,
@@ -61,13 +76,20 @@ def ls_command(
     start = None if after is None else os.fsencode(after)
     is_empty = True
     with connected(connect, timeout, database) as client:
-        for key, number in client._chosen(Form.TYPES, given, pattern, start, None):
-            kind, is_empty = NAMES[number], False
-            if only in (None, kind):
-                before = f"{kind:7}".encode() if long else b""
-                sys.stdout.buffer.write(
-                    (_as_json(key, kind) if as_json else before + shown(key)) + end
+        form = Form.SIZES if sizes else Form.TYPES
+        for listed in client._chosen(form, given, pattern, start, None):
+            key, kind, is_empty = listed[0], NAMES[listed[1]], False
+            if only not in (None, kind):
+                continue
+            if sizes:
+                row = KeySize._of(listed)
+                line = (
+                    json.dumps(json_fields(row)).encode() if as_json else _sized(row) + shown(key)
                 )
+            else:
+                before = f"{kind:7}".encode() if long else b""
+                line = _as_json(key, kind) if as_json else before + shown(key)
+            sys.stdout.buffer.write(line + end)
     if is_empty and "*" in prefix:
         quoted = shlex.quote(prefix)
         click.echo(

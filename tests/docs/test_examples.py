@@ -262,6 +262,15 @@ def test_verify_prints_what_is_shown(shell, cluster3, client3):
     assert re.sub(r"\d[\d,]*", "0", shell.run(command)) == re.sub(r"\d[\d,]*", "0", shown)
 
 
+def test_du_prints_what_is_shown():
+    with dkv.Cluster(3, 2) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        client.put_many({f"user:{i}": bytes(200) for i in range(1000)})
+        client.put_many({f"photo:{i}": bytes(40_000 * i) for i in (1, 2)}, ttl=86_400)
+        client.command("RPUSH", "queue:mail", *[bytes(500)] * 1000)
+        done = CliRunner().invoke(cli.main, ["du", "--rows=3", "--connect", cluster.address("n1")])
+    assert done.output == blocks("docs/monitoring.md", "text")[0]
+
+
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")
 def test_redis_cli(shell, cluster3, client3):
     port = cluster3.plain_address("n1").rpartition(":")[2]

@@ -65,6 +65,7 @@ def test_users_may_do_only_what_their_rights_allow(secured):
         assert alice.get("app:1") == b"value"
         assert list(alice.keys("app:")) == [b"app:1"]
         assert alice.get("shared", None) is None
+        assert [row.key for row in alice.usage("app:").largest] == [b"app:1"]
         activity = alice._activity("app:1", {"n1": 0}, 5)["n1"]
         assert activity and activity["notices"] == []  # only operators see the log
         alice.put("inbox:1", "value")
@@ -72,6 +73,8 @@ def test_users_may_do_only_what_their_rights_allow(secured):
             lambda: alice.put("shared", "value"),
             lambda: alice.delete("other"),
             lambda: alice.get("other"),
+            lambda: alice.usage(),
+            lambda: list(alice.sizes("inbox:")),
             lambda: alice.put("inbox:1", "value", if_absent=True),  # it would tell that it exists
             lambda: list(alice.keys()),
             lambda: alice._activity("other", {"n1": 0}, 5),
