@@ -50,6 +50,9 @@ def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
         "left_aware": "left_aware",
         "left_unaware": "left_unaware",
         "drawn": "drawn",
+        "uneven": "[of_keys, of_bytes]",
+        "queue": "fullest == set(Ring(sorted(panels['keys'][0]), 2).replicas('queue:mail'))",
+        "joined": "[newcomer, *panels['keys']]",
     }
     found = run("key_distribution.ipynb", numbers, monkeypatch, tmp_path)
     assert found["by_hand"] and found["gifts"]
@@ -70,6 +73,10 @@ def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
     assert same_tokens == pytest.approx(share) and own_tokens > 1.4 * same_tokens
     assert found["left_aware"] == [0, 0, 1, 0]
     assert found["left_unaware"] == pytest.approx(found["drawn"], abs=0.02)
+    assert found["uneven"][0] < 1.1 and found["uneven"][1] > 1.4 and found["queue"]
+    newcomer, five, six = found["joined"]
+    assert six[newcomer] == pytest.approx(sum(six.values()) / 6, rel=0.1)
+    assert all(six[node] < five[node] for node in five)
 
 
 @pytest.mark.long
