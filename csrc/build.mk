@@ -39,7 +39,7 @@ CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-stric
     $(if $(PLANT),-DDKV_PLANTS) $(CFLAGS) $(GRPC_CFLAGS)
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 
-CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) replica heal coordinator \
+CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) stats replica heal coordinator \
     transaction watch node redis sim campaign page
 NET_DIRS := rpc host plain server client
 CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c))

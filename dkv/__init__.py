@@ -64,6 +64,7 @@ if TYPE_CHECKING:
     from dkv import sorted_sets as sorted_sets
     from dkv import streams as streams
     from dkv import tls as tls
+    from dkv import top as top
     from dkv import transactions as transactions
     from dkv import updates as updates
     from dkv import upgrade as upgrade
@@ -78,6 +79,7 @@ if TYPE_CHECKING:
     from dkv.results import ClientStats, ClusterStatus, GetResult, NodeStatus, PeerStatus, PutResult
     from dkv.ring import Member, Ring, RingChange, WhatIf
     from dkv.settings import Durability, Limits
+    from dkv.top import Top
     from dkv.transactions import AsyncTransaction, Transaction
     from dkv.usage import Usage
 
@@ -117,6 +119,7 @@ __all__ = [
     "Ring",
     "RingChange",
     "TimeoutError",
+    "Top",
     "Transaction",
     "UnauthenticatedError",
     "UnavailableError",
@@ -153,6 +156,7 @@ _LAZY = {
     ),
     "ring": ("Member", "Ring", "RingChange", "WhatIf"),
     "settings": ("Durability", "Limits"),
+    "top": ("Top",),
     "transactions": ("AsyncTransaction", "Transaction"),
     "usage": ("Usage",),
 }

@@ -5,7 +5,7 @@ import itertools
 from array import array
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from dkv._calls import key_bytes
 from dkv._keys import Keys
@@ -27,6 +27,9 @@ from dkv.results import ClientStats, ClusterStatus, NodeStatus
 from dkv.ring import Key, Member, Nodes, Ring
 from dkv.usage import KeySize, Usage, _measure
 from dkv.version import Version
+
+if TYPE_CHECKING:
+    from dkv.top import Top
 
 
 @dataclass(frozen=True)
@@ -188,6 +191,23 @@ class Admin(Keys):
         """
         listed = self._chosen(Form.SIZES, prefix, match, after, timeout)
         return (KeySize._of(one) for one in listed)
+
+    def top(
+        self, seconds: float = 1, *, since: "Top | None" = None, timeout: Seconds | None = None
+    ) -> "Top":
+        """Watches the cluster for `seconds`: its load, hot keys, slow requests and clients.
+
+        With `since`, an earlier result, the period begins where that one has ended, and lasts at
+        least `seconds`. `timeout` is the wait for each answer of a node.
+
+        The result has only keys that the user may read. Only admins see other users' clients.
+
+        >>> [node.node for node in client.top(0.1).nodes if node.answers]
+        ['n1', 'n2', 'n3']
+        """
+        from dkv.top import measure
+
+        return measure(self, seconds, since, self._ms(timeout))
 
     def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests.

@@ -69,6 +69,7 @@ from dkv.mappings import AsyncTypedMapping
 from dkv.results import ClientStats, ClusterStatus, GetResult, PutResult
 from dkv.ring import Key, Ring
 from dkv.tls import Tls
+from dkv.top import Top
 from dkv.updates import (
     DELETE,
     INCREMENT,
@@ -723,6 +724,12 @@ class Client(AsyncCollections):
     ) -> AsyncIterator[KeySize]:
         """Like `keys`, with the type, size and time to live of each."""
         return _listing(self._client.sizes(prefix, match=match, after=after, timeout=timeout))
+
+    async def top(
+        self, seconds: float = 1, *, since: Top | None = None, timeout: Seconds | None = None
+    ) -> Top:
+        """Watches the cluster for `seconds`: its load, hot keys, slow requests and clients."""
+        return await _in_thread(lambda: self._client.top(seconds, since=since, timeout=timeout))
 
     async def verify(self, *, timeout: Seconds | None = None) -> Certificate:
         """Checks whether all replicas of all keys are identical, by comparing digests."""

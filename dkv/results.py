@@ -175,6 +175,7 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         ready: bool
         unreachable: int
         redis_clients: int
+        sessions: int
         redis_batches: int
         blocked_clients: int
         channel_subscriptions: int
@@ -197,6 +198,11 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         refused_clock: int
         refused_feature_level: int
         refused_permission: int
+        commands: int
+        commands_us: int
+        hits: int
+        misses: int
+        slow_requests: int
         waits: int
         watched_keys: int
         key_subscriptions: int

@@ -14,6 +14,7 @@
  *   step.c           steps the node
  *   status.c         Admin.Status
  *   activity.c       what `dkv watch` shows
+ *   counting.c       counts commands, hot keys and slow requests; top.c: Admin.Top
  *   metrics.c        the numbers that describe a node, see metrics.h
  *   health.c, reflection.c    services that every gRPC tool knows
  *   descriptors.c, address.c, memory.c
@@ -30,6 +31,7 @@
 #include "host/host.h"
 #include "host/trouble.h"
 #include "rpc/rpc.h"
+#include "stats/stats.h"
 #include "value/request.h"
 #include "wire/wire.h"
 
@@ -134,6 +136,8 @@ typedef enum dkv_action {
     DKV_ACTION_CANCEL_CHANGE,
     DKV_ACTION_FINISH_UPGRADE,
     DKV_ACTION_CANCEL_UPGRADE,
+    DKV_ACTION_CLOSE_CLIENTS,
+    DKV_ACTION_SET_SLOW_LOG,
 } dkv_action;
 
 /* The action of commands that need these rights. */
@@ -171,7 +175,7 @@ typedef struct dkv_front_end {
 } dkv_front_end;
 
 /* A request that the node has not answered, and where its answer goes. The front end sets the first
- * three fields. */
+ * three fields, and perhaps `from`. */
 struct dkv_running {
     const dkv_front_end *front_end; /* NULL: a free entry */
     void *client;                   /* the front end's connection or call */
@@ -180,9 +184,23 @@ struct dkv_running {
     dkv_op op;        /* 0: lists keys, or changes the cluster */
     dkv_level level;  /* for dkv_activity_answered, like began_ns */
     int64_t began_ns;
-    bool is_spelled_out; /* see dkv_request */
-    bool is_in_database; /* a call of KV.InDatabase, whose answer is a whole Reply */
+    bool is_spelled_out;    /* see dkv_request */
+    bool is_in_database;    /* a call of KV.InDatabase, whose answer is a whole Reply */
+    dkv_stats_client *from; /* borrows until the answer; NULL: the request has no session */
+    dkv_stats_run *run;     /* owned, see counting.h; may be NULL */
 };
+
+/* The request with which the node is being stepped, see counting.h. The fields borrow. */
+typedef struct dkv_current {
+    uint64_t handle; /* 0: there is none, or it has its answer */
+    const dkv_caller *caller;
+    const dkv_request *request;
+    /* Only if it has commands: */
+    int64_t began_ns;
+    dkv_slice script;
+    uint32_t n_commands;
+    uint16_t command; /* to which its time belongs */
+} dkv_current;
 
 /* A get that a client has cancelled. */
 typedef struct dkv_cancelled {
@@ -311,6 +329,8 @@ struct dkv_host {
     dkv_cancelled cancelled[DKV_CANCELLED_MAX];
 
     dkv_activity activity;
+    dkv_current current;
+    dkv_stats stats;
 
     uint64_t most_entries; /* of the index, since memory was last returned to the kernel */
 
@@ -470,6 +490,7 @@ void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t time
 void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_shares(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_activity(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_top(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_change(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_upgrade(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_cancel_change(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);

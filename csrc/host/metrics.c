@@ -49,6 +49,8 @@ const dkv_metric dkv_metrics[] = {
      OF(unreachable)},
     {"redis_clients", DKV_METRIC_GAUGE, "connections", "connections to the port for Redis clients",
      OF(redis_clients)},
+    {"sessions", DKV_METRIC_GAUGE, "connections", "connections of dkv's own clients",
+     OF(dkv_clients)},
     {"redis_batches", DKV_METRIC_COUNTER, "transactions",
      "MULTIs of Redis clients that were not atomic", OF(redis_batches)},
     {"blocked_clients", DKV_METRIC_GAUGE, "connections",
@@ -96,6 +98,14 @@ const dkv_metric dkv_metrics[] = {
     {"refused_permission", DKV_METRIC_COUNTER, "requests",
      "requests refused because a certificate, password or right was missing",
      OF(refused[DKV_CAUSE_PERMISSION])},
+    {"commands", DKV_METRIC_COUNTER, "commands",
+     "commands of its clients; a get counts as GET, and a put as SET", OF(commands)},
+    {"commands_us", DKV_METRIC_COUNTER, "us", "how long these commands have taken",
+     OF(commands_us)},
+    {"hits", DKV_METRIC_COUNTER, "requests", "reads that have found their key", OF(hits)},
+    {"misses", DKV_METRIC_COUNTER, "requests", "reads of a key that does not exist", OF(misses)},
+    {"slow_requests", DKV_METRIC_COUNTER, "requests", "entries that its slow log has got",
+     OF(slow_requests)},
     {"waits", DKV_METRIC_GAUGE, "requests", "requests of clients that wait for a change of a key",
      OF(node.waits)},
     {"watched_keys", DKV_METRIC_GAUGE, "keys", "different keys of these requests",
@@ -219,6 +229,7 @@ static uint64_t cpu_ms(void) {
 
 void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
     const dkv_cluster_map *map = dkv_node_map(host->node);
+    dkv_tally total = dkv_stats_total(&host->stats);
     *out = (dkv_metric_facts){
         .epoch = map->epoch,
         .opening_ms = host->opening_ms,
@@ -227,6 +238,12 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
         .redis_clients = host->plain_connections,
         .redis_batches = host->plain_batches,
         .disk_hangs = dkv_host_disk_hangs(host),
+        .commands = total.calls,
+        .commands_us = total.ns / 1000,
+        .hits = host->stats.hits,
+        .misses = host->stats.misses,
+        .slow_requests = host->stats.slow.n_added,
+        .dkv_clients = host->stats.n_clients,
     };
     for (int cause = 0; cause < DKV_CAUSES; cause++) {
         out->refused[cause] = host->trouble.refusals[cause].n;
@@ -324,6 +341,15 @@ static void print_histogram(printer *p, const char *name, const dkv_activity *ac
     }
 }
 
+/* The names come from dkv's tables, never from a client. */
+static void print_commands(printer *p, const char *name, const dkv_stats *stats, bool is_time) {
+    char number[NUMBER_BYTES];
+    for (const dkv_tally *each = NULL; (each = dkv_stats_next(stats, each));) {
+        set_number(is_time ? each->ns / 1000 : each->calls, is_time ? "us" : "", number);
+        print(p, "%s{%s,command=\"%s\"} %s\n", name, p->labels, each->name, number);
+    }
+}
+
 int dkv_metrics_print(const dkv_host *host, dkv_buf *out) {
     static const char *const types[] = {[DKV_METRIC_COUNTER] = "counter",
                                         [DKV_METRIC_GAUGE] = "gauge",
@@ -341,6 +367,11 @@ int dkv_metrics_print(const dkv_host *host, dkv_buf *out) {
         print(&p, "# HELP %s %s\n# TYPE %s %s\n", name, metric->meaning, name, types[metric->type]);
         if (metric->type == DKV_METRIC_HISTOGRAM) {
             print_histogram(&p, name, &host->activity);
+            continue;
+        }
+        bool is_time = metric->offset == offsetof(dkv_metric_facts, commands_us);
+        if (is_time || metric->offset == offsetof(dkv_metric_facts, commands)) {
+            print_commands(&p, name, &host->stats, is_time);
             continue;
         }
         set_number(dkv_metric_value(metric, &facts), metric->unit, number);

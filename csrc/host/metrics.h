@@ -27,6 +27,10 @@ typedef struct dkv_metric_facts {
     uint64_t redis_batches;
     uint64_t refused[DKV_CAUSES];
     bool disk_hangs;
+    uint64_t commands, commands_us; /* Prometheus gets these two by command */
+    uint64_t hits, misses;
+    uint64_t slow_requests;
+    uint32_t dkv_clients;
     uint32_t unreachable;
     uint32_t redis_clients;
     dkv_redis_channels channels;

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "host/counting.h"
 #include "host/internal.h"
 #include "replica/replica.h"
 #include "value/request.h"
@@ -85,6 +86,7 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     dkv_activity_answered(host, &request, reply->err);
     /* A listing or a change of the cluster goes on at another node by itself. */
     if (reply->err && request.op) dkv_trouble_answered(host, reply);
+    dkv_counting_answered(host, handle, &request, reply);
     if (request.is_spelled_out && !reply->err) {
         reply_spelled_out(host, &request, *reply);
     } else {
@@ -112,6 +114,7 @@ void dkv_host_drop_requests(dkv_host *host) {
     for (size_t i = 0; i < host->n_running; i++) {
         dkv_running request = host->running[i];
         if (!request.front_end) continue;
+        free(request.run);
         dkv_reply reply = {.err = DKV_ERR_UNAVAILABLE,
                            .detail = dkv_slice_of("the node has stopped")};
         if (dkv_op_writes(request.op)) reply.outcome = DKV_OUTCOME_UNKNOWN;
@@ -212,8 +215,8 @@ static void request_transaction(dkv_host *host, dkv_running *running, const dkv_
     uint64_t handle =
         err ? 0 : admit(host, running, caller, DKV_ACTION_TRANSACTION, 0, request.key);
     if (handle && dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
-    if (handle)
-        dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, &request}});
+    if (handle) dkv_counting_step(host, handle, caller, &request);
+    if (!handle) dkv_counting_refused(host, DKV_OP_TRANSACTION, &request);
     dkv_buf_free(&grant);
 }
 
@@ -231,9 +234,12 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
     }
     uint64_t handle =
         admit(host, &running, caller, action_of(request), request->database, request->key);
-    if (!handle) return;
+    if (!handle) {
+        dkv_counting_refused(host, running.op, request);
+        return;
+    }
     if (dkv_host_serves_grpc(host)) dkv_host_use_helper(host, DKV_HOST_QUIET_NS);
-    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_REQUEST, .request = {handle, request}});
+    dkv_counting_step(host, handle, caller, request);
 }
 
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,

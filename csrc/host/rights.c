@@ -40,6 +40,8 @@ static const struct {
     [DKV_ACTION_CANCEL_CHANGE] = {ADMIN, "cancel a change of the cluster"},
     [DKV_ACTION_FINISH_UPGRADE] = {ADMIN, "finish an upgrade"},
     [DKV_ACTION_CANCEL_UPGRADE] = {ADMIN, "cancel an upgrade"},
+    [DKV_ACTION_CLOSE_CLIENTS] = {ADMIN, "close the connections of clients"},
+    [DKV_ACTION_SET_SLOW_LOG] = {ADMIN, "reset or configure the slow log"},
 };
 
 dkv_action dkv_action_of(dkv_needs needs) {

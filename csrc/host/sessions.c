@@ -1,6 +1,7 @@
 /* Clients' sessions: KV.Session, see proto/dkv.proto. */
 #include "base/err.h"
 #include "host/internal.h"
+#include "redis/redis.h"
 
 typedef struct session {
     dkv_connection conn; /* first: a connection is cast to its session */
@@ -8,6 +9,7 @@ typedef struct session {
     uint64_t number;     /* from 1 on; never reused */
     uint64_t epoch;      /* the latest one that the client knows; at first 1 */
     dkv_caller caller;
+    dkv_stats_client client; /* in host->stats from its first message until it ends */
 } session;
 
 static session *session_of(dkv_connection *conn) {
@@ -110,11 +112,27 @@ static void each_request(void *user, uint64_t id, const dkv_request *request) {
                             .detail = dkv_slice_of("tickets need feature level 3")});
         return;
     }
+    running.from = &session_of(conn)->client;
     dkv_host_request(conn->host, running, &session_of(conn)->caller, request);
 }
 
 static int handle_requests(dkv_connection *conn, dkv_slice batch) {
     return dkv_wire_each_request(batch, each_request, conn);
+}
+
+/* For CLIENT KILL. The client takes it for a broken connection. */
+static void close_client(dkv_stats_client *client) {
+    session *s = (session *)(void *)((char *)client - offsetof(session, client));
+    dkv_stats_remove_client(&s->conn.host->stats, client);
+    dkv_connection_fail(&s->conn, DKV_ERR_UNAVAILABLE, "CLIENT KILL has closed the connection");
+}
+
+/* Redis's commands name both kinds of clients by the same ids. */
+static void add_client(dkv_host *host, session *s) {
+    s->client = (dkv_stats_client){.id = host->redis ? ++host->redis->last_id : s->number,
+                                   .caller = &s->caller,
+                                   .close = close_client};
+    dkv_stats_add_client(&host->stats, &s->client);
 }
 
 static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
@@ -129,6 +147,7 @@ static void on_message(void *user, dkv_rpc_stream *stream, dkv_slice bytes) {
     dkv_host_refresh_clock(host);
     conn = dkv_connection_attach(conn, &host->session_lanes, stream, bytes);
     if (!conn) return;
+    if (!session_of(conn)->client.id) add_client(host, session_of(conn));
     dkv_connection_receive(conn, bytes);
 }
 
@@ -148,6 +167,7 @@ static void on_closed(void *user, dkv_rpc_stream *stream, int err, const char *d
     dkv_connection *conn = user;
     (void)detail;
     if (!conn) return;
+    dkv_stats_remove_client(&conn->host->stats, &session_of(conn)->client);
     if (err == DKV_ERR_BUSY) dkv_host_log_slow_client(conn->host);
     if (dkv_connection_lane_closed(conn, stream) && conn->lane) {
         dkv_map_remove(&conn->host->session_lanes, conn->lane);

@@ -184,6 +184,7 @@ const dkv_redis_port dkv_plain_port = {
     .next_page = dkv_plain_next_page,
     .end_pages = dkv_plain_end_pages,
     .describe = dkv_plain_describe,
+    .sample_expiring = dkv_plain_sample_expiring,
     .observe = dkv_plain_observe,
     .list_servers = dkv_plain_list_servers,
     .give_time_us = dkv_plain_give_time_us,

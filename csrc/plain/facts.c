@@ -29,6 +29,11 @@ bool dkv_plain_may(dkv_redis_session *s, unsigned rights, dkv_slice start, char 
         dkv_action action = rights & DKV_REDIS_CLEARS ? DKV_ACTION_CLEAR : DKV_ACTION_LIST_KEYS;
         return dkv_host_may(host, caller, action, s->database, start, why);
     }
+    if (rights & (DKV_REDIS_CLOSES_CLIENTS | DKV_REDIS_SETS_SLOW_LOG)) {
+        dkv_action action =
+            rights & DKV_REDIS_CLOSES_CLIENTS ? DKV_ACTION_CLOSE_CLIENTS : DKV_ACTION_SET_SLOW_LOG;
+        return dkv_host_may(host, caller, action, s->database, start, why);
+    }
     if (rights & (DKV_REDIS_SUBSCRIBES | DKV_REDIS_PUBLISHES)) {
         dkv_action action =
             rights & DKV_REDIS_PUBLISHES ? DKV_ACTION_PUBLISH : DKV_ACTION_SUBSCRIBE;
@@ -82,11 +87,11 @@ void dkv_plain_describe(dkv_redis_session *s, dkv_redis_facts *facts) {
         .cluster = map->cluster,
         .node = map->members[status.self].id,
         .uptime_s = (uint64_t)(host->now_ns - host->started_ns) / 1000000000,
-        .requests = status.gets + status.puts + status.deletes,
         .memory_bytes = resident_bytes(),
         .is_operator = dkv_host_is_operator(host, &c->caller),
     };
     count_keys(host, facts->keys);
+    dkv_plain_count_expiring(c->plain, facts);
 }
 
 /* ---- CLUSTER and SENTINEL ---- */

@@ -42,6 +42,7 @@ void dkv_plain_end(dkv_plain_connection *c) {
 
 void dkv_plain_release(dkv_plain_connection *c) {
     dkv_redis_session_end(&c->session);
+    dkv_timers_cancel(&c->plain->alarms, &c->alarm); /* that of INFO */
     dkv_buf_free(&c->socket.in);
     c->socket.in_at = c->socket.needed = c->out_at = 0;
     dkv_plain_count(c);

@@ -11,6 +11,7 @@
  *   waiting.c      subscribers and blocking pops
  *   pages.c        the keys of the whole cluster, page by page
  *   facts.c        what sessions ask about the node and the cluster
+ *   expiring.c     how many keys expire
  *   master.c       the node that Sentinel clients use, and which nodes answer
  *   http.c         GET /health and GET /metrics
  *   gather.c       lets the requests of many connections wait for each other
@@ -106,6 +107,23 @@ typedef struct dkv_plain_master {
     bool is_warning;                     /* it is telling the others so */
 } dkv_plain_master;
 
+/* Some keys of one database, see expiring.c. */
+typedef struct dkv_plain_sample {
+    uint32_t keys;
+    uint32_t expiring; /* of these */
+    double ends_ms;    /* the sum of their ends */
+} dkv_plain_sample;
+
+typedef struct dkv_plain_expiring {
+    dkv_plain_sample known[DKV_DATABASES];
+    dkv_plain_sample found;             /* so far, in ... */
+    uint8_t database;                   /* ... this one, ... */
+    dkv_key_hash from;                  /* ... before this place */
+    struct dkv_plain_connection *asker; /* of the page that is due; NULL: none is */
+    int64_t took_ns;                    /* the pages since database 0 */
+    int64_t next_ns;                    /* no page is asked for earlier */
+} dkv_plain_expiring;
+
 typedef struct dkv_plain dkv_plain;
 
 typedef struct dkv_plain_connection {
@@ -145,6 +163,8 @@ typedef struct dkv_plain_connection {
     bool has_begun;     /* it speaks the Redis protocol */
     bool awaits_master; /* see dkv_plain_master.waits_ns */
     dkv_timer alarm;    /* in plain->alarms */
+
+    int64_t samples_till_ns; /* its INFO waits until then, see expiring.c; 0: none waits */
 
     int64_t passed_ns; /* when its latest request was passed to the node */
     bool is_late;      /* that request was older than DKV_PLAIN_LATE_MS, after a standstill */
@@ -223,6 +243,7 @@ struct dkv_plain {
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
     dkv_plain_group writers, fetchers;
     dkv_plain_master master;
+    dkv_plain_expiring expiring;
     dkv_timers alarms;      /* the timeouts of blocking pops */
     uint64_t n_taken_items; /* by these pops, at the latest look */
     int64_t stays_until_ns; /* the node does not close its connections earlier, see waiting.c */
@@ -438,6 +459,14 @@ bool dkv_plain_is_ending(dkv_redis_session *s);
 
 /* Activates the connections whose pop has timed out, and notes when a pop last got an item. */
 void dkv_plain_ring_alarms(dkv_plain *plain);
+
+/* ---- expiring.c ---- */
+
+/* See dkv_redis_port. */
+bool dkv_plain_sample_expiring(dkv_redis_session *s);
+
+/* Sets `expiring` and `mean_ttl_ms` from `keys`. */
+void dkv_plain_count_expiring(const dkv_plain *plain, dkv_redis_facts *facts);
 
 /* ---- master.c ---- */
 

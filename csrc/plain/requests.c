@@ -163,6 +163,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     plain->requests++;
     dkv_running running = {.front_end = &front_end, .client = c, .id = id, .op = request.op};
     running.began_ns = plain->host->now_ns;
+    running.from = &s->client;
     if (refusal) {
         dkv_host_refuse(plain->host, &running, DKV_ERR_CANCELLED, refusal);
         return true;

@@ -433,17 +433,26 @@ static PyObject *call_nodes(PyObject *object, const char *method, dkv_member_cal
     return answers;
 }
 
-static PyObject *client_status(PyObject *object, PyObject *args) {
+/* For methods whose request has no fields. `args` are the nodes and the timeout. */
+static PyObject *ask_nodes(PyObject *object, PyObject *args, const char *method,
+                           const ProtobufCMessageDescriptor *descriptor) {
     PyObject *nodes;
     unsigned timeout_ms;
-    if (!PyArg_ParseTuple(args, "O!I:status", &PyTuple_Type, &nodes, &timeout_ms)) return NULL;
+    if (!PyArg_ParseTuple(args, "O!I", &PyTuple_Type, &nodes, &timeout_ms)) return NULL;
     dkv_member_call *questions = questions_new(nodes);
     if (!questions) return NULL;
     Py_ssize_t n = PyTuple_Size(nodes);
-    PyObject *answers = call_nodes(object, "/dkv.v1.Admin/Status", questions, n, timeout_ms,
-                                   &dkv__v1__status_reply__descriptor);
+    PyObject *answers = call_nodes(object, method, questions, n, timeout_ms, descriptor);
     questions_free(questions, n);
     return answers;
+}
+
+static PyObject *client_status(PyObject *object, PyObject *args) {
+    return ask_nodes(object, args, "/dkv.v1.Admin/Status", &dkv__v1__status_reply__descriptor);
+}
+
+static PyObject *client_top(PyObject *object, PyObject *args) {
+    return ask_nodes(object, args, "/dkv.v1.Admin/Top", &dkv__v1__top_reply__descriptor);
 }
 
 /* Encodes the request of `question` into `bytes`, which has room for SHARES_REQUEST_MAX. Returns 0,
@@ -766,6 +775,8 @@ static PyMethodDef client_methods[] = {
      "shares($self, nodes, firsts, differ, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"spans", client_spans, METH_VARARGS,
      "spans($self, nodes, bounds, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
+    {"top", client_top, METH_VARARGS,
+     "top($self, nodes, timeout_ms, /)\n--\n\nReturns a list of dict or Error."},
     {"activity", client_activity, METH_VARARGS,
      "activity($self, nodes, last_notices, key, timeout_ms, /)\n--\n\nReturns a list of dict or "
      "Error."},

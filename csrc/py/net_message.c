@@ -37,6 +37,10 @@ static PyObject *value_new(const ProtobufCFieldDescriptor *field, const void *at
         const char *text = *(char *const *)at;
         return PyUnicode_DecodeUTF8(text, (Py_ssize_t)strlen(text), "replace");
     }
+    case PROTOBUF_C_TYPE_BYTES: {
+        const ProtobufCBinaryData *bytes = at;
+        return PyBytes_FromStringAndSize((const char *)bytes->data, (Py_ssize_t)bytes->len);
+    }
     case PROTOBUF_C_TYPE_MESSAGE: return message_new(*(ProtobufCMessage *const *)at);
     default: return Py_NewRef(Py_None); /* no message has fields of other types */
     }

@@ -55,4 +55,7 @@ int dkv_redis_answer_question(struct dkv_redis *redis, dkv_slice question, dkv_b
 /* The question for the names of the master, whose answers dkv_redis_learn_names takes. */
 dkv_slice dkv_redis_question_for_names(void);
 
+/* The question for the hot keys, see load.c. */
+dkv_slice dkv_redis_question_for_hot_keys(void);
+
 #endif

@@ -1,5 +1,4 @@
 /* Commands about the connection: who the client is, and how it wants its answers. */
-#include <inttypes.h>
 #include <stdio.h>
 
 #include "redis/internal.h"
@@ -179,81 +178,18 @@ static bool set_info(session *s, dkv_args args) {
     return dkv_redis_say_ok(s);
 }
 
-static const char *user_of(const session *s) {
-    return s->caller && s->caller->name[0] ? s->caller->name : "default";
-}
-
-static const char *flag_of(const session *s) {
-    return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : "N";
-}
-
-#define WHOLE(buf) (int)(buf).len, (buf).len ? (const char *)(buf).data : ""
-
-static void print_client(session *s, dkv_buf *text, const session *one, uint64_t now_ms) {
-    dkv_redis_print(
-        s, text,
-        "id=%" PRIu64 " addr=%s name=%.*s age=%" PRIu64
-        " idle=0 flags=%s db=%u sub=%zu psub=%zu multi=%d qbuf=0 qbuf-free=0 argv-mem=0 "
-        "obl=0 oll=0 omem=%zu tot-mem=%zu user=%s resp=%u lib-name=%.*s lib-ver=%.*s\n",
-        one->number, one->caller ? one->caller->address : "", WHOLE(one->name),
-        now_ms > one->since_ms ? (now_ms - one->since_ms) / 1000 : 0, flag_of(one), one->database,
-        one->subscriber.entries[DKV_CHANNEL].len, one->subscriber.entries[DKV_CHANNEL_PATTERN].len,
-        one->queue.is_open ? (int)one->queue.n : -1, one->out.len, dkv_redis_memory(one),
-        user_of(one), one->protocol, WHOLE(one->library), WHOLE(one->library_version));
-}
-
-static bool answer_lines(session *s, dkv_buf *text) {
-    dkv_redis_begin(s);
-    dkv_redis_lines(s, dkv_buf_slice(text));
-    dkv_buf_free(text);
-    return true;
-}
-
-static bool get_info(session *s, dkv_args args) {
-    dkv_buf text = {0};
-    (void)args;
-    print_client(s, &text, s, dkv_redis_now_of(s).ms);
-    return answer_lines(s, &text);
-}
-
-/* CLIENT LIST [TYPE type | ID id ...]: whether it asks for this client. */
-static bool is_listed(dkv_args args, const session *one) {
-    int64_t number;
-    const char *type = one->subscriber.bytes ? "pubsub" : "normal";
-    if (dkv_redis_has(args, 2, "TYPE")) return dkv_redis_has(args, 3, type);
-    for (size_t i = 3; i < args.n; i++) {
-        if (dkv_slice_is_number(args.at[i], &number) && (uint64_t)number == one->number)
-            return true;
-    }
-    return args.n == 2;
-}
-
-/* Only operators see the clients of other users. */
-static bool list(session *s, dkv_args args) {
-    dkv_buf text = {0};
-    bool has_ids = args.n > 3 && args.n <= 3 + 1024 && dkv_redis_has(args, 2, "ID");
-    if (args.n > 2 && !has_ids && !(args.n == 4 && dkv_redis_has(args, 2, "TYPE"))) {
-        return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
-    }
-    bool sees_all = dkv_redis_facts_of(s).is_operator;
-    uint64_t now_ms = dkv_redis_now_of(s).ms;
-    const session *one = s;
-    while (one->next) one = one->next;
-    for (; one; one = one->prev) {
-        s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES;
-        if (one->is_stranger || !is_listed(args, one)) continue;
-        if (sees_all || strcmp(user_of(one), user_of(s)) == 0) print_client(s, &text, one, now_ms);
-    }
-    return answer_lines(s, &text);
-}
-
 bool dkv_redis_client(session *s, dkv_args args) {
     static const struct {
         const char *name;
         dkv_redis_begin_command *begin;
         size_t n_args; /* 0: any number */
-    } all[] = {{"setname", set_name, 3}, {"getname", get_name, 2}, {"id", get_id, 2},
-               {"setinfo", set_info, 4}, {"info", get_info, 2},    {"list", list, 0}};
+    } all[] = {{"setname", set_name, 3},
+               {"getname", get_name, 2},
+               {"id", get_id, 2},
+               {"setinfo", set_info, 4},
+               {"info", dkv_redis_client_info, 2},
+               {"list", dkv_redis_client_list, 0},
+               {"kill", dkv_redis_client_kill, 0}};
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         char name[32];
         if (!dkv_redis_has(args, 1, all[i].name)) continue;
@@ -266,6 +202,6 @@ bool dkv_redis_client(session *s, dkv_args args) {
         return dkv_redis_fail_subcommand(
             s, args, "dkv has no client tracking: turn the cache of your client off.");
     }
-    return dkv_redis_fail_subcommand(s, args,
-                                     "CLIENT has GETNAME, ID, INFO, LIST, SETINFO and SETNAME.");
+    return dkv_redis_fail_subcommand(
+        s, args, "CLIENT has GETNAME, ID, INFO, KILL, LIST, SETINFO and SETNAME.");
 }

@@ -1,4 +1,5 @@
 /* The commands that a session performs itself, and how it finds and begins any command. */
+#include <assert.h>
 #include <ctype.h>
 #include <stdio.h>
 
@@ -59,6 +60,7 @@ static const dkv_redis_own owns[] = {
     {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER, NO_RIGHT},
     {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER, NO_RIGHT},
     {"multi", dkv_redis_multi, 1, 0, IMMEDIATE | OPENS_QUEUE, NO_RIGHT},
+    {"object", dkv_redis_frequency, -3, 0, DKV_REDIS_HAS_FREQ | HAS_SUBCOMMANDS, NO_RIGHT},
     {"ping", dkv_redis_ping, -1, 0, SUBSCRIBERS, NO_RIGHT},
     {"psubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | PATTERNS, NO_RIGHT},
     {"publish", dkv_redis_publish, 3, 0, 0, RIGHT(PUBLISHES, NAME)},
@@ -74,6 +76,7 @@ static const dkv_redis_own owns[] = {
     {"script", dkv_redis_script, -2, 0, BARRIER | HAS_SUBCOMMANDS, RIGHT(RUNS_SCRIPTS, ALL)},
     {"select", dkv_redis_select, 2, 0, BARRIER | SELECTS, NO_RIGHT},
     {"sentinel", dkv_redis_sentinel_command, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
+    {"slowlog", dkv_redis_slow_log, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"spublish", dkv_redis_publish, 3, 0, SHARDED, RIGHT(PUBLISHES, NAME)},
     {"ssubscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS | SHARDED, NO_RIGHT},
     {"subscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
@@ -131,6 +134,10 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
     dkv_redis_command found = {
         .args = args, .own = dkv_redis_find_own(args.at[0]), .row = dkv_command_find(args.at[0])};
     if (!found.own && !found.row) return found;
+    if (dkv_redis_is(&found, DKV_REDIS_HAS_FREQ)) {
+        if (dkv_redis_has(args, 1, "FREQ")) found.row = NULL;
+        if (found.row) found.own = NULL;
+    }
     int arity = found.own ? found.own->arity : found.row->arity;
     found.fits = arity < 0 ? args.n >= (size_t)-arity : args.n == (size_t)arity;
     if (!found.fits) return found;
@@ -144,7 +151,43 @@ dkv_redis_command dkv_redis_find(session *s, dkv_args args) {
     return found;
 }
 
+/* ---- counting ---- */
+
+/* A command with two rows has one number, and EVALSHA counts as EVAL. */
+static uint16_t number_of(dkv_stats *stats, const dkv_redis_command *found) {
+    const dkv_redis_own *own = found->own;
+    const dkv_command *row = found->row;
+    if (!row && own->flags & SCRIPT) row = row_of_script(own);
+    if (!row && own->flags & DKV_REDIS_HAS_FREQ) row = dkv_command_find(dkv_slice_of(own->name));
+    if (row) return dkv_stats_number_of(row);
+    if (own->begin == dkv_redis_execute) return DKV_STATS_EXEC;
+    size_t number = DKV_STATS_FIRST_ROW + dkv_commands_n + (size_t)(own - owns);
+    assert(number < DKV_STATS_COMMANDS_MAX);
+    stats->commands[number].name = own->name;
+    return (uint16_t)number;
+}
+
+void dkv_redis_count(session *s, const dkv_redis_command *found, bool is_refused) {
+    dkv_stats *stats = s->redis->stats;
+    if (!stats || (!found->own && !found->row)) return;
+    if (is_refused) {
+        stats->commands[number_of(stats, found)].rejected++;
+    } else {
+        dkv_stats_count(stats, &s->client, number_of(stats, found));
+    }
+}
+
 /* ---- beginning ---- */
+
+static bool begin_own(session *s, const dkv_redis_command *found) {
+    s->own = found->own;
+    if (!found->own->begin(s, found->args)) return false;
+    if (s->many && s->redis->stats) {
+        dkv_slice key = found->own->key_step ? found->args.at[1] : (dkv_slice){0};
+        dkv_redis_time_many(s, number_of(s->redis->stats, found), key);
+    }
+    return true;
+}
 
 static bool refuse_subscriber(session *s, const char *name, const dkv_redis_command *found) {
     char more[24] = "";
@@ -240,8 +283,7 @@ bool dkv_redis_perform(session *s, const dkv_redis_command *found) {
         dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
         return true;
     }
-    s->own = found->own;
-    if (found->own) return found->own->begin(s, found->args);
+    if (found->own) return begin_own(s, found);
     if (!found->has_several_keys && dkv_redis_script_run(s, found)) return true;
     return dkv_redis_transact(s, found);
 }

@@ -10,18 +10,65 @@ typedef dkv_redis_session session;
 
 /* ---- INFO ---- */
 
-/* Begins the section if the client asks for it. */
-static bool begin_section(session *s, dkv_buf *text, dkv_args args, const char *name) {
-    bool is_wanted = args.n == 1;
+static bool wants(dkv_args args, const char *name, bool is_default) {
+    bool is_wanted = args.n == 1 && is_default;
     for (size_t i = 1; i < args.n; i++) {
         is_wanted |= dkv_redis_has(args, i, name) || dkv_redis_has(args, i, "all") ||
-                     dkv_redis_has(args, i, "default") || dkv_redis_has(args, i, "everything");
+                     dkv_redis_has(args, i, "everything") ||
+                     (is_default && dkv_redis_has(args, i, "default"));
     }
-    if (is_wanted) dkv_redis_print(s, text, "%s# %s\r\n", text->len ? "\r\n" : "", name);
     return is_wanted;
 }
 
+static void print_title(session *s, dkv_buf *text, const char *name) {
+    dkv_redis_print(s, text, "%s# %s\r\n", text->len ? "\r\n" : "", name);
+}
+
+/* Begins the section if the client asks for it. */
+static bool begin_section(session *s, dkv_buf *text, dkv_args args, const char *name) {
+    bool is_wanted = wants(args, name, true);
+    if (is_wanted) print_title(s, text, name);
+    return is_wanted;
+}
+
+static void print_stats(session *s, dkv_buf *text) {
+    const dkv_stats *stats = s->redis->stats;
+    dkv_redis_print(s, text, "total_connections_received:%" PRIu64 "\r\n", s->redis->n_begun);
+    if (!stats) return;
+    dkv_redis_print(s, text,
+                    "total_commands_processed:%" PRIu64
+                    "\r\nevicted_keys:0\r\n"
+                    "keyspace_hits:%" PRIu64 "\r\nkeyspace_misses:%" PRIu64 "\r\n",
+                    dkv_stats_total(stats).calls, stats->hits, stats->misses);
+}
+
+static void print_commands(session *s, dkv_buf *text) {
+    print_title(s, text, "Commandstats");
+    for (const dkv_tally *each = NULL; (each = dkv_stats_next(s->redis->stats, each));) {
+        uint64_t each_ns = each->calls ? each->ns / each->calls : 0;
+        dkv_redis_print(s, text,
+                        "cmdstat_%s:calls=%" PRIu64 ",usec=%" PRIu64
+                        ",usec_per_call=%.2f,"
+                        "rejected_calls=%" PRIu64 ",failed_calls=%" PRIu64 "\r\n",
+                        each->name, each->calls, each->ns / 1000, (double)each_ns / 1000,
+                        each->rejected, each->failed);
+        s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES / 8;
+    }
+}
+
+static void print_keyspace(session *s, dkv_buf *text, const dkv_redis_facts *facts) {
+    for (uint8_t i = 0; i < DKV_DATABASES; i++) {
+        if (i && (!facts->keys[i] || !dkv_redis_may_count(s, i))) continue;
+        dkv_redis_print(s, text,
+                        "db%u:keys=%" PRIu64 ",expires=%" PRIu64 ",avg_ttl=%" PRIu64 "\r\n", i,
+                        facts->keys[i], facts->expiring[i], facts->mean_ttl_ms[i]);
+    }
+}
+
 bool dkv_redis_info(session *s, dkv_args args) {
+    const dkv_stats *stats = s->redis->stats;
+    bool (*sample)(session * s) = s->redis->port->sample_expiring;
+    if (sample && wants(args, "Keyspace", true) && !sample(s)) return false;
     dkv_redis_facts facts = dkv_redis_facts_of(s);
     dkv_buf text = {0};
     if (begin_section(s, &text, args, "Server")) {
@@ -32,7 +79,8 @@ bool dkv_redis_info(session *s, dkv_args args) {
     }
     if (begin_section(s, &text, args, "Clients")) {
         dkv_redis_print(s, &text, "connected_clients:%u\r\nblocked_clients:%" PRIu64 "\r\n",
-                        s->redis->n_sessions, s->redis->sleepers.n);
+                        s->redis->n_sessions + (stats ? stats->n_clients : 0),
+                        s->redis->sleepers.n);
     }
     if (begin_section(s, &text, args, "Memory")) {
         dkv_redis_print(s, &text,
@@ -42,26 +90,16 @@ bool dkv_redis_info(session *s, dkv_args args) {
                         facts.memory_bytes, (double)facts.memory_bytes / 0x1p20);
     }
     if (begin_section(s, &text, args, "Persistence")) dkv_redis_print(s, &text, "loading:0\r\n");
-    if (begin_section(s, &text, args, "Stats")) {
-        dkv_redis_print(s, &text,
-                        "total_connections_received:%" PRIu64
-                        "\r\ntotal_commands_processed:%" PRIu64 "\r\n",
-                        s->redis->n_begun, facts.requests);
-    }
+    if (begin_section(s, &text, args, "Stats")) print_stats(s, &text);
     if (begin_section(s, &text, args, "Replication")) {
         dkv_redis_print(s, &text, "role:master\r\nconnected_slaves:0\r\n");
     }
+    if (stats && wants(args, "Commandstats", false)) print_commands(s, &text);
     if (begin_section(s, &text, args, "Cluster")) {
         dkv_redis_print(s, &text, "cluster_enabled:%d\r\ndkv_cluster:%s\r\ndkv_node:%s\r\n",
                         !s->redis->is_standalone, facts.cluster, facts.node);
     }
-    if (begin_section(s, &text, args, "Keyspace")) {
-        for (uint8_t i = 0; i < DKV_DATABASES; i++) {
-            if (i && (!facts.keys[i] || !dkv_redis_may_count(s, i))) continue;
-            dkv_redis_print(s, &text, "db%u:keys=%" PRIu64 ",expires=0,avg_ttl=0\r\n", i,
-                            facts.keys[i]);
-        }
-    }
+    if (begin_section(s, &text, args, "Keyspace")) print_keyspace(s, &text, &facts);
     dkv_redis_begin(s);
     dkv_redis_lines(s, dkv_buf_slice(&text));
     dkv_buf_free(&text);
@@ -70,11 +108,17 @@ bool dkv_redis_info(session *s, dkv_args args) {
 
 /* ---- CONFIG: benchmarks and libraries ask how a server stores its data ---- */
 
+#define SLOW_SETTING "slowlog-log-slower-than" /* the only one that can change */
+
 static const char *const settings[][2] = {{"save", ""},
                                           {"appendonly", "yes"},
                                           {"databases", "16"},
                                           {"maxmemory", "0"},
-                                          {"maxmemory-policy", "noeviction"}};
+                                          {"maxmemory-policy", "noeviction"},
+                                          {"slowlog-max-len", "128"},
+                                          {SLOW_SETTING, NULL}};
+
+_Static_assert(DKV_SLOW_MAX == 128, "see slowlog-max-len");
 
 #define PATTERN_MAX 32u /* bytes: matching takes time */
 #define N_SETTINGS (sizeof settings / sizeof *settings)
@@ -89,13 +133,29 @@ static bool is_asked_for(dkv_args args, const char *name) {
     return false;
 }
 
+static bool set_slow(session *s, dkv_slice value) {
+    char why[DKV_DETAIL_MAX];
+    int64_t us;
+    if (!s->redis->stats) return dkv_redis_fail(s, DKV_REDIS_NO_STATS);
+    if (!dkv_slice_is_number(value, &us) || us < -1)
+        return dkv_redis_fail(s, "ERR " SLOW_SETTING " needs a number of microseconds, or -1");
+    if (!dkv_redis_may(s, DKV_REDIS_SETS_SLOW_LOG, (dkv_slice){0}, why))
+        return dkv_redis_fail(s, "NOPERM %s", why);
+    s->redis->stats->slow.least_us = us;
+    return dkv_redis_say_ok(s);
+}
+
 bool dkv_redis_config(session *s, dkv_args args) {
+    const dkv_stats *stats = s->redis->stats;
+    char slow_us[24];
     bool is_wanted[N_SETTINGS];
     size_t n = 0;
     if (dkv_redis_has(args, 1, "SET") && dkv_redis_has(args, 2, "notify-keyspace-events")) {
         return dkv_redis_fail(
             s, "ERR dkv has no keyspace notifications: use PUBLISH, or a watch of dkv's client");
     }
+    if (args.n == 4 && dkv_redis_has(args, 1, "SET") && dkv_redis_has(args, 2, SLOW_SETTING))
+        return set_slow(s, args.at[3]);
     if (!dkv_redis_has(args, 1, "GET")) {
         return dkv_redis_fail(s, "ERR dkv is configured by its file, see dkv-node(8)");
     }
@@ -106,8 +166,10 @@ bool dkv_redis_config(session *s, dkv_args args) {
     }
     dkv_redis_begin(s);
     dkv_redis_map(s, n);
+    snprintf(slow_us, sizeof slow_us, "%" PRId64, stats ? stats->slow.least_us : -1);
     for (size_t i = 0; i < N_SETTINGS; i++) {
-        if (is_wanted[i]) dkv_redis_pair(s, settings[i][0], settings[i][1]);
+        if (is_wanted[i])
+            dkv_redis_pair(s, settings[i][0], settings[i][1] ? settings[i][1] : slow_us);
     }
     return true;
 }

@@ -1,6 +1,7 @@
 /* Shared by the files of this folder. Each uses only those above it:
  *
  *   answers.c    encodes answers, and brings them into the order of the commands
+ *   counting.c   times commands for the slow log
  *   scripts.c    the scripts that a node remembers, and those without a key
  *   listing.c    KEYS in a script
  *   roster.c     sessions that wait for something with a name
@@ -8,6 +9,7 @@
  *   requests.c   requests for one key, transactions, and their replies
  *   many.c       commands for many keys, such as MGET and SCAN
  *   multi.c      MULTI, WATCH and their relatives
+ *   clients.c    CLIENT LIST, INFO and KILL
  *   client.c     commands about the connection
  *   info.c       commands about the node
  *   cluster.c    CLUSTER, and the ids of nodes
@@ -15,6 +17,7 @@
  *   channels.c   SUBSCRIBE, PUBLISH and their relatives
  *   sentinel.c   SENTINEL, ROLE and +switch-master
  *   pubsub.c     PUBSUB, and what nodes ask each other about their clients
+ *   load.c       SLOWLOG and OBJECT FREQ
  *   sleepers.c   commands that wait for keys
  *   pops.c       BLPOP and its relatives, XREAD and XREADGROUP
  *   commands.c   the table of the commands above; all others are in value/table.c
@@ -34,6 +37,7 @@
 #define DKV_REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
 #define DKV_REDIS_NO_INTEGER "ERR value is not an integer or out of range"
 #define DKV_REDIS_SYNTAX "ERR syntax error"
+#define DKV_REDIS_NO_STATS "ERR this node counts no requests"
 
 /* Before each key of dkv_redis_pages: 2 bytes length, 1 byte type. */
 #define DKV_REDIS_KEY_HEAD 3u
@@ -88,6 +92,7 @@ enum {
     DKV_REDIS_OPENS_QUEUE = 2048,
     DKV_REDIS_ENDS_QUEUE = 4096,
     DKV_REDIS_WATCHES = 8192,
+    DKV_REDIS_HAS_FREQ = 16384, /* only this subcommand; the row in value/table.c has the others */
 };
 
 /* What a node has seen of a script that declares at most one key. */
@@ -253,6 +258,10 @@ static inline dkv_redis_facts dkv_redis_facts_of(dkv_redis_session *s) {
     return facts;
 }
 
+static inline dkv_viewer dkv_redis_viewer_of(dkv_redis_session *s) {
+    return (dkv_viewer){s->caller, dkv_redis_facts_of(s).is_operator};
+}
+
 /* Asks the owner, and sets `waits` if the answer is no. */
 static inline bool dkv_redis_may_go_on(dkv_redis_session *s) {
     if (!s->redis->port->may_go_on || s->redis->port->may_go_on(s)) return true;
@@ -339,6 +348,16 @@ void dkv_redis_print(dkv_redis_session *s, dkv_buf *text, const char *format, ..
 /* The error for a request that has failed: "NOREPLICAS ...". `text` has DKV_REDIS_ERROR_MAX bytes.
  * `writes`: the request is counted in n_writes. */
 void dkv_redis_describe(dkv_redis_session *s, const dkv_reply *reply, bool writes, char *text);
+
+/* ---- counting.c ---- */
+
+/* Times s->many, which has just begun, until dkv_redis_end_timing. `key` may be empty. */
+void dkv_redis_time_many(dkv_redis_session *s, uint16_t command, dkv_slice key);
+void dkv_redis_end_timing(dkv_redis_session *s);
+
+/* Runs a script without a key, and times it. */
+void dkv_redis_run_timed(dkv_redis_session *s, const dkv_command *row, const dkv_context *context,
+                         dkv_args args, dkv_answers *answer);
 
 /* ---- scripts.c ---- */
 
@@ -465,6 +484,11 @@ void dkv_redis_watch_free(dkv_redis_watch *watch);
 
 /* Forgets the queue and the watch. */
 void dkv_redis_multi_end(dkv_redis_session *s);
+
+/* ---- clients.c, load.c ---- */
+
+dkv_redis_begin_command dkv_redis_client_info, dkv_redis_client_list, dkv_redis_client_kill;
+dkv_redis_begin_command dkv_redis_slow_log, dkv_redis_frequency;
 
 /* ---- client.c, info.c, cluster.c, refused.c ---- */
 
@@ -607,6 +631,9 @@ void dkv_redis_pop_end(dkv_redis_session *s);
 const dkv_redis_own *dkv_redis_find_own(dkv_slice name);
 
 dkv_redis_command dkv_redis_find(dkv_redis_session *s, dkv_args args);
+
+/* Counts a command that has begun or was queued, or one that dkv_redis_refuse has answered. */
+void dkv_redis_count(dkv_redis_session *s, const dkv_redis_command *command, bool is_refused);
 
 /* Answers with an error if the command cannot even be queued. Returns true if it did. */
 bool dkv_redis_refuse(dkv_redis_session *s, const dkv_redis_command *command);

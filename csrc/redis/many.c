@@ -87,6 +87,7 @@ void dkv_redis_many_end(session *s) {
     free(m->args);
     free(m);
     s->many = NULL;
+    dkv_redis_end_timing(s);
     s->many_bytes = 0;
 }
 

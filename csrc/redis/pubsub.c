@@ -24,6 +24,7 @@ typedef enum topic {
     COUNTS,   /* the answer has 4 bytes for each name: its subscribers */
     CHANNELS, /* a list of the names with subscribers that match the one pattern */
     MASTERS,  /* a list of the names of the master, see sentinel.h */
+    HOT_KEYS, /* see load.c */
 } topic;
 
 _Static_assert(DKV_DATABASES <= 16, "a question has a bit for each database");
@@ -47,6 +48,20 @@ static uint32_t count_visible(dkv_redis *redis, unsigned databases, const dkv_ro
     return n;
 }
 
+static int add_hot_keys(dkv_stats *stats, dkv_buf *to) {
+    dkv_hot_keys *hot = &stats->hot;
+    int err = DKV_OK;
+    dkv_hot_keys_age(hot, *stats->options.now_ns);
+    for (const dkv_hot_key *each = hot->all; !err && each < hot->all + DKV_HOT_KEYS; each++) {
+        uint8_t bytes[16];
+        if (!each->recent) continue;
+        dkv_put_le64(bytes, dkv_hash_key(each->database, dkv_hot_keys_key(hot, each)).token);
+        dkv_put_le64(bytes + 8, each->recent);
+        err = dkv_buf_append(to, (dkv_slice){bytes, sizeof bytes});
+    }
+    return err;
+}
+
 int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to) {
     if (question.len < HEAD || question.data[1] >= DKV_CHANNEL_KINDS) return DKV_OK;
     const dkv_rosters *table = &redis->channels.tables[question.data[1]];
@@ -59,6 +74,8 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
             dkv_put_le32(count, count_visible(redis, databases, dkv_rosters_find(table, name)));
             err = dkv_buf_append(to, (dkv_slice){count, sizeof count});
         }
+    } else if (question.data[0] == HOT_KEYS && redis->stats) {
+        err = add_hot_keys(redis->stats, to);
     } else if (question.data[0] == MASTERS) {
         for (size_t i = DKV_REDIS_NAMES_MAX; !err && i--;) {
             name = dkv_buf_slice(&redis->sentinel.names[i]);
@@ -80,6 +97,11 @@ int dkv_redis_answer_question(dkv_redis *redis, dkv_slice question, dkv_buf *to)
 
 dkv_slice dkv_redis_question_for_names(void) {
     static const uint8_t question[HEAD] = {MASTERS};
+    return (dkv_slice){question, HEAD};
+}
+
+dkv_slice dkv_redis_question_for_hot_keys(void) {
+    static const uint8_t question[HEAD] = {HOT_KEYS};
     return (dkv_slice){question, HEAD};
 }
 

@@ -22,6 +22,7 @@
 #include "redis/pops.h"
 #include "redis/sentinel.h"
 #include "redis/sleepers.h"
+#include "stats/stats.h"
 #include "value/value.h"
 #include "wire/resp.h"
 
@@ -49,6 +50,9 @@ typedef enum dkv_redis_right {
     DKV_REDIS_CLEARS = 16,     /* only alone */
     DKV_REDIS_SUBSCRIBES = 32, /* only alone, like the next one; the key is a channel */
     DKV_REDIS_PUBLISHES = 64,
+    DKV_REDIS_CLOSES_CLIENTS =
+        128, /* of other users; only alone and without a key, like the next */
+    DKV_REDIS_SETS_SLOW_LOG = 256,
 } dkv_redis_right;
 
 typedef enum dkv_redis_login {
@@ -67,9 +71,10 @@ typedef struct dkv_redis_now {
 typedef struct dkv_redis_facts {
     const char *cluster, *node;
     uint64_t uptime_s;
-    uint64_t requests; /* since the start */
     /* The keys of the cluster in each database: estimates that include expired ones. */
     uint64_t keys[DKV_DATABASES];
+    uint64_t expiring[DKV_DATABASES]; /* of these, by the latest sample */
+    uint64_t mean_ttl_ms[DKV_DATABASES];
     uint64_t memory_bytes;
     bool is_operator; /* this client is */
 } dkv_redis_facts;
@@ -127,6 +132,9 @@ typedef struct dkv_redis_port {
     void (*end_pages)(dkv_redis_session *s, dkv_redis_pages *pages);
     /* Fills in what it knows. NULL: nothing. */
     void (*describe)(dkv_redis_session *s, dkv_redis_facts *facts);
+    /* Brings the facts about keys that expire up to date. Returns false if INFO must wait; then the
+     * owner runs the session again. NULL: there is nothing to do. */
+    bool (*sample_expiring)(dkv_redis_session *s);
     /* The client wants to know the master, or all nodes. Returns false if the owner must find out
      * first which of them answer; then it wakes the session. Required with the next function. */
     bool (*observe)(dkv_redis_session *s, bool wants_all);
@@ -163,10 +171,11 @@ typedef struct dkv_redis_interpreter {
     void (*name)(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 1]);
 } dkv_redis_interpreter;
 
-/* What the sessions of one node share. The owner sets the first five fields and zeroes the rest. */
+/* What the sessions of one node share. The owner sets the first six fields and zeroes the rest. */
 typedef struct dkv_redis {
     const dkv_redis_port *port;
     const dkv_redis_interpreter *interpreter; /* NULL: scripts fail */
+    dkv_stats *stats;                         /* borrows; NULL: nothing is counted */
     dkv_rand rand;                            /* for scripts without a key */
     bool prefers_batches; /* a MULTI for several keys is atomic only after WATCH */
     bool is_standalone;   /* the cluster looks like one server without cluster support */
@@ -175,12 +184,15 @@ typedef struct dkv_redis {
     dkv_redis_session *sessions; /* that have not ended, the newest first */
     unsigned n_sessions;
     uint64_t n_begun; /* sessions since the start */
+    uint64_t last_id; /* of these sessions, and of dkv's own clients */
     dkv_resp_reader reader;
     struct dkv_redis_scripts *scripts; /* may be NULL */
     dkv_redis_channels channels;
     dkv_redis_pops pops;
     dkv_redis_sleepers sleepers;
     dkv_redis_sentinel sentinel;
+    dkv_buf hot;          /* the hot keys of all nodes, see load.c ... */
+    int64_t hot_until_ns; /* ... which count until then */
 } dkv_redis;
 
 /* Why dkv_redis_run has returned. */
@@ -235,7 +247,7 @@ struct dkv_redis_session {
     dkv_redis_session *next, *prev;
     bool has_ended;
     const dkv_caller *caller;
-    uint64_t since_ms;
+    dkv_stats_client client;
     dkv_buf name, library, library_version; /* see CLIENT */
     uint8_t protocol;                       /* of RESP: 2 or 3 */
     uint8_t database;                       /* the selected one */

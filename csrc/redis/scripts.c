@@ -225,7 +225,6 @@ static bool refuse(session *s) {
 bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
     dkv_buf list = {0}, room = {0};
     dkv_args args;
-    dkv_value none = {0};
     dkv_lack lack = {0};
     if (refuse(s)) return true;
     dkv_redis_encode(s, command, &list);
@@ -241,7 +240,7 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
                                .run_script = s->redis->interpreter->run,
                                .lack = &lack};
         dkv_answers answer = {0};
-        dkv_value_run(&context, args, &none, &answer);
+        dkv_redis_run_timed(s, command->row, &context, args, &answer);
         s->redis->work_bytes += DKV_REDIS_ROUND_BYTES;
         if (lack.kind) {
             dkv_redis_scripts_learn(s, dkv_buf_slice(&list), 1, DKV_REDIS_STRAYS);

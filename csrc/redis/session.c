@@ -28,14 +28,16 @@ typedef dkv_redis_session session;
 
 void dkv_redis_session_init(session *s, dkv_redis *redis, const dkv_caller *caller) {
     *s = (session){.redis = redis,
-                   .number = ++redis->n_begun,
+                   .number = ++redis->last_id,
                    .next = redis->sessions,
                    .caller = caller,
                    .protocol = 2};
     if (s->next) s->next->prev = s;
     redis->sessions = s;
     redis->n_sessions++;
-    s->since_ms = dkv_redis_now_of(s).ms;
+    redis->n_begun++;
+    s->client = (dkv_stats_client){.id = s->number, .caller = caller, .name = &s->name};
+    if (redis->stats) s->client.since_ns = s->client.latest_ns = *redis->stats->options.now_ns;
 }
 
 void dkv_redis_session_end(session *s) {
@@ -69,6 +71,7 @@ void dkv_redis_free(dkv_redis *redis) {
     assert(!redis->sessions);
     dkv_redis_scripts_free(redis);
     dkv_redis_sentinel_free(&redis->sentinel);
+    dkv_buf_free(&redis->hot);
     free(redis->reader.args);
 }
 
@@ -88,6 +91,7 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
     } else if (id & DKV_REDIS_POPS) {
         dkv_redis_pop_reply(s, id, reply);
     } else if (s->many) {
+        if (s->client.run) s->client.run->has_failed |= dkv_stats_is_failure(reply);
         dkv_redis_many_reply(s, id, reply);
     } else {
         dkv_redis_slot_reply(s, id, reply);
@@ -130,6 +134,7 @@ static size_t gather(session *s, dkv_redis_batch *batch, const dkv_command *firs
                      dkv_redis_may_join(s, batch->rights, &next);
         if (!joins || dkv_redis_blocks(&next) || next.row->level > level) break;
         dkv_redis_batch_add(s, batch, &next);
+        dkv_redis_count(s, &next, false);
         advance(&left, reader->len);
     }
     return in.len - left.len;
@@ -164,24 +169,33 @@ static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice 
     return true;
 }
 
+static bool begin_found(session *s, const dkv_redis_command *command, dkv_slice *rest) {
+    if (s->queue.is_open && !dkv_redis_is(command, DKV_REDIS_IS_IMMEDIATE)) {
+        return dkv_redis_refuse_forbidden(s, command) || dkv_redis_enqueue(s, command);
+    }
+    if (dkv_redis_blocks(command) && s->redis->port->look_out) {
+        return dkv_redis_pop_begin(s, command);
+    }
+    if (dkv_redis_is_for_batch(command)) return begin_batch(s, command, rest);
+    return dkv_redis_perform(s, command);
+}
+
 /* Returns false if the command must wait. May use further commands in `rest`. */
 static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
     dkv_request request;
     s->has_more = rest->len;
     bool is_free = !s->is_stranger && !s->queue.is_open && !dkv_redis_only_listens(s);
     if (is_free && dkv_redis_is_plain(args, &request)) {
-        return dkv_redis_send_plain(s, &request);
+        dkv_stats *stats = s->redis->stats;
+        if (!dkv_redis_send_plain(s, &request)) return false;
+        if (stats) dkv_stats_count(stats, &s->client, stats->of_op[request.op]);
+        return true;
     }
     dkv_redis_command command = dkv_redis_find(s, args);
-    if (dkv_redis_refuse(s, &command)) return true;
-    if (s->queue.is_open && !dkv_redis_is(&command, DKV_REDIS_IS_IMMEDIATE)) {
-        return dkv_redis_refuse_forbidden(s, &command) || dkv_redis_enqueue(s, &command);
-    }
-    if (dkv_redis_blocks(&command) && s->redis->port->look_out) {
-        return dkv_redis_pop_begin(s, &command);
-    }
-    if (dkv_redis_is_for_batch(&command)) return begin_batch(s, &command, rest);
-    return dkv_redis_perform(s, &command);
+    bool is_refused = dkv_redis_refuse(s, &command);
+    if (!is_refused && !begin_found(s, &command, rest)) return false;
+    dkv_redis_count(s, &command, is_refused);
+    return true;
 }
 
 /* ---- commands that do not run ---- */

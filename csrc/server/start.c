@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/err.h"
+#include "host/counting.h"
 #include "node/facts.h"
 #include "node/inspection.h"
 #include "replica/replica.h"
@@ -38,6 +39,7 @@ static const dkv_rpc_method methods[] = {
     {.path = "/dkv.v1.Admin/Status", .unary = dkv_call_status},
     {.path = "/dkv.v1.Admin/Shares", .unary = dkv_call_shares},
     {.path = "/dkv.v1.Admin/Activity", .unary = dkv_call_activity},
+    {.path = "/dkv.v1.Admin/Top", .unary = dkv_call_top},
     {.path = "/dkv.v1.Admin/DeclareLost", .unary = dkv_call_declare_lost},
     {.path = "/dkv.v1.Admin/Change", .unary = dkv_call_change},
     {.path = "/dkv.v1.Admin/CancelChange", .unary = dkv_call_cancel_change},
@@ -439,6 +441,7 @@ int dkv_host_new(const dkv_host_options *options, dkv_host **out, char *why) {
     host->log = options->log;
     host->log_user = options->log_user;
     host->effects = dkv_host_effects(host);
+    dkv_counting_init(host);
     host->requests_max = limit_or(options->limits.requests, DKV_REQUESTS_MAX);
     host->request_bytes_max = limit_or(options->limits.request_bytes, REQUEST_BYTES_MAX);
     dkv_store_report report;

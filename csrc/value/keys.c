@@ -232,7 +232,7 @@ static const char *encoding(dkv_call *call) {
 /* OBJECT ENCODING: what Redis would choose for a new key with this value. */
 void dkv_run_object(dkv_call *call) {
     if (!dkv_call_has(call, 1, "encoding")) {
-        dkv_fail(call, "ERR unknown subcommand '%.*s'. dkv has only OBJECT ENCODING.",
+        dkv_fail(call, "ERR unknown subcommand '%.*s'. Here dkv has only OBJECT ENCODING.",
                  DKV_QUOTED(call->arg[1]));
     } else if (call->n > 3) {
         dkv_fail(call, "ERR wrong number of arguments for 'object|encoding' command");

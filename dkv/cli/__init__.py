@@ -22,6 +22,7 @@ from dkv.cli import (
     new_config,
     restart,
     status,
+    top,
     transfer,
     up,
     upgrade,
@@ -66,6 +67,7 @@ main.add_command(up.demo)
 main.add_command(play_command)
 main.add_command(bench.bench)
 main.add_command(status.status)
+main.add_command(top.top_command)
 main.add_command(status.verify)
 main.add_command(watch_command)
 main.add_command(status.ring)

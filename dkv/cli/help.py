@@ -9,7 +9,7 @@ import click
 TASKS = {
     "Keys": ("put", "get", "del", "incr", "ttl", "ls", "du", "export", "import"),
     "Trying out": ("up", "demo", "play", "bench"),
-    "Watching": ("status", "verify", "watch", "ring", "dashboard", "alerts"),
+    "Watching": ("status", "top", "verify", "watch", "ring", "dashboard", "alerts"),
     "Setting up": ("new-config", "certificates", "password", "files"),
     "Changing the cluster": (
         "plan",

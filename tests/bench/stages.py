@@ -75,6 +75,7 @@ FOLDERS = {
     "host": "csrc/rpc, csrc/host",
     "plain": "csrc/rpc, csrc/host",
     "redis": "csrc/rpc, csrc/host",
+    "stats": "csrc/rpc, csrc/host",
     "server": "csrc/rpc, csrc/host",
     "client": "csrc/client",
     "py": "csrc/client",

@@ -38,7 +38,7 @@ LANGUAGES = {
     "docs/grpc.md": {"sh", "python"},
     "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
-    "docs/monitoring.md": {"sh", "yaml", "console", "text"},
+    "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
     "docs/operations.md": {"sh", "text"},
     "docs/python.md": {"python"},
     "docs/queues.md": {"python"},  # tests/redis/test_queues.py
@@ -205,11 +205,12 @@ def test_the_page_for_python(monkeypatch):
             assert service.get("/notes").json() == ["todo"]
 
 
-def test_the_page_about_transactions(monkeypatch):
+@pytest.mark.parametrize("page", ["docs/transactions.md", "docs/monitoring.md"])
+def test_the_python_of_a_page(page, monkeypatch):
     names = {}
     with dkv.Cluster(3) as cluster:
         monkeypatch.setenv("DKV_CONNECT", cluster.address("n1"))
-        for example in blocks("docs/transactions.md", "python"):
+        for example in blocks(page, "python"):
             exec(example, names)
         names["client"].close()
 

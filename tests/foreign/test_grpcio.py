@@ -12,6 +12,7 @@ import time
 
 import grpc
 import pytest
+import redis
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from grpc_health.v1 import health_pb2, health_pb2_grpc
@@ -152,6 +153,27 @@ def test_a_session_answers_each_request_by_its_id(kv, d):
         for reply in batch.replies
     }
     assert all(replies[i].get.value == b"v%d" % i for i in range(1000))
+
+
+def test_client_kill_ends_a_session(cluster3, stubs, d):
+    has_ended = threading.Event()
+
+    def batches():
+        yield d.RequestBatch(requests=[d.Request(id=1, get=d.GetRequest(key=b"nowhere"))])
+        has_ended.wait(TIMEOUT_S)
+
+    with (
+        grpc.insecure_channel(cluster3.address("n2")) as channel,
+        redis.from_url(f"redis://{cluster3.plain_address('n2')}") as operator,
+    ):
+        known = {one["id"] for one in operator.client_list()}
+        session = stubs.dkv_grpc.KVStub(channel).Session(batches(), timeout=TIMEOUT_S)
+        next(session)
+        (new,) = (one for one in operator.client_list() if one["id"] not in known)
+        assert operator.client_kill(new["addr"])
+        with pytest.raises(grpc.RpcError, match="CLIENT KILL"):
+            next(session)
+        has_ended.set()
 
 
 def test_an_error_in_a_session_affects_only_one_request(kv, d):

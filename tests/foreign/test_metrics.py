@@ -71,10 +71,16 @@ def test_the_list_follows_its_rules():
 
 def test_prometheus_and_status_have_the_same_metrics(cluster3, client3):
     client3.put("key", b"value")
+    answer_to(cluster3, b"QUIT\r\n")
     found, status = samples(scrape(cluster3)), client3.status()["n1"]
+    by_command = {labels: n for (name, labels), n in found.items() if name == "dkv_commands_total"}
+    assert by_command['command="quit"'] >= 1 and sum(by_command.values()) <= status.commands
     assert {name for name, *_ in _net.metrics()} <= set(status)
     for exported, name in EXPORTED.items():
         if name == "request_duration_us":
+            continue
+        if name in ("commands", "commands_us"):
+            assert all((exported, labels) in found for labels in by_command)
             continue
         assert (exported, "") in found, exported
         if name in ("in_sync", "records", "live_bytes", "segments", "shares", "epoch"):

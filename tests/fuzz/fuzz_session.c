@@ -41,6 +41,25 @@ static void run_in_pieces(redis_owner *o, dkv_slice in, dkv_rand *rand, bool dis
     FUZZ_CHECK(o->redis.channels.bytes == o->session.subscriber.bytes && !o->session.listing);
 }
 
+static int64_t read_clock_ns(void) {
+    return 0;
+}
+
+static void name_script(dkv_slice source, char name[DKV_STATS_SCRIPT_LEN + 1]) {
+    snprintf(name, DKV_STATS_SCRIPT_LEN + 1, "%zu", source.len);
+}
+
+/* Everything is slow, so that the log fills. */
+static dkv_stats *stats_new(void) {
+    static const int64_t now_ns;
+    static const uint64_t wall_ms;
+    dkv_stats *stats = calloc(1, sizeof *stats);
+    FUZZ_CHECK(stats);
+    dkv_stats_init(stats, (dkv_stats_options){&now_ns, &wall_ms, read_clock_ns, name_script, 1});
+    stats->slow.least_us = 0;
+    return stats;
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     dkv_slice in = {data, size};
     dkv_rand rand = {fuzz_byte(&in)};
@@ -48,6 +67,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (rand.state % 8 == 0) whole->feature_level = pieces->feature_level = 1;
     if (rand.state % 8 == 7) whole->redis.prefers_batches = pieces->redis.prefers_batches = true;
     if (rand.state % 8 == 6) whole->keys_max = pieces->keys_max = disturbed->keys_max = 1;
+    dkv_stats *stats = disturbed->redis.stats = stats_new();
     owner_send(whole, in);
     run_in_pieces(pieces, in, &rand, false);
     run_in_pieces(disturbed, in, &rand, true);
@@ -57,6 +77,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     owner_del(whole);
     owner_del(pieces);
     owner_del(disturbed);
+    free(stats);
     return 0;
 }
 
@@ -71,6 +92,8 @@ static void seeds(void) {
         "\7MSET a 1 b 2\nSCAN 0 MATCH a* TYPE string\nKEYS *\nDBSIZE\nFLUSHDB\nWAIT 0 0\nQUIT\n",
         "\10MULTI\nSET a 1\nINCR a\nEXEC\nCOMMAND GETKEYS mset a 1\nINFO memory\nCLIENT LIST\n",
         "\11*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*3\r\n$3\r\nSET\r\n$1048577\r\nab",
+        "\13MGET a b\nEVAL 'return 1' 0\nSLOWLOG GET 5\nOBJECT FREQ a\nINFO all\nSLOWLOG RESET\n",
+        "\13CONFIG SET slowlog-log-slower-than 1\nCLIENT KILL TYPE normal SKIPME no\nPING\n",
         "\12SCRIPT LOAD 'return 1'\nCONFIG GET *\nAUTH a b\nTIME\nSELECT 0\nPOST / HTTP/1.1\n",
         "\13SET a 1\nMOVE a 1\nWATCH a b\nMULTI\nSELECT 1\nCOPY a c\nBLPOP l m 0\nEXEC\n",
         "\14INCR a\nEVAL 'return redis.call(\"incr\", \"b\")' 1 a\nINCR a\nMSETNX b 1 c 2\n",

@@ -16,6 +16,7 @@ FLOORS = {
     "csrc/store": 2,
     "csrc/value": 2,
     "csrc/script": 3,
+    "csrc/stats": 3,
     "csrc/replica": 4,
     "csrc/heal": 5,
     "csrc/coordinator": 6,

@@ -481,3 +481,38 @@ def test_the_python_client_logs_in_to_publish_and_subscribe(secured):
         for refused in (lambda: alice.subscribe("other"), lambda: alice.publish("other", "")):
             with pytest.raises(dkv.PermissionDeniedError, match="alice"):
                 refused()
+
+
+def test_statistics_show_a_user_only_its_keys_and_connections(secured, ports):
+    """The admin "cache" may not read database 0, and "reports" may read all of it."""
+    admin, reports, alice = secured.connect("cache"), secured.connect("reports"), secured.connect()
+    assert alice("slowlog", "get").startswith("NOAUTH")
+    assert admin("config", "set", "slowlog-log-slower-than", "0") == "OK"
+    assert alice("auth", "alice", "open sesame") == "OK"
+    wait_until(lambda: reports("get", "salaries") is reports("get", "app:1") is None, "two reads")
+    assert admin("slowlog", "reset") == "OK"
+    assert reports("get", "salaries") is reports("get", "app:1") is None
+
+    def entries(client):
+        return [(words, bool(address)) for *_, words, address, _ in client("slowlog", "get")]
+
+    assert entries(reports) == [(["GET", "app:1"], True), (["GET", "salaries"], True)]
+    assert entries(admin) == [(["GET"], True), (["GET"], True)]
+    assert entries(alice) == [(["GET", "app:1"], False)] and alice("slowlog", "len") == 1
+    assert alice("object", "freq", "app:1") > 0
+    for words in ("object freq salaries", "slowlog reset", "config set slowlog-log-slower-than 1"):
+        assert alice(*words.split()).startswith("NOPERM")
+
+    authority = {"authority": str(secured.certificates / "authority.pem")}
+    login = {"user": "alice", "password": "open sesame"}
+    with dkv.connect(f"127.0.0.1:{ports[0]}", tls=authority, **login) as client:
+        before = client.top(0)
+        assert reports("get", "salaries") is reports("get", "app:1") is None
+        top = client.top(0, since=before)
+    assert [one.key for one in top.hot_keys] == [b"app:1"]
+    assert {one.user for one in top.clients} == {"alice"}
+    assert top.slow and not re.search("salaries|reports|sesame", str(top.to_dict()))
+
+    assert alice("client", "kill", "user", "reports") == 0 and reports("ping") == "PONG"
+    assert admin("client", "kill", "user", "reports") == 1
+    secured.log.await_log("asks this node to close the connections of clients")

@@ -390,3 +390,14 @@ def test_cancel_lets_nodes_go_back_after_a_failed_finish(machines):
     assert machines.dkv("upgrade", "cancel").startswith("cancelled: any node")
     assert not any(machines.refuses_old(node) for node in NODES)
     machines.write()
+
+
+def test_top_shows_the_load_of_former_nodes_and_the_keys_of_new_ones(machines):
+    machines.start("new", "n1")
+    before = machines.client.top(0)
+    machines.write()
+    top = machines.client.top(0, since=before)
+    assert all(node.requests_per_s > 0 for node in top.nodes)
+    assert {key.nodes for key in top.hot_keys} == {("n1",)}
+    assert "No keys, commands or clients from n2 n3" in machines.dkv("top", "--interval", "0.1")
+    assert machines.redis("n1").object("freq", top.hot_keys[0].key) > 0  # it asks no other node

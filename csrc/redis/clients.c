@@ -1,0 +1,219 @@
+/* CLIENT INFO, LIST and KILL. The last two concern the sessions of this node and dkv's own clients
+ * (stats/stats.h). A user who is no operator sees and closes only its own connections. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "redis/internal.h"
+
+#define IDS_MAX 1024u /* after LIST ID */
+
+typedef dkv_redis_session session;
+
+/* A connection of either kind. */
+typedef struct client {
+    dkv_stats_client *counts; /* NULL: there is no further one */
+    session *session;         /* NULL: one of dkv's own clients */
+} client;
+
+/* Which clients a command means. All zero: all of them. */
+typedef struct filter {
+    dkv_args ids;
+    const dkv_slice *address, *user, *type;
+    int64_t least_age_s;
+    bool skips_self;
+} filter;
+
+/* ---- finding ---- */
+
+static client own_clients(const session *s) {
+    dkv_stats_client *oldest = s->redis->stats ? s->redis->stats->clients : NULL;
+    while (oldest && oldest->next) oldest = oldest->next;
+    return (client){oldest, NULL};
+}
+
+/* The sessions come first. In each kind, the oldest one does. */
+static client first_client(session *s) {
+    while (s->next) s = s->next;
+    return (client){&s->client, s};
+}
+
+static client next_client(const session *s, client one) {
+    if (!one.session) return (client){one.counts->prev, NULL};
+    session *next = one.session->prev;
+    return next ? (client){&next->client, next} : own_clients(s);
+}
+
+static uint64_t seconds_since(const session *s, int64_t then_ns) {
+    const dkv_stats *stats = s->redis->stats;
+    return stats ? (uint64_t)(*stats->options.now_ns - then_ns) / 1000000000 : 0;
+}
+
+static const char *address_of(client one) {
+    return one.counts->caller ? one.counts->caller->address : "";
+}
+
+static bool has_id(dkv_args ids, uint64_t id) {
+    int64_t number;
+    for (size_t i = 0; i < ids.n; i++) {
+        if (dkv_slice_is_number(ids.at[i], &number) && (uint64_t)number == id) return true;
+    }
+    return !ids.n;
+}
+
+static bool matches(session *s, dkv_viewer viewer, const filter *f, client one) {
+    const session *other = one.session;
+    const char *user = dkv_stats_user_of(one.counts->caller);
+    const char *type = other && other->subscriber.bytes ? "pubsub" : "normal";
+    s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES;
+    if (other && (other->is_stranger || other->is_broken)) return false;
+    if (other == s ? f->skips_self : !dkv_viewer_sees_user(viewer, user)) return false;
+    return has_id(f->ids, one.counts->id) && (!f->type || dkv_slice_is_word(*f->type, type)) &&
+           (!f->address || dkv_slice_eq(*f->address, dkv_slice_of(address_of(one)))) &&
+           (!f->user || dkv_slice_eq(*f->user, dkv_slice_of(user))) &&
+           seconds_since(s, one.counts->since_ns) >= (uint64_t)f->least_age_s;
+}
+
+/* ---- INFO and LIST ---- */
+
+static const char *flag_of(const session *s) {
+    return s->queue.is_open ? "x" : s->sleeper ? "b" : s->subscriber.bytes ? "P" : "N";
+}
+
+#define WHOLE(buf) (int)(buf).len, (buf).len ? (const char *)(buf).data : ""
+
+/* The name in a certificate may have any characters, but a field is one word. */
+static void copy_word(const char *from, char to[DKV_CALLER_MAX + 1]) {
+    snprintf(to, DKV_CALLER_MAX + 1, "%s", from);
+    for (; *to; to++) {
+        if ((uint8_t)*to <= ' ' || (uint8_t)*to > '~') *to = '?';
+    }
+}
+
+static void print_client(session *s, dkv_buf *text, client one) {
+    static const session own = {.protocol = 2, .library = {(uint8_t *)"dkv", 3, 0}};
+    const session *of = one.session ? one.session : &own;
+    const dkv_stats_client *counts = one.counts;
+    char user[DKV_CALLER_MAX + 1];
+    copy_word(dkv_stats_user_of(counts->caller), user);
+    dkv_redis_print(
+        s, text,
+        "id=%" PRIu64 " addr=%s name=%.*s age=%" PRIu64 " idle=%" PRIu64
+        " flags=%s db=%u sub=%zu psub=%zu multi=%d qbuf=0 qbuf-free=0 argv-mem=0 obl=0 oll=0 "
+        "omem=%zu tot-mem=%zu cmd=%s user=%s resp=%u lib-name=%.*s lib-ver=%.*s tot-cmds=%" PRIu64
+        "\n",
+        counts->id, address_of(one), WHOLE(of->name), seconds_since(s, counts->since_ns),
+        of == s ? 0 : seconds_since(s, counts->latest_ns), flag_of(of), of->database,
+        of->subscriber.entries[DKV_CHANNEL].len, of->subscriber.entries[DKV_CHANNEL_PATTERN].len,
+        of->queue.is_open ? (int)of->queue.n : -1, of->out.len, dkv_redis_memory(of),
+        of == s            ? "client"
+        : counts->commands ? s->redis->stats->commands[counts->command].name
+                           : "NULL",
+        user, of->protocol, WHOLE(of->library), WHOLE(of->library_version), counts->commands);
+}
+
+static bool answer_lines(session *s, dkv_buf *text) {
+    dkv_redis_begin(s);
+    dkv_redis_lines(s, dkv_buf_slice(text));
+    dkv_buf_free(text);
+    return true;
+}
+
+bool dkv_redis_client_info(session *s, dkv_args args) {
+    dkv_buf text = {0};
+    (void)args;
+    print_client(s, &text, (client){&s->client, s});
+    return answer_lines(s, &text);
+}
+
+/* CLIENT LIST [TYPE type | ID id ...] */
+bool dkv_redis_client_list(session *s, dkv_args args) {
+    dkv_buf text = {0};
+    filter f = {0};
+    if (args.n > 3 && args.n <= 3 + IDS_MAX && dkv_redis_has(args, 2, "ID")) {
+        f.ids = (dkv_args){args.at + 3, args.n - 3};
+    } else if (args.n == 4 && dkv_redis_has(args, 2, "TYPE")) {
+        f.type = &args.at[3];
+    } else if (args.n > 2) {
+        return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    }
+    dkv_viewer viewer = dkv_redis_viewer_of(s);
+    for (client one = first_client(s); one.counts; one = next_client(s, one)) {
+        if (matches(s, viewer, &f, one)) print_client(s, &text, one);
+    }
+    return answer_lines(s, &text);
+}
+
+/* ---- KILL ---- */
+
+static bool is_type(dkv_slice word) {
+    static const char *const types[] = {"normal", "pubsub", "master", "replica", "slave"};
+    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
+        if (dkv_slice_is_word(word, types[i])) return true;
+    }
+    return false;
+}
+
+/* Reads the option at `i`, which has a value. Returns an error, or NULL. */
+static const char *read_option(dkv_args args, size_t i, filter *f) {
+    const dkv_slice *value = &args.at[i + 1];
+    int64_t id;
+    if (dkv_redis_has(args, i, "ID")) {
+        f->ids = (dkv_args){value, 1};
+        if (!dkv_slice_is_number(*value, &id) || id < 1)
+            return "ERR client-id should be greater than 0";
+    } else if (dkv_redis_has(args, i, "MAXAGE")) {
+        if (!dkv_slice_is_number(*value, &f->least_age_s) || f->least_age_s < 1)
+            return "ERR maxage should be greater than 0";
+    } else if (dkv_redis_has(args, i, "TYPE")) {
+        f->type = value;
+        if (!is_type(*value)) return "ERR Unknown client type: dkv has normal and pubsub";
+    } else if (dkv_redis_has(args, i, "ADDR")) {
+        f->address = value;
+    } else if (dkv_redis_has(args, i, "USER")) {
+        f->user = value;
+    } else if (dkv_redis_has(args, i, "SKIPME")) {
+        f->skips_self = dkv_slice_is_word(*value, "yes");
+        if (!f->skips_self && !dkv_slice_is_word(*value, "no")) return DKV_REDIS_SYNTAX;
+    } else {
+        return "ERR syntax error: CLIENT KILL has ID, ADDR, USER, TYPE, MAXAGE and SKIPME";
+    }
+    return NULL;
+}
+
+static void close_client(session *s, client one) {
+    if (!one.session) {
+        one.counts->close(one.counts);
+    } else if (one.session == s) {
+        s->closes = true;
+    } else {
+        one.session->is_broken = true;
+        dkv_redis_wake(one.session);
+    }
+}
+
+/* CLIENT KILL address, or CLIENT KILL option value ... */
+bool dkv_redis_client_kill(session *s, dkv_args args) {
+    char why[DKV_DETAIL_MAX];
+    bool has_options = args.n > 3;
+    if (args.n < 3) return dkv_redis_fail_arity(s, "client|kill");
+    if (has_options && args.n % 2) return dkv_redis_fail(s, DKV_REDIS_SYNTAX);
+    filter f = {.address = has_options ? NULL : &args.at[2], .skips_self = has_options};
+    for (size_t i = 2; has_options && i < args.n; i += 2) {
+        const char *error = read_option(args, i, &f);
+        if (error) return dkv_redis_fail(s, "%s", error);
+    }
+    dkv_viewer viewer = dkv_redis_viewer_of(s);
+    if (viewer.is_operator && !dkv_redis_may(s, DKV_REDIS_CLOSES_CLIENTS, (dkv_slice){0}, why))
+        return dkv_redis_fail(s, "NOPERM %s", why);
+    int64_t n = 0;
+    for (client one = first_client(s), next; one.counts; one = next) {
+        next = next_client(s, one);
+        if (!matches(s, viewer, &f, one)) continue;
+        close_client(s, one);
+        n++;
+    }
+    if (!has_options) return n ? dkv_redis_say_ok(s) : dkv_redis_fail(s, "ERR No such client");
+    dkv_redis_begin(s);
+    dkv_redis_number(s, n);
+    return true;
+}
