@@ -52,6 +52,8 @@ def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
         "drawn": "drawn",
         "uneven": "[of_keys, of_bytes]",
         "queue": "fullest == set(Ring(sorted(panels['keys'][0]), 2).replicas('queue:mail'))",
+        "hot": "[hottest.decode(), max(reads, key=reads.get)]",
+        "its_nodes": "Ring(list(reads), 2).replicas('user:1')",
         "joined": "[newcomer, *panels['keys']]",
     }
     found = run("key_distribution.ipynb", numbers, monkeypatch, tmp_path)
@@ -74,6 +76,8 @@ def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
     assert found["left_aware"] == [0, 0, 1, 0]
     assert found["left_unaware"] == pytest.approx(found["drawn"], abs=0.02)
     assert found["uneven"][0] < 1.1 and found["uneven"][1] > 1.4 and found["queue"]
+    # On a slow machine, many gets also go to the second replica.
+    assert found["hot"][0] == "user:1" and found["hot"][1] in found["its_nodes"]
     newcomer, five, six = found["joined"]
     assert six[newcomer] == pytest.approx(sum(six.values()) / 6, rel=0.1)
     assert all(six[node] < five[node] for node in five)
