@@ -40,7 +40,7 @@ CFLAGS_ALL := -std=c11 -D_GNU_SOURCE $(OPT) -fPIC -fvisibility=hidden -fno-stric
 LDFLAGS_ALL := $(if $(SAN),-fsanitize=$(SAN)) $(LDFLAGS)
 
 CORE_DIRS := base ring model value store wire member $(SCRIPT_DIR) stats replica heal coordinator \
-    transaction watch node redis sim campaign page
+    transaction watch snapshot node redis sim campaign page
 NET_DIRS := rpc host plain server client
 CORE_SRCS := $(foreach d,$(CORE_DIRS),$(wildcard csrc/$(d)/*.c))
 NET_SRCS := $(foreach d,$(NET_DIRS),$(wildcard csrc/$(d)/*.c))

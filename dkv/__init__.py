@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from dkv import sets as sets
     from dkv import settings as settings
     from dkv import sim as sim
+    from dkv import snapshots as snapshots
     from dkv import sorted_sets as sorted_sets
     from dkv import streams as streams
     from dkv import tls as tls
@@ -79,6 +80,7 @@ if TYPE_CHECKING:
     from dkv.results import ClientStats, ClusterStatus, GetResult, NodeStatus, PeerStatus, PutResult
     from dkv.ring import Member, Ring, RingChange, WhatIf
     from dkv.settings import Durability, Limits
+    from dkv.snapshots import Snapshot
     from dkv.top import Top
     from dkv.transactions import AsyncTransaction, Transaction
     from dkv.usage import Usage
@@ -118,6 +120,7 @@ __all__ = [
     "PutResult",
     "Ring",
     "RingChange",
+    "Snapshot",
     "TimeoutError",
     "Top",
     "Transaction",
@@ -156,6 +159,7 @@ _LAZY = {
     ),
     "ring": ("Member", "Ring", "RingChange", "WhatIf"),
     "settings": ("Durability", "Limits"),
+    "snapshots": ("Snapshot",),
     "top": ("Top",),
     "transactions": ("AsyncTransaction", "Transaction"),
     "usage": ("Usage",),

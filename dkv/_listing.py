@@ -135,7 +135,7 @@ class Pages:
                 place = None if (last + 1) >> 64 else Place(last + 1, 0)
         return place
 
-    def _page(self, place: Place) -> Page:
+    def page(self, place: Place) -> Page:
         """Begins with the node of the previous page, and ends with nodes that have failed."""
         deadline = time.monotonic() + self._timeout
         while True:
@@ -166,11 +166,11 @@ class Pages:
         from concurrent.futures import ThreadPoolExecutor
 
         with ThreadPoolExecutor(1) as thread:
-            coming: Future[Page] | None = thread.submit(self._page, place) if place else None
+            coming: Future[Page] | None = thread.submit(self.page, place) if place else None
             try:
                 while coming:
                     page = coming.result()
-                    coming = thread.submit(self._page, page.next) if page.next else None
+                    coming = thread.submit(self.page, page.next) if page.next else None
                     yield page
             finally:
                 self._left = True  # ends the attempt to fetch another page

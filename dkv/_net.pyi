@@ -1,5 +1,6 @@
 from asyncio import Future
 from collections.abc import Callable, Sequence
+from types import EllipsisType
 from typing import Any, final
 
 from dkv._requests import Proposal
@@ -120,9 +121,23 @@ class Client:
         versions: list[tuple[int, int, int]] | list[tuple[int, int, int, int]],
         level: int,
         timeout_ms: int,
-        database: int | None = None,
+        database: int | EllipsisType | None = None,  # ...: that of receipts
         /,
     ) -> list[bool | PutResult | Error]: ...
+    # Keys are (key, value, version, expires_ms, type, dump); see SnapshotRequest in dkv.proto.
+    def snapshot(
+        self,
+        nodes: tuple[str, ...],
+        action: int,
+        handle: bytes,
+        database: int,
+        key: bytes,
+        token: int,
+        tag: int,
+        with_values: bool,
+        timeout_ms: int,
+        /,
+    ) -> list[tuple[list[Any], int, int, bool, bytes] | Error]: ...
     # Forms: 0 key, 1 (key, value), 2 (key, value, version, expires_ms), 3 the same with the type,
     # 4 (key, type), 5 (key, type, size, items, ttl_ms), 6 like 3 with the number of items, only for
     # `token`. With 1 and 2, a collection is an error. Gaps are pairs of native uint64.

@@ -31,7 +31,7 @@ from collections.abc import (
 )
 from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
-from typing import Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from dkv import _gevent, _net, _requests, transactions
 from dkv import client as blocking
@@ -86,7 +86,10 @@ from dkv.usage import KeySize, Usage
 from dkv.version import Version
 from dkv.watches import AsyncWatch, _decoder
 
-__all__ = ["Client", "connect"]
+if TYPE_CHECKING:
+    from dkv import snapshots
+
+__all__ = ["Client", "Snapshot", "connect"]
 
 
 def __dir__() -> list[str]:
@@ -686,6 +689,15 @@ class Client(AsyncCollections):
     def _listed(self, form: Form, prefix: bytes) -> AsyncIterator[Any]:
         return _listing(self._client._listed(form, prefix))
 
+    @contextlib.asynccontextmanager
+    async def snapshot(self, *, timeout: Seconds | None = None) -> AsyncIterator["Snapshot"]:
+        """The keys as they are now, for `async with`; see `dkv.Client.snapshot`."""
+        taken = await _in_thread(lambda: self._client.snapshot(timeout=timeout))
+        try:
+            yield Snapshot(taken)
+        finally:
+            await _in_thread(taken.close)
+
     # ---- the cluster ----
 
     async def status(self, *, timeout: Seconds | None = None) -> ClusterStatus:
@@ -785,6 +797,47 @@ class Client(AsyncCollections):
 
     def __repr__(self) -> str:
         return repr(self._client).replace("dkv.Client", "dkv.aio.Client", 1)
+
+
+class Snapshot:
+    """The keys at one moment, made by `Client.snapshot`. `dkv.Snapshot` describes the calls."""
+
+    time: float
+    """The moment, in seconds since 1970 by the clocks of the nodes."""
+
+    def __init__(self, taken: "snapshots.Snapshot") -> None:
+        self._taken = taken
+        self.time = taken.time
+
+    @overload
+    async def get(self, key: Key) -> bytes: ...
+    @overload
+    async def get(self, key: Key, default: Default) -> bytes | Default: ...
+    async def get(self, key: Key, default: Any = Missing.MISSING) -> Any:
+        """The value of `key`, or `default` if it did not exist."""
+        return await _in_thread(lambda: self._taken.get(key, default))
+
+    async def get_many(self, keys: Iterable[Key]) -> list[bytes | None]:
+        """The values of `keys`. None for a key that did not exist."""
+        return await _in_thread(lambda: self._taken.get_many(keys))
+
+    async def read(self, key: Key, default: Any = Missing.MISSING) -> Any:
+        """The whole value of a key of any type, or `default` if it did not exist."""
+        return await _in_thread(lambda: self._taken.read(key, default))
+
+    async def exists(self, key: Key) -> bool:
+        """Whether `key` existed."""
+        return await _in_thread(lambda: self._taken.exists(key))
+
+    def keys(self, prefix: Key = b"", *, match: Key | None = None) -> AsyncIterator[bytes]:
+        """All keys, or those with the prefix or the pattern."""
+        return _listing(self._taken.keys(prefix, match=match))
+
+    def scan(
+        self, prefix: Key = b"", *, match: Key | None = None
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Like `keys`, but returns pairs of key and value, and leaves out collections."""
+        return _listing(self._taken.scan(prefix, match=match))
 
 
 async def _listing(items: Iterator[Result]) -> AsyncIterator[Result]:

@@ -12,6 +12,7 @@ coordinates each write; if the write fails, the error says whether it took effec
 import atexit
 import warnings
 from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from dkv import _addresses, _display, _gevent, _net, running
 from dkv._admin import Admin
@@ -30,6 +31,9 @@ from dkv.errors import (
     PreconditionError,
 )
 from dkv.tls import Tls
+
+if TYPE_CHECKING:
+    from dkv.snapshots import Snapshot
 
 atexit.register(_net.ending)
 
@@ -150,6 +154,23 @@ class Client(Admin, Closing, _display.Tabular):
         self._known = None
         self._files, self._login = files, login
         self._channels = _Channels(self, BLOCKING)
+
+    def snapshot(self, *, timeout: Seconds | None = None) -> "Snapshot":
+        """The keys as they are now, to read them while they change. For reports, not requests:
+        all writes of the cluster wait for about a round trip while it is taken.
+
+        `timeout` also applies to the calls of the snapshot. Raises `UnavailableError` unless each
+        key has a majority of its replicas, and `BusyError` if too many snapshots are open.
+
+        >>> result = client.put("stock", "7")
+        >>> with client.snapshot() as moment:
+        ...     result = client.put("stock", "6")
+        ...     moment.get("stock")
+        b'7'
+        """
+        from dkv.snapshots import Snapshot  # few programs need its imports
+
+        return Snapshot(self, timeout)
 
     # ---- closing ----
 

@@ -298,6 +298,26 @@
     X(OMIT_PREVIOUS)        /* a round whose pages go ahead does not name its base */              \
     X(RETURN_EXPIRED_ROOT)  /* merge forgets an expired root without a guard */                    \
     X(TAKE_WITHOUT_BASE)    /* a replica takes the offer of a root if it has nothing newer */      \
+    X(NO_HOLD)              /* a node goes on confirming writes while a snapshot is taken */       \
+    X(COUNT_LATE_CUT)       /* a node that answers HOLD after the moment is a witness */           \
+    X(KEEP_LAPSED_CUT)      /* a node whose hold has lapsed is a witness */                        \
+    X(SHOW_NEW_KEY)         /* a cut has the keys that were created after it */                    \
+    X(SWEEP_CUT)            /* a cut loses the tombstones and expired keys that are forgotten */   \
+    X(SWEEP_PINNED_PAGE)    /* a cut loses the pages that a sweep removes */                       \
+    X(REMOVE_PINNED)        /* merge takes the segments of a cut without need */                   \
+    X(BUSY_WHEN_PINNED)     /* pinned segments hold writes up */                                   \
+    X(SEARCH_LIVE_ONLY)     /* a search skips pinned segments without live records */              \
+    X(PIN_FOR_EVER)         /* a snapshot stays although nobody renews it */                       \
+    X(PIN_WHEN_FULL)        /* a cut keeps its segments on a full disk */                          \
+    X(PIN_ANY_MEMORY)       /* cuts take memory without a limit */                                 \
+    X(KEEP_OVER_MAP)        /* a snapshot stays after the map has changed */                       \
+    X(WITNESS_OUT_OF_SYNC)  /* a witness counts in shares that it has lost */                      \
+    X(READ_ONE_WITNESS)     /* a snapshot has the records of the first witness */                  \
+    X(SKIP_LACKING_KEY)     /* a snapshot lacks the keys that the first witness lacks */           \
+    X(IGNORE_LONE_COMMIT)   /* a snapshot ignores a commit that only one witness has */            \
+    X(GUESS_DECISION)       /* a snapshot takes the newest decision although a witness is gone */  \
+    X(REPLAY_COMMIT)        /* a snapshot applies a commit to keys without its lock */             \
+    X(EXPIRE_BY_NOW)        /* the keys of a snapshot expire after its moment */                   \
     X(STARVE_FULL_INDEX)    /* a full index gets none of the keys that it has missed */            \
     X(REFUSE_DECISION)      /* a full index has no room for the decision of a transaction */       \
     X(ENDLESS_RESERVE)      /* a full index takes decisions and missed keys without a limit */     \

@@ -163,7 +163,8 @@ static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, 
         records[n++] = record;
     }
     uint64_t *gaps = l->with_gaps ? calloc(trust->shares->n + 1, 2 * sizeof *gaps) : NULL;
-    dkv_page page = {records, n, l->next, false, gaps, gaps ? find_gaps(trust, l, gaps) : 0, sizes};
+    dkv_page page = {.records = records, .n = n, .next = l->next, .gaps = gaps, .sizes = sizes};
+    if (gaps) page.n_gaps = find_gaps(trust, l, gaps);
     page.is_last = l->next.token == 0 && l->next.tag == 0; /* it has wrapped around */
     dkv_reply reply = {.page = &page};
     if (refusal) {

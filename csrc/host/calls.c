@@ -131,6 +131,28 @@ void dkv_call_list_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uin
     serve_listing(user, call, bytes, true);
 }
 
+void dkv_call_snapshot(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
+    dkv_host *host = user;
+    (void)timeout_ms;
+    if (dkv_call_is_astray(host, call, bytes)) return;
+    dkv_host_refresh_clock(host);
+    Dkv__V1__SnapshotRequest *request =
+        dkv__v1__snapshot_request__unpack(NULL, bytes.len, bytes.data);
+    if (!request) {
+        dkv_call_refuse(host, call, DKV_ERR_INVALID, "the request is malformed");
+        return;
+    }
+    dkv_host_snapshot(
+        host, running_of(call), dkv_rpc_call_caller(call),
+        (dkv_snapshot_request){.action = (dkv_snapshot_action)request->action,
+                               .handle = {request->snapshot.data, request->snapshot.len},
+                               .database = dkv_wire_read_database(request->database),
+                               .key = {request->key.data, request->key.len},
+                               .from = {request->token, request->tag},
+                               .with_values = request->with_values});
+    dkv__v1__snapshot_request__free_unpacked(request, NULL);
+}
+
 /* ---- the cluster map ---- */
 
 void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {

@@ -128,6 +128,9 @@ typedef enum dkv_action {
     DKV_ACTION_SUBSCRIBE,
     DKV_ACTION_PUBLISH,
     DKV_ACTION_LIST_KEYS,
+    DKV_ACTION_SNAPSHOT, /* without reading it */
+    DKV_ACTION_EXPORT_RECEIPTS,
+    DKV_ACTION_IMPORT_RECEIPTS,
     DKV_ACTION_CLEAR,
     DKV_ACTION_MAP,
     DKV_ACTION_STATUS,
@@ -451,6 +454,10 @@ void dkv_host_request(dkv_host *host, dkv_running running, const dkv_caller *cal
 void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *caller,
                         const dkv_keys_request *request);
 
+/* The same for a snapshot. */
+void dkv_host_snapshot(dkv_host *host, dkv_running running, const dkv_caller *caller,
+                       dkv_snapshot_request request);
+
 /* The same for a DKV_EVENT_BROADCAST. The caller checks the rights, unless it publishes. */
 void dkv_host_broadcast(dkv_host *host, dkv_running running, const dkv_caller *caller,
                         const dkv_publication *publication);
@@ -486,6 +493,7 @@ void dkv_call_kv_wait(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t 
 void dkv_call_in_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_list_database(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_list_keys(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
+void dkv_call_snapshot(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);
 void dkv_call_shares(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms);

@@ -325,15 +325,18 @@ void dkv_host_close(void *user, dkv_link id) {
  * that reads slowly gets no more values. */
 static bool must_refuse(const peer_link *link, const dkv_message *message) {
     bool has_values = (message->kind == DKV_MSG_FETCH_REPLY && !message->fetch_reply.err) ||
+                      (message->kind == DKV_MSG_CUT_REPLY && message->cut.record.key.len) ||
                       message->kind == DKV_MSG_PAGES_REPLY || message->kind == DKV_MSG_PAGES;
     return has_values && dkv_connection_backlog(&link->conn) > VALUES_MAX;
 }
 
-/* BUSY in place of a FETCH_REPLY or a PAGES_REPLY. Borrows from it. */
+/* BUSY in place of a FETCH_REPLY, a CUT_REPLY or a PAGES_REPLY. Borrows from it. */
 static dkv_message refusal_of(const dkv_message *reply) {
     dkv_message refusal = {.kind = reply->kind, .id = reply->id};
     if (reply->kind == DKV_MSG_FETCH_REPLY) {
         refusal.fetch_reply.err = DKV_ERR_BUSY;
+    } else if (reply->kind == DKV_MSG_CUT_REPLY) {
+        refusal.cut = (dkv_cut_body){.step = DKV_CUT_RECORD, .err = DKV_ERR_BUSY};
     } else {
         refusal.page_batch = reply->page_batch;
         refusal.page_batch.list = (dkv_slice){0};

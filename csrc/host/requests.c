@@ -128,12 +128,25 @@ void dkv_host_drop_requests(dkv_host *host) {
 
 /* ---- new requests ---- */
 
+/* Receipts have answers from all databases. The node refuses other keys of the reserved one. */
+static bool may_use_receipts(dkv_host *host, const dkv_caller *caller, dkv_action action,
+                             char *why) {
+    action =
+        action == DKV_ACTION_LIST_KEYS ? DKV_ACTION_EXPORT_RECEIPTS : DKV_ACTION_IMPORT_RECEIPTS;
+    for (uint8_t database = 0; database < DKV_DATABASES; database++) {
+        if (!dkv_host_may(host, caller, action, database, (dkv_slice){0}, why)) return false;
+    }
+    return true;
+}
+
 /* Adds a request and returns its handle; 0 if the request was refused. `start`: see dkv_host_may.
  */
 static uint64_t admit(dkv_host *host, const dkv_running *request, const dkv_caller *caller,
                       dkv_action action, uint8_t database, dkv_slice start) {
     char why[DKV_DETAIL_MAX];
-    if (!dkv_host_may(host, caller, action, database, start, why)) {
+    if (database == DKV_DATABASE_RESERVED
+            ? !may_use_receipts(host, caller, action, why)
+            : !dkv_host_may(host, caller, action, database, start, why)) {
         dkv_host_refuse(host, request, DKV_ERR_PERMISSION, why);
         return 0;
     }
@@ -248,6 +261,17 @@ void dkv_host_list_keys(dkv_host *host, dkv_running running, const dkv_caller *c
         admit(host, &running, caller, DKV_ACTION_LIST_KEYS, request->database, request->prefix);
     if (!handle) return;
     dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_LIST, .list = {handle, request}});
+}
+
+void dkv_host_snapshot(dkv_host *host, dkv_running running, const dkv_caller *caller,
+                       dkv_snapshot_request request) {
+    dkv_action action = request.action == DKV_SNAPSHOT_GET    ? DKV_ACTION_READ
+                        : request.action == DKV_SNAPSHOT_LIST ? DKV_ACTION_LIST_KEYS
+                                                              : DKV_ACTION_SNAPSHOT;
+    uint64_t handle = admit(host, &running, caller, action, request.database, request.key);
+    if (!handle) return;
+    request.is_admin = dkv_host_is_operator(host, caller);
+    dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_SNAPSHOT, .snapshot = {handle, &request}});
 }
 
 void dkv_host_broadcast(dkv_host *host, dkv_running running, const dkv_caller *caller,

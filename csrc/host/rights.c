@@ -15,6 +15,7 @@ typedef enum right {
     ADMIN = 4, /* these actions are logged */
     SCRIPTS = 8,
     LOGIN = 16, /* every user has it, but no former member */
+    QUIET = 32, /* no right: the action comes too often to be logged */
 } right;
 
 static const struct {
@@ -32,6 +33,11 @@ static const struct {
     [DKV_ACTION_SUBSCRIBE] = {READ, "listen to these channels: name a prefix that it may read"},
     [DKV_ACTION_PUBLISH] = {WRITE, "publish to this channel: name one that it may write"},
     [DKV_ACTION_LIST_KEYS] = {READ, "list these keys: name a prefix that it may read"},
+    [DKV_ACTION_SNAPSHOT] = {LOGIN, "take snapshots"},
+    [DKV_ACTION_EXPORT_RECEIPTS] = {READ | ADMIN | QUIET,
+                                    "export receipts: that needs an admin who may read all keys"},
+    [DKV_ACTION_IMPORT_RECEIPTS] = {WRITE | ADMIN | QUIET,
+                                    "import receipts: that needs an admin who may write all keys"},
     [DKV_ACTION_CLEAR] = {READ | WRITE | ADMIN, "delete all keys"},
     [DKV_ACTION_MAP] = {0, "read the cluster map"},
     [DKV_ACTION_STATUS] = {0, "read the status"},
@@ -130,6 +136,6 @@ bool dkv_host_may(dkv_host *host, const dkv_caller *caller, dkv_action action, u
         dkv_host_refused(host, caller, why);
         return false;
     }
-    if (rights & ADMIN) log_admin(host, caller, actions[action].name);
+    if (rights & ADMIN && !(rights & QUIET)) log_admin(host, caller, actions[action].name);
     return true;
 }

@@ -25,6 +25,7 @@
  *                     their replies (coordinator/doubt.h); offers (coordinator/offer.h)
  *                     roots and pages (model/tree.h)
  *                     Broadcast.kind (node/broadcast.h)
+ *                     CUT and its reply; copies of receipts (snapshot/snapshot.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -65,6 +66,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_SCRIPTS_PUBLISH = 3, /* answers with publications */
     DKV_FEATURE_MANY_KEYS = 3,       /* in a transaction; decisions with staged states */
     DKV_FEATURE_PAGES = 3,
+    DKV_FEATURE_SNAPSHOTS = 3,
     DKV_FEATURE_QUESTIONS = 3,
 } dkv_feature;
 

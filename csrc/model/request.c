@@ -87,6 +87,12 @@ static int check_value(const dkv_request *request, char *why) {
     return refuse(why, "the value has", request->value.len, DKV_VALUE_MAX, " bytes");
 }
 
+/* An import may bring receipts. They expire, so that none stays for ever. */
+static bool may_use_reserved(const dkv_request *request) {
+    return request->is_step || (request->copies && !request->type && request->expires_ms &&
+                                request->key.len && request->key.data[0] == DKV_RECEIPT_PREFIX[0]);
+}
+
 int dkv_request_check(const dkv_request *request, char *why) {
     if (!dkv_op_is_known(request->op)) {
         return refuse(why, "the operation number is", request->op, DKV_OP_LAST, "");
@@ -103,7 +109,8 @@ int dkv_request_check(const dkv_request *request, char *why) {
     if (request->level > DKV_LEVEL_ALL) {
         return refuse(why, "the level number is", request->level, DKV_LEVEL_ALL, "");
     }
-    if (request->database >= DKV_DATABASES + request->is_step) {
+    if (request->database >= DKV_DATABASES &&
+        (request->database > DKV_DATABASE_RESERVED || !may_use_reserved(request))) {
         if (why) snprintf(why, DKV_DETAIL_MAX, DKV_NO_SUCH_DATABASE);
         return DKV_ERR_INVALID;
     }

@@ -181,6 +181,9 @@ typedef struct dkv_page {
     const uint64_t *gaps;
     size_t n_gaps;
     const dkv_key_size *sizes; /* one for each record; may be NULL */
+    /* Only from a snapshot (model/snapshot.h): */
+    const dkv_slice *dumps; /* for each record: a handle of value/dump.h, or nothing */
+    dkv_slice snapshot;     /* the handle of one that was just taken */
 } dkv_page;
 
 /* The node ids of some replicas. The slices borrow from the map. */

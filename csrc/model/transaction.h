@@ -59,6 +59,7 @@
 #define DKV_TRANSACTION_READ_MAX (16 * DKV_VALUE_MAX) /* of the values that its keys have */
 #define DKV_PREVIOUS_BYTES_MAX 65536u                 /* of the values in a CONDITION */
 #define DKV_RECEIPT_DEFAULT_MS 86400000u
+#define DKV_RECEIPT_PREFIX "r" /* of their keys in the reserved database */
 
 static inline size_t dkv_transaction_keys_max(unsigned feature_level) {
     return dkv_has(feature_level, DKV_FEATURE_MANY_KEYS) ? DKV_TRANSACTION_KEYS_MAX

@@ -16,6 +16,7 @@
 #include "heal/sweeps.h"
 #include "node/broadcast.h"
 #include "replica/loads.h"
+#include "snapshot/snapshot.h"
 #include "transaction/transaction.h"
 #include "value/request.h"
 #include "watch/waits.h"
@@ -66,6 +67,7 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_sweeps_del(replica);
     dkv_waits_free(replica);
     dkv_replica_tasks_free(replica);
+    dkv_witness_del(replica);
     dkv_transactions_del(replica);
     dkv_coordinator_del(replica);
     dkv_countdowns_free(&replica->countdowns);
@@ -99,6 +101,10 @@ static unsigned higher(unsigned a, unsigned b) {
     return a > b ? a : b;
 }
 
+static bool is_receipt(const dkv_request *asked) {
+    return asked->copies && asked->database == DKV_DATABASE_RESERVED;
+}
+
 /* At level 1, only the first command of a write may run. So there dkv_former_knows has the last
  * word on the commands that came with DKV_FEATURE_COMMANDS. */
 static unsigned needed_level(const dkv_request *asked, unsigned level) {
@@ -111,6 +117,7 @@ static unsigned needed_level(const dkv_request *asked, unsigned level) {
     if (is_transaction) needed = higher(needed, DKV_FEATURE_TRANSACTIONS);
     if (asked->op == DKV_OP_WAIT) needed = higher(needed, DKV_FEATURE_WAITS);
     if (asked->database) needed = higher(needed, DKV_FEATURE_DATABASES);
+    if (is_receipt(asked)) needed = higher(needed, DKV_FEATURE_SNAPSHOTS);
     return higher(higher(needed, dkv_types[asked->type].level), asked->feature_level);
 }
 
@@ -124,6 +131,8 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
     } else if (asked->type && !dkv_value_is_valid(asked->type, asked->value)) {
         snprintf(why, sizeof why, "the value is no %s", dkv_types[asked->type].noun);
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, why);
+    } else if (is_receipt(asked) && dkv_answers_check(asked->value) < 0) {
+        dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, "the value is no receipt");
     } else if (needed_level(asked, level) > level) {
         refuse_for_level(replica, at, to, asked, needed_level(asked, level));
     } else if (asked->op == DKV_OP_WAIT && to.link) {
@@ -196,6 +205,7 @@ void dkv_replica_message(dkv_replica *replica, const dkv_moment *at, dkv_link li
     case DKV_MSG_MISSED: dkv_heal_missed(replica->heal, peer, &message->missed); break;
     case DKV_MSG_PAGES: dkv_arrivals_take_pages(replica, &message->page_batch); break;
     case DKV_MSG_FETCH_PAGES: dkv_load_serve(replica, at, link, message); break;
+    case DKV_MSG_CUT: dkv_witness_serve(replica, at, link, message); break;
     case DKV_MSG_WATCH:
     case DKV_MSG_CHANGED: dkv_waits_message(replica, at, link, peer, message); break;
     case DKV_MSG_CONFIRM: dkv_transactions_confirmed(replica, at, link, message); break;
@@ -234,6 +244,7 @@ int dkv_replica_adopt(dkv_replica *replica, const dkv_moment *at, dkv_placement 
     dkv_heal *former = replica->heal;
     replica->options.placement = placement;
     dkv_waits_adopt(replica);
+    if (!DKV_PLANTED(KEEP_OVER_MAP)) dkv_witness_drop_all(replica);
     int err = dkv_coordinator_adopt(replica);
     if (err) return err;
     replica->heal = NULL; /* so that dkv_replica_del does not free `former` again */
@@ -268,6 +279,7 @@ void dkv_replica_leave(dkv_replica *replica, const dkv_moment *at, bool returns)
 }
 
 void dkv_replica_end(dkv_replica *replica) {
+    dkv_witness_drop_all(replica);
     dkv_promises_end(replica->promises);
 }
 

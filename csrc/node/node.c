@@ -10,6 +10,7 @@
 #include "node/readiness.h"
 #include "replica/given_time.h"
 #include "ring/map_change.h"
+#include "snapshot/snapshot.h"
 #include "wire/wire.h"
 
 #define FACTS_RETRY_MS 250u
@@ -545,7 +546,7 @@ static void handle_message(dkv_node *node, const dkv_moment *at, dkv_link link,
     if (message->kind < DKV_MSG_VOTE || message->kind == DKV_MSG_MISSED ||
         dkv_message_is_about_lease(message->kind) || dkv_message_is_about_restart(message->kind) ||
         dkv_message_is_about_waits(message->kind) || dkv_message_is_about_pages(message->kind) ||
-        dkv_message_is_about_doubts(message->kind)) {
+        dkv_message_is_about_doubts(message->kind) || dkv_message_is_about_cuts(message->kind)) {
         dkv_replica_message(node->replica, at, link, (uint16_t)peer, message);
     } else if (message->kind >= DKV_MSG_UPGRADE) {
         dkv_upgrade_message(node, at, link, (uint16_t)peer, message);
@@ -579,6 +580,9 @@ void dkv_node_step(dkv_node *node, const dkv_event *event, const dkv_effects *ef
         break;
     case DKV_EVENT_LIST:
         dkv_listing_begin(node->replica, &at, event->list.handle, event->list.request);
+        break;
+    case DKV_EVENT_SNAPSHOT:
+        dkv_snapshot_begin(node->replica, &at, event->snapshot.handle, event->snapshot.request);
         break;
     case DKV_EVENT_BROADCAST:
         dkv_broadcast_request(node->broadcast, &at, event->broadcast.handle,

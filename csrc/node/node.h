@@ -51,6 +51,7 @@ typedef enum dkv_event_kind {
     DKV_EVENT_OBSERVE,  /* somebody needs the dkv_node_presence of member `observed` */
     DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */
     DKV_EVENT_STOP,     /* the node is stopping: see dkv_node_leave_phase */
+    DKV_EVENT_SNAPSHOT, /* a client takes or reads a snapshot; answered like LIST */
 } dkv_event_kind;
 
 /* What the registry has answered. All slices borrow for the step. */
@@ -75,6 +76,10 @@ typedef struct dkv_event {
             uint64_t handle;                 /* as for a request */
             const dkv_keys_request *request; /* borrows for the step */
         } list;
+        struct {
+            uint64_t handle;                     /* as for a request */
+            const dkv_snapshot_request *request; /* borrows for the step */
+        } snapshot;
         struct {
             uint64_t handle;                    /* as for a request */
             const dkv_publication *publication; /* borrows for the step; NULL: subscribes */

@@ -184,6 +184,8 @@ static flight describe_request(const dkv_scene *s, const dkv_message *m) {
     case DKV_MSG_LIST: f.kind = DKV_SCENE_HEAL; break;
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY:
+    case DKV_MSG_CUT:
+    case DKV_MSG_CUT_REPLY:
     case DKV_MSG_TRACE:
     case DKV_MSG_TRACE_REPLY:
     case DKV_MSG_NOTICE:

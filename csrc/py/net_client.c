@@ -274,7 +274,7 @@ static bool has_error(PyObject *results) {
     return found;
 }
 
-/* `database`: NULL or None for that of the client. */
+/* `database`: NULL or None for that of the client; Ellipsis for that of receipts. */
 static PyObject *run_many(PyObject *object, dkv_op kind, dkv_net_lists lists, unsigned level,
                           unsigned timeout_ms, PyObject *database) {
     client_object *self = (client_object *)object;
@@ -282,8 +282,12 @@ static PyObject *run_many(PyObject *object, dkv_op kind, dkv_net_lists lists, un
                            .level = (dkv_level)level,
                            .timeout_ms = timeout_ms,
                            .database = self->database};
-    if (dkv_py_database_get(&dkv_net_state_of(object)->errors, database, &request.database))
+    if (database == Py_Ellipsis) {
+        request.database = DKV_DATABASE_RESERVED;
+    } else if (dkv_py_database_get(&dkv_net_state_of(object)->errors, database,
+                                   &request.database)) {
         return NULL;
+    }
     if (!dkv_net_client_enter(object)) return NULL;
     PyObject *results = dkv_net_run_many(dkv_net_state_of(object), self->client, &request, lists);
     if (results && has_error(results)) {
@@ -766,6 +770,9 @@ static PyMethodDef client_methods[] = {
      "last_seen($self, /)\n--\n\nReturns the newest version that this client has seen."},
     {"stats", client_stats, METH_NOARGS,
      "stats($self, /)\n--\n\nReturns (reads, hedged, passed_over)."},
+    {"snapshot", dkv_net_client_snapshot, METH_VARARGS,
+     "snapshot($self, nodes, action, handle, database, key, token, tag, with_values, timeout_ms, "
+     "/)\n--\n\nReturns a list of (keys, token, tag, last, handle) or Error."},
     {"list_keys", client_list_keys, METH_VARARGS,
      "list_keys($self, node, token, tag, prefix, form, timeout_ms, database=None, "
      "with_gaps=False, /)\n--\n\nReturns (keys, token, tag, last, gaps)."},

@@ -88,6 +88,10 @@ PyObject *dkv_net_client_recover(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_cancel_change(PyObject *object, PyObject *args);
 PyObject *dkv_net_client_upgrade(PyObject *object, PyObject *args);
 
+/* ---- net_snapshots.c: a method of dkv._net.Client ---- */
+
+PyObject *dkv_net_client_snapshot(PyObject *object, PyObject *args);
+
 /* ---- net_metrics.c: a function of the module ---- */
 
 PyObject *dkv_net_metrics(PyObject *module, PyObject *unused);

@@ -258,7 +258,7 @@ static void read_for_peer(dkv_replica *replica, page_serve *s, const dkv_page_ba
     dkv_store *store = replica->options.store;
     size_t most = dkv_replica_page_batch_bytes(replica) / 2;
     for (uint32_t i = 0; i < asked->n_ids && s->kept_bytes < most && !s->err; i++) {
-        uint32_t len = dkv_store_peek_page(store, asked->token, asked->ids[i]).len_bytes;
+        uint32_t len = dkv_store_page_bytes(store, asked->token, asked->ids[i], asked->is_for_run);
         if (len == 0) continue;
         s->err = replica->kept_bytes + len > KEPT_BYTES_MAX
                      ? DKV_ERR_BUSY

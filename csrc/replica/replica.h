@@ -5,6 +5,7 @@
  * - coordinator/coordinator.h: one request for one key, at both ends
  * - transaction/transaction.h: several keys
  * - watch/waits.h: reads that wait for a change
+ * - snapshot/snapshot.h: the state of one moment
  *
  * node/dispatch.h creates them, and hands each event to its part. */
 #ifndef DKV_REPLICA_REPLICA_H

@@ -65,7 +65,8 @@ struct dkv_replica {
     struct dkv_sweeps *sweeps;
     struct dkv_coordinator *coordinator;
     struct dkv_transactions *transactions;
-    struct dkv_waits *waits; /* NULL: nobody waits for a key here */
+    struct dkv_waits *waits;     /* NULL: nobody waits for a key here */
+    struct dkv_witness *witness; /* NULL: this node has never held for a snapshot */
 };
 
 /* Until when a request waits for a node that is starting, or for the clocks of other nodes. */

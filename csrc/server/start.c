@@ -31,6 +31,7 @@ static const dkv_rpc_method methods[] = {
     {.path = "/dkv.v1.KV/ListKeys", .unary = dkv_call_list_keys},
     {.path = "/dkv.v1.KV/InDatabase", .unary = dkv_call_in_database, .writes = true},
     {.path = "/dkv.v1.KV/ListDatabase", .unary = dkv_call_list_database},
+    {.path = "/dkv.v1.KV/Snapshot", .unary = dkv_call_snapshot},
     {.path = "/dkv.v1.KV/Map", .unary = dkv_call_map},
     {.path = "/dkv.v1.KV/Session", .accept = dkv_session_accept, .events = &dkv_session_events},
     {.path = "/dkv.v1.Peer/Exchange",

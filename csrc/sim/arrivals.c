@@ -61,6 +61,8 @@ static const char *name_of(const dkv_message *message) {
         [DKV_MSG_TRACE_REPLY] = "trace_reply",
         [DKV_MSG_NOTICE] = "notice",
         [DKV_MSG_CONFIRM] = "confirm",
+        [DKV_MSG_CUT] = "cut",
+        [DKV_MSG_CUT_REPLY] = "cut_reply",
     };
     return names[message->kind];
 }

@@ -35,8 +35,10 @@ static uint64_t log_limit(const dkv_store *store) {
            DKV_MERGE_BEHIND_SEGMENTS * segment;
 }
 
+/* Without the segments that merge cannot read, or must spare. */
 static uint64_t readable_bytes(const dkv_store *store) {
-    return store->segments.log_bytes - store->segments.unreadable_bytes;
+    uint64_t bytes = store->segments.log_bytes - store->segments.unreadable_bytes;
+    return bytes > store->cuts.pinned_bytes ? bytes - store->cuts.pinned_bytes : 0;
 }
 
 static bool is_behind(const dkv_store *store) {
@@ -140,7 +142,7 @@ static dkv_segment *choose_victim(const dkv_store *store, const dkv_guards *guar
         if (!segment || segment == store->merge.removing) continue;
         to_copy bytes = to_copy_of(store, guards, segment);
         candidate other = {segment, bytes.least};
-        if (!is_possible(segment, bytes, room)) continue;
+        if (!is_possible(segment, bytes, room) || dkv_cuts_spare(store, segment)) continue;
         if (!is_worth(store, segment, bytes.least, space_is_low)) continue;
         if (may_wait && is_dying(store, segment)) continue;
         if (is_better(other, best)) best = other;
@@ -155,6 +157,7 @@ static bool takes_blocker(const dkv_store *store, const dkv_guards *guards,
     uint64_t room = dkv_space_for_merge(&store->space, store->append.appended);
     dkv_segment *blocker = guards->blocker;
     if (!blocker || (other && store->merge.took_blocker)) return false;
+    if (dkv_cuts_spare(store, blocker)) return false;
     if (!dkv_guards_are_many(guards, store->append.segment_bytes)) return false;
     return is_possible(blocker, to_copy_of(store, guards, blocker), room);
 }
@@ -224,7 +227,10 @@ static void choose(dkv_store *store) {
     merge->took_blocker = takes_blocker(store, &guards, merge->victim);
     if (merge->took_blocker) merge->victim = guards.blocker;
     merge->expired_ms = 0;
-    if (merge->victim) return;
+    if (merge->victim) {
+        dkv_cuts_give_up(store, merge->victim);
+        return;
+    }
     merge->victim = choose_expired(store);
     if (merge->victim) merge->expired_ms = horizon_ms(store);
 }
@@ -489,7 +495,8 @@ static bool prepare_removal(dkv_store *store, dkv_segment *segment) {
     if (!is_settled(segment) || segment->live_bytes > 0 || segment->reads_in_flight > 0)
         return false;
     if (segment->last_replaced_at > append->durable || segment == store->merge.victim) return false;
-    if (segment->unremovable) return false;
+    if (segment->unremovable || dkv_cuts_spare(store, segment)) return false;
+    dkv_cuts_give_up(store, segment);
     if (!segment->removed_at && !append_removed(store, segment)) return false;
     if (segment->removed_at > append->durable && !append->full) return false;
     if (dkv_catalogs_is_busy(&store->catalogs, segment)) return false;

@@ -135,6 +135,19 @@ dkv_page_entry dkv_store_peek_page(const dkv_store *store, uint64_t token, uint6
                             is_marked(dkv_anchors_find(&store->anchors, token), &entry)};
 }
 
+static bool get_to_read(const dkv_store *store, uint64_t token, uint64_t id, bool is_for_run,
+                        dkv_index_entry *out) {
+    return get(store, token, id, out) ||
+           (is_for_run && dkv_cuts_find_page(&store->cuts, (dkv_key_hash){token, id}, out));
+}
+
+uint32_t dkv_store_page_bytes(const dkv_store *store, uint64_t token, uint64_t id,
+                              bool is_for_run) {
+    dkv_index_entry entry;
+    if (!get_to_read(store, token, id, is_for_run, &entry)) return 0;
+    return dkv_location_unpack(entry.location).len_bytes;
+}
+
 dkv_slice dkv_store_find_page(const dkv_store *store, uint64_t token, uint64_t id) {
     dkv_index_entry entry;
     dkv_record record;
@@ -143,11 +156,11 @@ dkv_slice dkv_store_find_page(const dkv_store *store, uint64_t token, uint64_t i
     return is_found ? record.value : (dkv_slice){0};
 }
 
-int dkv_store_read_page(dkv_store *store, uint64_t token, uint64_t id, bool caches,
+int dkv_store_read_page(dkv_store *store, uint64_t token, uint64_t id, bool is_for_run,
                         uint64_t cookie) {
     dkv_index_entry entry;
-    if (!get(store, token, id, &entry)) return DKV_ERR_NOT_FOUND;
-    return dkv_store_read_entry(store, &entry, (dkv_slice){0}, caches, cookie);
+    if (!get_to_read(store, token, id, is_for_run, &entry)) return DKV_ERR_NOT_FOUND;
+    return dkv_store_read_entry(store, &entry, (dkv_slice){0}, is_for_run, cookie);
 }
 
 int dkv_store_read_page_now(const dkv_store *store, uint64_t token, uint64_t id, dkv_disk_run run,

@@ -66,10 +66,13 @@ dkv_page_entry dkv_store_peek_page(const dkv_store *store, uint64_t token, uint6
 /* The bytes of a page if they are in memory, otherwise none. Borrows until the store changes. */
 dkv_slice dkv_store_find_page(const dkv_store *store, uint64_t token, uint64_t id);
 
-/* As dkv_store_read; dkv_store_page_of finds the page in the event. `caches`: it will probably be
- * needed again. */
-int dkv_store_read_page(dkv_store *store, uint64_t token, uint64_t id, bool caches,
+/* As dkv_store_read; dkv_store_page_of finds the page in the event. `is_for_run`: commands want
+ * it, so it enters the cache, and may be one that only a cut has (cuts.h). */
+int dkv_store_read_page(dkv_store *store, uint64_t token, uint64_t id, bool is_for_run,
                         uint64_t cookie);
+
+/* The length of the record that this read would find; 0: none. */
+uint32_t dkv_store_page_bytes(const dkv_store *store, uint64_t token, uint64_t id, bool is_for_run);
 
 static inline dkv_tree_page dkv_store_page_of(const dkv_store_event *event) {
     return (dkv_tree_page){event->record.version.origin, event->record.value};

@@ -159,12 +159,17 @@ static int search_memory(dkv_search *search) {
     return err;
 }
 
+static bool may_serve_cut(const dkv_store *store, const dkv_segment *segment) {
+    return dkv_cuts_pin(&store->cuts, segment) && !segment->removed_at &&
+           !DKV_PLANTED(SEARCH_LIVE_ONLY);
+}
+
 static int want_directories(dkv_search *search) {
     dkv_store *store = search->store;
     int err = DKV_OK;
     for (uint32_t i = 0; i < store->segments.slots && !err; i++) {
         dkv_segment *segment = store->segments.by_slot[i];
-        if (!segment || segment->live_bytes == 0) continue;
+        if (!segment || (segment->live_bytes == 0 && !may_serve_cut(store, segment))) continue;
         bool is_covered = dkv_catalogs_listed_to(&store->catalogs, segment) >= segment->end;
         if (!is_covered && !DKV_PLANTED(IGNORE_UNLISTED)) {
             dkv_backfill_wake(&store->backfill);

@@ -226,6 +226,12 @@ int dkv_store_read(dkv_store *store, dkv_slice key, dkv_key_hash hash, uint64_t 
     return dkv_store_read_entry(store, &entry, key, key.len > 0, cookie);
 }
 
+int dkv_cut_read(dkv_store *store, const dkv_cut *cut, dkv_key_hash hash, uint64_t cookie) {
+    dkv_index_entry entry;
+    if (!dkv_cut_find(store, cut, hash, &entry)) return DKV_ERR_NOT_FOUND;
+    return dkv_store_read_entry(store, &entry, (dkv_slice){0}, false, cookie);
+}
+
 void dkv_store_set_is_wanted(dkv_store *store, dkv_read_is_wanted is_wanted, void *user) {
     store->reads.is_wanted = is_wanted;
     store->reads.user = user;
@@ -310,7 +316,7 @@ void dkv_store_tick(dkv_store *store, int64_t now_ns) {
 }
 
 int64_t dkv_store_next_timer(const dkv_store *store) {
-    int64_t append_ns = dkv_append_next_timer(&store->append);
+    int64_t append_ns = store->cuts.holds ? INT64_MAX : dkv_append_next_timer(&store->append);
     int64_t scrub_ns = dkv_scrub_next_timer(store);
     int64_t next_ns = append_ns < scrub_ns ? append_ns : scrub_ns;
     if (store->sweep.due_ns < next_ns) next_ns = store->sweep.due_ns;

@@ -14,6 +14,7 @@ int dkv_store_index_put(dkv_store *store, const dkv_index_entry *entry, const dk
                         uint64_t replaced_at) {
     int err = dkv_index_put(dkv_store_index_of(store, entry->location), entry);
     if (err) return err;
+    if (old && store->cuts.n) dkv_cuts_keep(store, old);
     if (old) dkv_segments_remove_live(&store->segments, old->location, replaced_at);
     dkv_segments_add_live(&store->segments, entry->location);
     if (dkv_index_is_tombstone(entry) && !dkv_location_is_page(entry->location)) {
@@ -65,6 +66,7 @@ int dkv_store_log_dropped(dkv_store *store, const dkv_log_dropped *dropped) {
 }
 
 void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry) {
+    if (store->cuts.n && !DKV_PLANTED(SWEEP_CUT)) dkv_cuts_keep(store, entry);
     dkv_index_remove(&store->index, entry->hash);
     dkv_replaced_forget(&store->replaced, entry->hash, entry->version);
     dkv_segments_remove_live(&store->segments, entry->location, store->append.durable);
@@ -77,6 +79,7 @@ void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry) {
 static dkv_anchor *remove_page(dkv_store *store, const dkv_index_entry *entry) {
     const dkv_append *append = &store->append;
     dkv_anchor *anchor = dkv_anchors_find(&store->anchors, entry->hash.token);
+    if (store->cuts.n) dkv_cuts_keep(store, entry);
     dkv_index_remove(&store->pages, entry->hash);
     dkv_segments_remove_live(&store->segments, entry->location,
                              DKV_PLANTED(SWEEP_UNSYNCED) ? append->durable : append->appended);
@@ -238,5 +241,6 @@ void dkv_store_retry(dkv_store *store) {
 }
 
 dkv_disk_job *dkv_store_next_log_job(dkv_store *store) {
-    return store->catalogs.n_false > 0 ? NULL : dkv_append_next_job(&store->append);
+    bool waits = store->catalogs.n_false > 0 || store->cuts.holds;
+    return waits ? NULL : dkv_append_next_job(&store->append);
 }

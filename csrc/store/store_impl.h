@@ -10,6 +10,7 @@
 #include "store/bad_ranges.h"
 #include "store/cache.h"
 #include "store/catalogs.h"
+#include "store/cuts.h"
 #include "store/guards.h"
 #include "store/index.h"
 #include "store/merge.h"
@@ -40,6 +41,7 @@ struct dkv_store {
     dkv_space space;
     dkv_replaced replaced;
     dkv_sweep sweep;
+    dkv_cuts cuts;
     uint64_t unsynced_max_bytes;
     uint64_t index_max_bytes; /* 0: no limit */
     uint64_t last_end_ms;     /* when the last value expires; 0: none does */
@@ -82,7 +84,7 @@ int dkv_store_log_removed(dkv_store *store, uint32_t number);
 int dkv_store_log_dropped(dkv_store *store, const dkv_log_dropped *dropped);
 
 /* The next job that writes or syncs the log. NULL while a catalog lists a record that was given up:
- * see catalogs.h. */
+ * see catalogs.h. Also NULL while the store holds (cuts.h). */
 dkv_disk_job *dkv_store_next_log_job(dkv_store *store);
 
 /* Removes an entry from the index. */

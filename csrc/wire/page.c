@@ -18,6 +18,7 @@ int dkv_wire_put_page(dkv_buf *out, const dkv_page *page) {
     reply.last = page->is_last;
     reply.gaps = (uint64_t *)page->gaps;
     reply.n_gaps = 2 * page->n_gaps;
+    reply.snapshot = dkv_wire_fill_bytes(page->snapshot);
     packed_record *packed = calloc(page->n + 1, sizeof *packed);
     reply.keys = calloc(page->n + 1, sizeof *reply.keys);
     int err = packed && reply.keys ? DKV_OK : DKV_ERR_NO_MEMORY;
@@ -34,6 +35,7 @@ int dkv_wire_put_page(dkv_buf *out, const dkv_page *page) {
             key->items = page->sizes[i].items;
             key->ttl_ms = page->sizes[i].ttl_ms;
         }
+        if (page->dumps) key->dump = dkv_wire_fill_bytes(page->dumps[i]);
         reply.keys[reply.n_keys++] = key;
     }
     if (!err) err = dkv_wire_append(out, &reply.base);

@@ -15,13 +15,15 @@ Format 4 adds streams, and collections of more than 1 MiB. Each of their parts (
 record with the same key, version and end. In all but the last one, the type is higher by 128. Its
 line "dkv export 4" stands before the first block that needs it, too.
 
+Format 5 adds the receipts of transactions, which come last. They are strings in database 16.
+
 The readable form has one JSON object per line: {"key": ..., "value": ..., "version": [..., ...]}.
 Keys that expire have "expires_ms", too, and those outside database 0 have "database". A collection
 has "type" and "items" instead of "value". Bytes that are not UTF-8 are in "key_base64",
 "value_base64" and "items_base64". Earlier releases would ignore "database", so the line
-{"format": 3} stops them before the first record that needs format 3, and likewise for 4. A part
-that is not the last one has "more": true. The last line has the number of records and the CRC-32 of
-their lines: {"records": 2, "crc32": 305419896}. _json_lines.py reads this form.
+{"format": 3} stops them before the first record that needs format 3, and likewise for 4 and 5. A
+part that is not the last one has "more": true. The last line has the number of records and the
+CRC-32 of their lines: {"records": 2, "crc32": 305419896}. _json_lines.py reads this form.
 
 The readers refuse all that they do not know, because it may change what a record means. So a later
 compact form needs a higher number, and a later readable form a new field.
@@ -46,10 +48,14 @@ from dkv._version import __version__
 from dkv.errors import InvalidArgumentError
 from dkv.version import Version
 
-FORMAT = 4
+FORMAT = 5
+RECEIPTS = DATABASES
+"""The database of the receipts of transactions."""
+
 MAGIC = b"dkv export 2\n"
 TYPED_MAGIC = b"dkv export 3\n"
 PARTS_MAGIC = b"dkv export 4\n"
+RECEIPTS_MAGIC = b"dkv export 5\n"
 ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
 BLOCK_BYTES = 1 << 20
 BLOCK_MAX = 64 << 20
@@ -62,6 +68,7 @@ _FORMS = {
     MAGIC: _RECORD,
     TYPED_MAGIC: _TYPED_RECORD,
     PARTS_MAGIC: _TYPED_RECORD,
+    RECEIPTS_MAGIC: _TYPED_RECORD,
 }
 _MORE = 128
 _MAGIC_BYTES_MAX = 32
@@ -92,9 +99,17 @@ class Record(NamedTuple):
     @property
     def format(self) -> int:
         """The lowest format that can hold this record of a file."""
+        if self.database == RECEIPTS:
+            return 5
         if self.has_more or self.type == Type.STREAM:
             return 4
         return 3 if self.type or self.database else 2
+
+    @property
+    def is_receipt(self) -> bool:
+        """Whether this is a receipt as an export writes it."""
+        is_string = not self.type and not self.has_more
+        return self.database == RECEIPTS and is_string and self.key.startswith(b"r")
 
 
 Write: TypeAlias = Callable[[bytes], object]
@@ -239,11 +254,12 @@ def _records_of(block: bytes, magic: bytes) -> Iterator[Record]:
         value_at = key_at + key_len
         at = value_at + value_len
         found = Record(block[key_at:value_at], block[value_at:at], Version(hlc, origin), *more)
-        if magic == PARTS_MAGIC and found.type > _MORE:
+        if magic >= PARTS_MAGIC and found.type > _MORE:
             found = found._replace(type=found.type - _MORE, has_more=True)
-        is_stream = magic == PARTS_MAGIC and found.type == Type.STREAM
+        is_stream = magic >= PARTS_MAGIC and found.type == Type.STREAM
         is_known = not found.type or is_stream or _encoding.is_valid(found.type, found.value)
-        if at > len(block) or not is_known or found.database >= DATABASES:
+        is_placed = found.database < DATABASES or (magic >= RECEIPTS_MAGIC and found.is_receipt)
+        if at > len(block) or not is_known or not is_placed:
             raise DamagedError(_UNKNOWN_BLOCK)
         yield found
 

@@ -13,7 +13,15 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, NoReturn
 
-from dkv._transfer._exports import FORMAT, DamagedError, Record, joined, later_format, readable_line
+from dkv._transfer._exports import (
+    FORMAT,
+    RECEIPTS,
+    DamagedError,
+    Record,
+    joined,
+    later_format,
+    readable_line,
+)
 from dkv._transfer._rows import (
     NEW,
     LineError,
@@ -219,7 +227,7 @@ def _unknown(name: str) -> LineError:
 def _chosen_record(fields: Fields, reading: Reading) -> Record:
     """The record of a line whose fields --key and --value name."""
     is_record = _is_version(fields.get("version")) and fields.keys() <= _known_fields(fields)
-    if is_record or fields in ({"format": 3}, {"format": FORMAT}):
+    if is_record or fields in ({"format": 3}, {"format": 4}, {"format": FORMAT}):
         raise LineError("comes from `dkv export`: import the file without --key and --value")
     if "ttl" in fields or "expires_ms" in fields:
         reading.note_idle_expiry("field")
@@ -233,7 +241,7 @@ class _Standard:
 
     def __init__(self, reading: Reading) -> None:
         self.reading = reading
-        self.is_export = self.has_ended = False
+        self.is_export = self.has_ended = self.has_receipts = False
         self.foreign_field: str | None = None
         self.count = self.checksum = self.standard_checksum = 0
 
@@ -247,6 +255,7 @@ class _Standard:
         if len(fields) == 1 and type(fields.get("format")) is int:
             if fields["format"] > FORMAT:
                 raise later_format(fields["format"])
+            self.has_receipts |= fields["format"] == FORMAT
             return None
         if not fields.keys() <= _RECORD_FIELDS:
             fields = _without_repetition([(name.lower(), item) for name, item in fields.items()])
@@ -272,7 +281,10 @@ class _Standard:
             if name not in hints:
                 self.reading.leave_out("field", name)
         end = end_of(_number(fields.get("ttl")), _number(fields.get("expires_ms")), self.reading)
-        database = database_of(fields.get("database"), hints.get("db"))
+        if self.has_receipts and fields.get("database") == RECEIPTS and version != NEW and not kind:
+            database = RECEIPTS
+        else:
+            database = database_of(fields.get("database"), hints.get("db"))
         found = record(key, value, version, end, kind, database)
         if "more" in known and "more" in fields:
             if not isinstance(fields["more"], bool):

@@ -70,12 +70,18 @@ def _read_once(client: "Client", key: bytes) -> Record | None:
     (dumped, end_ms), state = _run(client, key, [b"DKV.DUMP"], [b"PEXPIRETIME"])
     if dumped is None:
         return None
-    if _is_unfinished(dumped):
+    kind, value, handle = dumped
+    record = Record(key, value, Version(*state[:2]), max(end_ms, 0), kind, client.database)
+    return completed(client, record, handle)
+
+
+def completed(client: "Client", record: Record, handle: bytes) -> Record:
+    """The record with its parts, given the value and the handle that DKV.DUMP answers."""
+    key, value, kind = record.key, record.value, record.type
+    if _is_unfinished([kind, value, handle]):
         raise UnfinishedError(
             f"an import of the key {key_text(key)} has not ended: repeat it, or delete the key"
         )
-    kind, value, handle = dumped
-    record = Record(key, value, Version(*state[:2]), max(end_ms, 0), kind, client.database)
     if not handle:
         return record
     if kind == Type.STREAM:

@@ -11,7 +11,7 @@ from dkv._calls import Level, level_number
 from dkv._encoding import Type
 from dkv._requests import NO_WATCH, checked
 from dkv._transfer import _large
-from dkv._transfer._exports import Record
+from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import NEW
 from dkv.errors import Error
 
@@ -35,7 +35,8 @@ def store(
 ) -> list[bool | Error]:
     """Stores records in the database of the client. Says whether each is now the newest of its key.
 
-    Unless they are stored as new, records keep their versions, so newer ones stay.
+    Unless they are stored as new, records keep their versions, so newer ones stay. Any client can
+    store receipts.
     """
     if as_new:
         records = [record._replace(version=NEW) for record in records]
@@ -50,6 +51,7 @@ def store(
             [(*record.version, record.expires_ms, record.type) for record in puts],
             level_number(write),
             client._ms(None),
+            ... if records and records[0].database == RECEIPTS else None,
         )
     )
     with ThreadPoolExecutor(THREADS) as threads:

@@ -14,23 +14,22 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import click
 
 import dkv
 from dkv import errors
-from dkv._addresses import DATABASES, database_of
+from dkv._addresses import database_of
 from dkv._commands import connected, connection_options, database_option
 from dkv._encoding import NAMES
-from dkv._listing import START, Form
 from dkv._timeout import ttl_milliseconds
-from dkv._transfer import _exports, _from_redis, _imports, _large, _storing, _tables
-from dkv._transfer._exports import Record
+from dkv._transfer import _exports, _from_redis, _imports, _storing, _tables
+from dkv._transfer._exporting import ClientOf, Export, Report
+from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import KEY_MAX, NEW, Reading, now_ms, shown
 from dkv.cli.common import EXIT_OTHER, LEVELS, Level, counted, interrupt_on_signals, progress
 from dkv.cli.keys import seconds_of
-from dkv.ring import CIRCLE
 
 BATCH_RECORDS = 5000
 BATCH_BYTES = 16 << 20
@@ -39,6 +38,9 @@ ATTEMPTS = 20
 PAUSE_S = 0.5
 """How often the import retries records that a node refused, and the pause between attempts."""
 
+RESTARTS = 2
+"""How often an export to a file begins again because its snapshot has failed."""
+
 RECENT_KEYS = 1 << 20
 """The import notices a repeated key among about this many, which bounds its memory."""
 
@@ -46,9 +48,6 @@ EXAMPLES = 3
 """The keys that a dry run shows."""
 
 FILE = click.Path(dir_okay=False, allow_dash=True)
-
-Report = Callable[[str, float, int], None]
-ClientOf = Callable[[int | None], "dkv.Client"]
 
 
 def _clients(stack: contextlib.ExitStack, connect: str | None, timeout: float) -> ClientOf:
@@ -89,73 +88,55 @@ def _output(path: str) -> Iterator[BinaryIO]:
         raise
 
 
-class _Export:
-    """Lists the records of one database, or of all that the user may read."""
+def _can_begin_again(path: str) -> bool:
+    return path != "-" and (Path(path).is_file() or not Path(path).exists())
 
-    def __init__(self, client_of: ClientOf, database: int | None) -> None:
-        self.client_of = client_of
-        self.client = client_of(None)
-        self.unfinished: list[bytes] = []
-        """The first keys that were left out, because their import has not ended."""
 
-        self.databases = [database or 0]
-        self.used: set[int] = set()
-        self.denied: list[int] = []
-        """Databases with keys that the user may not read."""
+class _BeginAgainError(Exception):
+    """The snapshot has failed, and the export takes another one."""
 
-        if database is None:
-            self._find_databases()
 
-    def _find_databases(self) -> None:
-        """A listing goes around the whole ring, so this leaves out what no node has."""
-        answers = self.client.status()
-        known = [status for status in answers.values() if status]
-        self.used = {number for status in known for number in status.databases}
-        self.databases = sorted(self.used | {0})
-        if len(known) < len(answers) and any(one.get("feature_level", 1) > 1 for one in known):
-            self.databases = list(range(DATABASES))
+@dataclass
+class _Backup:
+    """What `dkv export` was asked for."""
 
-    def records(self, prefix: bytes, report: Report) -> Iterator[Record]:
-        """Raises `PermissionDeniedError` only if the user may read none of the databases."""
-        done = 0
-        refusals: list[errors.PermissionDeniedError] = []
-        for place, database in enumerate(self.databases):
-            before = done
-            try:
-                for page in self.client._pages(Form.RECORDS, prefix, None, database).pages(START):
-                    yield from self._completed(page.items, database)
-                    done += len(page.items)
-                    share = place + (page.next.token / CIRCLE if page.next else 1.0)
-                    report("exporting", share / len(self.databases), done)
-            except errors.PermissionDeniedError as error:
-                if done > before:
-                    raise
-                refusals.append(error)
-                self.denied += [database] * (database in self.used)
-        if len(refusals) == len(self.databases):
-            raise self._explained(refusals)
+    file: str
+    write: Callable[[Iterable[Record], _exports.Write], int]
+    prefix: bytes
+    needs_snapshot: bool
+    with_receipts: bool
+    restarts: int
+    has_begun: bool = False
 
-    def _completed(self, items: list[Any], database: int) -> Iterator[Record]:
-        """A listing has no value for a stream or a large collection."""
-        for key, value, version, expires_ms, kind in items:
-            if value or not kind:
-                yield Record(key, value, version, expires_ms, kind, database)
-                continue
-            try:
-                if record := _large.read(self.client_of(database), key):
-                    yield record
-            except _large.UnfinishedError:
-                self.unfinished = [*self.unfinished, key][:EXAMPLES]
+    def _failed(self, error: errors.Error) -> None:
+        if self.has_begun and self.restarts:
+            self.restarts -= 1
+            if sys.stderr.isatty():  # it explains why the progress goes back
+                click.echo(f"dkv: the export begins again: {error}", err=True)
+            time.sleep(PAUSE_S)
+            raise _BeginAgainError
+        if self.needs_snapshot:
+            error.message = f"the export cannot be a snapshot: {error.message}"
+            raise error
+        click.echo(
+            "dkv: this export is no snapshot, so it may contain a part of a transaction "
+            f"(with --snapshot it would fail instead): {error}",
+            err=True,
+        )
 
-    def _explained(self, refusals: list[errors.PermissionDeniedError]) -> errors.Error:
-        """The refusal in one of the user's own databases says most."""
-        error = min(refusals, key=lambda one: "may not use database" in one.message)
-        if error.message.endswith("name a prefix that it may read"):
-            error.message += " with --prefix"
-        if len(refusals) > 1 and self.denied:
-            numbers = ", ".join(map(str, self.denied))
-            error.message += f"; these databases have keys: {numbers}; choose one with --database"
-        return error
+    def run(self, client_of: ClientOf, database: int | None, report: Report) -> tuple[Export, int]:
+        """Writes the file. Also returns the number of its keys."""
+        while True:
+            job = Export(client_of, database, self._failed)
+            with contextlib.suppress(_BeginAgainError), contextlib.closing(job):
+                self.has_begun = False
+                with _output(self.file) as out:
+                    job.begin()
+                    self.has_begun = True
+                    records = job.records(self.prefix, report)
+                    if self.with_receipts:
+                        records = job.with_receipts(records)
+                    return job, self.write(records, out.write) - job.receipts
 
 
 @click.command("export")
@@ -165,6 +146,12 @@ class _Export:
 )
 @click.option("--csv", "as_table", is_flag=True, help="Write a table, for spreadsheets.")
 @click.option("--prefix", default="", metavar="PREFIX", help="Only the keys that begin with this.")
+@click.option("--snapshot", is_flag=True, help="Fail if the export cannot show one moment.")
+@click.option(
+    "--receipts",
+    is_flag=True,
+    help="Add the receipts of transactions, so that their ids stay used. Implies --snapshot.",
+)
 @database_option("Only this database. [default: all]")
 @connection_options
 def export_command(
@@ -172,15 +159,17 @@ def export_command(
     readable: bool,
     as_table: bool,
     prefix: str,
+    snapshot: bool,
+    receipts: bool,
     database: int | None,
     connect: str | None,
     timeout: float,
 ) -> None:
     """Back up all databases to FILE, which only you can read if it is new.
 
-    FILE "-" is the standard output. The cluster may be in use: each value is one that its key had
-    during the export. If a write was confirmed at level quorum only, it may be missing until all
-    replicas have it; `dkv verify` says whether they do.
+    FILE "-" is the standard output. The cluster may be in use: the export is a snapshot of one
+    moment, with each transaction wholly or not at all. That needs a majority of the replicas of
+    each key. Otherwise the export warns, and each value is one that its key had meanwhile.
 
     If a database has keys that your user may not read, the others are exported, and the exit
     status is 5. The same holds for keys whose import has not ended.
@@ -190,15 +179,20 @@ def export_command(
     """
     if readable and as_table:
         raise click.UsageError("give only one of --json and --csv")
+    if receipts and (as_table or prefix or database is not None):
+        raise click.UsageError(
+            "--receipts is for a backup of all keys: without --csv, --prefix and --database"
+        )
     interrupt_on_signals()  # so that no incomplete file remains
     write: Callable[[Iterable[Record], _exports.Write], int] = _exports.write_compact
     if readable or as_table:
         write = _exports.write_readable if readable else _tables.write
-    with contextlib.ExitStack() as stack:
-        job = _Export(_clients(stack, connect, timeout), database)
-        with progress("keys") as report, _output(file) as out:
-            count = write(job.records(os.fsencode(prefix), report), out.write)
-    click.echo(f"{counted(count, 'key', 'keys')} exported", err=True)
+    restarts = RESTARTS if _can_begin_again(file) else 0
+    backup = _Backup(file, write, os.fsencode(prefix), snapshot or receipts, receipts, restarts)
+    with contextlib.ExitStack() as stack, progress("keys") as report:
+        job, count = backup.run(_clients(stack, connect, timeout), database, report)
+    more = f" and {counted(job.receipts, 'receipt', 'receipts')}" if receipts else ""
+    click.echo(f"{counted(count, 'key', 'keys')}{more} exported", err=True)
     if not count and "*" in prefix:
         click.echo("dkv: --prefix takes the beginning of the keys, without *", err=True)
     if file.lower().endswith(".csv") and not as_table:
@@ -276,12 +270,15 @@ class _Import:
     ) -> None:
         """`store` takes records of one database, and returns how many are now the newest."""
         self.store, self.restore, self.reading = store, restore, reading
-        self.imported = self.outdated = self.expired = 0
+        self.imported = self.outdated = self.expired = self.receipts = 0
 
     def run(self, records: Iterable[Record], share: Callable[[], float], report: Report) -> None:
         """Stores all records. Of several new writes of a key, the last one stays."""
         for batch in _batches(records):
             now = now_ms()
+            if batch[0].database == RECEIPTS:
+                self._take_receipts([record for record in batch if record.expires_ms > now])
+                continue
             # A batch is written in any order, so it may have only one new write of each key.
             alive: dict[object, Record] = {}
             ended: list[Record] = []
@@ -301,6 +298,11 @@ class _Import:
                 self.outdated += len(alive) - newest
             report("importing", share(), self.imported)
 
+    def _take_receipts(self, receipts: list[Record]) -> None:
+        if receipts:
+            self.store(receipts)
+        self.receipts += len(receipts)
+
     def _count_expired(self, record: Record) -> None:
         if not self.expired:
             when = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(record.expires_ms // 1000))
@@ -308,7 +310,8 @@ class _Import:
         self.expired += 1
 
     def __str__(self) -> str:
-        text = f"{counted(self.imported, 'key', 'keys')} {self.outcome}"
+        more = f" and {counted(self.receipts, 'receipt', 'receipts')}" if self.receipts else ""
+        text = f"{counted(self.imported, 'key', 'keys')}{more} {self.outcome}"
         if self.outdated:
             text += f"; newer values or deletions stay for {self.outdated:,} of them"
         if self.expired:
@@ -327,7 +330,8 @@ class _DryRun(_Import):
 
     def _keep(self, records: list[Record]) -> int:
         now = now_ms()
-        alive = (record for record in records if not 0 < record.expires_ms <= now)
+        keys = (record for record in records if record.database != RECEIPTS)
+        alive = (record for record in keys if not 0 < record.expires_ms <= now)
         for record in itertools.islice(alive, EXAMPLES - len(self.examples)):
             value = f"a {NAMES[record.type]}" if record.type else shown(record.value)
             text = f"{shown(record.key)} = {value}"
@@ -392,13 +396,26 @@ class _Changes:
     prefix: bytes
     ttl_ms: int
     restore: bool
+    reading: Reading
 
     def apply(self, records: Iterable[Record]) -> Iterator[Record]:
         """The records as they are to be stored."""
+        if self.prefix or self.database is not None:
+            records = filter(self._is_key, records)
         moved = _into(self.database, records)
         return map(self._changed, moved) if self.prefix or self.ttl_ms else moved
 
+    def _is_key(self, record: Record) -> bool:
+        if record.database == RECEIPTS:
+            self.reading.note(
+                "receipts",
+                "the receipts are left out, because the keys get another prefix or database",
+            )
+        return record.database != RECEIPTS
+
     def _changed(self, record: Record) -> Record:
+        if record.database == RECEIPTS:
+            return record
         if len(key := self.prefix + record.key) > KEY_MAX:
             raise errors.InvalidArgumentError(
                 f"with the prefix, the key {shown(record.key)} has {len(key):,} bytes; the limit "
@@ -450,7 +467,13 @@ def _storer(
     """The function with which an import stores its batches. `stack` closes the clients."""
     client_of = _clients(stack, connect, timeout)
     client_of(database or 0)  # so that a missing cluster is an error for any source
-    return lambda batch: _store(client_of(batch[0].database), batch, write, restore)
+
+    def store(batch: list[Record]) -> int:
+        if batch[0].database == RECEIPTS:
+            return _store(client_of(0), batch, write, as_new=False)
+        return _store(client_of(batch[0].database), batch, write, restore)
+
+    return store
 
 
 def _encoding(name: str) -> str:
@@ -542,7 +565,8 @@ def import_command(
     if _from_redis.is_url(file) and reading != Reading():
         raise click.UsageError("--key, --value, --encoding and --keep-spaces are only for files")
     database = _target(connect, database)
-    changes = _Changes(database, os.fsencode(prefix), ttl_milliseconds(ttl, "--ttl"), restore)
+    ttl_ms = ttl_milliseconds(ttl, "--ttl")
+    changes = _Changes(database, os.fsencode(prefix), ttl_ms, restore, reading)
     if len(changes.prefix) >= KEY_MAX:
         raise click.UsageError(f"--prefix leaves no room: a key has at most {KEY_MAX:,} bytes")
     try:

@@ -19,6 +19,7 @@ static const dkv_message_kind kinds[] = {
     DKV_MSG_LEASE_REPLY, DKV_MSG_REVOKE,        DKV_MSG_REVOKE_REPLY, DKV_MSG_PAGES,
     DKV_MSG_FETCH_PAGES, DKV_MSG_PAGES_REPLY,   DKV_MSG_BROADCAST,    DKV_MSG_BROADCAST_REPLY,
     DKV_MSG_TRACE,       DKV_MSG_TRACE_REPLY,   DKV_MSG_NOTICE,       DKV_MSG_CONFIRM,
+    DKV_MSG_CUT,         DKV_MSG_CUT_REPLY,
 };
 #define N_KINDS (sizeof kinds / sizeof *kinds)
 
@@ -121,6 +122,8 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         CHECK(m->missed.member < DKV_NUMBERS_MAX && m->missed.n <= DKV_MISSED_MAX);
         touched = touch((dkv_slice){(const void *)m->missed.tokens, 8u * m->missed.n});
         return;
+    case DKV_MSG_CUT:
+    case DKV_MSG_CUT_REPLY: check_bytes(m->cut.record.key, 0, DKV_KEY_MAX); return;
     case DKV_MSG_TRACE:
     case DKV_MSG_TRACE_REPLY:
         CHECK(m->trace.traced <= DKV_TRACED_ABSENT);

@@ -338,6 +338,25 @@ static inline dkv_trace_body any_trace(void) {
     return trace;
 }
 
+static inline dkv_cut_body any_cut(void) {
+    fill_numbers();
+    dkv_cut_body cut = {.step = (dkv_cut_step)(1 + below(DKV_CUT_RECORD)),
+                        .snapshot = numbers[0][0],
+                        .epoch = numbers[0][1],
+                        .hold_ms = (uint32_t)numbers[0][2],
+                        .is_admin = numbers[0][3] & 1,
+                        .databases = (uint32_t)numbers[0][4],
+                        .from = {numbers[0][5], numbers[0][6]},
+                        .upto = {numbers[0][7], numbers[0][8]},
+                        .is_unsure = numbers[0][9] & 1};
+    cut.err = below(2) ? any_err() : 0;
+    cut.list = (dkv_slice){(const uint8_t *)numbers[1], below(4) * DKV_CUT_ENTRY_BYTES};
+    if (below(2)) return cut;
+    cut.record = any_record();
+    cut.record.key = any_key();
+    return cut;
+}
+
 static inline void fill_apply(dkv_message *m) {
     m->apply = any_record();
     m->apply.key = any_key();
@@ -395,6 +414,8 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_PAGES:
     case DKV_MSG_FETCH_PAGES:
     case DKV_MSG_PAGES_REPLY: m.page_batch = any_page_batch(); break;
+    case DKV_MSG_CUT:
+    case DKV_MSG_CUT_REPLY: m.cut = any_cut(); break;
     case DKV_MSG_MISSED: m.missed = any_missed(); break;
     case DKV_MSG_LEAVING: m.leaving = below(2) ? DKV_LEAVING_STOPS : DKV_LEAVING_RESTARTS; break;
     case DKV_MSG_LEAVING_REPLY:
@@ -553,6 +574,14 @@ static inline bool same_trace(const dkv_trace_body *a, const dkv_trace_body *b) 
            dkv_slice_eq(a->receipt, b->receipt);
 }
 
+static inline bool same_cut(const dkv_cut_body *a, const dkv_cut_body *b) {
+    return a->step == b->step && a->snapshot == b->snapshot && a->epoch == b->epoch &&
+           a->hold_ms == b->hold_ms && a->is_admin == b->is_admin && a->databases == b->databases &&
+           !dkv_key_hash_cmp(a->from, b->from) && !dkv_key_hash_cmp(a->upto, b->upto) &&
+           a->err == b->err && a->is_unsure == b->is_unsure && dkv_slice_eq(a->list, b->list) &&
+           same_record(&a->record, &b->record);
+}
+
 static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     if (!same_head(a, b)) return false;
     switch (a->kind) {
@@ -565,6 +594,8 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_TRACE_REPLY: return same_trace(&a->trace, &b->trace);
     case DKV_MSG_NOTICE:
     case DKV_MSG_CONFIRM: return same_version(a->attempt, b->attempt);
+    case DKV_MSG_CUT:
+    case DKV_MSG_CUT_REPLY: return same_cut(&a->cut, &b->cut);
     case DKV_MSG_APPLY: return same_apply(a, b);
     case DKV_MSG_APPLY_REPLY:
         return a->apply_reply.err == b->apply_reply.err &&

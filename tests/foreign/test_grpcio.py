@@ -434,6 +434,7 @@ def test_reflection_describes_all_services(channel):
         "Transaction",
         "InDatabase",
         "ListDatabase",
+        "Snapshot",
         "Session",
         "Map",
     }

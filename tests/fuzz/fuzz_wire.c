@@ -86,6 +86,11 @@ static void check_message(const dkv_message *message) {
         FUZZ_CHECK(dkv_page_list_is_valid(message->page_batch.list));
         return;
     case DKV_MSG_MISSED: FUZZ_CHECK(message->missed.n <= DKV_MISSED_MAX); return;
+    case DKV_MSG_CUT:
+    case DKV_MSG_CUT_REPLY:
+        check_err(message->cut.err);
+        FUZZ_CHECK(message->cut.list.len % DKV_CUT_ENTRY_BYTES == 0);
+        return;
     case DKV_MSG_TRACE:
     case DKV_MSG_TRACE_REPLY: FUZZ_CHECK(message->trace.traced <= DKV_TRACED_ABSENT); return;
     case DKV_MSG_NOTICE:

@@ -22,6 +22,7 @@ FLOORS = {
     "csrc/coordinator": 6,
     "csrc/transaction": 7,
     "csrc/watch": 7,
+    "csrc/snapshot": 7,
     "csrc/node": 8,
     "csrc/redis": 8,
     "csrc/sim": 9,

@@ -12,6 +12,9 @@ from processes import wait_for_success
 
 import dkv
 from dkv import errors, node_program, tls
+from dkv._listing import START
+from dkv._transfer import _storing
+from dkv._transfer._exports import RECEIPTS, Record
 
 NODES = ("n1", "n2", "n3")
 REFUSED = "the name or the password is wrong"
@@ -93,6 +96,24 @@ def test_users_may_do_only_what_their_rights_allow(secured):
             reports.put("app:1", "other")
     with dkv.connect(secured.address, tls=files_of(secured, "n2")) as node:
         node.put("other", "nodes may do everything")
+
+
+def test_a_snapshot_gives_no_further_rights(secured):
+    with secured.connect("alice", "open sesame") as alice:
+        wait_for_success(lambda: alice.put("app:1", "value"))
+        with alice.snapshot() as moment:
+            refusals = [
+                lambda: moment.get("other"),
+                lambda: list(moment.keys()),
+                lambda: next(moment._pages(1, b"app:").pages(START)),
+                lambda: next(moment._pages(RECEIPTS, b"app:").pages(START)),
+            ]
+            for refused in refusals:
+                with pytest.raises(errors.PermissionDeniedError, match="alice"):
+                    refused()
+        receipt = Record(b"r", b"", dkv.Version(1 << 20, 1), 1 << 47, 0, RECEIPTS)
+        (result,) = _storing.store(alice, [receipt], "all", as_new=False)
+        assert isinstance(result, errors.PermissionDeniedError) and "receipts" in str(result)
 
 
 def test_an_export_names_the_databases_that_its_user_may_not_read(secured, tmp_path):

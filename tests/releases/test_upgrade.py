@@ -251,7 +251,10 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
         for words in (("put", "key", "value"), ("get", "key"), ("ls",)):
             assert "dkv upgrade finish" in machines.dkv(*words, "--database", "1", status=5)
         assert len(dict(machines.client.scan())) == 50 and machines.dkv("get", "key 1") == "value"
-        assert run(support.ROOT, "export", build).stderr == "50 keys exported\n"
+        warning, count = run(support.ROOT, "export", build).stderr.splitlines()
+        assert "is no snapshot" in warning and "dkv upgrade finish" in warning
+        assert count == "50 keys exported"
+        assert run(support.ROOT, "export", build, "--snapshot").returncode == 5
     upgrade.finish(machines.client)
     for file in export():
         assert run(old_tree, "import", file).stderr == "50 keys imported\n"

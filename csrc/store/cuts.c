@@ -1,0 +1,143 @@
+#include "store/cuts.h"
+
+#include <stdlib.h>
+
+#include "base/plant.h"
+#include "store/store_impl.h"
+
+#define MEMORY_PART 8u /* rule 4 */
+#define LEAF_ENTRIES (DKV_CUT_PAGE_MAX / 2)
+
+struct dkv_cut {
+    uint64_t place; /* see dkv_append_place */
+    uint64_t log_bytes;
+    dkv_index records, pages; /* rule 1 */
+    bool is_lost;
+};
+
+void dkv_store_hold(dkv_store *store, bool holds) {
+    store->cuts.holds = holds;
+}
+
+static void pin(dkv_cuts *cuts) {
+    const dkv_cut *latest = cuts->n ? cuts->all[cuts->n - 1] : NULL;
+    cuts->pinned_upto = latest ? (uint32_t)(latest->place >> 32) : 0;
+    cuts->pinned_bytes = latest && !DKV_PLANTED(BUSY_WHEN_PINNED) ? latest->log_bytes : 0;
+}
+
+dkv_cut *dkv_store_cut(dkv_store *store) {
+    dkv_cuts *cuts = &store->cuts;
+    dkv_cut *cut = cuts->n < DKV_CUTS_MAX ? calloc(1, sizeof *cut) : NULL;
+    if (!cut) return NULL;
+    cut->place = dkv_append_place(&store->append);
+    cut->log_bytes = store->segments.log_bytes;
+    cuts->all[cuts->n++] = cut;
+    pin(cuts);
+    return cut;
+}
+
+/* The pinned segments count again all at once, so writes must not wait for merge to free them. */
+static void lose(dkv_store *store, dkv_cut *cut) {
+    dkv_cuts *cuts = &store->cuts;
+    unsigned n = 0;
+    for (unsigned i = 0; i < cuts->n; i++) {
+        if (cuts->all[i] != cut) cuts->all[n++] = cuts->all[i];
+    }
+    cuts->n = n;
+    pin(cuts);
+    dkv_index_free(&cut->records);
+    dkv_index_free(&cut->pages);
+    cut->is_lost = true;
+    if (store->merge.excused_bytes < cut->log_bytes) store->merge.excused_bytes = cut->log_bytes;
+    dkv_merge_hurry(&store->merge);
+}
+
+void dkv_store_end_cut(dkv_store *store, dkv_cut *cut) {
+    if (!cut->is_lost) lose(store, cut);
+    free(cut);
+}
+
+bool dkv_cut_is_lost(const dkv_cut *cut) {
+    return cut->is_lost;
+}
+
+/* ---- keeping ---- */
+
+static bool is_before(const dkv_store *store, const dkv_cut *cut, const dkv_index_entry *entry) {
+    dkv_location at = dkv_location_unpack(entry->location);
+    uint64_t number = dkv_segments_at(&store->segments, at.slot)->number;
+    return (number << 32 | at.offset) < cut->place;
+}
+
+static uint64_t memory_of(const dkv_cuts *cuts) {
+    uint64_t bytes = 0;
+    for (unsigned i = 0; i < cuts->n; i++) {
+        bytes += dkv_index_bytes(&cuts->all[i]->records) + dkv_index_bytes(&cuts->all[i]->pages);
+    }
+    return bytes;
+}
+
+void dkv_cuts_keep(dkv_store *store, const dkv_index_entry *entry) {
+    dkv_cuts *cuts = &store->cuts;
+    bool is_page = dkv_location_is_page(entry->location);
+    if (is_page && DKV_PLANTED(SWEEP_PINNED_PAGE)) return;
+    for (unsigned i = cuts->n; i-- > 0;) {
+        dkv_cut *cut = cuts->all[i];
+        if (!is_before(store, cut, entry)) break;
+        if (dkv_index_put(is_page ? &cut->pages : &cut->records, entry)) lose(store, cut);
+    }
+    if (!store->index_max_bytes || DKV_PLANTED(PIN_ANY_MEMORY)) return;
+    while (cuts->n && memory_of(cuts) > store->index_max_bytes / MEMORY_PART) {
+        lose(store, cuts->all[0]);
+    }
+}
+
+/* Merge needs some time to free a segment, so it may begin before writes are refused. */
+bool dkv_cuts_spare(const dkv_store *store, const dkv_segment *segment) {
+    const dkv_append *append = &store->append;
+    if (!dkv_cuts_pin(&store->cuts, segment) || DKV_PLANTED(REMOVE_PINNED)) return false;
+    if (DKV_PLANTED(PIN_WHEN_FULL)) return true;
+    return !segment->damaged && !append->full &&
+           !dkv_space_is_low(&store->space, append->appended + append->segment_bytes,
+                             DKV_SPACE_NEW_VALUE);
+}
+
+void dkv_cuts_give_up(dkv_store *store, const dkv_segment *segment) {
+    dkv_cuts *cuts = &store->cuts;
+    while (dkv_cuts_pin(cuts, segment)) lose(store, cuts->all[cuts->n - 1]);
+}
+
+/* ---- reading ---- */
+
+size_t dkv_cut_page(const dkv_store *store, const dkv_cut *cut, dkv_key_hash from,
+                    dkv_index_entry out[DKV_CUT_PAGE_MAX], dkv_key_hash *upto) {
+    dkv_index_entry live[LEAF_ENTRIES], kept[LEAF_ENTRIES];
+    size_t n_live = dkv_index_page(&store->index, from, live, LEAF_ENTRIES);
+    size_t n_kept = dkv_index_page(&cut->records, from, kept, LEAF_ENTRIES);
+    size_t n = 0, k = 0;
+    *upto = n_live ? live[n_live - 1].hash : (dkv_key_hash){UINT64_MAX, UINT64_MAX};
+    if (n_kept && dkv_key_hash_cmp(kept[n_kept - 1].hash, *upto) < 0) *upto = kept[n_kept - 1].hash;
+    for (size_t i = 0; i < n_live && dkv_key_hash_cmp(live[i].hash, *upto) <= 0; i++) {
+        while (k < n_kept && dkv_key_hash_cmp(kept[k].hash, live[i].hash) < 0) out[n++] = kept[k++];
+        bool is_new = k == n_kept || dkv_key_hash_cmp(kept[k].hash, live[i].hash) != 0;
+        if (is_before(store, cut, &live[i]) || (is_new && DKV_PLANTED(SHOW_NEW_KEY))) {
+            out[n++] = live[i];
+        }
+    }
+    while (k < n_kept && dkv_key_hash_cmp(kept[k].hash, *upto) <= 0) out[n++] = kept[k++];
+    return n;
+}
+
+bool dkv_cut_find(const dkv_store *store, const dkv_cut *cut, dkv_key_hash hash,
+                  dkv_index_entry *out) {
+    if (dkv_index_get(&cut->records, hash, out)) return true;
+    return dkv_index_get(&store->index, hash, out) &&
+           (is_before(store, cut, out) || DKV_PLANTED(SHOW_NEW_KEY));
+}
+
+bool dkv_cuts_find_page(const dkv_cuts *cuts, dkv_key_hash hash, dkv_index_entry *out) {
+    for (unsigned i = 0; i < cuts->n; i++) {
+        if (dkv_index_get(&cuts->all[i]->pages, hash, out)) return true;
+    }
+    return false;
+}

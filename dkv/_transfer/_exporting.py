@@ -1,0 +1,183 @@
+"""Lists the records for an export: from a snapshot if there can be one, and otherwise as they are.
+
+If the snapshot fails halfway, and the export cannot begin again, it goes on without the snapshot
+after the last key. Both kinds of listing have the same order.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from dkv import errors
+from dkv._addresses import DATABASES
+from dkv._listing import START, Form, Place, place_after
+from dkv._transfer import _large
+from dkv._transfer._exports import RECEIPTS, Record
+from dkv.ring import CIRCLE
+
+if TYPE_CHECKING:
+    from dkv.client import Client
+    from dkv.snapshots import Snapshot
+
+TAKES = 3
+PAUSE_S = 0.3
+"""How often an export tries to take a snapshot, and the pause in between."""
+
+EXAMPLES = 3
+"""The unfinished keys that an export names."""
+
+Report = Callable[[str, float, int], None]
+ClientOf = Callable[[int | None], "Client"]
+
+_FAILURES = (
+    errors.PreconditionError,
+    errors.UnavailableError,
+    errors.TimeoutError,
+    errors.BusyError,
+    errors.DataLossError,
+    errors.OutOfMemoryError,
+)
+
+
+class Export:
+    """The records of one database, or of all that the user may read. Close it afterwards."""
+
+    def __init__(
+        self, client_of: ClientOf, database: int | None, failed: Callable[[errors.Error], None]
+    ) -> None:
+        """`failed` gets the reason why this is no snapshot. If it returns, the export goes on."""
+        self._client_of, self._database, self._failed = client_of, database, failed
+        self._client = client_of(None)
+        self._snapshot: Snapshot | None = None
+        self._databases = [database or 0]
+        self._used: set[int] = set()
+        self._done = 0
+        self.receipts = 0
+        self.unfinished: list[bytes] = []
+        """The first keys that were left out, because their import has not ended."""
+
+        self.denied: list[int] = []
+        """Databases with keys that the user may not read."""
+
+    def begin(self) -> None:
+        """Takes the snapshot."""
+        for left in reversed(range(TAKES)):
+            try:
+                self._snapshot = self._client.snapshot()
+            except _FAILURES as error:
+                if not left or not isinstance(error, errors.UnavailableError):
+                    self._give_up(error)
+                    return
+                time.sleep(PAUSE_S)
+            else:
+                if self._database is None:
+                    self._used = self._snapshot._databases
+                    self._databases = sorted(self._used | {0})
+                return
+
+    def close(self) -> None:
+        """Ends the snapshot."""
+        if self._snapshot:
+            self._snapshot.close()
+        self._snapshot = None
+
+    def _give_up(self, error: errors.Error) -> None:
+        """A listing goes around the whole ring, so this leaves out what no node has."""
+        self.close()
+        self._failed(error)
+        if self._database is not None:
+            return
+        answers = self._client.status()
+        known = [status for status in answers.values() if status]
+        self._used = {number for status in known for number in status.databases}
+        self._databases = sorted(self._used | {0})
+        if len(known) < len(answers) and any(one.get("feature_level", 1) > 1 for one in known):
+            self._databases = list(range(DATABASES))
+
+    # ---- keys ----
+
+    def records(self, prefix: bytes, report: Report) -> Iterator[Record]:
+        """Raises `PermissionDeniedError` only if the user may read none of the databases."""
+        refusals: list[errors.PermissionDeniedError] = []
+        tried = 0
+        for database in range(DATABASES):
+            if database not in self._databases:
+                continue
+            before = self._done
+            tried += 1
+            try:
+                yield from self._of_database(database, prefix, report)
+            except errors.PermissionDeniedError as error:
+                if self._done > before:
+                    raise
+                refusals.append(error)
+                self.denied += [database] * (database in self._used)
+        if len(refusals) == tried:
+            raise self._explained(refusals)
+
+    def _of_database(self, database: int, prefix: bytes, report: Report) -> Iterator[Record]:
+        def note(items: list[Any], following: Place | None) -> None:
+            self._done += len(items)
+            share = sum(number < database for number in self._databases)
+            part = following.token / CIRCLE if following else 1.0
+            report("exporting", min(1.0, (share + part) / len(self._databases)), self._done)
+
+        place: Place | None = START
+        if self._snapshot:
+            latest = None
+            try:
+                for page in self._snapshot._pages(database, prefix).pages(START):
+                    for record in self._completed(page.items, database):
+                        latest = record.key
+                        yield record
+                    note(page.items, page.next)
+            except _FAILURES as error:
+                self._give_up(error)
+                place = START if latest is None else place_after(latest, database)
+            else:
+                return
+        for page in self._client._pages(Form.RECORDS, prefix, None, database).pages(place):
+            yield from self._completed(page.items, database)
+            note(page.items, page.next)
+
+    def _completed(self, items: list[Any], database: int) -> Iterator[Record]:
+        """A listing has no value for a stream or a large collection."""
+        for item in items:
+            key, value, version, expires_ms, kind = item[:5]
+            try:
+                if kind and self._snapshot:
+                    yield self._snapshot._record(self._client_of(database), item)
+                elif value or not kind:
+                    yield Record(key, value, version, expires_ms, kind, database)
+                elif record := _large.read(self._client_of(database), key):
+                    yield record
+            except _large.UnfinishedError:
+                self.unfinished = [*self.unfinished, key][:EXAMPLES]
+
+    def _explained(self, refusals: list[errors.PermissionDeniedError]) -> errors.Error:
+        """The refusal in one of the user's own databases says most."""
+        error = min(refusals, key=lambda one: "may not use database" in one.message)
+        if error.message.endswith("name a prefix that it may read"):
+            error.message += " with --prefix"
+        if len(refusals) > 1 and self.denied:
+            numbers = ", ".join(map(str, self.denied))
+            error.message += f"; these databases have keys: {numbers}; choose one with --database"
+        return error
+
+    # ---- receipts ----
+
+    def with_receipts(self, records: Iterator[Record]) -> Iterator[Record]:
+        """The records, and then the receipts. Only a snapshot has these, so `failed` must raise."""
+        assert self._snapshot
+        pages = self._snapshot._pages(RECEIPTS, b"")
+        try:
+            pages.page(START)  # so that a missing right is an error at once
+        except _FAILURES as error:
+            self._failed(error)
+        yield from records
+        try:
+            for key, value, version, expires_ms, *_ in pages.items(START):
+                self.receipts += 1
+                yield Record(key, value, version, expires_ms, 0, RECEIPTS)
+        except _FAILURES as error:
+            self._failed(error)
