@@ -295,18 +295,24 @@ static void report_world(const campaign *c, dkv_campaign_report *report) {
     report->messages = counts.messages;
     report->misses_alone = counts.misses_alone;
     report->events = counts.events;
+    report->snapshots = dkv_ledgers_checked(c->ledgers);
     report->trace_hash = dkv_world_trace(world)->hash;
     report->ns = dkv_world_now(world);
 }
 
 static int open_bank(campaign *c) {
     bool kills = has_fault(c, DKV_FAULT_KILL) && !c->single.is_on;
-    c->bank = dkv_bank_new(c->world, &(dkv_bank_options){.seed = c->seed,
-                                                         .length_ns = c->length_ns,
-                                                         .database = c->database,
-                                                         .uses_ttl = c->uses_ttl,
-                                                         .kills = kills,
-                                                         .is_safe = only_restarts(c)});
+    dkv_bank_options options = {.seed = c->seed,
+                                .length_ns = c->length_ns,
+                                .database = c->database,
+                                .uses_ttl = c->uses_ttl,
+                                .kills = kills,
+                                .is_safe = only_restarts(c)};
+    if (c->options->takes_snapshots) {
+        c->ledgers = dkv_ledgers_new(c->world, &options);
+        if (!c->ledgers) return DKV_ERR_NO_MEMORY;
+    }
+    c->bank = dkv_bank_new(c->world, &options);
     return c->bank ? DKV_OK : DKV_ERR_NO_MEMORY;
 }
 
@@ -362,6 +368,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     }
     dkv_typed_del(c->typed);
     dkv_bank_del(c->bank);
+    dkv_ledgers_del(c->ledgers);
     dkv_queues_del(c->queues);
     dkv_outcomes_free(&c->outcomes);
     dkv_chaos_free(&c->chaos);

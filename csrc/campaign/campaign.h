@@ -78,6 +78,7 @@ const char *dkv_fault_name(dkv_fault fault);
 typedef struct dkv_campaign_options {
     uint32_t faults; /* a bit 1 << dkv_fault for each kind that the seed may choose */
     bool keep_trace;
+    bool takes_snapshots;        /* if it has transactions, see campaign/ledgers.h */
     dkv_command_run *run_script; /* the interpreter; NULL: scripts are imitated (scripts.h) */
     /* Called again and again while time passes, if it is not NULL. May look at the world, and
      * observe it. */
@@ -97,6 +98,7 @@ typedef struct dkv_campaign_report {
     uint64_t applied;      /* successful writes */
     uint64_t found;        /* reads that returned a value */
     uint64_t misses_alone; /* see dkv_sim_counts */
+    uint64_t snapshots;    /* that were read and checked */
     uint64_t messages;
     uint64_t events;
     uint64_t trace_hash;

@@ -20,6 +20,7 @@
 
 #include "campaign/bank.h"
 #include "campaign/chaos.h"
+#include "campaign/ledgers.h"
 #include "campaign/outcomes.h"
 #include "campaign/queues.h"
 #include "campaign/typed.h"
@@ -110,9 +111,10 @@ typedef struct campaign {
     dkv_chaos chaos;
     uint64_t seed;
     dkv_updates updates;
-    dkv_typed *typed;   /* may be NULL */
-    dkv_bank *bank;     /* likewise */
-    dkv_queues *queues; /* likewise */
+    dkv_typed *typed;     /* may be NULL */
+    dkv_bank *bank;       /* likewise */
+    dkv_ledgers *ledgers; /* likewise */
+    dkv_queues *queues;   /* likewise */
     dkv_upgrades upgrades;
     restarts restarts;
     single single;

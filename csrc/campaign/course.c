@@ -302,6 +302,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_check_history(c->check, c->world, out)) return false;
     if (!dkv_typed_check(c->typed, c->check, out)) return false;
     if (!dkv_bank_check(c->bank, c->check, out)) return false;
+    if (!dkv_ledgers_check(c->ledgers, c->check, out)) return false;
     if (!dkv_queues_check(c->queues, c->check, out)) return false;
     if (!dkv_restarts_check(c, out)) return false;
     bool must_upgrade = has_fault(c, DKV_FAULT_UPGRADE);

@@ -148,6 +148,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
         if (busy && !*err) *err = dkv_misses_step(c);
         if (!*err) *err = dkv_typed_step(c->typed, busy);
         if (!*err) *err = dkv_bank_step(c->bank, busy);
+        if (!*err) *err = dkv_ledgers_step(c->ledgers, busy);
         if (!*err) *err = dkv_queues_step(c->queues, busy);
         if (*err || !dkv_large_step(c, busy, err, out)) return false;
         if (!dkv_watchers_step(c, busy, err, out)) return false;

@@ -365,6 +365,19 @@ bool dkv_world_broadcast(dkv_world *world, uint16_t node, uint32_t id,
     return true;
 }
 
+bool dkv_world_snapshot(dkv_world *world, uint16_t node, uint32_t id,
+                        const dkv_snapshot_request *request, dkv_sim_snapshot_answered *answered,
+                        void *user) {
+    dkv_sim_node *sn = &world->nodes[node];
+    if (!sn->node || sn->paused || sn->own_disk) return false;
+    world->snapshot_answered = answered;
+    world->snapshot_user = user;
+    dkv_event event = {.kind = DKV_EVENT_SNAPSHOT, .snapshot = {DKV_SIM_SNAPSHOT | id, request}};
+    dkv_sim_step(sn, &event);
+    dkv_sim_end_step(sn);
+    return true;
+}
+
 int dkv_world_list_keys(dkv_world *world, uint16_t node, const dkv_keys_request *request,
                         dkv_sim_page *out) {
     dkv_sim_node *sn = &world->nodes[node];

@@ -65,6 +65,7 @@ typedef struct dkv_sim_link {
 
 #define DKV_SIM_DECLARATION UINT64_MAX        /* the request handle of dkv_world_declare_lost */
 #define DKV_SIM_BROADCAST (UINT64_C(1) << 62) /* in the handles of dkv_world_broadcast */
+#define DKV_SIM_SNAPSHOT (UINT64_C(1) << 61)  /* likewise for dkv_world_snapshot */
 #define DKV_SIM_LISTING (UINT64_MAX - 1)      /* the same for dkv_world_list_keys */
 #define DKV_SIM_CHANGE (UINT64_MAX - 2)       /* and for changes and upgrades */
 
@@ -160,6 +161,8 @@ struct dkv_world {
     dkv_cluster_map *latest;          /* of all that a node has adopted; NULL: the first one */
     unsigned most_lost;               /* replicas that were lost at the same time */
     char *change_why; /* where the answer to dkv_world_change goes; NULL: none is due */
+    dkv_sim_snapshot_answered *snapshot_answered;
+    void *snapshot_user;
     int change_err;
     dkv_sim_page *page;   /* where the answer to dkv_world_list_keys goes; NULL: none is due */
     dkv_ring *other_ring; /* of the other cluster, see dkv_world_start_foreign; may be NULL */

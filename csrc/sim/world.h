@@ -285,6 +285,14 @@ int dkv_world_list_keys(dkv_world *world, uint16_t node, const dkv_keys_request 
                         dkv_sim_page *out);
 void dkv_sim_page_free(dkv_sim_page *page);
 
+typedef void dkv_sim_snapshot_answered(void *user, uint32_t id, const dkv_reply *reply);
+
+/* Gives `node` a DKV_EVENT_SNAPSHOT. Its reply goes to the function of the latest call, perhaps at
+ * once. Returns false if the node does not run, or is paused. */
+bool dkv_world_snapshot(dkv_world *world, uint16_t node, uint32_t id,
+                        const dkv_snapshot_request *request, dkv_sim_snapshot_answered *answered,
+                        void *user);
+
 /* Gives `node` a DKV_EVENT_BROADCAST. Its reply goes to the observer's `broadcast_ended`, perhaps
  * at once. Returns false if the node does not run, or is paused. */
 bool dkv_world_broadcast(dkv_world *world, uint16_t node, uint32_t id,

@@ -1,0 +1,30 @@
+/* The snapshots of a campaign (snapshot/snapshot.h), if its options ask for them.
+ *
+ * A *ledger* has a few accounts. Its transaction number i adds 2^i to two of them, so a balance
+ * says which transactions it contains. Meanwhile a client takes snapshots at any node, waits a
+ * little, and gets each account through any node. A snapshot may fail. Otherwise it must have each
+ * transaction in both accounts or in none, all that were confirmed before it was asked for, and
+ * none that began after its answer. */
+#ifndef DKV_CAMPAIGN_LEDGERS_H
+#define DKV_CAMPAIGN_LEDGERS_H
+
+#include "campaign/bank.h"
+
+typedef struct dkv_ledgers dkv_ledgers;
+
+/* NULL if there is no memory. */
+dkv_ledgers *dkv_ledgers_new(dkv_world *world, const dkv_bank_options *options);
+
+/* All further functions accept NULL. */
+void dkv_ledgers_del(dkv_ledgers *ledgers);
+
+/* As dkv_bank_step. */
+int dkv_ledgers_step(dkv_ledgers *ledgers, bool begins);
+
+/* Checks NOT_SERIAL. */
+bool dkv_ledgers_check(dkv_ledgers *ledgers, const dkv_check *check, dkv_violation *out);
+
+/* How many snapshots it has checked. */
+uint64_t dkv_ledgers_checked(const dkv_ledgers *ledgers);
+
+#endif
