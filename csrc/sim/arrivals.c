@@ -148,7 +148,8 @@ static void deliver_one(void *user, const dkv_message *message) {
     event.message.link = d->link->ends[d->to_side].number;
     event.message.message = message;
     dkv_sim_step(d->to, &event);
-    if (message->terms.kind == DKV_TERMS_OFFER) note_offer(d->to, &message->apply);
+    bool may_decline = message->terms.kind == DKV_TERMS_OFFER || message->is_tentative;
+    if (may_decline) note_offer(d->to, &message->apply);
 }
 
 static void notify(dkv_sim_node *sn, dkv_event_kind kind, dkv_link number) {

@@ -41,7 +41,7 @@ typedef struct dkv_sim_observer {
     /* A node sends a message to another one. Not called for a foreign process (see
      * dkv_world_start_foreign). */
     void (*message)(void *user, uint16_t from, uint16_t to, const dkv_message *message);
-    /* `to` has taken an offer, which makes it a record (coordinator/offer.h). */
+    /* A node has taken an offer (coordinator/offer.h) or a tentative record (relay.h). */
     void (*taken)(void *user, const dkv_record *record);
     /* All messages that `from` has sent to `to` on one link in this step leave now, or a link is
      * being opened or closed. `blocked`: the path is cut or the other machine is off, so that they
