@@ -8,7 +8,7 @@ from pathlib import Path
 
 import grpc
 import pytest
-from processes import wait_for_success
+from processes import PATIENCE_S, wait_for_success
 
 import dkv
 from dkv import errors, node_program, tls
@@ -100,8 +100,8 @@ def test_users_may_do_only_what_their_rights_allow(secured):
 
 def test_a_snapshot_gives_no_further_rights(secured):
     with secured.connect("alice", "open sesame") as alice:
-        wait_for_success(lambda: alice.put("app:1", "value"))
-        with alice.snapshot() as moment:
+        wait_for_success(lambda: alice.snapshot().close())  # a new cluster has yet to reach level 3
+        with alice.snapshot(timeout=PATIENCE_S) as moment:
             refusals = [
                 lambda: moment.get("other"),
                 lambda: list(moment.keys()),
