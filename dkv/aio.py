@@ -738,8 +738,8 @@ class Client(AsyncCollections):
         return _listing(self._client.sizes(prefix, match=match, after=after, timeout=timeout))
 
     async def top(
-        self, seconds: float = 1, *, since: Top | None = None, timeout: Seconds | None = None
-    ) -> Top:
+        self, seconds: float = 1, *, since: "Top | None" = None, timeout: Seconds | None = None
+    ) -> "Top":
         """Watches the cluster for `seconds`: its load, hot keys, slow requests and clients."""
         return await _in_thread(lambda: self._client.top(seconds, since=since, timeout=timeout))
 
