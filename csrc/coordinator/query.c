@@ -163,13 +163,15 @@ static bool has_failed(const dkv_reply *got) {
 }
 
 static dkv_version version_of(const dkv_reply *got) {
-    return got->err ? got->watch.version : got->version;
+    bool has_version = !got->err || (got->is_decided && !DKV_PLANTED(WATCH_PAST_LOCK));
+    return has_version ? got->version : got->watch.version;
 }
 
-/* If a round has decided that the key is absent, the reply lacks the version of the tombstone. The
- * get has met a lock or another write then, so no watch may hold. */
+/* If a round of release 0.2.0 has decided that the key is absent, the reply lacks the version of
+ * the tombstone. The get has met a lock or another write then, so no watch may hold. */
 static dkv_edit edit_of(const dkv_query *q, const dkv_reply *got) {
-    bool is_hidden = got->err && got->is_decided && !DKV_PLANTED(WATCH_PAST_LOCK);
+    bool is_hidden = got->err && got->is_decided && dkv_version_is_none(got->version) &&
+                     !DKV_PLANTED(WATCH_PAST_LOCK);
     dkv_record record = {.database = q->asked.database,
                          .key = q->asked.key,
                          .value = got->value,

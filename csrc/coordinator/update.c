@@ -391,6 +391,11 @@ static void begin_writing(dkv_replica *replica, const dkv_moment *at, dkv_round 
     }
 }
 
+/* A WATCH also needs the version of a tombstone. */
+static bool learns_version(const write_request *w) {
+    return w->update->was_present || w->r.op == DKV_OP_GET;
+}
+
 /* Sends the new record, first to this node's own store, which can still refuse it. */
 static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                          const dkv_edit *now) {
@@ -411,7 +416,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     for (write_request *w = round->first; !now->changes && w; w = w->update->next) {
         dkv_update *u = w->update;
         bool is_replaced = u->err && u->asked.condition == DKV_IF_WRITTEN;
-        if (u->was_present && !is_replaced)
+        if (learns_version(w) && !is_replaced)
             u->version = round->proposer.ballot; /* which the key has now */
     }
     begin_writing(replica, at, round);
@@ -597,7 +602,7 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     bool have_run = run_updates(replica, at, round, &now);
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
-        u->version = u->was_present ? newest : (dkv_version){0};
+        u->version = learns_version(w) ? newest : (dkv_version){0};
         if (u->asked.condition == DKV_IF_WRITTEN) u->version = u->asked.if_version;
         if (!u->change || u->asked.condition == DKV_IF_WRITTEN) continue;
         u->version = round->proposer.ballot;

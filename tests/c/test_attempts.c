@@ -76,6 +76,26 @@ static void a_locked_key_does_not_delay_other_keys(void) {
     teardown();
 }
 
+/* The client has its answer before the UNLOCK, so its WATCH waits for that. */
+static void a_watch_holds_for_a_key_that_was_just_deleted(void) {
+    begin();
+    for (int i = 0; i < 3; i++) {
+        CHECK(number(transact(H, "INCR x; INCR y")) > 0);
+        advance(5);
+        hold_all();
+        const answer *a = transact(H, "DEL x; INCR y");
+        for (flow(); !a->times;) hop();
+        dkv_request query = {
+            .op = DKV_OP_QUERY, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of("x")};
+        a = send_with(i, "EXISTS x", query);
+        go_on();
+        CHECK(number(a) == 0);
+        a = send_with(i, "INCR x", (dkv_request){.op = DKV_OP_COMMAND, .watch = a->watch});
+        CHECK(number(a) == 1);
+    }
+    teardown();
+}
+
 /* ---- guesses ---- */
 
 /* B commits the transaction, but all stores keep its locks. */
@@ -145,6 +165,7 @@ static const check_test tests[] = {
     CHECK_TEST(undeclared_keys_need_no_round_of_their_own),
     CHECK_TEST(small_keys_are_locked_at_once),
     CHECK_TEST(a_locked_key_does_not_delay_other_keys),
+    CHECK_TEST(a_watch_holds_for_a_key_that_was_just_deleted),
     CHECK_TEST(a_guess_is_no_read),
     CHECK_TEST(keys_of_a_wrong_guess_do_not_count_towards_the_limit),
     CHECK_TEST(both_sides_check_the_keys_of_a_commit),
