@@ -42,6 +42,7 @@ def test_many_nodes_serve_with_little_memory_and_few_connections() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_hundred_new_nodes_take_many_writes_at_once_with_default_settings() -> None:
     """The relay opens a link to each node. A link between each two would take too long."""
     nodes, values = 100, values_of(10_000)

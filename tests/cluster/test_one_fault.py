@@ -23,7 +23,7 @@ from redis_clients import connect
 
 import dkv
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 FAULT_S = float(os.environ.get("DKV_FAULT_SECONDS", "2.5"))  # nodes notice silence after 1.5 s
 CELERY_JOBS = int(os.environ.get("DKV_CELERY_JOBS", "600"))
