@@ -9,16 +9,17 @@
 
 const dkv_command *find_in_table(dkv_slice name);
 #define dkv_command_find find_in_table
+#define dkv_commands original_rows
 #include "value/table.c" // NOLINT(bugprone-suspicious-include)
 #undef dkv_command_find
+#undef dkv_commands
 
-static dkv_command later[] = {{.name = "hsetnx"}, {.name = "hstrlen"}, {.name = "bzpopmin"}};
+/* A copy that can be changed. Nodes count commands by their places in it. */
+dkv_command rows[sizeof original_rows / sizeof *original_rows] __asm__("dkv_commands");
 
 const dkv_command *dkv_command_find(dkv_slice name) {
-    for (size_t i = 0; i < sizeof later / sizeof *later; i++) {
-        if (dkv_slice_is_word(name, later[i].name)) return &later[i];
-    }
-    return find_in_table(name);
+    const dkv_command *found = find_in_table(name);
+    return found ? &rows[found - original_rows] : NULL;
 }
 
 #define REFUSED "-ERR this request needs feature level "
@@ -53,9 +54,11 @@ static uint8_t level_of(unsigned i) {
 }
 
 static void begin(void) {
+    static const char *const later[] = {"hsetnx", "hstrlen", "bzpopmin"};
+    memcpy(rows, original_rows, sizeof rows);
     for (size_t i = 0; i < sizeof later / sizeof *later; i++) {
-        later[i] = *find_in_table(dkv_slice_of(later[i].name));
-        later[i].level = DKV_FEATURE_LEVEL_MAX + 1;
+        rows[find_in_table(dkv_slice_of(later[i])) - original_rows].level =
+            DKV_FEATURE_LEVEL_MAX + 1;
     }
     c = start_cluster();
     dkv_request put = put_of("first", dkv_slice_of("x"));
