@@ -178,4 +178,5 @@ def test_refused_connections_show_in_status_and_log(launch, tmp_path, ports, por
                 for _ in range(OPEN_FILES // 3):
                     crowd.enter_context(socket.create_connection(("127.0.0.1", ports[1])))
             node.await_log("(connections): the " + ("port" if port == "gRPC" else "node"))
+        wait_for_success(client.status)  # the node must notice that the crowd has gone
         wait_until(lambda: "too many clients" in repr(client.status()), "the state of the node")
