@@ -229,6 +229,7 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         disk_used_bytes: int
         disk_limit_bytes: int
         segments: int
+        snapshots: int
         pages: int
         swept_pages: int
         merged_bytes: int

@@ -8,6 +8,7 @@
 
 #include "base/err.h"
 #include "host/internal.h"
+#include "store/cuts.h"
 
 /* ---- the list ---- */
 
@@ -172,6 +173,8 @@ const dkv_metric dkv_metrics[] = {
     {"swept_pages", DKV_METRIC_COUNTER, "pages", "dead pages that were freed",
      OF(node.store.swept_pages)},
     {"segments", DKV_METRIC_GAUGE, "files", "files of the log", OF(node.store.segments)},
+    {"snapshots", DKV_METRIC_GAUGE, "snapshots",
+     "open snapshots that it keeps; they keep it from freeing disk space", OF(snapshots)},
     {"merged_bytes", DKV_METRIC_COUNTER, "bytes", "copied within the log to free space",
      OF(node.store.merged_bytes)},
     {"syncs", DKV_METRIC_COUNTER, "syncs", "how often the log was synced to the disk",
@@ -243,6 +246,7 @@ void dkv_metrics_look(const dkv_host *host, dkv_metric_facts *out) {
         .hits = host->stats.hits,
         .misses = host->stats.misses,
         .slow_requests = host->stats.slow.n_added,
+        .snapshots = dkv_store_cuts(dkv_node_store(host->node)),
         .dkv_clients = host->stats.n_clients,
     };
     for (int cause = 0; cause < DKV_CAUSES; cause++) {

@@ -30,6 +30,7 @@ typedef struct dkv_metric_facts {
     uint64_t commands, commands_us; /* Prometheus gets these two by command */
     uint64_t hits, misses;
     uint64_t slow_requests;
+    uint32_t snapshots;
     uint32_t dkv_clients;
     uint32_t unreachable;
     uint32_t redis_clients;

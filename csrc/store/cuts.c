@@ -57,6 +57,10 @@ void dkv_store_end_cut(dkv_store *store, dkv_cut *cut) {
     free(cut);
 }
 
+unsigned dkv_store_cuts(const dkv_store *store) {
+    return store->cuts.n;
+}
+
 bool dkv_cut_is_lost(const dkv_cut *cut) {
     return cut->is_lost;
 }

@@ -30,6 +30,9 @@ void dkv_store_hold(dkv_store *store, bool holds);
 dkv_cut *dkv_store_cut(dkv_store *store);
 void dkv_store_end_cut(dkv_store *store, dkv_cut *cut);
 
+/* The number of cuts that are not lost. */
+unsigned dkv_store_cuts(const dkv_store *store);
+
 /* Rule 4. Nothing can be read from such a cut. */
 bool dkv_cut_is_lost(const dkv_cut *cut);
 

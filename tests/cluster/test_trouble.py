@@ -150,6 +150,14 @@ def test_limits_of_redis_sessions_count(cluster3, client3):
     assert client3.status()["n1"].refused_busy == before + 1
 
 
+def test_open_snapshots_are_counted():
+    with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        assert client.status()["n1"].snapshots == 0
+        with client.snapshot(), client.snapshot():
+            assert client.status()["n1"].snapshots == 2
+        wait_until(lambda: client.status()["n1"].snapshots == 0, "the end of the snapshots")
+
+
 def test_memoize_computes_once_what_it_cannot_store():
     calls = []
     with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
