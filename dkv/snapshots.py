@@ -92,28 +92,33 @@ def _why_not(client: "Client", failures: dict[str, errors.Error]) -> errors.Erro
     return errors.UnavailableError(f"no node can take a snapshot: {reasons}", nodes=nodes)
 
 
+def _ask(client: "Client", node: str, timeout_ms: int) -> Any:
+    """Asks one starter, and again while it is busy. Each starter has the whole timeout."""
+    deadline = time.monotonic() + timeout_ms / 1000
+    while True:
+        (answer,) = client._native.snapshot(
+            (node,), _Action.TAKE, b"", 0, b"", 0, 0, False, timeout_ms
+        )
+        if not isinstance(answer, errors.BusyError) or time.monotonic() + PAUSE_S >= deadline:
+            return answer
+        time.sleep(PAUSE_S)
+
+
 def _take(client: "Client", timeout_ms: int) -> bytes:
     """Returns the handle. Begins with nodes that have not failed."""
     failed = client._failed_to_list
     failures: dict[str, errors.Error] = {}
-    nodes = sorted(client.nodes, key=lambda node: failed.get(node, 0.0))[:STARTERS]
-    deadline = time.monotonic() + timeout_ms / 1000
-    while nodes:
-        node = nodes[0]
-        (answer,) = client._native.snapshot(
-            (node,), _Action.TAKE, b"", 0, b"", 0, 0, False, timeout_ms
-        )
+    for node in sorted(client.nodes, key=lambda node: failed.get(node, 0.0))[:STARTERS]:
+        answer = _ask(client, node, timeout_ms)
         if isinstance(answer, (*_TRY_ANOTHER, errors.NotFoundError)):
-            failures[nodes.pop(0)] = answer
+            failures[node] = answer
             failed[node] = time.monotonic()
-        elif isinstance(answer, errors.BusyError) and time.monotonic() + PAUSE_S < deadline:
-            time.sleep(PAUSE_S)
         elif isinstance(answer, errors.Error):
             raise answer
         else:
             if _HANDLE.unpack_from(answer[4])[1] != client._map().epoch:
                 client._native.update(node, timeout_ms)
-            return answer[4]
+            return bytes(answer[4])
     raise _why_not(client, failures)
 
 

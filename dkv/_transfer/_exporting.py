@@ -65,7 +65,7 @@ class Export:
             try:
                 self._snapshot = self._client.snapshot()
             except _FAILURES as error:
-                if not left or not isinstance(error, errors.UnavailableError):
+                if not left or not isinstance(error, errors.UnavailableError | errors.BusyError):
                     self._give_up(error)
                     return
                 time.sleep(PAUSE_S)
