@@ -15,7 +15,9 @@ Format 4 adds streams, and collections of more than 1 MiB. Each of their parts (
 record with the same key, version and end. In all but the last one, the type is higher by 128. Its
 line "dkv export 4" stands before the first block that needs it, too.
 
-Format 5 adds the receipts of transactions, which come last. They are strings in database 16.
+Format 5 adds the receipts of transactions, which come last. They are strings in database 16. An
+export that was asked for them names this format in its first line, so earlier releases refuse it
+before any key. They would take a later line for damage: 0.2.0 expects none after "dkv export 3".
 
 The readable form has one JSON object per line: {"key": ..., "value": ..., "version": [..., ...]}.
 Keys that expire have "expires_ms", too, and those outside database 0 have "database". A collection
@@ -51,6 +53,8 @@ from dkv.version import Version
 FORMAT = 5
 RECEIPTS = DATABASES
 """The database of the receipts of transactions."""
+
+RECEIPTS_FORMAT = 5
 
 MAGIC = b"dkv export 2\n"
 TYPED_MAGIC = b"dkv export 3\n"
@@ -100,7 +104,7 @@ class Record(NamedTuple):
     def format(self) -> int:
         """The lowest format that can hold this record of a file."""
         if self.database == RECEIPTS:
-            return 5
+            return RECEIPTS_FORMAT
         if self.has_more or self.type == Type.STREAM:
             return 4
         return 3 if self.type or self.database else 2
@@ -194,16 +198,16 @@ def _groups(records: Iterable[Record]) -> Iterator[list[Record]]:
         yield group
 
 
-def write_compact(records: Iterable[Record], write: Write) -> int:
-    """Writes the records and returns their number."""
+def write_compact(records: Iterable[Record], write: Write, lowest: int = 2) -> int:
+    """Writes the records in format `lowest` or a later one, and returns their number."""
     count = number = 0
     for group in _groups(split(records)):
-        if (needed := max(record.format for record in group)) > number:
+        if (needed := max(lowest, *(record.format for record in group))) > number:
             number = needed
             write(b"dkv export %d\n" % number)
         write(_block(group, number > 2))
         count += sum(not record.has_more for record in group)
-    write((b"" if count else MAGIC) + _HEAD.pack(0, 0))
+    write((b"" if count else b"dkv export %d\n" % lowest) + _HEAD.pack(0, 0))
     return count
 
 
@@ -330,13 +334,13 @@ def readable_line(record: Record) -> bytes:
     return _ENCODER.encode(fields).encode() + b"\n"
 
 
-def write_readable(records: Iterable[Record], write: Write) -> int:
-    """Writes the records as lines of JSON and returns their number."""
+def write_readable(records: Iterable[Record], write: Write, lowest: int = 2) -> int:
+    """Like `write_compact`, but as lines of JSON."""
     count = keys = checksum = 0
     number = 2
     for record in split(records):
-        if record.format > number:
-            number = record.format
+        if (needed := max(lowest, record.format)) > number:
+            number = needed
             write(b'{"format": %d}\n' % number)
         keys += not record.has_more
         line = readable_line(record)

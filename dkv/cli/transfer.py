@@ -44,6 +44,9 @@ RESTARTS = 2
 RECENT_KEYS = 1 << 20
 """The import notices a repeated key among about this many, which bounds its memory."""
 
+RECEIPTS_LEVEL = 3
+"""The feature level at which nodes take the receipts of a backup."""
+
 EXAMPLES = 3
 """The keys that a dry run shows."""
 
@@ -184,9 +187,10 @@ def export_command(
             "--receipts is for a backup of all keys: without --csv, --prefix and --database"
         )
     interrupt_on_signals()  # so that no incomplete file remains
-    write: Callable[[Iterable[Record], _exports.Write], int] = _exports.write_compact
-    if readable or as_table:
-        write = _exports.write_readable if readable else _tables.write
+    form = _exports.write_readable if readable else _exports.write_compact
+    write: Callable[[Iterable[Record], _exports.Write], int] = _tables.write if as_table else form
+    if receipts:
+        write = functools.partial(form, lowest=_exports.RECEIPTS_FORMAT)
     restarts = RESTARTS if _can_begin_again(file) else 0
     backup = _Backup(file, write, os.fsencode(prefix), snapshot or receipts, receipts, restarts)
     with contextlib.ExitStack() as stack, progress("keys") as report:
@@ -439,9 +443,13 @@ def _target(connect: str | None, database: int | None) -> int | None:
 
 def _file_records(
     file: BinaryIO, reading: Reading, changes: _Changes, report: Report
-) -> tuple[Iterator[Record], Callable[[], float]]:
-    """The records, and which share of them was read. Checks all first, unless this is a pipe."""
+) -> tuple[Iterator[Record], Callable[[], float], bool]:
+    """The records, which share of them was read, and whether receipts are known to be among them.
+
+    Checks all first, unless this is a pipe.
+    """
     start = size = 0
+    has_receipts = False
 
     def share() -> float:
         return file.tell() / size if size else 0.0
@@ -449,11 +457,24 @@ def _file_records(
     if file.seekable():
         start, size = file.tell(), file.seek(0, os.SEEK_END)
         file.seek(start)
-        for count, _ in enumerate(changes.apply(_imports.read(file, reading))):
+        for count, record in enumerate(changes.apply(_imports.read(file, reading))):
+            has_receipts |= record.database == RECEIPTS
             if count % BATCH_RECORDS == 0:
                 report("checking", share(), count)
         file.seek(start)
-    return _noting_keys(changes.apply(_imports.read(file, reading)), reading), share
+    return _noting_keys(changes.apply(_imports.read(file, reading)), reading), share, has_receipts
+
+
+def _check_nodes_know_receipts(client: "dkv.Client") -> None:
+    """Earlier versions would only say that there is no such database."""
+    known = {node: status for node, status in client.status().items() if status}
+    old = [n for n, one in known.items() if one.get("highest_feature_level", 1) < RECEIPTS_LEVEL]
+    if old:
+        raise errors.PreconditionError(
+            f"this export has format {_exports.RECEIPTS_FORMAT}, with receipts, but these nodes "
+            f"run an earlier version of dkv: {', '.join(old)}; upgrade all nodes and run "
+            "`dkv upgrade finish`, or export without --receipts"
+        )
 
 
 def _storer(
@@ -463,13 +484,18 @@ def _storer(
     database: int | None,
     write: Level,
     restore: bool,
+    has_receipts: bool,
 ) -> Callable[[list[Record]], int]:
     """The function with which an import stores its batches. `stack` closes the clients."""
     client_of = _clients(stack, connect, timeout)
     client_of(database or 0)  # so that a missing cluster is an error for any source
+    check = functools.cache(lambda: _check_nodes_know_receipts(client_of(0)))
+    if has_receipts:
+        check()
 
     def store(batch: list[Record]) -> int:
         if batch[0].database == RECEIPTS:
+            check()  # for a pipe
             return _store(client_of(0), batch, write, as_new=False)
         return _store(client_of(batch[0].database), batch, write, restore)
 
@@ -578,16 +604,16 @@ def import_command(
                 if database is not None and len(redis.databases) > 1:
                     raise _mixing(database)
                 records = changes.apply(redis.records(any_database=database is not None))
-                share = redis.share
+                share, has_receipts = redis.share, False
             else:
                 data = (
                     sys.stdin.buffer if file == "-" else stack.enter_context(Path(file).open("rb"))
                 )
-                records, share = _file_records(data, reading, changes, report)
+                records, share, has_receipts = _file_records(data, reading, changes, report)
             if dry_run:
                 job = _DryRun(restore, reading)
             else:
-                store = _storer(stack, connect, timeout, database, write, restore)
+                store = _storer(stack, connect, timeout, database, write, restore, has_receipts)
                 job = _Import(store, restore, reading)
             job.run(records, share, report)
     except errors.Error as error:

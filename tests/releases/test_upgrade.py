@@ -263,6 +263,30 @@ def test_collections_need_the_finished_upgrade_and_backups_go_back_without_them(
         assert run(old_tree, "import", file).returncode == 2
 
 
+@from_0_2_0
+@pytest.mark.parametrize("form", [[], ["--json"]], ids=["compact", "readable"])
+def test_a_backup_with_receipts_is_refused_before_any_key(form, machines, old_tree, tmp_path):
+    def run(tree, address, *words, **options):
+        command = [sys.executable, "-m", "dkv", *words, "--connect", address]
+        done = subprocess.run(command, cwd=tree, capture_output=True, **options)
+        return done.returncode, done.stderr.decode()
+
+    file, old = tmp_path / "backup", machines.addresses["n1"]
+    with dkv.Cluster(1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        client.hash("new:hash")["name"] = "Ada"
+        client.put_many({f"new:{i}": bytes(200) for i in range(6000)})  # several blocks and batches
+        client.transaction(lambda tx: tx.put("new:paid", 1), id="first")
+        assert run(support.ROOT, cluster.address("n1"), "export", file, "--receipts", *form)[0] == 0
+    for source in (file, "-"):
+        status, said = run(old_tree, old, "import", source, input=file.read_bytes())
+        assert status == 2 and "has format 5, but dkv 0.2.0 reads only" in said
+    status, said = run(support.ROOT, old, "import", file)
+    assert status == 5 and "with receipts, but these nodes run an earlier version" in said
+    assert not list(machines.client.keys("new:"))
+    status, said = run(support.ROOT, old, "import", "-", input=file.read_bytes())
+    assert status == 5 and "run an earlier version" in said and "imported before: 6,002" in said
+
+
 @from_0_1_0
 def test_redis_clients_keep_their_commands_until_the_upgrade_is_finished(machines):
     machines.start("new", "n1")
