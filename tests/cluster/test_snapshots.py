@@ -5,15 +5,20 @@ DKV_BACKUPS sets the number of backups under load.
 
 import asyncio
 import collections
+import concurrent.futures
 import contextlib
 import itertools
 import os
 import random
+import subprocess
+import sys
 import threading
+import time
+import types
 
 import pytest
 from click.testing import CliRunner
-from processes import run_dkv, wait_for_success, wait_until
+from processes import PATIENCE_S, command_environment, run_dkv, wait_for_success, wait_until
 
 import dkv
 from dkv import cli, snapshots
@@ -109,6 +114,29 @@ def test_a_snapshot_is_renewed_until_nobody_has_it(client3, monkeypatch):
     tell(native, nodes, snapshots._Action.END, handle)
 
 
+def test_a_starter_that_hangs_leaves_the_next_one_its_time(client3, monkeypatch):
+    native, clock = client3._native, types.SimpleNamespace(now=0, sleep=time.sleep)
+    clock.monotonic = lambda: clock.now
+    answers, asked = [dkv.TimeoutError("hangs"), dkv.BusyError("busy")], []
+
+    class Native:
+        def __getattr__(self, name):
+            return getattr(native, name)
+
+        def snapshot(self, nodes, *request):
+            asked.extend(nodes)
+            if not answers:
+                return native.snapshot(nodes, *request)
+            clock.now += PATIENCE_S * (len(asked) == 1)
+            return [answers.pop(0)]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(snapshots, "time", clock)
+        patch.setattr(client3, "_native", Native())
+        client3.snapshot(timeout=PATIENCE_S).close()
+    assert asked[0] != asked[1] == asked[2]
+
+
 def test_asyncio_has_snapshots(cluster3):
     async def main():
         async with dkv.aio.connect(cluster3.address("n1"), database=2) as db:
@@ -141,6 +169,59 @@ def test_an_export_that_cannot_be_a_snapshot_says_so(tmp_path):
         said = run(cluster, "export", file)
         assert WARNING in said and said.endswith("1 key exported\n")
         assert [record.key for record in records_in(file)] == [b"key"]
+
+
+def test_an_export_tries_again_while_the_nodes_are_busy(cluster3, tmp_path, monkeypatch):
+    take, refusals = snapshots._take, []
+
+    def take_or_refuse(client, timeout_ms):
+        if refusals:
+            raise refusals.pop()
+        return take(client, timeout_ms)
+
+    monkeypatch.setattr(snapshots, "_take", take_or_refuse)
+    monkeypatch.setattr(_exporting, "PAUSE_S", 0)
+    for count, warns in ((_exporting.TAKES - 1, False), (_exporting.TAKES, True)):
+        refusals += [dkv.BusyError("too many snapshots") for _ in range(count)]
+        said = run(cluster3, "export", tmp_path / "backup", "--prefix", "no", "--timeout", 30)
+        assert (WARNING in said) == warns and not refusals
+
+
+@pytest.mark.long
+def test_backups_that_begin_together_are_all_snapshots(tmp_path):
+    with dkv.Cluster(3) as cluster, cluster.client(timeout=30) as client:
+        client.put("key", "value")
+
+        def export(number):
+            file = tmp_path / str(number)
+            return run_dkv(cluster, "export", file, "--snapshot", "--timeout", "30")
+
+        with concurrent.futures.ThreadPoolExecutor(6) as pool:
+            assert list(pool.map(export, range(6))) == [(0, "1 key exported\n")] * 6
+
+
+@pytest.mark.parametrize(
+    ("file", "option", "takes"),
+    [("-", "--json", 1), ("-", "--snapshot", 1), ("b", "--snapshot", 3), ("b", "--receipts", 3)],
+)
+def test_an_export_never_loses_its_snapshot_silently(
+    file, option, takes, cluster3, tmp_path, monkeypatch
+):
+    begin, ended = _exporting.Export.begin, []
+
+    def begin_and_end(job):
+        begin(job)
+        ended.append(job._snapshot)
+        end_at_nodes(job._snapshot)
+
+    monkeypatch.setattr(_exporting.Export, "begin", begin_and_end)
+    monkeypatch.setattr("dkv.cli.transfer.PAUSE_S", 0)
+    monkeypatch.chdir(tmp_path)
+    goes_on = option == "--json"
+    only = ["--prefix", "no"] * goes_on
+    said = run(cluster3, "export", file, option, *only, "--timeout", 30, status=0 if goes_on else 5)
+    assert (WARNING if goes_on else "cannot be a snapshot") in said and "has ended" in said
+    assert len(ended) == takes and not list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize(("failures", "warns"), [(2, False), (3, True)])
@@ -179,10 +260,45 @@ def test_receipts_keep_ids_used_in_another_cluster(form, cluster3, tmp_path):
     assert max(record.format for record in records_in(file)) < 5
     assert "without --csv" in run(cluster3, "export", file, "--receipts", "--csv", status=2)
     assert run(cluster3, "export", file, "--receipts", *form).endswith(" and 1 receipt exported\n")
+    assert file.read_bytes().startswith(b'{"format": 5}\n' if form else b"dkv export 5\n")
     with dkv.Cluster(2, replication=1) as other:
         assert "receipts are left out" in run(other, "import", file, "--prefix", "x", "--dry-run")
         assert " and 1 receipt imported" in run(other, "import", file, *["--restore"] * len(form))
         assert pay(other) == b"1"
+
+
+@pytest.mark.long
+def test_an_exporter_that_dies_leaves_nothing_pinned(tmp_path):
+    def overwrite():
+        for i in range(32):
+            client.put(f"key {i}", random.randbytes(256 << 10))
+
+    def open_snapshots():
+        answers = sorted(client.status().items())
+        return [status and status.snapshots for _, status in answers]
+
+    with (
+        dkv.Cluster(3, directory=tmp_path, limits={"segment": 4 << 20}) as cluster,
+        cluster.client(timeout=30) as client,
+    ):
+        overwrite()
+        pinned = list(tmp_path.glob("n?/00000001.seg"))
+        assert len(pinned) == 3
+        command = [sys.executable, "-m", "dkv", "export", "-", "--snapshot", "--timeout", "30"]
+        with subprocess.Popen(
+            command, env=command_environment(cluster), stdout=subprocess.PIPE
+        ) as exporter:
+            try:
+                assert exporter.stdout.read(10) == b"dkv export"  # the rest blocks it
+            finally:
+                exporter.kill()
+        assert open_snapshots().count(1) >= 2  # a slow node may be no witness
+        for _ in range(3):
+            overwrite()
+        there, still_open = [path.exists() for path in sorted(pinned)], open_snapshots()
+        assert all(exists for exists, count in zip(there, still_open, strict=True) if count)
+        wait_until(lambda: open_snapshots() == [0, 0, 0], "the snapshot ends")
+        wait_until(lambda: not any(path.exists() for path in pinned), "the space comes back")
 
 
 # ---- under load ----
