@@ -9,7 +9,8 @@ fresh copies: each node alone, so that the others cannot repair it; all nodes wi
 configuration files; `dkv.Cluster`; and `dkv import`. If the release had TLS, the archive has a
 second cluster with certificates and users. If it had transactions, the first one also has several
 databases, collections and receipts (stored_types.py), and a third one was killed in the middle of
-transactions (stored_crash.py). Prints the number of failures last.
+transactions (stored_crash.py). If it had snapshots, there are also backups with the receipts.
+Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
 """
@@ -47,6 +48,8 @@ HAS_TRANSACTIONS = hasattr(dkv.Client, "transaction")
 DATABASES = (0, 1, 15) if HAS_TRANSACTIONS else ()
 BALLOT_ORIGIN = 0xFFFF << 48
 EXPORTS = {"backup.dkv": [], "backup.json": ["--json"]}
+if hasattr(dkv.Client, "snapshot"):
+    EXPORTS |= {"receipts.dkv": ["--receipts"], "receipts.json": ["--receipts", "--json"]}
 SECURED = {f"n{i}": f"{isolation.HOST}:{27010 + i}" for i in (1, 2, 3)}
 PASSWORD = "open sesame"
 CERTIFICATE_DAYS = 3650  # the most that dkv allows
@@ -328,7 +331,9 @@ def compare_listing(client: "dkv.Client", keys: dict[str, Any], prefix: bytes) -
         raise BrokenError(f"{len(listed - wanted)} keys too many, {len(wanted - listed)} too few")
 
 
-def check_cluster(client: "dkv.Client", expected: dict[str, Any], *, is_new: bool = False) -> None:
+def check_cluster(
+    client: "dkv.Client", expected: dict[str, Any], *, is_new: bool = False, receipts: bool = True
+) -> None:
     """Compares all keys on all replicas. Then writes, which must replace the stored values."""
     if not client.verify(timeout=30).converged:
         raise BrokenError("the replicas differ")
@@ -341,7 +346,7 @@ def check_cluster(client: "dkv.Client", expected: dict[str, Any], *, is_new: boo
             compare(other, own["keys"], "all")
             compare_listing(other, own["keys"] | own["collections"], b"")
         stored_types.compare_collections(other, own["collections"])
-        if not is_new:  # backups have no receipts
+        if receipts:
             stored_types.compare_receipts(other, own["receipts"], "scratch")
     for node in () if is_new else expected["addresses"]:
         check_status(client, node, expected)
@@ -409,7 +414,7 @@ def imported(name: str, top: Path, expected: dict[str, Any]) -> None:
     """A backup, in a new cluster."""
     with dkv.Cluster(3, directory=top / "new") as cluster, cluster.client() as client:
         command(cluster.address("n1"), "import", top / name)
-        check_cluster(client, expected, is_new=True)
+        check_cluster(client, expected, is_new=True, receipts="--receipts" in EXPORTS[name])
 
 
 def crashed(top: Path, expected: dict[str, Any]) -> None:
