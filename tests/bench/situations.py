@@ -11,6 +11,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import backups
 import changes
 import peers
 import redis
@@ -216,4 +217,5 @@ ALL = {
     "distant nodes": distance,
     "16 clients transfer between two keys": hot_transfers,
     "a watcher hears of a put": watcher,
+    "backups": backups.backups,
 }
