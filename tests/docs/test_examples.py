@@ -361,21 +361,29 @@ def test_a_cluster_goes_through_all_operations(shell):
             wait_for_success(lambda: client.put_many({f"key {i}": b"value" for i in range(100)}))
             wait_until(lambda: client.verify().converged, "n3 is back")
 
-    # What has happened before the examples of a section.
-    before = {
+    # The sections in the order of this story, each with what has happened before its examples.
+    story = {
         "Replacing a dead node": lambda: kill("n2"),
+        "Growing and shrinking": None,
+        "Changing an address": None,
         "Restarting": move_n3,
+        "Backups": None,
         "Declaring a node lost": lambda: kill("n3"),
         "Recovering a cluster": lambda: kill("n4"),
     }
-    for example in deploy(shell):
-        shell.run(example)
+    examples = {}
     for section in (support.ROOT / "docs/operations.md").read_text().split("\n## "):
-        before.pop(section.partition("\n")[0], lambda: None)()
         for language, example in BLOCK.findall(section):
             if language == "sh":  # tests/cluster/test_dead_ends.py shows the text
-                shell.run(example)
-    assert not before
+                examples.setdefault(section.partition("\n")[0], []).append(example)
+    assert examples.keys() == story.keys()
+    for example in deploy(shell):
+        shell.run(example)
+    for title, before in story.items():
+        if before:
+            before()
+        for example in examples[title]:
+            shell.run(example)
     with shell.connect() as client:
         assert set(client.nodes) == {"n1", "n7"}
         assert client.get("greeting") == b"hello"
