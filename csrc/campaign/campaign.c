@@ -16,6 +16,7 @@
 #define UPDATES_EACH 4u   /* each fourth campaign has conditional writes */
 #define TYPED_EACH 8u     /* each eighth one has commands */
 #define BANK_EACH 8u      /* each eighth one has transactions */
+#define LEDGERS_EACH 16u  /* every second one of these takes snapshots */
 #define QUEUES_EACH 8u    /* each eighth one has job queues */
 #define DATABASES_EACH 7u /* each seventh one has two databases */
 #define MISSES_EACH 3u    /* each third one has clients that read missing keys */
@@ -43,6 +44,10 @@ static bool has_commands(const campaign *c) {
 
 static bool has_bank(const campaign *c) {
     return c->seed % BANK_EACH == 3;
+}
+
+static bool has_ledgers(const campaign *c) {
+    return c->seed % LEDGERS_EACH == 11;
 }
 
 static bool has_queues(const campaign *c) {
@@ -308,7 +313,7 @@ static int open_bank(campaign *c) {
                                 .uses_ttl = c->uses_ttl,
                                 .kills = kills,
                                 .is_safe = only_restarts(c)};
-    if (c->options->takes_snapshots) {
+    if (has_ledgers(c)) {
         c->ledgers = dkv_ledgers_new(c->world, &options);
         if (!c->ledgers) return DKV_ERR_NO_MEMORY;
     }

@@ -18,7 +18,8 @@
  *
  * In some campaigns, further clients of step 1 use conditional writes (campaign/updates.h), and in
  * others commands (campaign/typed.h), transactions (campaign/bank.h) or job queues
- * (campaign/queues.h). Watchers and sleeping consumers stay until step 2 is over.
+ * (campaign/queues.h). Watchers and sleeping consumers stay until step 2 is over. Half of the
+ * campaigns with transactions take snapshots (campaign/ledgers.h).
  *
  * If planned restarts are the only kind of fault, no request of step 1 may fail. In a third of the
  * campaigns with further clients, faults come one at a time (campaign/single.c).
@@ -78,7 +79,6 @@ const char *dkv_fault_name(dkv_fault fault);
 typedef struct dkv_campaign_options {
     uint32_t faults; /* a bit 1 << dkv_fault for each kind that the seed may choose */
     bool keep_trace;
-    bool takes_snapshots;        /* if it has transactions, see campaign/ledgers.h */
     dkv_command_run *run_script; /* the interpreter; NULL: scripts are imitated (scripts.h) */
     /* Called again and again while time passes, if it is not NULL. May look at the world, and
      * observe it. */

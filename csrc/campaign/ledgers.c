@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "campaign/check_state.h"
+#include "value/items.h"
 
 #define MS 1000000LL
 #define SALT 0x1ED6
@@ -13,24 +14,36 @@
 #define CLIENTS 3u
 #define LEDGERS 6u
 #define ACCOUNTS 4u
-#define ENTRIES 48u /* transactions of a ledger */
+#define BOOK (ACCOUNTS - 1) /* this account is a hash */
+#define STUBS 4u
+#define KEYS (ACCOUNTS + STUBS)
+#define ENTRIES 48u                 /* transactions of a ledger */
+#define STUB_EACH (ENTRIES / STUBS) /* the first of so many creates a stub ... */
+#define STUB_LIFE (STUB_EACH / 2)   /* ... and this one may delete it */
 #define VIEWS_MAX 200u
-#define TRIES_MAX 6u            /* requests of one snapshot that may fail */
+#define TRIES_MAX 6u            /* requests in a row that may fail */
 #define PATIENCE_NS (3000 * MS) /* then a request counts as failed */
 
 typedef struct ledger {
-    char names[ACCOUNTS][32];
+    char prefix[24], names[KEYS][32];
     unsigned n_opened, n;
+    uint64_t book_opened; /* the operation */
     uint64_t ops[ENTRIES];
     uint8_t accounts[ENTRIES]; /* masks */
+    uint32_t ttl_ms[STUBS];    /* 0: it does not expire */
+    bool is_deleted[STUBS];
 } ledger;
 
 /* What a snapshot has shown. */
 typedef struct view {
     const ledger *of;
     int64_t asked_ns, taken_ns, ended_ns; /* taken_ns is 0 until then */
+    bool lists;
+    dkv_key_hash next; /* of the listing */
     unsigned n_read, n_failed;
-    int64_t balances[ACCOUNTS];
+    unsigned present; /* a mask of keys */
+    int64_t balances[KEYS];
+    const char *fault; /* of a page; NULL: none */
 } view;
 
 struct dkv_ledgers {
@@ -53,7 +66,45 @@ static uint64_t below(dkv_ledgers *l, uint64_t bound) {
     return dkv_rand_below(&l->rand, bound);
 }
 
+static bool is_confirmed_before(const dkv_sim_op *op, int64_t ns) {
+    return op->answered_ns >= 0 && op->answered_ns < ns && !op->result.err;
+}
+
 /* ---- snapshots ---- */
+
+/* -1: the record is malformed. */
+static int64_t balance_of(unsigned key, const dkv_record *record) {
+    int64_t balance = 0, entry;
+    if (key != BOOK) return dkv_slice_is_number(record->value, &balance) ? balance : -1;
+    if (record->type != DKV_TYPE_HASH || !dkv_items_are_valid(DKV_TYPE_HASH, record->value))
+        return -1;
+    dkv_items items = dkv_items_of(DKV_TYPE_HASH, record->value);
+    for (size_t i = 0; i < items.n; i++) {
+        dkv_item item = dkv_items_at(&items, i);
+        if (!dkv_slice_is_number(item.name, &entry) || (uint64_t)entry >= ENTRIES) return -1;
+        if (!dkv_slice_eq(item.value, dkv_slice_of("1"))) return -1;
+        balance |= INT64_C(1) << entry;
+    }
+    return balance;
+}
+
+static void note_page(view *v, const dkv_page *page) {
+    for (size_t i = 0; i < page->n; i++) {
+        const dkv_record *record = &page->records[i];
+        unsigned k = 0;
+        while (k < KEYS && !dkv_slice_eq(record->key, dkv_slice_of(v->of->names[k]))) k++;
+        if (k == KEYS || v->present >> k & 1 || (!v->lists && k != v->n_read)) {
+            v->fault = "a key twice, or one that was not asked for";
+            continue;
+        }
+        v->present |= 1u << k;
+        v->balances[k] = balance_of(k, record);
+        if (v->balances[k] <= 0) v->fault = "a value that nobody has written";
+    }
+    v->next = page->next;
+    v->n_failed = 0;
+    v->n_read = !v->lists ? v->n_read + 1 : page->is_last ? KEYS : 0;
+}
 
 static void answered(void *user, uint32_t id, const dkv_reply *reply) {
     dkv_ledgers *l = user;
@@ -68,10 +119,10 @@ static void answered(void *user, uint32_t id, const dkv_reply *reply) {
         l->handle_len = page->snapshot.len;
         memcpy(l->handle, page->snapshot.data, l->handle_len);
         v->taken_ns = l->next_ns;
+        v->lists = !below(l, 3);
         if (!below(l, 4)) l->next_ns += (int64_t)below(l, 500 * MS);
     } else {
-        int64_t *balance = &v->balances[v->n_read++];
-        if (page->n && !dkv_slice_is_number(page->records->value, balance)) *balance = -1;
+        note_page(v, page);
     }
 }
 
@@ -81,11 +132,18 @@ static void end_view(dkv_ledgers *l, view *v) {
         dkv_world_snapshot(l->world, i, 0, &end, answered, l);
     }
     v->ended_ns = dkv_world_now(l->world);
-    if (v->n_read == ACCOUNTS) {
+    if (v->n_read == KEYS) {
         l->n_views++;
     } else {
         *v = (view){0};
     }
+}
+
+/* Only a replica lists a part of the ring. */
+static uint16_t choose_node(dkv_ledgers *l, const view *v) {
+    const dkv_ring *ring = dkv_world_ring(l->world);
+    if (!v->lists) return (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers);
+    return dkv_ring_replicas(ring, v->next.token)[below(l, dkv_ring_replication(ring))];
 }
 
 /* `current`: the ledger whose transactions run; NULL: none. */
@@ -95,23 +153,25 @@ static void step_reader(dkv_ledgers *l, const ledger *current) {
     view *v = &l->views[l->n_views];
     v->n_failed += l->is_calling;
     l->is_calling = false;
-    if (v->n_read == ACCOUNTS || v->n_failed >= TRIES_MAX) {
+    if (v->n_read == KEYS || v->n_failed >= TRIES_MAX) {
         end_view(l, v);
         return;
     }
     dkv_snapshot_request request = {.action = DKV_SNAPSHOT_TAKE, .is_admin = true};
     if (v->taken_ns) {
-        request = (dkv_snapshot_request){.action = DKV_SNAPSHOT_GET,
+        const char *key = v->lists ? v->of->prefix : v->of->names[v->n_read];
+        request = (dkv_snapshot_request){.action = v->lists ? DKV_SNAPSHOT_LIST : DKV_SNAPSHOT_GET,
                                          .handle = {l->handle, l->handle_len},
                                          .database = l->options.database,
-                                         .key = dkv_slice_of(v->of->names[v->n_read]),
+                                         .key = dkv_slice_of(key),
+                                         .from = v->next,
                                          .with_values = true};
     } else if (current) {
         *v = (view){.of = current, .asked_ns = now_ns};
     } else {
         return;
     }
-    uint16_t node = (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers);
+    uint16_t node = choose_node(l, v);
     l->is_calling = true;
     l->next_ns = now_ns + PATIENCE_NS;
     if (!dkv_world_snapshot(l->world, node, ++l->call, &request, answered, l)) l->next_ns = now_ns;
@@ -119,34 +179,68 @@ static void step_reader(dkv_ledgers *l, const ledger *current) {
 
 /* ---- transactions ---- */
 
-static int add_entry(dkv_ledgers *l, ledger *to, dkv_buf *commands) {
-    char amount[24];
-    unsigned first = (unsigned)below(l, ACCOUNTS);
-    unsigned second = (first + 1 + (unsigned)below(l, ACCOUNTS - 1)) % ACCOUNTS;
-    snprintf(amount, sizeof amount, "%" PRIu64, UINT64_C(1) << to->n);
-    to->accounts[to->n] = (uint8_t)(1u << first | 1u << second);
-    dkv_slice args[] = {dkv_slice_of("INCRBY"), dkv_slice_of(to->names[first]),
-                        dkv_slice_of(amount)};
-    int err = dkv_commands_add(commands, (dkv_args){args, 3});
-    args[1] = dkv_slice_of(to->names[second]);
-    return err ? err : dkv_commands_add(commands, (dkv_args){args, 3});
+#define ADD(commands, ...) add_command(commands, (const char *[]){__VA_ARGS__, NULL})
+
+static int add_command(dkv_buf *commands, const char *const *words) {
+    dkv_slice args[5];
+    size_t n = 0;
+    for (; words[n]; n++) args[n] = dkv_slice_of(words[n]);
+    return dkv_commands_add(commands, (dkv_args){args, n});
 }
 
-/* The other checks know an account from a request for it alone, so gets come first. */
+static int add_to_account(const ledger *to, unsigned account, dkv_buf *commands) {
+    char number[24];
+    snprintf(number, sizeof number, "%" PRIu64, account == BOOK ? to->n : UINT64_C(1) << to->n);
+    return account == BOOK ? ADD(commands, "HINCRBY", to->names[account], number, "1")
+                           : ADD(commands, "INCRBY", to->names[account], number);
+}
+
+/* A stub is deleted only after its creation was confirmed, so the order of the two is known. */
+static int add_stub(dkv_ledgers *l, ledger *to, dkv_buf *commands) {
+    unsigned stub = to->n / STUB_EACH, step = to->n % STUB_EACH;
+    const char *name = to->names[ACCOUNTS + stub];
+    if (step == 0) {
+        if (!l->options.uses_ttl || below(l, 2)) return ADD(commands, "SET", name, "1");
+        char ttl[16];
+        to->ttl_ms[stub] = 1 + (uint32_t)below(l, 1500);
+        snprintf(ttl, sizeof ttl, "%" PRIu32, to->ttl_ms[stub]);
+        return ADD(commands, "SET", name, "1", "PX", ttl);
+    }
+    const dkv_sim_op *creation = dkv_world_op(l->world, to->ops[to->n - step]);
+    if (step != STUB_LIFE || to->ttl_ms[stub] || !is_confirmed_before(creation, INT64_MAX))
+        return DKV_OK;
+    to->is_deleted[stub] = true;
+    return ADD(commands, "DEL", name);
+}
+
+static int add_entry(dkv_ledgers *l, ledger *to, dkv_buf *commands) {
+    bool has_book = dkv_world_op(l->world, to->book_opened)->answered_ns >= 0;
+    unsigned n = has_book ? ACCOUNTS : BOOK; /* a get must not meet a hash */
+    unsigned first = (unsigned)below(l, n);
+    unsigned second = (first + 1 + (unsigned)below(l, n - 1)) % n;
+    to->accounts[to->n] = (uint8_t)(1u << first | 1u << second);
+    int err = add_to_account(to, first, commands);
+    if (!err) err = add_to_account(to, second, commands);
+    return err ? err : add_stub(l, to, commands);
+}
+
+/* The other checks know a key from a request for it alone, so gets come first. */
 static int submit(dkv_ledgers *l, ledger *to, unsigned client) {
-    bool opens = to->n_opened < ACCOUNTS;
+    bool opens = to->n_opened < KEYS;
+    unsigned key = opens ? to->n_opened++ : 0;
     dkv_buf commands = {0};
     uint64_t number = 0;
     int err = opens ? DKV_OK : add_entry(l, to, &commands);
     dkv_request request = {.op = opens ? DKV_OP_GET : DKV_OP_TRANSACTION,
                            .level = DKV_LEVEL_QUORUM,
                            .database = l->options.database,
-                           .key = dkv_slice_of(to->names[opens ? to->n_opened++ : 0]),
+                           .key = dkv_slice_of(to->names[key]),
                            .commands = dkv_buf_slice(&commands)};
     if (!l->options.is_safe) request.timeout_ms = 1000 + (uint32_t)below(l, 4000);
     if (!err)
         err = dkv_world_submit(l->world, FIRST_CLIENT + client, DKV_SIM_ANY, &request, &number);
     if (!err && !opens) to->ops[to->n++] = number;
+    if (key == BOOK) to->book_opened = number;
     l->busy[client] = number + 1;
     dkv_buf_free(&commands);
     return err;
@@ -166,8 +260,9 @@ static ledger *choose_ledger(dkv_ledgers *l) {
     if (l->n == LEDGERS || dkv_world_now(l->world) < l->options.length_ns / LEDGERS * l->n)
         return NULL;
     ledger *next = &l->all[l->n++];
-    for (unsigned k = 0; k < ACCOUNTS; k++) {
-        snprintf(next->names[k], sizeof next->names[k], DKV_BANK_PREFIX "%c%u", 'a' + k, l->n);
+    snprintf(next->prefix, sizeof next->prefix, DKV_BANK_PREFIX "-l%c", (int)('0' + l->n));
+    for (unsigned k = 0; k < KEYS; k++) {
+        snprintf(next->names[k], sizeof next->names[k], "%s%c", next->prefix, (int)('a' + k));
     }
     return next;
 }
@@ -186,20 +281,42 @@ int dkv_ledgers_step(dkv_ledgers *l, bool begins) {
 
 /* ---- the check ---- */
 
-/* What is wrong with transaction i in this view; NULL: nothing. */
-static const char *fault_of(const dkv_ledgers *l, const view *v, unsigned i) {
+/* The mask of the accounts that have transaction i. */
+static unsigned accounts_with(const view *v, unsigned i) {
     unsigned found = 0;
     for (unsigned k = 0; k < ACCOUNTS; k++) found |= ((uint64_t)v->balances[k] >> i & 1u) << k;
+    return found;
+}
+
+/* What is wrong with transaction i in this view; NULL: nothing. */
+static const char *fault_of(const dkv_ledgers *l, const view *v, unsigned i) {
+    unsigned found = accounts_with(v, i);
     if (i >= v->of->n) return found ? "a change that nobody has made" : NULL;
     const dkv_sim_op *op = dkv_world_op(l->world, v->of->ops[i]);
-    bool was_confirmed = op->answered_ns >= 0 && op->answered_ns < v->asked_ns && !op->result.err;
+    bool was_confirmed = is_confirmed_before(op, v->asked_ns);
     if (!found) return was_confirmed ? "nothing of a transaction that was confirmed before" : NULL;
     if (found != v->of->accounts[i]) return "a part of a transaction";
     return op->invoked_ns > v->taken_ns ? "a transaction that began later" : NULL;
 }
 
+/* The same for the stub that transaction i creates. It lives as long as the value of a put. */
+static const char *fault_of_stub(const dkv_ledgers *l, const dkv_check *check, const view *v,
+                                 unsigned i) {
+    unsigned stub = i / STUB_EACH;
+    bool is_present = v->present >> (ACCOUNTS + stub) & 1;
+    if (!accounts_with(v, i)) return is_present ? "a key without its transaction" : NULL;
+    if (v->of->is_deleted[stub] && accounts_with(v, i + STUB_LIFE))
+        return is_present ? "a key that one of its transactions has deleted" : NULL;
+    dkv_sim_op put = *dkv_world_op(l->world, v->of->ops[i]);
+    put.request.op = DKV_OP_PUT;
+    put.request.ttl_ms = v->of->ttl_ms[stub];
+    dkv_lifetime life = dkv_check_lifetime(check, l->world, &put);
+    if (is_present) return v->asked_ns > life.gone_ns ? "a key that had expired" : NULL;
+    return v->taken_ns < life.sure_ns ? "lost a key that one of its transactions has made" : NULL;
+}
+
 static bool is_excused(const dkv_ledgers *l, const dkv_check *check, const view *v) {
-    for (unsigned k = 0; k < ACCOUNTS; k++) {
+    for (unsigned k = 0; k < KEYS; k++) {
         if (dkv_check_kept_until(check, l->world, l->options.database, v->of->names[k]) <
             v->ended_ns)
             return true;
@@ -213,7 +330,8 @@ bool dkv_ledgers_check(dkv_ledgers *l, const dkv_check *check, dkv_violation *ou
         if (is_excused(l, check, v)) continue;
         l->n_checked++;
         for (unsigned i = 0; i < 64; i++) {
-            const char *fault = fault_of(l, v, i);
+            const char *fault = v->fault ? v->fault : fault_of(l, v, i);
+            if (!fault && i < ENTRIES && i % STUB_EACH == 0) fault = fault_of_stub(l, check, v, i);
             if (!fault) continue;
             return dkv_check_fail(out, DKV_RULE_NOT_SERIAL, i < v->of->n ? v->of->ops[i] : NONE,
                                   NONE, "the snapshot of %" PRId64 " ms has %s",

@@ -1,10 +1,14 @@
-/* The snapshots of a campaign (snapshot/snapshot.h), if its options ask for them.
+/* The snapshots of a campaign (snapshot/snapshot.h).
  *
  * A *ledger* has a few accounts. Its transaction number i adds 2^i to two of them, so a balance
- * says which transactions it contains. Meanwhile a client takes snapshots at any node, waits a
- * little, and gets each account through any node. A snapshot may fail. Otherwise it must have each
- * transaction in both accounts or in none, all that were confirmed before it was asked for, and
- * none that began after its answer. */
+ * says which transactions it contains. The last account is a hash of many pages instead, which gets
+ * a field i. Some transactions also create a *stub*: a key that expires, or that a later one
+ * deletes.
+ *
+ * Meanwhile a client takes snapshots at any node, and waits a little. Then it gets each key through
+ * any node, or lists the ledger. A snapshot may fail. Otherwise it must have each transaction in
+ * both accounts or in none, all that were confirmed before it was asked for, and none that began
+ * after its answer. It must have the stubs that these transactions leave at its time. */
 #ifndef DKV_CAMPAIGN_LEDGERS_H
 #define DKV_CAMPAIGN_LEDGERS_H
 

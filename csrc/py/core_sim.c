@@ -598,15 +598,16 @@ static PyObject *excuses_new(const dkv_excuses *counts) {
 
 static PyObject *report_new(const dkv_campaign_report *report) {
     return Py_BuildValue(
-        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N}", "violation",
+        "{s:N,s:I,s:N,s:i,s:i,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:K,s:L,s:N}", "violation",
         report->ok ? Py_NewRef(Py_None) : violation_new(&report->violation), "faults",
         (unsigned)report->faults, "n_faults", fault_counts_new(report), "n_nodes",
         (int)report->n_nodes, "replication", (int)report->replication, "ops",
         (unsigned long long)report->ops, "applied", (unsigned long long)report->applied, "found",
         (unsigned long long)report->found, "misses_alone", (unsigned long long)report->misses_alone,
-        "messages", (unsigned long long)report->messages, "events",
-        (unsigned long long)report->events, "trace_hash", (unsigned long long)report->trace_hash,
-        "ns", (long long)report->ns, "excuses", excuses_new(&report->excuses));
+        "snapshots", (unsigned long long)report->snapshots, "messages",
+        (unsigned long long)report->messages, "events", (unsigned long long)report->events,
+        "trace_hash", (unsigned long long)report->trace_hash, "ns", (long long)report->ns,
+        "excuses", excuses_new(&report->excuses));
 }
 
 static PyObject *world_campaign(PyObject *class, PyObject *args) {

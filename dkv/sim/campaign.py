@@ -92,6 +92,9 @@ class Campaign:
     misses_alone: int = 0
     """Reads of missing keys that needed only one replica."""
 
+    snapshots: int = 0
+    """Snapshots that were read and checked."""
+
 
 def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False) -> Campaign:
     """Runs the campaign of `seed`. The seed chooses some of the kinds in `faults`, and at least
@@ -123,6 +126,7 @@ def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False
         applied=report["applied"],
         found=report["found"],
         misses_alone=report["misses_alone"],
+        snapshots=report["snapshots"],
         messages=report["messages"],
         events=report["events"],
         trace_hash=report["trace_hash"],
@@ -151,11 +155,14 @@ class Tally:
     """The first seed with a violation; later campaigns are not counted."""
 
     excuses: tuple[Excuse, ...] = ()
+    snapshots: int = 0
+    """Snapshots that were read and checked."""
 
     def add(self, other: Tally) -> None:
         """Adds the next campaign, or several."""
         self.campaigns += other.campaigns
         self.operations += other.operations
+        self.snapshots += other.snapshots
         self.messages += other.messages
         self.events += other.events
         self.seconds += other.seconds
@@ -180,6 +187,7 @@ class Tally:
         return (
             f"{self.campaigns:,} campaigns, {self.seconds:,.0f} s of virtual time: "
             f"{self.operations:,} operations, {self.messages:,} messages, "
+            f"{self.snapshots:,} snapshots checked, "
             f"{self.faults.total():,} faults ({faults or 'none'})"
         )
 
@@ -189,10 +197,16 @@ def run_many(seeds: Iterable[int], faults: Collection[str], jobs: int) -> Tally:
 
     def run(seed: int) -> Tally:
         one = campaign(seed, faults=faults)
-        violated = None if one.violation is None else seed
-        counts = Counter(one.faults)
         return Tally(
-            1, one.operations, one.messages, one.events, one.seconds, counts, violated, one.excuses
+            campaigns=1,
+            operations=one.operations,
+            messages=one.messages,
+            events=one.events,
+            seconds=one.seconds,
+            faults=Counter(one.faults),
+            violated=None if one.violation is None else seed,
+            excuses=one.excuses,
+            snapshots=one.snapshots,
         )
 
     total = Tally()
@@ -215,7 +229,7 @@ def describe(run: Campaign) -> Iterator[str]:
         f"seed {run.seed}: {run.nodes} nodes, {run.replication} replicas; "
         f"{run.operations} operations ({run.applied} applied, {run.found} found, "
         f"{run.misses_alone} missed alone), "
-        f"{run.messages} messages, faults: {faults or 'none'}; "
+        f"{run.messages} messages, {run.snapshots} snapshots checked, faults: {faults or 'none'}; "
         f"{run.seconds:.1f} s; trace {run.trace_hash:016x}"
     )
     if run.violation is None:

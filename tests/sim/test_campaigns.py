@@ -28,6 +28,7 @@ def test_all_promises_are_kept() -> None:
     if tally.violated is not None:
         pytest.fail(failing(sim.campaign(tally.violated)))
     assert tally.campaigns == SEEDS - QUICK_SEEDS >= LIMITS_HOLD_FROM
+    assert tally.snapshots > 1000
     assert not [str(excuse) for excuse in tally.too_often()]
 
 
@@ -94,6 +95,8 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
     assert sum(run.applied for run in runs) > 5000
     assert sum(run.found for run in runs) > 5000
     assert sum(run.misses_alone > 20 for run in runs if run.replication > 1) >= 5
+    assert {run.seed % 16 for run in runs if run.snapshots} == {11}
+    assert sum(run.snapshots for run in runs) > 50
     outcomes = {operation.outcome for run in runs for operation in run.world.history}
     assert outcomes == {None, "applied", "not applied", "unknown"}
 
@@ -195,6 +198,14 @@ def run_program(*options: str) -> subprocess.CompletedProcess[str]:
 def test_a_normal_build_has_no_planted_bugs() -> None:
     done = run_program("--plant", "BELIEVE_OLDER")
     assert done.returncode == 2 and "planted" in done.stdout
+
+
+def test_the_program_counts_the_checked_snapshots() -> None:
+    checked = sim.campaign(11, faults=[]).snapshots
+    assert checked > 0
+    for options in (["--seed=11"], ["--seed=11", "--seeds=2"]):
+        done = CliRunner().invoke(program.main, ["--no-faults", *options])
+        assert done.exit_code == 0 and f" {checked} snapshots checked" in done.output, done.output
 
 
 def test_the_program_prints_totals_or_a_trace() -> None:

@@ -100,7 +100,7 @@ PLANTS = {
     "IGNORE_OWN_MISSED": Plant("NOT_CONVERGED", "one_way", 1, "although a link to it exists"),
     "TELL_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade one_way", 9, "missed"),
     "LEAVE_AT_ONCE": Plant("NOTICED_RESTART", "restart"),
-    "RELEASE_AT_ONCE": Plant("NOTICED_RESTART", "restart", 59),
+    "RELEASE_AT_ONCE": Plant("NOTICED_RESTART", "restart", 60),
     "RETRY_UNKNOWN": Plant("NOT_LINEAR REPEATED_WRITE", "restart kill", 28),
     "RETRY_WHEN_GONE": Plant("LATE_WRITE", "restart slow_disk", 351),
     "DECIDE_AT_ONCE": Plant("NOTICED_RESTART", "restart", 299),
