@@ -19,12 +19,16 @@
  *                     BROADCAST and its reply (node/broadcast.h)
  *   3       0.3.0     META 5
  *                     pages (store/pages.h), the messages about them, and their fields in APPLY
+ *                     roots of collections (model/tree.h), and locks with roots
  *                     streams (value/stream.h); answers of the kind BY_KEY
+ *                     the commands with level 3 in value/table.c
  *                     CommandReply.missing and Error.reason in replies to peers
  *                     homes (coordinator/meeting.h); tickets, Message.terms, TRACE, NOTICE and
  *                     their replies (coordinator/doubt.h); offers (coordinator/offer.h)
- *                     roots and pages (model/tree.h)
- *                     Broadcast.kind (node/broadcast.h)
+ *                     transactions with more keys (model/transaction.h); STAGE, and decisions
+ *                     with staged states (coordinator/steps.h)
+ *                     answers with the publications of scripts
+ *                     questions to all nodes: Broadcast.kind (model/publication.h)
  *                     CUT and its reply; copies of receipts (snapshot/snapshot.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
