@@ -318,6 +318,12 @@
     X(GUESS_DECISION)       /* a snapshot takes the newest decision although a witness is gone */  \
     X(REPLAY_COMMIT)        /* a snapshot applies a commit to keys without its lock */             \
     X(EXPIRE_BY_NOW)        /* the keys of a snapshot expire after its moment */                   \
+    X(CONFIRM_IN_HOLD)      /* with an interval, a node that holds goes on writing its log */      \
+    X(DATABASES_NOW)        /* a snapshot lacks a database that was emptied after the cut */       \
+    X(LOSE_EXPIRED)         /* a cut loses the values that expire after it */                      \
+    X(LIVE_DECISION)        /* a snapshot settles a lock by a decision from after the cut */       \
+    X(PREFER_COMMIT)        /* a snapshot takes any commit that a witness has */                   \
+    X(TIME_BY_GUESS)        /* a snapshot gets its time from a clock that nobody has confirmed */  \
     X(STARVE_FULL_INDEX)    /* a full index gets none of the keys that it has missed */            \
     X(REFUSE_DECISION)      /* a full index has no room for the decision of a transaction */       \
     X(ENDLESS_RESERVE)      /* a full index takes decisions and missed keys without a limit */     \

@@ -27,7 +27,8 @@
  *    locks could get different answers. That read fails instead.
  * 9. A lock stands for the key's change if its decision is a commit, and otherwise for the state in
  *    the lock. A key without the lock stays as it is. Nothing is resolved or written back.
- * 10. Keys expire by the time in the handle.
+ * 10. Keys expire by the time in the handle. A starter whose time is only a guess (member/clocks.c)
+ *    takes no snapshot: a fast clock would leave living keys out.
  * 11. Pages never change, so ordinary loads get them, also from cuts (replica/loads.h). A client
  *    reads a collection without a flat form by DKV.DUMP (value/dump.h).
  *

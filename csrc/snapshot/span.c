@@ -132,13 +132,19 @@ static bool choose(span *s, wanted *one, uint32_t *size) {
         }
         bool is_agreed =
             (unsigned)__builtin_popcount(holders) >= s->majority || DKV_PLANTED(READ_ONE_WITNESS);
+        if (s->asked.is_decision && DKV_PLANTED(PREFER_COMMIT)) { /* a commit is longest */
+            if (sizes[i] < *size) continue;
+            *one = (wanted){one->hash, versions[i], (uint8_t)holders};
+            *size = sizes[i];
+            continue;
+        }
         if (!is_agreed && s->asked.is_decision && DKV_PLANTED(IGNORE_LONE_COMMIT)) continue;
         if (!is_agreed && dkv_version_cmp(versions[i], one->version) <= 0) continue;
         *one = (wanted){one->hash, versions[i], (uint8_t)holders};
         *size = sizes[i];
         if (is_agreed) return true;
     }
-    return false;
+    return DKV_PLANTED(PREFER_COMMIT);
 }
 
 /* Fills `all`, and ends the span earlier if the records would not fit. */

@@ -2,6 +2,7 @@
  *
  *   LINKS -> HOLDS      look_at_links: the members that can be reached are known
  *   HOLDS -> RELEASES   release: all have answered, or the time is up
+ *   HOLDS -> end        release: the time of the cluster is a guess
  *   RELEASES -> end     conclude: there are enough witnesses, or this was the last try
  *   RELEASES -> LINKS   conclude: there are too few */
 #include <stdlib.h>
@@ -11,6 +12,9 @@
 
 #define TOO_FEW_WITNESSES \
     "a snapshot needs a majority of the replicas of each key, and too few nodes answer in time"
+#define NEEDS_TIME                                                                                \
+    "keys expire by the time of a snapshot, and this node cannot be sure what time it is before " \
+    "it has reached another node"
 
 typedef enum starter_phase { LINKS, HOLDS, RELEASES } starter_phase;
 
@@ -148,6 +152,12 @@ static void conclude(dkv_replica *replica, const dkv_moment *at, starter *s) {
 static void release(dkv_replica *replica, const dkv_moment *at, starter *s) {
     dkv_time now;
     dkv_replica_time(replica, at, at->now_ns, &now);
+    if (now.is_guess && !DKV_PLANTED(TIME_BY_GUESS)) {
+        tell(replica, at, s, IS_HOLDING, DKV_CUT_DROP);
+        tell(replica, at, s, IS_ASKED, DKV_CUT_DROP);
+        fail(replica, at, s, DKV_ERR_UNAVAILABLE, NEEDS_TIME);
+        return;
+    }
     s->time_ms = now.earliest_ms;
     s->phase = RELEASES;
     s->awaited = 0;

@@ -141,8 +141,15 @@ static kept *kept_new(dkv_replica *replica, uint64_t id, int64_t until_ns) {
     return k;
 }
 
-static int hold(dkv_replica *replica, const dkv_moment *at, const dkv_cut_body *asked,
-                uint32_t *databases) {
+static uint32_t databases_in_use(const dkv_replica *replica) {
+    uint32_t databases = 0;
+    for (uint8_t i = 0; i <= DKV_DATABASE_RESERVED; i++) {
+        if (dkv_store_values(replica->options.store, i)) databases |= 1u << i;
+    }
+    return databases;
+}
+
+static int hold(dkv_replica *replica, const dkv_moment *at, const dkv_cut_body *asked) {
     if (asked->epoch != replica->options.placement->map->epoch) return DKV_ERR_EPOCH;
     if (replica->is_stopping || dkv_replica_may_be_lost(replica)) return DKV_ERR_UNAVAILABLE;
     if (asked->hold_ms > DKV_HOLD_MS << (HOLD_TRIES - 1) || find(replica, asked->snapshot)) {
@@ -162,9 +169,6 @@ static int hold(dkv_replica *replica, const dkv_moment *at, const dkv_cut_body *
     self->held_ns = at->now_ns;
     self->held_id = k->id;
     dkv_store_hold(replica->options.store, !DKV_PLANTED(NO_HOLD));
-    for (uint8_t i = 0; i <= DKV_DATABASE_RESERVED; i++) {
-        if (dkv_store_values(replica->options.store, i)) *databases |= 1u << i;
-    }
     return DKV_OK;
 }
 
@@ -238,9 +242,11 @@ dkv_cut_body dkv_witness_answer(dkv_replica *replica, const dkv_moment *at,
                                 const dkv_cut_body *asked) {
     dkv_cut_body reply = {.step = asked->step, .snapshot = asked->snapshot};
     if (asked->step == DKV_CUT_HOLD) {
-        reply.err = hold(replica, at, asked, &reply.databases);
+        reply.err = hold(replica, at, asked);
+        if (!reply.err && !DKV_PLANTED(DATABASES_NOW)) reply.databases = databases_in_use(replica);
     } else if (asked->step == DKV_CUT_RELEASE) {
         reply.err = release(replica, at, asked->snapshot);
+        if (DKV_PLANTED(DATABASES_NOW)) reply.databases = databases_in_use(replica);
     } else if (asked->step == DKV_CUT_VERSIONS) {
         reply.from = asked->from;
         reply.upto = asked->upto;

@@ -73,6 +73,11 @@ static bool is_before(const dkv_store *store, const dkv_cut *cut, const dkv_inde
     return (number << 32 | at.offset) < cut->place;
 }
 
+static bool is_shown_by_a_bug(const dkv_index_entry *later) {
+    return DKV_PLANTED(SHOW_NEW_KEY) ||
+           (DKV_PLANTED(LIVE_DECISION) && dkv_index_database(later) == DKV_DATABASE_RESERVED);
+}
+
 static uint64_t memory_of(const dkv_cuts *cuts) {
     uint64_t bytes = 0;
     for (unsigned i = 0; i < cuts->n; i++) {
@@ -124,7 +129,7 @@ size_t dkv_cut_page(const dkv_store *store, const dkv_cut *cut, dkv_key_hash fro
     for (size_t i = 0; i < n_live && dkv_key_hash_cmp(live[i].hash, *upto) <= 0; i++) {
         while (k < n_kept && dkv_key_hash_cmp(kept[k].hash, live[i].hash) < 0) out[n++] = kept[k++];
         bool is_new = k == n_kept || dkv_key_hash_cmp(kept[k].hash, live[i].hash) != 0;
-        if (is_before(store, cut, &live[i]) || (is_new && DKV_PLANTED(SHOW_NEW_KEY))) {
+        if (is_before(store, cut, &live[i]) || (is_new && is_shown_by_a_bug(&live[i]))) {
             out[n++] = live[i];
         }
     }
@@ -136,7 +141,7 @@ bool dkv_cut_find(const dkv_store *store, const dkv_cut *cut, dkv_key_hash hash,
                   dkv_index_entry *out) {
     if (dkv_index_get(&cut->records, hash, out)) return true;
     return dkv_index_get(&store->index, hash, out) &&
-           (is_before(store, cut, out) || DKV_PLANTED(SHOW_NEW_KEY));
+           (is_before(store, cut, out) || is_shown_by_a_bug(out));
 }
 
 bool dkv_cuts_find_page(const dkv_cuts *cuts, dkv_key_hash hash, dkv_index_entry *out) {

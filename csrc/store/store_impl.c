@@ -66,7 +66,9 @@ int dkv_store_log_dropped(dkv_store *store, const dkv_log_dropped *dropped) {
 }
 
 void dkv_store_remove_entry(dkv_store *store, const dkv_index_entry *entry) {
-    if (store->cuts.n && !DKV_PLANTED(SWEEP_CUT)) dkv_cuts_keep(store, entry);
+    bool is_lost =
+        DKV_PLANTED(SWEEP_CUT) || (DKV_PLANTED(LOSE_EXPIRED) && !dkv_index_is_tombstone(entry));
+    if (store->cuts.n && !is_lost) dkv_cuts_keep(store, entry);
     dkv_index_remove(&store->index, entry->hash);
     dkv_replaced_forget(&store->replaced, entry->hash, entry->version);
     dkv_segments_remove_live(&store->segments, entry->location, store->append.durable);
@@ -241,6 +243,7 @@ void dkv_store_retry(dkv_store *store) {
 }
 
 dkv_disk_job *dkv_store_next_log_job(dkv_store *store) {
-    bool waits = store->catalogs.n_false > 0 || store->cuts.holds;
+    bool holds = store->cuts.holds && !(DKV_PLANTED(CONFIRM_IN_HOLD) && store->append.interval_ns);
+    bool waits = store->catalogs.n_false > 0 || holds;
     return waits ? NULL : dkv_append_next_job(&store->append);
 }

@@ -159,6 +159,44 @@ static void keys_expire_by_the_time_of_the_snapshot(void) {
     teardown();
 }
 
+/* The second member is joining, and does not run. So the first one alone is a majority. */
+static void no_snapshot_has_a_time_that_is_a_guess(void) {
+    dkv_cluster_map *wanted;
+    choose_plant();
+    setup(1, 1);
+    take_pages();
+    CHECK(!await(command(0, "SET living 1 PX 60000"))->err);
+    CHECK(!dkv_cluster_map_clone(map, &wanted));
+    wanted->epoch++;
+    CHECK(!dkv_cluster_map_add(wanted, &(dkv_member){.id = "n2"}));
+    step(0, (dkv_event){.kind = DKV_EVENT_CHANGE, .change = {++n_asked, wanted}});
+    dkv_cluster_map_del(wanted);
+    ADVANCE_UNTIL(dkv_node_map(nodes[0].node)->n_members == 2);
+    nodes[0].skew_ms = 3600000;
+    advance(1000);
+    const answer *taking = await(begin_taking(0));
+    CHECK(taking->err || shows(0, &taken, "living", "1"));
+    CHECK(taking->err == DKV_ERR_UNAVAILABLE && strstr(last_detail, "what time it is"));
+    teardown();
+}
+
+static void a_database_that_is_emptied_in_the_hold_is_named(void) {
+    dkv_request request = {
+        .op = DKV_OP_PUT, .level = DKV_LEVEL_ALL, .database = 3, .key = dkv_slice_of("x")};
+    prepare();
+    CHECK(!await(ask(H, &request))->err);
+    park_all_to(H, DKV_MSG_CUT_REPLY, true);
+    const answer *taking = begin_taking(H);
+    request.op = DKV_OP_DELETE;
+    ask(H, &request);
+    flow();
+    for (int i = 0; i < 3; i++) CHECK(!dkv_store_values(store_of(i), 3));
+    go_on();
+    moment m = result_of(taking);
+    CHECK(dkv_le32(m.bytes + HEAD - 4) == (1u << 0 | 1u << 3));
+    teardown();
+}
+
 static void the_pages_of_a_deleted_collection_stay(void) {
     leaf_bytes = 8;
     sweep_ms = 50;
@@ -343,14 +381,14 @@ static void bad_requests_are_refused(void) {
 
 /* ---- transactions ---- */
 
+static void store_at(int i, dkv_record record, uint64_t origin) {
+    record.version = (dkv_version){dkv_hlc_of_ms(wall_ms(H)), origin};
+    CHECK(!dkv_store_apply(store_of(i), &record, UINT64_MAX >> 2, NULL));
+}
+
 static void store_everywhere(uint8_t database, dkv_slice key, uint8_t type, dkv_slice value) {
-    dkv_record record = {.database = database,
-                         .key = key,
-                         .value = value,
-                         .type = type,
-                         .version = {dkv_hlc_of_ms(wall_ms(H)), 7}};
-    for (int i = 0; i < 3; i++)
-        CHECK(!dkv_store_apply(store_of(i), &record, UINT64_MAX >> 2, NULL));
+    dkv_record record = {.database = database, .key = key, .value = value, .type = type};
+    for (int i = 0; i < 3; i++) store_at(i, record, 7);
 }
 
 /* The lock has the state "1", and perhaps the staged state "3" (coordinator/steps.h). */
@@ -386,6 +424,67 @@ static void a_commit_changes_only_the_keys_that_have_its_lock(void) {
     moment m = take(H);
     CHECK(!list(B, &m, "a") && n_keys == 4);
     CHECK(balances[0] == 2 && balances[1] == 5 && balances[2] == 3 && balances[3] == 1);
+    teardown();
+}
+
+/* Returns the id of an attempt that has locked "a0". */
+static dkv_version prepare_lock(void) {
+    prepare();
+    dkv_version id = {dkv_hlc_of_ms(wall_ms(H)), 9};
+    lock_everywhere("a0", id, false);
+    return id;
+}
+
+/* A commit makes "a0" 2. An abort is newer than a commit. */
+static void decide_at(int i, dkv_version id, bool commits) {
+    uint8_t key[DKV_DECISION_KEY_BYTES];
+    dkv_buf changes = {0};
+    dkv_key_change change = {
+        0, dkv_slice_of("a0"), {.is_present = true, .bytes = dkv_slice_of("2")}};
+    if (commits) CHECK(!dkv_key_changes_add(&changes, &change));
+    dkv_decision_key(id, key);
+    dkv_record record = {.database = DKV_DATABASE_RESERVED,
+                         .key = {key, sizeof key},
+                         .value = commits ? dkv_buf_slice(&changes) : dkv_slice_of("a"),
+                         .type = commits ? DKV_TYPE_COMMIT : 0};
+    store_at(i, record, commits ? 7 : 8);
+    dkv_buf_free(&changes);
+}
+
+static void a_commit_after_the_moment_does_not_count(void) {
+    dkv_version id = prepare_lock();
+    moment m = take(H);
+    for (int i = 0; i < 3; i++) decide_at(i, id, true);
+    for (int i = 0; i < 3; i++) CHECK(shows(i, &m, "a0", "1"));
+    m = take(H);
+    CHECK(shows(B, &m, "a0", "2"));
+    teardown();
+}
+
+static void a_commit_that_has_lost_does_not_count(void) {
+    dkv_version id = prepare_lock();
+    for (int i = 0; i < 3; i++) decide_at(i, id, i == C);
+    moment m = take(H);
+    for (int i = 0; i < 3; i++) CHECK(shows(i, &m, "a0", "1"));
+    teardown();
+}
+
+/* The absent replica may have confirmed it too. */
+static void a_commit_that_one_of_two_witnesses_has_counts(void) {
+    dkv_version id = prepare_lock();
+    kill(C);
+    advance(100);
+    decide_at(B, id, true);
+    moment m = take(H);
+    CHECK(shows(H, &m, "a0", "2"));
+    teardown();
+}
+
+static void no_decision_is_guessed_without_a_witness(void) {
+    decide_at(H, prepare_lock(), true);
+    moment m = take(H);
+    CHECK(shows(B, &m, "a0", "1"));
+    CHECK(!act(C, &m, DKV_SNAPSHOT_END) && look_up(B, &m, "a0") == DKV_ERR_PRECONDITION);
     teardown();
 }
 
@@ -497,6 +596,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_snapshot_shows_its_moment),
     CHECK_TEST(five_nodes_list_each_key_once_also_without_one),
     CHECK_TEST(keys_expire_by_the_time_of_the_snapshot),
+    CHECK_TEST(no_snapshot_has_a_time_that_is_a_guess),
+    CHECK_TEST(a_database_that_is_emptied_in_the_hold_is_named),
     CHECK_TEST(the_pages_of_a_deleted_collection_stay),
     CHECK_TEST(a_write_that_one_witness_has_counts),
     CHECK_TEST(a_witness_that_has_lost_its_disk_does_not_count),
@@ -511,6 +612,10 @@ static const check_test tests[] = {
     CHECK_TEST(the_last_snapshot_is_for_admins),
     CHECK_TEST(bad_requests_are_refused),
     CHECK_TEST(a_commit_changes_only_the_keys_that_have_its_lock),
+    CHECK_TEST(a_commit_after_the_moment_does_not_count),
+    CHECK_TEST(a_commit_that_has_lost_does_not_count),
+    CHECK_TEST(a_commit_that_one_of_two_witnesses_has_counts),
+    CHECK_TEST(no_decision_is_guessed_without_a_witness),
     CHECK_TEST(transfers_are_whole_in_any_order_of_messages),
 };
 
