@@ -158,10 +158,7 @@ void dkv_call_snapshot(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t
 void dkv_call_map(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     dkv_host *host = user;
     (void)timeout_ms;
-    if (dkv_call_is_astray(host, call, bytes)) return;
-    if (!dkv_call_may(host, call, DKV_ACTION_MAP, (dkv_slice){0})) return;
-    dkv_host_refresh_clock(host);
-    host->scratch.len = 0;
+    if (!dkv_call_begin_report(host, call, bytes, DKV_ACTION_MAP)) return;
     int err = dkv_wire_put_map(&host->scratch, dkv_node_map(host->node));
     uint64_t time_ms = dkv_node_time(host->node, host->now_ns, host->wall_ms);
     if (!err) err = dkv_wire_put_map_time(&host->scratch, time_ms);

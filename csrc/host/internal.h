@@ -522,6 +522,11 @@ bool dkv_call_is_astray(dkv_host *host, dkv_rpc_call *call, dkv_slice request);
  * has no right to this, refuses the call and returns false. */
 bool dkv_call_may(dkv_host *host, dkv_rpc_call *call, dkv_action action, dkv_slice start);
 
+/* Begins such a call if its request has no arguments and its reply is built in scratch. Returns
+ * false if it has refused the call. */
+bool dkv_call_begin_report(dkv_host *host, dkv_rpc_call *call, dkv_slice request,
+                           dkv_action action);
+
 /* The `client` of a request is its dkv_rpc_call. */
 extern const dkv_front_end dkv_call_front_end;
 

@@ -39,6 +39,15 @@ bool dkv_call_may(dkv_host *host, dkv_rpc_call *call, dkv_action action, dkv_sli
     return false;
 }
 
+bool dkv_call_begin_report(dkv_host *host, dkv_rpc_call *call, dkv_slice request,
+                           dkv_action action) {
+    if (dkv_call_is_astray(host, call, request)) return false;
+    if (!dkv_call_may(host, call, action, (dkv_slice){0})) return false;
+    dkv_host_refresh_clock(host);
+    host->scratch.len = 0;
+    return true;
+}
+
 void dkv_call_reply_scratch(dkv_host *host, dkv_rpc_call *call, int err) {
     if (err) {
         dkv_call_refuse(host, call, err, dkv_err_sentence(err));

@@ -147,10 +147,7 @@ static int put_status(const dkv_host *host, dkv_buf *out) {
 void dkv_call_status(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     dkv_host *host = user;
     (void)timeout_ms;
-    if (dkv_call_is_astray(host, call, bytes)) return;
-    if (!dkv_call_may(host, call, DKV_ACTION_STATUS, (dkv_slice){0})) return;
-    dkv_host_refresh_clock(host);
-    host->scratch.len = 0;
+    if (!dkv_call_begin_report(host, call, bytes, DKV_ACTION_STATUS)) return;
     int err = put_status(host, &host->scratch);
     dkv_call_reply_scratch(host, call, err);
 }

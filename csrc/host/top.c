@@ -149,9 +149,6 @@ static int put_top(const dkv_host *host, const dkv_caller *caller, dkv_buf *out)
 void dkv_call_top(void *user, dkv_rpc_call *call, dkv_slice bytes, uint32_t timeout_ms) {
     dkv_host *host = user;
     (void)timeout_ms;
-    if (dkv_call_is_astray(host, call, bytes)) return;
-    if (!dkv_call_may(host, call, DKV_ACTION_STATUS, (dkv_slice){0})) return;
-    dkv_host_refresh_clock(host);
-    host->scratch.len = 0;
+    if (!dkv_call_begin_report(host, call, bytes, DKV_ACTION_STATUS)) return;
     dkv_call_reply_scratch(host, call, put_top(host, dkv_rpc_call_caller(call), &host->scratch));
 }

@@ -96,40 +96,26 @@ static dkv_fill fill_of(dkv_fill before, bool is_full, unsigned percent) {
     return percent >= (before ? LOW_PERCENT : HIGH_PERCENT) ? DKV_FILL_HIGH : DKV_FILL_LOW;
 }
 
-static void check_index(dkv_host *host, const dkv_store_stats *stats) {
+/* Notes how full the index is, or else the disk, and logs a change. */
+static void note_fill(dkv_host *host, bool is_index, bool is_full, unsigned percent) {
+    const char *part = is_index ? "index" : "disk", *refused = is_index ? "keys" : "values";
+    const char *cure = is_index ? DKV_CURE_INDEX : DKV_CURE_DISK;
     char line[DKV_DETAIL_MAX];
-    unsigned percent = percent_of(stats->index_used_bytes, stats->index_limit_bytes);
-    dkv_fill before = host->trouble.index, now = fill_of(before, stats->index_full, percent);
-    host->trouble.index = now;
+    dkv_fill *fill = is_index ? &host->trouble.index : &host->trouble.disk;
+    dkv_fill before = *fill, now = fill_of(before, is_full, percent);
+    *fill = now;
     if (now == DKV_FILL_FULL && before != now) {
-        dkv_host_log(host, DKV_LOG_WARN, "index_full",
-                     "the index is full, so this node refuses new keys: " DKV_CURE_INDEX);
+        snprintf(line, sizeof line, "the %s is %s, so this node refuses new %s: %s", part,
+                 is_index ? "full" : "almost full", refused, cure);
+        dkv_host_log(host, DKV_LOG_WARN, is_index ? "index_full" : "disk_full", line);
     } else if (before == DKV_FILL_FULL && now != before) {
-        dkv_host_log(host, DKV_LOG_INFO, "index_has_room", "the index has room for new keys again");
+        snprintf(line, sizeof line, "the %s has room for new %s again", part, refused);
+        dkv_host_log(host, DKV_LOG_INFO, is_index ? "index_has_room" : "disk_has_room", line);
     } else if (now > before) {
         snprintf(line, sizeof line,
-                 "the index is %u %% full, and at 100 %% this node refuses new keys: %s", percent,
-                 DKV_CURE_INDEX);
-        dkv_host_log(host, DKV_LOG_WARN, "index_fills", line);
-    }
-}
-
-static void check_disk(dkv_host *host, const dkv_store_stats *stats) {
-    char line[DKV_DETAIL_MAX];
-    unsigned percent = percent_of(stats->disk_used_bytes, stats->disk_limit_bytes);
-    bool is_full = dkv_store_is_almost_full(dkv_node_store(host->node));
-    dkv_fill before = host->trouble.disk, now = fill_of(before, is_full, percent);
-    host->trouble.disk = now;
-    if (now == DKV_FILL_FULL && before != now) {
-        dkv_host_log(host, DKV_LOG_WARN, "disk_full",
-                     "the disk is almost full, so this node refuses new values: " DKV_CURE_DISK);
-    } else if (before == DKV_FILL_FULL && now != before) {
-        dkv_host_log(host, DKV_LOG_INFO, "disk_has_room", "the disk has room for new values again");
-    } else if (now > before) {
-        snprintf(line, sizeof line,
-                 "the disk is %u %% full, and at 100 %% this node refuses new values: %s", percent,
-                 DKV_CURE_DISK);
-        dkv_host_log(host, DKV_LOG_WARN, "disk_fills", line);
+                 "the %s is %u %% full, and at 100 %% this node refuses new %s: %s", part, percent,
+                 refused, cure);
+        dkv_host_log(host, DKV_LOG_WARN, is_index ? "index_fills" : "disk_fills", line);
     }
 }
 
@@ -137,8 +123,10 @@ void dkv_trouble_check(dkv_host *host) {
     dkv_store *store = dkv_node_store(host->node);
     dkv_store_stats stats;
     dkv_store_stats_get(store, &stats);
-    check_index(host, &stats);
-    check_disk(host, &stats);
+    note_fill(host, true, stats.index_full,
+              percent_of(stats.index_used_bytes, stats.index_limit_bytes));
+    note_fill(host, false, dkv_store_is_almost_full(store),
+              percent_of(stats.disk_used_bytes, stats.disk_limit_bytes));
     check_grpc(host);
     if (++host->trouble.n_checks % SPACE_CHECKS == 0) dkv_store_ask_space(store);
 }
