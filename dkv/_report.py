@@ -1,12 +1,12 @@
 """The base of results that consist of several tables, such as `Client.usage`.
 
 A `Report` has attributes that are `Rows`. Both print as text, notebooks show them as HTML, and
-`pandas.DataFrame` accepts them. Keys can have any bytes, so each column of keys uses `key_text`.
+`pandas.DataFrame` accepts them. Keys can have any bytes, so each column of keys uses `printable`.
 """
 
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import fields, replace
+from dataclasses import asdict, fields, replace
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from dkv._display import Column, Table, Tabular
@@ -27,12 +27,12 @@ def _escaped(character: str) -> str:
     return "".join(f"\\x{byte:02x}" for byte in character.encode(errors="surrogateescape"))
 
 
-def key_text(key: bytes, width: int | None = None) -> str:
+def printable(key: bytes, width: int | None = None) -> str:
     r"""The key as it is, or quoted for the shell if a terminal would obey or hide a part of it.
 
     With `width`, a longer text loses its middle.
 
-    >>> print(key_text(b"user:1"), key_text(b"two\nlines"), key_text(b"abcdefghijk", 7))
+    >>> print(printable(b"user:1"), printable(b"two\nlines"), printable(b"abcdefghijk", 7))
     user:1 $'two\nlines' abc…ijk
     """
     text = key.decode(errors="surrogateescape")
@@ -41,6 +41,22 @@ def key_text(key: bytes, width: int | None = None) -> str:
     if width is None or len(text) <= width:
         return text
     return f"{text[: width // 2]}…{text[len(text) - (width - 1) // 2 :]}"
+
+
+def text_fields(name: str, data: bytes) -> dict[str, str]:
+    """The field of JSON for a key or a value."""
+    try:
+        return {name: data.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": b64encode(data).decode()}
+
+
+def json_fields(row: "DataclassInstance") -> dict[str, Any]:
+    """The fields of a dataclass. Bytes that are not UTF-8 become base64."""
+    found: dict[str, Any] = {}
+    for name, value in asdict(row).items():
+        found |= text_fields(name, value) if isinstance(value, bytes) else {name: value}
+    return found
 
 
 class Rows(Tabular, Sequence[Item_co]):

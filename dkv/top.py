@@ -6,15 +6,14 @@ latencies come from the status, which nodes of all versions have; the rest from 
 
 import math
 import time
-from base64 import b64encode
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv import _display
 from dkv._display import Column
-from dkv._report import Report, Rows, key_text
+from dkv._report import Report, Rows, json_fields, printable
 from dkv._svg import Box, Picture, Text, colours
 from dkv.errors import (
     Error,
@@ -192,7 +191,7 @@ class Top(Report):
     def to_dict(self) -> dict[str, Any]:
         """All tables, for JSON. A key that is not UTF-8 is in "key_base64" instead of "key"."""
         names = ("nodes", "hot_keys", "slow", "commands", "clients")
-        tables = {name: list(map(_for_json, getattr(self, name))) for name in names}
+        tables = {name: list(map(json_fields, getattr(self, name))) for name in names}
         return {"seconds": self.seconds, **tables}
 
     def _parts(self) -> Sequence[Rows[Any]]:
@@ -204,7 +203,7 @@ class Top(Report):
             return None
         by_node = [(one.node, one.requests_per_s or 0, one.writes_per_s or 0) for one in nodes]
         by_key = [
-            (key_text(one.key, 24), one.requests_per_s, one.writes_per_s)
+            (printable(one.key, 24), one.requests_per_s, one.writes_per_s)
             for one in self.hot_keys[:_BARS_MAX]
         ]
         return _bars({"Requests per second, by node": by_node, "Hottest keys": by_key})
@@ -393,17 +392,6 @@ def _commands(periods: Iterable[_Period]) -> list[CommandLoad]:
 # ---- displays ----
 
 
-def _for_json(item: Any) -> dict[str, Any]:
-    fields = asdict(item)
-    if isinstance(key := fields.get("key"), bytes):
-        try:
-            fields["key"] = key.decode()
-        except UnicodeDecodeError:
-            del fields["key"]
-            fields["key_base64"] = b64encode(key).decode()
-    return fields
-
-
 def _rate(value: float) -> str:
     return f"{value:,.1f}" if 0 < value < 10 else f"{value:,.0f}"
 
@@ -422,10 +410,10 @@ def _age(seconds: float) -> str:
 
 def _word(text: str) -> str:
     """Clients choose their names, and a certificate may name a user with any characters."""
-    return key_text(text.encode(), 24)
+    return printable(text.encode(), 24)
 
 
-_KEY = Column("key", "key", lambda key: key_text(key, _KEY_WIDTH), is_text=True)
+_KEY = Column("key", "key", lambda key: printable(key, _KEY_WIDTH), is_text=True)
 _DATABASE = Column("db", "database", lambda number: str(number or ""))
 _NODE = Column("node", "node", is_text=True)
 _USER = Column("user", "user", lambda user: "" if user == "default" else _word(user), is_text=True)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from dkv import _core, _display
 from dkv._display import Column, number, percent
 from dkv._encoding import NAMES
-from dkv._report import Report, Rows, key_text
+from dkv._report import Report, Rows, printable
 from dkv.errors import InvalidArgumentError
 
 if TYPE_CHECKING:
@@ -236,7 +236,7 @@ def _by_size(row: Any) -> int:
 
 
 def _prefix_text(prefix: bytes) -> str:
-    return key_text(prefix, _WIDTH) if prefix else "(no prefix)"
+    return printable(prefix, _WIDTH) if prefix else "(no prefix)"
 
 
 def _prefix_rows(
@@ -281,7 +281,7 @@ def _node_rows(ring: "Ring", lists: dict[Sequence[str], _Sum], size: int) -> Row
 
 def _key_rows(keys: Iterable[_Listed]) -> Rows[KeySize]:
     columns = (
-        Column("key", "key", lambda key: key_text(key, _WIDTH), is_text=True),
+        Column("key", "key", lambda key: printable(key, _WIDTH), is_text=True),
         Column("type", "type", is_text=True),
         Column("size", "size", _display.size),
         Column("items", "items", number),

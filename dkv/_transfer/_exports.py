@@ -44,6 +44,7 @@ from dkv import _encoding, errors
 from dkv._addresses import DATABASES
 from dkv._calls import key_text
 from dkv._encoding import VALUE_MAX, Type
+from dkv._report import text_fields
 from dkv._transfer import _streams
 from dkv._transfer._parts import Parts, content_of
 from dkv._version import __version__
@@ -288,14 +289,6 @@ def _read_blocks(file: BinaryIO) -> Iterator[Record]:
 
 
 # ---- the readable form ----
-
-
-def text_fields(name: str, data: bytes) -> dict[str, str]:
-    """The field of JSON for a key or a value."""
-    try:
-        return {name: data.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
 def items_of(record: Record, text: Callable[[bytes], str]) -> Any:

@@ -2,22 +2,12 @@
 
 import json
 import os
-from dataclasses import asdict
-from typing import Any
 
 import click
 
 from dkv._commands import connected, connection_options, database_option
-from dkv._transfer._exports import text_fields
+from dkv._report import json_fields
 from dkv.usage import LARGEST_MAX, Usage
-
-
-def json_fields(row: Any) -> dict[str, Any]:
-    """The fields of a dataclass. Bytes that are not UTF-8 become base64."""
-    fields: dict[str, Any] = {}
-    for name, value in asdict(row).items():
-        fields |= text_fields(name, value) if isinstance(value, bytes) else {name: value}
-    return fields
 
 
 def _as_json(usage: Usage) -> str:

@@ -11,15 +11,13 @@ import click
 from dkv._commands import connected, connection_options, database_option
 from dkv._encoding import NAMES
 from dkv._listing import Form
-from dkv._report import key_text
-from dkv._transfer._exports import text_fields
-from dkv.cli.du import json_fields
+from dkv._report import json_fields, printable, text_fields
 from dkv.usage import KeySize
 
 
 def for_terminal(key: bytes) -> bytes:
     """The key as it is, or quoted for the shell if a terminal would obey or hide a part of it."""
-    return key_text(key).encode()
+    return printable(key).encode()
 
 
 def _as_json(key: bytes, kind: str) -> bytes:
