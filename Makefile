@@ -103,7 +103,7 @@ test: test-packages build
 .PHONY: test-long test-packages clang-packages long-packages
 test-long: long-packages build
 	@echo "running the long tests"
-	@$(PYTEST) --dist loadgroup -m 'long and not alone' $(PYTEST_ARGS)
+	@$(PYTEST) --dist loadgroup -m 'long and not alone' $(PYTEST_ARGS) || [ $$? = 5 ]
 	@$(PYTEST) -n 0 -m 'long and alone' $(PYTEST_ARGS) || [ $$? = 5 ]  # 5: none was selected
 
 test-packages:
