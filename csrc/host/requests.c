@@ -84,8 +84,13 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
         return;
     }
     dkv_activity_answered(host, &request, reply->err);
-    /* A listing or a change of the cluster goes on at another node by itself. */
-    if (reply->err && request.op) dkv_trouble_answered(host, reply);
+    dkv_advised advised;
+    /* A listing, a snapshot or a change of the cluster goes on at another node by itself. But all
+     * nodes have the same feature level. */
+    if (reply->err && (request.op || reply->reason == DKV_REASON_FEATURE_LEVEL)) {
+        reply = dkv_trouble_add_cure(reply, &advised);
+        dkv_trouble_answered(host, reply);
+    }
     dkv_counting_answered(host, handle, &request, reply);
     if (request.is_spelled_out && !reply->err) {
         reply_spelled_out(host, &request, *reply);

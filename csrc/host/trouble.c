@@ -10,6 +10,9 @@
 #define LOW_PERCENT 75u
 #define SPACE_CHECKS 5u /* between two questions to the disk, which other programs fill too */
 
+#define CURE_DEADLINE "look for a slow node or disk with `dkv status`"
+#define CURE_DAMAGE "check the disks, and restore lost keys from a backup"
+
 const char *const dkv_cause_names[DKV_CAUSES] = {
     [DKV_CAUSE_NO_MEMORY] = "no_memory",
     [DKV_CAUSE_NO_SPACE] = "no_space",
@@ -67,11 +70,26 @@ static dkv_cause cause_of(const dkv_reply *reply) {
     }
 }
 
+static dkv_slice text_of(const dkv_reply *reply) {
+    return reply->detail.len ? reply->detail : dkv_slice_of(dkv_err_sentence(reply->err));
+}
+
+const dkv_reply *dkv_trouble_add_cure(const dkv_reply *reply, dkv_advised *room) {
+    dkv_cause cause = cause_of(reply);
+    if (cause != DKV_CAUSE_DEADLINE && cause != DKV_CAUSE_DAMAGE) return reply;
+    dkv_slice text = text_of(reply);
+    int len =
+        snprintf(room->text, sizeof room->text, "%.*s; %s", (int)text.len, (const char *)text.data,
+                 cause == DKV_CAUSE_DAMAGE ? CURE_DAMAGE : CURE_DEADLINE);
+    if (len < 0 || (size_t)len >= sizeof room->text) return reply;
+    room->reply = *reply;
+    room->reply.detail = dkv_slice_of(room->text);
+    return &room->reply;
+}
+
 void dkv_trouble_answered(dkv_host *host, const dkv_reply *reply) {
     dkv_cause cause = cause_of(reply);
-    if (cause == DKV_CAUSES || host->stopping) return;
-    count(host, cause, 1,
-          reply->detail.len ? reply->detail : dkv_slice_of(dkv_err_sentence(reply->err)));
+    if (cause != DKV_CAUSES && !host->stopping) count(host, cause, 1, text_of(reply));
 }
 
 /* Another thread closes the connections to the port for gRPC. */

@@ -51,6 +51,16 @@ typedef struct dkv_trouble {
     uint64_t n_overloaded; /* dkv_rpc_server_overloaded at the latest check */
 } dkv_trouble;
 
+/* A copy of a reply, with its own text. */
+typedef struct dkv_advised {
+    dkv_reply reply;
+    char text[DKV_DETAIL_MAX];
+} dkv_advised;
+
+/* Deadlines and damage end requests in many places, whose texts name only the cause. For these,
+ * returns a copy in *room that also names the cure, if that fits. Otherwise returns `reply`. */
+const dkv_reply *dkv_trouble_add_cure(const dkv_reply *reply, dkv_advised *room);
+
 /* Counts an answer to a client if it is a refusal. */
 void dkv_trouble_answered(dkv_host *host, const dkv_reply *reply);
 

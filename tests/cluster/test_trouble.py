@@ -2,16 +2,22 @@
 
 import asyncio
 import itertools
+import os
 import subprocess
+import urllib.error
+import urllib.request
+from pathlib import Path
 
 import pytest
 import redis
 from click.testing import CliRunner
-from processes import PATIENCE_S, wait_until
+from processes import PATIENCE_S, wait_for_status, wait_for_success, wait_until
 
 import dkv
 import dkv.aio
 from dkv import cli
+from dkv._transfer import _storing
+from dkv._transfer._exports import Record
 
 
 def printed_status(cluster):
@@ -108,6 +114,66 @@ def test_a_disk_warns_when_another_program_fills_it(tmp_path):
             wait_until(lambda: "the disk has room" in cluster.logs("n1"), "the end of the trouble")
     finally:
         subprocess.run(["umount", "--lazy", str(disk)], check=True)
+
+
+@pytest.mark.long
+def test_a_disk_that_hangs_is_named_and_lets_deadlines_pass(tmp_path, monkeypatch):
+    """The disk is slow from the start, so the node leaves its syncs to a helper thread."""
+    library, hangs = tmp_path / "hanging_disk.so", tmp_path / "hangs"
+    source = Path(__file__).with_name("hanging_disk.c")
+    subprocess.run(["cc", "-D_GNU_SOURCE", "-shared", "-fPIC", "-o", library, source], check=True)
+    monkeypatch.setenv("LD_PRELOAD", f"{os.environ.get('LD_PRELOAD', '')} {library}")
+    monkeypatch.setenv("HANGS_WHILE", str(hangs))
+    with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        address = cluster.plain_address("n1")
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        client.put("key", "before")
+        hangs.touch()
+        try:
+            other = redis.from_url(f"redis://{address}", socket_timeout=PATIENCE_S)
+            with other, pytest.raises(redis.ResponseError, match=r"deadline passed.*slow node or"):
+                other.set("key", "meanwhile")
+            wait_for_status(client, "n1", lambda status: status.disk_hangs)
+            assert_visible(cluster, client, "deadline", "look for a slow node or disk")
+            assert "disk hangs: n1 cannot write. Check the disk." in printed_status(cluster)
+            wait_until(lambda: "has not finished a sync" in cluster.logs("n1"), "the warning")
+            with pytest.raises(urllib.error.HTTPError) as caught:
+                direct.open(f"http://{address}/health", timeout=PATIENCE_S)
+            with caught.value as answer:
+                assert (answer.code, answer.read()) == (503, b"the disk hangs\n")
+        finally:
+            hangs.unlink()
+        wait_until(lambda: "the disk answers again" in cluster.logs("n1"), "the end of the trouble")
+        wait_for_success(lambda: client.put("key", "after"))
+        assert not client.status()["n1"].disk_hangs
+
+
+def test_damage_is_a_cause(tmp_path):
+    with (
+        dkv.Cluster(1, 1, directory=tmp_path) as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+    ):
+        client.put("key", b"precious" * 20_000)
+        cluster.stop("n1")
+        cluster.start("n1")  # with an empty cache
+        (path,) = (
+            one for one in (tmp_path / "n1").glob("*.seg") if b"precious" in one.read_bytes()
+        )
+        with path.open("r+b") as file:
+            file.seek(file.read().index(b"precious"))
+            file.write(b"X")
+        wait_for_status(client, "n1", lambda status: status.in_sync)
+        with pytest.raises(dkv.DataLossError, match=r"damaged.*n1.*from a backup"):
+            client.get("key")
+        assert_visible(cluster, client, "damage", "check the disks")
+
+
+def test_a_write_from_the_future_blames_the_clock():
+    with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
+        record = Record(b"key", b"value", dkv.Version(1 << 63, 7))
+        (error,) = _storing.store(client, [record], "all", as_new=False)
+        assert isinstance(error, dkv.ClockError) and "check the clock" in str(error)
+        assert_visible(cluster, client, "clock", "check the clock")
 
 
 def test_a_dead_replica_is_a_cause_but_wrong_requests_are_none():

@@ -62,6 +62,20 @@ def files_of(secured, name):
     }
 
 
+def test_a_missing_right_shows_in_the_status_but_only_the_log_names_the_user(secured):
+    with secured.connect("alice", "open sesame") as alice:
+        wait_for_success(lambda: alice.put("app:1", "value"))
+        before = sum(one.refused_permission for one in alice.status(timeout=PATIENCE_S).values())
+        with pytest.raises(errors.PermissionDeniedError, match="alice may not write this key"):
+            alice.put("salaries", "value")
+        nodes = alice.status(timeout=PATIENCE_S).values()
+    assert sum(one.refused_permission for one in nodes) == before + 1
+    (text,) = {one.message for node in nodes for one in node.refusals if one.cause == "permission"}
+    assert "the log of the node names it" in text and "alice" not in text
+    secured.log.await_log("refused alice at 127.0.0.1")
+    assert "salaries" not in secured.log.log
+
+
 def test_users_may_do_only_what_their_rights_allow(secured):
     with secured.connect("alice", "open sesame") as alice:
         wait_for_success(lambda: alice.put("app:1", "value"))

@@ -419,6 +419,35 @@ def test_cancel_lets_nodes_go_back_after_a_failed_finish(machines):
     machines.write()
 
 
+@from_0_2_0
+def test_a_low_feature_level_is_a_visible_cause_of_refusals(machines):
+    machines.start("new", *NODES)
+    machines.write()
+    client = machines.client
+
+    def refused():
+        return sum(one.refused_feature_level for one in client.status(timeout=PATIENCE_S).values())
+
+    for call in (lambda: client.stream("events").append({"kind": "new"}), client.snapshot):
+        before = refused()
+        with pytest.raises(dkv.PreconditionError, match="dkv upgrade finish"):
+            call()
+        assert refused() > before
+    assert re.search(r"refused \(feature_level\): .*dkv upgrade finish", machines.dkv("status"))
+    logged = [line for node in NODES for line in machines.events(node, "requests_refused")]
+    assert any("(feature_level): " in line for line in logged)
+
+
+@from_0_2_0
+def test_sizes_need_new_nodes_but_no_finished_upgrade(machines):
+    for words in (["du"], ["ls", "--sizes"]):
+        assert re.search(r"n\d is too old for sizes: upgrade it", machines.dkv(*words, status=5))
+    machines.start("new", *NODES)
+    machines.write()
+    assert machines.dkv("du").startswith("50 keys, 540 bytes")
+    assert machines.dkv("ls", "--sizes", "key 49") == "string 11 never key 49"
+
+
 def test_top_shows_the_load_of_former_nodes_and_the_keys_of_new_ones(machines):
     machines.start("new", "n1")
     before = machines.client.top(0)
