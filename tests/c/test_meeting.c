@@ -147,6 +147,23 @@ static void a_read_asks_the_third_replica_if_the_second_is_slow(void) {
     teardown();
 }
 
+/* Rule 6 of coordinator/restart.h. */
+static void a_home_that_returns_waits_for_the_next_one(void) {
+    begin();
+    kill(H);
+    advance(100);
+    CHECK(number(command(B, "INCR x")) == 1);
+    park(B, H, DKV_MSG_RETURNED_REPLY, true); /* B sends it when its rounds have ended */
+    start(H);
+    advance(2000);
+    const answer *a = command(H, "INCR x");
+    advance(20);
+    CHECK(!a->times);
+    go_on();
+    CHECK(a->times && number(a) == 2);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_transaction_finds_all_its_keys_at_one_home),
     CHECK_TEST(a_broken_link_leaves_one_coordinator),
@@ -157,6 +174,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_busy_coordinator_lets_others_have_the_key),
     CHECK_TEST(a_replica_coordinates_a_key_that_others_have_left),
     CHECK_TEST(a_read_asks_the_third_replica_if_the_second_is_slow),
+    CHECK_TEST(a_home_that_returns_waits_for_the_next_one),
 };
 
 CHECK_MAIN(tests)

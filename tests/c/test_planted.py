@@ -226,6 +226,7 @@ pytestmark = pytest.mark.long
         ("STAY_BLIND", "test_meeting", "a_broken_link_leaves_one_coordinator"),
         ("UNFIT_HOME", "test_meeting", "a_home_whose_disk_hangs_delays_nothing"),
         ("AWAIT_SUSPECT", "test_meeting", "a_home_that_hangs_is_awaited_once"),
+        ("DECIDE_AT_ONCE", "test_meeting", "a_home_that_returns_waits_for_the_next_one"),
         ("MEET_APART", "test_meeting", "transactions_that_share_hot_keys_meet_at_one_node"),
         ("STARVE_WAITER", "test_meeting", "a_busy_coordinator_lets_others_have_the_key"),
         ("MEET_AT_JOB", "test_meeting", "the_jobs_of_a_queue_meet_at_one_node"),

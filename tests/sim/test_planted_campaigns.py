@@ -103,7 +103,6 @@ PLANTS = {
     "RELEASE_AT_ONCE": Plant("NOTICED_RESTART", "restart", 60),
     "RETRY_UNKNOWN": Plant("NOT_LINEAR REPEATED_WRITE", "restart kill", 28),
     "RETRY_WHEN_GONE": Plant("LATE_WRITE", "restart slow_disk", 351),
-    "DECIDE_AT_ONCE": Plant("NOTICED_RESTART", "restart", 299),
     "UPGRADE_ANY_BUILD": Plant("ABOVE_LEVEL", "upgrade"),
     "SKIP_PROMISES": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade", 6),
     "PROMISE_EARLY": Plant("ABOVE_LEVEL WRONG_LEVEL", "upgrade", 17),
