@@ -31,6 +31,9 @@ __all__ = ["CommandLoad", "Connection", "HotKey", "NodeLoad", "SlowRequest", "To
 _KEYS_MAX = 100
 _SLOW_OF_A_KIND = 3
 _SLOW_AGE_MAX_S = 600
+_AGAIN_MS = 1000
+"""The timeout of the second look, if a node has used up that of the first one."""
+
 _SECONDS_MAX = 3600
 _KEY_WIDTH = 32
 _READS = ("get", "query")
@@ -216,6 +219,8 @@ def measure(client: "Admin", seconds: float, since: Top | None, timeout_ms: int)
     if since is not None and not isinstance(since, Top):
         raise TypeError(f"since must be an earlier result of top(), not {type(since).__name__}")
     before = since._look if since is not None else _look_at(client, timeout_ms)
+    if since is None and time.monotonic() - before.began >= timeout_ms / 1000:
+        timeout_ms = min(timeout_ms, _AGAIN_MS)
     time.sleep(max(0, before.began + seconds - time.monotonic()))
     after = _look_at(client, timeout_ms)
     if len({before.cluster_id, after.cluster_id} - {None}) > 1:

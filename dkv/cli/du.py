@@ -2,6 +2,7 @@
 
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor
 
 import click
 
@@ -54,7 +55,9 @@ def du_command(
     With PREFIX, it counts only the keys that begin with it, by the next part of their names. A size
     is that of key and value on one replica. The nodes read each key once, but send no values.
     """
-    with connected(connect, timeout, database) as client:
+    with connected(connect, timeout, database) as client, ThreadPoolExecutor(1) as thread:
+        # Meanwhile, so that a node that hangs delays the command only once.
+        status = thread.submit(client.status) if not as_json and database is None else None
         usage = client.usage(
             os.fsencode(prefix),
             match=None if match is None else os.fsencode(match),
@@ -63,8 +66,8 @@ def du_command(
             largest=rows,
         )
         click.echo(_as_json(usage) if as_json else usage._text(rows))
-        if not as_json and database is None:
-            answers = client.status().values()
+        if status:
+            answers = status.result().values()
             others = {n for one in answers if one for n in one.databases} - {client.database}
             if others:
                 numbers = ", ".join(map(str, sorted(others)))
