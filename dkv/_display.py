@@ -80,20 +80,25 @@ class Table:
         lines = zip(*(texts[one] for one in columns), strict=True)
         return columns, list(map(list, lines)), len(self.rows) - len(rows)
 
+    def _more(self, left_out: int) -> str:
+        return "and 1 more" if left_out == 1 else f"and {left_out:,} more {self.things}"
+
     def to_text(self) -> str:
         """The table as text, for a terminal."""
+        from rich.cells import cell_len  # some characters are twice as wide
+
         columns, lines, left_out = self.shown()
         lines = [[one.title for one in columns], *lines]
-        widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+        widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
         parts = [self.title]
         for line in lines if columns else []:
             cells = (
-                text.ljust(width) if column.is_text else text.rjust(width)
+                (text.ljust if column.is_text else text.rjust)(width + len(text) - cell_len(text))
                 for column, text, width in zip(columns, line, widths, strict=True)
             )
             parts.append("  " + "  ".join(cells).rstrip())
         if left_out:
-            parts.append(f"  and {left_out:,} more {self.things}")
+            parts.append(f"  {self._more(left_out)}")
         return "\n".join([*parts, *self.notes])
 
     def to_html(self) -> str:
@@ -105,7 +110,7 @@ class Table:
             parts += ["<table><thead>", _line("th", [one.title for one in columns], sides)]
             parts += ["</thead><tbody>", *(_line("td", line, sides) for line in lines)]
             parts.append("</tbody></table>")
-        more = (f"and {left_out:,} more {self.things}",) if left_out else ()
+        more = (self._more(left_out),) if left_out else ()
         parts += [f"<p>{escape(note)}</p>" for note in (*more, *self.notes)]
         return "\n".join([*parts, "</div>"])
 

@@ -164,3 +164,10 @@ def test_texts_are_escaped() -> None:
 
 def test_the_doctests_of_the_module_work() -> None:
     assert doctest.testmod(_display) == (0, 3)
+
+
+def test_wide_characters_keep_the_columns_straight():
+    columns = (_display.Column("key", "key", is_text=True), _display.Column("n", "n"))
+    rows = [{"key": key, "n": 1} for key in ("日本語", "ab", "left out")]
+    lines = _display.Table("keys", rows, columns, rows_max=2).to_text().splitlines()
+    assert lines[2:] == ["  日本語  1", "  ab      1", "  and 1 more"]
