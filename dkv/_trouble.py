@@ -20,7 +20,8 @@ _OVERLOADS = {"busy": "busy", "connections": "too many clients"}
 
 _REFUSED = {"index": "new keys", "disk": "new values"}
 _CURES = {
-    "index": "dkv never evicts keys. Raise limits.index_memory, add nodes, or delete keys.",
+    "index": "dkv never evicts keys. Raise limits.index_memory, add nodes, or delete keys. "
+    "Deleted keys leave the index only after some minutes.",
     "disk": "Delete keys, free space on the disk, or add nodes.",
 }
 
@@ -73,6 +74,15 @@ def sentences(answers: Mapping[str, "NodeStatus | None"]) -> Iterator[str]:
     answering = {node: answer for node, answer in answers.items() if answer}
     yield from _room(answering, "index", "index_full")
     yield from _room(answering, "disk", "full")
+    if waiting := max(
+        (one.tombstones for one in answering.values() if one.get("index_full")), default=0
+    ):
+        yield f"deleted keys that are still in a full index: up to {waiting:,} at a node"
+    if keeping := {node: n for node, one in answering.items() if (n := one.get("snapshots"))}:
+        yield (
+            f"open snapshots or exports: {max(keeping.values())} at "
+            f"{_display.listed(list(keeping))}. They keep disk space until they end."
+        )
     if hanging := [node for node, one in answering.items() if one.get("disk_hangs")]:
         yield f"disk hangs: {_display.listed(hanging)} cannot write. Check the disk."
     yield from _refusals(answering)

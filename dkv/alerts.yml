@@ -46,13 +46,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The index of {{ $labels.node }} is {{ $value | humanizePercentage }} full"
-          description: Raise limits.index_memory, add nodes, or delete keys.
+          description: Raise limits.index_memory, add nodes, or delete keys and wait some minutes.
       - alert: DkvIndexFull
         expr: dkv_index_full == 1
         labels: {severity: critical}
         annotations:
           summary: "The index of {{ $labels.node }} is full, so it refuses new keys"
-          description: Raise limits.index_memory, add nodes, or delete keys.
+          description: Raise limits.index_memory, add nodes, or delete keys and wait some minutes.
       - alert: DkvDiskFills
         expr: dkv_disk_used_bytes / (dkv_disk_limit_bytes > 0) >= 0.8 unless dkv_full == 1
         for: 5m

@@ -189,6 +189,7 @@ struct dkv_running {
     int64_t began_ns;
     bool is_spelled_out;    /* see dkv_request */
     bool is_in_database;    /* a call of KV.InDatabase, whose answer is a whole Reply */
+    bool takes_snapshot;    /* with op 0 */
     dkv_stats_client *from; /* borrows until the answer; NULL: the request has no session */
     dkv_stats_run *run;     /* owned, see counting.h; may be NULL */
 };

@@ -75,6 +75,13 @@ static void reply_to_wait(dkv_host *host, const dkv_running *request, const dkv_
     }
 }
 
+/* A listing, a snapshot or a change of the cluster goes on at another node by itself. But all nodes
+ * have the same feature level, and the same open snapshots. */
+static bool may_be_refusal(const dkv_running *request, const dkv_reply *reply) {
+    return request->op || reply->reason == DKV_REASON_FEATURE_LEVEL ||
+           (request->takes_snapshot && reply->err == DKV_ERR_BUSY);
+}
+
 void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     dkv_host *host = user;
     if (host->failure) return;
@@ -85,9 +92,7 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     }
     dkv_activity_answered(host, &request, reply->err);
     dkv_advised advised;
-    /* A listing, a snapshot or a change of the cluster goes on at another node by itself. But all
-     * nodes have the same feature level. */
-    if (reply->err && (request.op || reply->reason == DKV_REASON_FEATURE_LEVEL)) {
+    if (reply->err && may_be_refusal(&request, reply)) {
         reply = dkv_trouble_add_cure(reply, &advised);
         dkv_trouble_answered(host, reply);
     }
@@ -273,6 +278,7 @@ void dkv_host_snapshot(dkv_host *host, dkv_running running, const dkv_caller *ca
     dkv_action action = request.action == DKV_SNAPSHOT_GET    ? DKV_ACTION_READ
                         : request.action == DKV_SNAPSHOT_LIST ? DKV_ACTION_LIST_KEYS
                                                               : DKV_ACTION_SNAPSHOT;
+    running.takes_snapshot = request.action == DKV_SNAPSHOT_TAKE;
     uint64_t handle = admit(host, &running, caller, action, request.database, request.key);
     if (!handle) return;
     request.is_admin = dkv_host_is_operator(host, caller);

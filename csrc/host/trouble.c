@@ -10,8 +10,12 @@
 #define LOW_PERCENT 75u
 #define SPACE_CHECKS 5u /* between two questions to the disk, which other programs fill too */
 
-#define CURE_DEADLINE "look for a slow node or disk with `dkv status`"
-#define CURE_DAMAGE "check the disks, and restore lost keys from a backup"
+/* See dkv_trouble_add_cure. */
+static const char *const cures[DKV_CAUSES] = {
+    [DKV_CAUSE_NO_MEMORY] = "deleted keys leave the index only after some minutes",
+    [DKV_CAUSE_DEADLINE] = "look for a slow node or disk with `dkv status`",
+    [DKV_CAUSE_DAMAGE] = "check the disks, and restore lost keys from a backup",
+};
 
 const char *const dkv_cause_names[DKV_CAUSES] = {
     [DKV_CAUSE_NO_MEMORY] = "no_memory",
@@ -76,11 +80,10 @@ static dkv_slice text_of(const dkv_reply *reply) {
 
 const dkv_reply *dkv_trouble_add_cure(const dkv_reply *reply, dkv_advised *room) {
     dkv_cause cause = cause_of(reply);
-    if (cause != DKV_CAUSE_DEADLINE && cause != DKV_CAUSE_DAMAGE) return reply;
+    if (cause == DKV_CAUSES || !cures[cause]) return reply;
     dkv_slice text = text_of(reply);
-    int len =
-        snprintf(room->text, sizeof room->text, "%.*s; %s", (int)text.len, (const char *)text.data,
-                 cause == DKV_CAUSE_DAMAGE ? CURE_DAMAGE : CURE_DEADLINE);
+    int len = snprintf(room->text, sizeof room->text, "%.*s; %s", (int)text.len,
+                       (const char *)text.data, cures[cause]);
     if (len < 0 || (size_t)len >= sizeof room->text) return reply;
     room->reply = *reply;
     room->reply.detail = dkv_slice_of(room->text);

@@ -57,8 +57,8 @@ typedef struct dkv_advised {
     char text[DKV_DETAIL_MAX];
 } dkv_advised;
 
-/* Deadlines and damage end requests in many places, whose texts name only the cause. For these,
- * returns a copy in *room that also names the cure, if that fits. Otherwise returns `reply`. */
+/* Deadlines, damage and a full index end requests in many places. For these causes, returns a copy
+ * in *room whose text ends with advice, if that fits. Otherwise returns `reply`. */
 const dkv_reply *dkv_trouble_add_cure(const dkv_reply *reply, dkv_advised *room);
 
 /* Counts an answer to a client if it is a refusal. */

@@ -1,6 +1,7 @@
 """Whatever makes a node refuse requests shows in the status, the log and a metric."""
 
 import asyncio
+import contextlib
 import itertools
 import os
 import subprocess
@@ -76,6 +77,7 @@ def test_an_index_warns_before_it_is_full_and_says_what_to_do():
         assert repr(client.status()).startswith("1 node: 1 index full")
         assert "index full: n1 refuses new keys" in printed_status(cluster)
         wait_until(lambda: "the index is full, so" in cluster.logs("n1"), "the log of the state")
+        assert_visible(cluster, client, "no_memory", "only after some minutes")
         assert "key 1" not in cluster.logs("n1")
 
         @client.memoize(name="square")
@@ -84,6 +86,9 @@ def test_an_index_warns_before_it_is_full_and_says_what_to_do():
 
         with pytest.warns(RuntimeWarning, match=r"result of square \(OutOfMemoryError\)"):
             assert square(3) == 9
+
+        client.delete("old")
+        assert "deleted keys that are still in a full index: up to" in printed_status(cluster)
 
 
 @pytest.mark.long
@@ -219,8 +224,15 @@ def test_limits_of_redis_sessions_count(cluster3, client3):
 def test_open_snapshots_are_counted():
     with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
         assert client.status()["n1"].snapshots == 0
-        with client.snapshot(), client.snapshot():
-            assert client.status()["n1"].snapshots == 2
+        with contextlib.ExitStack() as moments:
+            for _ in range(4):
+                moments.enter_context(client.snapshot())
+            assert client.status()["n1"].snapshots == 4
+            assert "open snapshots or exports: 4 at n1." in printed_status(cluster)
+            with pytest.raises((dkv.BusyError, dkv.TimeoutError)):
+                client.snapshot(timeout=0.2)
+            wait_for_status(client, "n1", lambda status: status.refused_busy)
+            assert_visible(cluster, client, "busy", "too many snapshots")
         wait_until(lambda: client.status()["n1"].snapshots == 0, "the end of the snapshots")
 
 
