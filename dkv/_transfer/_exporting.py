@@ -23,6 +23,9 @@ TAKES = 3
 PAUSE_S = 0.3
 """How often an export tries to take a snapshot, and the pause in between."""
 
+BUSY_S = 45
+"""How long it waits for busy nodes. They keep the snapshot of a dead client for 30 s."""
+
 EXAMPLES = 3
 """The unfinished keys that an export names."""
 
@@ -59,13 +62,22 @@ class Export:
         self.denied: list[int] = []
         """Databases with keys that the user may not read."""
 
-    def begin(self) -> None:
-        """Takes the snapshot."""
-        for left in reversed(range(TAKES)):
+    def begin(self, waits: Callable[[], None]) -> None:
+        """Takes the snapshot. Calls `waits` once if the nodes are busy."""
+        left, deadline = TAKES, None
+        while True:
             try:
                 self._snapshot = self._client.snapshot()
             except _FAILURES as error:
-                if not left or not isinstance(error, errors.UnavailableError | errors.BusyError):
+                if isinstance(error, errors.BusyError):
+                    if deadline is None:
+                        deadline = time.monotonic() + BUSY_S
+                        waits()
+                    may_try = time.monotonic() < deadline
+                else:
+                    left -= 1
+                    may_try = left > 0 and isinstance(error, errors.UnavailableError)
+                if not may_try:
                     self._give_up(error)
                     return
                 time.sleep(PAUSE_S)

@@ -67,7 +67,7 @@ class Commands(Listing):
         except click.NoSuchOption as error:
             raise click.UsageError(error.format_message() + _hint(error), error.ctx) from None
         except errors.Error as error:
-            if isinstance(error, errors.BusyError):
+            if isinstance(error, errors.BusyError) and "try again" not in error.message:
                 add_hint(error, "try again in a moment")
             click.echo(f"dkv: {error}", err=True)
             ctx.exit(exit_status(error))

@@ -25,7 +25,7 @@ from dkv._commands import connected, connection_options, database_option
 from dkv._encoding import NAMES
 from dkv._timeout import ttl_milliseconds
 from dkv._transfer import _exports, _from_redis, _imports, _storing, _tables
-from dkv._transfer._exporting import ClientOf, Export, Report
+from dkv._transfer._exporting import BUSY_S, ClientOf, Export, Report
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv._transfer._rows import KEY_MAX, NEW, Reading, now_ms, shown
 from dkv.cli.common import EXIT_OTHER, LEVELS, Level, counted, interrupt_on_signals, progress
@@ -95,6 +95,10 @@ def _can_begin_again(path: str) -> bool:
     return path != "-" and (Path(path).is_file() or not Path(path).exists())
 
 
+def _say_waiting() -> None:
+    click.echo(f"dkv: other snapshots are in use; the export waits for up to {BUSY_S} s", err=True)
+
+
 class _BeginAgainError(Exception):
     """The snapshot has failed, and the export takes another one."""
 
@@ -134,7 +138,7 @@ class _Backup:
             with contextlib.suppress(_BeginAgainError), contextlib.closing(job):
                 self.has_begun = False
                 with _output(self.file) as out:
-                    job.begin()
+                    job.begin(_say_waiting)
                     self.has_begun = True
                     records = job.records(self.prefix, report)
                     if self.with_receipts:

@@ -181,10 +181,17 @@ def test_an_export_tries_again_while_the_nodes_are_busy(cluster3, tmp_path, monk
 
     monkeypatch.setattr(snapshots, "_take", take_or_refuse)
     monkeypatch.setattr(_exporting, "PAUSE_S", 0)
-    for count, warns in ((_exporting.TAKES - 1, False), (_exporting.TAKES, True)):
-        refusals += [dkv.BusyError("too many snapshots") for _ in range(count)]
-        said = run(cluster3, "export", tmp_path / "backup", "--prefix", "no", "--timeout", 30)
-        assert (WARNING in said) == warns and not refusals
+    export = ("export", tmp_path / "backup", "--prefix", "no", "--timeout", 30)
+    refusals += [dkv.BusyError("too many snapshots: try again") for _ in range(10)]
+    said = run(cluster3, *export)
+    assert said.count("the export waits") == 1 and WARNING not in said and not refusals
+    monkeypatch.setattr(_exporting, "BUSY_S", 0)
+    refusals += [dkv.BusyError("too many snapshots: try again") for _ in range(2)]
+    assert WARNING in run(cluster3, *export)
+    done = CliRunner().invoke(
+        cli.main, ["export", "-", "--snapshot", "--connect", cluster3.address("n1")]
+    )
+    assert done.exit_code and done.stderr.count("try again") == 1 and not refusals
 
 
 @pytest.mark.long
@@ -197,7 +204,8 @@ def test_backups_that_begin_together_are_all_snapshots(tmp_path):
             return run_dkv(cluster, "export", file, "--snapshot", "--timeout", "30")
 
         with concurrent.futures.ThreadPoolExecutor(6) as pool:
-            assert list(pool.map(export, range(6))) == [(0, "1 key exported\n")] * 6
+            for status, said in pool.map(export, range(6)):
+                assert status == 0 and said.endswith("1 key exported\n")
 
 
 @pytest.mark.parametrize(
@@ -209,8 +217,8 @@ def test_an_export_never_loses_its_snapshot_silently(
 ):
     begin, ended = _exporting.Export.begin, []
 
-    def begin_and_end(job):
-        begin(job)
+    def begin_and_end(job, waits):
+        begin(job, waits)
         ended.append(job._snapshot)
         end_at_nodes(job._snapshot)
 
