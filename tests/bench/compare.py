@@ -1,6 +1,6 @@
 """`make bench`: compares dkv with Redis, Valkey, etcd and memcached on this machine.
 
-    python tests/bench/compare.py [--seconds 0.6] [--rounds 3] [--only TEXT] [--json FILE]
+    python tests/bench/compare.py [--seconds 2] [--rounds 3] [--only TEXT] [--json FILE]
 
 Every store runs with three copies of all data. Each round measures all stores in turn, so that
 other work on this machine affects all of them. The table shows the round with the median CPU time.
@@ -249,7 +249,7 @@ def new_table():
 def parse():
     """Parses the command line."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("--seconds", type=float, default=0.6, help="length of each run")
+    parser.add_argument("--seconds", type=float, default=2.0, help="length of each run")
     parser.add_argument("--warmup", type=float, default=0.2)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", default="", help='only cases with this text, as in "put 1,000 B"')
@@ -307,7 +307,9 @@ def main():
         print(f"\nMedian of {arguments.rounds} runs of {arguments.seconds:g} s.\n{NOTES}")
     arguments.json.write_text(json.dumps(results, indent=1) + "\n")
     results["queues"] = queues.measure_all(arguments.only, arguments.seconds, arguments.rounds)
-    results["large"] = large.measure_all(arguments.only, arguments.seconds, arguments.rounds)
+    results["large"] = large.measure_all(
+        arguments.only, arguments.seconds, arguments.rounds, with_redis=False
+    )
     arguments.json.write_text(json.dumps(results, indent=1) + "\n")
     for name, situation in situations.ALL.items():
         if arguments.only in name:

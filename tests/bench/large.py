@@ -1,9 +1,9 @@
 """`make bench-large`: commands on collections of a million items, beside those on ten items.
 
-    python tests/bench/large.py [--seconds 1] [--rounds 3] [--items N] [--only TEXT] [--no-redis]
+    python tests/bench/large.py [--seconds 2] [--rounds 3] [--items N] [--only TEXT] [--no-redis]
 
-`make bench` includes these rows. They count only the CPU time of the servers: three nodes, and
-Redis with three synced copies. Each operation in flight has a connection of its own.
+`make bench` includes the rows for dkv. They count only the CPU time of the servers: three nodes,
+and Redis with three synced copies. Each operation in flight has a connection of its own.
 """
 
 import argparse
@@ -193,7 +193,7 @@ def measure_all(only, seconds, rounds, items=1_000_000, with_redis=True):
 def main():
     """Measures the build of this tree."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("--seconds", type=float, default=1.0, help="length of each run")
+    parser.add_argument("--seconds", type=float, default=2.0, help="length of each run")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--items", type=int, default=1_000_000)
     parser.add_argument("--only", default="", help="only rows with this text")

@@ -1,6 +1,6 @@
 """`make bench-queues`: job queues on three nodes, beside Redis with three synced copies.
 
-    python tests/bench/queues.py [--seconds 1] [--rounds 3] [--only TEXT]
+    python tests/bench/queues.py [--seconds 2] [--rounds 3] [--only TEXT]
 
 `make bench` includes these rows, and measures them with the wheel. The clients use all three nodes.
 """
@@ -136,7 +136,7 @@ def measure_all(only, seconds, rounds):
 def main():
     """Measures the build of this tree."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("--seconds", type=float, default=1.0, help="length of each run")
+    parser.add_argument("--seconds", type=float, default=2.0, help="length of each run")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", default="", help="only rows with this text")
     arguments = parser.parse_args()
