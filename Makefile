@@ -144,7 +144,7 @@ test-grpc: test-packages build
 	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m 'not long' $(GRPC_TESTS) $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
-    bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear
+    bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench: build
 	@csrc/apt.sh install bench
@@ -161,6 +161,9 @@ bench-queues: build
 	@csrc/apt.sh install bench
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk build/release/loads/tcp_load
 	@$(PY) tests/bench/queues.py $(BENCH_ARGS)
+
+bench-backlog: long-packages build
+	@$(PY) tests/bench/backlog.py $(BENCH_ARGS)
 
 bench-large: build
 	@csrc/apt.sh install bench
