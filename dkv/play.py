@@ -121,7 +121,8 @@ class Live:
         """The ring, the actions that the page may offer, and some keys."""
         keys = []
         with contextlib.suppress(errors.Error):
-            keys = [key.decode() for key in islice(self.client.keys(), KEYS) if key.isascii()]
+            found = (key.decode() for key in islice(self.client.keys(), KEYS) if key.isascii())
+            keys = [key for key in found if key.isprintable()]  # the field takes one line of text
         return self.watch(page).ring() | {
             "live": True,
             "actions": sorted(ORDERS) if self.local else [],

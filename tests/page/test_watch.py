@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 from processes import Background, Up
 
-from dkv import errors
+from dkv import Cluster, errors
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
 
@@ -139,6 +139,24 @@ def test_other_clusters_are_only_shown(browser: Browser, cluster3: Any, tmp_path
         expect(page.locator("#verdict h2")).to_contain_text("writes have failed")
         assert page.locator("#verdict").get_attribute("class") != "good"
         page.close()
+
+
+@pytest.mark.usefixtures("page_file")
+def test_long_keys_and_collections_are_shown_truly(browser: Browser, tmp_path: Path) -> None:
+    with Cluster(3) as cluster, cluster.client() as client:
+        client.put_many({"L" * 60: "short", "L" * 1024: "long", "two\nlines": "x"})
+        with watch(tmp_path, "--connect", cluster.address("n1")) as command:
+            page = browser.new_page()
+            page.goto(address(command))
+            expect(page.locator("#names option")).to_have_count(2)
+            page.fill("#name", "L" * 1024)
+            page.press("#name", "Tab")
+            expect(page.locator("#key b")).to_have_text(["long"] * 3)
+            cluster.kill("n2")
+            expect(page.locator("#verdict p")).to_contain_text("Every key can still be read.")
+            cluster.kill("n3")
+            expect(page.locator("#verdict p")).to_contain_text("but collections need a quorum.")
+            page.close()
 
 
 @pytest.mark.usefixtures("page_file")

@@ -289,7 +289,8 @@ function showKey() {
     const small = document.createElement('small'),
       isDown = state.nodes[node].state === 'ended';
     const old = !newest && settled;
-    words.textContent = value ?? '–';
+    words.textContent = words.title = value ?? '–';
+    words.className = value?.length > 8 ? 'long' : '';
     const late = !settled ? ', waiting' : value === null ? ', missing' : ', old';
     const mark = isDown ? ', down' : locked ? ', locked' : newest ? '' : late;
     small.textContent = cluster.nodes[node] + mark;
@@ -851,6 +852,7 @@ async function start() {
   });
   if (isLive()) await openLive();
   else openAddress();
+  if (isLive()) $('#name').removeAttribute('maxlength');
   $('#name').value = selected;
   const names = cluster.keys ?? [
     'visits',

@@ -595,6 +595,7 @@ export class Picture {
       Math.abs(Math.cos(angle)) * (w / 2) +
       Math.abs(Math.sin(angle)) * (h / 2);
     const at = point(x, y, far, angle);
+    at.x = Math.min(Math.max(at.x, w / 2 + 1), this.width - w / 2 - 1);
     Object.assign(g, {
       fillStyle: this.colour.card,
       strokeStyle: old ? this.colour.heal : this.colour.soft,

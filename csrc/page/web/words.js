@@ -149,11 +149,15 @@ function writeService(ring, state) {
 }
 
 /** What clients can still read if some nodes do not answer or have lost data. */
-function readService({ copies }, state) {
+function readService({ copies, live }, state) {
   const lost = members(state, (node) => stops(node) || (!state.change && !node.in_sync)).length;
   if (!lost) return '';
   if (members(state, stops).length >= copies) {
     return 'Keys that only these nodes hold cannot be read.';
+  }
+  // A simulated cluster has only strings.
+  if (live && lost < copies && copies - lost < quorumOf(copies)) {
+    return 'Every string can still be read, but collections need a quorum.';
   }
   if (lost < copies) return 'Every key can still be read.';
   return copies === 1
