@@ -24,6 +24,8 @@ from stored_types import MIB, TEN_YEARS_S
 
 import dkv
 
+NODES = 4  # with only as many nodes as copies, one sync unlocks all keys of an attempt
+COPIES = 3
 BANKS = 24
 DATABASES = (0, 1, 15)
 ACCOUNTS = ("a", "b", "c")
@@ -111,12 +113,13 @@ def left_over(directory: Path, confirmed: list[int]) -> dict[str, Any]:
     """The attempts in each stage, and the numbers that the last transfer of each bank may have."""
     stores = [newest_records(path.parent) for path in directory.glob("*/meta")]
     copies = collections.Counter(itertools.chain(*stores))
-    chosen = [record for record, count in copies.items() if count > len(stores) // 2]
+    chosen = [record for record, count in copies.items() if count > COPIES // 2]
     locks = collections.Counter(value[:16] for *_, kind, value in chosen if kind == LOCK)
     commits = {key[1:]: value for _, key, _, kind, value in chosen if kind == COMMIT}
     undecided = [id for id in locks if not any(key == b"d" + id for _, key, *_ in copies)]
-    counts = [len(undecided), sum(locks[id] == KEYS for id in commits)]
-    counts.append(sum(0 < locks[id] < KEYS for id in commits))
+    keys = {id: KEYS * value.count(b"<transfer ") for id, value in commits.items()}
+    counts = [len(undecided), sum(0 < locks[id] == keys[id] for id in commits)]
+    counts.append(sum(0 < locks[id] < keys[id] for id in commits))
     possible = []
     for bank, number in enumerate(confirmed):
         following = mark(bank, number + 1)
@@ -131,7 +134,7 @@ def left_over(directory: Path, confirmed: list[int]) -> dict[str, Any]:
 
 def crash(directory: Path) -> dict[str, Any]:
     """Kills all nodes of a new cluster while each bank is busy."""
-    confirmed = [-1] * BANKS
+    confirmed, limits = [-1] * BANKS, {"segment": 4 * MIB}
 
     def work(client: "dkv.Client", bank: int) -> None:
         with contextlib.suppress(dkv.Error):
@@ -140,7 +143,7 @@ def crash(directory: Path) -> dict[str, Any]:
                 confirmed[bank] += 1
 
     with (
-        dkv.Cluster(3, directory=directory, port=27021, limits={"segment": 4 * MIB}) as cluster,
+        dkv.Cluster(NODES, COPIES, directory=directory, port=27021, limits=limits) as cluster,
         clients_of_banks(partial(cluster.client, timeout=2)) as clients,
         concurrent.futures.ThreadPoolExecutor(BANKS) as pool,
     ):
