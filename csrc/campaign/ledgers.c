@@ -21,6 +21,8 @@
 #define STUB_EACH (ENTRIES / STUBS) /* the first of so many creates a stub ... */
 #define STUB_LIFE (STUB_EACH / 2)   /* ... and this one may delete it */
 #define VIEWS_MAX 200u
+#define READERS 2u              /* the second one keeps its snapshots ... */
+#define KEEP_NS (4000 * MS)     /* ... for up to so long */
 #define TRIES_MAX 6u            /* requests in a row that may fail */
 #define PATIENCE_NS (3000 * MS) /* then a request counts as failed */
 
@@ -46,6 +48,14 @@ typedef struct view {
     const char *fault; /* of a page; NULL: none */
 } view;
 
+typedef struct reader {
+    view view; /* is being read, if it has a ledger */
+    uint8_t handle[64];
+    size_t handle_len;
+    uint32_t call;   /* the id of the request that is not answered yet; 0: none */
+    int64_t next_ns; /* for the next request, or to give this one up */
+} reader;
+
 struct dkv_ledgers {
     dkv_world *world;
     dkv_bank_options options;
@@ -53,13 +63,11 @@ struct dkv_ledgers {
     ledger all[LEDGERS];
     unsigned n;
     uint64_t busy[CLIENTS]; /* 1 + the operation in flight; 0: none */
-    view views[VIEWS_MAX];  /* the one after the last is being read, if it has a ledger */
+    view views[VIEWS_MAX];
     unsigned n_views, n_checked;
-    uint8_t handle[64];
-    size_t handle_len;
-    uint32_t call;   /* the id of the latest request ... */
-    bool is_calling; /* ... which is not answered yet */
-    int64_t next_ns; /* for the next request, or to give this one up */
+    reader readers[READERS];
+    uint32_t n_calls;
+    int64_t unread_ns; /* when a snapshot was taken that its reader had to give up; 0: none */
 };
 
 static uint64_t below(dkv_ledgers *l, uint64_t bound) {
@@ -108,73 +116,76 @@ static void note_page(view *v, const dkv_page *page) {
 
 static void answered(void *user, uint32_t id, const dkv_reply *reply) {
     dkv_ledgers *l = user;
-    if (id != l->call || !l->is_calling) return;
-    view *v = &l->views[l->n_views];
+    reader *r = l->readers;
+    while (r < l->readers + READERS && r->call != id) r++;
+    if (!id || r == l->readers + READERS) return;
+    view *v = &r->view;
     const dkv_page *page = reply->page;
-    l->is_calling = false;
-    l->next_ns = dkv_world_now(l->world);
-    if (reply->err || page->snapshot.len > sizeof l->handle) {
+    r->call = 0;
+    r->next_ns = dkv_world_now(l->world);
+    if (reply->err || page->snapshot.len > sizeof r->handle) {
         v->n_failed++;
     } else if (!v->taken_ns) {
-        l->handle_len = page->snapshot.len;
-        memcpy(l->handle, page->snapshot.data, l->handle_len);
-        v->taken_ns = l->next_ns;
-        v->lists = !below(l, 3);
-        if (!below(l, 4)) l->next_ns += (int64_t)below(l, 500 * MS);
+        r->handle_len = page->snapshot.len;
+        memcpy(r->handle, page->snapshot.data, r->handle_len);
+        v->taken_ns = r->next_ns;
+        v->n_failed = 0;
+        v->lists = !below(l, 2);
+        if (r != l->readers) r->next_ns += (int64_t)below(l, KEEP_NS);
     } else {
         note_page(v, page);
     }
 }
 
-static void end_view(dkv_ledgers *l, view *v) {
-    dkv_snapshot_request end = {.action = DKV_SNAPSHOT_END, .handle = {l->handle, l->handle_len}};
+static void end_view(dkv_ledgers *l, reader *r) {
+    view *v = &r->view;
+    dkv_snapshot_request end = {.action = DKV_SNAPSHOT_END, .handle = {r->handle, r->handle_len}};
     for (uint16_t i = 0; v->taken_ns && i < dkv_world_machines(l->world)->n_numbers; i++) {
         dkv_world_snapshot(l->world, i, 0, &end, answered, l);
     }
     v->ended_ns = dkv_world_now(l->world);
-    if (v->n_read == KEYS) {
-        l->n_views++;
-    } else {
-        *v = (view){0};
-    }
+    if (v->n_read < KEYS && v->taken_ns) l->unread_ns = v->taken_ns;
+    if (v->n_read == KEYS && l->n_views < VIEWS_MAX) l->views[l->n_views++] = *v;
+    *v = (view){0};
 }
 
-/* Only a replica lists a part of the ring. */
+/* Only a replica lists a part of the ring. After failures, each one has had its turn. */
 static uint16_t choose_node(dkv_ledgers *l, const view *v) {
     const dkv_ring *ring = dkv_world_ring(l->world);
     if (!v->lists) return (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers);
-    return dkv_ring_replicas(ring, v->next.token)[below(l, dkv_ring_replication(ring))];
+    uint64_t turn = v->n_failed ? v->n_failed : below(l, DKV_REPLICATION_MAX);
+    return dkv_ring_replicas(ring, v->next.token)[turn % dkv_ring_replication(ring)];
 }
 
 /* `current`: the ledger whose transactions run; NULL: none. */
-static void step_reader(dkv_ledgers *l, const ledger *current) {
+static void step_reader(dkv_ledgers *l, reader *r, const ledger *current) {
     int64_t now_ns = dkv_world_now(l->world);
-    if (l->n_views == VIEWS_MAX || now_ns < l->next_ns) return;
-    view *v = &l->views[l->n_views];
-    v->n_failed += l->is_calling;
-    l->is_calling = false;
+    if (now_ns < r->next_ns) return;
+    view *v = &r->view;
+    v->n_failed += r->call != 0;
+    r->call = 0;
     if (v->n_read == KEYS || v->n_failed >= TRIES_MAX) {
-        end_view(l, v);
+        end_view(l, r);
         return;
     }
     dkv_snapshot_request request = {.action = DKV_SNAPSHOT_TAKE, .is_admin = true};
     if (v->taken_ns) {
         const char *key = v->lists ? v->of->prefix : v->of->names[v->n_read];
         request = (dkv_snapshot_request){.action = v->lists ? DKV_SNAPSHOT_LIST : DKV_SNAPSHOT_GET,
-                                         .handle = {l->handle, l->handle_len},
+                                         .handle = {r->handle, r->handle_len},
                                          .database = l->options.database,
                                          .key = dkv_slice_of(key),
                                          .from = v->next,
                                          .with_values = true};
-    } else if (current) {
+    } else if (current && l->n_views < VIEWS_MAX) {
         *v = (view){.of = current, .asked_ns = now_ns};
     } else {
         return;
     }
     uint16_t node = choose_node(l, v);
-    l->is_calling = true;
-    l->next_ns = now_ns + PATIENCE_NS;
-    if (!dkv_world_snapshot(l->world, node, ++l->call, &request, answered, l)) l->next_ns = now_ns;
+    r->call = ++l->n_calls;
+    r->next_ns = now_ns + PATIENCE_NS;
+    if (!dkv_world_snapshot(l->world, node, r->call, &request, answered, l)) r->next_ns = now_ns;
 }
 
 /* ---- transactions ---- */
@@ -275,7 +286,9 @@ int dkv_ledgers_step(dkv_ledgers *l, bool begins) {
         bool is_busy = l->busy[i] && dkv_world_op(l->world, l->busy[i] - 1)->answered_ns < 0;
         if (!is_busy && !below(l, 4)) err = submit(l, current, i);
     }
-    step_reader(l, current && current->n ? current : NULL);
+    for (unsigned i = READERS; i-- > 0;) {
+        step_reader(l, &l->readers[i], current && current->n ? current : NULL);
+    }
     return err;
 }
 
@@ -325,6 +338,11 @@ static bool is_excused(const dkv_ledgers *l, const dkv_check *check, const view 
 }
 
 bool dkv_ledgers_check(dkv_ledgers *l, const dkv_check *check, dkv_violation *out) {
+    if (l && l->unread_ns && check->options.is_calm) {
+        return dkv_check_fail(out, DKV_RULE_NOT_SERIAL, NONE, NONE,
+                              "the snapshot of %" PRId64 " ms could not be read, without any fault",
+                              (int64_t)(l->unread_ns / MS));
+    }
     for (unsigned at = 0; l && at < l->n_views; at++) {
         const view *v = &l->views[at];
         if (is_excused(l, check, v)) continue;

@@ -5,10 +5,11 @@
  * a field i. Some transactions also create a *stub*: a key that expires, or that a later one
  * deletes.
  *
- * Meanwhile a client takes snapshots at any node, and waits a little. Then it gets each key through
- * any node, or lists the ledger. A snapshot may fail. Otherwise it must have each transaction in
- * both accounts or in none, all that were confirmed before it was asked for, and none that began
- * after its answer. It must have the stubs that these transactions leave at its time. */
+ * Meanwhile two clients take snapshots at any node. One reads at once, and the other one waits for
+ * seconds, while stores sweep and merge. They get each key through any node, or list the ledger.
+ * Only faults may make that fail. A snapshot must have each transaction in both accounts or in
+ * none, all that were confirmed before it was asked for, and none that began after its answer. It
+ * must have the stubs that these transactions leave at its time. */
 #ifndef DKV_CAMPAIGN_LEDGERS_H
 #define DKV_CAMPAIGN_LEDGERS_H
 
