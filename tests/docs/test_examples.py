@@ -269,7 +269,7 @@ def test_du_prints_what_is_shown():
         client.put_many({f"photo:{i}": bytes(40_000 * i) for i in (1, 2)}, ttl=86_400)
         client.command("RPUSH", "queue:mail", *[bytes(500)] * 1000)
         done = CliRunner().invoke(cli.main, ["du", "--rows=3", "--connect", cluster.address("n1")])
-    assert done.output == blocks("docs/monitoring.md", "text")[0]
+    assert done.output == blocks("docs/monitoring.md", "text")[-1]
 
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")

@@ -282,9 +282,9 @@ def test_only_some_clients_list_keys_at_once():
 def stated_bytes(keys: int) -> float:
     """The most memory that a node with so many keys uses, according to docs/limits.md."""
     text = (support.ROOT / "docs/limits.md").read_text()
-    stated = re.search(r"at most ([\d.]+) GiB of memory, and\s+(\d+) bytes for each key", text)
+    stated = re.search(r"and at most (\d+)\..*?at most ([\d.]+) GiB beside its index", text, re.S)
     assert stated
-    return float(stated[1]) * 2**30 + keys * int(stated[2])
+    return float(stated[2]) * 2**30 + keys * int(stated[1])
 
 
 @pytest.mark.long
