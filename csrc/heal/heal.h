@@ -23,6 +23,7 @@
  * 1. If this node coordinated a write of its own share and a replica has not confirmed it, there is
  *    a hint for that replica, a dirty share, or a running repair of the share. If a relay
  *    coordinated a write, the replicas that got it compare the share within DKV_HEAL_RELAYED_MS.
+ *    They do the same after a change has taken the share from its coordinator.
  * 2. A lost share is in sync again (member/trust.h) only after complete comparisons with every
  *    other replica, except those declared lost meanwhile. Each comparison must have started after
  *    the loss.

@@ -25,6 +25,18 @@ static bool has_lost_sender(const dkv_heal *heal, const dkv_heal *from, uint32_t
     return false;
 }
 
+/* True if a replica of the former share `j` has sent records, and is no replica of share `i`. It
+ * has dropped its hints for them, so it counts as a relay (differences.c). */
+static bool has_former_sender(const dkv_heal *heal, uint32_t i, const dkv_heal *from, uint32_t j) {
+    const dkv_share *former = &from->shares->all[j];
+    for (unsigned k = 0; k < former->n; k++) {
+        uint16_t member = former->list[k];
+        if (dkv_heal_has_sent(from, member, j) && dkv_share_place(heal->shares, i, member) < 0)
+            return true;
+    }
+    return false;
+}
+
 /* Whether share `i` may differ from the peer's, as far as its part in the former share `j` says. */
 static bool may_differ(const dkv_heal *heal, uint32_t i, const dkv_heal *from, uint32_t j,
                        uint16_t peer) {
@@ -37,7 +49,7 @@ static bool may_differ(const dkv_heal *heal, uint32_t i, const dkv_heal *from, u
     return dirty && dirty[j];
 }
 
-static void inherit_share(dkv_heal *heal, uint32_t i, const dkv_heal *from) {
+static void inherit_share(dkv_heal *heal, const dkv_moment *at, uint32_t i, const dkv_heal *from) {
     const dkv_share *share = &heal->shares->all[i];
     const dkv_trust *trust = heal->replica->options.trust;
     bool is_new = trust->states[i] == DKV_SHARE_NEW && !trust->replaced;
@@ -51,6 +63,8 @@ static void inherit_share(dkv_heal *heal, uint32_t i, const dkv_heal *from) {
         all |= has_lost_sender(heal, from, j);
         is_behind |= from->lags[j].is_behind;
         heal->relayed[i] |= from->relayed[j];
+        if (has_former_sender(heal, i, from, j))
+            dkv_heal_compare_later(heal, at, i, DKV_HEAL_RELAYED_MS);
         for (unsigned k = 0; k < share->n; k++) {
             uint16_t peer = share->list[k];
             if (!dkv_heal_is_other(heal, peer)) continue;
@@ -93,13 +107,13 @@ void dkv_heal_inherit(dkv_heal *heal, const dkv_moment *at, dkv_heal *from) {
     dkv_heal_stop(from); /* what its repairs have not done becomes dirty */
     memset(heal->lags, 0, heal->shares->n * sizeof *heal->lags); /* this is no start */
     heal->n_behind = 0;
-    for (uint32_t i = 0; i < heal->shares->n; i++) inherit_share(heal, i, from);
+    heal->relayed_ns = from->relayed_ns;
+    for (uint32_t i = 0; i < heal->shares->n; i++) inherit_share(heal, at, i, from);
     DKV_EACH_MEMBER(i, heal->map) heal->peers[i].round_due_ns = INT64_MAX; /* not soon */
     DKV_EACH_MEMBER(i, from->map) {
         bool is_lost = from->map->members[i].lost || heal->map->members[i].lost;
         if (heal->map->members[i].id) inherit_peer(heal, at, i, &from->peers[i], is_lost);
     }
-    heal->relayed_ns = from->relayed_ns;
     heal->replacement_noted = from->replacement_noted;
     heal->was_full = from->was_full;
     heal->fetched = from->fetched;

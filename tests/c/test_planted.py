@@ -305,6 +305,11 @@ pytestmark = pytest.mark.long
         ),
         ("WITHDRAW_EARLY", "test_rare_cases", "a_relay_keeps_a_version_that_one_replica_has_taken"),
         ("COUNT_DECLINED", "test_rare_cases", "a_relay_keeps_a_version_that_one_replica_has_taken"),
+        (
+            "TRUST_RELAY",
+            "test_rare_cases",
+            "replicas_compare_what_a_coordinator_wrote_just_before_it_left",
+        ),
         ("FORCE_RELAYED", "test_rare_cases", "a_relay_forwards_what_all_replicas_decline"),
         ("KEEP_DIGEST", "test_index", "agrees_with_a_sorted_array"),
         ("GIVE_UP_ALL", "test_trust", "only_the_lost_peer_is_given_up"),

@@ -4,6 +4,7 @@
 #include "campaign/bank.h"
 #include "campaign/check_state.h"
 #include "change_world.h"
+#include "heal/heal.h"
 
 #define NODES 6
 #define KEYS_TRIED 12
@@ -379,6 +380,33 @@ static void remove_member(uint16_t via, int leaver) {
     dkv_cluster_map_del(map);
 }
 
+/* Node 1 hands some keys over to node 3. Its hints for node 2 end with these shares, and it has had
+ * no time to tell the others. */
+static void replicas_compare_what_a_coordinator_wrote_just_before_it_left(void) {
+    begin(4, 1, 3);
+    for (unsigned key = 0; key < KEYS; key++) run_op(DKV_OP_PUT, key, key + 1, DKV_LEVEL_ALL);
+    advance(2 * DKV_HEAL_RELAYED_MS);
+    dkv_cluster_map *map = copy_map();
+    add(map, 3);
+    change(0, map);
+    dkv_cluster_map_del(map);
+    CHECK(dkv_world_start(world, 3) == DKV_OK);
+    await_step(DKV_MOVE_LEAVES);
+    dkv_world_cut(world, 1, 2);
+    for (unsigned key = 0; key < KEYS; key++) {
+        char name[16];
+        uint64_t number;
+        snprintf(name, sizeof name, "key%u", key);
+        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_QUORUM, .key = dkv_slice_of(name)};
+        put.value = put.key;
+        CHECK(dkv_world_submit(world, 1 + key, 1, &put, &number) == DKV_OK);
+    }
+    await_step(DKV_MOVE_NONE);
+    dkv_world_uncut(world, 1, 2);
+    advance(DKV_HEAL_RELAYED_MS);
+    end();
+}
+
 /* The key's first replica leaves, and its heir is a member that was lost before the put. So two
  * copies remain. `n_deaths` of their nodes die in the last step. Returns whether the check has
  * excused the loss of the key. */
@@ -587,6 +615,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_relay_forwards_what_all_replicas_decline),
     CHECK_TEST(a_relay_keeps_a_version_that_one_replica_has_taken),
     CHECK_TEST(the_check_believes_no_tombstone_without_a_cause),
+    CHECK_TEST(replicas_compare_what_a_coordinator_wrote_just_before_it_left),
     CHECK_TEST(a_member_that_was_lost_before_a_write_is_a_lost_copy_of_the_key_that_it_gets),
     CHECK_TEST(a_replica_may_forget_a_key_with_commands_only_after_a_deletion),
     CHECK_TEST(the_check_counts_a_key_with_commands_that_the_only_replica_forgets),
