@@ -14,27 +14,23 @@
 
 /* ---- another map ---- */
 
-/* True if a replica that the map declares lost has sent records of the share. Perhaps no other
- * replica has them. */
-static bool has_lost_sender(const dkv_heal *heal, const dkv_heal *from, uint32_t share) {
-    const dkv_share *former = &from->shares->all[share];
-    for (unsigned k = 0; k < former->n; k++) {
-        uint16_t member = former->list[k];
-        if (heal->map->members[member].lost && dkv_heal_has_sent(from, member, share)) return true;
-    }
-    return false;
-}
+/* What has become of the replicas of a former share that have sent records of it. */
+typedef struct sender_fates {
+    bool is_lost;  /* the map declares one lost: perhaps no other replica has its records */
+    bool has_left; /* one is no replica now, and has dropped its hints: a relay (differences.c) */
+} sender_fates;
 
-/* True if a replica of the former share `j` has sent records, and is no replica of share `i`. It
- * has dropped its hints for them, so it counts as a relay (differences.c). */
-static bool has_former_sender(const dkv_heal *heal, uint32_t i, const dkv_heal *from, uint32_t j) {
+/* For the former share `j`, which overlaps share `i`. */
+static sender_fates fates_of(const dkv_heal *heal, uint32_t i, const dkv_heal *from, uint32_t j) {
     const dkv_share *former = &from->shares->all[j];
+    sender_fates fates = {0};
     for (unsigned k = 0; k < former->n; k++) {
         uint16_t member = former->list[k];
-        if (dkv_heal_has_sent(from, member, j) && dkv_share_place(heal->shares, i, member) < 0)
-            return true;
+        if (!dkv_heal_has_sent(from, member, j)) continue;
+        fates.is_lost |= heal->map->members[member].lost;
+        fates.has_left |= dkv_share_place(heal->shares, i, member) < 0;
     }
-    return false;
+    return fates;
 }
 
 /* Whether share `i` may differ from the peer's, as far as its part in the former share `j` says. */
@@ -60,11 +56,11 @@ static void inherit_share(dkv_heal *heal, const dkv_moment *at, uint32_t i, cons
         if (found < 0) break; /* this node is a new replica, so the share is lost */
         uint32_t j = (uint32_t)found;
         const dkv_share *former = &from->shares->all[j];
-        all |= has_lost_sender(heal, from, j);
+        sender_fates senders = fates_of(heal, i, from, j);
+        all |= senders.is_lost;
         is_behind |= from->lags[j].is_behind;
         heal->relayed[i] |= from->relayed[j];
-        if (has_former_sender(heal, i, from, j))
-            dkv_heal_compare_later(heal, at, i, DKV_HEAL_RELAYED_MS);
+        if (senders.has_left) dkv_heal_compare_later(heal, at, i, DKV_HEAL_RELAYED_MS);
         for (unsigned k = 0; k < share->n; k++) {
             uint16_t peer = share->list[k];
             if (!dkv_heal_is_other(heal, peer)) continue;
