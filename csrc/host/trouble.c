@@ -117,26 +117,59 @@ static dkv_fill fill_of(dkv_fill before, bool is_full, unsigned percent) {
     return percent >= (before ? LOW_PERCENT : HIGH_PERCENT) ? DKV_FILL_HIGH : DKV_FILL_LOW;
 }
 
-/* Notes how full the index is, or else the disk, and logs a change. */
-static void note_fill(dkv_host *host, bool is_index, bool is_full, unsigned percent) {
-    const char *part = is_index ? "index" : "disk", *refused = is_index ? "keys" : "values";
-    const char *cure = is_index ? DKV_CURE_INDEX : DKV_CURE_DISK;
+typedef struct log_event {
+    dkv_log_level level;
+    const char *name;
+} log_event;
+
+/* What the log says about the index or the disk. */
+typedef struct fill_words {
+    const char *part;
+    const char *full;    /* its state while the node refuses something */
+    const char *refused; /* what the node refuses then */
+    const char *cure;
+    log_event fills, is_full, has_room;
+} fill_words;
+
+static const fill_words index_words = {
+    .part = "index",
+    .full = "full",
+    .refused = "keys",
+    .cure = DKV_CURE_INDEX,
+    .fills = {DKV_LOG_WARN, "index_fills"},
+    .is_full = {DKV_LOG_WARN, "index_full"},
+    .has_room = {DKV_LOG_INFO, "index_has_room"},
+};
+
+static const fill_words disk_words = {
+    .part = "disk",
+    .full = "almost full",
+    .refused = "values",
+    .cure = DKV_CURE_DISK,
+    .fills = {DKV_LOG_WARN, "disk_fills"},
+    .is_full = {DKV_LOG_WARN, "disk_full"},
+    .has_room = {DKV_LOG_INFO, "disk_has_room"},
+};
+
+/* Updates *fill, and logs a change. */
+static void note_fill(dkv_host *host, const fill_words *words, dkv_fill *fill, bool is_full,
+                      unsigned percent) {
     char line[DKV_DETAIL_MAX];
-    dkv_fill *fill = is_index ? &host->trouble.index : &host->trouble.disk;
     dkv_fill before = *fill, now = fill_of(before, is_full, percent);
     *fill = now;
     if (now == DKV_FILL_FULL && before != now) {
-        snprintf(line, sizeof line, "the %s is %s, so this node refuses new %s: %s", part,
-                 is_index ? "full" : "almost full", refused, cure);
-        dkv_host_log(host, DKV_LOG_WARN, is_index ? "index_full" : "disk_full", line);
+        snprintf(line, sizeof line, "the %s is %s, so this node refuses new %s: %s", words->part,
+                 words->full, words->refused, words->cure);
+        dkv_host_log(host, words->is_full.level, words->is_full.name, line);
     } else if (before == DKV_FILL_FULL && now != before) {
-        snprintf(line, sizeof line, "the %s has room for new %s again", part, refused);
-        dkv_host_log(host, DKV_LOG_INFO, is_index ? "index_has_room" : "disk_has_room", line);
+        snprintf(line, sizeof line, "the %s has room for new %s again", words->part,
+                 words->refused);
+        dkv_host_log(host, words->has_room.level, words->has_room.name, line);
     } else if (now > before) {
         snprintf(line, sizeof line,
-                 "the %s is %u %% full, and at 100 %% this node refuses new %s: %s", part, percent,
-                 refused, cure);
-        dkv_host_log(host, DKV_LOG_WARN, is_index ? "index_fills" : "disk_fills", line);
+                 "the %s is %u %% full, and at 100 %% this node refuses new %s: %s", words->part,
+                 percent, words->refused, words->cure);
+        dkv_host_log(host, words->fills.level, words->fills.name, line);
     }
 }
 
@@ -144,9 +177,9 @@ void dkv_trouble_check(dkv_host *host) {
     dkv_store *store = dkv_node_store(host->node);
     dkv_store_stats stats;
     dkv_store_stats_get(store, &stats);
-    note_fill(host, true, stats.index_full,
+    note_fill(host, &index_words, &host->trouble.index, stats.index_full,
               percent_of(stats.index_used_bytes, stats.index_limit_bytes));
-    note_fill(host, false, dkv_store_is_almost_full(store),
+    note_fill(host, &disk_words, &host->trouble.disk, dkv_store_is_almost_full(store),
               percent_of(stats.disk_used_bytes, stats.disk_limit_bytes));
     check_grpc(host);
     if (++host->trouble.n_checks % SPACE_CHECKS == 0) dkv_store_ask_space(store);
