@@ -11,7 +11,7 @@ import struct
 import threading
 import time
 import weakref
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, overload
 
@@ -92,24 +92,26 @@ def _why_not(client: "Client", failures: dict[str, errors.Error]) -> errors.Erro
     return errors.UnavailableError(f"no node can take a snapshot: {reasons}", nodes=nodes)
 
 
-def _ask(client: "Client", node: str, timeout_ms: int) -> Any:
-    """Asks one starter, and again while it is busy. Each starter has the whole timeout."""
+def _ask(client: "Client", node: str, timeout_ms: int, waits_on: Callable[[], bool]) -> Any:
+    """Asks one starter, and again while it is busy: for the timeout, and then while `waits_on`."""
     deadline = time.monotonic() + timeout_ms / 1000
     while True:
         (answer,) = client._native.snapshot(
             (node,), _Action.TAKE, b"", 0, b"", 0, 0, False, timeout_ms
         )
-        if not isinstance(answer, errors.BusyError) or time.monotonic() + PAUSE_S >= deadline:
+        if not isinstance(answer, errors.BusyError):
+            return answer
+        if time.monotonic() + PAUSE_S >= deadline and not waits_on():
             return answer
         time.sleep(PAUSE_S)
 
 
-def _take(client: "Client", timeout_ms: int) -> bytes:
-    """Returns the handle. Begins with nodes that have not failed."""
+def _take(client: "Client", timeout_ms: int, waits_on: Callable[[], bool]) -> bytes:
+    """Returns the handle. Begins with nodes that have not failed. Each has the whole timeout."""
     failed = client._failed_to_list
     failures: dict[str, errors.Error] = {}
     for node in sorted(client.nodes, key=lambda node: failed.get(node, 0.0))[:STARTERS]:
-        answer = _ask(client, node, timeout_ms)
+        answer = _ask(client, node, timeout_ms, waits_on)
         if isinstance(answer, (*_TRY_ANOTHER, errors.NotFoundError)):
             failures[node] = answer
             failed[node] = time.monotonic()
@@ -140,10 +142,16 @@ class Snapshot(Closing):
     time: float
     """The moment, in seconds since 1970 by the clocks of the nodes."""
 
-    def __init__(self, client: "Client", timeout: Seconds | None = None) -> None:
+    def __init__(
+        self,
+        client: "Client",
+        timeout: Seconds | None = None,
+        *,
+        _waits_on: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._client = client
         self._timeout_ms = client._ms(timeout)
-        self._handle = _take(client, self._timeout_ms)
+        self._handle = _take(client, self._timeout_ms, _waits_on)
         self._nodes = client._map().nodes
         _, _, time_ms, used = _HANDLE.unpack_from(self._handle)
         self.time = time_ms / 1000

@@ -14,17 +14,17 @@ from dkv._listing import START, Form, Place, place_after
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
 from dkv.ring import CIRCLE
+from dkv.snapshots import Snapshot
 
 if TYPE_CHECKING:
     from dkv.client import Client
-    from dkv.snapshots import Snapshot
 
 TAKES = 3
 PAUSE_S = 0.3
 """How often an export tries to take a snapshot, and the pause in between."""
 
 BUSY_S = 45
-"""How long it waits for busy nodes. They keep the snapshot of a dead client for 30 s."""
+"""How long it waits for busy nodes after the timeout. They keep a dead client's snapshot 30 s."""
 
 EXAMPLES = 3
 """The unfinished keys that an export names."""
@@ -63,21 +63,21 @@ class Export:
         """Databases with keys that the user may not read."""
 
     def begin(self, waits: Callable[[], None]) -> None:
-        """Takes the snapshot. Calls `waits` once if the nodes are busy."""
-        left, deadline = TAKES, None
-        while True:
+        """Takes the snapshot. Calls `waits` once if the nodes are still busy after the timeout."""
+        deadline = None
+
+        def waits_on() -> bool:
+            nonlocal deadline
+            if deadline is None:
+                deadline = time.monotonic() + BUSY_S
+                waits()
+            return time.monotonic() < deadline
+
+        for left in reversed(range(TAKES)):
             try:
-                self._snapshot = self._client.snapshot()
+                self._snapshot = Snapshot(self._client, _waits_on=waits_on)
             except _FAILURES as error:
-                if isinstance(error, errors.BusyError):
-                    if deadline is None:
-                        deadline = time.monotonic() + BUSY_S
-                        waits()
-                    may_try = time.monotonic() < deadline
-                else:
-                    left -= 1
-                    may_try = left > 0 and isinstance(error, errors.UnavailableError)
-                if not may_try:
+                if not left or not isinstance(error, errors.UnavailableError):
                     self._give_up(error)
                     return
                 time.sleep(PAUSE_S)

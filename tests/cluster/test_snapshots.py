@@ -172,22 +172,27 @@ def test_an_export_that_cannot_be_a_snapshot_says_so(tmp_path):
 
 
 def test_an_export_tries_again_while_the_nodes_are_busy(cluster3, tmp_path, monkeypatch):
-    take, refusals = snapshots._take, []
+    ask, refusals = snapshots._ask, []
 
-    def take_or_refuse(client, timeout_ms):
-        if refusals:
-            raise refusals.pop()
-        return take(client, timeout_ms)
+    def ask_a_busy_node(client, *args):
+        def snapshot(*request):
+            return [refusals.pop()] if refusals else client._native.snapshot(*request)
 
-    monkeypatch.setattr(snapshots, "_take", take_or_refuse)
-    monkeypatch.setattr(_exporting, "PAUSE_S", 0)
+        return ask(types.SimpleNamespace(_native=types.SimpleNamespace(snapshot=snapshot)), *args)
+
+    monkeypatch.setattr(snapshots, "_ask", ask_a_busy_node)
+    clock = types.SimpleNamespace(monotonic=itertools.count(step=10).__next__, sleep=lambda _: None)
+    monkeypatch.setattr(snapshots, "time", clock)  # the timeout passes with the third refusal
     export = ("export", tmp_path / "backup", "--prefix", "no", "--timeout", 30)
-    refusals += [dkv.BusyError("too many snapshots: try again") for _ in range(10)]
+    busy = "too many snapshots: try again"
+    refusals += [dkv.BusyError(busy) for _ in range(2)]
+    assert "the export waits" not in run(cluster3, *export) and not refusals
+    refusals += [dkv.BusyError(busy) for _ in range(10)]
     said = run(cluster3, *export)
     assert said.count("the export waits") == 1 and WARNING not in said and not refusals
     monkeypatch.setattr(_exporting, "BUSY_S", 0)
-    refusals += [dkv.BusyError("too many snapshots: try again") for _ in range(2)]
-    assert WARNING in run(cluster3, *export)
+    refusals += [dkv.BusyError(busy) for _ in range(4)]
+    assert WARNING in run(cluster3, *export) and len(refusals) == 1
     done = CliRunner().invoke(
         cli.main, ["export", "-", "--snapshot", "--connect", cluster3.address("n1")]
     )
