@@ -93,7 +93,7 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     dkv_activity_answered(host, &request, reply->err);
     dkv_advised advised;
     if (reply->err && may_be_refusal(&request, reply)) {
-        reply = dkv_trouble_add_cure(reply, &advised);
+        reply = dkv_trouble_add_cure(host, reply, &advised);
         dkv_trouble_answered(host, reply);
     }
     dkv_counting_answered(host, handle, &request, reply);

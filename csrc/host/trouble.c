@@ -78,9 +78,11 @@ static dkv_slice text_of(const dkv_reply *reply) {
     return reply->detail.len ? reply->detail : dkv_slice_of(dkv_err_sentence(reply->err));
 }
 
-const dkv_reply *dkv_trouble_add_cure(const dkv_reply *reply, dkv_advised *room) {
+const dkv_reply *dkv_trouble_add_cure(const dkv_host *host, const dkv_reply *reply,
+                                      dkv_advised *room) {
     dkv_cause cause = cause_of(reply);
     if (cause == DKV_CAUSES || !cures[cause]) return reply;
+    if (cause == DKV_CAUSE_NO_MEMORY && !dkv_node_knows_full_index(host->node)) return reply;
     dkv_slice text = text_of(reply);
     int len = snprintf(room->text, sizeof room->text, "%.*s; %s", (int)text.len,
                        (const char *)text.data, cures[cause]);

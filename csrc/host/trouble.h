@@ -58,8 +58,10 @@ typedef struct dkv_advised {
 } dkv_advised;
 
 /* Deadlines, damage and a full index end requests in many places. For these causes, returns a copy
- * in *room whose text ends with advice, if that fits. Otherwise returns `reply`. */
-const dkv_reply *dkv_trouble_add_cure(const dkv_reply *reply, dkv_advised *room);
+ * in *room whose text ends with advice, if that fits. Otherwise returns `reply`, also if memory is
+ * short while the node knows of no full index. */
+const dkv_reply *dkv_trouble_add_cure(const dkv_host *host, const dkv_reply *reply,
+                                      dkv_advised *room);
 
 /* Counts an answer to a client if it is a refusal. */
 void dkv_trouble_answered(dkv_host *host, const dkv_reply *reply);

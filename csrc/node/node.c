@@ -690,6 +690,16 @@ dkv_store *dkv_node_store(dkv_node *node) {
     return node->store;
 }
 
+bool dkv_node_knows_full_index(const dkv_node *node) {
+    DKV_EACH_MEMBER(m, dkv_map_of(node)) {
+        bool is_full = m == node->placement->self
+                           ? dkv_store_index_is_full(node->store)
+                           : dkv_peers_write_err(node->peers, m) == DKV_ERR_NO_MEMORY;
+        if (is_full) return true;
+    }
+    return false;
+}
+
 bool dkv_node_idle(const dkv_node *node) {
     dkv_replica_counts counts = node->replica->counts;
     dkv_store_stats stats;

@@ -181,6 +181,9 @@ bool dkv_node_is_filling(const dkv_node *node, uint64_t token);
 
 dkv_store *dkv_node_store(dkv_node *node);
 
+/* Whether its own index is full, or a peer has said that about itself. */
+bool dkv_node_knows_full_index(const dkv_node *node);
+
 /* True if nothing is in flight: no request, no record that is not synced, no disk job. To stop a
  * node, send it no more requests and step it until it is idle. */
 bool dkv_node_idle(const dkv_node *node);

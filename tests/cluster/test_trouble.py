@@ -92,6 +92,24 @@ def test_an_index_warns_before_it_is_full_and_says_what_to_do():
 
 
 @pytest.mark.long
+def test_a_node_with_room_gives_the_whole_advice_for_the_index_of_another():
+    with dkv.Cluster(2, 2, limits={"index_memory": 1 << 20}) as cluster:
+        cluster.stop("n1")
+        file = Path(cluster.configuration("n1"))
+        file.write_text(file.read_text().replace(str(1 << 20), str(1 << 26)))
+        cluster.start("n1")
+        with cluster.client(timeout=PATIENCE_S) as client:
+            wait_for_success(lambda: client.put("first", "value"))
+            with pytest.raises(dkv.OutOfMemoryError):
+                for batch in range(100):
+                    client.put_many({f"key {batch} {i}": "" for i in range(500)})
+            assert not client.status()["n1"].index_full
+            key = next(key for key in map(str, range(100)) if client.ring.replicas(key)[0] == "n1")
+            with pytest.raises(dkv.OutOfMemoryError, match=r"n2 \(index full.*after some minutes"):
+                client.put(key, "value")
+
+
+@pytest.mark.long
 def test_a_disk_warns_when_another_program_fills_it(tmp_path):
     """The node is idle, so only its own questions to the disk can tell it."""
     disk = tmp_path / "n1"
