@@ -31,6 +31,9 @@ from dkv.version import Version
 if TYPE_CHECKING:
     from dkv.top import Top
 
+AGAIN_MS = 1000
+"""The timeout for the status of a node that has just used up a whole one."""
+
 
 @dataclass(frozen=True)
 class ClusterMap:
@@ -379,13 +382,21 @@ class Admin(Keys):
             return recover(self, self._ms(None), progress=progress, timeout=timeout)
         return make_recovery(*self._latest(self._ms(None)))
 
-    def _latest(self, timeout_ms: int) -> tuple[ClusterMap, ClusterStatus]:
-        """The latest map that a node has, and the status of all nodes in it; None if lost."""
+    def _latest(
+        self, timeout_ms: int, hung: Collection[str] = ()
+    ) -> tuple[ClusterMap, ClusterStatus]:
+        """The latest map that a node has, and the status of all nodes in it; None if lost.
+
+        The nodes in `hung` have just used up a timeout. They are asked last, and only briefly.
+        """
 
         def ask(known: ClusterMap) -> dict[str, NodeStatus | None]:
             # A lost node that is silent would take the whole timeout.
             others = tuple(node for node in known.nodes if node not in known.lost)
-            return dict.fromkeys(known.nodes) | self._status(others, timeout_ms)
+            status = self._status(tuple(node for node in others if node not in hung), timeout_ms)
+            if again := tuple(node for node in others if node in hung):
+                status |= self._status(again, min(timeout_ms, AGAIN_MS))
+            return dict.fromkeys(known.nodes) | status
 
         known = self._map()
         status = ask(known)

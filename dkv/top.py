@@ -7,7 +7,7 @@ latencies come from the status, which nodes of all versions have; the rest from 
 import math
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -31,9 +31,6 @@ __all__ = ["CommandLoad", "Connection", "HotKey", "NodeLoad", "SlowRequest", "To
 _KEYS_MAX = 100
 _SLOW_OF_A_KIND = 3
 _SLOW_AGE_MAX_S = 600
-_AGAIN_MS = 1000
-"""The timeout of the second look, if a node has used up that of the first one."""
-
 _SECONDS_MAX = 3600
 _KEY_WIDTH = 32
 _READS = ("get", "query")
@@ -219,17 +216,17 @@ def measure(client: "Admin", seconds: float, since: Top | None, timeout_ms: int)
     if since is not None and not isinstance(since, Top):
         raise TypeError(f"since must be an earlier result of top(), not {type(since).__name__}")
     before = since._look if since is not None else _look_at(client, timeout_ms)
-    if since is None and time.monotonic() - before.began >= timeout_ms / 1000:
-        timeout_ms = min(timeout_ms, _AGAIN_MS)
+    has_waited = since is None and time.monotonic() - before.began >= timeout_ms / 1000
+    hung = [node for node, one in before.status.items() if has_waited and not one]
     time.sleep(max(0, before.began + seconds - time.monotonic()))
-    after = _look_at(client, timeout_ms)
+    after = _look_at(client, timeout_ms, hung)
     if len({before.cluster_id, after.cluster_id} - {None}) > 1:
         raise InvalidArgumentError("since is a result of another cluster")
     return Top(before, after)
 
 
-def _look_at(client: "Admin", timeout_ms: int) -> _Look:
-    began, status = time.monotonic(), client._latest(timeout_ms)[1]
+def _look_at(client: "Admin", timeout_ms: int, hung: Collection[str] = ()) -> _Look:
+    began, status = time.monotonic(), client._latest(timeout_ms, hung)[1]
     answering = {node: one for node, one in status.items() if one}
     able = tuple(node for node, one in answering.items() if "commands" in one)
     tops = {}

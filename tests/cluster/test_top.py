@@ -8,6 +8,8 @@ import select
 import signal
 import subprocess
 import sys
+import time
+import types
 import urllib.request
 
 import pandas as pd
@@ -81,6 +83,24 @@ def test_pandas_accepts_each_table(top):
     assert pd.DataFrame(top.hot_keys).key[1] == HOSTILE
     for table in (top.slow, top.commands, top.clients):
         assert len(pd.DataFrame(table)) == len(table) > 0
+
+
+def test_only_a_node_that_has_hung_gets_less_time_for_the_second_look(cluster, monkeypatch):
+    clock, looks = types.SimpleNamespace(now=0, sleep=time.sleep), []
+    clock.monotonic = lambda: clock.now
+    with cluster.client(timeout=PATIENCE_S) as client:
+        status = client._status
+
+        def without_n2(nodes, timeout_ms):
+            looks.append((nodes, timeout_ms / 1000))
+            clock.now += timeout_ms / 1000 * ("n2" in nodes)
+            return status(nodes, timeout_ms) | {node: None for node in nodes if node == "n2"}
+
+        monkeypatch.setattr("dkv.top.time", clock)
+        monkeypatch.setattr(client, "_status", without_n2)
+        answers = [(one.node, one.answers) for one in client.top(0).nodes]
+    assert answers == [("n1", True), ("n2", False), ("n3", True)]
+    assert looks == [(("n1", "n2", "n3"), PATIENCE_S), (("n1", "n3"), PATIENCE_S), (("n2",), 1)]
 
 
 def test_the_text_of_clients_stays_text(cluster, top):
