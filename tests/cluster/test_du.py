@@ -65,6 +65,13 @@ def test_the_tables_add_up(client):
     assert list(pd.DataFrame(found).prefix) == [row.prefix for row in found.prefixes]
 
 
+@pytest.mark.parametrize(("prefix", "n"), [("session:", 10), ("nothing:", 0)])
+def test_named_columns_exist_with_and_without_rows(client, prefix, n):
+    for rows in client.sizes(prefix), client.usage(prefix).largest:
+        frame = pd.DataFrame(rows, columns=["key", "size"])
+        assert list(frame) == ["key", "size"] and frame["size"].sum() == 109 * n
+
+
 def test_a_prefix_is_divided_further(client):
     def prefixes(*args, **options):
         return {row.prefix for row in client.usage(*args, **options).prefixes}
