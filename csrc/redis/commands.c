@@ -57,6 +57,7 @@ static const dkv_redis_own owns[] = {
     {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER, NO_RIGHT},
     {"info", dkv_redis_info, -1, 0, 0, NO_RIGHT},
     {"keys", dkv_redis_keys, 2, 0, BARRIER, RIGHT(LISTS, PATTERN)},
+    {"latency", dkv_redis_latency, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER, NO_RIGHT},
     {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER, NO_RIGHT},
     {"multi", dkv_redis_multi, 1, 0, IMMEDIATE | OPENS_QUEUE, NO_RIGHT},

@@ -17,7 +17,7 @@
  *   channels.c   SUBSCRIBE, PUBLISH and their relatives
  *   sentinel.c   SENTINEL, ROLE and +switch-master
  *   pubsub.c     PUBSUB, and what nodes ask each other about their clients
- *   load.c       SLOWLOG and OBJECT FREQ
+ *   load.c       SLOWLOG, LATENCY and OBJECT FREQ
  *   sleepers.c   commands that wait for keys
  *   pops.c       BLPOP and its relatives, XREAD and XREADGROUP
  *   commands.c   the table of the commands above; all others are in value/table.c
@@ -488,7 +488,7 @@ void dkv_redis_multi_end(dkv_redis_session *s);
 /* ---- clients.c, load.c ---- */
 
 dkv_redis_begin_command dkv_redis_client_info, dkv_redis_client_list, dkv_redis_client_kill;
-dkv_redis_begin_command dkv_redis_slow_log, dkv_redis_frequency;
+dkv_redis_begin_command dkv_redis_slow_log, dkv_redis_latency, dkv_redis_frequency;
 
 /* ---- client.c, info.c, cluster.c, refused.c ---- */
 

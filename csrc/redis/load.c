@@ -1,4 +1,4 @@
-/* What is slow and what is hot: SLOWLOG and OBJECT FREQ. See stats/stats.h.
+/* What is slow and what is hot: SLOWLOG, LATENCY and OBJECT FREQ. See stats/stats.h.
  *
  * `redis-cli --hotkeys` asks one node for the frequency of every key, but each node counts only its
  * own clients. So the node asks all members for their hot keys, and uses the answers for a second.
@@ -95,6 +95,18 @@ bool dkv_redis_slow_log(session *s, dkv_args args) {
         return dkv_redis_fail(s, "NOPERM %s", why);
     dkv_slow_clear(&s->redis->stats->slow);
     return dkv_redis_say_ok(s);
+}
+
+/* ---- LATENCY ---- */
+
+/* dkv has no latency monitor, so it answers like a Redis whose monitor is off. */
+bool dkv_redis_latency(session *s, dkv_args args) {
+    if (!dkv_redis_has(args, 1, "LATEST"))
+        return dkv_redis_fail_subcommand(s, args, "LATENCY has only LATEST: use `dkv top`.");
+    if (args.n > 2) return dkv_redis_fail_arity(s, "latency|latest");
+    dkv_redis_begin(s);
+    dkv_redis_array(s, 0);
+    return true;
 }
 
 /* ---- OBJECT FREQ ---- */

@@ -181,6 +181,10 @@ def test_the_slow_log_can_be_turned_off(r):
     assert r.config_get("slowlog-*") == {THRESHOLD: "-1", "slowlog-max-len": "128"}
 
 
+def test_latency_has_no_events(r):
+    assert r.latency_latest() == []
+
+
 @pytest.mark.parametrize(
     ("words", "error"),
     [
@@ -188,6 +192,8 @@ def test_the_slow_log_can_be_turned_off(r):
         ("slowlog get 1 2", "wrong number"),
         ("slowlog other", "has GET, LEN and RESET"),
         (f"config set {THRESHOLD} soon", "microseconds"),
+        ("latency doctor", "has only LATEST"),
+        ("latency latest 1", "wrong number"),
         ("object freq a b", "wrong number"),
         ("client kill", "wrong number"),
         ("client kill 127.0.0.1:1", "No such client"),
@@ -311,6 +317,7 @@ def test_the_exporter_for_prometheus_shows_the_numbers(tmp_path):
             return expected <= lines
 
         wait_until(has_all, lambda: f"the lines {expected - lines}")
+        assert "level=error" not in (tmp_path / "log").read_text()
         (own,) = own_clients(r)
         details = [line for line in lines if line.startswith("redis_connected_clients_details")]
         assert any(f'port="{own["addr"].rpartition(":")[2]}"' in line for line in details), details
