@@ -4,6 +4,7 @@ A `Report` has attributes that are `Rows`. Both print as text, notebooks show th
 `pandas.DataFrame` accepts them. Keys can have any bytes, so each column of keys uses `printable`.
 """
 
+import re
 from base64 import b64encode
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, fields, replace
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 Item_co = TypeVar("Item_co", bound="DataclassInstance", covariant=True)
 
 _ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\\": r"\\", "'": r"\'"}
+_UNESCAPES = {escape.encode(): plain.encode() for plain, escape in _ESCAPES.items()}
+_ESCAPE = re.compile(rb"\\x([0-9a-fA-F]{2})|\\.")
 
 
 def _escaped(character: str) -> str:
@@ -41,6 +44,21 @@ def printable(key: bytes, width: int | None = None) -> str:
     if width is None or len(text) <= width:
         return text
     return f"{text[: width // 2]}…{text[len(text) - (width - 1) // 2 :]}"
+
+
+def from_printable(text: str) -> bytes:
+    r"""The key for a text of `printable`. Other texts and unknown escapes stand for themselves.
+
+    >>> from_printable("user:1"), from_printable(r"$'two\nlines\xff'")
+    (b'user:1', b'two\nlines\xff')
+    """
+    data = text.encode()
+    if len(data) <= len("$''") or not data.startswith(b"$'") or not data.endswith(b"'"):
+        return data
+    return _ESCAPE.sub(
+        lambda one: bytes([int(one[1], 16)]) if one[1] else _UNESCAPES.get(one[0], one[0]),
+        data[2:-1],
+    )
 
 
 def text_fields(name: str, data: bytes) -> dict[str, str]:

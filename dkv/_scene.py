@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 from dkv import _core, errors, running
 from dkv._encoding import NAMES
 from dkv._listing import ONE_KEY
+from dkv._report import from_printable, printable
 from dkv._timeout import milliseconds
 from dkv.certificate import certify
 from dkv.version import Version
@@ -95,7 +96,7 @@ class Watch:
         self._differ_since: dict[int, float] = {}
         self._held: dict[str, Version | None] = {}
         self._values: dict[Version, Preview] = {}
-        self._newest: tuple[str, Version | None, float] = ("", None, 0.0)
+        self._newest: tuple[bytes, Version | None, float] = (b"", None, 0.0)
         self._known = self._follow()
 
     def _follow(self) -> ClusterMap:
@@ -112,8 +113,12 @@ class Watch:
         """The ring of the last look, as `dkv_scene_ring` returns it."""
         return describe_ring(self._known.ring, self._known.epoch, self.nodes)
 
-    def look(self, key: str) -> dict[str, Any]:
-        """The state now, as `dkv_scene_look` returns it, with the new messages."""
+    def look(self, name: str) -> dict[str, Any]:
+        """The state now, as `dkv_scene_look` returns it, with the new messages.
+
+        `name` is the selected key, as `printable` writes it.
+        """
+        key = from_printable(name)
         change, status = self.client._observe(milliseconds(TIMEOUT_S))
         known = self._follow()
         activity = self._activity(key, status)
@@ -155,7 +160,7 @@ class Watch:
         return round((seconds - self._began) * 1e6)
 
     def _activity(
-        self, key: str, status: Mapping[str, NodeStatus | None]
+        self, key: bytes, status: Mapping[str, NodeStatus | None]
     ) -> dict[str, dict[str, Any] | None]:
         for node, one in status.items():
             uptime = one.uptime_ms if one else 0
@@ -225,7 +230,7 @@ class Watch:
 
     # ---- the selected key ----
 
-    def _key(self, key: str, activity: dict[str, dict[str, Any] | None]) -> dict[str, Any]:
+    def _key(self, key: bytes, activity: dict[str, dict[str, Any] | None]) -> dict[str, Any]:
         ring = self._known.ring
         replicas = ring.replicas(key)
         if self._newest[0] != key:
@@ -245,7 +250,7 @@ class Watch:
             if held and held not in self._values and activity.get(node):
                 self._read(node, key, held)
         return {
-            "name": key,
+            "name": printable(key),
             "position": ring.position(key) / 2**64,
             "settled": time.monotonic() - self._newest[2] > SETTLED_S,
             "replicas": [
@@ -264,18 +269,17 @@ class Watch:
         text, expires_ms = self._values.get(held, Preview("?" if held == newest else "older"))
         return None if 0 < expires_ms <= time.time() * 1000 else text
 
-    def _read(self, node: str, key: str, held: Version) -> None:
+    def _read(self, node: str, key: bytes, held: Version) -> None:
         """Lists the node's own copy. Unlike a get, this repairs nothing and counts as no read."""
-        name, timeout_ms = key.encode(), milliseconds(TIMEOUT_S)
         try:
             found, *_ = self.client._native.list_keys(
-                node, *_core.key_hash(name, 0), name, ONE_KEY, timeout_ms, 0
+                node, *_core.key_hash(key, 0), key, ONE_KEY, milliseconds(TIMEOUT_S), 0
             )
         except errors.Error:
             return
         self._values[held] = Preview(None)  # it has expired, or was deleted a moment ago
         for listed, value, _, expires_ms, kind, items in found:
-            if listed == name:  # its version may be later by now, or lie under a lock
+            if listed == key:  # its version may be later by now, or lie under a lock
                 size = f" ({items:,})" if items else ""
                 text = NAMES[kind] + size if kind else _shown(value)
                 self._values[held] = Preview(text, expires_ms)
@@ -346,12 +350,12 @@ class Watch:
 
     # ---- reading and writing ----
 
-    def ask(self, verb: str, key: str, *args: str) -> dict[str, Any]:
+    def ask(self, verb: str, name: str, *args: str) -> dict[str, Any]:
         """Reads, writes or deletes a key; `args` are those of a step, see csrc/page/play.h.
 
         Returns the "answer" of csrc/page/scene.h.
         """
-        client, began = self.client, time.monotonic()
+        client, key, began = self.client, from_printable(name), time.monotonic()
         level: Any = args[-1]
         value, detail, err, outcome = "", "", "", 0
         nodes: tuple[str, ...] = ()
@@ -368,7 +372,7 @@ class Watch:
             detail, err, nodes = str(error), error.code, error.holding
         return {
             "op": verb,
-            "key": key,
+            "key": name,
             "level": level,
             "err": err,
             "outcome": outcome,

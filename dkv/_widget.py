@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
+from dkv._report import printable
 from dkv._scene import Watch, describe_ring
 from dkv._svg import Band, Box, Picture, Text
 
@@ -152,7 +153,7 @@ def _follow(widget: Any, cluster: Cluster) -> None:
             watch, key = Watch(client), None
             while not cluster._closed:
                 key = key or next(client.keys(), None)
-                state = watch.look((key or b"a key").decode("utf-8", "replace"))
+                state = watch.look(printable(key or b"a key"))
                 if widget.ring["epoch"] != state["epoch"]:
                     widget.ring = watch.ring() | {"live": True}
                 widget.state = state

@@ -23,6 +23,7 @@ import click
 
 from dkv import errors, running
 from dkv._commands import connected, connection_options
+from dkv._report import printable
 from dkv._scene import Watch
 
 if TYPE_CHECKING:
@@ -121,8 +122,7 @@ class Live:
         """The ring, the actions that the page may offer, and some keys."""
         keys = []
         with contextlib.suppress(errors.Error):
-            found = (key.decode() for key in islice(self.client.keys(), KEYS) if key.isascii())
-            keys = [key for key in found if key.isprintable()]  # the field takes one line of text
+            keys = [printable(key) for key in islice(self.client.keys(), KEYS)]
         return self.watch(page).ring() | {
             "live": True,
             "actions": sorted(ORDERS) if self.local else [],

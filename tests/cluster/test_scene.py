@@ -5,6 +5,7 @@ from processes import PATIENCE_S, wait_until
 
 import dkv
 from dkv._scene import COPY, Watch
+from dkv.play import Live
 
 
 @pytest.fixture
@@ -29,6 +30,24 @@ def test_a_look_shows_the_replicas_of_a_key_and_new_messages(cluster):
         assert {end for _, end in paths} == {0, 1, 2} - {coordinator}
         assert len(watch._values) == 1  # former values need no memory
         assert watch.look("nowhere")["key"]["replicas"][0]["value"] is None
+
+
+def test_each_suggested_name_selects_its_key(cluster):
+    keys = [bytes(range(256)), b"two\nlines", b" a", b"$'a'", rb"a\n", b"\\x41\xff", "ä".encode()]
+    with cluster.client(timeout=PATIENCE_S) as client:
+        client.put_many({key: str(number) for number, key in enumerate(keys)})
+        live, values = Live(client), []
+        for name in live.ring("page")["keys"]:
+            value = live.watch("page").ask("get", name, "all")["value"]
+
+            def is_shown(name=name, value=value):
+                shown = live.look("page", name)["key"]
+                return shown["name"] == name and shown["replicas"][0]["value"] == value
+
+            assert name.isprintable()
+            wait_until(is_shown, f"{name} is {value}")
+            values.append(value)
+        assert sorted(values) == list(map(str, range(len(keys))))
 
 
 def test_a_look_shows_every_type_and_counts_as_no_request(cluster):

@@ -148,7 +148,10 @@ def test_long_keys_and_collections_are_shown_truly(browser: Browser, tmp_path: P
         with watch(tmp_path, "--connect", cluster.address("n1")) as command:
             page = browser.new_page()
             page.goto(address(command))
-            expect(page.locator("#names option")).to_have_count(2)
+            expect(page.locator("#names option")).to_have_count(3)
+            page.fill("#name", r"$'two\nlines'")
+            page.press("#name", "Tab")
+            expect(page.locator("#key b")).to_have_text(["x"] * 3)
             page.fill("#name", "L" * 1024)
             page.press("#name", "Tab")
             expect(page.locator("#key b")).to_have_text(["long"] * 3)
