@@ -22,7 +22,7 @@
  *   P5  NOT_CONVERGED, UNREADABLE_RECORD
  *   --  WRONG_LIST, WRONG_END, GOES_BACK, STAYS_BEHIND, NOT_SERIAL, STAYS_LOCKED, FALSE_CONFLICT
  *   --  DELIVERED_TWICE, LOST_JOB, HALF_DONE, NOT_WOKEN, TORN_TREE, KEEPS_PAGES
- *   --  NEEDLESS_UNKNOWN, NEEDLESS_ERROR
+ *   --  NEEDLESS_UNKNOWN, NEEDLESS_ERROR, WRONG_SNAPSHOT, KEEPS_SNAPSHOT
  *   P6  WRITE_ORDER, LATE_WRITE, STALE_READ, READ_ORDER, REUSED_VERSION
  *   P7  STALE_READ, READ_ORDER, LOST_WRITE, EARLY_HORIZON
  *   P8  LOST_WRITE, FALSE_ALARM, UNREADABLE_RECORD
@@ -89,6 +89,8 @@
     X(STAYS_BEHIND, "after all faults have ended, a watcher soon has the latest state")            \
     X(NEEDLESS_UNKNOWN, "an update or a transaction is unknown only in the cases of the manual")   \
     X(NEEDLESS_ERROR, "with one fault at a time, no command of a healthy node's client fails")     \
+    X(WRONG_SNAPSHOT, "a snapshot has the state of one moment, for as long as it is renewed")      \
+    X(KEEPS_SNAPSHOT, "a snapshot ends with a new map, and when nobody renews it")                 \
     X(KEEPS_DELETED, "after all faults have ended, all deletions are forgotten")
 
 typedef enum dkv_rule {

@@ -20,6 +20,7 @@
 #define ENTRIES 48u                 /* transactions of a ledger */
 #define STUB_EACH (ENTRIES / STUBS) /* the first of so many creates a stub ... */
 #define STUB_LIFE (STUB_EACH / 2)   /* ... and this one may delete it */
+#define HANDLE_EPOCH 8u             /* its place in a handle */
 #define VIEWS_MAX 200u
 #define READERS 2u              /* the second one keeps its snapshots ... */
 #define KEEP_NS (4000 * MS)     /* ... for up to so long */
@@ -41,6 +42,7 @@ typedef struct view {
     const ledger *of;
     int64_t asked_ns, taken_ns, ended_ns; /* taken_ns is 0 until then */
     bool lists;
+    bool has_lost;     /* it was ended at one node */
     dkv_key_hash next; /* of the listing */
     unsigned n_read, n_failed;
     unsigned present; /* a mask of keys */
@@ -68,6 +70,8 @@ struct dkv_ledgers {
     reader readers[READERS];
     uint32_t n_calls;
     int64_t unread_ns; /* when a snapshot was taken that its reader had to give up; 0: none */
+    int64_t stale_ns;  /* likewise for one that a node has kept with another map */
+    int end_err;       /* the answer to the latest END */
 };
 
 static uint64_t below(dkv_ledgers *l, uint64_t bound) {
@@ -118,6 +122,7 @@ static void answered(void *user, uint32_t id, const dkv_reply *reply) {
     dkv_ledgers *l = user;
     reader *r = l->readers;
     while (r < l->readers + READERS && r->call != id) r++;
+    if (!id) l->end_err = reply->err;
     if (!id || r == l->readers + READERS) return;
     view *v = &r->view;
     const dkv_page *page = reply->page;
@@ -137,14 +142,32 @@ static void answered(void *user, uint32_t id, const dkv_reply *reply) {
     }
 }
 
+/* A node answers at once, and with an error unless it had the snapshot. */
+static void end_at(dkv_ledgers *l, const reader *r, uint16_t node) {
+    dkv_snapshot_request end = {.action = DKV_SNAPSHOT_END, .handle = {r->handle, r->handle_len}};
+    const dkv_node *running = dkv_world_node(l->world, node);
+    bool is_stale = running && dkv_node_map(running)->epoch != dkv_le64(r->handle + HANDLE_EPOCH);
+    l->end_err = DKV_ERR_UNAVAILABLE;
+    dkv_world_snapshot(l->world, node, 0, &end, answered, l);
+    if (is_stale && !l->end_err) l->stale_ns = r->view.taken_ns;
+}
+
+/* With fewer than three copies, nothing could be read afterwards. */
+static void maybe_lose_witness(dkv_ledgers *l, reader *r) {
+    view *v = &r->view;
+    bool has_begun = v->n_read || v->present;
+    if (v->has_lost || !has_begun || dkv_ring_replication(dkv_world_ring(l->world)) < 3) return;
+    v->has_lost = !below(l, 4);
+    if (v->has_lost) end_at(l, r, (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers));
+}
+
 static void end_view(dkv_ledgers *l, reader *r) {
     view *v = &r->view;
-    dkv_snapshot_request end = {.action = DKV_SNAPSHOT_END, .handle = {r->handle, r->handle_len}};
     for (uint16_t i = 0; v->taken_ns && i < dkv_world_machines(l->world)->n_numbers; i++) {
-        dkv_world_snapshot(l->world, i, 0, &end, answered, l);
+        end_at(l, r, i);
     }
     v->ended_ns = dkv_world_now(l->world);
-    if (v->n_read < KEYS && v->taken_ns) l->unread_ns = v->taken_ns;
+    if (v->n_read < KEYS && v->taken_ns && !v->has_lost) l->unread_ns = v->taken_ns;
     if (v->n_read == KEYS && l->n_views < VIEWS_MAX) l->views[l->n_views++] = *v;
     *v = (view){0};
 }
@@ -170,6 +193,7 @@ static void step_reader(dkv_ledgers *l, reader *r, const ledger *current) {
     }
     dkv_snapshot_request request = {.action = DKV_SNAPSHOT_TAKE, .is_admin = true};
     if (v->taken_ns) {
+        maybe_lose_witness(l, r);
         const char *key = v->lists ? v->of->prefix : v->of->names[v->n_read];
         request = (dkv_snapshot_request){.action = v->lists ? DKV_SNAPSHOT_LIST : DKV_SNAPSHOT_GET,
                                          .handle = {r->handle, r->handle_len},
@@ -257,7 +281,7 @@ static int submit(dkv_ledgers *l, ledger *to, unsigned client) {
     return err;
 }
 
-static bool has_snapshots(const dkv_world *world) {
+bool dkv_has_snapshots(const dkv_world *world) {
     DKV_EACH_MEMBER(m, dkv_world_map(world)) {
         const dkv_node *node = dkv_world_node(world, m);
         if (node && !dkv_has(dkv_node_feature_level(node), DKV_FEATURE_SNAPSHOTS)) return false;
@@ -280,7 +304,7 @@ static ledger *choose_ledger(dkv_ledgers *l) {
 
 int dkv_ledgers_step(dkv_ledgers *l, bool begins) {
     if (!l) return DKV_OK;
-    ledger *current = begins && has_snapshots(l->world) ? choose_ledger(l) : NULL;
+    ledger *current = begins && dkv_has_snapshots(l->world) ? choose_ledger(l) : NULL;
     int err = DKV_OK;
     for (unsigned i = 0; current && current->n < ENTRIES && !err && i < CLIENTS; i++) {
         bool is_busy = l->busy[i] && dkv_world_op(l->world, l->busy[i] - 1)->answered_ns < 0;
@@ -339,9 +363,14 @@ static bool is_excused(const dkv_ledgers *l, const dkv_check *check, const view 
 
 bool dkv_ledgers_check(dkv_ledgers *l, const dkv_check *check, dkv_violation *out) {
     if (l && l->unread_ns && check->options.is_calm) {
-        return dkv_check_fail(out, DKV_RULE_NOT_SERIAL, NONE, NONE,
+        return dkv_check_fail(out, DKV_RULE_WRONG_SNAPSHOT, NONE, NONE,
                               "the snapshot of %" PRId64 " ms could not be read, without any fault",
                               (int64_t)(l->unread_ns / MS));
+    }
+    if (l && l->stale_ns) {
+        return dkv_check_fail(out, DKV_RULE_KEEPS_SNAPSHOT, NONE, NONE,
+                              "a node has kept the snapshot of %" PRId64 " ms with a new map",
+                              (int64_t)(l->stale_ns / MS));
     }
     for (unsigned at = 0; l && at < l->n_views; at++) {
         const view *v = &l->views[at];
@@ -351,7 +380,7 @@ bool dkv_ledgers_check(dkv_ledgers *l, const dkv_check *check, dkv_violation *ou
             const char *fault = v->fault ? v->fault : fault_of(l, v, i);
             if (!fault && i < ENTRIES && i % STUB_EACH == 0) fault = fault_of_stub(l, check, v, i);
             if (!fault) continue;
-            return dkv_check_fail(out, DKV_RULE_NOT_SERIAL, i < v->of->n ? v->of->ops[i] : NONE,
+            return dkv_check_fail(out, DKV_RULE_WRONG_SNAPSHOT, i < v->of->n ? v->of->ops[i] : NONE,
                                   NONE, "the snapshot of %" PRId64 " ms has %s",
                                   (int64_t)(v->taken_ns / MS), fault);
         }

@@ -7,7 +7,8 @@
  *
  * Meanwhile two clients take snapshots at any node. One reads at once, and the other one waits for
  * seconds, while stores sweep and merge. They get each key through any node, or list the ledger.
- * Only faults may make that fail. A snapshot must have each transaction in both accounts or in
+ * Only faults may make that fail, or that the client ends the snapshot at one node meanwhile, as a
+ * restart would. A snapshot must have each transaction in both accounts or in
  * none, all that were confirmed before it was asked for, and none that began after its answer. It
  * must have the stubs that these transactions leave at its time. */
 #ifndef DKV_CAMPAIGN_LEDGERS_H
@@ -16,6 +17,9 @@
 #include "campaign/bank.h"
 
 typedef struct dkv_ledgers dkv_ledgers;
+
+/* Whether all running members have the feature level for snapshots. */
+bool dkv_has_snapshots(const dkv_world *world);
 
 /* NULL if there is no memory. */
 dkv_ledgers *dkv_ledgers_new(dkv_world *world, const dkv_bank_options *options);
@@ -26,7 +30,7 @@ void dkv_ledgers_del(dkv_ledgers *ledgers);
 /* As dkv_bank_step. */
 int dkv_ledgers_step(dkv_ledgers *ledgers, bool begins);
 
-/* Checks NOT_SERIAL. */
+/* Checks WRONG_SNAPSHOT and KEEPS_SNAPSHOT. */
 bool dkv_ledgers_check(dkv_ledgers *ledgers, const dkv_check *check, dkv_violation *out);
 
 /* How many snapshots it has checked. */
