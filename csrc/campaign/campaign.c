@@ -183,6 +183,16 @@ static bool plant_needs_level_2(void) {
            DKV_PLANTED(REPEAT_TRANSACTION) || DKV_PLANTED(KEEP_HALF_CHANGE);
 }
 
+static void on_message(void *user, uint16_t from, uint16_t to, const dkv_message *message) {
+    campaign *c = user;
+    dkv_check_on_message(c->check, from, to, message);
+    if (c->holds.all) dkv_holds_see(c, from, to, message);
+}
+
+static void on_record(void *user, const dkv_record *record) {
+    dkv_check_on_record(((campaign *)user)->check, record);
+}
+
 static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
     dkv_cluster_map *map = NULL;
     int err = make_map(c, &map);
@@ -241,8 +251,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         err = dkv_check_new(&assumed, &c->check);
         if (!err) err = dkv_world_new(&options, &c->world);
     }
-    const dkv_sim_observer observer = {
-        .user = c->check, .message = dkv_check_on_message, .taken = dkv_check_on_record};
+    const dkv_sim_observer observer = {.user = c, .message = on_message, .taken = on_record};
     if (!err) dkv_world_observe(c->world, &observer);
     dkv_cluster_map_del(map);
     return err;
@@ -315,7 +324,7 @@ static int open_bank(campaign *c) {
                                 .is_safe = only_restarts(c)};
     if (has_ledgers(c)) {
         c->ledgers = dkv_ledgers_new(c->world, &options);
-        if (!c->ledgers) return DKV_ERR_NO_MEMORY;
+        if (!c->ledgers || dkv_holds_begin(c)) return DKV_ERR_NO_MEMORY;
     }
     c->bank = dkv_bank_new(c->world, &options);
     return c->bank ? DKV_OK : DKV_ERR_NO_MEMORY;
@@ -374,6 +383,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     dkv_typed_del(c->typed);
     dkv_bank_del(c->bank);
     dkv_ledgers_del(c->ledgers);
+    dkv_holds_free(c);
     dkv_queues_del(c->queues);
     dkv_outcomes_free(&c->outcomes);
     dkv_chaos_free(&c->chaos);

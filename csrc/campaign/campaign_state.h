@@ -12,6 +12,7 @@
  * - away.c: the step with a node that has missed writes
  * - lasting.c: the steps with one fault that lasts
  * - full.c: the steps with a full disk and a full index
+ * - holds.c: checks how snapshots are taken
  *
  * Functions with `err` and `out` return false if the campaign has to end. Then either *err is an
  * error of the simulator, or *out describes a violation. */
@@ -104,6 +105,16 @@ typedef struct watching {
     watcher all[WATCHERS];
 } watching;
 
+typedef struct hold hold;
+
+/* See holds.c. */
+typedef struct holds {
+    hold *all;         /* [node] */
+    const char *fault; /* of `witness`; NULL: none had one */
+    uint16_t witness;
+    int err;
+} holds;
+
 typedef struct campaign {
     dkv_rand rand;
     dkv_world *world;
@@ -122,6 +133,7 @@ typedef struct campaign {
     misses misses;
     large large;
     watching watching;
+    holds holds;
     const dkv_campaign_options *options;
     uint32_t faults;
     client clients[CLIENTS_MAX];
@@ -197,7 +209,6 @@ void dkv_misses_begin(campaign *c);
 /* Submits the operations that are due. NO_MEMORY. */
 int dkv_misses_step(campaign *c);
 
-/* ---- workload.c ---- */
 /* ---- keys.c ---- */
 
 /* The key with this number, written to `text`. */
@@ -280,6 +291,19 @@ bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out);
 
 /* Leaves a node with a full index that has missed some keys. Its reserve has room for them. */
 int dkv_campaign_pass_full_index(campaign *c);
+
+/* ---- holds.c ---- */
+
+/* NO_MEMORY. */
+int dkv_holds_begin(campaign *c);
+
+/* For every message between nodes. */
+void dkv_holds_see(campaign *c, uint16_t from, uint16_t to, const dkv_message *message);
+
+/* Checks WRONG_SNAPSHOT for the messages so far. */
+bool dkv_holds_check(const campaign *c, int *err, dkv_violation *out);
+
+void dkv_holds_free(campaign *c);
 
 /* ---- course.c ---- */
 

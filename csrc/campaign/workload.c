@@ -156,7 +156,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
         if (!*err) *err = dkv_world_run_for(c->world, (int64_t)(1 + below(c, slice_us)) * 1000);
         if (*err || !dkv_check_running(c->check, c->world, out)) return false;
         if (!dkv_outcomes_check(&c->outcomes, c->check, c->world, out)) return false;
-        if (!dkv_check_maps(c->check, c->world, out)) return false;
+        if (!dkv_check_maps(c->check, c->world, out) || !dkv_holds_check(c, err, out)) return false;
         if (c->options->passed) c->options->passed(c->options->user, c->world);
         if (c->silence_ms && !dkv_check_reach(c->check, c->world, c->silence_ms, out)) return false;
     }
