@@ -13,6 +13,7 @@
  * - lasting.c: the steps with one fault that lasts
  * - full.c: the steps with a full disk and a full index
  * - holds.c: checks how snapshots are taken
+ * - exporter.c: a client that keeps a snapshot; backup.c: the step with a slow backup
  *
  * Functions with `err` and `out` return false if the campaign has to end. Then either *err is an
  * error of the simulator, or *out describes a violation. */
@@ -115,6 +116,18 @@ typedef struct holds {
     int err;
 } holds;
 
+/* See exporter.c. */
+typedef struct exporter {
+    uint8_t handle[64];
+    size_t handle_len; /* 0: it has no snapshot */
+    int64_t renewed_ns;
+    uint32_t n_calls;
+    bool waits;                                    /* for the answer to the latest one ... */
+    int failure;                                   /* ... or its error */
+    void (*got)(void *user, const dkv_page *page); /* of a GET or a LIST */
+    void *user;
+} exporter;
+
 typedef struct campaign {
     dkv_rand rand;
     dkv_world *world;
@@ -134,6 +147,7 @@ typedef struct campaign {
     large large;
     watching watching;
     holds holds;
+    exporter exporter;
     const dkv_campaign_options *options;
     uint32_t faults;
     client clients[CLIENTS_MAX];
@@ -217,6 +231,12 @@ dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_KEY_MAX + 1]);
 /* Gives the request that key and its database. */
 void dkv_campaign_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
                            dkv_request *request);
+
+/* A random member of the cluster. */
+uint16_t dkv_campaign_choose_member(campaign *c);
+
+/* The first key number from `number` on of which `node` is a replica. */
+unsigned dkv_campaign_next_key_of(const campaign *c, uint16_t node, unsigned number);
 
 /* ---- workload.c ---- */
 
@@ -304,6 +324,26 @@ void dkv_holds_see(campaign *c, uint16_t from, uint16_t to, const dkv_message *m
 bool dkv_holds_check(const campaign *c, int *err, dkv_violation *out);
 
 void dkv_holds_free(campaign *c);
+
+/* ---- exporter.c ---- */
+
+/* Sends a request, with the handle that the latest TAKE has brought. */
+void dkv_exporter_ask(campaign *c, uint16_t node, dkv_snapshot_request request);
+
+/* Runs the world until the request has ended, or until the node `holder` has a cut; -1: there is no
+ * such node. NO_MEMORY. */
+int dkv_exporter_await(campaign *c, int holder);
+
+/* Renews the snapshot, if there is one and that is due. */
+void dkv_exporter_step(campaign *c);
+
+/* Gives the snapshot up. A client that `dies` tells nobody. */
+void dkv_exporter_end(campaign *c, bool dies);
+
+/* ---- backup.c ---- */
+
+/* Checks that a snapshot outlasts its keys, holds no write up, and ends. */
+bool dkv_campaign_check_backup(campaign *c, int *err, dkv_violation *out);
 
 /* ---- course.c ---- */
 

@@ -321,6 +321,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!*err && good && is_healed(c)) *err = dkv_typed_check_serving(c->typed, &good, out);
     if (!*err && good && is_healed(c)) *err = dkv_bank_check_serving(c->bank, &good, out);
     if (*err || !good) return false;
+    if (is_healed(c) && !dkv_campaign_check_backup(c, err, out)) return false;
     if (c->silence_ms && !dkv_campaign_check_return(c, err, out)) return false;
     if (!dkv_campaign_check_lasting(c, err, out)) return false;
     bool fills = has_fault(c, DKV_FAULT_CAPACITY);

@@ -14,27 +14,6 @@
 
 /* ---- a full disk ---- */
 
-static uint16_t choose_member(campaign *c) {
-    uint16_t node;
-    do {
-        node = (uint16_t)below(c, c->chaos.n_nodes);
-    } while (!dkv_world_is_member(c->world, node));
-    return node;
-}
-
-/* Finds the next key number of which `node` is a replica. */
-static unsigned next_key_of(campaign *c, uint16_t node, unsigned number) {
-    const dkv_ring *ring = dkv_world_ring(c->world);
-    for (;; number++) {
-        char text[DKV_KEY_MAX + 1];
-        const uint16_t *list =
-            dkv_ring_replicas(ring, dkv_hash_key(0, dkv_campaign_make_key(number, text)).token);
-        for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
-            if (list[i] == node) return number;
-        }
-    }
-}
-
 /* Repeats one operation until it succeeds, for FULL_NS at most. */
 static bool succeeds_soon(campaign *c, dkv_op op, dkv_level level, unsigned key, int *err,
                           dkv_violation *out) {
@@ -96,6 +75,12 @@ static bool fill_disk(campaign *c, uint16_t node, const unsigned *keys, bool exp
     return dkv_campaign_advance(c, (int64_t)below(c, 10000) * MS, false, err, out);
 }
 
+/* Tries to take a snapshot. The full disk must be freed although a client renews it. */
+static int pin_segments(campaign *c, uint16_t node) {
+    dkv_exporter_ask(c, node, (dkv_snapshot_request){.action = DKV_SNAPSHOT_TAKE});
+    return dkv_exporter_await(c, -1);
+}
+
 static bool delete_most(campaign *c, uint16_t node, unsigned *keys, int *err, dkv_violation *out) {
     for (unsigned i = FULL_KEYS; i-- > 1;) { /* in random order, so that all segments thin out */
         unsigned k = (unsigned)below(c, i + 1), key = keys[i];
@@ -112,19 +97,21 @@ static bool delete_most(campaign *c, uint16_t node, unsigned *keys, int *err, dk
 
 bool dkv_campaign_check_full_disk(campaign *c, int *err, dkv_violation *out) {
     unsigned keys[FULL_KEYS], next = MANY_KEYS_MAX;
-    uint16_t node = choose_member(c);
+    uint16_t node = dkv_campaign_choose_member(c);
     for (unsigned i = 0; i < FULL_KEYS; i++) {
-        keys[i] = next_key_of(c, node, next);
+        keys[i] = dkv_campaign_next_key_of(c, node, next);
         next = keys[i] + 1;
     }
     bool expire = c->uses_ttl && c->forget_ms != DKV_FORGET_NEVER;
     if (!fill_disk(c, node, keys, expire, err, out)) return false;
+    if (c->ledgers && (*err = pin_segments(c, node))) return false;
     /* After all clocks were ahead, nodes free expired values only when that time has come. */
     bool must_delete = !expire || dkv_check_was_misled(c->check);
     if (must_delete && !delete_most(c, node, keys, err, out)) return false;
     for (unsigned i = 0; i < RENEWED; i++) {
         if (!succeeds_soon(c, DKV_OP_PUT, DKV_LEVEL_ALL, keys[i], err, out)) return false;
     }
+    dkv_exporter_end(c, false);
     dkv_world_capacity(c->world, node, 0);
     c->value_bytes = 0;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
@@ -141,7 +128,7 @@ static bool fill_index(campaign *c, uint16_t node, int *err, dkv_violation *out)
     unsigned key = NEW_KEYS;
     for (unsigned i = 0; i < FULL_KEYS; i++) {
         uint64_t number;
-        key = next_key_of(c, node, key + 1);
+        key = dkv_campaign_next_key_of(c, node, key + 1);
         dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL};
         *err = dkv_campaign_perform(c, put, key, &number);
         if (*err) return false;
@@ -155,8 +142,8 @@ static bool fill_index(campaign *c, uint16_t node, int *err, dkv_violation *out)
 }
 
 bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out) {
-    uint16_t node = choose_member(c);
-    unsigned known = next_key_of(c, node, NEW_KEYS);
+    uint16_t node = dkv_campaign_choose_member(c);
+    unsigned known = dkv_campaign_next_key_of(c, node, NEW_KEYS);
     if (!dkv_campaign_must_succeed(c, DKV_OP_PUT, DKV_LEVEL_ALL, known, err, out)) return false;
     dkv_world_limit_index(c->world, node, 1);
     if (!fill_index(c, node, err, out)) return false;
@@ -168,7 +155,7 @@ bool dkv_campaign_check_full_index(campaign *c, int *err, dkv_violation *out) {
 }
 
 int dkv_campaign_pass_full_index(campaign *c) {
-    uint16_t node = choose_member(c);
+    uint16_t node = dkv_campaign_choose_member(c);
     dkv_node *running = dkv_world_node(c->world, node);
     dkv_node_status status = {0};
     if (running) dkv_node_status_get(running, &status);
@@ -179,7 +166,7 @@ int dkv_campaign_pass_full_index(campaign *c) {
     int err = DKV_OK;
     for (unsigned i = 0, key = MISSED_FIRST; !err && i < MISSED_KEYS; i++) {
         uint64_t number;
-        key = next_key_of(c, node, key + 1);
+        key = dkv_campaign_next_key_of(c, node, key + 1);
         dkv_request write = {.op = i % 2 ? DKV_OP_DELETE : DKV_OP_PUT, .level = DKV_LEVEL_QUORUM};
         err = dkv_campaign_perform(c, write, key, &number);
     }

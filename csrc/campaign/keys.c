@@ -1,4 +1,4 @@
-/* The keys of a campaign's ordinary clients. */
+/* The keys of a campaign's ordinary clients, and their nodes. */
 #include <stdio.h>
 #include <string.h>
 
@@ -17,4 +17,24 @@ void dkv_campaign_name_key(const campaign *c, unsigned number, char text[DKV_KEY
     bool is_twin = c->database && number < c->n_keys && number % 2 == 0;
     request->database = is_twin ? c->database : 0; /* with the bytes of the next key */
     request->key = dkv_campaign_make_key(number + is_twin, text);
+}
+
+uint16_t dkv_campaign_choose_member(campaign *c) {
+    uint16_t node;
+    do {
+        node = (uint16_t)below(c, c->chaos.n_nodes);
+    } while (!dkv_world_is_member(c->world, node));
+    return node;
+}
+
+unsigned dkv_campaign_next_key_of(const campaign *c, uint16_t node, unsigned number) {
+    const dkv_ring *ring = dkv_world_ring(c->world);
+    for (;; number++) {
+        char text[DKV_KEY_MAX + 1];
+        const uint16_t *list =
+            dkv_ring_replicas(ring, dkv_hash_key(0, dkv_campaign_make_key(number, text)).token);
+        for (unsigned i = 0; i < dkv_ring_replication(ring); i++) {
+            if (list[i] == node) return number;
+        }
+    }
 }
