@@ -14,7 +14,7 @@ import support
 
 pytestmark = pytest.mark.long
 
-SEEDS_MAX = 5000  # the rarest bugs need about 400
+SEEDS_MAX = 5000  # the rarest bugs need about 1,000
 
 
 class Plant(NamedTuple):
@@ -117,12 +117,31 @@ PLANTS = {
     "IGNORE_RECEIPT": Plant("REPEATED_WRITE NOT_SERIAL", "", 3),
     "CHECK_ONLY_LOCKS": Plant("NOT_SERIAL", "", 3),
     "NEVER_YIELD": Plant("HELD_UP", "", 211),
-    "SHOW_NEW_KEY": Plant("NOT_SERIAL", None, 27, "the snapshot of"),
-    "SKIP_LACKING_KEY": Plant("NOT_SERIAL", None, 75, "the snapshot of"),
-    "LIVE_DECISION": Plant("NOT_SERIAL", None, 27, "the snapshot of"),
-    "READ_ONE_WITNESS": Plant("NOT_SERIAL", None, 27, "the snapshot of"),
-    "NO_HOLD": Plant("NOT_SERIAL", None, 299, "the snapshot of"),
-    "EXPIRE_BY_NOW": Plant("NOT_SERIAL", None, 107, "has lost a key"),
+    "NO_HOLD": Plant("WRONG_SNAPSHOT", None, 43, "between its cut"),
+    "CONFIRM_IN_HOLD": Plant("WRONG_SNAPSHOT", None, 155, "between its cut"),
+    "COUNT_LATE_CUT": Plant("WRONG_SNAPSHOT", None, 43, "after the moment"),
+    "KEEP_LAPSED_CUT": Plant("WRONG_SNAPSHOT", "pause", 491, "between its cut"),
+    "DATABASES_NOW": Plant("WRONG_SNAPSHOT", None, 43, "does not name"),
+    "SHOW_NEW_KEY": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
+    "LOSE_EXPIRED": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value"),
+    "SWEEP_CUT": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value"),
+    "REMOVE_PINNED": Plant("WRONG_SNAPSHOT", None, 27, "the slow backup"),
+    "BUSY_WHEN_PINNED": Plant("UNAVAILABLE", "", 139, "BUSY"),
+    "SEARCH_LIVE_ONLY": Plant("WRONG_SNAPSHOT", None, 43, "lacks this value"),
+    "SWEEP_PINNED_PAGE": Plant("WRONG_SNAPSHOT", None, 27, "the slow backup"),
+    "PIN_FOR_EVER": Plant("KEEPS_SNAPSHOT", None, 27, "still has a cut"),
+    "PIN_WHEN_FULL": Plant("STAYS_FULL", "capacity", 11),
+    "KEEP_OVER_MAP": Plant("KEEPS_SNAPSHOT", None, 27, "with a new map"),
+    "WITNESS_OUT_OF_SYNC": Plant("WRONG_SNAPSHOT", "wipe", 1099, "the snapshot of"),
+    "READ_ONE_WITNESS": Plant("WRONG_SNAPSHOT", None, 75, "the snapshot of"),
+    "IGNORE_LONE_COMMIT": Plant("WRONG_SNAPSHOT", "one_way kill partition", 971, "the snapshot of"),
+    "GUESS_DECISION": Plant("WRONG_SNAPSHOT", "", 347, "the snapshot of"),
+    "LIVE_DECISION": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
+    "PREFER_COMMIT": Plant("WRONG_SNAPSHOT", "", 347, "the snapshot of"),
+    "REPLAY_COMMIT": Plant("WRONG_SNAPSHOT", "", 139, "the snapshot of"),
+    "SKIP_LACKING_KEY": Plant("WRONG_SNAPSHOT", None, 75, "the snapshot of"),
+    "EXPIRE_BY_NOW": Plant("WRONG_SNAPSHOT", None, 27),
+    "STARVE_FULL_INDEX": Plant("NOT_CONVERGED", "capacity", 11, "holds nothing"),
     "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 22),
     "REPAIR_IN_DATABASE_0": Plant("REUSED_VERSION INVENTED_VALUE", "partition", 13),
     "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 124),
@@ -145,7 +164,7 @@ PLANTS = {
 }
 
 # With these rules and bugs, a violation may concern no key.
-RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL")
+RULES_WITHOUT_KEY = ("FALSE_DOWN", "ABOVE_LEVEL", "WRONG_LEVEL", "WRONG_SNAPSHOT", "KEEPS_SNAPSHOT")
 CONCERN_NO_KEY = {"DROP_WANTED", "IGNORE_ACCEPTED", "SKIP_BARRIER", "IGNORE_REGISTRY"}
 CONCERN_NO_KEY |= {"FORGET_TOO_EARLY", "FORGET_VOTES", "AWAIT_LOST", "REPAIR_WITHOUT_TYPE"}
 CONCERN_NO_KEY |= {"REPAIR_IN_DATABASE_0"}
