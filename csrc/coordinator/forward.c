@@ -129,7 +129,8 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
     if (!reply->err && depends_on_pace(w) && w->value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
     }
-    if (reply->err && note_stale(at, w, reply)) {
+    /* The same replica may get the next try, so a copy of this reply must not reach the write. */
+    if (reply->err && note_stale(at, w, reply) && !dkv_replica_task_renew(replica, &w->r.task)) {
         w->forwarding.tried &= (uint16_t) ~(1u << i);
         w->r.phase = WRITE_STARTING;
         w->r.progress[i] = NOT_ASKED;

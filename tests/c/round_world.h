@@ -117,6 +117,14 @@ static inline item unpark(int at) {
     return it;
 }
 
+/* The network repeats this message. */
+static inline item copy_of(item it) {
+    dkv_slice bytes = dkv_buf_slice(&it.bytes);
+    it.bytes = (dkv_buf){0};
+    CHECK(!dkv_buf_append(&it.bytes, bytes));
+    return it;
+}
+
 /* Delivers the parked requests of `from` to `to` and their replies, until there are none. */
 static inline void serve(int from, int to) {
     flow();

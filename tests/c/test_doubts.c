@@ -111,6 +111,21 @@ static void the_fourth_try_has_no_ticket(void) {
     teardown();
 }
 
+/* Likewise, but the copy of a refusal must not count as the answer to the next try. */
+static void a_refusal_that_arrives_twice_causes_one_more_try(void) {
+    begin();
+    for (int i = 0; i < 3; i++) plant(i, "x", "0", dkv_hlc_of_ms(wall_ms(H) + 3600000));
+    CHECK(number(command(H, "INCR x")) == 1);
+    park(H, C, DKV_MSG_FORWARD_REPLY, true);
+    const answer *a = command(C, "INCR x");
+    for (flow(); !a->times; hop()) {
+        CHECK(n_parked > 0);
+        push(copy_of(parked[0]));
+    }
+    CHECK(number(a) == 2 && finds(B, "x", "2") && arrived(DKV_MSG_FORWARD) == 4);
+    teardown();
+}
+
 /* ---- tickets of clients ---- */
 
 static dkv_request with_ticket(void) {
@@ -209,6 +224,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_ordinary_write_hides_the_outcome),
     CHECK_TEST(only_answers_up_to_64_kib_are_kept),
     CHECK_TEST(the_fourth_try_has_no_ticket),
+    CHECK_TEST(a_refusal_that_arrives_twice_causes_one_more_try),
     CHECK_TEST(any_node_tells_the_outcome_of_a_ticket),
     CHECK_TEST(an_update_that_was_not_applied_never_wins),
     CHECK_TEST(a_traced_answer_waits_for_leases),
