@@ -152,9 +152,9 @@ static uint32_t databases_in_use(const dkv_replica *replica) {
 static int hold(dkv_replica *replica, const dkv_moment *at, const dkv_cut_body *asked) {
     if (asked->epoch != replica->options.placement->map->epoch) return DKV_ERR_EPOCH;
     if (replica->is_stopping || dkv_replica_may_be_lost(replica)) return DKV_ERR_UNAVAILABLE;
-    if (asked->hold_ms > DKV_HOLD_MS << (HOLD_TRIES - 1) || find(replica, asked->snapshot)) {
-        return DKV_ERR_PROTOCOL;
-    }
+    bool is_repeated = find(replica, asked->snapshot) ||
+                       (replica->witness && replica->witness->held_id == asked->snapshot);
+    if (asked->hold_ms > DKV_HOLD_MS << (HOLD_TRIES - 1) || is_repeated) return DKV_ERR_PROTOCOL;
     if (dkv_witness_rests(replica, at, asked->snapshot)) return DKV_ERR_BUSY;
     if (!dkv_witness_has_room(replica, asked->is_admin)) return DKV_ERR_BUSY;
     if (!replica->witness) replica->witness = calloc(1, sizeof *replica->witness);

@@ -289,6 +289,21 @@ static void a_node_whose_hold_has_lapsed_is_no_witness(void) {
     teardown();
 }
 
+/* The copy of HOLD arrives after the hold has lapsed, and before RELEASE. */
+static void a_node_holds_only_once_for_a_snapshot(void) {
+    prepare();
+    park(H, B, DKV_MSG_CUT, true);
+    const answer *taking = begin_taking(H);
+    CHECK(n_parked == 1);
+    item again = copy_of(parked[0]);
+    hop();
+    advance(DKV_HOLD_MS + 5);
+    push(again);
+    go_on();
+    CHECK(witnesses(result_of(taking)) == (bit(H) | bit(C)));
+    teardown();
+}
+
 static void writes_go_on_if_the_starter_dies(void) {
     prepare();
     park_all_to(H, DKV_MSG_CUT_REPLY, true);
@@ -604,6 +619,7 @@ static const check_test tests[] = {
     CHECK_TEST(no_write_is_confirmed_while_nodes_hold),
     CHECK_TEST(a_node_that_answers_late_is_no_witness),
     CHECK_TEST(a_node_whose_hold_has_lapsed_is_no_witness),
+    CHECK_TEST(a_node_holds_only_once_for_a_snapshot),
     CHECK_TEST(writes_go_on_if_the_starter_dies),
     CHECK_TEST(a_starter_tries_again_with_more_time),
     CHECK_TEST(a_node_that_stops_while_it_holds_loses_nothing),
