@@ -2,8 +2,6 @@
  * its keys were deleted or have expired, and stores have had time to sweep and merge. It has large
  * strings, a list of many pages, and a *lone* key in a database of its own, which is deleted while
  * the nodes hold. Writes must go on meanwhile, and nothing may stay pinned afterwards. */
-#include <string.h>
-
 #include "base/err.h"
 #include "campaign/campaign_state.h"
 #include "campaign/check_state.h"
@@ -19,9 +17,8 @@
 #define LIST DKV_TYPED_PREFIX "-backup"
 #define LONE "lone"
 #define TTL_MS 5000u
-#define KEEP_NS (45000 * MS) /* at most, before it is read; so it may need renewals */
+#define KEEP_NS (40000 * MS) /* at most, after that; so the snapshot may need renewals */
 #define TRIES_MAX 10u        /* half a second apart */
-#define HANDLE_DATABASES 24u /* their place in a handle */
 
 typedef struct backup {
     campaign *c;
@@ -29,7 +26,6 @@ typedef struct backup {
     dkv_violation *out;
     uint16_t node;    /* a replica of all strings, and the starter */
     uint8_t database; /* of the lone key */
-    unsigned keys[STRINGS];
     uint64_t puts[STRINGS];
     int64_t taken_ns;
     /* What the pages have shown: */
@@ -45,75 +41,87 @@ static bool fail(const backup *b, uint64_t op, const char *what) {
 
 /* ---- writing ---- */
 
-static bool is_applied(const backup *b, uint64_t number) {
-    if (!*b->err) *b->err = dkv_world_run_until_done(b->c->world, number);
-    if (*b->err) return false;
-    const dkv_sim_result *result = &dkv_world_op(b->c->world, number)->result;
-    return !result->err || dkv_check_fail(b->out, DKV_RULE_UNAVAILABLE, number, NO_OP, "%s: %s",
-                                          dkv_err_name(result->err), result->detail);
+/* A put gets a unique value of `request.value.len` bytes. */
+static bool submit(const backup *b, dkv_request request, uint64_t *number) {
+    campaign *c = b->c;
+    request.level = DKV_LEVEL_ALL;
+    if (request.op == DKV_OP_PUT) {
+        dkv_put_le64(c->value, dkv_world_ops(c->world));
+        request.value.data = c->value;
+    }
+    *b->err = dkv_world_submit(c->world, CLIENT, DKV_SIM_ANY, &request, number);
+    return !*b->err;
 }
 
-static uint64_t write_lone(const backup *b, dkv_op op) {
-    uint8_t value[8];
-    uint64_t number = dkv_world_ops(b->c->world);
-    dkv_put_le64(value, number);
-    dkv_request request = {
-        .op = op, .level = DKV_LEVEL_ALL, .database = b->database, .key = dkv_slice_of(LONE)};
-    if (op == DKV_OP_PUT) request.value = (dkv_slice){value, sizeof value};
-    *b->err = dkv_world_submit(b->c->world, CLIENT, DKV_SIM_ANY, &request, &number);
-    return number;
+/* Runs a write that must succeed. Nodes may be busy for a short time. */
+static bool perform(const backup *b, dkv_request request, uint64_t *number) {
+    for (unsigned left = TRIES_MAX; submit(b, request, number); left--) {
+        if ((*b->err = dkv_world_run_until_done(b->c->world, *number))) return false;
+        const dkv_sim_result *result = &dkv_world_op(b->c->world, *number)->result;
+        if (!result->err) return true;
+        if (!left || result->err != DKV_ERR_BUSY || result->outcome != DKV_OUTCOME_NOT_APPLIED) {
+            return dkv_check_fail(b->out, DKV_RULE_UNAVAILABLE, *number, NO_OP, "%s: %s",
+                                  dkv_err_name(result->err), result->detail);
+        }
+        if (!dkv_campaign_advance(b->c, 500 * MS, false, b->err, b->out)) return false;
+    }
+    return false;
+}
+
+static dkv_request for_lone(const backup *b, dkv_op op) {
+    return (dkv_request){.op = op,
+                         .database = b->database,
+                         .key = dkv_slice_of(LONE),
+                         .value.len = op == DKV_OP_PUT ? 8 : 0};
 }
 
 /* `name` gets the list and `n` elements as its arguments. */
 static bool change_list(const backup *b, const char *name, unsigned n) {
     dkv_slice args[2 + ELEMENTS] = {dkv_slice_of(name), dkv_slice_of(LIST)};
     dkv_buf commands = {0};
-    uint64_t number = NO_OP;
+    uint64_t number;
     for (unsigned i = 0; i < n; i++) args[2 + i] = dkv_slice_of("element");
     *b->err = dkv_commands_add(&commands, (dkv_args){args, 2 + n});
-    dkv_request request = {.op = DKV_OP_COMMAND,
-                           .level = DKV_LEVEL_ALL,
-                           .key = args[1],
-                           .commands = dkv_buf_slice(&commands)};
-    if (!*b->err) *b->err = dkv_world_submit(b->c->world, CLIENT, DKV_SIM_ANY, &request, &number);
+    dkv_request request = {
+        .op = DKV_OP_COMMAND, .key = args[1], .commands = dkv_buf_slice(&commands)};
+    bool good = !*b->err && perform(b, request, &number);
     dkv_buf_free(&commands);
-    return is_applied(b, number);
+    return good;
 }
 
-/* The strings fill several segments. If each has one copy, they may be so large that writes would
- * have to wait for merge, if it were free to take these segments. */
-static bool write_strings(backup *b) {
+/* The strings fill several segments. With one copy they may be huge, so that writes would get BUSY
+ * if pinned segments counted as a backlog of merge. */
+static bool write_keys(backup *b) {
     campaign *c = b->c;
+    char text[DKV_KEY_MAX + 1];
+    uint64_t number;
     bool are_huge = dkv_ring_replication(dkv_world_ring(c->world)) == 1 && below(c, 2);
     bool expire = !are_huge && c->uses_ttl && !dkv_check_was_misled(c->check);
-    c->value_bytes = are_huge ? DKV_VALUE_MAX : c->segment_bytes / 8;
-    for (unsigned i = 0, key = FIRST_KEY; i < STRINGS; i++) {
-        dkv_request put = {.op = DKV_OP_PUT, .level = DKV_LEVEL_ALL};
-        if (expire && i % 2) put.ttl_ms = TTL_MS;
-        b->keys[i] = key = dkv_campaign_next_key_of(c, b->node, key + 1);
-        *b->err = dkv_campaign_perform(c, put, key, &b->puts[i]);
-        if (!is_applied(b, b->puts[i])) return false;
+    if (!change_list(b, "RPUSH", ELEMENTS) || !perform(b, for_lone(b, DKV_OP_PUT), &number)) {
+        return false;
     }
-    c->value_bytes = 0;
+    for (unsigned i = 0, key = FIRST_KEY; i < STRINGS; i++) {
+        key = dkv_campaign_next_key_of(c, b->node, key + 1);
+        dkv_request put = {.op = DKV_OP_PUT,
+                           .key = dkv_campaign_make_key(key, text),
+                           .value.len = are_huge ? DKV_VALUE_MAX : c->segment_bytes / 8,
+                           .ttl_ms = expire && i % 2 ? TTL_MS : 0};
+        if (!perform(b, put, &b->puts[i])) return false;
+    }
     return true;
 }
 
-static bool write_keys(backup *b) {
-    return change_list(b, "RPUSH", ELEMENTS) && is_applied(b, write_lone(b, DKV_OP_PUT)) &&
-           write_strings(b);
-}
-
-/* The segments are dead afterwards, and must not hold a new value up. */
+/* The pinned segments are dead afterwards, and must not hold a new value up. */
 static bool delete_keys(const backup *b) {
-    if (!change_list(b, "DEL", 0)) return false;
+    uint64_t number;
     for (unsigned i = 0; i < STRINGS; i++) {
-        if (dkv_world_op(b->c->world, b->puts[i])->request.ttl_ms) continue;
-        if (!dkv_campaign_must_succeed(b->c, DKV_OP_DELETE, DKV_LEVEL_ALL, b->keys[i], b->err,
-                                       b->out)) {
-            return false;
-        }
+        const dkv_request *put = &dkv_world_op(b->c->world, b->puts[i])->request;
+        dkv_request deletion = {.op = DKV_OP_DELETE, .key = put->key};
+        if (!put->ttl_ms && !perform(b, deletion, &number)) return false;
     }
-    return dkv_campaign_must_succeed(b->c, DKV_OP_PUT, DKV_LEVEL_ALL, b->keys[0], b->err, b->out);
+    dkv_slice key = dkv_world_op(b->c->world, b->puts[0])->request.key;
+    return change_list(b, "DEL", 0) &&
+           perform(b, (dkv_request){.op = DKV_OP_PUT, .key = key, .value.len = 8}, &number);
 }
 
 /* ---- the snapshot ---- */
@@ -155,11 +163,12 @@ static bool take(backup *b) {
     const dkv_snapshot_request request = {.action = DKV_SNAPSHOT_TAKE};
     dkv_exporter_ask(c, b->node, request);
     if ((*b->err = dkv_exporter_await(c, b->node))) return false;
-    uint64_t deletion = write_lone(b, DKV_OP_DELETE);
-    if (*b->err || (*b->err = dkv_exporter_await(c, -1))) return false;
+    uint64_t deletion;
+    if (!submit(b, for_lone(b, DKV_OP_DELETE), &deletion)) return false;
+    if ((*b->err = dkv_exporter_await(c, -1))) return false;
     if (c->exporter.failure && !ask(b, b->node, request)) return false;
     b->taken_ns = dkv_world_now(c->world);
-    return is_applied(b, deletion);
+    return !(*b->err = dkv_world_run_until_done(c->world, deletion));
 }
 
 static bool get(const backup *b, uint8_t database, const char *key) {
@@ -188,12 +197,12 @@ static bool check_content(backup *b) {
         if (!b->n_right[i] && !may_lack) return fail(b, b->puts[i], "lacks this value");
     }
     if (!b->has_list) return fail(b, NO_OP, "lacks the elements of a list");
-    uint32_t databases = dkv_le32(c->exporter.handle + HANDLE_DATABASES);
+    uint32_t databases = dkv_le32(c->exporter.handle + DKV_HANDLE_DATABASES);
     return !b->has_lone || databases >> b->database & 1 ||
            fail(b, NO_OP, "has a key in a database that its handle does not name");
 }
 
-/* The client ends the snapshot, or dies. */
+/* The client ends the snapshot, or dies. Earlier cuts have ended with the power cut of step 3. */
 static bool check_end(const backup *b) {
     campaign *c = b->c;
     bool dies = below(c, 2);
@@ -215,12 +224,11 @@ static bool check_end(const backup *b) {
 bool dkv_campaign_check_backup(campaign *c, int *err, dkv_violation *out) {
     /* A store may give up its cuts when it finds damage. */
     if (!c->ledgers || !dkv_has_snapshots(c->world) || dkv_campaign_any_damage(c)) return true;
-    backup b = {.c = c, .out = out, .node = dkv_campaign_choose_member(c)};
-    b.err = err;
+    backup b = {.c = c, .err = err, .out = out, .node = dkv_campaign_choose_member(c)};
     b.database = (uint8_t)(1 + c->database % (DKV_DATABASES - 1));
     c->exporter.got = note_page;
     c->exporter.user = &b;
+    int64_t keep_ns = TTL_MS * MS + (int64_t)below(c, KEEP_NS);
     return write_keys(&b) && take(&b) && delete_keys(&b) &&
-           dkv_campaign_advance(c, (int64_t)below(c, KEEP_NS), false, err, out) &&
-           check_content(&b) && check_end(&b);
+           dkv_campaign_advance(c, keep_ns, false, err, out) && check_content(&b) && check_end(&b);
 }

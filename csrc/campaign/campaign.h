@@ -20,7 +20,8 @@
  * others commands (campaign/typed.h), transactions (campaign/bank.h) or job queues
  * (campaign/queues.h). Watchers and sleeping consumers stay until step 2 is over. Half of the
  * campaigns with transactions take snapshots (campaign/ledgers.h). After step 3 they also make a
- * slow backup (campaign/backup.c), and keep a snapshot while the disk is full.
+ * slow backup if no disk was damaged (campaign/backup.c), and try to keep a snapshot on a full
+ * disk.
  *
  * If planned restarts are the only kind of fault, no request of step 1 may fail. In a third of the
  * campaigns with further clients, faults come one at a time (campaign/single.c).

@@ -111,7 +111,7 @@ typedef struct hold hold;
 /* See holds.c. */
 typedef struct holds {
     hold *all;         /* [node] */
-    const char *fault; /* of `witness`; NULL: none had one */
+    const char *fault; /* what `witness` has done wrong; NULL: nothing */
     uint16_t witness;
     int err;
 } holds;
@@ -124,7 +124,7 @@ typedef struct exporter {
     uint32_t n_calls;
     bool waits;                                    /* for the answer to the latest one ... */
     int failure;                                   /* ... or its error */
-    void (*got)(void *user, const dkv_page *page); /* of a GET or a LIST */
+    void (*got)(void *user, const dkv_page *page); /* of a GET or a LIST; may be NULL */
     void *user;
 } exporter;
 

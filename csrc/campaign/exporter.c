@@ -24,7 +24,7 @@ static void answered(void *user, uint32_t id, const dkv_reply *reply) {
     } else if (page->snapshot.len) {
         memcpy(e->handle, page->snapshot.data, page->snapshot.len);
         e->handle_len = page->snapshot.len;
-    } else {
+    } else if (e->got) {
         e->got(e->user, page);
     }
 }
@@ -70,5 +70,5 @@ void dkv_exporter_step(campaign *c) {
 
 void dkv_exporter_end(campaign *c, bool dies) {
     if (!dies) tell_all(c, DKV_SNAPSHOT_END);
-    c->exporter.handle_len = 0;
+    c->exporter = (exporter){.n_calls = c->exporter.n_calls};
 }

@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "campaign/check_state.h"
+#include "snapshot/snapshot.h"
 #include "value/items.h"
 
 #define MS 1000000LL
@@ -20,7 +21,6 @@
 #define ENTRIES 48u                 /* transactions of a ledger */
 #define STUB_EACH (ENTRIES / STUBS) /* the first of so many creates a stub ... */
 #define STUB_LIFE (STUB_EACH / 2)   /* ... and this one may delete it */
-#define HANDLE_EPOCH 8u             /* its place in a handle */
 #define VIEWS_MAX 200u
 #define READERS 2u              /* the second one keeps its snapshots ... */
 #define KEEP_NS (4000 * MS)     /* ... for up to so long */
@@ -42,7 +42,7 @@ typedef struct view {
     const ledger *of;
     int64_t asked_ns, taken_ns, ended_ns; /* taken_ns is 0 until then */
     bool lists;
-    bool has_lost;     /* it was ended at one node */
+    bool has_lost;     /* it was ended at one witness */
     dkv_key_hash next; /* of the listing */
     unsigned n_read, n_failed;
     unsigned present; /* a mask of keys */
@@ -70,7 +70,7 @@ struct dkv_ledgers {
     reader readers[READERS];
     uint32_t n_calls;
     int64_t unread_ns; /* when a snapshot was taken that its reader had to give up; 0: none */
-    int64_t stale_ns;  /* likewise for one that a node has kept with another map */
+    int64_t stale_ns;  /* when one was taken that a node kept after a new map; 0: none */
     int end_err;       /* the answer to the latest END */
 };
 
@@ -146,7 +146,8 @@ static void answered(void *user, uint32_t id, const dkv_reply *reply) {
 static void end_at(dkv_ledgers *l, const reader *r, uint16_t node) {
     dkv_snapshot_request end = {.action = DKV_SNAPSHOT_END, .handle = {r->handle, r->handle_len}};
     const dkv_node *running = dkv_world_node(l->world, node);
-    bool is_stale = running && dkv_node_map(running)->epoch != dkv_le64(r->handle + HANDLE_EPOCH);
+    bool is_stale =
+        running && dkv_node_map(running)->epoch != dkv_le64(r->handle + DKV_HANDLE_EPOCH);
     l->end_err = DKV_ERR_UNAVAILABLE;
     dkv_world_snapshot(l->world, node, 0, &end, answered, l);
     if (is_stale && !l->end_err) l->stale_ns = r->view.taken_ns;
@@ -157,8 +158,9 @@ static void maybe_lose_witness(dkv_ledgers *l, reader *r) {
     view *v = &r->view;
     bool has_begun = v->n_read || v->present;
     if (v->has_lost || !has_begun || dkv_ring_replication(dkv_world_ring(l->world)) < 3) return;
-    v->has_lost = !below(l, 4);
-    if (v->has_lost) end_at(l, r, (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers));
+    if (below(l, 4)) return;
+    end_at(l, r, (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers));
+    v->has_lost = !l->end_err;
 }
 
 static void end_view(dkv_ledgers *l, reader *r) {

@@ -7,10 +7,12 @@
  *
  * Meanwhile two clients take snapshots at any node. One reads at once, and the other one waits for
  * seconds, while stores sweep and merge. They get each key through any node, or list the ledger.
- * Only faults may make that fail, or that the client ends the snapshot at one node meanwhile, as a
- * restart would. A snapshot must have each transaction in both accounts or in
- * none, all that were confirmed before it was asked for, and none that began after its answer. It
- * must have the stubs that these transactions leave at its time. */
+ * Sometimes they end the snapshot at one witness meanwhile, as a restart would. Only that, or a
+ * fault, may make a read fail.
+ *
+ * A snapshot must have each transaction in both accounts or in none, all that were confirmed before
+ * it was asked for, and none that began after its answer. It must have the stubs that these
+ * transactions leave at its time. No node may keep it after a new map. */
 #ifndef DKV_CAMPAIGN_LEDGERS_H
 #define DKV_CAMPAIGN_LEDGERS_H
 

@@ -327,7 +327,8 @@ static void reading_searched(dkv_replica *replica, const dkv_moment *at, task *t
 static const dkv_task_kind reading_kind = {.stored = reading_searched, .del = reading_del};
 
 static dkv_handle handle_of(dkv_slice bytes) {
-    return (dkv_handle){dkv_le64(bytes.data), dkv_le64(bytes.data + 8), dkv_le64(bytes.data + 16),
+    return (dkv_handle){dkv_le64(bytes.data), dkv_le64(bytes.data + DKV_HANDLE_EPOCH),
+                        dkv_le64(bytes.data + DKV_HANDLE_TIME),
                         .witnesses = {bytes.data + HANDLE_HEAD, bytes.len - HANDLE_HEAD}};
 }
 

@@ -46,6 +46,11 @@
 #define DKV_HOLD_MS 50u
 #define DKV_SNAPSHOT_KEEP_MS 30000u
 
+/* The places in a handle. */
+#define DKV_HANDLE_EPOCH 8u
+#define DKV_HANDLE_TIME 16u
+#define DKV_HANDLE_DATABASES 24u
+
 /* Answered exactly once, through effects->reply with `handle`. */
 void dkv_snapshot_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                         const dkv_snapshot_request *asked);

@@ -119,9 +119,9 @@ static int reply_handle(const dkv_moment *at, const starter *s) {
     uint8_t *bytes = calloc(1, len);
     if (!bytes) return DKV_ERR_NO_MEMORY;
     dkv_put_le64(bytes, s->id);
-    dkv_put_le64(bytes + 8, map->epoch);
-    dkv_put_le64(bytes + 16, s->time_ms);
-    dkv_put_le32(bytes + 24, s->databases);
+    dkv_put_le64(bytes + DKV_HANDLE_EPOCH, map->epoch);
+    dkv_put_le64(bytes + DKV_HANDLE_TIME, s->time_ms);
+    dkv_put_le32(bytes + DKV_HANDLE_DATABASES, s->databases);
     DKV_EACH_MEMBER(m, map) {
         if (s->roles[m] == IS_WITNESS) bytes[HANDLE_HEAD + m / 8u] |= (uint8_t)(1u << m % 8);
     }
