@@ -60,7 +60,7 @@ typedef struct dkv_slot {
     bool is_guess, was_guessed; /* `found` is a guess; it has had its one chance for that */
     bool only_reads;            /* no member can change it */
     bool is_checked;
-    bool is_staged;          /* the decision has no room for its new value */
+    bool is_staged;          /* its new value is in the lock, not in the decision */
     bool holds_pages;        /* in the own store, for its STAGE */
     struct dkv_stray *stray; /* during a run that has found the key, see attempt_run.c */
     size_t expected_bytes;   /* of the read that is in flight */
@@ -240,7 +240,7 @@ static inline bool dkv_slot_can_stage(const dkv_slot *slot, size_t len) {
     return slot->found.state.bytes.len + len <= DKV_STAGED_BYTES_MAX;
 }
 
-/* After the last run: chooses the values for which the decision has no room. */
+/* After the last run: chooses the values that are left out of the decision (rules 16 and 18). */
 void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a);
 
 bool dkv_slot_needs_stage(const dkv_slot *slot);

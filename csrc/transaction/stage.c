@@ -22,6 +22,12 @@ void dkv_attempt_load(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
 
 #define CRAMPED_BYTES 4u /* of values in a decision, see dkv_node_options */
 
+static bool has_new_pages(const dkv_slot *slot) {
+    const dkv_value *value = &slot->edit.value;
+    return slot->edit.changes && value->is_present &&
+           dkv_pages_has_new(&slot->attempt->workspace.pages, value->type, value->bytes);
+}
+
 void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a) {
     size_t used = 0;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_MANY_KEYS)) return;
@@ -35,17 +41,15 @@ void dkv_attempt_choose_staged(const dkv_replica *replica, dkv_attempt *a) {
     size_t most = replica->options.is_cramped ? used + CRAMPED_BYTES : DKV_DECISION_BYTES_MAX;
     for (size_t i = 0; i < a->n_slots; i++) {
         dkv_slot *slot = a->slots[i];
-        if (!slot->is_staged || used + slot->edit.value.bytes.len > most) continue;
+        if (!slot->is_staged || has_new_pages(slot)) continue;
+        if (used + slot->edit.value.bytes.len > most) continue;
         used += slot->edit.value.bytes.len;
         slot->is_staged = false;
     }
 }
 
 bool dkv_slot_needs_stage(const dkv_slot *slot) {
-    const dkv_value *value = &slot->edit.value;
-    if (slot->is_staged) return true;
-    return slot->edit.changes && value->is_present &&
-           dkv_pages_has_new(&slot->attempt->workspace.pages, value->type, value->bytes);
+    return slot->is_staged || has_new_pages(slot);
 }
 
 /* Nothing reaches these pages in the own store, so a sweep frees them after the STAGE, unless the

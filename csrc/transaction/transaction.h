@@ -47,9 +47,10 @@
  * 15. A run that lacks pages of a large collection finds no keys and locks none. The attempt loads
  *    the pages (coordinator/workspace.h). If one is gone, it begins again. If that takes long, the
  *    members with this key leave a line of a set, as in rule 12.
- * 16. A decision has roots, never pages. If a key has new pages, its check is a STAGE: it brings
- *    them, and puts the new root into the lock, beside the old one. So the replicas keep the pages
- *    of both until the UNLOCK. No offer replaces these checks.
+ * 16. A decision has no pages. If a key has new ones, its check is a STAGE: it brings them, and
+ *    puts the new root into the lock, beside the old one. So the replicas keep the pages of both
+ *    until the UNLOCK, which takes the root from the lock. If they have lost the STAGE, the key
+ *    keeps its old state, and gets no root without pages. No offer replaces these checks.
  * 17. A run that touches an unknown key guesses it, if that needs no disk, or else takes it for
  *    absent, and goes on. Such a run only finds keys. Only the first of them can fail it, by a
  *    right or a limit. So only keys that depend on each other cost a run each.

@@ -208,18 +208,23 @@ static void note_step(void *user, const dkv_message *message) {
     *(dkv_step_kind *)user = dkv_step_kind_of(&message->forward);
 }
 
-/* The outsider begins a transaction. This step for the key does not arrive. */
-static const answer *stop_at(dkv_step_kind wanted, const char *commands) {
-    park_from_outsider(DKV_MSG_FORWARD);
-    const answer *a = send(outsider, DKV_OP_TRANSACTION, commands);
+/* Delivers the parked steps before this one. */
+static void deliver_until(dkv_step_kind wanted) {
     for (dkv_step_kind kind = DKV_STEP_NONE;;) {
         ADVANCE_UNTIL(n_parked);
         CHECK(!dkv_wire_each_message(dkv_buf_slice(&parked[0].bytes), note_step, &kind));
-        if (kind == wanted) return a;
+        if (kind == wanted) return;
         push(parked[0]);
         memmove(parked, parked + 1, (size_t)--n_parked * sizeof *parked);
         settle();
     }
+}
+
+/* The outsider begins a transaction. This step for the key does not arrive. */
+static void stop_at(dkv_step_kind wanted, const char *commands) {
+    park_from_outsider(DKV_MSG_FORWARD);
+    send(outsider, DKV_OP_TRANSACTION, commands);
+    deliver_until(wanted);
 }
 
 /* Each replica has all pages of a list with a%d, and then perhaps b%d. */
@@ -257,6 +262,30 @@ static void a_lock_keeps_the_pages_of_both_roots(void) {
     }
 }
 
+/* With an interval, a power cut can take the STAGE from all replicas, and leave the commit. Here
+ * they get the former lock again. The key then misses the change, but must keep its items. */
+static void a_collection_outlasts_the_loss_of_its_stage(void) {
+    dkv_buf bytes = {0};
+    dkv_record lock;
+    begin("RPUSH K a%d");
+    stop_at(DKV_STEP_STAGE, "RPUSH K b%d");
+    CHECK(!dkv_store_read_now(dkv_node_store(nodes[owner].node), dkv_hash_key(0, dkv_slice_of(KEY)),
+                              dkv_sim_disk_look, nodes[owner].disk, &bytes, &lock));
+    deliver_until(DKV_STEP_UNLOCK);
+    advance(5);
+    lock.version.hlc = dkv_hlc_of_ms(wall_ms(owner));
+    for (int i = 0; i < n_nodes; i++) {
+        dkv_store *store = dkv_node_store(nodes[i].node);
+        CHECK(i == outsider || !dkv_store_apply(store, &lock, UINT64_MAX >> 2, NULL));
+    }
+    dkv_buf_free(&bytes);
+    advance(10 * sweep_ms);
+    go_on();
+    advance(3000);
+    check_whole(false);
+    teardown();
+}
+
 /* Its pages are too many for a message, and the replicas do not get them. */
 static void a_transaction_commits_only_after_its_stages(void) {
     begin("RPUSH K a%d");
@@ -292,6 +321,7 @@ static const check_test tests[] = {
     CHECK_TEST(so_does_a_reader_while_a_replica_is_dead),
     CHECK_TEST(a_round_builds_on_its_own_flat_form),
     CHECK_TEST(a_lock_keeps_the_pages_of_both_roots),
+    CHECK_TEST(a_collection_outlasts_the_loss_of_its_stage),
     CHECK_TEST(a_transaction_commits_only_after_its_stages),
     CHECK_TEST(the_pages_of_a_stage_outlast_sweeps),
 };
