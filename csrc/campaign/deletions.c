@@ -49,6 +49,11 @@ static bool has_cause_to_forget(const dkv_check *check, const dkv_world *world,
     if (put && dkv_check_has_passed(check, world, put, token)) return true;
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        /* A round that has not seen an unconfirmed put may write the key's absence again. */
+        bool is_unconfirmed = op->result.outcome == DKV_OUTCOME_UNKNOWN &&
+                              !dkv_version_cmp(op->result.version, version);
+        if (is_unconfirmed && key->has_updates && dkv_version_cmp(key->passing, version) > 0)
+            return true;
         if (op->request.op != DKV_OP_DELETE && !dkv_check_has_passed(check, world, op, token))
             continue;
         if (dkv_check_is_not_applied(world, key->ops.at[i])) continue;
