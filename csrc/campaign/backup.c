@@ -9,8 +9,8 @@
 #include "store/cuts.h"
 #include "value/items.h"
 
-#define FIRST_KEY 300000u /* the other steps use lower key numbers ... */
-#define PREFIX "key30"    /* ... of which few begin like these */
+#define FIRST_KEY 300000u /* the other steps use lower key numbers */
+#define PREFIX "key"      /* of all keys with numbers */
 #define CLIENT 7000000u
 #define STRINGS 24u
 #define ELEMENTS 40u
@@ -59,7 +59,8 @@ static bool perform(const backup *b, dkv_request request, uint64_t *number) {
         if ((*b->err = dkv_world_run_until_done(b->c->world, *number))) return false;
         const dkv_sim_result *result = &dkv_world_op(b->c->world, *number)->result;
         if (!result->err) return true;
-        if (!left || result->err != DKV_ERR_BUSY || result->outcome != DKV_OUTCOME_NOT_APPLIED) {
+        bool may_repeat = request.op != DKV_OP_COMMAND || result->outcome != DKV_OUTCOME_UNKNOWN;
+        if (!left || result->err != DKV_ERR_BUSY || !may_repeat) {
             return dkv_check_fail(b->out, DKV_RULE_UNAVAILABLE, *number, NO_OP, "%s: %s",
                                   dkv_err_name(result->err), result->detail);
         }
