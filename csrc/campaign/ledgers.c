@@ -42,8 +42,10 @@ typedef struct view {
     const ledger *of;
     int64_t asked_ns, taken_ns, ended_ns; /* taken_ns is 0 until then */
     bool lists;
-    bool has_lost;     /* it was ended at one witness */
-    dkv_key_hash next; /* of the listing */
+    bool is_second;       /* the snapshot is read again ... */
+    bool has_lost;        /* ... after it was ended at a witness */
+    int64_t before[KEYS]; /* the balances of the first reading */
+    dkv_key_hash next;    /* of the listing */
     unsigned n_read, n_failed;
     unsigned present; /* a mask of keys */
     int64_t balances[KEYS];
@@ -153,24 +155,40 @@ static void end_at(dkv_ledgers *l, const reader *r, uint16_t node) {
     if (is_stale && !l->end_err) l->stale_ns = r->view.taken_ns;
 }
 
-/* With fewer than three copies, nothing could be read afterwards. */
-static void maybe_lose_witness(dkv_ledgers *l, reader *r) {
-    view *v = &r->view;
-    bool has_begun = v->n_read || v->present;
-    if (v->has_lost || !has_begun || dkv_ring_replication(dkv_world_ring(l->world)) < 3) return;
-    if (below(l, 4)) return;
-    end_at(l, r, (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers));
-    v->has_lost = !l->end_err;
+/* Keeps what was read, for the check. */
+static void keep_view(dkv_ledgers *l, view *v) {
+    v->ended_ns = dkv_world_now(l->world);
+    if (v->is_second && memcmp(v->before, v->balances, sizeof v->before) != 0 && !v->fault) {
+        v->fault = "other keys or values when it is read again";
+    }
+    if (v->n_read < KEYS && v->taken_ns && !v->has_lost) l->unread_ns = v->taken_ns;
+    if (v->n_read == KEYS && l->n_views < VIEWS_MAX) l->views[l->n_views++] = *v;
 }
 
+/* Ends the snapshot at one node, and begins to read it again. */
+static void read_again(dkv_ledgers *l, reader *r) {
+    const view first = r->view;
+    end_at(l, r, (uint16_t)below(l, dkv_world_machines(l->world)->n_numbers));
+    r->view = (view){.of = first.of,
+                     .asked_ns = first.asked_ns,
+                     .taken_ns = first.taken_ns,
+                     .lists = !below(l, 2),
+                     .is_second = true,
+                     .has_lost = !l->end_err};
+    memcpy(r->view.before, first.balances, sizeof first.balances);
+}
+
+/* With fewer than three copies, nothing could be read without one witness. */
 static void end_view(dkv_ledgers *l, reader *r) {
     view *v = &r->view;
+    keep_view(l, v);
+    if (v->n_read == KEYS && !v->is_second && dkv_ring_replication(dkv_world_ring(l->world)) >= 3) {
+        read_again(l, r);
+        return;
+    }
     for (uint16_t i = 0; v->taken_ns && i < dkv_world_machines(l->world)->n_numbers; i++) {
         end_at(l, r, i);
     }
-    v->ended_ns = dkv_world_now(l->world);
-    if (v->n_read < KEYS && v->taken_ns && !v->has_lost) l->unread_ns = v->taken_ns;
-    if (v->n_read == KEYS && l->n_views < VIEWS_MAX) l->views[l->n_views++] = *v;
     *v = (view){0};
 }
 
@@ -195,7 +213,6 @@ static void step_reader(dkv_ledgers *l, reader *r, const ledger *current) {
     }
     dkv_snapshot_request request = {.action = DKV_SNAPSHOT_TAKE, .is_admin = true};
     if (v->taken_ns) {
-        maybe_lose_witness(l, r);
         const char *key = v->lists ? v->of->prefix : v->of->names[v->n_read];
         request = (dkv_snapshot_request){.action = v->lists ? DKV_SNAPSHOT_LIST : DKV_SNAPSHOT_GET,
                                          .handle = {r->handle, r->handle_len},
@@ -377,7 +394,7 @@ bool dkv_ledgers_check(dkv_ledgers *l, const dkv_check *check, dkv_violation *ou
     for (unsigned at = 0; l && at < l->n_views; at++) {
         const view *v = &l->views[at];
         if (is_excused(l, check, v)) continue;
-        l->n_checked++;
+        l->n_checked += !v->is_second;
         for (unsigned i = 0; i < 64; i++) {
             const char *fault = v->fault ? v->fault : fault_of(l, v, i);
             if (!fault && i < ENTRIES && i % STUB_EACH == 0) fault = fault_of_stub(l, check, v, i);

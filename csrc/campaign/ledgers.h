@@ -7,8 +7,8 @@
  *
  * Meanwhile two clients take snapshots at any node. One reads at once, and the other one waits for
  * seconds, while stores sweep and merge. They get each key through any node, or list the ledger.
- * Sometimes they end the snapshot at one witness meanwhile, as a restart would. Only that, or a
- * fault, may make a read fail.
+ * With three copies or more, they then end the snapshot at one node, as a restart would, and must
+ * read the same again. Only the loss of that witness, or a fault, may make a read fail.
  *
  * A snapshot must have each transaction in both accounts or in none, all that were confirmed before
  * it was asked for, and none that began after its answer. It must have the stubs that these
