@@ -14,7 +14,8 @@ import support
 
 pytestmark = pytest.mark.long
 
-SEEDS_MAX = 5000  # the rarest bugs need about 1,000
+SEEDS_MAX = 5000  # the rarest bugs need about 400
+SNAPSHOTS_EACH = 16  # only every sixteenth seed takes snapshots, so a search skips the others
 
 
 class Plant(NamedTuple):
@@ -25,7 +26,8 @@ class Plant(NamedTuple):
     """The kinds of faults; None: all."""
 
     first: int = 1
-    """The search begins with this seed. One that finds the bug saves time, but any seed works."""
+    """The search begins with this seed. One that finds the bug saves time, but any seed works.
+    For the rules of snapshots, it must be one that takes them."""
 
     says: str = ""
     """A part of the report."""
@@ -119,10 +121,10 @@ PLANTS = {
     "NEVER_YIELD": Plant("HELD_UP", "", 211),
     "NO_HOLD": Plant("WRONG_SNAPSHOT", None, 43, "between its cut"),
     "CONFIRM_IN_HOLD": Plant("WRONG_SNAPSHOT", None, 155, "between its cut"),
-    "COUNT_LATE_CUT": Plant("WRONG_SNAPSHOT", None, 43, "after the moment"),
+    "COUNT_LATE_CUT": Plant("WRONG_SNAPSHOT", None, 27, "after the moment"),
     "KEEP_LAPSED_CUT": Plant("WRONG_SNAPSHOT", "pause", 491, "between its cut"),
     "DATABASES_NOW": Plant("WRONG_SNAPSHOT", None, 43, "does not name"),
-    "SHOW_NEW_KEY": Plant("WRONG_SNAPSHOT", None, 43, "the snapshot of"),
+    "SHOW_NEW_KEY": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
     "LOSE_EXPIRED": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value"),
     "SWEEP_CUT": Plant("WRONG_SNAPSHOT", None, 107, "lacks this value"),
     "REMOVE_PINNED": Plant("WRONG_SNAPSHOT", None, 27, "the slow backup"),
@@ -132,14 +134,14 @@ PLANTS = {
     "PIN_FOR_EVER": Plant("KEEPS_SNAPSHOT", None, 27, "still has a cut"),
     "PIN_WHEN_FULL": Plant("STAYS_FULL", "capacity", 11),
     "KEEP_OVER_MAP": Plant("KEEPS_SNAPSHOT", None, 27, "with a new map"),
-    "WITNESS_OUT_OF_SYNC": Plant("WRONG_SNAPSHOT", "wipe", 1099, "the snapshot of"),
+    "WITNESS_OUT_OF_SYNC": Plant("WRONG_SNAPSHOT", "wipe", 2507, "the snapshot of"),
     "READ_ONE_WITNESS": Plant("WRONG_SNAPSHOT", None, 75, "the snapshot of"),
-    "IGNORE_LONE_COMMIT": Plant("WRONG_SNAPSHOT", "one_way kill partition", 971, "the snapshot of"),
-    "GUESS_DECISION": Plant("WRONG_SNAPSHOT", "", 347, "the snapshot of"),
-    "LIVE_DECISION": Plant("WRONG_SNAPSHOT", None, 43, "the snapshot of"),
-    "PREFER_COMMIT": Plant("WRONG_SNAPSHOT", "", 347, "the snapshot of"),
+    "IGNORE_LONE_COMMIT": Plant("WRONG_SNAPSHOT", "one_way kill partition", 1195, "the snapshot of"),
+    "GUESS_DECISION": Plant("WRONG_SNAPSHOT", "", 459, "the snapshot of"),
+    "LIVE_DECISION": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
+    "PREFER_COMMIT": Plant("WRONG_SNAPSHOT", "", 571, "the snapshot of"),
     "REPLAY_COMMIT": Plant("WRONG_SNAPSHOT", "", 139, "the snapshot of"),
-    "SKIP_LACKING_KEY": Plant("WRONG_SNAPSHOT", None, 75, "the snapshot of"),
+    "SKIP_LACKING_KEY": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
     "EXPIRE_BY_NOW": Plant("WRONG_SNAPSHOT", None, 27),
     "STARVE_FULL_INDEX": Plant("NOT_CONVERGED", "capacity", 11, "holds nothing"),
     "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 22),
@@ -199,9 +201,14 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
     plant = PLANTS[name]
     options = [f"--plant={name}", *(f"--fault={fault}" for fault in (plant.faults or "").split())]
     options += ["--no-faults"] * (plant.faults == "")
-    seed, end = plant.first, plant.first + SEEDS_MAX
+    step = SNAPSHOTS_EACH if "SNAPSHOT" in plant.rules else 1
+    seed, end = plant.first, plant.first + SEEDS_MAX * step
     while seed + 1 < end:
-        done = simulate(package, f"--seed={seed}", f"--seeds={end - seed}", *options)
+        count = end - seed if step == 1 else 1
+        done = simulate(package, f"--seed={seed}", f"--seeds={count}", *options)
+        if step > 1 and done.returncode == 0:
+            seed += step
+            continue
         found = re.search(r"^seed (\d+): .*\nVIOLATION (\w+)", done.stdout, re.MULTILINE)
         assert done.returncode == 1 and found, done.stdout
         needs_key = found[2] not in RULES_WITHOUT_KEY and name not in CONCERN_NO_KEY
@@ -210,7 +217,7 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
             print(f"{name}: found by seed {found[1]}, searched from {plant.first}")
             replay = done.stdout.rstrip().rsplit("replay: python -m dkv.sim ", 1)[1]
             return done.stdout, shlex.split(replay)
-        seed = int(found[1]) + 1
+        seed = int(found[1]) + step
     pytest.fail(f"{SEEDS_MAX} seeds have not found {name}")
 
 
