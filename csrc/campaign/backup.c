@@ -169,7 +169,9 @@ static bool take(backup *b) {
     if ((*b->err = dkv_exporter_await(c, -1))) return false;
     if (c->exporter.failure && !ask(b, b->node, request)) return false;
     b->taken_ns = dkv_world_now(c->world);
-    return !(*b->err = dkv_world_run_until_done(c->world, deletion));
+    if ((*b->err = dkv_world_run_until_done(c->world, deletion))) return false;
+    int failure = dkv_world_op(c->world, deletion)->result.err;
+    return !failure || failure == DKV_ERR_BUSY || fail(b, deletion, "has made this write fail");
 }
 
 static bool get(const backup *b, uint8_t database, const char *key) {

@@ -47,13 +47,15 @@ static bool has_cause_to_forget(const dkv_check *check, const dkv_world *world,
     const dkv_sim_op *put = dkv_check_put_of(check, world, version);
     if (dkv_check_may_count_down(world, put)) return true;
     if (put && dkv_check_has_passed(check, world, put, token)) return true;
+    bool is_covered = key->has_updates && dkv_version_cmp(key->passing, version) > 0 &&
+                      key->passing.hlc <= dkv_check_horizon(check, token);
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
         /* A round that has not seen an unconfirmed put may write the key's absence again. */
-        bool is_unconfirmed = op->result.outcome == DKV_OUTCOME_UNKNOWN &&
+        bool is_unconfirmed = op->request.op == DKV_OP_PUT &&
+                              op->result.outcome == DKV_OUTCOME_UNKNOWN &&
                               !dkv_version_cmp(op->result.version, version);
-        if (is_unconfirmed && key->has_updates && dkv_version_cmp(key->passing, version) > 0)
-            return true;
+        if (is_unconfirmed && is_covered) return true;
         if (op->request.op != DKV_OP_DELETE && !dkv_check_has_passed(check, world, op, token))
             continue;
         if (dkv_check_is_not_applied(world, key->ops.at[i])) continue;

@@ -239,7 +239,7 @@ static void unlock(dkv_edit *edit, const dkv_step *step, const dkv_step *holder)
     if (state.is_staged && (DKV_PLANTED(UNLOCK_TO_OLD) ||
                             !dkv_lock_read_staged(edit->value.type, edit->value.bytes, &state))) {
         if (!holder) return;
-        state = holder->state; /* the replicas have lost the STAGE with their disks */
+        state = holder->state; /* the replicas have lost the STAGE (transaction.h, rule 16) */
     }
     set_state(edit, state);
     edit->may_have_ended = edit->end != 0 && !DKV_PLANTED(UNLOCK_EXPIRED);

@@ -202,7 +202,7 @@ static int got_decision(void *owner, dkv_key_hash hash, const dkv_record *record
         if (!one || !(has_lock(one, r->attempt) || DKV_PLANTED(REPLAY_COMMIT))) continue;
         if (change.state.is_staged &&
             !dkv_lock_read_staged(one->record.type, one->record.value, &change.state)) {
-            return DKV_ERR_DATA_LOSS; /* the replicas have lost the STAGE with their disks */
+            return DKV_ERR_DATA_LOSS; /* the replicas have lost the STAGE; a later cut is whole */
         }
         err = set_state(one, change.state, true);
     }

@@ -11,7 +11,7 @@
  * 3. When all have answered, or after DKV_HOLD_WAIT_MS, the starter sends RELEASE to those that
  *    have, and DROP to the others. This is the snapshot's moment.
  * 4. After DKV_HOLD_MS without RELEASE, or before it closes its store, a node ends its hold and
- *    drops its cut. It does not hold again for that id. One that gets RELEASE while it holds is a
+ *    drops its cut. It refuses a copy of its latest HOLD. One that gets RELEASE while it holds is a
  *    *witness*. So all witnesses held at the moment, whatever the clocks do.
  * 5. Each set of replicas that reads ask needs a majority of witnesses. Otherwise the starter tries
  *    again, and doubles both times, up to three times. After a hold, a node refuses other snapshots
