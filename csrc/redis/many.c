@@ -440,11 +440,18 @@ static int copy_args(session *s, dkv_args args) {
     return DKV_OK;
 }
 
-/* Any order will do. */
+/* The order of the arguments in the command. */
+static int compare_places(const void *a, const void *b) {
+    const dkv_slice *one = a, *other = b;
+    return (one->data > other->data) - (one->data < other->data);
+}
+
+/* Equal keys come together, in the order of the command. */
 static int compare(const void *a, const void *b) {
     const dkv_slice *one = a, *other = b;
     if (one->len != other->len) return one->len < other->len ? -1 : 1;
-    return one->len ? memcmp(one->data, other->data, one->len) : 0;
+    int order = one->len ? memcmp(one->data, other->data, one->len) : 0;
+    return order ? order : compare_places(a, b);
 }
 
 static void remove_duplicates(many *m) {
@@ -454,6 +461,20 @@ static void remove_duplicates(many *m) {
         if (!n || !dkv_slice_eq(m->args[n - 1], m->args[i])) m->args[n++] = m->args[i];
     }
     m->n_args = n;
+}
+
+/* The puts of an MSET run in any order, so each key gets only its last value. */
+static void keep_last_values(many *m) {
+    const size_t pair_bytes = 2 * sizeof *m->args;
+    size_t n = 0;
+    qsort(m->args, m->n, pair_bytes, compare);
+    for (size_t i = 0; i < m->n; i++) {
+        if (i + 1 < m->n && dkv_slice_eq(m->args[2 * i], m->args[2 * i + 2])) continue;
+        memmove(&m->args[2 * n++], &m->args[2 * i], pair_bytes);
+    }
+    qsort(m->args, n, pair_bytes, compare_places);
+    m->n = n;
+    m->n_args = 2 * n;
 }
 
 static bool read_cursor(dkv_slice text, uint64_t *out) {
@@ -529,6 +550,7 @@ static bool prepare_items(session *s) {
         if (dkv_redis_may(s, rights, request.key, why)) continue;
         return dkv_redis_fail(s, "NOPERM %s", why);
     }
+    if (m->kind == MSET) keep_last_values(m);
     return false;
 }
 

@@ -96,6 +96,19 @@ static void each_multi_takes_the_cheapest_atomic_way(void) {
     }
 }
 
+/* The puts of an MSET run in any order; here, the last one first. */
+static void the_last_value_of_a_key_in_an_mset_counts(void) {
+    redis_owner *o = owner_new();
+    o->defers = true;
+    send_text(o, "MSET b 1 a 2 b 3 c 4 b 5 a 6\n");
+    while (o->n_waiting) owner_answer(o, o->n_waiting - 1);
+    CHECK(said(o, "+OK\r\n"));
+    o->defers = false;
+    send_text(o, "MGET a b c\n");
+    CHECK(said(o, "*3\r\n$1\r\n6\r\n$1\r\n5\r\n$1\r\n4\r\n"));
+    owner_del(o);
+}
+
 static void commands_without_keys_run_only_after_the_commit(void) {
     const char *multis[] = {"MULTI\nCLIENT SETNAME x\nINCR a\n",
                             "MULTI\nCLIENT SETNAME x\nMSET a 1 b 2\nSELECT 3\n"};
@@ -246,6 +259,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_request_that_has_stopped_is_continued),
     CHECK_TEST(a_batch_sends_one_request_for_each_key_between_barriers),
     CHECK_TEST(each_multi_takes_the_cheapest_atomic_way),
+    CHECK_TEST(the_last_value_of_a_key_in_an_mset_counts),
     CHECK_TEST(commands_without_keys_run_only_after_the_commit),
     CHECK_TEST(a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watched),
     CHECK_TEST(a_script_that_touches_another_key_keeps_its_place_in_a_pipeline),
