@@ -24,7 +24,7 @@ pytestmark = pytest.mark.long
         ("EMPTY_IF_GONE", "test_tree_runs", "a_reader_begins_again_if_a_page_is_gone"),
         ("HIDE_STAGED", "test_tree_runs", "a_lock_keeps_the_pages_of_both_roots"),
         ("COMMIT_UNSTAGED", "test_tree_runs", "a_transaction_commits_only_after_its_stages"),
-        # Snapshots. Campaigns find some of these too, but most need one particular moment.
+        # Snapshots. Campaigns find nearly all of these too, but some only with rare seeds.
         ("SHOW_NEW_KEY", "test_snapshots", "a_snapshot_shows_its_moment"),
         ("NO_HOLD", "test_snapshots", "no_write_is_confirmed_while_nodes_hold"),
         ("COUNT_LATE_CUT", "test_snapshots", "a_node_that_answers_late_is_no_witness"),
