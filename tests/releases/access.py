@@ -19,6 +19,7 @@ from typing import Any
 import grpc
 import isolation
 from click.testing import CliRunner
+from isolation import PATIENCE_S
 
 import dkv
 from dkv import node_program
@@ -47,6 +48,12 @@ def stored_password() -> str:
     return f"scrypt:32768:8:1:{salt.hex()}:{key.hex()}"
 
 
+def files(certs: Path, name: str) -> dict[str, Path]:
+    """The option `tls` for a client with this certificate."""
+    own = {"certificate": certs / f"{name}.pem", "key": certs / f"{name}.key"}
+    return own | {"authority": certs / "authority.pem"}
+
+
 @contextlib.contextmanager
 def running(home: Path) -> Iterator[tuple[str, str]]:
     """Runs the node; yields the addresses of its gRPC port and its client port."""
@@ -70,6 +77,8 @@ def running(home: Path) -> Iterator[tuple[str, str]]:
         file.write_text(json.dumps(configuration))
         with isolation.Node(node_program.path(), file, plain) as node:
             node.wait()
+            with dkv.connect(address, timeout=PATIENCE_S, tls=files(home / "certs", "ops")) as ops:
+                isolation.wait_until_met(ops)
             yield address, plain
 
 
@@ -106,7 +115,7 @@ def handshakes(port: str, address: str, certs: Path, protocol: str) -> Entries:
     # Debian's Python cannot choose this curve.
     words = ["openssl", "s_client", "-connect", address, "-tls1_3", "-groups", "X25519"]
     words += ["-alpn", protocol, "-cert", f"{certs}/ops.pem", "-key", f"{certs}/ops.key"]
-    done = subprocess.run(words, input="", capture_output=True, text=True, timeout=60)
+    done = subprocess.run(words, input="", capture_output=True, text=True, timeout=PATIENCE_S)
     if "New, TLSv1.3" in done.stdout:
         yield f"{port} takes TLSv1.3 with its ciphers, X25519", True
 
@@ -126,16 +135,12 @@ def outcome(call: Callable[[], Any]) -> str:
 def client_rights(address: str, certs: Path) -> Entries:
     """What dkv's own client may do, with a password and with a certificate."""
     authority = {"authority": certs / "authority.pem"}
-
-    def files(name: str) -> dict[str, Path]:
-        return authority | {"certificate": certs / f"{name}.pem", "key": certs / f"{name}.key"}
-
     for who, options in {
         "web": {"tls": authority, "user": "web", "password": PASSWORD},
-        "ops": {"tls": files("ops")},
-        "a node": {"tls": files("n1")},
+        "ops": {"tls": files(certs, "ops")},
+        "a node": {"tls": files(certs, "n1")},
     }.items():
-        with dkv.connect(address, **options) as client:
+        with dkv.connect(address, timeout=PATIENCE_S, **options) as client:
             yield f"{who}: status", outcome(client.status)
             for prefix in ("app:", "shared:", "drop:", "other:"):
                 for action, call in {
@@ -148,20 +153,24 @@ def client_rights(address: str, certs: Path) -> Entries:
                     yield f"{who}: {action} {prefix}", outcome(call)
     for who, options in {
         "a wrong password": {"tls": authority, "user": "web", "password": "wrong"},
-        "a certificate without a user": {"tls": files("client")},
+        "a certificate without a user": {"tls": files(certs, "client")},
     }.items():
         yield f"{who}: connect", outcome(partial(get, address, **options))
     variables = {"DKV_TLS": str(certs), "DKV_USER": "web", "DKV_PASSWORD": PASSWORD}
     os.environ.update(variables)
     result = outcome(partial(get, address))
+    status = command("status", "--json", "--connect", address, "--timeout", str(PATIENCE_S))
     for name in variables:
         del os.environ[name]
     yield f"web: connect with {', '.join(variables)}", result
+    for refusal in json.loads(status)["nodes"]["n1"].get("refusals", ()):
+        for name, value in refusal.items() if refusal["cause"] == "permission" else ():
+            yield f"dkv status --json shows the {name} of a refusal", type(value).__name__
 
 
 def get(address: str, **options: Any) -> None:
     """Connects, and reads a key that all users may read."""
-    with dkv.connect(address, **options) as client:
+    with dkv.connect(address, timeout=PATIENCE_S, **options) as client:
         client.get("app:key")
 
 
@@ -195,7 +204,7 @@ def grpc_rights(address: str, certs: Path) -> Entries:
     with grpc.secure_channel(address, credentials, [("grpc.enable_http_proxy", 0)]) as channel:
         for who, login in LOGINS.items():
             metadata = list(zip(("dkv-user", "dkv-password"), login or (), strict=False))
-            call = channel.unary_unary("/dkv.v1.KV/Get").future(GET_REQUEST, 30, metadata)
+            call = channel.unary_unary("/dkv.v1.KV/Get").future(GET_REQUEST, PATIENCE_S, metadata)
             yield f"{who}: gRPC Get", call.code().name
 
 

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from isolation import BrokenError
+from isolation import PATIENCE_S, BrokenError, wait_until_met
 from rolling_commands import Commands
 
 import dkv
@@ -34,7 +34,12 @@ class Load:
     def connect(self) -> None:
         """Connects, and notes which data directory each node has."""
         self.client = dkv.connect(self.seeds, **self.options)
-        self.stores = {node: one.store_id for node, one in self.client.status().items() if one}
+        wait_until_met(self.client)
+        self.stores = {node: one.store_id for node, one in self.status().items()}
+
+    def status(self) -> Any:
+        """The status of each node, also of a slow one."""
+        return self.client.status(timeout=PATIENCE_S)
 
     def add_commands(self) -> None:
         """From now on, threads run commands and transactions next to the writes."""
@@ -101,9 +106,9 @@ class Load:
 
     def verify(self) -> None:
         """All replicas must become identical. Repairs must not hide that a node lost its data."""
-        if not self.client.verify(timeout=30).converged:
+        if not self.client.verify(timeout=PATIENCE_S).converged:
             raise BrokenError("the replicas differ")
-        for node, status in self.client.status().items():
+        for node, status in self.status().items():
             if not status or status.damaged_records or status.store_id != self.stores[node]:
                 raise BrokenError(f"{node} does not answer, has found damage, or has a new store")
 
@@ -114,11 +119,11 @@ class Load:
 
     def highest_level(self) -> int:
         """The highest feature level that all nodes support."""
-        return min(one.get("highest_feature_level", 1) for one in self.client.status().values())
+        return min(one.get("highest_feature_level", 1) for one in self.status().values())
 
     def levels(self) -> list[int]:
         """The feature level of each node."""
-        return [one.get("feature_level", 1) for one in self.client.status().values() if one]
+        return [one.get("feature_level", 1) for one in self.status().values() if one]
 
 
 def serve(name: str, options: dict[str, Any]) -> None:

@@ -33,7 +33,7 @@ from typing import Any
 import isolation
 import stored_crash
 import stored_types
-from isolation import BrokenError
+from isolation import PATIENCE_S, BrokenError
 from stored_types import MIB, TEN_YEARS_S
 
 import dkv
@@ -54,10 +54,13 @@ SECURED = {f"n{i}": f"{isolation.HOST}:{27010 + i}" for i in (1, 2, 3)}
 PASSWORD = "open sesame"
 CERTIFICATE_DAYS = 3650  # the most that dkv allows
 
+connect = partial(dkv.connect, timeout=PATIENCE_S)
+
 
 def command(address: str, *words: Any) -> None:
     """Runs the command `dkv`."""
     line = [sys.executable, "-m", "dkv", *words, "--connect", address]
+    line += ["--timeout", str(PATIENCE_S)]
     done = subprocess.run(line, capture_output=True, text=True, cwd=Path.home())
     if done.returncode:
         raise BrokenError(f"dkv {words[0]}: {done.stderr.strip()}")
@@ -130,7 +133,7 @@ def write_databases(cluster: dkv.Cluster, prefix: bytes, databases: dict[int, An
     """Adds to what each database must have. They use the same names for different values."""
     for number in DATABASES:
         own = databases.setdefault(number, {"keys": {}, "collections": {}})
-        with cluster.client(database=number) as client:
+        with cluster.client(timeout=PATIENCE_S, database=number) as client:
             is_large = (number, prefix) == (0, b"late")
             own["collections"] |= stored_types.write_collections(client, prefix, large=is_large)
             if prefix == b"early":
@@ -158,15 +161,6 @@ def started(directory: Path, addresses: dict[str, str], *, kill: bool = True) ->
         yield
 
 
-def wait_in_sync(client: "dkv.Client") -> None:
-    """Waits until the nodes have met."""
-    deadline = time.monotonic() + isolation.START_S
-    while not all(one and one.in_sync for one in client.status().values()):
-        if time.monotonic() > deadline:
-            raise BrokenError(f"the nodes are not in sync: {client.status()}")
-        time.sleep(0.02)
-
-
 def issue_certificates(directory: Path) -> None:
     """For the nodes, for an operator ("client"), and for the user "reports"."""
     nodes = {node: [isolation.HOST] for node in SECURED}
@@ -176,7 +170,7 @@ def issue_certificates(directory: Path) -> None:
 def connect_as_web(files: Path) -> "dkv.Client":
     """A client of the user who has a password."""
     authority = {"authority": files / "authority.pem"}
-    return dkv.connect(list(SECURED.values()), tls=authority, user="web", password=PASSWORD)
+    return connect(list(SECURED.values()), tls=authority, user="web", password=PASSWORD)
 
 
 def make_secured(directory: Path) -> dict[str, Any]:
@@ -196,9 +190,9 @@ def make_secured(directory: Path) -> dict[str, Any]:
         (directory / f"{node}.yaml").write_text("".join(lines))
     with (
         started(directory, SECURED, kill=False),
-        dkv.connect(list(SECURED.values()), tls=directory / "tls") as client,
+        connect(list(SECURED.values()), tls=directory / "tls") as client,
     ):
-        wait_in_sync(client)
+        isolation.wait_until_met(client)
         writer = Writer(client)
         for i in range(20):
             writer.put(b"app:%d" % i, b"for the web %d" % i)
@@ -225,7 +219,8 @@ def make(archive: Path, home: Path) -> None:
     options = {"limits": {"segment": 4 * MIB}, "timing": {"forget_ms": 2000} if changes else {}}
     databases: dict[int, Any] = {}
     with dkv.Cluster(3, directory=top / "cluster", port=27001, **options) as cluster:
-        with cluster.client() as client:
+        with cluster.client(timeout=PATIENCE_S) as client:
+            isolation.wait_until_met(client)
             writer = Writer(client)
             write_all_kinds(writer, b"early")
             write_databases(cluster, b"early", databases)
@@ -237,13 +232,13 @@ def make(archive: Path, home: Path) -> None:
                     time.sleep(0.5)
             cluster.stop("n1")
             cluster.start("n1")
-        with cluster.client() as client:
+        with cluster.client(timeout=PATIENCE_S) as client:
             writer.client = client
             cluster.wait_ready()
             write_databases(cluster, b"late", databases)
             write_all_kinds(writer, b"late")
             time.sleep(0.2)
-            assert client.verify(timeout=30).converged
+            assert client.verify(timeout=PATIENCE_S).converged
             status = client.status()
             for name, words in EXPORTS.items() if changes else ():
                 command(cluster.address("n1"), "export", top / name, *words)
@@ -287,13 +282,13 @@ def is_same_write(version: list[int], stored: list[int], read: str) -> bool:
 def compare(client: "dkv.Client", keys: dict[str, Any], read: str) -> None:
     """Compares value, version and end of every key."""
     wrong = []
+    ttl_of = partial(client.ttl, read=read) if hasattr(client, "ttl") else lambda _: None
     for name, wanted in keys.items():
         key = bytes.fromhex(name)
         if wanted and wanted["end"] and wanted["end"] < time.time():
             wanted = None
         try:
             value, version, _ = client.get_versioned(key, read=read)
-            ttl = client.ttl(key, read=read) if hasattr(client, "ttl") else None
         except KeyError:
             is_right = wanted is None
         else:
@@ -301,7 +296,7 @@ def compare(client: "dkv.Client", keys: dict[str, Any], read: str) -> None:
                 wanted is not None
                 and digest(value) == wanted["value"]
                 and is_same_write(list(version), wanted["version"], read)
-                and abs((time.time() + ttl if ttl else 0) - (wanted["end"] or 0)) < 10
+                and stored_types.has_end(partial(ttl_of, key), wanted["end"])
             )
         if not is_right:
             wrong.append(key[:40])
@@ -315,7 +310,7 @@ def each_database(
     """A client for each database of a release that had several, and what it must find."""
     seeds = [member.address for member in client.ring.members]
     for number, own in expected.get("databases", {}).items():
-        with dkv.connect(seeds, database=int(number)) as other:
+        with connect(seeds, database=int(number)) as other:
             yield other, own
 
 
@@ -335,7 +330,8 @@ def check_cluster(
     client: "dkv.Client", expected: dict[str, Any], *, is_new: bool = False, receipts: bool = True
 ) -> None:
     """Compares all keys on all replicas. Then writes, which must replace the stored values."""
-    if not client.verify(timeout=30).converged:
+    isolation.wait_until_met(client)
+    if not client.verify(timeout=PATIENCE_S).converged:
         raise BrokenError("the replicas differ")
     compare(client, expected["keys"], "all")
     collections = expected.get("databases", {}).get("0", {}).get("collections", {})
@@ -379,7 +375,7 @@ def check_status(client: "dkv.Client", node: str, expected: dict[str, Any]) -> N
 @contextlib.contextmanager
 def running(top: Path, addresses: dict[str, str]) -> Iterator["dkv.Client"]:
     """Runs these nodes with their stored configuration files."""
-    with started(top / "cluster", addresses), dkv.connect(list(addresses.values())) as client:
+    with started(top / "cluster", addresses), connect(list(addresses.values())) as client:
         yield client
 
 
@@ -406,13 +402,19 @@ def together(top: Path, expected: dict[str, Any]) -> None:
 def from_python(top: Path, expected: dict[str, Any]) -> None:
     """All nodes, as `dkv.Cluster` and `dkv up --directory` start them."""
     nodes = list(expected["addresses"])
-    with dkv.Cluster(nodes, 3, directory=top / "cluster") as cluster, cluster.client() as client:
+    with (
+        dkv.Cluster(nodes, 3, directory=top / "cluster") as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+    ):
         check_cluster(client, expected)
 
 
 def imported(name: str, top: Path, expected: dict[str, Any]) -> None:
     """A backup, in a new cluster."""
-    with dkv.Cluster(3, directory=top / "new") as cluster, cluster.client() as client:
+    with (
+        dkv.Cluster(3, directory=top / "new") as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+    ):
         command(cluster.address("n1"), "import", top / name)
         check_cluster(client, expected, is_new=True, receipts="--receipts" in EXPORTS[name])
 
@@ -421,7 +423,7 @@ def crashed(top: Path, expected: dict[str, Any]) -> None:
     """The cluster that was killed in the middle of transactions."""
     addresses = expected["crashed"]["addresses"]
     with started(top / "crashed", addresses):
-        stored_crash.check(partial(dkv.connect, list(addresses.values())), expected["crashed"])
+        stored_crash.check(partial(connect, list(addresses.values())), expected["crashed"])
 
 
 def is_refused(call: Callable[[], object]) -> bool:
@@ -439,8 +441,8 @@ def secured(top: Path, expected: dict[str, Any]) -> None:
     seeds = list(expected["addresses"].values())
     authority = {"authority": files / "authority.pem"}
     reports = authority | {"certificate": files / "reports.pem", "key": files / "reports.key"}
-    with started(top / "secured", expected["addresses"]), dkv.connect(seeds, tls=files) as operator:
-        wait_in_sync(operator)
+    with started(top / "secured", expected["addresses"]), connect(seeds, tls=files) as operator:
+        isolation.wait_until_met(operator)
         with connect_as_web(files) as web:
             own = {name: one for name, one in expected["keys"].items() if b"app:".hex() in name}
             compare(web, own, "all")
@@ -448,11 +450,11 @@ def secured(top: Path, expected: dict[str, Any]) -> None:
                 stored_types.compare_receipts(web, expected["receipts"], "app:scratch")
             web.put("app:1", "new")
             refused = [is_refused(lambda: web.get("secret:1"))]
-        with dkv.connect(seeds, tls=reports) as reader:
+        with connect(seeds, tls=reports) as reader:
             others = {name: one for name, one in expected["keys"].items() if name not in own}
             compare(reader, others, "all")
             refused.append(is_refused(lambda: reader.put("app:1", "new")))
-        guess = partial(dkv.connect, seeds[0], tls=authority, user="web", password="a guess")
+        guess = partial(connect, seeds[0], tls=authority, user="web", password="a guess")
         refused.append(is_refused(lambda: guess().close()))
         if not all(refused):
             raise BrokenError(f"a user has more rights than before; refused: {refused}")

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from isolation import START_S, BrokenError
+from isolation import PATIENCE_S, BrokenError, wait_until_met
 from stored_types import MIB, TEN_YEARS_S
 
 import dkv
@@ -148,7 +148,7 @@ def crash(directory: Path) -> dict[str, Any]:
         concurrent.futures.ThreadPoolExecutor(BANKS) as pool,
     ):
         workers = [pool.submit(work, client, bank) for bank, client in enumerate(clients)]
-        deadline = time.monotonic() + START_S
+        deadline = time.monotonic() + PATIENCE_S
         while min(confirmed) < 2 and time.monotonic() < deadline:
             time.sleep(0.001)
         for node in cluster.nodes:
@@ -191,11 +191,12 @@ def check(connect: Connect, expected: dict[str, Any]) -> None:
                 raise BrokenError(f"bank {bank} has not made exactly one more transfer")
 
     with (
-        clients_of_banks(partial(connect, timeout=START_S)) as clients,
+        clients_of_banks(partial(connect, timeout=PATIENCE_S)) as clients,
         concurrent.futures.ThreadPoolExecutor(BANKS) as pool,
     ):
+        wait_until_met(clients[0])
         list(pool.map(check_bank, clients, range(BANKS), expected["last transfers"]))
         if not sum(one.transaction_takeovers for one in clients[0].status().values() if one):
             raise BrokenError("no node has found a transaction that had not ended")
-        if not clients[0].verify(timeout=30).converged:
+        if not clients[0].verify(timeout=PATIENCE_S).converged:
             raise BrokenError("the replicas differ")

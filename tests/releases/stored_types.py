@@ -2,7 +2,8 @@
 
 import hashlib
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 from isolation import BrokenError
@@ -19,6 +20,17 @@ ODD_SCORES = [float("-inf"), -2.5, 0.0, 0.1, 1e300, float("inf")]
 OVERHEAD = {"hash": 8 + 4, "set": 4, "zset": 4 + 8, "list": 4}
 
 Items = list[tuple[bytes, Any]]  # a name, and its value or score, or None
+
+# ---- ends ----
+
+
+def has_end(ask_ttl: Callable[[], float | None], end: float | None) -> bool:
+    """Whether a key ends at this time, or never. The answer may take any time to come."""
+    before, ttl, after = time.time(), ask_ttl(), time.time()
+    if ttl is None or ttl < 0:
+        return end is None
+    return end is not None and before + ttl - 10 < end < after + ttl + 10
+
 
 # ---- collections ----
 
@@ -114,11 +126,11 @@ def compare_collections(client: "dkv.Client", expected: dict[str, Any]) -> None:
             raise BrokenError(f"{key!r} has the type {kind}")
         if not wanted:
             continue
-        items, ttl = read(client, kind, key), client.command("TTL", key)
+        items = read(client, kind, key)
         if digest(kind, items) != wanted["items"]:
             raise BrokenError(f"{key!r} is {digest(kind, items)}, not {wanted['items']}")
-        if abs((time.time() + ttl if ttl >= 0 else 0) - (wanted["end"] or 0)) > 10:
-            raise BrokenError(f"{key!r} has the time to live {ttl}")
+        if not has_end(partial(client.command, "TTL", key), wanted["end"]):
+            raise BrokenError(f"{key!r} has another end")
         remove = {"hash": "HDEL", "set": "SREM", "zset": "ZREM"}.get(kind)
         client.command(*((remove, key, items[0][0]) if remove else ("LPOP", key)))
         new = items_of(kind, [b"new"])

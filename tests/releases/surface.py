@@ -7,6 +7,9 @@
 Additions are fine. Removals and changes fail, unless the file lists their name under "accepted",
 with a reason. An accepted name that has not changed fails, too. Prints the number of breaks last.
 
+A name must not depend on chance. So the nodes are in sync and have served the same requests before
+they are asked, and what they have refused is left out.
+
 dkv must be built in its source tree, as `make` does it, with the extra `dev`. To record an earlier
 commit again, build it in another directory and put that on PYTHONPATH; "accepted" is kept.
 """
@@ -28,6 +31,7 @@ from typing import Any, BinaryIO
 
 import access
 import isolation
+from isolation import PATIENCE_S
 
 import dkv
 from dkv import node_program
@@ -134,7 +138,7 @@ def python_surface() -> Entries:
 
 def objects_surface(cluster: dkv.Cluster) -> Entries:
     """The attributes that only objects have, and results that programs may have stored."""
-    with cluster.client() as client:
+    with cluster.client(timeout=PATIENCE_S) as client:
         status = client.status()["n1"]
         things = {"dkv.Cluster": cluster, "dkv.NodeStatus": status, "dkv.Client": client}
         things |= {"dkv.Ring": cluster.ring, "dkv.sim.World": dkv.sim.World(3, seed=1)}
@@ -193,9 +197,13 @@ def output_surface(address: str) -> Entries:
     """What `dkv status --json` and `dkv verify --json` print."""
     for command in ("status", "verify"):
         words = [sys.executable, "-m", "dkv", command, "--json", "--connect", address]
+        words += ["--timeout", str(PATIENCE_S)]
         done = subprocess.run(words, capture_output=True, text=True, cwd=Path.home())
         if done.stdout:
-            yield from json_surface(f"{command} --json", json.loads(done.stdout))
+            printed = json.loads(done.stdout)
+            for node in printed.get("nodes", {}).values():
+                node.get("refusals", []).clear()  # access.py provokes one
+            yield from json_surface(f"{command} --json", printed)
 
 
 def node_surface(cluster: dkv.Cluster) -> Entries:
@@ -342,17 +350,38 @@ def redis_reply(answers: BinaryIO) -> Any:
     return (answers.readline().rstrip() if line[:1] == b"$" else line[1:]).decode()
 
 
+def serve_requests(cluster: dkv.Cluster) -> None:
+    """Lets each node store a key and answer a get. Its status lists only what it has done.
+
+    The node to which dkv's client writes depends on the machine, so the gets use the Redis port.
+    """
+    with cluster.client(timeout=PATIENCE_S) as client:
+        isolation.wait_until_met(client)
+        client.put("key", b"value")
+    for node in cluster.nodes if hasattr(cluster, "plain_address") else ():
+        with isolation.connect(cluster.plain_address(node)) as link, link.makefile("rb") as answers:
+            link.sendall(b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n")
+            if (reply := redis_reply(answers)) != "value":
+                raise isolation.BrokenError(f"{node} answers a GET with {reply}")
+
+
+def http_get(address: str, path: str, host: str) -> str:
+    """The whole response."""
+    with isolation.connect(address) as link, link.makefile("rb") as answers:
+        link.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        return answers.read().decode()
+
+
 def plain_surface(address: str) -> Entries:
     """The Redis commands, and the metrics for Prometheus with their labels."""
     with isolation.connect(address) as link, link.makefile("rb") as answers:
         link.sendall(b"*1\r\n$7\r\nCOMMAND\r\n")
         for name, *_ in redis_reply(answers):
             yield f"redis {name.upper()}", True
-    for path in ("/health", "/metrics"):
-        with isolation.connect(address) as link, link.makefile("rb") as answers:
-            link.sendall(f"GET {path} HTTP/1.1\r\nHost: n1\r\nConnection: close\r\n\r\n".encode())
-            text = answers.read().decode()
-        yield f"GET {path}", text.split()[1]
+    for path in ("/health", "/metrics"):  # a web page could use a name, so it gets no metrics
+        yield f"GET {path}", http_get(address, path, "n1").split()[1]
+    text = http_get(address, "/metrics", address)
+    yield "GET /metrics by address", text.split()[1]
     for name, kind in re.findall(r"^# TYPE (\w+) (\w+)", text, re.MULTILINE):
         yield f"metric {name}", kind
     for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
@@ -366,8 +395,7 @@ def plain_surface(address: str) -> Entries:
 def surface() -> dict[str, Any]:
     """The surface of the installed dkv."""
     with isolation.scratch() as home, dkv.Cluster(3, directory=home / "cluster") as cluster:
-        with cluster.client() as client:
-            client.put("key", client.get("key", b"value"))
+        serve_requests(cluster)
         address = cluster.address("n1")
         parts = {
             "python": [*python_surface(), *objects_surface(cluster)],

@@ -8,6 +8,7 @@ import warnings
 from pathlib import Path
 
 import pytest
+from processes import PATIENCE_S
 
 import dkv
 import support
@@ -110,8 +111,8 @@ def test_the_status_of_a_cluster_serves_as_a_dict(cluster3):
     assert status == {"n1": None, "n3": answers["n3"]}
 
 
-def test_the_status_of_a_node_with_its_former_fields(cluster3):
-    status = cluster3.status()["n1"]
+def test_the_status_of_a_node_with_its_former_fields(client3):
+    status = client3.status(timeout=PATIENCE_S)["n1"]
     assert former(lambda: status.heal_sessions) == status.heal_repairs
     fields = {name: status.get(name) for name in _former.STATUS_KEYWORDS}
     made = former(dkv.NodeStatus, **fields | {"heal_sessions": 7})
@@ -121,7 +122,7 @@ def test_the_status_of_a_node_with_its_former_fields(cluster3):
 
 
 def test_a_certificate_without_the_records_of_each_node(client3):
-    fields = dataclasses.asdict(client3.verify())
+    fields = dataclasses.asdict(client3.verify(timeout=PATIENCE_S))
     del fields["held"]
     assert dkv.Certificate(**fields).converged
 

@@ -15,7 +15,8 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from processes import PATIENCE_S, Running, free_ports, wait_for_status, wait_until
+from isolation import wait_until_met
+from processes import PATIENCE_S, Running, free_ports, wait_until
 
 import dkv
 from dkv import node_program, tls
@@ -166,7 +167,7 @@ def test_a_kill_at_every_step_of_the_migration_loses_nothing(first, launch, tmp_
         done = run(first.config("n1"), env=killing | {"KILL_AT": str(step)})
         assert done.returncode == -signal.SIGKILL
         running = launch(first.config("n1"))
-        with dkv.connect(first.addresses["n1"]) as client:
+        with dkv.connect(first.addresses["n1"], timeout=PATIENCE_S) as client:
             first.assert_whole(client, "one")
         assert running.stop(signal.SIGKILL) and "damaged" not in running.log
         if "is converted" in done.stderr:
@@ -185,10 +186,10 @@ def test_empty_and_damaged_nodes_get_the_same_id_and_all_keys(first, launch, clu
         edit(first.config(node), "nodes:", f"cluster_id: {cluster_id}\nnodes:")
     running = {node: launch(first.config(node)) for node in NODES}
     running["n2"].await_log("damaged places")
-    with dkv.connect(list(first.addresses.values())) as client:
+    with dkv.connect(list(first.addresses.values()), timeout=PATIENCE_S) as client:
+        wait_until_met(client)
         for node in NODES:
-            status = wait_for_status(client, node, lambda status: status.in_sync)
-            assert status.cluster_id == (cluster_id or "0" * 16)
+            assert client.status()[node].cluster_id == (cluster_id or "0" * 16)
         wait_until(lambda: client.verify(timeout=PATIENCE_S).converged, "the replicas are equal")
         first.assert_whole(client, "all")
 
@@ -215,7 +216,10 @@ def test_a_cluster_id_cannot_be_added_after_the_migration(first, launch):
 def test_a_cluster_opens_a_directory_in_which_one_node_has_migrated(first, launch):
     assert launch(first.config("n1")).stop(signal.SIGTERM) == 0
     for _ in range(2):
-        with dkv.Cluster(directory=first.directory) as cluster, cluster.client() as client:
+        with (
+            dkv.Cluster(directory=first.directory) as cluster,
+            cluster.client(timeout=PATIENCE_S) as client,
+        ):
             first.assert_whole(client, "all")
 
 
@@ -298,7 +302,7 @@ def config(tmp_path, launch):
             f'nodes:\n  n1: {{address: "127.0.0.1:{port}"}}\n'
         )
         running = launch(config)
-        with dkv.connect(f"127.0.0.1:{port}") as client:
+        with dkv.connect(f"127.0.0.1:{port}", timeout=PATIENCE_S) as client:
             client.put("the key!", "a value!")
         assert running.stop(signal.SIGTERM) == 0
         yield config
@@ -326,7 +330,7 @@ def test_a_running_node_stops_at_an_unknown_record(config, launch):
     later_record(config.parent / "n1", 35, 128)
     segment = (config.parent / "n1/00000001.seg").read_bytes()
     address = config.read_text().split('"')[1]
-    with dkv.connect(address, timeout=1) as client, pytest.raises(dkv.Error) as caught:
+    with dkv.connect(address, timeout=PATIENCE_S) as client, pytest.raises(dkv.Error) as caught:
         client.get("the key!")
     assert not isinstance(caught.value, KeyError)
     assert running.process.wait(PATIENCE_S) == 3

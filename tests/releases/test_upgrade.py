@@ -83,7 +83,9 @@ class Machines:
         self.programs = {"old": old_program, "new": node_program.path()}
         self.addresses = configure(home, {}, stack)
         self.start("old", *NODES)
-        self.client = stack.enter_context(dkv.connect(list(self.addresses.values())))
+        self.client = stack.enter_context(
+            dkv.connect(list(self.addresses.values()), timeout=PATIENCE_S)
+        )
         self.write()
 
     def start(self, build, *nodes):
@@ -101,9 +103,7 @@ class Machines:
         keys = [f"key {i}" for i in range(50)]
         wait_for_success(lambda: self.client.put_many(dict.fromkeys(keys, "value")))
         wait_for_success(lambda: [self.client.get(key, read="all") for key in keys])
-        wait_until(
-            lambda: all(one and one.in_sync for one in self.client.status().values()), "sync"
-        )
+        isolation.wait_until_met(self.client)
 
     def dkv(self, *arguments, status=0):
         done = CliRunner().invoke(
@@ -450,8 +450,11 @@ def test_sizes_need_new_nodes_but_no_finished_upgrade(machines):
 
 def test_top_shows_the_load_of_former_nodes_and_the_keys_of_new_ones(machines):
     machines.start("new", "n1")
-    before = machines.client.top(0)
     machines.write()
+    before = machines.client.top(0)
+    for node in NODES:  # dkv's client might avoid a node
+        client = machines.redis(node)
+        assert all(client.get("key 1") for _ in range(200))
     top = machines.client.top(0, since=before)
     assert all(node.requests_per_s > 0 for node in top.nodes)
     assert {key.nodes for key in top.hot_keys} == {("n1",)}
