@@ -10,6 +10,8 @@ configuration files; `dkv.Cluster`; and `dkv import`. If the release had TLS, th
 second cluster with certificates and users. If it had transactions, the first one also has several
 databases, collections and receipts (stored_types.py), and a third one was killed in the middle of
 transactions (stored_crash.py). If it had snapshots, there are also backups with the receipts.
+If it had pages, there are large collections of each type, streams and HyperLogLogs
+(stored_streams.py), and a fourth cluster that was killed in transactions on large collections.
 Prints the number of failures last.
 
 The nodes need the ports in their stored files, so the check runs in a network namespace if it can.
@@ -20,6 +22,7 @@ import contextlib
 import hashlib
 import json
 import math
+import re
 import shutil
 import subprocess
 import sys
@@ -32,9 +35,11 @@ from typing import Any
 
 import isolation
 import stored_crash
+import stored_log
+import stored_streams
 import stored_types
 from isolation import PATIENCE_S, BrokenError
-from stored_types import MIB, TEN_YEARS_S
+from stored_types import HAS_PAGES, MIB, TEN_YEARS_S
 
 import dkv
 from dkv import node_program
@@ -50,6 +55,7 @@ BALLOT_ORIGIN = 0xFFFF << 48
 EXPORTS = {"backup.dkv": [], "backup.json": ["--json"]}
 if hasattr(dkv.Client, "snapshot"):
     EXPORTS |= {"receipts.dkv": ["--receipts"], "receipts.json": ["--receipts", "--json"]}
+CRASHED = {"crashed": "transactions", "crashed large": "transactions on large collections"}
 SECURED = {f"n{i}": f"{isolation.HOST}:{27010 + i}" for i in (1, 2, 3)}
 PASSWORD = "open sesame"
 CERTIFICATE_DAYS = 3650  # the most that dkv allows
@@ -87,6 +93,11 @@ class Writer:
         end = time.time() + options["ttl"] if "ttl" in options else None
         self.keys[key.hex()] = {"value": digest(value), "version": list(version), "end": end}
         return version
+
+    def note(self, key: bytes) -> None:
+        """Notes a string that commands have written."""
+        value, version, _ = self.client.get_versioned(key, read="all")
+        self.keys[key.hex()] = {"value": digest(value), "version": list(version), "end": None}
 
     def delete(self, key: bytes, **options: Any) -> None:
         """Deletes a key."""
@@ -135,7 +146,10 @@ def write_databases(cluster: dkv.Cluster, prefix: bytes, databases: dict[int, An
         own = databases.setdefault(number, {"keys": {}, "collections": {}})
         with cluster.client(timeout=PATIENCE_S, database=number) as client:
             is_large = (number, prefix) == (0, b"late")
-            own["collections"] |= stored_types.write_collections(client, prefix, large=is_large)
+            has_trees = HAS_PAGES and (number, prefix) == (1, b"early")  # they move to a new node
+            own["collections"] |= stored_types.write_collections(
+                client, prefix, large=is_large, trees=has_trees
+            )
             if prefix == b"early":
                 own["receipts"] = stored_types.write_receipts(client, "scratch")
             writer = Writer(client)
@@ -145,6 +159,11 @@ def write_databases(cluster: dkv.Cluster, prefix: bytes, databases: dict[int, An
                 writer.put(b"%s expiring %d" % (prefix, i), b"%d" % number, ttl=TEN_YEARS_S)
                 writer.put(b"%s back %d" % (prefix, i), b"must not return")
                 writer.delete(b"%s back %d" % (prefix, i))
+            if has_trees:
+                own["streams"] = stored_streams.write_streams(client, prefix)
+                own["hyperloglogs"] = stored_streams.write_hyperloglogs(client, prefix)
+                for name in own["hyperloglogs"]:
+                    writer.note(bytes.fromhex(name))
             own["keys"] |= writer.keys
 
 
@@ -254,7 +273,9 @@ def make(archive: Path, home: Path) -> None:
     if tls:
         expected["secured"] = make_secured(top / "secured")
     if HAS_TRANSACTIONS:
-        expected["crashed"] = stored_crash.make(top / "crashed")
+        expected["crashed"] = stored_crash.make(top / "crashed", large=False)
+    if HAS_PAGES:
+        expected["crashed large"] = stored_crash.make(top / "crashed large", large=True)
     (top / "expected.json").write_text(json.dumps(expected, indent=0))
     with tarfile.open(archive, "w:xz", preset=9) as tar:
         for path in sorted(top.rglob("*")):
@@ -314,6 +335,11 @@ def each_database(
             yield other, own
 
 
+def collections_of(own: dict[str, Any]) -> dict[str, Any]:
+    """The keys of a database that are no strings."""
+    return own.get("collections", {}) | own.get("streams", {})
+
+
 def compare_listing(client: "dkv.Client", keys: dict[str, Any], prefix: bytes) -> None:
     """A listing has the keys with this prefix that exist, and no others."""
     wanted = {
@@ -334,14 +360,16 @@ def check_cluster(
     if not client.verify(timeout=PATIENCE_S).converged:
         raise BrokenError("the replicas differ")
     compare(client, expected["keys"], "all")
-    collections = expected.get("databases", {}).get("0", {}).get("collections", {})
+    collections = collections_of(expected.get("databases", {}).get("0", {}))
     for prefix in (b"", b"early o", b"late p") if hasattr(client, "keys") else ():
         compare_listing(client, expected["keys"] | collections, prefix)
     for other, own in each_database(client, expected):
         if other.database:
             compare(other, own["keys"], "all")
-            compare_listing(other, own["keys"] | own["collections"], b"")
+            compare_listing(other, own["keys"] | collections_of(own), b"")
         stored_types.compare_collections(other, own["collections"])
+        stored_streams.compare_streams(other, own.get("streams", {}))
+        stored_streams.compare_hyperloglogs(other, own.get("hyperloglogs", {}))
         if receipts:
             stored_types.compare_receipts(other, own["receipts"], "scratch")
     for node in () if is_new else expected["addresses"]:
@@ -389,7 +417,7 @@ def alone(node: str, top: Path, expected: dict[str, Any]) -> None:
         compare(client, lasting(expected["keys"]), "one")
         for other, own in each_database(client, expected):
             compare(other, lasting(own["keys"]), "one")
-            stored_types.compare_names(other, own["collections"])
+            stored_types.compare_names(other, collections_of(own))
         check_status(client, node, expected)
 
 
@@ -419,11 +447,30 @@ def imported(name: str, top: Path, expected: dict[str, Any]) -> None:
         check_cluster(client, expected, is_new=True, receipts="--receipts" in EXPORTS[name])
 
 
-def crashed(top: Path, expected: dict[str, Any]) -> None:
-    """The cluster that was killed in the middle of transactions."""
-    addresses = expected["crashed"]["addresses"]
-    with started(top / "crashed", addresses):
-        stored_crash.check(partial(connect, list(addresses.values())), expected["crashed"])
+def crashed(name: str, top: Path, expected: dict[str, Any]) -> None:
+    """A cluster that was killed in the middle of transactions."""
+    addresses = expected[name]["addresses"]
+    with started(top / name, addresses):
+        stored_crash.check(partial(connect, list(addresses.values())), expected[name])
+
+
+def format_of(backup: Path) -> int:
+    """The highest format that a backup names."""
+    lines = re.findall(rb'(?:dkv export |\{"format": )(\d+)\}?\n', backup.read_bytes())
+    return max(map(int, lines))
+
+
+def has_large_data(top: Path, expected: dict[str, Any]) -> None:
+    """The files themselves have what the other steps are meant to open."""
+    for node in expected["addresses"]:
+        if lacking := {*stored_log.ROOTS.values()} - stored_log.deep_types(top / "cluster" / node):
+            raise BrokenError(f"{node} has no tree with inner pages of the types {lacking}")
+    for name, words in EXPORTS.items():
+        if (number := format_of(top / name)) < (5 if "--receipts" in words else 4):
+            raise BrokenError(f"{name} has only format {number}")
+    left_over = stored_crash.left_over(top / "crashed large", [])["left over"]
+    if not all(left_over[stage] for stage in stored_crash.LARGE_STAGES):
+        raise BrokenError(f"the crash has left only these transactions: {left_over}")
 
 
 def is_refused(call: Callable[[], object]) -> bool:
@@ -475,7 +522,7 @@ def check(archive: Path, home: Path) -> int:
         files = {one.name: tar.extractfile(one).read() for one in tar if one.isfile()}
     expected = json.loads(files["expected.json"])
     addresses = [*expected["addresses"].values()]
-    for name in ("secured", "crashed"):
+    for name in ("secured", *CRASHED):
         addresses += expected.get(name, {}).get("addresses", {}).values()
     for address in addresses:  # never talk to another program's port
         isolation.reserve(int(address.rpartition(":")[2])).close()
@@ -488,7 +535,9 @@ def check(archive: Path, home: Path) -> int:
         is_valid = first < time.time() < last
         steps |= {"TLS and users": secured} if is_valid else {}
         steps |= {"TLS and users, with new certificates": secured_anew}
-    steps |= {"killed during transactions": crashed} if "crashed" in expected else {}
+    for name, work in CRASHED.items():
+        steps |= {f"killed during {work}": partial(crashed, name)} if name in expected else {}
+    steps |= {"large data in the files": has_large_data} if "crashed large" in expected else {}
     failures = 0
     for i, (title, step) in enumerate(steps.items()):
         top = home / f"{archive.name}-{i}"

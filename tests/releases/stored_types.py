@@ -1,4 +1,4 @@
-"""Collections and receipts for stored.py. Releases have them from 0.2.0 on."""
+"""Collections and receipts for stored.py. Releases have them from 0.2.0 on, trees from 0.3.0 on."""
 
 import hashlib
 import time
@@ -12,8 +12,10 @@ import dkv
 
 TEN_YEARS_S = 10 * 365 * 86400
 MIB = 1 << 20
+HAS_PAGES = hasattr(dkv.Client, "stream")
 LASTING, ENDING = b"collection", b"ending collection"  # how keys begin
 ADD = {"hash": "HSET", "set": "SADD", "zset": "ZADD", "list": "RPUSH"}
+REMOVE = {"hash": "HDEL", "set": "SREM", "zset": "ZREM"}
 ODD_NAMES = [b"", b"\0", bytes(range(256)), "äöü €\r\n".encode(), b"-1", b"007"]
 ODD_SCORES = [float("-inf"), -2.5, 0.0, 0.1, 1e300, float("inf")]
 # The bytes that an item needs beyond its name, with the value that `words` gives a field.
@@ -62,6 +64,11 @@ def largest(kind: str) -> list[bytes]:
     return [(b"%d" % i).ljust(size - OVERHEAD[kind], b".") for i, size in enumerate(sizes)]
 
 
+def deep() -> list[bytes]:
+    """The names in a tree with inner pages, which has over 1 MiB and several parts in a backup."""
+    return [(b"%d" % i).ljust(40 if i % 125 else MIB // 16, b".") for i in range(2500)]
+
+
 def digest(kind: str, items: Items) -> str:
     """Identifies a collection whose items are in the order in which `read` returns them."""
     return f"{kind} {len(items)} {hashlib.sha256(repr(items).encode()).hexdigest()[:16]}"
@@ -85,12 +92,14 @@ def read(client: "dkv.Client", kind: str, key: bytes) -> Items:
     return items_of(kind, client.command("LRANGE", key, 0, -1))
 
 
-def write_collections(client: "dkv.Client", prefix: bytes, *, large: bool) -> dict[str, Any]:
+def write_collections(
+    client: "dkv.Client", prefix: bytes, *, large: bool, trees: bool
+) -> dict[str, Any]:
     """Returns what each key must be later; None if it must not exist."""
     expected: dict[str, Any] = {}
 
     def add(kind: str, title: bytes, names: list[bytes], parts: int = 1) -> bytes:
-        start = ENDING if title in (b"expiring", b"expired") else LASTING
+        start = ENDING if title.startswith((b"expiring", b"expired")) else LASTING
         key, items = b" ".join([start, prefix, kind.encode(), title]), items_of(kind, names)
         for i in range(parts):
             part = items[i * len(items) // parts : (i + 1) * len(items) // parts]
@@ -99,7 +108,23 @@ def write_collections(client: "dkv.Client", prefix: bytes, *, large: bool) -> di
         expected[key.hex()] = {"type": kind, "items": content, "end": None}
         return key
 
+    def add_trees(kind: str) -> None:
+        key, items = add(kind, b"deep", deep()), items_of(kind, deep())
+        for name, _ in items[1000:1010]:  # so the log has dead pages, too
+            client.command(*((REMOVE[kind], key) if kind in REMOVE else ("LREM", key, 1)), name)
+        del items[1000:1010]
+        expected[key.hex()]["items"] = digest(kind, in_order(kind, items))
+        names = [(b"%d" % i).ljust(500, b".") for i in range(12)]
+        key = add(kind, b"expiring tree", names)
+        client.command("EXPIRE", key, TEN_YEARS_S)
+        expected[key.hex()]["end"] = time.time() + TEN_YEARS_S
+        key = add(kind, b"deleted tree", names)
+        client.command("DEL", key)
+        expected[key.hex()] = None
+
     for kind in ADD:
+        if trees:
+            add_trees(kind)
         add(kind, b"single", [b"only"])
         add(kind, b"odd", ODD_NAMES * (2 if kind == "list" else 1), parts=3)
         key = add(kind, b"expiring", [b"for ten years"])
@@ -131,8 +156,7 @@ def compare_collections(client: "dkv.Client", expected: dict[str, Any]) -> None:
             raise BrokenError(f"{key!r} is {digest(kind, items)}, not {wanted['items']}")
         if not has_end(partial(client.command, "TTL", key), wanted["end"]):
             raise BrokenError(f"{key!r} has another end")
-        remove = {"hash": "HDEL", "set": "SREM", "zset": "ZREM"}.get(kind)
-        client.command(*((remove, key, items[0][0]) if remove else ("LPOP", key)))
+        client.command(*((REMOVE[kind], key, items[0][0]) if kind in REMOVE else ("LPOP", key)))
         new = items_of(kind, [b"new"])
         client.command(ADD[kind], key, *words(kind, new))
         if read(client, kind, key) != in_order(kind, items[1:] + new):
