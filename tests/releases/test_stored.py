@@ -26,9 +26,10 @@ HERE = Path(__file__).parent
 NODES = ("n1", "n2", "n3")
 STRIDE = 135168  # from one slot of META to the other
 
-# The archive of 0.2.0 has every kind of data that the one of 0.1.0 has.
+# The first release needs a migration. The latest one has the most kinds of data.
+QUICK = ("stored-b36a165.tar.xz", "stored-906b2a3.tar.xz")
 ARCHIVES = [
-    pytest.param(path.name, marks=[pytest.mark.long] if "c8ab2c3" in path.name else [])
+    pytest.param(path.name, marks=[] if path.name in QUICK else [pytest.mark.long])
     for path in sorted(HERE.glob("stored-*.tar.xz"))
 ]
 

@@ -59,6 +59,16 @@ def test_nothing_of_a_release_is_missing(reports, file):
     assert reports[file.name] == []
 
 
+def test_a_recording_has_the_metrics_and_the_same_status_of_each_node():
+    """Otherwise it depends on which node has served a request."""
+    names = json.loads((HERE / "surface-906b2a3.json").read_text())["surface"]
+    starts = [f"output: status --json.nodes.{node}." for node in ("n1", "n2", "n3")]
+    paths = [{name.removeprefix(one) for name in names if name.startswith(one)} for one in starts]
+    assert paths[0] == paths[1] == paths[2]
+    assert "request_duration_us[].buckets" in paths[0] and "refusals[]" not in paths[0]
+    assert "plain: metric dkv_commands_total has the label command" in names
+
+
 def test_the_check_finds_each_kind_of_break(reports):
     for line, (name, (_, said)) in zip(reports["made-up"], CHANGED.items(), strict=True):
         assert line.startswith(f"{name}: {said}")
