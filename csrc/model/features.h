@@ -17,7 +17,7 @@
  *                     records, requests and FETCH with a database other than 0
  *                     waiting reads (model/wait.h); the messages WATCH and CHANGED
  *                     BROADCAST and its reply (node/broadcast.h)
- *   3       0.3.0     META 5
+ *   3       0.3.0     META 5; answers with the publications of scripts
  *                     pages (store/pages.h), the messages about them, and their fields in APPLY
  *                     roots of collections (model/tree.h), and locks with roots
  *                     streams (value/stream.h); answers of the kind BY_KEY
@@ -27,9 +27,9 @@
  *                     their replies (coordinator/doubt.h); offers (coordinator/offer.h)
  *                     transactions with more keys (model/transaction.h); STAGE, and decisions
  *                     with staged states (coordinator/steps.h)
- *                     answers with the publications of scripts
  *                     questions to all nodes: Broadcast.kind (model/publication.h)
  *                     CUT and its reply; copies of receipts (snapshot/snapshot.h)
+ *   4       0.4.0     META 6
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -45,7 +45,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define DKV_FEATURE_LEVEL_MAX 3u /* the highest one of this build */
+#define DKV_FEATURE_LEVEL_MAX 4u /* the highest one of this build */
 
 /* What the levels add. The value of each is its level. */
 typedef enum dkv_feature {
