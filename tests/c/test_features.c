@@ -2,6 +2,7 @@
 #include <stdlib.h>
 
 #include "base/plant.h"
+#include "campaign/upgrades.h"
 #include "change_world.h"
 #include "node/internal.h"
 
@@ -105,12 +106,20 @@ static void a_promise_outlasts_news_of_a_lower_level(void) {
     dkv_world_del(world);
 }
 
+/* Bit n of `seen` stands for level n. */
+static void a_few_campaigns_upgrade_from_each_earlier_level(void) {
+    unsigned seen = 0;
+    for (uint64_t seed = 1; seed <= 20; seed++) seen |= 1u << dkv_upgrades_old_level(seed);
+    CHECK(seen == (1u << DKV_FEATURE_LEVEL_MAX) - 2);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_new_cluster_begins_at_the_highest_level),
     CHECK_TEST(a_new_cluster_waits_for_its_last_node),
     CHECK_TEST(a_request_above_the_level_names_the_command),
     CHECK_TEST(a_new_cluster_begins_at_the_lowest_promise),
     CHECK_TEST(a_promise_outlasts_news_of_a_lower_level),
+    CHECK_TEST(a_few_campaigns_upgrade_from_each_earlier_level),
 };
 
 CHECK_MAIN(tests)
