@@ -28,11 +28,18 @@ from dkv import cli, node_program, upgrade
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("upgrade")]
 
 # The commit and the feature level of each release whose nodes can talk to later ones.
-RELEASES = {"0.1.0": ("c8ab2c3", 1), "0.2.0": ("97e031d", 2)}
-LEVEL = 3
+RELEASES = {"0.1.0": ("c8ab2c3", 1), "0.2.0": ("97e031d", 2), "0.3.0": ("906b2a3", 3)}
+LEVEL = 4
 
-from_0_1_0 = pytest.mark.parametrize("version", ["0.1.0"])
-from_0_2_0 = pytest.mark.parametrize("version", ["0.2.0"])
+
+def from_releases(*versions):
+    return pytest.mark.parametrize("version", versions)
+
+
+from_0_1_0 = from_releases("0.1.0")
+from_0_2_0 = from_releases("0.2.0")
+from_0_3_0 = from_releases("0.3.0")
+since_0_2_0 = from_releases(*list(RELEASES)[1:])
 
 
 @functools.cache
@@ -155,7 +162,7 @@ def machines(old_tree, old_level, tmp_path):
         yield machines
 
 
-@from_0_2_0
+@since_0_2_0
 def test_an_old_node_understands_all_replies_while_a_replica_is_away(machines):
     """It would close its link at an unknown field, and so make these outcomes unknown."""
     machines.start("new", "n1")
@@ -338,13 +345,42 @@ def use_what_0_2_0_has(machines, title):
     assert len(clients[0].keys(f"{title} *")) == 18
 
 
-@from_0_2_0
-def test_all_that_0_2_0_served_works_until_the_upgrade_is_finished(machines):
+def use_what_0_3_0_adds(machines, title):
+    """Through each node. Each call also changes the large keys that the former calls have left."""
+    fields = {f"{title} {i}": "x" * 1000 for i in range(400)}
+    for node, other in zip(NODES, (*NODES[1:], NODES[0]), strict=True):
+        client, reader = machines.redis(node), machines.redis(other)
+        large, jobs, counter = f"large {node}", f"jobs {title} {node}", f"counter {title} {node}"
+        before = reader.hgetall(large)
+        client.xgroup_create(jobs, "workers", mkstream=True)
+        pipe = client.pipeline().hset(large, mapping=fields).pfadd(counter, "a", "b")
+        for i in range(150):  # more keys than a transaction of 0.2.0 has
+            pipe.incr(f"many {i}")
+        *_, id = pipe.xadd(jobs, {"job": title}).execute()
+        assert reader.hgetall(large) == before | fields and reader.pfcount(counter) == 2
+        assert reader.xreadgroup("workers", "ada", {jobs: ">"}) == [[jobs, [(id, {"job": title})]]]
+        assert client.xack(jobs, "workers", id) == 1
+    count = machines.client.get("many 0", read="quorum")
+    with machines.client.snapshot() as moment:
+        assert machines.client.increment("many 0") and moment.get("many 0") == count
+
+
+@from_0_3_0
+def test_all_that_0_3_0_added_works_until_the_upgrade_is_finished(machines):
+    for build, nodes in (("new", ["n1"]), ("new", ["n2", "n3"]), ("old", ["n1", "n2"])):
+        machines.start(build, *nodes)
+        machines.write()
+        use_what_0_3_0_adds(machines, f"{build} {nodes[-1]}")
+    assert upgrade.feature_level(machines.client) == 3
+
+
+@since_0_2_0
+def test_all_that_0_2_0_served_works_until_the_upgrade_is_finished(machines, old_level):
     for build, nodes in (("new", ["n1"]), ("new", ["n2", "n3"]), ("old", ["n1", "n2"])):
         machines.start(build, *nodes)
         machines.write()
         use_what_0_2_0_has(machines, f"{build} {nodes[-1]}")
-    assert upgrade.feature_level(machines.client) == 2
+    assert upgrade.feature_level(machines.client) == old_level
 
 
 @from_0_1_0
@@ -361,16 +397,16 @@ def test_an_upgrade_to_0_2_0_need_not_be_finished_first(machines):
     assert len(dict(machines.client.scan())) == 50
 
 
-@from_0_2_0
+@since_0_2_0
 @pytest.mark.parametrize("last", ["old", "new"])
-def test_a_new_cluster_of_two_releases_begins_at_the_level_of_the_earlier_one(machines, last):
+def test_a_new_cluster_of_two_releases_begins_at_the_lower_level(machines, old_level, last):
     for node in NODES:
         machines.nodes[node].stop()
         shutil.rmtree(machines.home / node)
     machines.start("old", "n1")
     machines.start("new", "n1", "n2")  # n1 has met nobody yet
     machines.start(last, "n3")
-    machines.await_level(2)
+    machines.await_level(old_level)
     assert not any(machines.refuses_old(node) for node in NODES)
 
 
@@ -448,6 +484,7 @@ def test_sizes_need_new_nodes_but_no_finished_upgrade(machines):
     assert machines.dkv("ls", "--sizes", "key 49") == "string 11 never key 49"
 
 
+@from_releases("0.1.0", "0.2.0")
 def test_top_shows_the_load_of_former_nodes_and_the_keys_of_new_ones(machines):
     machines.start("new", "n1")
     machines.write()
