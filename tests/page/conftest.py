@@ -7,14 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from browsers import chromium
 from processes import PATIENCE_S
 
 import support
 
-Open = Callable[..., Page]
-
-expect.set_options(timeout=1000 * PATIENCE_S)
+Open = Callable[..., Any]
 
 
 @pytest.fixture(scope="session")
@@ -27,23 +25,19 @@ def page_file() -> Path:
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
+def browser() -> Iterator[Any]:
     """Debian's Chromium."""
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(
-            executable_path="/usr/bin/chromium", args=["--no-sandbox"]
-        )
+    with chromium() as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture
-def open_page(browser: Browser, page_file: Path) -> Iterator[Open]:
+def open_page(browser: Any, page_file: Path) -> Iterator[Open]:
     """Opens the page from its file, with the link after "#". Errors in the page fail the test."""
     errors: list[str] = []
-    pages: list[Page] = []
+    pages: list[Any] = []
 
-    def open_page(link: str = "", **options: Any) -> Page:
+    def open_page(link: str = "", **options: Any) -> Any:
         page = browser.new_page(**options)
         pages.append(page)
         page.set_default_timeout(2000 * PATIENCE_S)

@@ -4,7 +4,7 @@ import re
 import shlex
 
 import pytest
-from playwright.sync_api import expect
+from browsers import expect
 
 from dkv.sim import FAULTS, World, campaign, replay
 from dkv.sim.replay import link_to

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, expect
+from browsers import expect
 from processes import Background, Up
 
 from dkv import Cluster, errors
@@ -34,7 +34,7 @@ def address(command: Any) -> str:
 
 
 @pytest.mark.usefixtures("page_file")
-def test_dkv_play_opens_a_link(browser: Browser, tmp_path: Path) -> None:
+def test_dkv_play_opens_a_link(browser: Any, tmp_path: Path) -> None:
     link = "https://example.org/#nodes=5&at=2000000&do=1000000,kill,2"
     with Background(tmp_path, "The cluster is at", "play", link) as command:
         page = browser.new_page()
@@ -44,7 +44,7 @@ def test_dkv_play_opens_a_link(browser: Browser, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("page_file")
-def test_a_click_kills_a_node_of_dkv_up(browser: Browser, up: Any, tmp_path: Path) -> None:
+def test_a_click_kills_a_node_of_dkv_up(browser: Any, up: Any, tmp_path: Path) -> None:
     up.run("put", "greeting", "hello")
     with watch(tmp_path) as command:
         page = browser.new_page()
@@ -78,9 +78,7 @@ def test_a_click_kills_a_node_of_dkv_up(browser: Browser, up: Any, tmp_path: Pat
 
 
 @pytest.mark.usefixtures("page_file")
-def test_nodes_join_and_leave_while_the_page_watches(
-    browser: Browser, up: Any, tmp_path: Path
-) -> None:
+def test_nodes_join_and_leave_while_the_page_watches(browser: Any, up: Any, tmp_path: Path) -> None:
     up.run("put", "greeting", "hello")
     with watch(tmp_path) as command:
         page = browser.new_page()
@@ -105,7 +103,7 @@ def test_nodes_join_and_leave_while_the_page_watches(
 
 
 @pytest.mark.usefixtures("page_file")
-def test_the_page_says_that_dkv_up_has_ended(browser: Browser, tmp_path: Path) -> None:
+def test_the_page_says_that_dkv_up_has_ended(browser: Any, tmp_path: Path) -> None:
     with Up(tmp_path, "--nodes", "3") as up, watch(tmp_path) as command:
         page = browser.new_page()
         page.goto(address(command))
@@ -119,7 +117,7 @@ def test_the_page_says_that_dkv_up_has_ended(browser: Browser, tmp_path: Path) -
 
 
 @pytest.mark.usefixtures("page_file")
-def test_other_clusters_are_only_shown(browser: Browser, cluster3: Any, tmp_path: Path) -> None:
+def test_other_clusters_are_only_shown(browser: Any, cluster3: Any, tmp_path: Path) -> None:
     with watch(tmp_path, "--connect", cluster3.address("n1")) as command:
         page = browser.new_page()
         page.goto(address(command))
@@ -142,7 +140,7 @@ def test_other_clusters_are_only_shown(browser: Browser, cluster3: Any, tmp_path
 
 
 @pytest.mark.usefixtures("page_file")
-def test_long_keys_and_collections_are_shown_truly(browser: Browser, tmp_path: Path) -> None:
+def test_long_keys_and_collections_are_shown_truly(browser: Any, tmp_path: Path) -> None:
     with Cluster(3) as cluster, cluster.client() as client:
         client.put_many({"L" * 60: "short", "L" * 1024: "long", "two\nlines": "x"})
         with watch(tmp_path, "--connect", cluster.address("n1")) as command:
