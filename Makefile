@@ -55,6 +55,7 @@ WITH ?=
 NATIVE := $(shell uname -m)-linux-gnu.2.28
 # The contents of .venv depend on these. If the hash changes, .venv must be updated.
 STAMP := .venv/.dkv-$(shell (cat pyproject.toml; echo $(CURDIR)) | sha256sum | cut -c1-16)
+INSTALL := $(PY) -m pip install -q --no-build-isolation --config-settings editable_mode=compat -e
 
 PY_FLAGS = -DPy_LIMITED_API=0x030B0000 -isystem \
     $(shell $(PY) -c 'import sysconfig; print(sysconfig.get_path("include"))')
@@ -63,7 +64,7 @@ C_FILES = $(shell git ls-files -co --exclude-standard 'csrc/*.[ch]' 'node/*.[ch]
 .PHONY: build demo test lint format ctests test-asan test-tsan soak clean packages environment
 
 build: packages
-	@{ test -e $(STAMP) && $(PY) -c 'import click, pytest, rich, setuptools'; } 2>/dev/null || \
+	@{ test -e $(STAMP) && $(PY) -c 'import click, rich, setuptools'; } 2>/dev/null || \
 	    $(MAKE) --no-print-directory environment
 	@echo "compiling what has changed"
 	@$(PY) setup.py -q build_ext --inplace
@@ -79,9 +80,16 @@ environment:
 	@echo "compiling the C core, dkv-node and the Python extensions"
 	@$(PY) setup.py -q build_ext --inplace
 	@echo "installing dkv and its Python requirements into .venv"
-	@$(PY) -m pip install -q --no-build-isolation --config-settings editable_mode=compat -e '.[dev]'
+	@$(INSTALL) .
 	@rm -f .venv/.dkv-*
 	@touch $(STAMP)
+
+# with-NAME builds dkv, and installs the extra NAME of pyproject.toml into .venv.
+EXTRAS := $(addprefix with-,bench dev format redis test viz wheel)
+.PHONY: $(EXTRAS)
+$(EXTRAS): with-%: build
+	@test -e $(STAMP)-$* || { echo "installing the Python packages of dkv[$*] into .venv" && \
+	    $(INSTALL) '.[$*]' && touch $(STAMP)-$*; }
 
 # The demo stores the standard library, a part of which Debian has in a separate package.
 demo: build
@@ -96,12 +104,12 @@ page: build
 	@$(PY) setup.py -q build_ext --inplace
 	@ls -sh build/page/dkv.html
 
-test: test-packages build
+test: test-packages with-test
 	@echo "running the tests"
 	@$(PYTEST) --dist loadfile -m 'not long' $(PYTEST_ARGS)
 
 .PHONY: test-long test-packages clang-packages long-packages
-test-long: long-packages build
+test-long: long-packages with-dev
 	@echo "running the long tests"
 	@$(PYTEST) --dist loadgroup -m 'long and not alone' $(PYTEST_ARGS) || [ $$? = 5 ]
 	@$(PYTEST) -n 0 -m 'long and alone' $(PYTEST_ARGS) || [ $$? = 5 ]  # 5: none was selected
@@ -115,14 +123,14 @@ clang-packages:
 long-packages:
 	@csrc/apt.sh install build make test clang long
 
-ctests: test-packages build
+ctests: test-packages with-test
 	@$(PYTEST) tests/c --c-build gcc
 
-test-asan: long-packages build
+test-asan: long-packages with-test
 	@$(PYTEST) tests/c --c-build asan
 	@$(PY) tests/sanitized.py
 
-test-tsan: clang-packages build
+test-tsan: clang-packages with-test
 	@$(PYTEST) tests/c --c-build tsan
 
 # A copy of the project is built with another gRPC, and runs the tests that use the network.
@@ -133,7 +141,7 @@ GRPC_HOME = $(CURDIR)/build/grpc/$(subst =,-,$(GRPC))
 WITH_GRPC = cd $(GRPC_HOME)/tree && export PKG_CONFIG_PATH=$(GRPC_HOME)/env/lib/pkgconfig \
     LD_LIBRARY_PATH=$(GRPC_HOME)/env/lib PYTHONPATH=$(GRPC_HOME)/tree &&
 .PHONY: test-grpc
-test-grpc: test-packages build
+test-grpc: test-packages with-test
 	@test -e $(GRPC_HOME)/env/lib/libgrpc.so || micromamba create -q -y -p $(GRPC_HOME)/env \
 	    --override-channels -c conda-forge $(GRPC)
 	@mkdir -p $(GRPC_HOME)/tree
@@ -146,7 +154,7 @@ test-grpc: test-packages build
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
-bench: build
+bench: with-bench
 	@csrc/apt.sh install bench
 	@$(MAKE) --no-print-directory wheel DIST=build/bench WITH=loads
 	@cp -r build/wheels/$(NATIVE)/dkv/loads build/bench
@@ -154,15 +162,15 @@ bench: build
 	    --target build/bench/site dkv
 	@PYTHONPATH=build/bench/site $(PY) tests/bench/compare.py $(BENCH_ARGS)
 
-bench-report: build
+bench-report: with-viz
 	@$(PY) tests/bench/report.py
 
-bench-queues: build
+bench-queues: with-bench
 	@csrc/apt.sh install bench
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk build/release/loads/tcp_load
 	@$(PY) tests/bench/queues.py $(BENCH_ARGS)
 
-bench-backlog: long-packages build
+bench-backlog: long-packages with-bench
 	@$(PY) tests/bench/backlog.py $(BENCH_ARGS)
 
 bench-large: build
@@ -194,7 +202,7 @@ bench-heal: build
 bench-moves: build
 	@$(PY) tests/bench/moves.py $(BENCH_ARGS)
 
-bench-restarts: build
+bench-restarts: with-redis
 	@$(PY) tests/bench/restarts.py $(BENCH_ARGS)
 
 bench-cold: build
@@ -212,7 +220,7 @@ bench-check: build
 .PHONY: wheel wheels test-wheels
 WHEEL_TARGETS := $(addsuffix -linux-gnu.2.28,x86_64 aarch64)
 wheel: WHEEL_TARGETS := $(NATIVE)
-wheel wheels: build
+wheel wheels: with-wheel
 	@rm -f $(DIST)/dkv-*.whl
 	@for target in $(WHEEL_TARGETS); do \
 	    $(MAKE) -s --no-print-directory -f csrc/release/wheels.mk -j$$(nproc) wheels \
@@ -224,16 +232,16 @@ wheel wheels: build
 check-pins: build
 	@$(PY) csrc/release/fetch.py --behind
 
-test-wheels: wheels
+test-wheels: wheels with-test
 	@csrc/apt.sh install wheels
 	@$(PY) -m pytest tests/packaging/systems.py $(PYTEST_ARGS)
 
 .PHONY: record-release
-record-release: build
+record-release: with-test
 	@$(PY) tests/releases/record.py
 
 .PHONY: chaos
-chaos: test-packages build
+chaos: test-packages with-test
 	@DKV_CHAOS_SECONDS=$(CHAOS_SECONDS) $(PY) -m pytest -s tests/cluster/test_chaos.py
 
 soak: build
@@ -245,7 +253,7 @@ fuzz: clang-packages build
 	@echo "compiling the fuzz targets"
 	@$(PY) tests/fuzz/run.py --seconds $(FUZZ_SECONDS) $(FUZZ_TARGETS)
 
-lint: clang-packages build
+lint: clang-packages with-test
 	@$(PY) -m pytest tests/lint
 	@echo "running clang's analyzer, without the checks of tests/lint; this takes some minutes"
 	@printf '%s\n' $(filter csrc/%.c node/%.c,$(C_FILES)) | xargs -P2 -n4 sh -c \
@@ -253,7 +261,7 @@ lint: clang-packages build
 	    -std=c11 -D_GNU_SOURCE -Icsrc -Ibuild/release/gen -isystem /usr/include/lua5.1 \
 	    $(PY_FLAGS)' sh
 
-format: test-packages build
+format: test-packages with-format
 	@echo "formatting with clang-format and ruff"
 	@clang-format -i $(C_FILES)
 	@$(PY) -m ruff check -q --fix .

@@ -81,8 +81,8 @@ def make_page() -> Path:
 def make_wheels(directory: Path) -> None:
     """Makes the wheels for this processor. Raises `BuildError`."""
     make_page()  # under its own lock, so that the tests of the page need not wait for the wheels
-    # `make build` would replace the extensions that other tests are loading.
-    _make_from_pins("wheels", "--old-file=build", "wheel", f"DIST={directory}")
+    # A build or an installation would replace the extensions that other tests are loading.
+    _make_from_pins("wheels", "--old-file=with-wheel", "wheel", f"DIST={directory}")
 
 
 def project_files(*patterns: str) -> list[Path]:
