@@ -5,6 +5,7 @@ from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
+from times import Times
 
 import dkv
 
@@ -62,7 +63,12 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, A
     return forbid_skip((yield), collector)
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(Times())
+    restore_signals()
+
+
+def restore_signals() -> None:
     """Lets tests end the programs that they start with SIGINT and SIGHUP.
 
     A background job of a shell script ignores SIGINT, and `nohup` ignores SIGHUP. Children inherit

@@ -5,8 +5,10 @@ import os
 import shlex
 import subprocess
 import sys
+import time
 import warnings
 from pathlib import Path
+from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
 JOBS = f"-j{len(os.sched_getaffinity(0))}"
@@ -26,7 +28,22 @@ class BuildError(Exception):
     """make failed. The text is its output."""
 
 
+class RunOfMake(NamedTuple):
+    """The cost of one call of make. `waited_s` passed while another process had the lock."""
+
+    build: str
+    waited_s: float
+    seconds: float
+    cpu_s: float
+
+
+runs_of_make: list[RunOfMake] = []  # times.py takes them out after each test
 _built: dict[tuple[str, ...], bool] = {}
+
+
+def cpu_s() -> float:
+    """The CPU time of this process, and of its children that have ended."""
+    return sum(os.times()[:4])
 
 
 def build_directory(build: str) -> Path:
@@ -39,10 +56,14 @@ def _run_make(lock: str, *arguments: str) -> str:
     command = ["make", "--no-print-directory", *arguments]
     (ROOT / "build").mkdir(exist_ok=True)
     with (ROOT / "build" / f"{lock}.lock").open("w") as file:
+        asked = time.monotonic()
         fcntl.flock(file, fcntl.LOCK_EX)
+        began, cpu_before = time.monotonic(), cpu_s()
         done = subprocess.run(
             command, cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         )
+    seconds = time.monotonic() - began
+    runs_of_make.append(RunOfMake(lock, began - asked, seconds, cpu_s() - cpu_before))
     if done.returncode != 0:
         raise BuildError(f"{shlex.join(command)}\n{done.stdout}")
     return done.stdout

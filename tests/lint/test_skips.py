@@ -23,8 +23,9 @@ def test_skips_fail_only_in_these_folders(tmp_path):
         (tmp_path / folder).mkdir(parents=True)
         for name, text in SKIPS.items():
             (tmp_path / folder / f"test_{name}.py").write_text(f"import pytest\n{text}\n")
-    shutil.copy(support.ROOT / "tests/conftest.py", tmp_path / "tests")
-    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests\n")
+    for name in ("conftest.py", "support.py", "times.py"):
+        shutil.copy(support.ROOT / "tests" / name, tmp_path / "tests")
+    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests\npythonpath = tests\n")
     command = [sys.executable, "-m", "pytest", "--import-mode=importlib", "-rfE", *options]
     command += ["--continue-on-collection-errors"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
