@@ -47,6 +47,10 @@ PYTEST_ARGS ?=
 # The tests start Python some hundred times, and each start is much slower without cached bytecode.
 PYTEST = env -u PYTHONDONTWRITEBYTECODE $(PY) -m pytest --timeout $(TEST_SECONDS) \
     -n $(TEST_JOBS) --no-loadscope-reorder
+# The markers of the three tiers. Each test belongs to one of them.
+QUICK := not long and not release
+LONG := long and not release
+RELEASE := release
 BENCH_ARGS ?=
 BASE ?= HEAD
 DIST ?= dist
@@ -106,13 +110,22 @@ page: build
 
 test: test-packages with-test
 	@echo "running the tests"
-	@$(PYTEST) --dist loadfile -m 'not long' $(PYTEST_ARGS)
+	@$(PYTEST) --dist loadfile -m '$(QUICK)' $(PYTEST_ARGS)
 
-.PHONY: test-long test-packages clang-packages long-packages
-test-long: long-packages with-dev
+# Runs the tests with the markers $(1) and the options $(2). Status 5: no test was selected.
+define run_tier
+@$(PYTEST) --dist loadgroup -m '$(1) and not alone' $(2) $(PYTEST_ARGS) || [ $$? = 5 ]
+@$(PYTEST) -n 0 -m '$(1) and alone' $(2) $(PYTEST_ARGS) || [ $$? = 5 ]
+endef
+
+.PHONY: test-long test-release test-packages clang-packages long-packages release-packages
+test-long: long-packages with-test
 	@echo "running the long tests"
-	@$(PYTEST) --dist loadgroup -m 'long and not alone' $(PYTEST_ARGS) || [ $$? = 5 ]
-	@$(PYTEST) -n 0 -m 'long and alone' $(PYTEST_ARGS) || [ $$? = 5 ]  # 5: none was selected
+	$(call run_tier,$(LONG))
+
+test-release: release-packages with-dev
+	@echo "running the tests for a release"
+	$(call run_tier,$(RELEASE),--no-skips=tests/redis --no-skips=tests/releases)
 
 test-packages:
 	@csrc/apt.sh install build make test
@@ -122,6 +135,9 @@ clang-packages:
 
 long-packages:
 	@csrc/apt.sh install build make test clang long
+
+release-packages:
+	@csrc/apt.sh install build make test clang long release
 
 ctests: test-packages with-test
 	@$(PYTEST) tests/c --c-build gcc
@@ -149,7 +165,7 @@ test-grpc: test-packages with-test
 	@git ls-files -zco --exclude-standard | xargs -0 cp -p --parents -t $(GRPC_HOME)/tree
 	@$(WITH_GRPC) ln -s $(CURDIR)/.venv && echo "gRPC $$(pkg-config --modversion grpc++)"
 	@$(WITH_GRPC) $(PY) setup.py -q build_ext --inplace
-	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m 'not long' $(GRPC_TESTS) $(PYTEST_ARGS)
+	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m '$(QUICK)' $(GRPC_TESTS) $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
     bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear
@@ -254,7 +270,7 @@ fuzz: clang-packages build
 	@$(PY) tests/fuzz/run.py --seconds $(FUZZ_SECONDS) $(FUZZ_TARGETS)
 
 lint: clang-packages with-test
-	@$(PY) -m pytest tests/lint
+	@$(PY) -m pytest tests/lint -k 'not changed_files'
 	@echo "running clang's analyzer, without the checks of tests/lint; this takes some minutes"
 	@printf '%s\n' $(filter csrc/%.c node/%.c,$(C_FILES)) | xargs -P2 -n4 sh -c \
 	    'clang-tidy --quiet --checks="-bugprone-*" "$$@" -- \

@@ -1,6 +1,6 @@
 """Chromium, driven by Playwright.
 
-The functions import Playwright, because `make test` collects the tests of the page without it.
+The functions import Playwright, because the other tiers collect the tests of the page without it.
 """
 
 import contextlib

@@ -9,7 +9,7 @@ from traitlets.config import Config
 
 def execute(book: NotebookNode, **options: Any) -> Any:
     """Uses Unix sockets, because Jupyter frees its TCP ports before the kernel binds them."""
-    from nbclient import NotebookClient  # `make test` collects these tests without it
+    from nbclient import NotebookClient  # only `make test-release` installs it
 
     with tempfile.TemporaryDirectory() as directory:
         config = Config(KernelManager={"transport": "ipc", "ip": f"{directory}/kernel"})

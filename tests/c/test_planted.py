@@ -7,7 +7,7 @@ import pytest
 
 import support
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.parametrize(

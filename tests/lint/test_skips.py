@@ -1,12 +1,17 @@
-"""With the options of `.ci/run`, no comparison with Redis or with a release is skipped."""
+"""Each test runs in one tier, and no comparison with Redis or with a release is skipped there."""
 
+import itertools
+import os
 import re
 import shutil
 import subprocess
 import sys
 
+import pytest
+
 import support
 
+CI = support.ROOT / ".ci/run"
 SKIPS = {
     "mark": "@pytest.mark.skipif(True, reason='why')\ndef test(): pass",
     "call": "def test(): pytest.skip('why')",
@@ -15,8 +20,39 @@ SKIPS = {
 }
 
 
+def commands_of(target):
+    """What make would run for the target itself."""
+    command = ["make", "--dry-run", "--old-file=with-test", "--old-file=with-dev", target]
+    environment = {"PATH": os.environ["PATH"]}  # without the variables of a running make
+    return subprocess.check_output(command, cwd=support.ROOT, env=environment, text=True)
+
+
+@pytest.mark.parametrize(
+    ("long", "release", "alone"), list(itertools.product([False, True], repeat=3))
+)
+def test_markers_select_exactly_one_run(long, release, alone):
+    markers = {"long": long, "release": release, "alone": alone}
+    runs = [
+        (target, "-n 0 -m" in line)
+        for target in ("test", "test-long", "test-release")
+        for line in commands_of(target).splitlines()
+        for expression in re.findall(r"-m '(.*?)'", line)
+        if eval(expression, {}, markers)  # pytest's expressions are also Python's
+    ]
+    expected = "test-release" if release else "test-long" if long else "test"
+    assert runs == [(expected, alone and expected != "test")]
+
+
+def no_skips(commands):
+    return re.findall(r"--no-skips=\S+", commands)
+
+
+def test_both_runs_for_a_release_forbid_the_skips_that_ci_forbids():
+    assert no_skips(commands_of("test-release")) == 2 * no_skips(CI.read_text())
+
+
 def test_skips_fail_only_in_these_folders(tmp_path):
-    options = re.findall(r"--no-skips=\S+", (support.ROOT / ".ci/run").read_text())
+    options = no_skips(CI.read_text())
     (differential,) = support.ROOT.glob("tests/*/test_redis_differential.py")
     strict = ["tests/releases", f"tests/{differential.parent.name}"]
     for folder in (*strict, "tests/other"):

@@ -32,7 +32,7 @@ def run(name: str, numbers: dict[str, str], monkeypatch: Any, tmp_path: Path) ->
     return answer
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
         "by_hand": "by_hand == ring.replicas('some key')",
@@ -83,7 +83,7 @@ def test_key_distribution(monkeypatch: Any, tmp_path: Path) -> None:
     assert all(six[node] < five[node] for node in five)
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
     """Users see the failures that the text describes. The limits allow for a slow machine."""
     numbers = {
@@ -109,7 +109,7 @@ def test_breaking_a_live_cluster(monkeypatch: Any, tmp_path: Path) -> None:
     assert "unknown" in found["outcomes"][1][3]
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_money_under_failures(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
         "sums": "{bank: sorted({one for _, one in audits[bank]}) for bank in BANKS}",
@@ -121,7 +121,7 @@ def test_money_under_failures(monkeypatch: Any, tmp_path: Path) -> None:
     assert ledger == cluster != [100] * 10
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_repeating_a_failure(monkeypatch: Any, tmp_path: Path) -> None:
     numbers = {
         "repeated": "[first.trace == again.trace, first.trace == other.trace]",

@@ -25,7 +25,7 @@ def _directories(monkeypatch: pytest.MonkeyPatch, tmp_path: Any) -> None:
         monkeypatch.setenv(variable, str(tmp_path))
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_a_world_shows_the_state_after_the_last_cell() -> None:
     shown, widget = run(
         "from dkv.sim import World\nworld = World(3, seed=1)\nworld.put('key', 'old')\nworld",
@@ -37,7 +37,7 @@ def test_a_world_shows_the_state_after_the_last_cell() -> None:
     assert values == {0: "new", 1: "old", 2: "new"}
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_a_cluster_is_followed_until_it_is_closed() -> None:
     _, widget = run(
         "import dkv, time\ncluster = dkv.Cluster(3)\ncluster",
@@ -54,7 +54,7 @@ def test_a_cluster_is_followed_until_it_is_closed() -> None:
     assert [node["state"] for node in widget["state"]["nodes"]] == ["running", "ended", "running"]
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_the_picture_of_a_cluster_gets_its_new_nodes() -> None:
     _, widget = run(
         "import dkv, gc, time\ncluster = dkv.Cluster(3)\ncluster",

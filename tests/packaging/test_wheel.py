@@ -25,7 +25,7 @@ from processes import peak_mib
 import dkv
 import support
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wheel")]
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("wheel")]
 
 UNSHARE = ["unshare", "--user", "--map-root-user", "--mount"]
 # Everything that the wheel takes from the system: parts of the C library.

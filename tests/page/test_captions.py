@@ -11,7 +11,7 @@ from page_facts import Facts
 
 from dkv.sim import replay
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("page")]
 
 NODES = r"(?:n\d+(?:, | and )?)+"
 

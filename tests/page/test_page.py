@@ -9,7 +9,7 @@ from browsers import expect
 from dkv.sim import FAULTS, World, campaign, replay
 from dkv.sim.replay import link_to
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("page")]
 
 BYTES_MAX = 1_000_000  # an alarm: raise it if a feature needs more
 

@@ -7,7 +7,7 @@ from page_facts import Facts
 
 from dkv.sim import World, replay
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("page")]
 
 
 def holders(world: World, key: str, value: bytes) -> set[str]:

@@ -13,7 +13,7 @@ from processes import Background, Up
 
 from dkv import Cluster, errors
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("page")]
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("page")]
 
 
 @pytest.fixture

@@ -265,7 +265,7 @@ def jedis(tmp_path_factory):
     return directory
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.xdist_group("java")
 @pytest.mark.parametrize("fault", failover.FAULTS)
 def test_jedis_goes_on(tmp_path, jedis, fault):
