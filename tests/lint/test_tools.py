@@ -1,6 +1,8 @@
 """Formatters, linters, type checkers and both compilers find nothing to complain about."""
 
+import json
 import os
+import re
 import subprocess
 import sys
 import sysconfig
@@ -10,7 +12,8 @@ import pytest
 
 import support
 
-KINDS = ("build", "make", "demo", "test", "clang", "long", "stages", "bench", "wheels")
+KINDS = ("build", "make", "demo", "test", "clang", "long", "release", "stages", "bench", "wheels")
+C_FILES = ("csrc/*.c", "node/*.c", "tests/*.c")
 # clang-tidy leaves out these C files of tests/, in which it finds harmless things. Add none.
 UNTIDY = {
     *("bench_rpc", "fuzz_node", "fuzz_store", "tcp_load", "test_client", "test_heal", "test_http"),
@@ -35,17 +38,76 @@ def test_c_code_is_formatted_by_clang_format():
     check("clang-format", "--dry-run", "--Werror", *files)
 
 
-@pytest.mark.long
-def test_clang_tidy_finds_no_likely_bugs():
+def tidy(files):
     gen = support.make("gcc", "gen") / "gen"
     flags = ["-std=c11", "-D_GNU_SOURCE", "-DPy_LIMITED_API=0x030B0000", "-Icsrc", f"-I{gen}"]
     flags += ["-isystem", sysconfig.get_path("include")]
-    files = support.project_files("csrc/*.c", "node/*.c", "tests/*.c")
     files = [file for file in files if file.stem not in UNTIDY]
     flags += ["-I.", "-isystem", "/usr/include/lua5.1"]
     command = ["clang-tidy", "--quiet", "--checks=-clang-analyzer-*"]  # in addition to .clang-tidy
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as threads:
         list(threads.map(lambda file: check(*command, file, "--", *flags), files))
+
+
+def latest_release():
+    """The commit of the recording with the highest version."""
+
+    def version(path):
+        return [int(number) for number in json.loads(path.read_text())["version"].split(".")]
+
+    latest = max(support.ROOT.glob("tests/releases/surface-*.json"), key=version)
+    return latest.stem.removeprefix("surface-")
+
+
+def changed_since(commit):
+    """The project's files that are new or differ; all of them if this clone lacks the commit."""
+    git = ["git", "-C", support.ROOT]
+    if subprocess.run([*git, "cat-file", "-e", commit], capture_output=True).returncode != 0:
+        return set(support.project_files())
+    names = subprocess.check_output([*git, "diff", "--name-only", commit, "--"], text=True)
+    names += subprocess.check_output([*git, "ls-files", "-o", "--exclude-standard"], text=True)
+    return {support.ROOT / name for name in names.splitlines()}
+
+
+def affected(files, changed):
+    """Those that have changed, or name a changed header. New checks affect all files.
+
+    Headers that come through other headers do not count: some of them reach nearly every file.
+    """
+
+    def sources(file):
+        names = re.findall(r'^#include "(.+)"', file.read_text(), re.MULTILINE)
+        folders = (file.parent, support.ROOT / "csrc", support.ROOT)
+        headers = {(folder / name).resolve() for folder in folders for name in names}
+        return {file, support.ROOT / ".clang-tidy", *headers}
+
+    return [file for file in files if sources(file) & changed]
+
+
+@pytest.mark.release
+def test_clang_tidy_finds_no_likely_bugs():
+    tidy(support.project_files(*C_FILES))
+
+
+@pytest.mark.long
+def test_clang_tidy_finds_no_likely_bugs_in_changed_files():
+    tidy(affected(support.project_files(*C_FILES), changed_since(latest_release())))
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ("csrc/ring/ring.c", {"csrc/ring/ring.c"}),
+        ("csrc/ring/ring.h", {"csrc/ring/ring.c", "tests/c/test_ring.c"}),
+        ("tests/c/check.h", {"tests/c/test_ring.c"}),
+        (".clang-tidy", {"csrc/ring/ring.c", "tests/c/test_ring.c"}),
+        ("README.md", set()),
+    ],
+)
+def test_a_change_selects_files_for_clang_tidy(change, expected):
+    files = [support.ROOT / "csrc/ring/ring.c", support.ROOT / "tests/c/test_ring.c"]
+    found = affected(files, {support.ROOT / change})
+    assert {str(file.relative_to(support.ROOT)) for file in found} == expected
 
 
 def test_python_code_is_formatted_by_ruff():
