@@ -12,8 +12,6 @@ import pytest
 
 import support
 
-pytestmark = pytest.mark.long
-
 SEEDS_MAX = 5000  # the rarest bugs need about 400
 SNAPSHOTS_EACH = 16  # only every sixteenth seed takes snapshots, so a search skips the others
 
@@ -223,6 +221,7 @@ def search(package: Path, name: str) -> tuple[str, list[str]]:
     pytest.fail(f"{SEEDS_MAX} seeds have not found {name}")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", PLANTS)
 def test_a_planted_bug_is_found(name, planted):
     """The printed command finds the bug again, and passes without the bug."""
@@ -235,6 +234,7 @@ def test_a_planted_bug_is_found(name, planted):
     assert sound.returncode == 0, sound.stdout
 
 
+@pytest.mark.release
 def test_the_build_with_planted_bugs_passes_while_none_is_active(planted):
     done = simulate(planted, "--seeds", "20")
     assert done.returncode == 0, done.stdout
