@@ -30,6 +30,15 @@ CELERY_JOBS = int(os.environ.get("DKV_CELERY_JOBS", "600"))
 CELERY_NODES = int(os.environ.get("DKV_CELERY_NODES", "3"))
 LINK_FAULTS = ("drop", "refuse")  # modes of the relay
 FAULTS = ("kill", "pause", *LINK_FAULTS)
+HOME = "n2"  # of all keys, if there are three nodes (csrc/coordinator/meeting.h)
+
+
+def victims(nodes, *usual):
+    """The parameters (nodes, victim) for each node. Only the usual ones run in `make test-long`."""
+    return [
+        pytest.param(nodes, name, marks=[] if name in usual else [pytest.mark.release])
+        for name in (f"n{i + 1}" for i in range(nodes))
+    ]
 
 
 def link_of(cluster, node):
@@ -184,7 +193,7 @@ class Queues(Workers):
                 yield advance
 
 
-@pytest.mark.parametrize(("nodes", "victim"), [(n, f"n{i + 1}") for n in (3, 5) for i in range(n)])
+@pytest.mark.parametrize(("nodes", "victim"), [*victims(3, HOME, "n1"), *victims(5, "n1")])
 def test_every_job_is_delivered_once_and_without_an_error(nodes, victim):
     queues = Queues()
     with cluster_for(nodes, victim) as (cluster, relay):
@@ -209,15 +218,15 @@ def test_every_job_is_delivered_once_and_without_an_error(nodes, victim):
 # ---- Celery ----
 
 
-@pytest.mark.parametrize("victim", [f"n{i + 1}" for i in range(CELERY_NODES)])
-def test_celery_workers_finish_all_jobs_and_none_exits(victim, tmp_path):
+@pytest.mark.parametrize(("nodes", "victim"), victims(CELERY_NODES, HOME))
+def test_celery_workers_finish_all_jobs_and_none_exits(nodes, victim, tmp_path):
     share = -(-CELERY_JOBS // (3 * len(FAULTS)))  # at the start, during, and at the end of a fault
 
     def make_busy():
         queue.add(share)
         queue.wait_finished(queue.added - share + share // 5)
 
-    with cluster_for(CELERY_NODES, victim) as (cluster, relay):
+    with cluster_for(nodes, victim) as (cluster, relay):
         healthy = [cluster.plain_address(node) for node in cluster.nodes if node != victim]
         with task_queues.Queue("Celery", tmp_path, healthy[-1]) as queue:
             for i in range(4):

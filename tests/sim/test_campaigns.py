@@ -34,16 +34,21 @@ def test_all_promises_are_kept() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", sim.FAULTS)
-def test_each_kind_of_fault_alone(fault: str) -> None:
+@pytest.mark.parametrize(
+    ("seeds", "disturbed"),
+    [(range(1, 11), 4), pytest.param(range(11, 41), 16, marks=pytest.mark.release)],
+    ids=["few", "more"],
+)
+def test_each_kind_of_fault_alone(fault: str, seeds: range, disturbed: int) -> None:
     """A bug that needs one kind of fault may be hidden by other kinds."""
     counts = []
-    for seed in range(1, 41):
+    for seed in seeds:
         run = sim.campaign(seed, faults=[fault])
         assert run.violation is None, failing(run, "--fault", fault)
         assert list(run.faults) == [fault]
         counts.append(run.faults[fault])
     # The network disturbs each message with a small probability, so a campaign may have none.
-    least = 20 if fault in ("break", "datagram") else 40
+    least = disturbed if fault in ("break", "datagram") else len(seeds)
     assert sum(count > 0 for count in counts) >= least
 
 
