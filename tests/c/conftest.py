@@ -23,8 +23,8 @@ THREADED |= {"test_client_coordinators", "test_client_hangs"}
 TWICE = {"test_client", "test_client_threads"}
 # A child may wait for ever for a lock of the sanitizer that another thread of its parent held.
 NOT_WITH_ASAN = {"a_child_is_forked_while_threads_work"}
-# These are long tests in every build.
-LONG = {"campaigns_keep_all_promises"}
+# tests/sim/test_campaigns.py runs the same seeds with the build of gcc.
+NOT_WITH_GCC = {"campaigns_keep_all_promises"}
 
 
 class CTestError(Exception):
@@ -43,7 +43,7 @@ class CFile(pytest.File):
         by_default = ["gcc", "asan", *(["tsan"] if self.path.stem in THREADED else [])]
         for build in self.config.getoption("c_build") or by_default:
             for name in names:
-                if build == "asan" and name in NOT_WITH_ASAN:
+                if name in {"asan": NOT_WITH_ASAN, "gcc": NOT_WITH_GCC}.get(build, ()):
                     continue
                 yield CItem.from_parent(self, name=f"{name}[{build}]", build=build, test=name)
                 if self.path.stem in TWICE:
@@ -57,7 +57,7 @@ class CItem(pytest.Item):
         self.native = native
         self.build = build
         self.test = test
-        if build != "gcc" or test in LONG:
+        if build != "gcc":
             self.add_marker("long")
 
     def runtest(self) -> None:
