@@ -1,10 +1,11 @@
 # Builds, demonstrates and tests dkv. The C build is csrc/build.mk, called by setup.py.
 #
-#   make          installs what is missing (Debian packages, .venv) and builds everything
+#   make          installs what dkv needs (Debian packages, .venv) and builds it
 #   make demo     a five-node cluster, the whole standard library as data, a killed node
 #   make page     the page of `dkv play`, build/page/dkv.html
 #   make test     the tests of every feature, in some minutes
-#   make test-long       the other tests: sanitizers, fuzzers, wheel, browser, etcd, chaos
+#   make test-long       the long tests: sanitizers, campaigns, fuzzers, etcd, chaos
+#   make test-release    the tests before a release: wheel, planted bugs, browser, old releases
 #   make lint     layout, style, types, clang-tidy      make format   formats the code
 #   make ctests   the C tests alone                     make test-asan, test-tsan: under a sanitizer
 #   make chaos    five nodes under load and faults for CHAOS_SECONDS=600
@@ -15,7 +16,7 @@
 #   make test-grpc       builds and tests with the newest gRPC of conda-forge (needs micromamba)
 #   make check-pins      tells whether the libraries of the wheels have newer versions
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
-#   make bench    dkv beside Redis, Valkey, etcd and memcached, in one run (a quarter of an hour)
+#   make bench    dkv beside Redis, Valkey, etcd and memcached, in one run (about an hour)
 #   make bench-report    turns its results into the tables and the chart of docs/benchmarks.md
 #   make bench-queues    its rows for job queues alone, with the build of this tree
 #   make bench-large     the same for collections of a million items
@@ -30,7 +31,8 @@
 #   make bench-wear      how many bytes dkv and Redis write to the disk, and why (as root)
 #   make bench-check BASE=rev    this tree beside another commit: fails if it costs more CPU
 #
-# A second run builds only what has changed, and needs no network if nothing is missing.
+# Each target installs the packages that it needs. A second run builds only what has changed,
+# installs nothing and needs no network.
 
 PYTHON ?= python3
 PY := .venv/bin/python
