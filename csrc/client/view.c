@@ -12,7 +12,7 @@
 #define ASK_PAUSE_NS 1000000000LL
 #define LOOK_PAUSE_NS 1000000000LL
 #define LOOK_MS 250u
-#define LOOKS_MAX 3u
+#define LOOKS_MAX 4u
 
 /* ---- views ---- */
 
@@ -154,15 +154,23 @@ void dkv_client_view_check(dkv_client *client, target *t, uint64_t epoch) {
     ask_map(client, t, MAP_TIMEOUT_MS);
 }
 
-/* Asks the next node that is not known to be unreachable. */
-static void ask_next(dkv_client *client, int64_t now_ns) {
+/* Asks the next node with this reach. Returns false if there is none. */
+static bool ask_any(dkv_client *client, reach wanted, uint32_t timeout_ms, int64_t now_ns) {
     const view *v = dkv_client_view(client);
-    if (!client->looks_left) return;
-    client->looks_left--;
     for (unsigned i = 0; i < v->map->n_numbers && !client->asks_map; i++) {
         target *t = v->targets[client->turn++ % v->map->n_numbers];
-        if (t && dkv_client_target_reach(t, now_ns) == REACH_GOOD) ask_map(client, t, LOOK_MS);
+        if (t && dkv_client_target_reach(t, now_ns) == wanted) ask_map(client, t, timeout_ms);
     }
+    return client->asks_map;
+}
+
+/* Asks the next node that is not known to be unreachable. The last look goes to a suspect, and
+ * gives it more time: the nodes that are left may only be slow. */
+static void ask_next(dkv_client *client, int64_t now_ns) {
+    if (!client->looks_left) return;
+    if (--client->looks_left && ask_any(client, REACH_GOOD, LOOK_MS, now_ns)) return;
+    client->looks_left = 0;
+    ask_any(client, REACH_SUSPECT, MAP_TIMEOUT_MS, now_ns);
 }
 
 bool dkv_client_view_look(dkv_client *client, int64_t now_ns) {

@@ -10,7 +10,7 @@ import threading
 import urllib.request
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
@@ -449,12 +449,26 @@ def test_an_idle_client_finds_the_new_replicas_of_its_keys(tmp_path: Path) -> No
 
 
 def test_an_idle_client_reads_many_keys_of_new_replicas(tmp_path: Path) -> None:
+    """Also if all nodes that it still knows stall for a moment."""
     keys = [f"key {i}" for i in range(3000)]
-    with dkv.Cluster(5, 3, directory=tmp_path) as cluster, cluster.client() as client:
+    with (
+        dkv.Cluster(5, 3, directory=tmp_path) as cluster,
+        cluster.client(timeout=PATIENCE_S) as client,
+        cluster.client(timeout=PATIENCE_S) as delayed,
+        ThreadPoolExecutor(1) as pool,
+    ):
         client.put_many(dict.fromkeys(keys, b"value"))
         for node in client.ring.replicas("key"):
             cluster.replace(node)
+        remaining = set(delayed.nodes) & set(cluster.nodes)
         assert client.get_many(keys) == [b"value"] * len(keys)
+        for node in remaining:
+            cluster.pause(node)
+        values = pool.submit(delayed.get_many, keys)
+        wait([values], 0.5)  # longer than the client waits for the first node that it asks
+        for node in remaining:
+            cluster.resume(node)
+        assert values.result() == [b"value"] * len(keys)
 
 
 def test_a_plan_shows_the_rings_before_and_after(cluster: dkv.Cluster) -> None:
