@@ -627,10 +627,12 @@ static void a_write_is_not_resent_after_a_broken_stream(void) {
 /* The same if the deadline passes. */
 static void a_write_is_not_resent_after_its_deadline(void) {
     begin();
+    CHECK(put("a").err == DKV_OK); /* on a busy machine, connecting may take longer than SHORT_MS */
     set_moods(SILENT);
     dkv_client_op written = run(op_of(DKV_OP_PUT, "a", SHORT_MS));
     CHECK(written.err == DKV_ERR_DEADLINE && written.outcome == DKV_OUTCOME_UNKNOWN);
-    CHECK(writes() == 1);
+    while (writes() < 2) fake_sleep_ms(1);
+    CHECK(writes() == 2);
     end();
 }
 

@@ -28,6 +28,17 @@ def seeds(cluster):
     return ",".join(cluster.addresses.values())
 
 
+def measure_briefly(cluster, *arguments):
+    """The JSON report. Measures again if the machine has stalled for the whole time."""
+
+    def report():
+        options = ("--connect", seeds(cluster), "--json", "--seconds", "0.3", "--warmup", "0")
+        result = json.loads(run(*options, *arguments).stdout)
+        return result if result["operations"] or result["errors"] else None
+
+    return wait_until(report, "an operation ends during the measurement")
+
+
 def test_the_json_report_is_consistent_and_has_no_errors(cluster3):
     done = run(
         *("--connect", seeds(cluster3), "--json", "--seconds", str(SECONDS), "--warmup", "0.1"),
@@ -49,22 +60,20 @@ def test_the_json_report_is_consistent_and_has_no_errors(cluster3):
 
 
 def test_transfers_between_few_keys_count_as_writes_and_keep_the_sum(cluster3):
-    options = ("--connect", seeds(cluster3), "--json", "--seconds", "0.3", "--warmup", "0")
-    result = json.loads(run(*options, "--transfer", "--keys", "4", "--outstanding", "8").stdout)
+    result = measure_briefly(cluster3, "--transfer", "--keys", "4", "--outstanding", "8")
     assert result["errors"] == {} and result["writes"]["count"] == result["operations"] > 0
     with cluster3.client() as client:
         money = [client.get(f"bench:{i:08}", read="quorum")[-1] for i in range(4)]
-        run(*options, "--read-share", "1", "--keys", "4")  # writes the first values again
+        measure_briefly(cluster3, "--read-share", "1", "--keys", "4")  # writes the first values
         assert sum(money) % 256 == 4 * client.get("bench:00000000")[-1] % 256
 
 
 def test_gets_of_missing_keys_count_as_correct_reads_and_a_value_as_wrong(cluster3):
-    options = ("--connect", seeds(cluster3), "--json", "--seconds", "0.1", "--warmup", "0")
-    result = json.loads(run(*options, "--missing", "--keys", "1").stdout)
+    result = measure_briefly(cluster3, "--missing", "--keys", "1")
     assert result["errors"] == {} and result["reads"]["count"] == result["operations"] > 0
     with cluster3.client() as client:
         client.put("bench-00000000", b"there")
-        result = json.loads(run(*options, "--missing", "--keys", "1").stdout)
+        result = measure_briefly(cluster3, "--missing", "--keys", "1")
         client.delete("bench-00000000")
     assert result["errors"] and result["reads"]["count"] == 0
 

@@ -240,6 +240,11 @@ def test_limits_of_redis_sessions_count(cluster3, client3):
 
 
 def test_open_snapshots_are_counted():
+    def is_refusal_counted(client):
+        with pytest.raises((dkv.BusyError, dkv.UnavailableError)):  # or it answers late
+            client.snapshot(timeout=0.2)
+        return client.status()["n1"].refused_busy
+
     with dkv.Cluster(1, 1) as cluster, cluster.client(timeout=PATIENCE_S) as client:
         assert client.status()["n1"].snapshots == 0
         with contextlib.ExitStack() as moments:
@@ -247,9 +252,7 @@ def test_open_snapshots_are_counted():
                 moments.enter_context(client.snapshot())
             assert client.status()["n1"].snapshots == 4
             assert "open snapshots or exports: 4 at n1." in printed_status(cluster)
-            with pytest.raises((dkv.BusyError, dkv.TimeoutError)):
-                client.snapshot(timeout=0.2)
-            wait_for_status(client, "n1", lambda status: status.refused_busy)
+            wait_until(lambda: is_refusal_counted(client), "a refusal")
             assert_visible(cluster, client, "busy", "too many snapshots")
         wait_until(lambda: client.status()["n1"].snapshots == 0, "the end of the snapshots")
 

@@ -516,17 +516,22 @@ def test_reflection_answers_many_requests_at_once(channel):
 
 def test_a_client_that_does_not_read_its_answers_is_disconnected(channel):
     request = reflection_pb2.ServerReflectionRequest(file_by_filename="dkv.proto")
-    enough = threading.Event()
+    enough, sent = threading.Event(), 0
 
     def requests():
-        for _ in range(20000):
+        nonlocal sent
+        while sent < 20000:
             yield request.SerializeToString()
+            sent += 1
         enough.set()
 
     method = channel.stream_stream("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo")
-    call = method(requests(), timeout=TIMEOUT_S)
+    call = method(requests())
     call.add_callback(enough.set)
-    assert enough.wait(TIMEOUT_S)
+    before = 0
+    while not enough.wait(TIMEOUT_S):  # a loaded machine needs longer for all requests
+        assert sent > before
+        before = sent
     with pytest.raises(grpc.RpcError) as caught:
         list(call)
     assert caught.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
