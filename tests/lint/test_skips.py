@@ -1,5 +1,6 @@
 """Each test runs in one tier, and no comparison with Redis or with a release is skipped there."""
 
+import functools
 import itertools
 import os
 import re
@@ -20,6 +21,7 @@ SKIPS = {
 }
 
 
+@functools.cache
 def commands_of(target):
     """What make would run for the target itself."""
     command = ["make", "--dry-run", "--old-file=with-test", "--old-file=with-dev", target]
