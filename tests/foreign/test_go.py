@@ -25,7 +25,7 @@ from processes import wait_until
 import dkv
 import support
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("go")]
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("go")]
 
 SOURCE = Path(__file__).parent / "go"
 PLUGINS = {

@@ -14,7 +14,7 @@ import redis
 
 import support
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.release
 
 HOME = support.ROOT / "build/langchain"
 PROGRAM = """

@@ -13,7 +13,7 @@ from processes import PATIENCE_S
 
 import dkv
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("node_js")]
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("node_js")]
 
 
 @pytest.fixture(scope="module")
