@@ -53,6 +53,9 @@ void dkv_coordinator_refuse_leaving(dkv_replica *replica, const dkv_moment *at, 
 void dkv_retry_later(dkv_replica *replica, const dkv_moment *at, reply_to *to, int64_t until_ns,
                      const dkv_request *asked);
 
+/* The timeout of a forwarded request: the peer must answer before this node's deadline. */
+uint32_t dkv_forward_timeout_ms(const dkv_moment *at, int64_t deadline_ns);
+
 /* Takes a valid QUERY. */
 void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked);

@@ -60,6 +60,11 @@ int dkv_forward_find_other(const write_request *w, progress wanted) {
     return -1;
 }
 
+uint32_t dkv_forward_timeout_ms(const dkv_moment *at, int64_t deadline_ns) {
+    int64_t left_ms = (deadline_ns - at->now_ns) / DKV_NS_PER_MS;
+    return left_ms > 0 ? (uint32_t)(left_ms - left_ms / 16) : 1;
+}
+
 void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i) {
     bool is_last = w->update && dkv_has_homes(replica);
     dkv_way way = {.place = (uint8_t)i, .passes = is_last ? DKV_PASSES_MAX : 0};
@@ -70,14 +75,13 @@ void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request 
                       const dkv_way *way) {
     unsigned i = way->place;
     if (w->update) dkv_write_begin_try(replica, at, w, true);
-    uint32_t left_ms = (uint32_t)((w->r.deadline_ns - at->now_ns) / 1000000);
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = w->r.task.id};
     message.forward = dkv_write_request(w);
     message.forward.passes = way->passes;
     message.forward.avoids = way->avoids;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TYPES))
         message.forward.any_type = false;
-    message.forward.timeout_ms = left_ms - left_ms / 16 + 1; /* it must answer before this node */
+    message.forward.timeout_ms = dkv_forward_timeout_ms(at, w->r.deadline_ns);
     message.forward.begin_by_ms = w->begin_by_ms ? w->begin_by_ms : at->wall_ms + DKV_BEGIN_MS;
     w->r.phase = WRITE_FORWARDED;
     w->r.progress[i] = ASKED;

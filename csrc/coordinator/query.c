@@ -298,6 +298,7 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     if (peer < 0 || until_ns >= q->deadline_ns) return false;
     if (!suspend(replica, q, FORWARDED, until_ns)) return false;
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = q->task.id, .forward = q->asked};
+    message.forward.timeout_ms = dkv_forward_timeout_ms(at, q->deadline_ns);
     message.forward.wait_ms = 0;
     message.forward.borrows = false;
     dkv_peers_send(replica->options.peers, at, (uint16_t)peer, &message);

@@ -196,10 +196,9 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
         may_change(t)) {
         t->asked.ticket = dkv_replica_issue_id(replica, at);
     }
-    uint32_t left_ms = (uint32_t)((t->deadline_ns - at->now_ns) / DKV_NS_PER_MS);
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = t->task.id};
     message.forward = t->asked;
-    message.forward.timeout_ms = left_ms - left_ms / 16; /* it must answer before this node */
+    message.forward.timeout_ms = dkv_forward_timeout_ms(at, t->deadline_ns);
     message.forward.wait_ms = 0;
     message.forward.passes = way.passes;
     message.forward.avoids = way.avoids;
