@@ -51,6 +51,13 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     r->hash = hash;
     r->deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms);
     if (asked->wait_ms) r->waits_until_ns = at->now_ns + dkv_ns_of_ms(asked->wait_ms);
+    dkv_request *own = reads ? &((read_request *)r)->asked : &((write_request *)r)->asked;
+    *own = *asked;
+    own->key = r->key;
+    own->level = r->level;
+    own->is_spelled_out = false;
+    if (asked->op != DKV_OP_PUT && asked->op != DKV_OP_COMMAND) own->value = (dkv_slice){0};
+    own->conditions = own->transaction_id = own->grant = (dkv_slice){0}; /* of transactions */
     dkv_replica_place_request(replica, r);
     if (!dkv_replica_task_set_timer(replica, &r->task, r->deadline_ns) &&
         !dkv_replica_task_add(replica, &r->task, reads ? &dkv_read_kind : &dkv_write_kind)) {
@@ -61,6 +68,23 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     dkv_placement_release(r->placement);
     free(r);
     return NULL;
+}
+
+static void begin_write(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    dkv_request *asked = &w->asked;
+    if (!asked->copies) asked->version.hlc &= ~DKV_HLC_FLAGS;
+    if (!dkv_request_is_decided(asked)) { /* it may become an update, but these stay void */
+        asked->ticket = (dkv_version){0};
+        asked->wants_previous = false;
+    } else if (!dkv_write_let_decide(w)) {
+        dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
+        return;
+    }
+    if (asked->is_step) dkv_step_prepare(w->update, dkv_step_kind_of(asked));
+    if (w->update && !w->r.to.link && !w->r.to.callee && !asked->is_plain) {
+        w->update->is_on_time = at->wall_ms <= asked->begin_by_ms;
+    }
+    dkv_write_begin(replica, at, w);
 }
 
 void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -89,31 +113,9 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_NO_MEMORY,
                            "the node is out of memory");
     } else if (!r->is_write) {
-        ((read_request *)r)->failover = asked->failover;
-        ((read_request *)r)->any_type = asked->any_type;
         dkv_read_begin(replica, at, (read_request *)r);
     } else {
-        write_request *w = (write_request *)r;
-        w->last_seen = asked->last_seen;
-        w->chosen = asked->version;
-        w->begin_by_ms = asked->begin_by_ms;
-        w->ttl_ms = asked->ttl_ms;
-        w->expires_ms = asked->expires_ms;
-        w->copies = asked->copies;
-        w->type = asked->type;
-        if (!w->copies) w->chosen.hlc &= ~DKV_HLC_FLAGS;
-        w->resent = asked->resent;
-        w->borrows = asked->borrows;
-        if (asked->op == DKV_OP_PUT || asked->op == DKV_OP_COMMAND) w->value = asked->value;
-        if (dkv_request_is_decided(asked) && !dkv_write_let_decide(w, asked)) {
-            dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
-            return;
-        }
-        if (asked->is_step) dkv_step_prepare(w->update, dkv_step_kind_of(asked));
-        if (w->update && !to.link && !to.callee && !asked->is_plain) {
-            w->update->is_on_time = at->wall_ms <= asked->begin_by_ms;
-        }
-        dkv_write_begin(replica, at, w);
+        begin_write(replica, at, (write_request *)r);
     }
 }
 
@@ -130,7 +132,7 @@ void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
         request_new(replica, at, (reply_to){.link = NOBODY}, &asked, dkv_request_hash(&asked));
     write_request *w = (write_request *)r;
     if (!r) return;
-    if (r->own_place < 0 || !dkv_write_let_decide(w, &asked)) {
+    if (r->own_place < 0 || !dkv_write_let_decide(w)) {
         dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE, "");
         return;
     }

@@ -18,7 +18,7 @@ void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *
     dkv_replica_drop(replica, &u->value);
     w->r.phase = WRITE_STARTING;
     w->begun_ns = at->now_ns;
-    w->begin_by_ms = 0;                    /* it has begun in time */
+    w->asked.begin_by_ms = 0;              /* it has begun in time */
     if (dkv_version_is_none(u->blocker)) { /* it only needs the next round */
         dkv_replica_set_timer(replica, &w->r, at->now_ns + 1);
         return;

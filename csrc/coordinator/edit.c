@@ -264,11 +264,10 @@ bool dkv_edit_blame_limit(const dkv_reply *reply, const char *limit, uint8_t rea
 static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
                          write_request *w) {
     dkv_update *u = w->update;
-    dkv_request asked = dkv_write_request(w);
     dkv_time now;
     dkv_replica_time(replica, at, at->now_ns, &now);
     dkv_replica_drop(replica, &u->value);
-    u->err = dkv_edit_commands(replica, at, edit, &asked, now, &u->rerun, &u->value, &u->why,
+    u->err = dkv_edit_commands(replica, at, edit, &w->asked, now, &u->rerun, &u->value, &u->why,
                                &u->reason);
 }
 
@@ -299,12 +298,12 @@ static void compute(dkv_edit *edit, dkv_update *u, const char *name, dkv_slice a
     dkv_buf_free(&answers.encoded);
 }
 
-static void increment(dkv_edit *edit, dkv_update *u) {
+static void increment(dkv_edit *edit, const write_request *w) {
     char by[24];
     int64_t number;
     bool is_number = !edit->value.is_present || dkv_slice_is_number(edit->value.bytes, &number);
-    snprintf(by, sizeof by, "%" PRId64, u->asked.by);
-    compute(edit, u, "incrby", dkv_slice_of(by),
+    snprintf(by, sizeof by, "%" PRId64, w->asked.by);
+    compute(edit, w->update, "incrby", dkv_slice_of(by),
             is_number ? "the sum is outside the range of 64 bits; nothing was written"
                       : "the value is not a whole number of 64 bits; nothing was written");
 }
@@ -312,36 +311,37 @@ static void increment(dkv_edit *edit, dkv_update *u) {
 static void put(dkv_edit *edit, const write_request *w) {
     dkv_update *u = w->update;
     dkv_value *value = &edit->value;
-    if (u->asked.appends) {
-        compute(edit, u, "append", w->value,
+    if (w->asked.appends) {
+        compute(edit, u, "append", w->asked.value,
                 "the value would have more than 1,048,576 bytes; nothing was written");
         if (u->err) return;
     } else {
-        if (!u->asked.keeps_value) {
-            *value = (dkv_value){.is_present = true, .bytes = w->value, .own = value->own};
+        if (!w->asked.keeps_value) {
+            *value = (dkv_value){.is_present = true, .bytes = w->asked.value, .own = value->own};
         }
         edit->changes++;
     }
-    bool keeps_end = u->asked.keeps_end || (DKV_PLANTED(KEEP_FORMER_END) && u->asked.keeps_value);
-    if (!keeps_end) edit->end = w->expires_ms;
+    bool keeps_end = w->asked.keeps_end || (DKV_PLANTED(KEEP_FORMER_END) && w->asked.keeps_value);
+    if (!keeps_end) edit->end = w->asked.expires_ms;
 }
 
-static bool holds(const dkv_update *u, const dkv_edit *edit) {
+static bool holds(const write_request *w, const dkv_edit *edit) {
+    const dkv_update *u = w->update;
     bool is_present = edit->value.is_present;
     dkv_version version = edit->changes ? (dkv_version){0} : edit->before.version;
-    switch (u->asked.condition) {
+    switch (w->asked.condition) {
     case DKV_IF_ABSENT: return !is_present;
     case DKV_IF_PRESENT:
         return is_present && (!u->if_end_ms || u->if_end_ms == dkv_end_ms(edit->end));
     case DKV_IF_VERSION:
         if (DKV_PLANTED(REFUSE_VERSION) && !dkv_version_is_ballot(version)) return false;
-        return is_present && dkv_version_cmp(version, u->asked.if_version) == 0;
+        return is_present && dkv_version_cmp(version, w->asked.if_version) == 0;
     default: return true;
     }
 }
 
 static bool needs_string(const write_request *w) {
-    const dkv_request *asked = &w->update->asked;
+    const dkv_request *asked = &w->asked;
     if (w->r.op == DKV_OP_GET) return !asked->any_type;
     return w->r.op == DKV_OP_INCREMENT || asked->appends || asked->wants_previous;
 }
@@ -349,28 +349,29 @@ static bool needs_string(const write_request *w) {
 static void run_fields(dkv_replica *replica, dkv_edit *edit, write_request *w) {
     dkv_update *u = w->update;
     dkv_slice previous = u->was_present ? edit->value.bytes : (dkv_slice){0};
-    if (DKV_PLANTED(RETURN_NEW_VALUE) && w->value.len && previous.len) previous = w->value;
-    bool wants_value = u->asked.wants_previous || w->r.op == DKV_OP_GET;
+    if (DKV_PLANTED(RETURN_NEW_VALUE) && w->asked.value.len && previous.len)
+        previous = w->asked.value;
+    bool wants_value = w->asked.wants_previous || w->r.op == DKV_OP_GET;
     if (u->type && needs_string(w)) {
         dkv_replica_drop(replica, &u->value);
         fail(u, DKV_ERR_WRONGTYPE, dkv_edit_why_wrong(u->type));
     } else if (wants_value && dkv_replica_keep(replica, &u->value, previous)) {
         fail(u, DKV_ERR_BUSY, TOO_MANY_VALUES);
-    } else if (u->asked.condition == DKV_IF_WRITTEN) {
-        if (dkv_version_cmp(edit->before.version, u->asked.if_version)) {
+    } else if (w->asked.condition == DKV_IF_WRITTEN) {
+        if (dkv_version_cmp(edit->before.version, w->asked.if_version)) {
             fail(u, DKV_ERR_UNAVAILABLE,
                  "the outcome of the write is unknown: another write of this key took place at the "
                  "same time, and may have replaced it; " DKV_ADVICE_UNKNOWN);
         }
-    } else if (!holds(u, edit)) {
+    } else if (!holds(w, edit)) {
         fail(u, DKV_ERR_CONDITION,
              !u->was_present ? "the key does not exist; nothing was changed"
-             : u->asked.condition == DKV_IF_ABSENT
+             : w->asked.condition == DKV_IF_ABSENT
                  ? "the key exists already; nothing was changed"
                  : "the key has another version by now; nothing was "
                    "changed");
     } else if (w->r.op == DKV_OP_INCREMENT) {
-        increment(edit, u);
+        increment(edit, w);
     } else if (w->r.op == DKV_OP_PUT) {
         put(edit, w);
     } else if (w->r.op == DKV_OP_DELETE) {

@@ -30,7 +30,7 @@ static bool depends_on_pace(const write_request *w) {
 }
 
 bool dkv_forward_may_repeat(const write_request *w) {
-    return !w->r.to.link && dkv_op_writes(w->r.op) && dkv_version_is_none(w->chosen) &&
+    return !w->r.to.link && dkv_op_writes(w->r.op) && dkv_version_is_none(w->asked.version) &&
            dkv_version_is_none(w->version) && !DKV_PLANTED(FORWARD_ONCE);
 }
 
@@ -76,13 +76,15 @@ void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request 
     unsigned i = way->place;
     if (w->update) dkv_write_begin_try(replica, at, w, true);
     dkv_message message = {.kind = DKV_MSG_FORWARD, .id = w->r.task.id};
-    message.forward = dkv_write_request(w);
+    message.forward = w->asked;
+    message.forward.borrows = false;
     message.forward.passes = way->passes;
     message.forward.avoids = way->avoids;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TYPES))
         message.forward.any_type = false;
     message.forward.timeout_ms = dkv_forward_timeout_ms(at, w->r.deadline_ns);
-    message.forward.begin_by_ms = w->begin_by_ms ? w->begin_by_ms : at->wall_ms + DKV_BEGIN_MS;
+    message.forward.begin_by_ms =
+        w->asked.begin_by_ms ? w->asked.begin_by_ms : at->wall_ms + DKV_BEGIN_MS;
     w->r.phase = WRITE_FORWARDED;
     w->r.progress[i] = ASKED;
     w->forwarding.tried |= (uint16_t)(1u << i);
@@ -123,14 +125,14 @@ static bool note_stale(const dkv_moment *at, write_request *w, const dkv_reply *
     dkv_update *u = w->update;
     if (!u || !reply->stale || reply->outcome == DKV_OUTCOME_UNKNOWN || w->value_lost) return false;
     if (!dkv_op_writes(w->r.op)) return !u->refusals++;
-    if (!u->gives_tickets || !u->asked.ticket.hlc) return false;
+    if (!u->gives_tickets || !w->asked.ticket.hlc) return false;
     u->refusals++;
-    return u->is_on_time || !w->begin_by_ms || at->wall_ms <= w->begin_by_ms;
+    return u->is_on_time || !w->asked.begin_by_ms || at->wall_ms <= w->asked.begin_by_ms;
 }
 
 bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
                          const dkv_reply *reply) {
-    if (!reply->err && depends_on_pace(w) && w->value.len <= DKV_PACE_VALUE_MAX) {
+    if (!reply->err && depends_on_pace(w) && w->asked.value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(replica, at, w, i);
     }
     /* The same replica may get the next try, so a copy of this reply must not reach the write. */

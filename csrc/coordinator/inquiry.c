@@ -32,7 +32,8 @@ void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const w
 
 static bool is_useful(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
     const quota *q = w->r.quotas;
-    if (q->needs == q->n || 2 * q->needs <= q->n || w->copies || w->resent) return false;
+    if (q->needs == q->n || 2 * q->needs <= q->n || w->asked.copies || w->asked.resent)
+        return false;
     if (dkv_replica_count_in(&w->r, q, DKV_SET(NOT_ASKED)) == q->n &&
         at->now_ns >= replica->coordinator->unsure_ns) {
         return false;
@@ -48,7 +49,7 @@ static bool is_useful(const dkv_replica *replica, const dkv_moment *at, const wr
 static void begin(const dkv_moment *at, write_request *w) {
     int64_t half_ns = (w->r.deadline_ns - at->now_ns) / 2, most_ns = dkv_ns_of_ms(WAIT_MS);
     w->inquiry.until_ns = at->now_ns + (half_ns < most_ns ? half_ns : most_ns);
-    if (!w->begin_by_ms) w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    if (!w->asked.begin_by_ms) w->asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
 }
 
 /* Asks the replicas that can take the write, and were not asked yet. */

@@ -149,7 +149,6 @@ typedef struct request {
 
 /* What only writes have on which a majority decides (update.c), and reads that go the same way. */
 typedef struct dkv_update {
-    dkv_request asked;       /* for its condition and what edit.c needs. See dkv_write_request */
     bool needs_space;        /* its result may be a value */
     uint8_t step;            /* a dkv_step_kind */
     uint64_t if_end_ms;      /* with DKV_IF_PRESENT: the key must have this end; 0: any */
@@ -157,7 +156,7 @@ typedef struct dkv_update {
     struct write_request *next;
     int64_t joined_ns; /* when it joined the round */
     dkv_rerun rerun;
-    /* See doubt.h. The ticket is in `asked`: */
+    /* See doubt.h. The ticket is in write_request.asked: */
     bool gives_tickets; /* this node gives each try one */
     bool is_on_time;    /* its client has sent it in time, so it may begin while the client waits */
     uint8_t refusals;   /* of tickets */
@@ -204,23 +203,16 @@ typedef struct dkv_forwarding {
 
 typedef struct write_request {
     request r;
+    /* The whole request, so that no field is lost when it is forwarded or repeated. Its value is in
+     * the caller's memory, or in `value_copy`. Its end is set when it gets its first version. */
+    dkv_request asked;
     int64_t begun_ns;
-    int64_t held_ns; /* since then it waits for holders of leases; 0: it does not */
-    dkv_version last_seen;
-    dkv_version chosen;   /* the version that the client has chosen; none: this node issues one */
-    uint64_t begin_by_ms; /* see dkv_request, like the next two */
-    uint64_t ttl_ms;
-    uint64_t expires_ms; /* set when the write gets its first version */
-    uint8_t type;        /* of the value */
-    bool copies;         /* `chosen` belongs to an earlier write, which this one copies */
-    bool resent;         /* another node may have the write, with this version */
-    bool borrows;        /* the client asks for versions */
+    int64_t held_ns;     /* since then it waits for holders of leases; 0: it does not */
     bool has_newer;      /* see dkv_reply */
     bool stale;          /* the chosen version cannot be used, see dkv_reply */
     dkv_version version; /* 0 until it is issued */
     dkv_version newest;  /* the latest version that a replica has reported for this key */
     bool met_weak;       /* one of these was a weak one, see DKV_HLC_WEAK */
-    dkv_slice value;     /* in the caller's memory, or in `value_copy` */
     dkv_buf value_copy;  /* a copy of the value, for later events */
     bool value_lost;     /* there was no memory for the copy */
     int replica_err;     /* the last error that a replica answered with, or would answer with */
@@ -235,9 +227,8 @@ typedef struct write_request {
 
 typedef struct read_request {
     request r;
+    dkv_request asked; /* whole, like that of a write */
     int64_t begun_ns;
-    bool failover; /* see dkv_request, like the next one */
-    bool any_type;
     bool asks_again;       /* the timer is set to ask replicas again that were not in sync */
     int64_t asks_until_ns; /* not later than this */
     bool in_sync_answered; /* a replica in sync has answered, so NOT_FOUND may be returned */
@@ -415,12 +406,9 @@ void dkv_write_del(write_request *w);
 /* Copies the value, so that it can be used after this step. NO_MEMORY. */
 int dkv_write_keep_value(write_request *w);
 
-/* A majority of the replicas will decide on the write, with the condition of `asked`. Returns false
- * if there is no memory. */
-bool dkv_write_let_decide(write_request *w, const dkv_request *asked);
-
-/* The write as a request, without time limits. Borrows from the write. */
-dkv_request dkv_write_request(const write_request *w);
+/* A majority of the replicas will decide on the write, with the condition in w->asked. Returns
+ * false if there is no memory. */
+bool dkv_write_let_decide(write_request *w);
 
 /* The outcome to report when the decision about an update has ended with `outcome`. */
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail);

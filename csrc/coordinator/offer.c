@@ -75,7 +75,7 @@ bool dkv_offer_fits(dkv_replica *replica, const dkv_moment *at, uint64_t token) 
 
 static bool may_change(const write_request *w) {
     const dkv_update *u = w->update;
-    return dkv_op_writes(w->r.op) && u->asked.condition != DKV_IF_WRITTEN &&
+    return dkv_op_writes(w->r.op) && w->asked.condition != DKV_IF_WRITTEN &&
            u->step != DKV_STEP_PEEK && u->step != DKV_STEP_CHECK && u->step != DKV_STEP_SEAL;
 }
 
@@ -94,7 +94,7 @@ bool dkv_offer_is_possible(dkv_replica *replica, const dkv_moment *at, const dkv
 static bool needs_no_own_vote(const dkv_round *round) {
     for (const write_request *w = round->first; w; w = w->update->next) {
         const dkv_update *u = w->update;
-        bool is_patient = u->asked.awaits_all || u->is_patient || dkv_step_only_tidies(u->step);
+        bool is_patient = w->asked.awaits_all || u->is_patient || dkv_step_only_tidies(u->step);
         if (!is_patient || w->r.level == DKV_LEVEL_ALL) return false;
     }
     return true;

@@ -53,7 +53,7 @@ static void ask_all(dkv_replica *replica, const dkv_moment *at, read_request *q)
 /* The next replica to ask, in ring order, but with `failover` this node itself comes first. −1 if
  * all were asked. */
 static int next_to_ask(const read_request *q) {
-    if (q->failover && q->r.own_place >= 0 && q->r.progress[q->r.own_place] == NOT_ASKED) {
+    if (q->asked.failover && q->r.own_place >= 0 && q->r.progress[q->r.own_place] == NOT_ASKED) {
         return q->r.own_place;
     }
     for (int i = 0; i < q->r.n; i++) {

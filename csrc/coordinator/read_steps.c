@@ -60,14 +60,16 @@ static void end(dkv_replica *replica, const dkv_moment *at, read_request *q) {
 
 void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     int64_t left_ns = q->r.deadline_ns - at->now_ns;
-    dkv_request asked = {.op = DKV_OP_GET,
-                         .level = q->r.level,
-                         .timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1,
-                         .condition = DKV_IF_ANY,
-                         .any_type = q->any_type,
-                         .database = q->r.database,
-                         .key = q->r.key};
-    if (q->r.waits_until_ns) asked.wait_ms = asked.timeout_ms;
+    dkv_request asked = q->asked;
+    asked.condition = DKV_IF_ANY;
+    asked.timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1;
+    asked.wait_ms = q->r.waits_until_ns ? asked.timeout_ms : 0;
+    asked.failover = false;
+    /* The get goes the way of writes now. If it stands for commands, it has their fields for that.
+     */
+    asked.ticket = asked.last_seen = (dkv_version){0};
+    asked.begin_by_ms = 0;
+    asked.awaits_all = asked.borrows = asked.resent = false;
     dkv_coordinator_begin(replica, at, q->r.to, &asked);
     end(replica, at, q);
 }
@@ -102,7 +104,7 @@ static void reply_value(dkv_replica *replica, const dkv_moment *at, read_request
         .expires_ms = q->expires_ms,
         .holding = dkv_replica_names(&q->r, DKV_SET(HAS)),
     };
-    dkv_read_reply(replica, at, q->r.to, q->any_type, &reply);
+    dkv_read_reply(replica, at, q->r.to, q->asked.any_type, &reply);
     end(replica, at, q);
 }
 
@@ -134,15 +136,7 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
     dkv_reply reply = {.err = err, .missing = missing, .detail = dkv_slice_of(detail)};
     if (err == DKV_ERR_NOT_FOUND) reply.watch.version = q->version;
     reply.restarting = err == DKV_ERR_UNAVAILABLE && dkv_restart_prevents(replica, at, &q->r);
-    if (reply.restarting) {
-        dkv_request again = {.op = q->r.op,
-                             .level = q->r.level,
-                             .failover = q->failover,
-                             .any_type = q->any_type,
-                             .database = q->r.database,
-                             .key = q->r.key};
-        dkv_retry_later(replica, at, &q->r.to, q->r.waits_until_ns, &again);
-    }
+    if (reply.restarting) dkv_retry_later(replica, at, &q->r.to, q->r.waits_until_ns, &q->asked);
     dkv_replica_reply(replica, at, q->r.to, q->r.op, &reply);
     end(replica, at, q);
 }

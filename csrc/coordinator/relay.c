@@ -25,13 +25,14 @@ bool dkv_relay_is_crowded(const dkv_replica *replica) {
 
 bool dkv_relay_may(dkv_replica *replica, write_request *w) {
     const quota *q = w->r.quotas;
-    if (w->resent || w->copies || q->needs < q->n) return false;
-    if (!dkv_version_is_none(w->chosen)) return admits_origin(replica, w->chosen.origin);
-    return w->r.in_bulk && q->n > 1 && w->value.len <= ISSUED_MAX && !dkv_write_keep_value(w);
+    if (w->asked.resent || w->asked.copies || q->needs < q->n) return false;
+    if (!dkv_version_is_none(w->asked.version))
+        return admits_origin(replica, w->asked.version.origin);
+    return w->r.in_bulk && q->n > 1 && w->asked.value.len <= ISSUED_MAX && !dkv_write_keep_value(w);
 }
 
 bool dkv_relay_is_tentative(const dkv_replica *replica, const write_request *w) {
-    return w->r.own_place < 0 && dkv_version_is_none(w->chosen) &&
+    return w->r.own_place < 0 && dkv_version_is_none(w->asked.version) &&
            dkv_has(replica->options.features->level, DKV_FEATURE_RELAYS);
 }
 

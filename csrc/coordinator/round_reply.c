@@ -32,12 +32,12 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
         }
         reply.holding = dkv_replica_names(&seen, CONFIRMED);
         /* WAIT of Redis counts these copies, but only of writes. */
-        if (!err && u->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
-        bool is_awaited = u->asked.awaits_all && u->has_changed;
+        if (!err && w->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
+        bool is_awaited = w->asked.awaits_all && u->has_changed;
         if (!err && dkv_round_only_syncs(round)) seen.progress[seen.own_place] = HAS;
         if (err || is_awaited) reply.missing = dkv_replica_names(&seen, DKV_SET_ALL & ~CONFIRMED);
     }
-    if (w->borrows) reply.lent = dkv_replica_lend(replica, at);
+    if (w->asked.borrows) reply.lent = dkv_replica_lend(replica, at);
     reply.stale = w->stale;
     dkv_write_reply(replica, at, w, &reply);
     dkv_replica_drop(replica, &w->update->value);
@@ -59,8 +59,8 @@ static int make_receipts(dkv_round *round, const dkv_edit *edit) {
     int err = dkv_buf_append(&round->receipts, edit->receipts);
     for (const write_request *w = round->first; !err && w; w = w->update->next) {
         const dkv_update *u = w->update;
-        if (!u->asked.ticket.hlc || !u->has_changed) continue;
-        err = dkv_receipt_add(&round->receipts, u->asked.ticket,
+        if (!w->asked.ticket.hlc || !u->has_changed) continue;
+        err = dkv_receipt_add(&round->receipts, w->asked.ticket,
                               &(dkv_reply){.version = u->version,
                                            .number = u->number,
                                            .expires_ms = u->expires_ms,

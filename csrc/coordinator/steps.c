@@ -350,7 +350,7 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
                     const dkv_step *holder) {
     dkv_update *u = w->update;
     dkv_step step, result = {.kind = DKV_STEP_DONE};
-    if (!read_step(w->value, COMMAND_HEAD, &step)) return DKV_ERR_PROTOCOL;
+    if (!read_step(w->asked.value, COMMAND_HEAD, &step)) return DKV_ERR_PROTOCOL;
     switch (step.kind) {
     case DKV_STEP_PEEK:
     case DKV_STEP_LOCK:
@@ -399,8 +399,8 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
     bool is_locked =
         edit->value.is_present && dkv_lock_read(edit->value.type, edit->value.bytes, &lock);
     u->is_blocked = false;
-    if (!u->asked.is_step) {
-        bool needs_state = u->asked.condition != DKV_IF_WRITTEN;
+    if (!w->asked.is_step) {
+        bool needs_state = w->asked.condition != DKV_IF_WRITTEN;
         if (needs_state && (is_locked || edit->may_have_ended))
             block(at, u, is_locked ? &lock : NULL);
         return u->is_blocked;

@@ -415,7 +415,7 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
            "rule b");
     for (write_request *w = round->first; !now->changes && w; w = w->update->next) {
         dkv_update *u = w->update;
-        bool is_replaced = u->err && u->asked.condition == DKV_IF_WRITTEN;
+        bool is_replaced = u->err && w->asked.condition == DKV_IF_WRITTEN;
         if (learns_version(w) && !is_replaced)
             u->version = round->proposer.ballot; /* which the key has now */
     }
@@ -479,7 +479,7 @@ static bool await_votes(dkv_replica *replica, const dkv_moment *at, dkv_round *r
     if (dkv_round_is_chosen(round, PENDING)) return true;
     const write_request *w = round->first;
     bool is_early = at->now_ns < w->begun_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
-    if (!is_early || w->update->asked.condition == DKV_IF_WRITTEN) return false;
+    if (!is_early || w->asked.condition == DKV_IF_WRITTEN) return false;
     if (!dkv_round_is_chosen(round, PENDING | DKV_SET(HAS))) return false;
     pause(replica, at, round, false);
     return true;
@@ -529,11 +529,11 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
             continue;
         }
         bool is_run = !dkv_steps_intercept(replica, at, now, w) && !u->is_blocked;
-        if (is_run && u->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
+        if (is_run && w->asked.ticket.hlc && receipts_len >= DKV_RECEIPTS_FULL) {
             u->is_blocked = true;
             u->blocker = (dkv_version){0};
         } else if (is_run && !u->gives_tickets &&
-                   !dkv_ticket_allows(replica, u->asked.ticket, now->ballot)) {
+                   !dkv_ticket_allows(replica, w->asked.ticket, now->ballot)) {
             take_out(w);
             w->stale = true;
             u->err = DKV_OK;
@@ -542,7 +542,7 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
             continue;
         } else if (is_run) {
             dkv_edit_update(replica, at, now, w);
-            if (u->asked.ticket.hlc && u->has_changed)
+            if (w->asked.ticket.hlc && u->has_changed)
                 receipts_len += dkv_receipt_len(u->value.len);
         }
         if (!u->is_blocked) continue;
@@ -603,8 +603,8 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
     for (write_request *w = round->first; w; w = w->update->next) {
         dkv_update *u = w->update;
         u->version = learns_version(w) ? newest : (dkv_version){0};
-        if (u->asked.condition == DKV_IF_WRITTEN) u->version = u->asked.if_version;
-        if (!u->change || u->asked.condition == DKV_IF_WRITTEN) continue;
+        if (w->asked.condition == DKV_IF_WRITTEN) u->version = w->asked.if_version;
+        if (!u->change || w->asked.condition == DKV_IF_WRITTEN) continue;
         u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
     }
@@ -655,7 +655,7 @@ static bool awaits_rest(dkv_replica *replica, const dkv_moment *at, const dkv_ro
                         write_request *w) {
     dkv_update *u = w->update;
     bool is_owed = false;
-    for (unsigned i = 0; u->asked.awaits_all && i < round->r.n; i++) {
+    for (unsigned i = 0; w->asked.awaits_all && i < round->r.n; i++) {
         if (round->r.progress[i] != ASKED) continue;
         is_owed |= dkv_replica_is_own(&round->r, i)
                        ? !dkv_round_only_syncs(round)
@@ -785,10 +785,10 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     w->update->joined_ns = at->now_ns;
     if (w->update->step == DKV_STEP_UNLOCK) dkv_blocked_wake(replica, at, w->r.hash.token);
     line_up(round, w);
-    dkv_clock_observe(&replica->clock, at->wall_ms, w->update->asked.ticket.hlc);
-    dkv_hlc seen = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms); /* only a hint */
+    dkv_clock_observe(&replica->clock, at->wall_ms, w->asked.ticket.hlc);
+    dkv_hlc seen = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms); /* only a hint */
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
-    bool is_idle = dkv_step_only_tidies(w->update->step) && !w->update->asked.awaits_all &&
+    bool is_idle = dkv_step_only_tidies(w->update->step) && !w->asked.awaits_all &&
                    !dkv_map_get(&replica->coordinator->blocked, w->r.hash.token);
     if (!is_idle) wake_idle_rounds(replica, at);
     if (is_new && dkv_offer_is_possible(replica, at, round)) { /* others of this moment can join */

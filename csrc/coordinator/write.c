@@ -198,36 +198,37 @@ static bool issue_version(dkv_replica *replica, const dkv_moment *at, write_requ
 }
 
 static bool is_chosen(const write_request *w) {
-    return !dkv_version_is_none(w->chosen);
+    return !dkv_version_is_none(w->asked.version);
 }
 
 /* Takes the version that the client has chosen. Returns false if it cannot be used. */
 static bool take_version(dkv_replica *replica, const dkv_moment *at, write_request *w,
                          dkv_version stored) {
-    bool is_newest = dkv_version_cmp(stored, w->chosen) < 0;
-    if (w->chosen.hlc > dkv_hlc_bounded(w->chosen.hlc, at->wall_ms)) return false;
-    if (dkv_horizon_is_closed(replica, w->r.hash, w->chosen)) is_newest = false;
-    if (!is_newest && !w->resent && !w->copies) return false;
-    w->version = w->chosen;
-    if (is_weak(w) && !w->copies) w->version.hlc |= DKV_HLC_WEAK; /* a copy keeps its version */
+    bool is_newest = dkv_version_cmp(stored, w->asked.version) < 0;
+    if (w->asked.version.hlc > dkv_hlc_bounded(w->asked.version.hlc, at->wall_ms)) return false;
+    if (dkv_horizon_is_closed(replica, w->r.hash, w->asked.version)) is_newest = false;
+    if (!is_newest && !w->asked.resent && !w->asked.copies) return false;
+    w->version = w->asked.version;
+    if (is_weak(w) && !w->asked.copies)
+        w->version.hlc |= DKV_HLC_WEAK; /* a copy keeps its version */
     dkv_clock_observe(&replica->clock, at->wall_ms, w->version.hlc);
     return true;
 }
 
 /* True if the write has no version of its own and must not get one any more. */
 static bool is_late(const dkv_moment *at, const write_request *w) {
-    return w->begin_by_ms && at->wall_ms > w->begin_by_ms && !DKV_PLANTED(BEGIN_LATE);
+    return w->asked.begin_by_ms && at->wall_ms > w->asked.begin_by_ms && !DKV_PLANTED(BEGIN_LATE);
 }
 
 static dkv_record record_of(const write_request *w) {
     return (dkv_record){
         .database = w->r.database,
         .key = w->r.key,
-        .value = w->value,
+        .value = w->asked.value,
         .version = w->version,
         .kind = dkv_write_record_kind(w),
-        .type = w->type,
-        .expires_ms = w->expires_ms,
+        .type = w->asked.type,
+        .expires_ms = w->asked.expires_ms,
     };
 }
 
@@ -235,10 +236,10 @@ static dkv_record record_of(const write_request *w) {
  * keep this end. Returns false if the write has to wait for the clocks, or was refused. */
 static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_time now;
-    bool renews = DKV_PLANTED(RENEW_END) && w->resent && is_chosen(w) && w->expires_ms;
-    if (renews) w->ttl_ms = w->expires_ms - dkv_hlc_ms(w->chosen.hlc);
+    bool renews = DKV_PLANTED(RENEW_END) && w->asked.resent && is_chosen(w) && w->asked.expires_ms;
+    if (renews) w->asked.ttl_ms = w->asked.expires_ms - dkv_hlc_ms(w->asked.version.hlc);
     bool has_commands = w->r.op == DKV_OP_COMMAND; /* edit.c sets their ends */
-    if (!has_commands && (!w->ttl_ms || (w->expires_ms && !renews))) return true;
+    if (!has_commands && (!w->asked.ttl_ms || (w->asked.expires_ms && !renews))) return true;
     if (!dkv_replica_time(replica, at, dkv_replica_patient_until(replica, w->begun_ns), &now)) {
         wait_until(replica, at, w, at->now_ns + dkv_ns_of_ms(CLOCKS_MS));
         return false;
@@ -248,7 +249,7 @@ static bool set_end(dkv_replica *replica, const dkv_moment *at, write_request *w
         dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE, TIME_IS_UNKNOWN);
         return false;
     }
-    w->expires_ms = dkv_replica_end_after(now, w->ttl_ms);
+    w->asked.expires_ms = dkv_replica_end_after(now, w->asked.ttl_ms);
     return true;
 }
 
@@ -276,7 +277,7 @@ static bool check_clock(dkv_replica *replica, const dkv_moment *at, write_reques
 
 static void apply_to_own_store(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_record record = record_of(w);
-    bool is_closed = !w->copies && dkv_horizon_is_closed(replica, w->r.hash, w->version);
+    bool is_closed = !w->asked.copies && dkv_horizon_is_closed(replica, w->r.hash, w->version);
     int err = is_closed ? DKV_ERR_UNAVAILABLE
                         : dkv_replica_apply(replica, at, &record, w->r.task.id, &w->own_applied);
     w->r.progress[w->r.own_place] = err ? FAILED : ASKED;
@@ -288,7 +289,7 @@ static void send_to_peers(dkv_replica *replica, const dkv_moment *at, write_requ
                           bool is_tentative) {
     dkv_message message = {.kind = DKV_MSG_APPLY, .id = w->r.task.id, .apply = record_of(w)};
     message.is_tentative = is_tentative;
-    if (w->copies) message.late = dkv_horizon_late(replica, w->r.hash.token);
+    if (w->asked.copies) message.late = dkv_horizon_late(replica, w->r.hash.token);
     message.speed = dkv_replica_stated_speed(replica, at);
     for (unsigned i = 0; i < w->r.n; i++) {
         if (w->r.progress[i] != NOT_ASKED) continue;
@@ -301,13 +302,15 @@ static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w
 
 /* The application uses conditional writes for the key of this ordinary one. */
 static void join_updates(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (w->resent) { /* the other coordinator may have given it another version */
+    if (w->asked.resent) { /* the other coordinator may have given it another version */
         dkv_write_end_unknown(replica, at, w, DKV_ERR_UNAVAILABLE);
         return;
     }
     /* Without the chosen version, it must begin in time (see DKV_BEGIN_MS). */
-    if (is_chosen(w)) w->begin_by_ms = dkv_hlc_ms(w->chosen.hlc) + DKV_BEGIN_MS;
-    if (dkv_write_let_decide(w, &(dkv_request){.condition = DKV_IF_ANY, .is_plain = true})) {
+    if (is_chosen(w)) w->asked.begin_by_ms = dkv_hlc_ms(w->asked.version.hlc) + DKV_BEGIN_MS;
+    w->asked.condition = DKV_IF_ANY;
+    w->asked.is_plain = true;
+    if (dkv_write_let_decide(w)) {
         attempt(replica, at, w);
     } else {
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
@@ -319,16 +322,17 @@ static void join_updates(dkv_replica *replica, const dkv_moment *at, write_reque
 static bool renew_copy(dkv_replica *replica, write_request *w) {
     dkv_store_entry stored;
     uint64_t token = w->r.hash.token;
-    if (!w->copies || !dkv_horizon_is_old(replica, token, w->chosen)) return true;
+    if (!w->asked.copies || !dkv_horizon_is_old(replica, token, w->asked.version)) return true;
     bool exists = !dkv_store_peek(replica->options.store, w->r.hash, &stored) &&
                   !dkv_horizon_ignores(replica, token, stored.version, stored.kind);
     if (DKV_PLANTED(RENEW_OLD_COPY) && exists)
-        w->chosen.hlc = (stored.version.hlc | DKV_HLC_FLAGS) + 1;
+        w->asked.version.hlc = (stored.version.hlc | DKV_HLC_FLAGS) + 1;
     if (exists && !dkv_horizon_is_old(replica, token, stored.version)) return true;
     if (!dkv_trust_proves_absence(replica->options.trust, token)) return false;
-    if (DKV_PLANTED(RENEW_LIVE_COPY) && exists && !dkv_version_cmp(stored.version, w->chosen))
-        w->chosen.hlc += DKV_HLC_FLAGS + 1;
-    if (!exists) w->chosen = dkv_horizon_renew(replica);
+    if (DKV_PLANTED(RENEW_LIVE_COPY) && exists &&
+        !dkv_version_cmp(stored.version, w->asked.version))
+        w->asked.version.hlc += DKV_HLC_FLAGS + 1;
+    if (!exists) w->asked.version = dkv_horizon_renew(replica);
     return true;
 }
 
@@ -344,7 +348,7 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
     }
     dkv_version stored = stored_version(replica, w);
     if (dkv_version_cmp(w->inquiry.newest, stored) > 0) stored = w->inquiry.newest;
-    if (dkv_version_is_ballot(stored) && !w->copies) {
+    if (dkv_version_is_ballot(stored) && !w->asked.copies) {
         join_updates(replica, at, w);
         return;
     }
@@ -352,32 +356,34 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
         wait_until(replica, at, w, w->inquiry.until_ns);
         return;
     }
-    bool takes = is_chosen(w) && !(DKV_PLANTED(RENEW_RESENT) && w->resent) &&
-                 !(DKV_PLANTED(RENEW_COPY) && w->copies);
-    if (takes && !dkv_store_admits_origin(replica->options.store, w->chosen.origin, BROUGHT_MAX)) {
-        w->stale = !w->copies && !w->resent;
+    bool takes = is_chosen(w) && !(DKV_PLANTED(RENEW_RESENT) && w->asked.resent) &&
+                 !(DKV_PLANTED(RENEW_COPY) && w->asked.copies);
+    if (takes &&
+        !dkv_store_admits_origin(replica->options.store, w->asked.version.origin, BROUGHT_MAX)) {
+        w->stale = !w->asked.copies && !w->asked.resent;
         dkv_write_refuse(replica, at, w, DKV_ERR_BUSY,
                          "this node knows too many origins of versions to accept another one");
         return;
     }
     if (takes && !take_version(replica, at, w, stored)) {
-        w->stale = !w->copies;
+        w->stale = !w->asked.copies;
         dkv_write_refuse(
             replica, at, w, DKV_ERR_CLOCK,
-            w->copies ? "the copied write is from the future: check the clock of this node, and "
-                        "whether the clocks were right when the write was made"
-                      : "the chosen version is not newer than the stored one, or too far ahead");
+            w->asked.copies
+                ? "the copied write is from the future: check the clock of this node, and "
+                  "whether the clocks were right when the write was made"
+                : "the chosen version is not newer than the stored one, or too far ahead");
         return;
     }
     if (!takes && is_late(at, w)) {
-        w->stale = w->borrows = true; /* with a version the write can begin at any time */
+        w->stale = w->asked.borrows = true; /* with a version the write can begin at any time */
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
             "the write reached its coordinator too late: nothing was written, try again");
         return;
     }
     /* What a client has seen may come from a clock that is far ahead. It is only a hint. */
-    dkv_hlc after = dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms);
+    dkv_hlc after = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms);
     if (!takes && !issue_version(replica, at, w, stored, after)) {
         dkv_write_refuse(replica, at, w, DKV_ERR_CLOCK,
                          "the stored version of the key is the highest possible one");
@@ -394,8 +400,8 @@ static void write_to_replicas(dkv_replica *replica, const dkv_moment *at, write_
             return;
         }
     }
-    w->r.phase = w->copies ? WRITE_SENT_LATER : WRITE_SENT;
-    if (!takes && !w->begin_by_ms) w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    w->r.phase = w->asked.copies ? WRITE_SENT_LATER : WRITE_SENT;
+    if (!takes && !w->asked.begin_by_ms) w->asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     send_to_peers(replica, at, w, dkv_relay_is_tentative(replica, w));
     if (!is_chosen(w))
         w->value_lost = dkv_write_keep_value(w) != DKV_OK; /* a later version may need it */
@@ -437,11 +443,13 @@ static void write_later(dkv_replica *replica, const dkv_moment *at, write_reques
 /* Replicas have promised to vote for later versions only. If the write is the newest one of its key
  * nevertheless, a majority can confirm it. Returns false if there is no memory. */
 static bool ask_majority(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    dkv_request written = {.condition = DKV_IF_WRITTEN, .if_version = w->version};
-    if (w->update || !dkv_write_let_decide(w, &written)) return false;
+    if (w->update) return false;
+    w->asked.condition = DKV_IF_WRITTEN;
+    w->asked.if_version = w->version;
+    if (!dkv_write_let_decide(w)) return false;
     dkv_write_leave_hints(replica, &w->r);
     w->r.phase = WRITE_STARTING;
-    w->value = (dkv_slice){0};
+    w->asked.value = (dkv_slice){0};
     attempt(replica, at, w);
     return true;
 }
@@ -515,16 +523,16 @@ static void settle_first_version(dkv_replica *replica, const dkv_moment *at, wri
 
 static void end_confirmed(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_store_entry stored = {0};
-    if (w->copies) dkv_store_peek(replica->options.store, w->r.hash, &stored);
+    if (w->asked.copies) dkv_store_peek(replica->options.store, w->r.hash, &stored);
     if (dkv_version_cmp(w->newest, stored.version) > 0) stored.version = w->newest;
-    w->has_newer = w->copies && dkv_version_cmp(stored.version, w->version) > 0;
+    w->has_newer = w->asked.copies && dkv_version_cmp(stored.version, w->version) > 0;
     dkv_write_reply_and_end(replica, at, w, DKV_OK, DKV_OUTCOME_APPLIED, "");
 }
 
 /* After the second version, every confirmation counts, unless a conditional write came between. */
 static bool is_proved(const write_request *w) {
     const quota *q = w->r.quotas;
-    return w->copies || !w->met_ballot ||
+    return w->asked.copies || !w->met_ballot ||
            dkv_replica_count_in(&w->r, q, DKV_SET(HAS)) >= needed_proof(w);
 }
 
@@ -551,7 +559,7 @@ static void settle(dkv_replica *replica, const dkv_moment *at, write_request *w)
 }
 
 static void let_majority_decide(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    bool has_begun = w->update->asked.condition == DKV_IF_WRITTEN;
+    bool has_begun = w->asked.condition == DKV_IF_WRITTEN;
     dkv_write_begin_try(replica, at, w, false);
     if (!has_begun && is_late(at, w)) {
         w->stale = true;
@@ -569,7 +577,7 @@ static void let_majority_decide(dkv_replica *replica, const dkv_moment *at, writ
 /* Writes to the replicas if enough of them can take the write. Otherwise waits or refuses. */
 static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     if (DKV_PLANTED(REFUSE_FUTURE) &&
-        w->last_seen.hlc > dkv_hlc_bounded(w->last_seen.hlc, at->wall_ms)) {
+        w->asked.last_seen.hlc > dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms)) {
         dkv_write_refuse(replica, at, w, DKV_ERR_CLOCK, "the client has seen a later time");
         return;
     }
@@ -618,7 +626,7 @@ static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request 
 /* Rule 5 of meeting.h. Other updates have no ticket, or a client that waits at another node. */
 static bool may_stay(dkv_replica *replica, const dkv_moment *at, const write_request *w,
                      const dkv_homes *homes) {
-    const dkv_request *asked = &w->update->asked;
+    const dkv_request *asked = &w->asked;
     if (w->r.to.link || asked->is_plain || asked->condition == DKV_IF_WRITTEN) return false;
     return dkv_meeting_sees_ballots(replica, at, homes, w->r.hash.token) &&
            !dkv_meeting_is_contended(replica, at, w->r.hash);
@@ -627,7 +635,7 @@ static bool may_stay(dkv_replica *replica, const dkv_moment *at, const write_req
 /* Whether the node that has sent the update, or this one, has chosen this node for good. */
 static bool has_met(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
     if (replica->options.scatters_updates || w->r.to.link == NOBODY) return true;
-    if (!w->r.to.link || w->update->asked.avoids) return false;
+    if (!w->r.to.link || w->asked.avoids) return false;
     return !dkv_restart_passes_on(replica, at, &w->r);
 }
 
@@ -638,12 +646,12 @@ static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_way way = {.kind = DKV_WAY_HERE};
     if (w->r.own_place >= 0 && has_met(replica, at, w)) {
         bool may_pass = w->r.to.link != NOBODY && !replica->options.scatters_updates;
-        if (may_pass && w->update->asked.passes < DKV_PASSES_MAX) {
+        if (may_pass && w->asked.passes < DKV_PASSES_MAX) {
             way = dkv_meeting_way_if_unfit(replica, at, &homes, w->r.hash.token, excluded);
         }
     } else if (!may_stay(replica, at, w, &homes)) {
-        way = dkv_meeting_way(replica, at, &homes, w->r.hash.token, &w->update->asked,
-                              w->r.to.link != 0, excluded);
+        way = dkv_meeting_way(replica, at, &homes, w->r.hash.token, &w->asked, w->r.to.link != 0,
+                              excluded);
     }
     if (way.kind == DKV_WAY_THERE) {
         dkv_forward_meet(replica, at, w, &way);
@@ -701,7 +709,7 @@ static void note_confirmed(write_request *w, unsigned i, dkv_held held, dkv_vers
     if (held != DKV_HELD) {
         w->met_ballot |= dkv_version_is_ballot(newer);
         /* What was not sent before cannot have been there before the replica was started. */
-        bool may_be_old = w->resent && is_chosen(w);
+        bool may_be_old = w->asked.resent && is_chosen(w);
         if (held == DKV_NOT_HELD_SINCE_START && !may_be_old) held = DKV_NOT_HELD;
         w->r.progress[i] = held == DKV_NOT_HELD ? HAS_NEWER : MAY_HAVE;
         if (dkv_version_cmp(newer, w->newest) > 0) w->newest = newer;
@@ -744,7 +752,7 @@ static void pass_on(dkv_replica *replica, const dkv_moment *at, write_request *w
     dkv_reply relayed = *reply;
     relayed.outcome = dkv_write_outcome(w, reply->outcome, &relayed.detail);
     relayed.is_decided = w->update != NULL;
-    if (w->borrows) relayed.lent = dkv_replica_lend(replica, at);
+    if (w->asked.borrows) relayed.lent = dkv_replica_lend(replica, at);
     if (relayed.outcome == DKV_OUTCOME_UNKNOWN) relayed.reason = DKV_REASON_NONE;
     relayed.restarting &= relayed.outcome != DKV_OUTCOME_UNKNOWN;
     dkv_write_reply(replica, at, w, &relayed);

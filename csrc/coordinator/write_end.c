@@ -16,51 +16,30 @@ void dkv_write_del(write_request *w) {
 }
 
 int dkv_write_keep_value(write_request *w) {
-    if (w->value_copy.data || !w->value.len) return DKV_OK;
-    int err = dkv_buf_append(&w->value_copy, w->value);
-    if (!err) w->value = dkv_buf_slice(&w->value_copy);
+    if (w->value_copy.data || !w->asked.value.len) return DKV_OK;
+    int err = dkv_buf_append(&w->value_copy, w->asked.value);
+    if (!err) w->asked.value = dkv_buf_slice(&w->value_copy);
     return err;
 }
 
-bool dkv_write_let_decide(write_request *w, const dkv_request *asked) {
+bool dkv_write_let_decide(write_request *w) {
+    dkv_request *asked = &w->asked;
     w->update = calloc(1, sizeof *w->update);
     if (!w->update) return false;
-    dkv_request *kept = &w->update->asked;
-    *kept = *asked;
-    kept->key = kept->value = (dkv_slice){0};
-    kept->timeout_ms = kept->wait_ms = 0;
-    kept->begin_by_ms = 0;
-    kept->borrows = kept->is_spelled_out = false;
     w->update->needs_space = w->r.op == DKV_OP_COMMAND
                                  ? dkv_commands_needs(asked->commands).space
                                  : w->r.op == DKV_OP_PUT || w->r.op == DKV_OP_INCREMENT;
     w->update->gives_tickets = dkv_op_writes(w->r.op) && !asked->ticket.hlc && !asked->is_step &&
                                asked->condition != DKV_IF_WRITTEN && w->r.to.link != NOBODY;
-    w->chosen = (dkv_version){0};
-    w->r.level = dkv_op_level(w->r.op, w->r.level); /* other nodes may know another default */
+    asked->version = (dkv_version){0};
+    /* Other nodes may know another default. */
+    asked->level = w->r.level = dkv_op_level(w->r.op, w->r.level);
     return true;
-}
-
-dkv_request dkv_write_request(const write_request *w) {
-    dkv_request asked = w->update ? w->update->asked : (dkv_request){0};
-    asked.op = w->r.op;
-    asked.level = w->r.level;
-    asked.last_seen = w->last_seen;
-    asked.version = w->chosen;
-    asked.resent = w->resent;
-    asked.copies = w->copies;
-    asked.type = w->type;
-    asked.ttl_ms = w->ttl_ms;
-    asked.expires_ms = w->expires_ms;
-    asked.database = w->r.database;
-    asked.key = w->r.key;
-    asked.value = w->value;
-    return asked;
 }
 
 dkv_outcome dkv_write_outcome(const write_request *w, dkv_outcome outcome, dkv_slice *detail) {
     if (!dkv_op_writes(w->r.op)) return DKV_OUTCOME_NONE; /* see dkv_read_let_decide */
-    bool was_sent = w->update && w->update->asked.condition == DKV_IF_WRITTEN;
+    bool was_sent = w->update && w->asked.condition == DKV_IF_WRITTEN;
     if (!was_sent || outcome != DKV_OUTCOME_NOT_APPLIED) return outcome;
     *detail = dkv_slice_of(
         "the outcome of the write is unknown: replicas have got it, but a "

@@ -51,12 +51,12 @@ static void assert_outcome(const write_request *w, int err, dkv_outcome outcome)
     bool is_starting = w->r.phase == WRITE_STARTING;
     assert(w->r.phase != WRITE_LINGERING && !err == (outcome == DKV_OUTCOME_APPLIED));
     if (outcome == DKV_OUTCOME_NOT_APPLIED) {
-        bool asks_majority = w->update && w->update->asked.condition == DKV_IF_WRITTEN;
+        bool asks_majority = w->update && w->asked.condition == DKV_IF_WRITTEN;
         assert(is_starting && (dkv_version_is_none(w->version) || asks_majority));
     } else if (outcome == DKV_OUTCOME_APPLIED) {
         assert(!is_starting && dkv_replica_reaches(&w->r, CONFIRMED));
     } else {
-        assert(!is_starting || w->resent);
+        assert(!is_starting || w->asked.resent);
     }
 }
 
@@ -72,7 +72,7 @@ void dkv_write_reply_and_end(dkv_replica *replica, const dkv_moment *at, write_r
         .stale = w->stale,
         .has_newer = w->has_newer,
     };
-    if (w->borrows) reply.lent = dkv_replica_lend(replica, at);
+    if (w->asked.borrows) reply.lent = dkv_replica_lend(replica, at);
     if (w->r.phase == WRITE_STARTING) { /* name only the replicas that prevented it */
         bool any_failed = dkv_replica_count(&w->r, DKV_SET(FAILED)) > 0;
         progress stuck = any_failed ? FAILED : CONNECTING;
@@ -99,7 +99,7 @@ int dkv_write_expected_err(const dkv_replica *replica, const write_request *w, u
     const dkv_store *store = replica->options.store;
     if (dkv_replica_is_own(&w->r, i)) {
         int own_err =
-            dkv_store_admits(store, dkv_write_record_kind(w), w->r.key.len + w->value.len);
+            dkv_store_admits(store, dkv_write_record_kind(w), w->r.key.len + w->asked.value.len);
         return own_err ? own_err : dkv_store_admits_key(store, w->r.hash);
     }
     int err = dkv_peers_write_err(replica->options.peers, w->r.list[i]);

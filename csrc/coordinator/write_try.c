@@ -9,15 +9,15 @@ void dkv_write_begin_try(dkv_replica *replica, const dkv_moment *at, write_reque
                          bool is_forwarded) {
     dkv_update *u = w->update;
     if (!dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS)) {
-        if (u->gives_tickets) u->asked.ticket = (dkv_version){0};
+        if (u->gives_tickets) w->asked.ticket = (dkv_version){0};
         return;
     }
     if (u->is_on_time && at->effects->is_awaited(at->effects->user, w->r.to.id)) {
-        w->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+        w->asked.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     }
     if (!u->gives_tickets) return;
     bool is_in_vain = is_forwarded && u->refusals >= REFUSALS_MAX;
-    u->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_replica_issue_id(replica, at);
+    w->asked.ticket = is_in_vain ? (dkv_version){0} : dkv_replica_issue_id(replica, at);
 }
 
 /* At level ALL, no seal can succeed without all replicas. It can wait for one that restarts. */
@@ -34,10 +34,8 @@ static void doubt(dkv_replica *replica, const dkv_moment *at, write_request *w,
                   const dkv_reply *reply) {
     const dkv_update *u = w->update;
     bool is_entry = u->gives_tickets || !w->r.to.link;
-    if (!u->asked.ticket.hlc || !is_entry || !can_seal(replica, at, w)) return;
-    dkv_request asked = dkv_write_request(w);
-    asked.begin_by_ms = w->begin_by_ms;
-    asked.borrows = w->borrows;
+    if (!w->asked.ticket.hlc || !is_entry || !can_seal(replica, at, w)) return;
+    dkv_request asked = w->asked;
     asked.passes = 0;
     dkv_doubt_begin(replica, at, &w->r.to,
                     &(dkv_doubt_case){.asked = &asked,
@@ -60,8 +58,9 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
     bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
     bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
     if (may_wait && !w->value_lost) {
-        dkv_request asked = dkv_write_request(w);
+        dkv_request asked = w->asked;
         if (w->update && w->update->gives_tickets) asked.ticket = (dkv_version){0};
+        asked.in_bulk = asked.borrows = false;
         dkv_retry_later(replica, at, &w->r.to, w->r.waits_until_ns, &asked);
     } else if (is_unknown && w->update && !w->value_lost) {
         doubt(replica, at, w, reply);
