@@ -39,7 +39,6 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     if (!r) return NULL;
     uint8_t *key = (uint8_t *)r + size;
     memcpy(key, asked->key.data, asked->key.len);
-    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     r->is_write = !reads;
     r->to = to;
     r->op = asked->op;
@@ -49,8 +48,8 @@ static request *request_new(dkv_replica *replica, const dkv_moment *at, reply_to
     r->database = asked->database;
     r->key = (dkv_slice){key, asked->key.len};
     r->hash = hash;
-    r->deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms);
-    if (asked->wait_ms) r->waits_until_ns = at->now_ns + dkv_ns_of_ms(asked->wait_ms);
+    r->deadline_ns = dkv_kept_deadline_ns(at, asked);
+    r->waits_until_ns = dkv_kept_waits_until_ns(at, asked);
     dkv_request *own = reads ? &((read_request *)r)->asked : &((write_request *)r)->asked;
     *own = *asked;
     own->key = r->key;

@@ -47,15 +47,6 @@ void dkv_coordinator_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
 void dkv_coordinator_refuse_leaving(dkv_replica *replica, const dkv_moment *at, reply_to to,
                                     dkv_op op);
 
-/* A restart has prevented `asked`. If it may wait until `until_ns` (0: not at all), this function
- * copies it for the next try, and sets to->link to NOBODY. The caller then ends the request as
- * usual, and its reply goes nowhere. */
-void dkv_retry_later(dkv_replica *replica, const dkv_moment *at, reply_to *to, int64_t until_ns,
-                     const dkv_request *asked);
-
-/* The timeout of a forwarded request: the peer must answer before this node's deadline. */
-uint32_t dkv_forward_timeout_ms(const dkv_moment *at, int64_t deadline_ns);
-
 /* Takes a valid QUERY. */
 void dkv_query_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
                      const dkv_request *asked);

@@ -28,12 +28,10 @@
 typedef enum phase { SEALS, TRACES, REPEATS, REMAINS } phase;
 
 typedef struct doubt {
-    task task;         /* first: a task is cast to its doubt. Its timer is always set */
-    dkv_callee callee; /* gets the reply to its seal */
-    reply_to to;
-    phase phase; /* what it does next, or waits for */
-    bool may_repeat;
-    int64_t deadline_ns, waits_until_ns;
+    task task;             /* first: a task is cast to its doubt. Its timer is always set */
+    dkv_callee callee;     /* gets the reply to its seal */
+    dkv_kept_request kept; /* its slices are stored after the struct */
+    phase phase;           /* what it does next, or waits for */
     dkv_version attempt, seal;
     dkv_hlc fence;
     dkv_trace_body trace;
@@ -42,7 +40,6 @@ typedef struct doubt {
     dkv_kept_names holding, missing; /* of the seal, or of `reply` before that */
     dkv_reply reply;                 /* if the doubt remains; without slices */
     char detail[DKV_DETAIL_MAX];
-    dkv_request asked; /* its slices are stored after the struct */
 } doubt;
 
 /* ---- tickets ---- */
@@ -65,20 +62,20 @@ bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_versi
 /* ---- the end ---- */
 
 static bool is_transaction(const doubt *d) {
-    return d->asked.op == DKV_OP_TRANSACTION;
+    return d->kept.asked.op == DKV_OP_TRANSACTION;
 }
 
 static void doubt_del(dkv_replica *replica, task *t) {
     dkv_replica_task_remove(replica, t);
-    replica->kept_bytes -= dkv_request_bytes(&((doubt *)t)->asked);
+    replica->kept_bytes -= dkv_request_bytes(&((doubt *)t)->kept.asked);
     replica->counts.requests--;
     free(t);
 }
 
 static void end(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_reply *reply) {
     reply->is_decided = !is_transaction(d);
-    if (d->asked.borrows) reply->lent = dkv_replica_lend(replica, at);
-    dkv_replica_reply(replica, at, d->to, d->asked.op, reply);
+    if (d->kept.asked.borrows) reply->lent = dkv_replica_lend(replica, at);
+    dkv_kept_reply(replica, at, &d->kept, reply);
     doubt_del(replica, &d->task);
 }
 
@@ -91,7 +88,7 @@ static void remain(dkv_replica *replica, const dkv_moment *at, doubt *d) {
 
 static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_slice result) {
     dkv_reply reply = {.outcome = DKV_OUTCOME_APPLIED,
-                       .has_answers = dkv_op_has_answers(d->asked.op)};
+                       .has_answers = dkv_op_has_answers(d->kept.asked.op)};
     if (!dkv_receipt_read(result, &reply) ||
         (reply.has_answers && dkv_answers_check(reply.answers) < 0)) {
         snprintf(d->detail, sizeof d->detail,
@@ -102,7 +99,7 @@ static void answer(dkv_replica *replica, const dkv_moment *at, doubt *d, dkv_sli
     }
     dkv_replica_tell_end(replica, at, reply.expires_ms, &reply);
     if (!is_transaction(d)) reply.holding = dkv_kept_names_get(&d->holding);
-    if (d->asked.awaits_all) reply.missing = dkv_kept_names_get(&d->missing);
+    if (d->kept.asked.awaits_all) reply.missing = dkv_kept_names_get(&d->missing);
     replica->counts.traced++;
     end(replica, at, d, &reply);
 }
@@ -113,23 +110,22 @@ static bool is_awaited(const dkv_moment *at, reply_to to) {
 
 /* The try was not applied, and never will be. */
 static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t left_ms) {
-    dkv_request next = d->asked;
-    if (!d->may_repeat || !left_ms || !is_awaited(at, d->to)) {
+    dkv_request next = d->kept.asked;
+    if (!d->kept.gives_tickets || !left_ms || !is_awaited(at, d->kept.to)) {
         const char *why = "a failure has interrupted the request; nothing was written, try again";
         end(replica, at, d,
-            &(dkv_reply){.err = d->may_repeat ? DKV_ERR_DEADLINE : DKV_ERR_UNAVAILABLE,
+            &(dkv_reply){.err = d->kept.gives_tickets ? DKV_ERR_DEADLINE : DKV_ERR_UNAVAILABLE,
                          .outcome = DKV_OUTCOME_NOT_APPLIED,
                          .detail = dkv_slice_of(why),
-                         .stale = !d->may_repeat});
+                         .stale = !d->kept.gives_tickets});
         return;
     }
-    int64_t waits_ms = (d->waits_until_ns - at->now_ns) / DKV_NS_PER_MS;
     next.ticket = (dkv_version){0};
     next.timeout_ms = left_ms;
-    next.wait_ms = d->waits_until_ns && waits_ms > 0 ? (uint32_t)waits_ms : 0;
-    if (!d->to.link && !next.is_plain) next.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    next.wait_ms = dkv_kept_ms_until(at, d->kept.waits_until_ns);
+    if (!d->kept.to.link && !next.is_plain) next.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     replica->counts.repeated++;
-    replica->hooks.try_again(replica, at, d->to, &next);
+    replica->hooks.try_again(replica, at, d->kept.to, &next);
     doubt_del(replica, &d->task);
 }
 
@@ -137,7 +133,8 @@ static void repeat(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_
 static void go_to(dkv_replica *replica, const dkv_moment *at, doubt *d, phase next, uint64_t ms) {
     int64_t due_ns = at->now_ns + (ms ? dkv_ns_of_ms(ms) : 1);
     d->phase = next;
-    dkv_replica_task_wake(replica, &d->task, due_ns < d->deadline_ns ? due_ns : d->deadline_ns);
+    dkv_replica_task_wake(replica, &d->task,
+                          due_ns < d->kept.deadline_ns ? due_ns : d->kept.deadline_ns);
 }
 
 /* ---- sealing ---- */
@@ -169,11 +166,11 @@ static void seal(dkv_replica *replica, const dkv_moment *at, doubt *d, uint32_t 
     dkv_step step = {.kind = DKV_STEP_SEAL, .id = d->attempt};
     dkv_request asked = {.op = DKV_OP_COMMAND,
                          .is_step = true,
-                         .level = dkv_request_level(&d->asked),
+                         .level = dkv_request_level(&d->kept.asked),
                          .timeout_ms = left_ms,
-                         .awaits_all = d->asked.awaits_all,
-                         .database = d->asked.database,
-                         .key = d->asked.key};
+                         .awaits_all = d->kept.asked.awaits_all,
+                         .database = d->kept.asked.database,
+                         .key = d->kept.asked.key};
     if (is_transaction(d)) {
         dkv_decision_key(d->attempt, decision);
         asked.database = DKV_DATABASE_RESERVED;
@@ -265,8 +262,7 @@ static void doubt_answered(dkv_replica *replica, const dkv_moment *at, task *t, 
 
 static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     doubt *d = (doubt *)t;
-    int64_t left_ns = d->deadline_ns - at->now_ns;
-    uint32_t left_ms = left_ns > 0 ? (uint32_t)(left_ns / DKV_NS_PER_MS) : 0;
+    uint32_t left_ms = dkv_kept_ms_until(at, d->kept.deadline_ns);
     if (d->phase == REPEATS) {
         repeat(replica, at, d, left_ms);
         return;
@@ -285,26 +281,23 @@ static void doubt_due(dkv_replica *replica, const dkv_moment *at, task *t) {
 static const dkv_task_kind doubt_kind = {
     .answered = doubt_answered, .due = doubt_due, .del = doubt_del};
 
-void dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, reply_to *to,
-                     const dkv_doubt_case *known) {
-    const dkv_reply *reply = known->reply;
-    size_t len = dkv_request_bytes(known->asked);
-    if (at->now_ns >= known->deadline_ns || replica->kept_bytes + len > KEPT_BYTES_MAX) return;
+bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                     const dkv_reply *reply, dkv_version attempt) {
+    size_t len = dkv_request_bytes(&kept->asked);
+    if (at->now_ns >= kept->deadline_ns || replica->kept_bytes + len > KEPT_BYTES_MAX) return false;
     doubt *d = DKV_PLANTED(STAY_IN_DOUBT) ? NULL : malloc(sizeof *d + len);
-    if (!d) return;
-    *d = (doubt){.callee = {.reply = sealed},
-                 .to = *to,
-                 .may_repeat = known->may_repeat,
-                 .deadline_ns = known->deadline_ns,
-                 .waits_until_ns = known->waits_until_ns,
-                 .attempt = known->attempt,
-                 .trace.ticket = known->asked->ticket,
-                 .reply = {.err = reply->err, .outcome = reply->outcome, .version = reply->version},
-                 .asked = *known->asked};
-    dkv_request_move(&d->asked, (uint8_t *)(d + 1));
+    if (!d) return false;
+    *d =
+        (doubt){.callee = {.reply = sealed},
+                .kept = *kept,
+                .attempt = attempt,
+                .trace.ticket = kept->asked.ticket,
+                .reply = {.err = reply->err, .outcome = reply->outcome, .version = reply->version}};
+    dkv_request_move(&d->kept.asked, (uint8_t *)(d + 1));
     if (!is_transaction(d)) {
-        d->fence = reply->version.hlc ? reply->version.hlc : fence_of(d->asked.ticket);
-        d->trace.start = reply->version.hlc ? reply->version.hlc - 1 : start_of(d->asked.ticket);
+        d->fence = reply->version.hlc ? reply->version.hlc : fence_of(d->kept.asked.ticket);
+        d->trace.start =
+            reply->version.hlc ? reply->version.hlc - 1 : start_of(d->kept.asked.ticket);
     }
     dkv_kept_names_set(&d->holding, &reply->holding);
     dkv_kept_names_set(&d->missing, &reply->missing);
@@ -315,14 +308,14 @@ void dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, reply_to *to,
     if (dkv_replica_task_add(replica, &d->task, &doubt_kind) ||
         dkv_replica_task_set_timer(replica, &d->task, at->now_ns + 1)) {
         doubt_del(replica, &d->task);
-        return;
+        return false;
     }
-    to->link = NOBODY;
+    return true;
 }
 
 void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,
                    const dkv_request *asked) {
-    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    dkv_kept_request kept = dkv_kept_of(at, to, asked);
     const char *why =
         "the outcome of the write is unknown: its node has stopped answering, and the replicas "
         "cannot tell what has become of it; " DKV_ADVICE_UNKNOWN;
@@ -331,11 +324,7 @@ void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,
     bool can = dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
                replica->counts.requests < DKV_REQUESTS_MAX && asked->ticket.hlc && !to.link &&
                dkv_request_is_decided(asked) && asked->op != DKV_OP_TRANSACTION;
-    if (can) {
-        dkv_doubt_begin(replica, at, &to,
-                        &(dkv_doubt_case){.asked = asked,
-                                          .reply = &reply,
-                                          .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms)});
+    if (!can || !dkv_doubt_begin(replica, at, &kept, &reply, (dkv_version){0})) {
+        dkv_kept_reply(replica, at, &kept, &reply);
     }
-    dkv_replica_reply(replica, at, to, asked->op, &reply);
 }

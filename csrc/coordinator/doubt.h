@@ -26,6 +26,7 @@
 #ifndef DKV_COORDINATOR_DOUBT_H
 #define DKV_COORDINATOR_DOUBT_H
 
+#include "replica/kept.h"
 #include "replica/state.h"
 
 #define DKV_TICKET_EARLY_MS 100u
@@ -33,19 +34,11 @@
 /* Rule 1. Any ballot may run an update without a ticket. */
 bool dkv_ticket_allows(const dkv_replica *replica, dkv_version ticket, dkv_version ballot);
 
-/* What the entry node knows of a try. */
-typedef struct dkv_doubt_case {
-    const dkv_request *asked; /* with the ticket */
-    const dkv_reply *reply;   /* the answer if the doubt remains; with the ballot, if it is known */
-    dkv_version attempt;      /* of a transaction */
-    bool may_repeat;          /* the ticket is this node's */
-    int64_t deadline_ns, waits_until_ns;
-} dkv_doubt_case;
-
-/* Takes the request over if there is time and memory: copies it, and sets to->link to NOBODY. The
- * caller then ends the request as usual, and its reply goes nowhere. */
-void dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, reply_to *to,
-                     const dkv_doubt_case *known);
+/* Takes a copy of the request over, with the ticket of its latest try. Returns false if there is no
+ * time or no memory. `reply` is the answer if the doubt remains; it has the ballot, if that is
+ * known. `attempt`: of a transaction, see rule 8. */
+bool dkv_doubt_begin(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                     const dkv_reply *reply, dkv_version attempt);
 
 /* Takes a valid request with `is_repeated`. */
 void dkv_doubt_ask(dkv_replica *replica, const dkv_moment *at, reply_to to,

@@ -15,10 +15,27 @@
  *    replicas itself, and remembers which one has worked.
  * e. Neither is a write that only a restart prevents: all replicas would refuse it (restart.h).
  * f. An update that has come too late for its ticket is tried again, at any replica (doubt.h). */
+#include "coordinator/forward.h"
+
 #include "base/err.h"
 #include "coordinator/internal.h"
-#include "coordinator/meeting.h"
 #include "coordinator/restart.h"
+
+void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                      uint64_t id, const dkv_way *way) {
+    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = id, .forward = kept->asked};
+    dkv_request *asked = &message.forward;
+    uint32_t left_ms = dkv_kept_ms_until(at, kept->deadline_ns);
+    asked->timeout_ms = left_ms ? left_ms - left_ms / 16 : 1;
+    if (!asked->begin_by_ms && asked->op != DKV_OP_QUERY) {
+        asked->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+    }
+    asked->passes = way->passes;
+    asked->avoids = way->avoids;
+    asked->borrows = false; /* this node lends the versions */
+    asked->any_type &= dkv_has(replica->options.features->level, DKV_FEATURE_TYPES);
+    dkv_peers_send(replica->options.peers, at, way->member, &message);
+}
 
 static dkv_pace *pace_of(const dkv_replica *replica, const write_request *w, unsigned i) {
     return dkv_peers_pace(replica->options.peers, w->r.list[i]);
@@ -60,14 +77,10 @@ int dkv_forward_find_other(const write_request *w, progress wanted) {
     return -1;
 }
 
-uint32_t dkv_forward_timeout_ms(const dkv_moment *at, int64_t deadline_ns) {
-    int64_t left_ms = (deadline_ns - at->now_ns) / DKV_NS_PER_MS;
-    return left_ms > 0 ? (uint32_t)(left_ms - left_ms / 16) : 1;
-}
-
 void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i) {
     bool is_last = w->update && dkv_has_homes(replica);
-    dkv_way way = {.place = (uint8_t)i, .passes = is_last ? DKV_PASSES_MAX : 0};
+    dkv_way way = {
+        .place = (uint8_t)i, .member = w->r.list[i], .passes = is_last ? DKV_PASSES_MAX : 0};
     dkv_forward_meet(replica, at, w, &way);
 }
 
@@ -75,21 +88,12 @@ void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request 
                       const dkv_way *way) {
     unsigned i = way->place;
     if (w->update) dkv_write_begin_try(replica, at, w, true);
-    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = w->r.task.id};
-    message.forward = w->asked;
-    message.forward.borrows = false;
-    message.forward.passes = way->passes;
-    message.forward.avoids = way->avoids;
-    if (!dkv_has(replica->options.features->level, DKV_FEATURE_TYPES))
-        message.forward.any_type = false;
-    message.forward.timeout_ms = dkv_forward_timeout_ms(at, w->r.deadline_ns);
-    message.forward.begin_by_ms =
-        w->asked.begin_by_ms ? w->asked.begin_by_ms : at->wall_ms + DKV_BEGIN_MS;
+    dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
     w->r.phase = WRITE_FORWARDED;
     w->r.progress[i] = ASKED;
     w->forwarding.tried |= (uint16_t)(1u << i);
     w->forwarding.sent_ns = at->now_ns;
-    dkv_peers_send(replica->options.peers, at, w->r.list[i], &message);
+    dkv_forward_kept(replica, at, &kept, w->r.task.id, way);
     if (dkv_forward_may_repeat(w) || w->r.waits_until_ns || w->update) {
         w->value_lost = dkv_write_keep_value(w) != DKV_OK;
     } else {

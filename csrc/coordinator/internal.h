@@ -18,7 +18,7 @@
  * - query.c: commands that only read; level1.h: commands at feature level 1
  * - listing.c: one client's request for a list of keys
  * - reclaim.c: frees a disk that is full of expired values
- * - restart.h: planned restarts; retry.c: requests that wait for one
+ * - restart.h: planned restarts; retry.h: whether a request of any kind is tried again
  * - serve.c: peers' requests */
 #ifndef DKV_COORDINATOR_INTERNAL_H
 #define DKV_COORDINATOR_INTERNAL_H
@@ -27,6 +27,7 @@
 #include "coordinator/coordinator.h"
 #include "coordinator/journal.h"
 #include "coordinator/steps.h"
+#include "replica/kept.h"
 #include "store/origins.h"
 
 #define CANCELLED_MAX 1024u
@@ -146,6 +147,14 @@ typedef struct request {
     uint16_t list[DKV_REPLICAS_MAX];
     uint8_t progress[DKV_REPLICAS_MAX]; /* by place in `list` */
 } request;
+
+/* A read or a write, as it is forwarded or repeated. Borrows the slices of `asked`. */
+static inline dkv_kept_request dkv_request_kept(const request *r, const dkv_request *asked) {
+    return (dkv_kept_request){.to = r->to,
+                              .asked = *asked,
+                              .deadline_ns = r->deadline_ns,
+                              .waits_until_ns = r->waits_until_ns};
+}
 
 /* What only writes have on which a majority decides (update.c), and reads that go the same way. */
 typedef struct dkv_update {

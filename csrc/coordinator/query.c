@@ -25,6 +25,7 @@
 #include "base/err.h"
 #include "base/owner.h"
 #include "coordinator/edit.h"
+#include "coordinator/forward.h"
 #include "coordinator/internal.h"
 #include "coordinator/restart.h"
 #include "heal/sweeps.h"
@@ -44,10 +45,9 @@ typedef struct loading {
 } loading;
 
 typedef struct dkv_query {
-    task task;         /* first: a task is cast to its query */
-    dkv_callee callee; /* gets the reply to its get */
-    reply_to to;
-    int64_t deadline_ns;
+    task task;             /* first: a task is cast to its query */
+    dkv_callee callee;     /* gets the reply to its get */
+    dkv_kept_request kept; /* its key and commands are stored after the struct */
     query_phase phase;
     uint64_t line;         /* equal for queries that need the same get */
     unsigned ahead;        /* overlapping gets of the key before its own, up to SINGLE_GETS */
@@ -56,7 +56,6 @@ typedef struct dkv_query {
     dkv_rerun rerun;
     loading *loading; /* NULL: it has lacked no page of its root */
     unsigned gone;
-    dkv_request asked; /* its key and commands are stored after the struct */
 } dkv_query;
 
 static void drop_loading(dkv_replica *replica, dkv_query *q) {
@@ -70,12 +69,12 @@ static void drop_loading(dkv_replica *replica, dkv_query *q) {
 static void query_del(dkv_replica *replica, task *t) {
     dkv_query *q = (dkv_query *)t;
     drop_loading(replica, q);
-    replica->kept_bytes -= q->asked.commands.len;
+    replica->kept_bytes -= q->kept.asked.commands.len;
     free(q);
 }
 
 static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
-    dkv_replica_reply(replica, at, q->to, q->asked.op, reply);
+    dkv_kept_reply(replica, at, &q->kept, reply);
     dkv_replica_task_remove(replica, &q->task);
     query_del(replica, &q->task);
 }
@@ -95,7 +94,7 @@ static bool suspend(dkv_replica *replica, dkv_query *q, query_phase phase, int64
 }
 
 static void resume(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    int64_t left_ms = (q->deadline_ns - at->now_ns) / DKV_NS_PER_MS;
+    uint32_t left_ms = dkv_kept_ms_until(at, q->kept.deadline_ns);
     dkv_timers_cancel(&replica->timers, &q->task.timer);
     if (q->phase == RIDES) {
         q->previous->next = q->next;
@@ -104,19 +103,19 @@ static void resume(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     }
     q->phase = RUNS;
     replica->counts.requests--;
-    q->asked.timeout_ms = left_ms > 0 ? (uint32_t)left_ms : 1;
-    if (q->asked.wait_ms) q->asked.wait_ms = q->asked.timeout_ms;
+    q->kept.asked.timeout_ms = left_ms ? left_ms : 1;
+    if (q->kept.asked.wait_ms) q->kept.asked.wait_ms = q->kept.asked.timeout_ms;
 }
 
 /* ---- at this node ---- */
 
 static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    dkv_request next = q->asked;
+    dkv_request next = q->kept.asked;
     next.op = DKV_OP_GET;
     next.value = (dkv_slice){0};
     next.any_type = true;
     if (DKV_PLANTED(QUERY_ONE_REPLICA)) next.level = DKV_LEVEL_ONE, next.failover = true;
-    reply_to to = q->to;
+    reply_to to = q->kept.to;
     to.callee = &q->callee;
     dkv_coordinator_begin(replica, at, to, &next);
 }
@@ -129,8 +128,8 @@ static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
 /* Lets the query ride, wait, or begin its get. */
 static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     dkv_query *leader = dkv_map_get(&replica->coordinator->leaders, q->line);
-    if (leader && leader->phase == WAITS && needs_same_get(&leader->asked, &q->asked) &&
-        suspend(replica, q, RIDES, q->deadline_ns)) {
+    if (leader && leader->phase == WAITS && needs_same_get(&leader->kept.asked, &q->kept.asked) &&
+        suspend(replica, q, RIDES, q->kept.deadline_ns)) {
         q->next = leader;
         q->previous = leader->previous;
         q->previous->next = leader->previous = q;
@@ -143,7 +142,7 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
     if (leader && q->ahead < SINGLE_GETS) q->ahead = leader->ahead + (leader->ahead < SINGLE_GETS);
     int64_t until_ns = at->now_ns + (leader ? dkv_ns_of_ms(replica->options.timing.attempt_ms) : 1);
     bool waits = !dkv_map_set(&replica->coordinator->leaders, q->line, q) &&
-                 q->ahead == SINGLE_GETS && until_ns < q->deadline_ns &&
+                 q->ahead == SINGLE_GETS && until_ns < q->kept.deadline_ns &&
                  suspend(replica, q, WAITS, until_ns);
     if (waits && leader) leader->successor_id = q->task.id;
     if (!waits) get(replica, at, q);
@@ -172,8 +171,8 @@ static dkv_version version_of(const dkv_reply *got) {
 static dkv_edit edit_of(const dkv_query *q, const dkv_reply *got) {
     bool is_hidden = got->err && got->is_decided && dkv_version_is_none(got->version) &&
                      !DKV_PLANTED(WATCH_PAST_LOCK);
-    dkv_record record = {.database = q->asked.database,
-                         .key = q->asked.key,
+    dkv_record record = {.database = q->kept.asked.database,
+                         .key = q->kept.asked.key,
                          .value = got->value,
                          .version = is_hidden ? DKV_VERSION_UNKNOWN : version_of(got),
                          .kind = got->err ? DKV_KIND_TOMBSTONE : DKV_KIND_VALUE,
@@ -195,7 +194,7 @@ static bool load_pages(dkv_replica *replica, const dkv_moment *at, dkv_query *q,
         l->query = q;
     }
     return !dkv_workspace_load(replica, at, &q->loading->workspace, pages_loaded) &&
-           suspend(replica, q, LOADS, q->deadline_ns);
+           suspend(replica, q, LOADS, q->kept.deadline_ns);
 }
 
 /* Ends a query, given the reply to a get, or lets it load pages. */
@@ -214,10 +213,10 @@ static void answer_query(dkv_replica *replica, const dkv_moment *at, dkv_query *
     edit->workspace = q->loading ? &q->loading->workspace : &first;
     dkv_workspace_begin_run(replica, edit->workspace);
     edit->workspace->pages.is_for_query = true;
-    reply.err = dkv_edit_commands(replica, at, edit, &q->asked, now, &q->rerun, &answers, &why,
+    reply.err = dkv_edit_commands(replica, at, edit, &q->kept.asked, now, &q->rerun, &answers, &why,
                                   &reply.reason);
     if (edit->workspace->pages.has_handle)
-        dkv_sweeps_delay(replica, at, dkv_request_hash(&q->asked).token);
+        dkv_sweeps_delay(replica, at, dkv_request_hash(&q->kept.asked).token);
     if (reply.err) reply.detail = dkv_slice_of(why);
     if (!reply.err) reply.watch = dkv_watch_of(replica, version_of(got), !got->err);
     reply.answers = dkv_buf_slice(&answers);
@@ -257,7 +256,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
                       const dkv_reply *got) {
     dkv_query *leader = DKV_OWNER(callee, dkv_query, callee);
     bool concerns_leader = got->err == DKV_ERR_DEADLINE || got->err == DKV_ERR_CANCELLED ||
-                           (got->restarting && leader->asked.wait_ms);
+                           (got->restarting && leader->kept.asked.wait_ms);
     dkv_edit edit = edit_of(leader, got);
     make_way(replica, at, leader);
     for (dkv_query *q = leader->next, *next; q != leader; q = next) {
@@ -292,16 +291,12 @@ static int find_replica(dkv_replica *replica, const dkv_moment *at, const dkv_re
 }
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    bool may = !q->to.link && dkv_has(replica->options.features->level, DKV_FEATURE_COMMANDS);
-    int peer = may ? find_replica(replica, at, &q->asked) : -1;
+    bool may = !q->kept.to.link && dkv_has(replica->options.features->level, DKV_FEATURE_COMMANDS);
+    int peer = may ? find_replica(replica, at, &q->kept.asked) : -1;
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
-    if (peer < 0 || until_ns >= q->deadline_ns) return false;
+    if (peer < 0 || until_ns >= q->kept.deadline_ns) return false;
     if (!suspend(replica, q, FORWARDED, until_ns)) return false;
-    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = q->task.id, .forward = q->asked};
-    message.forward.timeout_ms = dkv_forward_timeout_ms(at, q->deadline_ns);
-    message.forward.wait_ms = 0;
-    message.forward.borrows = false;
-    dkv_peers_send(replica->options.peers, at, (uint16_t)peer, &message);
+    dkv_forward_kept(replica, at, &q->kept, q->task.id, &(dkv_way){.member = (uint16_t)peer});
     return true;
 }
 
@@ -345,21 +340,17 @@ static dkv_query *query_new(dkv_replica *replica, const dkv_moment *at, reply_to
     if (replica->kept_bytes + len > KEPT_BYTES_MAX) return NULL;
     dkv_query *q = malloc(sizeof *q + key_len + len);
     if (!q) return NULL;
-    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     *q = (dkv_query){.callee = {get_ended, .stands_for_client = true},
-                     .to = to,
-                     .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms),
-                     .asked = *asked};
+                     .kept = dkv_kept_of(at, to, asked)};
     q->next = q->previous = q;
     uint8_t *bytes = (uint8_t *)(q + 1);
     memcpy(bytes, asked->key.data, key_len);
     if (len) memcpy(bytes + key_len, asked->commands.data, len);
-    q->asked.key.data = bytes;
-    q->asked.commands.data = bytes + key_len;
-    q->asked.level = dkv_request_level(asked);
-    q->line = dkv_request_hash(asked).token + UINT64_C(2) * q->asked.level + !asked->wait_ms;
-    q->asked.timeout_ms = timeout_ms;
-    q->asked.is_spelled_out = false;
+    q->kept.asked.key.data = bytes;
+    q->kept.asked.commands.data = bytes + key_len;
+    q->kept.asked.level = dkv_request_level(asked);
+    q->line = dkv_request_hash(asked).token + UINT64_C(2) * q->kept.asked.level + !asked->wait_ms;
+    q->kept.asked.is_spelled_out = false;
     if (dkv_replica_task_add(replica, &q->task, &query_kind)) {
         free(q);
         return NULL;

@@ -8,6 +8,7 @@
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
 #include "coordinator/restart.h"
+#include "coordinator/retry.h"
 #include "coordinator/steps.h"
 #include "heal/heal.h"
 #include "heal/horizon.h"
@@ -136,8 +137,8 @@ void dkv_read_fail(dkv_replica *replica, const dkv_moment *at, read_request *q, 
     dkv_reply reply = {.err = err, .missing = missing, .detail = dkv_slice_of(detail)};
     if (err == DKV_ERR_NOT_FOUND) reply.watch.version = q->version;
     reply.restarting = err == DKV_ERR_UNAVAILABLE && dkv_restart_prevents(replica, at, &q->r);
-    if (reply.restarting) dkv_retry_later(replica, at, &q->r.to, q->r.waits_until_ns, &q->asked);
-    dkv_replica_reply(replica, at, q->r.to, q->r.op, &reply);
+    dkv_kept_request kept = dkv_request_kept(&q->r, &q->asked);
+    dkv_retry_or_reply(replica, at, &kept, (dkv_ended_try){.reply = &reply});
     end(replica, at, q);
 }
 

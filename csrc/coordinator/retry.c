@@ -1,19 +1,15 @@
-/* Requests that wait in this node until a replica is back (restart.h, rule 5). Their clients do not
- * try them again by themselves: those of Redis, and of unary calls.
- *
- * Each try is a new request, with the current cluster map, and a new version and end. A request
- * that waits counts as one in flight. */
+#include "coordinator/retry.h"
+
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "coordinator/doubt.h"
 #include "coordinator/internal.h"
 #include "model/retry.h"
 
 typedef struct retry {
-    task task; /* first: a task is cast to its retry */
-    reply_to to;
-    int64_t until_ns;
-    dkv_request request; /* its slices are stored after the struct */
+    task task;             /* first: a task is cast to its retry */
+    dkv_kept_request kept; /* its slices are stored after the struct */
 } retry;
 
 static bool is_awaited(const dkv_moment *at, reply_to to) {
@@ -21,41 +17,55 @@ static bool is_awaited(const dkv_moment *at, reply_to to) {
 }
 
 static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
-    retry *due = (retry *)t;
-    dkv_request *next = &due->request;
+    dkv_kept_request *kept = &((retry *)t)->kept;
+    dkv_request *next = &kept->asked;
     dkv_replica_task_remove(replica, t);
     replica->counts.requests--;
-    int64_t left_ms = (due->until_ns - at->now_ns) / DKV_NS_PER_MS;
-    if (left_ms <= 0 || !is_awaited(at, due->to)) {
-        dkv_replica_refuse(replica, at, due->to, next->op, DKV_ERR_DEADLINE,
+    uint32_t left_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
+    if (!left_ms || !is_awaited(at, kept->to)) {
+        dkv_replica_refuse(replica, at, kept->to, next->op, DKV_ERR_DEADLINE,
                            "the request was given up while it waited for the restart of a replica; "
                            "nothing was written");
     } else {
-        next->timeout_ms = next->wait_ms = (uint32_t)left_ms;
+        next->timeout_ms = next->wait_ms = left_ms;
+        if (kept->gives_tickets) next->ticket = (dkv_version){0};
         if (next->ttl_ms) next->expires_ms = 0;
         if (dkv_op_writes(next->op)) next->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
-        replica->hooks.try_again(replica, at, due->to, next);
+        replica->hooks.try_again(replica, at, kept->to, next);
     }
-    free(due);
+    free(t);
 }
 
 static const dkv_task_kind retry_kind = {.due = retry_due};
 
-void dkv_retry_later(dkv_replica *replica, const dkv_moment *at, reply_to *to, int64_t until_ns,
-                     const dkv_request *asked) {
-    if (!until_ns || replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return;
+/* Rule 2. Returns false if the request cannot wait. */
+static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept) {
+    int64_t until_ns = kept->waits_until_ns;
+    if (!until_ns || replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return false;
     int64_t pause_ns = dkv_retry_pause_ns(until_ns - at->now_ns, dkv_rand_next(&replica->rand));
-    if (!pause_ns || !is_awaited(at, *to)) return;
-    retry *later = malloc(sizeof *later + dkv_request_bytes(asked));
-    if (!later) return;
-    *later = (retry){.to = *to, .until_ns = until_ns, .request = *asked};
-    dkv_request_move(&later->request, (uint8_t *)(later + 1));
+    if (!pause_ns || !is_awaited(at, kept->to)) return false;
+    retry *later = malloc(sizeof *later + dkv_request_bytes(&kept->asked));
+    if (!later) return false;
+    *later = (retry){.kept = *kept};
+    dkv_request_move(&later->kept.asked, (uint8_t *)(later + 1));
     if (dkv_replica_task_set_timer(replica, &later->task, at->now_ns + pause_ns) ||
         dkv_replica_task_add(replica, &later->task, &retry_kind)) {
         dkv_replica_task_remove(replica, &later->task);
         free(later);
-        return;
+        return false;
     }
     replica->counts.requests++;
-    to->link = NOBODY;
+    return true;
+}
+
+void dkv_retry_or_reply(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
+                        dkv_ended_try ended) {
+    bool waits = ended.reply->restarting;
+    if (ended.reply->outcome == DKV_OUTCOME_UNKNOWN) {
+        waits = DKV_PLANTED(RETRY_UNKNOWN) && kept->asked.op != DKV_OP_TRANSACTION;
+    }
+    bool is_taken =
+        waits ? retry_later(replica, at, kept)
+              : ended.is_in_doubt && dkv_doubt_begin(replica, at, kept, ended.reply, ended.attempt);
+    if (!is_taken) dkv_kept_reply(replica, at, kept, ended.reply);
 }

@@ -1,7 +1,7 @@
-/* The tries of a write at its entry node: how one begins, and whether another one follows its
- * reply. That is so after a restart (retry.c), and may be after a doubt (doubt.h). */
-#include "coordinator/doubt.h"
+/* The tries of a write at its entry node: how one begins, and whether its end leaves a doubt
+ * (doubt.h). retry.h decides what follows. */
 #include "coordinator/internal.h"
+#include "coordinator/retry.h"
 
 #define REFUSALS_MAX 3u /* doubt.h, rule 1 */
 
@@ -30,19 +30,11 @@ static bool can_seal(const dkv_replica *replica, const dkv_moment *at, const wri
     return true;
 }
 
-static void doubt(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                  const dkv_reply *reply) {
-    const dkv_update *u = w->update;
-    bool is_entry = u->gives_tickets || !w->r.to.link;
-    if (!w->asked.ticket.hlc || !is_entry || !can_seal(replica, at, w)) return;
-    dkv_request asked = w->asked;
-    asked.passes = 0;
-    dkv_doubt_begin(replica, at, &w->r.to,
-                    &(dkv_doubt_case){.asked = &asked,
-                                      .reply = reply,
-                                      .may_repeat = u->gives_tickets,
-                                      .deadline_ns = w->r.deadline_ns,
-                                      .waits_until_ns = w->r.waits_until_ns});
+static bool is_in_doubt(const dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                        const dkv_reply *reply) {
+    if (reply->outcome != DKV_OUTCOME_UNKNOWN || !w->update || w->value_lost) return false;
+    bool is_entry = w->update->gives_tickets || !w->r.to.link;
+    return w->asked.ticket.hlc && is_entry && can_seal(replica, at, w);
 }
 
 static bool blame_limit(const dkv_update *u, const dkv_reply *reply, dkv_reply *out) {
@@ -55,15 +47,11 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
                      const dkv_reply *reply) {
     dkv_reply blamed;
     if (w->update && blame_limit(w->update, reply, &blamed)) reply = &blamed;
-    bool is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN;
-    bool may_wait = is_unknown ? DKV_PLANTED(RETRY_UNKNOWN) : reply->restarting;
-    if (may_wait && !w->value_lost) {
-        dkv_request asked = w->asked;
-        if (w->update && w->update->gives_tickets) asked.ticket = (dkv_version){0};
-        asked.in_bulk = asked.borrows = false;
-        dkv_retry_later(replica, at, &w->r.to, w->r.waits_until_ns, &asked);
-    } else if (is_unknown && w->update && !w->value_lost) {
-        doubt(replica, at, w, reply);
-    }
-    dkv_replica_reply(replica, at, w->r.to, w->r.op, reply);
+    dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
+    kept.gives_tickets = w->update && w->update->gives_tickets;
+    kept.asked.passes = 0;
+    if (w->value_lost) kept.waits_until_ns = 0;
+    if (reply->restarting) kept.asked.in_bulk = kept.asked.borrows = false;
+    dkv_retry_or_reply(replica, at, &kept,
+                       (dkv_ended_try){reply, .is_in_doubt = is_in_doubt(replica, at, w, reply)});
 }

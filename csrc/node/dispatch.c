@@ -10,6 +10,7 @@
 #include "coordinator/level1.h"
 #include "coordinator/meeting.h"
 #include "coordinator/restart.h"
+#include "coordinator/retry.h"
 #include "coordinator/steps.h"
 #include "heal/arrivals.h"
 #include "heal/heal.h"
@@ -91,10 +92,8 @@ static void refuse_for_level(dkv_replica *replica, const dkv_moment *at, reply_t
     if (dkv_op_writes(asked->op)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
     reply.restarting = features->founds && needed <= features->promised;
     if (reply.restarting) reply.err = DKV_ERR_UNAVAILABLE;
-    if (reply.restarting && asked->wait_ms) {
-        dkv_retry_later(replica, at, &to, at->now_ns + dkv_ns_of_ms(asked->wait_ms), asked);
-    }
-    dkv_replica_reply(replica, at, to, asked->op, &reply);
+    dkv_kept_request kept = dkv_kept_of(at, to, asked);
+    dkv_retry_or_reply(replica, at, &kept, (dkv_ended_try){.reply = &reply});
 }
 
 static unsigned higher(unsigned a, unsigned b) {

@@ -220,7 +220,7 @@ static void begin_unlocking(dkv_replica *replica, const dkv_moment *at, dkv_atte
 }
 
 static void hold_line(const dkv_moment *at, dkv_line *line, const dkv_transaction *t) {
-    uint32_t conflicts = t->asked.conflicts;
+    uint32_t conflicts = t->kept.asked.conflicts;
     if (conflicts < HOLD_CONFLICTS || conflicts < line->awaited || DKV_PLANTED(FAVOUR_FAST)) return;
     line->awaited = conflicts + (conflicts < UINT32_MAX);
     uint32_t hold_ms = conflicts < HOLD_MAX_MS / HOLD_MS ? conflicts * HOLD_MS : HOLD_MAX_MS;
@@ -417,7 +417,7 @@ static int make_parts(const dkv_attempt *a, parts *made) {
     for (const dkv_transaction *t = a->members.first; !err && t; t = t->next) {
         if (!t->has_changed || !dkv_transaction_needs_notice(t)) continue;
         assert((t->noticed.hlc || DKV_PLANTED(COMMIT_UNNOTICED)) && "rule 14");
-        err = dkv_receipt_add(&made->receipts, t->asked.ticket,
+        err = dkv_receipt_add(&made->receipts, t->kept.asked.ticket,
                               &(dkv_reply){.answers = dkv_buf_slice(&t->answers)});
     }
     return err;
@@ -716,7 +716,7 @@ void dkv_attempt_begin(dkv_replica *replica, const dkv_moment *at, dkv_line *lin
     }
     a->line = line;
     line->attempt = a;
-    a->level = first->asked.level;
+    a->level = first->kept.asked.level;
     a->is_cautious = first->is_cautious;
     a->is_large = first->is_large;
     a->until_ns = dkv_replica_patient_until(replica, at->now_ns);

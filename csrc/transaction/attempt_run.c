@@ -75,7 +75,7 @@ static bool holds(const dkv_slot *slot, const dkv_expectation *condition) {
 }
 
 static bool all_hold(const dkv_transaction *t) {
-    for (dkv_slice list = t->asked.conditions; list.len;) {
+    for (dkv_slice list = t->kept.asked.conditions; list.len;) {
         dkv_expectation condition = dkv_conditions_next(&list);
         dkv_slot *slot = slot_of(t, &condition);
         slot->is_watched |= condition.kind == DKV_EXPECT_WATCH;
@@ -87,7 +87,7 @@ static bool all_hold(const dkv_transaction *t) {
 /* The client can do without these values, so errors do not matter. */
 static void tell_values(dkv_replica *replica, dkv_transaction *t) {
     dkv_answers told = {0};
-    for (dkv_slice list = t->asked.conditions; list.len;) {
+    for (dkv_slice list = t->kept.asked.conditions; list.len;) {
         dkv_expectation condition = dkv_conditions_next(&list);
         const dkv_value *value = &slot_of(t, &condition)->edit.value;
         dkv_answer answer = {.kind = value->is_present ? DKV_ANSWER_NIL_ARRAY : DKV_ANSWER_NIL};
@@ -131,7 +131,7 @@ static dkv_value copy_of(const dkv_attempt *a, const dkv_slot *slot) {
 static fate add_key(run *r, uint8_t database, dkv_slice key, dkv_key_hash hash, dkv_slot **out) {
     dkv_transaction *t = r->t;
     dkv_attempt *a = r->attempt;
-    if (!dkv_grant_allows(t->asked.grant, database, key, false)) {
+    if (!dkv_grant_allows(t->kept.asked.grant, database, key, false)) {
         return fail(t, DKV_ERR_PERMISSION,
                     "a script has touched a key that the user may not read; nothing was changed");
     }
@@ -229,14 +229,14 @@ static fate run_commands(run *r) {
                            .lack = &lack,
                            .pages = pages,
                            .publications = &r->publications,
-                           .grant = t->asked.grant,
+                           .grant = t->kept.asked.grant,
                            .stop = &t->stop};
     size_t lacks = pages->lacks;
     r->strayed = HAS_RESULT;
     r->publications.len = 0;
     dkv_pages_begin_request(pages);
-    bool has_ended = dkv_keyspace_run(&keyspace, &context, t->asked.database, t->asked.commands,
-                                      DKV_EDIT_WORK_MAX, &r->answers);
+    bool has_ended = dkv_keyspace_run(&keyspace, &context, t->kept.asked.database,
+                                      t->kept.asked.commands, DKV_EDIT_WORK_MAX, &r->answers);
     dkv_map_free(&index.by_checksum);
     free_strays(r);
     r->work += keyspace.work;
@@ -277,7 +277,7 @@ static void check_answers(dkv_replica *replica, dkv_transaction *t, dkv_slice li
 /* After WATCH, Celery moves a job back into its queue. If that is full, the job must stay. Returns
  * the sentence for the client, or NULL. */
 static const char *overflow_after_watch(const dkv_transaction *t, dkv_slice answers) {
-    dkv_slice conditions = t->asked.conditions, error = dkv_slice_of(DKV_VALUE_TOO_LARGE);
+    dkv_slice conditions = t->kept.asked.conditions, error = dkv_slice_of(DKV_VALUE_TOO_LARGE);
     if (!conditions.len || dkv_conditions_next(&conditions).kind != DKV_EXPECT_WATCH) return NULL;
     while (answers.len) {
         dkv_answer answer = dkv_answers_next(&answers);
@@ -294,7 +294,7 @@ static const char *overflow_after_watch(const dkv_transaction *t, dkv_slice answ
 }
 
 static dkv_value receipt_of(const dkv_transaction *t, dkv_time now) {
-    uint64_t ttl_ms = t->asked.ttl_ms ? t->asked.ttl_ms : DKV_RECEIPT_DEFAULT_MS;
+    uint64_t ttl_ms = t->kept.asked.ttl_ms ? t->kept.asked.ttl_ms : DKV_RECEIPT_DEFAULT_MS;
     dkv_slice answers = dkv_buf_slice(&t->answers);
     dkv_publications_take(&answers);
     return (dkv_value){.is_present = true,
@@ -329,7 +329,7 @@ static fate check_changes(run *r) {
         const dkv_value *value = &r->values[i];
         const dkv_edit *edit = &key->slot->edit;
         if (!value->has_changed) continue;
-        if (!key->writes && !dkv_grant_allows(t->asked.grant, key->database, key->key, true)) {
+        if (!key->writes && !dkv_grant_allows(t->kept.asked.grant, key->database, key->key, true)) {
             return fail(t, DKV_ERR_PERMISSION,
                         "a script has changed a key that the user may not write; nothing was "
                         "changed");
@@ -367,10 +367,10 @@ static fate check_result(run *r) {
     dkv_slice answers = dkv_buf_slice(&r->answers.encoded);
     const char *overflow = overflow_after_watch(t, answers);
     if (overflow) return fail(t, DKV_ERR_INVALID, overflow);
-    if (t->asked.is_strict) check_answers(r->replica, t, answers);
+    if (t->kept.asked.is_strict) check_answers(r->replica, t, answers);
     if (t->err) return HAS_RESULT;
     if (dkv_replica_keep(r->replica, &t->answers, answers)) return lack_memory(t);
-    if (t->asked.transaction_id.len && t->asked.commands.len) {
+    if (t->kept.asked.transaction_id.len && t->kept.asked.commands.len) {
         r->values[0] = receipt_of(t, r->attempt->now);
     }
     return check_changes(r);
@@ -403,7 +403,8 @@ static fate apply(run *r) {
 static fate run_member(run *r) {
     dkv_replica *replica = r->replica;
     dkv_transaction *t = r->t;
-    const dkv_value *receipt = t->asked.transaction_id.len ? &t->keys[0].slot->edit.value : NULL;
+    const dkv_value *receipt =
+        t->kept.asked.transaction_id.len ? &t->keys[0].slot->edit.value : NULL;
     assert((!receipt || t->keys[0].database == DKV_DATABASE_RESERVED) && "rule 13");
     t->err = DKV_OK;
     t->reason = DKV_REASON_NONE;
@@ -424,7 +425,7 @@ static fate run_member(run *r) {
 
 void dkv_attempt_give_times(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     for (dkv_transaction *t = a->members.first; t; t = t->next) {
-        t->time_us = dkv_edit_reserve_times(replica, at, a->now, t->asked.commands);
+        t->time_us = dkv_edit_reserve_times(replica, at, a->now, t->kept.asked.commands);
     }
 }
 
@@ -461,7 +462,7 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
         is_final &= slot->wants_lock ? slot->is_locked : slot->is_read;
     }
     for (dkv_transaction *t = a->members.first; is_final && t; t = t->next) {
-        if (t->err == DKV_ERR_CONDITION && t->asked.wants_previous) tell_values(replica, t);
+        if (t->err == DKV_ERR_CONDITION && t->kept.asked.wants_previous) tell_values(replica, t);
     }
     return is_final;
 }

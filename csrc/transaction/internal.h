@@ -16,6 +16,7 @@
 #include "coordinator/coordinator.h"
 #include "coordinator/steps.h"
 #include "model/transaction.h"
+#include "replica/kept.h"
 #include "transaction/transaction.h"
 
 /* An attempt with so many keys takes only further ones of its first member. Below feature level 3
@@ -90,10 +91,8 @@ typedef struct dkv_queue {
 typedef struct dkv_transaction {
     task task;                                   /* first. The timer is the deadline */
     struct dkv_transaction *next_of_all, **link; /* in dkv_transactions.all */
-    reply_to to;
-    dkv_request asked; /* its slices are stored after the struct */
-    size_t len_bytes;  /* of these */
-    int64_t deadline_ns, waits_until_ns;
+    dkv_kept_request kept;                       /* its slices are stored after the struct */
+    size_t len_bytes;                            /* of these */
     uint64_t age;
     uint64_t token;     /* of its meeting key */
     dkv_used_key *keys; /* the receipt comes first; those that it does not name, last */
@@ -109,6 +108,7 @@ typedef struct dkv_transaction {
     bool is_apart;    /* it belongs in the line of its meeting key */
     bool has_tried;   /* an attempt has failed for it, so it waits for its keys without guesses */
     dkv_version noticed; /* the attempt whose notice its entry node has confirmed; none: none */
+    bool is_in_doubt;    /* it ends, and that attempt may have committed it */
     unsigned losses;     /* checks that have failed */
     unsigned failures;   /* steps that have failed */
     uint64_t seed;       /* so that each run in an attempt gives the same result */
@@ -199,7 +199,7 @@ static inline uint64_t dkv_attempt_key(dkv_version id) {
 /* ---- notices.c ---- */
 
 static inline bool dkv_transaction_needs_notice(const dkv_transaction *t) {
-    return t->to.link && t->asked.ticket.hlc;
+    return t->kept.to.link && t->kept.asked.ticket.hlc;
 }
 
 /* For a new transaction, and one that ends. NO_MEMORY. */

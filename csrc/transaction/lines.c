@@ -4,12 +4,14 @@
 
 #include "base/err.h"
 #include "base/grow.h"
+#include "coordinator/retry.h"
 #include "transaction/internal.h"
 
 /* ---- queues ---- */
 
 static bool comes_before(const dkv_transaction *a, const dkv_transaction *b) {
-    if (a->asked.conflicts != b->asked.conflicts) return a->asked.conflicts > b->asked.conflicts;
+    if (a->kept.asked.conflicts != b->kept.asked.conflicts)
+        return a->kept.asked.conflicts > b->kept.asked.conflicts;
     return a->age < b->age;
 }
 
@@ -49,7 +51,7 @@ dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash) {
 const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_transaction *t,
                                        dkv_slice key) {
     size_t most = dkv_transaction_keys_max(replica->options.features->level);
-    if (t->n_keys >= most + (t->asked.transaction_id.len > 0)) {
+    if (t->n_keys >= most + (t->kept.asked.transaction_id.len > 0)) {
         return most == DKV_TRANSACTION_KEYS_MAX
                    ? "a transaction can have at most 10,000 keys; nothing was changed"
                    : "a transaction can have at most 100 keys until `dkv upgrade finish`; nothing "
@@ -92,8 +94,7 @@ void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transac
         blamed.is_too_large = t->is_too_large;
         reply = &blamed;
     }
-    if (reply->restarting) dkv_retry_later(replica, at, &t->to, t->waits_until_ns, &t->asked);
-    dkv_replica_reply(replica, at, t->to, DKV_OP_TRANSACTION, reply);
+    dkv_retry_or_reply(replica, at, &t->kept, (dkv_ended_try){reply, t->is_in_doubt, t->noticed});
     dkv_transaction_move(t, NULL);
     dkv_transaction_del(replica, &t->task);
 }

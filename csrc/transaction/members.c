@@ -38,7 +38,7 @@ static void join(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a, dkv
     dkv_transaction_move(t, &a->members);
     t->attempt = a;
     t->seed = dkv_rand_next(&replica->commands_rand);
-    a->awaits_all |= t->asked.awaits_all;
+    a->awaits_all |= t->kept.asked.awaits_all;
     a->locks_all |= t->losses >= LOSSES_MAX;
     a->guesses &= !t->has_tried;
     if (dkv_transaction_needs_notice(t)) dkv_notices_send(at, t, a->id);
@@ -53,7 +53,7 @@ void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_at
         if (first && first->is_alone) return;
         size_t lacking = first && t->is_alone ? SIZE_MAX : count_lacking(a, t);
         if (!first && !is_late && lacking > room) lacking = room;
-        bool fits = t->asked.level == a->level && lacking <= room;
+        bool fits = t->kept.asked.level == a->level && lacking <= room;
         if (fits && !(is_late && dkv_transaction_needs_notice(t))) {
             room -= lacking;
             join(replica, at, a, t);

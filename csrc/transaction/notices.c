@@ -18,21 +18,21 @@ static uint64_t key_of(dkv_link link, uint64_t id) {
 
 int dkv_notices_expect(dkv_replica *replica, dkv_transaction *t) {
     if (!dkv_transaction_needs_notice(t)) return DKV_OK;
-    return dkv_map_set(&replica->transactions->ticketed, key_of(t->to.link, t->to.id), t);
+    return dkv_map_set(&replica->transactions->ticketed, key_of(t->kept.to.link, t->kept.to.id), t);
 }
 
 void dkv_notices_forget(dkv_replica *replica, const dkv_transaction *t) {
     dkv_map *ticketed = &replica->transactions->ticketed;
-    uint64_t key = key_of(t->to.link, t->to.id);
+    uint64_t key = key_of(t->kept.to.link, t->kept.to.id);
     if (dkv_map_get(ticketed, key) == t) dkv_map_remove(ticketed, key);
 }
 
 /* ---- the coordinator, and a node between ---- */
 
 void dkv_notices_send(const dkv_moment *at, dkv_transaction *t, dkv_version attempt) {
-    dkv_message notice = {.kind = DKV_MSG_NOTICE, .id = t->to.id, .attempt = attempt};
+    dkv_message notice = {.kind = DKV_MSG_NOTICE, .id = t->kept.to.id, .attempt = attempt};
     t->noticed = (dkv_version){0};
-    at->effects->send(at->effects->user, t->to.link, &notice);
+    at->effects->send(at->effects->user, t->kept.to.link, &notice);
 }
 
 static void confirm(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
@@ -44,7 +44,7 @@ static void confirm(dkv_replica *replica, const dkv_moment *at, const dkv_transa
 void dkv_transactions_confirmed(dkv_replica *replica, const dkv_moment *at, dkv_link link,
                                 const dkv_message *message) {
     dkv_transaction *t = dkv_map_get(&replica->transactions->ticketed, key_of(link, message->id));
-    if (!t || t->to.link != link || t->to.id != message->id) return;
+    if (!t || t->kept.to.link != link || t->kept.to.id != message->id) return;
     if (t->forwarded_to >= 0) {
         confirm(replica, at, t, (uint16_t)t->forwarded_to, message->attempt);
     } else if (t->attempt && !dkv_version_cmp(t->attempt->id, message->attempt)) {
@@ -67,7 +67,7 @@ dkv_transaction *dkv_notices_find_unconfirmed(const dkv_attempt *a) {
 void dkv_notices_receive(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                          uint16_t peer, dkv_version attempt) {
     if (t->forwarded_to != peer && !DKV_PLANTED(CONFIRM_NOTICE_LATE)) return;
-    if (t->to.link) {
+    if (t->kept.to.link) {
         if (!DKV_PLANTED(NOTICE_DIRECTLY)) dkv_notices_send(at, t, attempt);
     } else if (dkv_version_cmp(attempt, t->noticed) >= 0) {
         t->noticed = attempt;

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
-#include "coordinator/doubt.h"
+#include "coordinator/forward.h"
 #include "coordinator/meeting.h"
 #include "transaction/internal.h"
 #include "value/request.h"
@@ -91,7 +91,7 @@ static void line_up(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
         return;
     }
     dkv_transaction_move(t, &line->waiting);
-    if (line->awaited && t->asked.conflicts >= line->awaited) line->held_until_ns = 0;
+    if (line->awaited && t->kept.asked.conflicts >= line->awaited) line->held_until_ns = 0;
     if (!line->attempt) dkv_replica_task_wake(replica, &line->task, at->now_ns);
 }
 
@@ -161,7 +161,7 @@ static bool meet_at_hot_key(dkv_replica *replica, const dkv_moment *at, dkv_tran
 static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transaction *t,
                   const dkv_homes *homes, bool has_hot) {
     const dkv_placement *placement = replica->options.placement;
-    if (!dkv_has_homes(replica)) return t->asked.stays;
+    if (!dkv_has_homes(replica)) return t->kept.asked.stays;
     if ((t->is_alone && !t->is_large) || (has_hot && placement->map->n_members > homes->n))
         return false;
     for (size_t i = 0; i < t->n_keys; i++) {
@@ -174,17 +174,17 @@ static bool stays(dkv_replica *replica, const dkv_moment *at, const dkv_transact
 static dkv_way find_way(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
     const dkv_way here = {.kind = DKV_WAY_HERE};
     bool has_hot = !t->is_apart && meet_at_hot_key(replica, at, t);
-    if (replica->options.scatters_updates || t->asked.passes >= DKV_PASSES_MAX) return here;
+    if (replica->options.scatters_updates || t->kept.asked.passes >= DKV_PASSES_MAX) return here;
     dkv_homes homes = dkv_homes_at(replica, t->token);
-    if (!t->to.link && stays(replica, at, t, &homes, has_hot)) return here;
-    if (t->to.link && !t->asked.avoids) {
+    if (!t->kept.to.link && stays(replica, at, t, &homes, has_hot)) return here;
+    if (t->kept.to.link && !t->kept.asked.avoids) {
         return dkv_meeting_way_if_unfit(replica, at, &homes, t->token, 0);
     }
-    return dkv_meeting_way(replica, at, &homes, t->token, &t->asked, t->to.link != 0, 0);
+    return dkv_meeting_way(replica, at, &homes, t->token, &t->kept.asked, t->kept.to.link != 0, 0);
 }
 
 static bool may_change(const dkv_transaction *t) {
-    return dkv_commands_needs(t->asked.commands).writes || t->asked.transaction_id.len;
+    return dkv_commands_needs(t->kept.asked.commands).writes || t->kept.asked.transaction_id.len;
 }
 
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
@@ -192,48 +192,33 @@ static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_transaction 
     if (way.kind != DKV_WAY_THERE || dkv_replica_task_add(replica, &t->task, t->task.kind)) {
         return false;
     }
-    if (!t->to.link && dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
+    if (!t->kept.to.link && dkv_has(replica->options.features->level, DKV_FEATURE_TICKETS) &&
         may_change(t)) {
-        t->asked.ticket = dkv_replica_issue_id(replica, at);
+        t->kept.asked.ticket = dkv_replica_issue_id(replica, at);
     }
-    dkv_message message = {.kind = DKV_MSG_FORWARD, .id = t->task.id};
-    message.forward = t->asked;
-    message.forward.timeout_ms = dkv_forward_timeout_ms(at, t->deadline_ns);
-    message.forward.wait_ms = 0;
-    message.forward.passes = way.passes;
-    message.forward.avoids = way.avoids;
-    if (!t->asked.begin_by_ms) message.forward.begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
     t->forwarded_to = way.member;
-    dkv_peers_send(replica->options.peers, at, way.member, &message);
+    dkv_forward_kept(replica, at, &t->kept, t->task.id, &way);
     return true;
 }
 
-/* Rule 3 of notices.c, after a confirmed notice. The caller then ends the transaction with `reply`,
- * which goes to the client only if the node cannot find out more. */
-static void doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
-                  const dkv_reply *reply) {
-    dkv_request asked = t->asked;
-    asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
+/* Rule 3 of notices.c, after a confirmed notice. The caller then ends the transaction, and its
+ * reply goes to the client only if the node cannot find out more. */
+static void doubt(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    t->is_in_doubt = true;
+    t->kept.asked.passes = DKV_PASSES_MAX; /* only this node knows yet which one has failed */
     for (size_t i = 0; i < t->n_keys && !DKV_PLANTED(DECIDE_BY_READ); i++) {
         dkv_attempt_resolve(replica, at, t->noticed, t->keys[i].database, t->keys[i].key);
     }
-    dkv_doubt_begin(replica, at, &t->to,
-                    &(dkv_doubt_case){.asked = &asked,
-                                      .reply = reply,
-                                      .attempt = t->noticed,
-                                      .may_repeat = true,
-                                      .deadline_ns = t->deadline_ns,
-                                      .waits_until_ns = t->waits_until_ns});
 }
 
 /* The coordinator does not know the outcome, or has not answered. */
 static void end_unknown(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t,
                         const dkv_reply *reply) {
-    bool is_entry = !t->to.link && t->asked.ticket.hlc;
+    bool is_entry = !t->kept.to.link && t->kept.asked.ticket.hlc;
     if (is_entry ? t->noticed.hlc : may_change(t)) {
-        if (is_entry) doubt(replica, at, t, reply);
+        if (is_entry) doubt(replica, at, t);
         dkv_transaction_end(replica, at, t, reply);
-    } else if (at->now_ns < t->deadline_ns) {
+    } else if (at->now_ns < t->kept.deadline_ns) {
         line_up(replica, at, t);
     } else {
         dkv_transaction_refuse(replica, at, t, reply->err,
@@ -265,7 +250,7 @@ static void transaction_answered(dkv_replica *replica, const dkv_moment *at, tas
         end_forwarded(replica, at, t, DKV_ERR_PROTOCOL);
     } else if (reply->outcome == DKV_OUTCOME_UNKNOWN) {
         end_unknown(replica, at, t, reply);
-    } else if (is_refused && !t->to.link) {
+    } else if (is_refused && !t->kept.to.link) {
         line_up(replica, at, t);
     } else {
         dkv_transaction_end(replica, at, t, reply);
@@ -318,21 +303,18 @@ static dkv_transaction *transaction_new(dkv_replica *replica, const dkv_moment *
     if (replica->counts.requests >= DKV_REQUESTS_MAX / 2) return NULL;
     dkv_transaction *t = malloc(sizeof *t + len);
     if (!t) return NULL;
-    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     *t = (dkv_transaction){.task.kind = &transaction_kind,
-                           .to = to,
-                           .asked = *asked,
+                           .kept = dkv_kept_of(at, to, asked),
                            .len_bytes = len,
-                           .deadline_ns = at->now_ns + dkv_ns_of_ms(timeout_ms),
                            .age = at->wall_ms + 1,
                            .forwarded_to = -1};
-    if (asked->wait_ms) t->waits_until_ns = at->now_ns + dkv_ns_of_ms(asked->wait_ms);
-    dkv_request_move(&t->asked, (uint8_t *)(t + 1));
+    dkv_request_move(&t->kept.asked, (uint8_t *)(t + 1));
     *room = (uint8_t *)(t + 1) + dkv_request_bytes(asked);
-    t->asked.level = dkv_request_level(asked);
-    t->asked.borrows = t->asked.is_spelled_out = false;
-    if (!to.link) t->asked.ticket = (dkv_version){0};
-    if (dkv_replica_task_set_timer(replica, &t->task, t->deadline_ns)) {
+    t->kept.asked.level = dkv_request_level(asked);
+    t->kept.asked.borrows = t->kept.asked.is_spelled_out = false;
+    t->kept.gives_tickets = !to.link;
+    if (!to.link) t->kept.asked.ticket = (dkv_version){0};
+    if (dkv_replica_task_set_timer(replica, &t->task, t->kept.deadline_ns)) {
         free(t);
         return NULL;
     }
@@ -346,19 +328,19 @@ static dkv_transaction *transaction_new(dkv_replica *replica, const dkv_moment *
 }
 
 static int add_receipt(dkv_transaction *t, uint8_t *room) {
-    dkv_slice user = dkv_grant_user(t->asked.grant);
+    dkv_slice user = dkv_grant_user(t->kept.asked.grant);
     uint8_t *end = room;
     if (user.len > UINT8_MAX) user.len = UINT8_MAX; /* no name is so long */
-    copy_to(&end, (dkv_slice){(uint8_t[]){'r', t->asked.database, (uint8_t)user.len}, 3});
+    copy_to(&end, (dkv_slice){(uint8_t[]){'r', t->kept.asked.database, (uint8_t)user.len}, 3});
     copy_to(&end, user);
-    copy_to(&end, t->asked.transaction_id);
+    copy_to(&end, t->kept.asked.transaction_id);
     dkv_slice key = {room, (size_t)(end - room)};
     return dkv_transaction_add_key(t,
                                    (dkv_used_key){.database = DKV_DATABASE_RESERVED,
                                                   .key = key,
                                                   .hash = dkv_hash_key(DKV_DATABASE_RESERVED, key),
-                                                  .writes = t->asked.commands.len > 0,
-                                                  .changes = t->asked.commands.len > 0});
+                                                  .writes = t->kept.asked.commands.len > 0,
+                                                  .changes = t->kept.asked.commands.len > 0});
 }
 
 /* The keys that a new transaction names. */
@@ -425,7 +407,7 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     }
     int err = asked->transaction_id.len ? add_receipt(t, room) : DKV_OK;
     naming named = {.replica = replica, .t = t};
-    if (!err) err = dkv_transaction_keys(&t->asked, add_named, &named);
+    if (!err) err = dkv_transaction_keys(&t->kept.asked, add_named, &named);
     dkv_map_free(&named.places);
     if (!err) err = dkv_notices_expect(replica, t);
     if (!t->token && t->n_keys) t->token = t->keys[0].hash.token;

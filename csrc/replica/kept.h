@@ -1,0 +1,47 @@
+/* A request that this node has taken, and not answered yet. Whatever may forward a request or try
+ * it again keeps it in this form, so that one function does each (coordinator/forward.h,
+ * coordinator/retry.h). The struct is no task: its owner is one. */
+#ifndef DKV_REPLICA_KEPT_H
+#define DKV_REPLICA_KEPT_H
+
+#include "replica/reply.h"
+
+typedef struct dkv_kept_request {
+    reply_to to;
+    dkv_request asked; /* borrows from its owner */
+    int64_t deadline_ns;
+    int64_t waits_until_ns; /* see dkv_request.wait_ms; 0: it does not wait */
+    bool gives_tickets;     /* this node gives each try its ticket (coordinator/doubt.h) */
+} dkv_kept_request;
+
+/* The two times of a request that arrives now. */
+static inline int64_t dkv_kept_deadline_ns(const dkv_moment *at, const dkv_request *asked) {
+    uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+    return at->now_ns + dkv_ns_of_ms(timeout_ms);
+}
+
+static inline int64_t dkv_kept_waits_until_ns(const dkv_moment *at, const dkv_request *asked) {
+    return asked->wait_ms ? at->now_ns + dkv_ns_of_ms(asked->wait_ms) : 0;
+}
+
+/* A request that arrives now. Borrows its slices. */
+static inline dkv_kept_request dkv_kept_of(const dkv_moment *at, reply_to to,
+                                           const dkv_request *asked) {
+    return (dkv_kept_request){.to = to,
+                              .asked = *asked,
+                              .deadline_ns = dkv_kept_deadline_ns(at, asked),
+                              .waits_until_ns = dkv_kept_waits_until_ns(at, asked)};
+}
+
+/* Whole milliseconds from now until one of the two times; 0 if it has passed. */
+static inline uint32_t dkv_kept_ms_until(const dkv_moment *at, int64_t until_ns) {
+    return until_ns > at->now_ns ? (uint32_t)((until_ns - at->now_ns) / DKV_NS_PER_MS) : 0;
+}
+
+/* Answers the request. Does not end it. */
+static inline void dkv_kept_reply(dkv_replica *replica, const dkv_moment *at,
+                                  const dkv_kept_request *kept, const dkv_reply *reply) {
+    dkv_replica_reply(replica, at, kept->to, kept->asked.op, reply);
+}
+
+#endif
