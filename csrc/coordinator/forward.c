@@ -1,6 +1,7 @@
-/* Lets another replica coordinate a write (write.c): which one, and which one next.
+/* Where a request goes: which node coordinates a write (write.c) or a query, and which one next.
  *
- * A node that is not a replica of the key chooses the first one in ring order that can be reached
+ * Updates meet at their home (meeting.h). For an ordinary write, a node that is not a replica of
+ * the key is its relay (relay.h), or chooses the first replica in ring order that can be reached
  * and is not slow (model/pace.h).
  *
  * A coordinator refuses a write if it cannot reach enough replicas. But only a link may be broken,
@@ -19,6 +20,8 @@
 
 #include "base/err.h"
 #include "coordinator/internal.h"
+#include "coordinator/leases.h"
+#include "coordinator/relay.h"
 #include "coordinator/restart.h"
 
 void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
@@ -37,6 +40,31 @@ void dkv_forward_kept(dkv_replica *replica, const dkv_moment *at, const dkv_kept
     dkv_peers_send(replica->options.peers, at, way->member, &message);
 }
 
+/* ---- queries ---- */
+
+dkv_way dkv_forward_find_for_query(dkv_replica *replica, const dkv_moment *at,
+                                   const dkv_kept_request *kept) {
+    const dkv_way here = {.kind = DKV_WAY_HERE};
+    const dkv_placement *placement = replica->options.placement;
+    if (kept->to.link || !dkv_has(replica->options.features->level, DKV_FEATURE_COMMANDS)) {
+        return here;
+    }
+    dkv_replicas replicas;
+    dkv_placement_find(placement, dkv_request_hash(&kept->asked).token, &replicas);
+    for (unsigned i = 0; i < replicas.n; i++) {
+        if (replicas.list[i] == placement->self) return here;
+    }
+    for (unsigned i = 0; i < replicas.n; i++) {
+        uint16_t m = replicas.list[i];
+        if (replicas.reads >> i & 1 && dkv_restart_want(replica, at, m) == DKV_REACH_UP) {
+            return (dkv_way){DKV_WAY_THERE, (uint8_t)i, .member = m};
+        }
+    }
+    return here;
+}
+
+/* ---- writes ---- */
+
 static dkv_pace *pace_of(const dkv_replica *replica, const write_request *w, unsigned i) {
     return dkv_peers_pace(replica->options.peers, w->r.list[i]);
 }
@@ -46,15 +74,31 @@ static bool depends_on_pace(const write_request *w) {
     return !w->update && w->r.quotas[0].needs < w->r.quotas[0].n;
 }
 
-bool dkv_forward_may_repeat(const write_request *w) {
+/* Whether this node tries other coordinators after a refusal. */
+static bool may_repeat(const write_request *w) {
     return !w->r.to.link && dkv_op_writes(w->r.op) && dkv_version_is_none(w->asked.version) &&
            dkv_version_is_none(w->version) && !DKV_PLANTED(FORWARD_ONCE);
 }
 
-int dkv_forward_choose(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+/* Whether the write must not be forwarded to replica `i` any more. */
+static bool is_excluded(const write_request *w, unsigned i) {
+    return (w->forwarding.tried | w->forwarding.missing) >> i & 1;
+}
+
+/* To replica `i`, which is UP, and must not pass the write on. */
+static dkv_way way_to(const dkv_replica *replica, const write_request *w, unsigned i) {
+    bool is_last = w->update && dkv_has_homes(replica);
+    return (dkv_way){DKV_WAY_THERE, (uint8_t)i, w->r.list[i],
+                     .passes = is_last ? DKV_PASSES_MAX : 0};
+}
+
+/* This node does not coordinate. Unless the way is THERE, w->r.progress says which replicas are
+ * FAILED or CONNECTING. */
+static dkv_way way_to_replica(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     int slow = -1;
+    w->replica_err = DKV_OK; /* `can_relay` may have set it */
     for (unsigned i = 0; i < w->r.n; i++) {
-        if (dkv_forward_is_excluded(w, i)) {
+        if (is_excluded(w, i)) {
             w->r.progress[i] = w->forwarding.missing >> i & 1 ? FAILED : NOT_ASKED;
             continue;
         }
@@ -62,30 +106,90 @@ int dkv_forward_choose(dkv_replica *replica, const dkv_moment *at, write_request
         w->r.progress[i] = reach == DKV_REACH_DOWN ? FAILED : CONNECTING;
         if (reach != DKV_REACH_UP) continue;
         bool is_slow = dkv_pace_is_avoided(pace_of(replica, w, i), at->now_ns);
-        if (!is_slow || !depends_on_pace(w)) return (int)i;
+        if (!is_slow || !depends_on_pace(w)) return way_to(replica, w, i);
         if (slow < 0) slow = (int)i;
     }
-    return slow;
+    if (slow >= 0) return way_to(replica, w, (unsigned)slow);
+    bool waits = dkv_replica_count(&w->r, DKV_SET(CONNECTING));
+    return (dkv_way){.kind = waits ? DKV_WAY_WAITS : DKV_WAY_NONE};
 }
 
-int dkv_forward_find_other(const write_request *w, progress wanted) {
-    if (w->replica_err || !dkv_forward_may_repeat(w)) return -1;
+/* Whether this node, which is not a replica of the key, can be the relay of the write: now, or when
+ * its links are open. */
+static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    bool is_crowded = dkv_relay_is_crowded(replica), waits = false;
+    if (!dkv_relay_may(replica, w) || (!replica->ready && !is_crowded)) return false;
+    if (is_crowded) dkv_peers_hurry(replica->options.peers, at);
     for (unsigned i = 0; i < w->r.n; i++) {
-        if (dkv_replica_is_own(&w->r, i) || dkv_forward_is_excluded(w, i)) continue;
-        if (w->r.progress[i] == wanted) return (int)i;
+        progress state = dkv_write_check_replica(replica, at, w, i);
+        waits |= state == CONNECTING;
+        if (state == FAILED || (waits && !is_crowded)) return false;
     }
-    return -1;
+    return replica->ready || waits;
 }
 
-void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i) {
-    bool is_last = w->update && dkv_has_homes(replica);
-    dkv_way way = {
-        .place = (uint8_t)i, .member = w->r.list[i], .passes = is_last ? DKV_PASSES_MAX : 0};
-    dkv_forward_meet(replica, at, w, &way);
+/* Rule 5 of meeting.h. Other updates have no ticket, or a client that waits at another node. */
+static bool may_stay(dkv_replica *replica, const dkv_moment *at, const write_request *w,
+                     const dkv_homes *homes) {
+    const dkv_request *asked = &w->asked;
+    if (w->r.to.link || asked->is_plain || asked->condition == DKV_IF_WRITTEN) return false;
+    return dkv_meeting_sees_ballots(replica, at, homes, w->r.hash.token) &&
+           !dkv_meeting_is_contended(replica, at, w->r.hash);
 }
 
-void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                      const dkv_way *way) {
+/* Whether the node that has sent the update, or this one, has chosen this node for good. */
+static bool has_met(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
+    if (replica->options.scatters_updates || w->r.to.link == NOBODY) return true;
+    if (!w->r.to.link || w->asked.avoids) return false;
+    return !dkv_restart_passes_on(replica, at, &w->r);
+}
+
+/* Updates of a key should meet at one coordinator, see meeting.h. */
+static dkv_way way_to_home(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    dkv_homes homes = dkv_homes_of(replica, w->r.list, w->r.quotas[0].places);
+    unsigned excluded = w->forwarding.tried | w->forwarding.missing;
+    dkv_way way = {.kind = DKV_WAY_HERE};
+    if (w->r.own_place >= 0 && has_met(replica, at, w)) {
+        bool may_pass = w->r.to.link != NOBODY && !replica->options.scatters_updates;
+        if (may_pass && w->asked.passes < DKV_PASSES_MAX) {
+            way = dkv_meeting_way_if_unfit(replica, at, &homes, w->r.hash.token, excluded);
+        }
+    } else if (!may_stay(replica, at, w, &homes)) {
+        way = dkv_meeting_way(replica, at, &homes, w->r.hash.token, &w->asked, w->r.to.link != 0,
+                              excluded);
+    }
+    if (way.kind == DKV_WAY_WAITS) w->r.progress[way.place] = CONNECTING;
+    if (way.kind != DKV_WAY_HERE || w->r.own_place >= 0) return way;
+    for (unsigned k = 0; k < homes.n; k++) {
+        if (!is_excluded(w, homes.places[k])) w->r.progress[homes.places[k]] = FAILED;
+    }
+    return (dkv_way){.kind = DKV_WAY_NONE};
+}
+
+dkv_way dkv_forward_find_way(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (dkv_grants_are_elsewhere(replica, w)) {
+        w->forwarding.tried |= (uint16_t)~w->r.quotas[0].places;
+        return way_to_replica(replica, at, w);
+    }
+    if (w->update) return way_to_home(replica, at, w);
+    if (w->r.own_place < 0 && !can_relay(replica, at, w)) return way_to_replica(replica, at, w);
+    return (dkv_way){.kind = DKV_WAY_HERE};
+}
+
+dkv_way dkv_forward_find_other(const dkv_replica *replica, const dkv_moment *at,
+                               const write_request *w, bool may_wait) {
+    dkv_way way = {.kind = DKV_WAY_NONE};
+    if (w->replica_err || !may_repeat(w) || dkv_restart_prevents(replica, at, &w->r)) return way;
+    for (unsigned i = 0; i < w->r.n; i++) {
+        if (dkv_replica_is_own(&w->r, i) || is_excluded(w, i)) continue;
+        if (w->r.progress[i] == NOT_ASKED) return way_to(replica, w, i);
+        if (w->r.progress[i] == CONNECTING && may_wait) way.kind = DKV_WAY_WAITS;
+    }
+    return way;
+}
+
+void dkv_forward_write(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                       const dkv_way *way) {
     unsigned i = way->place;
     if (w->update) dkv_write_begin_try(replica, at, w, true);
     dkv_kept_request kept = dkv_request_kept(&w->r, &w->asked);
@@ -94,7 +198,7 @@ void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request 
     w->forwarding.tried |= (uint16_t)(1u << i);
     w->forwarding.sent_ns = at->now_ns;
     dkv_forward_kept(replica, at, &kept, w->r.task.id, way);
-    if (dkv_forward_may_repeat(w) || w->r.waits_until_ns || w->update) {
+    if (may_repeat(w) || w->r.waits_until_ns || w->update) {
         w->value_lost = dkv_write_keep_value(w) != DKV_OK;
     } else {
         dkv_buf_free(&w->value_copy);
@@ -102,7 +206,7 @@ void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_replica_set_timer(replica, &w->r, w->r.deadline_ns);
 }
 
-/* ---- the answer ---- */
+/* ---- the answer to a write ---- */
 
 static bool is_down(const dkv_replica *replica, const write_request *w, unsigned i) {
     return dkv_peers_reach(replica->options.peers, w->r.list[i]) == DKV_REACH_DOWN;
@@ -148,11 +252,11 @@ bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_reque
     }
     bool repeats = dkv_reply_names_missing(reply) && !reply->restarting;
     if (DKV_PLANTED(FORWARD_UNKNOWN)) repeats |= reply->outcome == DKV_OUTCOME_UNKNOWN;
-    if (!repeats || !dkv_forward_may_repeat(w) || w->value_lost) return false;
+    if (!repeats || !may_repeat(w) || w->value_lost) return false;
     if (reply->outcome == DKV_OUTCOME_NOT_APPLIED) note_missing(w, &reply->missing);
     bool has_next = w->r.own_place >= 0;
     for (unsigned k = 0; k < w->r.n; k++) {
-        has_next |= !dkv_forward_is_excluded(w, k) && !is_down(replica, w, k);
+        has_next |= !is_excluded(w, k) && !is_down(replica, w, k);
     }
     if (!has_next) return false;
     w->r.phase = WRITE_STARTING;

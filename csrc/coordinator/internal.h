@@ -2,13 +2,13 @@
  *
  * - coordinator.c: life cycle, and the events that concern many requests
  * - begin.c: starts requests; quota.c: their replicas, and how many of these must answer
- * - write.c: one client's put or delete; write_reply.c: its answer; inquiry.c: asks the replicas
- * for their versions first; forward.c: lets another replica coordinate it; relay.h: coordinates it
- *   without being a replica
+ * - write.c: one client's put or delete; write_check.c: whether replicas can take it;
+ *   write_reply.c: its answer; inquiry.c: asks the replicas for their versions first
+ * - forward.c: which node coordinates a request; relay.h: one that is no replica
  * - read.c: one client's get; read_many.c: the part for the levels QUORUM and ALL; read_steps.c:
  *   what both use
  * - leases.h: lets a replica answer alone that it has no value
- * - write_end.c: what writes and updates have in common; write_try.c: whether they are tried again
+ * - write_end.c: what writes and updates have in common; write_try.c: their tickets and doubts
  * - update.c: conditional writes, which a majority of the replicas decides on; round_count.c: that
  *   majority; round_reply.c: their answers; offer.h: in one round trip; meeting.h: at which node
  * - bases.h: rounds of large collections; workspace.h: their pages; flat.h: what clients see
@@ -26,6 +26,7 @@
 #include "base/text.h"
 #include "coordinator/coordinator.h"
 #include "coordinator/journal.h"
+#include "coordinator/meeting.h"
 #include "coordinator/steps.h"
 #include "replica/kept.h"
 #include "store/origins.h"
@@ -341,42 +342,41 @@ void dkv_inquiry_note_unsure(dkv_replica *replica, const dkv_moment *at, const w
 
 /* ---- forward.c ---- */
 
-/* Whether this node tries other coordinators after a refusal. */
-bool dkv_forward_may_repeat(const write_request *w);
+/* Where the write goes now. Call it again when a link has opened or failed. */
+dkv_way dkv_forward_find_way(dkv_replica *replica, const dkv_moment *at, write_request *w);
 
-/* Whether the write must not be forwarded to replica `i` any more. */
-static inline bool dkv_forward_is_excluded(const write_request *w, unsigned i) {
-    return (w->forwarding.tried | w->forwarding.missing) >> i & 1;
-}
+/* The same after this node has found that it cannot reach enough replicas: another one may. The way
+ * is not HERE. */
+dkv_way dkv_forward_find_other(const dkv_replica *replica, const dkv_moment *at,
+                               const write_request *w, bool may_wait);
 
-/* For a node that is no replica: the place of the coordinator. If there is none, returns −1, and
- * w->r.progress says which replicas are FAILED or CONNECTING. */
-int dkv_forward_choose(dkv_replica *replica, const dkv_moment *at, write_request *w);
+/* HERE, or THERE: to the first replica with a link. */
+dkv_way dkv_forward_find_for_query(dkv_replica *replica, const dkv_moment *at,
+                                   const dkv_kept_request *kept);
 
-/* For a replica that cannot coordinate the write: the place of another one with this progress that
- * may do better, or −1. */
-int dkv_forward_find_other(const write_request *w, progress wanted);
-
-/* Forwards the write to replica `i`, which is UP. */
-void dkv_forward_send(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i);
-
-/* The same for an update that meets others there. */
-struct dkv_way;
-void dkv_forward_meet(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                      const struct dkv_way *way);
+/* Forwards the write along a way of the kind THERE. */
+void dkv_forward_write(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                       const dkv_way *way);
 
 /* Replica `i` has answered. Returns true if the write is in the phase STARTING again; otherwise the
  * reply is the result. */
 bool dkv_forward_goes_on(dkv_replica *replica, const dkv_moment *at, write_request *w, unsigned i,
                          const dkv_reply *reply);
 
-/* ---- write_reply.c ---- */
+/* ---- write_check.c ---- */
 
 /* The kind of the record that the write may store. */
 dkv_kind dkv_write_record_kind(const write_request *w);
 
 /* What replica `i` would answer to the write, if it can be reached: 0, or an error like BUSY. */
 int dkv_write_expected_err(const dkv_replica *replica, const write_request *w, unsigned i);
+
+/* Checks whether replica `i` can take the write now: NOT_ASKED if it can, CONNECTING if that is not
+ * known yet, FAILED if it cannot. An error other than "not reachable" is kept in replica_err. */
+progress dkv_write_check_replica(dkv_replica *replica, const dkv_moment *at, write_request *w,
+                                 unsigned i);
+
+/* ---- write_reply.c ---- */
 
 /* Why too few replicas have taken the write. */
 int dkv_write_why_short(const write_request *w);

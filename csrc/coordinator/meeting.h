@@ -58,7 +58,8 @@ bool dkv_meeting_is_contended(const dkv_replica *replica, const dkv_moment *at, 
 typedef enum dkv_way_kind {
     DKV_WAY_HERE,  /* this node coordinates; if it is no replica, it has found none */
     DKV_WAY_THERE, /* `member` is UP */
-    DKV_WAY_WAITS, /* a link to `member` is being opened */
+    DKV_WAY_WAITS, /* a link is being opened; here: to `member` */
+    DKV_WAY_NONE,  /* only in forward.c: no node can coordinate */
 } dkv_way_kind;
 
 /* Where a request goes, and the fields of dkv_request that it gets. */

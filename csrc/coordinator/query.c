@@ -27,7 +27,6 @@
 #include "coordinator/edit.h"
 #include "coordinator/forward.h"
 #include "coordinator/internal.h"
-#include "coordinator/restart.h"
 #include "heal/sweeps.h"
 
 #define SINGLE_GETS 8u /* so many overlapping queries of a key need not wait */
@@ -275,28 +274,12 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
 
 /* ---- at a replica ---- */
 
-/* The first replica with a link; −1 if there is none, or if this node is a replica. */
-static int find_replica(dkv_replica *replica, const dkv_moment *at, const dkv_request *asked) {
-    dkv_replicas replicas;
-    const dkv_placement *placement = replica->options.placement;
-    dkv_placement_find(placement, dkv_request_hash(asked).token, &replicas);
-    for (unsigned i = 0; i < replicas.n; i++) {
-        if (replicas.list[i] == placement->self) return -1;
-    }
-    for (unsigned i = 0; i < replicas.n; i++) {
-        uint16_t m = replicas.list[i];
-        if (replicas.reads >> i & 1 && dkv_restart_want(replica, at, m) == DKV_REACH_UP) return m;
-    }
-    return -1;
-}
-
 static bool forward(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
-    bool may = !q->kept.to.link && dkv_has(replica->options.features->level, DKV_FEATURE_COMMANDS);
-    int peer = may ? find_replica(replica, at, &q->kept.asked) : -1;
+    dkv_way way = dkv_forward_find_for_query(replica, at, &q->kept);
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(replica->options.timing.attempt_ms);
-    if (peer < 0 || until_ns >= q->kept.deadline_ns) return false;
+    if (way.kind != DKV_WAY_THERE || until_ns >= q->kept.deadline_ns) return false;
     if (!suspend(replica, q, FORWARDED, until_ns)) return false;
-    dkv_forward_kept(replica, at, &q->kept, q->task.id, &(dkv_way){.member = (uint16_t)peer});
+    dkv_forward_kept(replica, at, &q->kept, q->task.id, &way);
     return true;
 }
 

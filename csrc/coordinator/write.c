@@ -1,4 +1,4 @@
-/* One client's put or delete.
+/* Coordinates one client's put or delete.
  *
  * The phases, and the functions that change them:
  *
@@ -6,8 +6,7 @@
  *                            until this node may issue versions; then `attempt` again
  *   STARTING -> SENT         write_to_replicas: issues a version and gives the record to them
  *   STARTING -> SENT_LATER   the same for a copy
- *   STARTING -> FORWARDED    forward: this node is not a replica, and cannot be the relay
- *                            forward_or_refuse: it cannot reach enough replicas
+ *   STARTING -> FORWARDED    go: forward.c has chosen another coordinator
  *   FORWARDED -> STARTING    dkv_forward_goes_on: neither can the coordinator; see forward.c
  *                            dkv_write_peer_changed: it has failed, and the update only reads
  *   STARTING -> end          dkv_write_refuse: NOT_APPLIED
@@ -94,7 +93,6 @@
 #include "base/plant.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
-#include "coordinator/meeting.h"
 #include "coordinator/relay.h"
 #include "coordinator/restart.h"
 #include "heal/heal.h"
@@ -115,29 +113,13 @@ static void wait_until(dkv_replica *replica, const dkv_moment *at, write_request
     dkv_replica_set_timer(replica, &w->r, until_ns);
 }
 
-/* ---- forwarding ---- */
-
-/* This node is not a replica. */
-static void forward(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    w->replica_err = DKV_OK; /* `can_relay` may have set it */
-    int i = dkv_forward_choose(replica, at, w);
-    if (i >= 0) {
-        dkv_forward_send(replica, at, w, (unsigned)i);
-    } else if (dkv_replica_count(&w->r, DKV_SET(CONNECTING))) {
-        wait_until(replica, at, w, w->r.deadline_ns);
-    } else {
-        dkv_write_refuse_for_obstacles(replica, at, w);
-    }
-}
-
-/* This node cannot reach enough replicas, but another one may. */
-static void forward_or_refuse(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    int i = dkv_forward_find_other(w, NOT_ASKED);
-    int64_t until_ns = dkv_replica_patient_until(replica, w->begun_ns);
-    bool may_help = !dkv_restart_prevents(replica, at, &w->r);
-    if (may_help && i >= 0) {
-        dkv_forward_send(replica, at, w, (unsigned)i);
-    } else if (may_help && dkv_forward_find_other(w, CONNECTING) >= 0 && at->now_ns < until_ns) {
+/* This node does not coordinate the write, or not yet. It waits until `until_ns` at most. */
+static void go(dkv_replica *replica, const dkv_moment *at, write_request *w, const dkv_way *way,
+               int64_t until_ns) {
+    assert(way->kind != DKV_WAY_HERE);
+    if (way->kind == DKV_WAY_THERE) {
+        dkv_forward_write(replica, at, w, way);
+    } else if (way->kind == DKV_WAY_WAITS) {
         wait_until(replica, at, w, until_ns);
     } else {
         dkv_write_refuse_for_obstacles(replica, at, w);
@@ -145,33 +127,6 @@ static void forward_or_refuse(dkv_replica *replica, const dkv_moment *at, write_
 }
 
 /* ---- coordinating ---- */
-
-/* A full index must not keep a transaction from being aborted, nor refuse a command that deletes an
- * absent key, which stores nothing. Decisions and receipts may use the reserve; this node's own one
- * stands for those of the other replicas. */
-static bool passes_full_index(const dkv_replica *replica, const write_request *w) {
-    if (!w->update) return false;
-    if (!w->update->needs_space) return w->update->step || w->r.op == DKV_OP_COMMAND;
-    return w->r.database == DKV_DATABASE_RESERVED && !DKV_PLANTED(REFUSE_DECISION) &&
-           dkv_store_has_reserve(replica->options.store, DKV_RESERVE_DECISION);
-}
-
-/* Checks whether replica `i` can take the write now: NOT_ASKED if it can, CONNECTING if that is not
- * known yet, FAILED if it cannot. An error other than "not reachable" is kept in replica_err. */
-static progress check_replica(dkv_replica *replica, const dkv_moment *at, write_request *w,
-                              unsigned i) {
-    if (!dkv_replica_is_own(&w->r, i)) {
-        dkv_reach reach = dkv_restart_want(replica, at, w->r.list[i]);
-        if (reach == DKV_REACH_DOWN) return FAILED;
-        bool is_suspected = dkv_peers_is_suspected(replica->options.peers, at, w->r.list[i]);
-        bool is_spared = w->update && w->r.level != DKV_LEVEL_ALL && is_suspected;
-        if (reach != DKV_REACH_UP) return is_spared ? FAILED : CONNECTING;
-    }
-    int err = dkv_write_expected_err(replica, w, i);
-    if (err == DKV_ERR_NO_MEMORY && passes_full_index(replica, w)) err = DKV_OK;
-    if (err) w->replica_err = err;
-    return err ? FAILED : NOT_ASKED;
-}
 
 /* True if less than a quorum has to confirm the write. */
 static bool is_weak(const write_request *w) {
@@ -583,7 +538,7 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     }
     w->replica_err = DKV_OK;
     for (unsigned i = 0; i < w->r.n; i++) {
-        w->r.progress[i] = (uint8_t)check_replica(replica, at, w, i);
+        w->r.progress[i] = (uint8_t)dkv_write_check_replica(replica, at, w, i);
     }
     unsigned connecting = dkv_replica_count(&w->r, DKV_SET(CONNECTING));
     bool is_able = dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED));
@@ -591,7 +546,8 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     if (connecting && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED) | DKV_SET(CONNECTING))) {
         wait_until(replica, at, w, w->r.deadline_ns);
     } else if (!is_able) {
-        forward_or_refuse(replica, at, w);
+        dkv_way way = dkv_forward_find_other(replica, at, w, at->now_ns < ready_by_ns);
+        go(replica, at, w, &way, ready_by_ns);
     } else if (!replica->ready && at->now_ns < ready_by_ns) {
         wait_until(replica, at, w, ready_by_ns);
     } else if (!replica->ready) {
@@ -609,65 +565,6 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     }
 }
 
-/* Whether this node, which is not a replica of the key, can be the relay of the write: now, or when
- * its links are open. */
-static bool can_relay(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    bool is_crowded = dkv_relay_is_crowded(replica), waits = false;
-    if (!dkv_relay_may(replica, w) || (!replica->ready && !is_crowded)) return false;
-    if (is_crowded) dkv_peers_hurry(replica->options.peers, at);
-    for (unsigned i = 0; i < w->r.n; i++) {
-        progress state = check_replica(replica, at, w, i);
-        waits |= state == CONNECTING;
-        if (state == FAILED || (waits && !is_crowded)) return false;
-    }
-    return replica->ready || waits;
-}
-
-/* Rule 5 of meeting.h. Other updates have no ticket, or a client that waits at another node. */
-static bool may_stay(dkv_replica *replica, const dkv_moment *at, const write_request *w,
-                     const dkv_homes *homes) {
-    const dkv_request *asked = &w->asked;
-    if (w->r.to.link || asked->is_plain || asked->condition == DKV_IF_WRITTEN) return false;
-    return dkv_meeting_sees_ballots(replica, at, homes, w->r.hash.token) &&
-           !dkv_meeting_is_contended(replica, at, w->r.hash);
-}
-
-/* Whether the node that has sent the update, or this one, has chosen this node for good. */
-static bool has_met(const dkv_replica *replica, const dkv_moment *at, const write_request *w) {
-    if (replica->options.scatters_updates || w->r.to.link == NOBODY) return true;
-    if (!w->r.to.link || w->asked.avoids) return false;
-    return !dkv_restart_passes_on(replica, at, &w->r);
-}
-
-/* Updates of a key should meet at one coordinator, see meeting.h. */
-static void meet(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    dkv_homes homes = dkv_homes_of(replica, w->r.list, w->r.quotas[0].places);
-    unsigned excluded = w->forwarding.tried | w->forwarding.missing;
-    dkv_way way = {.kind = DKV_WAY_HERE};
-    if (w->r.own_place >= 0 && has_met(replica, at, w)) {
-        bool may_pass = w->r.to.link != NOBODY && !replica->options.scatters_updates;
-        if (may_pass && w->asked.passes < DKV_PASSES_MAX) {
-            way = dkv_meeting_way_if_unfit(replica, at, &homes, w->r.hash.token, excluded);
-        }
-    } else if (!may_stay(replica, at, w, &homes)) {
-        way = dkv_meeting_way(replica, at, &homes, w->r.hash.token, &w->asked, w->r.to.link != 0,
-                              excluded);
-    }
-    if (way.kind == DKV_WAY_THERE) {
-        dkv_forward_meet(replica, at, w, &way);
-    } else if (way.kind == DKV_WAY_WAITS) {
-        w->r.progress[way.place] = CONNECTING;
-        wait_until(replica, at, w, w->r.deadline_ns);
-    } else if (w->r.own_place >= 0) {
-        coordinate(replica, at, w);
-    } else {
-        for (unsigned k = 0; k < homes.n; k++) {
-            if (!(excluded >> homes.places[k] & 1)) w->r.progress[homes.places[k]] = FAILED;
-        }
-        dkv_write_refuse_for_obstacles(replica, at, w);
-    }
-}
-
 /* Starts the write, or tries again after waiting. If the process was paused, the deadline may have
  * passed. */
 static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w) {
@@ -680,15 +577,13 @@ static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w
         dkv_write_refuse(
             replica, at, w, DKV_ERR_DEADLINE,
             "the deadline passed before the replicas could be reached; nothing was written");
-    } else if (dkv_grants_are_elsewhere(replica, w)) {
-        w->forwarding.tried |= (uint16_t)~w->r.quotas[0].places;
-        forward(replica, at, w);
-    } else if (w->update) {
-        meet(replica, at, w);
-    } else if (w->r.own_place < 0 && !can_relay(replica, at, w)) {
-        forward(replica, at, w);
     } else {
-        coordinate(replica, at, w);
+        dkv_way way = dkv_forward_find_way(replica, at, w);
+        if (way.kind == DKV_WAY_HERE) {
+            coordinate(replica, at, w);
+        } else {
+            go(replica, at, w, &way, w->r.deadline_ns);
+        }
     }
 }
 

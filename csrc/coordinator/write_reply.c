@@ -90,26 +90,6 @@ void dkv_write_refuse(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_write_reply_and_end(replica, at, w, err, DKV_OUTCOME_NOT_APPLIED, detail);
 }
 
-dkv_kind dkv_write_record_kind(const write_request *w) {
-    bool has_value = w->update ? w->update->needs_space : w->r.op == DKV_OP_PUT;
-    return has_value ? DKV_KIND_VALUE : DKV_KIND_TOMBSTONE;
-}
-
-int dkv_write_expected_err(const dkv_replica *replica, const write_request *w, unsigned i) {
-    const dkv_store *store = replica->options.store;
-    if (dkv_replica_is_own(&w->r, i)) {
-        int own_err =
-            dkv_store_admits(store, dkv_write_record_kind(w), w->r.key.len + w->asked.value.len);
-        return own_err ? own_err : dkv_store_admits_key(store, w->r.hash);
-    }
-    int err = dkv_peers_write_err(replica->options.peers, w->r.list[i]);
-    /* A full index has the same keys as this store, and takes changes of them. */
-    dkv_store_entry known;
-    if (err == DKV_ERR_NO_MEMORY && !dkv_store_peek(store, w->r.hash, &known)) return DKV_OK;
-    /* A replica without space for values still has some for deletions. */
-    return err == DKV_ERR_NO_SPACE && dkv_write_record_kind(w) == DKV_KIND_TOMBSTONE ? DKV_OK : err;
-}
-
 /* Why replica `i` cannot take the write, for people. */
 static const char *obstacle(const dkv_replica *replica, const dkv_moment *at,
                             const write_request *w, unsigned i) {
