@@ -51,7 +51,6 @@ void dkv_write_reply(dkv_replica *replica, const dkv_moment *at, write_request *
     kept.gives_tickets = w->update && w->update->gives_tickets;
     kept.asked.passes = 0;
     if (w->value_lost) kept.waits_until_ns = 0;
-    if (reply->restarting) kept.asked.in_bulk = kept.asked.borrows = false;
     dkv_retry_or_reply(replica, at, &kept,
                        (dkv_ended_try){reply, .is_in_doubt = is_in_doubt(replica, at, w, reply)});
 }
