@@ -66,8 +66,7 @@ void dkv_read_let_decide(dkv_replica *replica, const dkv_moment *at, read_reques
     asked.timeout_ms = left_ns > 0 ? (uint32_t)(left_ns / 1000000) + 1 : 1;
     asked.wait_ms = q->r.waits_until_ns ? asked.timeout_ms : 0;
     asked.failover = false;
-    /* The get goes the way of writes now. If it stands for commands, it has their fields for that.
-     */
+    /* A get for commands still has their fields, and these would count on the way of writes. */
     asked.ticket = asked.last_seen = (dkv_version){0};
     asked.begin_by_ms = 0;
     asked.awaits_all = asked.borrows = asked.resent = false;

@@ -24,7 +24,7 @@
  *    this node. Reads need no such care: they can be repeated.
  * 5. If only restarting replicas prevent a request, its refusal has dkv_reply.restarting. The
  *    request waits at the edge, where somebody knows whether the client is still there: in dkv's
- *    client, or in the node that has the client's connection (retry.c). If a coordinator kept it,
+ *    client, or in the node that has the client's connection (retry.h). If a coordinator kept it,
  *    a write that its client has given up could replace a later one.
  * 6. While a node is away, the next home coordinates its updates (meeting.h). So before its first
  *    round with a later replica, a node that has started sends RETURNED to that one. The peer

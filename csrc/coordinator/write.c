@@ -164,8 +164,8 @@ static bool take_version(dkv_replica *replica, const dkv_moment *at, write_reque
     if (dkv_horizon_is_closed(replica, w->r.hash, w->asked.version)) is_newest = false;
     if (!is_newest && !w->asked.resent && !w->asked.copies) return false;
     w->version = w->asked.version;
-    if (is_weak(w) && !w->asked.copies)
-        w->version.hlc |= DKV_HLC_WEAK; /* a copy keeps its version */
+    /* A copy keeps its version. */
+    if (is_weak(w) && !w->asked.copies) w->version.hlc |= DKV_HLC_WEAK;
     dkv_clock_observe(&replica->clock, at->wall_ms, w->version.hlc);
     return true;
 }
