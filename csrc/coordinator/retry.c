@@ -12,7 +12,9 @@ typedef struct retry {
     dkv_kept_request kept; /* its slices are stored after the struct */
 } retry;
 
-static bool is_awaited(const dkv_moment *at, reply_to to) {
+/* Tells the host that the request waits, and returns whether its client does too. */
+static bool waits_with_client(const dkv_moment *at, reply_to to) {
+    if (at->effects->note_waiting) at->effects->note_waiting(at->effects->user, to.id);
     return at->effects->is_awaited(at->effects->user, to.id) || DKV_PLANTED(RETRY_WHEN_GONE);
 }
 
@@ -22,7 +24,7 @@ static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_replica_task_remove(replica, t);
     replica->counts.requests--;
     uint32_t left_ms = dkv_kept_ms_until(at, kept->waits_until_ns);
-    if (!left_ms || !is_awaited(at, kept->to)) {
+    if (!left_ms || !waits_with_client(at, kept->to)) {
         dkv_replica_refuse(replica, at, kept->to, next->op, DKV_ERR_DEADLINE,
                            "the request was given up while it waited for the restart of a replica; "
                            "nothing was written");
@@ -43,7 +45,7 @@ static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_ke
     int64_t until_ns = kept->waits_until_ns;
     if (!until_ns || replica->coordinator->restart.phase > DKV_LEAVE_DRAINS) return false;
     int64_t pause_ns = dkv_retry_pause_ns(until_ns - at->now_ns, dkv_rand_next(&replica->rand));
-    if (!pause_ns || !is_awaited(at, kept->to)) return false;
+    if (!pause_ns || !waits_with_client(at, kept->to)) return false;
     retry *later = malloc(sizeof *later + dkv_request_bytes(&kept->asked));
     if (!later) return false;
     *later = (retry){.kept = *kept};

@@ -104,6 +104,7 @@ dkv_effects dkv_host_effects(dkv_host *host) {
         .send = dkv_host_send,
         .reply = dkv_host_reply,
         .is_awaited = dkv_host_is_awaited,
+        .note_waiting = dkv_host_note_waiting,
         .disk = on_disk,
         .ask_registry = dkv_host_ask_registry,
         .log = on_log,

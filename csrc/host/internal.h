@@ -175,6 +175,8 @@ typedef struct dkv_front_end {
     void (*reply)(dkv_host *host, const dkv_running *request, const dkv_reply *reply);
     /* Whether the client still waits for the answer. NULL: always. */
     bool (*is_awaited)(const dkv_running *request);
+    /* The request waits for the restart of a replica. May be NULL. */
+    void (*note_waiting)(const dkv_running *request);
 } dkv_front_end;
 
 /* A request that the node has not answered, and where its answer goes. The front end sets the first
@@ -479,6 +481,7 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply);
 
 /* Whether the client is still connected and has not cancelled the request. */
 bool dkv_host_is_awaited(void *user, uint64_t handle);
+void dkv_host_note_waiting(void *user, uint64_t handle);
 
 /* Answers all running requests with UNAVAILABLE and frees their table. */
 void dkv_host_drop_requests(dkv_host *host);

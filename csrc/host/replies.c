@@ -79,4 +79,4 @@ static bool is_awaited(const dkv_running *request) {
     return !may_last || dkv_rpc_call_is_awaited(request->client);
 }
 
-const dkv_front_end dkv_call_front_end = {answer, is_awaited};
+const dkv_front_end dkv_call_front_end = {.reply = answer, .is_awaited = is_awaited};

@@ -104,6 +104,12 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
     }
 }
 
+void dkv_host_note_waiting(void *user, uint64_t handle) {
+    const dkv_host *host = user;
+    const dkv_running *request = &host->running[handle - 1];
+    if (request->front_end->note_waiting) request->front_end->note_waiting(request);
+}
+
 bool dkv_host_is_awaited(void *user, uint64_t handle) {
     const dkv_host *host = user;
     const dkv_running *request = &host->running[handle - 1];

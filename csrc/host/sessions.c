@@ -84,7 +84,7 @@ static bool is_awaited(const dkv_running *request) {
     return !s->conn.ended && (cancelled->session != s->number || cancelled->id != request->id);
 }
 
-static const dkv_front_end session_front_end = {answer, is_awaited};
+static const dkv_front_end session_front_end = {.reply = answer, .is_awaited = is_awaited};
 
 /* ---- streams ---- */
 

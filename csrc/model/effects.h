@@ -37,7 +37,7 @@ typedef struct dkv_notice {
 } dkv_notice;
 
 /* dkv_node_step calls these functions; they must not call the node. Their arguments borrow for the
- * call. All functions but the last four are required. */
+ * call. All functions but note_waiting and the last four are required. */
 typedef struct dkv_effects {
     void *user;
     /* Open `link` to member `peer` of the map. LINK_OPENED or LINK_CLOSED follows. */
@@ -50,6 +50,8 @@ typedef struct dkv_effects {
     /* Whether the client still waits for the reply. If not, the node need not read the record for
      * a get, and replies CANCELLED. Nor does it try a request again (dkv_request.wait_ms). */
     bool (*is_awaited)(void *user, uint64_t handle);
+    /* The request begins or goes on to wait for the restart of a replica. May be NULL. */
+    void (*note_waiting)(void *user, uint64_t handle);
     /* Perform `job`, whose memory belongs to the store, and return it with DKV_EVENT_DISK_DONE. */
     void (*disk)(void *user, dkv_disk_job *job);
     /* Ask the registry of the cluster map (node/registry.c). If its map has the checksum `known`

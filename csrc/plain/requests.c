@@ -55,11 +55,13 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     pass_reply(c, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE), request->op, reply);
 }
 
-/* A client that has closed its side may still read. But it may also have given a write up. The node
- * asks about a write only while that waits for a restart. */
+static void note_waiting(const dkv_running *request) {
+    if (dkv_op_writes(request->op)) dkv_plain_note_waiting(request->client);
+}
+
+/* A client that has closed its side may still read. But it may also have given a write up. */
 static bool is_awaited(const dkv_running *request) {
     dkv_plain_connection *c = request->client;
-    if (dkv_op_writes(request->op)) dkv_plain_note_waiting(c);
     return c->socket.fd >= 0 && !(dkv_op_writes(request->op) && dkv_socket_has_hung_up(&c->socket));
 }
 
@@ -130,7 +132,7 @@ static bool joins_long_readers(dkv_plain_connection *c) {
 }
 
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {
-    static const dkv_front_end front_end = {on_reply, is_awaited};
+    static const dkv_front_end front_end = {on_reply, is_awaited, note_waiting};
     dkv_plain_connection *c = dkv_plain_of(s);
     dkv_plain *plain = c->plain;
     bool writes = dkv_op_writes(asked->op), is_remote = !s->many && is_remote_get(plain, asked);

@@ -28,7 +28,7 @@ static bool is_needed(const dkv_running *request) {
 /* The lookout serves all users, and tells none of them anything. */
 void dkv_plain_look_out(dkv_redis_session *s, dkv_redis_lookout *lookout,
                         const dkv_request *request) {
-    static const dkv_front_end front_end = {on_looked_out, is_needed};
+    static const dkv_front_end front_end = {.reply = on_looked_out, .is_awaited = is_needed};
     static const dkv_caller nobody;
     dkv_plain *plain = dkv_plain_of(s)->plain;
     plain->requests++;
