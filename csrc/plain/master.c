@@ -1,7 +1,7 @@
 /* Which node Sentinel clients use (redis/sentinel.h), and which nodes cluster clients get.
  *
  * The *master* is the first member of the map that is there. So all nodes name the same one without
- * a vote. Every node serves every key, so two opinions do no harm.
+ * a vote. Every node serves every key, so two opinions do no harm while both have a majority.
  *
  * Rules:
  * 1. A node *observes* members only while it has subscribers of +switch-master, and for LINGER_MS
@@ -11,7 +11,9 @@
  * 3. A member becomes the master only if it was heard lately, and stays that until it is gone.
  * 4. When a node begins to observe, its clients wait for the first signs of life, but at most
  *    PATIENCE_MS: a member may hang, and clients have short timeouts for Sentinels.
- * 5. A node that stops warns its observers before it closes its port. */
+ * 5. A node that stops warns its observers before it closes its port.
+ * 6. Clients obey the event of any Sentinel. So a node announces a new master only while it hears a
+ *    majority of the members, and observes so many until then. */
 #include <stdio.h>
 
 #include "plain/plain.h"
@@ -70,12 +72,31 @@ static void write_place(const char *address, char place[DKV_ADDRESS_MAX + 1]) {
     snprintf(place + len, DKV_ADDRESS_MAX + 1 - len, " %s", strrchr(address, ':') + 1);
 }
 
-static void announce_if_new(dkv_plain *plain) {
+/* Rule 6. A member that is about to stop counts while it has a link. */
+static bool hears_majority(dkv_plain *plain, bool observes) {
+    dkv_host *host = plain->host;
+    const dkv_cluster_map *map = dkv_node_map(host->node);
+    unsigned needed = map->n_members / 2u, n_possible = 0, n_heard = 0; /* beside this node */
+    DKV_EACH_MEMBER(i, map) {
+        if (i == self_of(plain)) continue;
+        if (observes && n_possible < needed) {
+            dkv_host_step(host, (dkv_event){.kind = DKV_EVENT_OBSERVE, .observed = i});
+        }
+        dkv_reach reach = dkv_node_reach(host->node, i);
+        n_possible += reach != DKV_REACH_DOWN;
+        n_heard += reach == DKV_REACH_UP &&
+                   dkv_node_presence(host->node, host->now_ns, i) != DKV_PRESENCE_UNSURE;
+    }
+    return n_heard >= needed;
+}
+
+static void announce_if_new(dkv_plain *plain, bool observes) {
     dkv_plain_master *master = &plain->master;
     const char *address = dkv_node_map(plain->host->node)->members[master->member].plain;
     char from[DKV_ADDRESS_MAX + 1], to[DKV_ADDRESS_MAX + 1];
     if (!address[0] || strcmp(address, master->announced) == 0) return;
     if (master->announced[0]) {
+        if (!hears_majority(plain, observes)) return;
         write_place(master->announced, from);
         write_place(address, to);
         dkv_redis_announce(&plain->redis, from, to);
@@ -110,17 +131,19 @@ static void end_waiting(dkv_plain *plain) {
 static void update(dkv_plain *plain) {
     dkv_plain_master *master = &plain->master;
     int64_t now_ns = plain->host->now_ns;
+    bool observes = false;
     if (now_ns >= master->next_ns) {
         if (dkv_redis_has_followers(&plain->redis)) keep_observing(plain, false);
         master->next_ns = now_ns < master->until_ns ? now_ns + dkv_ns_of_ms(OBSERVE_MS) : 0;
-        if (master->next_ns && !plain->is_finishing) go_through_observed(plain, true);
+        observes = master->next_ns && !plain->is_finishing;
+        if (observes) go_through_observed(plain, true);
     }
     if (master->waits_ns) {
         if (now_ns < master->waits_ns && go_through_observed(plain, false)) return;
         end_waiting(plain);
     }
     master->member = choose(plain);
-    announce_if_new(plain);
+    announce_if_new(plain, observes);
 }
 
 bool dkv_plain_observe(dkv_redis_session *s, bool wants_all) {

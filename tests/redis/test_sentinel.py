@@ -170,6 +170,21 @@ def test_all_nodes_name_the_next_one():
             getattr(cluster, repair)("n1")
 
 
+def test_a_node_without_a_majority_announces_no_master():
+    """Jedis would leave the healthy master for a node that is cut off."""
+    with dkv.Cluster(3) as cluster, connect(cluster, "n3") as client, follow(client) as events:
+        assert wait_for_agreement(cluster) == "n1"
+        ask(client, "MASTER", "shop")
+        cluster.kill("n2")
+        cluster.kill("n1")
+        wait_until(lambda: master_of(cluster, "n3") == "n3", "n3 finds no other node")
+        cluster.start("n2")
+        heard = []
+        while place(cluster, "n2") not in heard:
+            heard.append(" ".join(events.get_message(timeout=PATIENCE_S)["data"].split()[3:]))
+        assert place(cluster, "n3") not in heard
+
+
 def test_the_master_changes_before_its_node_stops():
     """Half a command keeps the node from telling its peers that it leaves."""
     with dkv.Cluster(3) as cluster, connect(cluster, "n1") as own, connect(cluster, "n3") as other:
