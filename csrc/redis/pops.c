@@ -14,7 +14,8 @@
 #include "value/numbers.h"
 #include "value/stream_reads.h"
 
-#define ARGS_MAX 7u /* of a pop for one key */
+#define ARGS_MAX 7u    /* of a pop for one key */
+#define READS_MAX 256u /* lengths at a time */
 
 typedef dkv_redis_session session;
 
@@ -33,6 +34,7 @@ typedef struct dkv_redis_pop {
     bool is_taking;
     bool guesses; /* READS: rule 6 applies, so no length was read yet */
     size_t key_at, n_keys;
+    size_t n_asked; /* READS: keys for whose length it has asked */
     place places[]; /* by key */
 } pop;
 
@@ -115,8 +117,11 @@ static void read_length(session *s, size_t i) {
 }
 
 static void read_lengths(session *s) {
-    s->pop->guesses = false;
-    for (size_t i = 0; i < s->pop->n_keys && !s->is_broken; i++) read_length(s, i);
+    pop *p = s->pop;
+    p->guesses = false;
+    for (size_t n = 0; n < READS_MAX && p->n_asked < p->n_keys && !s->is_broken; n++) {
+        read_length(s, p->n_asked++);
+    }
 }
 
 static void submit_take(session *s, size_t i, bool has_several_keys, dkv_args args) {
@@ -298,6 +303,8 @@ bool dkv_redis_pop_continue(session *s) {
     }
     if (p->phase == ANSWERED || s->closes) {
         dkv_redis_pop_end(s);
+    } else if (p->phase == READS && !p->guesses && p->n_asked < p->n_keys) {
+        read_lengths(s);
     } else if (p->phase == READS) {
         if ((has_streams(p->row) ? use_unread : use_lengths)(s)) return true;
         (p->guesses ? read_lengths : begin_sleep)(s);
@@ -358,7 +365,7 @@ static bool refuse_keys(session *s, const dkv_redis_command *command, const dkv_
     const dkv_slice *keys = command->args.at + wanted->key_at;
     size_t n_keys = wanted->n_keys;
     if (n_keys > DKV_POP_KEYS_MAX)
-        return dkv_redis_fail(s, "ERR a blocking %s has at most 100 keys",
+        return dkv_redis_fail(s, "ERR a blocking %s has at most 1,024 keys",
                               has_streams(command->row) ? "read" : "pop");
     for (size_t i = 0; i < n_keys + (command->row->keys == DKV_KEYS_TWO); i++) {
         if (!dkv_key_is_valid(keys[i])) return dkv_redis_fail(s, DKV_INVALID_KEY);

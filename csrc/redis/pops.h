@@ -2,7 +2,8 @@
  * BLOCK count as pops, too.
  *
  * Rules:
- * 1. A pop first reads the lengths of its keys, so a client that only waits writes nothing.
+ * 1. A pop first reads the lengths of its keys, 256 at a time. So a client that only waits writes
+ *    nothing.
  * 2. It takes its item with the same command for one key, which does not block in csrc/value. So no
  *    item is delivered twice. If that request fails, so does the pop: the item may be gone.
  * 3. A pop that finds nothing sleeps (sleepers.h). So does one that finds sleepers on its key, so
@@ -21,7 +22,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define DKV_POP_KEYS_MAX 100u
+#define DKV_POP_KEYS_MAX 1024u
 
 /* The pops of all sessions. */
 typedef struct dkv_redis_pops {

@@ -295,7 +295,7 @@ static void a_wait_that_is_refused_ends_the_pop(void) {
 static void pops_have_limits(void) {
     begin();
     send_names(a, "BLPOP", DKV_POP_KEYS_MAX + 1, 8, "0");
-    CHECK(begins(a, "-ERR a blocking pop has at most 100 keys", false));
+    CHECK(begins(a, "-ERR a blocking pop has at most 1,024 keys", false));
     send_names(a, "BLPOP", 1, DKV_KEY_MAX + 1, "0");
     CHECK(begins(a, "-ERR", false) && a->submits == 0);
     send_names(a, "BLPOP", DKV_POP_KEYS_MAX, DKV_KEY_MAX, "0");

@@ -100,8 +100,8 @@ def test_limits_are_refused(clients):
     ):
         with pytest.raises(redis.ResponseError, match="1,024 bytes"):
             call()
-    with pytest.raises(redis.ResponseError, match="100 keys"):
-        a.xread(dict.fromkeys(range(101), "$"), block=0)
+    with pytest.raises(redis.ResponseError, match="1,024 keys"):
+        a.xread(dict.fromkeys(range(1025), "$"), block=0)
     for n in 1, 2, 3:
         assert ms(a.xreadgroup("g" * 1024, "c" * 1024, {"s": ">"}, block=0)[0][1]) == [n]
     assert a.xlen("s") == 3 and "XINFO GROUPS key" in a.execute_command("XINFO", "HELP")

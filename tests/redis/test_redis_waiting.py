@@ -302,3 +302,16 @@ def test_a_script_publishes_after_its_writes(cluster3, clients):
         for text in ("two", "three", "four", "five", *map(str, range(1, 301))):
             listener.expect(array("message", "added", text))
     assert a.llen("told") == 4
+
+
+def test_a_pop_can_have_as_many_keys_as_a_worker_with_256_queues(clients):
+    a, b, _ = clients
+    keys = [f"tenant:{i}" for i in range(1024)]
+    b.rpush(keys[1000], "second")
+    b.rpush(keys[300], "first")
+    assert [a.brpop(keys, 0)[1] for _ in range(2)] == ["first", "second"]
+    with ThreadPoolExecutor(1) as pool:
+        popped = pool.submit(a.brpop, keys, 0)
+        wait_until(lambda: a.info()["blocked_clients"], "the pop sleeps")
+        b.rpush(keys[-1], "third")
+        assert popped.result() == (keys[-1], "third")
