@@ -77,6 +77,17 @@ static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const
 
 /* ---- commands ---- */
 
+/* A command has met a limit (value/request.h); its answer begins at `answer_at`. Returns whether
+ * the request ends here. answers->is_at_limit remains set only if it fails. */
+static bool ends_at_limit(const dkv_request *asked, bool is_last, size_t answer_at,
+                          dkv_answers *answers) {
+    bool is_first = !answer_at;
+    bool goes_on = asked->op != DKV_OP_COMMAND || (is_last && (is_first || asked->may_stop));
+    answers->is_at_limit = !goes_on && (is_first || !asked->may_stop);
+    if (!goes_on && !answers->is_at_limit) answers->encoded.len = answer_at;
+    return !goes_on;
+}
+
 static int run_list(const dkv_context *context, const dkv_request *asked, uint64_t earlier_work,
                     dkv_value *value, dkv_answers *answers, const char **why, uint8_t *reason) {
     dkv_slice list = asked->commands;
@@ -93,6 +104,8 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
             answers->encoded.len = before;
             break;
         }
+        stops = answers->is_at_limit && ends_at_limit(asked, !list.len, before, answers);
+        if (stops) break;
         stops = asked->may_stop && (earlier_work + value->work > DKV_EDIT_TURN_WORK ||
                                     answers->encoded.len > STOP_ANSWERS_BYTES);
     }
@@ -100,6 +113,10 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
     if (answers->lacks_memory) {
         *why = "the node is out of memory; nothing was changed";
         return DKV_ERR_NO_MEMORY;
+    }
+    if (answers->is_at_limit) {
+        *why = dkv_stop_at_limit(context->stop, dkv_buf_slice(&answers->encoded));
+        return DKV_ERR_INVALID;
     }
     if (answers->encoded.len > DKV_ANSWERS_BYTES_MAX) {
         *why = "the answers would have more than 2 MiB; nothing was changed; ask for less at once";

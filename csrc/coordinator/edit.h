@@ -64,8 +64,8 @@ bool dkv_edit_blame_limit(const dkv_reply *reply, const char *limit, uint8_t rea
                           dkv_reply *out);
 
 /* Runs the commands of a valid request, and keeps their answers (dkv_replica_keep). If the request
- * fails as a whole, the edit is as it was, *why is a static sentence, and *reason a dkv_reason.
- * The edit has a workspace, whose run has begun. */
+ * fails as a whole, the edit is as it was, *why is a sentence, static or in `rerun`, and *reason a
+ * dkv_reason. The edit has a workspace, whose run has begun. */
 int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
                       const dkv_request *asked, dkv_time now, dkv_rerun *rerun, dkv_buf *answers,
                       const char **why, uint8_t *reason);

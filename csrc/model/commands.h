@@ -79,6 +79,7 @@ typedef struct dkv_answer {
 typedef struct dkv_answers {
     dkv_buf encoded;
     bool lacks_memory; /* an answer is missing, so the list is useless */
+    bool is_at_limit;  /* the last answer is an error that Redis lacks; see value/request.h */
 } dkv_answers;
 
 void dkv_answers_add(dkv_answers *answers, dkv_answer answer);

@@ -53,12 +53,14 @@ const char *dkv_script_list_keys(dkv_machine *machine, dkv_slice pattern) {
     uint8_t prefix[DKV_KEY_MAX];
     dkv_slice wild = pattern;
     dkv_glob_take_prefix(&wild, prefix, sizeof prefix);
-    if (wild.len > DKV_KEY_MAX) return "ERR the pattern is longer than any key";
+    if (wild.len > DKV_KEY_MAX)
+        dkv_machine_stop_at_limit(machine, DKV_KEY_MAX, "bytes for the pattern of KEYS");
     dkv_machine_charge(machine, listings.len / DKV_BYTES_PER_STEP);
     int n_listings = dkv_commands_check(listings);
     if (n_listings < 0) return "ERR the last argument of the script is no list of keys";
     if (!find_listing(listings, pattern, &listed)) {
-        if (n_listings >= DKV_LISTINGS_MAX) return "ERR a script can call KEYS with 100 patterns";
+        if (n_listings >= DKV_LISTINGS_MAX)
+            dkv_machine_stop_at_limit(machine, DKV_LISTINGS_MAX, "patterns for KEYS");
         machine->answers.encoded.len = 0;
         dkv_answers_add(&machine->answers,
                         (dkv_answer){.kind = DKV_ANSWER_BYTES, .bytes = pattern});
@@ -67,10 +69,7 @@ const char *dkv_script_list_keys(dkv_machine *machine, dkv_slice pattern) {
         dkv_machine_stop(machine, DKV_NEEDS_LISTING);
     }
     dkv_slice error = take_arg(&listed);
-    if (error.len) {
-        dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_ERROR, .bytes = error});
-        return NULL;
-    }
+    if (error.len) dkv_machine_stop_for(machine, error);
     uint32_t n = say_keys(machine, pattern, listed, NULL);
     dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = n});
     say_keys(machine, pattern, listed, &machine->answers);

@@ -43,7 +43,16 @@ void dkv_machine_stop_at_limit(dkv_machine *machine, uint64_t limit, const char 
                      dkv_count_text(limit, count), unit);
 }
 
+void dkv_machine_stop_for(dkv_machine *machine, dkv_slice error) {
+    machine->run.is_at_limit = true;
+    const uint8_t *space = memchr(error.data, ' ', error.len);
+    int len = (int)error.len, code_len = space ? (int)(space - error.data) : len;
+    dkv_machine_stop(machine, "%.*s the script has changed nothing:%.*s", code_len,
+                     (const char *)error.data, len - code_len, (const char *)error.data + code_len);
+}
+
 void dkv_machine_stop_without_memory(dkv_machine *machine) {
+    machine->run.is_at_limit = true;
     dkv_machine_stop(machine, "OOM the node has no memory for this script");
 }
 

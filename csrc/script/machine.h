@@ -88,6 +88,9 @@ void dkv_machine_trim(dkv_machine *machine);
 _Noreturn void dkv_machine_stop(dkv_machine *machine, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 _Noreturn void dkv_machine_stop_at_limit(dkv_machine *machine, uint64_t limit, const char *unit);
+
+/* The same for an error of a command that Redis would have run. */
+_Noreturn void dkv_machine_stop_for(dkv_machine *machine, dkv_slice error);
 _Noreturn void dkv_machine_stop_without_memory(dkv_machine *machine);
 
 /* Stops the run if its steps or its time are used up. */

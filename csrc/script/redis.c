@@ -102,7 +102,9 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
                                    dkv_slice_is_word(args.at[0], "spublish"),
                                    DKV_PUBLICATION_DELIVERS};
     if (publication.channel.len > DKV_KEY_MAX || publication.payload.len > DKV_VALUE_MAX) {
-        return "ERR the name of a channel has at most 1,024 bytes, and a message 1 MiB";
+        dkv_machine_stop_for(
+            machine,
+            dkv_slice_of("ERR the name of a channel has at most 1,024 bytes, and a message 1 MiB"));
     }
     if (!context->publications) {
         dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});
@@ -198,6 +200,10 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
                          command->name);
     }
     if (dkv_pages_is_stuck(run->context->pages)) dkv_machine_stop(machine, "ERR a page is lacking");
+    if (machine->answers.is_at_limit) {
+        dkv_slice answer = dkv_buf_slice(&machine->answers.encoded);
+        dkv_machine_stop_for(machine, dkv_answers_next(&answer).bytes);
+    }
     if (dkv_keyspace_is_full(keyspace))
         dkv_machine_stop_at_limit(machine, DKV_KEYSPACE_MEMORY_MAX,
                                   "bytes for the values that it changes");
@@ -210,6 +216,7 @@ static bool push_result(lua_State *lua) {
     dkv_machine *machine = dkv_machine_of(lua);
     dkv_machine_charge(machine, COMMAND_STEPS);
     machine->answers.encoded.len = 0;
+    machine->answers.is_at_limit = false;
     dkv_args args;
     const char *error = read_args(lua, machine, &args);
     if (!error) error = run_command(machine, args);

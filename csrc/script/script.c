@@ -10,8 +10,6 @@
 #include "value/listings.h"
 #include "value/pages.h"
 
-#define NO_MEMORY "OOM the node has no memory for this script"
-
 /* The machine that waits for the next script. A thread that finds none makes another one. As a run
  * does not depend on earlier ones, all nodes of a process can share it. */
 static _Atomic(dkv_machine *) idle;
@@ -26,6 +24,11 @@ static bool fail(dkv_answers *answers, const char *error) {
     return false;
 }
 
+static void fail_memory(dkv_answers *answers) {
+    fail(answers, "OOM the node has no memory for this script");
+    answers->is_at_limit = true;
+}
+
 /* NULL after an error. */
 static dkv_machine *take_machine(dkv_answers *answers) {
     dkv_machine *machine = atomic_exchange(&idle, NULL);
@@ -33,7 +36,7 @@ static dkv_machine *take_machine(dkv_answers *answers) {
     if (machine) {
         machine->clock = cpu_clock;
     } else {
-        fail(answers, NO_MEMORY);
+        fail_memory(answers);
     }
     return machine;
 }
@@ -170,7 +173,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
                    dkv_answers *answers) {
     dkv_keyspace *real = context->keyspace, drafts;
     if (!make_drafts(machine, real, &drafts)) {
-        fail(answers, NO_MEMORY);
+        fail_memory(answers);
         return;
     }
     if (context->pages) dkv_pages_keep(context->pages);
@@ -193,6 +196,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
         dkv_script_ask_for_listing(machine, answers);
     } else if (!has_ended) {
         fail(answers, machine->why);
+        answers->is_at_limit = machine->run.is_at_limit;
     }
     if (has_ended || real->strays) real->grown_bytes += drafts.grown_bytes;
     real->work += work_of(machine) + real->n * DKV_WORK_PER_STEP;
@@ -221,13 +225,14 @@ static void note_stop(const dkv_machine *machine, const dkv_context *context, dk
     dkv_stop *stop = context->stop;
     *stop = (dkv_stop){true, has_seen_more ? 0 : checksum_inputs(context, args), .work = work};
     snprintf(stop->message, sizeof stop->message, "%.*s", (int)sizeof stop->message - 1,
-             machine->why + strlen("ERR "));
+             machine->why + strcspn(machine->why, " ") + 1);
 }
 
 static void repeat_stop(const dkv_context *context, dkv_answers *answers) {
     char error[sizeof "ERR " + sizeof context->stop->message];
     snprintf(error, sizeof error, "ERR %s", context->stop->message);
     fail(answers, error);
+    answers->is_at_limit = true;
     context->stop->is_current = true;
     context->keyspace->work += context->stop->work;
 }

@@ -6,6 +6,7 @@
 #include "coordinator/journal.h"
 #include "transaction/internal.h"
 #include "value/keyspace.h"
+#include "value/request.h"
 
 #define FEW_KEYS 16u
 #define SLOT_WORK 100u /* of preparing a slot for a run */
@@ -204,6 +205,13 @@ static void put_publications_first(run *r) {
     if (DKV_PLANTED(PUBLISH_IN_RUN)) r->replica->hooks.publish(r->replica, r->at, list, 0, NULL);
 }
 
+/* A smaller transaction would meet the same limit, so this one is not too large. */
+static fate fail_at_limit(run *r) {
+    r->t->err = DKV_ERR_INVALID;
+    r->t->why = dkv_stop_at_limit(&r->t->stop, dkv_buf_slice(&r->answers.encoded));
+    return HAS_RESULT;
+}
+
 static fate run_commands(run *r) {
     const dkv_replica *replica = r->replica;
     dkv_transaction *t = r->t;
@@ -241,8 +249,9 @@ static fate run_commands(run *r) {
     free_strays(r);
     r->work += keyspace.work;
     if (pages->lacks != lacks) t->lost_work += keyspace.work;
-    if (r->publications.len) put_publications_first(r);
     if (r->strayed || t->err) return r->strayed;
+    if (r->answers.is_at_limit && !r->answers.lacks_memory) return fail_at_limit(r);
+    if (r->publications.len) put_publications_first(r);
     if (r->answers.lacks_memory) return lack_memory(t);
     if (r->answers.encoded.len > DKV_ANSWERS_BYTES_MAX) {
         return fail(t, DKV_ERR_INVALID,
@@ -272,25 +281,6 @@ static void check_answers(dkv_replica *replica, dkv_transaction *t, dkv_slice li
         t->why = NULL;
         return;
     }
-}
-
-/* After WATCH, Celery moves a job back into its queue. If that is full, the job must stay. Returns
- * the sentence for the client, or NULL. */
-static const char *overflow_after_watch(const dkv_transaction *t, dkv_slice answers) {
-    dkv_slice conditions = t->kept.asked.conditions, error = dkv_slice_of(DKV_VALUE_TOO_LARGE);
-    if (!conditions.len || dkv_conditions_next(&conditions).kind != DKV_EXPECT_WATCH) return NULL;
-    while (answers.len) {
-        dkv_answer answer = dkv_answers_next(&answers);
-        if (answer.kind != DKV_ANSWER_ERROR || answer.bytes.len < error.len ||
-            memcmp(answer.bytes.data, error.data, error.len) != 0) {
-            continue;
-        }
-        return answer.bytes.len == error.len /* see dkv_fail_flat_size */
-                   ? "a value would exceed 1,048,576 bytes; nothing was changed"
-                   : "a value would exceed 1,048,576 bytes; nothing was changed; a larger "
-                     "collection needs `dkv upgrade finish`";
-    }
-    return NULL;
 }
 
 static dkv_value receipt_of(const dkv_transaction *t, dkv_time now) {
@@ -365,8 +355,6 @@ static fate check_changes(run *r) {
 static fate check_result(run *r) {
     dkv_transaction *t = r->t;
     dkv_slice answers = dkv_buf_slice(&r->answers.encoded);
-    const char *overflow = overflow_after_watch(t, answers);
-    if (overflow) return fail(t, DKV_ERR_INVALID, overflow);
     if (t->kept.asked.is_strict) check_answers(r->replica, t, answers);
     if (t->err) return HAS_RESULT;
     if (dkv_replica_keep(r->replica, &t->answers, answers)) return lack_memory(t);
@@ -396,7 +384,7 @@ static fate apply(run *r) {
     }
     if (t->err && t->why) dkv_replica_drop(r->replica, &t->answers);
     dkv_buf_free(&r->answers.encoded);
-    r->answers.lacks_memory = false;
+    r->answers.lacks_memory = r->answers.is_at_limit = false;
     return result;
 }
 

@@ -117,7 +117,7 @@ typedef struct dkv_transaction {
     dkv_stop stop;
     /* The result of the latest run: */
     int err;
-    const char *why; /* static; NULL: `answers` has this text */
+    const char *why; /* static, or in `stop`; NULL: `answers` has this text */
     uint8_t reason;  /* a dkv_reason */
     bool has_changed, is_repeated, is_too_large;
     dkv_buf answers;

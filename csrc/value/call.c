@@ -11,6 +11,8 @@
 #include "value/keyspace.h"
 #include "value/pages.h"
 
+#define VALUE_TOO_LARGE "ERR the value would exceed the maximum allowed size of 1,048,576 bytes"
+
 typedef struct dkv_room {
     struct dkv_room *next;
     void *taken; /* further memory that ends with it */
@@ -41,18 +43,32 @@ void dkv_call_end(dkv_call *call) {
         dkv_pages_end_command(call->context->pages, call->has_changed, call->has_failed);
 }
 
-bool dkv_fail(dkv_call *call, const char *format, ...) {
-    if (call->has_failed) return false;
+__attribute__((format(printf, 2, 0))) static void fail(dkv_call *call, const char *format,
+                                                       va_list rest) {
+    if (call->has_failed) return;
     char text[320];
-    va_list rest;
-    va_start(rest, format);
     vsnprintf(text, sizeof text, format, rest);
-    va_end(rest);
     for (char *c = text; (c = strpbrk(c, "\r\n"));) *c = ' '; /* an error is one line */
     call->has_failed = true;
     call->answers->encoded.len = call->answer_at;
     dkv_answers_add(call->answers,
                     (dkv_answer){.kind = DKV_ANSWER_ERROR, .bytes = dkv_slice_of(text)});
+}
+
+bool dkv_fail(dkv_call *call, const char *format, ...) {
+    va_list rest;
+    va_start(rest, format);
+    fail(call, format, rest);
+    va_end(rest);
+    return false;
+}
+
+bool dkv_fail_limit(dkv_call *call, const char *format, ...) {
+    call->answers->is_at_limit |= !call->has_failed;
+    va_list rest;
+    va_start(rest, format);
+    fail(call, format, rest);
+    va_end(rest);
     return false;
 }
 
@@ -67,19 +83,19 @@ bool dkv_fail_arity(dkv_call *call) {
 bool dkv_fail_memory(dkv_call *call) {
     if (call->context->keyspace)
         call->answers->lacks_memory = true; /* another key may have changed */
-    return dkv_fail(call, "OOM the node has no memory for this command");
+    return dkv_fail_limit(call, "OOM the node has no memory for this command");
 }
 
 bool dkv_fail_size(dkv_call *call) {
     _Static_assert(DKV_VALUE_MAX == 1048576, "the error names the limit");
-    return dkv_fail(call, DKV_VALUE_TOO_LARGE);
+    return dkv_fail_limit(call, VALUE_TOO_LARGE);
 }
 
 bool dkv_fail_flat_size(dkv_call *call) {
     if (dkv_has(call->context->feature_level, DKV_FEATURE_PAGES)) return dkv_fail_size(call);
-    return dkv_fail(call, DKV_VALUE_TOO_LARGE
-                    "; a larger collection needs feature level 3: upgrade all nodes, and run "
-                    "`dkv upgrade finish`");
+    return dkv_fail_limit(call, VALUE_TOO_LARGE
+                          "; a larger collection needs feature level 3: upgrade all nodes, and run "
+                          "`dkv upgrade finish`");
 }
 
 /* What to use instead. dkv/_collection.py replaces an advice that begins with "use". */
@@ -91,9 +107,9 @@ static const char *advice(const dkv_call *call) {
 bool dkv_fail_answer_size(dkv_call *call) {
     char limit[DKV_COUNT_TEXT];
     bool is_large = dkv_type_is_root(call->value->type);
-    return dkv_fail(call, "ERR the answer would exceed the maximum allowed size of %s bytes%s%s",
-                    dkv_count_text(DKV_ANSWER_MAX, limit), is_large ? ": " : "",
-                    is_large ? advice(call) : "");
+    return dkv_fail_limit(
+        call, "ERR the answer would exceed the maximum allowed size of %s bytes%s%s",
+        dkv_count_text(DKV_ANSWER_MAX, limit), is_large ? ": " : "", is_large ? advice(call) : "");
 }
 
 bool dkv_fail_type(dkv_call *call) {
@@ -101,19 +117,21 @@ bool dkv_fail_type(dkv_call *call) {
 }
 
 bool dkv_fail_invalid(dkv_call *call) {
-    return dkv_fail(call, "ERR the stored value is not valid: delete the key or replace it");
+    return dkv_fail_limit(call, "ERR the stored value is not valid: delete the key or replace it");
 }
 
 bool dkv_fail_item_size(dkv_call *call) {
-    return dkv_fail(call, "ERR an item would exceed the maximum allowed size of 1,048,576 bytes");
+    return dkv_fail_limit(call,
+                          "ERR an item would exceed the maximum allowed size of 1,048,576 bytes");
 }
 
 bool dkv_fail_too_much(dkv_call *call) {
     _Static_assert(DKV_PAGES_BYTES_MAX == 16 << 20 && DKV_EDITS_MAX == 262144, "the error");
-    return dkv_fail(call,
-                    "ERR '%s' would handle too much of a large collection at once (the limits are "
-                    "16 MiB, 262,144 items and about 0.3 s); nothing was changed: %s",
-                    call->command->name, advice(call));
+    return dkv_fail_limit(
+        call,
+        "ERR '%s' would handle too much of a large collection at once (the limits are "
+        "16 MiB, 262,144 items and about 0.3 s); nothing was changed: %s",
+        call->command->name, advice(call));
 }
 
 void dkv_call_lack_page(dkv_call *call) {
@@ -125,8 +143,8 @@ void dkv_call_lack_page(dkv_call *call) {
 
 bool dkv_call_has_time(dkv_call *call) {
     if (call->work - call->earlier_work <= DKV_WORK_KEYS_MAX) return !call->has_failed;
-    return dkv_fail(call, "ERR '%s' would keep the node busy for too long: name fewer keys",
-                    call->command->name);
+    return dkv_fail_limit(call, "ERR '%s' would keep the node busy for too long: name fewer keys",
+                          call->command->name);
 }
 
 void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_slice key) {
@@ -212,7 +230,7 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n) {
 bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     const dkv_context *context = call->context;
     if (call->has_failed) return false;
-    if (!dkv_key_is_valid(key)) return dkv_fail(call, "%s", DKV_INVALID_KEY);
+    if (!dkv_key_is_valid(key)) return dkv_fail_limit(call, "%s", DKV_INVALID_KEY);
     if (context->keyspace) {
         dkv_value *value = dkv_keyspace_find(context->keyspace, database, key);
         if (!value) return lack_key(call, database, key);

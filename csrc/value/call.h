@@ -79,10 +79,14 @@ void dkv_call_end(dkv_call *call);
 bool dkv_fail(dkv_call *call, const char *format, ...) __attribute__((format(printf, 2, 3)));
 bool dkv_fail_syntax(dkv_call *call);
 bool dkv_fail_arity(dkv_call *call);
+bool dkv_fail_type(dkv_call *call);
+
+/* Redis would have run the command, so a program may rely on it, and later commands must not run
+ * (value/request.h). That holds for this function, and for all failures below. */
+bool dkv_fail_limit(dkv_call *call, const char *format, ...) __attribute__((format(printf, 2, 3)));
 bool dkv_fail_memory(dkv_call *call);
 bool dkv_fail_size(dkv_call *call);
 bool dkv_fail_answer_size(dkv_call *call);
-bool dkv_fail_type(dkv_call *call);
 bool dkv_fail_invalid(dkv_call *call);
 bool dkv_fail_item_size(dkv_call *call);
 

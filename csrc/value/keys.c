@@ -3,27 +3,26 @@
 #include "value/keyspace.h"
 #include "value/tree.h"
 
-static bool fail_time(dkv_call *call, const char *reason) {
-    dkv_fail(call, "ERR invalid expire time in '%s' command%s", call->command->name, reason);
-    return false;
-}
+#define INVALID_TIME "ERR invalid expire time in '%s' command"
 
 bool dkv_end_read(dkv_call *call, size_t at, unsigned unit, int64_t least, dkv_end *out) {
     int64_t ms, base_ms = unit & DKV_ABSOLUTE ? 0 : (int64_t)call->context->now_ms;
     if (!dkv_arg_integer(call, at, &ms)) return false;
     if (ms < least || __builtin_mul_overflow(ms, unit & DKV_IN_MS ? 1 : 1000, &ms) ||
         __builtin_add_overflow(ms, base_ms, &out->at_ms)) {
-        return fail_time(call, "");
+        dkv_fail(call, INVALID_TIME, call->command->name);
+        return false;
     }
     out->ttl_ms = unit & DKV_ABSOLUTE ? 0 : ms;
     return true;
 }
 
 bool dkv_end_fits(dkv_call *call, dkv_end end) {
-    if (end.ttl_ms > (int64_t)DKV_TTL_MAX_MS) return fail_time(call, ": the limit is 100 years");
-    if (end.at_ms > (int64_t)DKV_EXPIRES_MAX_MS)
-        return fail_time(call, ": the limit is the year 10889");
-    return true;
+    const char *limit = end.ttl_ms > (int64_t)DKV_TTL_MAX_MS      ? "100 years"
+                        : end.at_ms > (int64_t)DKV_EXPIRES_MAX_MS ? "the year 10889"
+                                                                  : NULL;
+    return !limit ||
+           dkv_fail_limit(call, INVALID_TIME ": the limit is %s", call->command->name, limit);
 }
 
 void dkv_end_set(dkv_call *call, dkv_end end) {

@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "model/request.h"
 #include "value/call.h"
+#include "value/request.h"
 #include "value/stream_reads.h"
 
 /* ---- the keys that commands name ---- */
@@ -150,8 +151,10 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
     dkv_buf room = {0};
     dkv_args args;
     size_t before = answers->encoded.len;
+    const dkv_slice all = commands;
+    bool passes_limits = false;
     while (commands.len && !context->lack->kind && !answers->lacks_memory &&
-           !dkv_keyspace_is_full(keyspace) && keyspace->work <= work_max &&
+           !answers->is_at_limit && !dkv_keyspace_is_full(keyspace) && keyspace->work <= work_max &&
            answers->encoded.len - before <= DKV_ANSWERS_BYTES_MAX) {
         if (dkv_commands_next(&commands, &room, &args)) {
             answers->lacks_memory = true;
@@ -162,7 +165,10 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         } else {
             dkv_keyspace_run_one(&inner, args, answers);
         }
+        if (answers->is_at_limit && !passes_limits)
+            passes_limits = !dkv_commands_fail_together(all);
+        answers->is_at_limit &= !passes_limits;
     }
     dkv_buf_free(&room);
-    return !commands.len && !context->lack->kind && !answers->lacks_memory;
+    return !commands.len && !context->lack->kind && !answers->lacks_memory && !answers->is_at_limit;
 }

@@ -37,8 +37,6 @@ static inline bool dkv_key_is_valid(dkv_slice key) {
 
 #define DKV_INVALID_KEY "ERR a key must have 1 to 1,024 bytes"
 
-#define DKV_VALUE_TOO_LARGE "ERR the value would exceed the maximum allowed size of 1,048,576 bytes"
-
 /* Reads the number of a database. Returns an error for the client, or NULL. */
 const char *dkv_database_read(dkv_slice text, uint8_t *database);
 
@@ -95,7 +93,8 @@ void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers
  * does not matter, and context->lack is not NULL. A value that has changed owns its bytes, or
  * borrows them from the list.
  *
- * It stops as soon as it sets context->lack or answers->lacks_memory, or if commands are left when
+ * It stops as soon as it sets context->lack, answers->lacks_memory or answers->is_at_limit (only if
+ * that fails the whole list, see value/request.h), or if commands are left when
  * the keyspace is full, `work` exceeds `work_max` or the answers exceed DKV_ANSWERS_BYTES_MAX. Then
  * it returns false, and the values and the answers are useless. */
 bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,

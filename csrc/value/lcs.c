@@ -44,9 +44,10 @@ static bool read_options(dkv_call *call, comparison *c) {
 static bool fill_table(dkv_call *call, comparison *c) {
     uint64_t cells = (uint64_t)(c->a.len + 1) * (c->b.len + 1);
     if (cells > CELLS_MAX) {
-        return dkv_fail(call,
-                        "ERR the strings are too long for LCS: the product of their lengths must "
-                        "be below 4 million");
+        return dkv_fail_limit(
+            call,
+            "ERR the strings are too long for LCS: the product of their lengths must "
+            "be below 4 million");
     }
     call->work += cells * DKV_WORK_VISIT;
     c->lengths = dkv_call_room(call, (size_t)cells, sizeof *c->lengths);

@@ -1,5 +1,7 @@
 #include "value/request.h"
 
+#include <stdio.h>
+
 dkv_needs dkv_commands_needs(dkv_slice commands) {
     if (dkv_commands_check(commands) < 0) return (dkv_needs){true, true, true, true, 0};
     dkv_needs needs = {0};
@@ -14,4 +16,20 @@ dkv_needs dkv_commands_needs(dkv_slice commands) {
     }
     needs.reads |= !needs.writes;
     return needs;
+}
+
+bool dkv_commands_fail_together(dkv_slice commands) {
+    return dkv_commands_check(commands) > 1 && dkv_commands_needs(commands).writes;
+}
+
+const char *dkv_stop_at_limit(dkv_stop *stop, dkv_slice answers) {
+    if (stop->is_current) return stop->message; /* of a script, which need not run again */
+    const int code_len = sizeof "ERR";          /* or "OOM", with its space */
+    dkv_slice error = {0};
+    while (answers.len) error = dkv_answers_next(&answers).bytes;
+    *stop = (dkv_stop){.is_current = true};
+    snprintf(stop->message, sizeof stop->message,
+             "none of these commands has changed anything: %.*s", (int)error.len - code_len,
+             (const char *)error.data + code_len);
+    return stop->message;
 }

@@ -39,7 +39,8 @@ static bool can_match(dkv_call *call, dkv_slice pattern, const dkv_item *items, 
     for (size_t i = 0; i < n; i++) steps += (uint64_t)pattern.len * (items[i].name.len + 1);
     call->work += n * DKV_WORK_ITEM + (steps <= MATCH_STEPS_MAX ? steps : 0);
     if (steps <= MATCH_STEPS_MAX) return true;
-    return dkv_fail(call, "ERR the pattern is too long for this collection: 128 bytes always work");
+    return dkv_fail_limit(call,
+                          "ERR the pattern is too long for this collection: 128 bytes always work");
 }
 
 /* Returns the number of answers. */

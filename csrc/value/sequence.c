@@ -151,7 +151,8 @@ bool dkv_root_check(dkv_call *call, dkv_root *root) {
     if (call->has_failed) return false;
     if (!dkv_root_read(call->value->bytes, root)) return dkv_fail_invalid(call);
     return !(root->flags & DKV_ROOT_UNFINISHED) ||
-           dkv_fail(call, "ERR an import of this key has not ended: repeat it, or delete the key");
+           dkv_fail_limit(call,
+                          "ERR an import of this key has not ended: repeat it, or delete the key");
 }
 
 void dkv_sequence_empty(const dkv_call *call, dkv_shape shape, dkv_sequence *s) {

@@ -498,7 +498,7 @@ static bool fit(dkv_call *call, const dkv_sequence *s, const dkv_splice *list, s
         count = list[i].removes ? count - list[i].removes : count + 1;
     }
     return count <= UINT32_MAX ||
-           dkv_fail(call, "ERR a collection has at most 4,294,967,295 items");
+           dkv_fail_limit(call, "ERR a collection has at most 4,294,967,295 items");
 }
 
 /* Drops the pairs that replace an item with an equal one. Returns how many splices remain. */

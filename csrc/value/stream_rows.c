@@ -14,7 +14,7 @@ typedef struct text {
 bool dkv_arg_stream_name(dkv_call *call, size_t at) {
     _Static_assert(DKV_STREAM_NAME_MAX == 1024, "the error names the limit");
     return call->arg[at].len <= DKV_STREAM_NAME_MAX ||
-           dkv_fail(call, "ERR the name of a group or consumer has at most 1,024 bytes");
+           dkv_fail_limit(call, "ERR the name of a group or consumer has at most 1,024 bytes");
 }
 
 /* ---- names of rows ---- */

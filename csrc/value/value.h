@@ -75,17 +75,17 @@ static inline dkv_slice dkv_lack_key(const dkv_lack *lack) {
 /* Copies the key. Does nothing if `lack` is NULL, or has a kind already. */
 void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_slice key);
 
-/* The latest script of a request that was stopped at a limit. Such a run is costly and changes
+/* The latest limit that has stopped a request. The run of such a script is costly and changes
  * nothing, so a later run of the request on the same values only repeats its error. The request
  * keeps this between its runs; it begins as all zero. */
 typedef struct dkv_stop {
     bool is_current;   /* the latest run has met it. Scripts set it; the caller resets it */
     uint64_t inputs;   /* a checksum of the script's arguments and values; 0: it must run again */
     uint64_t work;     /* that it has cost */
-    char message[160]; /* its error, without "ERR " */
+    char message[320]; /* its error, without "ERR " */
 } dkv_stop;
 
-/* NULL if the latest run has stopped no script. */
+/* NULL if no limit has stopped the latest run. */
 static inline const char *dkv_stop_why(const dkv_stop *stop) {
     return stop->is_current ? stop->message : NULL;
 }

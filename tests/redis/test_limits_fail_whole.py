@@ -1,0 +1,115 @@
+"""A limit that Redis lacks fails the whole script or MULTI, so it loses nothing."""
+
+import contextlib
+
+import pytest
+import redis
+from redis_clients import connect
+
+ITEMS = 2500  # of 1 KB: more than one answer can have
+MIB = "x" * (1 << 20)
+
+# Redis runs each of these commands for the keys of the fixture.
+LIMITS = {
+    "answer": (["LRANGE", "list", 0, -1], "maximum allowed size"),
+    "random items": (["SRANDMEMBER", "set", -3_000_000], "maximum allowed size"),
+    "string": (["SETRANGE", "text", 1 << 20, "x"], "maximum allowed size"),
+    "bits": (["SETBIT", "text", 1 << 23, 1], "maximum allowed size"),
+    "item": (["RPUSH", "list", MIB], "maximum allowed size"),
+    "key": (["SET", "k" * 1025, "v"], "1,024 bytes"),
+    "time to live": (["EXPIRE", "text", 10**10], "100 years"),
+    "group": (["XGROUP", "CREATE", "log", "g" * 1025, "$", "MKSTREAM"], "1,024 bytes"),
+    "LCS": (["LCS", "text", "text"], "too long for LCS"),
+}
+each_limit = pytest.mark.parametrize(("command", "cause"), LIMITS.values(), ids=LIMITS)
+
+
+@pytest.fixture(scope="module")
+def filled(cluster3):
+    with connect(cluster3) as client:
+        for _ in range(ITEMS // 500):
+            client.rpush("list", *["x" * 1000] * 500)
+        client.sadd("set", "a")
+        client.set("text", "t" * 3000)
+        yield client
+
+
+def state(client):
+    return client.llen("list"), client.strlen("text"), client.ttl("text"), sorted(client.keys())
+
+
+@pytest.fixture
+def client(filled):
+    """The test must not change anything."""
+    yield filled
+    assert state(filled) == (ITEMS, 3000, -1, ["list", "set", "text"])
+
+
+def run(pipeline, *commands):
+    for command in commands:
+        pipeline.execute_command(*command)
+    return pipeline.execute()
+
+
+@each_limit
+@pytest.mark.parametrize("keys", ["one", "several", "watched"])
+def test_a_multi_changes_nothing(client, command, cause, keys):
+    key = command[2 if command[0] == "XGROUP" else 1]
+    before = [["INCR", "count"]] if keys == "several" else []
+    with client.pipeline() as multi, pytest.raises(redis.ResponseError, match=cause):
+        if keys == "watched":
+            multi.watch("other")
+            multi.multi()
+        run(multi, *before, command, ["DEL", key])
+
+
+@each_limit
+@pytest.mark.parametrize("call", ["call", "pcall"])
+def test_a_script_changes_nothing(client, command, cause, call):
+    script = f"redis.call('lpop', KEYS[1]) pcall(redis.{call}, unpack(ARGV)) return 'went on'"
+    with pytest.raises(redis.ResponseError, match=f"has changed nothing: .*{cause}"):
+        client.eval(script, 1, "list", *command)
+
+
+@pytest.mark.parametrize("before", [["LPOP", "list"], ["DEL", "text"]], ids=["one", "several"])
+def test_a_script_at_its_own_limit_fails_its_multi(client, before):
+    with pytest.raises(redis.ResponseError, match="limit of 8,388,608 bytes"):
+        run(client.pipeline(), before, ["EVAL", "return string.rep('x', 2^24)", 1, "list"])
+
+
+def test_a_script_changes_nothing_if_it_cannot_publish(client):
+    script = "redis.call('lpop', KEYS[1]) redis.pcall('publish', ARGV[1], 'result')"
+    with pytest.raises(redis.ResponseError, match="1,024 bytes"):
+        client.eval(script, 1, "list", "c" * 1025)
+
+
+def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client):
+    commands = [["LRANGE", "list", 0, -1], ["INCR", "count"], ["DEL", "list"], ["DBSIZE"]]
+    with client.pipeline() as batch, pytest.raises(redis.ResponseError, match="maximum"):
+        run(batch, *commands)
+    assert client.getdel("count") == "1"
+
+
+def test_in_a_pipeline_earlier_commands_stay_and_later_ones_of_the_key_fail(client):
+    commands = [["RPUSH", "list", "last"], ["LRANGE", "list", 0, -1], ["DEL", "list"]]
+    with client.pipeline(transaction=False) as pipeline:
+        for command in commands:
+            pipeline.execute_command(*command)
+        pushed, *failed = pipeline.execute(raise_on_error=False)
+    assert pushed == ITEMS + 1 and client.rpop("list") == "last"
+    assert all("maximum allowed size" in str(error) for error in failed)
+
+
+@pytest.mark.parametrize("other", [["LLEN", "list"], ["STRLEN", "text"]], ids=["one", "several"])
+def test_reads_go_on_after_a_limit_if_nothing_writes(client, other):
+    with client.pipeline() as multi:
+        multi.lrange("list", 0, -1).execute_command(*other)
+        error, length = multi.execute(raise_on_error=False)
+    assert isinstance(error, redis.ResponseError) and length in (ITEMS, 3000)
+
+
+def test_after_an_error_that_redis_has_too_the_others_go_on(client):
+    with contextlib.suppress(redis.ResponseError):
+        run(client.pipeline(), ["INCR", "list"], ["INCR", "count"])
+    client.eval("redis.call('incr', 'count') redis.pcall('incr', 'list')", 0)
+    assert client.getdel("count") == "2"
