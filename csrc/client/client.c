@@ -321,7 +321,7 @@ int64_t dkv_client_turn(dkv_client *client, bool receives, void (*collect)(void 
 dkv_version dkv_client_last_seen(dkv_client *client) {
     if (is_forked(client)) return (dkv_version){0};
     dkv_client_lock(client);
-    dkv_version seen = client->last_seen;
+    dkv_version seen = client->writer.last_seen;
     dkv_client_unlock(client);
     return seen;
 }

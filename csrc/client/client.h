@@ -11,7 +11,7 @@
  * one is lost, the client sends the same write to a replica, with the version that it has
  * chosen for it, so that it stays one write. It chooses versions that a node has lent it. The first
  * writes of a client have none yet, and are never sent twice. Conditional writes, increments and
- * commands have tickets instead, by which another node finds their outcome (tickets.c). */
+ * commands have tickets instead, by which another node finds their outcome (model/tries.h). */
 #ifndef DKV_CLIENT_CLIENT_H
 #define DKV_CLIENT_CLIENT_H
 

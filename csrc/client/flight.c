@@ -18,20 +18,9 @@
  * exist; the read does not wait for silent ones.
  *
  * A write is sent to one coordinator. While it has not been sent (no connection, or a full one
- * whose node is silent), the client may choose another replica. If the connection breaks after it
- * has been sent, the client sends the same write to the next replica, with the version that it has
- * chosen for it (dkv_request.version). Replicas that have this version already only confirm it, so
- * it stays one write. If the client had no version to choose, the outcome is unknown, and the write
- * is not sent again. If a node refuses the write because of itself, the next replica gets it. So it
- * does if the node cannot reach enough others: only a link may be broken.
- * A transaction needs no version to be sent again if it has an id, or only reads. For an update
- * with a ticket, the next replica finds out what has become of it (tickets.c). A write on
- * which a majority decides also leaves a node that hangs (hangs.c), as if the connection had
- * broken.
- *
- * If a node says that only a restart is in the way, the operation begins again after a pause
- * (model/retry.h). A write then gets a new version, unless an earlier attempt may have reached some
- * replicas.
+ * whose node is silent), the client may choose another replica. After that, model/tries.h decides
+ * whether the write is sent again, and to which node. A write on which a majority decides also
+ * leaves a node that hangs (hangs.c), as if the connection had broken.
  *
  * A waiting read (model/wait.h) is at one replica at a time, and says nothing about its speed. If a
  * node fails it, or does not answer at its timeout, the next waits prefer the other replicas.
@@ -68,15 +57,8 @@ static bool is_prompt_read(const flight *f) {
     return is_read(f) && !is_wait(f);
 }
 
-/* Whether it may change something. A transaction that only reads is never in doubt. */
 static bool has_effects(const flight *f) {
-    const dkv_request *request = &f->op->request;
-    return !is_read(f) && (request->transaction_id.len || !dkv_transaction_may_repeat(request));
-}
-
-/* Whether another node can continue a write without a version that is in doubt. */
-static bool can_move(const flight *f) {
-    return f->ticket.hlc || dkv_transaction_may_repeat(&f->op->request);
+    return dkv_tries_have_effects(&f->tries, &f->op->request);
 }
 
 /* Begins the list of failures in op->detail. */
@@ -134,15 +116,12 @@ static void finish(dkv_client *client, flight *f) {
     }
 }
 
-/* A write that was sent may have been applied; any other write was not. */
 static dkv_outcome outcome_of(const flight *f) {
-    if (is_read(f)) return DKV_OUTCOME_NONE;
-    if (!has_effects(f)) return DKV_OUTCOME_NOT_APPLIED;
-    if (f->is_in_doubt) return DKV_OUTCOME_UNKNOWN;
+    bool is_sent = false;
     for (unsigned i = 0; i < DKV_REPLICATION_MAX; i++) {
-        if (f->attempts[i].target && f->attempts[i].sent) return DKV_OUTCOME_UNKNOWN;
+        is_sent |= f->attempts[i].target && f->attempts[i].sent;
     }
-    return DKV_OUTCOME_NOT_APPLIED;
+    return dkv_tries_outcome(&f->tries, &f->op->request, is_sent);
 }
 
 static const char *verb(const flight *f) {
@@ -282,7 +261,7 @@ static void use_new_map(dkv_client *client, flight *f) {
 
 /* No replica is left to ask. The key may have moved while this client was idle. */
 static bool look_for_map(dkv_client *client, flight *f, int64_t now_ns) {
-    if (f->is_in_doubt || f->refused || f->has_looked) return false;
+    if (f->tries.is_in_doubt || f->refused || f->has_looked) return false;
     f->has_looked = true;
     f->looks = dkv_client_view_look(client, now_ns);
     if (f->looks) set_timer(client, f, now_ns + LOOK_NS);
@@ -293,7 +272,7 @@ static bool look_for_map(dkv_client *client, flight *f, int64_t now_ns) {
 static bool begin_pause(dkv_client *client, flight *f, int64_t now_ns) {
     int64_t left_ns = f->deadline_ns - now_ns - (is_read(f) ? 0 : dkv_ns_of_ms(WRITE_GRACE_MS));
     int64_t pause_ns = dkv_retry_pause_ns(left_ns, (uint64_t)now_ns / 1000);
-    f->pauses = f->meets_restart && pause_ns;
+    f->pauses = f->tries.meets_restart && pause_ns;
     if (f->pauses) set_timer(client, f, now_ns + pause_ns);
     return f->pauses;
 }
@@ -325,7 +304,7 @@ static void try_next(dkv_client *client, flight *f, int64_t now_ns) {
         end_absent(client, f);
         return;
     }
-    if (!f->is_in_doubt && client->epoch > f->epoch) {
+    if (!f->tries.is_in_doubt && client->epoch > f->epoch) {
         use_new_map(client, f);
         try_next(client, f, now_ns);
         return;
@@ -346,29 +325,23 @@ static void end_look(dkv_client *client, flight *f, int64_t now_ns) {
 }
 
 static void end_pause(dkv_client *client, flight *f, int64_t now_ns) {
-    f->pauses = f->meets_restart = false;
+    f->pauses = false;
     if (now_ns >= f->deadline_ns) {
         fail_with(client, f, DKV_ERR_DEADLINE, outcome_of(f));
         return;
     }
-    if (!f->is_in_doubt && !f->op->request.copies) {
-        f->version = (dkv_version){0};
-        f->expires_ms = 0;
-        f->stale = f->late = false;
-    }
+    dkv_tries_begin_again(&f->tries, &f->op->request);
     use_new_map(client, f);
     try_next(client, f, now_ns);
 }
 
 /* ---- results of an attempt ------------------------------------------------------------------ */
 
-/* An attempt has failed: sends the operation to the next replica, unless it is a write that may
- * have reached some replicas and has no version of its own. */
+/* An attempt has failed: sends the operation to the next replica, if that is safe. */
 static void go_on(dkv_client *client, flight *f) {
     if (is_wait(f) && dkv_monotonic_ns() >= f->deadline_ns - dkv_ns_of_ms(WAIT_GRACE_MS)) {
         fail_with(client, f, f->err, DKV_OUTCOME_NONE);
-    } else if (f->is_in_doubt && dkv_version_is_none(f->version) && !f->meets_restart &&
-               !can_move(f)) {
+    } else if (!dkv_tries_may_go_on(&f->tries)) {
         fail_with(client, f, f->err, DKV_OUTCOME_UNKNOWN);
     } else {
         try_next(client, f, dkv_monotonic_ns());
@@ -384,36 +357,10 @@ static void attempt_failed(dkv_client *client, attempt *a, int err, const char *
     } else {
         char text[DKV_DETAIL_MAX + 32];
         snprintf(text, sizeof text, "it was sent, but not answered (%s)", why);
-        f->is_in_doubt = f->was_lost = true;
-        f->meets_restart = false;
+        dkv_tries_lost(&f->tries, &f->op->request);
         note_failure(f, t, err, text, false);
     }
     go_on(client, f);
-}
-
-/* Whether a read error concerns only the node that returned it, so that another replica may
- * succeed. */
-static bool is_node_specific(int err) {
-    switch (err) {
-    case DKV_ERR_UNAVAILABLE:
-    case DKV_ERR_PRECONDITION:
-    case DKV_ERR_DATA_LOSS:
-    case DKV_ERR_NO_MEMORY:
-    case DKV_ERR_IO:
-    case DKV_ERR_CANCELLED:
-    case DKV_ERR_PROTOCOL:
-    case DKV_ERR_EPOCH:
-    case DKV_ERR_INTERNAL: return true;
-    default: return false;
-    }
-}
-
-/* Whether a node has refused a write for a reason that may concern only itself: its clock is wrong,
- * it is stopping or starting, or it cannot reach some others. Nothing was written, and the next
- * replica may coordinate it. */
-static bool is_own_refusal(const dkv_reply *reply) {
-    if (reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
-    return reply->err == DKV_ERR_UNAVAILABLE || reply->err == DKV_ERR_CLOCK;
 }
 
 static void copy_names(const dkv_node_names *from, uint8_t *n, char to[][DKV_NAME_MAX + 1]) {
@@ -489,44 +436,18 @@ static void note_absence(flight *f, const dkv_reply *reply) {
     }
 }
 
-/* Another replica may apply a write that this one has refused. If an earlier attempt may have
- * reached some replicas, such a refusal does not settle the outcome. */
-static bool is_unsettled(const flight *f, const dkv_reply *reply) {
-    bool goes_on = reply->err == DKV_ERR_CONDITION && f->op->request.op == DKV_OP_TRANSACTION;
-    return f->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !goes_on;
-}
-
-/* The outcome is unknown. A node that names no missing replica may just be stopping. */
-static bool other_may_know(const flight *f, const dkv_reply *reply) {
-    if (!f->ticket.hlc) return can_move(f);
-    return !f->is_in_doubt && reply->err == DKV_ERR_UNAVAILABLE && !reply->missing.n;
-}
-
 /* The node's answer, or the values of a transaction whose condition does not hold. */
 static bool has_value(const flight *f, const dkv_reply *reply) {
     if (reply->err != DKV_ERR_CONDITION) return !reply->err;
     return f->op->request.op == DKV_OP_TRANSACTION && dkv_answers_check(reply->answers) >= 0;
 }
 
-/* The version that the client has chosen cannot be used, or the write had none and came too late:
- * sends it again. The same node must coordinate it, because it issues a later version than the
- * chosen one. The end of the key was as old as the version. If no replica has it yet, the node
- * chooses another one. */
-static void send_again(dkv_client *client, flight *f, attempt *a, const dkv_reply *reply) {
+static void send_again(dkv_client *client, flight *f, attempt *a) {
     target *t = a->target;
     dkv_client_target_forget(t, a);
-    f->is_in_doubt |= reply->outcome == DKV_OUTCOME_UNKNOWN;
-    if (f->ticket.hlc) { /* that try has not run, and never will */
-        f->is_in_doubt = f->was_lost = false;
-        f->n_stale++;
+    if (f->tries.ticket.hlc) {
         f->tried = (uint8_t)(1u << (a - f->attempts));
         forget_failures(f);
-    } else if (dkv_version_is_none(f->version)) {
-        f->late = true;
-    } else {
-        f->stale = true;
-        f->version = (dkv_version){0};
-        if (!f->is_in_doubt) f->expires_ms = 0;
     }
     a->sent = false;
     int err = dkv_client_target_enqueue(t, a, dkv_monotonic_ns());
@@ -536,14 +457,17 @@ static void send_again(dkv_client *client, flight *f, attempt *a, const dkv_repl
 /* The first answer that names missing replicas is the result if no other node can do better. */
 static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_reply *reply) {
     char why[DKV_DETAIL_MAX];
-    const target *t = a->target;
+    target *t = a->target;
+    if (f->tries.meets_restart && reply->missing.n)
+        f->tried = UINT8_MAX; /* all would say the same */
+    if (is_wait(f) && !reply->restarting) t->fails_waits_ns = t->heard_ns + FAILS_WAITS_NS;
     snprintf(why, sizeof why, "%.*s", (int)reply->detail.len, (const char *)reply->detail.data);
     dkv_client_target_forget(a->target, a);
     f->n_in_flight--;
-    if (dkv_reply_names_missing(reply) && !f->meets_restart) {
+    if (dkv_reply_names_missing(reply) && !f->tries.meets_restart) {
         dkv_client_note_refusal(f, t, &reply->missing);
     }
-    if (dkv_reply_names_missing(reply) && !f->is_in_doubt && !f->refused) {
+    if (dkv_reply_names_missing(reply) && !f->tries.is_in_doubt && !f->refused) {
         copy_reply(reply, f->op);
         f->refused = true;
     } else {
@@ -551,6 +475,22 @@ static void try_next_after(dkv_client *client, flight *f, attempt *a, const dkv_
         if (!f->refused && f->err == reply->err && reply->reason) f->op->reason = reply->reason;
     }
     go_on(client, f);
+}
+
+/* The answer is the result, unless the key may exist on other replicas. */
+static void end_with(dkv_client *client, flight *f, attempt *a, const dkv_reply *reply) {
+    dkv_client_op *op = f->op;
+    dkv_client_target_forget(a->target, a); /* finish cancels the others */
+    if (is_read(f) && may_exist(reply)) {
+        f->n_in_flight--;
+        note_absence(f, reply);
+        try_next(client, f, dkv_monotonic_ns());
+        return;
+    }
+    copy_reply(reply, op);
+    if (!is_read(f) && op->outcome == DKV_OUTCOME_NONE) op->outcome = DKV_OUTCOME_UNKNOWN;
+    if (has_value(f, reply) && copy_value(reply->value, op)) op->err = DKV_ERR_NO_MEMORY;
+    finish(client, f);
 }
 
 /* A node takes a command that it does not know for a read, and answers it with an error. */
@@ -579,51 +519,14 @@ static void answered(dkv_client *client, attempt *a, const dkv_reply *reply) {
     if (!reply->err && !fits) {
         return; /* an answer to another kind of request counts as no answer */
     }
-    if (dkv_version_cmp(client->last_seen, reply->version) < 0) client->last_seen = reply->version;
-    bool is_prompt = t->heard_ns - a->since_ns < DKV_LOAN_AGE_MAX_NS;
-    if (!dkv_version_is_none(reply->lent) && is_prompt) {
-        dkv_loan_begin(&client->loan, reply->lent, t->heard_ns);
-        client->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - t->heard_ns / DKV_NS_PER_MS;
-    }
-    client->takes_tickets |= reply->takes_tickets;
+    dkv_writer_learn(&client->writer, &client->loan, reply, a->since_ns, t->heard_ns);
     if (is_prompt_read(f)) sample(a, t->heard_ns - a->since_ns);
     if (is_write && !reply->err) dkv_client_note_applied(client, f, a, reply);
-    bool is_new = dkv_version_is_none(f->version) ? !f->late : !f->stale;
-    bool sends_again = f->ticket.hlc ? reply->outcome == DKV_OUTCOME_NOT_APPLIED
-                                     : is_new && !is_unsettled(f, reply);
-    if (reply->stale && sends_again) {
-        send_again(client, f, a, reply);
-        return;
+    switch (dkv_tries_answered(&f->tries, &op->request, reply)) {
+    case DKV_TRY_ENDS: end_with(client, f, a, reply); break;
+    case DKV_TRY_SAME_NODE: send_again(client, f, a); break;
+    case DKV_TRY_NEXT_NODE: try_next_after(client, f, a, reply); break;
     }
-    bool other_may_succeed =
-        is_write ? is_unsettled(f, reply) || is_own_refusal(reply) : is_node_specific(reply->err);
-    f->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
-    if (f->meets_restart && reply->missing.n) f->tried = UINT8_MAX; /* all would say the same */
-    if (reply->outcome == DKV_OUTCOME_UNKNOWN && other_may_know(f, reply)) {
-        f->is_in_doubt = has_effects(f);
-        other_may_succeed = true;
-    }
-    if (is_wait(f) &&
-        (other_may_succeed || reply->err == DKV_ERR_BUSY || reply->err == DKV_ERR_DEADLINE)) {
-        other_may_succeed = true;
-        if (!reply->restarting) t->fails_waits_ns = t->heard_ns + FAILS_WAITS_NS;
-    }
-    if (other_may_succeed || f->meets_restart) {
-        try_next_after(client, f, a, reply);
-        return;
-    }
-    if (!is_write && may_exist(reply)) {
-        dkv_client_target_forget(t, a);
-        f->n_in_flight--;
-        note_absence(f, reply);
-        try_next(client, f, dkv_monotonic_ns());
-        return;
-    }
-    copy_reply(reply, op);
-    if (is_write && op->outcome == DKV_OUTCOME_NONE) op->outcome = DKV_OUTCOME_UNKNOWN;
-    if (has_value(f, reply) && copy_value(reply->value, op)) op->err = DKV_ERR_NO_MEMORY;
-    dkv_client_target_forget(t, a); /* finish cancels the others */
-    finish(client, f);
 }
 
 const dkv_attempt_events dkv_client_flight_events = {attempt_failed, answered,
@@ -697,7 +600,7 @@ static void advance_read(dkv_client *client, flight *f, int64_t now_ns) {
 static void advance_decided(dkv_client *client, flight *f, attempt *a, int64_t now_ns) {
     int64_t again_ns;
     bool hangs = dkv_client_hangs(client, a, now_ns, &again_ns);
-    if (!hangs || (can_move(f) && choose(f, now_ns) < 0)) {
+    if (!hangs || (dkv_tries_can_move(&f->tries) && choose(f, now_ns) < 0)) {
         set_timer(client, f, again_ns);
         return;
     }
@@ -784,7 +687,7 @@ void dkv_client_flight_init(const dkv_client *client, const view *v, batch *b, f
                    dkv_level_needs(op->request.level, op->request.op, n) == n;
     f->epoch = v->map->epoch;
     order_replicas(client, v, f);
-    if (op->request.copies) f->version = op->request.version;
+    f->tries = dkv_tries_of(request, dkv_transaction_may_repeat(request));
 }
 
 /* As dkv_ring_relay. */

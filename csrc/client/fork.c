@@ -6,8 +6,9 @@
  * nodes do not notice. The first call in the child then opens new connections.
  *
  * The child must not choose the same versions for its writes as the parent, so it forgets those
- * that the parent has borrowed. */
+ * that the parent has borrowed. Its tickets get another origin. */
 #include <stdlib.h>
+#include <sys/random.h>
 
 #include "base/err.h"
 #include "client/internal.h"
@@ -19,6 +20,13 @@ static dkv_client *clients; /* all, guarded by `registry` */
 
 unsigned dkv_client_forks(void) {
     return forks;
+}
+
+/* Without randomness, this process sends no tickets. */
+static void draw_origin(dkv_client *client) {
+    uint64_t origin;
+    if (getrandom(&origin, sizeof origin, 0) != sizeof origin) origin = 0;
+    client->writer.last_ticket = (dkv_version){.origin = origin};
 }
 
 /* ---- fork ---- */
@@ -65,6 +73,7 @@ static void watch_forks(void) {
 }
 
 void dkv_client_register(dkv_client *client) {
+    draw_origin(client);
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once(&once, watch_forks);
     pthread_mutex_lock(&registry);
@@ -107,7 +116,7 @@ int dkv_client_reopen(dkv_client *client) {
         for (target *t = client->targets; t; t = t->next) dkv_client_target_reset(t);
         err = dkv_transport_reopen(&client->transport);
         client->loan = (dkv_loan){0};
-        client->last_ticket = (dkv_version){0};
+        draw_origin(client);
         if (!err) client->forks = forks;
     }
     dkv_lock_release(&client->mutex);

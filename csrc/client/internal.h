@@ -19,7 +19,6 @@
  *   hangs.c          whether the node that has a write hangs
  *   view.c           later cluster maps
  *   target.c         sessions with nodes
- *   tickets.c        names the tries of updates
  *   transport.c      connections; grpc.c, registry.c: those that need gRPC
  *   followers.c      threads that sleep
  *
@@ -28,8 +27,8 @@
  *    inside dkv_transport_poll and while it lets other threads run (poll.c).
  * 2. At most one thread polls. If none does, one of the followers has been woken to take over.
  * 3. A request is sent only on a lane that the server has accepted. So no node has performed an
- *    attempt that is not `sent`. A write that was sent is tried on another node only with the
- *    version that the client has chosen for it, or after a proof that it was not applied.
+ *    attempt that is not `sent`. A write that was sent is sent again only if model/tries.h
+ *    allows it.
  * 4. Callbacks of rpc only record what happened. dkv_client_settle, called before the mutex is
  *    released, starts what follows from it. So callbacks never nest, however many operations end at
  *    once.
@@ -51,8 +50,8 @@
 #include "client/client.h"
 #include "client/list.h"
 #include "client/transport.h"
-#include "model/loan.h"
 #include "model/pace.h"
+#include "model/tries.h"
 #include "rpc/clock.h"
 #include "rpc/nagle.h"
 
@@ -66,9 +65,9 @@
 #define HEDGES_SAVED_MAX 10u /* ... plus this many saved up before */
 #define RELAY_MIN 4u         /* from this many writes in flight, a relay saves CPU time */
 #define RELAY_SAMPLES 16u    /* number of writes over which they are averaged */
-#define SILENCE_MAX_NS (250 * DKV_NS_PER_MS) /* how long to wait for a silent node */
-#define PROBE_NS (250 * DKV_NS_PER_MS)       /* between two probes of a suspect */
-#define RECONNECT_NS (100 * DKV_NS_PER_MS)   /* between two attempts to connect */
+#define SILENCE_MAX_NS (DKV_SILENCE_MS * DKV_NS_PER_MS) /* how long to wait for a silent node */
+#define PROBE_NS (250 * DKV_NS_PER_MS)                  /* between two probes of a suspect */
+#define RECONNECT_NS (100 * DKV_NS_PER_MS)              /* between two attempts to connect */
 #define RECONNECT_DOUBLED_MAX 4u /* how often that is doubled for a node that is too busy */
 #define CATCH_UP_NS \
     (5 * DKV_NS_PER_MS) /* after this long without a poll, poll before an operation */
@@ -124,19 +123,11 @@ struct flight {
     uint8_t refusers;    /* bit i: replica i could not reach enough others */
     uint8_t latest;      /* the replica tried last */
     uint8_t n_in_flight; /* attempts in flight */
-    dkv_version version; /* a write: the version that the client has chosen; none: not yet */
-    dkv_version ticket;  /* an update: of its latest try (tickets.c); may be none */
-    uint8_t n_stale;     /* tickets that were stale */
-    uint64_t expires_ms; /* a put with a time to live: the end, set with the first such version */
-    bool is_in_doubt;    /* a write: an earlier attempt may have reached some replicas ... */
-    bool was_lost;       /* ... and its answer was lost, so anything may have become of it */
-    bool late;           /* a write: it came too late, so it may now begin at any time */
+    dkv_tries tries;     /* whether and where it is sent again */
     uint64_t epoch;      /* of the map from which `replicas` come */
     bool has_looked;     /* for a later map, because no replica could be reached ... */
     bool looks;          /* ... and waits for it */
-    bool meets_restart;  /* the latest answer said that only a restart is in the way ... */
-    bool pauses;         /* ... and it waits before it tries again */
-    bool stale; /* a write: its chosen version was refused, so the coordinator issues one */
+    bool pauses;         /* it waits for a node that restarts */
     attempt attempts[DKV_REPLICATION_MAX];
 };
 
@@ -244,12 +235,9 @@ struct dkv_client {
     uint32_t writes_mean; /* the mean of `writes`, times RELAY_SAMPLES */
     uint64_t last_id;
     dkv_timers timers;
-    dkv_version last_seen;
-    dkv_loan loan;      /* the versions for writes */
-    int64_t cluster_ms; /* a node's wall clock minus this client's monotonic clock; 0: not known */
-    int64_t clock_gap_ms;    /* dkv_clock_gap_ms, while `loan` and `cluster_ms` are valid */
-    bool takes_tickets;      /* the cluster does, see tickets.c */
-    dkv_version last_ticket; /* none: it has issued none in this process */
+    dkv_writer writer;
+    dkv_loan loan;        /* the versions for writes */
+    int64_t clock_gap_ms; /* dkv_clock_gap_ms, while `loan` and writer.cluster_ms are valid */
     dkv_buf scratch;
     list batches;
     list unsettled; /* batches that may start an operation or are finished */
@@ -452,12 +440,6 @@ static inline int dkv_client_member_err(int err, const char **detail) {
     *detail = "connection closed";
     return DKV_ERR_UNAVAILABLE;
 }
-
-/* ---- tickets.c ---- */
-
-/* Completes the `request` of a write that is about to be sent: as a new try, or as the question for
- * the outcome of the try that is in doubt. */
-void dkv_client_choose_ticket(dkv_client *client, flight *f, dkv_request *request, int64_t now_ns);
 
 /* ---- member_calls.c ---- */
 

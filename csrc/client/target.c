@@ -314,31 +314,6 @@ static uint32_t left_ms(const flight *f, int64_t now_ns) {
     return left > 1 ? (uint32_t)left : 1;
 }
 
-/* Chooses the version of a write, unless it has one already or must have none. Without a version,
- * the write tells the coordinator which one it has to follow, and when it must begin. */
-static void choose_version(dkv_client *client, flight *f, dkv_request *request, int64_t now_ns) {
-    if (dkv_version_cmp(request->last_seen, client->last_seen) < 0) {
-        request->last_seen = client->last_seen;
-    }
-    if (dkv_version_is_none(f->version) && !f->stale && !dkv_request_is_decided(request)) {
-        f->version = dkv_loan_choose(&client->loan, request->last_seen.hlc, now_ns);
-    }
-    request->borrows = dkv_loan_asks(&client->loan, now_ns);
-    request->resent = f->was_lost;
-    request->version = f->version;
-    if (request->ttl_ms && !f->expires_ms && !dkv_version_is_none(f->version)) {
-        f->expires_ms = dkv_loan_time(&client->loan, now_ns) + request->ttl_ms;
-    }
-    if (f->expires_ms) request->expires_ms = f->expires_ms;
-    if (request->expires_ms) request->ttl_ms = 0;
-    if (!dkv_version_is_none(f->version)) {
-        request->last_seen = (dkv_version){0};
-    } else if (client->cluster_ms && !f->late) {
-        request->begin_by_ms =
-            (uint64_t)(client->cluster_ms + now_ns / DKV_NS_PER_MS) + DKV_BEGIN_MS;
-    }
-}
-
 /* The client measures by its monotonic clock how much time has passed at the nodes. That clock
  * stands still while the machine is suspended. After that, the client has to ask for the time. */
 static void notice_suspend(dkv_client *client) {
@@ -346,7 +321,7 @@ static void notice_suspend(dkv_client *client) {
     if (llabs(gap_ms - client->clock_gap_ms) <= CLOCK_JUMP_MAX_MS) return;
     client->clock_gap_ms = gap_ms;
     client->loan.first = (dkv_version){0};
-    client->cluster_ms = 0;
+    client->writer.cluster_ms = 0;
 }
 
 static int encode(dkv_client *client, const attempt *a, int64_t now_ns) {
@@ -354,8 +329,7 @@ static int encode(dkv_client *client, const attempt *a, int64_t now_ns) {
     request.timeout_ms = left_ms(a->flight, now_ns);
     request.failover = !dkv_op_writes(request.op) && a != a->flight->attempts;
     if (dkv_op_writes(request.op)) {
-        choose_version(client, a->flight, &request, now_ns);
-        dkv_client_choose_ticket(client, a->flight, &request, now_ns);
+        dkv_tries_prepare(&a->flight->tries, &client->writer, &client->loan, &request, now_ns);
     }
     return dkv_wire_put_request(&client->scratch, a->id, &request);
 }

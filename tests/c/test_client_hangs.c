@@ -1,4 +1,4 @@
-/* What the client does with a write whose node hangs (hangs.c and tickets.c in csrc/client). */
+/* What the client does with a write whose node hangs (client/hangs.c and model/tries.h). */
 #include "fake_nodes.h"
 #include "model/commands.h"
 

@@ -1,0 +1,204 @@
+#include "model/tries.h"
+
+#include "base/err.h"
+#include "base/units.h"
+
+#define PATIENCE 4       /* times silence_ns */
+#define PATIENCE_MAX 20  /* likewise, for a write with much time */
+#define BYTES_PER_MS 100 /* on a slow link, the question for a sign of life waits behind a write \
+                          */
+
+void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_reply *reply, int64_t sent_ns,
+                      int64_t now_ns) {
+    if (dkv_version_cmp(writer->last_seen, reply->version) < 0) writer->last_seen = reply->version;
+    if (!dkv_version_is_none(reply->lent) && now_ns - sent_ns < DKV_LOAN_AGE_MAX_NS) {
+        dkv_loan_begin(loan, reply->lent, now_ns);
+        writer->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - now_ns / DKV_NS_PER_MS;
+    }
+    writer->takes_tickets |= reply->takes_tickets;
+}
+
+/* ---- sending ---- */
+
+static uint64_t cluster_time_ms(const dkv_writer *writer, int64_t now_ns) {
+    return (uint64_t)(writer->cluster_ms + now_ns / DKV_NS_PER_MS);
+}
+
+/* Rules 2 and 3. Without a version, the write tells the coordinator which one it has to follow, and
+ * when it must begin. */
+static void choose_version(dkv_tries *tries, const dkv_writer *writer, dkv_loan *loan,
+                           dkv_request *copy, int64_t now_ns) {
+    if (dkv_version_cmp(copy->last_seen, writer->last_seen) < 0) {
+        copy->last_seen = writer->last_seen;
+    }
+    if (dkv_version_is_none(tries->version) && !tries->stale && !dkv_request_is_decided(copy)) {
+        tries->version = dkv_loan_choose(loan, copy->last_seen.hlc, now_ns);
+    }
+    copy->borrows = dkv_loan_asks(loan, now_ns);
+    copy->resent = tries->was_lost;
+    copy->version = tries->version;
+    if (copy->ttl_ms && !tries->expires_ms && !dkv_version_is_none(tries->version)) {
+        tries->expires_ms = dkv_loan_time(loan, now_ns) + copy->ttl_ms;
+    }
+    if (tries->expires_ms) copy->expires_ms = tries->expires_ms;
+    if (copy->expires_ms) copy->ttl_ms = 0;
+    if (!dkv_version_is_none(tries->version)) {
+        copy->last_seen = (dkv_version){0};
+    } else if (writer->cluster_ms && !tries->late) {
+        copy->begin_by_ms = cluster_time_ms(writer, now_ns) + DKV_BEGIN_MS;
+    }
+}
+
+/* Rule 5. May return none. */
+static dkv_version issue_ticket(const dkv_tries *tries, dkv_writer *writer, int64_t now_ns) {
+    dkv_version *last = &writer->last_ticket;
+    bool can = writer->takes_tickets && writer->cluster_ms && last->origin;
+    if (!can || tries->n_stale >= DKV_STALE_MAX) return (dkv_version){0};
+    dkv_hlc now = dkv_hlc_of_ms(cluster_time_ms(writer, now_ns));
+    dkv_hlc next = (last->hlc | DKV_HLC_FLAGS) + 1;
+    last->hlc = now > next ? now : next;
+    return *last;
+}
+
+/* Rule 4. */
+static void choose_ticket(dkv_tries *tries, dkv_writer *writer, dkv_request *copy, int64_t now_ns) {
+    bool asks = tries->is_in_doubt;
+    if (!asks) tries->ticket = issue_ticket(tries, writer, now_ns);
+    if (!tries->ticket.hlc) return;
+    copy->ticket = tries->ticket;
+    copy->is_repeated = asks;
+    copy->resent = false;
+    if (asks) copy->begin_by_ms = 0;
+}
+
+void dkv_tries_prepare(dkv_tries *tries, dkv_writer *writer, dkv_loan *loan, dkv_request *copy,
+                       int64_t now_ns) {
+    choose_version(tries, writer, loan, copy, now_ns);
+    if (dkv_request_is_decided(copy) && copy->op != DKV_OP_TRANSACTION) {
+        choose_ticket(tries, writer, copy, now_ns);
+    }
+}
+
+/* ---- answers ---- */
+
+/* Rule 1 for reads. */
+static bool is_node_specific(const dkv_request *request, int err) {
+    switch (err) {
+    case DKV_ERR_UNAVAILABLE:
+    case DKV_ERR_PRECONDITION:
+    case DKV_ERR_DATA_LOSS:
+    case DKV_ERR_NO_MEMORY:
+    case DKV_ERR_IO:
+    case DKV_ERR_CANCELLED:
+    case DKV_ERR_PROTOCOL:
+    case DKV_ERR_EPOCH:
+    case DKV_ERR_INTERNAL: return true;
+    case DKV_ERR_BUSY:
+    case DKV_ERR_DEADLINE: return request->op == DKV_OP_WAIT;
+    default: return false;
+    }
+}
+
+/* Rule 1 for writes. */
+static bool is_own_refusal(const dkv_reply *reply) {
+    if (reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
+    return reply->err == DKV_ERR_UNAVAILABLE || reply->err == DKV_ERR_CLOCK;
+}
+
+/* Rule 7. A transaction whose condition fails has first looked for the receipt of its id. */
+static bool is_unsettled(const dkv_tries *tries, const dkv_request *request,
+                         const dkv_reply *reply) {
+    bool has_looked = reply->err == DKV_ERR_CONDITION && request->op == DKV_OP_TRANSACTION;
+    return tries->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !has_looked;
+}
+
+/* The outcome is unknown. A node that names no missing replica may just be stopping. */
+static bool other_may_know(const dkv_tries *tries, const dkv_reply *reply) {
+    if (!tries->ticket.hlc) return tries->is_repeatable;
+    return !tries->is_in_doubt && reply->err == DKV_ERR_UNAVAILABLE && !reply->missing.n;
+}
+
+/* Rule 4: that try has not run, and never will. Returns false if the answer does not prove it. */
+static bool drop_ticket(dkv_tries *tries, const dkv_reply *reply) {
+    if (reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
+    tries->is_in_doubt = tries->was_lost = false;
+    tries->n_stale++;
+    return true;
+}
+
+/* Rule 3. Returns false if the write is not sent again. The end of the key was as old as the
+ * version. If no replica has it yet, the node chooses another one. */
+static bool drop_version(dkv_tries *tries, const dkv_request *request, const dkv_reply *reply) {
+    bool has_none = dkv_version_is_none(tries->version);
+    if ((has_none ? tries->late : tries->stale) || is_unsettled(tries, request, reply)) {
+        return false;
+    }
+    tries->is_in_doubt |= reply->outcome == DKV_OUTCOME_UNKNOWN;
+    if (has_none) {
+        tries->late = true;
+    } else {
+        tries->stale = true;
+        tries->version = (dkv_version){0};
+        if (!tries->is_in_doubt) tries->expires_ms = 0;
+    }
+    return true;
+}
+
+dkv_try_next dkv_tries_answered(dkv_tries *tries, const dkv_request *request,
+                                const dkv_reply *reply) {
+    if (!reply->err) return DKV_TRY_ENDS;
+    if (reply->stale &&
+        (tries->ticket.hlc ? drop_ticket(tries, reply) : drop_version(tries, request, reply))) {
+        return DKV_TRY_SAME_NODE;
+    }
+    tries->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
+    if (reply->outcome == DKV_OUTCOME_UNKNOWN && other_may_know(tries, reply)) {
+        tries->is_in_doubt = dkv_tries_have_effects(tries, request);
+        return DKV_TRY_NEXT_NODE;
+    }
+    bool other_may_succeed = dkv_op_writes(request->op)
+                                 ? is_unsettled(tries, request, reply) || is_own_refusal(reply)
+                                 : is_node_specific(request, reply->err);
+    return other_may_succeed || tries->meets_restart ? DKV_TRY_NEXT_NODE : DKV_TRY_ENDS;
+}
+
+/* ---- failures ---- */
+
+bool dkv_tries_have_effects(const dkv_tries *tries, const dkv_request *request) {
+    return dkv_op_writes(request->op) && (request->transaction_id.len || !tries->is_repeatable);
+}
+
+void dkv_tries_lost(dkv_tries *tries, const dkv_request *request) {
+    if (!dkv_tries_have_effects(tries, request)) return;
+    tries->is_in_doubt = tries->was_lost = true;
+    tries->meets_restart = false;
+}
+
+bool dkv_tries_may_go_on(const dkv_tries *tries) {
+    return !tries->is_in_doubt || !dkv_version_is_none(tries->version) || tries->meets_restart ||
+           dkv_tries_can_move(tries);
+}
+
+void dkv_tries_begin_again(dkv_tries *tries, const dkv_request *request) {
+    tries->meets_restart = false;
+    if (tries->is_in_doubt || request->copies) return;
+    tries->version = (dkv_version){0};
+    tries->expires_ms = 0;
+    tries->stale = tries->late = false;
+}
+
+dkv_outcome dkv_tries_outcome(const dkv_tries *tries, const dkv_request *request, bool is_sent) {
+    if (!dkv_op_writes(request->op)) return DKV_OUTCOME_NONE;
+    bool may_be_applied = dkv_tries_have_effects(tries, request) && (tries->is_in_doubt || is_sent);
+    return may_be_applied ? DKV_OUTCOME_UNKNOWN : DKV_OUTCOME_NOT_APPLIED;
+}
+
+int64_t dkv_tries_patience_ns(const dkv_tries *tries, const dkv_request *request,
+                              int64_t silence_ns, int64_t time_ns) {
+    int64_t sending_ns = (int64_t)(dkv_request_bytes(request) / BYTES_PER_MS) * DKV_NS_PER_MS;
+    if (tries->is_repeatable) return silence_ns + sending_ns;
+    int64_t usual_ns = PATIENCE * silence_ns + sending_ns;
+    int64_t share_ns = tries->ticket.hlc ? 0 : time_ns / 4;
+    if (share_ns > PATIENCE_MAX * silence_ns) share_ns = PATIENCE_MAX * silence_ns;
+    return usual_ns > share_ns ? usual_ns : share_ns;
+}
