@@ -331,7 +331,7 @@ static bool check_given_up(const dkv_world *world, uint64_t first_number, uint64
     const dkv_sim_op *first = dkv_world_op(world, first_number);
     const dkv_sim_op *second = dkv_world_op(world, second_number);
     dkv_version version = dkv_check_version(world, first_number);
-    if (second->result.err || first->late || !dkv_world_clocks_agreed(world)) return true;
+    if (second->result.err || first->tries.late || !dkv_world_clocks_agreed(world)) return true;
     if (dkv_version_cmp(version, second->result.version) <= 0) return true;
     return dkv_check_fail(out, DKV_RULE_LATE_WRITE, second_number, first_number,
                           "the earlier write got version " VERSION_FORMAT
@@ -396,7 +396,7 @@ static bool check_chosen_version(const dkv_check *check, const dkv_world *world,
                                  const seen_version *seen, dkv_violation *out) {
     uint64_t writer = dkv_check_writer(check, seen->content);
     dkv_slice value = dkv_world_op(world, writer)->request.value;
-    dkv_version chosen = dkv_world_op(world, writer)->version;
+    dkv_version chosen = dkv_world_op(world, writer)->tries.version;
     dkv_version version = {seen->version.hlc & ~DKV_HLC_FLAGS, seen->version.origin};
     if (dkv_version_is_none(chosen) || dkv_version_cmp(version, chosen) == 0) return true;
     if (dkv_version_is_ballot(version)) return true; /* a majority has decided to keep the value */

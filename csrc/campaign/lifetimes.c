@@ -33,11 +33,12 @@ dkv_lifetime dkv_check_lifetime(const dkv_check *check, const dkv_world *world,
     int64_t ttl_ns = dkv_ns_of_ms(put->request.ttl_ms);
     dkv_lifetime life = {put->invoked_ns + ttl_ns - slack_ns(world), INT64_MAX};
     /* A client that computes the end has the time from a loan. */
-    bool by_loan = put->expires_ms != 0;
+    bool by_loan = put->tries.expires_ms != 0;
     if (by_loan) life.sure_ns -= DKV_LOAN_AGE_MAX_NS;
     if (check->misled_ns < life.sure_ns) life.sure_ns = check->misled_ns;
     bool is_applied = put->result.outcome == DKV_OUTCOME_APPLIED;
-    if (put->answered_ns < 0 || (put->late && !is_applied) || !dkv_check_knows_time(check, world)) {
+    if (put->answered_ns < 0 || (put->tries.late && !is_applied) ||
+        !dkv_check_knows_time(check, world)) {
         return life;
     }
     life.gone_ns = put->answered_ns + (is_applied ? 0 : GIVEN_UP_NS) + ttl_ns + slack_ns(world);

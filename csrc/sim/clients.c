@@ -159,18 +159,19 @@ static void choose_version(dkv_world *world, dkv_sim_op *op, dkv_sim_attempt *at
     client_state *self = client_of(world, op->client);
     if (!self) return;
     dkv_loan *loan = &self->loan;
-    bool may_choose = !op->stale && !dkv_request_is_decided(&op->request) && !op->request.wait_ms;
-    if (dkv_version_is_none(op->version) && may_choose) {
-        op->version = dkv_loan_choose(loan, op->request.last_seen.hlc, world->now);
+    bool may_choose =
+        !op->tries.stale && !dkv_request_is_decided(&op->request) && !op->request.wait_ms;
+    if (dkv_version_is_none(op->tries.version) && may_choose) {
+        op->tries.version = dkv_loan_choose(loan, op->request.last_seen.hlc, world->now);
     }
-    if (op->request.ttl_ms && !op->expires_ms && !dkv_version_is_none(op->version)) {
-        op->expires_ms = dkv_loan_time(loan, world->now) + op->request.ttl_ms;
+    if (op->request.ttl_ms && !op->tries.expires_ms && !dkv_version_is_none(op->tries.version)) {
+        op->tries.expires_ms = dkv_loan_time(loan, world->now) + op->request.ttl_ms;
     }
-    attempt->version = op->version;
-    if (dkv_version_is_none(op->version) && !op->late) {
+    attempt->version = op->tries.version;
+    if (dkv_version_is_none(op->tries.version) && !op->tries.late) {
         attempt->begin_by_ms = dkv_sim_true_ms(world->now) + DKV_BEGIN_MS;
     }
-    attempt->resent = op->was_lost;
+    attempt->resent = op->tries.was_lost;
     attempt->borrows = dkv_loan_asks(loan, world->now);
 }
 
@@ -265,7 +266,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
             op->request.last_seen = self->last_seen;
         }
     }
-    if (request->copies) op->version = request->version;
+    if (request->copies) op->tries.version = request->version;
     if (via == DKV_SIM_ANY) {
         unsigned n = dkv_ring_replication(world->ring);
         dkv_level level = dkv_request_level(request);
@@ -330,8 +331,8 @@ bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *requ
         world->options.relays && dkv_sim_op_at(world, attempt->op)->via != DKV_SIM_ANY;
     request->timeout_ms = attempt->timeout_ms;
     request->version = attempt->version;
-    if (dkv_sim_op_at(world, attempt->op)->expires_ms) {
-        request->expires_ms = dkv_sim_op_at(world, attempt->op)->expires_ms;
+    if (dkv_sim_op_at(world, attempt->op)->tries.expires_ms) {
+        request->expires_ms = dkv_sim_op_at(world, attempt->op)->tries.expires_ms;
         request->ttl_ms = 0;
     }
     request->begin_by_ms = attempt->begin_by_ms;
@@ -420,12 +421,13 @@ static bool is_clock_refusal(const dkv_sim_attempt *attempt) {
 static void try_another(dkv_world *world, uint64_t number, const dkv_sim_attempt *attempt) {
     dkv_sim_op *op = dkv_sim_op_at(world, number);
     bool is_read = !dkv_op_writes(op->request.op);
-    if (!is_read && attempt->cut_off) op->is_in_doubt = op->was_lost = true;
+    if (!is_read && attempt->cut_off) op->tries.is_in_doubt = op->tries.was_lost = true;
     /* What may have reached a replica already can only be sent with the same version. */
-    bool may_send_again = is_read || !op->is_in_doubt || !dkv_version_is_none(op->version);
+    bool may_send_again =
+        is_read || !op->tries.is_in_doubt || !dkv_version_is_none(op->tries.version);
     if (may_send_again && op->n_asked < op->n_targets) {
         ask_next(world, number);
-    } else if (attempt->cut_off || op->is_in_doubt) {
+    } else if (attempt->cut_off || op->tries.is_in_doubt) {
         if (is_read && op->n_waiting) return;
         finish_without_answer(world, number, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
                               "the connection to the node broke");
@@ -438,7 +440,8 @@ static void try_another(dkv_world *world, uint64_t number, const dkv_sim_attempt
 static bool is_final(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
     if (attempt->replies == 0) return false;
     if (dkv_op_writes(op->request.op)) {
-        if (op->is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED) return false;
+        if (op->tries.is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED)
+            return false;
         bool goes_on = is_clock_refusal(attempt) || dkv_sim_tries_another(op, attempt);
         return !goes_on || op->n_asked == op->n_targets;
     }
@@ -453,12 +456,12 @@ static bool is_final(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
  * sends it to the same node again. */
 static void ask_again(dkv_world *world, const dkv_sim_attempt *attempt) {
     dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
-    op->is_in_doubt |= attempt->result.outcome == DKV_OUTCOME_UNKNOWN;
-    if (dkv_version_is_none(op->version)) {
-        op->late = true;
+    op->tries.is_in_doubt |= attempt->result.outcome == DKV_OUTCOME_UNKNOWN;
+    if (dkv_version_is_none(op->tries.version)) {
+        op->tries.late = true;
     } else {
-        op->stale = true;
-        op->version = (dkv_version){0};
+        op->tries.stale = true;
+        op->tries.version = (dkv_version){0};
     }
     ask(world, attempt->op, attempt->node);
 }
@@ -487,10 +490,10 @@ static bool try_later(dkv_world *world, const dkv_sim_attempt *attempt) {
 void dkv_sim_client_retry(dkv_world *world, uint64_t number) {
     if (number < world->first_op || dkv_sim_op_at(world, number)->answered_ns >= 0) return;
     dkv_sim_op *op = dkv_sim_op_at(world, number);
-    if (!op->is_in_doubt && !op->request.copies) {
-        op->version = (dkv_version){0};
-        op->expires_ms = 0;
-        op->stale = op->late = false;
+    if (!op->tries.is_in_doubt && !op->request.copies) {
+        op->tries.version = (dkv_version){0};
+        op->tries.expires_ms = 0;
+        op->tries.stale = op->tries.late = false;
     }
     op->timeout_ms = (uint32_t)((deadline_of(op) - world->now) / DKV_NS_PER_MS);
     op->n_asked = 0;
@@ -516,8 +519,8 @@ void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
     if (op->answered_ns >= 0) return;
     if (awaits_restart(world, attempt) && try_later(world, attempt)) return;
     dkv_sim_note_coordinator(world, op, attempt);
-    bool is_unsettled = op->is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
-    bool is_new = dkv_version_is_none(op->version) ? !op->late : !op->stale;
+    bool is_unsettled = op->tries.is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
+    bool is_new = dkv_version_is_none(op->tries.version) ? !op->tries.late : !op->tries.stale;
     if (attempt->result.stale && is_new && !op->request.wait_ms && !is_unsettled) {
         ask_again(world, attempt);
     } else if (is_final(op, attempt)) {

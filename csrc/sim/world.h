@@ -25,6 +25,7 @@
 #include <stdint.h>
 
 #include "model/effects.h"
+#include "model/tries.h"
 #include "node/node.h"
 #include "sim/net.h"
 #include "sim/trace.h"
@@ -178,12 +179,7 @@ typedef struct dkv_sim_op {
     uint8_t n_asked;       /* how many of them were asked */
     uint8_t n_waiting;     /* how many were asked and have not answered */
     uint64_t last_attempt; /* 0: none */
-    dkv_version version;   /* a write: the version that the client has chosen; none: not yet */
-    uint64_t expires_ms;   /* the end that it has chosen with its first version; 0: none */
-    bool is_in_doubt;      /* a write: an earlier attempt may have reached some replicas ... */
-    bool was_lost;         /* ... and its answer was lost */
-    bool late;             /* a write: it came too late, so it may now begin at any time */
-    bool stale; /* a write: its chosen version was refused, so the coordinator issues one */
+    dkv_tries tries;       /* whether and where it is sent again */
 } dkv_sim_op;
 
 /* One request sent to one node for an operation. */

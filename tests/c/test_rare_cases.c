@@ -224,7 +224,7 @@ static void a_relayed_put_replaces_a_conditional_write_that_is_far_ahead(void) {
         CHECK(run_op(DKV_OP_PUT, KEYS + key, ++last_value, DKV_LEVEL_ALL)->err == DKV_OK);
         written[key] = ++last_value;
         CHECK(run_op(DKV_OP_PUT, key, written[key], DKV_LEVEL_ALL)->err == DKV_OK);
-        relayed += dkv_world_op(world, dkv_world_ops(world) - 1)->is_in_doubt;
+        relayed += dkv_world_op(world, dkv_world_ops(world) - 1)->tries.is_in_doubt;
         check_key(key, DKV_LEVEL_ALL);
     }
     CHECK(relayed > 0);
