@@ -1,6 +1,7 @@
 /* Clients' sessions: KV.Session, see proto/dkv.proto. */
 #include "base/err.h"
 #include "host/internal.h"
+#include "model/tries.h"
 #include "redis/redis.h"
 
 typedef struct session {
@@ -104,12 +105,8 @@ static void each_request(void *user, uint64_t id, const dkv_request *request) {
     }
     if (request->ticket.hlc && !request->is_repeated && !takes_tickets(conn->host)) {
         running.op = request->op; /* older nodes must not see the ticket */
-        answer(conn->host, &running,
-               &(dkv_reply){.err = DKV_ERR_PRECONDITION,
-                            .reason = DKV_REASON_FEATURE_LEVEL,
-                            .outcome = DKV_OUTCOME_NOT_APPLIED,
-                            .stale = true,
-                            .detail = dkv_slice_of("tickets need feature level 3")});
+        dkv_reply refusal = dkv_ticket_refusal();
+        answer(conn->host, &running, &refusal);
         return;
     }
     running.from = &session_of(conn)->client;

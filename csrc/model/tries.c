@@ -1,12 +1,14 @@
 #include "model/tries.h"
 
 #include "base/err.h"
+#include "base/plant.h"
 #include "base/units.h"
 
-#define PATIENCE 4       /* times silence_ns */
-#define PATIENCE_MAX 20  /* likewise, for a write with much time */
-#define BYTES_PER_MS 100 /* on a slow link, the question for a sign of life waits behind a write \
-                          */
+#define PATIENCE 4      /* times silence_ns */
+#define PATIENCE_MAX 20 /* likewise, for a write with much time */
+#define BYTES_PER_MS                                                            \
+    100 /* on a slow link, the question for a sign of life waits behind a write \
+         */
 
 void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_reply *reply, int64_t sent_ns,
                       int64_t now_ns) {
@@ -16,6 +18,14 @@ void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_reply *reply
         writer->cluster_ms = (int64_t)dkv_hlc_ms(reply->lent.hlc) - now_ns / DKV_NS_PER_MS;
     }
     writer->takes_tickets |= reply->takes_tickets;
+}
+
+dkv_reply dkv_ticket_refusal(void) {
+    return (dkv_reply){.err = DKV_ERR_PRECONDITION,
+                       .reason = DKV_REASON_FEATURE_LEVEL,
+                       .outcome = DKV_OUTCOME_NOT_APPLIED,
+                       .stale = true,
+                       .detail = dkv_slice_of("tickets need feature level 3")};
 }
 
 /* ---- sending ---- */
@@ -102,14 +112,15 @@ static bool is_node_specific(const dkv_request *request, int err) {
 /* Rule 1 for writes. */
 static bool is_own_refusal(const dkv_reply *reply) {
     if (reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
+    if (DKV_PLANTED(KEEP_COORDINATOR) && reply->missing.n) return false;
     return reply->err == DKV_ERR_UNAVAILABLE || reply->err == DKV_ERR_CLOCK;
 }
 
-/* Rule 7. A transaction whose condition fails has first looked for the receipt of its id. */
+/* Rule 7. */
 static bool is_unsettled(const dkv_tries *tries, const dkv_request *request,
                          const dkv_reply *reply) {
-    bool has_looked = reply->err == DKV_ERR_CONDITION && request->op == DKV_OP_TRANSACTION;
-    return tries->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !has_looked;
+    bool is_conflict = reply->err == DKV_ERR_CONDITION && request->op == DKV_OP_TRANSACTION;
+    return tries->is_in_doubt && reply->outcome == DKV_OUTCOME_NOT_APPLIED && !is_conflict;
 }
 
 /* The outcome is unknown. A node that names no missing replica may just be stopping. */

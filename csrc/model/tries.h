@@ -23,7 +23,8 @@
  * 6. A write in doubt goes to another node only with its version, as a question for its ticket, or
  *    if it is a *repeatable* transaction: one that has an id or only reads. Otherwise its outcome
  *    is unknown.
- * 7. A refusal does not end a doubt, because it says nothing about the earlier try.
+ * 7. A refusal does not end a doubt, because it says nothing about the earlier try. Only the
+ *    CONDITION of a transaction is a result all the same, see model/transaction.h.
  * 8. If only a restart is in the way, the request begins again after a pause (retry.h). A write
  *    then gets a new version, unless it is in doubt.
  * 9. If a node hangs with a write on which a majority decides, the answer counts as lost. A
@@ -72,6 +73,9 @@ typedef enum dkv_try_next {
 /* Learns from an answer that has come at `now_ns`, to a request that left at `sent_ns`. */
 void dkv_writer_learn(dkv_writer *writer, dkv_loan *loan, const dkv_reply *reply, int64_t sent_ns,
                       int64_t now_ns);
+
+/* What a node below feature level 3 answers to a try with a ticket. */
+dkv_reply dkv_ticket_refusal(void);
 
 /* The state before the first try. `is_repeatable`: see dkv_transaction_may_repeat. */
 static inline dkv_tries dkv_tries_of(const dkv_request *request, bool is_repeatable) {

@@ -87,6 +87,18 @@ static dkv_sim_result copy_reply(dkv_world *world, const dkv_reply *reply) {
     };
 }
 
+/* The parts of a reply that the rules of model/tries.h read. */
+static dkv_reply reply_of(const dkv_sim_result *result) {
+    return (dkv_reply){.err = result->err,
+                       .outcome = result->outcome,
+                       .version = result->version,
+                       .missing.n = result->missing.n,
+                       .stale = result->stale,
+                       .restarting = result->restarting,
+                       .lent = result->lent,
+                       .takes_tickets = result->takes_tickets};
+}
+
 static void free_result(dkv_sim_result *result) {
     free_slice(result->value);
     free(result->detail);
@@ -139,40 +151,60 @@ static void schedule_client(dkv_world *world, dkv_sim_event_kind kind, uint64_t 
 
 /* What a client remembers between its operations. */
 typedef struct client_state {
-    dkv_loan loan;         /* the versions that it has borrowed */
-    dkv_version last_seen; /* the newest version in an answer */
+    dkv_writer writer;
+    dkv_loan loan;
 } client_state;
+
+static bool takes_tickets(const dkv_sim_node *sn) {
+    return sn->node && dkv_has(dkv_node_feature_level(sn->node), DKV_FEATURE_TICKETS);
+}
+
+/* A new client learns the time and the feature level from a node, as if with the cluster map. */
+static dkv_writer new_writer(dkv_world *world) {
+    dkv_writer writer = {.cluster_ms = (int64_t)dkv_sim_true_ms(0),
+                         .last_ticket.origin = dkv_rand_next(&world->rand)};
+    for (uint16_t i = 0; i < world->n_nodes && !writer.takes_tickets; i++) {
+        writer.takes_tickets = !world->nodes[i].own_disk && takes_tickets(&world->nodes[i]);
+    }
+    return writer;
+}
 
 /* NULL if there is no memory. */
 static client_state *client_of(dkv_world *world, uint32_t client) {
     client_state *known = dkv_map_get(&world->clients, client + UINT64_C(1));
     if (known) return known;
-    known = calloc(1, sizeof *known);
+    known = malloc(sizeof *known);
+    if (known) *known = (client_state){.writer = new_writer(world)};
     if (known && !dkv_map_set(&world->clients, client + UINT64_C(1), known)) return known;
     free(known);
     world->err = DKV_ERR_NO_MEMORY;
     return NULL;
 }
 
-/* Chooses the version of a write, unless it has one already or must have none. */
-static void choose_version(dkv_world *world, dkv_sim_op *op, dkv_sim_attempt *attempt) {
-    client_state *self = client_of(world, op->client);
-    if (!self) return;
-    dkv_loan *loan = &self->loan;
-    bool may_choose =
-        !op->tries.stale && !dkv_request_is_decided(&op->request) && !op->request.wait_ms;
-    if (dkv_version_is_none(op->tries.version) && may_choose) {
-        op->tries.version = dkv_loan_choose(loan, op->request.last_seen.hlc, world->now);
+static bool is_like_redis(const dkv_sim_op *op) {
+    return op->request.wait_ms != 0;
+}
+
+static int64_t deadline_of(const dkv_sim_op *op) {
+    uint32_t timeout_ms = op->request.timeout_ms;
+    return op->invoked_ns + dkv_ns_of_ms(timeout_ms ? timeout_ms : DKV_TIMEOUT_DEFAULT_MS);
+}
+
+/* The request of the next attempt. */
+static dkv_request prepare(dkv_world *world, dkv_sim_op *op) {
+    dkv_request request = op->request;
+    int64_t left_ms = (deadline_of(op) - world->now) / DKV_NS_PER_MS;
+    request.timeout_ms = left_ms > 1 ? (uint32_t)left_ms : 1;
+    request.failover |= op->last_attempt || op->avoids_first;
+    request.in_bulk = world->options.relays && op->via != DKV_SIM_ANY;
+    client_state *self = dkv_op_writes(request.op) ? client_of(world, op->client) : NULL;
+    if (self && !world->options.sends_last_seen) self->writer.last_seen = (dkv_version){0};
+    if (self && is_like_redis(op)) {
+        request.begin_by_ms = dkv_sim_true_ms(world->now) + DKV_BEGIN_MS;
+    } else if (self) {
+        dkv_tries_prepare(&op->tries, &self->writer, &self->loan, &request, world->now);
     }
-    if (op->request.ttl_ms && !op->tries.expires_ms && !dkv_version_is_none(op->tries.version)) {
-        op->tries.expires_ms = dkv_loan_time(loan, world->now) + op->request.ttl_ms;
-    }
-    attempt->version = op->tries.version;
-    if (dkv_version_is_none(op->tries.version) && !op->tries.late) {
-        attempt->begin_by_ms = dkv_sim_true_ms(world->now) + DKV_BEGIN_MS;
-    }
-    attempt->resent = op->tries.was_lost;
-    attempt->borrows = dkv_loan_asks(loan, world->now);
+    return request;
 }
 
 /* Sends an operation to `node`. */
@@ -183,15 +215,18 @@ static void ask(dkv_world *world, uint64_t op_number, uint16_t node) {
         return;
     }
     op->n_waiting++;
+    dkv_request request = prepare(world, op);
     world->attempts[world->n_attempts++] = (dkv_sim_attempt){.op = op_number,
                                                              .previous = op->last_attempt,
                                                              .node = node,
+                                                             .request = request,
                                                              .sent_ns = world->now,
                                                              .arrived_ns = -1,
                                                              .replied_ns = -1};
     uint64_t number = op->last_attempt = dkv_world_attempts(world);
-    attempt_at(world, number)->timeout_ms = op->timeout_ms;
-    if (dkv_op_writes(op->request.op)) choose_version(world, op, attempt_at(world, number));
+    if (op->via == DKV_SIM_ANY && dkv_request_is_decided(&request)) {
+        schedule_client(world, DKV_SIM_LOOK, number, dkv_ns_of_ms(DKV_SILENCE_MS));
+    }
     int64_t at = world->now + dkv_sim_latency(world);
     dkv_sim_schedule(
         world, (dkv_sim_event){.time_ns = at, .kind = DKV_SIM_ASK, .node = node, .id = number});
@@ -253,20 +288,13 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
                        .via = via,
                        .displaced = -1,
                        .client = client,
-                       .timeout_ms = request->timeout_ms,
+                       .tries = dkv_tries_of(request, dkv_transaction_may_repeat(request)),
                        .invoked_ns = world->now,
                        .answered_ns = -1};
     op->request.key = copy_slice(world, request->key);
     op->request.value = copy_slice(world, request->value);
     op->request.conditions = copy_slice(world, request->conditions);
     op->request.transaction_id = copy_slice(world, request->transaction_id);
-    if (world->options.sends_last_seen && dkv_op_writes(request->op)) {
-        const client_state *self = client_of(world, client);
-        if (self && dkv_version_cmp(self->last_seen, request->last_seen) > 0) {
-            op->request.last_seen = self->last_seen;
-        }
-    }
-    if (request->copies) op->tries.version = request->version;
     if (via == DKV_SIM_ANY) {
         unsigned n = dkv_ring_replication(world->ring);
         dkv_level level = dkv_request_level(request);
@@ -286,8 +314,10 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
     } else {
         op->n_targets = 1;
         op->targets[0] = (uint16_t)via;
+        op->tries.n_stale = DKV_STALE_MAX; /* no ticket, because it could ask no other node */
         /* A Redis client knows a second address. */
-        if (request->wait_ms) op->targets[op->n_targets++] = (uint16_t)((via + 1) % world->n_nodes);
+        if (is_like_redis(op))
+            op->targets[op->n_targets++] = (uint16_t)((via + 1) % world->n_nodes);
     }
     note_op(world, number, DKV_TRACE_NOBODY, DKV_TRACE_INVOKE);
     uint32_t timeout_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
@@ -325,21 +355,11 @@ bool dkv_sim_client_arrived(dkv_world *world, uint64_t number, dkv_request *requ
     attempt->arrived_ns = world->now;
     attempt->paused_base = dkv_sim_paused_ns(sn);
     note_op(world, attempt->op, attempt->node, DKV_TRACE_REQUEST);
-    *request = dkv_sim_op_at(world, attempt->op)->request;
-    request->failover |= attempt->previous || dkv_sim_op_at(world, attempt->op)->avoids_first;
-    request->in_bulk =
-        world->options.relays && dkv_sim_op_at(world, attempt->op)->via != DKV_SIM_ANY;
-    request->timeout_ms = attempt->timeout_ms;
-    request->version = attempt->version;
-    if (dkv_sim_op_at(world, attempt->op)->tries.expires_ms) {
-        request->expires_ms = dkv_sim_op_at(world, attempt->op)->tries.expires_ms;
-        request->ttl_ms = 0;
-    }
-    request->begin_by_ms = attempt->begin_by_ms;
-    request->resent = attempt->resent;
-    request->borrows = attempt->borrows;
-    if (!dkv_version_is_none(request->version)) request->last_seen = (dkv_version){0};
-    return true;
+    *request = attempt->request;
+    if (!request->ticket.hlc || request->is_repeated || takes_tickets(sn)) return true;
+    dkv_reply refusal = dkv_ticket_refusal();
+    dkv_sim_client_reply(sn, number, &refusal);
+    return false;
 }
 
 static void remove_unanswered(dkv_world *world, uint64_t attempt) {
@@ -359,6 +379,7 @@ void dkv_sim_client_reply(dkv_sim_node *sn, uint64_t handle, const dkv_reply *re
     attempt->active_ns =
         world->now - attempt->arrived_ns - (dkv_sim_paused_ns(sn) - attempt->paused_base);
     attempt->result = copy_reply(world, reply);
+    attempt->result.takes_tickets = reply->lent.hlc && reply->is_decided && takes_tickets(sn);
     note_result(world, attempt->op, sn->index, DKV_TRACE_REPLY, &attempt->result);
     remove_unanswered(world, handle);
     answer_in(world, handle, dkv_sim_latency(world));
@@ -393,145 +414,149 @@ static void finish(dkv_world *world, uint64_t number, dkv_sim_result result) {
     op->result = result;
     op->answered_ns = world->now;
     note_result(world, number, DKV_TRACE_NOBODY, DKV_TRACE_RESULT, &op->result);
-    client_state *self = client_of(world, op->client);
-    if (self && dkv_version_cmp(result.version, self->last_seen) > 0) {
-        self->last_seen = result.version;
-    }
     const dkv_sim_observer *observer = &world->observer;
     if (observer->finished) observer->finished(observer->user, number);
 }
 
+/* Ends an operation with the reply to this attempt. */
+static void finish_with(dkv_world *world, uint64_t number) {
+    dkv_sim_attempt *attempt = attempt_at(world, number);
+    dkv_sim_op_at(world, attempt->op)->result_attempt = number;
+    dkv_sim_result result = attempt->result;
+    attempt->result.value = (dkv_slice){0};
+    attempt->result.detail = NULL;
+    finish(world, attempt->op, result);
+}
+
+static dkv_outcome outcome_of(const dkv_sim_op *op) {
+    return dkv_tries_outcome(&op->tries, &op->request, op->n_waiting > 0);
+}
+
 /* Ends an operation without a node's reply. */
-static void finish_without_answer(dkv_world *world, uint64_t number, int err, dkv_outcome outcome,
-                                  const char *why) {
-    if (!dkv_op_writes(dkv_sim_op_at(world, number)->request.op)) outcome = DKV_OUTCOME_NONE;
+static void finish_without_answer(dkv_world *world, uint64_t number, int err, const char *why) {
     finish(world, number,
-           (dkv_sim_result){
-               .err = err, .outcome = outcome, .detail = copy_text(world, dkv_slice_of(why))});
+           (dkv_sim_result){.err = err,
+                            .outcome = outcome_of(dkv_sim_op_at(world, number)),
+                            .detail = copy_text(world, dkv_slice_of(why))});
 }
 
-/* A node whose clock is wrong may refuse a write that another replica takes. */
-static bool is_clock_refusal(const dkv_sim_attempt *attempt) {
-    return attempt->result.err == DKV_ERR_CLOCK &&
-           attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
-}
-
-/* Handles a missing answer, or an error that another replica may not return: asks another replica
- * if that is safe, otherwise ends the operation. */
-static void try_another(dkv_world *world, uint64_t number, const dkv_sim_attempt *attempt) {
-    dkv_sim_op *op = dkv_sim_op_at(world, number);
-    bool is_read = !dkv_op_writes(op->request.op);
-    if (!is_read && attempt->cut_off) op->tries.is_in_doubt = op->tries.was_lost = true;
-    /* What may have reached a replica already can only be sent with the same version. */
-    bool may_send_again =
-        is_read || !op->tries.is_in_doubt || !dkv_version_is_none(op->tries.version);
-    if (may_send_again && op->n_asked < op->n_targets) {
-        ask_next(world, number);
-    } else if (attempt->cut_off || op->tries.is_in_doubt) {
-        if (is_read && op->n_waiting) return;
-        finish_without_answer(world, number, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_UNKNOWN,
-                              "the connection to the node broke");
-    } else if (op->n_waiting == 0) {
-        finish_without_answer(world, number, DKV_ERR_UNAVAILABLE, DKV_OUTCOME_NOT_APPLIED,
-                              "no replica accepts connections");
-    }
-}
-
-static bool is_final(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
-    if (attempt->replies == 0) return false;
-    if (dkv_op_writes(op->request.op)) {
-        if (op->tries.is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED)
-            return false;
-        bool goes_on = is_clock_refusal(attempt) || dkv_sim_tries_another(op, attempt);
-        return !goes_on || op->n_asked == op->n_targets;
-    }
-    int err = attempt->result.err;
-    if (err == DKV_OK || err == DKV_ERR_NOT_FOUND || err == DKV_ERR_INVALID) return true;
-    if (err == DKV_ERR_CONDITION || err == DKV_ERR_WRONGTYPE) return true;
-    if (err == DKV_ERR_CANCELLED) return true; /* a violation: the client still waits */
-    return op->n_asked == op->n_targets && op->n_waiting == 0;
-}
-
-/* The version that the client has chosen cannot be used, or the write had none and came too late:
- * sends it to the same node again. */
-static void ask_again(dkv_world *world, const dkv_sim_attempt *attempt) {
-    dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
-    op->tries.is_in_doubt |= attempt->result.outcome == DKV_OUTCOME_UNKNOWN;
-    if (dkv_version_is_none(op->tries.version)) {
-        op->tries.late = true;
-    } else {
-        op->tries.stale = true;
-        op->tries.version = (dkv_version){0};
-    }
-    ask(world, attempt->op, attempt->node);
-}
-
-static int64_t deadline_of(const dkv_sim_op *op) {
-    uint32_t timeout_ms = op->request.timeout_ms;
-    return op->invoked_ns + dkv_ns_of_ms(timeout_ms ? timeout_ms : DKV_TIMEOUT_DEFAULT_MS);
-}
-
-/* Only a restart has prevented the operation. Asks the next node if this one restarts itself, and
- * otherwise waits. Returns false if there is no time for that. */
-static bool try_later(dkv_world *world, const dkv_sim_attempt *attempt) {
-    const dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
-    if (!attempt->result.missing.n && op->n_asked < op->n_targets) {
-        ask_next(world, attempt->op);
-        return true;
-    }
-    if (op->n_waiting) return true; /* a hedged read */
+/* Waits for a node that restarts. Returns false if there is none, or no time for that. */
+static bool begin_pause(dkv_world *world, uint64_t number) {
+    const dkv_sim_op *op = dkv_sim_op_at(world, number);
+    if (!op->tries.meets_restart || is_like_redis(op)) return false;
     int64_t pause_ns =
         dkv_retry_pause_ns(deadline_of(op) - world->now, dkv_rand_next(&world->rand));
-    if (!pause_ns || op->request.wait_ms) return false;
-    schedule_client(world, DKV_SIM_RETRY, attempt->op, pause_ns);
-    return true;
+    if (pause_ns) schedule_client(world, DKV_SIM_RETRY, number, pause_ns);
+    return pause_ns != 0;
+}
+
+/* This attempt has failed. Asks the next target if that is safe, waits, or ends the operation. */
+static void go_on(dkv_world *world, uint64_t number) {
+    const dkv_sim_attempt *attempt = attempt_at(world, number);
+    const dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
+    bool may_go_on = dkv_tries_may_go_on(&op->tries);
+    if (may_go_on && op->n_asked < op->n_targets) {
+        ask_next(world, attempt->op);
+        return;
+    }
+    if (op->n_waiting || begin_pause(world, attempt->op)) return;
+    if (attempt->settled && attempt->replies && attempt->result.outcome == outcome_of(op)) {
+        finish_with(world, number);
+    } else if (attempt->is_left) {
+        finish_without_answer(world, attempt->op, DKV_ERR_DEADLINE, "the node hangs");
+    } else {
+        bool is_unsent = attempt->refused && !op->tries.is_in_doubt;
+        finish_without_answer(
+            world, attempt->op, DKV_ERR_UNAVAILABLE,
+            is_unsent ? "no replica accepts connections" : "the connection to the node broke");
+    }
 }
 
 void dkv_sim_client_retry(dkv_world *world, uint64_t number) {
     if (number < world->first_op || dkv_sim_op_at(world, number)->answered_ns >= 0) return;
     dkv_sim_op *op = dkv_sim_op_at(world, number);
-    if (!op->tries.is_in_doubt && !op->request.copies) {
-        op->tries.version = (dkv_version){0};
-        op->tries.expires_ms = 0;
-        op->tries.stale = op->tries.late = false;
-    }
-    op->timeout_ms = (uint32_t)((deadline_of(op) - world->now) / DKV_NS_PER_MS);
+    dkv_tries_begin_again(&op->tries, &op->request);
     op->n_asked = 0;
     ask_next(world, number);
 }
 
-/* Whether the last node that was reached has said that only a restart is in the way. */
-static bool awaits_restart(const dkv_world *world, const dkv_sim_attempt *attempt) {
-    while (attempt->refused && attempt->previous) attempt = attempt_at(world, attempt->previous);
-    return attempt->result.restarting;
+/* Makes the latest target the first one. Those that have failed before come last. */
+static void forget_failures(dkv_sim_op *op) {
+    uint16_t before[DKV_REPLICATION_MAX];
+    memcpy(before, op->targets, sizeof before);
+    for (unsigned i = 0; i < op->n_targets; i++) {
+        op->targets[i] = before[(op->n_asked - 1u + i) % op->n_targets];
+    }
+    op->n_asked = 1;
+}
+
+static void answered(dkv_world *world, uint64_t number) {
+    const dkv_sim_attempt *attempt = attempt_at(world, number);
+    dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
+    client_state *self = client_of(world, op->client);
+    if (!self) return;
+    dkv_reply reply = reply_of(&attempt->result);
+    dkv_writer_learn(&self->writer, &self->loan, &reply, attempt->sent_ns, world->now);
+    dkv_sim_note_coordinator(world, op, attempt);
+    bool stays = is_like_redis(op) && !reply.restarting;
+    switch (stays ? DKV_TRY_ENDS : dkv_tries_answered(&op->tries, &op->request, &reply)) {
+    case DKV_TRY_ENDS: finish_with(world, number); break;
+    case DKV_TRY_SAME_NODE:
+        if (op->tries.ticket.hlc) forget_failures(op);
+        ask(world, attempt->op, attempt->node);
+        break;
+    case DKV_TRY_NEXT_NODE:
+        if (op->tries.meets_restart && reply.missing.n) op->n_asked = op->n_targets;
+        go_on(world, number);
+        break;
+    }
 }
 
 void dkv_sim_client_answer(dkv_world *world, uint64_t number) {
     if (number < world->first_attempt || attempt_at(world, number)->op < world->first_op) return;
     dkv_sim_attempt *attempt = attempt_at(world, number);
     dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
-    op->n_waiting--;
     attempt->settled = true;
-    bool is_prompt = world->now - attempt->sent_ns < DKV_LOAN_AGE_MAX_NS;
-    if (!dkv_version_is_none(attempt->result.lent) && is_prompt) {
-        dkv_loan_begin(&client_of(world, op->client)->loan, attempt->result.lent, world->now);
-    }
+    if (attempt->is_left) return;
+    op->n_waiting--;
     if (op->answered_ns >= 0) return;
-    if (awaits_restart(world, attempt) && try_later(world, attempt)) return;
-    dkv_sim_note_coordinator(world, op, attempt);
-    bool is_unsettled = op->tries.is_in_doubt && attempt->result.outcome == DKV_OUTCOME_NOT_APPLIED;
-    bool is_new = dkv_version_is_none(op->tries.version) ? !op->tries.late : !op->tries.stale;
-    if (attempt->result.stale && is_new && !op->request.wait_ms && !is_unsettled) {
-        ask_again(world, attempt);
-    } else if (is_final(op, attempt)) {
-        op->result_attempt = number;
-        dkv_sim_result result = attempt->result;
-        attempt->result.value = (dkv_slice){0};
-        attempt->result.detail = NULL;
-        finish(world, attempt->op, result);
-    } else {
-        try_another(world, attempt->op, attempt);
+    if (attempt->replies) {
+        answered(world, number);
+        return;
     }
+    if (attempt->cut_off) dkv_tries_lost(&op->tries, &op->request);
+    go_on(world, number);
+}
+
+/* As client/hangs.c. A node gives a sign of life unless it is paused or has lost its power. */
+static bool hangs(dkv_world *world, const dkv_sim_op *op, dkv_sim_attempt *attempt) {
+    if (!attempt->cut_off && !world->nodes[attempt->node].paused)
+        attempt->pinged_ns = 0;
+    else if (!attempt->pinged_ns)
+        attempt->pinged_ns = world->now;
+    int64_t patience_ns = dkv_tries_patience_ns(
+        &op->tries, &op->request, dkv_ns_of_ms(DKV_SILENCE_MS), deadline_of(op) - attempt->sent_ns);
+    if (!attempt->pinged_ns || world->now < attempt->pinged_ns + patience_ns) return false;
+    for (unsigned i = 0; i < op->n_targets; i++) {
+        const dkv_sim_node *witness = &world->nodes[op->targets[i]];
+        if (witness->index != attempt->node && witness->node && !witness->paused) return true;
+    }
+    return false;
+}
+
+void dkv_sim_client_look(dkv_world *world, uint64_t number) {
+    if (!dkv_sim_client_waits(world, number) || attempt_at(world, number)->settled) return;
+    dkv_sim_attempt *attempt = attempt_at(world, number);
+    dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
+    bool stays = dkv_tries_can_move(&op->tries) && op->n_asked == op->n_targets;
+    if (stays || !hangs(world, op, attempt)) {
+        schedule_client(world, DKV_SIM_LOOK, number, dkv_ns_of_ms(DKV_SILENCE_MS) / 2);
+        return;
+    }
+    attempt->is_left = true;
+    op->n_waiting--;
+    dkv_tries_lost(&op->tries, &op->request);
+    go_on(world, number);
 }
 
 void dkv_sim_client_hedge(dkv_world *world, uint64_t number) {
@@ -542,8 +567,7 @@ void dkv_sim_client_hedge(dkv_world *world, uint64_t number) {
 
 void dkv_sim_client_give_up(dkv_world *world, uint64_t number) {
     if (number < world->first_op || dkv_sim_op_at(world, number)->answered_ns >= 0) return;
-    finish_without_answer(world, number, DKV_ERR_DEADLINE, DKV_OUTCOME_UNKNOWN,
-                          "no node answered before the deadline");
+    finish_without_answer(world, number, DKV_ERR_DEADLINE, "no node answered before the deadline");
 }
 
 /* ---- reading ---- */

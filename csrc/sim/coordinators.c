@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "base/err.h"
-#include "base/plant.h"
 #include "model/pace.h"
 #include "sim/state.h"
 
@@ -58,11 +57,10 @@ static void note_pace(dkv_world *world, const dkv_sim_op *op, const dkv_sim_atte
     dkv_pace_note(pace, &sample);
 }
 
-bool dkv_sim_tries_another(const dkv_sim_op *op, const dkv_sim_attempt *attempt) {
-    const dkv_sim_result *result = &attempt->result;
+/* Whether the write was refused for missing replicas, which another coordinator may reach. */
+static bool lacks_replicas(const dkv_sim_op *op, const dkv_sim_result *result) {
     return op->needs_all && result->outcome == DKV_OUTCOME_NOT_APPLIED &&
-           result->err == DKV_ERR_UNAVAILABLE && result->missing.n > 0 &&
-           !DKV_PLANTED(KEEP_COORDINATOR);
+           result->err == DKV_ERR_UNAVAILABLE && result->missing.n > 0 && !result->restarting;
 }
 
 static void drop_missing(dkv_sim_op *op, const dkv_sim_nodes *missing) {
@@ -84,7 +82,7 @@ void dkv_sim_note_coordinator(dkv_world *world, dkv_sim_op *op, const dkv_sim_at
     if (is_applied && depends_on_pace(op) && op->request.value.len <= DKV_PACE_VALUE_MAX) {
         note_pace(world, op, attempt);
     }
-    if (dkv_sim_tries_another(op, attempt)) drop_missing(op, &attempt->result.missing);
+    if (lacks_replicas(op, &attempt->result)) drop_missing(op, &attempt->result.missing);
 }
 
 void dkv_sim_paces_free(dkv_world *world) {

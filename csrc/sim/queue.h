@@ -25,6 +25,7 @@ typedef enum dkv_sim_event_kind {
     DKV_SIM_ASK,              /* a client's request reaches a node */
     DKV_SIM_ANSWER,           /* the node's reply, or its failure, reaches the client */
     DKV_SIM_HEDGE,            /* a client asks another replica as well */
+    DKV_SIM_LOOK,             /* a client looks whether the node of its write hangs */
     DKV_SIM_RETRY,            /* a client tries again, after waiting for a restart */
     DKV_SIM_GIVE_UP,          /* a client ends an operation after its deadline */
     DKV_SIM_REGISTRY_ASKED,   /* a node's question reaches the registry */
@@ -47,7 +48,7 @@ typedef struct dkv_sim_event {
         struct dkv_sim_link *link;         /* ARRIVE, CONNECT_EXPIRE, BREAK: holds a reference */
         dkv_disk_job *job;                 /* DISK_DONE */
         struct dkv_sim_question *question; /* REGISTRY_* */
-        uint64_t id;                       /* ASK, ANSWER: attempt; others of clients: operation */
+        uint64_t id;                       /* ASK, ANSWER, LOOK: attempt; others: operation */
     };
 } dkv_sim_event;
 

@@ -81,6 +81,7 @@ static void handle(dkv_world *world, const dkv_sim_event *event) {
     case DKV_SIM_ASK: dkv_sim_request_arrive(world, event); break;
     case DKV_SIM_ANSWER: dkv_sim_client_answer(world, event->id); break;
     case DKV_SIM_HEDGE: dkv_sim_client_hedge(world, event->id); break;
+    case DKV_SIM_LOOK: dkv_sim_client_look(world, event->id); break;
     case DKV_SIM_RETRY: dkv_sim_client_retry(world, event->id); break;
     case DKV_SIM_GIVE_UP: dkv_sim_client_give_up(world, event->id); break;
     case DKV_SIM_REGISTRY_ASKED: dkv_sim_registry_asked(world, event->question); break;

@@ -14,7 +14,6 @@
 #include "base/bytes.h"
 #include "base/map.h"
 #include "base/rand.h"
-#include "model/loan.h"
 #include "sim/disk.h"
 #include "sim/queue.h"
 #include "sim/world.h"
@@ -306,8 +305,9 @@ dkv_sim_op *dkv_sim_op_at(const dkv_world *world, uint64_t op);
  * accepts no requests. */
 bool dkv_sim_client_arrived(dkv_world *world, uint64_t attempt, dkv_request *request);
 
-/* Handle the events ANSWER, HEDGE, RETRY and GIVE_UP. */
+/* Handle the events ANSWER, LOOK, HEDGE, RETRY and GIVE_UP. */
 void dkv_sim_client_answer(dkv_world *world, uint64_t attempt);
+void dkv_sim_client_look(dkv_world *world, uint64_t attempt);
 void dkv_sim_client_hedge(dkv_world *world, uint64_t op);
 void dkv_sim_client_retry(dkv_world *world, uint64_t op);
 void dkv_sim_client_give_up(dkv_world *world, uint64_t op);
@@ -331,9 +331,6 @@ void dkv_sim_avoid_slow(const dkv_world *world, dkv_sim_op *op);
 /* The client has got this answer. Notes how long it took, and drops targets that it names as
  * missing. */
 void dkv_sim_note_coordinator(dkv_world *world, dkv_sim_op *op, const dkv_sim_attempt *attempt);
-
-/* Whether the write was refused for missing replicas, which another coordinator may reach. */
-bool dkv_sim_tries_another(const dkv_sim_op *op, const dkv_sim_attempt *attempt);
 
 void dkv_sim_paces_free(dkv_world *world);
 

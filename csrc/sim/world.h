@@ -10,12 +10,12 @@
  *   Network  See sim/net.h. Clients reach every running node; only links between nodes are cut.
  *   Disk     See sim/disk.h. Jobs take effect in order and complete in any order.
  *   Clocks   Each process has a monotonic clock with its own origin, each machine a wall clock.
- *   Clients  Route like csrc/client. A read asks the owner first, then the other replicas, also
- *            when one is slow. A write goes to one coordinator, and to another one only if the
- *            first did not accept it. Both avoid a slow coordinator. A client ends an operation
- *            shortly after its deadline.
- *            While a replica restarts, it tries again, unless the request has `wait_ms`: then it is
- *            like a Redis client, and its node does that.
+ *   Clients  Route like csrc/client, and repeat by its rules (model/tries.h). A read asks the owner
+ *            first, then the other replicas, also when one is slow. A write goes to one coordinator
+ *            at a time. Both avoid a slow coordinator. A client ends an operation shortly after its
+ *            deadline. A request for one chosen node has no ticket, so that node gives it one.
+ *            With `wait_ms`, the client is like a Redis client: its node repeats the request, and
+ *            it goes to a second address only if the first node is not there or restarts.
  *
  * A node is named by its index in the map. Functions that take an index need a valid one. */
 #ifndef DKV_SIM_WORLD_H
@@ -155,8 +155,9 @@ typedef struct dkv_sim_result {
     dkv_sim_nodes missing;
     uint64_t expires_ms; /* as in dkv_reply */
     char *detail;        /* owned by the world; NULL if err is 0 */
-    bool stale;          /* as in dkv_reply, like the next two */
+    bool stale;          /* as in dkv_reply, like the next three */
     bool restarting;
+    bool takes_tickets;
     dkv_version lent;
 } dkv_sim_result;
 
@@ -166,7 +167,6 @@ typedef struct dkv_sim_op {
     uint64_t value_sum;  /* dkv_checksum of the request's value, with seed 0 */
     int via;
     uint32_t client;
-    uint32_t timeout_ms; /* of the request; after waiting for a restart, what is left of it */
     int64_t invoked_ns;
     int64_t answered_ns; /* −1: not yet */
     dkv_sim_result result;
@@ -187,21 +187,19 @@ typedef struct dkv_sim_attempt {
     uint64_t op;
     uint64_t previous; /* attempt of the same operation; 0: none */
     uint16_t node;
-    dkv_version version; /* as in dkv_request, like the next four */
-    uint32_t timeout_ms;
-    uint64_t begin_by_ms;
-    bool resent;
-    bool borrows;
+    dkv_request request;  /* as it was sent; borrows from the operation */
     uint32_t incarnation; /* process start of the node that accepted it */
     int64_t sent_ns;      /* by the client */
     int64_t arrived_ns;   /* at the node; −1: no process accepted it */
     int64_t replied_ns;   /* by the node; −1: not yet */
     int64_t active_ns;    /* time between the two without pauses of the process */
     int64_t paused_base;  /* the process's paused time on arrival */
+    int64_t pinged_ns;    /* since then the node owes the client a sign of life; 0: it does not */
     uint32_t replies;     /* must never exceed one */
     bool cut_off;         /* the process died before replying */
     bool refused;         /* no process accepted it, so nothing was executed */
     bool settled;         /* the client has the answer */
+    bool is_left;         /* the node hung, so the client ignores its answer */
     dkv_sim_result result;
 } dkv_sim_attempt;
 
