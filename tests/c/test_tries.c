@@ -1,0 +1,156 @@
+/* When a client sends a request again (model/tries.h): the rules alone, and in the simulator. */
+#include "change_world.h"
+#include "model/tries.h"
+
+#define NOW_NS (1000 * MS)
+#define CLUSTER_MS INT64_C(1700000000000)
+
+static const dkv_request put = {.op = DKV_OP_PUT, .ttl_ms = 1000};
+static const dkv_request increment = {.op = DKV_OP_INCREMENT, .by = 1};
+static const dkv_reply refusal = {.err = DKV_ERR_BUSY, .outcome = DKV_OUTCOME_NOT_APPLIED};
+static const dkv_reply stale = {
+    .err = DKV_ERR_DEADLINE, .outcome = DKV_OUTCOME_NOT_APPLIED, .stale = true};
+
+static dkv_writer writer;
+static dkv_loan loan;
+static dkv_tries tries;
+
+/* A new client, which has a loan if `lends`. */
+static void begin(const dkv_request *request, bool lends) {
+    writer = (dkv_writer){.cluster_ms = CLUSTER_MS, .takes_tickets = true, .last_ticket.origin = 7};
+    loan = (dkv_loan){0};
+    dkv_reply reply = {.lent = {dkv_hlc_of_ms(CLUSTER_MS), 8}};
+    if (lends) dkv_writer_learn(&writer, &loan, &reply, NOW_NS, NOW_NS);
+    tries = dkv_tries_of(request, false);
+}
+
+static dkv_request next_try(const dkv_request *request) {
+    dkv_request copy = *request;
+    dkv_tries_prepare(&tries, &writer, &loan, &copy, NOW_NS);
+    return copy;
+}
+
+static void a_write_in_doubt_keeps_its_version_and_its_end(void) {
+    begin(&put, true);
+    dkv_request first = next_try(&put);
+    dkv_tries_lost(&tries, &put);
+    CHECK(dkv_tries_may_go_on(&tries));
+    CHECK(dkv_tries_answered(&tries, &put, &stale) == DKV_TRY_NEXT_NODE);
+    dkv_tries_begin_again(&tries, &put);
+    dkv_request again = next_try(&put);
+    CHECK(first.version.hlc && !dkv_version_cmp(first.version, again.version));
+    CHECK(first.expires_ms && again.expires_ms == first.expires_ms);
+    CHECK(!first.resent && again.resent);
+}
+
+static void a_write_in_doubt_without_a_version_or_a_ticket_ends_as_unknown(void) {
+    const dkv_request transaction = {.op = DKV_OP_TRANSACTION};
+    const dkv_request *all[] = {&put, &increment, &transaction};
+    for (unsigned i = 0; i < 3; i++) {
+        begin(all[i], all[i] != &put);
+        writer.takes_tickets = all[i] != &increment;
+        next_try(all[i]);
+        dkv_tries_lost(&tries, all[i]);
+        CHECK(!dkv_tries_may_go_on(&tries));
+        CHECK(dkv_tries_outcome(&tries, all[i], false) == DKV_OUTCOME_UNKNOWN);
+    }
+}
+
+static void a_stale_write_loses_its_version_and_then_its_time_limit(void) {
+    begin(&put, true);
+    next_try(&put);
+    CHECK(dkv_tries_answered(&tries, &put, &stale) == DKV_TRY_SAME_NODE);
+    dkv_request second = next_try(&put);
+    CHECK(!second.version.hlc && !second.expires_ms && second.ttl_ms && second.begin_by_ms);
+    CHECK(dkv_tries_answered(&tries, &put, &stale) == DKV_TRY_SAME_NODE);
+    CHECK(!next_try(&put).begin_by_ms);
+    CHECK(dkv_tries_answered(&tries, &put, &stale) == DKV_TRY_ENDS);
+}
+
+static void only_stale_ends_the_doubt_about_a_ticket(void) {
+    begin(&increment, false);
+    dkv_request first = next_try(&increment);
+    dkv_tries_lost(&tries, &increment);
+    CHECK(dkv_tries_answered(&tries, &increment, &refusal) == DKV_TRY_NEXT_NODE);
+    CHECK(dkv_tries_outcome(&tries, &increment, false) == DKV_OUTCOME_UNKNOWN);
+    dkv_request question = next_try(&increment);
+    CHECK(first.ticket.hlc && !dkv_version_cmp(first.ticket, question.ticket));
+    CHECK(!first.is_repeated && question.is_repeated && !question.begin_by_ms);
+    CHECK(dkv_tries_answered(&tries, &increment, &stale) == DKV_TRY_SAME_NODE);
+    CHECK(dkv_tries_outcome(&tries, &increment, false) == DKV_OUTCOME_NOT_APPLIED);
+    dkv_request second = next_try(&increment);
+    CHECK(dkv_version_cmp(second.ticket, first.ticket) > 0 && !second.is_repeated);
+}
+
+static void the_try_after_three_stale_tickets_has_none(void) {
+    begin(&increment, false);
+    for (unsigned i = 0; i < 3; i++) {
+        CHECK(next_try(&increment).ticket.hlc);
+        CHECK(dkv_tries_answered(&tries, &increment, &stale) == DKV_TRY_SAME_NODE);
+    }
+    CHECK(!next_try(&increment).ticket.hlc);
+}
+
+/* ---- in the simulator ---- */
+
+static uint64_t submit_increment(void) {
+    uint64_t number;
+    dkv_request request = increment;
+    request.key = dkv_slice_of("counter");
+    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
+    return number;
+}
+
+static const dkv_sim_op *await_sum(uint64_t number, int64_t sum) {
+    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+    const dkv_sim_op *op = dkv_world_op(world, number);
+    CHECK(op->result.err == DKV_OK && op->result.number == sum);
+    return op;
+}
+
+/* The client's node fails at each moment of an increment, and comes back after the answer. */
+static void count_with(void (*fail)(dkv_world *world, uint16_t node)) {
+    unsigned n_traced = 0, n_repeated = 0;
+    for (int64_t after_us = 0; after_us < 2000; after_us += 50) {
+        setup(3, 0, 3);
+        await_sum(submit_increment(), 1);
+        uint64_t number = submit_increment();
+        uint16_t node = dkv_world_op(world, number)->targets[0];
+        CHECK(dkv_world_run_for(world, after_us * 1000) == DKV_OK);
+        fail(world, node);
+        const dkv_sim_op *op = await_sum(number, 2);
+        n_traced += dkv_world_attempt(world, op->result_attempt)->request.is_repeated;
+        n_repeated += op->tries.n_stale > 0;
+        dkv_world_resume(world, node);
+        CHECK(dkv_world_start(world, node) == DKV_OK);
+        CHECK(dkv_world_run_for(world, 2000 * MS) == DKV_OK);
+        await_sum(submit_increment(), 3);
+        dkv_world_del(world);
+    }
+    CHECK(n_traced > 0 && n_repeated > 0);
+}
+
+static void an_increment_runs_once_although_its_node_is_killed(void) {
+    count_with(dkv_world_kill);
+}
+
+static void an_increment_runs_once_although_its_node_loses_power(void) {
+    count_with(dkv_world_power_cut);
+}
+
+static void an_increment_runs_once_although_its_node_hangs(void) {
+    count_with(dkv_world_pause);
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_write_in_doubt_keeps_its_version_and_its_end),
+    CHECK_TEST(a_write_in_doubt_without_a_version_or_a_ticket_ends_as_unknown),
+    CHECK_TEST(a_stale_write_loses_its_version_and_then_its_time_limit),
+    CHECK_TEST(only_stale_ends_the_doubt_about_a_ticket),
+    CHECK_TEST(the_try_after_three_stale_tickets_has_none),
+    CHECK_TEST(an_increment_runs_once_although_its_node_is_killed),
+    CHECK_TEST(an_increment_runs_once_although_its_node_loses_power),
+    CHECK_TEST(an_increment_runs_once_although_its_node_hangs),
+};
+
+CHECK_MAIN(tests)
