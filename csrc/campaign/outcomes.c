@@ -85,18 +85,36 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t se
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
 
+/* The attempt with which the client has turned to the last node that it could reach. Its further
+ * tries with tickets there count as one, like the tries to which a node gives tickets. */
+static const dkv_sim_attempt *last_visit(const dkv_world *world, const dkv_sim_op *op) {
+    const dkv_sim_attempt *last = dkv_world_attempt(world, op->last_attempt);
+    while (last->previous) {
+        const dkv_sim_attempt *before = dkv_world_attempt(world, last->previous);
+        if (!last->refused && (before->node != last->node || !before->request.ticket.hlc)) break;
+        last = before;
+    }
+    return last;
+}
+
+/* When the try was sent. An attempt may only ask for the outcome of an earlier one. */
+static int64_t tried_ns(const dkv_world *world, const dkv_sim_attempt *attempt) {
+    while (attempt->request.is_repeated) attempt = dkv_world_attempt(world, attempt->previous);
+    return attempt->sent_ns;
+}
+
 typedef enum verdict { NEEDLESS, EXCUSED, LISTED } verdict;
 
 static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const dkv_world *world,
                           const dkv_followed *one) {
     const dkv_failures *f = &o->failures;
     const dkv_sim_op *op = dkv_world_op(world, one->op);
-    const dkv_sim_attempt *last = dkv_world_attempt(world, op->last_attempt);
+    const dkv_sim_attempt *last = last_visit(world, op);
     bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
     if (f->faulty_ns[last->node] >= last->sent_ns) return LISTED;
     if (!is_unknown && f->node_ns[last->node] >= last->sent_ns) return LISTED;
     uint32_t nodes = one->nodes | concerned_nodes(world, op) | 1u << last->node;
-    unsigned n_failures = dkv_failures_count(f, nodes, last->sent_ns);
+    unsigned n_failures = dkv_failures_count(f, nodes, tried_ns(world, last));
     /* An entry node that has not caught up still runs, so its links can fail as well. */
     for (uint16_t m = 0; f->node_ns[last->node] >= last->sent_ns && m < DKV_FAILURES_NODES; m++) {
         int64_t link_ns = m < last->node ? f->link_ns[m][last->node] : f->link_ns[last->node][m];
@@ -121,7 +139,7 @@ static bool is_failure(int err) {
 static bool judge(const dkv_outcomes *o, dkv_check *check, const dkv_world *world,
                   const dkv_followed *one, dkv_violation *out) {
     const dkv_sim_op *op = dkv_world_op(world, one->op);
-    const dkv_sim_attempt *last = dkv_world_attempt(world, op->last_attempt);
+    const dkv_sim_attempt *last = last_visit(world, op);
     bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
     if (o->former_ns[last->node] >= last->sent_ns) return true;
     bool needs_cause = is_unknown || (o->forbids_errors && is_failure(op->result.err));

@@ -1,7 +1,8 @@
 /* The rules NEEDLESS_UNKNOWN and NEEDLESS_ERROR, for updates and transactions at level QUORUM and
  * feature level 3. docs/guarantees.md lists why such a request can end as unknown:
  *
- * 1. Its entry node has failed or was slow, or had reached no other node since its start.
+ * 1. Its entry node has failed or was slow, or had reached no other node since its start. If the
+ *    client has asked another node for the outcome, this concerns only that node.
  * 2. There was a second failure (campaign/failures.h), or one that leaves no majority. For an
  *    update only the entry node, the key's replicas and the links between these count. For a
  *    transaction all members do, because any of them may keep its decision.
