@@ -238,6 +238,9 @@
     X(SKIP_OWN_CHECK)       /* the coordinator of a commit ignores its checks */                   \
     X(SKIP_PEER_CHECK)      /* the receiver of an offer ignores its checks */                      \
     X(FOLD_ONLY_LOCKS)      /* the checks of a commit lack the keys that are only read */          \
+    X(NEW_TICKET_IN_DOUBT)  /* a client sends a new try instead of asking for the last one */      \
+    X(REPEAT_BLINDLY)       /* a client repeats a write without a version or a ticket */           \
+    X(BELIEVE_REFUSAL)      /* a client takes a refusal for the end of its doubt */                \
     X(RUN_PAST_FENCE)       /* an update runs under any ballot, whatever its ticket */             \
     X(STAY_IN_DOUBT)        /* an entry node does not find out an outcome */                       \
     X(SEAL_BY_READ)         /* a seal writes nothing */                                            \

@@ -72,7 +72,7 @@ static dkv_version issue_ticket(const dkv_tries *tries, dkv_writer *writer, int6
 
 /* Rule 4. */
 static void choose_ticket(dkv_tries *tries, dkv_writer *writer, dkv_request *copy, int64_t now_ns) {
-    bool asks = tries->is_in_doubt;
+    bool asks = tries->is_in_doubt && !DKV_PLANTED(NEW_TICKET_IN_DOUBT);
     if (!asks) tries->ticket = issue_ticket(tries, writer, now_ns);
     if (!tries->ticket.hlc) return;
     copy->ticket = tries->ticket;
@@ -162,6 +162,9 @@ dkv_try_next dkv_tries_answered(dkv_tries *tries, const dkv_request *request,
         (tries->ticket.hlc ? drop_ticket(tries, reply) : drop_version(tries, request, reply))) {
         return DKV_TRY_SAME_NODE;
     }
+    if (DKV_PLANTED(BELIEVE_REFUSAL) && reply->outcome == DKV_OUTCOME_NOT_APPLIED) {
+        tries->is_in_doubt = false;
+    }
     tries->meets_restart = reply->restarting && reply->outcome != DKV_OUTCOME_UNKNOWN;
     if (reply->outcome == DKV_OUTCOME_UNKNOWN && other_may_know(tries, reply)) {
         tries->is_in_doubt = dkv_tries_have_effects(tries, request);
@@ -187,7 +190,7 @@ void dkv_tries_lost(dkv_tries *tries, const dkv_request *request) {
 
 bool dkv_tries_may_go_on(const dkv_tries *tries) {
     return !tries->is_in_doubt || !dkv_version_is_none(tries->version) || tries->meets_restart ||
-           dkv_tries_can_move(tries);
+           dkv_tries_can_move(tries) || DKV_PLANTED(REPEAT_BLINDLY);
 }
 
 void dkv_tries_begin_again(dkv_tries *tries, const dkv_request *request) {
