@@ -345,7 +345,8 @@ class Keys(Collections):
 
         With an `id` the transaction counts once, so you may repeat it after an error whose outcome
         is "unknown". For `remember` seconds, the same id changes nothing, and returns the first
-        result. That must consist of bytes and of what JSON can hold.
+        result. That must consist of bytes and of what JSON can hold. If a node has failed with a
+        run, and no later run commits, the call raises `UnavailableError` with that outcome.
 
         A majority of each key's replicas is enough, whatever the client's level is. With
         `write="all"`, the transaction is refused while a replica is down.

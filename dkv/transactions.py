@@ -33,6 +33,7 @@ from dkv.errors import (
     InvalidArgumentError,
     NotFoundError,
     PreconditionError,
+    UnavailableError,
     WrongTypeError,
 )
 from dkv.mappings import Item, _Coded
@@ -493,6 +494,14 @@ def _checked_id(id: Key | None) -> bytes:
     return name
 
 
+def _still_in_doubt() -> UnavailableError:
+    return UnavailableError(
+        "the outcome of the transaction is unknown: a node has failed with an earlier run, which "
+        "may still commit; repeat the transaction with the same id",
+        outcome="unknown",
+    )
+
+
 async def perform(
     client: Any,
     driver: Driver,
@@ -506,6 +515,7 @@ async def perform(
     name, ttl_ms = _checked_id(id), ttl_milliseconds(remember, "remember")
     deadline = time.monotonic() + (math.inf if timeout is None else wait_seconds(timeout))
     known, is_snapshot, conflicts = None, False, 0
+    is_in_doubt = False  # an earlier run may commit until this id has a receipt
     with Turn(client, driver) as turn:
         while True:
             run = _Run(client, driver, known, is_snapshot)
@@ -527,13 +537,23 @@ async def perform(
                         return _from_receipt(answers)
             except ConditionError as conflict:
                 conflicts += 1
+                is_in_doubt |= bool(asked.commands) and conflict.outcome == "unknown"
                 is_snapshot = not await turn.take(keys, deadline)
                 known = run.present_values(conflict) if is_snapshot else turn.guesses
                 if time.monotonic() < deadline:
                     continue
                 conflict.message = f"other clients have changed its keys in all {conflicts} runs"
+                conflict.outcome = "not applied"
+                if is_in_doubt:
+                    raise _still_in_doubt() from conflict
+                raise
+            except Error as error:
+                if is_in_doubt and error.outcome != "unknown":
+                    raise _still_in_doubt() from error
                 raise
             turn.leave_values(run.values_afterwards())
+            if failure and is_in_doubt:
+                raise _still_in_doubt() from failure
             if failure:
                 raise failure
             return result

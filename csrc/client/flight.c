@@ -488,6 +488,7 @@ static void end_with(dkv_client *client, flight *f, attempt *a, const dkv_reply 
         return;
     }
     copy_reply(reply, op);
+    op->outcome = dkv_tries_final_outcome(&f->tries, reply->outcome);
     if (!is_read(f) && op->outcome == DKV_OUTCOME_NONE) op->outcome = DKV_OUTCOME_UNKNOWN;
     if (has_value(f, reply) && copy_value(reply->value, op)) op->err = DKV_ERR_NO_MEMORY;
     finish(client, f);

@@ -23,8 +23,9 @@
  * 6. A write in doubt goes to another node only with its version, as a question for its ticket, or
  *    if it is a *repeatable* transaction: one that has an id or only reads. Otherwise its outcome
  *    is unknown.
- * 7. A refusal does not end a doubt, because it says nothing about the earlier try. Only the
- *    CONDITION of a transaction is a result all the same, see model/transaction.h.
+ * 7. A refusal does not end a doubt, because it says nothing about the earlier try. The CONDITION
+ *    of a transaction ends the request, but with the outcome UNKNOWN: the earlier try may still
+ *    commit when the condition holds again.
  * 8. If only a restart is in the way, the request begins again after a pause (retry.h). A write
  *    then gets a new version, unless it is in doubt.
  * 9. If a node hangs with a write on which a majority decides, the answer counts as lost. A
@@ -104,6 +105,12 @@ void dkv_tries_begin_again(dkv_tries *tries, const dkv_request *request);
 
 /* The outcome of a request that ends without a final answer. `is_sent`: a try is in flight. */
 dkv_outcome dkv_tries_outcome(const dkv_tries *tries, const dkv_request *request, bool is_sent);
+
+/* The outcome of a request that ends with an answer that has this one. */
+static inline dkv_outcome dkv_tries_final_outcome(const dkv_tries *tries, dkv_outcome answered) {
+    bool is_open = tries->is_in_doubt && answered == DKV_OUTCOME_NOT_APPLIED;
+    return is_open ? DKV_OUTCOME_UNKNOWN : answered;
+}
 
 /* Whether the request may change something. Otherwise it is never in doubt. */
 bool dkv_tries_have_effects(const dkv_tries *tries, const dkv_request *request);

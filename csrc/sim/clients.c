@@ -421,8 +421,10 @@ static void finish(dkv_world *world, uint64_t number, dkv_sim_result result) {
 /* Ends an operation with the reply to this attempt. */
 static void finish_with(dkv_world *world, uint64_t number) {
     dkv_sim_attempt *attempt = attempt_at(world, number);
-    dkv_sim_op_at(world, attempt->op)->result_attempt = number;
+    dkv_sim_op *op = dkv_sim_op_at(world, attempt->op);
+    op->result_attempt = number;
     dkv_sim_result result = attempt->result;
+    result.outcome = dkv_tries_final_outcome(&op->tries, result.outcome);
     attempt->result.value = (dkv_slice){0};
     attempt->result.detail = NULL;
     finish(world, attempt->op, result);

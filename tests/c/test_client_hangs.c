@@ -46,6 +46,21 @@ static void a_transaction_with_an_id_goes_to_another_node(void) {
 }
 
 /* P4. */
+static void a_conflict_at_the_other_node_leaves_the_outcome_unknown(void) {
+    prepare(DKV_OP_TRANSACTION, "incr");
+    op.request.transaction_id = dkv_slice_of("id");
+    for (int i = 0; i < FAKES; i++) {
+        atomic_store(&fakes[i].err, DKV_ERR_CONDITION);
+        atomic_store(&fakes[i].outcome, DKV_OUTCOME_NOT_APPLIED);
+    }
+    start_at_a_node_that(HOLD);
+    for (int i = 0; i < FAKES; i++) set_mood(i, i == first ? HOLD : ERROR);
+    await_end();
+    CHECK(op.err == DKV_ERR_CONDITION && op.outcome == DKV_OUTCOME_UNKNOWN);
+    end();
+}
+
+/* P4. */
 static void is_unknown_and_not_repeated(dkv_op kind) {
     prepare(kind, "incr");
     start_at_a_node_that(HOLD);
@@ -155,6 +170,7 @@ static void a_node_keeps_its_write_if_all_others_are_silent_too(void) {
 
 static const check_test tests[] = {
     CHECK_TEST(a_transaction_with_an_id_goes_to_another_node),
+    CHECK_TEST(a_conflict_at_the_other_node_leaves_the_outcome_unknown),
     CHECK_TEST(a_transaction_without_an_id_is_unknown_and_not_repeated),
     CHECK_TEST(older_nodes_get_neither_tickets_nor_questions),
     CHECK_TEST(another_node_tells_the_outcome_of_a_command),

@@ -1,5 +1,7 @@
 /* When a client sends a request again (model/tries.h): the rules alone, and in the simulator. */
 #include "change_world.h"
+#include "model/commands.h"
+#include "model/transaction.h"
 #include "model/tries.h"
 
 #define NOW_NS (1000 * MS)
@@ -142,6 +144,53 @@ static void an_increment_runs_once_although_its_node_hangs(void) {
     count_with(dkv_world_pause);
 }
 
+static const dkv_sim_result *run_via(uint16_t node, dkv_request request) {
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 1, node, &request, &number) == DKV_OK);
+    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+    return &dkv_world_op(world, number)->result;
+}
+
+static void set_flag(uint16_t node, const char *value) {
+    dkv_request request = {.op = DKV_OP_PUT,
+                           .condition = DKV_IF_ANY,
+                           .key = dkv_slice_of("k"),
+                           .value = dkv_slice_of(value)};
+    CHECK(run_via(node, request)->err == DKV_OK);
+}
+
+/* The first try waits at a node that hangs, and commits when the condition holds again. */
+static void a_conflict_of_a_repeated_transaction_leaves_its_outcome_unknown(void) {
+    dkv_buf commands = {0}, conditions = {0};
+    dkv_slice args[] = {dkv_slice_of("INCR"), dkv_slice_of("n")};
+    dkv_expectation is_set = {
+        .kind = DKV_EXPECT_VALUE, .key = dkv_slice_of("k"), .bytes = dkv_slice_of("1")};
+    CHECK(dkv_commands_add(&commands, (dkv_args){args, 2}) == DKV_OK);
+    CHECK(dkv_conditions_add(&conditions, &is_set) == DKV_OK);
+    dkv_request request = {.op = DKV_OP_TRANSACTION,
+                           .commands = dkv_buf_slice(&commands),
+                           .conditions = dkv_buf_slice(&conditions),
+                           .transaction_id = dkv_slice_of("x")};
+    setup(3, 0, 3);
+    set_flag(0, "1");
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 0, DKV_SIM_ANY, &request, &number) == DKV_OK);
+    uint16_t node = dkv_world_op(world, number)->targets[0];
+    uint16_t other = dkv_world_op(world, number)->targets[1];
+    dkv_world_pause(world, node);
+    set_flag(other, "2");
+    CHECK(dkv_world_run_until_done(world, number) == DKV_OK);
+    CHECK(dkv_world_op(world, number)->result.err == DKV_ERR_CONDITION);
+    CHECK(dkv_world_op(world, number)->result.outcome == DKV_OUTCOME_UNKNOWN);
+    set_flag(other, "1");
+    dkv_world_resume(world, node);
+    CHECK(dkv_world_run_for(world, 2000 * MS) == DKV_OK);
+    CHECK(run_via(other, request)->is_repeated);
+    dkv_buf_free(&commands);
+    dkv_buf_free(&conditions);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_write_in_doubt_keeps_its_version_and_its_end),
     CHECK_TEST(a_write_in_doubt_without_a_version_or_a_ticket_ends_as_unknown),
@@ -151,6 +200,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_increment_runs_once_although_its_node_is_killed),
     CHECK_TEST(an_increment_runs_once_although_its_node_loses_power),
     CHECK_TEST(an_increment_runs_once_although_its_node_hangs),
+    CHECK_TEST(a_conflict_of_a_repeated_transaction_leaves_its_outcome_unknown),
 };
 
 CHECK_MAIN(tests)

@@ -303,3 +303,40 @@ def test_mappings_with_asyncio(cluster3):
             assert await stock.expire("tea", 600) and 0 < await stock.ttl("tea") <= 600
 
     asyncio.run(main())
+
+
+def lose_the_first_run(monkeypatch, client, *later_errors):
+    """As if its node hung, and the next one found a conflict."""
+    errors = [dkv.ConditionError("a conflict", outcome="unknown"), *later_errors]
+    send = client._transaction
+
+    def fail_or_send(*arguments):
+        if errors:
+            raise errors.pop(0)
+        return send(*arguments)
+
+    monkeypatch.setattr(client, "_transaction", fail_or_send)
+
+
+def test_a_run_that_commits_ends_the_doubt_about_an_earlier_one(bank, monkeypatch, request):
+    lose_the_first_run(monkeypatch, bank)
+    assert bank.transaction(transfer, id=request.node.name) == 990
+    assert balances(bank) == [990, 10]
+
+
+@pytest.mark.parametrize("end", ["exception", "refusal", "timeout"])
+def test_the_outcome_stays_unknown_while_an_earlier_run_may_commit(bank, monkeypatch, end):
+    runs = []
+
+    def pay(tx):
+        runs.append(transfer(tx))
+        if end == "exception" and len(runs) > 1:
+            raise ValueError("not enough money")
+
+    refusals = [dkv.BusyError("too busy", outcome="not applied")] * (end == "refusal")
+    lose_the_first_run(monkeypatch, bank, *refusals)
+    with pytest.raises(dkv.UnavailableError, match="same id") as raised:
+        bank.transaction(pay, id=f"in doubt: {end}", timeout=0 if end == "timeout" else None)
+    assert raised.value.outcome == "unknown"
+    causes = {"exception": ValueError, "refusal": dkv.BusyError, "timeout": dkv.ConditionError}
+    assert isinstance(raised.value.__cause__, causes[end])
