@@ -142,6 +142,7 @@ static bool judge(const dkv_outcomes *o, dkv_check *check, const dkv_world *worl
     const dkv_sim_attempt *last = last_visit(world, op);
     bool is_unknown = op->result.outcome == DKV_OUTCOME_UNKNOWN;
     if (o->former_ns[last->node] >= last->sent_ns) return true;
+    if (op->result.err == DKV_ERR_CONDITION) is_unknown = false; /* model/tries.h, rule 7 */
     bool needs_cause = is_unknown || (o->forbids_errors && is_failure(op->result.err));
     verdict found = needs_cause ? find_cause(o, check, world, one) : LISTED;
     dkv_excused excused = {0};
