@@ -591,6 +591,7 @@ def test_each_durability_keeps_what_it_promises() -> None:
 def test_a_node_stops_when_its_disk_fails_to_sync() -> None:
     world = World(3)
     confirmed = world.put(KEY, b"value").version
+    world.run(seconds=1)  # until no other sync is in flight
     world.fail_syncs("n2")
     with pytest.raises(errors.Error) as caught:
         world.put(KEY, b"new")
