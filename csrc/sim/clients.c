@@ -11,6 +11,8 @@
 #include "sim/state.h"
 #include "value/transaction.h"
 
+#define ORIGIN_SALT 0x71C4E7u /* no node draws the same origin as a client */
+
 /* ---- numbers ---- */
 
 dkv_sim_op *dkv_sim_op_at(const dkv_world *world, uint64_t op) {
@@ -160,9 +162,10 @@ static bool takes_tickets(const dkv_sim_node *sn) {
 }
 
 /* A new client learns the time and the feature level from a node, as if with the cluster map. */
-static dkv_writer new_writer(dkv_world *world) {
+static dkv_writer new_writer(const dkv_world *world, uint32_t client) {
+    dkv_rand own = {world->options.seed ^ (uint64_t)client << 32 ^ ORIGIN_SALT};
     dkv_writer writer = {.cluster_ms = (int64_t)dkv_sim_true_ms(0),
-                         .last_ticket.origin = dkv_rand_next(&world->rand)};
+                         .last_ticket.origin = dkv_rand_next(&own)};
     for (uint16_t i = 0; i < world->n_nodes && !writer.takes_tickets; i++) {
         writer.takes_tickets = !world->nodes[i].own_disk && takes_tickets(&world->nodes[i]);
     }
@@ -174,7 +177,7 @@ static client_state *client_of(dkv_world *world, uint32_t client) {
     client_state *known = dkv_map_get(&world->clients, client + UINT64_C(1));
     if (known) return known;
     known = malloc(sizeof *known);
-    if (known) *known = (client_state){.writer = new_writer(world)};
+    if (known) *known = (client_state){.writer = new_writer(world, client)};
     if (known && !dkv_map_set(&world->clients, client + UINT64_C(1), known)) return known;
     free(known);
     world->err = DKV_ERR_NO_MEMORY;
