@@ -163,7 +163,7 @@ PLANTS = {
     "STAY_IN_DOUBT": Plant("NEEDLESS_UNKNOWN", "kill pause", 6),
     "NEW_TICKET_IN_DOUBT": Plant("NOT_LINEAR", "kill", 6),
     "REPEAT_BLINDLY": Plant("REPEATED_WRITE NOT_LINEAR NOT_SERIAL", "kill", 73),
-    "BELIEVE_REFUSAL": Plant("FALSE_NOT_APPLIED", "kill", 17),
+    "BELIEVE_REFUSAL": Plant("FALSE_NOT_APPLIED", "kill", 25),
     "WAIT_AT_LEVEL_ONE": Plant("GOES_BACK", "partition", 104),
     "MISS_FORGOTTEN": Plant("STAYS_BEHIND", "", 269),
 }
