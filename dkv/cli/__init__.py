@@ -16,14 +16,15 @@ from dkv.cli import (
     changes,
     credentials,
     du,
+    exports,
     files,
+    imports,
     keys,
     ls,
     new_config,
     restart,
     status,
     top,
-    transfer,
     up,
     upgrade,
 )
@@ -60,8 +61,8 @@ main.add_command(keys.incr)
 main.add_command(keys.time_to_live)
 main.add_command(ls.ls_command)
 main.add_command(du.du_command)
-main.add_command(transfer.export_command)
-main.add_command(transfer.import_command)
+main.add_command(exports.export_command)
+main.add_command(imports.import_command)
 main.add_command(up.up)
 main.add_command(up.demo)
 main.add_command(play_command)

@@ -1,6 +1,7 @@
 """What the commands of `dkv` share: exit statuses, errors, tables and the progress bar."""
 
 import contextlib
+import functools
 import os
 import signal
 import sys
@@ -14,7 +15,7 @@ from rich.progress import Progress as Bar
 
 import dkv
 from dkv import errors
-from dkv._commands import add_hint
+from dkv._commands import add_hint, connected
 from dkv.cli.help import Listing
 
 EXIT_NOT_FOUND = 1
@@ -28,6 +29,14 @@ EXIT_PIPE = 141
 
 Level = Literal["one", "quorum", "all"]
 LEVELS = click.Choice(["one", "quorum", "all"])
+FILE = click.Path(dir_okay=False, allow_dash=True)
+
+
+def clients(
+    stack: contextlib.ExitStack, connect: str | None, timeout: float
+) -> Callable[[int], "dkv.Client"]:
+    """Connects once for each database. `stack` closes the clients."""
+    return functools.cache(lambda number: stack.enter_context(connected(connect, timeout, number)))
 
 
 # ---- errors ----

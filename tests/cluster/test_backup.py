@@ -19,7 +19,8 @@ from dkv._encoding import Type
 from dkv._transfer import _exports, _imports, _storing, _tables
 from dkv._transfer._exports import Record
 from dkv._transfer._rows import NEW, Reading
-from dkv.cli.transfer import BATCH_RECORDS, _output
+from dkv.cli.exports import _output
+from dkv.cli.imports import BATCH_RECORDS
 
 ITEMS = {b"key %d" % i: b"value %d" % i * 30 for i in range(20_000)} | {
     "schlüssel".encode(): "größe".encode(),

@@ -428,7 +428,7 @@ def test_a_dry_run_shows_keys_and_writes_nothing(load, client3):
 
 
 def test_a_dry_run_needs_no_cluster(monkeypatch):
-    monkeypatch.delattr(cli.transfer, "connected")
+    monkeypatch.delattr(cli.common, "connected")
     done = CliRunner().invoke(cli.main, "import - --dry-run", LINES, catch_exceptions=False)
     assert done.exit_code == 0 and done.output.startswith("2 keys would be imported")
 

@@ -228,7 +228,7 @@ def test_an_export_never_loses_its_snapshot_silently(
         end_at_nodes(job._snapshot)
 
     monkeypatch.setattr(_exporting.Export, "begin", begin_and_end)
-    monkeypatch.setattr("dkv.cli.transfer.PAUSE_S", 0)
+    monkeypatch.setattr("dkv.cli.exports.PAUSE_S", 0)
     monkeypatch.chdir(tmp_path)
     goes_on = option == "--json"
     only = ["--prefix", "no"] * goes_on
