@@ -15,6 +15,7 @@ _FIRST_COUNT = 8
 _COUNT_MAX = 1000
 _ANSWER_BYTES = 1 << 20
 _ID_PART_MAX = (1 << 64) - 1
+_ID_MAX = b"%d-%d" % (_ID_PART_MAX, _ID_PART_MAX)
 
 
 def _size(answer: Any) -> int:
@@ -83,9 +84,11 @@ def _group(server: Connection, key: bytes, info: dict[bytes, Any]) -> Iterator[R
     group = {"group": text(name)}
     yield group | {"last_id": text(last), "entries_read": info.get(b"entries-read")}
     owners: dict[bytes, int] = {}
-    for entry, owner, idle_ms, deliveries in _by_id(server, ("XPENDING", key, name), b"+"):
+    for entry, owner, idle_ms, deliveries in _by_id(server, ("XPENDING", key, name), _ID_MAX):
         owners[owner] = 0
-        pending = {"id": text(entry), "delivered_ms": max(0, now_ms() - idle_ms)}
+        is_released = idle_ms < 0  # by XNACK: anybody may claim it at once
+        delivered_ms = 0 if is_released else max(0, now_ms() - idle_ms)
+        pending = {"id": text(entry), "delivered_ms": delivered_ms}
         yield group | {"consumer": text(owner)} | pending | {"deliveries": deliveries}
     for consumer in map(_fields, server.one("XINFO", "CONSUMERS", key, name)):
         owners[consumer[b"name"]] = consumer[b"idle"]
