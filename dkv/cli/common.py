@@ -34,7 +34,7 @@ FILE = click.Path(dir_okay=False, allow_dash=True)
 
 def clients(
     stack: contextlib.ExitStack, connect: str | None, timeout: float
-) -> Callable[[int], "dkv.Client"]:
+) -> Callable[[int | None], "dkv.Client"]:
     """Connects once for each database. `stack` closes the clients."""
     return functools.cache(lambda number: stack.enter_context(connected(connect, timeout, number)))
 
