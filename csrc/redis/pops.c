@@ -22,6 +22,7 @@ typedef dkv_redis_session session;
 typedef struct place {
     bool has_items;              /* READS: according to the read */
     char *error;                 /* likewise; may be NULL */
+    bool needs_length;           /* rule 7: the key has refused the latest command */
     char id[DKV_STREAM_ID_TEXT]; /* of a stream: what `$` stands for, once it is known */
 } place;
 
@@ -32,7 +33,8 @@ typedef struct dkv_redis_pop {
     dkv_args args;
     unsigned n_unanswered; /* requests */
     bool is_taking;
-    bool guesses; /* READS: rule 6 applies, so no length was read yet */
+    bool guesses;       /* READS: by rule 6 or 7, the lengths are yet to be read */
+    bool has_had_error; /* rule 7: from taking, and the pop has not waited since */
     size_t key_at, n_keys;
     size_t n_asked; /* READS: keys for whose length it has asked */
     place places[]; /* by key */
@@ -64,6 +66,7 @@ static void fail(session *s, const char *text) {
 static void begin_sleep(session *s) {
     char text[DKV_REDIS_ERROR_MAX];
     s->pop->phase = SLEEPS;
+    s->pop->has_had_error = false;
     int err = dkv_redis_sleep(s);
     if (!err) return;
     const char *why =
@@ -169,16 +172,46 @@ static void take(session *s, size_t i) {
     submit_take(s, i, has_target, (dkv_args){one, at + 1 + n_after});
 }
 
+/* Rule 7. */
+static bool lacks_length(const dkv_reply *reply) {
+    dkv_slice answers = reply->answers, code = dkv_slice_of("WRONGTYPE ");
+    dkv_answer length = reply->err ? (dkv_answer){0} : dkv_answers_next(&answers);
+    if (length.kind != DKV_ANSWER_ERROR) return false;
+    return length.bytes.len < code.len || memcmp(length.bytes.data, code.data, code.len) != 0;
+}
+
+static bool is_passing(int err) {
+    return err == DKV_ERR_UNAVAILABLE || err == DKV_ERR_DEADLINE;
+}
+
 static void note_length(session *s, place *at, const dkv_reply *reply) {
     char text[DKV_REDIS_ERROR_MAX];
     dkv_slice answers = reply->answers;
     dkv_answer length = reply->err ? (dkv_answer){0} : dkv_answers_next(&answers);
     at->has_items = length.kind == DKV_ANSWER_INTEGER && length.number;
-    if (length.kind == DKV_ANSWER_INTEGER) return;
+    at->needs_length = lacks_length(reply);
+    if (length.kind == DKV_ANSWER_INTEGER || at->needs_length) return;
     if (reply->err) dkv_redis_describe(s, reply, false, text);
     at->error =
         reply->err ? strdup(text) : strndup((const char *)length.bytes.data, length.bytes.len);
     s->is_broken |= !at->error;
+}
+
+/* Rule 7. A sleeper also outlasts a key of another type. */
+static void note_length_in_sleep(session *s, size_t i, const dkv_reply *reply) {
+    char text[DKV_REDIS_ERROR_MAX];
+    place *at = &s->pop->places[i];
+    if (is_passing(reply->err)) {
+        dkv_redis_sleeper_missed(s, i);
+    } else if (reply->err) {
+        dkv_redis_describe(s, reply, false, text);
+        fail(s, text);
+    } else if (reply->answers.data[0] == DKV_ANSWER_ERROR) {
+        s->pop->has_had_error = false;
+        dkv_redis_sleeper_was_refused(s, i, reply->watch.version);
+    } else {
+        at->needs_length = false;
+    }
 }
 
 /* The reply to XINFO UNREAD. A sleeper outlasts a failure, and waits for the next state. */
@@ -186,8 +219,12 @@ static void note_unread(session *s, size_t i, const dkv_reply *reply) {
     pop *p = s->pop;
     dkv_stream_unread unread;
     bool sleeps = p->phase == SLEEPS;
-    if (sleeps && (reply->err == DKV_ERR_UNAVAILABLE || reply->err == DKV_ERR_DEADLINE)) {
+    if (sleeps && is_passing(reply->err)) {
         dkv_redis_sleeper_has_read(s, i, NULL);
+    } else if (lacks_length(reply)) {
+        p->places[i].has_items = false;
+        p->has_had_error &= !sleeps;
+        dkv_redis_sleeper_has_read(s, i, &reply->watch.version);
     } else if (reply->err || !dkv_stream_unread_of(reply->answers, &unread)) {
         note_length(s, &p->places[i], reply);
     } else if (sleeps && unread.n < 0 && s->sleeper->group) {
@@ -196,8 +233,24 @@ static void note_unread(session *s, size_t i, const dkv_reply *reply) {
                     : "UNBLOCKED the stream key no longer exists");
     } else {
         p->places[i].has_items = sleeps ? unread.n > 0 : unread.n != 0;
-        if (!sleeps && !s->sleeper->group) memcpy(p->places[i].id, unread.id, sizeof unread.id);
+        p->has_had_error &= !sleeps || unread.n > 0;
+        if (!*p->places[i].id && !s->sleeper->group)
+            memcpy(p->places[i].id, unread.id, sizeof unread.id);
         dkv_redis_sleeper_has_read(s, i, &reply->watch.version);
+    }
+}
+
+/* Rule 7. `at` is the key of the command, or the first of its streams. */
+static void read_again(session *s, place *at) {
+    pop *p = s->pop;
+    p->has_had_error = at->needs_length = true;
+    p->guesses = p->phase == READS;
+    for (size_t i = 0; i < p->n_keys; i++) {
+        if (p->phase == SLEEPS && has_streams(p->row) && p->places[i].has_items)
+            dkv_redis_sleeper_has_read(s, i, NULL);
+        p->places[i].has_items = false;
+        free(p->places[i].error);
+        p->places[i].error = NULL;
     }
 }
 
@@ -211,6 +264,9 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     if (reply->err) {
         dkv_redis_describe(s, reply, writes, text);
         fail(s, text);
+    } else if (answers.data[0] == DKV_ANSWER_ERROR && !s->pop->has_had_error) {
+        s->n_writes -= writes;
+        read_again(s, at);
     } else if (answers.data[0] != DKV_ANSWER_NIL && answers.data[0] != DKV_ANSWER_NIL_ARRAY) {
         bool is_taken = writes && answers.data[0] != DKV_ANSWER_ERROR;
         s->redis->pops.n_taken += is_taken;
@@ -223,7 +279,7 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
         for (size_t i = 0; i < s->pop->n_keys; i++) s->pop->places[i].has_items = false;
     } else {
         s->n_writes--;
-        at->has_items = false;
+        at->has_items = s->pop->has_had_error = false;
         dkv_redis_sleeper_missed(s, (size_t)(at - s->pop->places));
     }
 }
@@ -237,6 +293,8 @@ void dkv_redis_pop_reply(session *s, uint64_t id, const dkv_reply *reply) {
         note_item(s, at, reply);
     } else if (has_streams(s->pop->row)) {
         note_unread(s, (size_t)(id & ~DKV_REDIS_POPS), reply);
+    } else if (s->pop->phase == SLEEPS) {
+        note_length_in_sleep(s, (size_t)(id & ~DKV_REDIS_POPS), reply);
     } else {
         note_length(s, at, reply);
     }
@@ -284,7 +342,8 @@ static bool use_lookouts(session *s) {
         if (s->sleeper->is_time_up) return false; /* a busy stream always has news */
     }
     dkv_redis_sight sight = dkv_redis_sleeper_look(s, &i);
-    if (sight == DKV_REDIS_SEES_KEY) (has_streams(s->pop->row) ? read_length : take)(s, i);
+    bool reads = has_streams(s->pop->row) || s->pop->places[i].needs_length;
+    if (sight == DKV_REDIS_SEES_KEY) (reads ? read_length : take)(s, i);
     return sight != DKV_REDIS_SEES_NOTHING;
 }
 

@@ -181,6 +181,13 @@ void dkv_redis_sleeper_missed(session *s, size_t i) {
     s->sleeper->error = NULL;
 }
 
+/* If the lookout knows an older state, the key may return to that one, as in rule 6. */
+void dkv_redis_sleeper_was_refused(session *s, size_t i, dkv_version version) {
+    dkv_redis_lookout *lookout = lookout_of(s->sleeper->entries[i].roster);
+    lookout->has_key = false;
+    if (dkv_version_cmp(lookout->seen.version, version) < 0) lookout->seen = DKV_SEEN_ABSENT;
+}
+
 void dkv_redis_sleeper_has_read(session *s, size_t i, const dkv_version *version) {
     dkv_redis_mark *mark = &s->sleeper->marks[i];
     mark->version = version ? *version : (dkv_version){0};

@@ -25,6 +25,7 @@
 #define DKV_SLEEPERS_BYTES_MAX 16777216u
 
 struct dkv_redis;
+struct dkv_redis_session;
 typedef struct dkv_redis_lookout dkv_redis_lookout;
 
 /* The sleepers of all sessions. */
@@ -39,6 +40,10 @@ typedef struct dkv_redis_sleepers {
 void dkv_redis_lookout_reply(struct dkv_redis *redis, dkv_redis_lookout *lookout,
                              const dkv_reply *reply);
 bool dkv_redis_lookout_is_needed(const dkv_redis_lookout *lookout);
+
+/* Key `i` of a sleeper, which is no stream, has refused a read in this version. So the lookout
+ * waits for its next state. */
+void dkv_redis_sleeper_was_refused(struct dkv_redis_session *s, size_t i, dkv_version version);
 
 /* The time of dkv_redis_port.set_alarm has passed. Run the session afterwards. */
 void dkv_redis_alarm(struct dkv_redis_session *s);
