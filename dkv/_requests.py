@@ -95,19 +95,24 @@ async def run(
     if wanted := _net.command_wanted([command]):
         key_at, n_keys, timeout_ms = wanted
         seconds = timeout_ms / 1000 or math.inf
-        for at in range(key_at, key_at + n_keys):
-            if command[at + n_keys] == b"$":
-                unread = ("XINFO", "UNREAD", command[at], "$")
-                command[at + n_keys], _ = await run(client, driver, unread, None, timeout)
+        streams = range(key_at, key_at + n_keys)
     elif row.timeout_at and len(command) > 1:
-        seconds = _pop_seconds(command[row.timeout_at])
+        seconds, streams = _pop_seconds(command[row.timeout_at]), range(0)
     else:
         return await _run_once(client, driver, command, places, row, write, timeout)
+
+    async def attempt() -> Any:
+        for at in streams:
+            if command[at + len(streams)] == b"$":
+                unread = ("XINFO", "UNREAD", command[at], "$")
+                command[at + len(streams)], _ = await run(client, driver, unread, None, timeout)
+        return await _run_once(client, driver, command, places, row, write, timeout)
+
     return await _blocking.until(
         client,
         driver,
         [key for _, key in places[: 1 if row.has_target else None]],
-        lambda: _run_once(client, driver, command, places, row, write, timeout),
+        attempt,
         seconds,
         on_change=bool(wanted),
     )

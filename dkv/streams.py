@@ -128,9 +128,14 @@ class AsyncStream(AsyncCollection[Item]):
         self, after: str | None = None, *, count: int = _PAGE, timeout: Seconds | None = 0
     ) -> list[Entry[Item]]:
         """The next entries after an id. Waits for one until the timeout."""
-        after = await self.last_id() if after is None else after
-        command = ("XREAD", "COUNT", _count(count), "STREAMS", self._key, after)
-        return self._entries(await self._wait(lambda: self._read(command), timeout))
+        command = ("XREAD", "COUNT", _count(count), "STREAMS", self._key)
+
+        async def attempt() -> Any:
+            nonlocal after
+            after = await self.last_id() if after is None else after
+            return await self._read((*command, after))
+
+        return self._entries(await self._wait(attempt, timeout))
 
     async def follow(
         self, after: str | None = None, *, timeout: Seconds | None = None
