@@ -6,6 +6,7 @@ file. So memory is bounded, no target gets a key that the source could not deliv
 reading or writing a key can begin again.
 """
 
+import contextlib
 import itertools
 import struct
 import tempfile
@@ -80,6 +81,18 @@ def check_sizes(kind: int, part: bytes) -> None:
             raise ValueError(f"an item that needs {size:,} bytes; the limit is {VALUE_MAX:,}")
 
 
+def _lack_of_room(error: OSError) -> OSError:
+    try:
+        why = f"{tempfile.gettempdir()} cannot take it: {error.strerror}"
+    except OSError:
+        why = "there is no temporary directory in which this user may write"
+    return OSError(
+        error.errno,
+        f"a large key needs a temporary file, but {why}; set TMPDIR to a directory with room for "
+        "the largest key",
+    )
+
+
 class Parts:
     """The parts of one key. Their methods raise `ValueError` for what dkv cannot store."""
 
@@ -109,7 +122,13 @@ class Parts:
         check_sizes(self.type, part)
         for row in items if self.type == Type.STREAM else ():
             self._check.add(row)
-        self._file.write(len(part).to_bytes(4, "little") + part)
+        try:
+            self._file.write(len(part).to_bytes(4, "little") + part)
+            self._file.flush()
+        except OSError as error:
+            with contextlib.suppress(OSError):  # it tries to write the rest
+                self._file.close()
+            raise _lack_of_room(error) from error
         self.count += 1
         self.size += len(part)
 
