@@ -281,7 +281,9 @@ class Kubectl:
 
     def start(self, pod):
         volumes = {
-            volume["name"]: self.secrets[volume["secret"]["secretName"]]
+            volume["name"]: self.network.directory / f"empty-{volume['name']}-{pod}"
+            if "emptyDir" in volume
+            else self.secrets[volume["secret"]["secretName"]]
             for volume in self.spec["template"]["spec"]["volumes"]
         }
         for name in (claim["metadata"]["name"] for claim in self.spec["volumeClaimTemplates"]):
