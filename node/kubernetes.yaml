@@ -79,6 +79,8 @@ spec:
               value: /run/secrets/dkv
             - name: DKV_TLS # for the command dkv in the container
               value: /run/secrets/dkv
+            - name: TMPDIR # `dkv export` and `dkv import` keep large keys there
+              value: /var/tmp
           ports:
             - {name: grpc, containerPort: 7001}
             - {name: client, containerPort: 8001}
@@ -106,7 +108,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/dkv}
             - {name: tls, mountPath: /run/secrets/dkv, readOnly: true}
+            - {name: temporary, mountPath: /var/tmp}
       volumes:
+        - name: temporary
+          emptyDir: {} # on the machine's disk, so it takes neither the node's memory nor its room
         - name: tls
           secret: {secretName: dkv-tls, defaultMode: 0440}
   volumeClaimTemplates:
