@@ -74,7 +74,11 @@ groups:
           summary: "The disk of {{ $labels.node }} hangs"
           description: The node cannot write. Check the disk.
       - alert: DkvDiskDamaged
-        expr: increase(dkv_damaged_records_total[1h]) > 0
+        # With damage that a node finds at its start, the counter begins above 0: no increase.
+        expr: |
+          increase(dkv_damaged_records_total[1h]) > 0
+          or (dkv_damaged_records_total > 0 and dkv_uptime_seconds < 3600)
+          or (dkv_damaged_records_total > 0 unless count_over_time(dkv_damaged_records_total[1h] offset 1h))
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} has found damaged records"

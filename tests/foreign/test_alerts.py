@@ -31,12 +31,22 @@ CASES = [
     ({"dkv_disk_used_bytes": "0 100+0x69", "dkv_full": "0 1+0x69"}, "DkvDiskFull", 0, 9),
     ({"dkv_disk_hangs": "0 1+0x69"}, "DkvDiskHangs", 1, 2),
     ({"dkv_damaged_records_total": "0+0x9 1+0x60"}, "DkvDiskDamaged", 9, 10),
+    # Damage at a start: in the first sample, and as much as the former process has counted.
+    ({"dkv_damaged_records_total": "_x10 3+0x60"}, "DkvDiskDamaged", 9, 10),
+    (
+        {"dkv_damaged_records_total": "3+0x70", "dkv_uptime_seconds": "9000+60x64 5+60x5"},
+        "DkvDiskDamaged",
+        64,
+        65,
+    ),
     *(({f"dkv_refused_{one}_total": "0+1x70"}, "DkvRequestsRefused", 5, 6) for one in CAUSES),
 ]
-# These fire no alert: a healthy node, one without a disk, a restart, and a short burst of refusals.
+# These fire no alert: a healthy node, one without a disk, a start, a restart, and a short burst of
+# refusals.
 QUIET = [
     {},
     {"dkv_disk_limit_bytes": "0+0x70"},
+    {"dkv_uptime_seconds": "0+60x70"},
     {"up": "1 0 1+0x68", "dkv_refused_busy_total": "9 _ 0+0x68"},
     {"dkv_refused_busy_total": "0 0 5000+0x68"},
 ]
@@ -57,7 +67,7 @@ def test_each_alert_fires_alone_and_in_time(cluster3, tmp_path):
         served = set(re.findall(r"^(\w+)\{", answer.read().decode(), re.MULTILINE))
     used = set(re.findall(r"\bdkv_\w+", RULES))
     assert used <= served
-    healthy = dict.fromkeys(used, 0) | {"up": 1, "dkv_in_sync": 1}
+    healthy = dict.fromkeys(used, 0) | {"up": 1, "dkv_in_sync": 1, "dkv_uptime_seconds": 9000}
     healthy |= {f"dkv_{part}_used_bytes": 79 for part in ("index", "disk")}
     healthy |= {f"dkv_{part}_limit_bytes": 100 for part in ("index", "disk")}
 
