@@ -7,7 +7,7 @@ collections in parts (_redis_parts.py). So it holds a bounded number of bytes.
 import contextlib
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from dkv import errors
@@ -294,16 +294,20 @@ class Source:
             )
         yield from records
 
-    def records(self, *, any_database: bool = False) -> Iterator[Record]:
+    def records(
+        self, *, any_database: bool = False, is_wanted: Callable[[bytes], bool] | None = None
+    ) -> Iterator[Record]:
         """All keys that exist from the beginning to the end. Redis may list some of them twice.
 
-        Refuses those in databases that dkv lacks, unless `any_database` is set.
+        Refuses those in databases that dkv lacks, unless `any_database` is set. Neither reads nor
+        refuses a key for which `is_wanted` is false.
         """
         for database in self._sizes:
             self._server.select(database)
             cursor = None
             while cursor != b"0":
-                cursor, keys = self._server.one("SCAN", cursor or 0, "COUNT", SCAN_KEYS)
+                cursor, listed = self._server.one("SCAN", cursor or 0, "COUNT", SCAN_KEYS)
+                keys = list(filter(is_wanted, listed)) if is_wanted else listed
                 if database < DATABASES or any_database:
                     large: list[_Found] = []
                     for group in self._groups(keys, large):
@@ -314,7 +318,7 @@ class Source:
                     for key in keys:
                         self._refuse(key, f"in database {database}, which dkv does not have")
                 self._server.check()
-                self._seen += len(keys)
+                self._seen += len(listed)
         _note_the_rest(self._server, self._reading, self._seen)
 
 

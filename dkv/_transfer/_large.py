@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from dkv import errors
+from dkv._blocking import is_unfinished
 from dkv._calls import Level, key_text
 from dkv._encoding import Type
 from dkv._requests import NO_WATCH, Watch, checked
@@ -44,10 +45,6 @@ def _run(
     return [checked(key, answer) for answer in answers], state
 
 
-def _is_unfinished(dumped: list[Any] | None) -> bool:
-    return dumped is not None and bool(dumped[0]) and not any(dumped[1:])
-
-
 # ---- reading ----
 
 
@@ -78,7 +75,7 @@ def _read_once(client: "Client", key: bytes) -> Record | None:
 def completed(client: "Client", record: Record, handle: bytes) -> Record:
     """The record with its parts, given the value and the handle that DKV.DUMP answers."""
     key, value, kind = record.key, record.value, record.type
-    if _is_unfinished([kind, value, handle]):
+    if is_unfinished([kind, value, handle]):
         raise UnfinishedError(
             f"an import of the key {key_text(key)} has not ended: repeat it, or delete the key"
         )
@@ -175,14 +172,35 @@ def store(client: "Client", record: Record, parts: Parts, write: Level) -> bool:
     """Replaces the key, and returns whether the record is its newest value now.
 
     This is a new write. But if the record has a version, a key with a later one stays as it is.
+    Raises `ConditionError` if the key changes just then.
     """
     watch = NO_WATCH
     if record.version != NEW:
         (dumped,), watch = _run(client, record.key, [b"DKV.DUMP"])
-        if watch[:2] >= record.version and not _is_unfinished(dumped):
+        if watch[:2] >= record.version and not is_unfinished(dumped):
             return watch[:2] == record.version
+    _Load(client, record, write).run(parts, watch)
+    return True
+
+
+def absence(client: "Client", key: bytes, *, is_large: bool) -> Watch | None:
+    """The state of a missing key; None if it exists.
+
+    For a value that travels in parts, what a failed import has left of it counts as missing.
+    """
+    (exists,), watch = _run(client, key, [b"EXISTS"])
+    if exists and is_large:
+        (dumped,), watch = _run(client, key, [b"DKV.DUMP"])
+        exists = dumped is not None and not is_unfinished(dumped)
+    return None if exists else watch
+
+
+def create(client: "Client", record: Record, parts: Parts, write: Level, watch: Watch) -> bool:
+    """Writes a key whose `absence` is `watch`. False: another client has written it meanwhile."""
     try:
         _Load(client, record, write).run(parts, watch)
-    except errors.ConditionError as error:  # this can also happen without a change
-        raise errors.BusyError(f"the key {key_text(record.key)} changes all the time") from error
+    except errors.InvalidArgumentError:
+        if absence(client, record.key, is_large=True):
+            raise
+        return False
     return True

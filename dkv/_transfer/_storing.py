@@ -2,18 +2,19 @@
 
 import contextlib
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 from dkv import _encoding
-from dkv._calls import Level, level_number
+from dkv._calls import Level, key_text, level_number
 from dkv._encoding import Type
-from dkv._requests import NO_WATCH, checked
+from dkv._requests import NO_WATCH, Watch, checked
 from dkv._transfer import _large
 from dkv._transfer._exports import RECEIPTS, Record
+from dkv._transfer._parts import Parts, items_in
 from dkv._transfer._rows import NEW
-from dkv.errors import Error
+from dkv.errors import BusyError, ConditionError, Error
 
 if TYPE_CHECKING:
     from dkv.client import Client
@@ -55,9 +56,21 @@ def store(
         )
     )
     with ThreadPoolExecutor(THREADS) as threads:
-        replaced = threads.map(lambda record: _replace(client, record, write), others)
+        replaced = threads.map(lambda record: _result(_replace, client, record, write), others)
         results = [next(replaced if is_new else copied) for is_new in by_commands]
     return [result if isinstance(result, bool | Error) else True for result in results]
+
+
+def store_missing(
+    client: "Client", records: Sequence[Record], write: Level, *, is_dry: bool = False
+) -> list[bool | Error]:
+    """Stores the records whose keys do not exist, as new writes. Says whether it has stored each.
+
+    Each write has the condition that its key is still missing. With `is_dry`, this only looks.
+    """
+    action = _is_missing if is_dry else _create
+    with ThreadPoolExecutor(THREADS) as threads:
+        return list(threads.map(lambda record: _result(action, client, record, write), records))
 
 
 def _parts(record: Record) -> Iterator[list[bytes]]:
@@ -80,19 +93,57 @@ def _parts(record: Record) -> Iterator[list[bytes]]:
         yield part
 
 
-def _replace(client: "Client", record: Record, write: Level) -> bool | Error:
-    key = record.key
-    first = [[b"DEL", key]]
-    last = [[b"PEXPIREAT", key, b"%d" % record.expires_ms]] if record.expires_ms else []
+def _result(
+    action: Callable[["Client", Record, Level], bool],
+    client: "Client",
+    record: Record,
+    write: Level,
+) -> bool | Error:
+    is_large = record.parts and record.parts.size > _large.AT_ONCE_BYTES
     try:
-        if record.parts:
-            with _LARGE if record.parts.size > _large.AT_ONCE_BYTES else contextlib.nullcontext():
-                return _large.store(client, record, record.parts, write)
-        for part in _parts(record):
-            commands = [*first, [_ADDS[Type(record.type)], key, *part], *last]
-            for answer in client._commands(key, commands, NO_WATCH, write, None)[0]:
-                checked(key, answer)
-            first = []
+        with _LARGE if is_large else contextlib.nullcontext():
+            return action(client, record, write)
+    except ConditionError:  # this can also happen without a change
+        return BusyError(f"the key {key_text(record.key)} changes all the time")
     except Error as error:
         return error
+
+
+def _send(
+    client: "Client", record: Record, commands: list[list[bytes]], watch: Watch, write: Level
+) -> None:
+    """Runs the commands, and gives the key its end, all at once."""
+    key = record.key
+    last = [[b"PEXPIREAT", key, b"%d" % record.expires_ms]] if record.expires_ms else []
+    for answer in client._commands(key, [*commands, *last], watch, write, None)[0]:
+        checked(key, answer)
+
+
+def _replace(client: "Client", record: Record, write: Level) -> bool:
+    if record.parts:
+        return _large.store(client, record, record.parts, write)
+    first = [[b"DEL", record.key]]
+    for part in _parts(record):
+        add = [_ADDS[Type(record.type)], record.key, *part]
+        _send(client, record, [*first, add], NO_WATCH, write)
+        first = []
+    return True
+
+
+def _is_missing(client: "Client", record: Record, _: Level) -> bool:
+    return _large.absence(client, record.key, is_large=bool(record.parts)) is not None
+
+
+def _create(client: "Client", record: Record, write: Level) -> bool:
+    parts, command = record.parts, [b"SET", record.key, record.value]
+    if record.type and not parts:
+        first, *more = _parts(record)
+        command = [_ADDS[Type(record.type)], record.key, *first]
+        if more:  # another client could write between two commands
+            parts = Parts.of(record.type, items_in(record.type, record.value))
+    if not (watch := _large.absence(client, record.key, is_large=bool(parts))):
+        return False
+    if parts:
+        return _large.create(client, record, parts, write, watch)
+    _send(client, record, [command], watch, write)
     return True

@@ -1,6 +1,7 @@
 """The command `dkv import`."""
 
 import contextlib
+import enum
 import functools
 import io
 import itertools
@@ -12,12 +13,12 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TypeAlias
 
 import click
 
 import dkv
-from dkv import errors
+from dkv import _patterns, errors
 from dkv._addresses import database_of
 from dkv._commands import connection_options, database_option
 from dkv._encoding import NAMES
@@ -53,6 +54,25 @@ RECEIPTS_LEVEL = 3
 EXAMPLES = 3
 """The keys that a dry run shows."""
 
+NAMED = 10
+"""The skipped keys that an import names."""
+
+Store: TypeAlias = Callable[[list[Record]], list[Record]]
+"""Takes records of one database, and returns those that it has skipped."""
+
+
+class Mode(enum.Enum):
+    """What an import does to the keys that the cluster has, or has had."""
+
+    KEEP_NEWER = enum.auto()
+    """Writes and deletions after a backup stay. Other sources overwrite their keys."""
+
+    RESTORE = enum.auto()
+    """All records are new writes."""
+
+    MISSING = enum.auto()
+    """All keys that exist stay. The other records are new writes."""
+
 
 def _batches(records: Iterable[Record]) -> Iterator[list[Record]]:
     """Each batch has the records of one database."""
@@ -68,26 +88,27 @@ def _batches(records: Iterable[Record]) -> Iterator[list[Record]]:
     yield from batches.values()
 
 
-def _store(client: "dkv.Client", batch: list[Record], write: Level, as_new: bool) -> int:
-    """Stores the records and returns how many are now the newest of their keys.
+def _repeating(
+    store: Callable[[list[Record]], list[bool | errors.Error]], batch: list[Record]
+) -> list[Record]:
+    """Stores the records, and returns those that were skipped.
 
     Storing a record again does no harm, so this repeats what failed.
     """
-    newest = 0
+    skipped: list[Record] = []
     for left in reversed(range(ATTEMPTS)):
-        results = _storing.store(client, batch, write, as_new=as_new)
-        newest += results.count(True)
-        failures = [result for result in results if isinstance(result, errors.Error)]
+        pairs = list(zip(batch, store(batch), strict=True))
+        skipped += (record for record, result in pairs if result is False)
+        failures = [result for _, result in pairs if isinstance(result, errors.Error)]
         if not failures:
-            return newest
+            break
         temporary = (errors.UnavailableError, errors.TimeoutError, errors.BusyError)
         lasting = [failure for failure in failures if not isinstance(failure, temporary)]
         if lasting or not left:
             raise (lasting or failures)[0]
-        pairs = zip(batch, results, strict=True)
         batch = [record for record, result in pairs if isinstance(result, errors.Error)]
         time.sleep(PAUSE_S)
-    return newest
+    return skipped
 
 
 def _without_parts(ended: Record) -> Record:
@@ -99,17 +120,17 @@ def _without_parts(ended: Record) -> Record:
 class _Import:
     """Stores records, and counts what becomes of them."""
 
-    outcome = "imported"
+    verb = ""
 
-    def __init__(
-        self, store: Callable[[list[Record]], int], restore: bool, reading: Reading
-    ) -> None:
-        """`store` takes records of one database, and returns how many are now the newest."""
-        self.store, self.restore, self.reading = store, restore, reading
-        self.imported = self.outdated = self.expired = self.receipts = 0
+    def __init__(self, store: Store, mode: Mode, reading: Reading, log: BinaryIO | None) -> None:
+        """`log` gets the keys that were skipped."""
+        self.store, self.mode, self.reading, self.log = store, mode, reading, log
+        self.imported = self.skipped = self.expired = self.receipts = 0
+        self.some_skipped: list[str] = []
 
     def run(self, records: Iterable[Record], share: Callable[[], float], report: Report) -> None:
-        """Stores all records. Of several new writes of a key, the last one stays."""
+        """Stores all records. Of several new writes of a key, the last one stays, or the first
+        one if only missing keys are written."""
         for batch in _batches(records):
             now = now_ms()
             if batch[0].database == RECEIPTS:
@@ -119,20 +140,29 @@ class _Import:
             alive: dict[object, Record] = {}
             ended: list[Record] = []
             for record in batch:
-                is_new = self.restore or record.version == NEW
-                if not 0 < record.expires_ms <= now:
+                is_new = self.mode != Mode.KEEP_NEWER or record.version == NEW
+                if 0 < record.expires_ms <= now:
+                    self._count_expired(record)
+                    # From a backup, it replaces older values of its key.
+                    if record.version != NEW and self.mode != Mode.MISSING:
+                        ended.append(_without_parts(record))
+                elif self.mode != Mode.MISSING or record.key not in alive:
                     alive[record.key if is_new else (record.key, record.version)] = record
-                    continue
-                self._count_expired(record)
-                if record.version != NEW:  # from a backup: it replaces older values of its key
-                    ended.append(_without_parts(record))
             if ended:
                 self.store(ended)
             if alive:
-                newest = self.store(list(alive.values()))
-                self.imported += len(alive)
-                self.outdated += len(alive) - newest
+                self._take_keys(list(alive.values()))
             report("importing", share(), self.imported)
+
+    def _take_keys(self, records: list[Record]) -> list[Record]:
+        """Returns those that were skipped."""
+        skipped = self.store(records)
+        self.imported += len(records) - len(skipped)
+        self.skipped += len(skipped)
+        self.some_skipped += (shown(one.key) for one in skipped[: NAMED - len(self.some_skipped)])
+        if self.log:
+            self.log.writelines(one.key + b"\n" for one in skipped)
+        return skipped
 
     def _take_receipts(self, receipts: list[Record]) -> None:
         if receipts:
@@ -147,28 +177,44 @@ class _Import:
 
     def __str__(self) -> str:
         more = f" and {counted(self.receipts, 'receipt', 'receipts')}" if self.receipts else ""
-        text = f"{counted(self.imported, 'key', 'keys')}{more} {self.outcome}"
-        if self.outdated:
-            text += f"; newer values or deletions stay for {self.outdated:,} of them"
+        text = f"{counted(self.imported, 'key', 'keys')}{more} {self.verb}imported"
+        if self.skipped:
+            text += f"; {counted(self.skipped, 'key', 'keys')} {self.verb}skipped"
         if self.expired:
             text += f"; {counted(self.expired, 'key', 'keys')} had already expired"
         return text
 
+    def remarks(self) -> Iterator[str]:
+        """Which keys were skipped and why, and what the user can do about it."""
+        if not self.skipped:
+            return
+        names = ", ".join(self.some_skipped)
+        if self.skipped > NAMED:
+            names += ", ..." if self.log else ", ... (--skipped FILE lists all)"
+        if self.mode == Mode.MISSING:
+            yield f"these keys exist, and stay as they are: {names}"
+        else:
+            yield f"these keys were written or deleted after the backup, and stay so: {names}"
+            yield (
+                "to bring back the deleted keys and keep all that exist, add --missing; to undo "
+                "the later writes too, add --restore"
+            )
+
 
 class _DryRun(_Import):
-    """Counts like an import, and keeps the first records instead of storing them."""
+    """Counts like an import, and keeps the first records. Its `store` must write nothing."""
 
-    outcome = "would be imported"
+    verb = "would be "
 
-    def __init__(self, restore: bool, reading: Reading) -> None:
-        super().__init__(self._keep, restore, reading)
+    def __init__(self, store: Store, mode: Mode, reading: Reading, log: BinaryIO | None) -> None:
+        super().__init__(store, mode, reading, log)
         self.examples: list[str] = []
 
-    def _keep(self, records: list[Record]) -> int:
-        now = now_ms()
-        keys = (record for record in records if record.database != RECEIPTS)
-        alive = (record for record in keys if not 0 < record.expires_ms <= now)
-        for record in itertools.islice(alive, EXAMPLES - len(self.examples)):
+    def _take_keys(self, records: list[Record]) -> list[Record]:
+        skipped = super()._take_keys(records)
+        now, left_out = now_ms(), {record.key for record in skipped}
+        taken = (record for record in records if record.key not in left_out)
+        for record in itertools.islice(taken, EXAMPLES - len(self.examples)):
             value = f"a {NAMES[record.type]}" if record.type else shown(record.value)
             text = f"{shown(record.key)} = {value}"
             if record.database:
@@ -176,7 +222,7 @@ class _DryRun(_Import):
             if record.expires_ms:
                 text += f", expires in {round((record.expires_ms - now) / 1000):,} s"
             self.examples.append(text)
-        return len(records)
+        return skipped
 
     def __str__(self) -> str:
         return "\n  ".join([f"{super().__str__()}; nothing was written", *self.examples])
@@ -187,14 +233,15 @@ def _looks_like_another(key: bytes) -> bool:
     return "\xa0" in text or not unicodedata.is_normalized("NFC", text)
 
 
-def _noting_keys(records: Iterable[Record], reading: Reading) -> Iterator[Record]:
+def _noting_keys(records: Iterable[Record], reading: Reading, mode: Mode) -> Iterator[Record]:
     """Notes keys that come twice, and keys that nobody would find by typing them."""
     hashes = array("q", [-1]) * RECENT_KEYS
+    stays = "the first stays" if mode == Mode.MISSING else "the last stays"
     for record in records:
         code = hash(record.key) ^ record.database
         if hashes[code % RECENT_KEYS] == code and "repeats" not in reading.notes:
             reading.note(
-                "repeats", f"keys such as {shown(record.key)} come more than once; the last stays"
+                "repeats", f"keys such as {shown(record.key)} come more than once; {stays}"
             )
         hashes[code % RECENT_KEYS] = code
         if not record.key.isascii() and record.version == NEW and _looks_like_another(record.key):
@@ -226,28 +273,29 @@ def _into(database: int | None, records: Iterable[Record]) -> Iterator[Record]:
 
 @dataclass(frozen=True)
 class _Changes:
-    """What the options change in each record."""
+    """Which records the options choose, and what they change in each."""
 
     database: int | None
     prefix: bytes
     ttl_ms: int
-    restore: bool
+    mode: Mode
     reading: Reading
+    matches: Callable[[bytes], bool] | None
+    """Chooses keys by the names that they have in the source."""
 
     def apply(self, records: Iterable[Record]) -> Iterator[Record]:
         """The records as they are to be stored."""
-        if self.prefix or self.database is not None:
-            records = filter(self._is_key, records)
+        if self.prefix or self.database is not None or self.matches:
+            records = filter(self._is_chosen, records)
         moved = _into(self.database, records)
         return map(self._changed, moved) if self.prefix or self.ttl_ms else moved
 
-    def _is_key(self, record: Record) -> bool:
-        if record.database == RECEIPTS:
-            self.reading.note(
-                "receipts",
-                "the receipts are left out, because the keys get another prefix or database",
-            )
-        return record.database != RECEIPTS
+    def _is_chosen(self, record: Record) -> bool:
+        if record.database != RECEIPTS:
+            return not self.matches or self.matches(record.key)
+        why = "--match chooses keys" if self.matches else "the keys get another prefix or database"
+        self.reading.note("receipts", f"the receipts are left out, because {why}")
+        return False
 
     def _changed(self, record: Record) -> Record:
         if record.database == RECEIPTS:
@@ -257,10 +305,20 @@ class _Changes:
                 f"with the prefix, the key {shown(record.key)} has {len(key):,} bytes; the limit "
                 f"is {KEY_MAX:,}"
             )
-        if self.ttl_ms and record.version != NEW and not self.restore:
+        if (
+            self.prefix
+            and record.key.startswith(self.prefix)
+            and "prefix" not in self.reading.notes
+        ):
+            self.reading.notes["prefix"] = (
+                f"keys such as {shown(record.key)} have the prefix already, and get it twice: "
+                f"{shown(key)}; --prefix is put before each key, and --match chooses keys"
+            )
+        if self.ttl_ms and record.version != NEW and self.mode == Mode.KEEP_NEWER:
             # Replicas could never settle two records that differ, but have the same version.
             raise errors.InvalidArgumentError(
-                "--ttl changes the keys of a backup, so they become new writes: add --restore"
+                "--ttl changes the keys of a backup, so they become new writes: add --restore "
+                "or --missing"
             )
         end_ms = record.expires_ms or (now_ms() + self.ttl_ms if self.ttl_ms else 0)
         return record._replace(key=key, expires_ms=end_ms)
@@ -294,7 +352,8 @@ def _file_records(
             if count % BATCH_RECORDS == 0:
                 report("checking", share(), count)
         file.seek(start)
-    return _noting_keys(changes.apply(_imports.read(file, reading)), reading), share, has_receipts
+    records = changes.apply(_imports.read(file, reading))
+    return _noting_keys(records, reading, changes.mode), share, has_receipts
 
 
 def _check_nodes_know_receipts(client: "dkv.Client") -> None:
@@ -310,28 +369,34 @@ def _check_nodes_know_receipts(client: "dkv.Client") -> None:
 
 
 def _storer(
-    stack: contextlib.ExitStack,
-    connect: str | None,
-    timeout: float,
-    database: int | None,
-    write: Level,
-    restore: bool,
-    has_receipts: bool,
-) -> Callable[[list[Record]], int]:
-    """The function with which an import stores its batches. `stack` closes the clients."""
-    client_of = clients(stack, connect, timeout)
-    client_of(database or 0)  # so that a missing cluster is an error for any source
+    client_of: Callable[[int], "dkv.Client"], write: Level, mode: Mode, has_receipts: bool
+) -> Store:
+    """The function with which an import stores its batches."""
     check = functools.cache(lambda: _check_nodes_know_receipts(client_of(0)))
     if has_receipts:
         check()
 
-    def store(batch: list[Record]) -> int:
+    def store(batch: list[Record]) -> list[bool | errors.Error]:
         if batch[0].database == RECEIPTS:
             check()  # for a pipe
-            return _store(client_of(0), batch, write, as_new=False)
-        return _store(client_of(batch[0].database), batch, write, restore)
+            return _storing.store(client_of(0), batch, write, as_new=False)
+        client = client_of(batch[0].database)
+        if mode == Mode.MISSING:
+            return _storing.store_missing(client, batch, write)
+        return _storing.store(client, batch, write, as_new=mode == Mode.RESTORE)
 
-    return store
+    return functools.partial(_repeating, store)
+
+
+def _looker(client_of: Callable[[int], "dkv.Client"], mode: Mode) -> Store:
+    """The same for a dry run."""
+
+    def look(batch: list[Record]) -> list[bool | errors.Error]:
+        if mode != Mode.MISSING or batch[0].database == RECEIPTS:
+            return [True] * len(batch)
+        return _storing.store_missing(client_of(batch[0].database), batch, "all", is_dry=True)
+
+    return functools.partial(_repeating, look)
 
 
 def _encoding(name: str) -> str:
@@ -352,6 +417,11 @@ def _encoding(name: str) -> str:
 )
 @click.option("--encoding", type=_encoding, metavar="NAME", help="Of a file that is not UTF-8.")
 @click.option("--keep-spaces", is_flag=True, help="Keep the spaces around the cells of a table.")
+@click.option(
+    "--match",
+    metavar="PATTERN",
+    help="Only the keys of SOURCE that match this pattern, with * ? and [a-z] as in Redis.",
+)
 @click.option("--prefix", default="", metavar="PREFIX", help="Put this before each key.")
 @click.option(
     "--ttl",
@@ -363,13 +433,25 @@ def _encoding(name: str) -> str:
     "--dry-run",
     is_flag=True,
     help="Read and check all of SOURCE, and show its first keys. Writes nothing, and needs no "
-    "cluster.",
+    "cluster, except with --missing.",
 )
 @click.option(
     "--restore",
     is_flag=True,
     help="Undo later changes and deletions of the keys in a backup. This also restores locks that "
     "were held during the export, unless they have expired.",
+)
+@click.option(
+    "--missing",
+    is_flag=True,
+    help="Write only the keys that do not exist, also those that were deleted after a backup. All "
+    "others stay as they are, even with --restore.",
+)
+@click.option(
+    "--skipped",
+    type=click.Path(dir_okay=False),
+    metavar="FILE",
+    help="Write the keys that were skipped to this file, one on each line.",
 )
 @click.option(
     "--write",
@@ -386,10 +468,13 @@ def import_command(
     value: str | None,
     encoding: str | None,
     keep_spaces: bool,
+    match: str | None,
     prefix: str,
     ttl: float | None,
     dry_run: bool,
     restore: bool,
+    missing: bool,
+    skipped: str | None,
     write: Level,
     database: int | None,
     connect: str | None,
@@ -399,6 +484,7 @@ def import_command(
 
     \b
     dkv import backup.dkv               a file from `dkv export`
+    dkv import backup.dkv --missing --match 'session:*'
     dkv import data.jsonl               lines such as {"key": "a", "value": 1, "ttl": 60}
     dkv import users.csv --key id       each row becomes a JSON object
     dkv import orders.csv --key id --prefix order: --ttl 7d --dry-run
@@ -410,7 +496,8 @@ def import_command(
 
     With a backup, a key that was written or deleted after the export stays as it is, unless you use
     --restore. But nodes forget a deletion after some minutes: then the key comes back. All other
-    sources overwrite their keys: give each table its own --prefix if their ids overlap.
+    sources overwrite their keys: give each table its own --prefix if their ids overlap. With
+    --missing, no source changes a key that exists, or that a client writes during the import.
 
     A file with an error is refused before anything is written. From a pipe, the keys before that
     place may have been imported. If Redis has keys that dkv cannot take as they are, such as hashes
@@ -424,7 +511,11 @@ def import_command(
         raise click.UsageError("--key, --value, --encoding and --keep-spaces are only for files")
     database = _target(connect, database)
     ttl_ms = ttl_milliseconds(ttl, "--ttl")
-    changes = _Changes(database, os.fsencode(prefix), ttl_ms, restore, reading)
+    mode = Mode.MISSING if missing else Mode.RESTORE if restore else Mode.KEEP_NEWER
+    matches = None if match is None else _patterns.compile(os.fsencode(match))[1]
+    changes = _Changes(database, os.fsencode(prefix), ttl_ms, mode, reading, matches)
+    if skipped and Path(skipped).resolve() == Path(file).resolve():
+        raise click.UsageError("--skipped would overwrite SOURCE")
     if len(changes.prefix) >= KEY_MAX:
         raise click.UsageError(f"--prefix leaves no room: a key has at most {KEY_MAX:,} bytes")
     try:
@@ -435,26 +526,37 @@ def import_command(
                 )
                 if database is not None and len(redis.databases) > 1:
                     raise _mixing(database)
-                records = changes.apply(redis.records(any_database=database is not None))
+                found = redis.records(any_database=database is not None, is_wanted=matches)
+                records = changes.apply(found)
                 share, has_receipts = redis.share, False
             else:
                 data = (
                     sys.stdin.buffer if file == "-" else stack.enter_context(Path(file).open("rb"))
                 )
                 records, share, has_receipts = _file_records(data, reading, changes, report)
+            client_of = clients(stack, connect, timeout)
+            if missing or not dry_run:
+                client_of(database or 0)  # so that a missing cluster is an error for any source
+            log = stack.enter_context(Path(skipped).open("wb")) if skipped else None
             if dry_run:
-                job = _DryRun(restore, reading)
+                job = _DryRun(_looker(client_of, mode), mode, reading, log)
             else:
-                store = _storer(stack, connect, timeout, database, write, restore, has_receipts)
-                job = _Import(store, restore, reading)
+                job = _Import(_storer(client_of, write, mode, has_receipts), mode, reading, log)
             job.run(records, share, report)
     except errors.Error as error:
         if job and not dry_run:
             error.message += f"; imported before: {counted(job.imported, 'key', 'keys')}"
         raise
+    _conclude(job, match, redis)
+
+
+def _conclude(job: _Import, match: str | None, redis: _from_redis.Source | None) -> None:
+    """Says what the import has done."""
     click.echo(job, err=True)
-    for note in reading.notes.values():
+    for note in (*job.remarks(), *job.reading.notes.values()):
         click.echo(f"dkv: {note}", err=True)
+    if match is not None and not (job.imported or job.skipped or job.expired):
+        click.echo("dkv: --match must match whole keys as SOURCE has them: 'user:*'", err=True)
     if redis and redis.refused:
         total = counted(redis.refused.total(), "key", "keys")
         click.echo(

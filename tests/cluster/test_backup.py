@@ -161,7 +161,10 @@ def test_an_import_keeps_newer_data_unless_it_restores(cluster3, client3, run, t
 
     done = run(cluster3, "import", file)
     assert done.returncode == 0
-    assert done.stderr == b"3 keys imported; newer values or deletions stay for 2 of them\n"
+    summary, which, advice = done.stderr.decode().splitlines()
+    assert summary == "1 key imported; 2 keys skipped"
+    assert '"changed"' in which and '"deleted"' in which and '"stays"' not in which
+    assert "--restore" in advice and "--missing" in advice
     assert dict(client3.scan()) == {b"stays": b"old", b"changed": b"new", b"later": b"new"}
 
     assert run(cluster3, "import", "--restore", file).stderr == b"3 keys imported\n"

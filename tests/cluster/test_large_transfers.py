@@ -219,7 +219,7 @@ def test_later_changes_stay_unless_the_import_restores(other, target, tmp_path):
     run(other, "export", file)
     assert run(other, "import", file) == "1 key imported\n"
     target.list("jobs").popleft()
-    assert "newer values or deletions stay for 1" in run(other, "import", file)
+    assert "0 keys imported; 1 key skipped" in run(other, "import", file)
     assert list(target.list("jobs")) == items[1:]
     run(other, "import", file, "--restore")
     assert list(target.list("jobs")) == items

@@ -9,7 +9,7 @@ import redis
 
 from dkv import errors
 from dkv._encoding import decode
-from dkv._transfer import _from_redis
+from dkv._transfer import _from_redis, _storing
 from dkv._transfer._rows import Reading
 
 HASHES = {b"one": [b"name", b"Ada", b"code", b"1234"], b"two": [b"code", b"5"]}
@@ -128,3 +128,29 @@ def test_no_field_that_expires_becomes_permanent(code_ttl, fields, reason, serve
     assert read == fields
     refusals = list(source.refusals())
     assert refusals[0].startswith(f"2 {reason}") if reason else not refusals
+
+
+def test_an_entry_that_xnack_has_released_can_be_claimed_at_once(server, client3, monkeypatch):
+    """Redis 8.8 shows it without a consumer, and with the idle time -1."""
+    entries = [[b"1-0", [b"f", b"v"]], [b"2-0", [b"f", b"v"]]]
+    answers = {
+        "SCAN": [b"0", [b"jobs"]],
+        "TYPE": b"stream",
+        "XLEN": 2,
+        "XRANGE": entries,
+        "XPENDING": [[b"1-0", b"", -1, 1], [b"2-0", b"busy", 5, 1]],
+        b"GROUPS": [[b"name", b"g", b"last-delivered-id", b"2-0", b"entries-read", 2]],
+        b"CONSUMERS": [[b"name", b"busy", b"idle", 5]],
+        b"STREAM": [b"last-generated-id", b"2-0"],
+    }
+    usual = server.answer
+
+    def answer(name, words):
+        if name == "XPENDING" and b"-" not in words:
+            return []
+        return answers.get(words[0] if name == "XINFO" else name) or usual(name, words)
+
+    monkeypatch.setattr(server, "answer", answer)
+    with _from_redis.opened(server.url, 60, Reading()) as source:
+        assert _storing.store(client3, list(source.records()), "all", as_new=True) == [True]
+    assert client3.command("XAUTOCLAIM", "jobs", "g", "next", 3_600_000, 0)[1] == entries[:1]

@@ -130,6 +130,24 @@ def test_streams_are_copied_with_their_groups(source, address, load, cluster3):
         assert claimed["time_since_delivered"] >= 499_000 and 3000 < copy.ttl("events") < 3601
 
 
+def test_the_highest_id_may_be_pending(source, address, load, client3):
+    highest = b"%d-%d" % (2**64 - 1, 2**64 - 1)
+    for name in (b"1-%d" % (2**64 - 1), highest):
+        source.xadd("log", {"a": 1}, name)
+    source.xgroup_create("log", "g", 0)
+    source.xreadgroup("g", "c", {"log": ">"})
+    assert load(f"redis://{address}") == (0, "1 key imported\n")
+    assert client3.command("XPENDING", "log", "g")[:3] == [2, b"1-%d" % (2**64 - 1), highest]
+
+
+def test_a_pattern_chooses_among_the_missing_keys(source, address, load, client3):
+    source.mset({"job:1": "theirs", "job:2": "theirs", "other": 1, "k" * 1025: "is not refused"})
+    client3.put("new:job:1", "ours")
+    status, output = load(f"redis://{address}", "--match", "job:?", "--missing", "--prefix", "new:")
+    assert status == 0 and output.startswith("1 key imported; 1 key skipped\n")
+    assert dict(client3.scan()) == {b"new:job:1": b"ours", b"new:job:2": b"theirs"}
+
+
 def test_other_keys_are_reported_by_reason(source, address, load, client3):
     source.mset({"good": 1, "": 1, "k" * 1025: 1, "large": bytes((1 << 20) + 1)})
     source.set("far", 1, px=1 << 50)
