@@ -33,6 +33,7 @@ spec:
   # A node alone is not ready, so all pods must start at once.
   podManagementPolicy: Parallel
   # With Parallel, a rolling update would stop a pod although one with a lower number is down.
+  # OrderedReady avoids that, but could never start the cluster.
   # Evict the pods instead, as docs/containers.md shows: an eviction obeys the disruption budget.
   updateStrategy: {type: OnDelete}
   selector:

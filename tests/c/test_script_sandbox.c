@@ -1,4 +1,4 @@
-/* The limits of scripts, and dkv's guards for the advisories that docs/scripts.md lists. */
+/* The limits of scripts, and dkv's guards for the advisories in script/libraries.h. */
 #include <pthread.h>
 
 #include "script_world.h"
