@@ -1,8 +1,8 @@
-"""`make bench-report`: turns the results of `make bench` into the parts of docs/benchmarks.md.
+"""`make bench-report`: turns the results of `make bench` into the benchmarks of the manual.
 
     python tests/bench/report.py [RESULTS [CHART]]
 
-Prints the tables as Markdown, and draws the main table into docs/benchmarks.svg.
+Prints the tables as Markdown, and draws the main table into docs/reference/benchmarks.svg.
 """
 
 import json
@@ -112,7 +112,7 @@ def draw(lines, path):
     figure.savefig(path, metadata={"Date": None, "Creator": None})
 
 
-def main(results=ROOT / "build/bench/results.json", chart=ROOT / "docs/benchmarks.svg"):
+def main(results=ROOT / "build/bench/results.json", chart=ROOT / "docs/reference/benchmarks.svg"):
     """Prints the tables, and writes the chart."""
     found = json.loads(Path(results).read_text())
     for section in ("main", "large values", "twelve nodes", "commands"):

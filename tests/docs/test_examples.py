@@ -26,28 +26,35 @@ import support
 from dkv import cli, new_config, tls
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-# Each page with the languages of its examples. A test here runs all of them, except those for gRPC
-# and the Python ones for Redis, which tests/redis runs. A console block shows output.
+# Each page with the languages of its examples. A test here runs all of them, unless a comment names
+# another file. A console block shows output.
 LANGUAGES = {
     "README.md": {"sh", "python"},
-    "docs/cli.md": {"sh"},
-    "docs/configuration.md": {"yaml"},
+    "docs/backups.md": {"sh"},
+    "docs/caches.md": {"python"},
     "docs/containers.md": {"sh"},  # test_containers.py
     "docs/deploy.md": {"sh", "yaml"},
+    "docs/events.md": {"python"},
+    "docs/failed-writes.md": {"python"},
     "docs/failures.md": {"sh", "python", "pycon"},
-    "docs/grpc.md": {"sh", "python"},
+    "docs/first-steps.md": {"sh"},
     "docs/import.md": {"sh"},
     "docs/install.md": {"sh"},
+    "docs/locks.md": {"python"},
     "docs/monitoring.md": {"sh", "yaml", "console", "text", "python"},
-    "docs/operations.md": {"sh", "text"},
+    "docs/operations.md": {"sh"},
     "docs/python.md": {"python"},
-    "docs/queues.md": {"python"},  # tests/redis/test_queues.py
-    "docs/redis.md": {"sh", "python"},
-    "docs/scripts.md": {"python"},
+    "docs/queues.md": {"python", "yaml"},
+    "docs/recovery.md": {"sh", "text"},
+    "docs/redis.md": {"sh", "python"},  # Python: tests/redis/test_redis.py
     "docs/security.md": {"sh", "python", "yaml"},
     "docs/transactions.md": {"python"},
     "docs/upgrades.md": {"sh", "text"},
-    "docs/watches.md": {"python"},
+    "docs/reference/configuration.md": {"yaml"},
+    "docs/reference/grpc.md": {"sh", "python"},  # tests/foreign/test_grpcio.py
+    "docs/reference/python.md": {"python"},
+    "docs/reference/redis.md": {"python"},  # tests/redis/test_redis.py
+    "docs/reference/scripts.md": {"python"},
 }
 INSTALLS = ("make ", ". .venv/", "pip install ")  # these have run before any test
 VARIABLES = ("DKV_CONNECT", "DKV_TLS", "DKV_USER", "DKV_PASSWORD", "DKV_PASSWORD_FILE")
@@ -177,7 +184,7 @@ def test_no_example_is_left_out():
 
 
 @pytest.mark.parametrize(
-    "page", ["README.md", "docs/failures.md", "docs/scripts.md", "docs/watches.md"]
+    "page", ["README.md", "docs/failed-writes.md", "docs/failures.md", "docs/reference/scripts.md"]
 )
 def test_examples_with_their_own_cluster(page):
     for example in blocks(page, "python"):
@@ -205,12 +212,16 @@ def test_the_page_for_python(monkeypatch):
             assert service.get("/notes").json() == ["todo"]
 
 
-@pytest.mark.parametrize("page", ["docs/transactions.md", "docs/monitoring.md"])
+@pytest.mark.parametrize(
+    "page",
+    ["caches", "events", "locks", "monitoring", "queues", "transactions", "reference/python"],
+)
 def test_the_python_of_a_page(page, monkeypatch):
+    """tests/redis also uses the settings for Celery and Django."""
     names = {}
     with dkv.Cluster(3) as cluster:
         monkeypatch.setenv("DKV_CONNECT", cluster.address("n1"))
-        for example in blocks(page, "python"):
+        for example in blocks(f"docs/{page}.md", "python"):
             exec(example, names)
         names["client"].close()
 
@@ -226,8 +237,8 @@ def test_commands_that_need_no_cluster(page, shell):
         shell.run(example)
 
 
-def test_the_page_for_the_command_line(shell, tmp_path):
-    up, *examples = blocks("docs/cli.md", "sh")
+def test_the_first_steps(shell, tmp_path):
+    up, *examples = blocks("docs/first-steps.md", "sh")
     (tmp_path / "photo.jpg").write_bytes(b"\xff\xd8\xff")
     with Up(tmp_path, *up.split()[2:]):
         for example in examples:
@@ -235,10 +246,9 @@ def test_the_page_for_the_command_line(shell, tmp_path):
 
 
 def test_the_page_for_imports(shell, cluster3, client3):
-    """The nodes stand in for Redis here; tests/redis imports from a real one."""
     shell.run(f"export DKV_CONNECT={cluster3.address('n1')}")
     for example in blocks("docs/import.md", "sh"):
-        shell.run(example.replace("10.0.0.5:6379", cluster3.plain_address("n1")))
+        shell.run(example)
     assert client3.get("user:1") == '{"name":"Zoë","admin":true}'.encode()
     assert client3.get("u1") == '{"id":"u1","name":"Zoë","age":"30"}'.encode()
     assert client3.get("Zoë") == b"30"
@@ -246,7 +256,7 @@ def test_the_page_for_imports(shell, cluster3, client3):
 
 
 def test_the_command_that_restarts_a_node(tmp_path):
-    assert "dkv-node --config D/n4.yaml" in (support.ROOT / "docs/cli.md").read_text()
+    assert "dkv-node --config D/n4.yaml" in (support.ROOT / "docs/first-steps.md").read_text()
     with dkv.Cluster(4, 3, directory=tmp_path / "D") as cluster:
         cluster.kill("n4")
         node = Running(tmp_path / "log", "--config", "D/n4.yaml", cwd=tmp_path)
@@ -273,10 +283,12 @@ def test_du_prints_what_is_shown():
 
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-tools")
-def test_redis_cli(shell, cluster3, client3):
-    port = cluster3.plain_address("n1").rpartition(":")[2]
+def test_the_commands_for_switching_from_redis(shell, cluster3, client3):
+    """The nodes stand in for Redis here; tests/redis imports from a real one."""
+    plain = cluster3.plain_address("n1")
+    shell.run(f"export DKV_CONNECT={cluster3.address('n1')}")
     for example in blocks("docs/redis.md", "sh"):
-        shell.run(example.replace("8001", port))
+        shell.run(example.replace("8001", plain.rpartition(":")[2]).replace("10.0.0.5:6379", plain))
     assert client3.get("greeting") == b"hello"
 
 
@@ -293,14 +305,17 @@ def sections(text):
     return {key: lines for lines, key in found}
 
 
-@pytest.mark.parametrize("page", ["docs/configuration.md", "docs/deploy.md", "docs/security.md"])
+@pytest.mark.parametrize(
+    "page",
+    ["docs/reference/configuration.md", "docs/deploy.md", "docs/queues.md", "docs/security.md"],
+)
 def test_the_node_accepts_the_configurations(page, shell, tmp_path):
     """A part of a configuration replaces the same keys in the complete example."""
     tls.issue(tmp_path / "certs", {"n1": [], "a1": []})
     for name, own in (("n1.pem", "n1.pem"), ("n1.key", "n1.key"), ("authority.pem", "ca.pem")):
         shutil.copy(tmp_path / "certs" / name, tmp_path / own)
     (tmp_path / "var").mkdir()
-    complete = sections(blocks("docs/configuration.md", "yaml")[0])
+    complete = sections(blocks("docs/reference/configuration.md", "yaml")[0])
     for example in blocks(page, "yaml"):
         part = sections(example)  # comes first, because an anchor must precede its use
         file = "".join((part | complete | part).values())
@@ -372,7 +387,8 @@ def test_a_cluster_goes_through_all_operations(shell):
         "Recovering a cluster": lambda: kill("n4"),
     }
     examples = {}
-    for section in (support.ROOT / "docs/operations.md").read_text().split("\n## "):
+    pages = [support.ROOT / f"docs/{name}.md" for name in ("operations", "recovery", "backups")]
+    for section in re.split("^#+ ", "".join(page.read_text() for page in pages), flags=re.M):
         for language, example in BLOCK.findall(section):
             if language == "sh":  # tests/cluster/test_dead_ends.py shows the text
                 examples.setdefault(section.partition("\n")[0], []).append(example)

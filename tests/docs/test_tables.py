@@ -54,12 +54,12 @@ def run_node(*arguments):
 def test_options_of_the_node():
     source = (support.ROOT / "node/options.c").read_text()
     options = {f"--{name}" for name in re.findall(r'\{"([a-z-]+)", \w+_argument', source)}
-    assert {name.split()[0] for name in by_name("configuration.md", "Option")} == options
+    assert {name.split()[0] for name in by_name("reference/configuration.md", "Option")} == options
 
 
 def test_variables_of_the_node():
     read = set(re.findall(r'"(DKV_NODE_\w+)"', (support.ROOT / "node/environment.c").read_text()))
-    assert set(by_name("configuration.md", "Variable")) == read
+    assert set(by_name("reference/configuration.md", "Variable")) == read
     for text in (run_node("--help").stdout, (support.ROOT / "node/dkv-node.8").read_text()):
         assert set(re.findall(r"DKV_NODE_\w+", text)) == read
 
@@ -68,12 +68,12 @@ def test_keys_of_the_configuration():
     source = (support.ROOT / "node/config.c").read_text()
     tables = re.findall(r"dkv_field (\w+)\[\] = \{\n(.*?)\n *\};", source, re.DOTALL)
     keys = {PLACES[name] + key for name, table in tables for key in re.findall(r'\{"(\w+)"', table)}
-    assert {*by_name("configuration.md", "Key"), "limits", "timing"} == keys
+    assert {*by_name("reference/configuration.md", "Key"), "limits", "timing"} == keys
 
 
 def test_defaults_of_limits_and_times_are_those_of_the_help():
     shown = run_node("--help").stdout
-    for key, (default, *_) in by_name("configuration.md", "Key").items():
+    for key, (default, *_) in by_name("reference/configuration.md", "Key").items():
         group, _, name = key.partition(".")
         if group in ("limits", "timing") and name not in ("index_memory", "repair"):  # they adapt
             assert re.search(rf"\b{name}: {default}\b", shown), key
@@ -93,7 +93,7 @@ def test_ranges_of_limits_are_those_that_the_node_accepts(tmp_path):
 
     ranges = {
         key.removeprefix("limits."): cells[1].split(" to ")
-        for key, cells in by_name("configuration.md", "Key").items()
+        for key, cells in by_name("reference/configuration.md", "Key").items()
         if key.startswith("limits.")
     }
     for end, step in ((0, -1), (1, 1)):
@@ -115,7 +115,7 @@ def test_events_of_the_log_and_their_levels():
         for name in events
         if name
     }
-    listed = by_name("monitoring.md", "Event")
+    listed = by_name("reference/metrics.md", "Event")
     assert {(name, cells[0]) for name, cells in listed.items()} == logged
 
 
@@ -123,7 +123,9 @@ def test_metrics_and_their_types(cluster3):
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with direct.open(f"http://{cluster3.plain_address('n1')}/metrics") as answer:
         served = dict(re.findall(r"^# TYPE (\w+) (\w+)$", answer.read().decode(), re.MULTILINE))
-    assert {name: cells[0] for name, cells in by_name("monitoring.md", "Metric").items()} == served
+    assert {
+        name: cells[0] for name, cells in by_name("reference/metrics.md", "Metric").items()
+    } == served
 
 
 # ---- clients ----
@@ -133,7 +135,7 @@ def test_commands_of_redis(cluster3):
     with redis.from_url(f"redis://{cluster3.plain_address('n1')}", protocol=2) as client:
         client.set_response_callback("COMMAND", lambda answer, **_: answer)
         served = [command[0].decode().upper() for command in client.execute_command("COMMAND")]
-    listed = [name for cells in rows("redis.md", "Group") for name in names(cells[1])]
+    listed = [name for cells in rows("reference/redis.md", "Group") for name in names(cells[1])]
     assert sorted(listed) == sorted(served)
 
 
@@ -150,19 +152,23 @@ def commands(group, before=""):
 def test_commands_of_the_shell_and_their_options():
     listed = {
         re.match(r"[a-z -]+", usage)[0].strip(): set(names(cells[1]))
-        for usage, cells in by_name("cli.md", "Command").items()
+        for usage, cells in by_name("reference/cli.md", "Command").items()
     }
     assert listed == dict(commands(cli.main))
 
 
 def test_exit_statuses_of_the_shell():
     statuses = {value for name, value in vars(common).items() if name.startswith("EXIT_")}
-    listed = {int(status) for cells in rows("cli.md", "Status") for status in cells[0].split(",")}
+    listed = {
+        int(status)
+        for cells in rows("reference/cli.md", "Status")
+        for status in cells[0].split(",")
+    }
     assert listed == {0, *statuses}
 
 
 def test_the_named_errors_and_methods_exist():
-    for name, (also, _) in by_name("python.md", "Error").items():
+    for name, (also, _) in by_name("reference/python.md", "Error").items():
         bases = [base.__name__ for base in getattr(dkv, name).__bases__ if base is not dkv.Error]
         assert bases == names(also)
     for name in by_name("failures.md", "Method"):

@@ -53,9 +53,10 @@ QUIET = [
 
 
 def test_the_manual_and_the_cases_have_every_alert():
-    manual = (support.ROOT / "docs/monitoring.md").read_text()
+    manual = (support.ROOT / "docs/reference/metrics.md").read_text()
+    guide = (support.ROOT / "docs/monitoring.md").read_text()
     assert set(re.findall(r"`(Dkv\w+)`", manual)) == set(ALERTS) == {case[1] for case in CASES}
-    assert len(CAUSES) > 5 and all(f"| `{cause}` |" in manual for cause in CAUSES)
+    assert len(CAUSES) > 5 and all(f"| `{cause}` |" in guide for cause in CAUSES)
 
 
 @pytest.mark.long

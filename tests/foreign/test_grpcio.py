@@ -120,7 +120,7 @@ def test_status_counts_requests(channel, stubs, kv, d):
 
 
 def test_the_example_in_the_manual_works(cluster3, tmp_path):
-    chapter = (support.ROOT / "docs/grpc.md").read_text()
+    chapter = (support.ROOT / "docs/reference/grpc.md").read_text()
     shell = re.search(r"^python (-m grpc_tools.*)$", chapter, re.MULTILINE)[1]
     example = "".join(re.findall(r"```python\n(.*?)```", chapter, re.DOTALL))
     assert "kv.Put(" in example and "kv.Command(" in example

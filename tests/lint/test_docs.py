@@ -1,9 +1,7 @@
-"""The Markdown pages name files, identifiers and commands that exist."""
+"""The Markdown pages name files, identifiers and commands that exist, and keep to their parts."""
 
 import re
 import textwrap
-
-import pytest
 
 import support
 
@@ -12,6 +10,20 @@ CODE = re.compile(r"`([^`\n]+)`")
 LINK = re.compile(r"\]\(([^)#\s]*)(?:#([^)\s]*))?\)")
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 FOLDERS = ("csrc", "dkv", "docs", "node", "notebooks", "proto", "tests")
+PATH_OF_PAGE = re.compile(r"\b(docs/[\w/-]+\.md)(?:#([\w-]+))?")
+# Users have the Containerfile, compose.yaml and kubernetes.yaml of releases, which send them here.
+NAMED_BY_RELEASES = {"docs/containers.md": {"one-node", "compose", "kubernetes"}}
+PAGE_WORDS_MAX = {
+    "Start": 1100,
+    "Concepts": 1100,
+    "Guides": 1100,
+    "Operating": 1500,
+    "Reference": 4000,
+}
+QUANTITY = re.compile(
+    r"\b(\d+|half an?|two|three|four|five|six|seven|eight|nine|ten)\s+"
+    r"(ms|s|seconds?|minutes?|hours?|days?|years?|bytes|[KMGT]iB)\b"
+)
 
 
 def names(pattern):
@@ -34,7 +46,7 @@ def test_named_files_exist():
 
 def is_metric(page, text):
     """Nodes compose these names, so tests/docs compares them with those of a running node."""
-    return page == "monitoring.md" and text.islower()
+    return page == "metrics.md" and text.islower()
 
 
 def test_named_identifiers_exist():
@@ -68,12 +80,73 @@ def test_links_between_pages_work():
 
 def test_the_readme_leads_to_every_page_of_the_manual():
     linked = {target for target, _ in LINK.findall((support.ROOT / "README.md").read_text())}
-    assert {f"docs/{path.name}" for path in support.project_files("docs/*")} <= linked
+    assert {
+        str(path.relative_to(support.ROOT)) for path in support.project_files("docs/*")
+    } <= linked
 
 
-@pytest.mark.parametrize(("name", "most"), [("README.md", 110), ("ARCHITECTURE.md", 250)])
-def test_the_first_pages_stay_short(name, most):
-    assert len((support.ROOT / name).read_text().splitlines()) <= most
+def test_other_files_name_pages_that_exist():
+    """Comments and messages, and the files that are installed with dkv."""
+    missing = [
+        f"{path.name}: {found[0]}"
+        for path in support.project_files("Makefile", *FOLDERS)
+        if path.suffix != ".md"
+        for found in PATH_OF_PAGE.finditer(path.read_text(errors="replace"))
+        if not (page := support.ROOT / found[1]).exists()
+        or (found[2] and found[2] not in anchors(page))
+    ]
+    assert not missing, "\n".join(missing)
+
+
+def test_the_pages_that_releases_name_stay():
+    for page, wanted in NAMED_BY_RELEASES.items():
+        assert wanted <= anchors(support.ROOT / page)
+
+
+def parts():
+    """Maps each part of the manual to its pages, by the table in the README."""
+    table = (support.ROOT / "README.md").read_text().partition("## The manual")[2]
+    _, *found = re.split(r"^\| \*\*(\w+)\*\*", table, flags=re.MULTILINE)
+    return {
+        part: [support.ROOT / page for page, _ in LINK.findall(rows) if page.startswith("docs/")]
+        for part, rows in zip(found[::2], found[1::2], strict=True)
+    }
+
+
+def words(page):
+    """As `wc -w` counts them."""
+    return len(page.read_text().split())
+
+
+def test_each_page_belongs_to_one_part():
+    assert parts().keys() == PAGE_WORDS_MAX.keys()
+    listed = [page for pages in parts().values() for page in pages]
+    assert sorted(listed) == sorted(support.project_files("docs/*.md"))
+    assert set(parts()["Reference"]) == set(support.project_files("docs/reference/*.md"))
+
+
+def test_pages_stay_short():
+    limits = {page: PAGE_WORDS_MAX[part] for part, pages in parts().items() for page in pages}
+    limits |= {support.ROOT / "README.md": 1200, support.ROOT / "ARCHITECTURE.md": 4000}
+    assert {page: words(page) for page, most in limits.items() if words(page) > most} == {}
+
+
+def test_each_guide_begins_with_an_example():
+    """tests/docs runs them."""
+    for page in parts()["Guides"]:
+        before, fence, _ = page.read_text().partition("```")
+        assert fence and len(before.split()) <= 60, page.name
+
+
+def test_times_and_sizes_stand_only_in_the_reference():
+    wrong = [
+        f"{page.name}: {found[0]}"
+        for part, pages in parts().items()
+        if part != "Reference"
+        for page in pages
+        for found in QUANTITY.finditer(re.sub(r"(?s)```.*?```|`.*?`", "", page.read_text()))
+    ]
+    assert not wrong, "\n".join(["link to the reference instead:", *wrong])
 
 
 def test_make_targets_exist():

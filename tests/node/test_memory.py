@@ -1,4 +1,4 @@
-"""The memory of a node has a limit, which docs/limits.md states, whatever its clients do."""
+"""The memory of a node has a limit, which the manual states, whatever its clients do."""
 
 import contextlib
 import re
@@ -280,8 +280,8 @@ def test_only_some_clients_list_keys_at_once():
 
 
 def stated_bytes(keys: int) -> float:
-    """The most memory that a node with so many keys uses, according to docs/limits.md."""
-    text = (support.ROOT / "docs/limits.md").read_text()
+    """The most memory that a node with so many keys uses, according to docs/reference/limits.md."""
+    text = (support.ROOT / "docs/reference/limits.md").read_text()
     stated = re.search(r"and at most (\d+)\..*?at most ([\d.]+) GiB beside its index", text, re.S)
     assert stated
     return float(stated[2]) * 2**30 + keys * int(stated[1])

@@ -345,14 +345,14 @@ def test_asyncio(cluster3):
 
 
 def test_the_examples_in_the_manual_work(cluster3, client3):
-    page = (support.ROOT / "docs/redis.md").read_text()
+    page = "".join(path.read_text() for path in support.project_files("docs/*redis.md"))
     for example in re.findall(r"```python\n(.*?)```", page, re.DOTALL):
         exec(re.sub("800([123])", lambda port: str(port_of(cluster3, f"n{port[1]}")), example), {})
     assert client3.get("greeting") == b"hello"
 
 
 def test_djangos_cache_with_the_settings_of_the_manual(cluster3):
-    page = (support.ROOT / "docs/redis.md").read_text()
+    page = (support.ROOT / "docs/caches.md").read_text()
     names = {}
     exec(re.search(r"```python\n(CACHES = .*?)```", page, re.DOTALL)[1], names)
     names["CACHES"]["default"]["LOCATION"] = f"redis://{cluster3.plain_address('n1')}"

@@ -237,7 +237,7 @@ while True:
 """
 
 # The worker has a thread that sends jobs. It counts only those that were sent a moment ago.
-MANUAL = (support.ROOT / "docs/redis.md").read_text()
+MANUAL = (support.ROOT / "docs/queues.md").read_text()
 CELERY = re.search(r"^broker_transport_options = .*?^}", MANUAL, re.DOTALL | re.MULTILINE)[0]
 CELERY += """
 import sys, threading, time, celery, redis.sentinel
