@@ -1,5 +1,5 @@
 /* The rules NEEDLESS_UNKNOWN and NEEDLESS_ERROR, for updates and transactions at level QUORUM and
- * feature level 3. docs/guarantees.md lists why such a request can end as unknown:
+ * feature level 3. docs/reference/guarantees.md lists why such a request can end as unknown:
  *
  * 1. Its entry node has failed or was slow, or had reached no other node since its start. If the
  *    client has asked another node for the outcome, this concerns only that node.
