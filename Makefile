@@ -17,7 +17,7 @@
 #   make check-pins      tells whether the libraries of the wheels have newer versions
 #   make fuzz     runs each fuzz target for FUZZ_SECONDS=600
 #   make bench    dkv beside Redis, Valkey, etcd and memcached, in one run (about an hour)
-#   make bench-report    turns its results into the tables and the chart of docs/benchmarks.md
+#   make bench-report    makes the tables and the chart of docs/reference/benchmarks.md
 #   make bench-queues    its rows for job queues alone, with the build of this tree
 #   make bench-large     the same for collections of a million items
 #   make bench-micro     the cost of hash, index and codec alone
