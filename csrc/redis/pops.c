@@ -121,6 +121,7 @@ static void read_length(session *s, size_t i) {
 
 static void read_lengths(session *s) {
     pop *p = s->pop;
+    if (p->guesses) p->n_asked = 0;
     p->guesses = false;
     for (size_t n = 0; n < READS_MAX && p->n_asked < p->n_keys && !s->is_broken; n++) {
         read_length(s, p->n_asked++);

@@ -17,9 +17,9 @@
  *    sleeping, the next one with that first key tries it at once. If it is empty, rule 1
  *    follows.
  * 7. A key refuses commands during its import (value/dump.h). A pop waits for the end of that: a
- * key counts as empty if it has the right type, but no length. An import may also begin just before
- *    the pop takes its item. So if that command answers with an error, which changes nothing, the
- *    pop reads the length again. Only the second such error in a row is its answer. */
+ *    key counts as empty if it has the right type, but no length. An import may also begin just
+ *    before the pop takes its item. So if that command answers with an error, which changes
+ *    nothing, the pop reads the length again. Only the second such error in a row is its answer. */
 #ifndef DKV_REDIS_POPS_H
 #define DKV_REDIS_POPS_H
 
