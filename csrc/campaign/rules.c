@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "campaign/check_state.h"
 #include "ring/map_change.h"
+#include "value/transaction.h"
 
 /* ---- promises ---- */
 
@@ -319,15 +320,31 @@ bool dkv_check_disk(dkv_check *check, dkv_world *world, uint16_t node, dkv_viola
 
 /* ---- what running nodes hold ---- */
 
+static int has_token(void *user, const dkv_named_key *key) {
+    return dkv_hash_key(key->database, key->key).token == *(const uint64_t *)user;
+}
+
+/* A key has facts only if a request begins with it. Transactions also name further keys. */
+static bool is_in_transaction(const dkv_world *world, uint64_t token) {
+    for (uint64_t number = 0; number < dkv_world_ops(world); number++) {
+        const dkv_request *request = &dkv_world_op(world, number)->request;
+        if (request->op == DKV_OP_TRANSACTION &&
+            dkv_transaction_keys(request, has_token, &token) == true)
+            return true;
+    }
+    return false;
+}
+
 static void check_held(void *user, uint16_t node, dkv_key_hash hash, const dkv_store_entry *entry,
                        int err, const dkv_record *record) {
     record_check *d = user;
     key_facts *key = dkv_map_get(&d->check->keys, hash.token);
     if (!d->ok) return;
     d->node = node;
-    if (entry->database == DKV_DATABASE_RESERVED) {
+    bool is_reserved = entry->database == DKV_DATABASE_RESERVED;
+    if (is_reserved || (!key && is_in_transaction(d->world, hash.token))) {
         d->ok = err ? dkv_check_fail(d->out, DKV_RULE_UNREADABLE_RECORD, NONE, NONE,
-                                     "%s cannot read a decision or a receipt: %s",
+                                     "%s cannot read a record of a transaction: %s",
                                      node_id(d->world, node), dkv_err_name(err))
                     : dkv_check_see_record(d->check, record, d->out);
         return;

@@ -604,6 +604,34 @@ static void a_node_names_no_gap_where_it_may_have_lost_a_key(void) {
     end();
 }
 
+/* Runs a transaction that writes ACCOUNT and a second key. Unless `is_named`, it then removes the
+ * second command from the recorded request. Returns whether the check accepts the stores. */
+static bool may_hold_second_key(bool is_named) {
+    begin(1, 0, 1);
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of("INCR"), dkv_slice_of(ACCOUNT)};
+    dkv_request request = {.op = DKV_OP_TRANSACTION, .key = args[1]};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 2}) == DKV_OK);
+    size_t first_len = list.len;
+    args[1] = dkv_slice_of(DKV_BANK_PREFIX "1b");
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 2}) == DKV_OK);
+    request.commands = dkv_buf_slice(&list);
+    CHECK(run_for_client_0(request)->err == DKV_OK);
+    dkv_buf_free(&list);
+    advance(1000);
+    if (!is_named) ((dkv_sim_op *)dkv_world_op(world, 0))->request.commands.len = first_len;
+    dkv_violation violation;
+    bool may = dkv_check_whole(judge, world, &violation);
+    CHECK(may || violation.rule == DKV_RULE_INVENTED_VALUE);
+    discard();
+    return may;
+}
+
+static void a_node_may_hold_a_key_that_only_a_transaction_has_named(void) {
+    CHECK(may_hold_second_key(true));
+    CHECK(!may_hold_second_key(false));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -623,6 +651,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_failed_watch_needs_a_write_or_an_excuse),
     CHECK_TEST(only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
+    CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),
 };
 
 CHECK_MAIN(tests)
