@@ -154,8 +154,8 @@ dkv_forwards dkv_check_forwards(const dkv_check *check);
 bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out);
 
 /* Checks FALSE_DOWN for every running node, if only processes have faults, not the network or the
- * disks. A node may be wrong if it is behind with its events by more than twice `silence_ms`,
- * which belongs to the nodes' timing. */
+ * disks. A node may be wrong if it is as far behind with its events as member/peers.h says.
+ * `silence_ms` belongs to the nodes' timing. */
 bool dkv_check_reach(dkv_check *check, const dkv_world *world, uint32_t silence_ms,
                      dkv_violation *out);
 

@@ -22,8 +22,9 @@
  * A node doubts itself first: an answer may have arrived that it has not handled yet, because it
  * was stopped, lacks CPU time or has a long queue. So it measures silences in *listening time*.
  * While a peer owes an answer, this node ticks every quarter of `ping_ms`. The time before a late
- * tick does not count. While other events wait, time counts half. So a node can only be wrong if
- * it is behind with its events by more than twice `silence_ms`.
+ * tick does not count. While other events wait, time counts half. A busy peer may send nothing
+ * before its PONG, which has `silence_ms` less `ping_ms` to be handled. So a node can only be wrong
+ * if it is behind with its events by twice that time, or more.
  *
  * If the link to an UP peer breaks, the peer may have started again. If a link cannot be opened
  * and this node was stopped or had a long queue meanwhile, it may have missed a time limit. In both

@@ -32,8 +32,9 @@ static bool must_queue(dkv_sim_node *sn, const dkv_sim_event *event) {
     later.time_ns = is_idle ? world->now : sn->busy_until;
     int64_t max_us = sn->event_max_us ? sn->event_max_us : CATCH_UP_MAX_US;
     sn->busy_until = later.time_ns + dkv_sim_between(world, 1, max_us * 1000);
-    uint32_t silence_ms = dkv_timing_or_default(world->options.timing).silence_ms;
-    if (later.time_ns - later.queued_ns > 2 * dkv_ns_of_ms(silence_ms)) {
+    dkv_timing timing = dkv_timing_or_default(world->options.timing);
+    int64_t pong_ns = dkv_ns_of_ms(timing.silence_ms) - dkv_ns_of_ms(timing.ping_ms);
+    if (later.time_ns - later.queued_ns >= 2 * pong_ns) {
         sn->overwhelmed_until = later.time_ns;
     }
     dkv_sim_schedule(world, later);

@@ -303,7 +303,7 @@ void dkv_world_slow_cpu(dkv_world *world, uint16_t node, uint32_t event_max_us);
 /* True if the process has run for more than `for_ns` without a pause and with enough CPU time. */
 bool dkv_world_runs_well(const dkv_world *world, uint16_t node, int64_t for_ns);
 
-/* True if an event waits for more than twice `silence_ms`, or has done so until just now. */
+/* True if an event waits for 2 × (`silence_ms` − `ping_ms`), or has done so until just now. */
 bool dkv_world_is_overwhelmed(const dkv_world *world, uint16_t node);
 
 /* Asks `node` for a change of the cluster map to `map`, which was made from a copy of

@@ -632,6 +632,50 @@ static void a_node_may_hold_a_key_that_only_a_transaction_has_named(void) {
     CHECK(!may_hold_second_key(false));
 }
 
+/* ---- nodes that are behind with their events ---- */
+
+/* Gives node 0 requests that it refuses at once. Each one takes about a millisecond. */
+static void keep_busy(unsigned ms) {
+    for (uint64_t number; ms > 0; ms--) {
+        CHECK(dkv_world_submit(world, 1, 0, &(dkv_request){.op = DKV_OP_GET}, &number) == DKV_OK);
+    }
+}
+
+/* The disk of node 1 hangs, so its first answer is a PONG. That waits at node 0 for about
+ * `behind_ms`. Returns whether node 0 has taken node 1 for dead. The check must agree. */
+static bool blames_peer(unsigned behind_ms) {
+    dkv_timing timing = dkv_timing_or_default((dkv_timing){0});
+    begin(2, 0, 2);
+    CHECK(run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    advance(5000);
+    dkv_world_slow_disk(world, 1, 1, 10);
+    dkv_request put = {.op = DKV_OP_PUT, .key = dkv_slice_of("key0"), .timeout_ms = 10000};
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 0, 0, &put, &number) == DKV_OK);
+    CHECK(dkv_world_run_for(world, 5 * MS) == DKV_OK);
+    dkv_world_slow_cpu(world, 0, 2000);
+    keep_busy(behind_ms);
+    advance(timing.ping_ms);
+    keep_busy(2 * timing.ping_ms - 100);
+    bool blames = false, was_overwhelmed = false;
+    for (unsigned ms = 0; ms < 3 * timing.silence_ms; ms += 50) {
+        dkv_violation violation;
+        advance(50);
+        expect(dkv_check_reach(judge, world, timing.silence_ms, &violation), &violation);
+        blames |= dkv_node_reach(dkv_world_node(world, 0), 1) == DKV_REACH_DOWN;
+        was_overwhelmed |= dkv_world_is_overwhelmed(world, 0);
+    }
+    CHECK(was_overwhelmed == blames);
+    discard();
+    return blames;
+}
+
+/* The limit is 2,500 ms. */
+static void a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong(void) {
+    CHECK(!blames_peer(2200));
+    CHECK(blames_peer(2750));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -652,6 +696,7 @@ static const check_test tests[] = {
     CHECK_TEST(only_the_replicas_of_an_account_a_decision_or_a_receipt_can_lose_it),
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
     CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),
+    CHECK_TEST(a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong),
 };
 
 CHECK_MAIN(tests)
