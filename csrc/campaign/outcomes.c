@@ -6,6 +6,7 @@
 #include "base/grow.h"
 #include "campaign/check_state.h"
 #include "coordinator/doubt.h"
+#include "value/transaction.h"
 
 #define US 1000LL
 #define STEPS 50       /* that a request may need, with those of its rivals */
@@ -77,8 +78,8 @@ static int64_t timeout_ns_of(const dkv_sim_op *op) {
 /* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
  * the same node or link recovers and fails again during the request, they must do so twice. */
 static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t sent_ns,
-                         bool has_failure) {
-    int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns;
+                         int64_t load_ns, bool has_failure) {
+    int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns + load_ns;
     int64_t failure_ns = second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
     if (has_failure) needed_ns += failure_ns;
     if (o->failures.relapsed_ns > sent_ns) needed_ns += failure_ns;
@@ -124,9 +125,55 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (is_unknown && leaves_gap(check, world, op)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
     bool has_failure = dkv_failures_count(f, UINT32_MAX, last->sent_ns - o->silence_ns) > 0;
-    if (has_timed_out && is_too_short(o, op, last->sent_ns, has_failure)) return LISTED;
+    if (has_timed_out && is_too_short(o, op, last->sent_ns, one->load_ns, has_failure))
+        return LISTED;
     if (f->lossy_ns >= last->sent_ns) return EXCUSED;
     return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
+}
+
+/* ---- pages ---- */
+
+typedef struct loader_search {
+    const dkv_world *world;
+    uint32_t found;
+} loader_search;
+
+static int add_loaders(void *user, const dkv_named_key *key) {
+    loader_search *s = user;
+    dkv_key_hash hash = dkv_hash_key(key->database, key->key);
+    DKV_EACH_MEMBER(m, dkv_world_map(s->world)) {
+        dkv_node *node = dkv_world_node(s->world, m);
+        dkv_store_entry entry;
+        if (node && !dkv_store_peek(dkv_node_store(node), hash, &entry) && entry.names_pages)
+            s->found |= 1u << m;
+    }
+    return 0;
+}
+
+static uint32_t find_loaders(const dkv_world *world, const dkv_request *request) {
+    loader_search s = {world, 0};
+    if (request->op == DKV_OP_TRANSACTION) {
+        (void)dkv_transaction_keys(request, add_loaders, &s); /* fewer keys excuse less */
+    } else if (dkv_op_has_commands(request->op)) {
+        add_loaders(&s, &(dkv_named_key){.database = request->database, .key = request->key});
+    }
+    return s.found;
+}
+
+/* Adds the time since the last check to the requests in flight. */
+static void count_loads(dkv_outcomes *o, const dkv_world *world) {
+    for (dkv_followed *one = o->open; one && one < o->open + o->n_open; one++) {
+        uint64_t last = dkv_world_op(world, one->op)->last_attempt;
+        int64_t most_ns = 0;
+        for (uint16_t m = 0; one->loaders >> m; m++) {
+            int64_t ns = one->loaders >> m & 1 ? dkv_world_read_ns(world, m) - o->read_ns[m] : 0;
+            if (ns > most_ns) most_ns = ns;
+        }
+        if (last && dkv_world_attempt(world, last)->sent_ns >= o->failures.looked_ns)
+            one->load_ns = 0;
+        one->load_ns += most_ns;
+    }
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) o->read_ns[m] = dkv_world_read_ns(world, m);
 }
 
 /* ---- requests ---- */
@@ -161,7 +208,9 @@ static bool follow(dkv_outcomes *o, const dkv_world *world, uint64_t number) {
     dkv_followed *grown = dkv_grow(o->open, o->n_open, &o->open_cap, sizeof *grown);
     if (!grown) return false;
     o->open = grown;
-    o->open[o->n_open++] = (dkv_followed){number, concerned_nodes(world, op)};
+    o->open[o->n_open++] = (dkv_followed){.op = number,
+                                          .nodes = concerned_nodes(world, op),
+                                          .loaders = find_loaders(world, &op->request)};
     return true;
 }
 
@@ -176,6 +225,7 @@ static bool reaches_another(const dkv_node *node, uint16_t self) {
 bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *world,
                         dkv_violation *out) {
     if (!o->is_on) return true;
+    count_loads(o, world);
     dkv_failures_look(&o->failures, world);
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
         const dkv_node *node = dkv_world_node(world, m);

@@ -8,7 +8,8 @@
  *    transaction all members do, because any of them may keep its decision.
  * 3. An ordinary write of the update's key took place at the same time.
  * 4. The horizon has passed the update's ticket.
- * 5. The request has lasted until its deadline, and that was too short.
+ * 5. The request has lasted until its deadline, and that was too short. For a large collection,
+ *    the time in which a replica reads its disk does not count: it loads pages, level by level.
  * 6. Its answer is longer than 64 KiB. No answer of a campaign is.
  *
  * If faults come one at a time, these requests and the queries must not even fail, except for the
@@ -23,7 +24,9 @@
 /* A request in flight. */
 typedef struct dkv_followed {
     uint64_t op;
-    uint32_t nodes; /* a bit for each one whose failure counts */
+    uint32_t nodes;   /* a bit for each one whose failure counts */
+    uint32_t loaders; /* a bit for each one that has pages of its keys */
+    int64_t load_ns;  /* for so long these have read their disks, since it was last sent */
 } dkv_followed;
 
 /* All zero: nothing is checked. */
@@ -34,6 +37,7 @@ typedef struct dkv_outcomes {
     int64_t silence_ns; /* then a silent peer counts as dead */
     dkv_failures failures;
     int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
+    int64_t read_ns[DKV_FAILURES_NODES];   /* dkv_world_read_ns at the last check */
     uint32_t have_met; /* nodes that have reached another one since their start */
     uint64_t ops_known;
     dkv_followed *open;

@@ -120,9 +120,10 @@ typedef struct dkv_sim_node {
     uint32_t disk_max_us;               /* 0: the world's */
     uint64_t disk_bytes_per_s;          /* 0: no limit */
     int64_t disk_busy_until;
-    uint32_t event_max_us; /* see dkv_world_slow_cpu */
-    int64_t busy_until;    /* when the process will have handled all events that it has received */
-    size_t n_queued;       /* events that wait for their turn */
+    int64_t reads_until, read_ns; /* see dkv_world_read_ns; the latter counts up to the former */
+    uint32_t event_max_us;        /* see dkv_world_slow_cpu */
+    int64_t busy_until; /* when the process will have handled all events that it has received */
+    size_t n_queued;    /* events that wait for their turn */
     int64_t overwhelmed_until; /* see dkv_world_is_overwhelmed; 0: never */
     int64_t slow_until;        /* when the process last started, was resumed or got its CPU back */
     const dkv_disk_job *blocking; /* a sync that the process's own thread performs, or NULL */

@@ -61,12 +61,25 @@ static void schedule_done(dkv_sim_node *sn, dkv_disk_job *job, int64_t at) {
                                                 .job = job});
 }
 
+static void count_read(dkv_sim_node *sn, int64_t delay_ns) {
+    int64_t now = sn->world->now, from = sn->reads_until > now ? sn->reads_until : now;
+    if (now + delay_ns <= from) return;
+    sn->reads_until = now + delay_ns;
+    sn->read_ns += sn->reads_until - from;
+}
+
+int64_t dkv_world_read_ns(const dkv_world *world, uint16_t node) {
+    const dkv_sim_node *sn = &world->nodes[node];
+    return sn->read_ns - (sn->reads_until > world->now ? sn->reads_until - world->now : 0);
+}
+
 static void on_disk(void *user, dkv_disk_job *job) {
     dkv_sim_node *sn = user;
     dkv_world *world = sn->world;
     dkv_sim_disk_submit(sn->disk, job);
     int64_t delay_ns = dkv_sim_disk_delay(sn, job->len_bytes);
     job->took_us = (uint32_t)(delay_ns / 1000);
+    if (job->op == DKV_DISK_READ) count_read(sn, delay_ns);
     if (job->blocking) sn->blocking = job;
     schedule_done(sn, job, world->now + delay_ns);
 }

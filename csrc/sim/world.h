@@ -434,6 +434,9 @@ void dkv_world_tell_space(dkv_world *world, uint16_t node, bool report);
 /* The total size of the files on the disk, as the process sees them. */
 uint64_t dkv_world_disk_bytes(const dkv_world *world, uint16_t node);
 
+/* For how long the disk has had at least one read in flight, since the world began. */
+int64_t dkv_world_read_ns(const dkv_world *world, uint16_t node);
+
 /* From now on a disk job takes 1 µs to max_us (0: as in the whole world) and also queues for the
  * disk's bandwidth, bytes_per_s (0: no limit). */
 void dkv_world_slow_disk(dkv_world *world, uint16_t node, uint32_t max_us, uint64_t bytes_per_s);

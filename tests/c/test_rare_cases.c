@@ -3,6 +3,7 @@
 #include "base/plant.h"
 #include "campaign/bank.h"
 #include "campaign/check_state.h"
+#include "campaign/outcomes.h"
 #include "change_world.h"
 #include "heal/heal.h"
 
@@ -676,6 +677,88 @@ static void a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong(void)
     CHECK(blames_peer(2750));
 }
 
+/* ---- causes of unknown outcomes (csrc/campaign/outcomes.h) ---- */
+
+#define BUDGET_MS 5 /* of a request without failures and pages, with the options below */
+
+static dkv_outcomes outcomes;
+static dkv_sim_op *followed; /* to the check, it seems to be in flight */
+
+static void look_for(int64_t ns, int64_t slice_ns) {
+    for (; ns > 0; ns -= slice_ns) {
+        dkv_violation violation;
+        CHECK(dkv_world_run_for(world, slice_ns) == DKV_OK);
+        if (followed) followed->answered_ns = -1;
+        expect(dkv_check_running(judge, world, &violation), &violation);
+        expect(dkv_outcomes_check(&outcomes, judge, world, &violation), &violation);
+    }
+}
+
+/* Lets the check follow this request to node `via`, until that has answered. */
+static void follow(uint16_t via, dkv_request request) {
+    dkv_world_options options = {.disk_max_us = 100};
+    options.timing = dkv_timing_or_default(options.timing);
+    dkv_outcomes_init(&outcomes, &options, false);
+    followed = NULL;
+    look_for(2000 * MS, 50 * MS); /* earlier failures count no more */
+    uint64_t number;
+    CHECK(dkv_world_submit(world, 1, via, &request, &number) == DKV_OK);
+    followed = (dkv_sim_op *)dkv_world_op(world, number);
+    while (!followed->result_attempt) look_for(1, MS / 10);
+    CHECK(followed->result.err == DKV_OK);
+}
+
+/* Changes the recorded answer, as if the request had met its deadline now. Returns whether the
+ * check accepts that. */
+static bool may_end_unknown(void) {
+    followed->answered_ns = dkv_world_now(world);
+    followed->request.timeout_ms = (uint32_t)((followed->answered_ns - followed->invoked_ns) / MS);
+    CHECK(followed->request.timeout_ms > BUDGET_MS);
+    followed->result.outcome = DKV_OUTCOME_UNKNOWN;
+    dkv_violation violation;
+    bool may = dkv_outcomes_check(&outcomes, judge, world, &violation);
+    CHECK(may || violation.rule == DKV_RULE_NEEDLESS_UNKNOWN);
+    CHECK(!dkv_check_excuses(judge).excused[DKV_EXCUSE_SLOW_OUTCOME]);
+    dkv_outcomes_free(&outcomes);
+    discard();
+    return may;
+}
+
+/* Makes ACCOUNT a list of some hundred pages, which are in no cache. */
+static void store_long_list(void) {
+    static const uint8_t item[300];
+    static dkv_slice args[1000];
+    dkv_buf list = {0};
+    args[0] = dkv_slice_of("RPUSH");
+    args[1] = dkv_slice_of(ACCOUNT);
+    for (size_t i = 2; i < 1000; i++) args[i] = (dkv_slice){item, sizeof item};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 1000}) == DKV_OK);
+    dkv_request request = {.op = DKV_OP_COMMAND, .key = args[1], .commands = dkv_buf_slice(&list)};
+    CHECK(run_for_client_0(request)->err == DKV_OK);
+    dkv_buf_free(&list);
+    CHECK(dkv_world_stop(world, 0) == DKV_OK && dkv_world_start(world, 0) == DKV_OK);
+    advance(5000);
+}
+
+/* A transaction searches the whole list, and waits `idle_ms` more. */
+static bool may_time_out_with_pages(unsigned idle_ms) {
+    begin(1, 0, 1);
+    store_long_list();
+    dkv_buf list = {0};
+    dkv_slice args[] = {dkv_slice_of("LPOS"), dkv_slice_of(ACCOUNT), dkv_slice_of("x")};
+    CHECK(dkv_commands_add(&list, (dkv_args){args, 3}) == DKV_OK);
+    follow(0, (dkv_request){
+                  .op = DKV_OP_TRANSACTION, .key = args[1], .commands = dkv_buf_slice(&list)});
+    dkv_buf_free(&list);
+    look_for(idle_ms * MS, MS);
+    return may_end_unknown();
+}
+
+static void a_request_has_the_time_to_load_its_pages_and_no_more(void) {
+    CHECK(may_time_out_with_pages(0));
+    CHECK(!may_time_out_with_pages(2 * BUDGET_MS));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -697,6 +780,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_node_names_no_gap_where_it_may_have_lost_a_key),
     CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),
     CHECK_TEST(a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong),
+    CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
 };
 
 CHECK_MAIN(tests)
