@@ -29,8 +29,8 @@ static bool is_impaired(const dkv_world *world, uint16_t node) {
 }
 
 /* A node or link has a fault now. `failed_ns`: when it had last failed before. */
-static void note_relapse(dkv_failures *f, int64_t failed_ns) {
-    if (failed_ns < f->looked_ns && failed_ns > f->relapsed_ns) f->relapsed_ns = failed_ns;
+static void note_relapse(dkv_failures *f, uint16_t a, uint16_t b, int64_t failed_ns) {
+    if (failed_ns < f->looked_ns) f->relapsed_ns[a][b] = failed_ns;
 }
 
 static void look_at_node(dkv_failures *f, const dkv_world *world, uint16_t node) {
@@ -43,7 +43,7 @@ static void look_at_node(dkv_failures *f, const dkv_world *world, uint16_t node)
         f->faulty_ns[node] = now; /* for its own clients */
     } else if (fault || (f->clock_ns[node] && now < f->clock_ns[node] + CLOCK_LASTS_NS)) {
         f->faulty_ns[node] = now;
-        note_relapse(f, f->node_ns[node]);
+        note_relapse(f, node, node, f->node_ns[node]);
         if (has_run) f->node_ns[node] = now;
     } else if (is_impaired(world, node) ||
                (f->node_ns[node] == f->looked_ns && !has_recovered(f, world, node))) {
@@ -55,7 +55,7 @@ static void look_at_link(dkv_failures *f, const dkv_world *world, uint16_t a, ui
     int64_t now = dkv_world_now(world), *link_ns = &f->link_ns[a][b];
     dkv_sim_fault fault = dkv_world_link_fault(world, a, b);
     if (fault == DKV_SIM_SLOW) f->slow_ns = now;
-    if (fault) note_relapse(f, *link_ns);
+    if (fault) note_relapse(f, a, b, *link_ns);
     bool may_seem_dead =
         f->has_delays || *link_ns == f->looked_ns || f->broken_ns[0] >= f->looked_ns || f->lossy_ns;
     if (f->node_ns[a] == now || f->node_ns[b] == now) may_seem_dead = false;
@@ -102,4 +102,13 @@ unsigned dkv_failures_count(const dkv_failures *f, uint32_t nodes, int64_t since
         }
     }
     return count;
+}
+
+bool dkv_failures_relapsed(const dkv_failures *f, uint32_t nodes, int64_t since_ns) {
+    for (unsigned a = 0; a < DKV_FAILURES_NODES; a++) {
+        for (unsigned b = a; nodes >> a & 1 && b < DKV_FAILURES_NODES; b++) {
+            if (nodes >> b & 1 && f->relapsed_ns[a][b] > since_ns) return true;
+        }
+    }
+    return false;
 }

@@ -16,7 +16,8 @@ typedef struct dkv_failures {
     int64_t node_ns[DKV_FAILURES_NODES];                     /* ... or had not recovered from it */
     int64_t clock_ns[DKV_FAILURES_NODES];                    /* its clock was wrong */
     int64_t link_ns[DKV_FAILURES_NODES][DKV_FAILURES_NODES]; /* [lower node][higher node] */
-    int64_t relapsed_ns;  /* the end of a failure whose node or link has failed again since */
+    /* Likewise, with [node][node] for a node: the end of a failure after which it failed again. */
+    int64_t relapsed_ns[DKV_FAILURES_NODES][DKV_FAILURES_NODES];
     int64_t broken_ns[2]; /* any connection broke; the latest one first */
     int64_t slow_ns;      /* a node or a link was slow */
     int64_t lossy_ns;     /* a message was lost or overtaken, which TCP rules out */
@@ -29,5 +30,9 @@ void dkv_failures_look(dkv_failures *failures, const dkv_world *world);
 /* The number of these nodes (a mask), and of the links between the others, that have failed since
  * that time. */
 unsigned dkv_failures_count(const dkv_failures *failures, uint32_t nodes, int64_t since_ns);
+
+/* Whether one of these nodes, or a link between them, has recovered and failed again since that
+ * time. */
+bool dkv_failures_relapsed(const dkv_failures *failures, uint32_t nodes, int64_t since_ns);
 
 #endif

@@ -76,13 +76,15 @@ static int64_t timeout_ns_of(const dkv_sim_op *op) {
 }
 
 /* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
- * the same node or link recovers and fails again during the request, they must do so twice. */
+ * one of the request's `nodes`, or a link between them, recovers and fails again during the
+ * request, they must do so twice. */
 static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t sent_ns,
-                         int64_t load_ns, bool has_failure) {
+                         int64_t load_ns, uint32_t nodes) {
     int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns + load_ns;
     int64_t failure_ns = second_ns + (o->silence_ns > second_ns ? o->silence_ns : second_ns);
-    if (has_failure) needed_ns += failure_ns;
-    if (o->failures.relapsed_ns > sent_ns) needed_ns += failure_ns;
+    if (dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - o->silence_ns))
+        needed_ns += failure_ns;
+    if (dkv_failures_relapsed(&o->failures, nodes, sent_ns)) needed_ns += failure_ns;
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
 
@@ -124,9 +126,7 @@ static verdict find_cause(const dkv_outcomes *o, const dkv_check *check, const d
     if (n_failures > (dkv_world_map(world)->replication >= 3 ? 1 : 0)) return LISTED;
     if (is_unknown && leaves_gap(check, world, op)) return LISTED;
     bool has_timed_out = op->answered_ns - op->invoked_ns >= timeout_ns_of(op) / 16 * HOPS_SHARE;
-    bool has_failure = dkv_failures_count(f, UINT32_MAX, last->sent_ns - o->silence_ns) > 0;
-    if (has_timed_out && is_too_short(o, op, last->sent_ns, one->load_ns, has_failure))
-        return LISTED;
+    if (has_timed_out && is_too_short(o, op, last->sent_ns, one->load_ns, nodes)) return LISTED;
     if (f->lossy_ns >= last->sent_ns) return EXCUSED;
     return has_timed_out && (f->slow_ns >= last->sent_ns || f->has_delays) ? EXCUSED : NEEDLESS;
 }

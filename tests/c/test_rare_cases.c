@@ -759,6 +759,40 @@ static void a_request_has_the_time_to_load_its_pages_and_no_more(void) {
     CHECK(!may_time_out_with_pages(2 * BUDGET_MS));
 }
 
+/* An increment takes four seconds, which is too long for one failure. Meanwhile the link between
+ * two nodes fails twice, or one node if they are the same. Places 0 to 2 are those of the key's
+ * replicas, and 3 and 4 those of other nodes. */
+static bool may_time_out_after_relapse(unsigned first, unsigned second) {
+    begin(5, 0, 3);
+    dkv_request request = increment_by_one;
+    request.key = dkv_slice_of(DKV_UPDATES_PREFIX "0");
+    uint16_t nodes[5], n = 3;
+    uint64_t token = dkv_request_hash(&request).token;
+    memcpy(nodes, dkv_ring_replicas(dkv_world_ring(world), token), n * sizeof *nodes);
+    for (uint16_t i = 0; i < 5; i++) {
+        if (i != nodes[0] && i != nodes[1] && i != nodes[2]) nodes[n++] = i;
+    }
+    CHECK(run_for_client_0(request)->err == DKV_OK);
+    follow(nodes[0], request);
+    uint16_t a = nodes[first], b = nodes[second];
+    for (unsigned i = 0; i < 2; i++) {
+        if (a == b) dkv_world_pause(world, a);
+        if (a != b) dkv_world_cut(world, a, b);
+        look_for(100 * MS, 50 * MS);
+        dkv_world_resume(world, a);
+        dkv_world_heal(world);
+        look_for(1900 * MS, 50 * MS);
+    }
+    return may_end_unknown();
+}
+
+static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(void) {
+    CHECK(may_time_out_after_relapse(1, 1));
+    CHECK(may_time_out_after_relapse(0, 2));
+    CHECK(!may_time_out_after_relapse(3, 3));
+    CHECK(!may_time_out_after_relapse(0, 4));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -781,6 +815,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_node_may_hold_a_key_that_only_a_transaction_has_named),
     CHECK_TEST(a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
+    CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
 };
 
 CHECK_MAIN(tests)
