@@ -83,6 +83,7 @@ typedef struct seen_version {
     uint64_t content;
     dkv_kind kind;
     bool is_erased;      /* a value; there is also a tombstone with its version */
+    bool had_majority;   /* a tombstone that most replicas have had on disk at one time */
     bool is_computed;    /* its key has updates, see key_facts; perhaps no request begins with it */
     bool is_reserved;    /* of a decision or a receipt, whose keys have no facts */
     uint64_t replicas;   /* with `is_reserved`: a bit for each machine that has been one since */
@@ -272,6 +273,10 @@ bool dkv_check_all_damaged(const dkv_world *world, const key_facts *key);
 /* Whether every node that confirmed the write may have lost it, or any replica silently. */
 bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key_facts *key,
                        const dkv_sim_op *write);
+
+/* Notes whether most replicas of the key have the same tombstone of a round now. */
+void dkv_check_learn_majority(dkv_check *check, const dkv_world *world, uint64_t epoch,
+                              key_facts *key);
 
 /* Checks FALSE_DELETION, if a tombstone has this version. */
 bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_facts *key,

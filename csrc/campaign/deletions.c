@@ -161,6 +161,31 @@ bool dkv_check_is_gone(const dkv_check *check, const dkv_world *world, const key
 
 /* ---- the rule FALSE_DELETION ---- */
 
+/* Whether the node runs and is a replica by the latest map, and no keys move. If so, *held receives
+ * its entry, which has no version if there is none. */
+static bool peek_replica(const dkv_world *world, uint64_t epoch, key_facts *key, uint16_t node,
+                         dkv_store_entry *held) {
+    dkv_node *running = key->roles[node].is_replica ? dkv_world_node(world, node) : NULL;
+    if (!running) return false;
+    const dkv_cluster_map *map = dkv_node_map(running);
+    if (map->epoch != epoch || map->move != DKV_MOVE_NONE) return false;
+    *held = held_by(world, key, node, dkv_world_steps(world, node));
+    return true;
+}
+
+void dkv_check_learn_majority(dkv_check *check, const dkv_world *world, uint64_t epoch,
+                              key_facts *key) {
+    if (!dkv_version_is_ballot(key->passing) || !dkv_check_is_deletion(check, key->passing)) return;
+    seen_version *seen = (seen_version *)dkv_check_seen(check, key->passing);
+    unsigned n = 0;
+    for (uint16_t node = 0; node < check->n_nodes && !seen->had_majority; node++) {
+        dkv_store_entry held;
+        n += peek_replica(world, epoch, key, node, &held) && held.durable &&
+             !dkv_version_cmp(held.version, seen->version);
+        seen->had_majority = 2 * n > dkv_world_map(world)->replication;
+    }
+}
+
 /* The newest confirmed write of a value that this tombstone replaces; NONE: there is none. A round
  * may miss a write at level one (coordinator/reclaim.c). */
 static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_version tombstone) {
@@ -182,11 +207,12 @@ static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_
 }
 
 /* Whether the tombstone may be the proposal of a delete that has lost its round. The delete was
- * then refused for the sake of a later record. The search for an order checks that it had no
- * effect. */
+ * then refused for the sake of a later record. A proposal that a majority has had has won. The
+ * check may miss that between two looks; the search for an order still checks the effect. */
 static bool is_lost_proposal(const dkv_world *world, const key_facts *key,
                              const seen_version *seen) {
-    for (size_t i = 0; i < key->ops.n && dkv_version_is_ballot(seen->version); i++) {
+    if (!dkv_version_is_ballot(seen->version) || seen->had_majority) return false;
+    for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
         if (op->request.op == DKV_OP_DELETE && op->invoked_ns <= seen_by(world, seen) &&
             op->result.err == DKV_ERR_CONDITION &&
@@ -227,18 +253,6 @@ bool dkv_check_tombstone(const dkv_check *check, const dkv_world *world, key_fac
 }
 
 /* ---- the rule EARLY_HORIZON ---- */
-
-/* Whether the node must have the key's records up to the horizon now: it is a replica by the latest
- * map, and no keys move. If so, *held receives its entry, which has no version if there is none. */
-static bool peek_replica(const dkv_world *world, uint64_t epoch, key_facts *key, uint16_t node,
-                         dkv_store_entry *held) {
-    dkv_node *running = key->roles[node].is_replica ? dkv_world_node(world, node) : NULL;
-    if (!running) return false;
-    const dkv_cluster_map *map = dkv_node_map(running);
-    if (map->epoch != epoch || map->move != DKV_MOVE_NONE) return false;
-    *held = held_by(world, key, node, dkv_world_steps(world, node));
-    return true;
-}
 
 /* Whether a replica has lost data since the settled record was written. Counts the excuse. */
 static bool may_lack_settled(const dkv_world *world, key_facts *key) {

@@ -159,6 +159,7 @@ bool dkv_check_running(dkv_check *check, dkv_world *world, dkv_violation *out) {
     }
     uint64_t epoch = dkv_world_map(world)->epoch;
     for (key_facts *key = check->first_key; key; key = key->next) {
+        dkv_check_learn_majority(check, world, epoch, key);
         if (!dkv_check_settled(check, world, epoch, key, out)) return false;
     }
     return true;

@@ -793,6 +793,42 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
     CHECK(!may_time_out_after_relapse(0, 4));
 }
 
+/* ---- tombstones of refused deletes ---- */
+
+/* The check sees the tombstone of a conditional delete on node 0, and on `n_others` more. Then the
+ * recorded answer is changed, as if a later round had won. Returns whether the check accepts the
+ * tombstone. */
+static bool may_be_refused(unsigned n_others) {
+    begin(3, 0, 3);
+    dkv_request request = {.op = DKV_OP_PUT, .key = dkv_slice_of(DKV_UPDATES_PREFIX "0")};
+    request.value = dkv_slice_of("1");
+    dkv_version version = run_for_client_0(request)->version;
+    request = (dkv_request){.op = DKV_OP_DELETE,
+                            .key = request.key,
+                            .condition = DKV_IF_VERSION,
+                            .if_version = version};
+    dkv_sim_result *result = (dkv_sim_result *)run_for_client_0(request);
+    CHECK(result->err == DKV_OK);
+    version = result->version;
+    CHECK(dkv_world_run_for(world, 100 * MS) == DKV_OK);
+    for (uint16_t node = 2; node > n_others; node--) dkv_world_kill(world, node);
+    advance(50);
+    result->err = DKV_ERR_CONDITION;
+    result->outcome = DKV_OUTCOME_NOT_APPLIED;
+    result->version.hlc += dkv_hlc_of_ms(1);
+    key_facts *key = dkv_map_get(&judge->keys, dkv_request_hash(&request).token);
+    dkv_violation violation;
+    bool may = dkv_check_tombstone(judge, world, key, dkv_check_seen(judge, version), &violation);
+    CHECK(may || violation.rule == DKV_RULE_FALSE_DELETION);
+    discard();
+    return may;
+}
+
+static void a_refused_delete_explains_only_a_tombstone_that_no_majority_had(void) {
+    CHECK(may_be_refused(0));
+    CHECK(!may_be_refused(1));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -816,6 +852,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_node_blames_a_peer_only_if_it_is_too_far_behind_for_the_pong),
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
+    CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
 };
 
 CHECK_MAIN(tests)
