@@ -392,11 +392,12 @@ static void learn_clocks(dkv_check *check, const dkv_world *world) {
 
 /* Notes whether a majority of the replicas of this key still has all its data. */
 static void learn_losses(const dkv_world *world, key_facts *key, int64_t damaged_ns) {
-    unsigned quorum = dkv_ring_replication(dkv_world_ring(world)) / 2 + 1;
-    dkv_version any = {1, 1};
+    uint64_t replicas = 0;
+    DKV_EACH_MEMBER(m, dkv_world_machines(world))
+        replicas |= (uint64_t)key->roles[m].was_replica << m;
     int64_t first_ns = dkv_world_op(world, key->ops.at[0])->invoked_ns;
-    key->is_lost = key->is_lost || count_lost(world, key, lost_silently_at, any, first_ns) > 0 ||
-                   count_lost(world, key, lost_at, any, first_ns) >= quorum;
+    key->is_lost = key->is_lost || dkv_check_has_lost_most(world, key->hash.token, replicas,
+                                                           lost_members(world), first_ns);
     if (!key->is_lost) key->kept_ns = dkv_world_now(world);
     key->has_seen_damage |= damaged_ns >= first_ns;
     if (!key->has_seen_damage) key->intact_ns = dkv_world_now(world);

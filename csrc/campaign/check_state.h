@@ -87,6 +87,7 @@ typedef struct seen_version {
     bool is_computed;    /* its key has updates, see key_facts; perhaps no request begins with it */
     bool is_reserved;    /* of a decision or a receipt, whose keys have no facts */
     uint64_t replicas;   /* with `is_reserved`: a bit for each machine that has been one since */
+    uint64_t vacant;     /* of these, those that have been lost members meanwhile */
     dkv_version attempt; /* of a lock; otherwise none */
     int64_t seen_ns; /* it has existed by then; 0: the check has not looked at the world since */
     uint64_t op;     /* the operation whose result has the version; DKV_CHECK_NO_OP: none */
@@ -178,6 +179,14 @@ static inline unsigned count_lost(const dkv_world *world, const key_facts *key, 
     DKV_EACH_MEMBER(i, dkv_world_machines(world)) {
         lost += key->roles[i].was_replica && last_at(world, key, i, version) >= since_ns;
     }
+    return lost;
+}
+
+/* A bit for each member that is marked as lost in the latest map. */
+static inline uint64_t lost_members(const dkv_world *world) {
+    const dkv_cluster_map *map = dkv_world_map(world);
+    uint64_t lost = 0;
+    DKV_EACH_MEMBER(m, map) lost |= (uint64_t)map->members[m].lost << m;
     return lost;
 }
 
@@ -298,6 +307,11 @@ void dkv_check_see_attempt(seen_version *seen, const dkv_record *record);
 
 /* Notes the replicas of decisions and receipts. New versions must not have their `seen_ns` yet. */
 void dkv_check_learn_reserved(dkv_check *check, const dkv_world *world);
+
+/* Whether most `replicas` of the token have lost data since `since_ns`, or one has unnoticed. The
+ * `vacant` ones are lost members. If they died before, the others alone have formed majorities. */
+bool dkv_check_has_lost_most(const dkv_world *world, uint64_t token, uint64_t replicas,
+                             uint64_t vacant, int64_t since_ns);
 
 /* Until when most replicas have kept this key, and the decisions and receipts of the transactions
  * that have locked it. INT64_MAX: they still do, or no request has named the key. */

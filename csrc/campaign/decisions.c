@@ -35,20 +35,26 @@ void dkv_check_learn_reserved(dkv_check *check, const dkv_world *world) {
     bool may_move = epochs != check->running_epochs;
     check->running_epochs = epochs;
     for (seen_version *s = check->seen_versions; s && (may_move || !s->seen_ns); s = s->next) {
-        if (s->is_reserved) s->replicas |= find_replicas(world, s->token);
+        if (!s->is_reserved) continue;
+        s->replicas |= find_replicas(world, s->token);
+        s->vacant |= s->replicas & lost_members(world);
     }
 }
 
-/* Whether most of the record's replicas have lost data since then, or one has unnoticed. */
-static bool is_lost(const dkv_world *world, const seen_version *seen, int64_t since_ns) {
+bool dkv_check_has_lost_most(const dkv_world *world, uint64_t token, uint64_t replicas,
+                             uint64_t vacant, int64_t since_ns) {
     const dkv_version any = {1, 1};
-    unsigned lost = 0;
+    unsigned lost = 0, voters = dkv_ring_replication(dkv_world_ring(world));
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
-        if (!(seen->replicas >> m & 1)) continue;
-        if (dkv_world_lost_silently_at(world, m, seen->token, any) >= since_ns) return true;
-        lost += dkv_world_lost_at(world, m, seen->token, any) >= since_ns;
+        if (!(replicas >> m & 1)) continue;
+        if (dkv_world_lost_silently_at(world, m, token, any) >= since_ns) return true;
+        if (dkv_world_lost_at(world, m, token, any) >= since_ns) {
+            lost++;
+        } else if (vacant >> m & 1 && voters) {
+            voters--;
+        }
     }
-    return 2 * lost > dkv_ring_replication(dkv_world_ring(world));
+    return 2 * lost > voters;
 }
 
 static bool has_lost_attempt(const dkv_check *check, const dkv_world *world, dkv_version attempt,
@@ -58,7 +64,9 @@ static bool has_lost_attempt(const dkv_check *check, const dkv_world *world, dkv
     uint64_t decision = dkv_hash_key(DKV_DATABASE_RESERVED, (dkv_slice){key, sizeof key}).token;
     for (const seen_version *s = check->seen_versions; s; s = s->next) {
         bool belongs = s->token == decision || !dkv_version_cmp(s->attempt, attempt);
-        if (s->is_reserved && belongs && is_lost(world, s, since_ns)) return true;
+        if (s->is_reserved && belongs &&
+            dkv_check_has_lost_most(world, s->token, s->replicas, s->vacant, since_ns))
+            return true;
     }
     return false;
 }

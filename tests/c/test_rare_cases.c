@@ -829,6 +829,50 @@ static void a_refused_delete_explains_only_a_tombstone_that_no_majority_had(void
     CHECK(!may_be_refused(1));
 }
 
+/* ---- keys whose replicas are lost members ---- */
+
+/* `n_lost` replicas of an account die late in a change, so they stay members. Then the account is
+ * written, and one more replica dies. Returns whether the check still expects the account. */
+static bool outlives_lost_members(unsigned n_lost) {
+    uint16_t list[3], others[5], n_others = 0;
+    begin(8, 0, 3);
+    uint64_t token = dkv_hash_key(0, dkv_slice_of(ACCOUNT)).token;
+    memcpy(list, dkv_ring_replicas(dkv_world_ring(world), token), sizeof list);
+    for (uint16_t i = 0; i < 8; i++) {
+        if (i != list[0] && i != list[1] && i != list[2]) others[n_others++] = i;
+    }
+    uint16_t via = others[0];
+    remove_member(via, others[1]);
+    await_step(DKV_MOVE_ENDS);
+    for (unsigned i = 1; i <= n_lost; i++) die(list[i]);
+    for (unsigned i = 1; i <= n_lost; i++) give_up(via, list[i]);
+    await_step(DKV_MOVE_NONE);
+    advance(1000);
+    const dkv_sim_result *result = run_command("INCR", command);
+    CHECK(result->err == DKV_OK && result->holding.n == 3 - n_lost);
+    advance(100);
+    CHECK(dkv_check_kept_until(judge, world, 0, ACCOUNT) == INT64_MAX);
+    die(list[0]);
+    advance(5000);
+    bool is_kept = dkv_check_kept_until(judge, world, 0, ACCOUNT) == INT64_MAX;
+
+    dkv_cluster_map *map = copy_map();
+    map->members[list[0]].lost = true;
+    DKV_EACH_MEMBER(m, map) map->members[m].leaves = map->members[m].lost;
+    change(via, map);
+    dkv_cluster_map_del(map);
+    advance(10000);
+    dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_ALL, .key = dkv_slice_of(ACCOUNT)};
+    CHECK(run_for_client_0(get)->err == (is_kept ? DKV_OK : DKV_ERR_NOT_FOUND));
+    discard();
+    return is_kept;
+}
+
+static void an_account_is_lost_with_its_last_replica_that_is_no_lost_member(void) {
+    CHECK(outlives_lost_members(1));
+    CHECK(!outlives_lost_members(2));
+}
+
 static const check_test tests[] = {
     CHECK_TEST(the_only_member_ends_a_key_by_its_fast_clock),
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
@@ -853,6 +897,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_request_has_the_time_to_load_its_pages_and_no_more),
     CHECK_TEST(only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse),
     CHECK_TEST(a_refused_delete_explains_only_a_tombstone_that_no_majority_had),
+    CHECK_TEST(an_account_is_lost_with_its_last_replica_that_is_no_lost_member),
 };
 
 CHECK_MAIN(tests)
