@@ -21,6 +21,8 @@
 #define DATABASES_EACH 7u /* each seventh one has two databases */
 #define MISSES_EACH 3u    /* each third one has clients that read missing keys */
 #define WATCHERS_EACH 11u /* each eleventh one has watchers */
+#define FEW_EACH 5u /* each fifth one has two or three kinds of faults; coprime to the others */
+#define FEW_SALT 0xFE12
 #define CLOCK_SALT 0xC10C
 #define TTL_SALT 0x5EED
 #define RESTART_SALT 0xBAC4
@@ -267,6 +269,17 @@ static void choose_wrong_clock(campaign *c) {
     c->has_two_nodes = dkv_rand_below(&other, 2);
 }
 
+/* Faults come at the same rate, however many kinds there are. So only few kinds meet often. */
+static void choose_faults(campaign *c) {
+    c->faults = dkv_chaos_choose(&c->rand, c->options->faults);
+    if (c->options->faults == DKV_FAULTS_ALL && c->seed % FEW_EACH == 0) {
+        dkv_rand other = {c->seed ^ FEW_SALT}; /* the rest is as if the caller had chosen them */
+        c->faults = dkv_chaos_choose_few(&other);
+    } else if (has_rounds(c)) {
+        dkv_single_choose(c);
+    }
+}
+
 static void choose_work(campaign *c) {
     c->n_clients = 1 + (unsigned)below(c, CLIENTS_MAX);
     c->n_keys = 1 + (unsigned)below(c, below(c, 4) ? KEYS_MAX : MANY_KEYS_MAX);
@@ -338,8 +351,7 @@ int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
     c->rand.state = c->seed = seed;
     c->ttl_rand.state = seed ^ TTL_SALT;
     c->restarts.rand.state = seed ^ RESTART_SALT;
-    c->faults = dkv_chaos_choose(&c->rand, options->faults);
-    if (has_rounds(c)) dkv_single_choose(c);
+    choose_faults(c);
     choose_work(c);
     choose_wrong_clock(c);
     dkv_campaign_report result = {0};

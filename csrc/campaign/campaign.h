@@ -23,8 +23,9 @@
  * slow backup if no disk was damaged (campaign/backup.c), and try to keep a snapshot on a full
  * disk.
  *
- * If planned restarts are the only kind of fault, no request of step 1 may fail. In a third of the
- * campaigns with further clients, faults come one at a time (campaign/single.c).
+ * If all kinds of faults are allowed, each fifth seed has only two or three of them. In a third of
+ * the other campaigns with further clients, faults come one at a time (campaign/single.c). If
+ * planned restarts are the only kind of fault, no request of step 1 may fail.
  *
  * If lost disks have stopped a change of the cluster, only the disks are checked after step 1. */
 #ifndef DKV_CAMPAIGN_CAMPAIGN_H

@@ -44,6 +44,16 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
     return chosen || allowed == DKV_FAULTS_ALL ? chosen : allowed;
 }
 
+uint32_t dkv_chaos_choose_few(dkv_rand *rand) {
+    uint32_t chosen = 0;
+    for (uint64_t left = 2 + dkv_rand_below(rand, 2); left > 0;) {
+        uint32_t kind = 1u << dkv_rand_below(rand, DKV_FAULTS);
+        left -= !(chosen & kind);
+        chosen |= kind;
+    }
+    return chosen;
+}
+
 int dkv_chaos_init(dkv_chaos *chaos, dkv_world *world, uint32_t chosen, int64_t length_ns,
                    uint64_t seed) {
     *chaos = (dkv_chaos){.world = world, .rand.state = seed, .plans.state = ~seed};

@@ -98,7 +98,7 @@ class Campaign:
 
 def campaign(seed: int, *, faults: Collection[str] = FAULTS, trace: bool = False) -> Campaign:
     """Runs the campaign of `seed`. The seed chooses some of the kinds in `faults`, and at least
-    one unless these are all kinds.
+    one unless these are all kinds. Of all kinds, each fifth seed chooses two or three.
 
     After all faults have ended, the replicas must become identical.
 

@@ -1,0 +1,39 @@
+"""Each fifth seed of the mixed campaigns has only two or three kinds of faults."""
+
+import pytest
+
+from dkv import sim
+
+EACH = 5
+
+
+@pytest.fixture(scope="module")
+def runs():
+    """One campaign for each remainder of 16, and so for each kind of workload."""
+    return [sim.campaign(seed) for seed in range(EACH, 17 * EACH, EACH)]
+
+
+def test_each_fifth_seed_has_two_or_three_kinds_with_any_workload(runs):
+    assert [run.seed for run in runs if run.violation] == []
+    assert {len(run.faults) for run in runs} == {2, 3}
+    assert len(set().union(*(run.faults for run in runs))) > len(sim.FAULTS) / 2
+    keys = {operation.key for run in runs for operation in run.world.history}
+    for prefix in (b"sum-in-bank", b"sum-of-items", b"sum-queue"):
+        assert any(key.startswith(prefix) for key in keys), prefix
+
+
+def test_these_kinds_are_as_intense_as_chosen_ones(runs):
+    """The campaigns are the same, unless the seed takes only some of the chosen kinds, or lets
+    faults come one at a time."""
+    same = 0
+    for run in (run for run in runs if run.seed % 8 in (0, 2, 7)):  # never one at a time
+        chosen = sim.campaign(run.seed, faults=run.faults)
+        if chosen.faults.keys() == run.faults.keys():
+            assert chosen.trace_hash == run.trace_hash
+            same += 1
+    assert same > 0
+
+
+def test_other_seeds_and_chosen_kinds_are_not_limited():
+    assert max(len(sim.campaign(seed).faults) for seed in range(1, EACH)) > 3
+    assert sim.campaign(EACH, faults=["kill"]).faults.keys() == {"kill"}
