@@ -119,9 +119,11 @@ dkv_reach dkv_peers_want(dkv_peers *peers, const dkv_moment *at, uint16_t index)
     return need(peers, at, index, was_needed);
 }
 
-void dkv_peers_observe(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
-    if (dkv_peers_want(peers, at, index) != DKV_REACH_UP) return;
-    dkv_peers_wake_at(peers, at, dkv_peers_ping_due(peers, &peers->all[index]));
+dkv_reach dkv_peers_observe(dkv_peers *peers, const dkv_moment *at, uint16_t index) {
+    dkv_reach reach = dkv_peers_want(peers, at, index);
+    if (reach == DKV_REACH_UP)
+        dkv_peers_wake_at(peers, at, dkv_peers_ping_due(peers, &peers->all[index]));
+    return reach;
 }
 
 dkv_reach dkv_peers_hold(dkv_peers *peers, const dkv_moment *at, uint16_t index) {

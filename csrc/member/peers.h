@@ -161,8 +161,8 @@ void dkv_peers_suspect(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 bool dkv_peers_is_suspected(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 
 /* Wants the peer without a request. If this is repeated, the peer is pinged once a second, so it is
- * DOWN at most a second and `silence_ms` after it hangs. */
-void dkv_peers_observe(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
+ * DOWN at most a second and `silence_ms` after it hangs. Returns its state. */
+dkv_reach dkv_peers_observe(dkv_peers *peers, const dkv_moment *at, uint16_t peer);
 
 /* True if the peer is UP, and has sent something as lately as an observed one does. */
 bool dkv_peers_is_heard(const dkv_peers *peers, const dkv_moment *at, uint16_t peer);

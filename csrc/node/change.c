@@ -83,7 +83,7 @@ static bool may_lose_running(const dkv_node *node, const dkv_moment *at,
     bool are_down = true;
     DKV_EACH_MEMBER(m, dkv_map_of(node)) {
         if (m >= wanted->n_numbers || !wanted->members[m].lost) continue;
-        are_down &= dkv_peers_want(node->peers, at, m) == DKV_REACH_DOWN;
+        are_down &= dkv_peers_observe(node->peers, at, m) == DKV_REACH_DOWN;
     }
     return !are_down;
 }
@@ -240,7 +240,7 @@ static int map_without(const dkv_node *node, const dkv_moment *at, uint16_t memb
     if (err) return err;
     *why = "the node that would be lost can be reached, or could be a moment ago: stop it first";
     bool is_self = member == node->placement->self;
-    bool may_run = is_self || dkv_peers_want(node->peers, at, member) != DKV_REACH_DOWN;
+    bool may_run = is_self || dkv_peers_observe(node->peers, at, member) != DKV_REACH_DOWN;
     if (may_run && !DKV_PLANTED(LOSE_RUNNING)) return DKV_ERR_BUSY;
     *why = "no node would be left to hold keys after this change: see `dkv recover`";
     return dkv_map_lose(map, member, out);

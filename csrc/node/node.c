@@ -376,7 +376,7 @@ static int check_declaration(dkv_node *node, const dkv_moment *at, uint16_t inde
         *why = "is this node itself, so it is not lost";
         return DKV_ERR_PRECONDITION;
     }
-    switch (dkv_peers_want(node->peers, at, index)) {
+    switch (dkv_peers_observe(node->peers, at, index)) {
     case DKV_REACH_UP:
         *why =
             "can be reached, or could be a moment ago: declare a node lost only if it is stopped "

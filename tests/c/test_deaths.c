@@ -397,6 +397,37 @@ static void changes_with_a_registry_survive_a_death_at_any_moment(void) {
     registry = NULL;
 }
 
+/* ---- a death that no request has noticed ---- */
+
+/* Node 1 loses its power while the link of node 0 to it is open, but unused. */
+static void cut_power_behind_idle_link(void) {
+    setup(4, 1, 3);
+    work(100);
+    CHECK(dkv_world_run_for(world, 15000 * MS) == DKV_OK);
+    CHECK(dkv_node_reach(dkv_world_node(world, 0), 1) == DKV_REACH_UP);
+    dkv_world_power_cut(world, 1);
+}
+
+/* The first request is refused, and lets the node find out. */
+static void dead_node_behind_an_idle_link_can_be_declared_lost(void) {
+    char why[DKV_DETAIL_MAX];
+    cut_power_behind_idle_link();
+    dkv_cluster_map *map = copy_map();
+    map->members[1].leaves = map->members[1].lost = true;
+    add(map, 3);
+    CHECK(dkv_world_change(world, 0, map, why) == DKV_ERR_BUSY);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    CHECK(dkv_world_change(world, 0, map, why) == DKV_OK);
+    dkv_cluster_map_del(map);
+    dkv_world_del(world);
+
+    cut_power_behind_idle_link();
+    CHECK(dkv_world_declare_lost(world, 0, 1, why) != DKV_OK);
+    CHECK(dkv_world_run_for(world, 3000 * MS) == DKV_OK);
+    CHECK(dkv_world_declare_lost(world, 0, 1, why) == DKV_OK);
+    dkv_world_del(world);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(two_dead_members_are_removed_together),
     CHECK_TEST(two_members_die_during_a_join),
@@ -410,5 +441,6 @@ static const check_test tests[] = {
     CHECK_TEST(below_level_2_no_member_is_given_up),
     CHECK_TEST(changes_survive_a_death_at_any_moment),
     CHECK_TEST(changes_with_a_registry_survive_a_death_at_any_moment),
+    CHECK_TEST(dead_node_behind_an_idle_link_can_be_declared_lost),
 };
 CHECK_MAIN(tests)
