@@ -323,16 +323,38 @@ static bool check_write_after(const dkv_world *world, const key_facts *key, uint
                           VERSION_ARGS(version), VERSION_ARGS(first->result.version));
 }
 
+/* Whether a read has returned this version, or a node had it at the last look. */
+static bool has_appeared(const dkv_world *world, const key_facts *key, dkv_version version) {
+    for (size_t i = 0; i < key->ops.n; i++) {
+        const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
+        if (!is_write(op) && !dkv_version_cmp(op->result.version, version)) return true;
+    }
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        if (!dkv_version_cmp(key->roles[m].held.version, version)) return true;
+    }
+    return false;
+}
+
+/* An only replica that has reached no other node goes on from its newest record. So `write` may get
+ * a version from before its own begin, below a `failed` one that the replica has not kept. */
+static bool goes_on_alone(const dkv_world *world, const key_facts *key, const dkv_sim_op *write,
+                          dkv_version failed) {
+    uint64_t earliest_ms = dkv_sim_true_ms(write->invoked_ns) - DKV_BEGIN_MS;
+    return dkv_ring_replication(dkv_world_ring(world)) == 1 &&
+           dkv_hlc_ms(write->result.version.hlc) < earliest_ms && !has_appeared(world, key, failed);
+}
+
 /* The client gave the write `first_number` up more than GIVEN_UP_NS before it began the write
  * `second_number`. Clocks that are far off, and writes that were sent again because they had come
  * too late, are excused. */
-static bool check_given_up(const dkv_world *world, uint64_t first_number, uint64_t second_number,
-                           dkv_violation *out) {
+static bool check_given_up(const dkv_world *world, const key_facts *key, uint64_t first_number,
+                           uint64_t second_number, dkv_violation *out) {
     const dkv_sim_op *first = dkv_world_op(world, first_number);
     const dkv_sim_op *second = dkv_world_op(world, second_number);
     dkv_version version = dkv_check_version(world, first_number);
     if (second->result.err || first->tries.late || !dkv_world_clocks_agreed(world)) return true;
     if (dkv_version_cmp(version, second->result.version) <= 0) return true;
+    if (goes_on_alone(world, key, second, version)) return true;
     return dkv_check_fail(out, DKV_RULE_LATE_WRITE, second_number, first_number,
                           "the earlier write got version " VERSION_FORMAT
                           ", which is newer than " VERSION_FORMAT,
@@ -349,7 +371,7 @@ static bool check_after_writes(const dkv_check *check, const dkv_world *world, c
         bool confirmed = is_write(write) && write->result.err == DKV_OK;
         bool given_up = write->result.outcome == DKV_OUTCOME_UNKNOWN &&
                         op->invoked_ns > write->answered_ns + GIVEN_UP_NS;
-        if (given_up && is_write(op) && !check_given_up(world, key->ops.at[i], number, out)) {
+        if (given_up && is_write(op) && !check_given_up(world, key, key->ops.at[i], number, out)) {
             return false;
         }
         if (!confirmed || !is_before(write, op)) continue;

@@ -196,6 +196,32 @@ static void the_only_replica_may_forget_what_a_round_has_stored_again_if_it_has_
     discard();
 }
 
+/* A put fails on a full disk. Then its only replica starts again, and cannot check its clock. */
+static void the_only_replica_may_go_on_below_a_version_that_it_has_not_kept(void) {
+    static const uint8_t large[DKV_VALUE_MAX];
+    begin(2, 0, 1);
+    uint16_t only = run_op(DKV_OP_PUT, 0, 1, DKV_LEVEL_ALL)->holding.nodes[0];
+    advance(5000);
+    dkv_world_capacity(world, only, dkv_world_disk_bytes(world, only) + 1);
+    dkv_request put = {.op = DKV_OP_PUT, .value = {large, sizeof large}};
+    dkv_sim_result failed = *run_request(only, put);
+    CHECK(failed.outcome == DKV_OUTCOME_UNKNOWN);
+    for (uint16_t i = 0; i < 2; i++) dkv_world_kill(world, i);
+    dkv_world_capacity(world, only, 0);
+    CHECK(dkv_world_start(world, only) == DKV_OK);
+    advance(5000);
+    put.value = dkv_slice_of("later");
+    const dkv_sim_result *later = run_request(only, put);
+    CHECK(later->err == DKV_OK && dkv_version_cmp(later->version, failed.version) < 0);
+    dkv_sim_result *found = (dkv_sim_result *)run_request(only, (dkv_request){.op = DKV_OP_GET});
+    CHECK(dkv_slice_eq(found->value, put.value));
+    dkv_violation violation;
+    expect(dkv_check_history(judge, world, &violation), &violation);
+    found->version = failed.version; /* as if the replica had kept it */
+    CHECK(!dkv_check_history(judge, world, &violation) && violation.rule == DKV_RULE_LATE_WRITE);
+    discard();
+}
+
 /* The replicas refuse the version that the client has chosen. The write is sent again without one,
  * and then joins a round. */
 static void a_relayed_put_replaces_a_conditional_write_that_is_far_ahead(void) {
@@ -878,6 +904,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_only_member_writes_by_a_slow_clock_before_another_one_joins),
     CHECK_TEST(a_round_writes_a_value_with_an_end_again),
     CHECK_TEST(the_only_replica_may_forget_what_a_round_has_stored_again_if_it_has_expired),
+    CHECK_TEST(the_only_replica_may_go_on_below_a_version_that_it_has_not_kept),
     CHECK_TEST(a_relayed_put_replaces_a_conditional_write_that_is_far_ahead),
     CHECK_TEST(a_new_replica_confirms_no_write_behind_a_lease),
     CHECK_TEST(a_relay_writes_again_if_its_clock_is_behind),
