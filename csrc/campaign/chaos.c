@@ -47,9 +47,11 @@ uint32_t dkv_chaos_choose(dkv_rand *rand, uint32_t allowed) {
 uint32_t dkv_chaos_choose_few(dkv_rand *rand) {
     uint32_t chosen = 0;
     for (uint64_t left = 2 + dkv_rand_below(rand, 2); left > 0;) {
-        uint32_t kind = 1u << dkv_rand_below(rand, DKV_FAULTS);
-        left -= !(chosen & kind);
-        chosen |= kind;
+        uint64_t kind = dkv_rand_below(rand, DKV_FAULTS);
+        bool excuses = kind >= DKV_FAULT_FLIP && kind < DKV_FAULT_CHANGE;
+        if (chosen >> kind & 1 || (excuses && dkv_rand_below(rand, 2))) continue;
+        chosen |= 1u << kind;
+        left--;
     }
     return chosen;
 }
