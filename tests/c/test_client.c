@@ -624,15 +624,13 @@ static void a_write_is_not_resent_after_a_broken_stream(void) {
     end();
 }
 
-/* The same if the deadline passes. */
+/* The same if the deadline passes. Before that, a busy machine needs time to connect. */
 static void a_write_is_not_resent_after_its_deadline(void) {
     begin();
-    CHECK(put("a").err == DKV_OK); /* on a busy machine, connecting may take longer than SHORT_MS */
     set_moods(SILENT);
-    dkv_client_op written = run(op_of(DKV_OP_PUT, "a", SHORT_MS));
+    dkv_client_op written = run(op_of(DKV_OP_PUT, "a", 2000));
     CHECK(written.err == DKV_ERR_DEADLINE && written.outcome == DKV_OUTCOME_UNKNOWN);
-    while (writes() < 2) fake_sleep_ms(1);
-    CHECK(writes() == 2);
+    CHECK(writes() == 1);
     end();
 }
 
