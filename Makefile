@@ -91,9 +91,8 @@ environment:
 	@touch $(STAMP)
 
 # with-NAME builds dkv, and installs the extra NAME of pyproject.toml into .venv.
-EXTRAS := $(addprefix with-,bench dev format redis test viz wheel)
-.PHONY: $(EXTRAS)
-$(EXTRAS): with-%: build
+.PHONY: with-bench with-dev with-format with-redis with-test with-viz with-wheel
+with-bench with-dev with-format with-redis with-test with-viz with-wheel: with-%: build
 	@test -e $(STAMP)-$* || { echo "installing the Python packages of dkv[$*] into .venv" && \
 	    $(INSTALL) '.[$*]' && touch $(STAMP)-$*; }
 
