@@ -32,8 +32,16 @@ RELEASES = {"0.1.0": ("c8ab2c3", 1), "0.2.0": ("97e031d", 2), "0.3.0": ("906b2a3
 LEVEL = 4
 
 
+def as_parameters(versions):
+    """Upgrades from all releases but the latest are tested only before a release."""
+    *earlier, _ = RELEASES
+    return [
+        pytest.param(one, marks=[pytest.mark.release] if one in earlier else []) for one in versions
+    ]
+
+
 def from_releases(*versions):
-    return pytest.mark.parametrize("version", versions)
+    return pytest.mark.parametrize("version", as_parameters(versions))
 
 
 from_0_1_0 = from_releases("0.1.0")
@@ -60,7 +68,7 @@ def tree_of(version):
     return tree
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(params=as_parameters(RELEASES))
 def version(request):
     return request.param
 
