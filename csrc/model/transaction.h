@@ -31,8 +31,8 @@
  *     PRECONDITION     the feature level is below 2, see value/request.h
  *
  * After UNKNOWN, a transaction may be sent again if it has an id or only reads. dkv's client does
- * so. If the repetition gets CONDITION, that is the result, and the caller goes on with the same
- * id.
+ * so. If the repetition gets CONDITION, the outcome stays unknown until the id has a receipt. So
+ * the caller goes on with the same id.
  *
  * A list of conditions is one after the other, with little-endian integers:
  *
