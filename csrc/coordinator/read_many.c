@@ -98,6 +98,21 @@ static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_req
     }
 }
 
+/* A replica cannot take a root if a later one has replaced it meanwhile, and its pages are gone. So
+ * the read looks for that one, once. */
+static void end_unrepaired(dkv_replica *replica, const dkv_moment *at, read_request *q) {
+    dkv_record record = {.kind = q->kind, .type = q->type, .value = dkv_buf_slice(&q->value)};
+    if (q->begins_again || !dkv_record_names_pages(&record)) {
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
+                      "some replicas lack the newest value, and too few of them could be updated");
+        return;
+    }
+    for (unsigned i = 0; i < q->r.n; i++) {
+        if (q->repaired >> i & 1 && q->r.progress[i] == FAILED) q->r.progress[i] = HAS_OLDER;
+    }
+    begin_again(replica, at, q);
+}
+
 /* Enough replicas have answered, and the newest value is known: ends the read when enough replicas
  * have it on disk. */
 static void bring_up_to_date(dkv_replica *replica, const dkv_moment *at, read_request *q) {
@@ -109,8 +124,7 @@ static void bring_up_to_date(dkv_replica *replica, const dkv_moment *at, read_re
     if (dkv_replica_reaches(&q->r, DKV_SET(HAS))) {
         dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
     } else if (!dkv_replica_reaches(&q->r, DKV_SET(HAS) | DKV_SET(REPAIRING) | PENDING)) {
-        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE,
-                      "some replicas lack the newest value, and too few of them could be updated");
+        end_unrepaired(replica, at, q);
     }
 }
 

@@ -161,6 +161,26 @@ static void so_does_a_reader_while_a_replica_is_dead(void) {
     }
 }
 
+/* The third replica has missed a change, and must store it before it answers. Its link to the owner
+ * is cut. */
+static void so_does_a_replica_that_brings_itself_up_to_date(void) {
+    begin("RPUSH K a%d");
+    memset(parks[owner][third], true, sizeof parks[owner][third]);
+    memset(parks[third][owner], true, sizeof parks[third][owner]);
+    park(second, third, DKV_MSG_APPLY, true);
+    park(third, second, DKV_MSG_FETCH_PAGES, true);
+    advance(3000);
+    CHECK(run(owner, DKV_OP_COMMAND, "RPUSH K b%d").number == ITEMS + ITEMS);
+    const answer *a = send(third, DKV_OP_QUERY, "LINDEX K 200");
+    advance(300);
+    CHECK(!a->times && run(owner, DKV_OP_COMMAND, "DEL K; RPUSH K c%d").number == 1);
+    advance(300);
+    park(third, second, DKV_MSG_FETCH_PAGES, false);
+    release_parked();
+    CHECK(is(result_of(a), "c200"));
+    teardown();
+}
+
 /* As an import does, gives a node that has missed the last change its result in the flat form. */
 static void import_list(int i, dkv_version version, int items) {
     dkv_value flat = {0};
@@ -319,6 +339,7 @@ static const check_test tests[] = {
     CHECK_TEST(each_run_has_the_same_time_and_random_numbers),
     CHECK_TEST(a_reader_begins_again_if_a_page_is_gone),
     CHECK_TEST(so_does_a_reader_while_a_replica_is_dead),
+    CHECK_TEST(so_does_a_replica_that_brings_itself_up_to_date),
     CHECK_TEST(a_round_builds_on_its_own_flat_form),
     CHECK_TEST(a_lock_keeps_the_pages_of_both_roots),
     CHECK_TEST(a_collection_outlasts_the_loss_of_its_stage),
