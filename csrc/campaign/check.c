@@ -371,8 +371,21 @@ static void learn_answers(dkv_check *check, const dkv_world *world) {
     check->n_open = kept;
 }
 
-/* Whether the node's clock is wrong, and the node cannot find that out: it is the only member, or
- * another clock is wrong too. */
+/* Whether the node works with its own clock, and all its links are too slow for comparing clocks.
+ */
+static bool is_too_far(const dkv_world *world, uint16_t node) {
+    const dkv_node *running = dkv_world_node(world, node);
+    bool has_link = false;
+    DKV_EACH_MEMBER(m, dkv_node_map(running)) {
+        if (m == node || dkv_node_reach(running, m) != DKV_REACH_UP) continue;
+        if (dkv_node_peer_activity(running, m).clock_known) return false;
+        has_link = true;
+    }
+    return has_link && dkv_world_follows_clock(world, node);
+}
+
+/* Whether the node's clock is wrong, and the node cannot find that out: it is the only member, it
+ * is too far from the others, or another clock is wrong too. */
 static bool is_misled(const dkv_world *world, uint16_t node) {
     const dkv_node *running = dkv_world_node(world, node);
     if (!running || llabs(dkv_world_condition(world, node).clock_ms) <= DKV_DRIFT_MAX_MS)
@@ -380,7 +393,7 @@ static bool is_misled(const dkv_world *world, uint16_t node) {
     const dkv_cluster_map *map = dkv_node_map(running);
     unsigned others = 0;
     DKV_EACH_MEMBER(m, map) others += m != node && !map->members[m].lost;
-    return !others || dkv_world_most_clocks_off(world) > 1;
+    return !others || dkv_world_most_clocks_off(world) > 1 || is_too_far(world, node);
 }
 
 static void learn_clocks(dkv_check *check, const dkv_world *world) {

@@ -6,6 +6,12 @@
 
 #define FULL_BYTES 65536u
 
+bool dkv_world_follows_clock(const dkv_world *world, uint16_t node) {
+    const dkv_sim_node *sn = &world->nodes[node];
+    uint64_t wall_ms = dkv_sim_true_ms(world->now) + (uint64_t)sn->skew_ms;
+    return dkv_node_time(sn->node, world->now + sn->origin_ns, wall_ms) == wall_ms;
+}
+
 dkv_sim_condition dkv_world_condition(const dkv_world *world, uint16_t node) {
     const dkv_sim_node *sn = &world->nodes[node];
     return (dkv_sim_condition){.clock_ms = sn->skew_ms,

@@ -373,6 +373,9 @@ typedef struct dkv_sim_condition {
 
 dkv_sim_condition dkv_world_condition(const dkv_world *world, uint16_t node);
 
+/* Whether a running node works with its machine's wall clock, and not with a corrected time. */
+bool dkv_world_follows_clock(const dkv_world *world, uint16_t node);
+
 typedef enum dkv_sim_fault { DKV_SIM_WORKS, DKV_SIM_SLOW, DKV_SIM_FAILS } dkv_sim_fault;
 
 /* The state of a node's process, disk and firewall now. It also FAILS if a process has died or was
