@@ -118,6 +118,7 @@
     X(RENAME_ROOT_ONLY)     /* RENAME and COPY leave the pages with the former key */              \
     X(SCAN_BY_PLACE)        /* the cursor of a scan is a place, which removals shift */            \
     X(CUT_TOO_EARLY)        /* collections are cut into pages below feature level 3 */             \
+    X(COMMIT_PAST_LIMIT)    /* the other commands of a request go on after a limit */              \
     X(KEEP_HALF_CHANGE)     /* a command whose result is too large leaves half of its change */    \
     X(KEEP_EMPTY)           /* a collection without items stays */                                 \
     X(RENEW_OLD_COPY)       /* an old copy replaces the newer value of its key */                  \

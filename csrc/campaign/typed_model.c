@@ -18,7 +18,7 @@ void dkv_typed_note(char text[DKV_TYPED_TEXT_MAX], dkv_answer answer) {
 
 typedef struct run {
     dkv_typed_state key;
-    bool has_changed;
+    bool has_changed, is_at_limit;
     dkv_typed_effect effect;
     char answers[DKV_TYPED_TEXT_MAX];
 } run;
@@ -90,6 +90,7 @@ static void run_hash(run *r, dkv_typed_command c) {
         if (!items[0] && !items[1]) drop(r);
     } else if (c.verb == DKV_DO_HSET_TOO_MUCH) {
         say(r, DKV_ANSWER_ERROR, "", 0);
+        r->is_at_limit = true;
     }
     for (unsigned i = 0; c.verb == DKV_DO_HGETALL && i < 2; i++) {
         if (items[i]) say(r, DKV_ANSWER_BYTES, i ? "b" : "a", 1);
@@ -144,6 +145,7 @@ dkv_typed_effect dkv_typed_apply(const dkv_typed_op *op, bool has_answers, bool 
     run r = {.key = *key, .effect = DKV_TYPED_KEEPS_END};
     if (!is_present) empty(&r.key);
     for (unsigned i = 0; i < op->n; i++) run_one(&r, op->commands[i]);
+    if (r.is_at_limit && op->n > 1) return DKV_TYPED_MISFIT; /* it must be refused as a whole */
     /* One without answers and without effect needs no place. */
     if (has_answers ? strcmp(r.answers, op->answers) != 0 : !r.has_changed) return DKV_TYPED_MISFIT;
     if (!r.has_changed) return DKV_TYPED_KEEPS_END;

@@ -83,6 +83,7 @@ static bool ends_at_limit(const dkv_request *asked, bool is_last, size_t answer_
                           dkv_answers *answers) {
     bool is_first = !answer_at;
     bool goes_on = asked->op != DKV_OP_COMMAND || (is_last && (is_first || asked->may_stop));
+    goes_on |= DKV_PLANTED(COMMIT_PAST_LIMIT);
     answers->is_at_limit = !goes_on && (is_first || !asked->may_stop);
     if (!goes_on && !answers->is_at_limit) answers->encoded.len = answer_at;
     return !goes_on;

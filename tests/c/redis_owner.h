@@ -15,7 +15,7 @@
 #include "value/request.h"
 
 #define OWNER_KEYS_MAX 2048u
-#define OWNER_WAITING_MAX 512u
+#define OWNER_WAITING_MAX 1280u
 #define OWNER_NOW_MS UINT64_C(1800000000000)
 
 typedef struct owner_key {

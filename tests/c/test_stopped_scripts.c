@@ -61,10 +61,21 @@ static bool ends_with_error(const answer *a, const char *text) {
 #define CPU_ERROR "the script exceeds the limit of 1,000 ms of CPU time, so it changes nothing"
 
 static void a_stopped_script_runs_once(void) {
-    for (size_t i = 0; i < 4; i++) {
+    for (size_t i = 0; i < 2; i++) {
         begin_with_scripts(0);
-        CHECK(ends_with_error(eval(ops[i % 2], i / 2 ? "INCR" : NULL, ENDLESS), "ERR " CPU_ERROR));
-        CHECK(looks == LOOKS_PER_RUN && finds(B, "x", i / 2 ? "2" : "1"));
+        CHECK(ends_with_error(eval(ops[i], NULL, ENDLESS), "ERR " CPU_ERROR));
+        CHECK(looks == LOOKS_PER_RUN && finds(B, "x", "1"));
+        teardown();
+    }
+}
+
+static void it_fails_the_other_commands_of_its_request(void) {
+    for (size_t i = 0; i < 2; i++) {
+        begin_with_scripts(0);
+        const answer *a = await(eval(ops[i], "INCR", ENDLESS));
+        CHECK(a->err == DKV_ERR_INVALID && a->outcome == DKV_OUTCOME_NOT_APPLIED);
+        CHECK(!a->is_too_large && !strcmp(last_detail, CPU_ERROR));
+        CHECK(looks == LOOKS_PER_RUN && finds(B, "x", "1"));
         teardown();
     }
 }
@@ -136,8 +147,11 @@ static void it_runs_again_on_other_values(void) {
 }
 
 static const check_test tests[] = {
-    CHECK_TEST(a_stopped_script_runs_once),      CHECK_TEST(so_does_one_at_another_limit),
-    CHECK_TEST(its_error_outlasts_the_deadline), CHECK_TEST(so_does_the_error_about_too_much_work),
+    CHECK_TEST(a_stopped_script_runs_once),
+    CHECK_TEST(it_fails_the_other_commands_of_its_request),
+    CHECK_TEST(so_does_one_at_another_limit),
+    CHECK_TEST(its_error_outlasts_the_deadline),
+    CHECK_TEST(so_does_the_error_about_too_much_work),
     CHECK_TEST(it_runs_again_on_other_values),
 };
 

@@ -593,8 +593,8 @@ static void a_script_that_is_stopped_leaves_the_new_pages_before_it(void) {
     begin(64);
     fill('h', 100, 5);
     COMMAND("HSET h 7 first");
-    COMMAND("EVAL redis.call('hset','h',7,'second')_local_s='x'_while_1_do_s=s..s_end 1 h");
-    run();
+    COMMAND("EVAL redis.call('hset','h',7,'second')_redis.call('keys','*') 1 h");
+    run(); /* it lacks a listing */
     CHECK(inspect_key(0, 0)->pages && dkv_slice_eq(RUN("HGET h 7").bytes, dkv_slice_of("first")));
 }
 

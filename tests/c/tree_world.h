@@ -109,6 +109,7 @@ static inline dkv_answer tree_world_run(tree_world *w, dkv_slice commands) {
         dkv_pages_begin_run(&pages);
         w->rand = first;
         w->answers.encoded.len = 0;
+        w->answers.is_at_limit = false;
         dkv_keyspace keyspace = {.copies = copies, .n = TREE_KEYS};
         dkv_lack lack = {0};
         dkv_context context = {.now_ms = 1700000000000,

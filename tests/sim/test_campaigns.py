@@ -83,6 +83,9 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
                 # Its session repeats the script as a transaction.
                 assert operation.kind == "command"
                 continue
+            if operation.error == "INVALID" and len(operation.value) > 1 << 20:
+                assert operation.outcome == "not applied"  # an item that is too large
+                continue
             assert operation.error in (*decided, "DEADLINE", "UNAVAILABLE", "BUSY")
             done += operation.error in decided
             operations += 1

@@ -148,6 +148,7 @@ PLANTS = {
     "REPAIR_IN_DATABASE_0": Plant("REUSED_VERSION INVENTED_VALUE", "partition", 13),
     "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 124),
     "QUERY_ONE_REPLICA": Plant("NOT_LINEAR", "partition", 204),
+    "COMMIT_PAST_LIMIT": Plant("NOT_LINEAR", "", 4),
     "KEEP_HALF_CHANGE": Plant("NOT_LINEAR", "", 12),
     "REVIVE_ITEMS": Plant("NOT_LINEAR", "", 12),
     "KEEP_EMPTY": Plant("NOT_LINEAR", "", 4),
