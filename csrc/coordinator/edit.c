@@ -77,16 +77,13 @@ static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const
 
 /* ---- commands ---- */
 
-/* A command has met a limit (value/request.h); its answer begins at `answer_at`. Returns whether
- * the request ends here. answers->is_at_limit remains set only if it fails. */
-static bool ends_at_limit(const dkv_request *asked, bool is_last, size_t answer_at,
-                          dkv_answers *answers) {
-    bool is_first = !answer_at;
-    bool goes_on = asked->op != DKV_OP_COMMAND || (is_last && (is_first || asked->may_stop));
-    goes_on |= DKV_PLANTED(COMMIT_PAST_LIMIT);
-    answers->is_at_limit = !goes_on && (is_first || !asked->may_stop);
-    if (!goes_on && !answers->is_at_limit) answers->encoded.len = answer_at;
-    return !goes_on;
+/* What a request does after a command has met a limit (value/request.h). */
+typedef enum sequel { GOES_ON, STOPS_BEFORE, FAILS } sequel;
+
+static sequel after_limit(const dkv_request *asked, bool is_first, bool is_last) {
+    if (asked->op != DKV_OP_COMMAND || DKV_PLANTED(COMMIT_PAST_LIMIT)) return GOES_ON;
+    if (is_last && (is_first || asked->may_stop)) return GOES_ON;
+    return asked->may_stop && !is_first ? STOPS_BEFORE : FAILS;
 }
 
 static int run_list(const dkv_context *context, const dkv_request *asked, uint64_t earlier_work,
@@ -105,7 +102,10 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
             answers->encoded.len = before;
             break;
         }
-        stops = answers->is_at_limit && ends_at_limit(asked, !list.len, before, answers);
+        sequel next = answers->is_at_limit ? after_limit(asked, !before, !list.len) : GOES_ON;
+        answers->is_at_limit = next == FAILS;
+        if (next == STOPS_BEFORE) answers->encoded.len = before;
+        stops = next != GOES_ON;
         if (stops) break;
         stops = asked->may_stop && (earlier_work + value->work > DKV_EDIT_TURN_WORK ||
                                     answers->encoded.len > STOP_ANSWERS_BYTES);
