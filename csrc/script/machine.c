@@ -43,12 +43,20 @@ void dkv_machine_stop_at_limit(dkv_machine *machine, uint64_t limit, const char 
                      dkv_count_text(limit, count), unit);
 }
 
+#define CODE_MAX 16 /* bytes of the first word of an error */
+#define HAS_CHANGED_NOTHING "the script has changed nothing:"
+
 void dkv_machine_stop_for(dkv_machine *machine, dkv_slice error) {
     machine->run.is_at_limit = true;
-    const uint8_t *space = memchr(error.data, ' ', error.len);
-    int len = (int)error.len, code_len = space ? (int)(space - error.data) : len;
-    dkv_machine_stop(machine, "%.*s the script has changed nothing:%.*s", code_len,
-                     (const char *)error.data, len - code_len, (const char *)error.data + code_len);
+    char text[sizeof machine->why];
+    size_t len = error.len < sizeof text ? error.len : sizeof text - 1;
+    for (size_t i = 0; i < len; i++) { /* a client may have chosen these bytes */
+        text[i] = (char)(error.data[i] < ' ' || error.data[i] > '~' ? '?' : error.data[i]);
+    }
+    text[len] = 0;
+    int code_len = (int)strcspn(text, " ");
+    if (code_len > CODE_MAX) dkv_machine_stop(machine, "ERR " HAS_CHANGED_NOTHING " %s", text);
+    dkv_machine_stop(machine, "%.*s " HAS_CHANGED_NOTHING "%s", code_len, text, text + code_len);
 }
 
 void dkv_machine_stop_without_memory(dkv_machine *machine) {
