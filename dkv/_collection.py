@@ -203,7 +203,7 @@ class AsyncCollection(Generic[Item]):
             result = change(items)
             if items == list(former):
                 return True, result
-            # A command that fails does not stop the others, so DEL alone would remain.
+            # At a node of 0.3.0, DEL alone would remain after a command that is too large.
             if _encoding.size(items) > _encoding.VALUE_MAX:
                 raise InvalidArgumentError(
                     f"key {key_text(self._key)}: {_REWRITES}", outcome="not applied"

@@ -37,7 +37,8 @@ typedef struct dkv_run {
     int error_line;
     dkv_slice listings; /* see value/listings.h */
     bool needs_listing;
-    bool is_at_limit; /* the machine has stopped for that reason */
+    bool lacks_command; /* Redis allows its latest command in scripts, but dkv does not */
+    bool is_at_limit;   /* the machine has stopped for that reason */
 } dkv_run;
 
 typedef struct dkv_machine {

@@ -124,8 +124,8 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
 }
 
 #define AS_IN_REDIS "ERR This Redis command is not allowed from script"
-#define NOT_IN_DKV \
-    "ERR dkv does not allow this command in a script: send it before or after the script"
+static const char NOT_IN_DKV[] =
+    "ERR dkv does not allow this command in a script: send it before or after the script";
 
 /* A command that has no row in value/table.c. It has a function or a refusal. */
 typedef struct keyless {
@@ -220,6 +220,7 @@ static bool push_result(lua_State *lua) {
     dkv_args args;
     const char *error = read_args(lua, machine, &args);
     if (!error) error = run_command(machine, args);
+    machine->run.lacks_command = error == NOT_IN_DKV;
     if (error) add_bytes(machine, DKV_ANSWER_ERROR, dkv_slice_of(error));
     if (machine->answers.lacks_memory) dkv_machine_stop_without_memory(machine);
     dkv_slice list = dkv_buf_slice(&machine->answers.encoded);

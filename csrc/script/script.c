@@ -108,7 +108,12 @@ static void execute(dkv_machine *machine, dkv_args args, size_t n_keys, dkv_answ
     set_array(lua, "ARGV", args.at + 3 + n_keys, args.n - 3 - n_keys);
     lua_pushcfunction(lua, note_line);
     lua_insert(lua, 1);
-    if (lua_pcall(lua, 0, 1, 1) != 0) describe_error(lua, args.at[1]);
+    if (lua_pcall(lua, 0, 1, 1) != 0) {
+        describe_error(lua, args.at[1]);
+        /* A script may probe for a command. But if it fails for lack of one, its writes go too. */
+        if (machine->run.lacks_command && dkv_lua_push_field(lua, "err", LUA_TSTRING))
+            dkv_machine_stop_for(machine, dkv_lua_bytes(lua, -1));
+    }
     dkv_lua_pop_answer(lua, answers);
 }
 

@@ -14,8 +14,8 @@ typedef struct options {
 static dkv_slice read_pattern(dkv_call *call, size_t at) {
     dkv_slice pattern = call->arg[at];
     if (pattern.len && memchr(pattern.data, '*', pattern.len))
-        dkv_fail(call,
-                 "ERR dkv does not sort by other keys: BY and GET take no pattern with a star");
+        dkv_fail_limit(
+            call, "ERR dkv does not sort by other keys: BY and GET take no pattern with a star");
     return pattern;
 }
 

@@ -19,6 +19,7 @@ LIMITS = {
     "key": (["SET", "k" * 1025, "v"], "1,024 bytes"),
     "time to live": (["EXPIRE", "text", 10**10], "100 years"),
     "group": (["XGROUP", "CREATE", "log", "g" * 1025, "$", "MKSTREAM"], "1,024 bytes"),
+    "SORT": (["SORT", "set", "BY", "weight:*"], "does not sort by other keys"),
     "LCS": (["LCS", "text", "text"], "too long for LCS"),
 }
 each_limit = pytest.mark.parametrize(("command", "cause"), LIMITS.values(), ids=LIMITS)
@@ -81,6 +82,12 @@ def test_a_script_changes_nothing_if_it_cannot_publish(client):
     script = "redis.call('lpop', KEYS[1]) redis.pcall('publish', ARGV[1], 'result')"
     with pytest.raises(redis.ResponseError, match="1,024 bytes"):
         client.eval(script, 1, "list", "c" * 1025)
+
+
+def test_a_script_may_probe_for_a_command_but_changes_nothing_if_it_needs_one(client):
+    assert client.eval("return redis.pcall('dbsize').err and 1", 0) == 1
+    with pytest.raises(redis.ResponseError, match=r"has changed nothing: .*does not allow"):
+        client.eval("redis.call('lpop', KEYS[1]) redis.call('dbsize')", 1, "list")
 
 
 def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client):
