@@ -31,6 +31,8 @@ void dkv_round_answer(dkv_replica *replica, const dkv_moment *at, write_request 
             if (!(round->votes >> i & 1)) seen.progress[i] = FAILED;
         }
         reply.holding = dkv_replica_names(&seen, CONFIRMED);
+        /* The votes are for another record than the write with this version. */
+        if (u->err && w->asked.condition == DKV_IF_WRITTEN) reply.holding.n = 0;
         /* WAIT of Redis counts these copies, but only of writes. */
         if (!err && w->asked.awaits_all && !u->has_changed) reply.holding.n = 0;
         bool is_awaited = w->asked.awaits_all && u->has_changed;

@@ -567,6 +567,20 @@ static void tombstone_of_an_expired_value_counts(void) {
     teardown();
 }
 
+/* The replicas have voted for another record, so the answer must not name them as holders. */
+static void nobody_holds_a_write_that_a_majority_lacks(void) {
+    setup_replicas();
+    dkv_version version = {dkv_hlc_of_ms(wall_ms(owner)), 1};
+    const answer *a = ask(owner, &(dkv_request){.op = DKV_OP_DELETE,
+                                                .condition = DKV_IF_WRITTEN,
+                                                .if_version = version,
+                                                .key = dkv_slice_of(KEY)});
+    ADVANCE_UNTIL(a->times);
+    CHECK(a->outcome == DKV_OUTCOME_UNKNOWN && !dkv_version_cmp(a->version, version));
+    CHECK(!a->holding);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(one_write_of_an_absent_key_succeeds),
     CHECK_TEST(version_fits_only_once),
@@ -593,6 +607,7 @@ static const check_test tests[] = {
     CHECK_TEST(slow_write_is_not_sent_again),
     CHECK_TEST(write_that_was_given_up_does_not_join),
     CHECK_TEST(replaced_put_keeps_its_version),
+    CHECK_TEST(nobody_holds_a_write_that_a_majority_lacks),
 };
 
 CHECK_MAIN(tests)
