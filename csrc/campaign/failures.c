@@ -17,7 +17,8 @@ static bool has_recovered(const dkv_failures *f, const dkv_world *world, uint16_
         if (other == node || f->faulty_ns[other] >= f->looked_ns) continue;
         if (is_taken_for_dead(world, other, node)) return false;
     }
-    return status.in_sync && status.caught_up;
+    return status.in_sync && status.caught_up &&
+           !dkv_store_is_almost_full(dkv_node_store(dkv_world_node(world, node)));
 }
 
 /* It has found damage on its disk, or does not know tickets. */

@@ -1,6 +1,7 @@
 /* Which nodes and links of a world have failed, and when. A failure begins with a fault that the
- * world has injected. It lasts until the nodes have recovered: a node is in sync and has caught up,
- * and no other one takes it for dead. A change of the cluster is no failure. */
+ * world has injected. It lasts until the nodes have recovered: a node is in sync, has caught up and
+ * has noticed that its disk has room, and no other one takes it for dead. A change of the cluster
+ * is no failure. */
 #ifndef DKV_CAMPAIGN_FAILURES_H
 #define DKV_CAMPAIGN_FAILURES_H
 
