@@ -294,10 +294,17 @@ int dkv_map_recover(const dkv_cluster_map *map, const dkv_cluster_map *wanted,
     return err == DKV_ERR_INVALID ? DKV_ERR_PRECONDITION : err;
 }
 
+/* Whether the member counts among those of `read`, a former map. After a change has turned around,
+ * that map has members that it let leave. */
+static bool was_member(const dkv_cluster_map *map, const dkv_cluster_map *read, uint16_t member) {
+    if (member >= read->n_numbers || !read->members[member].id) return false;
+    return !read->members[member].leaves || !dkv_has(map->feature_level, DKV_FEATURE_SAME_VOTERS);
+}
+
 /* Whether a member of `read` is not lost. */
 static bool has_any(const dkv_cluster_map *map, const dkv_cluster_map *read) {
     DKV_EACH_MEMBER(m, read) {
-        if (!map->members[m].lost) return true;
+        if (was_member(map, read, m) && !map->members[m].lost) return true;
     }
     return false;
 }
@@ -306,6 +313,6 @@ bool dkv_map_is_voter(const dkv_cluster_map *map, uint16_t member) {
     const dkv_cluster_map *read = dkv_map_for_reads(map);
     if (map->members[member].lost) return false;
     if (read != map && !has_any(map, read)) read = map;
-    if (read != map) return member < read->n_numbers && read->members[member].id;
+    if (read != map) return was_member(map, read, member);
     return !map->members[member].leaves;
 }

@@ -102,6 +102,24 @@ static void cancelled_change_ends_with_the_former_members(void) {
     dkv_cluster_map_del(map);
 }
 
+/* A majority that could cancel the change can also go on. */
+static void cancellation_keeps_the_voters(void) {
+    for (uint8_t level = 3; level <= 4; level++) {
+        dkv_cluster_map *map = new_map(3, 3), *back;
+        map->feature_level = level;
+        replace(&map, begun(map, "n9", "n1"));
+        while (map->move != DKV_MOVE_LEAVES) advance(&map);
+        CHECK(dkv_map_cancel(map, &back) == DKV_OK);
+        for (uint16_t m = 1; m < 4; m++) {
+            CHECK(dkv_map_is_voter(map, m) && dkv_map_is_voter(back, m));
+        }
+        CHECK(!dkv_map_is_voter(map, 0));
+        CHECK(dkv_map_is_voter(back, 0) == (level == 3)); /* as the nodes of 0.3.0 count */
+        dkv_cluster_map_del(back);
+        dkv_cluster_map_del(map);
+    }
+}
+
 static void second_change_waits_for_the_first(void) {
     dkv_cluster_map *map = new_map(3, 2), *out;
     replace(&map, begun(map, "n4", NULL));
@@ -255,6 +273,7 @@ static void fair_shares_respect_weights_and_zones(void) {
 static const check_test tests[] = {
     CHECK_TEST(members_keep_their_numbers),
     CHECK_TEST(cancelled_change_ends_with_the_former_members),
+    CHECK_TEST(cancellation_keeps_the_voters),
     CHECK_TEST(second_change_waits_for_the_first),
     CHECK_TEST(recovery_leaves_the_lost_members_out),
     CHECK_TEST(recoveries_from_one_map_have_different_epochs),
