@@ -207,17 +207,20 @@ static uint64_t find_replaced(const dkv_world *world, const key_facts *key, dkv_
 }
 
 /* Whether the tombstone may be the proposal of a delete that has lost its round. The delete was
- * then refused for the sake of a later record. A proposal that a majority has had has won. The
- * check may miss that between two looks; the search for an order still checks the effect. */
+ * then refused for the sake of a later record, or its next try was refused after a trace had shown
+ * the loss (coordinator/doubt.h). A proposal that a majority has had has won. The check may miss
+ * that between two looks; the search for an order still checks the effect. */
 static bool is_lost_proposal(const dkv_world *world, const key_facts *key,
                              const seen_version *seen) {
     if (!dkv_version_is_ballot(seen->version) || seen->had_majority) return false;
     for (size_t i = 0; i < key->ops.n; i++) {
         const dkv_sim_op *op = dkv_world_op(world, key->ops.at[i]);
-        if (op->request.op == DKV_OP_DELETE && op->invoked_ns <= seen_by(world, seen) &&
-            op->result.err == DKV_ERR_CONDITION &&
+        if (op->request.op != DKV_OP_DELETE || op->invoked_ns > seen_by(world, seen)) continue;
+        if (op->result.err == DKV_ERR_CONDITION &&
             dkv_version_cmp(op->result.version, seen->version) > 0)
             return true;
+        bool was_running = op->answered_ns >= seen_by(world, seen);
+        if (key->has_updates && was_running && op->result.err == DKV_ERR_UNAVAILABLE) return true;
     }
     return false;
 }

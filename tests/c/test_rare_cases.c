@@ -822,9 +822,9 @@ static void only_a_request_that_needs_a_node_or_link_has_time_for_its_relapse(vo
 /* ---- tombstones of refused deletes ---- */
 
 /* The check sees the tombstone of a conditional delete on node 0, and on `n_others` more. Then the
- * recorded answer is changed, as if a later round had won. Returns whether the check accepts the
- * tombstone. */
-static bool may_be_refused(unsigned n_others) {
+ * recorded answer is changed to `err`, as if a later round had won. `is_late`: it comes after the
+ * check has seen the tombstone. Returns whether the check accepts the tombstone. */
+static bool may_be_refused(unsigned n_others, int err, bool is_late) {
     begin(3, 0, 3);
     dkv_request request = {.op = DKV_OP_PUT, .key = dkv_slice_of(DKV_UPDATES_PREFIX "0")};
     request.value = dkv_slice_of("1");
@@ -839,10 +839,12 @@ static bool may_be_refused(unsigned n_others) {
     CHECK(dkv_world_run_for(world, 100 * MS) == DKV_OK);
     for (uint16_t node = 2; node > n_others; node--) dkv_world_kill(world, node);
     advance(50);
-    result->err = DKV_ERR_CONDITION;
+    result->err = err;
     result->outcome = DKV_OUTCOME_NOT_APPLIED;
     result->version.hlc += dkv_hlc_of_ms(1);
     key_facts *key = dkv_map_get(&judge->keys, dkv_request_hash(&request).token);
+    dkv_sim_op *op = (dkv_sim_op *)dkv_world_op(world, key->ops.at[key->ops.n - 1]);
+    if (is_late) op->answered_ns = dkv_world_now(world);
     dkv_violation violation;
     bool may = dkv_check_tombstone(judge, world, key, dkv_check_seen(judge, version), &violation);
     CHECK(may || violation.rule == DKV_RULE_FALSE_DELETION);
@@ -851,8 +853,11 @@ static bool may_be_refused(unsigned n_others) {
 }
 
 static void a_refused_delete_explains_only_a_tombstone_that_no_majority_had(void) {
-    CHECK(may_be_refused(0));
-    CHECK(!may_be_refused(1));
+    CHECK(may_be_refused(0, DKV_ERR_CONDITION, false));
+    CHECK(!may_be_refused(1, DKV_ERR_CONDITION, false));
+    CHECK(may_be_refused(0, DKV_ERR_UNAVAILABLE, true));
+    CHECK(!may_be_refused(0, DKV_ERR_UNAVAILABLE, false));
+    CHECK(!may_be_refused(1, DKV_ERR_UNAVAILABLE, true));
 }
 
 /* ---- keys whose replicas are lost members ---- */
