@@ -146,7 +146,7 @@ PLANTS = {
     "STARVE_FULL_INDEX": Plant("NOT_CONVERGED", "capacity", 11, "holds nothing"),
     "REPAIR_WITHOUT_TYPE": Plant("REUSED_VERSION NOT_LINEAR", "partition", 22),
     "REPAIR_IN_DATABASE_0": Plant("REUSED_VERSION INVENTED_VALUE", "partition", 13),
-    "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 124),
+    "RENEW_WITHOUT_TYPE": Plant("NOT_LINEAR", "partition", 276),
     "QUERY_ONE_REPLICA": Plant("NOT_LINEAR", "partition", 204),
     "COMMIT_PAST_LIMIT": Plant("NOT_LINEAR", "", 4),
     "KEEP_HALF_CHANGE": Plant("NOT_LINEAR", "", 12),
