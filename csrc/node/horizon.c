@@ -302,6 +302,18 @@ static bool make_members(dkv_node *node) {
     return horizon->members != NULL;
 }
 
+/* Only a majority can move the horizon. So a minority closes no new time: its few clocks may all be
+ * ahead, and the others would not follow when they are back. */
+static bool may_propose(dkv_node *node, const dkv_moment *at) {
+    const dkv_cluster_map *map = dkv_map_of(node);
+    unsigned n = 1;
+    if (node->horizon.proposed == node->trust.closed || DKV_PLANTED(CLOSE_IN_MINORITY)) return true;
+    DKV_EACH_MEMBER(m, map) {
+        n += m != node->placement->self && dkv_peers_want(node->peers, at, m) != DKV_REACH_DOWN;
+    }
+    return 2 * n > map->n_members;
+}
+
 static void drive(dkv_node *node, const dkv_moment *at) {
     dkv_horizon *horizon = &node->horizon;
     const dkv_cluster_map *map = dkv_map_of(node);
@@ -322,11 +334,12 @@ static void drive(dkv_node *node, const dkv_moment *at) {
         return;
     }
     horizon->is_wanted = true;
+    wake_at(node, at->now_ns + pause_of(node));
+    if (!may_propose(node, at)) return;
     DKV_EACH_MEMBER(m, map) {
         if (m == node->placement->self || has_finished(horizon, m)) continue;
         ask(node, at, m, horizon->proposed, false);
     }
-    wake_at(node, at->now_ns + pause_of(node));
 }
 
 /* ---- events ---- */

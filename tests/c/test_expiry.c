@@ -724,6 +724,24 @@ static void unusable_ends_are_refused(void) {
     CHECK(dkv_request_check(&put, why) == DKV_ERR_INVALID && strstr(why, "end of the key"));
 }
 
+/* Two of five nodes run, and both clocks are hours ahead. Afterwards all nodes take writes. */
+static void a_minority_with_fast_clocks_closes_no_time(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    setup(5, 5);
+    advance(1000);
+    CHECK(put_ttl(0, KEY, 1, DKV_LEVEL_ALL)->err == DKV_OK);
+    for (int i = 2; i < 5; i++) kill(i);
+    for (int i = 0; i < 2; i++) nodes[i].skew_ms = 3 * HOUR_MS;
+    advance(2000);
+    skip(10 * TTL_MS);
+    advance(20000);
+    for (int i = 0; i < 2; i++) start_with_clock(i, 0);
+    for (int i = 2; i < 5; i++) start(i);
+    advance(3000);
+    for (int i = 4; i >= 0; i--) CHECK(put_ttl(i, "new", 0, DKV_LEVEL_ALL)->err == DKV_OK);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_key_ends_at_its_time),
     CHECK_TEST(a_wrong_clock_does_not_matter),
@@ -738,6 +756,7 @@ static const check_test tests[] = {
     CHECK_TEST(no_key_ends_early_by_one_of_two_clocks),
     CHECK_TEST(a_clock_before_the_horizon_is_wrong),
     CHECK_TEST(a_clock_before_a_record_is_wrong),
+    CHECK_TEST(a_minority_with_fast_clocks_closes_no_time),
     CHECK_TEST(a_lock_by_one_of_two_clocks_ends_on_time),
     CHECK_TEST(a_clock_that_is_a_little_slow_justifies_no_fast_one),
     CHECK_TEST(an_old_lock_does_not_wait_for_a_slow_clock),
