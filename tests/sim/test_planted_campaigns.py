@@ -134,9 +134,7 @@ PLANTS = {
     "KEEP_OVER_MAP": Plant("KEEPS_SNAPSHOT", None, 27, "with a new map"),
     "WITNESS_OUT_OF_SYNC": Plant("WRONG_SNAPSHOT", "wipe", 2507, "the snapshot of"),
     "READ_ONE_WITNESS": Plant("WRONG_SNAPSHOT", None, 75, "the snapshot of"),
-    "IGNORE_LONE_COMMIT": Plant(
-        "WRONG_SNAPSHOT", "one_way kill partition", 1195, "the snapshot of"
-    ),
+    "IGNORE_LONE_COMMIT": Plant("WRONG_SNAPSHOT", "one_way slow_disk", 75, "the snapshot of"),
     "GUESS_DECISION": Plant("WRONG_SNAPSHOT", "", 459, "the snapshot of"),
     "LIVE_DECISION": Plant("WRONG_SNAPSHOT", None, 27, "the snapshot of"),
     "PREFER_COMMIT": Plant("WRONG_SNAPSHOT", "", 571, "the snapshot of"),
