@@ -293,6 +293,7 @@
     X(WALK_NEWEST)          /* a sweep walks a later record than that of its mark */               \
     X(SWEEP_UNSYNCED)       /* dead pages leave the disk before the newer root is durable */       \
     X(KEEP_ORPHANS)         /* the pages of a deleted key are not swept */                         \
+    X(SWEEP_LATE)           /* a full store sweeps no more often than any other */                 \
     X(KEEP_EXPIRED_PAGES)   /* the pages of an expired key wait for merge to notice its root */    \
     X(REUSE_IDS)            /* each start of a node counts page ids from 1 */                      \
     X(PAGES_IN_DIGEST)      /* digests count pages */                                              \

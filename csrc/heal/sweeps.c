@@ -32,6 +32,8 @@ typedef struct dkv_sweeps {
     marking *markings[MARKINGS_MAX];
     unsigned n_markings;
     int64_t rests_until_ns;
+    int64_t urged_ns;  /* when a lack of room has last made all sweeps due (rule 7) */
+    dkv_intake intake; /* of the store at that time */
 } dkv_sweeps;
 
 static dkv_anchors *anchors_of(const dkv_replica *replica) {
@@ -39,8 +41,7 @@ static dkv_anchors *anchors_of(const dkv_replica *replica) {
 }
 
 static bool lacks_room(const dkv_replica *replica) {
-    const dkv_store *store = replica->options.store;
-    return dkv_store_index_is_full(store) || dkv_store_is_almost_full(store);
+    return dkv_store_lacks_room(replica->options.store);
 }
 
 static int64_t usual_delay_ns(const dkv_replica *replica) {
@@ -49,8 +50,9 @@ static int64_t usual_delay_ns(const dkv_replica *replica) {
 
 /* Rule 2. A busy key makes a hundred thousand dead pages in a second. */
 static int64_t delay_ns(const dkv_replica *replica) {
-    bool hurries = lacks_room(replica) || dkv_store_index_is_half_full(replica->options.store);
-    return usual_delay_ns(replica) / (hurries ? 10 : 1);
+    if (lacks_room(replica)) return usual_delay_ns(replica) / 100;
+    return usual_delay_ns(replica) /
+           (dkv_store_index_is_half_full(replica->options.store) ? 10 : 1);
 }
 
 static bool is_in_sync(const dkv_replica *replica, uint64_t token) {
@@ -93,13 +95,14 @@ static int64_t expiry_due_ns(const dkv_replica *replica, const dkv_moment *at,
     return at->now_ns + dkv_ns_of_ms(left_ms < day_ms ? left_ms : day_ms);
 }
 
-/* Rule 3. */
+/* Rules 3 and 7. */
 static int64_t due_ns_of(const dkv_replica *replica, const dkv_moment *at,
                          const dkv_anchor *anchor) {
     const dkv_anchor_sweep *s = &anchor->sweep;
     int64_t expiry_ns = expiry_due_ns(replica, at, anchor);
     if (!s->swept_ns) return at->now_ns;
     if (!s->has_changed) return expiry_ns;
+    if (s->swept_ns < replica->sweeps->urged_ns && lacks_room(replica)) return at->now_ns;
     bool has_changed_much = anchor->n_pages > s->kept_pages + s->kept_pages / 2 ||
                             anchor->items <= s->kept_items - s->kept_items / 4;
     if (anchor->has_hole || has_changed_much) return s->swept_ns + usual_delay_ns(replica) / 10;
@@ -138,6 +141,26 @@ static void plan(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor)
     } else {
         set_timer(replica, anchor, INT64_MAX);
         dkv_anchors_remove(anchors_of(replica), anchor);
+    }
+}
+
+/* Rule 7. */
+static int64_t urge_due_ns(const dkv_replica *replica) {
+    const dkv_sweeps *sweeps = replica->sweeps;
+    if (!anchors_of(replica)->by_token.len || !lacks_room(replica) || DKV_PLANTED(SWEEP_LATE))
+        return INT64_MAX;
+    bool is_urgent = dkv_store_has_taken_much(replica->options.store, sweeps->intake);
+    return sweeps->urged_ns + (is_urgent ? delay_ns(replica) : usual_delay_ns(replica));
+}
+
+static void urge(dkv_replica *replica, const dkv_moment *at) {
+    dkv_anchors *anchors = anchors_of(replica);
+    replica->sweeps->urged_ns = at->now_ns;
+    replica->sweeps->intake = dkv_store_intake(replica->options.store);
+    for (size_t i = 0; i < anchors->by_token.cap; i++) {
+        dkv_anchor *anchor = anchors->by_token.slots[i].value;
+        if (anchor && (anchor->sweep.has_changed || anchor->sweep.phase == REMOVES))
+            dkv_anchors_touch(anchors, anchor);
     }
 }
 
@@ -311,13 +334,15 @@ int64_t dkv_sweeps_next_timer(const dkv_replica *replica) {
     if (replica->is_stopping) return INT64_MAX;
     if (anchors_of(replica)->changed) return sweeps->rests_until_ns;
     if (sweeps->n_markings == MARKINGS_MAX) return INT64_MAX;
-    int64_t due_ns = dkv_timers_next(&sweeps->timers);
+    int64_t due_ns = dkv_timers_next(&sweeps->timers), urge_ns = urge_due_ns(replica);
+    if (urge_ns < due_ns) due_ns = urge_ns;
     return due_ns > sweeps->rests_until_ns ? due_ns : sweeps->rests_until_ns;
 }
 
 void dkv_sweeps_tick(dkv_replica *replica, const dkv_moment *at) {
     dkv_sweeps *sweeps = replica->sweeps;
     if (at->now_ns < dkv_sweeps_next_timer(replica)) return;
+    if (at->now_ns >= urge_due_ns(replica)) urge(replica, at);
     uint64_t cost = 0;
     dkv_anchor *anchor;
     for (; cost < STEP_COST / 2 && (anchor = dkv_anchors_next_changed(anchors_of(replica)));

@@ -5,8 +5,8 @@
  * 1. A sweep of a token takes a new mark, and walks the records that the token has at that moment
  *    (walk.h). Later records consist of these pages and of marked ones.
  * 2. DKV_SWEEP_MS later it removes all pages with another mark. The delay only saves work: a reader
- *    or another replica that needs such a page afterwards turns to a newer root. So it is much
- *    shorter if the disk is almost full, or the index half full.
+ *    or another replica that needs such a page afterwards turns to a newer root. So it is a
+ *    tenth of that if the index is half full, and a hundredth if the store lacks room.
  * 3. A sweep begins after a start, when the pages have grown by half, and when a quarter of the
  *    items is gone. After smaller changes it waits, the longer the more pages there are.
  * 4. No sweep begins or removes pages while the token's roots wait for pages (arrivals.h), or a
@@ -17,6 +17,9 @@
  *    a hole, because equal digests say nothing about pages. At a start, all tokens outside the
  *    shares that are in sync count as having one.
  * 6. Merge would overlook a small root that has expired, so a majority is asked to delete it.
+ * 7. A store that lacks room sweeps all tokens that have changed whenever it has taken in an eighth
+ *    of its reserve, and after DKV_SWEEP_MS at the latest. So a queue can be worked off within that
+ *    reserve, and dead pages of a quiet key do not keep the store full.
  *
  * The phases of an anchor, and the functions that change them:
  *

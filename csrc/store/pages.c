@@ -6,6 +6,10 @@
 #include "store/store_impl.h"
 
 #define LEAF_ENTRIES 64u
+/* The disk's reserve is half a unit (space.h). That of the index has about one entry for each 256
+ * bytes of its limit, or more (index_limit.c). */
+#define MUCH_OF_UNIT 16u
+#define MUCH_OF_INDEX 2048u
 
 dkv_anchors *dkv_store_anchors(dkv_store *store) {
     return &store->anchors;
@@ -174,6 +178,23 @@ int dkv_store_read_page_now(const dkv_store *store, uint64_t token, uint64_t id,
 }
 
 /* ---- marks, holes and dead pages ---- */
+
+bool dkv_store_lacks_room(const dkv_store *store) {
+    return dkv_store_index_is_full(store) || dkv_store_is_almost_full(store);
+}
+
+dkv_intake dkv_store_intake(const dkv_store *store) {
+    return (dkv_intake){store->append.appended - store->merge.merged_bytes,
+                        dkv_store_index_entries(store) + store->swept_pages};
+}
+
+bool dkv_store_has_taken_much(const dkv_store *store, dkv_intake since) {
+    dkv_intake now = dkv_store_intake(store);
+    return (now.bytes > since.bytes + store->space.unit_bytes / MUCH_OF_UNIT &&
+            dkv_store_is_almost_full(store)) ||
+           (now.entries > since.entries + store->index_max_bytes / MUCH_OF_INDEX &&
+            dkv_store_index_is_full(store));
+}
 
 bool dkv_store_mark_page(dkv_store *store, dkv_anchor *anchor, uint64_t id) {
     dkv_index_entry entry;

@@ -84,6 +84,20 @@ int dkv_store_read_page_now(const dkv_store *store, uint64_t token, uint64_t id,
 
 /* ---- marks, holes and dead pages ---- */
 
+/* Whether the disk or the index refuses new values, or soon will. */
+bool dkv_store_lacks_room(const dkv_store *store);
+
+/* What a store has taken in so far, without the copies of merge. Only differences mean anything. */
+typedef struct dkv_intake {
+    uint64_t bytes;   /* of the log */
+    uint64_t entries; /* of the index, including the pages that were swept since */
+} dkv_intake;
+
+dkv_intake dkv_store_intake(const dkv_store *store);
+
+/* Whether a disk or an index that lacks room has taken in an eighth of its reserve since then. */
+bool dkv_store_has_taken_much(const dkv_store *store, dkv_intake since);
+
 /* Marks a page whose children are marked. False if the store lacks it. */
 bool dkv_store_mark_page(dkv_store *store, dkv_anchor *anchor, uint64_t id);
 

@@ -395,6 +395,32 @@ static void sweeps_free_only_dead_pages(void) {
     teardown();
 }
 
+/* Each round replaces a few pages, which alone would not be worth a sweep. */
+static void a_full_store_sweeps_within_its_reserve(void) {
+    begin();
+    advance(4 * SWEEP_MS);
+    uint64_t live = live_pages(owner);
+    dkv_store_limit_index(store_of(third), 36 * live);
+    for (unsigned i = 0; i < 40; i++) {
+        set(i * 37 % FIELDS, 1, "again");
+        advance(10);
+        CHECK(dkv_store_lacks_room(store_of(third)) && status_of(third).store.pages <= live + 12);
+    }
+    teardown();
+}
+
+static void a_store_that_gets_full_sweeps_its_quiet_keys(void) {
+    begin();
+    advance(4 * SWEEP_MS);
+    set(7, 1, "again");
+    advance(20);
+    CHECK(status_of(third).store.pages > live_pages(third));
+    dkv_store_limit_index(store_of(third), 1);
+    advance(SWEEP_MS / 10);
+    CHECK(status_of(third).store.pages == live_pages(third));
+    teardown();
+}
+
 static void the_pages_of_a_deleted_key_go(void) {
     begin();
     advance(4 * SWEEP_MS);
@@ -472,6 +498,8 @@ static const check_test tests[] = {
     CHECK_TEST(a_time_that_closes_during_a_walk_refuses_the_root),
     CHECK_TEST(a_held_root_ends_with_its_link),
     CHECK_TEST(sweeps_free_only_dead_pages),
+    CHECK_TEST(a_full_store_sweeps_within_its_reserve),
+    CHECK_TEST(a_store_that_gets_full_sweeps_its_quiet_keys),
     CHECK_TEST(the_pages_of_a_deleted_key_go),
     CHECK_TEST(the_pages_of_an_expired_key_go),
     CHECK_TEST(a_damaged_page_is_fetched_again),

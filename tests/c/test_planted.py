@@ -166,6 +166,8 @@ pytestmark = pytest.mark.release
         ("OMIT_PREVIOUS", "test_pages", "a_round_whose_pages_go_ahead_names_its_base"),
         ("LEAVE_NEW_UNMARKED", "test_pages", "sweeps_free_only_dead_pages"),
         ("WALK_NEWEST", "test_pages", "sweeps_free_only_dead_pages"),
+        ("SWEEP_LATE", "test_pages", "a_full_store_sweeps_within_its_reserve"),
+        ("SWEEP_LATE", "test_pages", "a_store_that_gets_full_sweeps_its_quiet_keys"),
         ("KEEP_ORPHANS", "test_pages", "the_pages_of_a_deleted_key_go"),
         ("KEEP_EXPIRED_PAGES", "test_pages", "the_pages_of_an_expired_key_go"),
         ("SYNC_WITH_HOLE", "test_pages", "a_damaged_page_is_fetched_again"),
