@@ -294,6 +294,17 @@
     X(SWEEP_UNSYNCED)       /* dead pages leave the disk before the newer root is durable */       \
     X(KEEP_ORPHANS)         /* the pages of a deleted key are not swept */                         \
     X(SWEEP_LATE)           /* a full store sweeps no more often than any other */                 \
+    X(HOLD_SWEEPS)          /* no sweep begins while roots wait for pages */                       \
+    X(SWEEP_AWAITED)        /* a sweep removes the pages of a root that waits */                   \
+    X(SWEEP_NEWCOMERS)      /* a sweep removes pages that have come since it began */              \
+    X(MARK_INCOMPLETE)      /* a survey marks a page although a leaf below is missing */           \
+    X(DROP_LATE_PAGES)      /* a walk that a sweep interrupts drops the pages in flight */         \
+    X(FORGET_WHEN_FULL)     /* a root does not wait for room */                                    \
+    X(KEEP_ROOTLESS)        /* a full store keeps pages for a repair that cannot begin */          \
+    X(HOLE_STOPS_SWEEP)     /* a token with a hole is never swept */                               \
+    X(WALK_IN_NO_RESERVE)   /* a full store neither mends nor takes a smaller root */              \
+    X(WALK_IN_RESERVE)      /* a new collection uses up the reserve of a full store */             \
+    X(REFUSE_SMALLER)       /* a full disk fetches no value that replaces a larger one */          \
     X(KEEP_EXPIRED_PAGES)   /* the pages of an expired key wait for merge to notice its root */    \
     X(REUSE_IDS)            /* each start of a node counts page ids from 1 */                      \
     X(PAGES_IN_DIGEST)      /* digests count pages */                                              \

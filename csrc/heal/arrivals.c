@@ -2,9 +2,11 @@
 
 #include <stdlib.h>
 
+#include "heal/internal.h"
 #include "heal/walk.h"
-#include "replica/state.h"
 #include "store/pages.h"
+
+#define LOOK_MS 100u /* between two looks for room */
 
 typedef struct held {
     struct held *next;
@@ -26,6 +28,8 @@ typedef struct line {
     dkv_walk *walk;            /* NULL: none runs */
     dkv_version walked;        /* of its root */
     int64_t walked_ns;         /* when it began */
+    bool uses_reserve;         /* rule 7 */
+    int64_t full_until_ns;     /* rule 8: the line ends then, unless there is room; 0: there was */
     struct line *next, **link; /* in dkv_arrivals.waiting; `link` is NULL otherwise */
 } line;
 
@@ -169,13 +173,34 @@ static void walk_ended(dkv_replica *replica, const dkv_moment *at, void *user, i
     replica->arrivals->n_walks--;
     bool has_newer = l->first && dkv_version_cmp(version_of(newest_of(l)), l->walked) > 0;
     if (err == DKV_ERR_NOT_FOUND) err = has_newer ? DKV_ERR_BUSY : DKV_ERR_UNAVAILABLE;
-    if (err && err != DKV_ERR_CANCELLED) fail(replica, at, l, l->walked, err);
+    bool is_full =
+        (err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY) && !dkv_heal_has_room(replica->heal);
+    if (is_full && !l->uses_reserve && !DKV_PLANTED(FORGET_WHEN_FULL)) {
+        if (!l->full_until_ns) l->full_until_ns = at->now_ns + dkv_ns_of_ms(DKV_ROOM_MS);
+        for (held *h = l->first; h; h = h->next) {
+            if (dkv_version_cmp(version_of(h), l->walked) <= 0) answer(replica, at, h, err);
+        }
+    } else if (err && err != DKV_ERR_CANCELLED) {
+        fail(replica, at, l, l->walked, err);
+    }
     go_on(replica, at, l);
+}
+
+/* Rule 7. */
+static bool may_use_reserve(const line *l, const held *h) {
+    const dkv_record *root = record_of(&h->message);
+    return (h->resume && h->message.is_awaited) ||
+           dkv_roots_items(root->type, root->value) <= l->anchor->items;
 }
 
 static int begin_walk(dkv_replica *replica, const dkv_moment *at, line *l, const held *h) {
     dkv_walk *walk;
-    dkv_walk_options options = {l->anchor, true, (uint16_t)(h->peer + 1), walk_ended, l};
+    dkv_walk_options options = {.anchor = l->anchor,
+                                .kind = DKV_WALK_FETCH,
+                                .uses_reserve = may_use_reserve(l, h),
+                                .first = (uint16_t)(h->peer + 1),
+                                .ended = walk_ended,
+                                .user = l};
     if (replica->is_stopping) return DKV_ERR_BUSY;
     int err = dkv_walk_new(replica, &options, &walk);
     if (err) return err;
@@ -188,6 +213,7 @@ static int begin_walk(dkv_replica *replica, const dkv_moment *at, line *l, const
     stop_waiting(replica->arrivals, l);
     replica->arrivals->n_walks++;
     l->walk = walk;
+    l->uses_reserve = options.uses_reserve;
     l->walked = version_of(h);
     l->walked_ns = at->now_ns;
     return DKV_OK;
@@ -213,16 +239,28 @@ static void resume_whole(dkv_replica *replica, const dkv_moment *at, line *l) {
     }
 }
 
+/* Rule 8. A root that has not been tried gets its walk all the same. */
+static bool awaits_room(dkv_replica *replica, const dkv_moment *at, line *l) {
+    if (l->full_until_ns && dkv_heal_has_room(replica->heal)) l->full_until_ns = 0;
+    if (!l->full_until_ns || l->walk || !l->first || l->first->resume ||
+        dkv_version_cmp(version_of(l->first), l->walked) > 0)
+        return false;
+    if (at->now_ns < l->full_until_ns && !l->first->next) return true;
+    drop(replica->arrivals, l, &l->first);
+    return false;
+}
+
 /* Does what is due. May free the line. */
 static void go_on(dkv_replica *replica, const dkv_moment *at, line *l) {
     dkv_arrivals *all = replica->arrivals;
     resume_whole(replica, at, l);
     expire(replica, at, l);
-    while (l->first && !l->walk && (all->n_walks < DKV_WALKS_MAX || urgent_until(l))) {
+    bool rests = awaits_room(replica, at, l);
+    while (!rests && l->first && !l->walk && (all->n_walks < DKV_WALKS_MAX || urgent_until(l))) {
         int err = begin_walk(replica, at, l, l->first);
         if (err) fail(replica, at, l, version_of(l->first), err);
     }
-    int64_t due_ns = INT64_MAX;
+    int64_t due_ns = rests ? at->now_ns + dkv_ns_of_ms(LOOK_MS) : INT64_MAX;
     for (const held *h = l->first; h; h = h->next) {
         if (h->resume && h->until_ns < due_ns) due_ns = h->until_ns;
     }
@@ -232,6 +270,8 @@ static void go_on(dkv_replica *replica, const dkv_moment *at, line *l) {
         line_del(replica, dkv_map_remove(&all->lines, l->anchor->token));
     } else if (l->walk) {
         dkv_walk_hurry(l->walk, urgent_until(l));
+    } else if (rests) {
+        stop_waiting(all, l);
     } else if (!l->link) {
         l->next = NULL;
         l->link = all->waiting_end;
@@ -299,6 +339,11 @@ int dkv_arrivals_hold(dkv_replica *replica, const dkv_moment *at, dkv_link link,
     replica->arrivals->bytes += h->bytes;
     dkv_replica_task_wake(replica, &l->task, at->now_ns);
     return DKV_OK;
+}
+
+const dkv_record *dkv_arrivals_newest(const dkv_replica *replica, uint64_t token) {
+    const line *l = replica->arrivals ? dkv_map_get(&replica->arrivals->lines, token) : NULL;
+    return l && l->first ? record_of(&newest_of(l)->message) : NULL;
 }
 
 uint32_t dkv_arrivals_count(const dkv_replica *replica) {

@@ -15,13 +15,20 @@
  *    catches up with a busy key.
  * 4. Meanwhile the replica counts as behind for this token (catch_up.c), so it leaves the
  *    key's updates to another one.
- * 5. At most DKV_WALKS_MAX walks run for which no request waits. */
+ * 5. At most DKV_WALKS_MAX walks run for which no request waits.
+ * 6. Most pages that those rounds bring die before the walk ends. So sweeps go on (sweeps.h), and
+ *    keep what the newest root reaches. Each one interrupts the walk, which then begins again.
+ * 7. On a full store, a walk may use the reserve if a request needs its root, or if that root has
+ *    no more items than the stored one: only the root frees the pages of its predecessor.
+ * 8. If any other walk finds no room, its messages fail. But the newest root stays for up to
+ *    DKV_ROOM_MS, so that sweeps make room without removing what the walk has fetched. */
 #ifndef DKV_HEAL_ARRIVALS_H
 #define DKV_HEAL_ARRIVALS_H
 
 #include "replica/replica.h"
 
 #define DKV_HELD_MS 5000u
+#define DKV_ROOM_MS 15000u
 #define DKV_HELD_MAX 256u              /* messages for one token */
 #define DKV_HELD_BYTES_MAX (16u << 20) /* of all messages */
 #define DKV_WALKS_MAX 32u
@@ -40,6 +47,9 @@ int dkv_arrivals_bring_pages(dkv_replica *replica, const dkv_message *apply);
 
 /* Stores the pages in a PAGES, as far as there is room. A walk would fetch the others. */
 void dkv_arrivals_take_pages(dkv_replica *replica, const dkv_page_batch *batch);
+
+/* The newest root of the token that waits for pages, or NULL. Borrows until the next event. */
+const dkv_record *dkv_arrivals_newest(const dkv_replica *replica, uint64_t token);
 
 /* The number of tokens whose roots wait for pages. */
 uint32_t dkv_arrivals_count(const dkv_replica *replica);

@@ -257,3 +257,8 @@ bool dkv_heal_is_full(const dkv_heal *heal) {
     const dkv_store *store = heal->replica->options.store;
     return dkv_store_admits(store, DKV_KIND_VALUE, 0) == DKV_ERR_NO_SPACE;
 }
+
+bool dkv_heal_has_room(const dkv_heal *heal) {
+    return !dkv_heal_is_full(heal) &&
+           dkv_store_has_reserve(heal->replica->options.store, DKV_RESERVE_REPAIR);
+}

@@ -331,9 +331,9 @@ static void try_repair(dkv_heal *heal, const dkv_moment *at, uint16_t peer) {
     }
 }
 
-/* When the disk has space again, this node soon fetches the values that it had to leave out. */
+/* When it has room again, this node soon fetches the records that it had to leave out. */
 static void check_space(dkv_heal *heal, const dkv_moment *at) {
-    bool is_full = dkv_heal_is_full(heal);
+    bool is_full = !dkv_heal_has_room(heal);
     int64_t soon_ns = at->now_ns + dkv_ns_of_ms(DKV_HEAL_RETRY_MS);
     for (uint16_t i = 0; heal->was_full && !is_full && i < heal->map->n_numbers; i++) {
         heal_peer *p = &heal->peers[i];
@@ -390,7 +390,7 @@ void dkv_heal_tick(dkv_heal *heal, const dkv_moment *at) {
 
 int64_t dkv_heal_next_timer(const dkv_heal *heal) {
     if (!is_active(heal)) return INT64_MAX;
-    return heal->was_full && !dkv_heal_is_full(heal) ? 0 : heal->next_ns;
+    return heal->was_full && dkv_heal_has_room(heal) ? 0 : heal->next_ns;
 }
 
 /* ---- status ---- */

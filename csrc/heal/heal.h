@@ -36,7 +36,8 @@
  *    or by a peer with which it compares, the limit is low, and so is the speed of all
  *    repairs together (replica/speed.h). But see rule 4 of catch_up.c.
  * 5. No value is transferred to a node whose disk is full, because that would use up the space that
- *    deletions need. Tombstones are. A node with a full index fetches new keys into its reserve.
+ *    deletions need. Tombstones are, and the node fetches values that replace larger ones. A node
+ *    with a full index fetches new keys into its reserve.
  * 6. After a repair has transferred a record, this node compares the share with the other replicas.
  *    But a *fresh* record, which is younger than DKV_HEAL_FRESH_MS, is probably a write in flight,
  *    and with a hot key each comparison would find another one. So that comparison waits for up to

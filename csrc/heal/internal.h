@@ -4,7 +4,7 @@
  * - heal.c: decides when a repair runs
  * - missed.c: lets others heal a peer that cannot be reached
  * - repair.c: works with one peer
- * - arrivals.c, sweeps.c, and then walk.c: fetch and free the pages of large collections
+ * - sweeps.c, arrivals.c, and then walk.c: fetch and free the pages of large collections
  * - horizon.c: judges records of keys whose deletion was forgotten
  * - differences.c: knows what may differ
  * - catch_up.c: knows where this node may have missed writes */
@@ -91,7 +91,7 @@ struct dkv_heal {
     uint32_t n_hints, n_dirty, n_repairs;
     bool stopped;
     bool has_settled;       /* no node works under an earlier map any more */
-    bool was_full;          /* this node's disk, at the last tick */
+    bool was_full;          /* this node had no room at the last tick */
     bool replacement_noted; /* all shares were marked as dirty because this store replaced another
                                one */
     int slots;              /* repairs that this tick may still start or connect for */
@@ -150,6 +150,9 @@ bool dkv_heal_has_budget(dkv_heal *heal, const dkv_moment *at);
 
 /* True if this node's store refuses new values for lack of space. */
 bool dkv_heal_is_full(const dkv_heal *heal);
+
+/* True if its disk and its index take new keys and pages from repairs. */
+bool dkv_heal_has_room(const dkv_heal *heal);
 
 /* Marks the share as dirty: it may differ from the peer's. */
 void dkv_heal_mark_dirty(dkv_heal *heal, uint16_t peer, uint32_t share);

@@ -18,7 +18,7 @@
  *    But a record that comes in a repair is one, and so travels on over several links.
  * 4. MISSED needs feature level 2.
  *
- * A repair also sends MISSED to a peer whose full index lacks keys (repair.c). */
+ * A repair also sends MISSED to a peer that lacks records and has no room (repair.c). */
 #include <string.h>
 
 #include "base/plant.h"

@@ -127,11 +127,12 @@ static void release_claim(repair *rep, uint32_t share) {
 
 static void push_share(repair *rep, uint32_t share);
 
-/* A peer with a full index must fetch new keys itself, so it must hear that it lacks some. */
+/* A full peer must fetch what it has room for itself, so it must hear that it lacks records. */
 static void note_unsent(repair *rep, const dkv_moment *at, uint32_t share) {
     dkv_peers *peers = replica_of(rep)->options.peers;
     dkv_heal_mark_unsent(rep->heal, rep->peer, share);
-    if (dkv_peers_write_err(peers, rep->peer) != DKV_ERR_NO_MEMORY) return;
+    int err = dkv_peers_write_err(peers, rep->peer);
+    if (err != DKV_ERR_NO_MEMORY && err != DKV_ERR_NO_SPACE) return;
     if (!dkv_has(dkv_peers_feature_level(peers), DKV_FEATURE_CATCHING_UP)) return;
     uint64_t token = rep->heal->shares->all[share].last;
     dkv_message message = {.kind = DKV_MSG_MISSED, .missed = {rep->peer, 1, &token}};
@@ -614,10 +615,18 @@ static bool may_be_forgotten(const repair *rep, const transfer *t) {
            dkv_horizon_is_old(replica_of(rep), t->hash.token, own.version);
 }
 
+/* Whether the value that this node would fetch may need less space than its own record. For a root,
+ * rule 7 of arrivals.h decides. */
+static bool may_free_space(const repair *rep, const transfer *t) {
+    dkv_store_entry own;
+    return t->fetch && dkv_store_peek(store_of(rep), t->hash, &own) == DKV_OK &&
+           (own.names_pages || t->len_bytes < own.len_bytes) && !DKV_PLANTED(REFUSE_SMALLER);
+}
+
 /* True if the receiver has no room for the record. The disk space that it has left is for writes
- * that have started, and for deletions: tombstones are transferred nevertheless. A full index
- * fetches new keys into its reserve. It is not sent any, because only the node itself knows what is
- * left. */
+ * that have started, and for deletions: tombstones are transferred nevertheless. A full disk also
+ * fetches values that free space, and a full index new keys into its reserve. It is not sent any,
+ * because only the node itself knows what it has. */
 static bool receiver_is_full(const repair *rep, const transfer *t) {
     const dkv_replica *replica = replica_of(rep);
     int err = t->fetch ? dkv_replica_write_err(replica)
@@ -625,7 +634,7 @@ static bool receiver_is_full(const repair *rep, const transfer *t) {
     bool takes_keys = t->fetch && !DKV_PLANTED(STARVE_FULL_INDEX)
                           ? dkv_store_has_reserve(store_of(rep), DKV_RESERVE_REPAIR)
                           : err != DKV_ERR_NO_MEMORY;
-    if (err == DKV_ERR_NO_SPACE && t->is_value) return true;
+    if (err == DKV_ERR_NO_SPACE && t->is_value) return !may_free_space(rep, t);
     return !takes_keys && t->is_new && !may_be_forgotten(rep, t);
 }
 

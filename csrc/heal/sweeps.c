@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/owner.h"
+#include "heal/arrivals.h"
 #include "heal/internal.h"
 #include "heal/walk.h"
 #include "store/pages.h"
@@ -103,8 +104,9 @@ static int64_t due_ns_of(const dkv_replica *replica, const dkv_moment *at,
     if (!s->swept_ns) return at->now_ns;
     if (!s->has_changed) return expiry_ns;
     if (s->swept_ns < replica->sweeps->urged_ns && lacks_room(replica)) return at->now_ns;
+    bool is_arriving = anchor->walks && !s->kept_items;
     bool has_changed_much = anchor->n_pages > s->kept_pages + s->kept_pages / 2 ||
-                            anchor->items <= s->kept_items - s->kept_items / 4;
+                            (!is_arriving && anchor->items <= s->kept_items - s->kept_items / 4);
     if (anchor->has_hole || has_changed_much) return s->swept_ns + usual_delay_ns(replica) / 10;
     int64_t rest_ns = usual_delay_ns(replica) * (int64_t)(1 + anchor->n_pages / PATIENT_PAGES);
     if (lacks_room(replica)) rest_ns = usual_delay_ns(replica) / 10 + rest_ns / 1000;
@@ -114,7 +116,19 @@ static int64_t due_ns_of(const dkv_replica *replica, const dkv_moment *at,
 
 /* Rule 4. Whatever holds the anchor touches it at its end. */
 static bool is_held(const dkv_anchor *anchor) {
-    return !anchor->has_hole && (anchor->walks || (anchor->stages && !DKV_PLANTED(SWEEP_STAGED)));
+    return (anchor->stages && !DKV_PLANTED(SWEEP_STAGED)) ||
+           (anchor->walks && DKV_PLANTED(HOLD_SWEEPS));
+}
+
+/* Rule 5. */
+static bool must_mend(const dkv_replica *replica, const dkv_anchor *anchor) {
+    bool makes_room = anchor->sweep.has_failed_to_mend && lacks_room(replica) && !is_held(anchor);
+    return anchor->has_hole && (!makes_room || DKV_PLANTED(HOLE_STOPS_SWEEP));
+}
+
+/* A hole has voided the marks of the last sweep. */
+static bool is_outdated(const dkv_anchor *anchor) {
+    return anchor->mark != anchor->sweep.mark;
 }
 
 static bool is_needed(const dkv_replica *replica, const dkv_anchor *anchor) {
@@ -131,13 +145,15 @@ static bool is_needed(const dkv_replica *replica, const dkv_anchor *anchor) {
 /* Sets the timer of an anchor that has changed, or whose phase has. May free it. */
 static void plan(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor) {
     dkv_anchor_sweep *s = &anchor->sweep;
-    if (s->phase == REMOVES && anchor->has_hole) s->phase = RESTS;
+    if (s->phase == REMOVES && is_outdated(anchor)) s->phase = RESTS;
     if (s->phase == MARKS) return;
     if (s->phase == REMOVES) {
         int64_t latest_ns = at->now_ns + delay_ns(replica);
         if (!s->timer.place || s->timer.at_ns > latest_ns) set_timer(replica, anchor, latest_ns);
     } else if (is_needed(replica, anchor)) {
-        set_timer(replica, anchor, is_held(anchor) ? INT64_MAX : due_ns_of(replica, at, anchor));
+        int64_t due_ns = due_ns_of(replica, at, anchor);
+        if (anchor->walks && due_ns < s->yields_until_ns) due_ns = s->yields_until_ns;
+        set_timer(replica, anchor, is_held(anchor) && !anchor->has_hole ? INT64_MAX : due_ns);
     } else {
         set_timer(replica, anchor, INT64_MAX);
         dkv_anchors_remove(anchors_of(replica), anchor);
@@ -198,9 +214,10 @@ static void marked(dkv_replica *replica, const dkv_moment *at, void *user, int e
     if (err == DKV_ERR_NOT_FOUND && mends && !DKV_PLANTED(NEVER_GIVE_UP)) give_up(replica, at, m);
     if (err == DKV_ERR_NOT_FOUND && !mends) dkv_store_note_hole(replica->options.store, anchor);
     marking_del(replica, m);
-    s->has_changed |= err || mends;
-    s->phase = !err && !mends && anchor->n_marked < anchor->n_pages ? REMOVES : RESTS;
-    s->kept_pages = err || mends ? 0 : anchor->n_marked;
+    s->has_changed |= err || anchor->has_hole;
+    s->phase = !err && !mends && anchor->n_kept < anchor->n_pages ? REMOVES : RESTS;
+    s->kept_pages = err || mends ? 0 : anchor->n_kept;
+    s->has_failed_to_mend = err && mends;
     s->next_id = 0;
     if (err) s->swept_ns = at->now_ns;
     if (!err && mends) {
@@ -240,7 +257,9 @@ static int add_root(dkv_replica *replica, const dkv_moment *at, marking *m,
     if (err) return err;
     uint64_t end_ms = dkv_end_ms(record->expires_ms);
     anchor->sweep.kept_items = dkv_roots_items(record->type, record->value);
-    if (!anchor->items && !anchor->is_listed && !anchor->sweep.has_changed) { /* a start */
+    dkv_store_entry newest;
+    if (!anchor->items && !dkv_store_peek(replica->options.store, read.hash, &newest) &&
+        dkv_version_cmp(newest.version, read.version) == 0) { /* a start */
         anchor->items = anchor->sweep.kept_items;
         anchor->end_ms = end_ms;
     }
@@ -273,33 +292,59 @@ static void record_read(dkv_replica *replica, const dkv_moment *at, task *t,
 static const dkv_task_kind marking_kind = {.stored = record_read};
 
 /* Rule 4. */
-static bool may_be_repaired(const dkv_replica *replica, uint64_t token) {
+static bool may_be_repaired(const dkv_replica *replica, const dkv_anchor *anchor) {
     dkv_store_entry entry;
+    uint64_t token = anchor->token;
     const dkv_shares *shares = replica->options.trust->shares;
     int64_t share = dkv_shares_find(shares, token);
+    if (anchor->walks || (lacks_room(replica) && !DKV_PLANTED(KEEP_ROOTLESS))) return false;
     return share >= 0 && shares->all[share].n > 1 && !is_in_sync(replica, token) &&
            !next_record(replica, token, &(dkv_key_hash){token, 0}, &entry);
 }
 
+/* Rule 4: when a sweep that is due may begin. */
+static int64_t earliest_ns(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor) {
+    dkv_anchor_sweep *s = &anchor->sweep;
+    if (is_held(anchor) || may_be_repaired(replica, anchor))
+        return at->now_ns + usual_delay_ns(replica);
+    if (!anchor->walks) return at->now_ns;
+    int64_t yield_ns = dkv_ns_of_ms(DKV_SWEEP_YIELD_MS) / (lacks_room(replica) ? 10 : 1);
+    if (!s->yields_until_ns) s->yields_until_ns = at->now_ns + yield_ns;
+    return s->yields_until_ns;
+}
+
+/* Gives the marking its walk, with the root that waits. NO_MEMORY. */
+static int make_walk(dkv_replica *replica, marking *m) {
+    dkv_anchor *anchor = m->anchor;
+    const dkv_record *awaited = m->mends ? NULL : dkv_arrivals_newest(replica, anchor->token);
+    dkv_walk_options options = {.anchor = anchor, .uses_reserve = true, .ended = marked, .user = m};
+    if (awaited || anchor->has_hole) options.kind = m->mends ? DKV_WALK_FETCH : DKV_WALK_SURVEY;
+    int err = dkv_walk_new(replica, &options, &m->walk);
+    return err || !awaited || DKV_PLANTED(SWEEP_AWAITED) ? err : dkv_walk_add(m->walk, awaited);
+}
+
 static void begin(dkv_replica *replica, const dkv_moment *at, dkv_anchor *anchor) {
     dkv_anchor_sweep *s = &anchor->sweep;
-    bool waits = is_held(anchor) || (!anchor->has_hole && may_be_repaired(replica, anchor->token));
+    bool mends = must_mend(replica, anchor);
+    int64_t begin_ns = mends ? at->now_ns : earliest_ns(replica, at, anchor);
+    bool waits = begin_ns > at->now_ns;
     marking *m = waits ? NULL : calloc(1, sizeof *m);
     if (!m) {
-        set_timer(replica, anchor, at->now_ns + usual_delay_ns(replica));
+        set_timer(replica, anchor, waits ? begin_ns : at->now_ns + usual_delay_ns(replica));
         return;
     }
     replica->sweeps->markings[replica->sweeps->n_markings++] = m;
     m->anchor = anchor;
-    m->mends = anchor->has_hole;
+    m->mends = mends;
     s->phase = MARKS;
     s->swept_ns = at->now_ns;
+    s->yields_until_ns = 0;
     s->has_changed = false;
     s->kept_items = 0;
-    if (!m->mends) dkv_anchor_renew_mark(anchor); /* the hole has done that */
-    dkv_walk_options options = {.anchor = anchor, .fetches = m->mends, .ended = marked, .user = m};
+    if (!mends) dkv_anchor_renew_mark(anchor); /* the hole has done that */
+    s->mark = anchor->mark;
     m->err = dkv_replica_task_add(replica, &m->task, &marking_kind);
-    if (!m->err) m->err = dkv_walk_new(replica, &options, &m->walk);
+    if (!m->err) m->err = make_walk(replica, m);
     read_records(replica, m);
     if (m->reads == 0) walk_records(replica, at, m);
 }
@@ -312,7 +357,7 @@ static void remove_some(dkv_replica *replica, const dkv_moment *at, dkv_anchor *
     dkv_anchor_sweep *s = &anchor->sweep;
     if (is_held(anchor)) {
         set_timer(replica, anchor, at->now_ns + delay_ns(replica));
-    } else if (!anchor->has_hole &&
+    } else if (!is_outdated(anchor) &&
                dkv_store_remove_unmarked(replica->options.store, anchor, &s->next_id, most)) {
         set_timer(replica, anchor, s->timer.at_ns);
     } else {

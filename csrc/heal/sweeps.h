@@ -1,21 +1,24 @@
 /* Sweeps free the pages that no record reaches any more (store/pages.h). Each store does that
- * alone: a sweep writes nothing, and asks nobody. So DEL, SET and a move cost one record at any
- * size.
+ * alone: a sweep writes nothing, and usually asks nobody. So DEL, SET and a move cost one record at
+ * any size.
  *
  * 1. A sweep of a token takes a new mark, and walks the records that the token has at that moment
  *    (walk.h). Later records consist of these pages and of marked ones.
- * 2. DKV_SWEEP_MS later it removes all pages with another mark. The delay only saves work: a reader
- *    or another replica that needs such a page afterwards turns to a newer root. So it is a
- *    tenth of that if the index is half full, and a hundredth if the store lacks room.
+ * 2. DKV_SWEEP_MS later it removes the pages that are neither marked nor spared. The delay only
+ * saves work: a reader or another replica that needs such a page afterwards turns to a newer root.
+ * So it is a tenth of that if the index is half full, and a hundredth if the store lacks room.
  * 3. A sweep begins after a start, when the pages have grown by half, and when a quarter of the
  *    items is gone. After smaller changes it waits, the longer the more pages there are.
- * 4. No sweep begins or removes pages while the token's roots wait for pages (arrivals.h), or a
- *    STAGE names them. Nor does one begin for a token without a record in a share that is not in
- *    sync: a repair may need them.
- * 5. A token with a hole is *mended* instead: the walk fetches what is missing. If no replica has
- *    a page, the record is given up like a damaged one. No share gets in sync again while there is
- *    a hole, because equal digests say nothing about pages. At a start, all tokens outside the
- *    shares that are in sync count as having one.
+ * 4. While roots of the token wait for pages (arrivals.h), a sweep that is due first lets their
+ * walk go on for DKV_SWEEP_YIELD_MS. Then it surveys the records and the newest of these roots. No
+ *    sweep begins or removes pages while a STAGE names them. Nor does one begin for a token without
+ *    any root in a share that is not in sync, because a repair may need the pages, unless the store
+ *    lacks room: then that repair could not begin.
+ * 5. A token with a hole is *mended* instead: the walk fetches what is missing, also into the
+ *    reserve. If that fails on a store that lacks room, a sweep surveys the records before the next
+ *    try. If no replica has a page, the record is given up like a damaged one. No share gets in
+ * sync again while there is a hole, because equal digests say nothing about pages. At a start, all
+ *    tokens outside the shares that are in sync count as having one.
  * 6. Merge would overlook a small root that has expired, so a majority is asked to delete it.
  * 7. A store that lacks room sweeps all tokens that have changed whenever it has taken in an eighth
  *    of its reserve, and after DKV_SWEEP_MS at the latest. So a queue can be worked off within that
@@ -26,13 +29,14 @@
  *   RESTS -> MARKS      begin
  *   MARKS -> REMOVES    marked: there are dead pages
  *   MARKS -> RESTS      marked: there are none, or the walk has failed, or it has mended
- *   REMOVES -> RESTS    remove_some: all are gone; plan: there is a hole */
+ *   REMOVES -> RESTS    remove_some: all are gone; plan: there is a new hole */
 #ifndef DKV_HEAL_SWEEPS_H
 #define DKV_HEAL_SWEEPS_H
 
 #include "replica/replica.h"
 
 #define DKV_SWEEP_MS 10000u
+#define DKV_SWEEP_YIELD_MS 1000u /* a tenth of that if the store lacks room */
 
 /* Call it when the trust knows what the store has lost. NO_MEMORY. */
 int dkv_sweeps_new(dkv_replica *replica);

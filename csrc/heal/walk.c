@@ -88,6 +88,17 @@ static bool has_failed(dkv_walk *walk) {
     return walk->err != DKV_OK;
 }
 
+static bool surveys(const dkv_walk *walk) {
+    return walk->options.kind == DKV_WALK_SURVEY;
+}
+
+/* A walk that a new mark has ended still stores the pages for which it has asked. Otherwise
+ * frequent sweeps would let no page arrive from a slow replica. */
+static bool takes_late_pages(const dkv_replica *replica, const dkv_walk *walk) {
+    return walk->options.kind == DKV_WALK_FETCH && walk->err == DKV_ERR_CANCELLED &&
+           !replica->is_stopping && !DKV_PLANTED(DROP_LATE_PAGES);
+}
+
 /* ---- marking ---- */
 
 /* A child of the page at this place has been marked. */
@@ -96,7 +107,7 @@ static void finish_child(dkv_store *store, dkv_walk *walk, uint32_t place) {
         open_page *page = &walk->open[place];
         uint32_t parent = page->parent;
         if (!dkv_store_mark_page(store, walk->options.anchor, page->id)) {
-            walk->err = DKV_ERR_CANCELLED;
+            if (!surveys(walk)) walk->err = DKV_ERR_CANCELLED;
             return;
         }
         page->parent = walk->free_place;
@@ -131,6 +142,7 @@ static void open_inner(dkv_store *store, dkv_walk *walk, visit v, dkv_slice byte
         walk->free_place = walk->open[place].parent;
     }
     walk->open[place] = (open_page){v.id, v.parent, 1};
+    if (surveys(walk)) dkv_store_spare_page(store, walk->options.anchor, v.id);
     int err = dkv_children_visit(v.height, bytes, push_child, &(parent_in){walk, place});
     if (err == DKV_ERR_NO_MEMORY) {
         walk->err = err;
@@ -146,6 +158,10 @@ static void visit_page(dkv_store *store, dkv_walk *walk, visit v) {
         finish_child(store, walk, v.parent);
         return;
     }
+    if (v.height == 0 && surveys(walk)) { /* its parent stays open */
+        if (DKV_PLANTED(MARK_INCOMPLETE)) finish_child(store, walk, v.parent);
+        return;
+    }
     dkv_slice bytes = v.height ? dkv_store_find_page(store, anchor->token, v.id) : (dkv_slice){0};
     if (bytes.len) {
         open_inner(store, walk, v, bytes);
@@ -156,28 +172,25 @@ static void visit_page(dkv_store *store, dkv_walk *walk, visit v) {
 
 /* ---- batches ---- */
 
-/* Returns false if the store has not taken the page. */
-static bool keep(dkv_replica *replica, const dkv_moment *at, dkv_walk *walk, dkv_tree_page page,
-                 bool is_leaf) {
+/* Errors as for dkv_store_add_page. */
+static int keep(dkv_replica *replica, const dkv_moment *at, const dkv_walk *walk,
+                dkv_tree_page page, bool is_leaf) {
     dkv_store *store = replica->options.store;
     uint64_t token = walk->options.anchor->token;
-    if (dkv_store_peek_page(store, token, page.id).len_bytes) return true;
+    bool uses_reserve = (walk->options.uses_reserve && !DKV_PLANTED(WALK_IN_NO_RESERVE)) ||
+                        DKV_PLANTED(WALK_IN_RESERVE);
+    if (dkv_store_peek_page(store, token, page.id).len_bytes) return DKV_OK;
     /* What is left of a full disk is for writes that have started, and for deletions. */
-    int err = dkv_heal_is_full(replica->heal)
-                  ? DKV_ERR_NO_SPACE
-                  : dkv_store_add_page(store, token, page, is_leaf, DKV_RESERVE_REPAIR);
-    if (err == DKV_ERR_BUSY) {
-        walk->rests_until_ns = at->now_ns + dkv_ns_of_ms(BUSY_MS);
-    } else {
-        walk->err = err;
-    }
-    if (err) return false;
+    if (!uses_reserve && dkv_heal_is_full(replica->heal)) return DKV_ERR_NO_SPACE;
+    int err = dkv_store_add_page(store, token, page, is_leaf,
+                                 uses_reserve ? DKV_RESERVE_STARTED : DKV_RESERVE_REPAIR);
+    if (err) return err;
     replica->counts.fetched_pages++;
     dkv_speed_note_move(&replica->speed, at->now_ns);
     if (!replica->heal->is_urgent && dkv_heal_gives_way(replica->heal, at)) {
         replica->heal->budget -= (int64_t)page.bytes.len;
     }
-    return true;
+    return DKV_OK;
 }
 
 static void page_came(dkv_replica *replica, const dkv_moment *at, task *t, dkv_tree_page page) {
@@ -185,7 +198,14 @@ static void page_came(dkv_replica *replica, const dkv_moment *at, task *t, dkv_t
     dkv_walk *walk = ((batch *)t)->walk;
     const visit *end = asked->all + asked->len;
     for (visit *v = find_first(asked, page.id); v < end && v->id == page.id; v++) {
-        if (has_failed(walk) || !keep(replica, at, walk, page, v->height == 0)) return;
+        if (has_failed(walk) && !takes_late_pages(replica, walk)) return;
+        int err = keep(replica, at, walk, page, v->height == 0);
+        if (has_failed(walk)) return;
+        if (err && !surveys(walk)) {
+            if (err == DKV_ERR_BUSY) walk->rests_until_ns = at->now_ns + dkv_ns_of_ms(BUSY_MS);
+            if (err != DKV_ERR_BUSY) walk->err = err;
+            return;
+        }
         v->has_come = true;
         if (v->height) {
             open_inner(replica->options.store, walk, *v, page.bytes);
@@ -198,9 +218,12 @@ static void page_came(dkv_replica *replica, const dkv_moment *at, task *t, dkv_t
 static void batch_ended(dkv_replica *replica, const dkv_moment *at, task *t, int err) {
     batch *b = (batch *)t;
     dkv_walk *walk = b->walk;
-    if (!has_failed(walk)) walk->err = err;
+    bool skips = err == DKV_ERR_NOT_FOUND && surveys(walk); /* the first missing page is gone */
+    if (!has_failed(walk) && !skips) walk->err = err;
     for (size_t i = 0; i < b->visits.len && !walk->err; i++) {
-        if (!b->visits.all[i].has_come) walk->err = push(&walk->stack, b->visits.all[i]);
+        if (b->visits.all[i].has_come) continue;
+        if (!skips) walk->err = push(&walk->stack, b->visits.all[i]);
+        skips = false;
     }
     dkv_replica_task_remove(replica, t);
     t->id = b->visits.len = 0;
@@ -221,9 +244,10 @@ static void send_batch(dkv_replica *replica, const dkv_moment *at, dkv_walk *wal
     walk->n_batches++;
     qsort(b->visits.all, b->visits.len, sizeof(visit), by_id);
     for (size_t i = 0; i < b->visits.len; i++) ids[i] = b->visits.all[i].id;
+    bool is_local = walk->options.kind == DKV_WALK_LOCAL;
     dkv_load load = {.owner = &b->task,
                      .token = walk->options.anchor->token,
-                     .use = walk->options.fetches ? DKV_LOAD_FOR_WALK : DKV_LOAD_FOR_SWEEP,
+                     .use = is_local ? DKV_LOAD_FOR_SWEEP : DKV_LOAD_FOR_WALK,
                      .first = walk->options.first,
                      .got = page_came,
                      .ended = batch_ended};
@@ -234,7 +258,7 @@ static void send_batch(dkv_replica *replica, const dkv_moment *at, dkv_walk *wal
 /* ---- steps ---- */
 
 static bool must_give_way(dkv_heal *heal, const dkv_moment *at, const dkv_walk *walk) {
-    if (!walk->options.fetches || at->now_ns < walk->hurries_until_ns) return false;
+    if (walk->options.kind != DKV_WALK_FETCH || at->now_ns < walk->hurries_until_ns) return false;
     return !heal->is_urgent && dkv_heal_gives_way(heal, at) && !dkv_heal_has_budget(heal, at);
 }
 
@@ -263,7 +287,8 @@ static void walk_due(dkv_replica *replica, const dkv_moment *at, task *t) {
     dkv_walk *walk = (dkv_walk *)t;
     if (replica->is_stopping) walk->err = DKV_ERR_CANCELLED;
     int64_t due_ns = step(replica, at, walk);
-    if (!has_failed(walk) && (walk->stack.len || walk->wanted.len || walk->n_batches)) {
+    if (has_failed(walk) ? walk->n_batches && takes_late_pages(replica, walk)
+                         : walk->stack.len || walk->wanted.len || walk->n_batches) {
         dkv_replica_task_wake(replica, t, due_ns);
         return;
     }

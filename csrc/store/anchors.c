@@ -49,8 +49,8 @@ void dkv_anchors_note_record(dkv_anchors *anchors, dkv_anchor *anchor, const dkv
 }
 
 void dkv_anchor_renew_mark(dkv_anchor *anchor) {
-    anchor->mark++;
-    anchor->n_marked = 0;
+    anchor->mark += 2;
+    anchor->n_kept = 0;
     anchor->vouched = (dkv_version){0};
 }
 

@@ -10,18 +10,22 @@
 typedef struct dkv_anchor_sweep {
     dkv_timer timer;
     int64_t swept_ns;                /* when the last sweep began; 0: there was none */
+    int64_t yields_until_ns;         /* the next one is due, but lets a walk go on; 0: no */
+    uint64_t mark;                   /* that the last one has taken */
     uint64_t kept_pages, kept_items; /* what it has found alive */
     uint64_t next_id;                /* it has removed the dead pages before this one */
     uint8_t phase;
     bool has_changed; /* since it began */
+    bool has_failed_to_mend;
 } dkv_anchor_sweep;
 
 /* Each token with pages, or with a record that names some, has one. */
 typedef struct dkv_anchor {
     dkv_anchor_sweep sweep;
     uint64_t token;
-    uint64_t mark; /* the current one; never 0 */
-    uint64_t n_pages, n_marked;
+    uint64_t mark; /* the current one; odd. Spared pages have the next number */
+    uint64_t n_pages;
+    uint64_t n_kept;     /* of these: marked or spared */
     uint64_t items;      /* dkv_roots_items of the latest record; 0 also if it is not known */
     uint64_t end_ms;     /* of that record; 0: none, or not known */
     dkv_version vouched; /* the record with this version would be whole, by rule 2 of pages.h */
@@ -59,7 +63,7 @@ dkv_anchor *dkv_anchors_next_changed(dkv_anchors *anchors);
 /* A key of the token has got this record, or has lost its record (NULL). */
 void dkv_anchors_note_record(dkv_anchors *anchors, dkv_anchor *anchor, const dkv_record *record);
 
-/* Takes a new mark, so that no page counts as marked. */
+/* Takes a new mark, so that no page counts as marked or spared. */
 void dkv_anchor_renew_mark(dkv_anchor *anchor);
 
 /* Sets has_hole. Each hole renews the mark. */

@@ -23,13 +23,18 @@ static bool is_marked(const dkv_anchor *anchor, const dkv_index_entry *entry) {
     return entry->version.hlc == anchor->mark;
 }
 
-static void mark(dkv_store *store, dkv_anchor *anchor, dkv_index_entry entry) {
-    if (is_marked(anchor, &entry)) return;
-    entry.version.hlc = anchor->mark;
+static bool is_kept(const dkv_anchor *anchor, const dkv_index_entry *entry) {
+    return entry->version.hlc >= anchor->mark;
+}
+
+/* Marks the page, or only spares it. */
+static void keep(dkv_store *store, dkv_anchor *anchor, dkv_index_entry entry, bool marks) {
+    if ((marks ? is_marked : is_kept)(anchor, &entry)) return;
+    anchor->n_kept += !is_kept(anchor, &entry);
+    entry.version.hlc = anchor->mark + !marks;
     int err = dkv_index_put(&store->pages, &entry);
     assert(!err && "the entry is only replaced");
     (void)err;
-    anchor->n_marked++;
 }
 
 /* ---- writing ---- */
@@ -38,19 +43,20 @@ static int add(dkv_store *store, dkv_anchor *anchor, dkv_tree_page page, bool ma
                dkv_reserve use) {
     dkv_index_entry entry = {.hash = {anchor->token, page.id}};
     if (get(store, anchor->token, page.id, &entry)) {
-        if (marks) mark(store, anchor, entry);
+        if (marks) keep(store, anchor, entry, true);
         return DKV_OK;
     }
     if (page.bytes.len == 0) return DKV_OK;
     uint32_t len = dkv_log_length(&(dkv_record){.value = page.bytes});
     int err = dkv_store_check_started(store, DKV_KIND_VALUE, len);
     if (!err && !dkv_store_has_reserve(store, use)) err = DKV_ERR_NO_MEMORY;
-    entry.version.hlc = marks ? anchor->mark : 0;
+    bool spares = !DKV_PLANTED(SWEEP_NEWCOMERS) && !DKV_PLANTED(LEAVE_NEW_UNMARKED);
+    entry.version.hlc = marks || spares ? anchor->mark + !marks : 0;
     if (!err) err = dkv_store_append_page(store, &entry, page.bytes);
     dkv_anchors_touch(&store->anchors, anchor); /* after an error, a sweep may make room */
     if (err) return err;
     anchor->n_pages++;
-    anchor->n_marked += marks;
+    anchor->n_kept += is_kept(anchor, &entry);
     dkv_merge_add_credit(&store->merge, len);
     /* Rounds soon need the pages that they have made, and walks those that are not marked yet. */
     if (caches) dkv_store_cache_appended(store, &entry);
@@ -199,14 +205,18 @@ bool dkv_store_has_taken_much(const dkv_store *store, dkv_intake since) {
 bool dkv_store_mark_page(dkv_store *store, dkv_anchor *anchor, uint64_t id) {
     dkv_index_entry entry;
     if (!get(store, anchor->token, id, &entry)) return false;
-    mark(store, anchor, entry);
+    keep(store, anchor, entry, true);
     return true;
+}
+
+void dkv_store_spare_page(dkv_store *store, dkv_anchor *anchor, uint64_t id) {
+    dkv_index_entry entry;
+    if (get(store, anchor->token, id, &entry)) keep(store, anchor, entry, false);
 }
 
 bool dkv_store_remove_unmarked(dkv_store *store, dkv_anchor *anchor, uint64_t *next_id,
                                size_t most) {
     dkv_index_entry found[LEAF_ENTRIES];
-    assert(!anchor->has_hole);
     if (*next_id == 0) store->sweep_bytes = 0;
     for (size_t seen = 0, n; seen < most; seen += n) {
         dkv_key_hash from = {anchor->token, *next_id};
@@ -214,7 +224,7 @@ bool dkv_store_remove_unmarked(dkv_store *store, dkv_anchor *anchor, uint64_t *n
         if (n == 0) return false;
         for (const dkv_index_entry *entry = found; entry < found + n; entry++) {
             if (entry->hash.token != anchor->token) return false;
-            if (!is_marked(anchor, entry)) dkv_store_remove_page(store, entry);
+            if (!is_kept(anchor, entry)) dkv_store_remove_page(store, entry);
             *next_id = entry->hash.tag + 1;
             if (*next_id == 0) return false;
         }

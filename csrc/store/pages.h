@@ -19,7 +19,9 @@
  * 6. Recovery ignores a record that names pages if it lies behind a gap in the torn tail: the gap
  *    may have been one of its pages. Then the record before it counts.
  * 7. A damaged page is a *hole* of its token. That voids the marks, and turns rule 2 off until a
- *    walk has shown that the records are whole again. */
+ *    walk has shown that the records are whole again.
+ * 8. A page that is not marked may be *spared*: that says nothing about its children, but the sweep
+ *    with the current mark leaves it. Each page is spared when it comes. */
 #ifndef DKV_STORE_PAGES_H
 #define DKV_STORE_PAGES_H
 
@@ -101,8 +103,11 @@ bool dkv_store_has_taken_much(const dkv_store *store, dkv_intake since);
 /* Marks a page whose children are marked. False if the store lacks it. */
 bool dkv_store_mark_page(dkv_store *store, dkv_anchor *anchor, uint64_t id);
 
-/* Looks at about `most` pages of the token from *next_id on, and removes those that are not marked.
- * Moves *next_id behind them. Returns false at the end. */
+/* Spares a page, unless it is marked or missing. */
+void dkv_store_spare_page(dkv_store *store, dkv_anchor *anchor, uint64_t id);
+
+/* Looks at about `most` pages of the token from *next_id on, and removes those that are neither
+ * marked nor spared. Moves *next_id behind them. Returns false at the end. */
 bool dkv_store_remove_unmarked(dkv_store *store, dkv_anchor *anchor, uint64_t *next_id,
                                size_t most);
 

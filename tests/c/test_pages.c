@@ -3,6 +3,7 @@
 #define FEATURE_LEVEL 3
 #define VALUE_BYTES 64
 #include "base/plant.h"
+#include "heal/arrivals.h"
 #include "replica_world.h"
 #include "store/pages.h"
 
@@ -483,6 +484,186 @@ static void a_root_whose_page_nobody_has_is_given_up(void) {
     teardown();
 }
 
+/* ---- little room ---- */
+
+#define MANY_FIELDS (10 * FIELDS)
+#define ENTRY_BYTES 48u
+
+static void begin_large(void) {
+    begin();
+    for (unsigned first = FIELDS; first < MANY_FIELDS; first += FIELDS) set(first, FIELDS, "first");
+    advance(4 * SWEEP_MS);
+}
+
+/* The third replica starts with an empty disk, and the pages for which it asks are parked. */
+static void replace_disk(uint64_t index_bytes) {
+    kill(third);
+    wipe(third);
+    park_all_to(third, DKV_MSG_PAGES_REPLY, true);
+    start(third);
+    dkv_store_limit_index(store_of(third), index_bytes);
+    ADVANCE_UNTIL(status_of(third).heal.collections);
+}
+
+/* Lets the third replica fetch about so many pages. */
+static void let_fetch(uint64_t pages) {
+    ADVANCE_UNTIL((release_parked(), status_of(third).heal.fetched_pages >= pages));
+}
+
+/* The disk refuses new values, but has its reserves. */
+static void fill_disk(int i) {
+    uint64_t unit_bytes = 72u << 20;
+    dkv_sim_disk_tell_space(nodes[i].disk, true);
+    dkv_sim_disk_limit(nodes[i].disk, unit_bytes / 4 * 15);
+    dkv_store_ask_space(store_of(i));
+    advance(5);
+    CHECK(status_of(i).store.full);
+}
+
+/* Rounds bring many times as many pages as the index holds, and never pause. */
+static void a_busy_collection_arrives_at_a_small_index(void) {
+    begin_large();
+    uint64_t live = live_pages(owner);
+    replace_disk(3 * live * ENTRY_BYTES);
+    for (unsigned i = 0; !status_of(third).in_sync; i++) {
+        CHECK(i < 1000);
+        set(i * 37 % FIELDS, 20, i % 2 ? "second" : "third");
+        advance(20);
+        if (i % 5 == 0) release_parked();
+        if (is_current(third)) release_pages();
+        CHECK(dkv_version_is_none(version_at(third)) || live_pages(third));
+    }
+    CHECK(status_of(third).store.swept_pages > 4 * live);
+    CHECK(are_all_whole() && status_of(third).heal.fetched_pages <= live);
+    teardown();
+}
+
+/* A sweep interrupts each walk before its pages come. */
+static void pages_arrive_between_frequent_sweeps(void) {
+    begin();
+    replace_disk(0);
+    for (unsigned i = 0; !is_current(third); i++) {
+        CHECK(i < 30);
+        dkv_anchor_renew_mark(
+            dkv_anchors_find(dkv_store_anchors(store_of(third)), key_hash().token));
+        release_parked();
+    }
+    CHECK(are_all_whole());
+    teardown();
+}
+
+/* No round comes that would show the root again. */
+static void a_walk_without_room_keeps_its_pages_for_a_while(void) {
+    begin_large();
+    uint64_t live = live_pages(owner);
+    replace_disk(0);
+    let_fetch(live / 2);
+    dkv_store_limit_index(store_of(third), 1);
+    release_pages();
+    advance(DKV_ROOM_MS / 2);
+    CHECK(!is_current(third) && status_of(third).store.pages >= live / 2);
+    dkv_store_limit_index(store_of(third), 0);
+    ADVANCE_UNTIL(is_current(third));
+    CHECK(are_all_whole() && status_of(third).heal.fetched_pages == live);
+    teardown();
+}
+
+/* The pages have come back with a start, and their key is gone. Another key needs their room. */
+static void pages_without_a_root_do_not_keep_a_new_disk_full(void) {
+    begin_large();
+    uint64_t live = live_pages(owner);
+    replace_disk(0);
+    let_fetch(live / 2);
+    kill(third);
+    CHECK(!command("DEL", NULL)->err && !put(owner, "other", "value", DKV_LEVEL_QUORUM)->err);
+    release_pages();
+    start(third);
+    dkv_store_limit_index(store_of(third), live / 8 * ENTRY_BYTES);
+    advance(5000);
+    ADVANCE_UNTIL(status_of(third).in_sync);
+    CHECK(holds(third, "other"));
+    teardown();
+}
+
+/* The reserve of the disk is for the keys that it has. */
+static void a_full_disk_takes_no_further_items(void) {
+    begin();
+    kill(third);
+    set(FIELDS, FIELDS, "more");
+    start(third);
+    fill_disk(third);
+    advance(5000);
+    CHECK(!is_current(third) && live_pages(third));
+    dkv_sim_disk_limit(nodes[third].disk, 0);
+    ADVANCE_UNTIL(is_current(third));
+    teardown();
+}
+
+/* The replica has refused these changes, so only a repair can bring them. */
+static void a_full_disk_takes_what_frees_space(void) {
+    dkv_store_entry entry;
+    begin();
+    CHECK(!put(owner, "flat", "a rather long value", DKV_LEVEL_ALL)->err);
+    fill_disk(third);
+    park_repairs(true);
+    park_all_to(third, DKV_MSG_APPLY, true);
+    for (unsigned i = 0; i < FIELDS / 2; i++) {
+        char field[8];
+        snprintf(field, sizeof field, "f%u", i);
+        CHECK(!command("HDEL", field)->err);
+    }
+    const answer *a = put(owner, "flat", "short", DKV_LEVEL_QUORUM);
+    advance(6000);
+    CHECK(a->times && !a->err);
+    for (dkv_message lost; take_parked(DKV_MSG_APPLY, &lost);) continue;
+    memset(parks, 0, sizeof parks);
+    release_parked();
+    advance(5000);
+    CHECK(are_all_whole() && status_of(third).store.pages == live_pages(third));
+    CHECK(!dkv_store_peek(store_of(third), dkv_hash_key(0, dkv_slice_of("flat")), &entry));
+    CHECK(dkv_version_cmp(entry.version, a->version) == 0);
+    teardown();
+}
+
+/* The third replica starts with a damaged page, and with many dead ones in its log. */
+static void start_with_a_hole(void) {
+    begin();
+    for (unsigned i = 0; i < 10; i++) set(0, FIELDS, i % 2 ? "second" : "third");
+    set(7, 1, "precious");
+    set(150, 1, "later");
+    advance(2000);
+    set(151, 1, "later");
+    kill(third);
+    damage(third, "precious");
+    start(third);
+    CHECK(!live_pages(third) && status_of(third).store.pages > 5 * live_pages(owner));
+}
+
+static void a_full_store_mends_a_hole(void) {
+    start_with_a_hole();
+    fill_disk(third);
+    ADVANCE_UNTIL(status_of(third).in_sync);
+    CHECK(are_all_whole());
+    teardown();
+}
+
+/* Nobody can give the page at first. Only that page is fetched afterwards. */
+static void a_hole_does_not_keep_a_store_full(void) {
+    start_with_a_hole();
+    uint64_t live = live_pages(owner);
+    dkv_store_limit_index(store_of(third), 2 * live * ENTRY_BYTES);
+    kill(owner);
+    kill(second);
+    ADVANCE_UNTIL(status_of(third).store.pages < live);
+    advance(2000);
+    CHECK(status_of(third).store.pages == live - 1 && !status_of(third).in_sync);
+    start(owner);
+    start(second);
+    ADVANCE_UNTIL(status_of(third).in_sync);
+    CHECK(are_all_whole() && status_of(third).heal.fetched_pages == 1);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(rounds_bring_their_pages),
     CHECK_TEST(a_round_whose_pages_go_ahead_names_its_base),
@@ -504,5 +685,13 @@ static const check_test tests[] = {
     CHECK_TEST(the_pages_of_an_expired_key_go),
     CHECK_TEST(a_damaged_page_is_fetched_again),
     CHECK_TEST(a_root_whose_page_nobody_has_is_given_up),
+    CHECK_TEST(a_busy_collection_arrives_at_a_small_index),
+    CHECK_TEST(pages_arrive_between_frequent_sweeps),
+    CHECK_TEST(a_walk_without_room_keeps_its_pages_for_a_while),
+    CHECK_TEST(pages_without_a_root_do_not_keep_a_new_disk_full),
+    CHECK_TEST(a_full_disk_takes_no_further_items),
+    CHECK_TEST(a_full_disk_takes_what_frees_space),
+    CHECK_TEST(a_full_store_mends_a_hole),
+    CHECK_TEST(a_hole_does_not_keep_a_store_full),
 };
 CHECK_MAIN(tests)

@@ -231,6 +231,25 @@ static void a_root_needs_its_base_or_marks(void) {
     dkv_buf_free(&list);
 }
 
+/* The root for which the page has come is still on its way. */
+static void a_page_outlasts_the_sweep_during_which_it_comes(void) {
+    tree t;
+    world *w = opened(check_seed, &t);
+    dkv_anchor *anchor = anchor_of(w);
+    uint64_t token = key_hash().token;
+    for (unsigned sweeps = 0; sweeps < 2; sweeps++) {
+        dkv_anchor_renew_mark(anchor);
+        if (!sweeps)
+            CHECK(!dkv_store_add_page(w->store, token, page_of(++last_id), false,
+                                      DKV_RESERVE_STARTED));
+        for (unsigned i = 0; i < LEAVES; i++)
+            CHECK(dkv_store_mark_page(w->store, anchor, t.ids[i]));
+        for (uint64_t id = 0; dkv_store_remove_unmarked(w->store, anchor, &id, 10);) continue;
+        dkv_page_entry entry = dkv_store_peek_page(w->store, token, last_id);
+        CHECK(!entry.is_marked && (entry.len_bytes == 0) == sweeps);
+    }
+}
+
 /* A round that only names a new page proves nothing until the page has come. */
 static void pages_that_went_ahead_must_have_arrived(void) {
     tree t;
@@ -321,6 +340,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_forgotten_root_does_not_return),
     CHECK_TEST(a_root_needs_its_base_or_marks),
     CHECK_TEST(the_flat_form_of_a_root_is_no_contradiction_and_no_base),
+    CHECK_TEST(a_page_outlasts_the_sweep_during_which_it_comes),
     CHECK_TEST(pages_that_went_ahead_must_have_arrived),
     CHECK_TEST(a_damaged_page_is_a_hole),
     CHECK_TEST(pages_fill_the_index),
