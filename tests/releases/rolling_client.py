@@ -33,7 +33,14 @@ class Load:
 
     def connect(self) -> None:
         """Connects, and notes which data directory each node has."""
-        self.client = dkv.connect(self.seeds, **self.options)
+        deadline = time.monotonic() + RETRY_S
+        while True:
+            try:
+                self.client = dkv.connect(self.seeds, **self.options)
+                break
+            except dkv.UnavailableError:  # on a busy machine, the first login can take too long
+                if time.monotonic() > deadline:
+                    raise
         wait_until_met(self.client)
         self.stores = {node: one.store_id for node, one in self.status().items()}
 
