@@ -96,6 +96,10 @@ static void repair_replicas(dkv_replica *replica, const dkv_moment *at, read_req
     for (unsigned i = 0; i < q->r.n; i++) {
         if (DKV_SET(q->r.progress[i]) & lacking) repair_one(replica, at, q, i, &apply);
     }
+    /* A full own store refuses at once. Then a replica that was spared must make up the level. */
+    for (unsigned i = 0; dkv_replica_count(&q->r, DKV_SET(FAILED)) && i < q->r.n; i++) {
+        if (q->r.progress[i] == NOT_ASKED) dkv_read_ask(replica, at, q, i, false);
+    }
 }
 
 /* A replica cannot take a root if a later one has replaced it meanwhile, and its pages are gone. So
