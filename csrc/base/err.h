@@ -7,6 +7,8 @@
 #ifndef DKV_BASE_ERR_H
 #define DKV_BASE_ERR_H
 
+#include <stdbool.h>
+
 #define DKV_OK 0
 
 /* X(NAME, number, sentence) */
@@ -43,5 +45,10 @@ const char *dkv_err_name(int err);
 
 /* The code's sentence from the table above. */
 const char *dkv_err_sentence(int err);
+
+/* Whether a store answers with this error if its disk or its index is full. */
+static inline bool dkv_err_is_full(int err) {
+    return err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY;
+}
 
 #endif

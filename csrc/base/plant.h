@@ -94,6 +94,8 @@
     X(END_BY_EARLIER)       /* the end of a key is computed from a clock that may be slow */       \
     X(RENEW_END)            /* a write that a client sends again lives longer */                   \
     X(CLOSE_IN_MINORITY)    /* nodes close a time although most members are away */                \
+    X(PRODUCER_IN_RESERVE)  /* a script that adds may use the reserve of a full store */           \
+    X(POP_WITHOUT_ROOM)     /* pops go as far into the reserve as the notes of their jobs */       \
     X(FORGET_ALONE)         /* nodes forget deletions that a node which is away does not know */   \
     X(TAKE_FORGOTTEN)       /* a node takes a late record of a key whose deletion it forgot */     \
     X(COUNT_FORGOTTEN)      /* a comparison fails if only one node has forgotten a deletion */     \

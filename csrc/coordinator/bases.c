@@ -37,15 +37,17 @@ int dkv_base_list_pages(dkv_replica *replica, dkv_round *round, const dkv_edit *
     replica->kept_bytes += round->pages.len; /* in place of the workspace */
     if (err || round->pages.len == 0 || !dkv_store_index_is_full(store)) return err;
     dkv_record result = dkv_edit_record(edit);
-    if (!base_has_pages(round, edit) ||
-        dkv_roots_items(result.type, result.value) >
-            dkv_roots_items(edit->before.type, edit->before.value)) {
+    dkv_use use = dkv_round_first_use(replica, round);
+    bool grows =
+        !base_has_pages(round, edit) || dkv_roots_items(result.type, result.value) >
+                                            dkv_roots_items(edit->before.type, edit->before.value);
+    if (grows && !dkv_store_index_admits_use(store, use)) {
         *why =
             "the index is full, so no large collection can grow: delete keys or items, or raise "
             "limits.index_memory; nothing was written";
         return DKV_ERR_NO_MEMORY;
     }
-    if (dkv_store_has_reserve(store, DKV_RESERVE_DECISION)) return DKV_OK;
+    if (dkv_store_has_reserve(store, dkv_reserve_of(use))) return DKV_OK;
     *why = "the index is full, and its dead pages have not been freed yet: try again";
     return DKV_ERR_BUSY;
 }

@@ -12,7 +12,8 @@
  *    has all its new pages with it. The own store gets them together with the root.
  * 5. A round that would write an expired root again writes a tombstone: other replicas may have
  *    forgotten the key, and would never take that base.
- * 6. A full index takes no pages for further items. Other changes use its reserve. */
+ * 6. A full index takes pages for further items only from pops and notes (model/use.h). Other
+ *    changes use its reserve. */
 #ifndef DKV_COORDINATOR_BASES_H
 #define DKV_COORDINATOR_BASES_H
 

@@ -79,7 +79,7 @@ static void begin_write(dkv_replica *replica, const dkv_moment *at, write_reques
         dkv_write_refuse(replica, at, w, DKV_ERR_NO_MEMORY, "the node is out of memory");
         return;
     }
-    if (asked->is_step) dkv_step_prepare(w->update, dkv_step_kind_of(asked));
+    if (asked->is_step) dkv_step_prepare(w->update, asked);
     if (w->update && !w->r.to.link && !w->r.to.callee && !asked->is_plain) {
         w->update->is_on_time = at->wall_ms <= asked->begin_by_ms;
     }

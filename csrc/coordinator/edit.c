@@ -205,7 +205,9 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
                            .feature_level = replica->options.features->level,
                            .lack = &lack,
                            .pages = pages,
-                           .stop = &rerun->stop};
+                           .stop = &rerun->stop,
+                           .writes = &rerun->writes};
+    rerun->writes = (dkv_writes){0};
     size_t lacks = pages->lacks;
     dkv_pages_begin_request(pages);
     int err = run_list(&context, asked, edit->work, value, made, why, reason);
@@ -216,6 +218,10 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
     if (!rerun->has_run) dkv_given_time_take(replica, rerun->time_us, time_us - rerun->time_us);
     rerun->has_run = true;
     return err;
+}
+
+static dkv_use use_of(const dkv_rerun *rerun, const dkv_request *asked) {
+    return dkv_use_if_paid(dkv_writes_use(rerun->writes), asked->is_paid);
 }
 
 int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
@@ -254,6 +260,8 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         err = DKV_ERR_UNAVAILABLE;
         *why = TIME_IS_UNKNOWN "; nothing was written";
     }
+    if (!err && value.has_changed && use_of(rerun, asked) < rerun->first_use)
+        err = DKV_ERR_NO_SPACE;
     if (!err && dkv_replica_keep(replica, answers, dkv_buf_slice(&made.encoded))) {
         err = DKV_ERR_BUSY;
         *why = TOO_MANY_VALUES;
@@ -279,14 +287,23 @@ bool dkv_edit_blame_limit(const dkv_reply *reply, const char *limit, uint8_t rea
     return true;
 }
 
+/* If a script has an earlier use than the replicas were checked for, its update begins again. */
 static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
                          write_request *w) {
     dkv_update *u = w->update;
     dkv_time now;
     dkv_replica_time(replica, at, at->now_ns, &now);
     dkv_replica_drop(replica, &u->value);
+    bool is_judged = dkv_write_meets_full_store(replica, w) && !DKV_PLANTED(PRODUCER_IN_RESERVE);
+    u->rerun.first_use =
+        is_judged && u->needs_space ? (uint8_t)dkv_replica_granted_use(replica, u->use) : 0;
     u->err = dkv_edit_commands(replica, at, edit, &w->asked, now, &u->rerun, &u->value, &u->why,
                                &u->reason);
+    if (u->err != DKV_ERR_NO_SPACE) return;
+    u->err = DKV_OK;
+    u->use = (uint8_t)use_of(&u->rerun, &w->asked);
+    u->is_blocked = true;
+    u->blocker = (dkv_version){0};
 }
 
 /* ---- the conditional writes of gRPC ---- */

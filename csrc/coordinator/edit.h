@@ -54,6 +54,8 @@ typedef struct dkv_rerun {
     uint64_t time_us; /* of its first script */
     uint64_t lost_work;
     dkv_stop stop;
+    dkv_writes writes; /* of the latest run */
+    uint8_t first_use; /* a run that changes the key with an earlier dkv_use fails with NO_SPACE */
 } dkv_rerun;
 
 /* A run that reaches a limit can last so long that its request's deadline passes, or that peers

@@ -68,6 +68,7 @@ typedef struct dkv_coordinator {
     int64_t deletes_ns;        /* no key whose countdown is over is deleted before this time */
     int64_t reclaims_ns;       /* no pass of reclaim.c begins before this time */
     int64_t unsure_ns;         /* until then, a replica may not be in sync; see inquiry.c */
+    int64_t frees_until_ns;    /* pops have lately made room, see write_check.c */
     dkv_journal journal;
     uint16_t replaces;         /* a home, as in dkv_request.avoids, for which this node stands in */
     int64_t replaces_until_ns; /* see meeting.h, rule 2 */
@@ -160,6 +161,7 @@ static inline dkv_kept_request dkv_request_kept(const request *r, const dkv_requ
 /* What only writes have on which a majority decides (update.c), and reads that go the same way. */
 typedef struct dkv_update {
     bool needs_space;        /* its result may be a value */
+    uint8_t use;             /* a dkv_use */
     uint8_t step;            /* a dkv_step_kind */
     uint64_t if_end_ms;      /* with DKV_IF_PRESENT: the key must have this end; 0: any */
     struct dkv_round *round; /* NULL: not in a round yet */
@@ -376,6 +378,13 @@ int dkv_write_expected_err(const dkv_replica *replica, const write_request *w, u
 progress dkv_write_check_replica(dkv_replica *replica, const dkv_moment *at, write_request *w,
                                  unsigned i);
 
+/* Whether any replica of the write refuses some writes, so that its use matters. */
+bool dkv_write_meets_full_store(const dkv_replica *replica, const write_request *w);
+
+/* All replicas are checked. Returns when the write should look for room again; 0: it does not wait.
+ */
+int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const write_request *w);
+
 /* ---- write_reply.c ---- */
 
 /* Why too few replicas have taken the write. */
@@ -453,8 +462,10 @@ void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
 /* ---- steps.c ---- */
 
 /* What a transaction has begun must end, even if the disk is almost full by then. */
-static inline void dkv_step_prepare(dkv_update *update, dkv_step_kind step) {
+static inline void dkv_step_prepare(dkv_update *update, const dkv_request *asked) {
+    dkv_step_kind step = dkv_step_kind_of(asked);
     update->step = (uint8_t)step;
+    update->use = asked->use;
     update->needs_space = step == DKV_STEP_LOCK || step == DKV_STEP_COMMIT;
 }
 

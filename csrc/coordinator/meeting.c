@@ -116,12 +116,21 @@ static dkv_way way_to(const dkv_homes *homes, unsigned k, unsigned passes, uint1
                      (uint8_t)(passes < DKV_PASSES_MAX ? passes : DKV_PASSES_MAX), avoids};
 }
 
+/* Whether this node's disk is full, and the peer's has no more room for pops. */
+static bool is_as_full(const dkv_replica *replica, uint16_t peer) {
+    dkv_use own = dkv_store_first_use(replica->options.store);
+    dkv_use other = dkv_peers_first_use(replica->options.peers, peer);
+    if (other == DKV_USE_ADD || !dkv_store_is_almost_full(replica->options.store)) return false;
+    return own <= DKV_USE_TAKE || other >= own;
+}
+
 /* To the first live replica after this node, if there is one. */
 static dkv_way way_on(dkv_replica *replica, const dkv_moment *at, const dkv_homes *homes,
                       unsigned excluded, unsigned passes, uint16_t avoids) {
     for (unsigned k = rank_of(homes, replica->options.placement->self) + 1; k < homes->n; k++) {
         if (excluded >> homes->places[k] & 1) continue;
         if (state_of(replica, at, homes->members[k]) != LIVE) continue;
+        if (is_as_full(replica, homes->members[k])) continue;
         return way_to(homes, k, passes, avoids);
     }
     return (dkv_way){.kind = DKV_WAY_HERE};

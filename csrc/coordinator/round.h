@@ -72,6 +72,9 @@ bool dkv_round_is_chosen(const dkv_round *round, unsigned assumed);
 /* Likewise, whether a majority has reported that record, durable or not. */
 bool dkv_round_is_held_by_majority(const dkv_round *round, unsigned assumed);
 
+/* The first use (model/use.h) among the updates that have changed the key. */
+dkv_use dkv_round_first_use(const dkv_replica *replica, const dkv_round *round);
+
 /* ---- round_reply.c ---- */
 
 /* Answers the client and ends the update, which is in no list. `round` may be NULL. */

@@ -73,3 +73,11 @@ bool dkv_round_is_held_by_majority(const dkv_round *round, unsigned assumed) {
     request holders = narrowed(&round->r, round->holders, assumed);
     return dkv_round_has_majority(&holders, DKV_SET(HAS));
 }
+
+dkv_use dkv_round_first_use(const dkv_replica *replica, const dkv_round *round) {
+    dkv_use first = DKV_USE_DELETE;
+    for (const write_request *w = round->first; w; w = w->update->next) {
+        if (w->update->has_changed && w->update->use < first) first = w->update->use;
+    }
+    return dkv_replica_granted_use(replica, first);
+}

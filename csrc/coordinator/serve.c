@@ -55,6 +55,7 @@ static void reply_apply(dkv_replica *replica, const dkv_moment *at, dkv_link lin
     reply.apply_reply.not_in_sync =
         !err && !dkv_trust_proves_absence(replica->options.trust, applied->hash.token);
     reply.apply_reply.write_err = dkv_replica_write_err(replica);
+    if (reply.apply_reply.write_err) reply.apply_reply.first_use = dkv_replica_stated_use(replica);
     reply_to_link(replica, at, link, &reply);
 }
 

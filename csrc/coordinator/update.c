@@ -396,6 +396,24 @@ static bool learns_version(const write_request *w) {
     return w->update->was_present || w->r.op == DKV_OP_GET;
 }
 
+/* The index has no room for the pages of all updates. Pops and notes run again without the pushes.
+ */
+static void refuse_first_use(dkv_replica *replica, const dkv_moment *at, dkv_round *round, int err,
+                             const char *why) {
+    dkv_use first = dkv_round_first_use(replica, round);
+    for (write_request *w = round->first, *next; w; w = next) {
+        next = w->update->next;
+        if (dkv_replica_granted_use(replica, w->update->use) > first) continue;
+        take_out(w);
+        dkv_round_answer(replica, at, w, round, err, DKV_OUTCOME_NOT_APPLIED, why);
+    }
+    if (round->first) {
+        ask_all(replica, at, round);
+    } else {
+        round_free(replica, round);
+    }
+}
+
 /* Sends the new record, first to this node's own store, which can still refuse it. */
 static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                          const dkv_edit *now) {
@@ -405,8 +423,12 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
     if (!err) err = dkv_replica_task_renew(replica, &round->r.task);
     if (!err) err = dkv_round_make_apply(replica, round, now, &apply);
     if (!err) err = dkv_base_apply_here(replica, at, round, &apply);
+    if (err && why) {
+        refuse_first_use(replica, at, round, err, why);
+        return;
+    }
     if (err) {
-        refuse_all(replica, at, round, err, why ? why : dkv_write_why_refused(err));
+        refuse_all(replica, at, round, err, dkv_write_why_refused(err));
         return;
     }
     dkv_store_entry own = {0};

@@ -2,8 +2,8 @@
  *
  * The phases, and the functions that change them:
  *
- *   STARTING -> STARTING     wait_until: for links to replicas, for their versions (inquiry.c), or
- *                            until this node may issue versions; then `attempt` again
+ *   STARTING -> STARTING     wait_until: for links to replicas, for their versions (inquiry.c),
+ *                            for room, or until this node may issue versions; then `attempt`
  *   STARTING -> SENT         write_to_replicas: issues a version and gives the record to them
  *   STARTING -> SENT_LATER   the same for a copy
  *   STARTING -> FORWARDED    go: forward.c has chosen another coordinator
@@ -543,8 +543,11 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
     unsigned connecting = dkv_replica_count(&w->r, DKV_SET(CONNECTING));
     bool is_able = dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED));
     int64_t ready_by_ns = dkv_replica_patient_until(replica, w->begun_ns);
+    int64_t room_ns = dkv_write_awaits_room(replica, at, w);
     if (connecting && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED) | DKV_SET(CONNECTING))) {
         wait_until(replica, at, w, w->r.deadline_ns);
+    } else if (room_ns) {
+        wait_until(replica, at, w, room_ns);
     } else if (!is_able) {
         dkv_way way = dkv_forward_find_other(replica, at, w, at->now_ns < ready_by_ns);
         go(replica, at, w, &way, ready_by_ns);

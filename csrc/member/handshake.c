@@ -33,6 +33,7 @@ dkv_hello dkv_peers_hello_to(const dkv_peers *peers, const dkv_moment *at, uint1
         .features = peers->options.features(peers->options.user),
         .leaving = peers->leaving,
         .write_err = peers->options.write_err(peers->options.user),
+        .first_use = peers->options.first_use(peers->options.user),
     };
 }
 
@@ -260,6 +261,7 @@ void dkv_peers_handle_hello_reply(dkv_peers *peers, const dkv_moment *at, uint16
     if (confirm_store(peers, at, index, hello)) return;
     dkv_peers_sample_clock(peers, at, index, hello->time, p->opened_ns);
     p->write_err = hello->write_err;
+    p->first_use = hello->first_use;
     p->highest_level = hello->features.highest;
     p->lacks_records = !hello->in_sync;
     p->run = hello->position.run;

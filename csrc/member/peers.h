@@ -68,6 +68,8 @@ typedef struct dkv_peers_options {
     dkv_peers_changed changed;
     /* What this node would answer to a put of a new key now: 0, BUSY, NO_SPACE or NO_MEMORY. */
     int (*write_err)(void *user);
+    /* As dkv_hello.first_use. */
+    uint8_t (*first_use)(void *user);
     /* How far the log of this node's store has come, and whether it has reached the position that
      * `peer` remembers. If not, the node has marked what it may lack as lost when this returns. */
     dkv_position (*position)(void *user);
@@ -117,6 +119,9 @@ bool dkv_peers_is_mismatched(const dkv_peers *peers, uint16_t peer);
 /* What a peer that is UP would answer to a put of a new key, as far as it has said: 0, BUSY,
  * NO_SPACE, or NO_MEMORY, which concerns only keys that it does not have. */
 int dkv_peers_write_err(const dkv_peers *peers, uint16_t peer);
+
+/* The first use that its disk admits. */
+dkv_use dkv_peers_first_use(const dkv_peers *peers, uint16_t peer);
 
 /* The highest feature level that the build of a peer that is UP supports. */
 uint32_t dkv_peers_highest_level(const dkv_peers *peers, uint16_t peer);

@@ -10,6 +10,7 @@
 #include "model/op.h"
 #include "model/reason.h"
 #include "model/record.h"
+#include "model/use.h"
 #include "model/wait.h"
 #include "ring/cluster_map.h"
 
@@ -136,6 +137,9 @@ typedef struct dkv_request {
     /* Only between nodes, see coordinator/meeting.h: */
     uint8_t passes;  /* how often it was passed on */
     uint16_t avoids; /* 1 + the number of a member that the sender cannot reach; 0: none */
+    /* Only between nodes, at feature level 4. See model/use.h: */
+    uint8_t use;  /* of a step: a dkv_use */
+    bool is_paid; /* if the commands are a note, a pop has paid for it */
 } dkv_request;
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {

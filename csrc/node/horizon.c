@@ -189,7 +189,7 @@ static bool have_all_finished(const dkv_node *node) {
 static bool is_full(const dkv_node *node, uint16_t member) {
     int err = member == node->placement->self ? dkv_replica_write_err(node->replica)
                                               : dkv_peers_write_err(node->peers, member);
-    return err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY;
+    return dkv_err_is_full(err);
 }
 
 /* The member for which the others wait: one that this node cannot reach, or else one that another

@@ -43,6 +43,11 @@ static int own_write_err(void *user) {
     return dkv_replica_write_err(node->replica);
 }
 
+static uint8_t own_first_use(void *user) {
+    const dkv_node *node = user;
+    return dkv_replica_stated_use(node->replica);
+}
+
 static dkv_position own_position(void *user) {
     const dkv_node *node = user;
     return dkv_store_position(node->store);
@@ -74,6 +79,7 @@ static int make_peers(dkv_node *node, const dkv_node_options *options, dkv_timin
             .newest = dkv_store_newest(node->store),
             .changed = peer_changed,
             .write_err = own_write_err,
+            .first_use = own_first_use,
             .position = own_position,
             .check_position = check_position,
             .features = own_features,

@@ -31,6 +31,7 @@
 
 #include "base/timers.h"
 #include "host/internal.h"
+#include "plain/allowance.h"
 #include "redis/redis.h"
 #include "rpc/address.h"
 #include "rpc/native.h"
@@ -180,6 +181,9 @@ typedef struct dkv_plain_connection {
     size_t expected_len;  /* upper estimate of the next answer's size, from recent ones */
     size_t recent_len;    /* the same, but 0 before the first answer */
 
+    dkv_allowance *allowance; /* of its address */
+    uint64_t spent_bytes;     /* of that */
+
     size_t out_at;   /* session.out is sent up to here */
     bool is_clogged; /* see connection.c */
     bool is_delayed; /* it goes on in the next round */
@@ -242,6 +246,7 @@ struct dkv_plain {
     size_t long_due;              /* bytes of long values that all connections probably wait for */
     dkv_plain_connection *dead;   /* the plain thread frees them after its events */
     dkv_plain_group writers, fetchers;
+    dkv_allowance allowances[DKV_ALLOWANCES];
     dkv_plain_master master;
     dkv_plain_expiring expiring;
     dkv_timers alarms;      /* the timeouts of blocking pops */

@@ -5,11 +5,13 @@
 #include "base/hash.h"
 #include "plain/plain.h"
 #include "value/keyspace.h"
+#include "value/request.h"
 
 /* The id of a running request is the session's, and these bits. */
 #define IS_GATHERED (UINT64_C(1) << 63) /* counted in writers.unanswered */
 #define FETCHES (UINT64_C(1) << 62)     /* counted in fetches_due */
 #define IS_REMOTE (UINT64_C(1) << 61)   /* counted in fetchers.unanswered */
+#define PAYS (UINT64_C(1) << 60)        /* it is a pop, see allowance.h */
 
 static void note_len(dkv_plain_connection *c, size_t len) {
     c->expected_len -= c->expected_len / 8;
@@ -43,8 +45,10 @@ static void pass_reply(dkv_plain_connection *c, uint64_t id, dkv_op op, const dk
 
 static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
     dkv_plain_connection *c = request->client;
-    (void)host;
     c->requests--;
+    if (request->id & PAYS && !reply->err && reply->answers.len > 1) { /* more than a nil */
+        dkv_allowance_pay(c->allowance, host->now_ns, reply->answers.len);
+    }
     if (request->id & IS_GATHERED) dkv_plain_group_answered(&c->plain->writers, request->began_ns);
     if (request->id & IS_REMOTE) dkv_plain_group_answered(&c->plain->fetchers, request->began_ns);
     c->fetches_due -= (request->id & FETCHES) != 0;
@@ -52,7 +56,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     if (was_late || (reply->err && reply->restarting)) dkv_plain_give_up(c);
     note_len(c, reply->value.len);
     dkv_plain_activate(c);
-    pass_reply(c, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE), request->op, reply);
+    pass_reply(c, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE | PAYS), request->op, reply);
 }
 
 static void note_waiting(const dkv_running *request) {
@@ -131,6 +135,18 @@ static bool joins_long_readers(dkv_plain_connection *c) {
     return true;
 }
 
+/* Marks a request that may be a note which a pop has paid for. Returns whether it is a pop. */
+static bool use_allowance(dkv_plain_connection *c, dkv_request *request) {
+    const dkv_host *host = c->plain->host;
+    if (request->op != DKV_OP_COMMAND && request->op != DKV_OP_TRANSACTION) return false;
+    if (!dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_USES)) return false;
+    dkv_needs needs = dkv_commands_needs(request->commands);
+    request->is_paid =
+        (needs.use == DKV_USE_NOTE || needs.is_script) &&
+        dkv_allowance_spend(c->allowance, host->now_ns, &c->spent_bytes, request->commands.len);
+    return needs.use == DKV_USE_TAKE;
+}
+
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {
     static const dkv_front_end front_end = {on_reply, is_awaited, note_waiting};
     dkv_plain_connection *c = dkv_plain_of(s);
@@ -150,6 +166,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     const char *refusal = dkv_plain_limit_wait(c, &request);
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */
+    if (use_allowance(c, &request)) id |= PAYS;
     if (fetches) id |= FETCHES;
     c->fetches_due += fetches;
     dkv_plain_group *awaited = NULL;

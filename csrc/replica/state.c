@@ -36,6 +36,11 @@ int dkv_replica_write_err(const dkv_replica *replica) {
     return !err && dkv_store_index_is_full(store) ? DKV_ERR_NO_MEMORY : err;
 }
 
+uint8_t dkv_replica_stated_use(const dkv_replica *replica) {
+    bool states = dkv_has(replica->options.features->level, DKV_FEATURE_USES);
+    return states ? (uint8_t)dkv_store_first_use(replica->options.store) : 0;
+}
+
 void dkv_replica_log_conflict(const dkv_moment *at, dkv_version version) {
     char line[DKV_DETAIL_MAX];
     snprintf(line, sizeof line,

@@ -106,6 +106,15 @@ static inline size_t dkv_replica_page_batch_bytes(const dkv_replica *replica) {
  * NO_MEMORY. */
 int dkv_replica_write_err(const dkv_replica *replica);
 
+/* The use that the cluster's feature level gives to a write which stores a value. */
+static inline dkv_use dkv_replica_granted_use(const dkv_replica *replica, dkv_use use) {
+    if (!dkv_has(replica->options.features->level, DKV_FEATURE_USES)) return DKV_USE_ADD;
+    return use < DKV_USE_FINISH ? use : DKV_USE_FINISH;
+}
+
+/* For dkv_hello.first_use. */
+uint8_t dkv_replica_stated_use(const dkv_replica *replica);
+
 /* A disk job begins or has ended. */
 static inline void dkv_replica_note_job(dkv_replica *replica, const dkv_moment *at,
                                         const dkv_disk_job *job, bool begins) {

@@ -80,9 +80,19 @@ static bool has_field_of_level_3(const dkv_message *message) {
     }
 }
 
+static bool has_field_of_level_4(const dkv_message *message) {
+    switch (message->kind) {
+    case DKV_MSG_PONG: return message->pong.first_use;
+    case DKV_MSG_APPLY_REPLY: return message->apply_reply.first_use;
+    case DKV_MSG_FORWARD: return message->forward.use || message->forward.is_paid;
+    default: return false;
+    }
+}
+
 /* The feature level that a program needs to understand the message. */
 static uint8_t level_of(const dkv_message *message) {
     uint8_t level = dkv_message_feature_level(message->kind);
+    if (has_field_of_level_4(message)) return 4;
     if (has_field_of_level_3(message)) return 3;
     if (message->kind == DKV_MSG_FETCH_REPLY && message->fetch_reply.is_behind) return 2;
     if (message->kind == DKV_MSG_FETCH && message->fetch.is_first) return 2;

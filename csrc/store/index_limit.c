@@ -5,9 +5,13 @@
 
 #define ENTRY_BYTES_MAX 48u /* see index.h */
 /* With the reserve, an index has one entry for so many bytes of its limit ... */
-#define DECISION_BYTES 32u
-#define REPAIR_BYTES 30u
+static const uint8_t reserve_bytes[] = {[DKV_RESERVE_DECISION] = 33,
+                                        [DKV_RESERVE_TAKE] = 32,
+                                        [DKV_RESERVE_FINISH] = 31,
+                                        [DKV_RESERVE_REPAIR] = 30,
+                                        [DKV_RESERVE_STARTED] = 30};
 #define STARTED_ENTRIES 32768u /* ... and these for writes in flight */
+#define NOTE_PART 32u /* notes that nobody has paid for may exceed the limit by this part */
 
 static uint64_t anchor_bytes(const dkv_store *store) {
     return store->anchors.by_token.len * DKV_ANCHOR_BYTES;
@@ -42,10 +46,16 @@ bool dkv_store_index_is_half_full(const dkv_store *store) {
 
 bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
     if (!dkv_store_index_is_full(store) || DKV_PLANTED(ENDLESS_RESERVE)) return true;
-    uint64_t most =
-        store->index_max_bytes / (use == DKV_RESERVE_DECISION ? DECISION_BYTES : REPAIR_BYTES);
+    uint64_t most = store->index_max_bytes / reserve_bytes[use];
     return dkv_store_index_entries(store) <
            most + (use == DKV_RESERVE_STARTED ? STARTED_ENTRIES : 0);
+}
+
+bool dkv_store_index_admits_use(const dkv_store *store, dkv_use use) {
+    if (use == DKV_USE_ADD || !dkv_store_has_reserve(store, dkv_reserve_of(use))) return false;
+    if (use != DKV_USE_NOTE) return true;
+    uint64_t most = store->index_max_bytes + store->index_max_bytes / NOTE_PART;
+    return dkv_store_index_is_full(store) && dkv_store_index_used_bytes(store) < most;
 }
 
 bool dkv_store_admits_origin(const dkv_store *store, uint64_t origin, size_t most) {

@@ -201,9 +201,10 @@ static bool may_read(dkv_store *store) {
     return false;
 }
 
-/* Seals the active segment if space is low and an eighth of a segment is dead in it. On a small
- * disk this may be all that there is to free. Also seals it if it has lost guards, or if its
- * expired values fill the index: then no new key may come that would fill the segment. */
+/* Seals the active segment if space is low and an eighth of a segment is dead in it, or less if
+ * pops wait. On a small disk this may be all that there is to free. Also seals it if it has lost
+ * guards, or if its expired values fill the index: then no new key may come that would fill the
+ * segment. */
 static void seal_active(dkv_store *store) {
     const dkv_segment *active = store->append.active;
     if (active && active->damaged && active->had_guards) dkv_append_open_next(&store->append);
@@ -215,7 +216,8 @@ static void seal_active(dkv_store *store) {
     }
     uint64_t dead = active->end - active->live_bytes;
     bool fits = active->live_bytes <= dkv_space_for_merge(&store->space, store->append.appended);
-    if (fits && dead > store->append.segment_bytes / 8) dkv_append_open_next(&store->append);
+    unsigned part = dkv_store_first_use(store) > DKV_USE_TAKE ? 32 : 8;
+    if (fits && dead > store->append.segment_bytes / part) dkv_append_open_next(&store->append);
 }
 
 /* Chooses the next segment to read. */

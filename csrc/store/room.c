@@ -1,36 +1,59 @@
 /* Whether the log has room for a record or a page. */
 #include "base/err.h"
+#include "base/plant.h"
 #include "store/store_impl.h"
 
 /* A write that dkv_store_admits has admitted must not fail because others started since then. */
 #define APPLY_SLACK 2u
 
 /* The space that must be free for a write; less if it has started already. */
-static dkv_space_need need_of(dkv_kind kind, bool has_started) {
-    if (kind == DKV_KIND_VALUE) return has_started ? DKV_SPACE_STARTED_VALUE : DKV_SPACE_NEW_VALUE;
-    return has_started ? DKV_SPACE_STARTED_DELETION : DKV_SPACE_NEW_DELETION;
+static dkv_space_need need_of(dkv_use use, bool has_started) {
+    static const dkv_space_need needs[] = {[DKV_USE_ADD] = DKV_SPACE_NEW_VALUE,
+                                           [DKV_USE_NOTE] = DKV_SPACE_NOTE,
+                                           [DKV_USE_TAKE] = DKV_SPACE_TAKE,
+                                           [DKV_USE_FINISH] = DKV_SPACE_FINISH,
+                                           [DKV_USE_DELETE] = DKV_SPACE_NEW_DELETION};
+    if (use == DKV_USE_TAKE && DKV_PLANTED(POP_WITHOUT_ROOM)) use = DKV_USE_FINISH;
+    if (!has_started) return needs[use];
+    return use == DKV_USE_DELETE ? DKV_SPACE_STARTED_DELETION : DKV_SPACE_STARTED_VALUE;
+}
+
+static dkv_use use_of(dkv_kind kind) {
+    return kind == DKV_KIND_VALUE ? DKV_USE_ADD : DKV_USE_DELETE;
 }
 
 /* 0 if there is room for a record. The limits are `slack` times those for new writes. */
-static int check_room(const dkv_store *store, dkv_kind kind, size_t record_bytes, unsigned slack) {
+static int check_room(const dkv_store *store, dkv_use use, size_t record_bytes, unsigned slack) {
     uint64_t waiting = dkv_append_unconfirmed(&store->append);
     uint64_t most = store->unsynced_max_bytes * slack;
     if (store->append.failed || store->meta.failed) return DKV_ERR_IO;
     if (store->append.full) return DKV_ERR_NO_SPACE;
     /* Records may be larger than a small segment, so their size counts when they are applied. */
     uint64_t end = store->append.appended + (slack > 1 ? record_bytes : 0);
-    if (dkv_space_is_low(&store->space, end, need_of(kind, slack > 1))) return DKV_ERR_NO_SPACE;
+    if (dkv_space_is_low(&store->space, end, need_of(use, slack > 1))) return DKV_ERR_NO_SPACE;
     if (waiting > 0 && waiting + record_bytes > most) return DKV_ERR_BUSY;
-    bool may_wait = kind == DKV_KIND_VALUE; /* deletions give merge something to free */
+    bool may_wait = use != DKV_USE_DELETE; /* deletions give merge something to free */
     return may_wait && dkv_merge_holds_writes_up(store, slack) ? DKV_ERR_BUSY : DKV_OK;
 }
 
 int dkv_store_admits(const dkv_store *store, dkv_kind kind, size_t record_bytes) {
-    return check_room(store, kind, record_bytes, 1);
+    return check_room(store, use_of(kind), record_bytes, 1);
+}
+
+int dkv_store_admits_use(const dkv_store *store, dkv_use use, size_t record_bytes) {
+    return check_room(store, use, record_bytes, 1);
+}
+
+dkv_use dkv_store_first_use(const dkv_store *store) {
+    dkv_use use = store->append.full ? DKV_USE_DELETE : DKV_USE_ADD;
+    while (use < DKV_USE_DELETE &&
+           dkv_space_is_low(&store->space, store->append.appended, need_of(use, false)))
+        use++;
+    return use;
 }
 
 int dkv_store_check_started(dkv_store *store, dkv_kind kind, size_t record_bytes) {
-    int err = check_room(store, kind, record_bytes, APPLY_SLACK);
+    int err = check_room(store, use_of(kind), record_bytes, APPLY_SLACK);
     if (err == DKV_ERR_NO_SPACE) dkv_space_ask(&store->space); /* there may be more by now */
     return err;
 }

@@ -5,7 +5,10 @@
 #include "base/plant.h"
 
 #define RECOVERY_UNITS 2u
-#define ASK_PART 8u /* ask again after 1/8 of a unit was written */
+#define ASK_PART 8u /* ask again after 1/8 of a unit was written ... */
+/* ... but more often near the end, or nodes that share a disk would use up the reserve for pops. */
+#define NEAR_UNITS 5u
+#define NEAR_ASK_PART 64u
 
 void dkv_space_init(dkv_space *space, uint64_t longest_bytes) {
     uint64_t unit_bytes = longest_bytes + longest_bytes / 8;
@@ -18,7 +21,8 @@ void dkv_space_ask(dkv_space *space) {
 
 dkv_disk_job *dkv_space_next_job(dkv_space *space, uint64_t appended, uint64_t written) {
     if (space->in_flight || appended < space->due_at) return NULL;
-    space->due_at = appended + space->unit_bytes / ASK_PART;
+    bool is_near = space->free_bytes < NEAR_UNITS * space->unit_bytes;
+    space->due_at = appended + space->unit_bytes / (is_near ? NEAR_ASK_PART : ASK_PART);
     space->in_flight = true;
     space->asked_at = written;
     space->job = (dkv_disk_job){.op = DKV_DISK_SPACE};
@@ -48,12 +52,12 @@ bool dkv_space_is_low(const dkv_space *space, uint64_t appended, dkv_space_need 
     uint64_t lent = space->lent_bytes < space->unit_bytes ? space->lent_bytes : space->unit_bytes;
     uint64_t free_bytes = left(space, appended);
     uint64_t kept = DKV_PLANTED(SHARE_LAST_SPACE) ? need - DKV_SPACE_STARTED_DELETION : need;
-    return free_bytes != UINT64_MAX && free_bytes + lent < space->unit_bytes / 8 * kept;
+    return free_bytes != UINT64_MAX && free_bytes + lent < space->unit_bytes / 8 * kept / 2;
 }
 
 uint64_t dkv_space_limit(const dkv_space *space) {
     if (space->free_bytes == UINT64_MAX) return 0;
-    uint64_t kept = space->unit_bytes / 8 * DKV_SPACE_NEW_VALUE;
+    uint64_t kept = space->unit_bytes / 8 * DKV_SPACE_NEW_VALUE / 2;
     return space->used_bytes + (space->free_bytes > kept ? space->free_bytes - kept : 0);
 }
 

@@ -7,6 +7,9 @@
  * While less than this is free, the store refuses:
  *
  *     4 units       new values
+ *     3 7/8         notes that no pop has paid for (model/use.h)
+ *     3 11/16       pops
+ *     3 9/16        acknowledgements, removals and other notes
  *     3 1/2         values whose write has started, perhaps on other nodes (free after the write)
  *     3 1/4         new deletions
  *     3             deletions that have started
@@ -35,12 +38,15 @@
 #define DKV_SPACE_SLOTS 64u      /* segments that can be added count as a free unit ... */
 #define DKV_SPACE_SLOTS_FEW 512u /* ... while there are fewer than this */
 
-/* What must be free, in eighths of a unit. */
+/* What must be free, in sixteenths of a unit. */
 typedef enum dkv_space_need {
-    DKV_SPACE_NEW_VALUE = 32,
-    DKV_SPACE_STARTED_VALUE = 28,
-    DKV_SPACE_NEW_DELETION = 26,
-    DKV_SPACE_STARTED_DELETION = 24,
+    DKV_SPACE_NEW_VALUE = 64,
+    DKV_SPACE_NOTE = 62,
+    DKV_SPACE_TAKE = 59,
+    DKV_SPACE_FINISH = 57,
+    DKV_SPACE_STARTED_VALUE = 56,
+    DKV_SPACE_NEW_DELETION = 52,
+    DKV_SPACE_STARTED_DELETION = 48,
 } dkv_space_need;
 
 typedef struct dkv_space {

@@ -22,6 +22,7 @@
 #include "model/features.h"
 #include "model/horizons.h"
 #include "model/record.h"
+#include "model/use.h"
 #include "store/unknown.h"
 
 #define DKV_FACTS_MAX 4194304u     /* the largest size for dkv_store_set_facts, in bytes */
@@ -149,6 +150,12 @@ void dkv_store_let_wait(dkv_store *store, bool may_wait);
  * see space.h. The same happens when the log has almost DKV_SLOTS_MAX segments. */
 int dkv_store_admits(const dkv_store *store, dkv_kind kind, size_t record_bytes);
 
+/* The same for a write that may use a part of the reserve. */
+int dkv_store_admits_use(const dkv_store *store, dkv_use use, size_t record_bytes);
+
+/* The first use for which the disk has space; DELETE if it has none for the others. */
+dkv_use dkv_store_first_use(const dkv_store *store);
+
 /* Whether the index has records with this origin of versions, or had fewer than `most` origins
  * since the start. */
 bool dkv_store_admits_origin(const dkv_store *store, uint64_t origin, size_t most);
@@ -176,12 +183,23 @@ uint64_t dkv_store_index_entries(const dkv_store *store);
  * bytes each on different nodes. Each use may go further than the one before it. */
 typedef enum dkv_reserve {
     DKV_RESERVE_DECISION, /* decisions and receipts of transactions */
-    DKV_RESERVE_REPAIR,   /* keys that other replicas have taken without this one */
-    DKV_RESERVE_STARTED,  /* writes that have started on other nodes */
+    DKV_RESERVE_TAKE,     /* see model/use.h, like the next one */
+    DKV_RESERVE_FINISH,
+    DKV_RESERVE_REPAIR,  /* keys that other replicas have taken without this one */
+    DKV_RESERVE_STARTED, /* writes that have started on other nodes */
 } dkv_reserve;
 
 /* Whether the index has room for another key for this use, even if it is full. */
 bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use);
+
+/* For the decisions of a write, and for pages that replace others. */
+static inline dkv_reserve dkv_reserve_of(dkv_use use) {
+    if (use < DKV_USE_TAKE) return DKV_RESERVE_DECISION;
+    return use == DKV_USE_TAKE ? DKV_RESERVE_TAKE : DKV_RESERVE_FINISH;
+}
+
+/* Whether a write may add a key or an item although an index is full: this one, or a peer's. */
+bool dkv_store_index_admits_use(const dkv_store *store, dkv_use use);
 
 /* Whether the store may refuse a large value for lack of disk space. */
 bool dkv_store_is_almost_full(const dkv_store *store);

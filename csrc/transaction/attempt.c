@@ -127,6 +127,7 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
     assert_step(a, slot, &step);
     dkv_buf commands = {0};
     bool needs_level = step.kind == DKV_STEP_LOCK || step.kind == DKV_STEP_COMMIT;
+    bool needs_room = needs_level || step.kind == DKV_STEP_STAGE;
     bool is_awaited =
         step.kind == DKV_STEP_LOCK || (step.kind == DKV_STEP_UNLOCK && a->members.first);
     step.id = a->id;
@@ -141,6 +142,7 @@ static void send(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv
                              .is_step = true,
                              .level = needs_level ? a->level : DKV_LEVEL_QUORUM,
                              .awaits_all = is_awaited && a->awaits_all,
+                             .use = needs_room ? dkv_attempt_use(replica, a) : 0,
                              .database = slot->database,
                              .key = slot->key,
                              .commands = dkv_buf_slice(&commands)};
@@ -267,14 +269,20 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
     bool is_shared = a->line && a->line->is_shared, has_grown = has_outgrown(a);
     /* After a collision or the failure of one node, the next attempt will probably succeed. */
     bool is_passing = setback->is_unknown && dkv_has_homes(replica);
+    bool is_full = dkv_err_is_full(setback->err);
+    dkv_use use = dkv_attempt_use(replica, a);
+    bool has_awaited_room = is_full && use > DKV_USE_ADD && at->now_ns > a->until_ns;
     replica->counts.aborted_attempts += a->members.first != NULL;
     for (dkv_transaction *t; (t = a->members.first);) {
         bool is_cause = setback->slot && is_concerned(a, t);
-        bool has_failed = setback->err && is_cause && !is_passing;
+        bool is_spared = is_full && dkv_replica_granted_use(replica, t->use) > use;
+        bool has_failed = setback->err && is_cause && !is_passing && !is_spared;
+        bool is_final = setback->restarting || has_awaited_room;
+        t->is_alone |= is_spared;
         if (is_cause || (!is_shared && !has_grown)) t->is_cautious = t->has_tried = true;
         t->is_apart |= is_cause;
         t->losses += setback->result == DKV_STEP_LOST;
-        if (has_failed && (setback->restarting || ++t->failures >= FAILURES_MAX)) {
+        if (has_failed && (is_final || ++t->failures >= FAILURES_MAX)) {
             dkv_transaction_end(replica, at, t, &reply);
         } else {
             dkv_transaction_return(replica, t, a->line);

@@ -34,6 +34,7 @@ typedef struct run {
     dkv_value *values;    /* by key */
     dkv_buf publications; /* of the member that runs */
     dkv_answers answers;
+    dkv_writes writes;
     /* Of all members so far: */
     uint64_t work;
     size_t changed_bytes, receipts_len;
@@ -238,7 +239,9 @@ static fate run_commands(run *r) {
                            .pages = pages,
                            .publications = &r->publications,
                            .grant = t->kept.asked.grant,
-                           .stop = &t->stop};
+                           .stop = &t->stop,
+                           .writes = &r->writes};
+    r->writes = (dkv_writes){0};
     size_t lacks = pages->lacks;
     r->strayed = HAS_RESULT;
     r->publications.len = 0;
@@ -381,6 +384,9 @@ static fate apply(run *r) {
         } else {
             dkv_value_free(&r->values[i]);
         }
+    }
+    if (t->has_changed && !DKV_PLANTED(PRODUCER_IN_RESERVE)) {
+        t->use = (uint8_t)dkv_use_if_paid(dkv_writes_use(r->writes), t->kept.asked.is_paid);
     }
     if (t->err && t->why) dkv_replica_drop(r->replica, &t->answers);
     dkv_buf_free(&r->answers.encoded);

@@ -104,6 +104,7 @@ typedef struct dkv_transaction {
     struct dkv_attempt *attempt;
     bool is_cautious; /* it peeks before it locks */
     bool is_alone;    /* it shares no attempt */
+    uint8_t use;      /* a dkv_use: by its commands, or by its latest run that has changed a key */
     bool is_large;    /* see rule 19 */
     bool is_apart;    /* it belongs in the line of its meeting key */
     bool has_tried;   /* an attempt has failed for it, so it waits for its keys without guesses */
@@ -293,6 +294,9 @@ void dkv_attempt_time_out(dkv_replica *replica, const dkv_moment *at, dkv_transa
  * are read, and it is too late for a notice. */
 void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a,
                               size_t room);
+
+/* Rule 20. */
+uint8_t dkv_attempt_use(const dkv_replica *replica, const dkv_attempt *a);
 
 /* ---- slots.c ---- */
 

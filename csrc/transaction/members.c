@@ -1,4 +1,4 @@
-/* Which transactions share an attempt (transaction.h, rules 10, 12 and 19). */
+/* Which transactions share an attempt (transaction.h, rules 10, 12, 19 and 20). */
 #include <assert.h>
 
 #include "base/err.h"
@@ -60,4 +60,12 @@ void dkv_attempt_take_members(dkv_replica *replica, const dkv_moment *at, dkv_at
         }
         t = next;
     }
+}
+
+uint8_t dkv_attempt_use(const dkv_replica *replica, const dkv_attempt *a) {
+    dkv_use first = DKV_USE_DELETE;
+    for (const dkv_transaction *t = a->members.first; t && first; t = t->next) {
+        if (t->use < first) first = t->use;
+    }
+    return (uint8_t)dkv_replica_granted_use(replica, first);
 }

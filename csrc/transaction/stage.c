@@ -54,10 +54,11 @@ bool dkv_slot_needs_stage(const dkv_slot *slot) {
 
 /* Nothing reaches these pages in the own store, so a sweep frees them after the STAGE, unless the
  * key has a root with them by then. */
-static int lay_out(dkv_replica *replica, uint64_t token, dkv_slice list) {
+static int lay_out(dkv_replica *replica, const dkv_slot *slot, dkv_slice list) {
+    dkv_reserve use = dkv_reserve_of(dkv_attempt_use(replica, slot->attempt));
     int err = DKV_OK;
     for (dkv_tree_page page; !err && dkv_page_list_next(&list, &page);)
-        err = dkv_store_add_page(replica->options.store, token, page, false, DKV_RESERVE_DECISION);
+        err = dkv_store_add_page(replica->options.store, slot->hash.token, page, false, use);
     return err;
 }
 
@@ -66,7 +67,7 @@ int dkv_slot_make_stage(dkv_replica *replica, dkv_slot *slot, dkv_buf *list, dkv
     int err = dkv_edit_new_pages(&slot->edit, list);
     if (!err && list->len > dkv_replica_page_batch_bytes(replica)) {
         dkv_buf names = {0};
-        err = lay_out(replica, slot->hash.token, dkv_buf_slice(list));
+        err = lay_out(replica, slot, dkv_buf_slice(list));
         if (!err) err = dkv_page_list_name(&names, dkv_buf_slice(list));
         dkv_anchors *anchors = dkv_store_anchors(replica->options.store);
         dkv_anchor *anchor = err ? NULL : dkv_anchors_find(anchors, slot->hash.token);

@@ -60,7 +60,9 @@
  * 19. An attempt has at most DKV_SHARED_KEYS_MAX steps in flight, because replicas keep few
  *    promises. A transaction with more keys is *large*: it has a line and an attempt of its own,
  *    which counts as the oldest one, and which others resolve later. Otherwise any waiting pop
- *    could abort it. */
+ *    could abort it.
+ * 20. The steps of an attempt have the first use (model/use.h) of its members. If a full store
+ *    refuses one, the members with later uses try again alone. */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H
 

@@ -56,7 +56,7 @@ static inline bool dkv_reply_is_too_much_work(const dkv_reply *reply) {
 /* What a list of commands needs, above all rights; see dkv_command. */
 typedef struct dkv_needs {
     bool reads, writes, is_script;
-    bool space;    /* no right: a command may store a value, which a full disk refuses */
+    uint8_t use;   /* no right: a dkv_use, as far as it is known before a run */
     uint8_t level; /* the highest feature level of the commands */
 } dkv_needs;
 

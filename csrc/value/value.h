@@ -13,6 +13,7 @@
 #include "base/rand.h"
 #include "model/commands.h"
 #include "model/record.h"
+#include "value/writes.h"
 
 /* The value of a key between two commands. All zero: the key is absent, or has expired. */
 typedef struct dkv_value {
@@ -113,6 +114,7 @@ struct dkv_context {
     dkv_buf *publications; /* of scripts, see model/publication.h; only in a transaction, ... */
     dkv_slice grant;       /* ... which has the rights of its user */
     dkv_stop *stop;        /* scripts read and write it; NULL: each run is the first one */
+    dkv_writes *writes;    /* all commands add themselves; may be NULL */
 };
 
 #define DKV_ANY_TYPE (-1)
@@ -151,7 +153,7 @@ typedef struct dkv_command {
     bool writes;          /* the key may change */
     bool is_script;       /* the user needs the right to run scripts */
     bool is_short;        /* its answer always is, so many may be in flight */
-    bool only_deletes;    /* it stores no value, so a full disk allows it */
+    uint8_t effect;       /* a dkv_effect, which decides whether a full store allows it */
     bool blocks;          /* it has a timeout, and a Redis session waits; see redis/pops.h */
     bool trusts_one;      /* one replica may answer a Redis session, as it does a get */
     bool has_subcommands; /* the first argument names one */

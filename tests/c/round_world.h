@@ -3,7 +3,9 @@
 #ifndef DKV_TESTS_ROUND_WORLD_H
 #define DKV_TESTS_ROUND_WORLD_H
 
+#ifndef FEATURE_LEVEL
 #define FEATURE_LEVEL 3
+#endif
 #define VALUE_BYTES 128
 #include "base/plant.h"
 #include "coordinator/meeting.h"

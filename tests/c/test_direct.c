@@ -64,7 +64,9 @@ static void messages_are_like_protobuf(void) {
     seed_dice();
     for (uint64_t run = 0; run < check_runs; run++) {
         dkv_message message = any_message(run % 2 ? DKV_MSG_APPLY : DKV_MSG_APPLY_REPLY), back;
-        if (run % 2 == 0) message.apply_reply.err = message.apply_reply.write_err = 0;
+        if (run % 2 == 0)
+            message.apply_reply.err = message.apply_reply.write_err =
+                message.apply_reply.first_use = 0;
         message.log_end = dkv_rand_next(&dice) >> below(64);
         message.speed = below(2) ? 0 : dkv_rand_next(&dice) >> 32;
         batch.len = 0;

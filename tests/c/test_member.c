@@ -117,6 +117,11 @@ static void changed(void *user, const dkv_moment *at, uint16_t peer) {
     }
 }
 
+static uint8_t own_first_use(void *user) {
+    (void)user;
+    return 0;
+}
+
 static int own_write_err(void *user) {
     const node *n = user;
     return n->write_err;
@@ -189,6 +194,7 @@ static void start(int i, uint64_t store_id, dkv_slice facts) {
         .trust = &n->trust,
         .changed = changed,
         .write_err = own_write_err,
+        .first_use = own_first_use,
         .position = own_position,
         .features = own_features,
         .features_heard = features_heard,

@@ -61,6 +61,9 @@ pytestmark = pytest.mark.release
         ("SKIP_FENCE", "test_moving_writes", "a_member_that_was_declared_lost_cannot_write"),
         # Campaigns check the ends of keys by wrong clocks only while no node fails.
         ("KEEP_WRONG_CLOCK", "test_expiry", "a_wrong_clock_locks_nobody_out"),
+        ("PRODUCER_IN_RESERVE", "test_reserve", "a_script_is_judged_by_its_run"),
+        ("POP_WITHOUT_ROOM", "test_reserve", "on_a_full_disk_pops_stop_before_notes"),
+        ("POP_WITHOUT_ROOM", "test_reserve", "with_a_full_index_pops_stop_before_notes"),
         ("CLOSE_IN_MINORITY", "test_expiry", "a_minority_with_fast_clocks_closes_no_time"),
         ("IGNORE_VERDICT", "test_expiry", "the_known_clock_of_two_counts"),
         ("TRUST_NEW_CLOCK", "test_expiry", "a_corrected_time_outweighs_a_new_clock"),

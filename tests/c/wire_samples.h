@@ -299,6 +299,7 @@ static inline dkv_sums any_sums_reply(void) {
 static inline void fill_apply_reply(dkv_message *m) {
     m->apply_reply.err = below(2) ? any_err() : 0;
     m->apply_reply.write_err = below(2) ? DKV_ERR_NO_SPACE : 0;
+    if (m->apply_reply.write_err) m->apply_reply.first_use = (uint8_t)below(DKV_USE_DELETE + 1);
     m->apply_reply.not_in_sync = below(2);
     m->apply_reply.held = (dkv_held)below(4);
     if (m->apply_reply.held != DKV_HELD) m->apply_reply.newer = any_version();
@@ -600,6 +601,7 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_APPLY_REPLY:
         return a->apply_reply.err == b->apply_reply.err &&
                a->apply_reply.write_err == b->apply_reply.write_err &&
+               a->apply_reply.first_use == b->apply_reply.first_use &&
                a->apply_reply.not_in_sync == b->apply_reply.not_in_sync &&
                a->apply_reply.held == b->apply_reply.held &&
                dkv_version_cmp(a->apply_reply.newer, b->apply_reply.newer) == 0;

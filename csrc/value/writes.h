@@ -1,0 +1,38 @@
+/* The writing commands of one request, and the use (model/use.h) that follows from them. */
+#ifndef DKV_VALUE_WRITES_H
+#define DKV_VALUE_WRITES_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "model/use.h"
+
+/* What a command may do; a column of table.c. */
+typedef enum dkv_effect {
+    DKV_EFFECT_NONE,    /* it only reads, or is a script */
+    DKV_EFFECT_DELETES, /* whole keys */
+    DKV_EFFECT_REMOVES, /* the items or pending entries that it names */
+    DKV_EFFECT_TRIMS,   /* a range, or sets an expiry; producers do that too */
+    DKV_EFFECT_TAKES,
+    DKV_EFFECT_NOTES,
+    DKV_EFFECT_PUSHES, /* to a list */
+    DKV_EFFECT_STORES, /* anything else */
+} dkv_effect;
+
+/* All zero: there is none. */
+typedef struct dkv_writes {
+    uint8_t first;   /* a dkv_effect */
+    uint8_t effects; /* a bit for each */
+    bool has_script;
+} dkv_writes;
+
+static inline void dkv_writes_add(dkv_writes *writes, dkv_effect effect, bool is_script) {
+    if (!writes->first) writes->first = (uint8_t)effect;
+    writes->effects |= (uint8_t)(1u << effect);
+    writes->has_script |= is_script;
+}
+
+/* The commands that a script has not called yet are not known, so a run may find an earlier use. */
+dkv_use dkv_writes_use(dkv_writes writes);
+
+#endif

@@ -1,0 +1,239 @@
+/* What a full disk and a full index still take (model/use.h). */
+#define FEATURE_LEVEL 4
+#include "plain/allowance.h"
+#include "round_world.h"
+#include "value/keyspace.h"
+#include "value/request.h"
+
+enum { SEGMENT = 256 << 10, DISK = 7 * SEGMENT, INDEX = 64 << 10, ITEM = 1000 };
+
+/* `EVAL x 1 KEY NAME [ARGUMENT]` calls the command NAME for KEY. */
+static void call_one(const dkv_context *context, dkv_args args, dkv_value *value,
+                     dkv_answers *said) {
+    dkv_slice inner[] = {args.at[4], args.at[3], args.at[args.n - 1]};
+    if (context->keyspace) {
+        dkv_keyspace_run_one(context, (dkv_args){inner, args.n - 3}, said);
+    } else {
+        dkv_value_run(context, (dkv_args){inner, args.n - 3}, value, said);
+    }
+}
+
+static int run(const char *text) {
+    return await(command(B, text))->err;
+}
+
+static int run_all(const char *text) {
+    return await(transact(B, text))->err;
+}
+
+static int run_paid(const char *text) {
+    return await(send_with(B, text, (dkv_request){.op = DKV_OP_TRANSACTION, .is_paid = true}))->err;
+}
+
+/* The key of a script is its fourth word. */
+static int run_script_for_q(const char *name, const char *argument) {
+    dkv_slice args[] = {dkv_slice_of("EVAL"), dkv_slice_of("x"),  dkv_slice_of("1"),
+                        dkv_slice_of("q"),    dkv_slice_of(name), dkv_slice_of(argument)};
+    dkv_buf list = {0};
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, *argument ? 6 : 5}));
+    dkv_request asked = {.op = DKV_OP_COMMAND, .key = args[3], .commands = dkv_buf_slice(&list)};
+    const answer *a = ask(B, &asked);
+    dkv_buf_free(&list);
+    return await(a)->err;
+}
+
+static const char *long_push(void) {
+    static char text[ITEM + 9] = "RPUSH q ";
+    memset(text + 8, 'x', ITEM);
+    return text;
+}
+
+static void prepare(void) {
+    run_script = call_one;
+    segment_bytes = SEGMENT;
+    leaf_bytes = 1024;
+    begin();
+}
+
+static void limit_disk(int i, uint64_t bytes) {
+    dkv_sim_disk_limit(nodes[i].disk, bytes);
+    dkv_sim_disk_tell_space(nodes[i].disk, true);
+    dkv_store_retry(store_of(i));
+}
+
+/* Pushes until merge and sweeps find no more room. Returns the length of the queue. */
+static int64_t fill_queue(int expected) {
+    for (unsigned pushed = 1; pushed;) {
+        int err;
+        for (pushed = 0; !(err = run(long_push())); pushed++) CHECK(pushed < 5000);
+        CHECK(err == expected);
+        advance(3000);
+    }
+    return number(command(B, "LLEN q"));
+}
+
+static int64_t begin_with_full_disks(void) {
+    prepare();
+    for (int i = 0; i < 3; i++) limit_disk(i, DISK);
+    return fill_queue(DKV_ERR_NO_SPACE);
+}
+
+static void fill_indexes(void) {
+    char key[16];
+    for (int i = 0; i < 3; i++) dkv_store_limit_index(store_of(i), INDEX);
+    int err = DKV_OK;
+    for (unsigned i = 0; !err && i < INDEX; i++) {
+        snprintf(key, sizeof key, "key%u", i);
+        err = await(put(H, key, "v", DKV_LEVEL_QUORUM))->err;
+    }
+    CHECK(err == DKV_ERR_NO_MEMORY);
+}
+
+static void begin_with_full_indexes(void) {
+    prepare();
+    for (unsigned i = 0; i < 300; i++) CHECK(!run(long_push()));
+    advance(30000);
+    fill_indexes();
+}
+
+/* The pops write many times as much as the reserve holds, so they must wait for merge. */
+static void work_off(int64_t n) {
+    CHECK(n > 300);
+    for (int64_t i = 0; i < n; i++) {
+        CHECK(!run("LPOP q") && !run_paid("HSET taken job 1; ZADD times 1 job"));
+        CHECK(!run_all("HDEL taken job; ZREM times job"));
+    }
+    advance(3000);
+    CHECK(number(command(B, "RPUSH q new")) == 1);
+}
+
+static void a_backlog_that_has_filled_the_disks_is_worked_off(void) {
+    work_off(begin_with_full_disks());
+    teardown();
+}
+
+/* The other two go on without the smallest disk, which has no reserve left then. */
+static void any_node_may_have_the_smallest_disk(void) {
+    for (int smallest = 0; smallest < 3; smallest++) {
+        prepare();
+        for (int i = 0; i < 3; i++) limit_disk(i, i == smallest ? DISK - 2 * SEGMENT : DISK);
+        work_off(fill_queue(DKV_ERR_NO_SPACE));
+        teardown();
+    }
+}
+
+static void a_full_node_that_has_missed_a_write_reads_at_quorum(void) {
+    prepare();
+    limit_disk(B, 2 * SEGMENT);
+    flow();
+    CHECK(!await(put(H, "x", "new", DKV_LEVEL_QUORUM))->err && !holds(B, "x"));
+    CHECK(!await(get(B, "x", DKV_LEVEL_QUORUM))->err);
+    teardown();
+}
+
+static void a_script_is_judged_by_its_run(void) {
+    int64_t n = begin_with_full_disks();
+    CHECK(run_script_for_q("RPUSH", "job") == DKV_ERR_NO_SPACE);
+    CHECK(run_all("EVAL x 1 q RPUSH job") == DKV_ERR_NO_SPACE);
+    CHECK(!run_script_for_q("LLEN", "") && !run_script_for_q("LPOP", ""));
+    CHECK(!run_all("EVAL x 1 q LPOP") && number(command(B, "LLEN q")) == n - 2);
+    teardown();
+}
+
+static void a_producer_does_not_fail_a_worker_of_the_same_attempt(void) {
+    begin_with_full_disks();
+    const answer *producers[5], *worker = transact(H, "LMOVE q active LEFT RIGHT");
+    for (unsigned i = 0; i < 5; i++) producers[i] = transact(H, "RPUSH q job; INCR jobs");
+    CHECK(!await(worker)->err);
+    for (unsigned i = 0; i < 5; i++) CHECK(await(producers[i])->err == DKV_ERR_NO_SPACE);
+    teardown();
+}
+
+/* Other programs take the space bit by bit. */
+static void on_a_full_disk_pops_stop_before_notes(void) {
+    begin_with_full_disks();
+    CHECK(!run("SADD workers new"));
+    uint64_t limit = DISK;
+    do {
+        limit -= SEGMENT / 128;
+        for (int i = 0; i < 3; i++) limit_disk(i, limit);
+    } while (!run("LPOP missing"));
+    CHECK(run("LPOP q") == DKV_ERR_NO_SPACE && run("HSET cache field 1") == DKV_ERR_NO_SPACE);
+    CHECK(!run_paid("HSET taken job 1; ZADD times 1 job") && !run("HDEL taken job"));
+    teardown();
+}
+
+/* Decisions use up the reserve, because the horizon is minutes away. */
+static void with_a_full_index_pops_stop_before_notes(void) {
+    int err;
+    begin_with_full_indexes();
+    while (!(err = run_all("INCR first; INCR second"))) continue;
+    CHECK(err == DKV_ERR_NO_MEMORY && run("HSET cache field 1") == DKV_ERR_NO_MEMORY);
+    for (unsigned n = 0; !(err = run("LPOP missing")); n++) {
+        CHECK(n < 1000 && !run_paid("HSET taken job 1; ZADD times 1 job"));
+    }
+    CHECK(err == DKV_ERR_NO_MEMORY && !run_paid("HSET other job 1; ZADD others 1 job"));
+    teardown();
+}
+
+static void a_full_index_takes_the_pop_of_a_round_without_its_pushes(void) {
+    begin_with_full_indexes();
+    const answer *pushes[9], *pop = command(H, "LPOP q");
+    for (unsigned i = 0; i < 9; i++) pushes[i] = command(H, long_push());
+    CHECK(!await(pop)->err);
+    for (unsigned i = 0; i < 9; i++) CHECK(await(pushes[i])->err == DKV_ERR_NO_MEMORY);
+    CHECK(number(command(H, "LLEN q")) == 299);
+    teardown();
+}
+
+/* Names are separated by spaces. Those after "eval" are the calls of that script. */
+static dkv_use use_of(const char *names) {
+    dkv_writes writes = {0};
+    for (size_t len; (len = strcspn(names, " ")); names += len + (names[len] != 0)) {
+        const dkv_command *row = dkv_command_find((dkv_slice){(const uint8_t *)names, len});
+        dkv_writes_add(&writes, row->effect, row->is_script);
+    }
+    return dkv_writes_use(writes);
+}
+
+static void the_commands_decide_on_the_use(void) {
+    CHECK(use_of("get del unlink") == DKV_USE_DELETE && use_of("eval") == DKV_USE_FINISH);
+    CHECK(use_of("zrem hdel") == DKV_USE_FINISH && use_of("xack xtrim expire") == DKV_USE_FINISH);
+    CHECK(use_of("lmove") == DKV_USE_TAKE && use_of("xreadgroup xack") == DKV_USE_TAKE);
+    CHECK(use_of("zadd hset") == DKV_USE_NOTE && use_of("eval hset expire") == DKV_USE_NOTE);
+    CHECK(use_of("del rpush") == DKV_USE_NOTE && use_of("eval zrem rpush") == DKV_USE_TAKE);
+    CHECK(use_of("eval zadd srem hdel") == DKV_USE_TAKE);
+    CHECK(use_of("eval zadd hset rpush") == DKV_USE_ADD && use_of("xadd") == DKV_USE_ADD);
+    CHECK(use_of("eval incr hmset xadd zadd xtrim") == DKV_USE_ADD);
+}
+
+static void a_pop_pays_for_each_connection_of_its_address(void) {
+    const int64_t s = 1000000000;
+    dkv_allowance allowance = {0};
+    uint64_t worker = 0, producer = 0, late = 0;
+    CHECK(dkv_allowance_place("[::1]:1") == dkv_allowance_place("[::1]:22"));
+    CHECK(dkv_allowance_place("10.0.0.1:1") != dkv_allowance_place("10.0.0.2:1"));
+    CHECK(!dkv_allowance_spend(&allowance, s, &worker, 1));
+    dkv_allowance_pay(&allowance, s, 100000);
+    CHECK(dkv_allowance_spend(&allowance, s, &producer, 216384));
+    CHECK(!dkv_allowance_spend(&allowance, s, &producer, 1));
+    CHECK(dkv_allowance_spend(&allowance, 10 * s, &worker, 150000));
+    CHECK(!dkv_allowance_spend(&allowance, 11 * s, &worker, 1));
+    for (unsigned i = 0; i < 1000; i++) dkv_allowance_pay(&allowance, 20 * s, 100);
+    CHECK(!dkv_allowance_spend(&allowance, 20 * s, &late, 100000));
+}
+
+static const check_test tests[] = {
+    CHECK_TEST(a_backlog_that_has_filled_the_disks_is_worked_off),
+    CHECK_TEST(any_node_may_have_the_smallest_disk),
+    CHECK_TEST(a_full_node_that_has_missed_a_write_reads_at_quorum),
+    CHECK_TEST(a_script_is_judged_by_its_run),
+    CHECK_TEST(a_producer_does_not_fail_a_worker_of_the_same_attempt),
+    CHECK_TEST(on_a_full_disk_pops_stop_before_notes),
+    CHECK_TEST(with_a_full_index_pops_stop_before_notes),
+    CHECK_TEST(a_full_index_takes_the_pop_of_a_round_without_its_pushes),
+    CHECK_TEST(the_commands_decide_on_the_use),
+    CHECK_TEST(a_pop_pays_for_each_connection_of_its_address),
+};
+
+CHECK_MAIN(tests)
