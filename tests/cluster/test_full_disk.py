@@ -2,11 +2,11 @@
 
 import itertools
 import random
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import small_disks
 from processes import PATIENCE_S, wait_until
 
 import dkv
@@ -18,14 +18,8 @@ VALUE = bytes(50_000)
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
     """The data directory of n2, on a small file system of its own."""
-    path = tmp_path / "n2"
-    path.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tmpfs", str(path)]
-    mounted = subprocess.run(command, capture_output=True, text=True)
-    if mounted.returncode != 0:
-        pytest.skip(f"this user cannot mount a small disk: {mounted.stderr.strip()}")
-    yield path
-    subprocess.run(["umount", "--lazy", str(path)], check=True)
+    with small_disks.mounted(tmp_path / "n2", DISK_MIB) as path:
+        yield path
 
 
 def fill(client: dkv.Client) -> int:

@@ -2,7 +2,8 @@
 
 Each library has a program in this folder, which gets the address of its server in ADDRESS:
 
-    produce   adds a job for each number on its standard input, and answers each empty line
+    produce   adds a job for each number on its standard input, and answers each empty line.
+              Those of Celery and BullMQ print the numbers of jobs that a full store has refused
     work      runs one job at a time. A job writes its number to the pipe that FINISHED names
 
 Sidekiq needs Debian's ruby-sidekiq, and asynq needs Go. BullMQ needs Node.js, and comes from the
@@ -61,13 +62,16 @@ class Queue:
     """A producer that uses the server at `address`, and any workers; a context manager.
 
     Jobs have the numbers from 0 on. For a backlog, call `add` and `wait_added` before the first
-    `start_worker`.
+    `start_worker`. `settings` are further variables for the programs: PADDING, the size of a job,
+    and REMOVES, which lets BullMQ remove finished jobs.
     """
 
-    def __init__(self, library, directory, address):
+    def __init__(self, library, directory, address, **settings):
         assert prepare(library), f"the tools for {library} are not installed"
         self.library, self.directory = library, Path(directory)
+        self.settings = settings
         self.added = 0
+        self.refused = set()
         self.finished = Counter()  # how often each job has run
         self._processes = []
         self._rest = b""
@@ -89,7 +93,7 @@ class Queue:
 
     def _start(self, role, address, **pipes):
         environment = os.environ | {"ADDRESS": address, "FINISHED": self.directory / "finished"}
-        environment["NODE_PATH"] = NODE_JS / "node_modules"
+        environment |= {"NODE_PATH": NODE_JS / "node_modules"} | self.settings
         with (self.directory / f"{len(self._processes)}.log").open("wb") as log:
             files = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log} | pipes
             command = [*PROGRAMS[self.library], role]
@@ -135,13 +139,21 @@ class Queue:
 
     def wait_added(self):
         """Waits until the server has confirmed all jobs."""
+        assert not self.wait_answered(), "the server has refused jobs"
+
+    def wait_answered(self):
+        """Waits until the server has answered all jobs. Returns how many more it has refused."""
+        before = len(self.refused)
         self._tell(b"\n")
-        assert self._producer.stdout.readline(), f"the producer has ended\n{self.log(0)}"
+        while (line := self._producer.stdout.readline()) != b"\n":
+            assert line, f"the producer has ended\n{self.log(0)}"
+            self.refused.add(int(line))
+        return len(self.refused) - before
 
     def wait_finished(self, count=None):
         """Waits until so many different jobs have run; by default, all."""
         deadline = time.monotonic() + PATIENCE_S
-        while len(self.finished) < (self.added if count is None else count):
+        while len(self.finished) < (self.added - len(self.refused) if count is None else count):
             if select.select([self._pipe], [], [], 0.2)[0]:
                 *lines, self._rest = (self._rest + os.read(self._pipe, 1 << 16)).split(b"\n")
                 self.finished.update(map(int, lines))
@@ -149,7 +161,7 @@ class Queue:
                 continue
             self.check_running()
             if time.monotonic() > deadline:
-                missing = sorted(set(range(self.added)) - set(self.finished))
+                missing = sorted(set(range(self.added)) - set(self.finished) - self.refused)
                 raise AssertionError(f"{len(missing)} jobs wait: {missing[:20]}\n{self.logs()}")
 
     def check_running(self):

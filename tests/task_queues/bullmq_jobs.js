@@ -10,8 +10,14 @@ const connection = new Redis(`redis://${process.env.ADDRESS}`, { maxRetriesPerRe
 
 async function produce() {
   const queue = new Queue('jobs', { connection });
+  const padding = 'x'.repeat(Number(process.env.PADDING ?? 100));
+  const options = process.env.REMOVES ? { removeOnComplete: true } : {};
   for await (const line of readline.createInterface({ input: process.stdin })) {
-    if (line) await queue.add('finish', { number: Number(line), padding: 'x'.repeat(100) });
+    const refused = (error) => {
+      if (!error.message.startsWith('OOM')) throw error;
+      console.log(line);
+    };
+    if (line) await queue.add('finish', { number: Number(line), padding }, options).catch(refused);
     else console.log();
   }
 }

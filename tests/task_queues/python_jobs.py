@@ -5,7 +5,7 @@ import os
 import sys
 
 URL = f"redis://{os.environ['ADDRESS']}"
-PADDING = "x" * 100
+PADDING = "x" * int(os.environ.get("PADDING", "100"))
 
 
 @functools.cache
