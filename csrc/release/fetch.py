@@ -222,14 +222,14 @@ def fetch(sources: Path, names: list[str]) -> None:
 
 
 def update(name: str, version: str | None) -> None:
-    """Pins a version of a Debian source package: the newest that can be downloaded."""
+    """Pins a version of a Debian source package, or its newest one. No older one replaces it."""
     old = read_pins().get(name, [])
     if not old or old[0].origin == "pypi":
         fail(2, f"{name} is not a Debian source package of {PINS.name}")
     with tempfile.TemporaryDirectory() as scratch:
         apt = Apt(Path(scratch, "apt"), old[0].origin)
-        versions = [version] if version else apt.versions(name)
-        version, dsc = download_first(apt, name, versions, Path(scratch))
+        version = version or newest_of_debian(apt, name)
+        _, dsc = download_first(apt, name, [version], Path(scratch))
         sha256 = hashlib.sha256(dsc.read_bytes()).hexdigest()
     line = rf"^(\w+ +{re.escape(name)} +)\S+( +)\S+$"
     new = rf"\g<1>{version}\g<2>{sha256}"

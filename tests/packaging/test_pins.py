@@ -155,6 +155,16 @@ def test_a_version_may_vanish_before_its_entry_in_the_index(program, mirror, cap
     assert NOTICE in capsys.readouterr().out
 
 
+def test_an_update_fails_if_the_newest_version_cannot_be_downloaded(program, mirror, capsys):
+    mirror.publish("1.2", "1.3", "1.10")
+    (mirror.directory / "sample_1.10.tar.gz").unlink()
+    before = program.PINS.read_text()
+    with pytest.raises(SystemExit) as caught:
+        program.update("sample", None)
+    assert caught.value.code == program.GONE and program.PINS.read_text() == before
+    assert "sample 1.10: E: Failed to fetch" in capsys.readouterr().err
+
+
 def test_no_older_version_replaces_a_vanished_one(program, mirror):
     mirror.publish("1.1")
     check_refused(program, program.GONE)
