@@ -125,13 +125,15 @@ class _Load:
         self._kind = Type.HASH if record.type == Type.STREAM else record.type
         self._id = os.urandom(8)
         self._given = 0
+        self.has_begun = False
+        """Whether a request of its own has replaced the key with an unfinished one."""
 
     def run(self, parts: Parts, watch: Watch) -> None:
         """Raises `ConditionError` if the key has changed since `watch`."""
         steps = [self._step(b"BEGIN", b"%d" % parts.type)]
         if parts.size > AT_ONCE_BYTES:
             self._send(*steps, watch=watch)
-            steps, watch = [], NO_WATCH
+            steps, watch, self.has_begun = [], NO_WATCH, True
         for number, items in _portions(parts):
             if not steps:
                 self._add(number, items)
@@ -196,11 +198,18 @@ def absence(client: "Client", key: bytes, *, is_large: bool) -> Watch | None:
 
 
 def create(client: "Client", record: Record, parts: Parts, write: Level, watch: Watch) -> bool:
-    """Writes a key whose `absence` is `watch`. False: another client has written it meanwhile."""
+    """Writes a key whose `absence` is `watch`. False: another client has written it meanwhile.
+
+    Raises `ConditionError` if that was before the first part, or if the key is missing again.
+    """
+    load = _Load(client, record, write)
     try:
-        _Load(client, record, write).run(parts, watch)
-    except errors.InvalidArgumentError:
-        if absence(client, record.key, is_large=True):
+        load.run(parts, watch)
+    except errors.InvalidArgumentError as error:
+        (dumped,), _ = _run(client, record.key, [b"DKV.DUMP"])
+        if dumped is None and load.has_begun:
+            raise errors.ConditionError(error.message) from None
+        if dumped is None or is_unfinished(dumped):
             raise
         return False
     return True

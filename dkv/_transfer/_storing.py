@@ -1,6 +1,7 @@
 """Stores the records of an import."""
 
 import contextlib
+import functools
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -62,13 +63,21 @@ def store(
 
 
 def store_missing(
-    client: "Client", records: Sequence[Record], write: Level, *, is_dry: bool = False
+    client: "Client",
+    records: Sequence[Record],
+    write: Level,
+    *,
+    is_dry: bool = False,
+    in_doubt: set[bytes] | None = None,
 ) -> list[bool | Error]:
     """Stores the records whose keys do not exist, as new writes. Says whether it has stored each.
 
     Each write has the condition that its key is still missing. With `is_dry`, this only looks.
+    `in_doubt` gets the keys whose write has an unknown outcome. Pass it again with these records:
+    one counts as stored if its key has its value.
     """
-    action = _is_missing if is_dry else _create
+    create = functools.partial(_create_once, set() if in_doubt is None else in_doubt)
+    action = _is_missing if is_dry else create
     with ThreadPoolExecutor(THREADS) as threads:
         return list(threads.map(lambda record: _result(action, client, record, write), records))
 
@@ -132,6 +141,33 @@ def _replace(client: "Client", record: Record, write: Level) -> bool:
 
 def _is_missing(client: "Client", record: Record, _: Level) -> bool:
     return _large.absence(client, record.key, is_large=bool(record.parts)) is not None
+
+
+def _checksum(record: Record) -> int:
+    """Of the value. Only that of a list depends on the order of the items."""
+    if not record.type:
+        return hash(record.value)
+    parts = record.parts or [record.value]
+    items = (repr(item) for part in parts for item in items_in(record.type, part))
+    return sum(map(hash, map(repr, enumerate(items)) if record.type == Type.LIST else items))
+
+
+def _has_value(client: "Client", record: Record) -> bool:
+    try:
+        found = _large.read(client, record.key)
+    except _large.UnfinishedError:
+        return False
+    return found is not None and (found.type, _checksum(found)) == (record.type, _checksum(record))
+
+
+def _create_once(in_doubt: set[bytes], client: "Client", record: Record, write: Level) -> bool:
+    try:
+        is_created = _create(client, record, write)
+    except Error as error:
+        if error.outcome == "unknown":
+            in_doubt.add(record.key)
+        raise
+    return is_created or (record.key in in_doubt and _has_value(client, record))
 
 
 def _create(client: "Client", record: Record, write: Level) -> bool:

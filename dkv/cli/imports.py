@@ -376,16 +376,16 @@ def _storer(
     if has_receipts:
         check()
 
-    def store(batch: list[Record]) -> list[bool | errors.Error]:
+    def store(in_doubt: set[bytes], batch: list[Record]) -> list[bool | errors.Error]:
         if batch[0].database == RECEIPTS:
             check()  # for a pipe
             return _storing.store(client_of(0), batch, write, as_new=False)
         client = client_of(batch[0].database)
         if mode == Mode.MISSING:
-            return _storing.store_missing(client, batch, write)
+            return _storing.store_missing(client, batch, write, in_doubt=in_doubt)
         return _storing.store(client, batch, write, as_new=mode == Mode.RESTORE)
 
-    return functools.partial(_repeating, store)
+    return lambda batch: _repeating(functools.partial(store, set()), batch)
 
 
 def _looker(client_of: Callable[[int], "dkv.Client"], mode: Mode) -> Store:

@@ -154,6 +154,50 @@ def test_a_large_key_yields_to_a_write_and_survives_a_failure(client, run, monke
     assert list(client.list("large list")) == LARGE
 
 
+def test_a_large_key_that_is_deleted_during_its_import_begins_again(client, run, monkeypatch):
+    fill(client, "large list")
+    run("export", "backup")
+    client.delete("large list")
+    add, deletions = _large._Load._add, ["large list"]
+
+    def delete_and_add(*arguments):
+        if deletions:
+            client.delete(deletions.pop())
+        add(*arguments)
+
+    monkeypatch.setattr(_large._Load, "_add", delete_and_add)
+    assert run("import", "backup", "--missing") == "1 key imported\n"
+    assert list(client.list("large list")) == LARGE and not deletions
+
+
+@pytest.mark.parametrize("writer", ["the import", "another client"])
+def test_after_a_timeout_the_value_shows_who_has_written(writer, client, run, monkeypatch):
+    fill(client, *KINDS)
+    before = contents(client)
+    run("export", "backup")
+    client.delete_many(KINDS)
+    create, late = _storing._create, set(KINDS)
+
+    def create_and_time_out(importer, record, write):
+        if (key := record.key.decode()) not in late:
+            return create(importer, record, write)
+        late.remove(key)
+        if writer == "the import":
+            create(importer, record, write)
+        else:
+            client.command("RPUSH", key, "b", "a")
+        error = dkv.TimeoutError("no answer")
+        error.outcome = "unknown"
+        raise error
+
+    monkeypatch.setattr(_storing, "_create", create_and_time_out)
+    said = run("import", "backup", "--missing")
+    if writer == "the import":
+        assert said == f"{len(KINDS)} keys imported\n" and contents(client) == before
+    else:
+        assert said.startswith(f"0 keys imported; {len(KINDS)} keys skipped")
+
+
 def test_a_sorted_set_that_needs_two_commands_is_created_whole(client, monkeypatch):
     scores = {b"%d" % i: i / 3 for i in range(100)}
     record = Record(b"scores", _encoding.encode(Type.ZSET, scores), NEW, 0, Type.ZSET)
