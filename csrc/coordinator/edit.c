@@ -116,8 +116,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         return DKV_ERR_NO_MEMORY;
     }
     if (answers->is_at_limit) {
-        *why = dkv_stop_at_limit(context->stop, dkv_buf_slice(&answers->encoded));
-        return DKV_ERR_INVALID;
+        return dkv_stop_at_limit(context->stop, dkv_buf_slice(&answers->encoded), why);
     }
     if (answers->encoded.len > DKV_ANSWERS_BYTES_MAX) {
         *why = "the answers would have more than 2 MiB; nothing was changed; ask for less at once";

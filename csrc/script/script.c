@@ -228,14 +228,14 @@ static void note_stop(const dkv_machine *machine, const dkv_context *context, dk
     const dkv_strays *strays = context->keyspace->strays;
     bool has_seen_more = (strays && strays->n) || dkv_pages_lack(context->pages);
     dkv_stop *stop = context->stop;
-    *stop = (dkv_stop){true, has_seen_more ? 0 : checksum_inputs(context, args), .work = work};
-    snprintf(stop->message, sizeof stop->message, "%.*s", (int)sizeof stop->message - 1,
-             machine->why + strcspn(machine->why, " ") + 1);
+    dkv_stop_note(stop, dkv_slice_of(machine->why), "");
+    stop->inputs = has_seen_more ? 0 : checksum_inputs(context, args);
+    stop->work = work;
 }
 
 static void repeat_stop(const dkv_context *context, dkv_answers *answers) {
-    char error[sizeof "ERR " + sizeof context->stop->message];
-    snprintf(error, sizeof error, "ERR %s", context->stop->message);
+    char error[sizeof context->stop->code + sizeof context->stop->message];
+    snprintf(error, sizeof error, "%s %s", context->stop->code, context->stop->message);
     fail(answers, error);
     answers->is_at_limit = true;
     context->stop->is_current = true;

@@ -208,8 +208,7 @@ static void put_publications_first(run *r) {
 
 /* A smaller transaction would meet the same limit, so this one is not too large. */
 static fate fail_at_limit(run *r) {
-    r->t->err = DKV_ERR_INVALID;
-    r->t->why = dkv_stop_at_limit(&r->t->stop, dkv_buf_slice(&r->answers.encoded));
+    r->t->err = dkv_stop_at_limit(&r->t->stop, dkv_buf_slice(&r->answers.encoded), &r->t->why);
     return HAS_RESULT;
 }
 

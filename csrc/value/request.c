@@ -24,14 +24,26 @@ bool dkv_commands_fail_together(dkv_slice commands) {
     return dkv_commands_check(commands) > 1 && dkv_commands_needs(commands).writes;
 }
 
-const char *dkv_stop_at_limit(dkv_stop *stop, dkv_slice answers) {
-    if (stop->is_current) return stop->message; /* of a script, which need not run again */
-    const int code_len = sizeof "ERR";          /* or "OOM", with its space */
-    dkv_slice error = {0};
-    while (answers.len) error = dkv_answers_next(&answers).bytes;
+void dkv_stop_note(dkv_stop *stop, dkv_slice error, const char *lead) {
+    char text[sizeof stop->message];
+    size_t len = error.len < sizeof text ? error.len : sizeof text - 1;
+    for (size_t i = 0; i < len; i++) { /* a client may have chosen these bytes */
+        text[i] = (char)(error.data[i] < ' ' ? ' ' : error.data[i] > '~' ? '?' : error.data[i]);
+    }
+    text[len] = 0;
+    int code_len = (int)strcspn(text, " ");
     *stop = (dkv_stop){.is_current = true};
-    snprintf(stop->message, sizeof stop->message,
-             "none of these commands has changed anything: %.*s", (int)error.len - code_len,
-             (const char *)error.data + code_len);
-    return stop->message;
+    snprintf(stop->code, sizeof stop->code, "%.*s", code_len, text);
+    snprintf(stop->message, sizeof stop->message, "%s%s", lead,
+             text + code_len + (text[code_len] != 0));
+}
+
+int dkv_stop_at_limit(dkv_stop *stop, dkv_slice answers, const char **why) {
+    if (!stop->is_current) { /* otherwise it is that of a script, which need not run again */
+        dkv_slice error = {0};
+        while (answers.len) error = dkv_answers_next(&answers).bytes;
+        dkv_stop_note(stop, error, "none of these commands has changed anything: ");
+    }
+    *why = stop->message;
+    return strcmp(stop->code, "OOM") == 0 ? DKV_ERR_NO_MEMORY : DKV_ERR_INVALID;
 }

@@ -17,8 +17,8 @@
  * A limit that Redis lacks is no ordinary error (dkv_fail_limit): after a read that has failed, a
  * deletion would lose the items. So such a limit stops a script, past every pcall, and the script
  * changes nothing. If a list has several commands and one that writes, the limit fails the whole
- * request with INVALID. That holds for transactions too. A request with `may_stop` stops before the
- * command instead, unless that is its first one or its last one.
+ * request with INVALID, or NO_MEMORY. That holds for transactions too. A request with `may_stop`
+ * stops before the command instead, unless that is its first one or its last one.
  *
  * A majority decides on a COMMAND (coordinator/update.c). A QUERY is a read at level QUORUM or ALL,
  * which a replica performs. Both are linearizable.
@@ -67,9 +67,9 @@ dkv_needs dkv_commands_needs(dkv_slice commands);
 /* Whether a limit of one of these commands fails all of them. */
 bool dkv_commands_fail_together(dkv_slice commands);
 
-/* The sentence for a request that fails because the last of its answers is at a limit. It is kept
- * in `stop`. */
-const char *dkv_stop_at_limit(dkv_stop *stop, dkv_slice answers);
+/* For a request that fails because the last of its answers is at a limit: returns INVALID or
+ * NO_MEMORY, and sets *why to a sentence that is kept in `stop`. */
+int dkv_stop_at_limit(dkv_stop *stop, dkv_slice answers, const char **why);
 
 /* DKV_OP_COMMAND or DKV_OP_QUERY, for dkv_request.op. Nodes do not rely on the sender's choice. */
 static inline dkv_op dkv_commands_op(dkv_slice commands) {

@@ -83,13 +83,17 @@ typedef struct dkv_stop {
     bool is_current;   /* the latest run has met it. Scripts set it; the caller resets it */
     uint64_t inputs;   /* a checksum of the script's arguments and values; 0: it must run again */
     uint64_t work;     /* that it has cost */
-    char message[320]; /* its error, without "ERR " */
+    char code[16];     /* the first word of its error ... */
+    char message[320]; /* ... and the rest */
 } dkv_stop;
 
-/* NULL if no limit has stopped the latest run. */
+/* NULL if no limit has stopped the latest run, or one that may pass, such as a lack of memory. */
 static inline const char *dkv_stop_why(const dkv_stop *stop) {
-    return stop->is_current ? stop->message : NULL;
+    return stop->is_current && strcmp(stop->code, "ERR") == 0 ? stop->message : NULL;
 }
+
+/* Makes `stop` current, with this error. `lead` comes between its first word and the rest. */
+void dkv_stop_note(dkv_stop *stop, dkv_slice error, const char *lead);
 
 typedef struct dkv_context dkv_context;
 typedef struct dkv_keyspace dkv_keyspace;

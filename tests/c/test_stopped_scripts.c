@@ -3,6 +3,7 @@
 #include "round_world.h"
 #include "script/script.h"
 #include "value/keyspace.h"
+#include "value/listings.h"
 
 #define TIMEOUT_MS 2800u
 #define LOOKS_PER_RUN 12u /* at the clock, until the limit on CPU time */
@@ -131,6 +132,43 @@ static void so_does_the_error_about_too_much_work(void) {
     }
 }
 
+static void lack_memory(const dkv_context *context, dkv_args args, dkv_value *value,
+                        dkv_answers *said) {
+    (void)context, (void)args, (void)value;
+    dkv_answers_add(said, (dkv_answer){.kind = DKV_ANSWER_ERROR, .bytes = dkv_slice_of("OOM no")});
+    said->is_at_limit = true;
+}
+
+static void a_lack_of_memory_keeps_its_error(void) {
+    for (size_t i = 0; i < 2; i++) {
+        run_script = lack_memory;
+        begin();
+        const answer *a = await(eval(ops[i], "INCR", "return 1"));
+        CHECK(a->err == DKV_ERR_NO_MEMORY && a->outcome == DKV_OUTCOME_NOT_APPLIED);
+        CHECK(number(command(H, "INCR x")) == 1);
+        teardown();
+    }
+}
+
+static void so_does_a_listing_that_has_failed_in_each_run(void) {
+    dkv_slice listing[] = {dkv_slice_of("*"), dkv_slice_of("TRYAGAIN later")};
+    dkv_buf last = {0};
+    CHECK(!dkv_mark(&last, DKV_LISTINGS) && !dkv_commands_add(&last, (dkv_args){listing, 2}));
+    dkv_slice words[] = {dkv_slice_of("EVAL"), dkv_slice_of("redis.call('keys', '*')"),
+                         dkv_slice_of("0"), dkv_buf_slice(&last)};
+    dkv_stop stop = {0};
+    for (int run = 0; run < 2; run++) {
+        dkv_answers said = {0};
+        dkv_script_run(&(dkv_context){.stop = &stop}, (dkv_args){words, 4}, &(dkv_value){0}, &said);
+        dkv_slice list = dkv_buf_slice(&said.encoded);
+        CHECK(dkv_slice_eq(dkv_answers_next(&list).bytes,
+                           dkv_slice_of("TRYAGAIN the script has changed nothing: later")));
+        CHECK(stop.inputs && !dkv_stop_why(&stop));
+        dkv_buf_free(&said.encoded);
+    }
+    dkv_buf_free(&last);
+}
+
 /* The first run is on the record of H alone, which has missed a write. */
 static const answer *eval_on_an_old_value(dkv_op op) {
     begin_with_scripts(0);
@@ -152,6 +190,8 @@ static const check_test tests[] = {
     CHECK_TEST(so_does_one_at_another_limit),
     CHECK_TEST(its_error_outlasts_the_deadline),
     CHECK_TEST(so_does_the_error_about_too_much_work),
+    CHECK_TEST(a_lack_of_memory_keeps_its_error),
+    CHECK_TEST(so_does_a_listing_that_has_failed_in_each_run),
     CHECK_TEST(it_runs_again_on_other_values),
 };
 
