@@ -28,7 +28,10 @@ static int *settings_of(lua_State *lua) {
 }
 
 static bool may_nest(lua_State *lua, int depth, int setting) {
-    return depth <= settings_of(lua)[setting] && depth <= DKV_NESTING_MAX && lua_checkstack(lua, 4);
+    if (depth > settings_of(lua)[setting]) return false;
+    if (depth > DKV_NESTING_MAX)
+        dkv_machine_stop_at_limit(dkv_machine_of(lua), DKV_NESTING_MAX, "nested tables");
+    return lua_checkstack(lua, 4);
 }
 
 /* The letters that follow a backslash, and what they stand for. */

@@ -163,7 +163,8 @@ static void unpack_value(lua_State *lua, dkv_slice *in, int depth);
 
 /* Allocates only for items that are there, whatever `n` claims. */
 static void unpack_table(lua_State *lua, dkv_slice *in, bool is_map, uint64_t n, int depth) {
-    if (depth > DKV_NESTING_MAX) luaL_error(lua, "Too many nested tables in input.");
+    if (depth > DKV_NESTING_MAX)
+        dkv_machine_stop_at_limit(dkv_machine_of(lua), DKV_NESTING_MAX, "nested tables");
     lua_newtable(lua);
     for (uint64_t i = 1; i <= n; i++) {
         is_map ? unpack_value(lua, in, depth) : lua_pushnumber(lua, (double)i);

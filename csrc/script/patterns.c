@@ -193,7 +193,8 @@ static place match_items(search *s, place at, place pattern) {
 }
 
 static place match(search *s, place at, place pattern) {
-    if (++s->depth > DEPTH_MAX) luaL_error(s->lua, "pattern too complex");
+    if (++s->depth > DEPTH_MAX)
+        dkv_machine_stop_at_limit(dkv_machine_of(s->lua), DEPTH_MAX, "levels for a pattern");
     place end = match_items(s, at, pattern);
     s->depth--;
     return end;

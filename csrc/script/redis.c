@@ -29,6 +29,12 @@ static int raise_error(lua_State *lua, const char *text) {
 
 /* ---- commands; each function returns an error, or NULL ---- */
 
+/* An error that Redis lacks, see dkv_run.lacks_command. */
+static const char *lack(dkv_machine *machine, const char *error) {
+    machine->run.lacks_command = true;
+    return error;
+}
+
 static const char *read_args(lua_State *lua, dkv_machine *machine, dkv_args *args) {
     int n = lua_gettop(lua);
     if (!n) return "ERR Please specify at least one argument for this redis lib call";
@@ -97,7 +103,8 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     const dkv_context *context = machine->run.context;
     if (args.n != 3) return WRONG_COUNT;
     if (machine->run.is_read_only) return READ_ONLY;
-    if (!dkv_has(machine->run.feature_level, DKV_FEATURE_SCRIPTS_PUBLISH)) return NEEDS_LEVEL;
+    if (!dkv_has(machine->run.feature_level, DKV_FEATURE_SCRIPTS_PUBLISH))
+        return lack(machine, NEEDS_LEVEL);
     dkv_publication publication = {args.at[1], args.at[2], context->database,
                                    dkv_slice_is_word(args.at[0], "spublish"),
                                    DKV_PUBLICATION_DELIVERS};
@@ -149,7 +156,7 @@ static const keyless keyless_commands[] = {
     {"quit", NULL, AS_IN_REDIS},       {"randomkey", NULL, NOT_IN_DKV},
     {"readonly", NULL, NOT_IN_DKV},    {"readwrite", NULL, NOT_IN_DKV},
     {"reset", NULL, AS_IN_REDIS},      {"scan", NULL, NOT_IN_DKV},
-    {"script", NULL, AS_IN_REDIS},     {"select", NULL, AS_IN_REDIS},
+    {"script", NULL, AS_IN_REDIS},     {"select", NULL, NOT_IN_DKV},
     {"spublish", publish, NULL},       {"ssubscribe", NULL, AS_IN_REDIS},
     {"subscribe", NULL, AS_IN_REDIS},  {"sunsubscribe", NULL, AS_IN_REDIS},
     {"time", tell_time, NULL},         {"unsubscribe", NULL, AS_IN_REDIS},
@@ -164,6 +171,15 @@ static const keyless *find_keyless(dkv_slice name) {
     return NULL;
 }
 
+static bool is_only_in_redis(dkv_slice name) {
+    static const char *const names[] = {"dump",    "lastsave", "lolwut", "migrate",
+                                        "restore", "slowlog",  "swapdb"};
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        if (dkv_slice_is_word(name, names[i])) return true;
+    }
+    return false;
+}
+
 static const char *name_unknown(dkv_machine *machine, dkv_slice name) {
     char shown[65] = {0};
     for (size_t i = 0; i < name.len && i < sizeof shown - 1; i++) {
@@ -176,7 +192,11 @@ static const char *name_unknown(dkv_machine *machine, dkv_slice name) {
 
 static const char *run_keyless(dkv_machine *machine, dkv_args args) {
     const keyless *command = find_keyless(args.at[0]);
-    if (!command) return name_unknown(machine, args.at[0]);
+    if (!command) {
+        machine->run.lacks_command = is_only_in_redis(args.at[0]);
+        return name_unknown(machine, args.at[0]);
+    }
+    if (command->refusal == NOT_IN_DKV) return lack(machine, NOT_IN_DKV);
     return command->run ? command->run(machine, args) : command->refusal;
 }
 
@@ -187,8 +207,7 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
     if (command->is_script) return AS_IN_REDIS;
     if (!dkv_command_fits(command, args)) return WRONG_COUNT;
     if (command->writes && run->is_read_only) return READ_ONLY;
-    /* A script can catch this error, as it could while the nodes did not know the command. */
-    if (command->level > run->feature_level) return NEEDS_LEVEL;
+    if (command->level > run->feature_level) return lack(machine, NEEDS_LEVEL);
     dkv_keyspace *keyspace = run->context->keyspace;
     keyspace->work = 0;
     dkv_keyspace_run_one(run->context, args, &machine->answers);
@@ -216,11 +235,10 @@ static bool push_result(lua_State *lua) {
     dkv_machine *machine = dkv_machine_of(lua);
     dkv_machine_charge(machine, COMMAND_STEPS);
     machine->answers.encoded.len = 0;
-    machine->answers.is_at_limit = false;
+    machine->answers.is_at_limit = machine->run.lacks_command = false;
     dkv_args args;
     const char *error = read_args(lua, machine, &args);
     if (!error) error = run_command(machine, args);
-    machine->run.lacks_command = error == NOT_IN_DKV;
     if (error) add_bytes(machine, DKV_ANSWER_ERROR, dkv_slice_of(error));
     if (machine->answers.lacks_memory) dkv_machine_stop_without_memory(machine);
     dkv_slice list = dkv_buf_slice(&machine->answers.encoded);
@@ -328,7 +346,8 @@ static int replicate_commands(lua_State *lua) {
 
 static int set_replication(lua_State *lua) {
     if (lua_gettop(lua) == 1 && lua_tonumber(lua, 1) == 3) return 0;
-    return raise_error(lua, "ERR dkv replicates every write, so only redis.REPL_ALL is allowed");
+    const char *error = "ERR dkv replicates every write, so only redis.REPL_ALL is allowed";
+    return raise_error(lua, lack(dkv_machine_of(lua), error));
 }
 
 /* There is no debugger. */

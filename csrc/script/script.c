@@ -273,6 +273,7 @@ void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
     machine->run = (dkv_run){.time_us = time_us};
     run_unless_stopped(machine, &with_keys, args, n_keys, answers);
     value->work += alone.work;
+    answers->is_at_limit |= machine->run.needs_listing && context->keyspace;
     if (machine->run.needs_listing && !context->keyspace)
         dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});
     return_machine(machine);

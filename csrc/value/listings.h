@@ -4,7 +4,7 @@
  * it stops without a change, and answers DKV_NEEDS_LISTING, a NUL and the pattern. The session
  * lists these keys (redis/listing.c), and sends the script again with one more argument:
  * DKV_LISTINGS, and then a list of commands (model/commands.h). Each of them is a pattern, an error
- * or "", and the keys.
+ * or "", and the keys. In a MULTI, the session lists nothing, so that answer counts as a limit.
  *
  * A client could send such an argument itself, but would only get its own keys back. */
 #ifndef DKV_VALUE_LISTINGS_H

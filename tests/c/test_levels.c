@@ -23,7 +23,8 @@ const dkv_command *dkv_command_find(dkv_slice name) {
 }
 
 #define REFUSED "-ERR this request needs feature level "
-#define REFUSED_IN_SCRIPT "-ERR this command needs a higher feature level"
+#define REFUSED_IN_SCRIPT \
+    "-ERR the script has changed nothing: this command needs a higher feature level"
 
 static cluster *c;
 static int redis;
@@ -103,6 +104,9 @@ static void a_script_cannot_call_it(void) {
     CHECK(ANSWERS("EVAL \"return redis.call('hsetnx', 'a', 'f', 'v')\" 1 a", REFUSED_IN_SCRIPT));
     CHECK(ANSWERS("EVAL \"return redis.call('hsetnx', 'a', 'f', 'v')\" 2 a b", REFUSED_IN_SCRIPT));
     CHECK(ANSWERS("EVAL \"return redis.call('hsetnx', 'a', 'f', 'v')\" 0", REFUSED_IN_SCRIPT));
+    CHECK(ANSWERS(
+        "EVAL \"redis.call('set', 's', 1) redis.call('hsetnx', 'a', 'f', 'v')\" 0\r\nEXISTS s",
+        REFUSED_IN_SCRIPT, ":0"));
     CHECK(ANSWERS("EVAL_RO \"return redis.call('hstrlen', 'a', 'f')\" 1 a", REFUSED_IN_SCRIPT));
     CHECK(
         ANSWERS("EVAL \"redis.pcall('hsetnx', 'h', 'f', 'v') return redis.call('hset', 'h', 'f', "

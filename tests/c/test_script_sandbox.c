@@ -172,10 +172,13 @@ static void *recurse(void *wrong) {
         {"local function f() table.sort({1, 2}, f) end f()", "-C stack overflow"},
         {"local function f() coroutine.wrap(f)() end f()", "-"},
         {"local function f() error() end return {xpcall(f, f)}", "[nil,'error in error handling']"},
-        {"return string.match(('a'):rep(1e5), ('a?'):rep(1e5))", "-pattern too complex"},
-        {"cjson.decode_max_depth(1e9) cjson.decode(('['):rep(1e6))", "-too many nested"},
-        {"local t = {} t[1] = t cjson.encode_max_depth(1e9) cjson.encode(t)", "-excessive nesting"},
-        {"cmsgpack.unpack(('\\145'):rep(1e6))", "-Too many nested"},
+        {"return string.match(('a'):rep(1e5), ('a?'):rep(1e5))",
+         "-limit of 200 levels for a pattern"},
+        {"cjson.decode_max_depth(1e9) cjson.decode(('['):rep(1e6))",
+         "-limit of 1,000 nested tables"},
+        {"local t = {} t[1] = t cjson.encode_max_depth(1e9) cjson.encode(t)",
+         "-limit of 1,000 nested tables"},
+        {"cmsgpack.unpack(('\\145'):rep(1e6))", "-limit of 1,000 nested tables"},
     };
     static char nested[2000] = "return ";
     memset(nested + strlen("return "), '(', 1000);

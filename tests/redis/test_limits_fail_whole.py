@@ -84,10 +84,39 @@ def test_a_script_changes_nothing_if_it_cannot_publish(client):
         client.eval(script, 1, "list", "c" * 1025)
 
 
-def test_a_script_may_probe_for_a_command_but_changes_nothing_if_it_needs_one(client):
-    assert client.eval("return redis.pcall('dbsize').err and 1", 0) == 1
-    with pytest.raises(redis.ResponseError, match=r"has changed nothing: .*does not allow"):
-        client.eval("redis.call('lpop', KEYS[1]) redis.call('dbsize')", 1, "list")
+@pytest.mark.parametrize(
+    ("call", "cause"),
+    [
+        ("redis.call, 'dbsize'", "does not allow"),
+        ("redis.call, 'select', 1", "does not allow"),
+        ("redis.call, 'dump', 'text'", "Unknown Redis command"),
+        ("redis.set_repl, redis.REPL_NONE", "only redis.REPL_ALL"),
+    ],
+)
+def test_a_script_may_probe_for_a_command_but_changes_nothing_if_it_needs_one(client, call, cause):
+    assert client.eval(f"return pcall({call}) or 1", 0) == 1
+    with pytest.raises(redis.ResponseError, match=f"has changed nothing: .*{cause}"):
+        client.eval(f"redis.call('lpop', KEYS[1]) {call.replace(', ', '(', 1)})", 1, "list")
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "string.match, ('a'):rep(300), ('a?'):rep(300)",
+        "cmsgpack.unpack, ('\\145'):rep(1100) .. '\\1'",
+        "function() cjson.decode_max_depth(2000) cjson.decode(('['):rep(1100)) end",
+    ],
+)
+def test_a_script_changes_nothing_at_a_limit_of_a_library(client, call):
+    with pytest.raises(redis.ResponseError, match="so it changes nothing"):
+        client.eval(f"redis.call('lpop', KEYS[1]) pcall({call})", 1, "list")
+
+
+@pytest.mark.parametrize("key", ["list", "text"], ids=["one", "several"])
+def test_a_script_that_lists_keys_fails_its_multi(client, key):
+    script = ["EVAL", "return redis.call('keys', 'l*')", 1, "list"]
+    with pytest.raises(redis.ResponseError, match=r"not in a MULTI; the pattern is l\*"):
+        run(client.pipeline(), script, ["DEL", key])
 
 
 def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client):
