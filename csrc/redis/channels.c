@@ -234,11 +234,15 @@ static bool is_like_event(const dkv_redis *redis, const dkv_publication *publica
 
 /* It waits for all earlier commands. So subscribers find what the client has written before, and
  * get its publications in order. */
+bool dkv_redis_refuse_channel(session *s, dkv_slice channel) {
+    return channel.len > DKV_KEY_MAX && dkv_redis_fail(s, LONG_NAME);
+}
+
 bool dkv_redis_publish(session *s, dkv_args args) {
     dkv_publication publication = {args.at[1], args.at[2], s->database,
                                    kind_of(s) == DKV_CHANNEL_SHARDED, DKV_PUBLICATION_DELIVERS};
     if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
-    if (publication.channel.len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
+    if (dkv_redis_refuse_channel(s, publication.channel)) return true;
     if (is_like_event(s->redis, &publication))
         return dkv_redis_fail(s, "ERR only nodes publish on the channels of Sentinel");
     if (dkv_redis_has_due(s)) return false;

@@ -526,6 +526,9 @@ bool dkv_redis_refuse_count(dkv_redis_session *s, const char *name, const dkv_re
 
 dkv_redis_begin_command dkv_redis_subscribe, dkv_redis_unsubscribe, dkv_redis_publish;
 
+/* Answers with an error if the name is too long. Returns true if it did. */
+bool dkv_redis_refuse_channel(dkv_redis_session *s, dkv_slice channel);
+
 /* Whether the client takes every array for a publication, so that few commands are allowed. */
 static inline bool dkv_redis_only_listens(const dkv_redis_session *s) {
     return s->subscriber.bytes && s->protocol == 2;

@@ -171,6 +171,8 @@ static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice 
 
 static bool begin_found(session *s, const dkv_redis_command *command, dkv_slice *rest) {
     if (s->queue.is_open && !dkv_redis_is(command, DKV_REDIS_IS_IMMEDIATE)) {
+        bool publishes = command->own && command->own->right == DKV_REDIS_PUBLISHES;
+        if (publishes && dkv_redis_refuse_channel(s, command->args.at[1])) return true;
         return dkv_redis_refuse_forbidden(s, command) || dkv_redis_enqueue(s, command);
     }
     if (dkv_redis_blocks(command) && s->redis->port->look_out) {
