@@ -478,6 +478,9 @@ dkv_redis_begin_command dkv_redis_multi, dkv_redis_execute, dkv_redis_discard, d
 /* Adds a command to the queue of MULTI, and answers. Returns true. */
 bool dkv_redis_enqueue(dkv_redis_session *s, const dkv_redis_command *command);
 
+/* Asks for the next key of a WATCH. Returns false if it must wait. */
+bool dkv_redis_watch_continue(dkv_redis_session *s);
+
 #define DKV_REDIS_WATCH_FAILED "WATCH has failed"
 
 void dkv_redis_watch_free(dkv_redis_watch *watch);

@@ -8,7 +8,7 @@
 #include "model/transaction.h"
 #include "redis/internal.h"
 
-#define WATCHED_MAX 100u /* keys */
+#define WATCHED_MAX 1024u /* keys */
 
 typedef dkv_redis_session session;
 
@@ -105,7 +105,7 @@ static dkv_redis_watched *enter(session *s, dkv_slice key) {
     dkv_redis_watched *entry = dkv_redis_watched_of(s, key);
     if (entry) return entry;
     if (watch->n == WATCHED_MAX) {
-        watch->refusal = "dkv can watch at most 100 keys";
+        watch->refusal = "dkv can watch at most 1,024 keys";
         return NULL;
     }
     dkv_redis_watched *grown = dkv_grow(watch->keys, watch->n, &watch->cap, sizeof *grown);
@@ -122,27 +122,33 @@ static dkv_redis_watched *enter(session *s, dkv_slice key) {
 /* After a WATCH that has failed, the client may try the same key again. */
 bool dkv_redis_watch_key(session *s, dkv_args args) {
     dkv_redis_watch *watch = &s->watch;
-    bool asks[WATCHED_MAX] = {0};
     if (s->queue.is_open) return object(s, "ERR WATCH inside MULTI is not allowed");
     if (args.n > 2 ? dkv_redis_has_due(s) : dkv_redis_must_wait(s, args.at[1], DKV_REDIS_READS))
         return false;
+    for (size_t i = 0; i < watch->n; i++) watch->keys[i].is_unread = false;
     for (size_t i = 1; i < args.n && !watch->refusal; i++) {
         if (!dkv_key_is_valid(args.at[i])) {
             watch->refusal = DKV_REDIS_WATCH_FAILED;
             return object(s, DKV_INVALID_KEY);
         }
-        const dkv_redis_watched *entry = enter(s, args.at[i]);
-        if (entry) asks[entry - watch->keys] = !entry->seen.since;
+        dkv_redis_watched *entry = enter(s, args.at[i]);
+        if (entry) entry->is_unread = !entry->seen.since;
     }
     if (!dkv_redis_has_batches(s)) {
         return object(s, "ERR WATCH needs feature level 2: run `dkv upgrade finish`");
     }
-    for (size_t i = 0; i < watch->n && !watch->refusal; i++) watch->n_asked += asks[i];
-    if (!watch->n_asked) return dkv_redis_say_ok(s);
-    for (size_t i = 0; i < watch->n; i++) {
-        dkv_slice key = dkv_buf_slice(&watch->keys[i].key);
-        if (asks[i]) dkv_redis_send_batch(s, dkv_redis_batch_new(s, key), DKV_REDIS_WATCHING, 0);
-    }
+    for (size_t i = 0; i < watch->n && !watch->refusal; i++)
+        watch->n_asked += watch->keys[i].is_unread;
+    watch->next = 0;
+    return watch->n_asked || dkv_redis_say_ok(s);
+}
+
+bool dkv_redis_watch_continue(session *s) {
+    dkv_redis_watch *watch = &s->watch;
+    while (watch->next < watch->n && !watch->keys[watch->next].is_unread) watch->next++;
+    if (watch->next == watch->n || !dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
+    dkv_slice key = dkv_buf_slice(&watch->keys[watch->next++].key);
+    dkv_redis_send_batch(s, dkv_redis_batch_new(s, key), DKV_REDIS_WATCHING, 0);
     return true;
 }
 

@@ -206,6 +206,7 @@ typedef enum dkv_redis_wait {
 typedef struct dkv_redis_watched {
     dkv_buf key;
     uint8_t database;
+    bool is_unread; /* the latest WATCH has found it without `seen` */
     dkv_watch seen; /* all zero: its WATCH has failed, or is unanswered */
 } dkv_redis_watched;
 
@@ -214,7 +215,8 @@ typedef struct dkv_redis_watch {
     dkv_redis_watched *keys;
     size_t n, cap;
     size_t memory;
-    unsigned n_asked;    /* unanswered requests; no further command begins */
+    unsigned n_asked;    /* keys that await a reply; no further command begins */
+    size_t next;         /* those from this place on have no request yet */
     char *error;         /* of the first of them that has failed; may be NULL */
     const char *refusal; /* not NULL: why EXEC fails */
 } dkv_redis_watch;

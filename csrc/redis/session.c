@@ -7,7 +7,7 @@
  *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
  *   pop                 no slot is due; all replies are its   takes an item, or sleeps
  *   many                the same                              asks for more keys or pages
- *   watch.n_asked > 0   the last slots are those of WATCH     waits for the replies
+ *   watch.n_asked > 0   the last slots are those of WATCH     asks for more keys
  *   n_holding > 0       a request may touch any key           waits for the reply
  *   exec                the queue is closed                   begins the commands after EXEC
  *   inbox has bytes     answers are due                       waits for them
@@ -77,7 +77,7 @@ void dkv_redis_free(dkv_redis *redis) {
 
 bool dkv_redis_is_idle(const session *s) {
     return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused && !s->pop &&
-           !s->subscriber.inbox.len;
+           !s->watch.n_asked && !s->subscriber.inbox.len;
 }
 
 void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
@@ -330,7 +330,8 @@ static bool step(session *s, dkv_slice *in) {
     if (s->subscriber.inbox.len) dkv_redis_empty_inbox(s);
     if (s->pop) return dkv_redis_pop_continue(s);
     if (s->many) return dkv_redis_many_continue(s);
-    if (s->watch.n_asked || s->n_holding) return false;
+    if (s->watch.n_asked) return dkv_redis_watch_continue(s);
+    if (s->n_holding) return false;
     if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
     if (s->exec) return dkv_redis_exec_step(s);
     if (s->subscriber.inbox.len) return false;

@@ -181,6 +181,25 @@ static void exec_needs_a_successful_watch_of_each_key(void) {
     owner_del(o);
 }
 
+static void watch_reads_many_keys_in_turn(void) {
+    redis_owner *o = owner_new();
+    char text[32];
+    o->defers = true;
+    send_text(o, "*1025\r\n$5\r\nWATCH\r\n");
+    for (int key = 0; key < 1024; key++) {
+        snprintf(text, sizeof text, "$4\r\n%04d\r\n", key);
+        send_text(o, text);
+    }
+    send_text(o, "PING\n");
+    while (o->n_waiting) {
+        CHECK(o->n_waiting <= DKV_REDIS_UNANSWERED_MAX && said(o, ""));
+        owner_answer(o, o->n_waiting - 1);
+    }
+    CHECK(said(o, "+OK\r\n+PONG\r\n") && o->submits == 1024);
+    for (size_t i = 0; i < 1024; i++) CHECK(o->session.watch.keys[i].seen.since);
+    owner_del(o);
+}
+
 /* A get at level ONE could return a value from before the state that WATCH has seen. */
 static void gets_after_watch_ask_a_majority(void) {
     redis_owner *o = owner_new();
@@ -265,6 +284,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_script_that_touches_another_key_keeps_its_place_in_a_pipeline),
     CHECK_TEST(scripts_that_keep_to_their_key_run_at_the_same_time),
     CHECK_TEST(exec_needs_a_successful_watch_of_each_key),
+    CHECK_TEST(watch_reads_many_keys_in_turn),
     CHECK_TEST(gets_after_watch_ask_a_majority),
     CHECK_TEST(exec_fails_after_a_watch_that_has_failed),
     CHECK_TEST(at_feature_level_1_each_command_is_a_request),

@@ -161,10 +161,22 @@ def test_exec_notices_that_an_absent_key_was_set_and_deleted(client, other, comm
     assert client.get("k") is None
 
 
+def test_watch_takes_1024_keys(client, other):
+    with client.pipeline() as pipe:
+        pipe.watch(*range(1024))
+        other.set("1023", "theirs")
+        pipe.multi()
+        with pytest.raises(redis.WatchError):
+            pipe.set("k", "first").execute()
+        pipe.watch(*range(1024))
+        pipe.multi()
+        assert pipe.setnx("k", "second").execute() == [True]
+
+
 @pytest.mark.parametrize(
     ("watched", "command", "reason"),
     [
-        (range(101), ("SET", "b", 1), "watch at most 100 keys"),
+        (range(1025), ("SET", "b", 1), "watch at most 1,024 keys"),
         (["a"], ("DEL", *range(10000)), "after WATCH it must be atomic"),
         (["a"], ("DBSIZE",), "after WATCH it must be atomic"),
     ],
