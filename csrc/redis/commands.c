@@ -30,6 +30,7 @@ enum {
     OPENS_QUEUE = DKV_REDIS_OPENS_QUEUE,
     ENDS_QUEUE = DKV_REDIS_ENDS_QUEUE,
     WATCHES = DKV_REDIS_WATCHES,
+    ANY_NUMBER = DKV_REDIS_TAKES_ANY_NUMBER,
 };
 
 #define RIGHT(right, scope) DKV_REDIS_##right, DKV_REDIS_FOR_##scope
@@ -45,21 +46,21 @@ static const dkv_redis_own owns[] = {
     {"command", command, -1, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"config", dkv_redis_config, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
     {"dbsize", dkv_redis_dbsize, 1, 0, BARRIER, RIGHT(LISTS, COUNT)},
-    {"del", dkv_redis_del, -2, 1, WRITE | BARRIER, NO_RIGHT},
+    {"del", dkv_redis_del, -2, 1, WRITE | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"discard", dkv_redis_discard, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
     {"echo", dkv_redis_echo, 2, 0, 0, NO_RIGHT},
     {"evalsha", dkv_redis_no_script, -3, 0, WRITE | SCRIPT | BARRIER, NO_RIGHT},
     {"evalsha_ro", dkv_redis_no_script, -3, 0, SCRIPT | BARRIER, NO_RIGHT},
     {"exec", dkv_redis_execute, 1, 0, IMMEDIATE | ENDS_QUEUE, NO_RIGHT},
-    {"exists", dkv_redis_exists, -2, 1, BARRIER, NO_RIGHT},
+    {"exists", dkv_redis_exists, -2, 1, BARRIER | ANY_NUMBER, NO_RIGHT},
     {"flushall", dkv_redis_flush_all, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
     {"flushdb", dkv_redis_flush, -1, 0, WRITE | BARRIER, RIGHT(CLEARS, ALL)},
     {"hello", dkv_redis_hello, -1, 0, STRANGERS | BARRIER, NO_RIGHT},
     {"info", dkv_redis_info, -1, 0, 0, NO_RIGHT},
     {"keys", dkv_redis_keys, 2, 0, BARRIER, RIGHT(LISTS, PATTERN)},
     {"latency", dkv_redis_latency, -2, 0, HAS_SUBCOMMANDS, NO_RIGHT},
-    {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER, NO_RIGHT},
-    {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER, NO_RIGHT},
+    {"mget", dkv_redis_mget, -2, 1, FASTER | BARRIER | ANY_NUMBER, NO_RIGHT},
+    {"mset", dkv_redis_mset, -3, 2, WRITE | FASTER | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"multi", dkv_redis_multi, 1, 0, IMMEDIATE | OPENS_QUEUE, NO_RIGHT},
     {"object", dkv_redis_frequency, -3, 0, DKV_REDIS_HAS_FREQ | HAS_SUBCOMMANDS, NO_RIGHT},
     {"ping", dkv_redis_ping, -1, 0, SUBSCRIBERS, NO_RIGHT},
@@ -83,8 +84,8 @@ static const dkv_redis_own owns[] = {
     {"subscribe", dkv_redis_subscribe, -2, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
     {"sunsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS | SHARDED, NO_RIGHT},
     {"time", dkv_redis_time, 1, 0, 0, NO_RIGHT},
-    {"touch", dkv_redis_exists, -2, 1, BARRIER, NO_RIGHT},
-    {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER, NO_RIGHT},
+    {"touch", dkv_redis_exists, -2, 1, BARRIER | ANY_NUMBER, NO_RIGHT},
+    {"unlink", dkv_redis_del, -2, 1, WRITE | BARRIER | ANY_NUMBER, NO_RIGHT},
     {"unsubscribe", dkv_redis_unsubscribe, -1, 0, IMMEDIATE | SUBSCRIBERS, NO_RIGHT},
     {"unwatch", dkv_redis_unwatch, 1, 0, 0, NO_RIGHT},
     {"wait", dkv_redis_wait_for, 3, 0, 0, NO_RIGHT},
@@ -120,7 +121,9 @@ static void find_keys(session *s, dkv_redis_command *found) {
     /* A read of streams that names no valid key fails on any other one, and says why. */
     size_t key_at = row->keys == DKV_KEYS_STREAMS ? 0 : row->key_at;
     found->key = row->is_script ? first.key : found->args.at[key_at];
-    if (row->keys != DKV_KEYS_ONE) {
+    if (found->args.n > DKV_RESP_ARGS_USUAL) {
+        found->has_several_keys = true; /* or too many repetitions of one for a request */
+    } else if (row->keys != DKV_KEYS_ONE) {
         found->has_several_keys = dkv_command_keys(row, s->database, found->args, note_key, &first);
         if (first.key.len) found->key = first.key;
     }
@@ -209,6 +212,12 @@ bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
     const char *name = found->own ? found->own->name : found->row->name;
     if (!found->fits) return dkv_redis_refuse_count(s, name, found);
+    if (found->args.n > DKV_RESP_ARGS_USUAL && !dkv_redis_is(found, ANY_NUMBER)) {
+        return dkv_redis_fail(s,
+                              "ERR the command is too long: '%s' takes at most 65,536 arguments; "
+                              "nothing was changed: send fewer items at once",
+                              name);
+    }
     return dkv_redis_only_listens(s) && !dkv_redis_is(found, SUBSCRIBERS) &&
            refuse_subscriber(s, name, found);
 }

@@ -48,7 +48,7 @@ static bool is_barrier(const dkv_redis_command *command) {
 
 static void count_memory(session *s) {
     dkv_redis_exec *exec = s->exec;
-    size_t memory = exec->commands.cap + exec->scripts.cap + exec->watch.memory +
+    size_t memory = exec->commands.cap + exec->scripts.cap + exec->watch.memory + exec->room.cap +
                     exec->cap_plan * sizeof(dkv_redis_batch *);
     s->batch_bytes += memory - exec->memory;
     exec->memory = memory;

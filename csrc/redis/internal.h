@@ -93,6 +93,7 @@ enum {
     DKV_REDIS_ENDS_QUEUE = 4096,
     DKV_REDIS_WATCHES = 8192,
     DKV_REDIS_HAS_FREQ = 16384, /* only this subcommand; the row in value/table.c has the others */
+    DKV_REDIS_TAKES_ANY_NUMBER = 32768, /* of arguments, not only DKV_RESP_ARGS_USUAL */
 };
 
 /* What a node has seen of a script that declares at most one key. */

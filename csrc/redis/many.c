@@ -9,6 +9,9 @@
  *   FLUSHDB        fetches a page of keys, then deletes each, and so on
  *   FLUSHALL       does that for one database after the other
  *
+ * DEL and MSET sort their keys to find repeated ones. That would hold up the node, so they take one
+ * *portion* after the other.
+ *
  * If a request fails, the whole command fails. The error says how many keys were written. */
 #include <inttypes.h>
 #include <math.h>
@@ -19,6 +22,7 @@
 #include "redis/internal.h"
 
 #define IN_FLIGHT_MAX 256u
+#define PORTION_ARGS 65536u  /* an even number */
 #define ANSWER_MAX 33554432u /* bytes of values for MGET, or of keys for KEYS */
 #define COMPARED_BYTES 4u    /* see keep_matching */
 #define CURSOR_SHIFT 11      /* some clients store a cursor as a double, which has 53 bits */
@@ -45,12 +49,16 @@ typedef struct dkv_redis_many {
     dkv_buf text;    /* the arguments of the command, which the slices below borrow */
     dkv_slice *args; /* without the name */
     size_t n_args;
-    size_t n; /* items */
+    size_t n_taken;   /* by the portions so far */
+    size_t n_keys;    /* of all portions, without the repetitions found so far */
+    dkv_slice *items; /* their arguments; borrows from `args` */
+    size_t n;         /* items */
     size_t begun;
     dkv_buf command;   /* for the latest item */
     int64_t found;     /* keys that exist */
     dkv_slice *values; /* MGET: of each key, owned; without data: it is no string */
-    size_t written;    /* keys, in all passes */
+    size_t values_bytes;
+    size_t written; /* keys, in all passes */
     bool has_failed;
     dkv_reply error; /* the first one; `unknown` if the outcome of any write is unknown */
     char detail[DKV_DETAIL_MAX];
@@ -120,12 +128,48 @@ static void answer_failure(session *s) {
     dkv_redis_describe(s, &m->error, writes(m), text);
     if (m->kind == CLEAR) {
         dkv_redis_fail(s, "%s (%zu keys were deleted)", text, m->written);
-    } else if (writes(m) && m->n > 1) {
-        dkv_redis_fail(s, "%s (%zu of %zu keys were changed)", text, m->written, m->n);
+    } else if (writes(m) && m->n_keys > 1) {
+        dkv_redis_fail(s, "%s (%zu of %zu keys were changed)", text, m->written, m->n_keys);
     } else {
         dkv_redis_fail(s, "%s", text);
     }
     dkv_redis_many_end(s);
+}
+
+/* ---- portions ---- */
+
+/* The order of the arguments in the command. */
+static int compare_places(const void *a, const void *b) {
+    const dkv_slice *one = a, *other = b;
+    return (one->data > other->data) - (one->data < other->data);
+}
+
+/* Equal keys come together, in the order of the command. */
+static int compare(const void *a, const void *b) {
+    const dkv_slice *one = a, *other = b;
+    if (one->len != other->len) return one->len < other->len ? -1 : 1;
+    int order = one->len ? memcmp(one->data, other->data, one->len) : 0;
+    return order ? order : compare_places(a, b);
+}
+
+static size_t args_per_key(const many *m) {
+    return m->kind == MSET ? 2 : 1;
+}
+
+/* The requests of a portion run in any order, so each key gets only one, with its last value. */
+static void take_portion(many *m) {
+    size_t step = args_per_key(m), bytes = step * sizeof *m->args, left = m->n_args - m->n_taken;
+    size_t n = (left < PORTION_ARGS ? left : PORTION_ARGS) / step;
+    dkv_slice *items = m->items = m->args + m->n_taken;
+    m->n_taken += n * step;
+    m->n = m->begun = 0;
+    qsort(items, n, bytes, compare);
+    for (size_t i = 0; i < n; i++) {
+        if (i + 1 < n && dkv_slice_eq(items[step * i], items[step * (i + 1)])) continue;
+        memmove(&items[step * m->n++], &items[step * i], bytes);
+    }
+    if (m->kind == MSET) qsort(items, m->n, bytes, compare_places);
+    m->n_keys -= n - m->n;
 }
 
 /* ---- items ---- */
@@ -135,7 +179,8 @@ static void keep_value(session *s, size_t i, dkv_slice value) {
     if (copy && value.len) memcpy(copy, value.data, value.len);
     s->many->values[i] = (dkv_slice){copy, value.len};
     s->many_bytes += value.len;
-    if (copy && s->many_bytes <= ANSWER_MAX) return;
+    s->many->values_bytes += value.len;
+    if (copy && s->many->values_bytes <= ANSWER_MAX) return;
     note_error(s->many, DKV_ERR_NO_MEMORY,
                "the values have more than 32 MiB: ask for fewer keys at once");
 }
@@ -168,10 +213,9 @@ void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
 /* The request for item `i`, without its commands. */
 static dkv_request request_of(const session *s, size_t i) {
     const many *m = s->many;
-    dkv_request request = {.op = m->op, .database = m->database, .key = m->args[i]};
-    if (m->kind != MSET) return request;
-    request.key = m->args[2 * i];
-    request.value = m->args[2 * i + 1];
+    const dkv_slice *item = m->items + i * args_per_key(m);
+    dkv_request request = {.op = m->op, .database = m->database, .key = item[0]};
+    if (m->kind == MSET) request.value = item[1];
     return request;
 }
 
@@ -227,6 +271,8 @@ static bool go_on_with_items(session *s) {
         return false;
     } else if (m->has_failed) {
         answer_failure(s);
+    } else if ((m->kind == DEL || m->kind == MSET) && m->n_taken < m->n_args) {
+        take_portion(m);
     } else if (m->kind == CLEAR && (!m->pages.is_last || turn_to_next_database(s))) {
         m->needs_page = true;
     } else {
@@ -367,7 +413,7 @@ static void take_page(session *s) {
     m->text = m->pages.keys;
     m->pages.keys = text;
     free(m->args);
-    m->args = args;
+    m->items = m->args = args;
     const uint8_t *head = m->text.data;
     for (size_t i = 0; i < m->pages.n; i++) {
         m->args[i] = key_at(head);
@@ -440,43 +486,6 @@ static int copy_args(session *s, dkv_args args) {
     return DKV_OK;
 }
 
-/* The order of the arguments in the command. */
-static int compare_places(const void *a, const void *b) {
-    const dkv_slice *one = a, *other = b;
-    return (one->data > other->data) - (one->data < other->data);
-}
-
-/* Equal keys come together, in the order of the command. */
-static int compare(const void *a, const void *b) {
-    const dkv_slice *one = a, *other = b;
-    if (one->len != other->len) return one->len < other->len ? -1 : 1;
-    int order = one->len ? memcmp(one->data, other->data, one->len) : 0;
-    return order ? order : compare_places(a, b);
-}
-
-static void remove_duplicates(many *m) {
-    size_t n = 0;
-    qsort(m->args, m->n_args, sizeof *m->args, compare);
-    for (size_t i = 0; i < m->n_args; i++) {
-        if (!n || !dkv_slice_eq(m->args[n - 1], m->args[i])) m->args[n++] = m->args[i];
-    }
-    m->n_args = n;
-}
-
-/* The puts of an MSET run in any order, so each key gets only its last value. */
-static void keep_last_values(many *m) {
-    const size_t pair_bytes = 2 * sizeof *m->args;
-    size_t n = 0;
-    qsort(m->args, m->n, pair_bytes, compare);
-    for (size_t i = 0; i < m->n; i++) {
-        if (i + 1 < m->n && dkv_slice_eq(m->args[2 * i], m->args[2 * i + 2])) continue;
-        memmove(&m->args[2 * n++], &m->args[2 * i], pair_bytes);
-    }
-    qsort(m->args, n, pair_bytes, compare_places);
-    m->n = n;
-    m->n_args = 2 * n;
-}
-
 static bool read_cursor(dkv_slice text, uint64_t *out) {
     uint64_t number = 0;
     for (size_t i = 0; i < text.len; i++) {
@@ -537,11 +546,12 @@ static bool prepare_items(session *s) {
     many *m = s->many;
     char why[DKV_DETAIL_MAX];
     unsigned rights = DKV_REDIS_WRITES | (m->kind == DEL ? DKV_REDIS_READS : 0);
-    if (m->kind == DEL) remove_duplicates(m);
-    m->n = m->kind == MSET ? m->n_args / 2 : m->n_args;
+    m->items = m->args;
+    m->n = m->n_keys = m->n_args / args_per_key(m);
     if (m->kind == MGET) {
         m->values = calloc(m->n_args + 1, sizeof *m->values);
         s->is_broken |= !m->values;
+        s->many_bytes += m->n_args * sizeof *m->values;
     }
     for (size_t i = 0; writes(m) && i < m->n; i++) {
         dkv_request request = request_of(s, i);
@@ -550,7 +560,7 @@ static bool prepare_items(session *s) {
         if (dkv_redis_may(s, rights, request.key, why)) continue;
         return dkv_redis_fail(s, "NOPERM %s", why);
     }
-    if (m->kind == MSET) keep_last_values(m);
+    if (writes(m)) take_portion(m);
     return false;
 }
 

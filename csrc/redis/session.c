@@ -316,7 +316,7 @@ static bool read_next(session *s, dkv_slice *in) {
     case DKV_RESP_TOO_LONG:
         advance(in, begin_skip(s,
                                "ERR the command is too long: a value has at most 1,048,576 bytes, "
-                               "and a command 65,536 arguments and 16 MiB; nothing was changed: "
+                               "and a command 16 MiB; nothing was changed: "
                                "send fewer items at once"));
         return true;
     }
@@ -352,6 +352,7 @@ size_t dkv_redis_run(session *s, dkv_slice in) {
         goes_on = step(s, &left);
         dkv_redis_hold_last(s);
     }
+    dkv_resp_trim(&s->redis->reader);
     s->has_more = left.len || dkv_redis_is_skipping(s);
     if (!s->has_more && dkv_redis_is_idle(s)) s->n_writes = 0;
     return in.len - left.len;

@@ -47,7 +47,8 @@ static dkv_resp_result skip_rest(dkv_resp_reader *reader, size_t at, dkv_resp_re
 /* `rest` is missing from `at` on. Without its bytes it is useless to read the command again. */
 static dkv_resp_result await_rest(dkv_resp_reader *reader, dkv_slice in, size_t at,
                                   dkv_resp_rest rest) {
-    size_t least = at + (size_t)rest.bytes + (size_t)rest.args * ARG_MIN;
+    size_t n = rest.args < DKV_RESP_ARGS_USUAL ? rest.args : DKV_RESP_ARGS_USUAL;
+    size_t least = at + (size_t)rest.bytes + n * ARG_MIN;
     reader->rest_at = at;
     reader->rest = rest;
     reader->len = least > in.len ? least : in.len + 1;
@@ -157,6 +158,13 @@ dkv_resp_result dkv_resp_read(dkv_resp_reader *reader, dkv_slice in) {
     reader->is_inline = false;
     if (!in.len) return DKV_RESP_INCOMPLETE;
     return in.data[0] == '*' ? read_array(reader, in) : read_line(reader, in);
+}
+
+void dkv_resp_trim(dkv_resp_reader *reader) {
+    if (reader->cap <= DKV_RESP_ARGS_USUAL) return;
+    free(reader->args);
+    reader->args = NULL;
+    reader->n = reader->cap = 0;
 }
 
 size_t dkv_resp_skip(dkv_resp_rest *rest, dkv_slice in) {

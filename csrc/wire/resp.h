@@ -19,8 +19,10 @@
 
 #include "base/bytes.h"
 
-#define DKV_RESP_ARGS_MAX 65536u
-#define DKV_RESP_SKIP_ARGS_MAX 1048576u /* an array that claims to be longer is INVALID */
+#define DKV_RESP_ARGS_MAX (DKV_RESP_COMMAND_MAX / 6) /* an argument has at least so many bytes */
+/* For so many arguments, the reader believes the head of an array, and keeps its room. */
+#define DKV_RESP_ARGS_USUAL 65536u
+#define DKV_RESP_SKIP_ARGS_MAX 2147483647u /* an array that claims to be longer is INVALID */
 #define DKV_RESP_LINE_MAX 4096u
 #define DKV_RESP_STRING_MAX 1048576u   /* bytes in an argument: the longest value */
 #define DKV_RESP_COMMAND_MAX 16777216u /* bytes in a command */
@@ -57,6 +59,9 @@ typedef struct dkv_resp_reader {
 /* Looks for a command at the beginning of `in`. Without memory for the arguments the result is
  * INVALID. */
 dkv_resp_result dkv_resp_read(dkv_resp_reader *reader, dkv_slice in);
+
+/* Frees the room for an unusual number of arguments. The command that was found last is gone. */
+void dkv_resp_trim(dkv_resp_reader *reader);
 
 /* Skips the rest of a command as far as `in` contains it, and returns the length of that part. When
  * nothing is left, `rest` is all zero. SIZE_MAX: the rest is invalid. */

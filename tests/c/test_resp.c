@@ -87,7 +87,7 @@ static void other_bytes_are_invalid(void) {
         "*1\r\n$-1\r\n",
         "*1\r\n$999999999\r\n",
         "*1\r\n$3\r\nGETxx",
-        "*1048577\r\n",
+        "*2147483648\r\n",
         "$3\r\nGET\r\n",
         "\x16\x03\x01", /* TLS */
     };
@@ -129,7 +129,8 @@ static void long_strings_are_skipped(void) {
 /* So is a command with too many arguments. */
 static void many_arguments_are_skipped(void) {
     const uint32_t n = DKV_RESP_ARGS_MAX + 1;
-    CHECK(read_text("*65537\r\n$3\r\nDEL\r\n") == DKV_RESP_TOO_LONG && reader.rest_at == 8);
+    CHECK(read_text("*2796202\r\n") == DKV_RESP_INCOMPLETE && reader.len < DKV_RESP_STRING_MAX);
+    CHECK(read_text("*2796203\r\n$3\r\nDEL\r\n") == DKV_RESP_TOO_LONG && reader.rest_at == 10);
     dkv_resp_rest rest = reader.rest;
     CHECK(rest.args == n && !rest.bytes);
     for (uint32_t i = 0; i < n; i++) CHECK(dkv_resp_skip(&rest, dkv_slice_of("$1\r\nk\r\n")) == 7);

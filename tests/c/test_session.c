@@ -109,6 +109,40 @@ static void the_last_value_of_a_key_in_an_mset_counts(void) {
     owner_del(o);
 }
 
+/* Ten keys in turn, and at last another one. The values are their places. */
+static void send_many_keys(redis_owner *o, const char *name, int n, bool has_values) {
+    char text[64];
+    dkv_buf command = {0};
+    snprintf(text, sizeof text, "*%d\r\n$%zu\r\n%s\r\n", 1 + n * (1 + has_values), strlen(name),
+             name);
+    CHECK(!dkv_buf_append(&command, dkv_slice_of(text)));
+    for (int i = 0; i < n; i++) {
+        int key = i < n - 1 ? i % 10 : 99;
+        snprintf(text, sizeof text, "$2\r\n%02d\r\n$7\r\n%07d\r\n", key, i);
+        CHECK(!dkv_buf_append(&command, (dkv_slice){(uint8_t *)text, has_values ? 21 : 8}));
+    }
+    owner_send(o, dkv_buf_slice(&command));
+    dkv_buf_free(&command);
+    while (o->n_waiting) owner_answer(o, o->n_waiting - 1);
+}
+
+static void only_their_bytes_limit_the_keys_of_mset_mget_and_del(void) {
+    redis_owner *o = owner_new();
+    o->defers = true;
+    send_many_keys(o, "MSET", 790001, true);
+    CHECK(said(o, "+OK\r\n") && o->redis.reader.cap <= DKV_RESP_ARGS_USUAL);
+    o->defers = false;
+    send_text(o, "MGET 00 99\n");
+    CHECK(said(o, "*2\r\n$7\r\n0789990\r\n$7\r\n0790000\r\n"));
+    send_many_keys(o, "MGET", 70000, false);
+    CHECK(begins(o, "*70000\r\n$7\r\n0789990\r\n", false));
+    send_many_keys(o, "DEL", 2000000, false);
+    CHECK(said(o, ":11\r\n"));
+    send_many_keys(o, "DEL", 2100000, false);
+    CHECK(begins(o, "-ERR the command is too long", false));
+    owner_del(o);
+}
+
 static void commands_without_keys_run_only_after_the_commit(void) {
     const char *multis[] = {"MULTI\nCLIENT SETNAME x\nINCR a\n",
                             "MULTI\nCLIENT SETNAME x\nMSET a 1 b 2\nSELECT 3\n"};
@@ -279,6 +313,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_batch_sends_one_request_for_each_key_between_barriers),
     CHECK_TEST(each_multi_takes_the_cheapest_atomic_way),
     CHECK_TEST(the_last_value_of_a_key_in_an_mset_counts),
+    CHECK_TEST(only_their_bytes_limit_the_keys_of_mset_mget_and_del),
     CHECK_TEST(commands_without_keys_run_only_after_the_commit),
     CHECK_TEST(a_multi_that_the_node_finds_too_large_is_a_batch_unless_it_is_watched),
     CHECK_TEST(a_script_that_touches_another_key_keeps_its_place_in_a_pipeline),

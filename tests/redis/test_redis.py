@@ -120,10 +120,18 @@ def test_many_keys(client):
     assert set(client.keys("key 2[0-3]")) == {f"key 2{i}" for i in range(4)}
     assert client.dbsize() == 1500
     assert sorted(client.keys()) == sorted(many)
-    with pytest.raises(redis.ResponseError, match="command 65,536 arguments"):
-        client.delete(*map(str, range(70000)))
     assert client.flushdb()
     assert client.keys() == []
+
+
+def test_commands_for_many_keys_take_more_arguments_than_others(client):
+    keys = ["first", *(str(i % 100) for i in range(70000)), "last"]
+    assert client.execute_command("MSET", *(x for i, key in enumerate(keys) for x in (key, i)))
+    assert client.mget("first", "99", "last") == ["0", "70000", "70001"]
+    assert client.exists(*keys) == len(keys)
+    assert client.pipeline().unlink(*keys).exists("last").execute() == [102, 0]
+    with pytest.raises(redis.ResponseError, match="'rpush' takes at most 65,536 arguments"):
+        client.rpush("list", *keys)
 
 
 def test_cursors_grow_and_are_exact_in_floating_point(client):
