@@ -103,7 +103,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
             break;
         }
         sequel next = answers->is_at_limit ? after_limit(asked, !before, !list.len) : GOES_ON;
-        answers->is_at_limit = next == FAILS;
+        if (answers->is_at_limit && next != FAILS) dkv_pass_limit(answers, before);
         if (next == STOPS_BEFORE) answers->encoded.len = before;
         stops = next != GOES_ON;
         if (stops) break;

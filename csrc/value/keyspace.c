@@ -156,6 +156,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
     while (commands.len && !context->lack->kind && !answers->lacks_memory &&
            !answers->is_at_limit && !dkv_keyspace_is_full(keyspace) && keyspace->work <= work_max &&
            answers->encoded.len - before <= DKV_ANSWERS_BYTES_MAX) {
+        size_t answer_at = answers->encoded.len;
         if (dkv_commands_next(&commands, &room, &args)) {
             answers->lacks_memory = true;
         } else if (is_select(args)) {
@@ -167,7 +168,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         }
         if (answers->is_at_limit && !passes_limits)
             passes_limits = !dkv_commands_fail_together(all);
-        answers->is_at_limit &= !passes_limits;
+        if (answers->is_at_limit && passes_limits) dkv_pass_limit(answers, answer_at);
     }
     dkv_buf_free(&room);
     return !commands.len && !context->lack->kind && !answers->lacks_memory && !answers->is_at_limit;

@@ -2,6 +2,8 @@
 
 #include <stdio.h>
 
+#include "value/listings.h"
+
 dkv_needs dkv_commands_needs(dkv_slice commands) {
     if (dkv_commands_check(commands) < 0) return (dkv_needs){true, true, true, DKV_USE_ADD, 0};
     dkv_needs needs = {0};
@@ -22,6 +24,34 @@ dkv_needs dkv_commands_needs(dkv_slice commands) {
 
 bool dkv_commands_fail_together(dkv_slice commands) {
     return dkv_commands_check(commands) > 1 && dkv_commands_needs(commands).writes;
+}
+
+/* The request for a listing has a mark of its own, and ends with its pattern. */
+static bool is_marked(dkv_slice error) {
+    const size_t len = sizeof DKV_AT_LIMIT - 1;
+    dkv_slice pattern;
+    return dkv_is_marked(error, DKV_NEEDS_LISTING, &pattern) ||
+           (error.len >= len && memcmp(error.data + error.len - len, DKV_AT_LIMIT, len) == 0);
+}
+
+void dkv_pass_limit(dkv_answers *answers, size_t at) {
+    dkv_buf *encoded = &answers->encoded;
+    answers->is_at_limit = false;
+    if (answers->lacks_memory) return;
+    dkv_slice last = {encoded->data + at, encoded->len - at};
+    dkv_slice error = dkv_answers_next(&last).bytes, mark = dkv_slice_of(DKV_AT_LIMIT);
+    if (is_marked(error)) return;
+    answers->lacks_memory = dkv_buf_append(encoded, mark) != DKV_OK;
+    if (!answers->lacks_memory)
+        dkv_put_le32(encoded->data + at + 1, (uint32_t)(error.len + mark.len));
+}
+
+bool dkv_has_passed_limit(dkv_slice answers) {
+    while (answers.len) {
+        dkv_answer answer = dkv_answers_next(&answers);
+        if (answer.kind == DKV_ANSWER_ERROR && is_marked(answer.bytes)) return true;
+    }
+    return false;
 }
 
 void dkv_stop_note(dkv_stop *stop, dkv_slice error, const char *lead) {

@@ -20,6 +20,9 @@
  * request with INVALID, or NO_MEMORY. That holds for transactions too. A request with `may_stop`
  * stops before the command instead, unless that is its first one or its last one.
  *
+ * Where a limit fails only its command, the error ends with DKV_AT_LIMIT. So the sender knows that
+ * it must not send the commands that follow.
+ *
  * A majority decides on a COMMAND (coordinator/update.c). A QUERY is a read at level QUORUM or ALL,
  * which a replica performs. Both are linearizable.
  *
@@ -66,6 +69,15 @@ dkv_needs dkv_commands_needs(dkv_slice commands);
 
 /* Whether a limit of one of these commands fails all of them. */
 bool dkv_commands_fail_together(dkv_slice commands);
+
+#define DKV_AT_LIMIT " (a limit of dkv)" /* nodes look for these words, so they never change */
+
+/* The last answer, which begins at `at`, is at a limit that fails only its command. Marks it, and
+ * clears is_at_limit. */
+void dkv_pass_limit(dkv_answers *answers, size_t at);
+
+/* Whether a valid list has such an answer. */
+bool dkv_has_passed_limit(dkv_slice answers);
 
 /* For a request that fails because the last of its answers is at a limit: returns INVALID or
  * NO_MEMORY, and sets *why to a sentence that is kept in `stop`. */

@@ -4,6 +4,7 @@
 #include "script/script.h"
 #include "value/keyspace.h"
 #include "value/listings.h"
+#include "value/request.h"
 
 #define TIMEOUT_MS 2800u
 #define LOOKS_PER_RUN 12u /* at the clock, until the limit on CPU time */
@@ -64,7 +65,7 @@ static bool ends_with_error(const answer *a, const char *text) {
 static void a_stopped_script_runs_once(void) {
     for (size_t i = 0; i < 2; i++) {
         begin_with_scripts(0);
-        CHECK(ends_with_error(eval(ops[i], NULL, ENDLESS), "ERR " CPU_ERROR));
+        CHECK(ends_with_error(eval(ops[i], NULL, ENDLESS), "ERR " CPU_ERROR DKV_AT_LIMIT));
         CHECK(looks == LOOKS_PER_RUN && finds(B, "x", "1"));
         teardown();
     }
@@ -92,7 +93,7 @@ static void so_does_one_at_another_limit(void) {
         go_on();
         CHECK(ends_with_error(a,
                               "ERR the script exceeds the limit of 8,388,608 bytes for a string or "
-                              "table, so it changes nothing"));
+                              "table, so it changes nothing" DKV_AT_LIMIT));
         CHECK(looks == first);
         teardown();
     }
