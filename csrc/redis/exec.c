@@ -16,6 +16,8 @@
  * A batch that adds to a collection must not overtake the writes before its last addition
  * (order.c). So these are sent before it, with slots that take no answers.
  *
+ * After a request has failed, later commands for its keys do not run (failures.c).
+ *
  * ALONG: the same, for commands that are known to be one stretch with one batch.
  *
  * In both ways, a batch that is too much work for one request goes on in several (requests.c). */
@@ -49,6 +51,7 @@ static bool is_barrier(const dkv_redis_command *command) {
 static void count_memory(session *s) {
     dkv_redis_exec *exec = s->exec;
     size_t memory = exec->commands.cap + exec->scripts.cap + exec->watch.memory + exec->room.cap +
+                    exec->failed.cap * sizeof(dkv_map_slot) +
                     exec->cap_plan * sizeof(dkv_redis_batch *);
     s->batch_bytes += memory - exec->memory;
     exec->memory = memory;
@@ -144,6 +147,7 @@ static bool begin_head(session *s) {
     if (sends_first(exec) && dkv_redis_has_due(s)) return false;
     exec->has_head = true;
     exec->n_planned = 0;
+    exec->first_slot = s->next_slot;
     if (sends_first(exec)) {
         send_first(s, exec->key);
     } else if (exec->watch.n) {
@@ -194,15 +198,46 @@ static dkv_redis_batch *find_overtaken(session *s) {
     return NULL;
 }
 
+/* Returns false if the batch must wait. If it must not run, it has its answers afterwards. */
+static bool prepare_batch(session *s, dkv_redis_batch *batch) {
+    dkv_slice key = dkv_buf_slice(&batch->key);
+    if (batch->is_sent) return true;
+    if (dkv_redis_must_wait(s, key, batch->rights)) return false;
+    if (!dkv_redis_failures_stop_key(s, key)) return true;
+    batch->error = strdup(DKV_REDIS_FOLLOWS_FAILURE);
+    batch->is_sent = true;
+    s->is_broken |= !batch->error;
+    return true;
+}
+
+/* Begins a command without a batch of the plan. Returns false if it must wait. */
+static bool begin_alone(session *s, const dkv_redis_command *command) {
+    bool waits = joins_batch(command)
+                     ? dkv_redis_must_wait(s, command->key, dkv_redis_rights_of(command->row))
+                     : dkv_redis_has_due(s);
+    if (waits) return false;
+    s->exec->latest = s->exec->left;
+    if (!dkv_redis_failures_stop(s, command)) return dkv_redis_perform(s, command);
+    dkv_redis_failures_note(s, command);
+    return dkv_redis_fail(s, DKV_REDIS_FOLLOWS_FAILURE);
+}
+
+static void note_latest_failure(session *s) {
+    dkv_redis_command command;
+    s->exec->has_latest_failed = false;
+    if (take_command(s, &s->exec->latest, &command)) dkv_redis_failures_note(s, &command);
+}
+
 /* Returns false if it must wait. */
 static bool begin_next(session *s) {
     dkv_redis_exec *exec = s->exec;
     dkv_redis_command command;
     dkv_slice left = exec->left;
+    if (exec->has_latest_failed) note_latest_failure(s);
     if (exec->n_begun == exec->n_planned && dkv_redis_has_batches(s)) plan_stretch(s);
     dkv_redis_batch *ahead = find_overtaken(s);
     if (ahead) {
-        if (dkv_redis_must_wait(s, dkv_buf_slice(&ahead->key), ahead->rights)) return false;
+        if (!prepare_batch(s, ahead)) return false;
         dkv_redis_send_batch(s, ahead, DKV_REDIS_ANSWERS, 0);
         return true;
     }
@@ -214,15 +249,14 @@ static bool begin_next(session *s) {
         batch = exec->plan[exec->n_begun] = NULL;
     }
     if (batch) {
-        dkv_slice key = dkv_buf_slice(&batch->key);
-        if (!batch->is_sent && dkv_redis_must_wait(s, key, batch->rights)) return false;
+        if (!prepare_batch(s, batch)) return false;
         uint32_t n = batch->is_sent ? 1 : 1 + take_followers(exec, &left);
         dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, n);
         if (!command.row && dkv_redis_is_sent(&command))
             dkv_database_read(command.args.at[1], &s->database);
     } else if (sends_first(exec) && command.row) {
         dkv_redis_no_script(s, command.args); /* it was loaded after the batch had left */
-    } else if ((!command.row && dkv_redis_has_due(s)) || !dkv_redis_perform(s, &command)) {
+    } else if (!begin_alone(s, &command)) {
         return false;
     }
     exec->left = left;
@@ -238,6 +272,7 @@ void dkv_redis_exec_end(session *s) {
     dkv_buf_free(&exec->scripts);
     dkv_redis_watch_free(&exec->watch);
     dkv_buf_free(&exec->room);
+    dkv_map_free(&exec->failed);
     free(exec->plan);
     free(exec);
     s->exec = NULL;

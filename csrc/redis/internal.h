@@ -2,6 +2,7 @@
  *
  *   answers.c    encodes answers, and brings them into the order of the commands
  *   counting.c   times commands for the slow log
+ *   failures.c   what has failed in a MULTI that runs as a batch
  *   scripts.c    the scripts that a node remembers, and those without a key
  *   listing.c    KEYS in a script
  *   roster.c     sessions that wait for something with a name
@@ -207,8 +208,13 @@ typedef struct dkv_redis_exec {
     size_t n_planned, n_begun; /* of the plan */
     size_t n_filled;           /* up to here, its batches that fill a key are sent */
     size_t cap_plan;
-    dkv_buf room;  /* for arguments */
-    size_t memory; /* counted in batch_bytes */
+    uint64_t first_slot;    /* of the commands */
+    dkv_slice latest;       /* begins with the latest command that has begun without a batch */
+    bool has_latest_failed; /* its keys are not in `failed` yet */
+    bool have_all_failed;   /* keys */
+    dkv_map failed;         /* checksums of keys, see failures.c */
+    dkv_buf room;           /* for arguments */
+    size_t memory;          /* counted in batch_bytes */
 } dkv_redis_exec;
 
 static inline dkv_redis_now dkv_redis_now_of(dkv_redis_session *s) {
@@ -359,6 +365,26 @@ void dkv_redis_end_timing(dkv_redis_session *s);
 /* Runs a script without a key, and times it. */
 void dkv_redis_run_timed(dkv_redis_session *s, const dkv_command *row, const dkv_context *context,
                          dkv_args args, dkv_answers *answer);
+
+/* ---- failures.c; without a MULTI that runs as a batch, these do nothing ---- */
+
+#define DKV_REDIS_FOLLOWS_FAILURE                                                                 \
+    "ERR this command has not run, because an earlier one for its keys has failed in a way that " \
+    "Redis lacks"
+
+/* Call it after the slot has taken the reply. */
+void dkv_redis_failures_note_reply(dkv_redis_session *s, uint64_t id, const dkv_reply *reply);
+
+/* The command for which all later ones wait has failed. */
+void dkv_redis_failures_note_latest(dkv_redis_session *s);
+
+/* Notes the keys of a command that has failed. */
+void dkv_redis_failures_note(dkv_redis_session *s, const dkv_redis_command *command);
+
+/* Whether a command for this key, or this command, must not run. The earlier commands for its keys
+ * have ended. */
+bool dkv_redis_failures_stop_key(const dkv_redis_session *s, dkv_slice key);
+bool dkv_redis_failures_stop(dkv_redis_session *s, const dkv_redis_command *command);
 
 /* ---- scripts.c ---- */
 

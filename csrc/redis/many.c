@@ -133,6 +133,7 @@ static void answer_failure(session *s) {
     } else {
         dkv_redis_fail(s, "%s", text);
     }
+    dkv_redis_failures_note_latest(s);
     dkv_redis_many_end(s);
 }
 
@@ -556,7 +557,10 @@ static bool prepare_items(session *s) {
     for (size_t i = 0; writes(m) && i < m->n; i++) {
         dkv_request request = request_of(s, i);
         request.op = DKV_OP_PUT;
-        if (dkv_request_check(&request, why)) return dkv_redis_fail(s, "ERR %s", why);
+        if (dkv_request_check(&request, why)) {
+            dkv_redis_failures_note_latest(s);
+            return dkv_redis_fail(s, "ERR %s", why);
+        }
         if (dkv_redis_may(s, rights, request.key, why)) continue;
         return dkv_redis_fail(s, "NOPERM %s", why);
     }

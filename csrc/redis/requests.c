@@ -98,6 +98,7 @@ bool dkv_redis_send_plain(session *s, dkv_request *request) {
     s->values_due += !writes;
     s->n_writes += writes;
     request->database = s->database;
+    if (s->exec) slot->key_sum = dkv_checksum(request->key, 0); /* for failures.c */
     if (!dkv_redis_submit(s, id, request)) {
         s->values_due--;
         s->next_slot--;
@@ -310,6 +311,16 @@ static bool holds_too_much(const dkv_redis_slot *slot) {
            batch->answers.len - batch->answers_at > DKV_ANSWERS_BYTES_MAX;
 }
 
+/* The error for the rest of a batch that has stopped after these answers, or NULL. */
+static const char *why_rest_fails(const dkv_redis_slot *slot, dkv_slice answers) {
+    const dkv_redis_batch *batch = slot->batch;
+    if (batch->is_divided && batch->is_transaction && dkv_has_passed_limit(answers))
+        return DKV_REDIS_FOLLOWS_FAILURE;
+    if (!holds_too_much(slot)) return NULL;
+    return "ERR this command has not run, because the answers for its key have more than 2 MiB; "
+           "use a pipeline without MULTI";
+}
+
 static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     char text[DKV_REDIS_ERROR_MAX];
@@ -323,10 +334,9 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
     if (n != (int)batch->n_unrun && !has_stopped) return DKV_ERR_PROTOCOL;
     if (batch->has_untried && !batch->is_transaction)
         dkv_redis_scripts_learn(s, unrun_of(batch), (size_t)n, DKV_REDIS_STAYS);
-    if (has_stopped && holds_too_much(slot)) {
-        batch->error = strdup(
-            "ERR this command has not run, because the answers for its key have more than 2 MiB; "
-            "use a pipeline without MULTI");
+    const char *error = has_stopped ? why_rest_fails(slot, reply->answers) : NULL;
+    if (error) {
+        batch->error = strdup(error);
         if (!batch->error) return DKV_ERR_NO_MEMORY;
     } else if (has_stopped) {
         dkv_slice left = unrun_of(batch);
@@ -425,6 +435,7 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
         return;
     slot->done = true;
     dkv_redis_check(s, put_reply(s, slot, reply, is_next ? &s->out : &slot->bytes));
+    dkv_redis_failures_note_reply(s, id, reply);
     if (is_next) {
         dkv_redis_move_done(s);
     } else {

@@ -247,6 +247,7 @@ bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
         } else {
             dkv_redis_begin(s);
             dkv_redis_answer(s, &answer);
+            if (answer.is_at_limit) dkv_redis_failures_note_latest(s);
         }
         dkv_buf_free(&answer.encoded);
     }

@@ -62,6 +62,25 @@ static void a_batch_sends_one_request_for_each_key_between_barriers(void) {
     owner_del(o);
 }
 
+static void in_a_batch_a_refusal_stops_the_later_commands_for_its_key(void) {
+    for (unsigned i = 0; i < 3; i++) {
+        redis_owner *o = owner_new();
+        o->redis.prefers_batches = o->defers = true;
+        o->feature_level = i == 2 ? 1 : 2;
+        send_text(o, i ? "MULTI\nSET a 1\n" : "MULTI\nINCR a\n");
+        send_text(o, "DEL c d\nDEL a b\nINCR b\nINCR c\nEXEC\n");
+        o->session.out.len = 0;
+        o->err = DKV_ERR_NO_SPACE;
+        owner_answer(o, 0);
+        o->err = DKV_OK;
+        while (o->n_waiting) owner_answer(o, 0);
+        const dkv_buf *out = &o->session.out;
+        CHECK(o->submits == 4 && !memcmp(out->data + out->len - 4, ":1\r\n", 4));
+        CHECK(begins(o, "-OOM", false) && !o->session.batch_bytes);
+        owner_del(o);
+    }
+}
+
 #define STRAYS "EVAL 'return redis.call(ARGV[1], ARGV[2])' 1 a "
 
 static void each_multi_takes_the_cheapest_atomic_way(void) {
@@ -311,6 +330,7 @@ static const check_test tests[] = {
     CHECK_TEST(few_requests_with_long_answers_are_in_flight),
     CHECK_TEST(a_request_that_has_stopped_is_continued),
     CHECK_TEST(a_batch_sends_one_request_for_each_key_between_barriers),
+    CHECK_TEST(in_a_batch_a_refusal_stops_the_later_commands_for_its_key),
     CHECK_TEST(each_multi_takes_the_cheapest_atomic_way),
     CHECK_TEST(the_last_value_of_a_key_in_an_mset_counts),
     CHECK_TEST(only_their_bytes_limit_the_keys_of_mset_mget_and_del),

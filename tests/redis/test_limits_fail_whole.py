@@ -131,6 +131,43 @@ def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client):
     assert client.getdel("count") == "1"
 
 
+@pytest.mark.parametrize(
+    "failing",
+    [
+        ["LRANGE", "list", 0, -1],
+        ["RPUSH", "list", MIB],
+        ["SORT", "list", "BY", "weight:*", "STORE", "sorted"],
+        ["MSET", "list", "new", "k" * 1025, "v"],
+        ["EVAL", "return redis.call('lrange', 'list', 0, -1)", 0],
+        ["EVAL", "return redis.call('keys', 'l*')", 0],
+    ],
+    ids=["read", "write", "two keys", "MSET", "script", "listing"],
+)
+@pytest.mark.parametrize(
+    "later",
+    [
+        [["DEL", "list", "other"]],
+        [["DBSIZE"], ["SET", "list", "new"]],
+        [["DBSIZE"], ["LPOP", "list"], ["LPOP", "list"]],
+        [["RENAME", "list", "text"], ["DEL", "text"]],
+        [["EVAL", "redis.call('del', 'list')", 0]],
+        [["FLUSHDB"]],
+    ],
+    ids=["DEL", "SET", "pops", "RENAME", "script", "FLUSHDB"],
+)
+def test_in_a_batch_no_later_command_for_that_key_runs(client, failing, later):
+    with client.pipeline() as batch:
+        for command in (["DBSIZE"], failing, *later):
+            batch.execute_command(*command)
+        assert "has not run" in str(batch.execute(raise_on_error=False)[-1])
+
+
+def test_in_a_batch_other_keys_and_ordinary_errors_go_on(client):
+    with client.pipeline() as batch:
+        batch.lrange("list", 0, -1).incr("count").lpop("count").dbsize().delete("count", "other")
+        assert batch.execute(raise_on_error=False)[-1] == 1
+
+
 def test_in_a_pipeline_earlier_commands_stay_and_later_ones_of_the_key_fail(client):
     commands = [["RPUSH", "list", "last"], ["LRANGE", "list", 0, -1], ["DEL", "list"]]
     with client.pipeline(transaction=False) as pipeline:
