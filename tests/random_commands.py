@@ -316,6 +316,12 @@ ANY_TYPE = ["TYPE|TTL|GET key", "EXPIRE key seconds", "EXPIRE key seconds", "!DE
 FIRST = "!SET,key,1|HSET,key,f,1|SADD,key,f|ZADD,key,0,f|RPUSH,key,f"
 LAST = ["TTL", "GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCORES"]
 LAST += ["XRANGE - +", "XPENDING g"]
+# With tiny limits, the first ones fail for most values, and the others would then lose them.
+AT_LIMITS = [
+    "!SETRANGE any 200 value",
+    "!HGETALL,any|SMEMBERS,any|LRANGE,any,0,-1|XRANGE,any,-,+|ZRANGE,any,0,-1,WITHSCORES",
+    "!DEL any any?",
+]
 
 
 class Episode:
@@ -403,6 +409,28 @@ class Episode:
             return words
         declared = self.rng.sample(self.keys, self.rng.randint(0, 2))
         return ["EVAL", SCRIPT, str(len(declared)), *declared, *words]
+
+    def group(self, family, form, *, hits_limits):
+        """The commands of one request. None of them blocks."""
+        commands = []
+        n = 1 if form == "alone" else self.rng.randint(2, 6)
+        while len(commands) < n:
+            dice = self.rng.random()
+            if dice < 0.3 and family in SEVERAL:
+                words = self.on_several(family)
+            else:
+                templates = AT_LIMITS if dice > 0.8 and hits_limits else FAMILIES[family]
+                words = self.command("!" + self.rng.choice(templates))
+            name = words[0].upper()
+            # See `commands` about SORT.
+            if not name.startswith((*BLOCKING, "SORT")) and (form, name) != ("script", "EVAL"):
+                commands.append(words)
+        return commands
+
+    def reads(self):
+        """Commands that read all keys whole."""
+        reads = [[name, key, *rest] for key in self.keys for name, *rest in map(str.split, LAST)]
+        return reads + [["XINFO", "STREAM", key, "FULL", "COUNT", "0"] for key in self.keys]
 
     def transactions(self, family, n):
         """Commands alone, and between MULTI and EXEC. Those that would block are never alone."""

@@ -2,6 +2,8 @@
 
 #include <stdio.h>
 
+#include "value/shrink.h"
+
 #define SLOTS 8 /* of Lua's stack, for one level of an answer */
 
 /* ---- from answers ---- */
@@ -112,7 +114,7 @@ bool dkv_lua_push_field(lua_State *lua, const char *field, int type) {
 static void check(reply *r) {
     dkv_machine_charge(r->machine, 4);
     if (r->answers->lacks_memory) dkv_machine_stop_without_memory(r->machine);
-    if (r->answers->encoded.len - r->start > DKV_ANSWER_MAX) {
+    if (r->answers->encoded.len - r->start > dkv_shrunk(DKV_ANSWER_MAX)) {
         dkv_machine_stop_at_limit(r->machine, DKV_ANSWER_MAX, "bytes for its answer");
     }
 }

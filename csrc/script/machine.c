@@ -6,6 +6,7 @@
 #include <sys/mman.h>
 
 #include "base/text.h"
+#include "value/shrink.h"
 
 /* The address sanitizer learns where the objects in the arena end. */
 #ifdef __has_feature
@@ -71,7 +72,7 @@ void dkv_machine_refill(dkv_machine *machine) {
 }
 
 void dkv_machine_check(dkv_machine *machine) {
-    if (machine->steps > DKV_SCRIPT_STEPS_MAX) {
+    if (machine->steps > dkv_shrunk(DKV_SCRIPT_STEPS_MAX)) {
         dkv_machine_stop_at_limit(machine, DKV_SCRIPT_STEPS_MAX, "steps");
     }
     machine->next_check = machine->steps + CHECK_STEPS;

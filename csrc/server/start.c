@@ -15,6 +15,7 @@
 #include "script/script.h"
 #include "server/internal.h"
 #include "store/meta.h"
+#include "value/shrink.h"
 #include "wire/wire.h"
 
 /* Default limits. */
@@ -272,12 +273,12 @@ static uint64_t script_clock(void) {
     return (uint64_t)used.tv_sec * 1000000 + (uint64_t)used.tv_nsec / 1000;
 }
 
-/* Tiny pages make deep trees of a few items. 0: the usual size. */
-static uint32_t leaf_bytes_for_tests(void) {
-    const char *text = getenv("DKV_TEST_LEAF_BYTES");
-    int64_t bytes;
-    bool is_valid = text && dkv_slice_is_number(dkv_slice_of(text), &bytes);
-    return is_valid && bytes >= 8 && bytes <= 1024 ? (uint32_t)bytes : 0;
+/* The number in a variable of the environment; 0 if it has none in this range. */
+static uint32_t number_for_tests(const char *name, int64_t least, int64_t most) {
+    const char *text = getenv(name);
+    int64_t number;
+    bool is_valid = text && dkv_slice_is_number(dkv_slice_of(text), &number);
+    return is_valid && number >= least && number <= most ? (uint32_t)number : 0;
 }
 
 static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_report *report,
@@ -295,9 +296,11 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .seed = dkv_host_random(),
         .timing = options->timing,
         .takes_addresses = options->takes_addresses,
-        .leaf_bytes = leaf_bytes_for_tests(),
+        .leaf_bytes = number_for_tests("DKV_TEST_LEAF_BYTES", 8, 1024),
         .run_script = dkv_script_run,
     };
+    uint32_t halvings = number_for_tests("DKV_TEST_HALVE_LIMITS", 1, 14);
+    if (halvings) dkv_limits_halvings = halvings;
     dkv_script_use_clock(script_clock);
     err = dkv_node_new(&node_options, &host->node);
     if (!err) return DKV_OK;

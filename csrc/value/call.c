@@ -10,8 +10,11 @@
 #include "model/features.h"
 #include "value/keyspace.h"
 #include "value/pages.h"
+#include "value/shrink.h"
 
 #define VALUE_TOO_LARGE "ERR the value would exceed the maximum allowed size of 1,048,576 bytes"
+
+unsigned dkv_limits_halvings;
 
 typedef struct dkv_room {
     struct dkv_room *next;
@@ -190,7 +193,8 @@ void dkv_say(dkv_call *call, dkv_answer answer) {
     dkv_answers_add(call->answers, answer);
     call->work += DKV_WORK_ITEM + (call->answers->encoded.len - before) / DKV_BYTES_PER_WORK;
     if (call->answers->lacks_memory) dkv_fail_memory(call);
-    if (call->answers->encoded.len - call->answer_at > DKV_ANSWER_MAX) dkv_fail_answer_size(call);
+    if (call->answers->encoded.len - call->answer_at > dkv_shrunk(DKV_ANSWER_MAX))
+        dkv_fail_answer_size(call);
 }
 
 void dkv_say_nil(dkv_call *call) {
@@ -281,7 +285,7 @@ bool dkv_call_take(dkv_call *call, dkv_type type, dkv_buf *bytes) {
 /* Makes value->own a string of `len` bytes that begins with the first `kept` bytes of the value. */
 static uint8_t *own_string(dkv_call *call, uint64_t len, size_t kept) {
     dkv_value *value = call->value;
-    if (len > DKV_VALUE_MAX) dkv_fail_size(call);
+    if (len > dkv_shrunk(DKV_VALUE_MAX)) dkv_fail_size(call);
     if (call->has_failed) return NULL;
     size_t offset = (uintptr_t)value->bytes.data - (uintptr_t)value->own.data;
     if (kept && offset && offset < value->own.len) { /* `own` may move */

@@ -8,6 +8,7 @@
 #include "value/collection.h"
 #include "value/numbers.h"
 #include "value/pages.h"
+#include "value/shrink.h"
 #include "value/tree.h"
 
 typedef enum operation { UNION, INTERSECTION, DIFFERENCE } operation;
@@ -108,11 +109,12 @@ static size_t merge(const combining *c, operation how, const dkv_item *next, siz
 
 static void check_size(dkv_call *call, const combining *c, size_t bytes) {
     if (call->context->pages && (dkv_tree_is_allowed(call) || !dkv_call_is(call, DKV_STORES))) {
-        if (bytes > DKV_PAGES_BYTES_MAX || c->n > DKV_EDITS_MAX) dkv_fail_too_much(call);
+        if (bytes > DKV_PAGES_BYTES_MAX || c->n > dkv_shrunk(DKV_EDITS_MAX))
+            dkv_fail_too_much(call);
         return;
     }
     if (bytes > DKV_VALUE_MAX && dkv_call_is(call, DKV_STORES)) dkv_fail_flat_size(call);
-    if (bytes > DKV_ANSWER_MAX) dkv_fail_answer_size(call);
+    if (bytes > dkv_shrunk(DKV_ANSWER_MAX)) dkv_fail_answer_size(call);
 }
 
 static void add_input(dkv_call *call, combining *c, const input *in) {

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "value/paths.h"
+#include "value/shrink.h"
 
 #define WORK_PAGE 250u /* finding one, or making one */
 
@@ -49,8 +50,8 @@ static int compare(dkv_call *call, dkv_order order, const dkv_items *leaf, size_
 bool dkv_path_is_in_limits(dkv_call *call) {
     const dkv_pages *pages = call->context->pages;
     unsigned more = call->has_changed;
-    if (pages->read_bytes <= (size_t)DKV_PAGES_BYTES_MAX << more &&
-        pages->made_bytes <= (size_t)DKV_PAGES_BYTES_MAX << more &&
+    if (pages->read_bytes <= dkv_shrunk(DKV_PAGES_BYTES_MAX) << more &&
+        pages->made_bytes <= dkv_shrunk(DKV_PAGES_BYTES_MAX) << more &&
         call->work - call->earlier_work <= (uint64_t)DKV_WORK_KEYS_MAX << more) {
         return true;
     }

@@ -12,7 +12,7 @@ import time
 import pytest
 import real_redis
 from processes import wait_until
-from random_commands import ANY_TYPE, FAMILIES, SEVERAL, Episode
+from random_commands import ANY_TYPE, BEGINNINGS, FAMILIES, SEVERAL, Episode
 
 import support
 from dkv import Cluster
@@ -243,6 +243,133 @@ def test_every_command_of_the_table_has_a_template():
     names = {name.upper() for name in re.findall(r'X\("(\w+)"', table)}
     words = set(re.findall(r"[A-Z_]+", str([FAMILIES, SEVERAL, ANY_TYPE])))
     assert names - words == {"EVAL", "EVAL_RO", "MEMORY", "OBJECT"}  # these have their own tests
+
+
+# ---- tiny limits ----
+
+AT_LIMIT = re.compile(
+    r"\(a limit of dkv\)$|changed anything|changed nothing|changes nothing|has not run"
+)
+SEEDS = {**MANY, "strings": lambda key: ["SET", key, "s" * 120]}
+RUNS_ALL = """
+local answers, at = {}, 1
+while ARGV[at] do
+    answers[#answers + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at]))
+    at = at + ARGV[at] + 1
+end
+return answers"""
+DIVIDES = ["SCRIPT", "EXISTS", "none"]  # makes a MULTI a batch
+
+
+def is_at_limit(reply):
+    return reply[0] == "-" and bool(AT_LIMIT.search(reply[1]))
+
+
+def send_as(form, commands, keys, connection):
+    """Sends the commands as one request, and returns an answer for each."""
+    if form == "alone":
+        return connection.run(commands)
+    if form == "script":
+        counted = [word for words in commands for word in (str(len(words)), *words)]
+        (reply,) = connection.run([["EVAL", RUNS_ALL, str(len(keys)), *keys, *counted]])
+    else:
+        watch = [["WATCH", *keys]] * (form == "watched")
+        reply = connection.run([*watch, ["MULTI"], *commands, ["EXEC"]])[-1]
+    return [reply] * len(commands) if reply[0] == "-" else reply[1]
+
+
+def those_that_redis_queues(commands, redis):
+    replies = redis.run([["MULTI"], *commands, ["DISCARD"]])[1:-1]
+    return [words for words, reply in zip(commands, replies, strict=True) if reply[0] == "+"]
+
+
+def keys_of(words, redis):
+    """Also says whether the command may write. One that Redis does not take has no keys."""
+    if words[0] == "EVAL":
+        words = words[3 + int(words[2]) :]
+    kind, keys = redis.run([["COMMAND", "GETKEYSANDFLAGS", *words]])[0]
+    if kind == "-":
+        return set(), False
+    flags = {flag for _, key in keys for _, flag in key[1][1]}
+    return {key[0][1] for _, key in keys}, bool(flags & {"insert", "update", "delete"})
+
+
+def keeps_failed_keys(pairs, redis):
+    """After a limit, no command of a batch changes its keys. Nor does an earlier one that is atomic
+    together with the command at the limit."""
+    failed, changed = set(), set()
+    for words, answer in pairs:
+        keys, writes = keys_of(words, redis)
+        if len(keys) != 1 or words[0] == "EVAL":
+            changed = set()
+        if is_at_limit(answer):
+            if keys & changed:
+                return False
+            failed |= keys
+        elif writes and answer[0] != "-":
+            if keys & failed:
+                return False
+            changed |= keys if len(keys) == 1 and words[0] != "EVAL" else set()
+    return True
+
+
+def fill(episode, family, dkv, redis):
+    commands = [SEEDS[family](key) for key in episode.keys[:2] if family in SEEDS]
+    commands = commands[: episode.rng.choice([0, 1, 2, 2])]
+    commands += map(episode.command, BEGINNINGS.get(family, []))
+    commands += episode.group(family, "multi", hits_limits=False)
+    difference = first_difference(commands, dkv.run(commands), redis.run(commands))
+    assert not difference, difference
+
+
+def send_one_request(episode, family, dkv, redis):
+    """Redis runs only the commands that dkv has run. Returns a report, and whether all have run."""
+    form = episode.rng.choice(["alone", "script", "multi", "watched", "batch", "batch"])
+    keys = episode.rng.sample(episode.keys, episode.rng.randint(form == "watched", 2))
+    commands = those_that_redis_queues(episode.group(family, form, hits_limits=True), redis)
+    if form == "batch":
+        commands.insert(episode.rng.randint(0, len(commands)), DIVIDES)
+    pairs = list(zip(commands, send_as(form, commands, keys, dkv), strict=True))
+    report = "\n".join([f"{form} {keys}", *(f"{words} -> {answer}" for words, answer in pairs)])
+    some = [words for words, answer in pairs if not is_at_limit(answer)]
+    ours = [answer for _, answer in pairs if not is_at_limit(answer)]
+    reads = episode.reads() if some != commands and form != "batch" else []
+    before = redis.run(reads)
+    difference = first_difference(some, ours, send_as(form, some, keys, redis))
+    difference = difference or first_difference(reads, redis.run(reads), before)
+    assert not difference, f"{report}\n{difference}"
+    assert form != "batch" or keeps_failed_keys(pairs, redis), report
+    return report, some == commands
+
+
+def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
+    redis_port, tmp_path, monkeypatch
+):
+    """Each request has its own keys. The node fills and reads them with its usual limits."""
+    print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
+    names = {f"{SEED}/limits {one}/{i}": one for one in FAMILIES for i in range(4 * EPISODES)}
+    episodes = [(Episode(random.Random(key), key), family) for key, family in names.items()]
+    monkeypatch.setenv("DKV_TEST_LEAF_BYTES", "24")
+    with Cluster(1, 1, directory=tmp_path) as cluster, Connection(redis_port, 2) as redis:
+        port = int(cluster.plain_address("n1").rpartition(":")[2])
+        with Connection(port, 2) as dkv:
+            for episode, family in episodes:
+                fill(episode, family, dkv, redis)
+
+        # 256 bytes for an answer, 128 for a string, 2 KiB of pages, and 2,441 steps of a script.
+        monkeypatch.setenv("DKV_TEST_HALVE_LIMITS", "13")
+        cluster.restart("n1")
+        with Connection(port, 2) as dkv:
+            results = [send_one_request(*each, dkv, redis) for each in episodes]
+        assert 0.2 < sum(has_run for _, has_run in results) / len(results) < 0.8
+
+        monkeypatch.delenv("DKV_TEST_HALVE_LIMITS")
+        cluster.restart("n1")
+        with Connection(port, 2) as dkv:
+            for (episode, _), (report, _) in zip(episodes, results, strict=True):
+                reads = episode.reads()
+                difference = first_difference(reads, dkv.run(reads), redis.run(reads))
+                assert not difference, f"{report}\n{difference}"
 
 
 # ---- clients that wait ----
