@@ -307,6 +307,7 @@
     X(WALK_IN_NO_RESERVE)   /* a full store neither mends nor takes a smaller root */              \
     X(WALK_IN_RESERVE)      /* a new collection uses up the reserve of a full store */             \
     X(REFUSE_SMALLER)       /* a full disk fetches no value that replaces a larger one */          \
+    X(DOUBT_ONLY_COPY)      /* after a loss, the only replica answers no read at QUORUM */         \
     X(KEEP_EXPIRED_PAGES)   /* the pages of an expired key wait for merge to notice its root */    \
     X(REUSE_IDS)            /* each start of a node counts page ids from 1 */                      \
     X(PAGES_IN_DIGEST)      /* digests count pages */                                              \

@@ -507,6 +507,10 @@ void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_requ
 
 void dkv_read_del(read_request *q);
 
+#define ONLY_REPLICA_LACKS                                                                       \
+    "the only replica is not in sync, so it may lack keys; if its data was damaged, accept the " \
+    "loss with `dkv recover`"
+
 static inline bool dkv_read_asks_many(const read_request *q) {
     return q->r.level == DKV_LEVEL_QUORUM || q->r.level == DKV_LEVEL_ALL;
 }

@@ -139,6 +139,10 @@ void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_requ
     if (q->r.phase == READ_COLLECTING && answers < asked->needs) {
         char why[96];
         if (answers + pending >= asked->needs || dkv_read_ask_again(replica, at, q)) return;
+        if (q->r.n == 1 && q->r.progress[0] == NOT_IN_SYNC) { /* it has no value */
+            dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
+            return;
+        }
         snprintf(why, sizeof why,
                  "the read needs answers from %u of %u replicas, only %u can answer", asked->needs,
                  asked->n, answers + pending);

@@ -191,6 +191,8 @@ void dkv_read_conclude(dkv_replica *replica, const dkv_moment *at, read_request 
         dkv_read_fail(replica, at, q, DKV_ERR_NOT_FOUND, dkv_err_sentence(DKV_ERR_NOT_FOUND));
     } else if (err == DKV_ERR_DEADLINE) {
         dkv_read_fail(replica, at, q, err, "the deadline passed before a replica answered");
+    } else if (q->r.n == 1 && q->r.progress[0] != FAILED) {
+        dkv_read_fail(replica, at, q, err, ONLY_REPLICA_LACKS);
     } else {
         dkv_read_fail(replica, at, q, err,
                       "no replica that is in sync has answered, so the key may exist");
@@ -251,16 +253,24 @@ static void note_newest(read_request *q, unsigned i, const dkv_fetched *answer) 
     q->kind = answer->record.kind;
 }
 
+/* Whether this is a value of the key's only replica. Nobody can know more than that replica, even
+ * if it is not in sync. */
+static bool is_only_copy(const read_request *q, const dkv_fetched *answer) {
+    return q->r.n == 1 && dkv_read_asks_many(q) && answer->record.kind == DKV_KIND_VALUE &&
+           !DKV_PLANTED(DOUBT_ONLY_COPY);
+}
+
 /* The progress of a replica that has answered with a record. At QUORUM and ALL, a replica whose
  * record is not durable yet has to confirm it first. */
 static progress progress_after(const read_request *q, const dkv_fetched *answer, bool is_newest) {
-    if (!answer->in_sync) return NOT_IN_SYNC;
+    if (!answer->in_sync && !is_only_copy(q, answer)) return NOT_IN_SYNC;
     return is_newest && (answer->durable || !dkv_read_asks_many(q)) ? HAS : HAS_OLDER;
 }
 
 bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                           const dkv_fetched *answer) {
-    bool doubts = dkv_horizon_is_doubtful(replica, q->r.hash.token, answer);
+    bool doubts =
+        dkv_horizon_is_doubtful(replica, q->r.hash.token, answer) && !is_only_copy(q, answer);
     bool is_gone =
         dkv_horizon_ignores(replica, q->r.hash.token, answer->record.version, answer->record.kind);
     if (dkv_read_asks_many(q) ? doubts || is_gone : doubts && q->in_sync_answered) {

@@ -484,6 +484,44 @@ static void a_root_whose_page_nobody_has_is_given_up(void) {
     teardown();
 }
 
+/* The damage is in another key, and this one is older than the horizon. */
+static void the_only_replica_answers_with_what_it_has(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
+    forgets_after_ms = 200;
+    setup(1, 1);
+    owner = 0;
+    CHECK(!put(0, "other", "precious", DKV_LEVEL_ALL)->err);
+    set(0, FIELDS, "first");
+    const answer *a = ask(0, &(dkv_request){.op = DKV_OP_DELETE, .key = dkv_slice_of("gone")});
+    ADVANCE_UNTIL(a->times && !holds(0, "gone"));
+    CHECK(!put(0, "last", "value", DKV_LEVEL_ALL)->err);
+    kill(0);
+    damage(0, "precious");
+    start(0);
+    advance(100);
+    CHECK(!status_of(0).in_sync);
+    for (unsigned i = 0; i < 2; i++) {
+        dkv_buf list = {0};
+        CHECK(!dkv_commands_add(
+            &list, (dkv_args){(dkv_slice[]){dkv_slice_of("HLEN"), dkv_slice_of(KEY)}, 2}));
+        a = ask(
+            0, &(dkv_request){
+                   .op = DKV_OP_QUERY, .key = dkv_slice_of(KEY), .commands = dkv_buf_slice(&list)});
+        dkv_buf_free(&list);
+        settle();
+        CHECK(a->times && !a->err);
+        CHECK(dkv_answers_next(&(dkv_slice){(const uint8_t *)a->value, a->len}).number ==
+              FIELDS + i);
+        set(FIELDS, 1, "more");
+    }
+    for (dkv_level level = DKV_LEVEL_ONE; level <= DKV_LEVEL_ALL; level++) {
+        CHECK(get_in_vain(0, "other", level) == DKV_ERR_UNAVAILABLE);
+        CHECK(strstr(last_detail, "dkv recover"));
+    }
+    teardown();
+    forgets_after_ms = 0;
+}
+
 /* ---- little room ---- */
 
 #define MANY_FIELDS (10 * FIELDS)
@@ -685,6 +723,7 @@ static const check_test tests[] = {
     CHECK_TEST(the_pages_of_an_expired_key_go),
     CHECK_TEST(a_damaged_page_is_fetched_again),
     CHECK_TEST(a_root_whose_page_nobody_has_is_given_up),
+    CHECK_TEST(the_only_replica_answers_with_what_it_has),
     CHECK_TEST(a_busy_collection_arrives_at_a_small_index),
     CHECK_TEST(pages_arrive_between_frequent_sweeps),
     CHECK_TEST(a_walk_without_room_keeps_its_pages_for_a_while),
