@@ -96,6 +96,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
     """
     with connected(connect, timeout) as client:
         change, answers = client._observe(client._ms(timeout))
+        has_copies = client.ring.replication > 1
     if as_json:
         nodes = {node: {"answers": bool(one), **(one or {})} for node, one in answers.items()}
         click.echo(json.dumps({"nodes": nodes, "change": change}, indent=2, default=asdict))
@@ -109,7 +110,7 @@ def status(as_json: bool, connect: str | None, timeout: float) -> None:
             click.echo("\n" + fill(sentence, 90))
         for number, line in enumerate(upgrade._describe(answers)):
             click.echo(fill(line, 90) if number else "\n" + fill(line, 90))
-        for line in explanations(answers, is_changing=change is not None):
+        for line in explanations(answers, is_changing=change is not None, has_copies=has_copies):
             click.echo(line)
     if None in answers.values():
         raise SystemExit(EXIT_NOT_DONE)
@@ -233,7 +234,7 @@ def ring(
 
 
 def explanations(
-    answers: Mapping[str, NodeStatus | None], *, is_changing: bool = False
+    answers: Mapping[str, NodeStatus | None], *, is_changing: bool = False, has_copies: bool = True
 ) -> Iterator[str]:
     """Explains the states that are not obvious."""
     answering = {node: answer for node, answer in answers.items() if answer}
@@ -246,6 +247,12 @@ def explanations(
         )
     elif not_in_sync and is_changing:
         yield f"\nnot in sync: {', '.join(not_in_sync)} may still lack keys that move there."
+    elif not_in_sync and not has_copies and not missing_nodes:
+        yield (
+            f"\nnot in sync: {', '.join(not_in_sync)} may have lost values that were confirmed, "
+            "and no other node has a copy.\nReads of missing keys fail, and so do listings and "
+            "blocking pops of empty queues.\nTo accept the loss: dkv recover --force"
+        )
     elif not_in_sync:
         yield (
             f"\nnot in sync: {', '.join(not_in_sync)} may lack values that were confirmed, because "

@@ -11,7 +11,7 @@ import time
 
 import click
 import pytest
-from processes import Up
+from processes import Up, run_dkv, wait_until
 
 import dkv
 from dkv import cli, node_program
@@ -287,6 +287,22 @@ def test_status_says_not_in_sync_until_a_wiped_node_is_filled_again(cluster3, ru
     cluster3.start("n3")
     while b"not in sync" in run("status").stdout:
         time.sleep(0.1)
+
+
+def test_an_only_node_with_damage_names_the_way_out():
+    with dkv.Cluster(1) as cluster:
+        with cluster.client() as client:
+            client.put("damaged", b"MARKER" * 20)
+            client.put("kept", b"value")
+        cluster.stop("n1")
+        for path in (cluster.directory / "n1").glob("*.seg"):
+            path.write_bytes(path.read_bytes().replace(b"MARKER", b"XARKER", 1))
+        cluster.start("n1", wait=False)
+        wait_until(lambda: "dkv recover" in run_dkv(cluster, "get", "damaged")[1], "it says how")
+        assert "dkv recover --force" in run_dkv(cluster, "status")[1]
+        assert run_dkv(cluster, "get", "kept", "--read", "quorum") == (0, "value")
+        assert run_dkv(cluster, "recover", "--force")[0] == 0
+        assert "there is no key" in run_dkv(cluster, "get", "damaged")[1]
 
 
 # ---- dkv up ----
