@@ -92,11 +92,11 @@ static void say_value(dkv_call *call) {
     uint8_t type = (uint8_t)dkv_type_plain(value->type);
     dkv_slice bytes = value->bytes;
     dkv_buf flat = {0}, handle = {0};
-    dkv_root root;
+    dkv_root root = {0}; /* a malformed one has a handle too, whose use fails */
     if (dkv_flat_bytes(value->type, bytes)) {
         write_flat(call, &flat);
         bytes = dkv_buf_slice(&flat);
-    } else if (dkv_type_is_root(value->type) && dkv_root_read(bytes, &root) && !root.flags) {
+    } else if (dkv_type_is_root(value->type) && !(dkv_root_read(bytes, &root) && root.flags)) {
         if (dkv_buf_append(&handle, (dkv_slice){&type, 1}) || dkv_buf_append(&handle, bytes))
             dkv_fail_memory(call);
         bytes = root.head;
