@@ -20,11 +20,15 @@
 typedef dkv_redis_session session;
 
 typedef struct place {
-    bool has_items;              /* READS: according to the read */
-    char *error;                 /* likewise; may be NULL */
-    bool needs_length;           /* rule 7: the key has refused the latest command */
+    bool has_items;    /* READS: according to the read */
+    char *error;       /* likewise; may be NULL */
+    bool needs_length; /* rule 7: the key has refused the latest command */
+    bool asks_why;     /* rule 7: it has refused a read, so the next one begins with DKV.DUMP */
     char id[DKV_STREAM_ID_TEXT]; /* of a stream: what `$` stands for, once it is known */
 } place;
+
+/* Why a key has answered with an error instead of its length. */
+typedef enum obstacle { UNEXPLAINED, OTHER_TYPE, IMPORT } obstacle;
 
 typedef struct dkv_redis_pop {
     enum { READS, SLEEPS, ANSWERED } phase;
@@ -35,6 +39,7 @@ typedef struct dkv_redis_pop {
     bool is_taking;
     bool guesses;       /* READS: by rule 6 or 7, the lengths are yet to be read */
     bool has_had_error; /* rule 7: from taking, and the pop has not waited since */
+    bool has_refusals;  /* rule 7: places with `asks_why` are yet to be read */
     size_t key_at, n_keys;
     size_t n_asked; /* READS: keys for whose length it has asked */
     place places[]; /* by key */
@@ -94,6 +99,9 @@ void dkv_redis_pop_end(session *s) {
 /* With the level of the pop, already a length fails if the cluster does not allow the pop. */
 static void submit(session *s, size_t i, dkv_op op, dkv_args args) {
     dkv_buf list = {0};
+    dkv_slice dump[] = {dkv_slice_of("dkv.dump"), key_of(s->pop, i)};
+    if (s->pop->places[i].asks_why)
+        dkv_redis_check(s, dkv_commands_add(&list, (dkv_args){dump, 2}));
     dkv_redis_check(s, dkv_commands_add(&list, args));
     dkv_request request = {.op = op,
                            .feature_level = s->pop->row->level,
@@ -125,6 +133,15 @@ static void read_lengths(session *s) {
     p->guesses = false;
     for (size_t n = 0; n < READS_MAX && p->n_asked < p->n_keys && !s->is_broken; n++) {
         read_length(s, p->n_asked++);
+    }
+}
+
+/* Rule 7. */
+static void ask_why(session *s) {
+    pop *p = s->pop;
+    p->has_refusals = false;
+    for (size_t i = 0; i < p->n_keys && !s->is_broken; i++) {
+        if (p->places[i].asks_why) read_length(s, i);
     }
 }
 
@@ -173,24 +190,34 @@ static void take(session *s, size_t i) {
     submit_take(s, i, has_target, (dkv_args){one, at + 1 + n_after});
 }
 
-/* Rule 7. */
-static bool lacks_length(const dkv_reply *reply) {
-    dkv_slice answers = reply->answers, code = dkv_slice_of("WRONGTYPE ");
-    dkv_answer length = reply->err ? (dkv_answer){0} : dkv_answers_next(&answers);
-    if (length.kind != DKV_ANSWER_ERROR) return false;
-    return length.bytes.len < code.len || memcmp(length.bytes.data, code.data, code.len) != 0;
+static bool is_refusal(const dkv_reply *reply) {
+    return !reply->err && reply->answers.data[0] == DKV_ANSWER_ERROR;
+}
+
+/* Rule 7. Takes the answer to DKV.DUMP (value/dump.h, rule 1) from the front of the list. */
+static obstacle take_obstacle(const pop *p, dkv_slice *answers) {
+    dkv_answer type = {0};
+    size_t bytes = 0;
+    for (int64_t n = 0, left = 1; left > 0; n++, left--) {
+        dkv_answer next = dkv_answers_next(answers);
+        left += next.n;
+        if (n == 1) type = next;
+        bytes += next.bytes.len;
+    }
+    if (type.kind != DKV_ANSWER_INTEGER) return UNEXPLAINED;
+    return type.number != p->row->type ? OTHER_TYPE : bytes ? UNEXPLAINED : IMPORT;
 }
 
 static bool is_passing(int err) {
     return err == DKV_ERR_UNAVAILABLE || err == DKV_ERR_DEADLINE;
 }
 
-static void note_length(session *s, place *at, const dkv_reply *reply) {
+static void note_length(session *s, place *at, const dkv_reply *reply, obstacle why) {
     char text[DKV_REDIS_ERROR_MAX];
     dkv_slice answers = reply->answers;
     dkv_answer length = reply->err ? (dkv_answer){0} : dkv_answers_next(&answers);
     at->has_items = length.kind == DKV_ANSWER_INTEGER && length.number;
-    at->needs_length = lacks_length(reply);
+    at->needs_length = why == IMPORT;
     if (length.kind == DKV_ANSWER_INTEGER || at->needs_length) return;
     if (reply->err) dkv_redis_describe(s, reply, false, text);
     at->error =
@@ -199,7 +226,7 @@ static void note_length(session *s, place *at, const dkv_reply *reply) {
 }
 
 /* Rule 7. A sleeper also outlasts a key of another type. */
-static void note_length_in_sleep(session *s, size_t i, const dkv_reply *reply) {
+static void note_length_in_sleep(session *s, size_t i, const dkv_reply *reply, obstacle why) {
     char text[DKV_REDIS_ERROR_MAX];
     place *at = &s->pop->places[i];
     if (is_passing(reply->err)) {
@@ -207,27 +234,27 @@ static void note_length_in_sleep(session *s, size_t i, const dkv_reply *reply) {
     } else if (reply->err) {
         dkv_redis_describe(s, reply, false, text);
         fail(s, text);
-    } else if (reply->answers.data[0] == DKV_ANSWER_ERROR) {
+    } else if (why != UNEXPLAINED) {
         s->pop->has_had_error = false;
         dkv_redis_sleeper_was_refused(s, i, reply->watch.version);
-    } else {
+    } else { /* after an error, the command for the item answers with it again */
         at->needs_length = false;
     }
 }
 
 /* The reply to XINFO UNREAD. A sleeper outlasts a failure, and waits for the next state. */
-static void note_unread(session *s, size_t i, const dkv_reply *reply) {
+static void note_unread(session *s, size_t i, const dkv_reply *reply, obstacle why) {
     pop *p = s->pop;
     dkv_stream_unread unread;
     bool sleeps = p->phase == SLEEPS;
     if (sleeps && is_passing(reply->err)) {
         dkv_redis_sleeper_has_read(s, i, NULL);
-    } else if (lacks_length(reply)) {
+    } else if (why == IMPORT) {
         p->places[i].has_items = false;
         p->has_had_error &= !sleeps;
         dkv_redis_sleeper_has_read(s, i, &reply->watch.version);
     } else if (reply->err || !dkv_stream_unread_of(reply->answers, &unread)) {
-        note_length(s, &p->places[i], reply);
+        note_length(s, &p->places[i], reply, why);
     } else if (sleeps && unread.n < 0 && s->sleeper->group) {
         fail(s, unread.n == DKV_STREAM_NO_GROUP
                     ? "NOGROUP the consumer group this client was blocked on no longer exists"
@@ -285,19 +312,34 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     }
 }
 
+static void note_read(session *s, size_t i, dkv_reply reply) {
+    pop *p = s->pop;
+    place *at = &p->places[i];
+    obstacle why = at->asks_why && !reply.err ? take_obstacle(p, &reply.answers) : UNEXPLAINED;
+    at->asks_why = is_refusal(&reply) && !at->asks_why &&
+                   dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_PAGES);
+    if (!is_refusal(&reply)) why = UNEXPLAINED;
+    if (at->asks_why) {
+        p->has_refusals = true;
+    } else if (has_streams(p->row)) {
+        note_unread(s, i, &reply, why);
+    } else if (p->phase == SLEEPS) {
+        note_length_in_sleep(s, i, &reply, why);
+    } else {
+        note_length(s, at, &reply, why);
+    }
+}
+
 void dkv_redis_pop_reply(session *s, uint64_t id, const dkv_reply *reply) {
-    place *at = &s->pop->places[id & ~DKV_REDIS_POPS];
+    size_t i = (size_t)(id & ~DKV_REDIS_POPS);
+    place *at = &s->pop->places[i];
     s->pop->n_unanswered--;
-    if (!reply->err && dkv_answers_check(reply->answers) != 1) {
+    if (!reply->err && dkv_answers_check(reply->answers) != 1 + at->asks_why) {
         s->is_broken = true;
     } else if (s->pop->is_taking) {
         note_item(s, at, reply);
-    } else if (has_streams(s->pop->row)) {
-        note_unread(s, (size_t)(id & ~DKV_REDIS_POPS), reply);
-    } else if (s->pop->phase == SLEEPS) {
-        note_length_in_sleep(s, (size_t)(id & ~DKV_REDIS_POPS), reply);
     } else {
-        note_length(s, at, reply);
+        note_read(s, i, *reply);
     }
 }
 
@@ -363,6 +405,8 @@ bool dkv_redis_pop_continue(session *s) {
     }
     if (p->phase == ANSWERED || s->closes) {
         dkv_redis_pop_end(s);
+    } else if (p->has_refusals) {
+        ask_why(s);
     } else if (p->phase == READS && !p->guesses && p->n_asked < p->n_keys) {
         read_lengths(s);
     } else if (p->phase == READS) {

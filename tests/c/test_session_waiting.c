@@ -284,6 +284,35 @@ static void a_node_that_stops_takes_no_item(void) {
     end();
 }
 
+/* Gives the key k a root of this type. */
+static void set_root(dkv_type type, dkv_slice root) {
+    dkv_value value = {
+        .is_present = true, .has_changed = true, .type = DKV_TYPE_ROOT + type, .bytes = root};
+    owner_adopt(owner_find(a, 0, dkv_slice_of("k")), &value);
+    owner_end_waits(a);
+    settle();
+}
+
+static void a_pop_outlasts_an_import_but_not_a_malformed_root(void) {
+    static const char *const pops[] = {"BLPOP l k 0\n", "XREAD BLOCK 0 STREAMS k $\n"};
+    static const dkv_type types[] = {DKV_TYPE_LIST, DKV_TYPE_STREAM};
+    dkv_buf unfinished = {0};
+    CHECK(!dkv_root_write(&unfinished, &(dkv_root){.flags = DKV_ROOT_UNFINISHED, .parts_n = 1}));
+    for (int i = 0; i < 2; i++) {
+        begin();
+        a->feature_level = b->feature_level = 3;
+        set_root(types[i], dkv_buf_slice(&unfinished));
+        send_text(a, pops[i]);
+        CHECK(said(a, ""));
+        set_root(types[i], dkv_slice_of("malformed"));
+        CHECK(begins(a, "-ERR", false));
+        send_text(b, pops[i]);
+        CHECK(begins(b, "-ERR", false));
+        end();
+    }
+    dkv_buf_free(&unfinished);
+}
+
 static void a_wait_that_is_refused_ends_the_pop(void) {
     begin();
     a->err = DKV_ERR_UNAVAILABLE; /* of waits, but not of the reads of another session */
@@ -429,6 +458,7 @@ static const check_test tests[] = {
     CHECK_TEST(no_item_is_taken_for_a_client_that_has_gone),
     CHECK_TEST(a_pop_that_has_begun_is_answered_and_not_repeated),
     CHECK_TEST(a_node_that_stops_takes_no_item),
+    CHECK_TEST(a_pop_outlasts_an_import_but_not_a_malformed_root),
     CHECK_TEST(a_wait_that_is_refused_ends_the_pop),
     CHECK_TEST(pops_have_limits),
     CHECK_TEST(a_subscription_is_confirmed_when_the_node_listens),
