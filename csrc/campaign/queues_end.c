@@ -52,23 +52,10 @@ static bool audit(campaign *c, job_queue *q, bool is_healed, int *err, dkv_viola
     }
 }
 
-/* A pop reads at level QUORUM, which needs most replicas in sync. The audit needs less: it also
- * succeeds if the only replica has found damage. */
-static bool is_readable(const campaign *c, const char *name) {
-    uint64_t token = dkv_hash_key(c->database, dkv_slice_of(name)).token;
-    unsigned in_sync = 0;
-    DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
-        const dkv_node *node = dkv_world_node(c->world, m);
-        in_sync += node && dkv_node_has_share(node, token);
-    }
-    return 2 * in_sync > dkv_world_map(c->world)->replication;
-}
-
-static bool has_job_for(const campaign *c, const job_queue *q, const queue_entry *pop) {
+static bool has_job_for(const job_queue *q, const queue_entry *pop) {
     for (unsigned job = 0; q->audit.fate == DKV_FATE_ANSWERED && job < q->n_jobs; job++) {
         queue_key line = q->lines[job];
-        if (q->found.ids[line][job] && queue_reaches(pop, line) && is_readable(c, q->names[line]))
-            return true;
+        if (q->found.ids[line][job] && queue_reaches(pop, line)) return true;
     }
     return false;
 }
@@ -94,7 +81,7 @@ static bool await_sleepers(campaign *c, int64_t ns, bool is_healed, int *err, dk
     EACH_CONSUMER(one, qs) {
         job_queue *q = one->queue;
         if (one->is_busy && !audit(c, q, is_healed, err, out)) return false;
-        if (!one->is_busy || !has_job_for(c, q, &one->entry) || q->overslept.upto_ns) continue;
+        if (!one->is_busy || !has_job_for(q, &one->entry) || q->overslept.upto_ns) continue;
         q->overslept = one->entry;
         q->overslept.upto_ns = dkv_world_now(c->world);
         q->overslept.op = dkv_connection_last_op(one->connection);
