@@ -361,4 +361,8 @@ bool dkv_large_step(campaign *c, bool begins, int *err, dkv_violation *out);
 /* After all faults have ended: reads the hashes if `reads`, and checks KEEPS_PAGES. */
 bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out);
 
+/* A replica of a hash gets a small index and a small disk for good, and loses data. It must get in
+ * sync while the hash stays busy. Needs three replicas that are identical. */
+bool dkv_large_squeeze(campaign *c, int *err, dkv_violation *out);
+
 #endif

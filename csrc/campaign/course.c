@@ -291,6 +291,15 @@ static void keep_to_level(campaign *c) {
     }
 }
 
+/* This step comes last, because it loses data on purpose. */
+static bool check_little_room(campaign *c, int *err, dkv_violation *out) {
+    if (!c->large.is_on || dkv_ring_replication(dkv_world_ring(c->world)) < 3) return true;
+    for (uint16_t i = 0; i < c->chaos.n_nodes; i++) dkv_world_limit_index(c->world, i, 0);
+    return dkv_campaign_advance(c, QUIET_NS, false, err, out) && check_converged(c, err, out) &&
+           dkv_large_squeeze(c, err, out) && check_converged(c, err, out) &&
+           dkv_large_end(c, true, err, out);
+}
+
 bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_campaign_advance(c, c->length_ns, true, err, out)) return false;
     dkv_chaos_end(&c->chaos);
@@ -339,5 +348,6 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_check_whole(c->check, c->world, out)) return false;
     if (!check_listing(c, 0, err, out)) return false;
     if (c->database && !check_listing(c, c->database, err, out)) return false;
-    return dkv_check_history(c->check, c->world, out) && check_disks(c, out);
+    if (!dkv_check_history(c->check, c->world, out) || !check_disks(c, out)) return false;
+    return !fills || check_little_room(c, err, out);
 }
