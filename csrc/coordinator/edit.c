@@ -219,10 +219,6 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
     return err;
 }
 
-static dkv_use use_of(const dkv_rerun *rerun, const dkv_request *asked) {
-    return dkv_use_if_paid(dkv_writes_use(rerun->writes), asked->is_paid);
-}
-
 int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
                       const dkv_request *asked, dkv_time now, dkv_rerun *rerun, dkv_buf *answers,
                       const char **why, uint8_t *reason) {
@@ -259,7 +255,8 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         err = DKV_ERR_UNAVAILABLE;
         *why = TIME_IS_UNKNOWN "; nothing was written";
     }
-    if (!err && value.has_changed && use_of(rerun, asked) < rerun->first_use)
+    if (!err && value.has_changed &&
+        dkv_writes_use(rerun->writes, asked->is_paid) < rerun->first_use)
         err = DKV_ERR_NO_SPACE;
     if (!err && dkv_replica_keep(replica, answers, dkv_buf_slice(&made.encoded))) {
         err = DKV_ERR_BUSY;
@@ -300,7 +297,7 @@ static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
                                &u->reason);
     if (u->err != DKV_ERR_NO_SPACE) return;
     u->err = DKV_OK;
-    u->use = (uint8_t)use_of(&u->rerun, &w->asked);
+    u->use = (uint8_t)dkv_writes_use(u->rerun.writes, w->asked.is_paid);
     u->is_blocked = true;
     u->blocker = (dkv_version){0};
 }

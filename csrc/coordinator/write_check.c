@@ -6,7 +6,7 @@
 
 #define ROOM_WAIT_MS 3000u /* less than the usual timeouts, so that the client learns the cause */
 #define ROOM_POLL_MS 10u
-#define FREES_MS 1000u /* for so long after a pop, notes expect that room will come */
+#define FREES_MS 1000u /* for so long after a pop, REGISTER expects that room will come */
 
 dkv_kind dkv_write_record_kind(const write_request *w) {
     bool has_value = w->update ? w->update->needs_space : w->r.op == DKV_OP_PUT;
@@ -83,7 +83,7 @@ int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const 
     int64_t *frees_until_ns = &replica->coordinator->frees_until_ns;
     if (use == DKV_USE_TAKE) *frees_until_ns = at->now_ns + dkv_ns_of_ms(FREES_MS);
     if (!dkv_err_is_full(w->replica_err) || use == DKV_USE_ADD || use == DKV_USE_DELETE) return 0;
-    if (use == DKV_USE_NOTE && at->now_ns >= *frees_until_ns) return 0;
+    if (use == DKV_USE_REGISTER && at->now_ns >= *frees_until_ns) return 0;
     bool is_own_full = w->r.own_place >= 0 && w->r.progress[w->r.own_place] == FAILED;
     if (!is_own_full && dkv_replica_reaches(&w->r, DKV_SET(NOT_ASKED))) return 0;
     int64_t next_ns = at->now_ns + dkv_ns_of_ms(ROOM_POLL_MS);

@@ -9,27 +9,20 @@
  * 2. The commands of a request decide on its use (value/writes.h). That of a script is known only
  *    after its run. The steps of a transaction have the use of its members.
  * 3. A note looks like any other write of a hash or set. It counts as FINISH only if a pop has paid
- *    for it (plain/allowance.h). The little room of the others lets a worker register at its start.
+ *    for it (plain/allowance.h). REGISTER has a little room without that, for a new worker.
  * 4. Merge and sweeps soon free what pops have left behind. So from TAKE on, a request waits for
- *    room before it is refused, and so does any note while pops go on (coordinator/write_check.c).
+ *    room before it is refused, and so does REGISTER while pops go on (coordinator/write_check.c).
  * 5. Nodes tell their peers which uses their disks still admit. Below feature level 4 they cannot,
  *    and only deletions use the reserve. */
 #ifndef DKV_MODEL_USE_H
 #define DKV_MODEL_USE_H
 
-#include <stdbool.h>
-
 typedef enum dkv_use {
-    DKV_USE_ADD,    /* a put, a push, and all that is not named here */
-    DKV_USE_NOTE,   /* adds to hashes and sets, or sets a key under a condition */
-    DKV_USE_TAKE,   /* pops, moves or delivers */
-    DKV_USE_FINISH, /* acknowledges, removes, trims, or sets an expiry */
-    DKV_USE_DELETE, /* stores no value */
+    DKV_USE_ADD,      /* a put, a push, and all that is not named here */
+    DKV_USE_REGISTER, /* adds to a set or sorted set, or sets a key under a condition */
+    DKV_USE_TAKE,     /* pops, moves or delivers */
+    DKV_USE_FINISH,   /* acknowledges, removes, trims, sets an expiry, or notes a job */
+    DKV_USE_DELETE,   /* stores no value */
 } dkv_use;
-
-/* Rule 3. */
-static inline dkv_use dkv_use_if_paid(dkv_use use, bool is_paid) {
-    return use == DKV_USE_NOTE && is_paid ? DKV_USE_FINISH : use;
-}
 
 #endif

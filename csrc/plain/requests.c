@@ -140,11 +140,12 @@ static bool use_allowance(dkv_plain_connection *c, dkv_request *request) {
     const dkv_host *host = c->plain->host;
     if (request->op != DKV_OP_COMMAND && request->op != DKV_OP_TRANSACTION) return false;
     if (!dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_USES)) return false;
-    dkv_needs needs = dkv_commands_needs(request->commands);
+    dkv_writes writes = dkv_commands_needs(request->commands).room;
+    dkv_use use = dkv_writes_use(writes, false);
     request->is_paid =
-        (needs.use == DKV_USE_NOTE || needs.is_script) &&
+        (writes.has_script || dkv_writes_use(writes, true) != use) &&
         dkv_allowance_spend(c->allowance, host->now_ns, &c->spent_bytes, request->commands.len);
-    return needs.use == DKV_USE_TAKE;
+    return use == DKV_USE_TAKE;
 }
 
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {

@@ -11,7 +11,7 @@ static const uint8_t reserve_bytes[] = {[DKV_RESERVE_DECISION] = 33,
                                         [DKV_RESERVE_REPAIR] = 30,
                                         [DKV_RESERVE_STARTED] = 30};
 #define STARTED_ENTRIES 32768u /* ... and these for writes in flight */
-#define NOTE_PART 32u /* notes that nobody has paid for may exceed the limit by this part */
+#define REGISTER_PART 32u      /* workers that register may exceed the limit by this part */
 
 static uint64_t anchor_bytes(const dkv_store *store) {
     return store->anchors.by_token.len * DKV_ANCHOR_BYTES;
@@ -53,8 +53,8 @@ bool dkv_store_has_reserve(const dkv_store *store, dkv_reserve use) {
 
 bool dkv_store_index_admits_use(const dkv_store *store, dkv_use use) {
     if (use == DKV_USE_ADD || !dkv_store_has_reserve(store, dkv_reserve_of(use))) return false;
-    if (use != DKV_USE_NOTE) return true;
-    uint64_t most = store->index_max_bytes + store->index_max_bytes / NOTE_PART;
+    if (use != DKV_USE_REGISTER) return true;
+    uint64_t most = store->index_max_bytes + store->index_max_bytes / REGISTER_PART;
     return dkv_store_index_is_full(store) && dkv_store_index_used_bytes(store) < most;
 }
 

@@ -216,7 +216,8 @@ static void seal_active(dkv_store *store) {
     }
     uint64_t dead = active->end - active->live_bytes;
     bool fits = active->live_bytes <= dkv_space_for_merge(&store->space, store->append.appended);
-    unsigned part = dkv_store_first_use(store) > DKV_USE_TAKE ? 32 : 8;
+    unsigned part =
+        dkv_space_is_low(&store->space, store->append.appended, DKV_SPACE_TAKE) ? 32 : 8;
     if (fits && dead > store->append.segment_bytes / part) dkv_append_open_next(&store->append);
 }
 

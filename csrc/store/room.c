@@ -9,7 +9,7 @@
 /* The space that must be free for a write; less if it has started already. */
 static dkv_space_need need_of(dkv_use use, bool has_started) {
     static const dkv_space_need needs[] = {[DKV_USE_ADD] = DKV_SPACE_NEW_VALUE,
-                                           [DKV_USE_NOTE] = DKV_SPACE_NOTE,
+                                           [DKV_USE_REGISTER] = DKV_SPACE_REGISTER,
                                            [DKV_USE_TAKE] = DKV_SPACE_TAKE,
                                            [DKV_USE_FINISH] = DKV_SPACE_FINISH,
                                            [DKV_USE_DELETE] = DKV_SPACE_NEW_DELETION};

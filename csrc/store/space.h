@@ -7,9 +7,9 @@
  * While less than this is free, the store refuses:
  *
  *     4 units       new values
- *     3 7/8         notes that no pop has paid for (model/use.h)
+ *     3 7/8         writes with which a worker registers (model/use.h)
  *     3 11/16       pops
- *     3 9/16        acknowledgements, removals and other notes
+ *     3 9/16        acknowledgements, removals and the notes of jobs
  *     3 1/2         values whose write has started, perhaps on other nodes (free after the write)
  *     3 1/4         new deletions
  *     3             deletions that have started
@@ -41,7 +41,7 @@
 /* What must be free, in sixteenths of a unit. */
 typedef enum dkv_space_need {
     DKV_SPACE_NEW_VALUE = 64,
-    DKV_SPACE_NOTE = 62,
+    DKV_SPACE_REGISTER = 62,
     DKV_SPACE_TAKE = 59,
     DKV_SPACE_FINISH = 57,
     DKV_SPACE_STARTED_VALUE = 56,

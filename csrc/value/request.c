@@ -5,20 +5,22 @@
 #include "value/listings.h"
 
 dkv_needs dkv_commands_needs(dkv_slice commands) {
-    if (dkv_commands_check(commands) < 0) return (dkv_needs){true, true, true, DKV_USE_ADD, 0};
+    if (dkv_commands_check(commands) < 0) {
+        dkv_needs all = {.reads = true, .writes = true, .is_script = true};
+        dkv_writes_add(&all.room, DKV_EFFECT_STORES, false);
+        return all;
+    }
     dkv_needs needs = {0};
-    dkv_writes writes = {0};
     while (commands.len) {
         const dkv_command *command = dkv_command_find(dkv_commands_skip(&commands));
         if (!command) continue;
         needs.reads |= command->reads;
         needs.writes |= command->writes;
-        if (command->writes) dkv_writes_add(&writes, command->effect, command->is_script);
+        if (command->writes) dkv_writes_add(&needs.room, command->effect, command->is_script);
         needs.is_script |= command->is_script;
         if (command->level > needs.level) needs.level = command->level;
     }
     needs.reads |= !needs.writes;
-    needs.use = (uint8_t)dkv_writes_use(writes);
     return needs;
 }
 

@@ -59,8 +59,8 @@ static inline bool dkv_reply_is_too_much_work(const dkv_reply *reply) {
 /* What a list of commands needs, above all rights; see dkv_command. */
 typedef struct dkv_needs {
     bool reads, writes, is_script;
-    uint8_t use;   /* no right: a dkv_use, as far as it is known before a run */
-    uint8_t level; /* the highest feature level of the commands */
+    dkv_writes room; /* no right: for dkv_writes_use, as far as it is known before a run */
+    uint8_t level;   /* the highest feature level of the commands */
 } dkv_needs;
 
 /* A list needs the right to read if it needs no other one. Bytes that are no list need all

@@ -21,6 +21,7 @@ enum {
     TAKES = 8192,
     NOTES = 16384,
     PUSHES = 32768,
+    REGISTERS = 65536,
 };
 enum {
     ANY = DKV_ANY_TYPE,
@@ -134,14 +135,14 @@ enum {
     X("rpush", push, LIST, -3, 1, ONE, RW | SHORT | ALWAYS | ADDS | PUSHES, DKV_REVERSE, LEVEL(2)) \
     X("rpushx", push, LIST, -3, 1, ONE, RW | SHORT | ADDS | PUSHES,                                \
       DKV_REVERSE | DKV_ONLY_EXISTING, LEVEL(2))                                                   \
-    X("sadd", sadd, SET, -3, 1, ONE, RW | SHORT | ADDS | NOTES, 0, LEVEL(2))                       \
+    X("sadd", sadd, SET, -3, 1, ONE, RW | SHORT | ADDS | REGISTERS, 0, LEVEL(2))                   \
     X("scard", count, SET, 2, 1, ONE, R, 0, LEVEL(1))                                              \
     X("sdiff", sdiff, SET, -2, 1, REST, R, 0, LEVEL(1))                                            \
     X("sdiffstore", sdiff, SET, -3, 1, REST, RW, DKV_STORES, LEVEL(2))                             \
-    X("set", set, ANY, -3, 1, ONE, RW | ALWAYS | FILLS | NOTES, 0, LEVEL(1))                       \
+    X("set", set, ANY, -3, 1, ONE, RW | ALWAYS | FILLS | REGISTERS, 0, LEVEL(1))                   \
     X("setbit", setbit, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                                \
     X("setex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS, 0, LEVEL(1))                             \
-    X("setnx", setnx, ANY, 3, 1, ONE, RW | SHORT | FILLS | NOTES, 0, LEVEL(1))                     \
+    X("setnx", setnx, ANY, 3, 1, ONE, RW | SHORT | FILLS | REGISTERS, 0, LEVEL(1))                 \
     X("setrange", setrange, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                            \
     X("sinter", sinter, SET, -2, 1, REST, R, 0, LEVEL(1))                                          \
     X("sintercard", sintercard, SET, -3, 2, COUNTED, R, 0, LEVEL(1))                               \
@@ -169,7 +170,7 @@ enum {
     X("xautoclaim", xautoclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                       \
     X("xclaim", xclaim, STREAM, -6, 1, ONE, RW | TAKES, 0, LEVEL(3))                               \
     X("xdel", xdel, STREAM, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(3))                         \
-    X("xgroup", xgroup, STREAM, -3, 2, ONE, RW | SHORT | HAS_SUBCOMMANDS | NOTES, 0, LEVEL(3))     \
+    X("xgroup", xgroup, STREAM, -3, 2, ONE, RW | SHORT | HAS_SUBCOMMANDS | REGISTERS, 0, LEVEL(3)) \
     X("xinfo", xinfo, STREAM, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(3))                        \
     X("xlen", xlen, STREAM, 2, 1, ONE, R | SHORT, 0, LEVEL(3))                                     \
     X("xpending", xpending, STREAM, -3, 1, ONE, R, 0, LEVEL(3))                                    \
@@ -179,12 +180,12 @@ enum {
     X("xrevrange", xrange, STREAM, -4, 1, ONE, R, DKV_REVERSE, LEVEL(3))                           \
     X("xsetid", xsetid, STREAM, -3, 1, ONE, RW | SHORT, 0, LEVEL(3))                               \
     X("xtrim", xtrim, STREAM, -4, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(3))                         \
-    X("zadd", zadd, ZSET, -4, 1, ONE, RW | SHORT | ADDS | NOTES, 0, LEVEL(2))                      \
+    X("zadd", zadd, ZSET, -4, 1, ONE, RW | SHORT | ADDS | REGISTERS, 0, LEVEL(2))                  \
     X("zcard", count, ZSET, 2, 1, ONE, R, 0, LEVEL(1))                                             \
     X("zcount", zcount, ZSET, 4, 1, ONE, R, DKV_BY_SCORE, LEVEL(1))                                \
     X("zdiff", zdiff, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                         \
     X("zdiffstore", zdiff, ANY, -4, 1, TARGET, RW, DKV_STORES, LEVEL(2))                           \
-    X("zincrby", zincrby, ZSET, 4, 1, ONE, RW | SHORT | ADDS | NOTES, 0, LEVEL(2))                 \
+    X("zincrby", zincrby, ZSET, 4, 1, ONE, RW | SHORT | ADDS | REGISTERS, 0, LEVEL(2))             \
     X("zinter", zinter, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                                       \
     X("zintercard", zintercard, ANY, -3, 2, COUNTED, R, 0, LEVEL(1))                               \
     X("zinterstore", zinter, ANY, -4, 1, TARGET, RW, DKV_STORES, LEVEL(2))                         \
@@ -215,14 +216,15 @@ enum {
 #define DECLARE(name, function, ...) void dkv_run_##function(dkv_call *call);
 COMMANDS(DECLARE)
 
-#define EFFECT(flags)                                    \
-    (!((flags)&W) || (flags)&SCRIPT ? DKV_EFFECT_NONE    \
-     : (flags)&DELETES              ? DKV_EFFECT_DELETES \
-     : (flags)&REMOVES              ? DKV_EFFECT_REMOVES \
-     : (flags)&TRIMS                ? DKV_EFFECT_TRIMS   \
-     : (flags)&TAKES                ? DKV_EFFECT_TAKES   \
-     : (flags)&NOTES                ? DKV_EFFECT_NOTES   \
-     : (flags)&PUSHES               ? DKV_EFFECT_PUSHES  \
+#define EFFECT(flags)                                      \
+    (!((flags)&W) || (flags)&SCRIPT ? DKV_EFFECT_NONE      \
+     : (flags)&DELETES              ? DKV_EFFECT_DELETES   \
+     : (flags)&REMOVES              ? DKV_EFFECT_REMOVES   \
+     : (flags)&TRIMS                ? DKV_EFFECT_TRIMS     \
+     : (flags)&TAKES                ? DKV_EFFECT_TAKES     \
+     : (flags)&REGISTERS            ? DKV_EFFECT_REGISTERS \
+     : (flags)&NOTES                ? DKV_EFFECT_NOTES     \
+     : (flags)&PUSHES               ? DKV_EFFECT_PUSHES    \
                                     : DKV_EFFECT_STORES)
 
 #define ROW(name, function, type, arity, key_at, keys, flags, variant, level) \

@@ -1,7 +1,8 @@
 #include "value/writes.h"
 
 #define HAS(effect) (1u << DKV_EFFECT_##effect)
-#define ADDS (HAS(NOTES) | HAS(PUSHES) | HAS(STORES))
+#define NOTING (HAS(REGISTERS) | HAS(NOTES))
+#define ADDS (NOTING | HAS(PUSHES) | HAS(STORES))
 
 /* Whether a request that adds something seems to move a job. Redis at `maxmemory` also lets a
  * script go on that has begun with a removal. Some scripts of workers begin with a heartbeat. */
@@ -10,13 +11,17 @@ static bool moves(dkv_writes writes) {
     return writes.effects & (HAS(TAKES) | HAS(REMOVES)) && !(writes.effects & HAS(PUSHES));
 }
 
-dkv_use dkv_writes_use(dkv_writes writes) {
-    if (writes.effects & ADDS) {
-        /* A MULTI that replaces a collection begins with a removal, too. */
-        if (moves(writes)) return writes.has_script ? DKV_USE_TAKE : DKV_USE_NOTE;
-        bool notes = writes.first == DKV_EFFECT_NOTES && !(writes.effects & HAS(PUSHES));
-        return notes ? DKV_USE_NOTE : DKV_USE_ADD;
-    }
+static dkv_use use_of_addition(dkv_writes writes, bool is_paid) {
+    /* That is not enough for a MULTI: one that replaces a collection begins with a removal, too. */
+    if (moves(writes) && writes.has_script) return DKV_USE_TAKE;
+    bool notes = 1u << writes.first & NOTING && !(writes.effects & HAS(PUSHES));
+    if (!notes && !moves(writes)) return DKV_USE_ADD;
+    if (is_paid) return DKV_USE_FINISH;
+    return writes.effects & ADDS & ~HAS(REGISTERS) ? DKV_USE_ADD : DKV_USE_REGISTER;
+}
+
+dkv_use dkv_writes_use(dkv_writes writes, bool is_paid) {
+    if (writes.effects & ADDS) return use_of_addition(writes, is_paid);
     if (writes.effects & HAS(TAKES)) return DKV_USE_TAKE;
     bool stores = writes.has_script || writes.effects & (HAS(REMOVES) | HAS(TRIMS));
     return stores ? DKV_USE_FINISH : DKV_USE_DELETE;

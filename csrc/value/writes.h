@@ -14,25 +14,26 @@ typedef enum dkv_effect {
     DKV_EFFECT_REMOVES, /* the items or pending entries that it names */
     DKV_EFFECT_TRIMS,   /* a range, or sets an expiry; producers do that too */
     DKV_EFFECT_TAKES,
-    DKV_EFFECT_NOTES,
+    DKV_EFFECT_REGISTERS,
+    DKV_EFFECT_NOTES,  /* in a hash */
     DKV_EFFECT_PUSHES, /* to a list */
     DKV_EFFECT_STORES, /* anything else */
 } dkv_effect;
 
 /* All zero: there is none. */
 typedef struct dkv_writes {
-    uint8_t first;   /* a dkv_effect */
-    uint8_t effects; /* a bit for each */
+    uint8_t first;    /* a dkv_effect */
+    uint16_t effects; /* a bit for each */
     bool has_script;
 } dkv_writes;
 
 static inline void dkv_writes_add(dkv_writes *writes, dkv_effect effect, bool is_script) {
     if (!writes->first) writes->first = (uint8_t)effect;
-    writes->effects |= (uint8_t)(1u << effect);
+    writes->effects |= (uint16_t)(1u << effect);
     writes->has_script |= is_script;
 }
 
 /* The commands that a script has not called yet are not known, so a run may find an earlier use. */
-dkv_use dkv_writes_use(dkv_writes writes);
+dkv_use dkv_writes_use(dkv_writes writes, bool is_paid);
 
 #endif

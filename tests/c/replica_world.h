@@ -111,7 +111,7 @@ static bool is_crowded;                  /* likewise */
 static uint32_t leaf_bytes, sweep_ms;    /* likewise */
 static uint32_t scrub_interval_ms;       /* the same; 0: one day */
 static uint32_t read_jobs_max;           /* the same; 0: the store's default */
-static uint32_t segment_bytes;           /* the same */
+static uint32_t segment_size;            /* the same */
 static uint32_t forgets_after_ms;        /* the same; 0: the default */
 static char last_detail[DKV_DETAIL_MAX]; /* of the last answer */
 static char last_error[DKV_DETAIL_MAX];  /* the last error that a node has logged */
@@ -378,7 +378,7 @@ static inline void start(int i) {
                                  .run_id = ++runs,
                                  .feature_level = FEATURE_LEVEL,
                                  .new_store_id = (uint64_t)(i + 1 + 16 * (int)n->wipes) << 32,
-                                 .segment_bytes = segment_bytes,
+                                 .segment_bytes = segment_size,
                                  .read_jobs_max = read_jobs_max,
                                  .scrub_interval_ms = scrub_interval_ms};
     dkv_store_report report;

@@ -50,7 +50,7 @@ static const char *long_push(void) {
 
 static void prepare(void) {
     run_script = call_one;
-    segment_bytes = SEGMENT;
+    segment_size = SEGMENT;
     leaf_bytes = 1024;
     begin();
 }
@@ -187,21 +187,31 @@ static void a_full_index_takes_the_pop_of_a_round_without_its_pushes(void) {
 }
 
 /* Names are separated by spaces. Those after "eval" are the calls of that script. */
-static dkv_use use_of(const char *names) {
+static dkv_writes writes_of(const char *names) {
     dkv_writes writes = {0};
     for (size_t len; (len = strcspn(names, " ")); names += len + (names[len] != 0)) {
         const dkv_command *row = dkv_command_find((dkv_slice){(const uint8_t *)names, len});
         dkv_writes_add(&writes, row->effect, row->is_script);
     }
-    return dkv_writes_use(writes);
+    return writes;
+}
+
+static dkv_use use_of(const char *names) {
+    return dkv_writes_use(writes_of(names), false);
+}
+
+static bool is_note(const char *names) {
+    return use_of(names) < DKV_USE_TAKE && dkv_writes_use(writes_of(names), true) == DKV_USE_FINISH;
 }
 
 static void the_commands_decide_on_the_use(void) {
     CHECK(use_of("get del unlink") == DKV_USE_DELETE && use_of("eval") == DKV_USE_FINISH);
     CHECK(use_of("zrem hdel") == DKV_USE_FINISH && use_of("xack xtrim expire") == DKV_USE_FINISH);
     CHECK(use_of("lmove") == DKV_USE_TAKE && use_of("xreadgroup xack") == DKV_USE_TAKE);
-    CHECK(use_of("zadd hset") == DKV_USE_NOTE && use_of("eval hset expire") == DKV_USE_NOTE);
-    CHECK(use_of("del rpush") == DKV_USE_NOTE && use_of("eval zrem rpush") == DKV_USE_TAKE);
+    CHECK(use_of("set") == DKV_USE_REGISTER && use_of("eval sadd expire") == DKV_USE_REGISTER);
+    CHECK(use_of("hset") == DKV_USE_ADD && is_note("zadd hset") && is_note("zrem hdel lpush"));
+    CHECK(!is_note("hset rpush") && !is_note("xadd"));
+    CHECK(use_of("del rpush") == DKV_USE_ADD && use_of("eval zrem rpush") == DKV_USE_TAKE);
     CHECK(use_of("eval zadd srem hdel") == DKV_USE_TAKE);
     CHECK(use_of("eval zadd hset rpush") == DKV_USE_ADD && use_of("xadd") == DKV_USE_ADD);
     CHECK(use_of("eval incr hmset xadd zadd xtrim") == DKV_USE_ADD);

@@ -231,7 +231,7 @@ static void a_root_needs_its_base_or_marks(void) {
     dkv_buf_free(&list);
 }
 
-/* The root for which the page has come is still on its way. */
+/* The root for which the page has come is still in flight. */
 static void a_page_outlasts_the_sweep_during_which_it_comes(void) {
     tree t;
     world *w = opened(check_seed, &t);

@@ -46,7 +46,7 @@ def work_off(cluster, queue):
 
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_a_backlog_that_has_filled_the_disks(library, tmp_path):
-    """The disks differ, so one of them is far beyond full when the second one stops the producer."""
+    """The disks differ, so one is far beyond full when the second one stops the producer."""
     with contextlib.ExitStack() as stack:
         for node, mib in {"n1": 24, "n2": 28, "n3": 32}.items():
             stack.enter_context(small_disks.mounted(tmp_path / "nodes" / node, mib))
