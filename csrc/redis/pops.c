@@ -68,6 +68,12 @@ static void fail(session *s, const char *text) {
     s->pop->phase = ANSWERED;
 }
 
+static void answer_nil(session *s) {
+    dkv_slice nil = dkv_slice_of(s->protocol == 3 ? "_\r\n" : "*-1\r\n");
+    dkv_redis_check(s, dkv_buf_append(&s->out, nil));
+    s->pop->phase = ANSWERED;
+}
+
 static void begin_sleep(session *s) {
     char text[DKV_REDIS_ERROR_MAX];
     s->pop->phase = SLEEPS;
@@ -282,6 +288,12 @@ static void read_again(session *s, place *at) {
     }
 }
 
+/* Rule 8. */
+static bool awaits_room(session *s, const dkv_reply *reply) {
+    return dkv_err_is_full(reply->err) && reply->outcome == DKV_OUTCOME_NOT_APPLIED &&
+           dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_USES);
+}
+
 static void note_item(session *s, place *at, const dkv_reply *reply) {
     char text[DKV_REDIS_ERROR_MAX];
     dkv_slice answers = reply->answers;
@@ -289,7 +301,10 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     s->pop->is_taking = false;
     s->redis->pops.n_taking -= writes;
     if (DKV_PLANTED(POP_AGAIN) && reply->outcome == DKV_OUTCOME_UNKNOWN) return;
-    if (reply->err) {
+    if (awaits_room(s, reply)) {
+        s->n_writes -= writes;
+        if (s->sleeper->is_time_up) answer_nil(s);
+    } else if (reply->err) {
         dkv_redis_describe(s, reply, writes, text);
         fail(s, text);
     } else if (answers.data[0] == DKV_ANSWER_ERROR && !s->pop->has_had_error) {
@@ -414,9 +429,7 @@ bool dkv_redis_pop_continue(session *s) {
         (p->guesses ? read_lengths : begin_sleep)(s);
     } else if (!use_lookouts(s)) {
         if (!s->sleeper->is_time_up) return false;
-        dkv_redis_check(
-            s, dkv_buf_append(&s->out, dkv_slice_of(s->protocol == 3 ? "_\r\n" : "*-1\r\n")));
-        p->phase = ANSWERED;
+        answer_nil(s);
     }
     return true;
 }

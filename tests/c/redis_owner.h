@@ -202,6 +202,7 @@ static inline void owner_run_plain(owner_key *key, const dkv_request *request, d
 
 static inline void owner_perform(redis_owner *o, uint64_t id, const dkv_request *request) {
     dkv_reply reply = {.err = o->err};
+    if (dkv_err_is_full(o->err)) reply.outcome = DKV_OUTCOME_NOT_APPLIED;
     if (!request->op) { /* see owner_broadcast */
         reply.number = request->by;
         dkv_redis_reply(&o->session, id, &reply);

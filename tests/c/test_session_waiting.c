@@ -131,6 +131,27 @@ static void a_consumer_that_loses_an_entry_sleeps_on(void) {
     end();
 }
 
+static void a_pop_waits_for_room_until_its_timeout(void) {
+    begin();
+    a->feature_level = DKV_FEATURE_USES;
+    a->defers = true;
+    send_text(d, "RPUSH k 1 2\n");
+    send_text(a, "BLPOP k 5\n");
+    owner_answer(a, 0); /* the length */
+    a->err = DKV_ERR_NO_SPACE;
+    for (int i = 0; i < 3; i++) owner_answer(a, 0);
+    CHECK(said(a, ""));
+    a->err = 0;
+    owner_answer(a, 0);
+    CHECK(said(a, ITEM("k", "1")));
+    send_text(a, "BLPOP k 5\n");
+    a->err = DKV_ERR_NO_MEMORY;
+    dkv_redis_alarm(&a->session);
+    owner_answer(a, 0);
+    CHECK(said(a, NIL) && !a->redis.pops.n_taking);
+    end();
+}
+
 static void a_reader_outlasts_a_read_that_fails(void) {
     begin_with_stream();
     send_text(b, "XREAD BLOCK 0 STREAMS k $\n");
@@ -446,6 +467,7 @@ static const check_test tests[] = {
     CHECK_TEST(an_entry_between_the_read_and_the_wait_is_found),
     CHECK_TEST(an_entry_wakes_all_readers_and_the_first_of_each_group),
     CHECK_TEST(a_consumer_that_loses_an_entry_sleeps_on),
+    CHECK_TEST(a_pop_waits_for_room_until_its_timeout),
     CHECK_TEST(a_reader_outlasts_a_read_that_fails),
     CHECK_TEST(a_stream_that_returns_to_a_former_state_wakes_its_reader),
     CHECK_TEST(a_reader_of_a_busy_stream_has_its_timeout),
