@@ -11,15 +11,15 @@
  * 3. A sweep begins after a start, when the pages have grown by half, and when a quarter of the
  *    items is gone. After smaller changes it waits, the longer the more pages there are.
  * 4. While roots of the token wait for pages (arrivals.h), a sweep that is due first lets their
- * walk go on for DKV_SWEEP_YIELD_MS. Then it surveys the records and the newest of these roots. No
- *    sweep begins or removes pages while a STAGE names them. Nor does one begin for a token without
- *    any root in a share that is not in sync, because a repair may need the pages, unless the store
- *    lacks room: then that repair could not begin.
+ *    walk go on for DKV_SWEEP_YIELD_MS. Then it surveys the records and the newest of these roots.
+ *    No sweep begins or removes pages while a STAGE names them. Nor does one begin for a token
+ *    without any root in a share that is not in sync, because a repair may need the pages, unless
+ *    the store lacks room: then that repair could not begin.
  * 5. A token with a hole is *mended* instead: the walk fetches what is missing, also into the
  *    reserve. If that fails on a store that lacks room, a sweep surveys the records before the next
  *    try. If no replica has a page, the record is given up like a damaged one. No share gets in
- * sync again while there is a hole, because equal digests say nothing about pages. At a start, all
- *    tokens outside the shares that are in sync count as having one.
+ *    sync again while there is a hole, because equal digests say nothing about pages. At a start,
+ *    all tokens outside the shares that are in sync count as having one.
  * 6. Merge would overlook a small root that has expired, so a majority is asked to delete it.
  * 7. A store that lacks room sweeps all tokens that have changed whenever it has taken in an eighth
  *    of its reserve, and after DKV_SWEEP_MS at the latest. So a queue can be worked off within that

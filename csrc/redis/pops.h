@@ -16,10 +16,10 @@
  * 6. A busy worker saves the reads: if its previous pop has got an item from its first key without
  *    sleeping, the next one with that first key tries it at once. If it is empty, rule 1
  *    follows.
- * 7. A key refuses commands during its import (value/dump.h). A pop waits for the end of that.
- *    So if a key refuses to tell its length, the pop asks again together with DKV.DUMP, which shows
- *    an import. Then the key counts as empty. An import may also begin just before the pop takes
- * its item. So if that command answers with an error, which changes nothing, the pop reads the
+ * 7. A key refuses commands during its import (value/dump.h). A pop waits for the end of that. So
+ *    if a key refuses to tell its length, the pop asks again together with DKV.DUMP, which shows an
+ *    import. Then the key counts as empty. An import may also begin just before the pop takes its
+ *    item. So if that command answers with an error, which changes nothing, the pop reads the
  *    length again. Only the second such error in a row is its answer.
  * 8. If a full store has refused to give the item, after waiting for room (model/use.h), the pop
  *    tries again until its timeout. An error would end a worker, and only workers make room. */
