@@ -73,6 +73,14 @@ dkv_slice dkv_commands_skip(dkv_slice *list) {
     return name;
 }
 
+bool dkv_commands_have_option(dkv_slice list, size_t from, const char *word) {
+    size_t n = dkv_le32(take(&list, 4));
+    for (size_t at = 0; at < n; at++) {
+        if (dkv_slice_is_word(take_bytes(&list), word) && at >= from) return true;
+    }
+    return false;
+}
+
 static bool has_number(unsigned kind) {
     return kind == DKV_ANSWER_INTEGER || kind == DKV_ANSWER_DOUBLE;
 }

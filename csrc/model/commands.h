@@ -44,6 +44,9 @@ int dkv_commands_next(dkv_slice *list, dkv_buf *room, dkv_args *args);
 /* The same, but returns only the name of the command. */
 dkv_slice dkv_commands_skip(dkv_slice *list);
 
+/* Whether the first command has this word, in any case, as an argument from place `from` on. */
+bool dkv_commands_have_option(dkv_slice list, size_t from, const char *word);
+
 typedef enum dkv_answer_kind {
     DKV_ANSWER_NIL = 0,
     DKV_ANSWER_NIL_ARRAY = 1, /* differs from NIL only in RESP2 */

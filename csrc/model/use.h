@@ -19,7 +19,7 @@
 
 typedef enum dkv_use {
     DKV_USE_ADD,      /* a put, a push, and all that is not named here */
-    DKV_USE_REGISTER, /* adds to a set or sorted set, or sets a key under a condition */
+    DKV_USE_REGISTER, /* adds to a set or sorted set, or sets a key if it is absent */
     DKV_USE_TAKE,     /* pops, moves or delivers */
     DKV_USE_FINISH,   /* acknowledges, removes, trims, sets an expiry, or notes a job */
     DKV_USE_DELETE,   /* stores no value */

@@ -12,11 +12,16 @@ dkv_needs dkv_commands_needs(dkv_slice commands) {
     }
     dkv_needs needs = {0};
     while (commands.len) {
+        const dkv_slice from_here = commands;
         const dkv_command *command = dkv_command_find(dkv_commands_skip(&commands));
         if (!command) continue;
+        dkv_effect effect = command->effect;
+        if (effect == DKV_EFFECT_SETS)
+            effect =
+                dkv_effect_of_set(dkv_commands_have_option(from_here, DKV_SET_OPTIONS_AT, "nx"));
         needs.reads |= command->reads;
         needs.writes |= command->writes;
-        if (command->writes) dkv_writes_add(&needs.room, command->effect, command->is_script);
+        if (command->writes) dkv_writes_add(&needs.room, effect, command->is_script);
         needs.is_script |= command->is_script;
         if (command->level > needs.level) needs.level = command->level;
     }

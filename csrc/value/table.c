@@ -22,6 +22,7 @@ enum {
     NOTES = 16384,
     PUSHES = 32768,
     REGISTERS = 65536,
+    SETS = 131072,
 };
 enum {
     ANY = DKV_ANY_TYPE,
@@ -126,7 +127,7 @@ enum {
     X("pfadd", pfadd, STRING, -2, 1, ONE, RW | SHORT, 0, LEVEL(3))                                 \
     X("pfcount", pfcount, STRING, -2, 1, REST, R | SHORT, 0, LEVEL(3))                             \
     X("pfmerge", pfmerge, STRING, -2, 1, REST, RW | SHORT, DKV_STORES, LEVEL(3))                   \
-    X("psetex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS, DKV_IN_MS, LEVEL(1))                    \
+    X("psetex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS | NOTES, DKV_IN_MS, LEVEL(1))            \
     X("pttl", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_IN_MS, LEVEL(1))                   \
     X("rename", rename, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                                   \
     X("renamenx", renamenx, ANY, 3, 1, TWO, RW | SHORT, 0, LEVEL(2))                               \
@@ -139,9 +140,9 @@ enum {
     X("scard", count, SET, 2, 1, ONE, R, 0, LEVEL(1))                                              \
     X("sdiff", sdiff, SET, -2, 1, REST, R, 0, LEVEL(1))                                            \
     X("sdiffstore", sdiff, SET, -3, 1, REST, RW, DKV_STORES, LEVEL(2))                             \
-    X("set", set, ANY, -3, 1, ONE, RW | ALWAYS | FILLS | REGISTERS, 0, LEVEL(1))                   \
+    X("set", set, ANY, -3, 1, ONE, RW | ALWAYS | FILLS | SETS, 0, LEVEL(1))                        \
     X("setbit", setbit, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                                \
-    X("setex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS, 0, LEVEL(1))                             \
+    X("setex", setex, ANY, 4, 1, ONE, W | ALWAYS | FILLS | NOTES, 0, LEVEL(1))                     \
     X("setnx", setnx, ANY, 3, 1, ONE, RW | SHORT | FILLS | REGISTERS, 0, LEVEL(1))                 \
     X("setrange", setrange, STRING, 4, 1, ONE, RW | SHORT, 0, LEVEL(2))                            \
     X("sinter", sinter, SET, -2, 1, REST, R, 0, LEVEL(1))                                          \
@@ -223,6 +224,7 @@ COMMANDS(DECLARE)
      : (flags)&TRIMS                ? DKV_EFFECT_TRIMS     \
      : (flags)&TAKES                ? DKV_EFFECT_TAKES     \
      : (flags)&REGISTERS            ? DKV_EFFECT_REGISTERS \
+     : (flags)&SETS                 ? DKV_EFFECT_SETS      \
      : (flags)&NOTES                ? DKV_EFFECT_NOTES     \
      : (flags)&PUSHES               ? DKV_EFFECT_PUSHES    \
                                     : DKV_EFFECT_STORES)
@@ -279,6 +281,14 @@ bool dkv_command_fits(const dkv_command *command, dkv_args args) {
                               : args.n == (size_t)command->arity;
 }
 
+static dkv_effect effect_of(const dkv_command *command, dkv_args args) {
+    if (command->effect != DKV_EFFECT_SETS) return command->effect;
+    bool has_nx = false;
+    for (size_t at = DKV_SET_OPTIONS_AT; at < args.n; at++)
+        has_nx |= dkv_slice_is_word(args.at[at], "nx");
+    return dkv_effect_of_set(has_nx);
+}
+
 void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
                    dkv_answers *answers) {
     const dkv_command *command = dkv_command_find(args.at[0]);
@@ -296,7 +306,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
     value->work = 0; /* a script adds its own */
     if (!value->is_present) value->bytes = (dkv_slice){0};
     if (command && context->writes) {
-        dkv_writes_add(context->writes, command->effect, command->is_script);
+        dkv_writes_add(context->writes, effect_of(command, args), command->is_script);
     }
     if (!command) {
         dkv_fail(&call, "ERR unknown command '%.*s'", DKV_QUOTED(args.at[0]));

@@ -15,10 +15,17 @@ typedef enum dkv_effect {
     DKV_EFFECT_TRIMS,   /* a range, or sets an expiry; producers do that too */
     DKV_EFFECT_TAKES,
     DKV_EFFECT_REGISTERS,
-    DKV_EFFECT_NOTES,  /* in a hash */
+    DKV_EFFECT_NOTES,  /* in a hash, or the result of a job */
+    DKV_EFFECT_SETS,   /* only in the table: REGISTERS with the option NX, and NOTES without it */
     DKV_EFFECT_PUSHES, /* to a list */
     DKV_EFFECT_STORES, /* anything else */
 } dkv_effect;
+
+#define DKV_SET_OPTIONS_AT 3u
+
+static inline dkv_effect dkv_effect_of_set(bool has_nx) {
+    return has_nx ? DKV_EFFECT_REGISTERS : DKV_EFFECT_NOTES;
+}
 
 /* All zero: there is none. */
 typedef struct dkv_writes {

@@ -152,7 +152,8 @@ static void a_producer_does_not_fail_a_worker_of_the_same_attempt(void) {
 /* Other programs take the space bit by bit. */
 static void on_a_full_disk_pops_stop_before_notes(void) {
     begin_with_full_disks();
-    CHECK(!run("SADD workers new"));
+    CHECK(!run("SADD workers new") && !run("SET mutex 1 PX 5 nx"));
+    CHECK(run_all("SET a nx; SET b 1") == DKV_ERR_NO_SPACE && !run_paid("SETEX result 60 done"));
     uint64_t limit = DISK;
     do {
         limit -= SEGMENT / 128;
@@ -208,7 +209,7 @@ static void the_commands_decide_on_the_use(void) {
     CHECK(use_of("get del unlink") == DKV_USE_DELETE && use_of("eval") == DKV_USE_FINISH);
     CHECK(use_of("zrem hdel") == DKV_USE_FINISH && use_of("xack xtrim expire") == DKV_USE_FINISH);
     CHECK(use_of("lmove") == DKV_USE_TAKE && use_of("xreadgroup xack") == DKV_USE_TAKE);
-    CHECK(use_of("set") == DKV_USE_REGISTER && use_of("eval sadd expire") == DKV_USE_REGISTER);
+    CHECK(use_of("setnx") == DKV_USE_REGISTER && use_of("eval sadd expire") == DKV_USE_REGISTER);
     CHECK(use_of("hset") == DKV_USE_ADD && is_note("zadd hset") && is_note("zrem hdel lpush"));
     CHECK(!is_note("hset rpush") && !is_note("xadd"));
     CHECK(use_of("del rpush") == DKV_USE_ADD && use_of("eval zrem rpush") == DKV_USE_TAKE);
