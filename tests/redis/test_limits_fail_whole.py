@@ -84,6 +84,11 @@ def test_a_script_changes_nothing_if_it_cannot_publish(client):
         client.eval(script, 1, "list", "c" * 1025)
 
 
+def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
+    with pytest.raises(redis.ResponseError, match="more than 2 MiB"):
+        run(client.pipeline(), ["DEL", "list"], ["RPUSH", "list", *["x" * 1000] * 3000])
+
+
 def test_a_multi_changes_nothing_if_its_channel_is_too_long(client):
     with pytest.raises(redis.ResponseError, match="1,024 bytes"):
         run(client.pipeline(), ["LPOP", "list"], ["PUBLISH", "c" * 1025, "result"])
