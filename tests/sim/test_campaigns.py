@@ -104,6 +104,7 @@ def test_campaigns_keep_all_promises_and_cover_all_faults_sizes_and_outcomes() -
     assert sum(run.found for run in runs) > 5000
     assert sum(run.misses_alone > 20 for run in runs if run.replication > 1) >= 5
     assert {run.seed % 16 for run in runs if run.snapshots} == {11}
+    runs += [sim.campaign(seed) for seed in (107, 123)]  # the six so far may take few, by chance
     assert sum(run.snapshots for run in runs) > 20
     outcomes = {operation.outcome for run in runs for operation in run.world.history}
     assert outcomes == {None, "applied", "not applied", "unknown"}
