@@ -244,7 +244,7 @@ typedef struct read_request {
     bool asks_again;       /* the timer is set to ask replicas again that were not in sync */
     int64_t asks_until_ns; /* not later than this */
     bool in_sync_answered; /* a replica in sync has answered, so NOT_FOUND may be returned */
-    bool is_final;         /* a replica has answered with a miss that needs no other replica */
+    bool is_final; /* a replica has answered, and no other one need be asked; see dkv_fetched */
     bool damaged;
     bool met_shortage;   /* a replica had no room for the answer */
     bool value_asked;    /* a replica was asked for its value; the others need only send versions */
@@ -507,9 +507,17 @@ void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_requ
 
 void dkv_read_del(read_request *q);
 
-#define ONLY_REPLICA_LACKS                                                                       \
-    "the only replica is not in sync, so it may lack keys; if its data was damaged, accept the " \
-    "loss with `dkv recover`"
+#define ONLY_REPLICA_LACKS \
+    "the only replica has lost data, so it may lack keys: `dkv recover` accepts the loss"
+
+/* Whether this node is the only replica of the token, and has lost data there. Only the operator
+ * can bring it in sync again. */
+static inline bool dkv_is_lost_for_good(const dkv_replica *replica, uint64_t token) {
+    const dkv_trust *trust = replica->options.trust;
+    if (dkv_trust_in_sync(trust)) return false;
+    int64_t share = dkv_shares_find(trust->shares, token);
+    return share >= 0 && trust->shares->all[share].n == 1 && trust->states[share] == DKV_SHARE_LOST;
+}
 
 static inline bool dkv_read_asks_many(const read_request *q) {
     return q->r.level == DKV_LEVEL_QUORUM || q->r.level == DKV_LEVEL_ALL;
@@ -527,7 +535,7 @@ static inline bool dkv_read_has_found_value(const read_request *q) {
 void dkv_read_ask(dkv_replica *replica, const dkv_moment *at, read_request *q, unsigned i,
                   bool with_value);
 
-/* Sets q->is_final if the answer of the own store is a miss that needs no other replica. */
+/* Sets q->is_final if the answer of the own store needs no other replica. */
 void dkv_read_prove(dkv_replica *replica, const dkv_moment *at, read_request *q,
                     const dkv_fetched *own);
 

@@ -478,10 +478,11 @@ void dkv_listing_begin(dkv_replica *replica, const dkv_moment *at, uint64_t hand
     }
     if (!dkv_trust_proves_absence(trust, asked->from.token)) {
         refuse(at, handle, DKV_ERR_UNAVAILABLE,
-               trust->shares->all[share].n == 1 ? ONLY_REPLICA_LACKS
-                                                : "this node may lack some keys, until it has been "
-                                                  "compared with the other replicas: "
-                                                  "ask another replica");
+               dkv_is_lost_for_good(replica, asked->from.token)
+                   ? ONLY_REPLICA_LACKS
+                   : "this node may lack some keys, until it has been "
+                     "compared with the other replicas: "
+                     "ask another replica");
         return;
     }
     bool is_busy = replica->counts.requests >= DKV_REQUESTS_MAX;

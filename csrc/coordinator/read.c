@@ -29,9 +29,9 @@
  * peer has answered (dkv_peers_is_resuming), and fail if it was.
  *
  * A replica that is not in sync may supply a record. But its answer neither counts towards QUORUM
- * or ALL nor proves absence, because the replica may have lost a newer record. But the value of a
- * key's only replica counts at every level, as in a round: no comparison could ever find a newer
- * one. */
+ * or ALL nor proves absence, because the replica may have lost a newer record. But if a key's
+ * only replica has lost data, its value counts at every level, as in a round: no comparison could
+ * ever find a newer one. */
 #include "base/err.h"
 #include "base/plant.h"
 #include "coordinator/internal.h"

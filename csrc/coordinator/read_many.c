@@ -139,14 +139,11 @@ void dkv_read_proceed_many(dkv_replica *replica, const dkv_moment *at, read_requ
     if (q->r.phase == READ_COLLECTING && answers < asked->needs) {
         char why[96];
         if (answers + pending >= asked->needs || dkv_read_ask_again(replica, at, q)) return;
-        if (q->r.n == 1 && q->r.progress[0] == NOT_IN_SYNC) { /* it has no value */
-            dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
-            return;
-        }
         snprintf(why, sizeof why,
                  "the read needs answers from %u of %u replicas, only %u can answer", asked->needs,
                  asked->n, answers + pending);
-        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE, why);
+        bool is_lost = q->r.n == 1 && q->is_final && q->r.progress[0] == NOT_IN_SYNC;
+        dkv_read_fail(replica, at, q, DKV_ERR_UNAVAILABLE, is_lost ? ONLY_REPLICA_LACKS : why);
     } else if (!dkv_read_has_found(q)) {
         dkv_read_conclude(replica, at, q, DKV_ERR_UNAVAILABLE);
     } else if (q->has_value) {

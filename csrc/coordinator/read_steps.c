@@ -191,7 +191,7 @@ void dkv_read_conclude(dkv_replica *replica, const dkv_moment *at, read_request 
         dkv_read_fail(replica, at, q, DKV_ERR_NOT_FOUND, dkv_err_sentence(DKV_ERR_NOT_FOUND));
     } else if (err == DKV_ERR_DEADLINE) {
         dkv_read_fail(replica, at, q, err, "the deadline passed before a replica answered");
-    } else if (q->r.n == 1 && q->r.progress[0] != FAILED) {
+    } else if (q->r.n == 1 && q->is_final) {
         dkv_read_fail(replica, at, q, err, ONLY_REPLICA_LACKS);
     } else {
         dkv_read_fail(replica, at, q, err,
@@ -253,11 +253,10 @@ static void note_newest(read_request *q, unsigned i, const dkv_fetched *answer) 
     q->kind = answer->record.kind;
 }
 
-/* Whether this is a value of the key's only replica. Nobody can know more than that replica, even
- * if it is not in sync. */
+/* Whether this is a value of the key's only replica, which has lost data. Nobody can know more. */
 static bool is_only_copy(const read_request *q, const dkv_fetched *answer) {
-    return q->r.n == 1 && dkv_read_asks_many(q) && answer->record.kind == DKV_KIND_VALUE &&
-           !DKV_PLANTED(DOUBT_ONLY_COPY);
+    return q->r.n == 1 && q->is_final && dkv_read_asks_many(q) &&
+           answer->record.kind == DKV_KIND_VALUE && !DKV_PLANTED(DOUBT_ONLY_COPY);
 }
 
 /* The progress of a replica that has answered with a record. At QUORUM and ALL, a replica whose
@@ -320,6 +319,7 @@ bool dkv_read_note_record(dkv_replica *replica, const dkv_moment *at, read_reque
 
 void dkv_read_prove(dkv_replica *replica, const dkv_moment *at, read_request *q,
                     const dkv_fetched *own) {
+    q->is_final |= dkv_is_lost_for_good(replica, q->r.hash.token);
     if (q->r.phase == READ_SEARCHING) q->is_final |= dkv_leases_prove(replica, at, q->r.hash, own);
 }
 

@@ -32,6 +32,7 @@
  *   4       0.4.0     META 6
  *                     a change keeps its voters when it turns around (dkv_map_is_voter)
  *                     pops and notes on a full store: `use`, `is_paid`, `first_use` (model/use.h)
+ *                     FetchReply.is_final from an only replica that has lost data
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -76,6 +77,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_QUESTIONS = 3,
     DKV_FEATURE_SAME_VOTERS = 4,
     DKV_FEATURE_USES = 4,
+    DKV_FEATURE_ONLY_COPY = 4,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

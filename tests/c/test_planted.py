@@ -188,6 +188,7 @@ pytestmark = pytest.mark.release
         ("WALK_IN_NO_RESERVE", "test_pages", "a_full_store_mends_a_hole"),
         ("HOLE_STOPS_SWEEP", "test_pages", "a_hole_does_not_keep_a_store_full"),
         ("DOUBT_ONLY_COPY", "test_pages", "the_only_replica_answers_with_what_it_has"),
+        ("DOUBT_ONLY_COPY", "test_only_replica", "another_node_gets_its_values_but_no_absence"),
         # Campaigns publish nothing.
         ("PUBLISH_AGAIN", "test_broadcast", "a_broken_link_repeats_nothing"),
         ("COUNT_NO_LOSS", "test_broadcast", "a_loss_closes_before_the_next_publication"),
