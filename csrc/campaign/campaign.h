@@ -16,7 +16,7 @@
  * If the disks may be full (CAPACITY), one of them gets full for good after step 3. Most keys are
  * deleted or expire, its node is restarted, and afterwards it must accept values again. If the
  * campaign has large collections, a replica with little room must in the end recover from an empty
- * or damaged disk while one of them is busy (campaign/large.c).
+ * or damaged disk while one of them is busy (campaign/little_room.c).
  *
  * In some campaigns, further clients of step 1 use conditional writes (campaign/updates.h), and in
  * others commands (campaign/typed.h), transactions (campaign/bank.h) or job queues

@@ -12,6 +12,7 @@
  * - away.c: the step with a node that has missed writes
  * - lasting.c: the steps with one fault that lasts
  * - full.c: the steps with a full disk and a full index
+ * - little_room.c: the step in which a replica with little room loses data
  * - holds.c: checks how snapshots are taken
  * - exporter.c: a client that keeps a snapshot; backup.c: the step with a slow backup
  *
@@ -79,6 +80,8 @@ typedef struct misses {
 } misses;
 
 #define LARGE_CLIENTS 3u
+
+#define LARGE_FIELDS 60u /* of a hash */
 
 /* See large.c. */
 typedef struct large {
@@ -361,8 +364,16 @@ bool dkv_large_step(campaign *c, bool begins, int *err, dkv_violation *out);
 /* After all faults have ended: reads the hashes if `reads`, and checks KEEPS_PAGES. */
 bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out);
 
+/* The token of the first hash. */
+uint64_t dkv_large_token(const campaign *c);
+
+/* Performs one change among the first `fields` fields of that hash. The request may fail. */
+bool dkv_large_change(campaign *c, unsigned fields, int *err, dkv_violation *out);
+
+/* ---- little_room.c ---- */
+
 /* A replica of a hash gets a small index and a small disk for good, and loses data. It must get in
  * sync while the hash stays busy. Needs three replicas that are identical. */
-bool dkv_large_squeeze(campaign *c, int *err, dkv_violation *out);
+bool dkv_campaign_check_little_room(campaign *c, int *err, dkv_violation *out);
 
 #endif

@@ -292,11 +292,11 @@ static void keep_to_level(campaign *c) {
 }
 
 /* This step comes last, because it loses data on purpose. */
-static bool check_little_room(campaign *c, int *err, dkv_violation *out) {
+static bool end_with_little_room(campaign *c, int *err, dkv_violation *out) {
     if (!c->large.is_on || dkv_ring_replication(dkv_world_ring(c->world)) < 3) return true;
     for (uint16_t i = 0; i < c->chaos.n_nodes; i++) dkv_world_limit_index(c->world, i, 0);
     return dkv_campaign_advance(c, QUIET_NS, false, err, out) && check_converged(c, err, out) &&
-           dkv_large_squeeze(c, err, out) && check_converged(c, err, out) &&
+           dkv_campaign_check_little_room(c, err, out) && check_converged(c, err, out) &&
            dkv_large_end(c, true, err, out);
 }
 
@@ -349,5 +349,5 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!check_listing(c, 0, err, out)) return false;
     if (c->database && !check_listing(c, c->database, err, out)) return false;
     if (!dkv_check_history(c->check, c->world, out) || !check_disks(c, out)) return false;
-    return !fills || check_little_room(c, err, out);
+    return !fills || end_with_little_room(c, err, out);
 }

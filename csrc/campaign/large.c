@@ -10,15 +10,9 @@
 
 #define FIRST_CLIENT 6000000u /* the other clients of a campaign have lower numbers */
 #define SALT 0x1A26E
-#define FIELDS 60u
 #define OPS 100u /* about so many in a campaign */
 #define SWEPT_NS (30000 * MS)
 #define ATTEMPTS_MAX 150u /* of a read that must succeed, half a second apart */
-#define BUSY_ROUNDS 250u  /* bring far more pages than a small index holds */
-#define HOT_FIELDS 6u     /* the others must be fetched */
-#define RECOVER_NS (120000 * MS)
-#define ENTRY_BYTES_MAX 48u /* of the index */
-#define SPARE_ENTRIES 32u   /* for fields that the hash does not have yet */
 
 static const char *const keys[] = {DKV_TYPED_PREFIX "-large1", DKV_TYPED_PREFIX "-large2"};
 
@@ -59,12 +53,12 @@ static int choose(campaign *c, const char *key, dkv_request *request, dkv_buf *l
     request->op = what < 8 ? DKV_OP_QUERY : what < 13 ? DKV_OP_TRANSACTION : DKV_OP_COMMAND;
     if (what < 8) return add(list, "HVALS", key, NULL, NULL);
     if (what < 13) {
-        int err = add_moves(c, list, keys[0], FIELDS);
-        return err ? err : add_moves(c, list, keys[1], FIELDS);
+        int err = add_moves(c, list, keys[0], LARGE_FIELDS);
+        return err ? err : add_moves(c, list, keys[1], LARGE_FIELDS);
     }
     if (what == 13) return add(list, "DEL", key, NULL, NULL);
     if (what == 14 && c->uses_ttl) return add(list, "PEXPIRE", key, "300", NULL);
-    return add_moves(c, list, key, FIELDS);
+    return add_moves(c, list, key, LARGE_FIELDS);
 }
 
 static int submit(campaign *c, unsigned number) {
@@ -167,83 +161,19 @@ bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out) {
     return true;
 }
 
-/* ---- a replica with little room ---- */
-
-/* Lets rounds change the first hash, `pause_ns` apart. Some of them may fail. */
-static bool keep_busy(campaign *c, unsigned rounds, unsigned fields, int64_t pause_ns, int *err,
-                      dkv_violation *out) {
-    for (; rounds > 0; rounds--) {
-        dkv_buf list = {0};
-        dkv_request request = {
-            .op = DKV_OP_COMMAND, .database = c->database, .key = dkv_slice_of(keys[0])};
-        uint64_t number;
-        *err = add_moves(c, &list, keys[0], fields);
-        request.commands = dkv_buf_slice(&list);
-        if (!*err) *err = dkv_world_submit(c->world, FIRST_CLIENT, DKV_SIM_ANY, &request, &number);
-        dkv_buf_free(&list);
-        if (!*err) *err = dkv_world_run_until_done(c->world, number);
-        if (*err || !check_answer(c, number, out)) return false;
-        if ((*err = dkv_world_run_for(c->world, pause_ns))) return false;
-    }
-    return dkv_campaign_advance(c, 1, false, err, out);
+uint64_t dkv_large_token(const campaign *c) {
+    return dkv_hash_key(c->database, dkv_slice_of(keys[0])).token;
 }
 
-/* The index has room for the node's keys and for twice its pages, and the disk for a few more
- * segments than it has. */
-static void limit_room(campaign *c, uint16_t node) {
-    const dkv_store *store = dkv_node_store(dkv_world_node(c->world, node));
-    dkv_store_stats stats;
-    dkv_store_stats_get(store, &stats);
-    uint64_t entries = dkv_store_index_entries(store) + stats.pages + SPARE_ENTRIES;
-    uint64_t room_bytes = (uint64_t)c->segment_bytes * (48 + dice(c, 16)) / 8;
-    dkv_world_limit_index(c->world, node, entries * ENTRY_BYTES_MAX);
-    dkv_world_tell_space(c->world, node, true);
-    dkv_world_capacity(c->world, node, dkv_world_disk_bytes(c->world, node) + room_bytes);
-}
-
-/* The node starts again with an empty disk or a damaged one. Its links become slow. */
-static int lose_data(campaign *c, uint16_t node) {
-    uint32_t slow_us = 1000 * (50 + (uint32_t)dice(c, 200));
-    dkv_path slow = {.latency = {slow_us, slow_us, false}};
-    for (uint16_t i = 0; i < c->chaos.n_nodes; i++) {
-        if (i != node) dkv_world_slow_path(c->world, node, i, &slow);
-    }
-    dkv_world_kill(c->world, node);
-    uint64_t flips = dice(c, 2) * (1 + dice(c, 32));
-    if (!flips) dkv_world_wipe(c->world, node);
-    while (flips--) dkv_world_flip_bit(c->world, node);
-    return dkv_world_start(c->world, node);
-}
-
-/* Whether the node is in sync, and has read its whole log since its start. */
-static bool has_recovered(const campaign *c, uint16_t node) {
-    const dkv_node *running = dkv_world_node(c->world, node);
-    dkv_node_status status = {0};
-    if (running) dkv_node_status_get(running, &status);
-    return status.in_sync && status.store.scrub_passes > 0 && !status.heal.collections;
-}
-
-bool dkv_large_squeeze(campaign *c, int *err, dkv_violation *out) {
-    uint64_t token = dkv_hash_key(c->database, dkv_slice_of(keys[0])).token;
-    const dkv_ring *ring = dkv_world_ring(c->world);
-    uint16_t node = dkv_ring_replicas(ring, token)[dice(c, dkv_ring_replication(ring))];
-    const dkv_node *running = dkv_world_node(c->world, node);
-    if (!running || !dkv_has(dkv_node_feature_level(running), DKV_FEATURE_PAGES)) return true;
-    if (!keep_busy(c, FIELDS, FIELDS, 0, err, out) || !dkv_large_end(c, true, err, out))
-        return false;
-    limit_room(c, node);
-    if (!keep_busy(c, (unsigned)dice(c, FIELDS), FIELDS, 0, err, out) ||
-        (*err = lose_data(c, node)))
-        return false;
-    if (!keep_busy(c, BUSY_ROUNDS, HOT_FIELDS, (int64_t)dice(c, 10 * MS), err, out)) return false;
-    dkv_world_heal(c->world);
-    if (dice(c, 2)) dkv_world_kill(c->world, node);
-    for (int64_t end = dkv_world_now(c->world) + RECOVER_NS; !has_recovered(c, node);) {
-        if (dkv_world_now(c->world) >= end) {
-            return dkv_check_fail(out, DKV_RULE_STAYS_FULL, NO_OP, NO_OP,
-                                  "node %u has little room, and does not get in sync", node);
-        }
-        if (!keep_busy(c, 1, HOT_FIELDS, 200 * MS, err, out)) return false;
-    }
-    return true;
+bool dkv_large_change(campaign *c, unsigned fields, int *err, dkv_violation *out) {
+    dkv_buf list = {0};
+    dkv_request request = {
+        .op = DKV_OP_COMMAND, .database = c->database, .key = dkv_slice_of(keys[0])};
+    uint64_t number;
+    *err = add_moves(c, &list, keys[0], fields);
+    request.commands = dkv_buf_slice(&list);
+    if (!*err) *err = dkv_world_submit(c->world, FIRST_CLIENT, DKV_SIM_ANY, &request, &number);
+    dkv_buf_free(&list);
+    if (!*err) *err = dkv_world_run_until_done(c->world, number);
+    return !*err && check_answer(c, number, out);
 }
