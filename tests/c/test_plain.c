@@ -155,7 +155,7 @@ static void writers_are_gathered_until_they_read(void) {
 /* Garbage and absurd lengths end only their own connection, after an error. */
 static void garbage_ends_its_connection(void) {
     cluster *c = start_ready();
-    const char *texts[] = {"*1\r\n$99999999999\r\n", "*9999999\r\n", "\x16\x03\x01\x02",
+    const char *texts[] = {"*1\r\n$99999999999\r\n", "*2147483648\r\n", "\x16\x03\x01\x02",
                            "*1\r\n:1\r\n"};
     int good = connect_to(c, 0);
     for (size_t i = 0; i < 4; i++) {
@@ -184,7 +184,7 @@ static void a_value_cannot_contain_commands(void) {
     send_text(fd, "\r\nGET first\r\n");
     CHECK(receives(fd,
                    "-ERR the command is too long: a value has at most 1,048,576 bytes, and a "
-                   "command 65,536 arguments and 16 MiB; nothing was changed: send fewer items at "
+                   "command 16 MiB; nothing was changed: send fewer items at "
                    "once\r\n$1\r\nx\r\n"));
     close(fd);
     end_cluster(c);
