@@ -364,8 +364,8 @@ bool dkv_large_step(campaign *c, bool begins, int *err, dkv_violation *out);
 /* After all faults have ended: reads the hashes if `reads`, and checks KEEPS_PAGES. */
 bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out);
 
-/* The token of the first hash. */
-uint64_t dkv_large_token(const campaign *c);
+/* Of the key of the first hash. */
+dkv_key_hash dkv_large_hash(const campaign *c);
 
 /* Performs one change among the first `fields` fields of that hash. The request may fail. */
 bool dkv_large_change(campaign *c, unsigned fields, int *err, dkv_violation *out);

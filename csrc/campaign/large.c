@@ -161,8 +161,8 @@ bool dkv_large_end(campaign *c, bool reads, int *err, dkv_violation *out) {
     return true;
 }
 
-uint64_t dkv_large_token(const campaign *c) {
-    return dkv_hash_key(c->database, dkv_slice_of(keys[0])).token;
+dkv_key_hash dkv_large_hash(const campaign *c) {
+    return dkv_hash_key(c->database, dkv_slice_of(keys[0]));
 }
 
 bool dkv_large_change(campaign *c, unsigned fields, int *err, dkv_violation *out) {

@@ -2,10 +2,12 @@
  * small index, and loses data. */
 #include "base/err.h"
 #include "campaign/campaign_state.h"
+#include "store/pages.h"
 
 #define BUSY_ROUNDS 250u /* bring far more pages than a small index holds */
 #define HOT_FIELDS 6u    /* the others must be fetched */
 #define RECOVER_NS (120000 * MS)
+#define TRAILS_NS (5000 * MS)
 #define ENTRY_BYTES_MAX 48u /* of the index */
 #define SPARE_ENTRIES 32u   /* for fields that the hash does not have yet */
 
@@ -58,8 +60,42 @@ static bool has_recovered(const campaign *c, uint16_t node) {
     return status.in_sync && status.store.scrub_passes > 0 && !status.heal.collections;
 }
 
+/* The version of the hash at the node; none unless the node is in sync, has read its whole log, and
+ * has no hole. */
+static dkv_version sound_version(const campaign *c, uint16_t node) {
+    dkv_node *running = dkv_world_node(c->world, node);
+    dkv_node_status status = {0};
+    dkv_store_entry entry = {0};
+    if (running) dkv_node_status_get(running, &status);
+    if (status.in_sync && status.store.scrub_passes > 0 &&
+        !dkv_store_anchors(dkv_node_store(running))->n_holes) {
+        dkv_store_peek(dkv_node_store(running), dkv_large_hash(c), &entry);
+    }
+    return entry.version;
+}
+
+/* A slow disk may need longer for each root than the rounds do (heal/arrivals.h, rule 3). Such a
+ * node always waits for some pages, but it must keep taking new roots. */
+static bool await_recovery(campaign *c, uint16_t node, int *err, dkv_violation *out) {
+    int64_t end = dkv_world_now(c->world) + RECOVER_NS, arrived_ns = 0;
+    for (dkv_version latest = {0}; !has_recovered(c, node);) {
+        dkv_version version = sound_version(c, node);
+        if (dkv_version_cmp(version, latest) > 0) {
+            latest = version;
+            arrived_ns = dkv_world_now(c->world);
+        }
+        if (dkv_world_now(c->world) >= end) {
+            return arrived_ns > end - TRAILS_NS ||
+                   dkv_check_fail(out, DKV_RULE_STAYS_FULL, NO_OP, NO_OP,
+                                  "node %u has little room, and does not get in sync", node);
+        }
+        if (!keep_busy(c, 1, HOT_FIELDS, 200 * MS, err, out)) return false;
+    }
+    return true;
+}
+
 bool dkv_campaign_check_little_room(campaign *c, int *err, dkv_violation *out) {
-    uint64_t token = dkv_large_token(c);
+    uint64_t token = dkv_large_hash(c).token;
     const dkv_ring *ring = dkv_world_ring(c->world);
     uint16_t node = dkv_ring_replicas(ring, token)[dice(c, dkv_ring_replication(ring))];
     const dkv_node *running = dkv_world_node(c->world, node);
@@ -73,12 +109,5 @@ bool dkv_campaign_check_little_room(campaign *c, int *err, dkv_violation *out) {
     if (!keep_busy(c, BUSY_ROUNDS, HOT_FIELDS, (int64_t)dice(c, 10 * MS), err, out)) return false;
     dkv_world_heal(c->world);
     if (dice(c, 2)) dkv_world_kill(c->world, node);
-    for (int64_t end = dkv_world_now(c->world) + RECOVER_NS; !has_recovered(c, node);) {
-        if (dkv_world_now(c->world) >= end) {
-            return dkv_check_fail(out, DKV_RULE_STAYS_FULL, NO_OP, NO_OP,
-                                  "node %u has little room, and does not get in sync", node);
-        }
-        if (!keep_busy(c, 1, HOT_FIELDS, 200 * MS, err, out)) return false;
-    }
-    return true;
+    return await_recovery(c, node, err, out);
 }
