@@ -261,7 +261,7 @@ def test_requests_above_the_limit_are_busy(launch, tmp_path, ports):
         dkv.connect(f"127.0.0.1:{ports[0]}", timeout=PATIENCE_S) as client,
         ThreadPoolExecutor() as pool,
     ):
-        client.put(keys[0], b"the nodes know each other")
+        wait_for_success(lambda: client.put(keys[0], b"the nodes know each other"))
         puts = {node: status.puts for node, status in client.status().items()}
         coordinator, other = sorted(puts, key=puts.get, reverse=True)
         os.kill(running[other].pid, signal.SIGSTOP)
