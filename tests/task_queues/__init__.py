@@ -11,6 +11,7 @@ lock file in tests/redis/node.
 """
 
 import contextlib
+import fcntl
 import functools
 import os
 import select
@@ -44,6 +45,19 @@ def install_node_js(directory):
     subprocess.run(["npm", "ci", "--no-update-notifier", *options], cwd=directory, check=True)
 
 
+def install_shared_node_js():
+    """`npm ci` removes the packages first, and other tests may be using them. So it runs once."""
+    NODE_JS.mkdir(parents=True, exist_ok=True)
+    wanted = (HERE.parent / "redis/node/package-lock.json").read_bytes()
+    with (NODE_JS / "installed").open("a+b") as stamp:
+        fcntl.flock(stamp, fcntl.LOCK_EX)
+        stamp.seek(0)
+        if stamp.read() != wanted:
+            stamp.truncate(0)
+            install_node_js(NODE_JS)
+            stamp.write(wanted)
+
+
 @functools.cache
 def prepare(library):
     """Builds the program if necessary. Returns false if this machine lacks its tools."""
@@ -54,7 +68,7 @@ def prepare(library):
         build = ["go", "build", "-buildvcs=false", "-o", ASYNQ]
         subprocess.run(build, cwd=HERE / "asynq", check=True)
     if library == "BullMQ":
-        install_node_js(NODE_JS)
+        install_shared_node_js()
     return True
 
 
