@@ -87,6 +87,11 @@ def test_a_script_changes_nothing_if_it_cannot_publish(client):
 def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
     with pytest.raises(redis.ResponseError, match="more than 2 MiB"):
         run(client.pipeline(), ["DEL", "list"], ["RPUSH", "list", *["x" * 1000] * 3000])
+    name = client.script_load("return 1 --" + "x" * 20_000)
+    with pytest.raises(redis.ResponseError, match="more than 2 MiB"):
+        run(client.pipeline(), ["DEL", "list"], ["EVALSHA", name, 1, "list", MIB, MIB[10_000:]])
+    with pytest.raises(redis.ResponseError, match="too long"):
+        run(client.pipeline(), ["DEL", "list"], ["MSET", "list", 3 * MIB])
 
 
 def test_a_multi_changes_nothing_if_its_channel_is_too_long(client):
