@@ -60,14 +60,14 @@ static bool has_recovered(const campaign *c, uint16_t node) {
     return status.in_sync && status.store.scrub_passes > 0 && !status.heal.collections;
 }
 
-/* The version of the hash at the node; none unless the node is in sync, has read its whole log, and
- * has no hole. */
+/* The version of the hash at the node; none unless the node is in sync, has read its whole log,
+ * has no hole, and waits for the pages of one collection at most. */
 static dkv_version sound_version(const campaign *c, uint16_t node) {
     dkv_node *running = dkv_world_node(c->world, node);
     dkv_node_status status = {0};
     dkv_store_entry entry = {0};
     if (running) dkv_node_status_get(running, &status);
-    if (status.in_sync && status.store.scrub_passes > 0 &&
+    if (status.in_sync && status.store.scrub_passes > 0 && status.heal.collections <= 1 &&
         !dkv_store_anchors(dkv_node_store(running))->n_holes) {
         dkv_store_peek(dkv_node_store(running), dkv_large_hash(c), &entry);
     }
@@ -81,8 +81,8 @@ static bool await_recovery(campaign *c, uint16_t node, int *err, dkv_violation *
     for (dkv_version latest = {0}; !has_recovered(c, node);) {
         dkv_version version = sound_version(c, node);
         if (dkv_version_cmp(version, latest) > 0) {
+            if (!dkv_version_is_none(latest)) arrived_ns = dkv_world_now(c->world);
             latest = version;
-            arrived_ns = dkv_world_now(c->world);
         }
         if (dkv_world_now(c->world) >= end) {
             return arrived_ns > end - TRAILS_NS ||
