@@ -92,6 +92,7 @@ static void fill_indexes(void) {
 static void begin_with_full_indexes(void) {
     prepare();
     for (unsigned i = 0; i < 300; i++) CHECK(!run(long_push()));
+    CHECK(!run("RPUSH ring job")); /* its pops need no entry */
     advance(30000);
     fill_indexes();
 }
@@ -170,7 +171,7 @@ static void with_a_full_index_pops_stop_before_notes(void) {
     begin_with_full_indexes();
     while (!(err = run_all("INCR first; INCR second"))) continue;
     CHECK(err == DKV_ERR_NO_MEMORY && run("HSET cache field 1") == DKV_ERR_NO_MEMORY);
-    for (unsigned n = 0; !(err = run("LPOP missing")); n++) {
+    for (unsigned n = 0; !(err = run("RPOPLPUSH ring ring")); n++) {
         CHECK(n < 1000 && !run_paid("HSET taken job 1; ZADD times 1 job"));
     }
     CHECK(err == DKV_ERR_NO_MEMORY && !run_paid("HSET other job 1; ZADD others 1 job"));
