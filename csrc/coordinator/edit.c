@@ -210,6 +210,7 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
     size_t lacks = pages->lacks;
     dkv_pages_begin_request(pages);
     int err = run_list(&context, asked, edit->work, value, made, why, reason);
+    dkv_writes_end(&rerun->writes, dkv_buf_slice(&made->encoded));
     if (pages->lacks != lacks) rerun->lost_work += value->work;
     if (!rerun->has_run && (pages->lacks || edit->work + value->work > DKV_EDIT_TURN_WORK)) {
         time_us = rerun->time_us + count_scripts(asked->commands);
@@ -255,8 +256,7 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         err = DKV_ERR_UNAVAILABLE;
         *why = TIME_IS_UNKNOWN "; nothing was written";
     }
-    if (!err && value.has_changed &&
-        dkv_writes_use(rerun->writes, asked->is_paid) < rerun->first_use)
+    if (!err && value.has_changed && dkv_writes_use(rerun->writes, asked->paid) < rerun->first_use)
         err = DKV_ERR_NO_SPACE;
     if (!err && dkv_replica_keep(replica, answers, dkv_buf_slice(&made.encoded))) {
         err = DKV_ERR_BUSY;
@@ -297,7 +297,7 @@ static void run_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
                                &u->reason);
     if (u->err != DKV_ERR_NO_SPACE) return;
     u->err = DKV_OK;
-    u->use = (uint8_t)dkv_writes_use(u->rerun.writes, w->asked.is_paid);
+    u->use = (uint8_t)dkv_writes_use(u->rerun.writes, w->asked.paid);
     u->is_blocked = true;
     u->blocker = (dkv_version){0};
 }

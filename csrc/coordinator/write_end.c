@@ -29,7 +29,7 @@ bool dkv_write_let_decide(write_request *w) {
     dkv_use use =
         w->r.op == DKV_OP_PUT || w->r.op == DKV_OP_INCREMENT ? DKV_USE_ADD : DKV_USE_DELETE;
     if (w->r.op == DKV_OP_COMMAND)
-        use = dkv_writes_use(dkv_commands_needs(asked->commands).room, asked->is_paid);
+        use = dkv_writes_use(dkv_commands_needs(asked->commands).room, asked->paid);
     w->update->use = (uint8_t)use;
     w->update->needs_space = use != DKV_USE_DELETE;
     w->update->gives_tickets = dkv_op_writes(w->r.op) && !asked->ticket.hlc && !asked->is_step &&

@@ -31,7 +31,7 @@
  *                     CUT and its reply; copies of receipts (snapshot/snapshot.h)
  *   4       0.4.0     META 6
  *                     a change keeps its voters when it turns around (dkv_map_is_voter)
- *                     pops and notes on a full store: `use`, `is_paid`, `first_use` (model/use.h)
+ *                     full stores: `use`, `paid`, `hands_over`, `first_use` (model/use.h)
  *                     FetchReply.is_final from an only replica that has lost data
  *
  * The level of a released version is closed: only the highest level can grow, until its release.

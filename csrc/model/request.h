@@ -139,7 +139,7 @@ typedef struct dkv_request {
     uint16_t avoids; /* 1 + the number of a member that the sender cannot reach; 0: none */
     /* Only between nodes, at feature level 4. See model/use.h: */
     uint8_t use;  /* of a step: a dkv_use */
-    bool is_paid; /* if the commands are a note, a pop has paid for it */
+    uint8_t paid; /* a dkv_paid */
 } dkv_request;
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {
@@ -210,6 +210,7 @@ typedef struct dkv_reply {
     bool is_spelled_out; /* as in the request; set by the host */
     bool is_repeated;    /* TRANSACTION, see model/transaction.h, like the next one */
     bool is_too_large;
+    bool hands_over;  /* with `has_answers`, not for clients: see model/use.h */
     bool has_changed; /* WAIT with err 0, see model/wait.h */
     union {
         dkv_watch watch; /* QUERY with err 0. Within a node, a NOT_FOUND may have its version */

@@ -10,6 +10,8 @@
  *    after its run. The steps of a transaction have the use of its members.
  * 3. A note looks like any other write of a hash or set. It counts as FINISH only if a pop has paid
  *    for it (plain/allowance.h). REGISTER has a little room without that, for a new worker.
+ *    A script *hands over* if it removes items, returns strings, and adds nothing. A scheduler
+ *    takes its due jobs like that, and then pushes them. So such a script pays for any write.
  * 4. Merge and sweeps soon free what pops have left behind. So from TAKE on, a request waits for
  *    room before it is refused, and so does REGISTER while pops go on (coordinator/write_check.c).
  * 5. Nodes tell their peers which uses their disks still admit. Below feature level 4 they cannot,
@@ -24,5 +26,8 @@ typedef enum dkv_use {
     DKV_USE_FINISH,   /* acknowledges, removes, trims, sets an expiry, or notes a job */
     DKV_USE_DELETE,   /* stores no value */
 } dkv_use;
+
+/* The writes that an earlier request has paid for. */
+typedef enum dkv_paid { DKV_PAID_NOTHING, DKV_PAID_NOTE, DKV_PAID_ANY } dkv_paid;
 
 #endif

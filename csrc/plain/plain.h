@@ -182,7 +182,7 @@ typedef struct dkv_plain_connection {
     size_t recent_len;    /* the same, but 0 before the first answer */
 
     dkv_allowance *allowance; /* of its address */
-    uint64_t spent_bytes;     /* of that */
+    dkv_spent spent;          /* of that */
 
     size_t out_at;   /* session.out is sent up to here */
     bool is_clogged; /* see connection.c */

@@ -5,7 +5,6 @@
 #include "base/hash.h"
 #include "plain/plain.h"
 #include "value/keyspace.h"
-#include "value/request.h"
 
 /* The id of a running request is the session's, and these bits. */
 #define IS_GATHERED (UINT64_C(1) << 63) /* counted in writers.unanswered */
@@ -46,8 +45,9 @@ static void pass_reply(dkv_plain_connection *c, uint64_t id, dkv_op op, const dk
 static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
     dkv_plain_connection *c = request->client;
     c->requests--;
-    if (request->id & PAYS && !reply->err && reply->answers.len > 1) { /* more than a nil */
-        dkv_allowance_pay(c->allowance, host->now_ns, reply->answers.len);
+    bool has_popped = request->id & PAYS && !reply->err && reply->answers.len > 1; /* no nil */
+    if (has_popped || reply->hands_over) {
+        dkv_allowance_pay(c->allowance, host->now_ns, reply->answers.len, reply->hands_over);
     }
     if (request->id & IS_GATHERED) dkv_plain_group_answered(&c->plain->writers, request->began_ns);
     if (request->id & IS_REMOTE) dkv_plain_group_answered(&c->plain->fetchers, request->began_ns);
@@ -135,17 +135,12 @@ static bool joins_long_readers(dkv_plain_connection *c) {
     return true;
 }
 
-/* Marks a request that may be a note which a pop has paid for. Returns whether it is a pop. */
+/* Marks a request that is paid for. Returns whether it is a pop. */
 static bool use_allowance(dkv_plain_connection *c, dkv_request *request) {
     const dkv_host *host = c->plain->host;
     if (request->op != DKV_OP_COMMAND && request->op != DKV_OP_TRANSACTION) return false;
     if (!dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_USES)) return false;
-    dkv_writes writes = dkv_commands_needs(request->commands).room;
-    dkv_use use = dkv_writes_use(writes, false);
-    request->is_paid =
-        (writes.has_script || dkv_writes_use(writes, true) != use) &&
-        dkv_allowance_spend(c->allowance, host->now_ns, &c->spent_bytes, request->commands.len);
-    return use == DKV_USE_TAKE;
+    return dkv_allowance_spend(c->allowance, host->now_ns, &c->spent, request);
 }
 
 bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *asked) {

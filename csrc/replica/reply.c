@@ -67,6 +67,7 @@ static void send_to_peer(const dkv_replica *replica, const dkv_moment *at, reply
     dkv_message message = {.kind = DKV_MSG_FORWARD_REPLY, .id = to.id, .forward_reply = *reply};
     if (!dkv_has(level, DKV_FEATURE_REASONS)) message.forward_reply.reason = DKV_REASON_NONE;
     if (!reply->err && !dkv_has(level, DKV_FEATURE_OWN_WRITES)) message.forward_reply.missing.n = 0;
+    if (!dkv_has(level, DKV_FEATURE_USES)) message.forward_reply.hands_over = false;
     at->effects->send(at->effects->user, to.link, &message);
 }
 

@@ -385,7 +385,9 @@ static fate apply(run *r) {
         }
     }
     if (t->has_changed && !DKV_PLANTED(PRODUCER_IN_RESERVE)) {
-        t->use = (uint8_t)dkv_writes_use(r->writes, t->kept.asked.is_paid);
+        dkv_writes_end(&r->writes, dkv_buf_slice(&r->answers.encoded));
+        t->hands_over = r->writes.hands_over;
+        t->use = (uint8_t)dkv_writes_use(r->writes, t->kept.asked.paid);
     }
     if (t->err && t->why) dkv_replica_drop(r->replica, &t->answers);
     dkv_buf_free(&r->answers.encoded);

@@ -120,7 +120,7 @@ typedef struct dkv_transaction {
     int err;
     const char *why; /* static, or in `stop`; NULL: `answers` has this text */
     uint8_t reason;  /* a dkv_reason */
-    bool has_changed, is_repeated, is_too_large;
+    bool has_changed, is_repeated, is_too_large, hands_over;
     dkv_buf answers;
 } dkv_transaction;
 

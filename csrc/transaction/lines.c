@@ -109,6 +109,7 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
                        .reason = t->reason,
                        .is_repeated = t->is_repeated,
                        .is_too_large = t->is_too_large,
+                       .hands_over = t->has_changed && t->hands_over,
                        .detail = dkv_slice_of(t->err && t->why ? t->why : "")};
     if (t->err && !t->why) {
         reply.detail = reply.answers;

@@ -418,7 +418,7 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     t->is_apart |= asked->conditions.len || !dkv_has_homes(replica);
     dkv_needs needs = dkv_commands_needs(asked->commands);
     t->is_cautious = watches || needs.is_script;
-    t->use = (uint8_t)dkv_writes_use(needs.room, asked->is_paid);
+    t->use = (uint8_t)dkv_writes_use(needs.room, asked->paid);
     if (err) {
         dkv_transaction_refuse(replica, at, t, err, named.why ? named.why : NO_MEMORY_TEXT);
     } else if (asked->begin_by_ms && at->wall_ms > asked->begin_by_ms) {

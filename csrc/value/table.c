@@ -23,6 +23,7 @@ enum {
     PUSHES = 32768,
     REGISTERS = 65536,
     SETS = 131072,
+    EXPIRES = 262144,
 };
 enum {
     ANY = DKV_ANY_TYPE,
@@ -60,8 +61,8 @@ enum {
     X("eval", eval, ANY, -3, 3, COUNTED, RW | SCRIPT, 0, LEVEL(2))                                 \
     X("eval_ro", eval, ANY, -3, 3, COUNTED, R | SCRIPT, 0, LEVEL(1))                               \
     X("exists", exists, ANY, -2, 1, REST, R | SHORT | ONE_REPLICA, 0, LEVEL(1))                    \
-    X("expire", expire, ANY, -3, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(1))                          \
-    X("expireat", expire, ANY, -3, 1, ONE, RW | SHORT | TRIMS, DKV_ABSOLUTE, LEVEL(1))             \
+    X("expire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, 0, LEVEL(1))                        \
+    X("expireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_ABSOLUTE, LEVEL(1))           \
     X("expiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE, LEVEL(1))          \
     X("geoadd", geoadd, ZSET, -5, 1, ONE, RW | SHORT | ADDS, 0, LEVEL(3))                          \
     X("geodist", geodist, ZSET, -4, 1, ONE, R | SHORT, 0, LEVEL(3))                                \
@@ -76,7 +77,7 @@ enum {
     X("get", get, STRING, 2, 1, ONE, R | ONE_REPLICA, 0, LEVEL(1))                                 \
     X("getbit", getbit, STRING, 3, 1, ONE, R, 0, LEVEL(1))                                         \
     X("getdel", getdel, STRING, 2, 1, ONE, RW | DELETES, 0, LEVEL(1))                              \
-    X("getex", getex, STRING, -2, 1, ONE, RW | TRIMS, 0, LEVEL(1))                                 \
+    X("getex", getex, STRING, -2, 1, ONE, RW | EXPIRES, 0, LEVEL(1))                               \
     X("getrange", getrange, STRING, 4, 1, ONE, R, 0, LEVEL(1))                                     \
     X("getset", getset, STRING, 3, 1, ONE, RW | ALWAYS, 0, LEVEL(1))                               \
     X("hdel", remove_names, HASH, -3, 1, ONE, RW | SHORT | REMOVES, 0, LEVEL(2))                   \
@@ -118,9 +119,9 @@ enum {
     X("mset", mset, ANY, -3, 1, PAIRS, W | ALWAYS | FILLS, 0, LEVEL(2))                            \
     X("msetnx", setnx, ANY, -3, 1, PAIRS, RW | SHORT | FILLS, 0, LEVEL(2))                         \
     X("object", object, ANY, -3, 2, ONE, R | HAS_SUBCOMMANDS, 0, LEVEL(1))                         \
-    X("persist", persist, ANY, 2, 1, ONE, RW | SHORT | TRIMS, 0, LEVEL(1))                         \
-    X("pexpire", expire, ANY, -3, 1, ONE, RW | SHORT | TRIMS, DKV_IN_MS, LEVEL(1))                 \
-    X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT | TRIMS, DKV_ABSOLUTE | DKV_IN_MS,          \
+    X("persist", persist, ANY, 2, 1, ONE, RW | SHORT | EXPIRES, 0, LEVEL(1))                       \
+    X("pexpire", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_IN_MS, LEVEL(1))               \
+    X("pexpireat", expire, ANY, -3, 1, ONE, RW | SHORT | EXPIRES, DKV_ABSOLUTE | DKV_IN_MS,        \
       LEVEL(1))                                                                                    \
     X("pexpiretime", ttl, ANY, 2, 1, ONE, R | SHORT | ONE_REPLICA, DKV_ABSOLUTE | DKV_IN_MS,       \
       LEVEL(1))                                                                                    \
@@ -222,6 +223,7 @@ COMMANDS(DECLARE)
      : (flags)&DELETES              ? DKV_EFFECT_DELETES   \
      : (flags)&REMOVES              ? DKV_EFFECT_REMOVES   \
      : (flags)&TRIMS                ? DKV_EFFECT_TRIMS     \
+     : (flags)&EXPIRES              ? DKV_EFFECT_EXPIRES   \
      : (flags)&TAKES                ? DKV_EFFECT_TAKES     \
      : (flags)&REGISTERS            ? DKV_EFFECT_REGISTERS \
      : (flags)&SETS                 ? DKV_EFFECT_SETS      \

@@ -5,6 +5,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "base/bytes.h"
 #include "model/use.h"
 
 /* What a command may do; a column of table.c. */
@@ -12,7 +13,8 @@ typedef enum dkv_effect {
     DKV_EFFECT_NONE,    /* it only reads, or is a script */
     DKV_EFFECT_DELETES, /* whole keys */
     DKV_EFFECT_REMOVES, /* the items or pending entries that it names */
-    DKV_EFFECT_TRIMS,   /* a range, or sets an expiry; producers do that too */
+    DKV_EFFECT_TRIMS,   /* a range; producers do that too */
+    DKV_EFFECT_EXPIRES, /* changes the end of a key */
     DKV_EFFECT_TAKES,
     DKV_EFFECT_REGISTERS,
     DKV_EFFECT_NOTES,  /* in a hash, or the result of a job */
@@ -32,6 +34,7 @@ typedef struct dkv_writes {
     uint8_t first;    /* a dkv_effect */
     uint16_t effects; /* a bit for each */
     bool has_script;
+    bool hands_over; /* see dkv_writes_end */
 } dkv_writes;
 
 static inline void dkv_writes_add(dkv_writes *writes, dkv_effect effect, bool is_script) {
@@ -40,7 +43,10 @@ static inline void dkv_writes_add(dkv_writes *writes, dkv_effect effect, bool is
     writes->has_script |= is_script;
 }
 
+/* The request has run, and has these answers. Finds out whether it hands over. */
+void dkv_writes_end(dkv_writes *writes, dkv_slice answers);
+
 /* The commands that a script has not called yet are not known, so a run may find an earlier use. */
-dkv_use dkv_writes_use(dkv_writes writes, bool is_paid);
+dkv_use dkv_writes_use(dkv_writes writes, dkv_paid paid);
 
 #endif

@@ -27,7 +27,8 @@ static int run_all(const char *text) {
 }
 
 static int run_paid(const char *text) {
-    return await(send_with(B, text, (dkv_request){.op = DKV_OP_TRANSACTION, .is_paid = true}))->err;
+    dkv_request asked = {.op = DKV_OP_TRANSACTION, .paid = DKV_PAID_NOTE};
+    return await(send_with(B, text, asked))->err;
 }
 
 /* The key of a script is its fourth word. */
@@ -199,11 +200,12 @@ static dkv_writes writes_of(const char *names) {
 }
 
 static dkv_use use_of(const char *names) {
-    return dkv_writes_use(writes_of(names), false);
+    return dkv_writes_use(writes_of(names), DKV_PAID_NOTHING);
 }
 
 static bool is_note(const char *names) {
-    return use_of(names) < DKV_USE_TAKE && dkv_writes_use(writes_of(names), true) == DKV_USE_FINISH;
+    return use_of(names) < DKV_USE_TAKE &&
+           dkv_writes_use(writes_of(names), DKV_PAID_NOTE) == DKV_USE_FINISH;
 }
 
 static void the_commands_decide_on_the_use(void) {
@@ -219,20 +221,63 @@ static void the_commands_decide_on_the_use(void) {
     CHECK(use_of("eval incr hmset xadd zadd xtrim") == DKV_USE_ADD);
 }
 
+static dkv_writes after_answer(const char *names, dkv_answer_kind kind) {
+    dkv_writes writes = writes_of(names);
+    dkv_answers said = {0};
+    dkv_answers_add(&said, (dkv_answer){.kind = DKV_ANSWER_ARRAY, .n = 1});
+    dkv_answers_add(&said, (dkv_answer){.kind = kind, .bytes = dkv_slice_of("job")});
+    dkv_writes_end(&writes, dkv_buf_slice(&said.encoded));
+    dkv_buf_free(&said.encoded);
+    return writes;
+}
+
+static void a_script_that_only_removes_and_returns_strings_hands_over(void) {
+    dkv_writes due = after_answer("eval zrangebyscore zremrangebyscore", DKV_ANSWER_BYTES);
+    CHECK(due.hands_over && dkv_writes_use(due, DKV_PAID_ANY) == DKV_USE_TAKE);
+    CHECK(after_answer("eval lpop", DKV_ANSWER_BYTES).hands_over);
+    CHECK(!after_answer("eval zrem", DKV_ANSWER_INTEGER).hands_over);
+    CHECK(!after_answer("eval lpop zadd", DKV_ANSWER_BYTES).hands_over);
+    CHECK(!after_answer("eval get expire", DKV_ANSWER_BYTES).hands_over);
+    CHECK(!after_answer("lpop", DKV_ANSWER_BYTES).hands_over);
+    CHECK(dkv_writes_use(writes_of("sadd lpush"), DKV_PAID_ANY) == DKV_USE_FINISH);
+}
+
+static dkv_allowance allowance;
+
+/* What is paid for a request of `len` bytes with one such command. */
+static dkv_paid spend(int64_t now_s, dkv_spent *spent, const char *name, size_t len) {
+    static uint8_t padding[256 << 10];
+    dkv_slice args[] = {dkv_slice_of(name), {padding, len - strlen(name) - 12}};
+    dkv_buf list = {0};
+    CHECK(!dkv_commands_add(&list, (dkv_args){args, 2}) && list.len == len);
+    dkv_request request = {.commands = dkv_buf_slice(&list)};
+    dkv_allowance_spend(&allowance, now_s * 1000000000, spent, &request);
+    dkv_buf_free(&list);
+    return request.paid;
+}
+
 static void a_pop_pays_for_each_connection_of_its_address(void) {
     const int64_t s = 1000000000;
-    dkv_allowance allowance = {0};
-    uint64_t worker = 0, producer = 0, late = 0;
+    dkv_spent worker = {0}, producer = {0}, late = {0};
+    allowance = (dkv_allowance){0};
     CHECK(dkv_allowance_place("[::1]:1") == dkv_allowance_place("[::1]:22"));
     CHECK(dkv_allowance_place("10.0.0.1:1") != dkv_allowance_place("10.0.0.2:1"));
-    CHECK(!dkv_allowance_spend(&allowance, s, &worker, 1));
-    dkv_allowance_pay(&allowance, s, 100000);
-    CHECK(dkv_allowance_spend(&allowance, s, &producer, 216384));
-    CHECK(!dkv_allowance_spend(&allowance, s, &producer, 1));
-    CHECK(dkv_allowance_spend(&allowance, 10 * s, &worker, 150000));
-    CHECK(!dkv_allowance_spend(&allowance, 11 * s, &worker, 1));
-    for (unsigned i = 0; i < 1000; i++) dkv_allowance_pay(&allowance, 20 * s, 100);
-    CHECK(!dkv_allowance_spend(&allowance, 20 * s, &late, 100000));
+    CHECK(!spend(1, &worker, "hset", 20));
+    dkv_allowance_pay(&allowance, s, 100000, false);
+    CHECK(!spend(1, &producer, "lpush", 20));
+    CHECK(spend(1, &producer, "hset", 216384) == DKV_PAID_NOTE && !spend(1, &producer, "hset", 20));
+    CHECK(spend(10, &worker, "hset", 150000) == DKV_PAID_NOTE && !spend(11, &worker, "hset", 20));
+    for (unsigned i = 0; i < 1000; i++) dkv_allowance_pay(&allowance, 20 * s, 100, false);
+    CHECK(!spend(20, &late, "hset", 100000));
+}
+
+static void a_handover_pays_for_pushes_of_twice_its_size(void) {
+    dkv_spent scheduler = {0};
+    allowance = (dkv_allowance){0};
+    dkv_allowance_pay(&allowance, 0, 1000, true);
+    CHECK(spend(1, &scheduler, "hset", 10000) == DKV_PAID_NOTE);
+    CHECK(spend(1, &scheduler, "lpush", 2256) == DKV_PAID_ANY);
+    CHECK(!spend(1, &scheduler, "lpush", 20));
 }
 
 static const check_test tests[] = {
@@ -245,7 +290,9 @@ static const check_test tests[] = {
     CHECK_TEST(with_a_full_index_pops_stop_before_notes),
     CHECK_TEST(a_full_index_takes_the_pop_of_a_round_without_its_pushes),
     CHECK_TEST(the_commands_decide_on_the_use),
+    CHECK_TEST(a_script_that_only_removes_and_returns_strings_hands_over),
     CHECK_TEST(a_pop_pays_for_each_connection_of_its_address),
+    CHECK_TEST(a_handover_pays_for_pushes_of_twice_its_size),
 };
 
 CHECK_MAIN(tests)

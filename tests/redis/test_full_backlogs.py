@@ -3,6 +3,7 @@
 import contextlib
 
 import pytest
+import redis
 import small_disks
 import task_queues
 from processes import wait_until
@@ -69,3 +70,44 @@ def test_a_backlog_that_has_filled_the_indexes(library, tmp_path):
         with task_queues.Queue(library, tmp_path / "q", address, REMOVES="1") as queue:
             fill(queue)
             work_off(cluster, queue)
+
+
+TAKE_DUE = """
+local jobs = redis.call('zrange', KEYS[1], 0, 4)
+for _, job in ipairs(jobs) do redis.call('zrem', KEYS[1], job) end
+if KEYS[2] then redis.call('del', KEYS[2]) end
+return jobs
+"""
+
+
+@pytest.mark.parametrize("keys", [["later"], ["later", "lock"]], ids=["one key", "two keys"])
+def test_a_scheduler_can_push_the_jobs_that_its_script_has_taken(keys, tmp_path):
+    """Through each node, so that some scripts are forwarded. Other pushes still fail."""
+    with contextlib.ExitStack() as stack:
+        for node in ("n1", "n2", "n3"):
+            stack.enter_context(small_disks.mounted(tmp_path / node, 24))
+        cluster = stack.enter_context(
+            dkv.Cluster(3, directory=tmp_path, limits={"segment": 4 << 20})
+        )
+        clients = [
+            stack.enter_context(redis.Redis.from_url(f"redis://{cluster.plain_address(node)}"))
+            for node in ("n1", "n2", "n3")
+        ]
+        jobs = [b"%04d" % i * 500 for i in range(90)]
+        clients[0].zadd("later", dict.fromkeys(jobs, 0))
+
+        def is_full():
+            try:
+                for _ in range(100):
+                    clients[0].rpush("filler", bytes(10_000))
+            except redis.OutOfMemoryError:
+                return True
+
+        for _ in range(3):
+            wait_until(is_full, "the disks do not get full")
+        for turn in range(len(jobs) // 5):
+            client = clients[turn % 3]
+            for job in client.eval(TAKE_DUE, len(keys), *keys):
+                client.pipeline().sadd("queues", "now").rpush("now", job).execute()
+        assert clients[0].lrange("now", 0, -1) == jobs
+        assert is_full()
