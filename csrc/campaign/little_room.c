@@ -53,22 +53,21 @@ static int lose_data(campaign *c, uint16_t node) {
 }
 
 /* Whether the node is in sync, and has read its whole log since its start. */
-static bool has_recovered(const campaign *c, uint16_t node) {
+/* Whether the node is in sync, has read its whole log, and waits for the pages of so many
+ * collections at most. */
+static bool has_recovered(const campaign *c, uint16_t node, unsigned awaited) {
     const dkv_node *running = dkv_world_node(c->world, node);
     dkv_node_status status = {0};
     if (running) dkv_node_status_get(running, &status);
-    return status.in_sync && status.store.scrub_passes > 0 && !status.heal.collections;
+    return status.in_sync && status.store.scrub_passes > 0 && status.heal.collections <= awaited;
 }
 
-/* The version of the hash at the node; none unless the node is in sync, has read its whole log,
- * has no hole, and waits for the pages of one collection at most. */
+/* The version of the hash at the node; none unless the node has no hole, and has recovered but for
+ * one collection. */
 static dkv_version sound_version(const campaign *c, uint16_t node) {
     dkv_node *running = dkv_world_node(c->world, node);
-    dkv_node_status status = {0};
     dkv_store_entry entry = {0};
-    if (running) dkv_node_status_get(running, &status);
-    if (status.in_sync && status.store.scrub_passes > 0 && status.heal.collections <= 1 &&
-        !dkv_store_anchors(dkv_node_store(running))->n_holes) {
+    if (has_recovered(c, node, 1) && !dkv_store_anchors(dkv_node_store(running))->n_holes) {
         dkv_store_peek(dkv_node_store(running), dkv_large_hash(c), &entry);
     }
     return entry.version;
@@ -78,7 +77,7 @@ static dkv_version sound_version(const campaign *c, uint16_t node) {
  * node always waits for some pages, but it must keep taking new roots. */
 static bool await_recovery(campaign *c, uint16_t node, int *err, dkv_violation *out) {
     int64_t end = dkv_world_now(c->world) + RECOVER_NS, arrived_ns = 0;
-    for (dkv_version latest = {0}; !has_recovered(c, node);) {
+    for (dkv_version latest = {0}; !has_recovered(c, node, 0);) {
         dkv_version version = sound_version(c, node);
         if (dkv_version_cmp(version, latest) > 0) {
             if (!dkv_version_is_none(latest)) arrived_ns = dkv_world_now(c->world);

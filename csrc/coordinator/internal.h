@@ -382,7 +382,7 @@ progress dkv_write_check_replica(dkv_replica *replica, const dkv_moment *at, wri
 bool dkv_write_meets_full_store(const dkv_replica *replica, const write_request *w);
 
 /* All replicas are checked. Returns when the write should look for room again; 0: it does not wait.
- */
+ * Also notes the time of a pop, after which registrations wait for room too. */
 int64_t dkv_write_awaits_room(dkv_replica *replica, const dkv_moment *at, const write_request *w);
 
 /* ---- write_reply.c ---- */

@@ -173,8 +173,7 @@ static void walk_ended(dkv_replica *replica, const dkv_moment *at, void *user, i
     replica->arrivals->n_walks--;
     bool has_newer = l->first && dkv_version_cmp(version_of(newest_of(l)), l->walked) > 0;
     if (err == DKV_ERR_NOT_FOUND) err = has_newer ? DKV_ERR_BUSY : DKV_ERR_UNAVAILABLE;
-    bool is_full =
-        (err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY) && !dkv_heal_has_room(replica->heal);
+    bool is_full = dkv_err_is_full(err) && !dkv_heal_has_room(replica->heal);
     if (is_full && !l->uses_reserve && !DKV_PLANTED(FORGET_WHEN_FULL)) {
         if (!l->full_until_ns) l->full_until_ns = at->now_ns + dkv_ns_of_ms(DKV_ROOM_MS);
         for (held *h = l->first; h; h = h->next) {

@@ -132,7 +132,7 @@ static void note_unsent(repair *rep, const dkv_moment *at, uint32_t share) {
     dkv_peers *peers = replica_of(rep)->options.peers;
     dkv_heal_mark_unsent(rep->heal, rep->peer, share);
     int err = dkv_peers_write_err(peers, rep->peer);
-    if (err != DKV_ERR_NO_MEMORY && err != DKV_ERR_NO_SPACE) return;
+    if (!dkv_err_is_full(err)) return;
     if (!dkv_has(dkv_peers_feature_level(peers), DKV_FEATURE_CATCHING_UP)) return;
     uint64_t token = rep->heal->shares->all[share].last;
     dkv_message message = {.kind = DKV_MSG_MISSED, .missed = {rep->peer, 1, &token}};
@@ -892,7 +892,7 @@ void dkv_repair_answered(task *t, const dkv_moment *at, const dkv_message *messa
         bool is_gone = !err && message->apply_reply.held == DKV_FORGOTTEN;
         rep->peer_serves = false; /* this kind of answer has no such field */
         rep->heal->sent += !err && !is_gone;
-        if (err == DKV_ERR_NO_SPACE || err == DKV_ERR_NO_MEMORY) {
+        if (dkv_err_is_full(err)) {
             leave_out(rep, &w->transfer);
             transfer_end(w, at, false);
         } else if (err) {
