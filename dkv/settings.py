@@ -43,6 +43,9 @@ class Limits(TypedDict, total=False):
     """Index of all keys, about 40 bytes for each: 1 MiB to 1 TiB. A full index takes no new keys,
     but still changes of old ones. Default: half of the machine's memory, shared by the nodes
     with the same host."""
+    heavy_memory: int
+    """Large scripts, transactions and answers of Redis clients: 32 MiB to 64 GiB. Default: 1 GiB,
+    or a quarter of the node's share of the machine's memory if that is less."""
     segment: int
     """Size of one file of the log: 4 MiB to 1 GiB. Default: 64 MiB."""
     scrub: int
@@ -60,6 +63,7 @@ RANGES: dict[str, tuple[int, int]] = {
     "write_memory": (8 * _MIB, _GIB),
     "cache_memory": (_MIB, 64 * _GIB),
     "index_memory": (_MIB, 1024 * _GIB),
+    "heavy_memory": (32 * _MIB, 64 * _GIB),
     "segment": (4 * _MIB, _GIB),
     "scrub": (_MIB, _GIB),
     "repair": (_MIB, 16 * _GIB),

@@ -356,6 +356,20 @@
     X(AWAIT_HOT_HINT)       /* the horizon waits for the hints of hot keys */                      \
     X(IGNORE_OLD_HINT)      /* the horizon waits for no hint */                                    \
     X(REPAIR_IN_DATABASE_0) /* a read repairs a key of another database in database 0 */           \
+    X(STARVE_LAST_STREAM)   /* a read of many streams leaves the last ones out */                  \
+    X(RUN_WHILE_HELD)       /* requests run again and again while a heavy one has their key */     \
+    X(LOAD_BEFORE_LOCK)     /* a heavy attempt locks its keys only after it has run */             \
+    X(HEAVY_NEVER_YIELDS)   /* two heavy attempts wait for each other */                           \
+    X(HEAVY_AFTER_UNKNOWN)  /* a heavy request runs again although it may have committed */        \
+    X(WAIT_WITH_LOCKS)      /* a heavy attempt keeps its locks while it waits for memory */        \
+    X(NEVER_RENEW)          /* others abort a heavy attempt that lives */                          \
+    X(RENEW_CREATES)        /* a late renewal brings an aborted attempt back */                    \
+    X(DELETE_UNSTAGED)      /* a heavy attempt stages no deletion */                               \
+    X(RESOLVER_FINISHES)    /* another node finishes the decision of a heavy attempt */            \
+    X(STAGE_ANY_PART)       /* a part that comes late replaces a later one */                      \
+    X(DROP_LOOSE_PAGES)     /* a scaffold does not reach all pages so far */                       \
+    X(COMMIT_FOR_NOBODY)    /* a heavy attempt commits although its answer is lost */              \
+    X(KEEP_OLD_CHECKS)      /* a client that takes a request over gets an outdated answer */       \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -21,6 +21,8 @@
 #define DATABASES_EACH 7u /* each seventh one has two databases */
 #define MISSES_EACH 3u    /* each third one has clients that read missing keys */
 #define WATCHERS_EACH 11u /* each eleventh one has watchers */
+#define HEAVY_EACH 13u    /* of so many campaigns with commands or transactions, ... */
+#define HEAVY_OF 4u       /* ... so many have heavy requests, and tiny limits for light ones */
 #define FEW_EACH 5u /* each fifth one has two or three kinds of faults; coprime to the others */
 #define FEW_SALT 0xFE12
 #define CLOCK_SALT 0xC10C
@@ -54,6 +56,10 @@ static bool has_ledgers(const campaign *c) {
 
 static bool has_queues(const campaign *c) {
     return c->seed % QUEUES_EACH == 6 && !only_restarts(c);
+}
+
+static bool has_heavy(const campaign *c) {
+    return (has_commands(c) || has_bank(c) || has_queues(c)) && c->seed % HEAVY_EACH < HEAVY_OF;
 }
 
 /* Whether clients send requests on which a majority decides. */
@@ -240,6 +246,8 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.scatters_updates |= has_queues(c) && c->seed / QUEUES_EACH % 4 == 3;
         if (has_commands(c) || has_bank(c) || has_queues(c)) dkv_large_init(c, &options);
         options.is_cramped = (has_bank(c) || has_queues(c)) && c->seed % 3 == 1;
+        options.has_heavy = has_heavy(c);
+        options.is_cramped |= options.has_heavy;
         options.run_script = c->options->run_script ? c->options->run_script : dkv_scripts_imitate;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);

@@ -136,7 +136,8 @@ static const dkv_redis_interpreter interpreter = {dkv_scripts_imitate, compiles,
 dkv_entry_node *dkv_entry_node_new(dkv_world *world) {
     dkv_entry_node *node = calloc(1, sizeof *node);
     if (!node) return NULL;
-    node->redis = (dkv_redis){.port = &port, .interpreter = &interpreter};
+    node->redis = (dkv_redis){
+        .port = &port, .interpreter = &interpreter, .has_heavy = dkv_world_has_heavy(world)};
     node->world = world;
     return node;
 }

@@ -3,6 +3,7 @@
 #include <assert.h>
 
 #include "value/keyspace.h"
+#include "value/pages.h"
 
 /* A script that runs. */
 typedef struct run {
@@ -16,6 +17,7 @@ typedef struct run {
 /* redis.call. The answer borrows until the next call. */
 static dkv_answer call(run *r, dkv_args args) {
     r->latest.encoded.len = 0;
+    if (r->latest.is_too_large) return (dkv_answer){.kind = DKV_ANSWER_NIL};
     if (r->context->keyspace) {
         dkv_keyspace_run_one(r->context, args, &r->latest);
     } else {
@@ -62,7 +64,13 @@ void dkv_scripts_imitate(const dkv_context *context, dkv_args args, dkv_value *v
                          dkv_answers *answers) {
     int64_t n_keys = 0;
     dkv_slice_is_number(args.at[2], &n_keys);
-    run r = {context, value, args.at + 3, args.at + 3 + n_keys, .answers = answers};
+    dkv_value draft = *value;
+    size_t answer_at = answers->encoded.len;
+    bool has_draft = dkv_is_light(context) && !context->keyspace; /* a transaction fails whole */
+    draft.own = (dkv_buf){0};
+    if (has_draft && context->pages) dkv_pages_keep(context->pages);
+    run r = {context, has_draft ? &draft : value, args.at + 3, args.at + 3 + n_keys,
+             .answers = answers};
     if (dkv_slice_eq(args.at[1], dkv_slice_of(DKV_TYPED_SCRIPT))) {
         imitate_typed(&r);
     } else if (dkv_slice_eq(args.at[1], dkv_slice_of(DKV_ADD_SCRIPT))) {
@@ -70,6 +78,15 @@ void dkv_scripts_imitate(const dkv_context *context, dkv_args args, dkv_value *v
     } else {
         assert(dkv_slice_eq(args.at[1], dkv_slice_of(DKV_MOVE_SCRIPT)));
         imitate_move(&r);
+    }
+    if (r.latest.is_too_large) {
+        answers->encoded.len = answer_at;
+        dkv_answers_add(answers, (dkv_answer){.kind = DKV_ANSWER_ERROR,
+                                              .bytes = dkv_slice_of("ERR too large")});
+        answers->is_at_limit = answers->is_too_large = true;
+        dkv_value_free(&draft);
+    } else if (has_draft) {
+        dkv_value_adopt(value, &draft);
     }
     dkv_buf_free(&r.latest.encoded);
 }

@@ -35,7 +35,7 @@ void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *
     }
     if (dkv_lock_is_spared(u->blocker, u->blocker_age, at->wall_ms)) return;
     bool is_old = dkv_hlc_ms(u->blocker.hlc) + OLD_MS < at->wall_ms;
-    if (is_old || waited_ns >= dkv_ns_of_ms(PATIENCE_MS)) {
+    if (is_old || dkv_age_is_heavy(u->blocker_age) || waited_ns >= dkv_ns_of_ms(PATIENCE_MS)) {
         replica->hooks.lock_is_stale(replica, at, u->blocker, w->r.database, w->r.key);
     }
 }

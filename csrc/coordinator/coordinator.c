@@ -22,6 +22,7 @@ void dkv_coordinator_del(dkv_replica *replica) {
     dkv_map_free(&self->current_rounds);
     dkv_map_free(&self->blocked);
     dkv_map_free(&self->leaders);
+    dkv_map_free(&self->vigils);
     dkv_origins_free(&self->relayed);
     dkv_journal_free(&self->journal);
     free(self->grants.to);

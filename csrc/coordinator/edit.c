@@ -80,10 +80,18 @@ static bool is_unchanged(const dkv_replica *replica, const dkv_edit *edit, const
 /* What a request does after a command has met a limit (value/request.h). */
 typedef enum sequel { GOES_ON, STOPS_BEFORE, FAILS } sequel;
 
-static sequel after_limit(const dkv_request *asked, bool is_first, bool is_last) {
+static sequel after_limit(const dkv_request *asked, const dkv_answers *answers, bool is_first,
+                          bool is_last) {
+    if (answers->is_too_large) return asked->may_stop && !is_first ? STOPS_BEFORE : FAILS;
     if (asked->op != DKV_OP_COMMAND || DKV_PLANTED(COMMIT_PAST_LIMIT)) return GOES_ON;
     if (is_last && (is_first || asked->may_stop)) return GOES_ON;
     return asked->may_stop && !is_first ? STOPS_BEFORE : FAILS;
+}
+
+static int end_too_large(const char **why, uint8_t *reason) {
+    *why = DKV_TOO_LARGE;
+    *reason = DKV_REASON_TOO_LARGE;
+    return DKV_ERR_INVALID;
 }
 
 static int run_list(const dkv_context *context, const dkv_request *asked, uint64_t earlier_work,
@@ -91,9 +99,10 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
     dkv_slice list = asked->commands;
     dkv_buf room = {0};
     dkv_args args;
+    const dkv_limits *limits = dkv_limits_of(context);
     bool stops = false;
-    while (list.len && !stops && value->work <= DKV_EDIT_WORK_MAX &&
-           answers->encoded.len <= DKV_ANSWERS_BYTES_MAX) {
+    while (list.len && !stops && value->work <= limits->request_work &&
+           answers->encoded.len <= limits->answers_bytes) {
         answers->lacks_memory |= dkv_commands_next(&list, &room, &args) != DKV_OK;
         if (answers->lacks_memory) break;
         size_t before = answers->encoded.len;
@@ -102,7 +111,8 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
             answers->encoded.len = before;
             break;
         }
-        sequel next = answers->is_at_limit ? after_limit(asked, !before, !list.len) : GOES_ON;
+        sequel next =
+            answers->is_at_limit ? after_limit(asked, answers, !before, !list.len) : GOES_ON;
         if (answers->is_at_limit && next != FAILS) dkv_pass_limit(answers, before);
         if (next == STOPS_BEFORE) answers->encoded.len = before;
         stops = next != GOES_ON;
@@ -115,10 +125,12 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         *why = "the node is out of memory; nothing was changed";
         return DKV_ERR_NO_MEMORY;
     }
+    bool is_long = answers->encoded.len > limits->answers_bytes;
+    if (answers->is_too_large || (asked->weight && is_long)) return end_too_large(why, reason);
     if (answers->is_at_limit) {
         return dkv_stop_at_limit(context->stop, dkv_buf_slice(&answers->encoded), why);
     }
-    if (answers->encoded.len > DKV_ANSWERS_BYTES_MAX) {
+    if (is_long) {
         *why = "the answers would have more than 2 MiB; nothing was changed; ask for less at once";
         return DKV_ERR_INVALID;
     }
@@ -129,6 +141,7 @@ static int run_list(const dkv_context *context, const dkv_request *asked, uint64
         return DKV_ERR_INVALID;
     }
     if (!list.len || stops) return DKV_OK;
+    if (asked->weight) return end_too_large(why, reason);
     *why = DKV_TOO_MUCH_WORK;
     *reason = DKV_REASON_TOO_MUCH_WORK;
     return DKV_ERR_INVALID;
@@ -205,7 +218,8 @@ static int run_request(dkv_replica *replica, dkv_edit *edit, const dkv_request *
                            .lack = &lack,
                            .pages = pages,
                            .stop = &rerun->stop,
-                           .writes = &rerun->writes};
+                           .writes = &rerun->writes,
+                           .weight = dkv_replica_weight(replica, asked)};
     rerun->writes = (dkv_writes){0};
     size_t lacks = pages->lacks;
     dkv_pages_begin_request(pages);
@@ -230,6 +244,7 @@ int dkv_edit_commands(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit
         return DKV_ERR_CONDITION;
     }
     if (rerun->lost_work > DKV_LOST_WORK_MAX) {
+        if (asked->weight) return end_too_large(why, reason);
         *why = DKV_TOO_MUCH_WORK;
         *reason = DKV_REASON_TOO_MUCH_WORK;
         return DKV_ERR_INVALID;

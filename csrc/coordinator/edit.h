@@ -30,9 +30,6 @@ typedef struct dkv_edit {
 /* After so much work, commands that can wait let the node do something else. */
 #define DKV_EDIT_TURN_WORK 20000000u
 
-/* The whole node waits for a request's commands. None begins after so much work. */
-#define DKV_EDIT_WORK_MAX 300000000u
-
 dkv_edit dkv_edit_begin(const dkv_record *record, bool has_expired);
 void dkv_edit_free(dkv_edit *edit);
 

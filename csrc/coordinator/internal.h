@@ -14,7 +14,8 @@
  * - bases.h: rounds of large collections; workspace.h: their pages; flat.h: what clients see
  * - doubt.h: finds out what has become of one; journal.h: what replicas remember for that
  * - edit.h: what these writes, and commands, do to a value
- * - steps.h: what a transaction does to one key; blocked.c: requests that find its lock
+ * - steps.h: what a transaction does to one key; blocked.c: requests that find its lock;
+ *   held.h: those that wait for a heavy one
  * - query.c: commands that only read; level1.h: commands at feature level 1
  * - listing.c: one client's request for a list of keys
  * - reclaim.c: frees a disk that is full of expired values
@@ -59,6 +60,7 @@ typedef struct dkv_coordinator {
     bool has_idle_rounds;   /* some rounds wait for company, see update.c */
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
     dkv_map blocked;        /* by token: the first update that waits for a lock */
+    dkv_map vigils;         /* by attempt: the requests that wait for it, see held.h */
     dkv_map leaders;        /* by dkv_query.line: the latest query with a get of its own */
     dkv_restart restart;
     dkv_grants grants;
@@ -463,10 +465,12 @@ void dkv_edit_update(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
 
 /* What a transaction has begun must end, even if the disk is almost full by then. */
 static inline void dkv_step_prepare(dkv_update *update, const dkv_request *asked) {
-    dkv_step_kind step = dkv_step_kind_of(asked);
-    update->step = (uint8_t)step;
+    dkv_step step;
+    dkv_step_kind kind = dkv_step_of(asked, &step) ? step.kind : DKV_STEP_NONE;
+    update->step = (uint8_t)kind;
     update->use = asked->use;
-    update->needs_space = step == DKV_STEP_LOCK || step == DKV_STEP_COMMIT;
+    update->needs_space = kind == DKV_STEP_LOCK || kind == DKV_STEP_COMMIT ||
+                          kind == DKV_STEP_BEGIN || (kind == DKV_STEP_STAGE && step.has_state);
 }
 
 /* Performs the update if it is a step, or marks it as blocked if it must wait for a lock. Returns
@@ -475,6 +479,12 @@ bool dkv_steps_intercept(dkv_replica *replica, const dkv_moment *at, dkv_edit *e
                          write_request *w);
 
 /* ---- blocked.c ---- */
+
+/* Whether the lock that has blocked the update ends it (model/weight.h, rule 2). */
+static inline bool dkv_blocked_is_held(const write_request *w) {
+    const dkv_update *u = w->update;
+    return w->asked.weight && u->blocker.hlc && dkv_age_is_heavy(u->blocker_age);
+}
 
 /* The update, which is in no round, waits for the lock that has blocked it. */
 void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *w);

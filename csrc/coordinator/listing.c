@@ -28,6 +28,7 @@
 #include "base/owner.h"
 #include "base/plant.h"
 #include "coordinator/flat.h"
+#include "coordinator/held.h"
 #include "coordinator/internal.h"
 #include "coordinator/workspace.h"
 #include "heal/heal.h"
@@ -39,6 +40,7 @@
 #define LIST_BYTES_MAX (1u << 20) /* of the records; a larger one gets a page of its own */
 #define LIST_STEPS_MAX 20000u     /* entries of the index, of which many may be tombstones */
 #define LIST_READS_MAX 32u        /* in flight */
+#define HELD_MS 2000u             /* so long a page waits for a heavy request; then it is BUSY */
 
 #define KNOWS_NO_TYPES                                                                        \
     "some keys hold hashes, sets, sorted sets or lists, and this client would take them for " \
@@ -374,21 +376,25 @@ static void note_read(dkv_replica *replica, const dkv_moment *at, listing *l,
 /* ---- keys whose record does not say what they hold: a get finds that out ---- */
 
 typedef struct lookup {
-    task task; /* first. It gets no event */
+    task task; /* first. It has only a timer */
     dkv_callee callee;
     listing *of;       /* does not end before its reads */
     dkv_record record; /* its key is stored after the struct */
     bool is_locked;    /* otherwise it has expired here, which counts if the get fails */
+    bool is_heavy;     /* the lock is that of a heavy attempt */
 } lookup;
-
-static const dkv_task_kind lookup_kind = {0};
 
 static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *callee,
                       const dkv_reply *got) {
     lookup *one = DKV_OWNER(callee, lookup, callee);
     dkv_store_event event = {.record = one->record};
+    bool is_held = got->reason == DKV_REASON_HELD;
+    if (is_held && at->now_ns < one->of->begun_ns + dkv_ns_of_ms(HELD_MS)) {
+        dkv_replica_task_wake(replica, &one->task, at->now_ns + dkv_ns_of_ms(DKV_HELD_POLL_MS));
+        return;
+    }
     if (got->err && got->err != DKV_ERR_NOT_FOUND && one->is_locked)
-        event.err = DKV_ERR_UNAVAILABLE;
+        event.err = is_held ? DKV_ERR_BUSY : DKV_ERR_UNAVAILABLE;
     if (!got->err) {
         event.record.kind = DKV_KIND_VALUE;
         event.record.value = got->value;
@@ -401,6 +407,20 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
     free(one);
 }
 
+static void get(dkv_replica *replica, const dkv_moment *at, task *t) {
+    lookup *one = (lookup *)t;
+    dkv_request asked = {.op = DKV_OP_GET,
+                         .condition = one->is_locked ? DKV_IF_ANY : 0,
+                         .failover = !one->is_locked,
+                         .any_type = true,
+                         .weight = one->is_heavy ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED,
+                         .database = one->record.database,
+                         .key = one->record.key};
+    dkv_coordinator_begin(replica, at, (reply_to){.callee = &one->callee}, &asked);
+}
+
+static const dkv_task_kind lookup_kind = {.due = get};
+
 static void look_up(dkv_replica *replica, const dkv_moment *at, listing *l,
                     const dkv_record *record) {
     lookup *one = malloc(sizeof *one + record->key.len);
@@ -411,17 +431,12 @@ static void look_up(dkv_replica *replica, const dkv_moment *at, listing *l,
         return;
     }
     one->is_locked = dkv_type_is_lock(record->type);
+    one->is_heavy = dkv_record_has_heavy_lock(record);
     memcpy(one + 1, record->key.data, record->key.len);
     one->record = (dkv_record){.database = record->database,
                                .key = {(uint8_t *)(one + 1), record->key.len},
                                .kind = DKV_KIND_TOMBSTONE};
-    dkv_request get = {.op = DKV_OP_GET,
-                       .condition = one->is_locked ? DKV_IF_ANY : 0,
-                       .failover = !one->is_locked,
-                       .any_type = true,
-                       .database = record->database,
-                       .key = record->key};
-    dkv_coordinator_begin(replica, at, (reply_to){.callee = &one->callee}, &get);
+    get(replica, at, &one->task);
 }
 
 static bool may_be_renewed(const dkv_replica *replica, const dkv_moment *at,

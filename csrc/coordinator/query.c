@@ -26,6 +26,7 @@
 #include "base/owner.h"
 #include "coordinator/edit.h"
 #include "coordinator/forward.h"
+#include "coordinator/held.h"
 #include "coordinator/internal.h"
 #include "heal/sweeps.h"
 
@@ -73,7 +74,7 @@ static void query_del(dkv_replica *replica, task *t) {
 }
 
 static void end(dkv_replica *replica, const dkv_moment *at, dkv_query *q, const dkv_reply *reply) {
-    dkv_kept_reply(replica, at, &q->kept, reply);
+    if (!dkv_held_keep(replica, at, &q->kept, reply)) dkv_kept_reply(replica, at, &q->kept, reply);
     dkv_replica_task_remove(replica, &q->task);
     query_del(replica, &q->task);
 }
@@ -121,7 +122,7 @@ static void get(dkv_replica *replica, const dkv_moment *at, dkv_query *q) {
 
 static bool needs_same_get(const dkv_request *a, const dkv_request *b) {
     return a->database == b->database && a->level == b->level && !a->wait_ms == !b->wait_ms &&
-           dkv_slice_eq(a->key, b->key);
+           a->weight == b->weight && dkv_slice_eq(a->key, b->key);
 }
 
 /* Lets the query ride, wait, or begin its get. */

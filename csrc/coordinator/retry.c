@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "coordinator/doubt.h"
+#include "coordinator/held.h"
 #include "coordinator/internal.h"
 #include "model/retry.h"
 
@@ -29,10 +30,7 @@ static void retry_due(dkv_replica *replica, const dkv_moment *at, task *t) {
                            "the request was given up while it waited for the restart of a replica; "
                            "nothing was written");
     } else {
-        next->timeout_ms = next->wait_ms = left_ms;
-        if (kept->gives_tickets) next->ticket = (dkv_version){0};
-        if (next->ttl_ms) next->expires_ms = 0;
-        if (dkv_op_writes(next->op)) next->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+        dkv_kept_renew(kept, at, left_ms);
         replica->hooks.try_again(replica, at, kept->to, next);
     }
     free(t);
@@ -62,6 +60,7 @@ static bool retry_later(dkv_replica *replica, const dkv_moment *at, const dkv_ke
 
 void dkv_retry_or_reply(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                         dkv_ended_try ended) {
+    if (dkv_held_keep(replica, at, kept, ended.reply)) return;
     bool waits = ended.reply->restarting;
     if (ended.reply->outcome == DKV_OUTCOME_UNKNOWN) {
         waits = DKV_PLANTED(RETRY_UNKNOWN) && kept->asked.op != DKV_OP_TRANSACTION;

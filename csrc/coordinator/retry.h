@@ -6,7 +6,8 @@
  *    back (restart.h, rule 5). That is for clients that do not try again by themselves: those of
  *    Redis, and of unary calls. Each try is a new request, with the current cluster map, and a new
  *    version and end. A request that waits counts as one in flight.
- * 3. Otherwise, or if time or memory is lacking, the client gets the reply. */
+ * 3. If a heavy request has locked one of its keys, it waits for that one (held.h).
+ * 4. Otherwise, or if time or memory is lacking, the client gets the reply. */
 #ifndef DKV_COORDINATOR_RETRY_H
 #define DKV_COORDINATOR_RETRY_H
 

@@ -57,6 +57,18 @@ void dkv_round_answer_result(dkv_replica *replica, const dkv_moment *at, write_r
                      err ? w->update->why : "");
 }
 
+void dkv_round_answer_held(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    dkv_update *u = w->update;
+    replica->counts.lock_waits++;
+    replica->hooks.lock_is_stale(replica, at, u->blocker, w->r.database, w->r.key);
+    dkv_replica_drop(replica, &u->value);
+    u->err = DKV_ERR_BUSY;
+    u->reason = DKV_REASON_HELD;
+    u->version = u->blocker;
+    u->type = 0;
+    dkv_round_answer(replica, at, w, NULL, u->err, DKV_OUTCOME_NOT_APPLIED, DKV_HELD_TEXT);
+}
+
 static int make_receipts(dkv_round *round, const dkv_edit *edit) {
     round->receipts.len = 0;
     int err = dkv_buf_append(&round->receipts, edit->receipts);

@@ -17,6 +17,8 @@
 #define STEP_HEAD 59u
 #define COMMAND_HEAD 8u /* of a list with one command of one argument */
 #define ANSWER_HEAD 5u
+#define RUNNING_MARK 255u /* no list of changes begins with it */
+#define RUNNING_BYTES 9u
 
 /* ---- formats ---- */
 
@@ -72,7 +74,7 @@ static bool cut_end(dkv_slice *from, uint32_t len, dkv_slice *out) {
 }
 
 static bool read_step(dkv_slice from, size_t at, dkv_step *out) {
-    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_STAGE) return false;
+    if (from.len < at + STEP_HEAD || from.data[at] > DKV_STEP_ALL_STAGED) return false;
     const uint8_t *own = from.data + at;
     *out = (dkv_step){.kind = own[0],
                       .id = dkv_version_at(own + 3),
@@ -91,15 +93,18 @@ int dkv_step_write(dkv_buf *commands, const dkv_step *step) {
     return append_step(commands, head, COMMAND_HEAD, step);
 }
 
+bool dkv_step_of(const dkv_request *asked, dkv_step *out) {
+    return asked->is_step && read_step(asked->commands, COMMAND_HEAD, out);
+}
+
 dkv_step_kind dkv_step_kind_of(const dkv_request *asked) {
     dkv_step step;
-    bool is_step = asked->is_step && read_step(asked->commands, COMMAND_HEAD, &step);
-    return is_step ? step.kind : DKV_STEP_NONE;
+    return dkv_step_of(asked, &step) ? step.kind : DKV_STEP_NONE;
 }
 
 bool dkv_step_read_result(dkv_slice answers, dkv_step *out) {
     return read_step(answers, ANSWER_HEAD, out) && out->kind >= DKV_STEP_DONE &&
-           out->kind < DKV_STEP_SEAL;
+           (out->kind < DKV_STEP_SEAL || out->kind >= DKV_STEP_RUNNING);
 }
 
 dkv_state dkv_state_of(const dkv_edit *edit) {
@@ -140,16 +145,25 @@ bool dkv_lock_read(uint32_t type, dkv_slice bytes, dkv_step *out) {
     return read_state(states[0], &out->state);
 }
 
+bool dkv_record_has_heavy_lock(const dkv_record *record) {
+    dkv_step lock;
+    return dkv_lock_read(record->type, record->value, &lock) && dkv_age_is_heavy(lock.age);
+}
+
 bool dkv_lock_is_spared(dkv_version id, uint64_t age, uint64_t wall_ms) {
     uint64_t begun_ms = dkv_hlc_ms(id.hlc);
     return age == DKV_AGE_LARGE && wall_ms < begun_ms + DKV_LARGE_MS &&
            begun_ms < wall_ms + DKV_LARGE_MS && !DKV_PLANTED(ABORT_LARGE);
 }
 
-bool dkv_lock_read_staged(uint32_t type, dkv_slice bytes, dkv_state *out) {
+static bool read_second_state(uint32_t type, dkv_slice bytes, dkv_state *out) {
     dkv_slice states[2];
     return type == DKV_TYPE_ROOT_LOCK && dkv_root_lock_read(bytes, states) &&
            read_state(states[1], out);
+}
+
+bool dkv_lock_read_staged(uint32_t type, dkv_slice bytes, dkv_state *out) {
+    return read_second_state(type, bytes, out) && !out->is_staged;
 }
 
 bool dkv_record_unwrap_lock(dkv_record *record) {
@@ -231,6 +245,13 @@ static int stage(dkv_replica *replica, dkv_edit *edit, uint64_t token, const dkv
     return err ? err : lock(edit, holder, holder->state, &step->state);
 }
 
+/* How many parts of a heavy STAGE the lock of the key has; UINT64_MAX: all. */
+static uint64_t count_parts(const dkv_edit *edit) {
+    dkv_state staged;
+    if (!read_second_state(edit->value.type, edit->value.bytes, &staged)) return 0;
+    return staged.is_staged ? staged.end : UINT64_MAX;
+}
+
 /* `holder`: the lock of the key, or NULL. */
 static void unlock(dkv_edit *edit, const dkv_step *step, const dkv_step *holder) {
     bool is_own = holder && !dkv_version_cmp(holder->id, step->id);
@@ -254,6 +275,7 @@ static bool is_intact(const dkv_replica *replica, const dkv_edit *edit, uint64_t
 
 static bool must_yield(const dkv_moment *at, const dkv_update *u, const dkv_step *step,
                        const dkv_step *holder) {
+    if (dkv_age_is_heavy(step->age)) return false;
     bool is_younger = step->age != holder->age ? step->age > holder->age
                                                : dkv_version_cmp(step->id, holder->id) > 0;
     return is_younger && !DKV_PLANTED(NEVER_YIELD) && !dkv_version_cmp(u->blocker, holder->id) &&
@@ -262,15 +284,70 @@ static bool must_yield(const dkv_moment *at, const dkv_update *u, const dkv_step
 
 /* ---- decisions ---- */
 
+static dkv_state letter_until_fence(const char *letter, dkv_version id) {
+    uint64_t fence_ms = dkv_hlc_ms(id.hlc) + DKV_FENCE_MS;
+    return (dkv_state){true, DKV_TYPE_STRING, fence_ms, .bytes = dkv_slice_of(letter)};
+}
+
+/* The node that runs this step tells the time. It usually runs the ABORTs too, so that no two
+ * clocks are compared. NO_MEMORY. */
+static int set_running(const dkv_moment *at, dkv_edit *edit) {
+    uint8_t bytes[RUNNING_BYTES] = {RUNNING_MARK};
+    dkv_buf made = {0};
+    dkv_put_le64(bytes + 1, at->wall_ms);
+    if (dkv_buf_append(&made, (dkv_slice){bytes, sizeof bytes})) return DKV_ERR_NO_MEMORY;
+    dkv_value_free(&edit->value);
+    edit->value.own = made;
+    set_state(edit, (dkv_state){true, DKV_TYPE_COMMIT, .bytes = dkv_buf_slice(&made)});
+    return DKV_OK;
+}
+
+/* The stored decision is "running", since `since_ms`. */
+static dkv_step_kind end_running(const dkv_moment *at, dkv_edit *edit, const dkv_step *step,
+                                 uint64_t since_ms) {
+    bool lives = at->wall_ms < since_ms + DKV_RUNNING_MS && since_ms < at->wall_ms + DKV_RUNNING_MS;
+    if (step->kind == DKV_STEP_COMMIT_STAGED) {
+        set_state(edit, (dkv_state){true, DKV_TYPE_STRING, .bytes = dkv_slice_of("c")});
+        return DKV_STEP_ALL_STAGED;
+    }
+    if (step->kind != DKV_STEP_QUIT && (step->kind != DKV_STEP_ABORT || lives))
+        return DKV_STEP_RUNNING;
+    set_state(edit, letter_until_fence("a", step->id));
+    return DKV_STEP_ABORTED;
+}
+
+/* The decisions of heavy attempts (transaction/heavy.h, rules 4 and 5). Leaves *result as it is if
+ * the step goes the ordinary way. NO_MEMORY. */
+static int decide_heavy(const dkv_moment *at, dkv_edit *edit, const dkv_step *step,
+                        dkv_step_kind *result) {
+    dkv_record stored = dkv_edit_record(edit);
+    bool runs = stored.type == DKV_TYPE_COMMIT && stored.value.len == RUNNING_BYTES &&
+                stored.value.data[0] == RUNNING_MARK;
+    bool is_new = stored.kind != DKV_KIND_VALUE && dkv_version_is_none(stored.version) &&
+                  dkv_hlc_ms(edit->ballot.hlc) < dkv_hlc_ms(step->id.hlc) + DKV_FENCE_MS;
+    bool begins = step->kind == DKV_STEP_BEGIN, renews = step->kind == DKV_STEP_RENEW;
+    if (dkv_decision_letter(&stored) == 'c') {
+        if (step->kind == DKV_STEP_FINISH) set_state(edit, letter_until_fence("f", step->id));
+        *result = step->kind == DKV_STEP_FINISH ? DKV_STEP_DONE : DKV_STEP_ALL_STAGED;
+    } else if (runs ? begins || renews
+                    : (begins && is_new) || (renews && DKV_PLANTED(RENEW_CREATES))) {
+        *result = DKV_STEP_RUNNING;
+        return set_running(at, edit);
+    } else if (runs) {
+        *result = end_running(at, edit, step, dkv_le64(stored.value.data + 1));
+    } else if (begins || renews || step->kind == DKV_STEP_COMMIT_STAGED) {
+        *result = DKV_STEP_ABORTED;
+    }
+    return DKV_OK;
+}
+
 static dkv_step decide(dkv_edit *edit, const dkv_step *step) {
     dkv_record stored = dkv_edit_record(edit); /* it counts even if it has expired */
     uint64_t fence_ms = dkv_hlc_ms(step->id.hlc) + DKV_FENCE_MS;
     bool is_decided = stored.kind == DKV_KIND_VALUE && stored.value.len;
     bool is_late = dkv_hlc_ms(edit->ballot.hlc) >= fence_ms || !dkv_version_is_none(stored.version);
     if (step->kind == DKV_STEP_FINISH) {
-        if (stored.type == DKV_TYPE_COMMIT)
-            set_state(edit,
-                      (dkv_state){true, DKV_TYPE_STRING, fence_ms, .bytes = dkv_slice_of("f")});
+        if (stored.type == DKV_TYPE_COMMIT) set_state(edit, letter_until_fence("f", step->id));
         return (dkv_step){.kind = DKV_STEP_DONE};
     }
     if (stored.type == DKV_TYPE_COMMIT) {
@@ -325,10 +402,15 @@ static int keep_result(dkv_replica *replica, dkv_update *u, const dkv_step *resu
     return err;
 }
 
-static int run_decision(dkv_replica *replica, dkv_edit *edit, write_request *w,
-                        const dkv_step *step) {
+static int run_decision(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit,
+                        write_request *w, const dkv_step *step) {
+    dkv_step result = {0};
+    /* The result of a heavy attempt's step has no bytes, so it is kept after the change. */
+    int err = dkv_buf_reserve(&w->update->value, ANSWER_HEAD + STEP_HEAD + STATE_HEAD);
+    if (!err) err = decide_heavy(at, edit, step, &result.kind);
+    if (err || result.kind) return err ? err : keep_result(replica, w->update, &result);
     dkv_edit before = *edit;
-    dkv_step result = {.kind = DKV_STEP_UNCHECKED};
+    result.kind = DKV_STEP_UNCHECKED;
     bool is_checked = !step->checks.len ||
                       (edit->is_offer && (DKV_PLANTED(SKIP_OWN_CHECK) ||
                                           dkv_checks_hold(replica, w->r.hash.token, step->checks)));
@@ -341,9 +423,21 @@ static int run_decision(dkv_replica *replica, dkv_edit *edit, write_request *w,
     }
     if (DKV_PLANTED(DECIDE_BY_READ)) edit->seals = false;
     if (step->kind == DKV_STEP_SEAL) result = (dkv_step){.kind = result.kind, .id = edit->ballot};
-    int err = keep_result(replica, w->update, &result);
+    err = keep_result(replica, w->update, &result);
     if (err) *edit = before;
     return err;
+}
+
+static int run_stage(dkv_replica *replica, dkv_edit *edit, write_request *w, const dkv_step *step,
+                     const dkv_step *holder) {
+    bool is_own = holder && !dkv_version_cmp(holder->id, step->id);
+    bool counts = is_own && step->has_state && !DKV_PLANTED(STAGE_ANY_PART);
+    uint64_t n_parts = counts ? count_parts(edit) : step->watch.since;
+    bool is_lost = !is_own || n_parts < step->watch.since;
+    dkv_step result = {.kind = is_lost ? DKV_STEP_LOST : DKV_STEP_DONE};
+    int err = keep_result(replica, w->update, &result);
+    if (err || is_lost || n_parts > step->watch.since) return err;
+    return stage(replica, edit, w->r.hash.token, step, holder);
 }
 
 static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, write_request *w,
@@ -354,7 +448,10 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
     switch (step.kind) {
     case DKV_STEP_PEEK:
     case DKV_STEP_LOCK:
-        if (holder && must_yield(at, u, &step, holder)) {
+        if (holder && dkv_age_is_heavy(holder->age)) {
+            result = (dkv_step){.kind = DKV_STEP_HELD, .id = holder->id, .age = holder->age};
+            replica->hooks.lock_is_stale(replica, at, holder->id, w->r.database, w->r.key);
+        } else if (holder && must_yield(at, u, &step, holder)) {
             result.kind = DKV_STEP_YIELD;
         } else if (holder || edit->may_have_ended) {
             block(at, u, holder);
@@ -368,23 +465,22 @@ static int run_step(dkv_replica *replica, const dkv_moment *at, dkv_edit *edit, 
     case DKV_STEP_CHECK:
         if (!is_intact(replica, edit, w->r.hash.token, &step, holder)) result.kind = DKV_STEP_LOST;
         break;
-    case DKV_STEP_STAGE: {
-        bool is_own = holder && !dkv_version_cmp(holder->id, step.id);
-        if (!is_own) result.kind = DKV_STEP_LOST;
-        int err = keep_result(replica, u, &result);
-        return err || !is_own ? err : stage(replica, edit, w->r.hash.token, &step, holder);
-    }
+    case DKV_STEP_STAGE: return run_stage(replica, edit, w, &step, holder);
     case DKV_STEP_UNLOCK: {
         int err = keep_result(replica, u, &result);
         if (!err) unlock(edit, &step, holder);
         return err;
     }
+    case DKV_STEP_BEGIN:
+    case DKV_STEP_RENEW:
+    case DKV_STEP_COMMIT_STAGED:
+    case DKV_STEP_QUIT:
     case DKV_STEP_COMMIT:
     case DKV_STEP_ABORT:
-    case DKV_STEP_FINISH: return run_decision(replica, edit, w, &step);
+    case DKV_STEP_FINISH: return run_decision(replica, at, edit, w, &step);
     case DKV_STEP_SEAL:
         edit->seals = !DKV_PLANTED(SEAL_BY_READ);
-        if (!dkv_version_is_none(step.id)) return run_decision(replica, edit, w, &step);
+        if (!dkv_version_is_none(step.id)) return run_decision(replica, at, edit, w, &step);
         result.id = edit->seals ? edit->ballot : edit->before.version;
         break;
     default: return DKV_ERR_PROTOCOL;

@@ -568,12 +568,13 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
                 receipts_len += dkv_receipt_len(u->value.len);
         }
         if (!u->is_blocked) continue;
-        if (now->is_offer && u->blocker.hlc && u->blocked_ns < at->now_ns) {
+        if (now->is_offer && u->blocker.hlc &&
+            (u->blocked_ns < at->now_ns || dkv_blocked_is_held(w))) {
             have_run = false;
             continue;
         }
         take_out(w);
-        dkv_blocked_add(replica, at, w);
+        (dkv_blocked_is_held(w) ? dkv_round_answer_held : dkv_blocked_add)(replica, at, w);
     }
     return have_run;
 }

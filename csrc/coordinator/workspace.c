@@ -33,6 +33,7 @@ void dkv_workspace_begin_run(dkv_replica *replica, dkv_workspace *w) {
 }
 
 bool dkv_workspace_fits(dkv_replica *replica, dkv_workspace *w) {
+    if (w->is_pooled) return true;
     replica->kept_bytes += w->pages.bytes - w->counted_bytes;
     w->counted_bytes = w->pages.bytes;
     size_t wanted = w->pages.wanted_bytes;
@@ -46,7 +47,8 @@ bool dkv_workspace_lacks(const dkv_workspace *w) {
 static void page_came(dkv_replica *replica, const dkv_moment *at, task *owner, dkv_tree_page page) {
     (void)at;
     dkv_workspace *w = (dkv_workspace *)owner;
-    w->pages.wanted_bytes = 0;
+    size_t *wanted_bytes = &w->pages.wanted_bytes, bytes = page.bytes.len + DKV_PAGE_OVERHEAD;
+    *wanted_bytes = w->is_pooled && *wanted_bytes > bytes ? *wanted_bytes - bytes : 0;
     if (w->err || dkv_pages_add(&w->pages, page) || !dkv_workspace_fits(replica, w))
         w->err = DKV_ERR_BUSY;
 }

@@ -28,6 +28,7 @@ struct dkv_workspace {
     unsigned reruns; /* how many runs in a row have lacked pages */
     int err;         /* of the last loads: NOT_FOUND if a page is gone, UNAVAILABLE or BUSY */
     uint16_t source; /* 1 + a member that has the wanted pages, but may be no replica; 0: none */
+    bool is_pooled;  /* its owner counts the pages, in place of rule 4 */
 
     /* Private: */
     dkv_workspace_ready *ready;

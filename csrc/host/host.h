@@ -23,6 +23,8 @@ typedef struct dkv_host_limits {
     uint64_t index_bytes;       /* memory of the index: half of the machine's, divided by the number
                                    of nodes with the same host. A full index takes no new keys, but
                                    changes of those that it has */
+    uint64_t heavy_bytes;       /* large requests of Redis clients: 1 GiB, or half of the default
+                                   for the index if that is less */
     uint64_t scrub_bytes_per_s; /* speed of the scrub, see dkv_store_options: 8 MiB */
     uint64_t repair_bytes_per_s; /* records that this node transfers to repair and to fill replicas
                                     while clients are served; 0: see replica/speed.h */

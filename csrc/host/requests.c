@@ -234,7 +234,8 @@ static void request_transaction(dkv_host *host, dkv_running *running, const dkv_
     int err = dkv_request_check(&request, check.why);
     if (!err) err = check_rights(&check, &request, &grant);
     request.grant = dkv_buf_slice(&grant);
-    running->len_bytes = dkv_request_bytes(&request);
+    /* A heavy request counts in the node's pool. */
+    running->len_bytes = request.weight == DKV_WEIGHT_HEAVY ? 0 : dkv_request_bytes(&request);
     if (err) {
         refuse_with(host, running,
                     (dkv_reply){.err = err,

@@ -83,6 +83,7 @@ typedef struct dkv_answers {
     dkv_buf encoded;
     bool lacks_memory; /* an answer is missing, so the list is useless */
     bool is_at_limit;  /* the last answer is an error that Redis lacks; see value/request.h */
+    bool is_too_large; /* and a heavy request would not get it (model/weight.h) */
 } dkv_answers;
 
 void dkv_answers_add(dkv_answers *answers, dkv_answer answer);

@@ -33,6 +33,8 @@
  *                     a change keeps its voters when it turns around (dkv_map_is_voter)
  *                     full stores: `use`, `paid`, `hands_over`, `first_use` (model/use.h)
  *                     FetchReply.is_final from an only replica that has lost data
+ *                     heavy requests (model/weight.h): Forward.is_light, the reasons TOO_LARGE and
+ *                     HELD, their steps, locks and decisions (coordinator/steps.h)
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -78,6 +80,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_SAME_VOTERS = 4,
     DKV_FEATURE_USES = 4,
     DKV_FEATURE_ONLY_COPY = 4,
+    DKV_FEATURE_HEAVY = 4,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

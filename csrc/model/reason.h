@@ -10,14 +10,17 @@ typedef enum dkv_reason {
     DKV_REASON_NEEDS_TRANSACTION = 1, /* INVALID: a command for one key touches another one */
     DKV_REASON_TOO_MUCH_WORK = 2,     /* INVALID: the commands for one key take too long */
     DKV_REASON_FEATURE_LEVEL = 3,     /* PRECONDITION; UNAVAILABLE while a new cluster meets */
+    /* Only for light and heavy requests (model/weight.h), so no client gets these: */
+    DKV_REASON_TOO_LARGE = 4, /* INVALID */
+    DKV_REASON_HELD = 5,      /* BUSY */
 } dkv_reason;
 
-#define DKV_REASON_LAST DKV_REASON_FEATURE_LEVEL
+#define DKV_REASON_LAST DKV_REASON_HELD
 
 /* NULL for DKV_REASON_NONE. */
 static inline const char *dkv_reason_name(dkv_reason reason) {
-    static const char *const names[DKV_REASON_LAST + 1] = {NULL, "NEEDS_TRANSACTION",
-                                                           "TOO_MUCH_WORK", "FEATURE_LEVEL"};
+    static const char *const names[DKV_REASON_LAST + 1] = {
+        NULL, "NEEDS_TRANSACTION", "TOO_MUCH_WORK", "FEATURE_LEVEL", "TOO_LARGE", "HELD"};
     return names[reason];
 }
 
@@ -30,6 +33,9 @@ static inline const char *dkv_reason_name(dkv_reason reason) {
     "at once, or use a pipeline without MULTI"
 #define DKV_NEEDS_LEVEL "this request needs feature level " /* the beginning of the detail */
 #define DKV_DATABASES_NEED_LEVEL "databases other than 0 need feature level " /* of a listing's */
+
+#define DKV_TOO_LARGE "the request is too large to run in one piece; nothing was changed"
+#define DKV_HELD_TEXT "a large request has locked the key; nothing was changed"
 
 /* What an operator can do about a full index or disk, for errors and the log. */
 #define DKV_CURE_INDEX "raise limits.index_memory, add nodes, or delete keys"

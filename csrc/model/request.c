@@ -1,5 +1,6 @@
 #include "model/request.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -34,7 +35,7 @@ static int check_condition(const dkv_request *request, char *why) {
 
 static int check_commands(const dkv_request *request, char *why) {
     size_t len = request->commands.len + request->conditions.len;
-    if (len > DKV_COMMANDS_BYTES_MAX) {
+    if (len > DKV_COMMANDS_BYTES_MAX && request->weight != DKV_WEIGHT_HEAVY) {
         refuse(why, "the commands have", len, DKV_COMMANDS_BYTES_MAX, " bytes");
         size_t at = why ? strlen(why) : 0;
         if (why)
@@ -51,7 +52,7 @@ static int check_commands(const dkv_request *request, char *why) {
 }
 
 bool dkv_request_is_too_large(const dkv_request *request) {
-    return request->op == DKV_OP_TRANSACTION &&
+    return request->op == DKV_OP_TRANSACTION && request->weight != DKV_WEIGHT_HEAVY &&
            (request->commands.len + request->conditions.len > DKV_COMMANDS_BYTES_MAX ||
             dkv_commands_check(request->commands) > (int)DKV_COMMANDS_MAX);
 }
@@ -122,6 +123,8 @@ int dkv_request_check(const dkv_request *request, char *why) {
         return refuse(why, "the key has", request->key.len, DKV_KEY_MAX, " bytes");
     }
     if (check_value(request, why)) return DKV_ERR_INVALID;
+    assert(request->weight != DKV_WEIGHT_HEAVY ||
+           (request->op == DKV_OP_TRANSACTION && !request->transaction_id.len));
     if (request->timeout_ms > DKV_TIMEOUT_MAX_MS) {
         return refuse(why, "the timeout is", request->timeout_ms, DKV_TIMEOUT_MAX_MS,
                       " milliseconds");

@@ -8,10 +8,12 @@
 
 #include "base/hash.h"
 #include "model/op.h"
+#include "model/pool.h"
 #include "model/reason.h"
 #include "model/record.h"
 #include "model/use.h"
 #include "model/wait.h"
+#include "model/weight.h"
 #include "ring/cluster_map.h"
 
 #define DKV_TIMEOUT_DEFAULT_MS 5000u
@@ -140,6 +142,9 @@ typedef struct dkv_request {
     /* Only between nodes, at feature level 4. See model/use.h: */
     uint8_t use;  /* of a step: a dkv_use */
     uint8_t paid; /* a dkv_paid */
+    /* See model/weight.h. Of this, only LIGHT travels, and only between nodes: */
+    uint8_t weight;  /* a dkv_weight */
+    bool waits_long; /* for heavy requests: DKV_HEAVY_MS, whatever timeout_ms is. Needs wait_ms */
 } dkv_request;
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {
@@ -236,6 +241,7 @@ typedef struct dkv_reply {
     dkv_version lent; /* the first of the versions that the client may choose; none: it did not
                          ask, or the node has lent too many */
     bool takes_tickets;   /* with `lent`, only for clients: they may choose dkv_request.ticket */
+    dkv_pooled *pooled;   /* not NULL: `answers` are in it, so the receiver can hold them */
     const dkv_page *page; /* only in the answer to a dkv_keys_request with err 0 */
 } dkv_reply;
 

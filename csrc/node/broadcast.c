@@ -235,6 +235,12 @@ static void lose_publication(dkv_broadcast *b, const dkv_moment *at) {
     close_subscribers(at);
 }
 
+/* Accepts NULL. */
+static void series_del(series *s) {
+    if (s) dkv_pooled_release(s->reply.pooled);
+    free(s);
+}
+
 /* Takes the series. */
 static void go_on_in_series(dkv_broadcast *b, const dkv_moment *at, series *s) {
     for (dkv_publication next; dkv_publications_next(&s->rest, &next);) {
@@ -252,7 +258,7 @@ static void go_on_in_series(dkv_broadcast *b, const dkv_moment *at, series *s) {
     s->reply.holding = dkv_kept_names_get(&s->holding);
     s->reply.missing = dkv_kept_names_get(&s->missing);
     if (s->has_reply) at->effects->reply(at->effects->user, s->handle, &s->reply);
-    free(s);
+    series_del(s);
 }
 
 /* Frees the flight if no member is left. */
@@ -327,7 +333,7 @@ void dkv_broadcast_del(dkv_broadcast *b) {
     if (!b) return;
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
-        free(f->series);
+        series_del(f->series);
         dkv_buf_free(&f->answers);
         free(f);
     }
@@ -410,7 +416,8 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
 
 void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list, uint64_t handle,
                           const dkv_reply *reply) {
-    series *s = malloc(sizeof *s + list.len + (reply ? reply->answers.len : 0));
+    bool copies = reply && !reply->pooled;
+    series *s = malloc(sizeof *s + list.len + (copies ? reply->answers.len : 0));
     if (!s) {
         lose_publication(b, at);
         if (reply) at->effects->reply(at->effects->user, handle, reply);
@@ -421,7 +428,8 @@ void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list
     if (reply) {
         s->reply = *reply;
         s->reply.detail = (dkv_slice){0};
-        s->reply.answers = copy_to(s->bytes + list.len, reply->answers);
+        if (!copies) dkv_pooled_hold(reply->pooled);
+        if (copies) s->reply.answers = copy_to(s->bytes + list.len, reply->answers);
         dkv_kept_names_add(&s->holding, &reply->holding);
         dkv_kept_names_add(&s->missing, &reply->missing);
     }

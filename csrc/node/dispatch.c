@@ -18,6 +18,7 @@
 #include "node/broadcast.h"
 #include "replica/loads.h"
 #include "snapshot/snapshot.h"
+#include "transaction/heavy.h"
 #include "transaction/transaction.h"
 #include "value/request.h"
 #include "watch/waits.h"
@@ -48,7 +49,10 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
                                          .root_has_ended = root_has_ended,
                                          .publish = publish,
                                          .try_again = try_again};
-    int err = dkv_promises_restore(options->store, &replica->promises);
+    replica->pool =
+        dkv_pool_new(options->heavy_bytes ? options->heavy_bytes : DKV_POOL_BYTES_DEFAULT);
+    int err = replica->pool ? DKV_OK : DKV_ERR_NO_MEMORY;
+    if (!err) err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_coordinator_new(replica);
     if (!err) err = dkv_transactions_new(replica);
     if (!err) err = dkv_sweeps_new(replica);
@@ -72,6 +76,7 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_transactions_del(replica);
     dkv_coordinator_del(replica);
     dkv_countdowns_free(&replica->countdowns);
+    dkv_pool_release(replica->pool);
     free(replica->promises);
     free(replica);
 }
@@ -120,6 +125,12 @@ static unsigned needed_level(const dkv_request *asked, unsigned level) {
     return higher(higher(needed, dkv_types[asked->type].level), asked->feature_level);
 }
 
+static bool repeats_heavy(const dkv_replica *replica, const dkv_moment *at, reply_to to,
+                          const dkv_request *asked) {
+    return replica->counts.heavy && asked->weight && !to.link && dkv_op_has_answers(asked->op) &&
+           dkv_heavy_awaits(replica, at, asked);
+}
+
 /* Checks a request, and begins it. A peer that forwards one may know of a later feature level. */
 static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
                   const dkv_request *asked) {
@@ -138,6 +149,11 @@ static void admit(dkv_replica *replica, const dkv_moment *at, reply_to to,
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_INVALID, "waits are not forwarded");
     } else if (asked->op == DKV_OP_WAIT) {
         dkv_waits_begin(replica, at, to.id, asked);
+    } else if (asked->weight == DKV_WEIGHT_HEAVY) {
+        dkv_heavy_begin(replica, at, to, asked);
+    } else if (repeats_heavy(replica, at, to, asked)) {
+        dkv_reply reply = dkv_too_large_reply(asked->op);
+        dkv_replica_reply(replica, at, to, asked->op, &reply);
     } else if (asked->op == DKV_OP_TRANSACTION) {
         dkv_transaction_begin(replica, at, to, asked);
     } else if (asked->op == DKV_OP_QUERY) {
@@ -168,6 +184,12 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
     if (dkv_op_has_commands(asked->op) && !asked->is_step) {
         sorted = *asked;
         sorted.op = dkv_commands_op(asked->commands);
+        asked = &sorted;
+    }
+    if (asked->weight && !to.link &&
+        !dkv_has(replica->options.features->level, DKV_FEATURE_HEAVY)) {
+        if (asked != &sorted) sorted = *asked;
+        sorted.weight = DKV_WEIGHT_FIXED;
         asked = &sorted;
     }
     /* The requests that a node still has may wait for an UNLOCK. */

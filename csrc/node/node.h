@@ -125,12 +125,14 @@ typedef struct dkv_node_options {
     dkv_timing timing;           /* zeros for the defaults */
     uint32_t hints_max;          /* most hints in this node; 0 for the default, see heal/heal.h */
     uint64_t repair_bytes_per_s; /* speed of repairs while clients are served; 0: it adapts */
+    uint64_t heavy_bytes;        /* for heavy requests (model/pool.h); 0: the default */
     uint8_t feature_level;       /* the highest one that it supports; 0: that of this build */
     bool takes_addresses;        /* those in `map` replace the ones in the store, for good */
     bool scatters_updates; /* for tests: conditional writes of a key do not meet at one coordinator,
                               so they disturb each other */
     bool is_crowded;       /* for tests: always, also in a small cluster (coordinator/relay.h) */
-    bool is_cramped;       /* for tests: attempts have few steps in flight, and stage most values */
+    bool is_cramped;       /* for tests: attempts have few steps in flight, and stage most values.
+                              Light requests have tiny limits, and heavy ones tiny slices */
     uint32_t leaf_bytes;   /* for tests: tiny pages and small batches of them; 0: DKV_LEAF_BYTES */
     uint32_t sweep_ms;     /* for tests; 0: DKV_SWEEP_MS (heal/sweeps.h) */
     dkv_command_run *run_script; /* the interpreter, see dkv_context; NULL: scripts fail */
@@ -211,6 +213,8 @@ typedef struct dkv_node_status {
     bool clock_off;    /* more than DKV_DRIFT_MAX_MS off most peers, whose time it uses instead */
     uint32_t requests; /* client requests in flight */
     uint64_t transactions, conflicts, aborted_attempts, resolved_attempts, lock_waits;
+    uint32_t heavy, held;                       /* see dkv_replica_counts */
+    uint64_t heavy_begun, heavy_bytes;          /* likewise; the used part of the pool */
     uint64_t traced, repeated;                  /* see dkv_replica_counts */
     uint32_t waits, waited_keys, subscriptions; /* see dkv_replica_counts */
     uint64_t gets, puts, deletes;               /* client requests answered since the start */

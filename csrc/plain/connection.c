@@ -132,6 +132,10 @@ static void unclog(dkv_plain *plain) {
     if (!plain->unclogs_ns || now_ns < plain->unclogs_ns) return;
     plain->unclogs_ns = 0;
     for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
+        if (c->session.n_pooled) {
+            plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
+            dkv_plain_evict_hoarder(c);
+        }
         if (!c->is_clogged || !sends_ahead(c)) continue;
         if (now_ns - c->turn_ns < dkv_ns_of_ms(CLOGGED_MS)) {
             plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
@@ -309,7 +313,8 @@ static void run_commands(dkv_plain_connection *c) {
             if (c->session.refuses) run(c);
         }
     }
-    if (c->is_clogged && !c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
+    if ((c->is_clogged || c->session.n_pooled) && !c->plain->unclogs_ns)
+        c->plain->unclogs_ns = c->plain->host->now_ns;
     if (c->session.is_broken) dkv_plain_end(c);
     if (c->socket.is_finished && !c->waits && !c->is_delayed) c->session.closes = true;
     if (c->plain->is_finishing && dkv_plain_may_close(c)) c->session.closes = true;

@@ -9,10 +9,13 @@
  * 4. Beyond all of it, connections end that use more than their share. Then very many clients read
  *    long answers slowly.
  * 5. Publications cannot wait. So a subscriber ends if it has too many unsent, if it is behind
- * while more than three quarters are used, or if there is no room for the next one. */
+ * while more than three quarters are used, or if there is no room for the next one.
+ * 6. The answer to a heavy request is in the node's pool instead (model/pool.h). If requests wait
+ * for that memory, a connection ends that has neither sent nor read for HOARD_MS. */
 #include "plain/plain.h"
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
+#define HOARD_MS 10000
 #define SEARCH_MS 100 /* from one search for stalled connections to the next, at least */
 
 void dkv_plain_count(dkv_plain_connection *c) {
@@ -53,6 +56,11 @@ static void evict(dkv_plain_connection *c) {
     dkv_plain_release(c);
     dkv_plain_activate(c);
     dkv_host_log_slow_client(c->plain->host);
+}
+
+void dkv_plain_evict_hoarder(dkv_plain_connection *c) {
+    bool has_stalled = c->plain->host->now_ns >= c->moved_ns + dkv_ns_of_ms(HOARD_MS);
+    if (has_stalled && c->socket.is_blocked && dkv_redis_holds_others_up(&c->session)) evict(c);
 }
 
 /* A connection that is merely idle may have kept an empty buffer for its answers. */

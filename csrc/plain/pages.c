@@ -4,7 +4,10 @@
  * Pages of other nodes come through gRPC. All listings share these connections. They stay open for
  * LINGER_MS after the last one, for the next call of a SCAN loop.
  *
- * A listing asks each node once for its gaps, and skips them. */
+ * A listing asks each node once for its gaps, and skips them.
+ *
+ * A node that meets the locks of a heavy request waits for two seconds, and then answers BUSY. The
+ * listing asks again then, for as long as other requests wait (model/weight.h). */
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,6 +20,7 @@
 
 #define DOUBT_MS 60000u
 #define LINGER_MS 1000u
+#define HELD_MS 1000u /* any other BUSY comes at once */
 
 typedef struct gap {
     uint64_t first, last;
@@ -26,11 +30,12 @@ typedef struct gap {
 typedef struct listing {
     dkv_plain_connection *c;
     dkv_redis_pages *pages;
-    unsigned tried;           /* a bit for each replica that was asked for the next page */
-    dkv_plain_source *source; /* the other node that is being asked */
-    uint16_t node;            /* the latest one that was asked */
-    uint8_t database;         /* of the gaps */
-    gap *gaps;                /* those ahead, disjoint; the nearest is the last */
+    unsigned tried;             /* a bit for each replica that was asked for the next page */
+    dkv_plain_source *source;   /* the other node that is being asked */
+    uint16_t node;              /* the latest one that was asked */
+    int64_t begun_ns, asked_ns; /* for the next page: first, and last */
+    uint8_t database;           /* of the gaps */
+    gap *gaps;                  /* those ahead, disjoint; the nearest is the last */
     size_t n_gaps;
     bool has_told[DKV_MEMBERS_MAX]; /* its gaps. If members change, an error costs only time */
 } listing;
@@ -149,6 +154,8 @@ static void turn_to(listing *l, uint16_t node) {
         memset(l->has_told, 0, sizeof l->has_told);
     }
     l->node = node;
+    l->asked_ns = l->c->plain->host->now_ns;
+    if (!l->begun_ns) l->begun_ns = l->asked_ns;
     l->pages->request.with_gaps = !l->has_told[node];
 }
 
@@ -160,7 +167,11 @@ static void note(listing *l, int err, dkv_slice why) {
     dkv_plain_connection *c = l->c;
     c->requests--;
     l->pages->is_asking = false;
-    if (err) {
+    int64_t now_ns = c->plain->host->now_ns;
+    bool is_held = err == DKV_ERR_BUSY && now_ns >= l->asked_ns + dkv_ns_of_ms(HELD_MS);
+    if (is_held && now_ns < l->begun_ns + dkv_ns_of_ms(DKV_HEAVY_MS) && !c->plain->is_finishing) {
+        l->tried = 0;
+    } else if (err) {
         /* The first reason says most: it usually comes from this node. */
         if (__builtin_popcount(l->tried) == 1) {
             snprintf(l->pages->why, sizeof l->pages->why, "%.*s", (int)why.len,
@@ -168,6 +179,7 @@ static void note(listing *l, int err, dkv_slice why) {
         }
     } else {
         l->tried = 0;
+        l->begun_ns = 0;
         l->pages->has_page = true;
     }
     dkv_plain_activate(c);

@@ -344,6 +344,9 @@ void dkv_plain_count(dkv_plain_connection *c);
 /* The same, and applies the rules; call it between commands. May end any connection. */
 void dkv_plain_account(dkv_plain_connection *c);
 
+/* Ends the connection if its long answer holds up others. */
+void dkv_plain_evict_hoarder(dkv_plain_connection *c);
+
 /* Closes the connection. The next dkv_plain_flush frees it, if it is active. */
 void dkv_plain_end(dkv_plain_connection *c);
 

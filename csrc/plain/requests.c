@@ -54,7 +54,7 @@ static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply
     c->fetches_due -= (request->id & FETCHES) != 0;
     bool was_late = c->gives_up_ns && reply->err == DKV_ERR_DEADLINE;
     if (was_late || (reply->err && reply->restarting)) dkv_plain_give_up(c);
-    note_len(c, reply->value.len);
+    if (!reply->pooled) note_len(c, reply->value.len);
     dkv_plain_activate(c);
     pass_reply(c, request->id & ~(IS_GATHERED | FETCHES | IS_REMOTE | PAYS), request->op, reply);
 }
@@ -159,6 +159,7 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     /* Transactions with watches meet at one node, where they do not break each other's watches. */
     request.stays = is_transaction && !request.conditions.len;
     request.timeout_ms = DKV_PLAIN_TIMEOUT_MS;
+    request.waits_long = true;
     const char *refusal = dkv_plain_limit_wait(c, &request);
     if (writes) request.begin_by_ms = begin_by_ms(plain->host);
     request.failover = !writes; /* this node's own copy is the nearest one */

@@ -7,6 +7,7 @@
 #include "redis/internal.h"
 
 #define SLOTS_FIRST 8u
+#define PORTION_BYTES 262144u /* of long answers */
 
 typedef dkv_redis_session session;
 
@@ -39,7 +40,30 @@ dkv_redis_batch *dkv_redis_batch_new(session *s, dkv_slice key) {
     return batch;
 }
 
+static void drop_long(session *s, dkv_redis_batch *batch) {
+    if (!batch->long_answers) return;
+    dkv_pooled_release(batch->long_answers->pooled);
+    free(batch->long_answers);
+    batch->long_answers = NULL;
+    s->n_pooled--;
+}
+
+int dkv_redis_batch_keep(session *s, dkv_redis_batch *batch, const dkv_reply *reply) {
+    bool is_first = !batch->long_answers && !batch->answers.len;
+    if (!reply->pooled || reply->answers.len <= PORTION_BYTES || !is_first) {
+        int err = dkv_buf_append(&batch->answers, reply->answers);
+        dkv_redis_batch_count(s, batch);
+        return err;
+    }
+    batch->long_answers = malloc(sizeof *batch->long_answers);
+    if (!batch->long_answers) return DKV_ERR_NO_MEMORY;
+    *batch->long_answers = (dkv_redis_long){dkv_pooled_hold(reply->pooled), .left = reply->answers};
+    s->n_pooled++;
+    return DKV_OK;
+}
+
 void dkv_redis_batch_del(session *s, dkv_redis_batch *batch) {
+    drop_long(s, batch);
     if (batch->next) batch->next->prev = batch->prev;
     *(batch->prev ? &batch->prev->next : &s->batches) = batch->next;
     s->batch_bytes -= batch->memory;
@@ -117,10 +141,58 @@ void dkv_redis_move_done(session *s) {
             s->held_bytes -= slot->held;
             dkv_buf_free(&slot->bytes);
         }
+        if (slot->n && slot->batch && slot->batch->long_answers) return;
         if (slot->batch) take_answers(s, slot);
         if (!slot->done) return;
         s->first_slot++;
     }
+}
+
+/* ---- long answers ---- */
+
+bool dkv_redis_has_long(const session *s) {
+    if (!s->n_pooled || !dkv_redis_has_due(s)) return false;
+    const dkv_redis_slot *slot = dkv_redis_slot_at(s, s->first_slot);
+    return slot->n && slot->batch && slot->batch->long_answers;
+}
+
+void dkv_redis_move_long(session *s) {
+    dkv_redis_slot *slot = dkv_redis_slot_at(s, s->first_slot);
+    dkv_redis_batch *batch = slot->batch;
+    dkv_redis_long *rest = batch->long_answers;
+    size_t before = s->out.len;
+    dkv_redis_check(s, dkv_resp_put_part(&s->out, &rest->left, slot->protocol, &rest->writer,
+                                         before + PORTION_BYTES));
+    s->redis->work_bytes += 4 * (s->out.len - before); /* encoding is slower than copying */
+    if (rest->writer.depth || s->is_broken) return;
+    slot->n--;
+    batch->n_unread--;
+    if (!rest->left.len) drop_long(s, batch);
+    dkv_redis_move_done(s);
+    s->has_news = true;
+}
+
+bool dkv_redis_holds_others_up(const session *s) {
+    for (const dkv_redis_batch *batch = s->batches; s->n_pooled && batch; batch = batch->next) {
+        if (batch->long_answers) return batch->long_answers->pooled->pool->n_waiting;
+    }
+    return false;
+}
+
+void dkv_redis_pass_answer(session *s, const dkv_reply *reply) {
+    dkv_slice answers = reply->answers;
+    if (!reply->pooled) {
+        dkv_redis_check(s, dkv_resp_put_answer(&s->out, &answers, s->protocol));
+        return;
+    }
+    dkv_redis_batch *batch = dkv_redis_batch_new(s, (dkv_slice){0});
+    dkv_redis_slot *slot = batch ? dkv_redis_slot_add(s, DKV_REDIS_ANSWERS) : NULL;
+    if (!slot) return;
+    slot->batch = batch;
+    slot->n = batch->n_unread = 1;
+    slot->done = true;
+    dkv_redis_check(s, dkv_redis_batch_keep(s, batch, reply));
+    dkv_redis_move_done(s);
 }
 
 /* ---- answers that are known already ---- */

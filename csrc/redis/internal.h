@@ -125,6 +125,13 @@ static inline bool dkv_redis_is(const dkv_redis_command *command, unsigned flags
 /* Writes that some later commands wait for, see order.c. */
 enum { DKV_REDIS_BY_COMMAND = 1, DKV_REDIS_BY_SCRIPT = 2 };
 
+/* The answers of a heavy request. They enter `out` bit by bit, as the client reads. */
+typedef struct dkv_redis_long {
+    dkv_pooled *pooled;
+    dkv_slice left; /* borrows from it */
+    dkv_resp_writer writer;
+} dkv_redis_long;
+
 /* Commands that travel as one request, and then their answers. One slot waits for the
  * reply. After EXEC, later slots may take some of the answers. */
 typedef struct dkv_redis_batch {
@@ -137,6 +144,8 @@ typedef struct dkv_redis_batch {
     dkv_watch watch;
     dkv_buf conditions;  /* the watches, for a transaction */
     bool is_transaction; /* with `may_stop`: only the next command is one */
+    bool is_heavy;       /* that transaction is; see requests.c, like the next one */
+    bool is_fixed;
     bool has_untried;    /* script */
     bool is_whole_multi; /* which is atomic unless the batch is divided */
     bool is_divided;     /* it got `may_stop` because it was too much work */
@@ -151,7 +160,8 @@ typedef struct dkv_redis_batch {
     bool may_grow;    /* meanwhile; that of a MULTI may not, because it must not stop */
     bool is_sent;     /* or deferred */
     bool is_stopped;  /* the rest must be sent again */
-    dkv_buf answers;  /* from `answers_at` on */
+    dkv_redis_long *long_answers; /* may be NULL; they come before the next ones */
+    dkv_buf answers;              /* from `answers_at` on */
     size_t answers_at;
     char *error;       /* the answer to all further commands; may be NULL */
     uint32_t n_unread; /* answers that no slot has taken; at 0 the batch ends */
@@ -233,6 +243,10 @@ static inline uint64_t dkv_redis_give_time_us(dkv_redis_session *s) {
 /* Whether a request may carry several commands that are atomic. */
 static inline bool dkv_redis_has_batches(dkv_redis_session *s) {
     return dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_COMMANDS);
+}
+
+static inline bool dkv_redis_has_heavy(dkv_redis_session *s) {
+    return s->redis->has_heavy && dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_HEAVY);
 }
 
 static inline bool dkv_redis_may(dkv_redis_session *s, unsigned rights, dkv_slice start,
@@ -322,6 +336,18 @@ dkv_redis_batch *dkv_redis_batch_new(dkv_redis_session *s, dkv_slice key);
 void dkv_redis_batch_count(dkv_redis_session *s, dkv_redis_batch *batch);
 
 void dkv_redis_batch_del(dkv_redis_session *s, dkv_redis_batch *batch);
+
+/* Adds the answers in a reply to those of the batch. NO_MEMORY. */
+int dkv_redis_batch_keep(dkv_redis_session *s, dkv_redis_batch *batch, const dkv_reply *reply);
+
+/* Whether the next answer is a long one, ... */
+bool dkv_redis_has_long(const dkv_redis_session *s);
+
+/* ... of which this moves some more to `out`. */
+void dkv_redis_move_long(dkv_redis_session *s);
+
+/* Answers a command with the one answer in a reply. No other answer is due. */
+void dkv_redis_pass_answer(dkv_redis_session *s, const dkv_reply *reply);
 
 /* Begins an answer that is known already. Call it once for each command, before the functions
  * below. */

@@ -51,7 +51,7 @@ bool dkv_redis_enqueue(session *s, const dkv_redis_command *command) {
     }
     /* In a batch, it would fail only after the commands before it have run. */
     size_t own_len = len - s->queue.commands.len + 4 + command->source.len;
-    if (own_len > DKV_COMMANDS_BYTES_MAX && command->row &&
+    if (own_len > DKV_COMMANDS_BYTES_MAX && command->row && !dkv_redis_has_heavy(s) &&
         !dkv_redis_is(command, DKV_REDIS_TAKES_ANY_NUMBER)) {
         return dkv_redis_fail(s, "ERR the command has more than 2 MiB: send fewer items at once");
     }

@@ -37,6 +37,7 @@ typedef struct dkv_redis_pop {
     dkv_args args;
     unsigned n_unanswered; /* requests */
     bool is_taking;
+    bool takes_much;    /* so its next request for items is heavy (model/weight.h) */
     bool guesses;       /* READS: by rule 6 or 7, the lengths are yet to be read */
     bool has_had_error; /* rule 7: from taking, and the pop has not waited since */
     bool has_refusals;  /* rule 7: places with `asks_why` are yet to be read */
@@ -114,6 +115,10 @@ static void submit(session *s, size_t i, dkv_op op, dkv_args args) {
                            .database = s->database,
                            .key = key_of(s->pop, i),
                            .commands = dkv_buf_slice(&list)};
+    if (s->pop->is_taking && s->pop->takes_much) {
+        request.op = DKV_OP_TRANSACTION;
+        request.weight = DKV_WEIGHT_HEAVY;
+    }
     s->pop->n_unanswered++;
     if (!s->is_broken) dkv_redis_submit(s, DKV_REDIS_POPS | i, &request);
     dkv_buf_free(&list);
@@ -301,7 +306,10 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     s->pop->is_taking = false;
     s->redis->pops.n_taking -= writes;
     if (DKV_PLANTED(POP_AGAIN) && reply->outcome == DKV_OUTCOME_UNKNOWN) return;
-    if (awaits_room(s, reply)) {
+    s->pop->takes_much = dkv_reply_needs_heavy(reply);
+    if (s->pop->takes_much) {
+        s->n_writes -= writes;
+    } else if (awaits_room(s, reply)) {
         s->n_writes -= writes;
         if (s->sleeper->is_time_up) answer_nil(s);
     } else if (reply->err) {
@@ -315,7 +323,7 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
         s->redis->pops.n_taken += is_taken;
         if (is_taken && s->pop->phase == READS && at == s->pop->places)
             s->filled_sum = first_sum(s);
-        dkv_redis_check(s, dkv_resp_put_answer(&s->out, &answers, s->protocol));
+        dkv_redis_pass_answer(s, reply);
         s->pop->phase = ANSWERED;
     } else if (has_streams(s->pop->row)) {
         s->n_writes -= writes;

@@ -171,7 +171,8 @@ typedef struct dkv_redis_interpreter {
     void (*name)(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 1]);
 } dkv_redis_interpreter;
 
-/* What the sessions of one node share. The owner sets the first six fields and zeroes the rest. */
+/* What the sessions of one node share. The owner sets the first seven fields and zeroes the rest.
+ */
 typedef struct dkv_redis {
     const dkv_redis_port *port;
     const dkv_redis_interpreter *interpreter; /* NULL: scripts fail */
@@ -179,6 +180,7 @@ typedef struct dkv_redis {
     dkv_rand rand;                            /* for scripts without a key */
     bool prefers_batches; /* a MULTI for several keys is atomic only after WATCH */
     bool is_standalone;   /* the cluster looks like one server without cluster support */
+    bool has_heavy;       /* requests may be light or heavy (model/weight.h) */
     size_t work_bytes;    /* sessions add to it; the owner may reset it */
 
     dkv_redis_session *sessions; /* that have not ended, the newest first */
@@ -275,6 +277,7 @@ struct dkv_redis_session {
 
     struct dkv_redis_batch *batches; /* all of them */
     size_t batch_bytes;              /* their memory, and that of `exec` */
+    unsigned n_pooled;               /* batches with a long answer that is not in `out` yet */
     unsigned n_stopped;              /* batches of which the node has run only a part */
     unsigned n_holding;              /* batches for whose reply all later commands wait */
     unsigned n_deferred;             /* batches that wait for earlier writes, see order.c */
@@ -324,7 +327,10 @@ static inline bool dkv_redis_is_skipping(const dkv_redis_session *s) {
     return s->rest.args || s->rest.bytes;
 }
 
-/* The bytes that the session has allocated. */
+/* Whether requests wait for the memory of a long answer that the client has not taken. */
+bool dkv_redis_holds_others_up(const dkv_redis_session *s);
+
+/* The bytes that the session has allocated, without those in the pool. */
 size_t dkv_redis_memory(const dkv_redis_session *s);
 
 /* The client has gone: frees the large buffers. The session still takes replies and pages, but must

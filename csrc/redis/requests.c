@@ -2,7 +2,12 @@
  * All other commands travel in batches, and only csrc/value knows what they mean.
  *
  * A batch is for one key, or is a transaction. One for a key becomes a transaction if the node
- * finds that a script in it touches another key. */
+ * finds that a script in it touches another key.
+ *
+ * All requests are light (model/weight.h). A batch that is too large for that becomes a heavy
+ * transaction. Fixed limits allow one thing that a heavy request cannot do: to replace a value that
+ * is too long to stage. So if that fails for its size, too, the batch gets a last try with those.
+ */
 #include <assert.h>
 #include <stdlib.h>
 
@@ -22,7 +27,7 @@ static bool is_like_get(const dkv_request *request) {
     return is_like;
 }
 
-bool dkv_redis_submit(session *s, uint64_t id, dkv_request *request) {
+static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     /* What a client reads after WATCH must not be older than the state that EXEC compares. */
     bool is_watching = s->watch.n;
     if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
@@ -34,6 +39,11 @@ bool dkv_redis_submit(session *s, uint64_t id, dkv_request *request) {
     assert(request->op == DKV_OP_GET && !s->many);
     s->in_flight--;
     return false;
+}
+
+bool dkv_redis_submit(session *s, uint64_t id, dkv_request *request) {
+    if (s->redis->has_heavy && !request->weight) request->weight = DKV_WEIGHT_LIGHT;
+    return submit_as_it_is(s, id, request);
 }
 
 bool dkv_redis_must_wait(const session *s, dkv_slice key, unsigned rights) {
@@ -151,6 +161,7 @@ static dkv_request request_of(const dkv_redis_batch *batch) {
         return request;
     }
     request.op = DKV_OP_TRANSACTION;
+    request.weight = batch->is_heavy ? DKV_WEIGHT_HEAVY : DKV_WEIGHT_FIXED;
     request.conditions = dkv_buf_slice(&batch->conditions);
     if (batch->may_stop) {
         dkv_slice later = request.commands;
@@ -182,7 +193,15 @@ static void submit_batch(session *s, uint64_t id) {
     s->values_due += slot->has_value;
     s->n_writes += slot->writes;
     batch->n_unread++; /* so that a reply that comes at once does not free what `request` borrows */
-    dkv_redis_submit(s, id, &request);
+    bool is_long = request.commands.len + request.conditions.len > DKV_COMMANDS_BYTES_MAX;
+    if (batch->is_fixed) {
+        submit_as_it_is(s, id, &request);
+    } else if (is_long && !batch->is_heavy && dkv_redis_has_heavy(s)) {
+        dkv_reply reply = dkv_too_large_reply(request.op);
+        dkv_redis_slot_reply(s, id, &reply);
+    } else {
+        dkv_redis_submit(s, id, &request);
+    }
     if (--batch->n_unread == 0 && s->first_slot > id) dkv_redis_batch_del(s, batch);
 }
 
@@ -281,6 +300,19 @@ static bool becomes_transaction(session *s, dkv_redis_slot *slot, const dkv_repl
     return true;
 }
 
+/* The same with the next weight, if the batch is too large for this one. */
+static bool changes_weight(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
+    dkv_redis_batch *batch = slot->batch;
+    if (!batch || !batch->n_unrun || reply->outcome == DKV_OUTCOME_UNKNOWN) return false;
+    if (batch->is_heavy ? !reply->is_too_large : !dkv_reply_needs_heavy(reply)) return false;
+    batch->is_fixed = batch->is_heavy;
+    batch->is_heavy = !batch->is_heavy;
+    batch->is_transaction = true;
+    s->n_writes -= slot->writes;
+    stop(s, slot);
+    return true;
+}
+
 /* The same if a script needs a listing. A transaction leaves only from the first slot. */
 static bool awaits_listing(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     if (slot->kind != DKV_REDIS_ANSWERS || !slot->batch->is_transaction ||
@@ -342,7 +374,7 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
         dkv_slice left = unrun_of(batch);
         for (int i = 0; i < n; i++) dkv_commands_skip(&left);
         batch->commands_at = batch->commands.len - left.len;
-        batch->is_transaction = false;
+        batch->is_transaction = batch->is_heavy = batch->is_fixed = false;
         stop(s, slot);
     }
     batch->n_unrun -= (uint32_t)n;
@@ -351,9 +383,7 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
         !reply->missing.n && dkv_has(s->redis->port->now(s).feature_level, DKV_FEATURE_OWN_WRITES);
     unsigned copies = slot->writes && !has_all ? reply->holding.n : 0;
     if (copies && (!s->fewest_copies || copies < s->fewest_copies)) s->fewest_copies = copies;
-    int err = dkv_buf_append(&batch->answers, reply->answers);
-    dkv_redis_batch_count(s, batch);
-    return err;
+    return dkv_redis_batch_keep(s, batch, reply);
 }
 
 static int put_head(session *s, dkv_redis_slot *slot, const dkv_reply *reply, dkv_buf *to) {
@@ -430,8 +460,8 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
         stop(s, slot);
         return;
     }
-    if (becomes_transaction(s, slot, reply) || awaits_listing(s, slot, reply) ||
-        divides(s, slot, reply))
+    if (becomes_transaction(s, slot, reply) || changes_weight(s, slot, reply) ||
+        awaits_listing(s, slot, reply) || divides(s, slot, reply))
         return;
     slot->done = true;
     dkv_redis_check(s, put_reply(s, slot, reply, is_next ? &s->out : &slot->bytes));

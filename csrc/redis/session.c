@@ -3,6 +3,7 @@
  * A session does the first of these things that applies. Each holds up those below it:
  *
  *   state               what is true in it                    what it does
+ *   has_long            the next answer is a long one         moves a part of it to `out`
  *   n_deferred > 0      a batch waits for earlier writes      sends it then; holds up nothing
  *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
  *   pop                 no slot is due; all replies are its   takes an item, or sleeps
@@ -326,7 +327,13 @@ static bool read_next(session *s, dkv_slice *in) {
 /* Returns false if the session must wait, see `waits`. */
 static bool step(session *s, dkv_slice *in) {
     s->waits = DKV_REDIS_AWAITS_ANSWER;
+    if (dkv_redis_has_long(s)) {
+        if (!dkv_redis_may_go_on(s)) return false;
+        dkv_redis_move_long(s);
+        return true;
+    }
     if (!dkv_redis_resend(s)) return false;
+    if (dkv_redis_has_long(s)) return true;
     if (s->subscriber.inbox.len) dkv_redis_empty_inbox(s);
     if (s->pop) return dkv_redis_pop_continue(s);
     if (s->many) return dkv_redis_many_continue(s);

@@ -13,7 +13,7 @@ typedef struct survey {
     uint8_t database;    /* that the commands so far have selected */
     dkv_named_key first; /* its key is empty if there is none */
     dkv_map others;      /* the checksums of all other keys */
-    size_t keys_max;
+    size_t keys_max, bytes_max;
     size_t bytes;           /* of the request */
     size_t n_sent;          /* commands with keys, and scripts */
     bool needs_transaction; /* even for one key */
@@ -76,7 +76,8 @@ static void look(survey *found, dkv_redis_exec *exec) {
         dkv_redis_command command = dkv_redis_find(s, args);
         note_command(found, &command);
         if (dkv_redis_is_sent(&command)) found->bytes += before - left.len + command.source.len;
-        found->is_divided |= found->bytes > DKV_COMMANDS_BYTES_MAX;
+        if (found->bytes > DKV_COMMANDS_BYTES_MAX) found->must_wait = true;
+        found->is_divided |= found->bytes > found->bytes_max;
         s->redis->work_bytes += DKV_REDIS_COMMAND_BYTES / 8;
     }
 }
@@ -84,6 +85,7 @@ static void look(survey *found, dkv_redis_exec *exec) {
 dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
     survey found = {.s = s, .database = s->database};
     found.keys_max = dkv_transaction_keys_max(dkv_redis_now_of(s).feature_level);
+    found.bytes_max = dkv_redis_has_heavy(s) ? 2 * DKV_RESP_COMMAND_MAX : DKV_COMMANDS_BYTES_MAX;
     look(&found, s->exec);
     bool has_several = found.others.len || found.needs_transaction, is_watched = s->exec->watch.n;
     dkv_map_free(&found.others);

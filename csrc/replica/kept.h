@@ -38,6 +38,20 @@ static inline uint32_t dkv_kept_ms_until(const dkv_moment *at, int64_t until_ns)
     return until_ns > at->now_ns ? (uint32_t)((until_ns - at->now_ns) / DKV_NS_PER_MS) : 0;
 }
 
+/* The deadline of a request with `waits_long`. */
+static inline int64_t dkv_kept_long_deadline_ns(const dkv_kept_request *kept) {
+    return kept->to.begun_ns + dkv_ns_of_ms(DKV_HEAVY_MS);
+}
+
+/* Prepares the request for another try, which begins now. */
+static inline void dkv_kept_renew(dkv_kept_request *kept, const dkv_moment *at, uint32_t left_ms) {
+    dkv_request *next = &kept->asked;
+    next->timeout_ms = next->wait_ms = left_ms;
+    if (kept->gives_tickets) next->ticket = (dkv_version){0};
+    if (next->ttl_ms) next->expires_ms = 0;
+    if (dkv_op_writes(next->op)) next->begin_by_ms = at->wall_ms + DKV_BEGIN_MS;
+}
+
 /* Answers the request. Does not end it. */
 static inline void dkv_kept_reply(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_kept_request *kept, const dkv_reply *reply) {

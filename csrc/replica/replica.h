@@ -37,6 +37,7 @@ typedef struct dkv_replica_options {
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal/heal.h */
     uint64_t repair_bytes_per_s; /* 0: see speed.h */
+    uint64_t heavy_bytes;        /* of the pool (model/pool.h); 0: the default */
     bool scatters_updates;       /* see dkv_node_options, like the rest */
     bool is_crowded;
     bool is_cramped;
@@ -71,6 +72,9 @@ typedef struct dkv_replica_counts {
     uint64_t transactions, conflicts; /* of clients: applied, and answered with CONDITION */
     uint64_t aborted_attempts, resolved_attempts;
     uint64_t lock_waits; /* how often a request has found a key locked */
+    /* See model/weight.h: */
+    uint32_t heavy, held; /* heavy requests, and those that wait for one */
+    uint64_t heavy_begun;
     /* Requests in doubt that were found to be applied, or were repeated (coordinator/doubt.h): */
     uint64_t traced, repeated;
 } dkv_replica_counts;

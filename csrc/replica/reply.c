@@ -101,7 +101,7 @@ void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, 
     } else if (to.link) {
         send_to_peer(replica, at, to, reply);
     } else {
-        count_reply(replica, op, reply->err);
+        if (reply->reason != DKV_REASON_TOO_LARGE) count_reply(replica, op, reply->err);
         answer_client(replica, at, to.id, reply);
     }
 }

@@ -45,6 +45,7 @@ struct dkv_replica {
     dkv_timers timers; /* of tasks */
     uint64_t last_id;  /* of a task or another message */
     size_t kept_bytes; /* values that reads and updates keep, see dkv_replica_keep */
+    dkv_pool *pool;    /* of heavy requests */
     dkv_clock clock;
     dkv_lender lender;
     dkv_hlc forgotten; /* the store has forgotten which versions up to this time it has replaced;
@@ -94,6 +95,12 @@ void dkv_replica_give_up(dkv_replica *replica);
  * NO_MEMORY. Before `buf` is freed, call dkv_replica_drop. */
 int dkv_replica_keep(dkv_replica *replica, dkv_buf *buf, dkv_slice value);
 void dkv_replica_drop(dkv_replica *replica, dkv_buf *buf);
+
+/* The weight by which this node limits the commands of a request. */
+static inline uint8_t dkv_replica_weight(const dkv_replica *replica, const dkv_request *asked) {
+    bool is_tiny = asked->weight == DKV_WEIGHT_LIGHT && replica->options.is_cramped;
+    return is_tiny ? DKV_WEIGHT_TINY : asked->weight;
+}
 
 /* A message has about so many bytes of pages at most. */
 static inline size_t dkv_replica_page_batch_bytes(const dkv_replica *replica) {

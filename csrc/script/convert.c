@@ -2,8 +2,6 @@
 
 #include <stdio.h>
 
-#include "value/shrink.h"
-
 #define SLOTS 8 /* of Lua's stack, for one level of an answer */
 
 /* ---- from answers ---- */
@@ -114,13 +112,15 @@ bool dkv_lua_push_field(lua_State *lua, const char *field, int type) {
 static void check(reply *r) {
     dkv_machine_charge(r->machine, 4);
     if (r->answers->lacks_memory) dkv_machine_stop_without_memory(r->machine);
-    if (r->answers->encoded.len - r->start > dkv_shrunk(DKV_ANSWER_MAX)) {
-        dkv_machine_stop_at_limit(r->machine, DKV_ANSWER_MAX, "bytes for its answer");
+    size_t most = r->machine->limits->answer_bytes;
+    if (r->answers->encoded.len - r->start > most) {
+        dkv_machine_stop_too_large(r->machine, most, "bytes for its answer");
     }
 }
 
 static void add(reply *r, dkv_answer answer) {
     dkv_answers_add(r->answers, answer);
+    dkv_budget_spend(r->machine->budget, answer.bytes.len / DKV_BYTES_PER_NEW_WORK);
     check(r);
 }
 

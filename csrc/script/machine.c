@@ -6,7 +6,6 @@
 #include <sys/mman.h>
 
 #include "base/text.h"
-#include "value/shrink.h"
 
 /* The address sanitizer learns where the objects in the arena end. */
 #ifdef __has_feature
@@ -25,7 +24,7 @@
 #define CALL_STEPS 4u         /* so loops in C that call functions are counted, too */
 #define KEPT_BYTES (4u << 20) /* of the arena, between runs; a quarter of it for each buffer */
 #define GUARD_BYTES 65536u    /* after the arena; a multiple of every size of pages */
-#define MAPPED_BYTES (DKV_SCRIPT_MEMORY_MAX + GUARD_BYTES)
+#define LARGE_BYTES 65536u    /* before it allocates so many, a run asks its budget */
 
 /* ---- limits ---- */
 
@@ -42,6 +41,11 @@ void dkv_machine_stop_at_limit(dkv_machine *machine, uint64_t limit, const char 
     machine->run.is_at_limit = true;
     dkv_machine_stop(machine, "ERR the script exceeds the limit of %s %s, so it changes nothing",
                      dkv_count_text(limit, count), unit);
+}
+
+void dkv_machine_stop_too_large(dkv_machine *machine, uint64_t limit, const char *unit) {
+    machine->run.is_too_large = true;
+    dkv_machine_stop_at_limit(machine, limit, unit);
 }
 
 #define CODE_MAX 16 /* bytes of the first word of an error */
@@ -66,24 +70,46 @@ void dkv_machine_stop_without_memory(dkv_machine *machine) {
 }
 
 void dkv_machine_refill(dkv_machine *machine) {
-    machine->steps = machine->used_us = 0;
+    machine->steps = machine->used_us = machine->spent_work = 0;
     machine->next_check = CHECK_STEPS;
     machine->is_timed = false;
 }
 
+/* `more`: bytes that the run is about to allocate. */
+static void spend(dkv_machine *machine, size_t more) {
+    dkv_budget *budget = machine->budget;
+    size_t bytes = machine->used + machine->texts.cap + more;
+    uint64_t counted = machine->steps * DKV_WORK_PER_STEP + bytes / DKV_BYTES_PER_NEW_WORK;
+    uint64_t timed = machine->used_us * 1000 / 2, work = counted > timed ? counted : timed;
+    uint64_t due = work > machine->spent_work ? work - machine->spent_work : 0;
+    machine->spent_work += due;
+    budget->script_bytes = bytes;
+    if (dkv_budget_spend(budget, due)) return;
+    machine->run.is_at_limit = true;
+    dkv_machine_stop(machine, "ERR %s", budget->why);
+}
+
+/* The clock is that of a thread, and a run may have paused since the last look. */
+static void look_at_clock(dkv_machine *machine) {
+    uint64_t now_us = machine->clock(), pauses = machine->budget ? machine->budget->n_pauses : 0;
+    if (!machine->is_timed || pauses != machine->timed_pauses)
+        machine->start_us = now_us - machine->used_us;
+    machine->is_timed = true;
+    machine->timed_pauses = pauses;
+    machine->used_us = now_us - machine->start_us;
+}
+
 void dkv_machine_check(dkv_machine *machine) {
-    if (machine->steps > dkv_shrunk(DKV_SCRIPT_STEPS_MAX)) {
-        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_STEPS_MAX, "steps");
+    const dkv_limits *limits = machine->limits;
+    if (machine->steps > limits->script_steps) {
+        dkv_machine_stop_too_large(machine, limits->script_steps, "steps");
     }
     machine->next_check = machine->steps + CHECK_STEPS;
-    if (!machine->clock) return;
-    uint64_t now_us = machine->clock();
-    if (!machine->is_timed) machine->start_us = now_us;
-    machine->is_timed = true;
-    machine->used_us = now_us - machine->start_us;
-    if (machine->used_us > DKV_SCRIPT_CPU_MAX_US) {
-        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_CPU_MAX_US / 1000, "ms of CPU time");
+    if (machine->clock) look_at_clock(machine);
+    if (machine->used_us > limits->script_cpu_us) {
+        dkv_machine_stop_too_large(machine, limits->script_cpu_us / 1000, "ms of CPU time");
     }
+    if (machine->budget) spend(machine, 0);
 }
 
 static void count(lua_State *lua, lua_Debug *event) {
@@ -100,13 +126,13 @@ static uint8_t *reserve(size_t bytes) {
 
 /* Lua hashes tables and functions by the lower 32 bits of their addresses. If the arena begins at a
  * multiple of 4 GiB, `pairs` has the same order in every process. */
-static uint8_t *reserve_arena(void) {
+static uint8_t *reserve_arena(size_t bytes) {
     const size_t alignment = (size_t)UINT32_MAX + 1;
-    uint8_t *wide = alignment ? reserve(alignment + MAPPED_BYTES) : NULL;
-    if (!wide) return reserve(MAPPED_BYTES);
+    uint8_t *wide = alignment ? reserve(alignment + bytes) : NULL;
+    if (!wide) return reserve(bytes);
     size_t before = -(uintptr_t)wide & (alignment - 1);
     if (before) munmap(wide, before);
-    munmap(wide + before + MAPPED_BYTES, alignment - before);
+    munmap(wide + before + bytes, alignment - before);
     return wide + before;
 }
 
@@ -119,27 +145,33 @@ static size_t room_for(size_t len) {
 
 static void stop_at_memory_limit(dkv_machine *machine) {
     char count[DKV_COUNT_TEXT];
-    machine->run.is_at_limit = true;
+    machine->run.is_at_limit = machine->run.is_too_large = true;
     dkv_machine_stop(machine,
                      "ERR the script exceeds the limit of %s bytes of memory, so it changes "
                      "nothing; garbage counts too, so build long strings with table.concat",
-                     dkv_count_text(DKV_SCRIPT_MEMORY_MAX, count));
+                     dkv_count_text(machine->arena_bytes, count));
+}
+
+static void check_block(dkv_machine *machine, size_t used, size_t more) {
+    size_t most = machine->limits->block_bytes;
+    if (more > most - used)
+        dkv_machine_stop_too_large(machine, most, "bytes for a string or table");
+    if (machine->budget && more >= LARGE_BYTES) spend(machine, more);
 }
 
 static void *allocate(void *owner, void *old, size_t old_len, size_t len) {
     dkv_machine *machine = owner;
     if (len == 0) return NULL;
-    if (len > DKV_SCRIPT_BLOCK_MAX) {
-        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_BLOCK_MAX, "bytes for a string or table");
-    }
+    check_block(machine, 0, len);
     size_t room = room_for(len);
     uint8_t *block = old;
     if (!old || room > room_for(old_len)) {
-        if (room > DKV_SCRIPT_MEMORY_MAX - machine->used) {
+        if (room > machine->arena_bytes - machine->used) {
             stop_at_memory_limit(machine);
         }
         block = machine->arena + machine->used;
         machine->used += room;
+        if (GAP && machine->used > machine->most_used) machine->most_used = machine->used;
     }
     ASAN_POISON_MEMORY_REGION(block, room);
     ASAN_UNPOISON_MEMORY_REGION(block, len);
@@ -147,12 +179,18 @@ static void *allocate(void *owner, void *old, size_t old_len, size_t len) {
     return block;
 }
 
-dkv_machine *dkv_machine_new(void) {
+dkv_machine *dkv_machine_new(const dkv_limits *limits, dkv_budget *budget) {
     dkv_machine *machine = calloc(1, sizeof *machine);
     if (!machine) return NULL;
-    machine->arena = reserve_arena();
+    machine->limits = limits;
+    machine->budget = budget;
+    machine->arena_bytes = limits->script_bytes;
+    /* The budget ends the run earlier, with a better error. */
+    if (budget && budget->max_bytes < machine->arena_bytes / 2)
+        machine->arena_bytes = (size_t)(budget->max_bytes / GUARD_BYTES + 256) * GUARD_BYTES;
+    machine->arena = reserve_arena(machine->arena_bytes + GUARD_BYTES);
     if (machine->arena &&
-        mprotect(machine->arena, DKV_SCRIPT_MEMORY_MAX, PROT_READ | PROT_WRITE) == 0) {
+        mprotect(machine->arena, machine->arena_bytes, PROT_READ | PROT_WRITE) == 0) {
         return machine;
     }
     dkv_machine_free(machine);
@@ -161,8 +199,8 @@ dkv_machine *dkv_machine_new(void) {
 
 void dkv_machine_free(dkv_machine *machine) {
     if (machine->arena) {
-        ASAN_UNPOISON_MEMORY_REGION(machine->arena, DKV_SCRIPT_MEMORY_MAX);
-        munmap(machine->arena, MAPPED_BYTES);
+        ASAN_UNPOISON_MEMORY_REGION(machine->arena, machine->most_used);
+        munmap(machine->arena, machine->arena_bytes + GUARD_BYTES);
     }
     dkv_buf_free(&machine->drafts);
     dkv_buf_free(&machine->texts);
@@ -203,7 +241,7 @@ static void trim(dkv_buf *buf) {
 
 void dkv_machine_trim(dkv_machine *machine) {
     if (machine->used > KEPT_BYTES) {
-        madvise(machine->arena + KEPT_BYTES, DKV_SCRIPT_MEMORY_MAX - KEPT_BYTES, MADV_DONTNEED);
+        madvise(machine->arena + KEPT_BYTES, machine->arena_bytes - KEPT_BYTES, MADV_DONTNEED);
     }
     trim(&machine->texts);
     trim(&machine->args);
@@ -237,9 +275,7 @@ dkv_text dkv_text_begin(lua_State *lua) {
 
 uint8_t *dkv_text_extend(dkv_text *text, size_t len) {
     dkv_machine *machine = text->machine;
-    if (len > DKV_SCRIPT_BLOCK_MAX - text->end) {
-        dkv_machine_stop_at_limit(machine, DKV_SCRIPT_BLOCK_MAX, "bytes for a string or table");
-    }
+    check_block(machine, text->end, len);
     dkv_machine_charge(machine, 1 + len / DKV_BYTES_PER_STEP);
     machine->texts.len = text->end;
     if (dkv_buf_reserve(&machine->texts, len + 1)) dkv_machine_stop_without_memory(machine);

@@ -39,19 +39,27 @@ typedef struct dkv_run {
     bool needs_listing;
     bool lacks_command; /* Redis allows its latest command in scripts, but dkv does not */
     bool is_at_limit;   /* the machine has stopped for that reason */
+    bool is_too_large;  /* see dkv_answers */
 } dkv_run;
 
 typedef struct dkv_machine {
     lua_State *lua;
     uint8_t *arena;
-    size_t used; /* bytes of the arena */
+    size_t arena_bytes;
+    size_t used;      /* bytes of the arena */
+    size_t most_used; /* ever; only for the address sanitizer */
+
+    const dkv_limits *limits; /* their `script_bytes` fit into the arena */
+    dkv_budget *budget;       /* NULL: the run never pauses */
+    uint64_t spent_work;      /* that the budget knows of */
 
     uint64_t steps;
     uint64_t next_check; /* in steps */
     dkv_script_clock *clock;
     bool is_timed;
-    uint64_t start_us; /* if is_timed */
-    uint64_t used_us;  /* until the last check */
+    uint64_t start_us;     /* if is_timed: the clock, less `used_us` */
+    uint64_t timed_pauses; /* of the budget, at the last check */
+    uint64_t used_us;      /* until the last check */
     jmp_buf stop;
     char why[400]; /* the error after a jump to `stop` */
 
@@ -66,8 +74,8 @@ typedef struct dkv_machine {
     size_t programs_bytes;
 } dkv_machine;
 
-/* A machine without a state of Lua, or NULL if there is no memory. */
-dkv_machine *dkv_machine_new(void);
+/* A machine without a state of Lua, or NULL if there is no memory. `budget` may be NULL. */
+dkv_machine *dkv_machine_new(const dkv_limits *limits, dkv_budget *budget);
 
 /* The caller has emptied `programs`. */
 void dkv_machine_free(dkv_machine *machine);
@@ -90,11 +98,14 @@ _Noreturn void dkv_machine_stop(dkv_machine *machine, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 _Noreturn void dkv_machine_stop_at_limit(dkv_machine *machine, uint64_t limit, const char *unit);
 
+/* The same for one of dkv_limits. */
+_Noreturn void dkv_machine_stop_too_large(dkv_machine *machine, uint64_t limit, const char *unit);
+
 /* The same for an error of a command that Redis would have run. */
 _Noreturn void dkv_machine_stop_for(dkv_machine *machine, dkv_slice error);
 _Noreturn void dkv_machine_stop_without_memory(dkv_machine *machine);
 
-/* Stops the run if its steps or its time are used up. */
+/* Stops the run if its steps or its time are used up. It may pause here. */
 void dkv_machine_check(dkv_machine *machine);
 
 static inline void dkv_machine_charge(dkv_machine *machine, uint64_t steps) {

@@ -10,6 +10,8 @@
 #include "value/pages.h"
 
 #define COMMAND_STEPS 10u /* besides the work that the command counts */
+#define PUBLISHED_MAX (2u << 20)
+#define KEPT_ANSWER_BYTES (4u << 20)
 
 #define WRONG_COUNT "ERR Wrong number of args calling Redis command from script"
 #define READ_ONLY "ERR Write commands are not allowed from read-only scripts."
@@ -123,8 +125,8 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     if (dkv_publications_add(context->publications, &publication)) {
         dkv_machine_stop_without_memory(machine);
     }
-    if (context->publications->len > DKV_ANSWER_MAX) {
-        dkv_machine_stop_at_limit(machine, DKV_ANSWER_MAX, "bytes for what it publishes");
+    if (context->publications->len > PUBLISHED_MAX) {
+        dkv_machine_stop_at_limit(machine, PUBLISHED_MAX, "bytes for what it publishes");
     }
     dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_INTEGER});
     return NULL;
@@ -221,11 +223,12 @@ static const char *run_command(dkv_machine *machine, dkv_args args) {
     if (dkv_pages_is_stuck(run->context->pages)) dkv_machine_stop(machine, "ERR a page is lacking");
     if (machine->answers.is_at_limit) {
         dkv_slice answer = dkv_buf_slice(&machine->answers.encoded);
+        run->is_too_large = machine->answers.is_too_large;
         dkv_machine_stop_for(machine, dkv_answers_next(&answer).bytes);
     }
-    if (dkv_keyspace_is_full(keyspace))
-        dkv_machine_stop_at_limit(machine, DKV_KEYSPACE_MEMORY_MAX,
-                                  "bytes for the values that it changes");
+    if (dkv_keyspace_is_full(keyspace, machine->limits))
+        dkv_machine_stop_too_large(machine, machine->limits->changed_bytes,
+                                   "bytes for the values that it changes");
     dkv_machine_charge(machine, keyspace->work / DKV_WORK_PER_STEP);
     return NULL;
 }
@@ -235,7 +238,8 @@ static bool push_result(lua_State *lua) {
     dkv_machine *machine = dkv_machine_of(lua);
     dkv_machine_charge(machine, COMMAND_STEPS);
     machine->answers.encoded.len = 0;
-    machine->answers.is_at_limit = machine->run.lacks_command = false;
+    machine->answers.is_at_limit = machine->answers.is_too_large = false;
+    machine->run.lacks_command = false;
     dkv_args args;
     const char *error = read_args(lua, machine, &args);
     if (!error) error = run_command(machine, args);
@@ -244,7 +248,9 @@ static bool push_result(lua_State *lua) {
     dkv_slice list = dkv_buf_slice(&machine->answers.encoded);
     lua_settop(lua, 0);
     dkv_lua_push_answer(lua, &list);
-    return machine->answers.encoded.data[0] == DKV_ANSWER_ERROR;
+    bool is_error = machine->answers.encoded.data[0] == DKV_ANSWER_ERROR;
+    if (machine->answers.encoded.cap > KEPT_ANSWER_BYTES) dkv_buf_free(&machine->answers.encoded);
+    return is_error;
 }
 
 static int call(lua_State *lua) {

@@ -11,7 +11,8 @@
 #include "value/pages.h"
 
 /* The machine that waits for the next script. A thread that finds none makes another one. As a run
- * does not depend on earlier ones, all nodes of a process can share it. */
+ * does not depend on earlier ones, all nodes of a process can share it. A heavy run
+ * has a machine of its own. */
 static _Atomic(dkv_machine *) idle;
 static _Atomic(dkv_script_clock *) cpu_clock;
 
@@ -30,10 +31,12 @@ static void fail_memory(dkv_answers *answers) {
 }
 
 /* NULL after an error. */
-static dkv_machine *take_machine(dkv_answers *answers) {
-    dkv_machine *machine = atomic_exchange(&idle, NULL);
-    if (!machine) machine = dkv_machine_new();
+static dkv_machine *take_machine(const dkv_context *context, dkv_answers *answers) {
+    dkv_machine *machine = context->budget ? NULL : atomic_exchange(&idle, NULL);
+    if (!machine) machine = dkv_machine_new(dkv_limits_of(context), context->budget);
     if (machine) {
+        machine->limits = dkv_limits_of(context);
+        if (context->budget) context->budget->call_answer = &machine->answers.encoded;
         machine->clock = cpu_clock;
     } else {
         fail_memory(answers);
@@ -42,9 +45,14 @@ static dkv_machine *take_machine(dkv_answers *answers) {
 }
 
 static void return_machine(dkv_machine *machine) {
-    dkv_machine_trim(machine);
     dkv_machine *none = NULL;
-    if (atomic_compare_exchange_strong(&idle, &none, machine)) return;
+    if (machine->budget) {
+        machine->budget->script_bytes = 0;
+        machine->budget->call_answer = NULL;
+    } else {
+        dkv_machine_trim(machine);
+        if (atomic_compare_exchange_strong(&idle, &none, machine)) return;
+    }
     dkv_programs_forget(machine);
     dkv_machine_free(machine);
 }
@@ -139,17 +147,6 @@ static bool read_key_count(dkv_args args, size_t *n_keys, dkv_answers *answers) 
     return true;
 }
 
-/* Takes `result`, whose bytes are its own ones or still those of `value`. */
-static void adopt(dkv_value *value, dkv_value *result) {
-    if (result->own.data && result->bytes.data == result->own.data) {
-        dkv_buf_free(&value->own);
-    } else {
-        dkv_buf_free(&result->own);
-        result->own = value->own;
-    }
-    *value = *result;
-}
-
 /* What the run has cost. Its time counts only if its steps were far slower than usual. */
 static uint64_t work_of(const dkv_machine *machine) {
     uint64_t counted = machine->steps * DKV_WORK_PER_STEP + machine->used / 8;
@@ -169,8 +166,11 @@ static bool make_drafts(dkv_machine *machine, const dkv_keyspace *real, dkv_keys
         copies[i] = real->copies[i];
         copies[i].value = &values[i];
     }
-    *drafts = (dkv_keyspace){
-        .copies = copies, .n = real->n, .index = real->index, .strays = real->strays};
+    *drafts = (dkv_keyspace){.copies = copies,
+                             .n = real->n,
+                             .index = real->index,
+                             .strays = real->strays,
+                             .budget = real->budget};
     return true;
 }
 
@@ -192,7 +192,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
         args.n -= dkv_is_marked(args.at[args.n - 1], DKV_LISTINGS, &machine->run.listings);
     bool has_ended = try_to_execute(machine, args, n_keys, answers);
     for (size_t i = 0; i < real->n; i++) {
-        if (has_ended) adopt(real->copies[i].value, drafts.copies[i].value);
+        if (has_ended) dkv_value_adopt(real->copies[i].value, drafts.copies[i].value);
         if (!has_ended) dkv_value_free(drafts.copies[i].value);
     }
     if (!has_ended) answers->encoded.len = answer_at;
@@ -202,6 +202,7 @@ static void run_on(dkv_machine *machine, const dkv_context *context, dkv_args ar
     } else if (!has_ended) {
         fail(answers, machine->why);
         answers->is_at_limit = machine->run.is_at_limit;
+        answers->is_too_large = machine->run.is_too_large && dkv_is_light(context);
     }
     if (has_ended || real->strays) real->grown_bytes += drafts.grown_bytes;
     real->work += work_of(machine) + real->n * DKV_WORK_PER_STEP;
@@ -229,8 +230,11 @@ static void note_stop(const dkv_machine *machine, const dkv_context *context, dk
     bool has_seen_more = (strays && strays->n) || dkv_pages_lack(context->pages);
     dkv_stop *stop = context->stop;
     dkv_stop_note(stop, dkv_slice_of(machine->why), "");
-    stop->inputs = has_seen_more ? 0 : checksum_inputs(context, args);
+    stop->inputs = has_seen_more || (context->budget && context->budget->why)
+                       ? 0
+                       : checksum_inputs(context, args);
     stop->work = work;
+    stop->is_too_large = machine->run.is_too_large && dkv_is_light(context);
 }
 
 static void repeat_stop(const dkv_context *context, dkv_answers *answers) {
@@ -238,6 +242,7 @@ static void repeat_stop(const dkv_context *context, dkv_answers *answers) {
     snprintf(error, sizeof error, "%s %s", context->stop->code, context->stop->message);
     fail(answers, error);
     answers->is_at_limit = true;
+    answers->is_too_large = context->stop->is_too_large;
     context->stop->is_current = true;
     context->keyspace->work += context->stop->work;
 }
@@ -260,7 +265,8 @@ static void run_unless_stopped(dkv_machine *machine, const dkv_context *context,
 void dkv_script_run(const dkv_context *context, dkv_args args, dkv_value *value,
                     dkv_answers *answers) {
     size_t n_keys = 0;
-    dkv_machine *machine = read_key_count(args, &n_keys, answers) ? take_machine(answers) : NULL;
+    dkv_machine *machine =
+        read_key_count(args, &n_keys, answers) ? take_machine(context, answers) : NULL;
     if (!machine) return;
     dkv_copy only = {context->database, context->key, value};
     dkv_keyspace alone = {.copies = &only, .n = context->key.len != 0};
@@ -286,7 +292,7 @@ static bool compiles(dkv_machine *machine, dkv_slice source) {
 }
 
 bool dkv_script_check(dkv_slice source, dkv_answers *answers) {
-    dkv_machine *machine = take_machine(answers);
+    dkv_machine *machine = take_machine(&(dkv_context){0}, answers);
     if (!machine) return false;
     bool is_valid = compiles(machine, source) || fail(answers, machine->why);
     return_machine(machine);

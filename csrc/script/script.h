@@ -12,12 +12,10 @@
 
 #define DKV_SCRIPT_NAME_LEN 40u
 
-/* The limits of one run. A step is an instruction of Lua, or as much work in a library. */
-#define DKV_SCRIPT_STEPS_MAX 20000000u
-#define DKV_SCRIPT_MEMORY_MAX (64u << 20) /* all that it allocates: garbage stays until its end */
-#define DKV_SCRIPT_BLOCK_MAX (8u << 20)   /* bytes of one string or table */
+/* The other limits of one run are in dkv_limits. A step is an instruction of Lua, or as much work
+ * in a library. `script_bytes` is all that it allocates: garbage stays until its end. `block_bytes`
+ * are those of one string or table. */
 #define DKV_SCRIPT_SOURCE_MAX (1u << 20)
-#define DKV_SCRIPT_CPU_MAX_US 1000000u
 
 /* EVAL and EVAL_RO. The arguments are those of Redis: the name of the command, the source, the
  * number of keys, the keys, and further arguments. The script may touch the keys of
@@ -35,7 +33,7 @@ void dkv_script_name(dkv_slice source, char name[DKV_SCRIPT_NAME_LEN + 1]);
 /* The CPU time of the calling thread in microseconds. A script calls it every few steps. */
 typedef uint64_t dkv_script_clock(void);
 
-/* Enforces DKV_SCRIPT_CPU_MAX_US in this process. Steps alone do not bound the time, because one
+/* Enforces dkv_limits.script_cpu_us in this process. Steps alone do not bound the time, because one
  * instruction can compare two long strings or walk a long chain of a hash table. The simulator has
  * no such clock, so its runs repeat exactly. */
 void dkv_script_use_clock(dkv_script_clock *clock);

@@ -90,7 +90,8 @@ static int is_less(lua_State *lua) {
 /* Each comparison is a call, and so it is counted. */
 static int sort(lua_State *lua) {
     luaL_checktype(lua, 1, LUA_TTABLE);
-    if (lua_objlen(lua, 1) > DKV_SCRIPT_MEMORY_MAX) luaL_argerror(lua, 1, "array too big");
+    if (lua_objlen(lua, 1) > dkv_machine_of(lua)->arena_bytes)
+        luaL_argerror(lua, 1, "array too big");
     if (lua_isnoneornil(lua, 2)) {
         lua_settop(lua, 1);
         lua_pushcfunction(lua, is_less);
@@ -150,7 +151,8 @@ static int repeat(lua_State *lua) {
     double times = floor(luaL_checknumber(lua, 2));
     dkv_text text = dkv_text_begin(lua);
     if (part.len && times > 0) {
-        size_t len = (size_t)fmin(times * (double)part.len, DKV_SCRIPT_BLOCK_MAX + 1.0);
+        double beyond = (double)text.machine->limits->block_bytes + 1;
+        size_t len = (size_t)fmin(times * (double)part.len, beyond);
         uint8_t *to = dkv_text_extend(&text, len);
         memcpy(to, part.data, part.len);
         for (size_t done = part.len; done < len; done *= 2) {

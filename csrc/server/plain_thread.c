@@ -233,6 +233,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis = (dkv_redis){
             .port = &dkv_plain_port, .interpreter = &interpreter, .rand = {dkv_host_random()}};
         plain->redis.stats = &host->stats;
+        plain->redis.has_heavy = true;
         plain->redis.prefers_batches = options->plain_batches;
         plain->redis.is_standalone = options->plain_standalone;
         snprintf(plain->redis.sentinel.listed, sizeof plain->redis.sentinel.listed, "%s",

@@ -15,7 +15,7 @@
 #include "script/script.h"
 #include "server/internal.h"
 #include "store/meta.h"
-#include "value/shrink.h"
+#include "value/limits.h"
 #include "wire/wire.h"
 
 /* Default limits. */
@@ -260,6 +260,14 @@ static int open_store(dkv_host *host, const dkv_host_options *options, dkv_store
     return DKV_OK;
 }
 
+/* The store has opened, so the map has this node. */
+static uint64_t usual_heavy_bytes(const dkv_host_options *options) {
+    const dkv_member *self =
+        &options->map->members[dkv_cluster_map_find(options->map, options->id)];
+    uint64_t quarter = dkv_index_bytes_default(options->map, self) / 2;
+    return quarter < DKV_POOL_BYTES_DEFAULT ? quarter : DKV_POOL_BYTES_DEFAULT;
+}
+
 /* The CPU time of this thread. Asking for it takes a system call, so this happens only once in each
  * tick of the kernel. */
 static uint64_t script_clock(void) {
@@ -292,6 +300,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .map = options->map,
         .id = options->id,
         .repair_bytes_per_s = options->limits.repair_bytes_per_s,
+        .heavy_bytes = limit_or(options->limits.heavy_bytes, usual_heavy_bytes(options)),
         .store = store,
         .seed = dkv_host_random(),
         .timing = options->timing,
@@ -300,7 +309,7 @@ static int make_node(dkv_host *host, const dkv_host_options *options, dkv_store_
         .run_script = dkv_script_run,
     };
     uint32_t halvings = number_for_tests("DKV_TEST_HALVE_LIMITS", 1, 14);
-    if (halvings) dkv_limits_halvings = halvings;
+    if (halvings) dkv_limits_halve(halvings);
     dkv_script_use_clock(script_clock);
     err = dkv_node_new(&node_options, &host->node);
     if (!err) return DKV_OK;

@@ -275,6 +275,14 @@ void dkv_sim_follow_map(dkv_world *world) {
     world->ring = ring;
 }
 
+/* Like a Redis client, a heavy one waits at its node for others. */
+static void choose_weight(const dkv_world *world, uint64_t number, int via, dkv_request *request) {
+    if (!world->options.has_heavy || via == DKV_SIM_ANY || number % 2 || request->weight) return;
+    if (request->op != DKV_OP_TRANSACTION || request->transaction_id.len) return;
+    request->weight = DKV_WEIGHT_HEAVY;
+    request->wait_ms = request->timeout_ms ? request->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
+}
+
 int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_request *request,
                      uint64_t *out) {
     assert(via >= DKV_SIM_ANY && via < world->n_nodes);
@@ -294,6 +302,7 @@ int dkv_world_submit(dkv_world *world, uint32_t client, int via, const dkv_reque
                        .tries = dkv_tries_of(request, dkv_transaction_may_repeat(request)),
                        .invoked_ns = world->now,
                        .answered_ns = -1};
+    choose_weight(world, number, via, &op->request);
     op->request.key = copy_slice(world, request->key);
     op->request.value = copy_slice(world, request->value);
     op->request.conditions = copy_slice(world, request->conditions);

@@ -61,6 +61,10 @@ dkv_sim_observer dkv_world_observe(dkv_world *world, const dkv_sim_observer *obs
     return former;
 }
 
+bool dkv_world_has_heavy(const dkv_world *world) {
+    return world->options.has_heavy;
+}
+
 int64_t dkv_world_now(const dkv_world *world) {
     return world->now;
 }

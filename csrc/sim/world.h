@@ -86,6 +86,9 @@ typedef struct dkv_world_options {
     uint32_t leaf_bytes;         /* likewise */
     uint32_t sweep_ms;           /* likewise */
     dkv_command_run *run_script; /* likewise */
+    /* Sessions send light and heavy requests (model/weight.h). So does every second transaction
+     * without an id that a client sends to a node of its choice: it is heavy. */
+    bool has_heavy;
     uint64_t repair_bytes_per_s;
     uint64_t scrub_bytes_per_s;
     uint32_t scrub_interval_ms;
@@ -103,6 +106,9 @@ int dkv_world_new(const dkv_world_options *options, dkv_world **out);
 
 /* Accepts NULL. */
 void dkv_world_del(dkv_world *world);
+
+/* See dkv_world_options. */
+bool dkv_world_has_heavy(const dkv_world *world);
 
 /* Informs `observer`, which is copied, from now on; NULL: nobody. Returns the former observer. */
 dkv_sim_observer dkv_world_observe(dkv_world *world, const dkv_sim_observer *observer);

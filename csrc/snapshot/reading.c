@@ -196,6 +196,14 @@ static int got_decision(void *owner, dkv_key_hash hash, const dkv_record *record
     reading *r = owner;
     dkv_slice changes = record->type == DKV_TYPE_COMMIT ? record->value : (dkv_slice){0};
     int err = DKV_OK;
+    for (size_t i = 0; dkv_decision_letter(record) == 'c' && i < r->n && !err; i++) {
+        item *one = &r->all[i];
+        dkv_state staged;
+        if (has_lock(one, r->attempt) &&
+            dkv_lock_read_staged(one->record.type, one->record.value, &staged)) {
+            err = set_state(one, staged, true);
+        }
+    }
     for (dkv_key_change change; !err && dkv_key_changes_next(&changes, &change);) {
         hash = dkv_hash_key(change.database, change.key);
         item *one = bsearch(&hash, r->all, r->n, sizeof *r->all, by_hash);

@@ -57,7 +57,9 @@ bool dkv_stats_is_failure(const dkv_reply *reply) {
     case DKV_ERR_NOT_FOUND:
     case DKV_ERR_CONDITION:
     case DKV_ERR_CANCELLED: return false;
-    default: return !reply->stale && !dkv_reply_needs_transaction(reply);
+    default:
+        return !reply->stale && !dkv_reply_needs_transaction(reply) &&
+               !dkv_reply_needs_heavy(reply);
     }
 }
 

@@ -4,6 +4,7 @@
  *   CHECKS -> COMMITS     commit: all keys are intact, and some change
  *   COMMITS -> CHECKS     await_commit: its offer could not make the checks
  *   COMMITS -> RESOLVES   await_commit: its outcome is unknown. A resolver begins in this phase
+ *   RESOLVES -> FINISHES  resolve_heavy: the attempt runs. Nothing is sent
  *   any -> UNLOCKS        succeed: the members get their results
  *                         give_up: they return to the line, or fail
  *   UNLOCKS -> RESTS      unlock: it has committed, and all keys are unlocked
@@ -17,6 +18,7 @@
 #include <stdlib.h>
 
 #include "base/err.h"
+#include "coordinator/held.h"
 #include "coordinator/journal.h"
 #include "coordinator/meeting.h"
 #include "coordinator/offer.h"
@@ -51,7 +53,8 @@ static void attempt_del(dkv_replica *replica, task *self) {
 static void set_back(dkv_attempt *a, const dkv_slot *slot, dkv_step_kind result,
                      const dkv_reply *reply) {
     if (a->setback.slot) return;
-    a->setback = (dkv_setback){slot, result, reply->err, reply->outcome == DKV_OUTCOME_UNKNOWN,
+    a->setback = (dkv_setback){slot, result, .err = reply->err,
+                               .is_unknown = reply->outcome == DKV_OUTCOME_UNKNOWN,
                                .restarting = reply->restarting};
     dkv_slice why = reply->detail;
     snprintf(a->setback.why, sizeof a->setback.why, "%.*s", (int)why.len,
@@ -77,7 +80,8 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     dkv_replica_task_wake(replica, &a->task, at->now_ns);
     other.outcome = DKV_OUTCOME_UNKNOWN;
     if (!reply->err && !dkv_step_read_result(reply->answers, &result)) reply = &other;
-    bool is_refused = reply->outcome == DKV_OUTCOME_NOT_APPLIED || result.kind == DKV_STEP_YIELD;
+    bool gives_way = result.kind == DKV_STEP_YIELD || result.kind == DKV_STEP_HELD;
+    bool is_refused = reply->outcome == DKV_OUTCOME_NOT_APPLIED || gives_way;
     if (step == DKV_STEP_LOCK) slot->is_locked = !is_refused;
     if (step == DKV_STEP_LOCK && !reply->err) dkv_kept_names_add(&a->missing, &reply->missing);
     if (step == DKV_STEP_LOCK || step == DKV_STEP_PEEK) slot->version = reply->version;
@@ -85,8 +89,9 @@ static void on_reply(dkv_replica *replica, const dkv_moment *at, dkv_callee *cal
     if (step == DKV_STEP_PEEK) result.watch.version = reply->version;
     if (a->phase == DKV_ATTEMPT_UNLOCKS && step != DKV_STEP_UNLOCK) return; /* it has given up */
     if (step == DKV_STEP_STAGE && reply->err && DKV_PLANTED(COMMIT_UNSTAGED)) return;
-    if (reply->err || result.kind == DKV_STEP_YIELD || result.kind == DKV_STEP_LOST) {
+    if (reply->err || gives_way || result.kind == DKV_STEP_LOST) {
         set_back(a, slot, reply->err ? DKV_STEP_NONE : result.kind, reply);
+        if (a->setback.slot == slot) a->setback.holder = result.id;
     } else if (step == DKV_STEP_COMMIT) {
         slot->found.kind = result.kind;
     } else if (step == DKV_STEP_PEEK || step == DKV_STEP_LOCK || step == DKV_STEP_ABORT) {
@@ -197,7 +202,8 @@ static void unlock(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
         return;
     }
     answer_members(replica, at, a);
-    if (a->is_committed && (!is_left || DKV_PLANTED(FINISH_EARLY))) {
+    bool finishes = a->is_committed && (!a->is_of_heavy || DKV_PLANTED(RESOLVER_FINISHES));
+    if (finishes && (!is_left || DKV_PLANTED(FINISH_EARLY))) {
         int64_t period_ns = dkv_ns_of_ms(FINISH_MS);
         a->phase = DKV_ATTEMPT_RESTS;
         dkv_replica_task_wake(replica, &a->task, (at->now_ns / period_ns + 1) * period_ns);
@@ -269,7 +275,7 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
     bool is_shared = a->line && a->line->is_shared, has_grown = has_outgrown(a);
     /* After a collision or the failure of one node, the next attempt will probably succeed. */
     bool is_passing = setback->is_unknown && dkv_has_homes(replica);
-    bool is_full = dkv_err_is_full(setback->err);
+    bool is_full = dkv_err_is_full(setback->err), is_held = setback->result == DKV_STEP_HELD;
     dkv_use use = dkv_attempt_use(replica, a);
     bool has_awaited_room = is_full && use > DKV_USE_ADD && at->now_ns > a->until_ns;
     replica->counts.aborted_attempts += a->members.first != NULL;
@@ -282,7 +288,10 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
         if (is_cause || (!is_shared && !has_grown)) t->is_cautious = t->has_tried = true;
         t->is_apart |= is_cause;
         t->losses += setback->result == DKV_STEP_LOST;
-        if (has_failed && (is_final || ++t->failures >= FAILURES_MAX)) {
+        if (is_cause && is_held && t->kept.asked.weight) {
+            dkv_reply held = dkv_held_reply(DKV_OP_TRANSACTION, setback->holder);
+            dkv_transaction_end(replica, at, t, &held);
+        } else if (has_failed && (is_final || ++t->failures >= FAILURES_MAX)) {
             dkv_transaction_end(replica, at, t, &reply);
         } else {
             dkv_transaction_return(replica, t, a->line);
@@ -291,6 +300,8 @@ static void give_up(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
     if (a->line && setback->err && !is_shared) {
         uint64_t pause_ns = dkv_rand_below(&replica->rand, (uint64_t)dkv_ns_of_ms(PAUSE_MS));
         a->line->held_until_ns = at->now_ns + 1 + (int64_t)pause_ns;
+    } else if (a->line && is_held && !is_shared && a->line->waiting.first) {
+        a->line->held_until_ns = at->now_ns + dkv_ns_of_ms(PAUSE_MS);
     }
     begin_unlocking(replica, at, a);
 }
@@ -347,6 +358,21 @@ static void leave_unresolved(dkv_replica *replica, const dkv_moment *at, dkv_att
     attempt_del(replica, &a->task);
 }
 
+/* The attempt is a heavy one (heavy.h, rules 4 and 5). While it runs, this resolver only stays for
+ * a moment, so that its many locks do not each begin another one. */
+static void resolve_heavy(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
+    if (a->decision->found.kind == DKV_STEP_RUNNING) {
+        a->phase = DKV_ATTEMPT_FINISHES;
+        dkv_replica_task_wake(replica, &a->task, at->now_ns + dkv_ns_of_ms(DKV_HELD_POLL_MS));
+        return;
+    }
+    a->is_committed = a->is_of_heavy = true;
+    for (size_t i = 0; i < a->n_slots; i++) {
+        a->slots[i]->changes = a->slots[i]->next.is_staged = true;
+    }
+    begin_unlocking(replica, at, a);
+}
+
 static void resolve(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_slot *decision = a->decision;
     if (a->n_in_flight) return;
@@ -356,6 +382,8 @@ static void resolve(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) 
         dkv_replica_task_wake(replica, &a->task, a->pauses_ns);
     } else if (!decision->is_read) {
         send(replica, at, decision, (dkv_step){.kind = DKV_STEP_ABORT});
+    } else if (decision->found.kind >= DKV_STEP_RUNNING) {
+        resolve_heavy(replica, at, a);
     } else if (decision->found.kind != DKV_STEP_COMMITTED) {
         bool is_late = decision->found.kind == DKV_STEP_LATE && !DKV_PLANTED(BELIEVE_LATE_ABORT);
         while (is_late && a->members.first) {
@@ -519,7 +547,9 @@ static void check(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
 /* The values are too large for one attempt. */
 static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     dkv_transaction *first = a->members.first;
-    if (first->is_alone) {
+    if (first->is_alone && first->kept.asked.weight) {
+        dkv_transaction_refuse_large(replica, at, first);
+    } else if (first->is_alone) {
         dkv_transaction_refuse(replica, at, first, DKV_ERR_INVALID,
                                "the values of a transaction's keys can have at most 16 MiB; "
                                "nothing was changed");
@@ -528,29 +558,13 @@ static void divide(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     give_up(replica, at, a);
 }
 
-static bool needs_step(const dkv_slot *slot) {
-    return !slot->is_guess && !(slot->wants_lock ? slot->is_locked : slot->is_read);
-}
-
-/* How many bytes a read of the slot will probably bring. */
-static size_t expect_bytes(const dkv_replica *replica, const dkv_slot *slot) {
-    const dkv_attempt *a = slot->attempt;
-    dkv_store_entry entry = {0};
-    if (DKV_PLANTED(FEW_LOCKS)) return DKV_VALUE_MAX;
-    if (!dkv_trust_proves_absence(replica->options.trust, slot->hash.token)) {
-        return a->largest_read + DKV_VALUE_MAX / (1 + a->n_read);
-    }
-    dkv_store_peek(replica->options.store, slot->hash, &entry);
-    return entry.len_bytes;
-}
-
 static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a) {
     bool may_lock = false, may_yield = false;
     a->has_guesses = false;
     for (size_t i = 0; i < a->n_slots; i++) {
         const dkv_slot *slot = a->slots[i];
         may_lock |= slot->wants_lock;
-        may_yield |= !slot->is_watched && needs_step(slot);
+        may_yield |= !slot->is_watched && dkv_slot_needs_read(slot);
         a->has_guesses |= slot->is_guess;
     }
     a->has_guessed |= a->has_guesses;
@@ -559,10 +573,10 @@ static void send_reads(dkv_replica *replica, const dkv_moment *at, dkv_attempt *
     if (a->line->is_shared && !DKV_PLANTED(BLOCK_LINE)) age = UINT64_MAX;
     for (size_t i = 0; i < a->n_slots && a->expected_bytes < READS_BYTES && !a->setback.slot; i++) {
         dkv_slot *slot = a->slots[i];
-        if (slot->step || !needs_step(slot) || !may_send(a)) continue;
+        if (slot->step || !dkv_slot_needs_read(slot) || !may_send(a)) continue;
         if (slot->is_watched && may_yield && !DKV_PLANTED(LOCK_WATCHED_FIRST)) continue;
         dkv_step_kind kind = slot->wants_lock ? DKV_STEP_LOCK : DKV_STEP_PEEK;
-        a->expected_bytes += slot->expected_bytes = expect_bytes(replica, slot);
+        a->expected_bytes += slot->expected_bytes = dkv_slot_expect_bytes(replica, slot);
         slot->was_guessed = true;
         send(replica, at, slot, (dkv_step){.kind = kind, .age = age});
     }
@@ -588,7 +602,7 @@ static bool settle_notices(dkv_replica *replica, const dkv_moment *at, dkv_attem
  * has woken the attempt. */
 static bool has_reads_left(const dkv_attempt *a) {
     for (size_t i = 0; i < a->n_slots; i++) {
-        if (a->slots[i]->is_watched && needs_step(a->slots[i])) return true;
+        if (a->slots[i]->is_watched && dkv_slot_needs_read(a->slots[i])) return true;
     }
     return false;
 }
@@ -641,7 +655,8 @@ static void read_keys(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a
          work += RUN_WORK + a->work) {
         if (!prepare_run(replica, at, a)) return;
         bool is_final = dkv_attempt_run(replica, at, a);
-        if (has_outgrown(a)) { /* it begins again, with a line and an age for that */
+        /* A member that has outgrown the attempt begins again, with a line and an age for that. */
+        if (has_outgrown(a) || !a->members.first) {
             give_up(replica, at, a);
             return;
         }
@@ -692,17 +707,13 @@ static const dkv_task_kind attempt_kind = {
     .stored = dkv_guess_read, .due = attempt_due, .del = attempt_del};
 
 static dkv_attempt *attempt_new(dkv_replica *replica, const dkv_moment *at, dkv_version id) {
-    uint8_t bytes[DKV_DECISION_KEY_BYTES];
-    dkv_slice key = {bytes, sizeof bytes};
     dkv_attempt *a = calloc(1, sizeof *a);
     if (!a) return NULL;
     a->shared_keys_max = DKV_SHARED_KEYS_MAX;
     a->n_steps_max = replica->options.is_cramped ? CRAMPED_STEPS : DKV_SHARED_KEYS_MAX;
     a->task.kind = &attempt_kind;
     a->id = id;
-    dkv_decision_key(id, bytes);
-    a->decision =
-        dkv_slot_new(a, DKV_DATABASE_RESERVED, key, dkv_hash_key(DKV_DATABASE_RESERVED, key));
+    a->decision = dkv_slot_of_decision(a);
     if (a->decision && !dkv_replica_task_set_timer(replica, &a->task, at->now_ns)) {
         replica->counts.requests++;
         return a;

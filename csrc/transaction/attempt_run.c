@@ -9,10 +9,11 @@
 #include "value/request.h"
 
 #define FEW_KEYS 16u
-#define SLOT_WORK 100u /* of preparing a slot for a run */
+#define SLOT_WORK 100u   /* of preparing a slot for a run */
+#define STRAY_WORK 1500u /* of making and guessing one */
 
 /* What has become of a member in a run. */
-typedef enum fate { HAS_RESULT, NEEDS_KEY, HAS_NO_ROOM } fate;
+typedef enum fate { HAS_RESULT, NEEDS_KEY, HAS_NO_ROOM, NEEDS_HEAVY } fate;
 
 /* The value of a key that a member has found in this run (transaction.h, rule 17). */
 typedef struct dkv_stray {
@@ -116,7 +117,12 @@ static fate lack_memory(dkv_transaction *t) {
     return fail(t, DKV_ERR_BUSY, TOO_MANY_VALUES);
 }
 
+static bool is_light(const dkv_transaction *t) {
+    return t->kept.asked.weight == DKV_WEIGHT_LIGHT;
+}
+
 static fate fail_for_work(dkv_transaction *t) {
+    if (is_light(t)) return NEEDS_HEAVY;
     t->reason = DKV_REASON_TOO_MUCH_WORK;
     return fail(t, DKV_ERR_INVALID,
                 "the commands would keep the node busy for too long; nothing was changed");
@@ -138,6 +144,7 @@ static fate add_key(run *r, uint8_t database, dkv_slice key, dkv_key_hash hash, 
                     "a script has touched a key that the user may not read; nothing was changed");
     }
     if (t != a->members.first && a->n_slots >= a->shared_keys_max) return HAS_NO_ROOM;
+    if (dkv_transaction_outgrows(r->replica, t, key)) return NEEDS_HEAVY;
     const char *why = dkv_transaction_why_no_key(r->replica, t, key);
     if (why && (r->strayed || t->has_tried || !a->has_guessed)) {
         return fail(t, DKV_ERR_INVALID, why);
@@ -160,6 +167,7 @@ static dkv_value *find_stray(dkv_strays *strays, uint8_t database, dkv_slice key
     dkv_slot *slot = dkv_attempt_find(r->attempt, hash);
     if (slot && slot->stray) return &slot->stray->value;
     slot = NULL;
+    if (r->strayed == NEEDS_HEAVY || !dkv_budget_spend(r->attempt->budget, STRAY_WORK)) return NULL;
     fate result = add_key(r, database, key, hash, &slot);
     /* After a wrong value, the commands may have asked for a wrong key. */
     bool is_doubtful = r->strayed || dkv_workspace_lacks(&r->attempt->workspace);
@@ -188,6 +196,7 @@ static dkv_value *find_stray(dkv_strays *strays, uint8_t database, dkv_slice key
 static void free_strays(run *r) {
     for (stray *s = r->first_stray, *next; s; s = next) {
         next = s->next;
+        dkv_budget_spend(r->attempt->budget, SLOT_WORK);
         s->slot->stray = NULL;
         dkv_value_free(&s->value);
         free(s);
@@ -217,13 +226,15 @@ static fate run_commands(run *r) {
     dkv_transaction *t = r->t;
     dkv_copy *copies = (dkv_copy *)(void *)(r->values + t->n_keys);
     dkv_copies_index index;
+    dkv_budget *budget = r->attempt->budget;
     for (size_t i = 0; i < t->n_keys; i++) {
         r->values[i] = copy_of(r->attempt, t->keys[i].slot);
         copies[i] = (dkv_copy){t->keys[i].database, t->keys[i].key, &r->values[i]};
+        dkv_budget_spend(budget, SLOT_WORK);
     }
     dkv_copies_index_make(&index, copies, t->n_keys);
     dkv_keyspace keyspace = {
-        .copies = copies, .n = t->n_keys, .index = &index, .strays = &r->strays};
+        .copies = copies, .n = t->n_keys, .index = &index, .strays = &r->strays, .budget = budget};
     dkv_pages *pages = &r->attempt->workspace.pages;
     dkv_rand rand = {t->seed};
     uint64_t time_us = t->time_us;
@@ -239,23 +250,28 @@ static fate run_commands(run *r) {
                            .publications = &r->publications,
                            .grant = t->kept.asked.grant,
                            .stop = &t->stop,
-                           .writes = &r->writes};
+                           .writes = &r->writes,
+                           .weight = dkv_replica_weight(replica, &t->kept.asked),
+                           .budget = budget};
+    const dkv_limits *limits = dkv_limits_of(&context);
     r->writes = (dkv_writes){0};
     size_t lacks = pages->lacks;
     r->strayed = HAS_RESULT;
     r->publications.len = 0;
     dkv_pages_begin_request(pages);
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->kept.asked.database,
-                                      t->kept.asked.commands, DKV_EDIT_WORK_MAX, &r->answers);
+                                      t->kept.asked.commands, limits->request_work, &r->answers);
     dkv_map_free(&index.by_checksum);
     free_strays(r);
     r->work += keyspace.work;
-    if (pages->lacks != lacks) t->lost_work += keyspace.work;
+    if (pages->lacks != lacks && !budget) t->lost_work += keyspace.work;
+    if (r->answers.is_too_large) return NEEDS_HEAVY;
     if (r->strayed || t->err) return r->strayed;
     if (r->answers.is_at_limit && !r->answers.lacks_memory) return fail_at_limit(r);
     if (r->publications.len) put_publications_first(r);
     if (r->answers.lacks_memory) return lack_memory(t);
-    if (r->answers.encoded.len > DKV_ANSWERS_BYTES_MAX) {
+    if (r->answers.encoded.len > limits->answers_bytes) {
+        if (is_light(t)) return NEEDS_HEAVY;
         return fail(t, DKV_ERR_INVALID,
                     "the answers would have more than 2 MiB; nothing was changed");
     }
@@ -304,6 +320,11 @@ static const char *why_too_large(const run *r, size_t own, size_t unstaged) {
         return "the new values of a transaction can have at most 1.5 MiB until `dkv upgrade "
                "finish`; nothing was changed";
     }
+    if (r->attempt->budget) {
+        if (!unstaged) return NULL;
+        return "a large transaction can replace no value if the old and the new one have over 1.7 "
+               "MiB together; nothing was changed";
+    }
     if (own > DKV_TRANSACTION_BYTES_MAX) {
         return "the new values of a transaction can have at most 16 MiB; nothing was changed";
     }
@@ -320,6 +341,7 @@ static fate check_changes(run *r) {
         const dkv_used_key *key = &t->keys[i];
         const dkv_value *value = &r->values[i];
         const dkv_edit *edit = &key->slot->edit;
+        dkv_budget_spend(r->attempt->budget, SLOT_WORK);
         if (!value->has_changed) continue;
         if (!key->writes && !dkv_grant_allows(t->kept.asked.grant, key->database, key->key, true)) {
             return fail(t, DKV_ERR_PERMISSION,
@@ -341,7 +363,8 @@ static fate check_changes(run *r) {
             unstaged += value->bytes.len;
         }
     }
-    const char *why = why_too_large(r, own, names + unstaged);
+    if (is_light(t) && own > DKV_TRANSACTION_BYTES_MAX) return NEEDS_HEAVY;
+    const char *why = why_too_large(r, own, r->attempt->budget ? unstaged : names + unstaged);
     if (why) return fail(t, DKV_ERR_INVALID, why);
     size_t all = r->changed_bytes - replaced + own + names;
     bool is_first = !r->changed_bytes, grows = all > r->changed_bytes;
@@ -359,7 +382,8 @@ static fate check_result(run *r) {
     dkv_slice answers = dkv_buf_slice(&r->answers.encoded);
     if (t->kept.asked.is_strict) check_answers(r->replica, t, answers);
     if (t->err) return HAS_RESULT;
-    if (dkv_replica_keep(r->replica, &t->answers, answers)) return lack_memory(t);
+    if (!r->attempt->budget && dkv_replica_keep(r->replica, &t->answers, answers))
+        return lack_memory(t);
     if (t->kept.asked.transaction_id.len && t->kept.asked.commands.len) {
         r->values[0] = receipt_of(t, r->attempt->now);
     }
@@ -377,6 +401,7 @@ static fate apply(run *r) {
     fate result = run_commands(r);
     if (result == HAS_RESULT && !t->err) result = check_result(r);
     for (size_t i = 0; i < n; i++) {
+        dkv_budget_spend(r->attempt->budget, SLOT_WORK);
         if (result == HAS_RESULT && !t->err && r->values[i].has_changed) {
             dkv_edit_adopt(&t->keys[i].slot->edit, &r->values[i], r->attempt->now);
             t->has_changed = true;
@@ -390,8 +415,12 @@ static fate apply(run *r) {
         t->use = (uint8_t)dkv_writes_use(r->writes, t->kept.asked.paid);
     }
     if (t->err && t->why) dkv_replica_drop(r->replica, &t->answers);
-    dkv_buf_free(&r->answers.encoded);
-    r->answers.lacks_memory = r->answers.is_at_limit = false;
+    if (r->attempt->budget && result == HAS_RESULT && !t->err) {
+        t->long_answers = r->answers.encoded;
+    } else {
+        dkv_buf_free(&r->answers.encoded);
+    }
+    r->answers = (dkv_answers){0};
     return result;
 }
 
@@ -429,7 +458,11 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
     bool is_final = true;
     size_t n_slots = a->n_slots;
     dkv_workspace_begin_run(replica, &a->workspace);
-    for (size_t i = 0; i < a->n_slots; i++) reset(a->slots[i]);
+    for (size_t i = 0; i < a->n_slots; i++) {
+        reset(a->slots[i]);
+        dkv_budget_spend(a->budget, SLOT_WORK);
+    }
+    if (a->budget) a->budget->answers = &r.answers.encoded;
     for (dkv_transaction *next = a->members.first; (r.t = next);) {
         next = r.t->next;
         bool has_room = r.work <= DKV_EDIT_TURN_WORK && r.receipts_len < DKV_RECEIPTS_FULL;
@@ -439,7 +472,9 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
         }
         is_final &= result != NEEDS_KEY && a->n_slots == n_slots;
         if (result == HAS_NO_ROOM) dkv_transaction_return(replica, r.t, a->line);
+        if (result == NEEDS_HEAVY) dkv_transaction_refuse_large(replica, at, r.t);
     }
+    if (a->budget) a->budget->answers = NULL;
     is_final &= !dkv_workspace_lacks(&a->workspace);
     bool has_all_keys = is_final;
     a->work = r.work + a->n_slots * SLOT_WORK;

@@ -9,7 +9,8 @@
  * - guess.c: takes states from the own store
  * - stage.c: loads pages; brings new ones, and large values, to their keys
  * - lines.c: keeps transactions in their queues, and answers them
- * - notices.c: lets entry nodes find out outcomes */
+ * - notices.c: lets entry nodes find out outcomes
+ * - heavy.h lists the files for heavy requests */
 #ifndef DKV_TRANSACTION_INTERNAL_H
 #define DKV_TRANSACTION_INTERNAL_H
 
@@ -41,6 +42,7 @@ typedef struct dkv_transactions {
     dkv_map ticketed;                /* those of peers that need notices, by link and id */
     struct dkv_leftovers *leftovers; /* NULL: no pass */
     dkv_heat *heats;                 /* DKV_HEATS, by token; NULL: none yet */
+    struct dkv_heavy *heavies;       /* the oldest one first */
 } dkv_transactions;
 
 /* Transactions, lines and attempts are tasks whose timer is always set. Replies to steps arrive
@@ -71,6 +73,10 @@ typedef struct dkv_slot {
     dkv_buf kept;
     dkv_edit edit; /* the key after the latest run */
     dkv_state next;
+    /* Only in a heavy attempt: */
+    bool is_named_to_write;
+    bool sends_part;  /* its STAGE in flight is not the last one */
+    uint32_t n_parts; /* that its lock has */
 } dkv_slot;
 
 /* A key of a transaction. */
@@ -122,6 +128,7 @@ typedef struct dkv_transaction {
     uint8_t reason;  /* a dkv_reason */
     bool has_changed, is_repeated, is_too_large, hands_over;
     dkv_buf answers;
+    dkv_buf long_answers; /* of a heavy request without an error; they count in the pool */
 } dkv_transaction;
 
 typedef struct dkv_line {
@@ -148,6 +155,7 @@ typedef enum dkv_attempt_phase {
 typedef struct dkv_setback {
     const dkv_slot *slot; /* whose step has failed; NULL: there is no setback */
     dkv_step_kind result; /* NONE: an error */
+    dkv_version holder;   /* with HELD */
     int err;
     bool is_unknown, restarting;
     char why[DKV_DETAIL_MAX];
@@ -170,15 +178,18 @@ typedef struct dkv_attempt {
     bool has_lost_member;      /* since it has sent the COMMIT */
     bool is_committed;
     bool is_resolver;
-    bool is_listed;           /* in dkv_transactions.finishers */
-    dkv_time now;             /* for all runs */
-    int64_t until_ns;         /* failed steps are repeated until then, but ... */
-    int64_t pauses_ns;        /* ... not before this time */
+    bool is_of_heavy;  /* it resolves some keys of a heavy attempt, and must not finish that */
+    bool is_listed;    /* in dkv_transactions.finishers */
+    dkv_time now;      /* for all runs */
+    int64_t until_ns;  /* failed steps are repeated until then, but ... */
+    int64_t pauses_ns; /* ... not before this time */
     int64_t notices_until_ns; /* see notices.c, rule 2; 0: it does not wait yet */
     unsigned n_in_flight;
     unsigned n_guessing; /* reads of the own store */
     size_t read_bytes, expected_bytes;
-    uint64_t work; /* of the latest run */
+    uint64_t work;      /* of the latest run */
+    dkv_budget *budget; /* not NULL: the attempt is heavy, and its memory counts in the pool */
+    size_t slots_bytes; /* there */
     dkv_workspace workspace;
     const dkv_slot *loads_for; /* one of the keys whose pages it loads ... */
     int64_t loads_until_ns;    /* ... until this time at most */
@@ -264,11 +275,17 @@ dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash);
 const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_transaction *t,
                                        dkv_slice key);
 
+/* Whether a light transaction would be too large with this further key. */
+bool dkv_transaction_outgrows(const dkv_replica *replica, const dkv_transaction *t, dkv_slice key);
+
 /* NO_MEMORY. */
 int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key);
 
 /* The transaction leaves its attempt, and waits in the line again. */
 void dkv_transaction_return(dkv_replica *replica, dkv_transaction *t, dkv_line *line);
+
+/* The reply with the result of its latest run. Borrows. */
+dkv_reply dkv_transaction_result(const dkv_transaction *t);
 
 /* These answer the client and free the transaction: with `reply`, with the result of its latest
  * run, or with an error before anything has changed. */
@@ -277,6 +294,7 @@ void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transac
 void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
 void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t, int err,
                             const char *why);
+void dkv_transaction_refuse_large(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t);
 
 void dkv_transaction_del(dkv_replica *replica, task *self);
 
@@ -303,6 +321,16 @@ uint8_t dkv_attempt_use(const dkv_replica *replica, const dkv_attempt *a);
 /* NULL if there is no memory. */
 dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash);
 
+/* The same for the decision of the attempt, which has its id. */
+dkv_slot *dkv_slot_of_decision(dkv_attempt *a);
+
+static inline bool dkv_slot_needs_read(const dkv_slot *slot) {
+    return !slot->is_guess && !(slot->wants_lock ? slot->is_locked : slot->is_read);
+}
+
+/* How many bytes a read of the slot will probably bring. */
+size_t dkv_slot_expect_bytes(const dkv_replica *replica, const dkv_slot *slot);
+
 /* Keeps a result whose bytes are needed. Returns false if there is no room. */
 bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result);
 
@@ -321,7 +349,7 @@ void dkv_attempt_free_slots(dkv_replica *replica, dkv_attempt *a);
 
 /* Runs all members on the states that were found. Returns false if the results are not final:
  * pages are lacking, or slots were added, were guessed, or want a lock now. Members for which there
- * is no room return to the line. */
+ * is no room return to the line, and light ones that are too large end. */
 bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a);
 
 /* Before the first run: reserves a TIME for each script of each member. */

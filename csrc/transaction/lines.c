@@ -6,6 +6,7 @@
 #include "base/grow.h"
 #include "coordinator/retry.h"
 #include "transaction/internal.h"
+#include "value/request.h"
 
 /* ---- queues ---- */
 
@@ -50,6 +51,7 @@ dkv_used_key *dkv_transaction_key(const dkv_transaction *t, dkv_key_hash hash) {
 
 const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_transaction *t,
                                        dkv_slice key) {
+    if (t->kept.asked.weight == DKV_WEIGHT_HEAVY) return NULL;
     size_t most = dkv_transaction_keys_max(replica->options.features->level);
     if (t->n_keys >= most + (t->kept.asked.transaction_id.len > 0)) {
         return most == DKV_TRANSACTION_KEYS_MAX
@@ -59,6 +61,13 @@ const char *dkv_transaction_why_no_key(const dkv_replica *replica, const dkv_tra
     }
     if (t->names_len + key.len <= DKV_TRANSACTION_NAMES_MAX) return NULL;
     return "the keys of a transaction can have at most 1 MiB together; nothing was changed";
+}
+
+bool dkv_transaction_outgrows(const dkv_replica *replica, const dkv_transaction *t, dkv_slice key) {
+    const dkv_request *asked = &t->kept.asked;
+    return asked->weight == DKV_WEIGHT_LIGHT &&
+           (t->n_keys >= dkv_limits_by_weight[dkv_replica_weight(replica, asked)].keys ||
+            t->names_len + key.len > DKV_TRANSACTION_NAMES_MAX);
 }
 
 int dkv_transaction_add_key(dkv_transaction *t, dkv_used_key key) {
@@ -99,9 +108,7 @@ void dkv_transaction_end(dkv_replica *replica, const dkv_moment *at, dkv_transac
     dkv_transaction_del(replica, &t->task);
 }
 
-void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
-    assert(t->attempt->phase >= DKV_ATTEMPT_CHECKS && "rule 4");
-    assert((t->attempt->is_committed || !t->has_changed) && "rule 5");
+dkv_reply dkv_transaction_result(const dkv_transaction *t) {
     dkv_reply reply = {.err = t->err,
                        .outcome = t->err ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_APPLIED,
                        .answers = dkv_buf_slice(&t->answers),
@@ -115,11 +122,18 @@ void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_tran
         reply.detail = reply.answers;
         reply.answers = (dkv_slice){0};
     }
+    if (!t->err && t->has_changed) reply.missing = dkv_kept_names_get(&t->attempt->missing);
+    return reply;
+}
+
+void dkv_transaction_answer(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    assert(t->attempt->phase >= DKV_ATTEMPT_CHECKS && "rule 4");
+    assert((t->attempt->is_committed || !t->has_changed) && "rule 5");
+    dkv_reply reply = dkv_transaction_result(t);
     if (DKV_PLANTED(PUBLISH_AT_COORDINATOR) && !t->err) {
         dkv_slice answers = reply.answers;
         replica->hooks.publish(replica, at, dkv_publications_take(&answers), 0, NULL);
     }
-    if (!t->err && t->has_changed) reply.missing = dkv_kept_names_get(&t->attempt->missing);
     dkv_transaction_end(replica, at, t, &reply);
 }
 
@@ -132,5 +146,10 @@ void dkv_transaction_refuse(dkv_replica *replica, const dkv_moment *at, dkv_tran
                        .outcome = DKV_OUTCOME_NOT_APPLIED,
                        .is_too_large = err == DKV_ERR_INVALID || is_much,
                        .detail = dkv_slice_of(why)};
+    dkv_transaction_end(replica, at, t, &reply);
+}
+
+void dkv_transaction_refuse_large(dkv_replica *replica, const dkv_moment *at, dkv_transaction *t) {
+    dkv_reply reply = dkv_too_large_reply(DKV_OP_TRANSACTION);
     dkv_transaction_end(replica, at, t, &reply);
 }

@@ -1,12 +1,19 @@
 /* The keys of an attempt. */
 #include <stdlib.h>
 
+#include "base/err.h"
 #include "base/grow.h"
 #include "transaction/internal.h"
 
+/* Of a slot in the pool, with what a run needs for it, and its places in maps. */
+#define POOLED_BYTES (sizeof(dkv_slot) + 2 * sizeof(dkv_used_key) + 3 * sizeof(dkv_value) + 200)
+#define FREE_WORK 200u
+
 /* The first slots need no count: attempts are requests, whose number has a limit. */
-static size_t counted_bytes(size_t place, dkv_slice key) {
-    return place < DKV_SHARED_KEYS_FORMER ? 0 : sizeof(dkv_slot) + sizeof(dkv_used_key) + key.len;
+static size_t counted_bytes(const dkv_attempt *a, size_t place, dkv_slice key) {
+    return place < DKV_SHARED_KEYS_FORMER || a->budget
+               ? 0
+               : sizeof(dkv_slot) + sizeof(dkv_used_key) + key.len;
 }
 
 dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_hash hash) {
@@ -18,10 +25,37 @@ dkv_slot *dkv_slot_new(dkv_attempt *a, uint8_t database, dkv_slice key, dkv_key_
     return slot;
 }
 
+dkv_slot *dkv_slot_of_decision(dkv_attempt *a) {
+    uint8_t bytes[DKV_DECISION_KEY_BYTES];
+    dkv_slice key = {bytes, sizeof bytes};
+    dkv_decision_key(a->id, bytes);
+    return dkv_slot_new(a, DKV_DATABASE_RESERVED, key, dkv_hash_key(DKV_DATABASE_RESERVED, key));
+}
+
+size_t dkv_slot_expect_bytes(const dkv_replica *replica, const dkv_slot *slot) {
+    const dkv_attempt *a = slot->attempt;
+    dkv_store_entry entry = {0};
+    if (DKV_PLANTED(FEW_LOCKS)) return DKV_VALUE_MAX;
+    if (!dkv_trust_proves_absence(replica->options.trust, slot->hash.token)) {
+        return a->largest_read + DKV_VALUE_MAX / (1 + a->n_read);
+    }
+    dkv_store_peek(replica->options.store, slot->hash, &entry);
+    return entry.len_bytes;
+}
+
+/* Replaces the bytes of a heavy attempt's slot. Most are short, and need no room to grow. */
+static int keep_pooled(dkv_slot *slot, dkv_slice bytes) {
+    slot->kept.len = 0;
+    if (bytes.len > slot->kept.cap && dkv_buf_enlarge(&slot->kept, bytes.len))
+        return DKV_ERR_NO_MEMORY;
+    return dkv_buf_append(&slot->kept, bytes);
+}
+
 bool dkv_slot_keep(dkv_replica *replica, dkv_slot *slot, const dkv_step *result) {
     dkv_attempt *a = slot->attempt;
     a->read_bytes -= slot->kept.len;
-    int err = dkv_replica_keep(replica, &slot->kept, result->state.bytes);
+    int err = a->budget ? keep_pooled(slot, result->state.bytes)
+                        : dkv_replica_keep(replica, &slot->kept, result->state.bytes);
     a->read_bytes += slot->kept.len;
     a->n_read++;
     if (slot->kept.len > a->largest_read) a->largest_read = slot->kept.len;
@@ -40,7 +74,8 @@ dkv_slot *dkv_attempt_find(const dkv_attempt *a, dkv_key_hash hash) {
 }
 
 bool dkv_attempt_is_full(const dkv_attempt *a) {
-    return a->n_slots > a->shared_keys_max + (a->shared_keys_max == DKV_SHARED_KEYS_MAX
+    return !a->budget &&
+           a->n_slots > a->shared_keys_max + (a->shared_keys_max == DKV_SHARED_KEYS_MAX
                                                   ? DKV_TRANSACTION_KEYS_MAX
                                                   : DKV_TRANSACTION_KEYS_FORMER);
 }
@@ -49,7 +84,7 @@ dkv_slot *dkv_attempt_slot(dkv_replica *replica, dkv_attempt *a, uint8_t databas
                            dkv_key_hash hash) {
     dkv_slot *slot = dkv_attempt_find(a, hash);
     if (slot || dkv_attempt_is_full(a)) return slot;
-    size_t bytes = counted_bytes(a->n_slots, key);
+    size_t bytes = counted_bytes(a, a->n_slots, key);
     if (bytes && replica->kept_bytes + bytes > KEPT_BYTES_MAX / 4 * 3) return NULL;
     dkv_slot **slots = dkv_grow(a->slots, a->n_slots, &a->slots_cap, sizeof(dkv_slot *));
     if (!slots) return NULL;
@@ -61,10 +96,12 @@ dkv_slot *dkv_attempt_slot(dkv_replica *replica, dkv_attempt *a, uint8_t databas
     }
     slots[a->n_slots++] = slot;
     replica->kept_bytes += bytes;
+    a->slots_bytes += POOLED_BYTES + key.len;
     return slot;
 }
 
 static void slot_del(dkv_replica *replica, dkv_slot *slot) {
+    if (slot->attempt->budget) dkv_buf_free(&slot->kept);
     dkv_replica_drop(replica, &slot->kept);
     dkv_edit_free(&slot->edit);
     free(slot);
@@ -72,10 +109,11 @@ static void slot_del(dkv_replica *replica, dkv_slot *slot) {
 
 void dkv_attempt_free_slots(dkv_replica *replica, dkv_attempt *a) {
     for (size_t i = 0; i < a->n_slots; i++) {
-        replica->kept_bytes -= counted_bytes(i, a->slots[i]->key);
+        replica->kept_bytes -= counted_bytes(a, i, a->slots[i]->key);
+        dkv_budget_spend(a->budget, FREE_WORK);
         slot_del(replica, a->slots[i]);
     }
-    slot_del(replica, a->decision);
+    if (a->decision) slot_del(replica, a->decision);
     free(a->slots);
     dkv_map_free(&a->slots_by_token);
 }

@@ -62,7 +62,9 @@
  *    which counts as the oldest one, and which others resolve later. Otherwise any waiting pop
  *    could abort it.
  * 20. The steps of an attempt have the first use (model/use.h) of its members. If a full store
- *    refuses one, the members with later uses try again alone. */
+ *    refuses one, the members with later uses try again alone.
+ * 21. An attempt yields at once to a heavy one (heavy.h). Its light members with that key end, and
+ *    the others try again after a pause. */
 #ifndef DKV_TRANSACTION_TRANSACTION_H
 #define DKV_TRANSACTION_TRANSACTION_H
 

@@ -348,7 +348,7 @@ typedef struct naming {
     const dkv_replica *replica;
     dkv_transaction *t;
     dkv_map places;  /* by token, once the keys are many: an address in `place_marks` */
-    const char *why; /* after INVALID */
+    const char *why; /* after INVALID; NULL: the transaction is too large for a light one */
 } naming;
 
 #define FEW_KEYS 32u
@@ -377,6 +377,7 @@ static int add_named(void *user, const dkv_named_key *named) {
         known->changes |= changes;
         return DKV_OK;
     }
+    if (dkv_transaction_outgrows(n->replica, t, named->key)) return DKV_ERR_INVALID;
     n->why = dkv_transaction_why_no_key(n->replica, t, named->key);
     if (n->why) return DKV_ERR_INVALID;
     if (t->n_keys >= FEW_KEYS && dkv_map_set(&n->places, hash.token, &place_marks[t->n_keys])) {
@@ -419,7 +420,9 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     dkv_needs needs = dkv_commands_needs(asked->commands);
     t->is_cautious = watches || needs.is_script;
     t->use = (uint8_t)dkv_writes_use(needs.room, asked->paid);
-    if (err) {
+    if (err == DKV_ERR_INVALID && !named.why) {
+        dkv_transaction_refuse_large(replica, at, t);
+    } else if (err) {
         dkv_transaction_refuse(replica, at, t, err, named.why ? named.why : NO_MEMORY_TEXT);
     } else if (asked->begin_by_ms && at->wall_ms > asked->begin_by_ms) {
         const char *why = "the transaction reached its coordinator too late: nothing was changed";

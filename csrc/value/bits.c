@@ -1,8 +1,6 @@
 /* Commands for the bits of strings. Bit 0 is the highest one of the first byte. */
 #include "value/numbers.h"
 
-#include "value/shrink.h"
-
 #define OFFSET_MAX INT64_C(0xFFFFFFFF) /* as in Redis; DKV_VALUE_MAX limits writes further */
 
 static unsigned bit_at(dkv_slice bytes, uint64_t at) {
@@ -220,7 +218,7 @@ void dkv_run_bitfield(dkv_call *call) {
     }
     if (len && !call->command->writes)
         dkv_fail(call, "ERR BITFIELD_RO only supports the GET subcommand");
-    if (5 + 9 * (uint64_t)n > dkv_shrunk(DKV_ANSWER_MAX))
+    if (5 + 9 * (uint64_t)n > dkv_call_limits(call)->answer_bytes)
         dkv_fail_answer_size(call); /* before any change */
     if (!dkv_call_open(call)) return;
     uint8_t *bytes = len ? dkv_call_widen(call, len) : NULL;

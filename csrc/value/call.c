@@ -10,11 +10,8 @@
 #include "model/features.h"
 #include "value/keyspace.h"
 #include "value/pages.h"
-#include "value/shrink.h"
 
 #define VALUE_TOO_LARGE "ERR the value would exceed the maximum allowed size of 1,048,576 bytes"
-
-unsigned dkv_limits_halvings;
 
 typedef struct dkv_room {
     struct dkv_room *next;
@@ -22,9 +19,45 @@ typedef struct dkv_room {
     max_align_t bytes[];
 } dkv_room;
 
+/* ---- the budget ---- */
+
+bool dkv_call_spend(dkv_call *call, size_t new_bytes, size_t room_bytes) {
+    dkv_budget *budget = call->context->budget;
+    uint64_t work = call->work - call->spent_work + new_bytes / DKV_BYTES_PER_NEW_WORK;
+    call->spent_work = call->work;
+    call->room_bytes += room_bytes;
+    budget->command_bytes += room_bytes;
+    if (dkv_budget_spend(budget, work)) return true;
+    call->lacks_page = false;
+    return dkv_fail_limit(call, "ERR %s", budget->why);
+}
+
+typedef struct sorting {
+    dkv_budget *budget;
+    int (*compare)(const void *, const void *);
+} sorting;
+
+static int compare_and_pause(const void *a, const void *b, void *user) {
+    const sorting *how = user;
+    dkv_budget_spend(how->budget, DKV_WORK_EDIT);
+    return how->compare(a, b);
+}
+
+void dkv_call_sort(dkv_call *call, void *all, size_t n, size_t bytes_each,
+                   int (*compare)(const void *, const void *)) {
+    if (call->context->budget) {
+        qsort_r(all, n, bytes_each, compare_and_pause, &(sorting){call->context->budget, compare});
+    } else {
+        qsort(all, n, bytes_each, compare);
+    }
+}
+
+/* ---- memory ---- */
+
 void *dkv_call_room(dkv_call *call, size_t n, size_t bytes_each) {
     size_t len;
     bool fits = !__builtin_mul_overflow(n, bytes_each, &len) && len <= SIZE_MAX / 2;
+    if (fits && !dkv_call_reserve(call, len)) return NULL;
     dkv_room *room = fits ? calloc(1, sizeof *room + len) : NULL;
     if (!room) {
         dkv_fail_memory(call);
@@ -42,6 +75,7 @@ void dkv_call_end(dkv_call *call) {
         free(call->rooms);
     }
     dkv_buf_free(&call->edits);
+    if (call->context->budget) call->context->budget->command_bytes -= call->room_bytes;
     if (call->context->pages)
         dkv_pages_end_command(call->context->pages, call->has_changed, call->has_failed);
 }
@@ -73,6 +107,11 @@ bool dkv_fail_limit(dkv_call *call, const char *format, ...) {
     fail(call, format, rest);
     va_end(rest);
     return false;
+}
+
+/* The failure that follows is one that a heavy request would not have. */
+static void note_too_large(dkv_call *call) {
+    call->answers->is_too_large |= !call->has_failed && dkv_is_light(call->context);
 }
 
 bool dkv_fail_syntax(dkv_call *call) {
@@ -110,9 +149,11 @@ static const char *advice(const dkv_call *call) {
 bool dkv_fail_answer_size(dkv_call *call) {
     char limit[DKV_COUNT_TEXT];
     bool is_large = dkv_type_is_root(call->value->type);
-    return dkv_fail_limit(
-        call, "ERR the answer would exceed the maximum allowed size of %s bytes%s%s",
-        dkv_count_text(DKV_ANSWER_MAX, limit), is_large ? ": " : "", is_large ? advice(call) : "");
+    note_too_large(call);
+    return dkv_fail_limit(call,
+                          "ERR the answer would exceed the maximum allowed size of %s bytes%s%s",
+                          dkv_count_text(dkv_call_limits(call)->answer_bytes, limit),
+                          is_large ? ": " : "", is_large ? advice(call) : "");
 }
 
 bool dkv_fail_type(dkv_call *call) {
@@ -129,7 +170,7 @@ bool dkv_fail_item_size(dkv_call *call) {
 }
 
 bool dkv_fail_too_much(dkv_call *call) {
-    _Static_assert(DKV_PAGES_BYTES_MAX == 16 << 20 && DKV_EDITS_MAX == 262144, "the error");
+    note_too_large(call);
     return dkv_fail_limit(
         call,
         "ERR '%s' would handle too much of a large collection at once (the limits are "
@@ -144,10 +185,12 @@ void dkv_call_lack_page(dkv_call *call) {
     call->has_failed = call->lacks_page = true;
 }
 
-bool dkv_call_has_time(dkv_call *call) {
-    if (call->work - call->earlier_work <= DKV_WORK_KEYS_MAX) return !call->has_failed;
-    return dkv_fail_limit(call, "ERR '%s' would keep the node busy for too long: name fewer keys",
-                          call->command->name);
+bool dkv_call_has_time_for(dkv_call *call, const char *cure) {
+    if (call->work - call->earlier_work <= dkv_call_limits(call)->command_work)
+        return dkv_call_pause(call, 0) && !call->has_failed;
+    note_too_large(call);
+    return dkv_fail_limit(call, "ERR '%s' would keep the node busy for too long: %s",
+                          call->command->name, cure);
 }
 
 void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_slice key) {
@@ -193,8 +236,9 @@ void dkv_say(dkv_call *call, dkv_answer answer) {
     dkv_answers_add(call->answers, answer);
     call->work += DKV_WORK_ITEM + (call->answers->encoded.len - before) / DKV_BYTES_PER_WORK;
     if (call->answers->lacks_memory) dkv_fail_memory(call);
-    if (call->answers->encoded.len - call->answer_at > dkv_shrunk(DKV_ANSWER_MAX))
+    if (call->answers->encoded.len - call->answer_at > dkv_call_limits(call)->answer_bytes)
         dkv_fail_answer_size(call);
+    dkv_call_pause(call, answer.bytes.len);
 }
 
 void dkv_say_nil(dkv_call *call) {

@@ -31,13 +31,6 @@ enum {
 #define DKV_WORK_SORT 500u     /* sorting an item, or converting its number */
 #define DKV_BYTES_PER_WORK 16u /* copying or comparing */
 
-/* A command whose work grows with the number of its keys fails after so much. */
-#define DKV_WORK_KEYS_MAX 300000000u
-
-/* A command inserts, removes one by one, or sorts at most so many items of a tree. No flat value
- * has more. */
-#define DKV_EDITS_MAX (DKV_VALUE_MAX / 4)
-
 struct dkv_call {
     const dkv_context *context;
     const dkv_command *command;
@@ -55,6 +48,8 @@ struct dkv_call {
     bool has_changed;       /* the bytes of a value */
     uint64_t earlier_work;  /* the part of `work` that other commands have done */
     uint64_t work;          /* see dkv_value. Each loop over the value adds to it */
+    uint64_t spent_work;    /* the part of `work` that the budget knows */
+    size_t room_bytes;      /* its part of dkv_budget.command_bytes */
     dkv_buf edits;          /* see value/edit.h */
     struct dkv_room *rooms; /* from dkv_call_room */
     const char *advice;     /* for dkv_fail_too_much; NULL: that of the opened type */
@@ -62,6 +57,31 @@ struct dkv_call {
 
 static inline bool dkv_call_is(const dkv_call *call, unsigned variant) {
     return call->command->variant & variant;
+}
+
+static inline const dkv_limits *dkv_call_limits(const dkv_call *call) {
+    return dkv_limits_of(call->context);
+}
+
+bool dkv_call_spend(dkv_call *call, size_t new_bytes, size_t room_bytes);
+
+/* Tells the budget, if there is one, of the work so far, and of memory that the command fills. The
+ * run may pause here. Fails if it must end. */
+static inline bool dkv_call_pause(dkv_call *call, size_t new_bytes) {
+    return !call->context->budget || dkv_call_spend(call, new_bytes, 0);
+}
+
+/* The same for memory that the command frees before it ends. */
+static inline bool dkv_call_reserve(dkv_call *call, size_t bytes) {
+    return !call->context->budget || dkv_call_spend(call, bytes, bytes);
+}
+
+/* qsort, with pauses. */
+void dkv_call_sort(dkv_call *call, void *all, size_t n, size_t bytes_each,
+                   int (*compare)(const void *, const void *));
+
+static inline void dkv_call_sort_items(dkv_call *call, dkv_item *items, size_t n) {
+    dkv_call_sort(call, items, n, sizeof *items, dkv_item_order);
 }
 
 /* Whether there is an argument at this place, and it is this word. */
@@ -99,8 +119,12 @@ bool dkv_fail_too_much(dkv_call *call);
 /* Stops the command like a failure, but its answer is nil; see value/pages.h. */
 void dkv_call_lack_page(dkv_call *call);
 
-/* Fails if the command has done more than DKV_WORK_KEYS_MAX. */
-bool dkv_call_has_time(dkv_call *call);
+/* Fails if the command has done more than dkv_limits.command_work. The run may pause here. */
+bool dkv_call_has_time_for(dkv_call *call, const char *cure);
+
+static inline bool dkv_call_has_time(dkv_call *call) {
+    return dkv_call_has_time_for(call, "name fewer keys");
+}
 
 /* The arguments of "%.*s" for the beginning of a slice. */
 #define DKV_QUOTED(slice) \

@@ -5,6 +5,9 @@
 #include "base/map.h"
 #include "value/numbers.h"
 
+/* A larger hash or set answers in the order of its pages. */
+#define SORTED_BYTES_MAX (16u << 20)
+
 dkv_span dkv_span_of(int64_t first, int64_t last, size_t n) {
     int64_t len = (int64_t)n;
     if (first < 0) first = first < -len ? 0 : first + len;
@@ -39,7 +42,8 @@ static bool may_answer(dkv_call *call, dkv_answer_kind kind, size_t n) {
     dkv_type type = dkv_call_type(call);
     bool is_all = n == dkv_call_count(call) &&
                   (has_pairs(kind) || type == DKV_TYPE_SET || type == DKV_TYPE_LIST);
-    if (n > DKV_ANSWER_MAX / 5 || (is_all && dkv_call_size(call) > DKV_ANSWER_MAX))
+    if (n > dkv_call_limits(call)->answer_bytes / 5 ||
+        (is_all && dkv_call_size(call) > dkv_call_limits(call)->answer_bytes))
         dkv_fail_answer_size(call);
     return !call->has_failed;
 }
@@ -47,8 +51,8 @@ static bool may_answer(dkv_call *call, dkv_answer_kind kind, size_t n) {
 void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_reverse) {
     if (!may_answer(call, kind, span.n)) return;
     if (dkv_call_is_large(call)) {
-        int64_t fitting =
-            (int64_t)(DKV_ANSWER_MAX / (dkv_call_size(call) / dkv_call_count(call) + 1));
+        int64_t fitting = (int64_t)(dkv_call_limits(call)->answer_bytes /
+                                    (dkv_call_size(call) / dkv_call_count(call) + 1));
         dkv_span likely = dkv_span_limit(span, 0, fitting, is_reverse);
         dkv_call_want(call, likely.at, likely.n);
     }
@@ -61,7 +65,10 @@ void dkv_say_span(dkv_call *call, dkv_answer_kind kind, dkv_span span, bool is_r
 
 void dkv_say_all(dkv_call *call, dkv_answer_kind kind, bool only_values) {
     if (!dkv_call_open(call) || !may_answer(call, kind, dkv_call_count(call))) return;
-    const dkv_item *sorted = dkv_call_is_large(call) ? dkv_call_all(call) : NULL;
+    bool is_many = call->context->budget && dkv_call_size(call) > SORTED_BYTES_MAX;
+    bool sorts = dkv_call_is_large(call) && !is_many;
+    const dkv_item *sorted = sorts ? dkv_call_all(call) : NULL;
+    if (!sorts) dkv_call_want(call, 0, dkv_call_count(call));
     dkv_say_many(call, kind, dkv_call_count(call) << has_pairs(kind));
     for (size_t i = 0; i < dkv_call_count(call) && !call->has_failed; i++) {
         dkv_item item = sorted ? sorted[i] : dkv_call_item(call, i);
@@ -83,7 +90,7 @@ dkv_named *dkv_collection_look_up(dkv_call *call, size_t from, size_t step, size
     for (size_t i = 0; i < *n; i++) {
         names[i] = (dkv_named){.name = call->arg[from + i * step], .arg = from + i * step};
     }
-    qsort(names, *n, sizeof *names, by_name);
+    dkv_call_sort(call, names, *n, sizeof *names, by_name);
     for (size_t i = 0; i < *n; i++)
         names[i].is_last = i + 1 == *n || !dkv_slice_eq(names[i].name, names[i + 1].name);
     dkv_call_find_all(call, names, *n);
@@ -252,7 +259,7 @@ static void say_random(dkv_call *call, bool is_whole) {
     dkv_say_item(call, dkv_call_item(call, dkv_collection_random_place(call)), is_whole);
 }
 
-/* HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. DKV_ANSWER_MAX limits a negative count. */
+/* HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. The limit of answers holds for a negative count. */
 void dkv_run_random(dkv_call *call) {
     int64_t count = 0;
     bool is_whole = call->n > 3;
@@ -269,7 +276,7 @@ void dkv_run_random(dkv_call *call) {
         say_random(call, false);
     } else if (count >= 0 || !dkv_call_count(call)) {
         dkv_collection_draw(call, kind, count, false);
-    } else if (-count > DKV_ANSWER_MAX) {
+    } else if ((uint64_t)-count > dkv_call_limits(call)->answer_bytes) {
         dkv_fail_answer_size(call);
     } else {
         dkv_say_many(call, kind, (size_t)-count << is_whole);

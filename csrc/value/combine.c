@@ -8,7 +8,6 @@
 #include "value/collection.h"
 #include "value/numbers.h"
 #include "value/pages.h"
-#include "value/shrink.h"
 #include "value/tree.h"
 
 typedef enum operation { UNION, INTERSECTION, DIFFERENCE } operation;
@@ -60,7 +59,7 @@ static size_t list_items(dkv_call *call, const input *in, dkv_item *to) {
         to[i].score = in->weight * (is_set ? 1 : to[i].score);
         bytes += to[i].name.len;
     }
-    if (!is_set) qsort(to, n, sizeof *to, by_name);
+    if (!is_set) dkv_call_sort(call, to, n, sizeof *to, by_name);
     call->work += is_set ? n * DKV_WORK_ITEM : n * DKV_WORK_SORT + bytes;
     return bytes;
 }
@@ -109,12 +108,12 @@ static size_t merge(const combining *c, operation how, const dkv_item *next, siz
 
 static void check_size(dkv_call *call, const combining *c, size_t bytes) {
     if (call->context->pages && (dkv_tree_is_allowed(call) || !dkv_call_is(call, DKV_STORES))) {
-        if (bytes > DKV_PAGES_BYTES_MAX || c->n > dkv_shrunk(DKV_EDITS_MAX))
+        if (bytes > dkv_call_limits(call)->pages_bytes || c->n > dkv_call_limits(call)->edits)
             dkv_fail_too_much(call);
         return;
     }
     if (bytes > DKV_VALUE_MAX && dkv_call_is(call, DKV_STORES)) dkv_fail_flat_size(call);
-    if (bytes > dkv_shrunk(DKV_ANSWER_MAX)) dkv_fail_answer_size(call);
+    if (bytes > dkv_call_limits(call)->answer_bytes) dkv_fail_answer_size(call);
 }
 
 static void add_input(dkv_call *call, combining *c, const input *in) {
@@ -124,6 +123,8 @@ static void add_input(dkv_call *call, combining *c, const input *in) {
     bool looks_up = how != UNION && dkv_call_is_large(call) && c->n < in->n / 4;
     if (!looks_up && !dkv_call_can_list(call)) return;
     size_t n_next = looks_up ? c->n : in->n, most = c->n + (how == UNION ? in->n : 0), bytes = 0;
+    /* The merged items replace the result. */
+    if (!dkv_call_reserve(call, (n_next + most - c->n) * sizeof(dkv_item))) return;
     dkv_item *next = malloc((n_next + 1) * sizeof *next);
     dkv_item *merged = malloc((most + 1) * sizeof *merged);
     if (!next || !merged) {
@@ -158,7 +159,7 @@ static void deliver(dkv_call *call, const combining *c) {
         return;
     }
     if (c->is_sorted && c->n) {
-        dkv_item_sort(c->result, c->n);
+        dkv_call_sort_items(call, c->result, c->n);
         call->work += c->n * DKV_WORK_SORT;
     }
     if (!dkv_call_is(call, DKV_STORES)) {

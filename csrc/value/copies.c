@@ -49,6 +49,7 @@ const dkv_copy *dkv_keyspace_copy(dkv_keyspace *keyspace, uint8_t database, dkv_
 static void turn_to(dkv_keyspace *keyspace, const dkv_value *next) {
     size_t bytes = keyspace->latest ? keyspace->latest->own.cap : 0;
     if (bytes > keyspace->latest_bytes) keyspace->grown_bytes += bytes - keyspace->latest_bytes;
+    if (keyspace->budget) keyspace->budget->values_bytes += bytes - keyspace->latest_bytes;
     keyspace->latest = next;
     keyspace->latest_bytes = next ? next->own.cap : 0;
 }
@@ -64,14 +65,14 @@ dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice
     return value;
 }
 
-bool dkv_keyspace_is_full(dkv_keyspace *keyspace) {
+bool dkv_keyspace_is_full(dkv_keyspace *keyspace, const dkv_limits *limits) {
     turn_to(keyspace, NULL);
-    bool may_be_full = keyspace->grown_bytes > DKV_KEYSPACE_MEMORY_MAX;
+    bool may_be_full = keyspace->grown_bytes > limits->changed_bytes;
     if (!may_be_full || (keyspace->strays && keyspace->strays->n)) return may_be_full;
     keyspace->grown_bytes = 0; /* some of it may be free again */
     for (size_t i = 0; i < keyspace->n; i++) {
         keyspace->grown_bytes += keyspace->copies[i].value->own.cap;
     }
     keyspace->work += keyspace->n * DKV_WORK_VISIT;
-    return keyspace->grown_bytes > DKV_KEYSPACE_MEMORY_MAX;
+    return keyspace->grown_bytes > limits->changed_bytes;
 }

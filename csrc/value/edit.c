@@ -20,9 +20,9 @@ typedef struct plan {
 
 static void note(dkv_call *call, edit e) {
     e.turn = call->edits.len / sizeof e;
-    if (e.turn > (call->tree ? 0 : call->items.n) + DKV_EDITS_MAX)
+    if (e.turn > (call->tree ? 0 : call->items.n) + dkv_call_limits(call)->edits)
         (dkv_tree_is_allowed(call) ? dkv_fail_too_much : dkv_fail_flat_size)(call);
-    if (call->has_failed) return;
+    if (call->has_failed || !dkv_call_reserve(call, 2 * sizeof e)) return; /* with its splice */
     call->work += DKV_WORK_EDIT;
     if (dkv_buf_append(&call->edits, (dkv_slice){(const uint8_t *)&e, sizeof e}))
         dkv_fail_memory(call);
@@ -33,7 +33,7 @@ void dkv_items_edit_insert(dkv_call *call, size_t at, dkv_item item) {
 }
 
 void dkv_items_edit_copy(dkv_call *call, size_t from, size_t n, size_t target_at) {
-    if (n > DKV_EDITS_MAX) dkv_fail_too_much(call);
+    if (n > dkv_call_limits(call)->edits) dkv_fail_too_much(call);
     dkv_call_want(call, from, n);
     dkv_opened source = dkv_call_opened(call);
     dkv_call_turn(call, target_at);
@@ -162,8 +162,10 @@ static void carry_out(dkv_call *call, const plan *p) {
 
 static void cut(dkv_call *call, const plan *p) {
     dkv_buf flat = {0};
-    if (p->len > DKV_PAGES_BYTES_MAX) {
+    if (p->len > dkv_call_limits(call)->pages_bytes || p->len > UINT32_MAX) {
         dkv_fail_too_much(call);
+    } else if (!dkv_call_reserve(call, (size_t)p->len)) {
+        return;
     } else if (apply_to_copy(p, &call->items, &flat)) {
         dkv_put_le32(flat.data, (uint32_t)p->n);
         dkv_items items = dkv_items_of(call->items.type, (dkv_slice){flat.data, (size_t)p->len});
@@ -182,7 +184,7 @@ void dkv_items_edit_apply(dkv_call *call) {
         dkv_tree_apply(call, edits, n);
         return;
     }
-    qsort(edits, n, sizeof *edits, by_place);
+    dkv_call_sort(call, edits, n, sizeof *edits, by_place);
     plan p = make_plan(call, edits, n);
     if (dkv_tree_is_due(call, p.n, p.len)) {
         cut(call, &p);

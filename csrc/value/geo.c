@@ -234,9 +234,10 @@ static void find_matches(dkv_call *call, const search *s, dkv_buf *matches) {
             call->work += WORK_DISTANCE;
             if (!dkv_area_has(&s->area, dkv_point_of(item.score), &m.distance_m)) continue;
             m.rank = s->direction * m.distance_m;
+            if (!dkv_call_reserve(call, sizeof m)) return;
             if (dkv_buf_append(matches, (dkv_slice){(const uint8_t *)&m, sizeof m}))
                 dkv_fail_memory(call);
-            if (++n > DKV_EDITS_MAX) dkv_fail_too_much(call);
+            if (++n > dkv_call_limits(call)->edits) dkv_fail_too_much(call);
             if (s->takes_any && n == (uint64_t)s->count) return;
         }
     }
@@ -268,7 +269,7 @@ static void store_matches(dkv_call *call, const search *s, const match *matches,
         items[i].name = m->name;
         items[i].score = s->stores_distances ? m->distance_m / s->area.unit_m : m->score;
     }
-    dkv_item_sort(items, n);
+    dkv_call_sort_items(call, items, n);
     call->work += n * DKV_WORK_SORT;
     dkv_call_turn(call, s->store_at);
     for (size_t i = 0; i < n; i++) dkv_items_edit_insert(call, 0, items[i]);
@@ -285,7 +286,7 @@ static void run_search(dkv_call *call, search *s) {
     match *matches = (match *)found.data;
     size_t n = call->has_failed ? 0 : found.len / sizeof *matches;
     if (s->direction && n) {
-        qsort(matches, n, sizeof *matches, by_rank);
+        dkv_call_sort(call, matches, n, sizeof *matches, by_rank);
         call->work += n * DKV_WORK_SORT;
     }
     if (s->count && (uint64_t)s->count < n) n = (size_t)s->count;

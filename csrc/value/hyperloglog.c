@@ -304,9 +304,7 @@ static bool raise_sparse(draft *d, unsigned index, unsigned rank) {
 static void raise_register(draft *d, unsigned index, unsigned rank) {
     dkv_call *call = d->call;
     if (d->data[ENCODING_AT] == SPARSE && raise_sparse(d, index, rank)) {
-        if (call->work - call->earlier_work <= DKV_WORK_KEYS_MAX) return;
-        dkv_fail_limit(call, "ERR '%s' would keep the node busy for too long: add less at once",
-                       call->command->name);
+        dkv_call_has_time_for(call, "add less at once");
     } else if (make_dense(d)) {
         raise_dense(d, index, rank);
     }

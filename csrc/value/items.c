@@ -37,12 +37,12 @@ int dkv_item_cmp(const dkv_item *a, const dkv_item *b) {
     return dkv_name_cmp(a->name, b->name);
 }
 
-static int by_score(const void *a, const void *b) {
+int dkv_item_order(const void *a, const void *b) {
     return dkv_item_cmp(a, b);
 }
 
 void dkv_item_sort(dkv_item *items, size_t n) {
-    qsort(items, n, sizeof *items, by_score);
+    qsort(items, n, sizeof *items, dkv_item_order);
 }
 
 size_t dkv_items_place(const dkv_items *items, dkv_item item) {

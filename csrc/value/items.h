@@ -100,6 +100,7 @@ dkv_item dkv_items_at(const dkv_items *items, size_t at);
 /* The orders of rules 4 and 5: negative, 0 or positive. */
 int dkv_name_cmp(dkv_slice a, dkv_slice b);
 int dkv_item_cmp(const dkv_item *a, const dkv_item *b);
+int dkv_item_order(const void *a, const void *b); /* the same, for qsort */
 
 void dkv_item_sort(dkv_item *items, size_t n);
 

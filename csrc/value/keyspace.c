@@ -145,6 +145,7 @@ static void run_select(dkv_context *context, dkv_slice number, dkv_answers *answ
 
 bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,
                       dkv_slice commands, uint64_t work_max, dkv_answers *answers) {
+    const dkv_limits *limits = dkv_limits_of(context);
     dkv_context inner = *context;
     inner.database = database;
     inner.keyspace = keyspace;
@@ -154,8 +155,9 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
     const dkv_slice all = commands;
     bool passes_limits = false;
     while (commands.len && !context->lack->kind && !answers->lacks_memory &&
-           !answers->is_at_limit && !dkv_keyspace_is_full(keyspace) && keyspace->work <= work_max &&
-           answers->encoded.len - before <= DKV_ANSWERS_BYTES_MAX) {
+           !answers->is_at_limit && !dkv_keyspace_is_full(keyspace, limits) &&
+           keyspace->work <= work_max && answers->encoded.len - before <= limits->answers_bytes &&
+           dkv_budget_spend(context->budget, 0)) {
         size_t answer_at = answers->encoded.len;
         if (dkv_commands_next(&commands, &room, &args)) {
             answers->lacks_memory = true;
@@ -166,6 +168,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         } else {
             dkv_keyspace_run_one(&inner, args, answers);
         }
+        if (answers->is_too_large) break;
         if (answers->is_at_limit && !passes_limits)
             passes_limits = !dkv_commands_fail_together(all);
         if (answers->is_at_limit && passes_limits) dkv_pass_limit(answers, answer_at);

@@ -69,6 +69,7 @@ struct dkv_keyspace {
     uint64_t work;                 /* commands add to it, see dkv_value */
     const dkv_copies_index *index; /* may be NULL, like the next one */
     dkv_strays *strays;
+    dkv_budget *budget; /* that of the context */
     /* See dkv_keyspace_is_full: */
     size_t grown_bytes;      /* what commands may have allocated, except in ... */
     const dkv_value *latest; /* ... the value that was found last, which had ... */
@@ -81,10 +82,8 @@ const dkv_copy *dkv_keyspace_copy(dkv_keyspace *keyspace, uint8_t database, dkv_
 /* The value that a command may change: that of the copy, or a stray one; or NULL. */
 dkv_value *dkv_keyspace_find(dkv_keyspace *keyspace, uint8_t database, dkv_slice key);
 
-#define DKV_KEYSPACE_MEMORY_MAX (32u << 20)
-
-/* Whether commands have allocated more than that for the values. */
-bool dkv_keyspace_is_full(dkv_keyspace *keyspace);
+/* Whether commands have allocated more for the values than the limits allow. */
+bool dkv_keyspace_is_full(dkv_keyspace *keyspace, const dkv_limits *limits);
 
 /* Runs one command on context->keyspace, in context->database. */
 void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers *answers);
@@ -95,7 +94,7 @@ void dkv_keyspace_run_one(const dkv_context *context, dkv_args args, dkv_answers
  *
  * It stops as soon as it sets context->lack, answers->lacks_memory or answers->is_at_limit (only if
  * that fails the whole list, see value/request.h), or if commands are left when
- * the keyspace is full, `work` exceeds `work_max` or the answers exceed DKV_ANSWERS_BYTES_MAX. Then
+ * the keyspace is full, `work` exceeds `work_max` or the answers exceed their limit. Then
  * it returns false, and the values and the answers are useless. */
 bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,
                       dkv_slice commands, uint64_t work_max, dkv_answers *answers);

@@ -55,7 +55,7 @@ dkv_item dkv_call_tree_item(dkv_call *call, size_t at) {
 
 bool dkv_call_want(dkv_call *call, size_t at, size_t n) {
     if (!call->tree || n < 2) return !call->has_failed;
-    if (n == dkv_call_count(call) && dkv_call_size(call) > DKV_PAGES_BYTES_MAX)
+    if (n == dkv_call_count(call) && dkv_call_size(call) > dkv_call_limits(call)->pages_bytes)
         return dkv_fail_too_much(call);
     return dkv_sequence_want(call, call->tree, at, n);
 }
@@ -69,15 +69,15 @@ bool dkv_call_list(dkv_call *call, dkv_item *to) {
     if (!dkv_call_want(call, 0, n)) return false;
     for (size_t i = 0; i < n && !call->has_failed; i++) to[i] = dkv_call_item(call, i);
     if (is_by_hash(call) && !call->has_failed) {
-        dkv_item_sort(to, n);
+        dkv_call_sort_items(call, to, n);
         call->work += n * DKV_WORK_SORT;
     }
     return !call->has_failed;
 }
 
 bool dkv_call_can_list(dkv_call *call) {
-    if (call->tree &&
-        (dkv_call_count(call) > DKV_EDITS_MAX || dkv_call_size(call) > DKV_PAGES_BYTES_MAX))
+    if (call->tree && (dkv_call_count(call) > dkv_call_limits(call)->edits ||
+                       dkv_call_size(call) > dkv_call_limits(call)->pages_bytes))
         dkv_fail_too_much(call);
     return !call->has_failed;
 }

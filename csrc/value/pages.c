@@ -5,8 +5,6 @@
 #include "base/err.h"
 #include "base/plant.h"
 
-#define AHEAD_MAX 14u /* 16 MiB */
-
 typedef struct page {
     uint64_t request; /* that has read it last, or made it */
     uint64_t era;     /* in which it was made */
@@ -79,7 +77,7 @@ void dkv_pages_begin_run(dkv_pages *pages) {
     for (size_t i = 0; i < n; i++) {
         if (!present(pages, wanted[i].id)) dkv_map_remove(&pages->by_id, wanted[i].id);
     }
-    if (pages->lacks_by_place && pages->ahead < AHEAD_MAX) pages->ahead++;
+    pages->ahead += pages->lacks_by_place;
     pages->wanted.len = pages->wanted_bytes = pages->repeats = pages->lacks = 0;
     pages->lacks_by_place = false;
     dkv_pages_begin_request(pages);
@@ -136,6 +134,11 @@ static int is_new(void *user, const dkv_child *child) {
 
 bool dkv_pages_has_new(const dkv_pages *pages, uint32_t type, dkv_slice value) {
     return pages->made.len && dkv_roots_visit(type, value, is_new, &(listing){.pages = pages}) > 0;
+}
+
+dkv_slice dkv_pages_find_new(const dkv_pages *pages, uint64_t id) {
+    const page *p = present(pages, id);
+    return p && p->is_new ? (dkv_slice){p->bytes, p->len} : (dkv_slice){0};
 }
 
 int dkv_pages_adopt(dkv_pages *pages, uint64_t token, uint64_t id) {

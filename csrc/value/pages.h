@@ -16,9 +16,7 @@
  * A collection with more than four times as many is cut into pages. */
 #define DKV_LEAF_BYTES 1024u
 
-/* One request reads at most so many bytes of pages, and makes as many. */
-#define DKV_PAGES_BYTES_MAX (16u << 20)
-#define DKV_PAGE_OVERHEAD 64u /* each one counts with so many more */
+#define DKV_PAGE_OVERHEAD 64u /* in limits, each page counts with so many more bytes */
 
 /* A page that a run has lacked. */
 typedef struct dkv_wanted_page {
@@ -91,6 +89,9 @@ int dkv_pages_list_new(const dkv_pages *pages, uint32_t type, dkv_slice value, d
 
 /* Whether that list would have a page. */
 bool dkv_pages_has_new(const dkv_pages *pages, uint32_t type, dkv_slice value);
+
+/* The bytes of a page if it is new, or else none. Borrows. */
+dkv_slice dkv_pages_find_new(const dkv_pages *pages, uint64_t id);
 
 /* A page that is here counts as new, because the commands of another workspace have made it. Notes
  * a lack if it is not here. NO_MEMORY. */

@@ -43,7 +43,7 @@ static bool is_marked(dkv_slice error) {
 
 void dkv_pass_limit(dkv_answers *answers, size_t at) {
     dkv_buf *encoded = &answers->encoded;
-    answers->is_at_limit = false;
+    answers->is_at_limit = answers->is_too_large = false;
     if (answers->lacks_memory) return;
     dkv_slice last = {encoded->data + at, encoded->len - at};
     dkv_slice error = dkv_answers_next(&last).bytes, mark = dkv_slice_of(DKV_AT_LIMIT);

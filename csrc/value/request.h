@@ -56,6 +56,18 @@ static inline bool dkv_reply_is_too_much_work(const dkv_reply *reply) {
     return reply->reason == DKV_REASON_TOO_MUCH_WORK && reply->outcome != DKV_OUTCOME_UNKNOWN;
 }
 
+/* See model/weight.h. */
+static inline bool dkv_reply_needs_heavy(const dkv_reply *reply) {
+    return reply->reason == DKV_REASON_TOO_LARGE && reply->outcome != DKV_OUTCOME_UNKNOWN;
+}
+
+static inline dkv_reply dkv_too_large_reply(dkv_op op) {
+    return (dkv_reply){.err = DKV_ERR_INVALID,
+                       .outcome = dkv_op_writes(op) ? DKV_OUTCOME_NOT_APPLIED : DKV_OUTCOME_NONE,
+                       .reason = DKV_REASON_TOO_LARGE,
+                       .detail = dkv_slice_of(DKV_TOO_LARGE)};
+}
+
 /* What a list of commands needs, above all rights; see dkv_command. */
 typedef struct dkv_needs {
     bool reads, writes, is_script;

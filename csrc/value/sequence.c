@@ -3,9 +3,10 @@
 
 #include "base/err.h"
 #include "value/paths.h"
-#include "value/shrink.h"
 
 #define WORK_PAGE 250u /* finding one, or making one */
+#define AHEAD_MAX 14u  /* doublings: 16 MiB */
+#define AHEAD_HEAVY 16u
 
 /* ---- keys ---- */
 
@@ -50,10 +51,10 @@ static int compare(dkv_call *call, dkv_order order, const dkv_items *leaf, size_
 bool dkv_path_is_in_limits(dkv_call *call) {
     const dkv_pages *pages = call->context->pages;
     unsigned more = call->has_changed;
-    if (pages->read_bytes <= dkv_shrunk(DKV_PAGES_BYTES_MAX) << more &&
-        pages->made_bytes <= dkv_shrunk(DKV_PAGES_BYTES_MAX) << more &&
-        call->work - call->earlier_work <= (uint64_t)DKV_WORK_KEYS_MAX << more) {
-        return true;
+    if (pages->read_bytes <= dkv_call_limits(call)->pages_bytes << more &&
+        pages->made_bytes <= dkv_call_limits(call)->pages_bytes << more &&
+        call->work - call->earlier_work <= dkv_call_limits(call)->command_work << more) {
+        return dkv_call_pause(call, 0);
     }
     call->lacks_page = false;
     return dkv_fail_too_much(call);
@@ -69,8 +70,10 @@ static int get(dkv_call *call, uint64_t token, const dkv_child *child, bool is_n
     dkv_pages *pages = call->context->pages;
     uint64_t bytes = child->height ? dkv_pages_leaf_bytes(pages) / 2 : child->bytes + 4;
     dkv_wanted_page wanted = {token, child->id, bytes < DKV_PAGE_MAX ? bytes : DKV_PAGE_MAX};
+    size_t before = pages->bytes;
     int err = dkv_pages_get(pages, wanted, is_needed, page);
     call->work += WORK_PAGE;
+    dkv_call_pause(call, pages->bytes - before);
     if (err == DKV_ERR_NO_MEMORY) dkv_fail_memory(call);
     return err;
 }
@@ -116,7 +119,7 @@ uint8_t *dkv_path_make(dkv_call *call, size_t len, uint64_t *id) {
     uint8_t *bytes = dkv_pages_make(pages, len, id);
     call->work += WORK_PAGE + len / DKV_BYTES_PER_WORK;
     if (!bytes) dkv_fail_memory(call);
-    return dkv_path_is_in_limits(call) ? bytes : NULL;
+    return dkv_call_pause(call, len) && dkv_path_is_in_limits(call) ? bytes : NULL;
 }
 
 /* ---- roots ---- */
@@ -218,8 +221,8 @@ typedef struct wish {
 
 static bool may_read_ahead(const dkv_call *call) {
     const dkv_pages *pages = call->context->pages;
-    return pages->bytes + pages->wanted_bytes < 2 * (size_t)DKV_PAGES_BYTES_MAX &&
-           call->work - call->earlier_work <= DKV_WORK_KEYS_MAX;
+    return pages->bytes + pages->wanted_bytes < 2 * dkv_call_limits(call)->pages_bytes &&
+           call->work - call->earlier_work <= dkv_call_limits(call)->command_work;
 }
 
 static void want_below(dkv_call *call, uint64_t token, dkv_slice page, uint64_t start, wish w) {
@@ -247,9 +250,10 @@ static void read_ahead(dkv_call *call, const dkv_sequence *s, size_t at) {
     dkv_pages *pages = call->context->pages;
     pages->lacks_by_place = true;
     if (!pages->ahead || pages->repeats) return;
-    uint64_t reach =
-        ((uint64_t)dkv_pages_leaf_bytes(pages) << pages->ahead) / (s->bytes / s->n + 1);
-    if (reach < UINT64_C(1) << pages->ahead >> 4) reach = UINT64_C(1) << pages->ahead >> 4;
+    unsigned most = call->context->budget ? AHEAD_HEAVY : AHEAD_MAX;
+    unsigned ahead = pages->ahead < most ? pages->ahead : most;
+    uint64_t reach = ((uint64_t)dkv_pages_leaf_bytes(pages) << ahead) / (s->bytes / s->n + 1);
+    if (reach < UINT64_C(1) << ahead >> 4) reach = UINT64_C(1) << ahead >> 4;
     wish w = {at > reach ? at - reach : 0, at + reach + 1, false};
     want_below(call, s->token, s->part.top, s->front.n, w);
 }

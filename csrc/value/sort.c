@@ -54,12 +54,13 @@ static dkv_item *sorted(dkv_call *call, const options *o) {
         items[i].score = 0;
         bool is_in_range;
         if (o->is_alpha || o->keeps_order) continue;
+        dkv_budget_spend(call->context->budget, DKV_WORK_EDIT);
         if (dkv_number_is_loose(items[i].name, &items[i].score, &is_in_range) && is_in_range)
             continue;
         dkv_fail(call, "ERR One or more scores can't be converted into double");
         return NULL;
     }
-    if (items && !o->keeps_order) dkv_item_sort(items, dkv_call_count(call));
+    if (items && !o->keeps_order) dkv_call_sort_items(call, items, dkv_call_count(call));
     return items;
 }
 

@@ -483,9 +483,10 @@ static void sort(dkv_call *call, dkv_order order, dkv_splice *list, size_t n) {
     bool is_sorted = true;
     for (size_t i = 0; i < n; i++) {
         list[i].turn = order == DKV_ORDER_NONE ? i : dkv_sort_key_of(order, &list[i].item).number;
+        dkv_budget_spend(call->context->budget, DKV_WORK_ITEM + list[i].item.name.len / 8);
         is_sorted &= !i || by_place(&list[i - 1], &list[i]) <= 0;
     }
-    if (!is_sorted) qsort(list, n, sizeof *list, by_place);
+    if (!is_sorted) dkv_call_sort(call, list, n, sizeof *list, by_place);
     call->work += n * (uint64_t)(is_sorted ? DKV_WORK_ITEM : DKV_WORK_SORT / 2);
 }
 

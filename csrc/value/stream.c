@@ -116,9 +116,9 @@ void dkv_say_id(dkv_call *call, dkv_id id) {
 
 bool dkv_stream_goes_on(const dkv_stream *s) {
     const dkv_pages *pages = s->call->context->pages;
-    return !s->call->has_failed ||
-           (s->call->lacks_page && pages->wanted_bytes < DKV_STREAM_PORTION_BYTES &&
-            !dkv_pages_is_stuck(pages));
+    if (!s->call->has_failed) return true;
+    return s->call->lacks_page && !dkv_pages_is_stuck(pages) &&
+           (s->call->context->budget || pages->wanted_bytes < DKV_STREAM_PORTION_BYTES);
 }
 
 bool dkv_stream_open(dkv_call *call, dkv_stream *out) {
@@ -146,10 +146,11 @@ void dkv_stream_note(dkv_stream *s, dkv_slice name, const dkv_slice *value) {
     if (dkv_buf_append(notes, (dkv_slice){head, NOTE_HEAD}) || dkv_buf_append(notes, name) ||
         (value && dkv_buf_append(notes, *value))) {
         dkv_fail_memory(s->call);
-    } else if (notes->len > DKV_PAGES_BYTES_MAX) {
+    } else if (notes->len > dkv_call_limits(s->call)->pages_bytes) {
         dkv_fail_too_much(s->call);
     }
     s->call->work += DKV_WORK_EDIT;
+    dkv_call_reserve(s->call, NOTE_HEAD + name.len + (value ? value->len : 0) + sizeof(dkv_splice));
 }
 
 static void add_splice(dkv_call *call, dkv_buf *splices, dkv_splice splice) {

@@ -224,8 +224,9 @@ static void move_ahead(dkv_call *call, size_t from, size_t to) {
 /* It also reads the leaves of entries with which it does not answer. */
 static bool has_done_enough(const dkv_call *call) {
     const dkv_pages *pages = call->context->pages;
+    if (call->context->weight) return false; /* a limit makes it heavy instead */
     return dkv_call_answered(call) >= DKV_STREAM_PORTION_BYTES ||
-           (pages && pages->read_bytes >= DKV_PAGES_BYTES_MAX / 2);
+           (pages && pages->read_bytes >= dkv_call_limits(call)->pages_bytes / 2);
 }
 
 void dkv_run_xautoclaim(dkv_call *call) {
@@ -238,6 +239,7 @@ void dkv_run_xautoclaim(dkv_call *call) {
         return;
     dkv_pendings list = dkv_pendings_between(&c.stream, c.group.name, NULL, first, DKV_ID_MAX);
     size_t most = DKV_STREAM_PORTION_BYTES / DKV_STREAM_ID_TEXT, looks, i = 0, n_gone = 0;
+    if (call->context->weight && list.span.n > most) most = list.span.n;
     if ((uint64_t)count < most) most = (size_t)count;
     looks = list.span.n < most * AUTOCLAIM_LOOKS ? list.span.n : most * AUTOCLAIM_LOOKS;
     dkv_id *gone = dkv_call_room(call, most, sizeof *gone);

@@ -1,10 +1,19 @@
-/* XREAD and XREADGROUP. The streams share one portion (value/stream.h), so a reader that is far
- * behind catches up in several calls, and no answer is too long after a stream has changed. For the
- * same reasons, XREADGROUP uses only a share of a request's pages and work. */
+/* XREAD and XREADGROUP.
+ *
+ * A light or heavy request (model/weight.h) gets all that it asks for. One exception keeps any
+ * backlog readable: a read of new entries without COUNT, by a group or with BLOCK, has a *portion*
+ * of BACKLOG_BYTES. Each stream gets an equal share of that, and at least one entry.
+ *
+ * With fixed limits, every read has a small portion (value/stream.h), and ends when that is used
+ * up. So a reader that is far behind catches up in several calls, and no answer is too long after a
+ * stream has changed. For the same reasons, XREADGROUP then uses only a share of the request's
+ * pages and work. */
+#include "base/plant.h"
 #include "value/pages.h"
 #include "value/stream_rows.h"
 
 #define SHARE 4u /* one in so many; storing the noted rows may need the others */
+#define BACKLOG_BYTES (32u << 20)
 
 typedef struct reading {
     dkv_wanted wanted; /* the consumer follows the group */
@@ -138,9 +147,21 @@ static size_t pages_bytes(const dkv_call *call) {
 }
 
 static bool has_used_share(const dkv_call *call, const reading *r) {
+    const dkv_limits *limits = dkv_call_limits(call);
     size_t bytes = pages_bytes(call) - r->earlier_pages_bytes + call->edits.len;
-    return r->wanted.group_at && (bytes >= DKV_PAGES_BYTES_MAX / SHARE ||
-                                  call->work - call->earlier_work >= DKV_WORK_KEYS_MAX / SHARE);
+    if (!r->wanted.group_at || call->context->weight) return false;
+    return bytes >= limits->pages_bytes / SHARE ||
+           call->work - call->earlier_work >= limits->command_work / SHARE;
+}
+
+/* Where the answer for stream `i` ends. `is_again`: it is about pending entries. */
+static size_t end_of_share(const dkv_call *call, const reading *r, size_t i, bool is_again) {
+    size_t portion = DKV_STREAM_PORTION_BYTES, said = dkv_call_answered(call);
+    if (call->context->weight) {
+        if (is_again || r->count > 0 || !(r->blocks || r->wanted.group_at)) return SIZE_MAX;
+        portion = BACKLOG_BYTES;
+    }
+    return said < portion ? said + (portion - said) / (r->wanted.n_keys - i) : said;
 }
 
 static bool has_room(const dkv_call *call, const reading *r, size_t n) {
@@ -197,8 +218,7 @@ static bool read_one(dkv_call *call, reading *r, size_t i) {
     bool is_again = group && dkv_id_advance(&id);
     size_t at = is_again ? 0 : dkv_stream_after(&s, group ? group->last_id : id);
     if (!is_again && at == s.entries.n) return false;
-    size_t said = dkv_call_answered(call);
-    r->end_bytes = said + (DKV_STREAM_PORTION_BYTES - said) / (r->wanted.n_keys - i);
+    r->end_bytes = end_of_share(call, r, i, is_again);
     dkv_say_bytes(call, call->key);
     size_t array = dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
     dkv_say_count(call, array,
@@ -220,7 +240,9 @@ void dkv_run_xread(dkv_call *call) {
     size_t map = dkv_say_many(call, DKV_ANSWER_BY_KEY, 0), n = 0;
     r.earlier_pages_bytes = pages_bytes(call);
     for (size_t i = 0; i < r.wanted.n_keys && !(n && has_used_share(call, &r)); i++) {
-        if (dkv_call_answered(call) < DKV_STREAM_PORTION_BYTES) n += read_one(call, &r, i);
+        bool is_complete = call->context->weight && !DKV_PLANTED(STARVE_LAST_STREAM);
+        if (is_complete || dkv_call_answered(call) < DKV_STREAM_PORTION_BYTES)
+            n += read_one(call, &r, i);
     }
     dkv_say_count(call, map, 2 * n);
     if (n || call->has_failed) return;

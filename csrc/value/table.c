@@ -304,6 +304,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
                      .answers = answers,
                      .answer_at = answers->encoded.len,
                      .earlier_work = value->work,
+                     .spent_work = value->work,
                      .work = value->work + DKV_WORK_COMMAND};
     value->work = 0; /* a script adds its own */
     if (!value->is_present) value->bytes = (dkv_slice){0};
@@ -318,6 +319,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
                dkv_call_turn(&call, command->key_at)) {
         command->run(&call);
     }
+    if (context->budget) dkv_budget_spend(context->budget, call.work - call.spent_work);
     value->work += call.work;
     dkv_call_end(&call);
 }
@@ -325,6 +327,16 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
 bool dkv_value_is_valid(dkv_type type, dkv_slice bytes) {
     if (type == DKV_TYPE_STRING) return bytes.len <= DKV_VALUE_MAX;
     return (unsigned)type <= DKV_TYPE_LIST && dkv_items_are_valid(type, bytes);
+}
+
+void dkv_value_adopt(dkv_value *value, dkv_value *result) {
+    if (result->own.data && result->bytes.data == result->own.data) {
+        dkv_buf_free(&value->own);
+    } else {
+        dkv_buf_free(&result->own);
+        result->own = value->own;
+    }
+    *value = *result;
 }
 
 void dkv_value_free(dkv_value *value) {

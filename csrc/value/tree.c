@@ -42,7 +42,7 @@ static dkv_splice *note_name(dkv_call *call, dkv_splice *to, dkv_item item, bool
 static void splice_names(dkv_call *call, const dkv_splice *splices, size_t n) {
     uint64_t count = 0;
     for (size_t i = 0; i < n; i++) count += splices[i].removes ? splices[i].removes : 1;
-    if (count > DKV_EDITS_MAX) dkv_fail_too_much(call);
+    if (count > dkv_call_limits(call)->edits) dkv_fail_too_much(call);
     for (size_t i = 0; i < n; i++) {
         if (splices[i].removes > 1)
             dkv_sequence_want(call, call->tree, splices[i].at, splices[i].removes);
@@ -159,7 +159,8 @@ void dkv_tree_assign(dkv_call *call, uint64_t token, const dkv_value *other) {
     if (!call->context->pages || !call->context->pages->next_id)
         dkv_fail(call, "ERR this node cannot make pages");
     call->advice = "read the items with scans or ranges, and add them to the other key in parts";
-    if (dkv_tree_bytes(other->type, other->bytes) > DKV_PAGES_BYTES_MAX) dkv_fail_too_much(call);
+    if (dkv_tree_bytes(other->type, other->bytes) > dkv_call_limits(call)->pages_bytes)
+        dkv_fail_too_much(call);
     uint8_t *bytes = call->has_failed ? NULL : dkv_call_room(call, other->bytes.len, 1);
     if (!bytes) return;
     memcpy(bytes, other->bytes.data, other->bytes.len);

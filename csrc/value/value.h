@@ -13,6 +13,7 @@
 #include "base/rand.h"
 #include "model/commands.h"
 #include "model/record.h"
+#include "value/limits.h"
 #include "value/writes.h"
 
 /* The value of a key between two commands. All zero: the key is absent, or has expired. */
@@ -30,6 +31,9 @@ typedef struct dkv_value {
 } dkv_value;
 
 void dkv_value_free(dkv_value *value);
+
+/* Takes `result`, a copy of the value whose bytes are its own ones or still those of `value`. */
+void dkv_value_adopt(dkv_value *value, dkv_value *result);
 
 /* Whether the bytes are a value of this type, see value/items.h. Values from clients must pass
  * before they are stored. */
@@ -81,6 +85,7 @@ void dkv_lack_note(dkv_lack *lack, dkv_lack_kind kind, uint8_t database, dkv_sli
  * keeps this between its runs; it begins as all zero. */
 typedef struct dkv_stop {
     bool is_current;   /* the latest run has met it. Scripts set it; the caller resets it */
+    bool is_too_large; /* see dkv_answers; only for a light request */
     uint64_t inputs;   /* a checksum of the script's arguments and values; 0: it must run again */
     uint64_t work;     /* that it has cost */
     char code[16];     /* the first word of its error ... */
@@ -89,7 +94,8 @@ typedef struct dkv_stop {
 
 /* NULL if no limit has stopped the latest run, or one that may pass, such as a lack of memory. */
 static inline const char *dkv_stop_why(const dkv_stop *stop) {
-    return stop->is_current && strcmp(stop->code, "ERR") == 0 ? stop->message : NULL;
+    bool lasts = stop->is_current && !stop->is_too_large;
+    return lasts && strcmp(stop->code, "ERR") == 0 ? stop->message : NULL;
 }
 
 /* Makes `stop` current, with this error. `lead` comes between its first word and the rest. */
@@ -119,12 +125,20 @@ struct dkv_context {
     dkv_slice grant;       /* ... which has the rights of its user */
     dkv_stop *stop;        /* scripts read and write it; NULL: each run is the first one */
     dkv_writes *writes;    /* all commands add themselves; may be NULL */
+    uint8_t weight;        /* a dkv_weight */
+    dkv_budget *budget;    /* only for a heavy request */
 };
 
-#define DKV_ANY_TYPE (-1)
+static inline const dkv_limits *dkv_limits_of(const dkv_context *context) {
+    return &dkv_limits_by_weight[context->weight];
+}
 
-/* A command whose encoded answer would be longer fails. Any flat collection fits. */
-#define DKV_ANSWER_MAX 2097152u
+/* Whether the request runs again as a heavy one if it is too large. */
+static inline bool dkv_is_light(const dkv_context *context) {
+    return context->weight == DKV_WEIGHT_LIGHT || context->weight == DKV_WEIGHT_TINY;
+}
+
+#define DKV_ANY_TYPE (-1)
 
 typedef struct dkv_call dkv_call;
 

@@ -326,6 +326,7 @@ static void get_ended(dkv_replica *replica, const dkv_moment *at, dkv_callee *ca
     all->n_gets--;
     if (DKV_PLANTED(CLEAR_AFTER_GET)) k->heard = (dkv_version){0};
     k->err = got->err == DKV_ERR_NOT_FOUND ? DKV_OK : got->err;
+    if (got->reason == DKV_REASON_HELD) k->err = DKV_ERR_DEADLINE; /* as at any other lock */
     free(k->why);
     k->why = k->err ? copy_of(got->detail) : NULL;
     if (k->err) {
@@ -362,6 +363,9 @@ static void begin_gets(dkv_replica *replica, const dkv_moment *at) {
                            .any_type = true,
                            .database = k->database,
                            .key = k->key};
+        /* Otherwise the keys of a heavy request could take all gets, for long. */
+        if (dkv_has(replica->options.features->level, DKV_FEATURE_HEAVY))
+            get.weight = DKV_WEIGHT_LIGHT;
         if (DKV_PLANTED(WAIT_AT_LEVEL_ONE)) get.level = DKV_LEVEL_ONE, get.failover = true;
         k->callee.reply = get_ended;
         dkv_coordinator_begin(replica, at, (reply_to){.callee = &k->callee}, &get);

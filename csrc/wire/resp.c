@@ -277,26 +277,31 @@ static int put_one(dkv_buf *out, const dkv_answer *answer, bool is_in_point, uns
     return DKV_ERR_INTERNAL;
 }
 
-int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol) {
-    struct {
-        uint32_t left; /* items */
-        bool has_pairs, is_point;
-    } open[DKV_ANSWER_DEPTH_MAX + 1] = {{.left = 1}};
-    for (unsigned depth = 0; depth || open[0].left;) {
+int dkv_resp_put_part(dkv_buf *out, dkv_slice *answers, unsigned protocol, dkv_resp_writer *w,
+                      size_t until_len) {
+    do {
         dkv_answer answer = dkv_answers_next(answers);
-        bool begins_pair = open[depth].has_pairs && open[depth].left % 2 == 0;
+        bool is_item = w->depth > 0;
+        bool begins_pair =
+            is_item && w->open[w->depth].has_pairs && w->open[w->depth].left % 2 == 0;
         int err = begins_pair ? dkv_resp_put_number(out, '*', 2) : DKV_OK;
-        if (!err) err = put_one(out, &answer, open[depth].is_point, protocol);
-        if (!err && answer.n && depth == DKV_ANSWER_DEPTH_MAX) err = DKV_ERR_PROTOCOL;
+        if (!err) err = put_one(out, &answer, is_item && w->open[w->depth].is_point, protocol);
+        if (!err && answer.n && w->depth == DKV_ANSWER_DEPTH_MAX) err = DKV_ERR_PROTOCOL;
         if (err) return err;
-        open[depth].left--;
+        if (is_item) w->open[w->depth].left--;
         if (answer.n) {
-            open[++depth].left = answer.n;
-            open[depth].is_point = answer.kind == DKV_ANSWER_POINT;
-            open[depth].has_pairs =
+            w->open[++w->depth].left = answer.n;
+            w->open[w->depth].is_point = answer.kind == DKV_ANSWER_POINT;
+            w->open[w->depth].has_pairs =
                 answer.kind == (protocol == 3 ? DKV_ANSWER_PAIRS : DKV_ANSWER_BY_KEY);
         }
-        while (depth && !open[depth].left) depth--;
-    }
+        while (w->depth && !w->open[w->depth].left) w->depth--;
+    } while (w->depth && out->len < until_len);
     return DKV_OK;
+}
+
+int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol) {
+    dkv_resp_writer writer;
+    writer.depth = 0;
+    return dkv_resp_put_part(out, answers, protocol, &writer, SIZE_MAX);
 }

@@ -17,7 +17,7 @@
 #ifndef DKV_WIRE_RESP_H
 #define DKV_WIRE_RESP_H
 
-#include "base/bytes.h"
+#include "model/commands.h"
 
 #define DKV_RESP_ARGS_MAX (DKV_RESP_COMMAND_MAX / 6) /* an argument has at least so many bytes */
 /* For so many arguments, the reader believes the head of an array, and keeps its room. */
@@ -86,5 +86,19 @@ int dkv_resp_put_lines(dkv_buf *out, dkv_slice text, unsigned protocol);
 /* Takes the first answer from a list (model/commands.h) that is valid and not empty, and writes it
  * with its items. After NO_MEMORY, a part may have been written. */
 int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol);
+
+/* How far an answer is written. All zero: none has begun. */
+typedef struct dkv_resp_writer {
+    unsigned depth;
+    struct {
+        uint32_t left; /* items */
+        bool has_pairs, is_point;
+    } open[DKV_ANSWER_DEPTH_MAX + 1];
+} dkv_resp_writer;
+
+/* The same, but stops after the item with which `out` reaches this length. w->depth is 0 if the
+ * answer is complete. */
+int dkv_resp_put_part(dkv_buf *out, dkv_slice *answers, unsigned protocol, dkv_resp_writer *w,
+                      size_t until_len);
 
 #endif

@@ -152,7 +152,7 @@ static void too_much_memory_stops_and_changes_nothing(void) {
 
 static uint64_t fast_clock(void) {
     static uint64_t now_us;
-    return now_us += DKV_SCRIPT_CPU_MAX_US / 10;
+    return now_us += dkv_limits_by_weight[DKV_WEIGHT_FIXED].script_cpu_us / 10;
 }
 
 static void a_clock_stops_slow_scripts_and_slow_compiling(void) {

@@ -17,7 +17,7 @@ static unsigned wall_ms_per_look;
 
 static uint64_t fake_clock(void) {
     now_ns += dkv_ns_of_ms(wall_ms_per_look);
-    return ++looks * (uint64_t)(DKV_SCRIPT_CPU_MAX_US / 10);
+    return ++looks * (dkv_limits_by_weight[DKV_WEIGHT_FIXED].script_cpu_us / 10);
 }
 
 static const dkv_op ops[] = {DKV_OP_COMMAND, DKV_OP_TRANSACTION};
@@ -115,7 +115,8 @@ static void its_error_outlasts_the_deadline(void) {
 static void use_up_work(const dkv_context *context, dkv_args args, dkv_value *value,
                         dkv_answers *said) {
     (void)args;
-    *(context->keyspace ? &context->keyspace->work : &value->work) += DKV_EDIT_WORK_MAX + 1;
+    *(context->keyspace ? &context->keyspace->work : &value->work) +=
+        dkv_limits_by_weight[DKV_WEIGHT_FIXED].request_work + 1;
     now_ns += dkv_ns_of_ms(2 * TIMEOUT_MS);
     dkv_answers_add(said, (dkv_answer){.kind = DKV_ANSWER_NIL});
 }

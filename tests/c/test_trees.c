@@ -470,7 +470,7 @@ static void a_request_needs_few_runs(void) {
           tree.runs <= 25);
     CHECK(RUN("EVAL while_redis.call('llen','l')>16000_do_redis.call('lpop','l')_end_return_1 1 l")
               .number);
-    CHECK(tree.runs <= 25 && tree.work < DKV_WORK_KEYS_MAX / 2);
+    CHECK(tree.runs <= 25 && tree.work < dkv_limits_by_weight[DKV_WEIGHT_FIXED].command_work / 2);
     CHECK(RUN("SPOP s 500").n == 500 && tree.runs <= 12);
     for (size_t i = 0; i < 200; i++) COMMAND("SPOP s");
     CHECK(run().bytes.len == 100 && tree.runs <= 20 && RUN("SCARD s").number == 19300);

@@ -7,7 +7,7 @@
 /* Ends endless loops early, and at the same step in both runs. */
 static uint64_t counting_clock(void) {
     static uint64_t now_us;
-    return now_us += DKV_SCRIPT_CPU_MAX_US / 2000;
+    return now_us += dkv_limits_by_weight[DKV_WEIGHT_FIXED].script_cpu_us / 2000;
 }
 
 static dkv_slice take_part(dkv_slice *in) {
@@ -30,7 +30,8 @@ static void run(dkv_slice in, dkv_value *value, dkv_answers *answers) {
     dkv_script_run(&context, (dkv_args){at, 6}, value, answers);
 
     dkv_slice list = dkv_buf_slice(&answers->encoded);
-    FUZZ_CHECK(dkv_answers_check(list) == 1 && list.len <= DKV_ANSWER_MAX);
+    FUZZ_CHECK(dkv_answers_check(list) == 1 &&
+               list.len <= dkv_limits_by_weight[DKV_WEIGHT_FIXED].answer_bytes);
     FUZZ_CHECK(!value->is_present || dkv_value_is_valid(value->type, value->bytes));
     FUZZ_CHECK(value->has_changed || !value->is_present || dkv_slice_eq(value->bytes, before));
     FUZZ_CHECK(!(mode & 1 && value->has_changed));

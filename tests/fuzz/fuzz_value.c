@@ -176,7 +176,7 @@ static dkv_answers run(dkv_args args, dkv_value *value, uint64_t seed) {
     value->has_changed = value->has_new_end = false;
     dkv_value_run(&context, args, value, &answers);
     FUZZ_CHECK(dkv_answers_check(dkv_buf_slice(&answers.encoded)) == 1);
-    FUZZ_CHECK(answers.encoded.len <= DKV_ANSWER_MAX);
+    FUZZ_CHECK(answers.encoded.len <= dkv_limits_by_weight[DKV_WEIGHT_FIXED].answer_bytes);
     return answers;
 }
 

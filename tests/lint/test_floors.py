@@ -43,6 +43,7 @@ EXCEPTIONS = {
         "ring/cluster_map.h",
     ): "DKV_REPLICATION_MAX, the size of a set of replicas",
     ("csrc/ring/map_change.c", "model/features.h"): "the name of a feature",
+    ("csrc/base/fiber.c", "sys/mman.h"): "reserves stacks",
     ("csrc/script/machine.c", "sys/mman.h"): "reserves memory, and returns it",
 }
 # Real circles: (file, the file that it calls) and the reason.
@@ -122,7 +123,7 @@ def test_no_files_of_a_folder_depend_on_each_other_in_a_circle():
 def test_the_parts_of_the_replica_keep_their_private_headers_to_themselves():
     """No other header includes one either, so the other parts compile without it."""
     private = {f"{part}/internal.h" for part in ("heal", "coordinator", "transaction")}
-    private.add("coordinator/round.h")
+    private |= {"coordinator/round.h", "transaction/heavy_state.h"}
     wrong = [
         f"{name} includes {header}"
         for name, folder, text in c_files()
