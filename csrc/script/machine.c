@@ -78,7 +78,8 @@ void dkv_machine_refill(dkv_machine *machine) {
 /* `more`: bytes that the run is about to allocate. */
 static void spend(dkv_machine *machine, size_t more) {
     dkv_budget *budget = machine->budget;
-    size_t bytes = machine->used + machine->texts.cap + more;
+    size_t index_bytes = machine->crowds.by_hash.cap * sizeof(dkv_map_slot);
+    size_t bytes = machine->used + machine->texts.cap + index_bytes + more;
     uint64_t counted = machine->steps * DKV_WORK_PER_STEP + bytes / DKV_BYTES_PER_NEW_WORK;
     uint64_t timed = machine->used_us * 1000 / 2, work = counted > timed ? counted : timed;
     uint64_t due = work > machine->spent_work ? work - machine->spent_work : 0;
@@ -207,6 +208,7 @@ void dkv_machine_free(dkv_machine *machine) {
     dkv_buf_free(&machine->args);
     dkv_buf_free(&machine->answers.encoded);
     dkv_buf_free(&machine->libraries);
+    dkv_crowds_clear(&machine->crowds);
     free(machine);
 }
 
@@ -217,6 +219,7 @@ static int stop_at_error(lua_State *lua) {
 
 void dkv_machine_open(dkv_machine *machine) {
     machine->used = 0;
+    dkv_crowds_clear(&machine->crowds);
     machine->lua = lua_newstate(allocate, machine);
     lua_gc(machine->lua, LUA_GCSTOP, 0);
     lua_atpanic(machine->lua, stop_at_error);
@@ -232,6 +235,7 @@ void dkv_machine_restore(dkv_machine *machine, dkv_slice image) {
     ASAN_UNPOISON_MEMORY_REGION(machine->arena, image.len);
     memcpy(machine->arena, image.data, image.len);
     machine->used = image.len;
+    dkv_crowds_clear(&machine->crowds);
 }
 
 static void trim(dkv_buf *buf) {
@@ -264,8 +268,13 @@ dkv_slice dkv_lua_check_bytes(lua_State *lua, int at) {
 }
 
 void dkv_lua_push_bytes(lua_State *lua, dkv_slice bytes) {
-    dkv_machine_charge(dkv_machine_of(lua), 2 + bytes.len / DKV_BYTES_PER_STEP);
-    lua_pushlstring(lua, bytes.len ? (const char *)bytes.data : "", bytes.len);
+    dkv_machine *machine = dkv_machine_of(lua);
+    dkv_machine_charge(machine, 2 + bytes.len / DKV_BYTES_PER_STEP);
+    if (machine->budget) {
+        dkv_crowds_push(&machine->crowds, lua, bytes);
+    } else {
+        lua_pushlstring(lua, bytes.len ? (const char *)bytes.data : "", bytes.len);
+    }
 }
 
 dkv_text dkv_text_begin(lua_State *lua) {

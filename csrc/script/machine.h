@@ -17,6 +17,7 @@
 #include <setjmp.h>
 
 #include "base/map.h"
+#include "script/crowds.h"
 #include "script/script.h"
 #include "value/keyspace.h"
 
@@ -52,6 +53,7 @@ typedef struct dkv_machine {
     const dkv_limits *limits; /* their `script_bytes` fit into the arena */
     dkv_budget *budget;       /* NULL: the run never pauses */
     uint64_t spent_work;      /* that the budget knows of */
+    dkv_crowds crowds;        /* only with a budget; other runs are too short to need it */
 
     uint64_t steps;
     uint64_t next_check; /* in steps */

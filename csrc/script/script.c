@@ -11,8 +11,8 @@
 #include "value/pages.h"
 
 /* The machine that waits for the next script. A thread that finds none makes another one. As a run
- * does not depend on earlier ones, all nodes of a process can share it. A heavy run
- * has a machine of its own. */
+ * does not depend on earlier ones, all nodes of a process can share it. A heavy run has a machine
+ * of its own. */
 static _Atomic(dkv_machine *) idle;
 static _Atomic(dkv_script_clock *) cpu_clock;
 

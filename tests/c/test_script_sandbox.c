@@ -41,6 +41,34 @@ static void no_change_outlasts_a_script(void) {
     CHECK(is(eval("x = 1"), "-Attempt to modify a readonly table"));
 }
 
+static void go_on(dkv_budget *budget) {
+    budget->work = 0;
+}
+
+/* See script/crowds.h. `..` makes its strings without the index, and short ones grow Lua's table.
+ */
+static void similar_strings_are_equal_if_their_bytes_are(void) {
+    dkv_slice words[] = {
+        dkv_slice_of("EVAL"),
+        dkv_slice_of("local tail, made, right = ('x'):rep(200), {}, 0 "
+                     "local function ours(i) return table.concat{1000 + i, tail} end "
+                     "local function luas(i) return 1000 + i .. tail end "
+                     "for i = 1, 2000 do made[(i % 3 == 0 and luas or ours)(i)] = i "
+                     "  local short = 'a' .. i end "
+                     "for i = 1, 2000 do "
+                     "  if made[ours(i)] == i and made[luas(i)] == i then right = right + 1 end "
+                     "end return right"),
+        dkv_slice_of("0")};
+    dkv_budget budget = {.pause = go_on, .slice_work = 1000, .max_bytes = 1u << 26};
+    dkv_context context = {.rand = &(dkv_rand){0},
+                           .run_script = dkv_script_run,
+                           .weight = DKV_WEIGHT_HEAVY,
+                           .budget = &budget};
+    dkv_answers answers = {0};
+    dkv_value_run(&context, (dkv_args){words, 3}, &stored, &answers);
+    CHECK(is(show_one(&answers), "2000"));
+}
+
 static void extreme_arguments_are_checked(void) {
     static const script_case cases[] = {
         /* CVE-2025-46817 */
@@ -204,6 +232,7 @@ static const check_test tests[] = {
     CHECK_TEST(bytecode_is_neither_made_nor_loaded),
     CHECK_TEST(the_collector_never_runs),
     CHECK_TEST(no_change_outlasts_a_script),
+    CHECK_TEST(similar_strings_are_equal_if_their_bytes_are),
     CHECK_TEST(extreme_arguments_are_checked),
     CHECK_TEST(functions_with_many_parameters_get_their_stack),
     CHECK_TEST(the_length_of_a_source_is_limited),
