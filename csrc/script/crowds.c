@@ -97,7 +97,7 @@ void dkv_crowds_push(dkv_crowds *crowds, lua_State *lua, dkv_slice bytes) {
     strings->n_strings = 0; /* so the table does not grow meanwhile */
     lua_pushlstring(lua, (const char *)bytes.data, bytes.len);
     strings->n_strings += n_others;
-    if (equal) {
+    if (*chain == equal) { /* also if this Lua has another hash, and has used another chain */
         *chain = others;
     } else {
         (*chain)->next = others;

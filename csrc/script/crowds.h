@@ -8,7 +8,8 @@
  * string, its chain has only the equal one, or none. The result is the same as without the index.
  *
  * The API of Lua has no way to the chains. This needs the layout of three structs of Lua 5.1, whose
- * last release was in 2012, and a collector that never runs (machine.h). */
+ * last release was in 2012, and a collector that never runs (machine.h). The Lua of the wheels
+ * hashes all bytes, and has no crowds. */
 #ifndef DKV_SCRIPT_CROWDS_H
 #define DKV_SCRIPT_CROWDS_H
 
