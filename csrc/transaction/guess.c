@@ -22,7 +22,7 @@ static void look_through_lock(const dkv_replica *replica, dkv_key_hash hash, dkv
 
 static void take(dkv_replica *replica, const dkv_moment *at, dkv_slot *slot, dkv_record record) {
     dkv_step found = {.kind = DKV_STEP_FOUND, .horizon = dkv_horizon_at(replica, slot->hash.token)};
-    if (dkv_record_has_heavy_lock(&record)) return; /* a run would be in vain */
+    if (dkv_record_has_heavy_lock(&record)) return; /* a run would be useless */
     look_through_lock(replica, slot->hash, &record);
     bool has_ended = record.expires_ms && dkv_end_ms(record.expires_ms) <= at->wall_ms;
     if (record.kind == DKV_KIND_VALUE && !has_ended) {

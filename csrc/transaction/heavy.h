@@ -7,8 +7,8 @@
  *    pollers cannot change its input, and ten workers with the same script do the work once. It
  *    locks other keys if it changes them, or if their check has failed in an earlier attempt. After
  *    a second such failure, or if a page was gone, it locks all. One key alone needs no check.
- * 3. Whoever meets its locks gives way (model/weight.h, rule 2). Only an older heavy request waits
- *    in place, so there is no deadlock. Age counts from the arrival of the request.
+ * 3. A request that meets its locks gives way (model/weight.h, rule 2). Only an older heavy request
+ *    waits in place, so there is no deadlock. Age counts from the arrival of the request.
  * 4. The decision shows that the attempt lives. Before its first lock, it writes "running", before
  *    the fence, and renews that every second. Others abort it only after DKV_RUNNING_MS without a
  *    renewal. Renewals and the commit need the stored "running", and have no other time limit.

@@ -241,7 +241,7 @@ static bool await_client(dkv_heavy *h) {
 
 /* ---- the end ---- */
 
-/* If the outcome stays unknown, the locks stay too, for whoever can read the decision later. */
+/* If the outcome stays unknown, the locks stay too, until a node can read the decision. */
 static void commit(dkv_heavy *h) {
     dkv_attempt *a = &h->attempt;
     h->phase = DKV_HEAVY_COMMITS;
