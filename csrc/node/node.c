@@ -526,6 +526,7 @@ static void tick(dkv_node *node, const dkv_moment *at, bool is_behind) {
     dkv_horizon_tick(node, at);
     submit_facts(node, at);
     retry_when_full(node, at);
+    take_store_events(node, at); /* a timer may have begun a round whose read has ended at once */
     dkv_store_tick(node->store, at->now_ns);
     submit_jobs(node, at);
 }
