@@ -37,9 +37,9 @@
  *              state, see model/tree.h
  *   decision   in the reserved database, with the key "d" and the id. Either DKV_TYPE_COMMIT
  *              without an end, or a string of one letter with the fence as its end: "a"borted,
- *              aborted "l"ate, "f"inished. A heavy attempt has DKV_TYPE_COMMIT with the byte 255
- * and a time 8 while it runs, and then "c"ommitted without an end changes    for each key: database
- * 1, length of the key 2, length of the state 4, key, state */
+ *              aborted "l"ate, "f"inished. A heavy attempt has DKV_TYPE_COMMIT with the byte
+ *              255 and a time 8 while it runs, and then "c"ommitted without an end
+ *   changes    for each key: database 1, length of the key 2, length of the state 4, key, state */
 #ifndef DKV_COORDINATOR_STEPS_H
 #define DKV_COORDINATOR_STEPS_H
 

@@ -144,7 +144,7 @@ typedef struct dkv_request {
     uint8_t paid; /* a dkv_paid */
     /* See model/weight.h. Of this, only LIGHT travels, and only between nodes: */
     uint8_t weight;  /* a dkv_weight */
-    bool waits_long; /* for heavy requests: DKV_HEAVY_MS, whatever timeout_ms is. Needs wait_ms */
+    bool waits_long; /* if it is heavy or held, it has DKV_HEAVY_MS. Needs wait_ms */
 } dkv_request;
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {

@@ -24,8 +24,7 @@ typedef enum dkv_weight {
     DKV_WEIGHT_TINY, /* in no request: the limits of light ones at a node that is cramped */
 } dkv_weight;
 
-#define DKV_HEAVY_MS                                                            \
-    120000u /* the time limit of a heavy request, and of those that wait for it \
-             */
+/* The time limit of a heavy request, and of those that wait for it. */
+#define DKV_HEAVY_MS 120000u
 
 #endif

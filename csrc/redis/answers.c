@@ -151,7 +151,8 @@ void dkv_redis_move_done(session *s) {
 /* ---- long answers ---- */
 
 bool dkv_redis_has_long(const session *s) {
-    if (!s->n_pooled || !dkv_redis_has_due(s)) return false;
+    /* A pop ends first, so that others need not wait until its client has read. */
+    if (!s->n_pooled || s->pop || !dkv_redis_has_due(s)) return false;
     const dkv_redis_slot *slot = dkv_redis_slot_at(s, s->first_slot);
     return slot->n && slot->batch && slot->batch->long_answers;
 }
@@ -164,7 +165,7 @@ void dkv_redis_move_long(session *s) {
     dkv_redis_check(s, dkv_resp_put_part(&s->out, &rest->left, slot->protocol, &rest->writer,
                                          before + PORTION_BYTES));
     s->redis->work_bytes += 4 * (s->out.len - before); /* encoding is slower than copying */
-    if (rest->writer.depth || s->is_broken) return;
+    if (dkv_resp_is_unfinished(&rest->writer) || s->is_broken) return;
     slot->n--;
     batch->n_unread--;
     if (!rest->left.len) drop_long(s, batch);

@@ -53,10 +53,10 @@ void dkv_redis_failures_note_reply(session *s, uint64_t id, const dkv_reply *rep
     if (!runs_batch(s) || id < s->exec->first_slot || slot->kind == DKV_REDIS_RECEIVERS) return;
     if (s->is_broken || reply->err == DKV_ERR_NOT_FOUND || reply->err == DKV_ERR_WRONGTYPE) return;
     if (!reply->err && !(batch && (batch->error || dkv_has_passed_limit(reply->answers)))) return;
-    if (!batch || !slot->holds) {
-        note_sum(s, s->database, slot->key_sum);
-    } else if (batch->rights & DKV_REDIS_RUNS_SCRIPTS) {
+    if (batch && slot->holds && batch->rights & DKV_REDIS_RUNS_SCRIPTS) {
         s->exec->have_all_failed = true;
+    } else if (!batch || !slot->holds || batch->key.len) { /* that holds if it is heavy */
+        note_sum(s, s->database, slot->key_sum);
     } else {
         s->exec->has_latest_failed = true;
     }

@@ -241,7 +241,9 @@ static bool is_ready(const session *s, uint64_t id) {
     const dkv_redis_slot *slot = dkv_redis_slot_at(s, id);
     const dkv_redis_batch *batch = slot->batch;
     if (slot->done || !batch) return false;
-    bool may_overtake = s->n_deferred && !batch->has_value && !batch->is_transaction;
+    /* A deferred batch before it may wait for it, also if it has changed its weight. */
+    bool has_one_key = !batch->is_transaction || batch->is_heavy || batch->is_fixed;
+    bool may_overtake = s->n_deferred && !batch->has_value && has_one_key;
     if (batch->is_stopped) return id == s->first_slot || may_overtake;
     if (!batch->is_deferred || (batch->has_value && s->values_due >= DKV_REDIS_VALUES_MAX))
         return false;

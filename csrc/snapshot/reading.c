@@ -198,10 +198,12 @@ static int got_decision(void *owner, dkv_key_hash hash, const dkv_record *record
     int err = DKV_OK;
     for (size_t i = 0; dkv_decision_letter(record) == 'c' && i < r->n && !err; i++) {
         item *one = &r->all[i];
-        dkv_state staged;
-        if (has_lock(one, r->attempt) &&
-            dkv_lock_read_staged(one->record.type, one->record.value, &staged)) {
+        dkv_state staged = {0};
+        if (!has_lock(one, r->attempt)) continue;
+        if (dkv_lock_read_staged(one->record.type, one->record.value, &staged)) {
             err = set_state(one, staged, true);
+        } else if (staged.is_staged) {
+            err = DKV_ERR_DATA_LOSS; /* a scaffold: the replicas have lost the last STAGE */
         }
     }
     for (dkv_key_change change; !err && dkv_key_changes_next(&changes, &change);) {

@@ -209,9 +209,15 @@ static void put_publications_first(run *r) {
     dkv_answers all = {.lacks_memory = r->answers.lacks_memory};
     dkv_slice list = dkv_buf_slice(&r->publications);
     dkv_answers_add(&all, (dkv_answer){.kind = DKV_ANSWER_PUBLICATIONS, .bytes = list});
-    all.lacks_memory |= dkv_buf_append(&all.encoded, dkv_buf_slice(&r->answers.encoded)) != DKV_OK;
-    dkv_buf_free(&r->answers.encoded);
-    r->answers = all;
+    dkv_buf *own = &r->answers.encoded; /* it may be very long, so it is not copied */
+    if (all.lacks_memory || dkv_buf_reserve(own, all.encoded.len)) {
+        r->answers.lacks_memory = true;
+    } else {
+        memmove(own->data + all.encoded.len, own->data, own->len);
+        memcpy(own->data, all.encoded.data, all.encoded.len);
+        own->len += all.encoded.len;
+    }
+    dkv_buf_free(&all.encoded);
     if (DKV_PLANTED(PUBLISH_IN_RUN)) r->replica->hooks.publish(r->replica, r->at, list, 0, NULL);
 }
 

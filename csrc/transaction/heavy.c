@@ -49,8 +49,9 @@ static void stop_if_due(dkv_replica *replica, const dkv_moment *at, dkv_heavy *h
     bool drains = dkv_replica_leave_phase(replica) == DKV_LEAVE_DRAINS;
     if (h->leaves_ns && (!drains || at->now_ns >= h->leaves_ns + dkv_ns_of_ms(LEAVE_MS))) {
         const char *why = "the node is stopping; nothing was changed";
-        dkv_heavy_stop(h, DKV_FAILS,
-                       &(dkv_reply){.err = DKV_ERR_UNAVAILABLE, .detail = dkv_slice_of(why)});
+        dkv_reply reply = {
+            .err = DKV_ERR_UNAVAILABLE, .detail = dkv_slice_of(why), .restarting = true};
+        dkv_heavy_stop(h, DKV_FAILS, &reply);
     }
     if (at->now_ns >= h->t.kept.deadline_ns && !h->is_answered) time_out(replica, at, h);
 }
@@ -149,6 +150,10 @@ void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
     dkv_kept_request kept = dkv_kept_of(at, to, asked);
     kept.asked.level = dkv_request_level(asked);
     if (asked->waits_long) kept.deadline_ns = dkv_kept_long_deadline_ns(&kept);
+    if (replica->is_stopping) { /* it has waited, or comes again */
+        dkv_coordinator_refuse_leaving(replica, at, to, asked->op);
+        return;
+    }
     if (take_over(replica, at, &kept)) return;
     uint64_t bytes = dkv_heavy_commands_bytes(replica) + dkv_request_bytes(asked);
     bool has_room = !replica->counts.heavy ||

@@ -5,8 +5,9 @@
  *    waits, it returns to the node. So its code reads from top to bottom, and any loop can pause.
  * 2. Lock first. An attempt locks the named keys that it may write before it loads a page. So
  *    pollers cannot change its input, and ten workers with the same script do the work once. It
- *    locks other keys if it changes them, or if their check has failed in an earlier attempt. After
- *    a second such failure, or if a page was gone, it locks all. One key alone needs no check.
+ *    locks other keys if it changes them, or if their check has failed in an earlier attempt. If a
+ *    later attempt fails that way, or if a page was gone, it locks all. One key alone needs
+ *    no check.
  * 3. A request that meets its locks gives way (model/weight.h, rule 2). Only an older heavy request
  *    waits in place, so there is no deadlock. Age counts from the arrival of the request.
  * 4. The decision shows that the attempt lives. Before its first lock, it writes "running", before
@@ -14,7 +15,8 @@
  *    renewal. Renewals and the commit need the stored "running", and have no other time limit.
  * 5. Each new state is staged in the lock of its key, also a deletion. So the commit names no keys,
  *    and any node can unlock any key alone. Only the attempt's own node knows when all are
- *    unlocked, and finishes the decision. If it dies before, that record stays for ever.
+ *    unlocked, and finishes the decision. If it ends before, or fails for DKV_HEAVY_MS, that record
+ *    stays for ever.
  * 6. New pages travel with a series of STAGEs (scaffold.h), which are ordinary rounds.
  * 7. Steps that fail are repeated, except for a LOCK with an unknown outcome. A late copy of that
  *    could lock the key again after an ordinary write has replaced the lock, and so hide the write

@@ -241,7 +241,6 @@ static bool await_client(dkv_heavy *h) {
 
 /* ---- the end ---- */
 
-/* If the outcome stays unknown, the locks stay too, until a node can read the decision. */
 static void commit(dkv_heavy *h) {
     dkv_attempt *a = &h->attempt;
     h->phase = DKV_HEAVY_COMMITS;
@@ -249,6 +248,7 @@ static void commit(dkv_heavy *h) {
     if (!result) result = dkv_heavy_decide(h, DKV_STEP_QUIT);
     a->is_committed = result == DKV_STEP_ALL_STAGED;
     h->has_decision = false;
+    h->is_in_doubt = !result;
     if (a->is_committed) return;
     h->phase = DKV_HEAVY_WORKS;
     const char *why = result ? "the transaction has changed nothing: it could not commit in time"
@@ -257,7 +257,6 @@ static void commit(dkv_heavy *h) {
     dkv_heavy_stop(h, tries_again ? DKV_TRIES_AGAIN : DKV_FAILS,
                    &(dkv_reply){.err = DKV_ERR_UNAVAILABLE, .detail = dkv_slice_of(why)});
     if (!tries_again) h->error.reply.outcome = DKV_OUTCOME_UNKNOWN;
-    for (size_t i = 0; !result && i < a->n_slots; i++) a->slots[i]->is_locked = false;
 }
 
 static void answer(dkv_heavy *h) {
@@ -285,12 +284,12 @@ static void unlock_slot(dkv_heavy *h, dkv_slot *slot) {
     if (slot->is_locked) dkv_heavy_send(h, slot, step);
 }
 
-/* Returns whether the request makes another attempt. */
-static bool end_attempt(dkv_heavy *h) {
+/* Answers, unless the request makes another attempt. */
+static void end_attempt(dkv_heavy *h) {
     dkv_attempt *a = &h->attempt;
     bool tries_again =
         h->verdict == DKV_MAKES_ROOM || (h->verdict == DKV_TRIES_AGAIN && ++h->tries < TRIES_MAX);
-    if (h->is_ending) return false;
+    if (h->is_ending) return;
     h->replica->counts.aborted_attempts += h->verdict && h->phase != DKV_HEAVY_WAITS;
     if (!tries_again && !h->is_answered) answer(h);
     h->phase = DKV_HEAVY_TIDIES;
@@ -298,11 +297,13 @@ static bool end_attempt(dkv_heavy *h) {
     dkv_workspace_clear(h->replica, &a->workspace);
     dkv_buf_free(&h->t.long_answers);
     dkv_heavy_count(h);
-    if (h->has_decision) dkv_heavy_decide(h, DKV_STEP_QUIT);
+    dkv_step_kind result = DKV_STEP_NONE;
+    if (h->has_decision || h->is_in_doubt) result = dkv_heavy_decide(h, DKV_STEP_QUIT);
+    a->is_committed |= result == DKV_STEP_ALL_STAGED;
     while (a->n_in_flight && !h->is_ending) dkv_heavy_wait(h, INT64_MAX);
+    if (h->is_in_doubt && !result) return; /* the locks stay until a node can read the decision */
     bool is_free = dkv_heavy_pass(h, unlock_slot);
     if (a->is_committed && is_free) dkv_heavy_decide(h, DKV_STEP_FINISH);
-    return !h->is_answered && !h->is_ending;
 }
 
 static void free_attempt(dkv_heavy *h) {
@@ -313,7 +314,8 @@ static void free_attempt(dkv_heavy *h) {
     dkv_buf_free(&h->t.long_answers);
     dkv_replica_drop(h->replica, &h->t.answers);
     h->t.n_keys = h->t.names_len = h->budget.values_bytes = 0;
-    h->has_decision = h->takes_no_heir = false;
+    h->has_decision = h->is_in_doubt = h->takes_no_heir = false;
+    h->verdict = DKV_GOES_ON;
     h->renews_ns = 0;
     dkv_heavy_count(h);
 }
@@ -323,7 +325,6 @@ static void free_attempt(dkv_heavy *h) {
 static bool await_turn(dkv_heavy *h) {
     dkv_pool *pool = h->replica->pool;
     h->phase = DKV_HEAVY_WAITS;
-    h->verdict = DKV_GOES_ON;
     if (h->tries) dkv_heavy_sleep(h, 1 + (uint32_t)dkv_rand_below(&h->replica->rand, POLL_MS));
     pool->n_waiting++;
     while (!dkv_heavy_has_turn(h) && dkv_heavy_sleep(h, POLL_MS)) {
@@ -354,8 +355,9 @@ static void attempt(dkv_heavy *h) {
 
 void dkv_heavy_live(void *heavy) {
     dkv_heavy *h = heavy;
-    for (bool goes_on = true; goes_on; free_attempt(h)) {
+    while (!h->is_answered && !h->is_ending) {
         if (await_turn(h)) attempt(h);
-        goes_on = end_attempt(h);
+        end_attempt(h);
+        free_attempt(h);
     }
 }

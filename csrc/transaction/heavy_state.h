@@ -63,7 +63,8 @@ typedef struct dkv_heavy {
     unsigned n_failed, n_done;
     bool is_held;      /* a younger heavy attempt has locked a key */
     bool has_decision; /* it may be stored */
-    int64_t renews_ns; /* it; 0: never */
+    bool is_in_doubt;  /* the outcome of its commit was unknown */
+    int64_t renews_ns; /* the decision; 0: never */
 
     /* Rule 8: */
     uint64_t counted_bytes; /* in the pool */

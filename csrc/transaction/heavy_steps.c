@@ -201,12 +201,15 @@ bool dkv_heavy_await(dkv_heavy *h, const dkv_slot *slot) {
  * to fail; 0 at first. */
 static bool repeats(dkv_heavy *h, int64_t *since_ns) {
     if (h->n_done || !h->n_failed || !*since_ns) *since_ns = h->at.now_ns;
-    bool is_over = h->at.now_ns >= *since_ns + dkv_ns_of_ms(REPEAT_MS) ||
-                   dkv_replica_leave_phase(h->replica) > DKV_LEAVE_DRAINS;
+    bool is_slow = h->at.now_ns >= *since_ns + dkv_ns_of_ms(REPEAT_MS);
+    /* Rule 5: no other node can finish the decision. */
+    bool persists = h->phase == DKV_HEAVY_TIDIES && (h->attempt.is_committed || h->is_in_doubt) &&
+                    h->at.now_ns < *since_ns + dkv_ns_of_ms(DKV_HEAVY_MS);
+    bool is_over = (is_slow && !persists) || dkv_replica_leave_phase(h->replica) > DKV_LEAVE_DRAINS;
     /* Such a step has waited for room already. */
     is_over |= h->phase == DKV_HEAVY_WORKS && dkv_err_is_full(h->failure.reply.err);
-    if (!h->n_failed || !is_over)
-        return dkv_heavy_sleep(h, h->is_held ? DKV_HELD_POLL_MS : PAUSE_MS);
+    uint32_t pause_ms = is_slow ? RENEW_MS : h->is_held ? DKV_HELD_POLL_MS : PAUSE_MS;
+    if (!h->n_failed || !is_over) return dkv_heavy_sleep(h, pause_ms);
     dkv_reply reply = h->failure.reply;
     reply.detail = dkv_slice_of(h->failure.why);
     dkv_heavy_stop(h, DKV_FAILS, &reply);

@@ -277,15 +277,30 @@ static int put_one(dkv_buf *out, const dkv_answer *answer, bool is_in_point, uns
     return DKV_ERR_INTERNAL;
 }
 
+static int continue_string(dkv_buf *out, dkv_slice *rest, size_t until_len) {
+    size_t room = out->len < until_len ? until_len - out->len : 1;
+    dkv_slice part = {rest->data, rest->len < room ? rest->len : room};
+    *rest = (dkv_slice){rest->data + part.len, rest->len - part.len};
+    int err = dkv_buf_append(out, part);
+    return err || rest->len ? err : dkv_buf_append(out, dkv_slice_of("\r\n"));
+}
+
 int dkv_resp_put_part(dkv_buf *out, dkv_slice *answers, unsigned protocol, dkv_resp_writer *w,
                       size_t until_len) {
+    if (w->string.len) return continue_string(out, &w->string, until_len);
     do {
         dkv_answer answer = dkv_answers_next(answers);
         bool is_item = w->depth > 0;
         bool begins_pair =
             is_item && w->open[w->depth].has_pairs && w->open[w->depth].left % 2 == 0;
         int err = begins_pair ? dkv_resp_put_number(out, '*', 2) : DKV_OK;
-        if (!err) err = put_one(out, &answer, is_item && w->open[w->depth].is_point, protocol);
+        if (!err && answer.kind == DKV_ANSWER_BYTES && out->len + answer.bytes.len > until_len &&
+            answer.bytes.len) {
+            w->string = answer.bytes;
+            err = dkv_resp_put_number(out, '$', (int64_t)answer.bytes.len);
+        } else if (!err) {
+            err = put_one(out, &answer, is_item && w->open[w->depth].is_point, protocol);
+        }
         if (!err && answer.n && w->depth == DKV_ANSWER_DEPTH_MAX) err = DKV_ERR_PROTOCOL;
         if (err) return err;
         if (is_item) w->open[w->depth].left--;
@@ -296,12 +311,13 @@ int dkv_resp_put_part(dkv_buf *out, dkv_slice *answers, unsigned protocol, dkv_r
                 answer.kind == (protocol == 3 ? DKV_ANSWER_PAIRS : DKV_ANSWER_BY_KEY);
         }
         while (w->depth && !w->open[w->depth].left) w->depth--;
-    } while (w->depth && out->len < until_len);
+    } while (w->depth && !w->string.len && out->len < until_len);
     return DKV_OK;
 }
 
 int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol) {
     dkv_resp_writer writer;
     writer.depth = 0;
+    writer.string.len = 0;
     return dkv_resp_put_part(out, answers, protocol, &writer, SIZE_MAX);
 }

@@ -90,14 +90,18 @@ int dkv_resp_put_answer(dkv_buf *out, dkv_slice *answers, unsigned protocol);
 /* How far an answer is written. All zero: none has begun. */
 typedef struct dkv_resp_writer {
     unsigned depth;
+    dkv_slice string; /* the rest of one */
     struct {
         uint32_t left; /* items */
         bool has_pairs, is_point;
     } open[DKV_ANSWER_DEPTH_MAX + 1];
 } dkv_resp_writer;
 
-/* The same, but stops after the item with which `out` reaches this length. w->depth is 0 if the
- * answer is complete. */
+static inline bool dkv_resp_is_unfinished(const dkv_resp_writer *w) {
+    return w->depth || w->string.len;
+}
+
+/* The same, but stops when `out` has about this length. */
 int dkv_resp_put_part(dkv_buf *out, dkv_slice *answers, unsigned protocol, dkv_resp_writer *w,
                       size_t until_len);
 
