@@ -3,6 +3,8 @@
 #include "base/err.h"
 #include "campaign/bank_state.h"
 #include "campaign/check_state.h"
+#include "campaign/failures.h"
+#include "coordinator/steps.h"
 
 #define PROMPT_NS (900 * 1000000LL) /* less than it takes until an attempt is resolved */
 
@@ -166,6 +168,7 @@ typedef struct leftover {
     const dkv_world *world;
     dkv_violation *out;
     bool is_found;
+    uint64_t n_commits[DKV_FAILURES_NODES]; /* of heavy attempts, by node */
 } leftover;
 
 static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_store_entry *entry,
@@ -176,6 +179,9 @@ static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_stor
     bool stays = record->database == DKV_DATABASE_RESERVED && !record->expires_ms;
     if (!stays && !dkv_type_is_unfinished(record->type)) return;
     if (!dkv_world_is_member(l->world, node)) return;
+    /* Each heavy request whose node has ended may leave one (transaction/heavy.h, rule 5). */
+    bool is_heavy = stays && dkv_decision_letter(record) == 'c';
+    if (is_heavy && ++l->n_commits[node] <= dkv_world_counts(l->world).cut_heavy) return;
     dkv_slice name = stays ? dkv_slice_of("a decision or a receipt") : record->key;
     l->is_found =
         !dkv_check_fail(l->out, DKV_RULE_STAYS_LOCKED, NONE, NONE, "%s keeps %s%.*s",
@@ -183,7 +189,7 @@ static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_stor
 }
 
 bool dkv_bank_check_unlocked(const dkv_bank *b, dkv_violation *out) {
-    leftover l = {b ? b->world : NULL, out, false};
+    leftover l = {.world = b ? b->world : NULL, .out = out};
     int err = b ? dkv_world_read_all(b->world, look_at, &l) : DKV_OK;
     if (!err) return !l.is_found;
     return dkv_check_fail(out, DKV_RULE_FALSE_ALARM, NONE, NONE, "%s", dkv_err_name(err));

@@ -6,6 +6,7 @@
 #include "base/grow.h"
 #include "campaign/check_state.h"
 #include "coordinator/doubt.h"
+#include "coordinator/steps.h"
 #include "value/transaction.h"
 
 #define US 1000LL
@@ -21,6 +22,7 @@ void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool f
     *o = (dkv_outcomes){.is_on = true,
                         .forbids_errors = forbids_errors,
                         .step_ns = 2 * way_ns * (is_even ? 1 : 2) + US * options->disk_max_us,
+                        .has_heavy = options->has_heavy,
                         .silence_ns = dkv_ns_of_ms(options->timing.silence_ms)};
     o->failures.has_delays = 2 * longest_ns > o->silence_ns;
 }
@@ -77,7 +79,7 @@ static int64_t timeout_ns_of(const dkv_sim_op *op) {
 
 /* Cause 5. After a failure, the nodes must notice it, and wait for a fence, a lease or a lock. If
  * one of the request's `nodes`, or a link between them, recovers and fails again during the
- * request, they must do so twice. */
+ * request, they must do so twice. The locks of a heavy attempt outlast its node by longer. */
 static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t sent_ns,
                          int64_t load_ns, uint32_t nodes) {
     int64_t second_ns = dkv_ns_of_ms(DKV_BEGIN_MS), needed_ns = STEPS * o->step_ns + load_ns;
@@ -85,6 +87,11 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t se
     if (dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - o->silence_ns))
         needed_ns += failure_ns;
     if (dkv_failures_relapsed(&o->failures, nodes, sent_ns)) needed_ns += failure_ns;
+    int64_t held_ns = dkv_ns_of_ms(DKV_RUNNING_MS);
+    if (o->has_heavy && strstr(op->result.detail, "had locked") &&
+        dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - held_ns)) {
+        needed_ns += held_ns;
+    }
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
 

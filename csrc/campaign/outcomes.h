@@ -33,6 +33,7 @@ typedef struct dkv_followed {
 typedef struct dkv_outcomes {
     bool is_on;
     bool forbids_errors;
+    bool has_heavy;
     int64_t step_ns;    /* a round trip with a sync takes at most so long, without faults */
     int64_t silence_ns; /* then a silent peer counts as dead */
     dkv_failures failures;

@@ -766,6 +766,10 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     dkv_horizon_status(node, out);
 }
 
+uint32_t dkv_node_heavy_requests(const dkv_node *node) {
+    return node->replica->counts.heavy;
+}
+
 uint64_t dkv_node_misses_alone(const dkv_node *node) {
     return node->replica->counts.misses_alone;
 }

@@ -175,6 +175,7 @@ struct dkv_world {
     uint64_t n_messages, n_events, n_broken, n_disturbed;
     char torn_tree[160];     /* see dkv_world_torn_tree */
     uint64_t n_misses_alone; /* of the processes that have ended */
+    uint64_t n_cut_heavy;    /* likewise */
 
     dkv_sim_node *nodes;
     uint16_t n_nodes;
