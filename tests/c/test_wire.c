@@ -98,6 +98,7 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         return;
     case DKV_MSG_FORWARD:
         CHECK(dkv_request_check(&m->forward, NULL) == 0);
+        CHECK(m->forward.weight <= DKV_WEIGHT_LIGHT && !m->forward.waits_long);
         touched = touch(m->forward.key) ^ touch(m->forward.value);
         return;
     case DKV_MSG_FORWARD_REPLY: check_reply(&m->forward_reply); return;

@@ -105,6 +105,13 @@ static inline dkv_request any_request(void) {
     return request;
 }
 
+/* With fields that travel only between nodes. */
+static inline dkv_request any_forwarded(void) {
+    dkv_request request = any_request();
+    request.weight = below(2) ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
+    return request;
+}
+
 static inline dkv_node_names any_names(void) {
     dkv_node_names names = {.n = (uint8_t)below(DKV_REPLICATION_MAX + 1)};
     for (size_t i = 0; i < names.n; i++) names.ids[i] = any_text(1, DKV_NAME_MAX);
@@ -390,7 +397,7 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_APPLY_REPLY: fill_apply_reply(&m); break;
     case DKV_MSG_FETCH: fill_fetch(&m); break;
     case DKV_MSG_FETCH_REPLY: m.fetch_reply = any_fetched(); break;
-    case DKV_MSG_FORWARD: m.forward = any_request(); break;
+    case DKV_MSG_FORWARD: m.forward = any_forwarded(); break;
     case DKV_MSG_FORWARD_REPLY: m.forward_reply = any_reply((dkv_op)(1 + below(3))); break;
     case DKV_MSG_SUMS:
         fill_numbers();
@@ -473,7 +480,8 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            dkv_slice_eq(a->value, b->value) && a->ttl_ms == b->ttl_ms &&
            a->expires_ms == b->expires_ms && a->any_type == b->any_type &&
            a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
-           same_watch(&a->watch, &b->watch) && a->database == b->database;
+           same_watch(&a->watch, &b->watch) && a->database == b->database &&
+           a->weight == b->weight && a->waits_long == b->waits_long;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {
