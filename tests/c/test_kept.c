@@ -1,9 +1,14 @@
 /* Requests of all kinds are forwarded and repeated in one way (replica/kept.h). */
+#include <stdint.h>
+
+static uint8_t first_level;
+#define FEATURE_LEVEL first_level
 #include "round_world.h"
 
 static int stranger; /* no replica of KEY */
 
-static void begin_with_stranger(void) {
+static void begin_with_stranger(uint8_t level) {
+    first_level = level;
     setup(4, 3);
     advance(1000);
     find_replicas();
@@ -20,7 +25,7 @@ static uint32_t forwarded_timeout_ms(void) {
 }
 
 static void each_kind_leaves_the_same_time_for_the_answer(void) {
-    begin_with_stranger();
+    begin_with_stranger(3);
     park_everywhere(DKV_MSG_FORWARD, true);
     dkv_request asked = {DKV_OP_COMMAND, .timeout_ms = 16000};
     ask(stranger, &(dkv_request){DKV_OP_DELETE, .timeout_ms = 16000, .key = dkv_slice_of(KEY)});
@@ -35,7 +40,7 @@ static void each_kind_leaves_the_same_time_for_the_answer(void) {
 
 /* The stranger is the relay of such a write, and would forward any other. */
 static void a_write_that_waits_for_a_restart_is_still_part_of_its_bulk(void) {
-    begin_with_stranger();
+    begin_with_stranger(3);
     step(third, (dkv_event){.kind = DKV_EVENT_STOP, .returns = true});
     ADVANCE_UNTIL(dkv_node_leave_phase(nodes[third].node) == DKV_LEAVE_LEFT);
     kill(third);
@@ -52,9 +57,46 @@ static void a_write_that_waits_for_a_restart_is_still_part_of_its_bulk(void) {
     teardown();
 }
 
+/* Nodes below level 4 would refuse the field. */
+static void each_kind_is_forwarded_as_light_from_level_4_on(void) {
+    for (uint8_t level = 3; level <= 4; level++) {
+        begin_with_stranger(level);
+        park_everywhere(DKV_MSG_FORWARD, true);
+        dkv_request asked = {DKV_OP_COMMAND, .weight = DKV_WEIGHT_LIGHT, .wait_ms = LONG_MS,
+                             .waits_long = true};
+        send_with(stranger, "INCR " KEY, asked);
+        send_with(stranger, "STRLEN " KEY, asked);
+        asked.op = DKV_OP_TRANSACTION;
+        for (int i = 0; i < 2; i++) send_with(stranger, "INCR " KEY, asked);
+        settle();
+        unsigned n = 0;
+        for (dkv_message m; take_parked(DKV_MSG_FORWARD, &m);) {
+            bool is_light = level == 4 && !m.forward.is_step;
+            CHECK(m.forward.weight == (is_light ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED));
+            CHECK(!m.forward.waits_long && m.forward.timeout_ms < LONG_MS);
+            n += !m.forward.is_step;
+        }
+        CHECK(n == 3);
+        teardown();
+    }
+}
+
+static void a_heavy_request_sends_only_its_steps(void) {
+    begin_with_stranger(4);
+    park_everywhere(DKV_MSG_FORWARD, true);
+    dkv_request asked = {DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_HEAVY};
+    for (int i = 0; i < 4; i++) send_with(stranger, "STRLEN " KEY, asked);
+    flow();
+    CHECK(n_parked);
+    for (dkv_message m; take_parked(DKV_MSG_FORWARD, &m);) CHECK(m.forward.is_step);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(each_kind_leaves_the_same_time_for_the_answer),
     CHECK_TEST(a_write_that_waits_for_a_restart_is_still_part_of_its_bulk),
+    CHECK_TEST(each_kind_is_forwarded_as_light_from_level_4_on),
+    CHECK_TEST(a_heavy_request_sends_only_its_steps),
 };
 
 CHECK_MAIN(tests)
