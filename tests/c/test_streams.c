@@ -138,6 +138,63 @@ static void a_read_of_two_streams_does_not_fail_after_the_first(void) {
     CHECK(run("XACK x #1024 1 2500 5000").number == 3);
 }
 
+/* How many entries the last read has for its stream number `place`. Each has one field. */
+static uint32_t entries_at(unsigned place) {
+    dkv_slice list = dkv_buf_slice(&paged.answers.encoded);
+    dkv_answer streams = dkv_answers_next(&list);
+    CHECK(streams.kind == DKV_ANSWER_BY_KEY);
+    for (unsigned i = 0; i < streams.n / 2; i++) {
+        dkv_answers_next(&list); /* the key */
+        uint32_t n = dkv_answers_next(&list).n;
+        if (i == place) return n;
+        for (uint32_t j = 0; j < 5 * n; j++) dkv_answers_next(&list);
+    }
+    return 0;
+}
+
+/* The streams x and l have entries of 400 KB, so two are more than a portion with fixed limits. */
+static void begin_with_two(unsigned n, unsigned n_last, dkv_weight weight) {
+    begin(n, 400000);
+    RUN("XGROUP CREATE l g 0 MKSTREAM");
+    for (unsigned i = 1; i <= n_last; i++) RUN("XADD l %u f #400000", i);
+    paged.weight = (uint8_t)weight;
+}
+
+static void a_light_or_heavy_read_has_all_streams(void) {
+    static const char *const reads[] = {
+        "XREAD STREAMS x l 0 0", "XREAD COUNT 9 BLOCK 1 STREAMS x l 0 0",
+        "XREADGROUP GROUP g c STREAMS x l > >", "XREADGROUP GROUP g c STREAMS x l 0 0"};
+    for (dkv_weight weight = DKV_WEIGHT_LIGHT; weight <= DKV_WEIGHT_HEAVY; weight++) {
+        begin_with_two(3, 1, weight);
+        for (size_t i = 0; i < sizeof reads / sizeof *reads; i++) {
+            RUN("%s", reads[i]);
+            CHECK(entries_at(0) == 3 && entries_at(1) == 1);
+        }
+    }
+}
+
+static void a_light_read_is_too_large_rather_than_incomplete(void) {
+    begin_with_two(6, 1, DKV_WEIGHT_LIGHT);
+    CHECK(run("XREAD STREAMS x l 0 0").kind == DKV_ANSWER_ERROR && paged.answers.is_too_large);
+}
+
+/* 42 entries are 16 MiB. */
+static void streams_share_a_read_of_their_backlog(void) {
+    begin_with_two(50, 50, DKV_WEIGHT_HEAVY);
+    RUN("XREAD STREAMS x l 0 0");
+    CHECK(entries_at(0) == 50 && entries_at(1) == 50);
+    RUN("XREAD COUNT 50 BLOCK 1 STREAMS x l 0 0");
+    CHECK(entries_at(0) == 50 && entries_at(1) == 50);
+    RUN("XREAD BLOCK 1 STREAMS x l 0 0");
+    CHECK(entries_at(0) == 42 && entries_at(1) == 42);
+    RUN("XREADGROUP GROUP g c STREAMS x l > >");
+    CHECK(entries_at(0) == 42 && entries_at(1) == 42);
+    RUN("XREADGROUP GROUP g c STREAMS x l > >");
+    CHECK(entries_at(0) == 8 && entries_at(1) == 8);
+    RUN("XREADGROUP GROUP g c STREAMS x l 0 0");
+    CHECK(entries_at(0) == 50 && entries_at(1) == 50);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(pages_change_no_answer),
     CHECK_TEST(a_small_stream_needs_no_page),
@@ -145,5 +202,8 @@ static const check_test tests[] = {
     CHECK_TEST(scattered_pending_entries_need_few_runs),
     CHECK_TEST(reads_of_large_entries_stay_within_the_limits),
     CHECK_TEST(a_read_of_two_streams_does_not_fail_after_the_first),
+    CHECK_TEST(a_light_or_heavy_read_has_all_streams),
+    CHECK_TEST(a_light_read_is_too_large_rather_than_incomplete),
+    CHECK_TEST(streams_share_a_read_of_their_backlog),
 };
 CHECK_MAIN(tests)

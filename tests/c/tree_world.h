@@ -24,6 +24,7 @@ typedef struct tree_world {
     uint32_t leaf_bytes; /* 0: the context has no pages */
     uint8_t level;
     bool is_cached; /* no page is ever lacking */
+    uint8_t weight; /* of requests; heavy ones have no budget */
     dkv_value values[TREE_KEYS];
     dkv_map store;
     uint64_t next_id;
@@ -109,7 +110,7 @@ static inline dkv_answer tree_world_run(tree_world *w, dkv_slice commands) {
         dkv_pages_begin_run(&pages);
         w->rand = first;
         w->answers.encoded.len = 0;
-        w->answers.is_at_limit = false;
+        w->answers.is_at_limit = w->answers.is_too_large = false;
         dkv_keyspace keyspace = {.copies = copies, .n = TREE_KEYS};
         dkv_lack lack = {0};
         dkv_context context = {.now_ms = 1700000000000,
@@ -117,6 +118,7 @@ static inline dkv_answer tree_world_run(tree_world *w, dkv_slice commands) {
                                .run_script = dkv_script_run,
                                .feature_level = w->level,
                                .lack = &lack,
+                               .weight = w->weight,
                                .pages = w->leaf_bytes ? &pages : NULL};
         dkv_keyspace_run(&keyspace, &context, 0, commands, UINT64_MAX, &w->answers);
         CHECK(!lack.kind && !w->answers.lacks_memory && w->runs < 200);
