@@ -22,6 +22,11 @@
 #define ROUNDS_MAX 200
 #endif
 
+/* How many links all nodes may open. */
+#ifndef LINKS_MAX
+#define LINKS_MAX 256
+#endif
+
 /* Room for the value in an answer. */
 #ifndef VALUE_BYTES
 #define VALUE_BYTES 16
@@ -30,7 +35,6 @@
 enum {
     NODES_MAX = 5,
     JOBS_MAX = 256,
-    LINKS_MAX = 256,
     QUEUE_MAX = 65536,
     ANSWERS_MAX = 70000,
     KINDS = 64, /* above every dkv_message_kind */
@@ -109,6 +113,8 @@ static uint64_t n_asked;
 static uint32_t hints_max;               /* for nodes that start from now on */
 static bool is_crowded;                  /* likewise */
 static uint32_t leaf_bytes, sweep_ms;    /* likewise */
+static bool is_cramped;                  /* likewise */
+static uint64_t heavy_bytes;             /* likewise; 0: the default */
 static uint32_t scrub_interval_ms;       /* the same; 0: one day */
 static uint32_t read_jobs_max;           /* the same; 0: the store's default */
 static uint32_t segment_size;            /* the same */
@@ -390,6 +396,8 @@ static inline void start(int i) {
     node_options.hints_max = hints_max;
     node_options.run_script = run_script;
     node_options.is_crowded = is_crowded;
+    node_options.is_cramped = is_cramped;
+    node_options.heavy_bytes = heavy_bytes;
     node_options.leaf_bytes = leaf_bytes;
     node_options.sweep_ms = sweep_ms;
     node_options.timing.forget_ms = forgets_after_ms;
