@@ -51,8 +51,7 @@ def test_all_types_grow_beyond_a_mib_through_any_node(clients):
     assert client.lpos("list", item(N - 1)) == N - 1
     assert 400 * N < client.memory_usage("set") < 410 * N
     assert client.object("encoding", "zset") == "skiplist"
-    with pytest.raises(redis.ResponseError, match="use SSCAN"):
-        client.smembers("set")
+    assert client.smembers("set") == set(map(item, range(N)))
     with pytest.raises(redis.ResponseError, match="WRONGTYPE"):
         client.get("hash")
     assert client.expire("hash", 1000) and client.hset("hash", "new", 1) and client.ttl("hash") > 0
@@ -68,11 +67,23 @@ def test_rename_brings_all_pages_to_the_replicas_of_the_other_key(clients):
     assert parts[0] + parts[1] == [item(i) for i in range(N)]
 
 
-def test_too_many_items_at_once_are_refused_with_advice(clients):
-    for items in ([item(0)] * N, ["x"] * 70_000):
-        with pytest.raises(redis.ResponseError, match="send fewer items at once"):
-            clients[0].rpush("at once", *items)
+def test_a_command_may_have_megabytes_but_not_too_many_items(clients):
+    with pytest.raises(redis.ResponseError, match="send fewer items at once"):
+        clients[0].rpush("at once", *["x"] * 70_000)
     assert not clients[0].exists("at once")
+    assert clients[0].rpush("at once", *map(item, range(N))) == N
+    assert clients[1].lrange("at once", 0, -1) == list(map(item, range(N)))
+
+
+@pytest.mark.long
+def test_at_level_3_too_many_items_at_once_are_refused_with_advice(level_3):
+    with connect(level_3) as client:
+        with pytest.raises(redis.ResponseError, match="send fewer items at once"):
+            client.rpush("at once", *[item(0)] * N)
+        assert not client.exists("at once")
+        fill([client], "SADD", "set", lambda i: [item(i)])
+        with pytest.raises(redis.ResponseError, match="use SSCAN"):
+            client.smembers("set")
 
 
 def test_workers_on_all_nodes_move_each_job_once(clients):

@@ -1,4 +1,8 @@
-"""A limit that Redis lacks fails the whole script or MULTI, so it loses nothing."""
+"""A limit that Redis lacks fails the whole script or MULTI, so it loses nothing.
+
+Most tests use nodes with the smallest pool for heavy requests. Some limits exist only at feature
+level 3, which has no such requests.
+"""
 
 import contextlib
 
@@ -6,13 +10,14 @@ import pytest
 import redis
 from redis_clients import connect
 
-ITEMS = 2500  # of 1 KB: more than one answer can have
+import dkv
+
+ITEMS = 2500  # of 1 KB: more than one answer can have at level 3
 MIB = "x" * (1 << 20)
+BEYOND_POOL = ["SRANDMEMBER", "set", -3_000_000]
 
 # Redis runs each of these commands for the keys of the fixture.
 LIMITS = {
-    "answer": (["LRANGE", "list", 0, -1], "maximum allowed size"),
-    "random items": (["SRANDMEMBER", "set", -3_000_000], "maximum allowed size"),
     "string": (["SETRANGE", "text", 1 << 20, "x"], "maximum allowed size"),
     "bits": (["SETBIT", "text", 1 << 23, 1], "maximum allowed size"),
     "item": (["RPUSH", "list", MIB], "maximum allowed size"),
@@ -22,17 +27,43 @@ LIMITS = {
     "SORT": (["SORT", "set", "BY", "weight:*"], "does not sort by other keys"),
     "LCS": (["LCS", "text", "text"], "too long for LCS"),
 }
-each_limit = pytest.mark.parametrize(("command", "cause"), LIMITS.values(), ids=LIMITS)
+LIMITS_AT_LEVEL_3 = {
+    "answer": (["LRANGE", "list", 0, -1], "maximum allowed size"),
+    "random items": (BEYOND_POOL, "maximum allowed size"),
+}
+each_limit = pytest.mark.parametrize(
+    ("client", "command", "cause"),
+    [pytest.param("current", *limit, id=name) for name, limit in LIMITS.items()]
+    + [pytest.param("former", *limit, id=name) for name, limit in LIMITS_AT_LEVEL_3.items()],
+    indirect=["client"],
+)
+at_level_3 = pytest.mark.parametrize("client", ["former"], indirect=True)
+at_both_levels = pytest.mark.parametrize(
+    ("client", "cause"),
+    [("current", "limits.heavy_memory"), ("former", "maximum allowed size")],
+    indirect=["client"],
+)
+
+
+def fill(client):
+    for _ in range(ITEMS // 500):
+        client.rpush("list", *["x" * 1000] * 500)
+    client.sadd("set", "a" * 10_000)
+    client.set("text", "t" * 3000)
+    return client
 
 
 @pytest.fixture(scope="module")
-def filled(cluster3):
-    with connect(cluster3) as client:
-        for _ in range(ITEMS // 500):
-            client.rpush("list", *["x" * 1000] * 500)
-        client.sadd("set", "a")
-        client.set("text", "t" * 3000)
-        yield client
+def current(tmp_path_factory):
+    directory, limits = tmp_path_factory.mktemp("current"), dkv.Limits(heavy_memory=32 << 20)
+    with dkv.Cluster(3, directory=directory, limits=limits) as cluster, connect(cluster) as client:
+        yield fill(client)
+
+
+@pytest.fixture(scope="module")
+def former(level_3):
+    with connect(level_3) as client:
+        yield fill(client)
 
 
 def state(client):
@@ -40,8 +71,9 @@ def state(client):
 
 
 @pytest.fixture
-def client(filled):
+def client(request):
     """The test must not change anything."""
+    filled = request.getfixturevalue(getattr(request, "param", "current"))
     yield filled
     assert state(filled) == (ITEMS, 3000, -1, ["list", "set", "text"])
 
@@ -64,6 +96,26 @@ def test_a_multi_changes_nothing(client, command, cause, keys):
         run(multi, *before, command, ["DEL", key])
 
 
+@pytest.mark.parametrize("keys", ["one", "several", "watched"])
+def test_a_multi_beyond_the_pool_changes_nothing(client, keys):
+    test_a_multi_changes_nothing(client, BEYOND_POOL, "raise limits.heavy_memory", keys)
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        "redis.call('srandmember', 'set', -3000000)",
+        "pcall(redis.pcall, 'srandmember', 'set', -3000000)",
+        "pcall(string.rep, 'x', 2^26)",
+        "local all = {} pcall(function() for i = 1, 99 do all[i] = ARGV[1] .. i end end)",
+    ],
+    ids=["call", "pcall", "string", "strings"],
+)
+def test_a_script_beyond_the_pool_changes_nothing(client, work):
+    with pytest.raises(redis.ResponseError, match=r"nothing was changed: raise limits\.heavy_mem"):
+        client.eval(f"redis.call('lpop', KEYS[1]) {work} return 'went on'", 1, "list", MIB)
+
+
 @each_limit
 @pytest.mark.parametrize("call", ["call", "pcall"])
 def test_a_script_changes_nothing(client, command, cause, call):
@@ -73,9 +125,18 @@ def test_a_script_changes_nothing(client, command, cause, call):
 
 
 @pytest.mark.parametrize("before", [["LPOP", "list"], ["DEL", "text"]], ids=["one", "several"])
-def test_a_script_at_its_own_limit_fails_its_multi(client, before):
-    with pytest.raises(redis.ResponseError, match="limit of 8,388,608 bytes"):
-        run(client.pipeline(), before, ["EVAL", "return string.rep('x', 2^24)", 1, "list"])
+@pytest.mark.parametrize(
+    ("client", "size", "cause"),
+    [
+        ("current", 1 << 26, "limits.heavy_memory"),
+        ("current", 1 << 29, "limit of 268,435,456 bytes"),
+        ("former", 1 << 24, "limit of 8,388,608 bytes"),
+    ],
+    indirect=["client"],
+)
+def test_a_script_at_its_own_limit_fails_its_multi(client, before, size, cause):
+    with pytest.raises(redis.ResponseError, match=cause):
+        run(client.pipeline(), before, ["EVAL", f"return string.rep('x', {size})", 1, "list"])
 
 
 def test_a_script_changes_nothing_if_it_cannot_publish(client):
@@ -84,6 +145,7 @@ def test_a_script_changes_nothing_if_it_cannot_publish(client):
         client.eval(script, 1, "list", "c" * 1025)
 
 
+@at_level_3
 def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
     with pytest.raises(redis.ResponseError, match="more than 2 MiB"):
         run(client.pipeline(), ["DEL", "list"], ["RPUSH", "list", *["x" * 1000] * 3000])
@@ -92,6 +154,12 @@ def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
         run(client.pipeline(), ["DEL", "list"], ["EVALSHA", name, 1, "list", MIB, MIB[10_000:]])
     with pytest.raises(redis.ResponseError, match="too long"):
         run(client.pipeline(), ["DEL", "list"], ["MSET", "list", 3 * MIB])
+
+
+@pytest.mark.parametrize("command", ["SET", "MSET", "RPUSH"])
+def test_a_multi_changes_nothing_if_a_value_is_too_long(client, command):
+    with pytest.raises(redis.ResponseError, match=r"too long|1,048,576"):
+        run(client.pipeline(), ["DEL", "list"], [command, "list", 3 * MIB])
 
 
 def test_a_multi_changes_nothing_if_its_channel_is_too_long(client):
@@ -134,24 +202,27 @@ def test_a_script_that_lists_keys_fails_its_multi(client, key):
         run(client.pipeline(), script, ["DEL", key])
 
 
-def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client):
-    commands = [["LRANGE", "list", 0, -1], ["INCR", "count"], ["DEL", "list"], ["DBSIZE"]]
-    with client.pipeline() as batch, pytest.raises(redis.ResponseError, match="maximum"):
+@at_both_levels
+def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client, cause):
+    commands = [BEYOND_POOL, ["INCR", "count"], ["DEL", "set"], ["DBSIZE"]]
+    with client.pipeline() as batch, pytest.raises(redis.ResponseError, match=cause):
         run(batch, *commands)
     assert client.getdel("count") == "1"
 
 
 @pytest.mark.parametrize(
-    "failing",
+    ("client", "failing"),
     [
-        ["LRANGE", "list", 0, -1],
-        ["RPUSH", "list", MIB],
-        ["SORT", "list", "BY", "weight:*", "STORE", "sorted"],
-        ["MSET", "list", "new", "k" * 1025, "v"],
-        ["EVAL", "return redis.call('lrange', 'list', 0, -1)", 0],
-        ["EVAL", "return redis.call('keys', 'l*')", 0],
+        ("former", ["LRANGE", "list", 0, -1]),
+        ("current", ["RPUSH", "list", MIB]),
+        ("current", ["SORT", "list", "BY", "weight:*", "STORE", "sorted"]),
+        ("current", ["MSET", "list", "new", "k" * 1025, "v"]),
+        ("former", ["EVAL", "return redis.call('lrange', 'list', 0, -1)", 0]),
+        ("current", ["EVAL", "return string.rep('x', 2^26)", 1, "list"]),
+        ("current", ["EVAL", "return redis.call('keys', 'l*')", 0]),
     ],
-    ids=["read", "write", "two keys", "MSET", "script", "listing"],
+    ids=["read", "write", "two keys", "MSET", "script", "pool", "listing"],
+    indirect=["client"],
 )
 @pytest.mark.parametrize(
     "later",
@@ -172,22 +243,27 @@ def test_in_a_batch_no_later_command_for_that_key_runs(client, failing, later):
         assert "has not run" in str(batch.execute(raise_on_error=False)[-1])
 
 
-def test_in_a_batch_other_keys_and_ordinary_errors_go_on(client):
+@at_both_levels
+def test_in_a_batch_other_keys_and_ordinary_errors_go_on(client, cause):
     with client.pipeline() as batch:
-        batch.lrange("list", 0, -1).incr("count").lpop("count").dbsize().delete("count", "other")
-        assert batch.execute(raise_on_error=False)[-1] == 1
+        batch.execute_command(*BEYOND_POOL)
+        batch.incr("count").lpop("count").dbsize().delete("count", "other")
+        error, *_, deleted = batch.execute(raise_on_error=False)
+    assert cause in str(error) and deleted == 1
 
 
-def test_in_a_pipeline_earlier_commands_stay_and_later_ones_of_the_key_fail(client):
-    commands = [["RPUSH", "list", "last"], ["LRANGE", "list", 0, -1], ["DEL", "list"]]
+@at_both_levels
+def test_in_a_pipeline_earlier_commands_stay_and_later_ones_of_the_key_fail(client, cause):
+    commands = [["SADD", "set", "b" * 10_000], BEYOND_POOL, ["DEL", "set"]]
     with client.pipeline(transaction=False) as pipeline:
         for command in commands:
             pipeline.execute_command(*command)
-        pushed, *failed = pipeline.execute(raise_on_error=False)
-    assert pushed == ITEMS + 1 and client.rpop("list") == "last"
-    assert all("maximum allowed size" in str(error) for error in failed)
+        added, *failed = pipeline.execute(raise_on_error=False)
+    assert added == 1 and client.srem("set", "b" * 10_000) == 1
+    assert all(cause in str(error) for error in failed)
 
 
+@at_level_3
 @pytest.mark.parametrize("other", [["LLEN", "list"], ["STRLEN", "text"]], ids=["one", "several"])
 def test_reads_go_on_after_a_limit_if_nothing_writes(client, other):
     with client.pipeline() as multi:

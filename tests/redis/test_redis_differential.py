@@ -342,15 +342,21 @@ def send_one_request(episode, family, dkv, redis):
     return report, some == commands
 
 
+@pytest.mark.parametrize("level", [pytest.param(3, marks=pytest.mark.long), 4])
 def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
-    redis_port, tmp_path, monkeypatch
+    level, lower_to_level_3, redis_port, tmp_path, monkeypatch
 ):
-    """Each request has its own keys. The node fills and reads them with its usual limits."""
+    """Each request has its own keys. The node fills and reads them with its usual limits.
+
+    At feature level 4, only the limit of strings fails a request. The others make it heavy."""
     print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
     names = {f"{SEED}/limits {one}/{i}": one for one in FAMILIES for i in range(4 * EPISODES)}
     episodes = [(Episode(random.Random(key), key), family) for key, family in names.items()]
     monkeypatch.setenv("DKV_TEST_LEAF_BYTES", "24")
     with Cluster(1, 1, directory=tmp_path) as cluster, Connection(redis_port, 2) as redis:
+        redis.run([["SELECT", str(level)]])  # both levels use the same keys
+        if level == 3:
+            lower_to_level_3(cluster)
         port = int(cluster.plain_address("n1").rpartition(":")[2])
         with Connection(port, 2) as dkv:
             for episode, family in episodes:
@@ -361,7 +367,14 @@ def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
         cluster.restart("n1")
         with Connection(port, 2) as dkv:
             results = [send_one_request(*each, dkv, redis) for each in episodes]
-        assert 0.2 < sum(has_run for _, has_run in results) / len(results) < 0.8
+        failures = [report for report, has_run in results if not has_run]
+        if level == 3:
+            assert 0.2 < len(failures) / len(results) < 0.8
+        else:
+            assert 0.02 < len(failures) / len(results) < 0.3
+            assert cluster.status()["n1"]["large_requests"] > 0.2 * len(results)
+            for report in failures:
+                assert re.search(r"(value|string) (would )?exceeds? ", report), report
 
         monkeypatch.delenv("DKV_TEST_HALVE_LIMITS")
         cluster.restart("n1")

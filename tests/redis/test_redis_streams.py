@@ -40,9 +40,9 @@ def test_a_long_stream_with_many_pending_entries(clients):
     a, b, c = clients
     fill(a, 6000)
     a.xgroup_create("s", "g", 0)
-    [[_, first]] = b.xreadgroup("g", "ada", {"s": ">"})
+    [[_, first]] = b.xreadgroup("g", "ada", {"s": ">"}, count=4500)
     [[_, rest]] = c.xreadgroup("g", "bo", {"s": ">"})
-    assert ms(first + rest) == list(range(1, 6001)) and len(rest) < len(first) < 5000
+    assert ms(first + rest) == list(range(1, 6001)) and len(first) == 4500
     assert a.xack("s", "g", *range(2, 6001, 2)) == 3000 and a.xdel("s", 3, 4, 5999) == 3
     cursor, claimed, gone = b.xautoclaim("s", "g", "cy", 0, count=1000)
     assert (cursor, ms(claimed), gone) == ("2001-0", [1, *range(5, 2000, 2)], ["3-0"])
@@ -91,8 +91,7 @@ def test_limits_are_refused(clients):
     fill(a, 3, 1_000_000)
     with pytest.raises(redis.ResponseError, match="1,048,576"):
         a.xadd("s", {"a": "x" * 600_000, "b": "x" * 600_000})
-    with pytest.raises(redis.ResponseError, match="COUNT"):
-        a.xrange("s")
+    assert ms(a.xrange("s")) == [1, 2, 3]
     a.xgroup_create("s", "g" * 1024, 0)
     for call in (
         lambda: a.xgroup_create("s", "g" * 1025),
@@ -102,9 +101,19 @@ def test_limits_are_refused(clients):
             call()
     with pytest.raises(redis.ResponseError, match="1,024 keys"):
         a.xread(dict.fromkeys(range(1025), "$"), block=0)
-    for n in 1, 2, 3:
-        assert ms(a.xreadgroup("g" * 1024, "c" * 1024, {"s": ">"}, block=0)[0][1]) == [n]
+    assert ms(a.xreadgroup("g" * 1024, "c" * 1024, {"s": ">"}, block=0)[0][1]) == [1, 2, 3]
     assert a.xlen("s") == 3 and "XINFO GROUPS key" in a.execute_command("XINFO", "HELP")
+
+
+@pytest.mark.long
+def test_at_level_3_a_long_read_is_refused_or_comes_in_portions(level_3):
+    with connect(level_3) as client:
+        fill(client, 3, 1_000_000)
+        with pytest.raises(redis.ResponseError, match="COUNT"):
+            client.xrange("s")
+        client.xgroup_create("s", "g", 0)
+        for n in 1, 2, 3:
+            assert ms(client.xreadgroup("g", "c", {"s": ">"}, block=0)[0][1]) == [n]
 
 
 def test_an_option_of_a_malformed_read_is_not_taken_for_a_key(clients):

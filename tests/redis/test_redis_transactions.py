@@ -13,7 +13,7 @@ from processes import wait_until
 import dkv
 
 ACCOUNTS = [f"account:{i}" for i in range(4)]
-COSTLY = 6000  # so many of the next script are too much work for one request
+COSTLY = 6000  # so many of the next script are too much work for an ordinary request
 SLOW_COUNT = "for i = 1, 5000 do end return redis.call('hincrby', KEYS[1], 'n', 1)"
 DECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', KEYS[2], 7)"
 UNDECLARED = "redis.call('decrby', KEYS[1], 7) redis.call('incrby', ARGV[1], 7)"
@@ -31,8 +31,18 @@ def batches(cluster):
 
 
 @pytest.fixture
-def client(cluster3):
-    with connect(cluster3) as client:
+def cluster(request):
+    return request.getfixturevalue(getattr(request, "param", "cluster3"))
+
+
+LEVEL_3 = pytest.param("level_3", marks=pytest.mark.long)
+at_level_3 = pytest.mark.parametrize("cluster", [LEVEL_3], indirect=True)
+at_both_levels = pytest.mark.parametrize("cluster", ["cluster3", LEVEL_3], indirect=True)
+
+
+@pytest.fixture
+def client(cluster):
+    with connect(cluster) as client:
         client.flushall()
         yield client
 
@@ -85,18 +95,25 @@ def test_each_item_is_moved_by_one_client(cluster3, client):
 
 
 @pytest.mark.parametrize(
-    ("keys", "size", "is_batch"),
-    [(101, 1, False), (1100, 1, False), (10_001, 1, True), (2, 900_000, False), (3, 900_000, True)],
+    ("cluster", "keys", "size", "is_batch"),
+    [
+        ("cluster3", 101, 1, False),
+        ("cluster3", 1100, 1, False),
+        ("cluster3", 10_001, 1, True),
+        ("cluster3", 2, 900_000, False),
+        ("cluster3", 3, 900_000, False),
+        pytest.param("level_3", 2, 900_000, False, marks=pytest.mark.long),
+        pytest.param("level_3", 3, 900_000, True, marks=pytest.mark.long),
+    ],
+    indirect=["cluster"],
 )
-def test_a_multi_beyond_the_limits_is_a_batch_and_is_counted(
-    cluster3, client, keys, size, is_batch
-):
-    before, pipe = batches(cluster3), client.pipeline()
+def test_a_multi_beyond_the_limits_is_a_batch_and_is_counted(cluster, client, keys, size, is_batch):
+    before, pipe = batches(cluster), client.pipeline()
     for key in range(keys):
         pipe.set(key, "v" * size)
     assert pipe.execute() == [True] * keys
     assert client.mget(range(keys)) == ["v" * size] * keys
-    assert batches(cluster3) - before == is_batch
+    assert batches(cluster) - before == is_batch
 
 
 def much_work(client, pipe):
@@ -107,18 +124,37 @@ def much_work(client, pipe):
     return list(range(1, COSTLY + 1))
 
 
+@at_both_levels
 @pytest.mark.parametrize("company", ["none", "key", "message"])
-def test_a_multi_with_too_much_work_for_one_key_is_a_batch_in_order(cluster3, client, company):
-    before, pipe = batches(cluster3), client.pipeline()
+def test_a_multi_with_much_work_is_in_order_and_a_batch_only_at_level_3(cluster, client, company):
+    before, pipe = batches(cluster), client.pipeline()
     expected = much_work(client, pipe)
     if company != "none":
         pipe.incr("other") if company == "key" else pipe.publish("channel", "")
         expected.append(int(company == "key"))
     assert pipe.hget("h", "n").delete("h").execute() == [*expected, str(COSTLY), 1]
-    assert not client.exists("h") and batches(cluster3) - before == 1
+    assert not client.exists("h")
+    assert batches(cluster) - before == (cluster.status()["n1"].feature_level == 3)
 
 
-def test_too_much_work_after_watch_changes_nothing(cluster3, client):
+def test_much_work_after_watch_depends_on_the_watched_key(client):
+    def count(pipe):
+        pipe.multi()
+        for _ in range(COSTLY):
+            pipe.eval(SLOW_COUNT, 1, "h")
+        return pipe.execute()
+
+    with client.pipeline() as pipe:
+        pipe.watch("h")
+        client.hset("h", "other", 1)
+        with pytest.raises(redis.WatchError):
+            count(pipe)
+        pipe.watch("h")
+        assert count(pipe) == list(range(1, COSTLY + 1))
+
+
+@at_level_3
+def test_too_much_work_after_watch_changes_nothing(client):
     with client.pipeline() as pipe:
         pipe.watch("h")
         pipe.multi()
@@ -129,6 +165,7 @@ def test_too_much_work_after_watch_changes_nothing(cluster3, client):
     assert not client.hexists("h", "n")
 
 
+@at_level_3
 def test_a_batch_holds_few_answers_back(client):
     pipe = client.pipeline()
     expected = much_work(client, pipe)
@@ -169,6 +206,12 @@ def test_a_script_is_told_which_command_it_cannot_call(client):
     assert client.pipeline().eval("return 7", 0).publish("channel", "text").execute() == [7, 0]
 
 
+def test_a_command_may_change_more_than_10000_keys_at_once(client):
+    assert client.msetnx(dict.fromkeys(range(10_001), 1))
+    assert client.dbsize() == 10_001
+
+
+@at_level_3
 def test_a_script_or_a_command_beyond_the_limits_changes_nothing(client):
     with pytest.raises(redis.ResponseError, match="10,000 keys"):
         client.eval("for i = 0, 10000 do redis.call('set', i, 1) end", 0)

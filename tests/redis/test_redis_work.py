@@ -59,18 +59,34 @@ def test_a_transaction_holds_many_cheap_commands(client):
     assert run(client, [("GETBIT", "work", i) for i in range(700)]) == [1] * 700
 
 
-@pytest.mark.parametrize(
+each_dear_command = pytest.mark.parametrize(
     ("dear", "n"),
     [(("SORT", "work", "LIMIT", 0, 1), 15), (("EVAL", BUSY_SCRIPT, 1, "work"), 4)],
     ids=["sort", "script"],
 )
-def test_dear_commands_cannot_be_atomic(client, dear, n):
+
+
+@each_dear_command
+def test_dear_commands_run_once_with_and_without_multi(client, dear, n):
     client.rpush("work", *range(60000))
     commands = [("LPOP", "work"), *[dear] * n]
-    with pytest.raises(redis.ResponseError, match="a pipeline without MULTI"):
-        run(client, commands, watches=True)
-    assert client.llen("work") == 60000
-    assert len(run(client, commands, atomic=False)) == n + 1
-    assert client.llen("work") == 59999
-    assert len(run(client, commands)) == n + 1  # as a batch
+    for first, options in enumerate([{"watches": True}, {"atomic": False}]):
+        answer = [b"%d" % (first + 1)] if dear[0] == "SORT" else None
+        assert run(client, commands, **options) == [b"%d" % first, *[answer] * n]
     assert client.llen("work") == 59998
+
+
+@pytest.mark.long
+@each_dear_command
+def test_at_level_3_dear_commands_cannot_be_atomic(level_3, dear, n):
+    with redis.Redis(**address(level_3, "n1")) as client:
+        client.delete("work")
+        client.rpush("work", *range(60000))
+        commands = [("LPOP", "work"), *[dear] * n]
+        with pytest.raises(redis.ResponseError, match="a pipeline without MULTI"):
+            run(client, commands, watches=True)
+        assert client.llen("work") == 60000
+        assert len(run(client, commands, atomic=False)) == n + 1
+        assert client.llen("work") == 59999
+        assert len(run(client, commands)) == n + 1  # as a batch
+        assert client.llen("work") == 59998

@@ -247,18 +247,23 @@ def test_libraries_treat_random_input_as_in_redis(servers, name):
 
 
 @pytest.mark.parametrize("keys", [["k"], ["k", "other"]], ids=["command", "transaction"])
-def test_a_node_stops_a_script_with_few_but_slow_steps(keys):
+@pytest.mark.parametrize(
+    ("level", "ms"), [(3, "1,000"), pytest.param(4, "10,000", marks=pytest.mark.long)]
+)
+def test_a_node_stops_a_script_with_few_but_slow_steps(keys, level, ms, lower_to_level_3):
     """Each comparison reads 4 MB, so the limit on steps would end this script after hours.
 
     On a busy machine, its second lasts so long that other nodes would take this one for dead. So it
     has none. tests/c/test_stopped_scripts.c has three nodes."""
     source = r"redis.call('set', 'k', 1) local s = ('a\0'):rep(2e6) while s <= s do end"
     with dkv.Cluster(1) as cluster:
+        if level == 3:
+            lower_to_level_3(cluster)
         host, _, port = cluster.plain_address("n1").rpartition(":")
-        server = redis.Connection(host=host, port=int(port), **OPTIONS)
+        server = redis.Connection(host=host, port=int(port), **OPTIONS | {"socket_timeout": 150})
         try:
             (((_, error), kind, _),) = answers([server], "EVAL", source, len(keys), *keys)
         finally:
             server.disconnect()
-    assert error.startswith("ERR the script exceeds the limit of 1,000 ms of CPU time")
+    assert error.startswith(f"ERR the script exceeds the limit of {ms} ms of CPU time")
     assert kind == b"none"
