@@ -25,7 +25,16 @@ def project(tmp_path_factory):
 
 @pytest.mark.parametrize(
     "library",
-    ["bull", "bullmq", "bullmq-delayed", "rate-limiter-flexible", "redlock-4", "redlock-5"],
+    [
+        "bull",
+        "bullmq",
+        "bullmq-delayed",
+        "bullmq-drain",
+        "bullmq-history",
+        "rate-limiter-flexible",
+        "redlock-4",
+        "redlock-5",
+    ],
 )
 def test_a_library_works_through_all_nodes(project, cluster3, library):
     command = ["node", "libraries.js", library, *map(cluster3.plain_address, cluster3.nodes)]

@@ -220,6 +220,89 @@ def test_huey(cluster3, client, tmp_path):
         (tmp_path / "priorities").touch()
 
 
+@pytest.fixture
+def has_large_request(cluster3):
+    """The test must cause a request that is too large to run in one piece."""
+
+    def begun():
+        return sum(status["large_requests"] for status in cluster3.status().values())
+
+    before = begun()
+    yield
+    assert begun() > before
+
+
+@pytest.mark.long
+def test_huey_reads_12000_due_jobs_at_once(cluster3, client, tmp_path, has_large_request):
+    source = """
+        from datetime import datetime
+        from huey import RedisHuey
+
+        huey = RedisHuey("jobs", url=URL)
+
+        @huey.task()
+        def note(number, padding):
+            pass
+    """
+    application = Application(cluster3, tmp_path, source)
+    application.run(
+        "n1",
+        """
+        huey.storage.conn = pipeline = huey.storage.conn.pipeline(transaction=False)
+        for i in range(12_000):
+            huey.add_schedule(note.s(i, "x" * 50, eta=datetime(2020, 1, 1)))
+        pipeline.execute()
+        """,
+    )
+    printed = application.run(
+        "n2",
+        """
+        numbers = sorted(task.args[0] for task in huey.read_schedule())
+        print(numbers == list(range(12_000)), huey.scheduled_count())
+        """,
+    )
+    assert printed == ["True 0"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("n", "size"), [pytest.param(4500, 300, marks=pytest.mark.release), (17, 150_000)]
+)
+def test_a_dramatiq_worker_fetches_all_delayed_jobs(
+    cluster3, client, tmp_path, n, size, has_large_request
+):
+    """It keeps them in its memory. When it stops, it returns them."""
+    source = """
+        import dramatiq
+        from dramatiq.brokers.redis import RedisBroker
+
+        dramatiq.set_broker(RedisBroker(url=URL))
+
+        @dramatiq.actor
+        def note(number, padding):
+            with open("done", "a") as file:
+                print(number, file=file)
+    """
+    application = Application(cluster3, tmp_path, source)
+    application.run(
+        "n2",
+        f"""
+        from concurrent.futures import ThreadPoolExecutor
+
+        def send(i):
+            note.send_with_options(args=(i, "x" * {size}), delay=3_600_000 if i else 1)
+
+        with ThreadPoolExecutor(16) as pool:
+            list(pool.map(send, range({n})))
+        """,
+    )
+    with application.worker("n1", "dramatiq jobs --processes 1 --threads 8"):
+        wait_until(lambda: not client.llen("dramatiq:default.DQ"), "the worker has all jobs")
+        wait_until(lambda: noted(tmp_path) == [0], "the due job has run")
+    assert client.llen("dramatiq:default.DQ") == client.hlen("dramatiq:default.DQ.msgs") == n - 1
+    assert "Traceback" not in (tmp_path / "worker.log").read_text()
+
+
 @pytest.mark.long
 def test_dramatiq_also_with_the_jobs_of_a_dead_worker(cluster3, client, tmp_path):
     source = """
@@ -286,6 +369,21 @@ def test_rq_with_its_results_in_streams(cluster3, client, tmp_path):
             """,
         )
     assert printed == ["104", "FAILED 1", "12 1 0"]
+
+
+@pytest.mark.long
+def test_rq_empties_a_queue_of_6500_jobs(cluster3, client, tmp_path, has_large_request):
+    source = """
+        import redis, rq
+
+        queue = rq.Queue(connection=redis.Redis.from_url(URL))
+    """
+    application = Application(cluster3, tmp_path, source)
+    application.run(
+        "n1", "for _ in range(26): queue.enqueue_many([queue.prepare_data('os.getpid')] * 250)"
+    )
+    assert application.run("n2", "print(queue.empty(), queue.count)") == ["6500 0"]
+    assert client.keys("rq:job:*") == []
 
 
 @pytest.mark.long

@@ -135,6 +135,45 @@ async function bullmqDelayed() {
   await Promise.all([a.quit(), b.quit()]);
 }
 
+// One script removes so many jobs, with six keys for each.
+const MANY = 2600;
+
+async function addMany(queue) {
+  for (let added = 0; added < MANY; added += 200) {
+    await queue.addBulk(Array.from({ length: 200 }, () => ({ name: 'old', data: {} })));
+  }
+}
+
+const jobKeys = () => clients[2].keys('bull:jobs:[0-9]*');
+
+async function bullmqDrain() {
+  const { Queue } = require('bullmq');
+  const queue = new Queue('jobs', { connection: clients[0] });
+  await addMany(queue);
+  assert.equal((await jobKeys()).length, MANY);
+  await queue.drain();
+  assert.equal(await queue.getWaitingCount(), 0);
+  assert.deepEqual(await jobKeys(), []);
+  await queue.close();
+}
+
+// A queue has kept all finished jobs, until a job comes with `removeOnComplete`.
+async function bullmqHistory() {
+  const { Queue, Worker } = require('bullmq');
+  const connection = clients[1].duplicate({ maxRetriesPerRequest: null });
+  const queue = new Queue('jobs', { connection: clients[0] });
+  await addMany(queue);
+  const worker = new Worker('jobs', async () => 'done', { connection, concurrency: 16 });
+  worker.on('error', assert.ifError).on('failed', (_, error) => assert.ifError(error));
+  while ((await queue.getCompletedCount()) < MANY) await sleep(100);
+  const last = await queue.add('new', {}, { removeOnComplete: 100 });
+  while (!(await last.isCompleted())) await sleep(100);
+  assert.deepEqual(await queue.getJobCounts('completed', 'failed'), { completed: 100, failed: 0 });
+  assert.equal((await jobKeys()).length, 100);
+  await Promise.all([worker.close(), queue.close()]);
+  await connection.quit();
+}
+
 // Bull's scripts publish its events. A producer gets the results that way.
 async function bull() {
   const Bull = require('bull');
@@ -161,6 +200,8 @@ async function bull() {
 const checks = {
   bull,
   'bullmq-delayed': bullmqDelayed,
+  'bullmq-drain': bullmqDrain,
+  'bullmq-history': bullmqHistory,
   bullmq,
   'rate-limiter-flexible': rateLimiter,
   'redlock-4': () => redlock(require('redlock'), 'unlock', 'LockError'),
