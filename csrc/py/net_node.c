@@ -272,11 +272,12 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
     PyObject *replication, *members;
     int insecure, durability;
     unsigned interval_ms, requests, segment;
-    unsigned long long cluster_id, request, received, unsynced, cache, index, scrub, repair;
-    if (!PyArg_ParseTupleAndKeywords(
-            args, keywords, "sssKOOzp(iI)(IKKKKKIKK):Node", names, &id, &data, &cluster,
-            &cluster_id, &replication, &members, &listen, &insecure, &durability, &interval_ms,
-            &requests, &request, &received, &unsynced, &cache, &index, &segment, &scrub, &repair)) {
+    unsigned long long cluster_id, request, received, unsynced, cache, index, heavy, scrub, repair;
+    if (!PyArg_ParseTupleAndKeywords(args, keywords, "sssKOOzp(iI)(IKKKKKKIKK):Node", names, &id,
+                                     &data, &cluster, &cluster_id, &replication, &members, &listen,
+                                     &insecure, &durability, &interval_ms, &requests, &request,
+                                     &received, &unsynced, &cache, &index, &heavy, &segment, &scrub,
+                                     &repair)) {
         return NULL;
     }
     const dkv_net_state *state = PyType_GetModuleState(type);
@@ -299,6 +300,7 @@ static PyObject *node_new(PyTypeObject *type, PyObject *args, PyObject *keywords
                    .unsynced_bytes = unsynced,
                    .cache_bytes = cache,
                    .index_bytes = index,
+                   .heavy_bytes = heavy,
                    .scrub_bytes_per_s = scrub,
                    .repair_bytes_per_s = repair},
         .durability = (dkv_durability)durability,
