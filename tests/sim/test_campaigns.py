@@ -83,6 +83,9 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
                 # Its session repeats the script as a transaction.
                 assert operation.kind == "command"
                 continue
+            if operation.error == "INVALID" and "to run in one piece" in operation.detail:
+                assert operation.outcome != "unknown"  # its session repeats it as a heavy one
+                continue
             if operation.error == "INVALID" and len(operation.value) > 1 << 20:
                 assert operation.outcome == "not applied"  # an item that is too large
                 continue
