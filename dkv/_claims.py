@@ -29,7 +29,7 @@ CLAIM_S = 1.0
 
 SUFFIX = b".dkv-waiter"
 
-_KEY_MAX = 1024
+_KEY_MAX = 1024  # clients of all versions must choose the same key
 _NAME_BYTES = 8
 
 

@@ -102,7 +102,7 @@ def connect(
 class Client(Admin, Closing, _display.Tabular):
     """A connection to a cluster, made by `dkv.connect`. Any number of threads may share it.
 
-    Keys have 1 to 1,024 bytes, values 0 to 1,048,576; a str stands for its UTF-8. Timeouts are in
+    Keys have 1 to 16,384 bytes, values 0 to 1,048,576; a str stands for its UTF-8. Timeouts are in
     seconds, 0.001 to 60, or a `timedelta`. A call without a level or timeout uses the one given to
     `dkv.connect`.
 

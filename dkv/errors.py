@@ -9,7 +9,7 @@ and `except TimeoutError` work as expected.
 ...     dkv.Ring(["n1"], replication=1).owner("")
 ... except ValueError as error:
 ...     print(f"{error.code}: {error}")
-INVALID: a key must have 1 to 1,024 bytes, not 0
+INVALID: a key must have 1 to 16,384 bytes, not 0
 """
 
 import builtins

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import numpy.typing as npt
 
 Key = str | bytes | bytearray | memoryview
-"""A key: 1 to 1,024 bytes. A str stands for its UTF-8."""
+"""A key: 1 to 16,384 bytes. A str stands for its UTF-8."""
 
 CIRCLE = 2**64
 """The number of positions on the ring: 0 to CIRCLE − 1, and then 0 again."""

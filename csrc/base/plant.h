@@ -369,6 +369,7 @@
     X(STAGE_ANY_PART)       /* a part that comes late replaces a later one */                      \
     X(DROP_LOOSE_PAGES)     /* a scaffold does not reach all pages so far */                       \
     X(COMMIT_FOR_NOBODY)    /* a heavy attempt commits although its answer is lost */              \
+    X(LONG_KEY_TOO_EARLY)   /* a node takes a long key before all nodes know such keys */          \
     X(KEEP_OLD_CHECKS)      /* a client that takes a request over gets an outdated answer */       \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 

@@ -94,7 +94,7 @@ static bool change_list(const backup *b, const char *name, unsigned n) {
  * if pinned segments counted as a backlog of merge. */
 static bool write_keys(backup *b) {
     campaign *c = b->c;
-    char text[DKV_KEY_MAX + 1];
+    char text[DKV_SHORT_KEY_MAX + 1];
     uint64_t number;
     bool are_huge = dkv_ring_replication(dkv_world_ring(c->world)) == 1 && below(c, 2);
     bool expire = !are_huge && c->uses_ttl && !dkv_check_was_misled(c->check);

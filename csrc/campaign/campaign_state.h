@@ -229,10 +229,10 @@ int dkv_misses_step(campaign *c);
 /* ---- keys.c ---- */
 
 /* The key with this number, written to `text`. */
-dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_KEY_MAX + 1]);
+dkv_slice dkv_campaign_make_key(unsigned number, char text[DKV_SHORT_KEY_MAX + 1]);
 
 /* Gives the request that key and its database. */
-void dkv_campaign_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
+void dkv_campaign_name_key(const campaign *c, unsigned number, char text[DKV_SHORT_KEY_MAX + 1],
                            dkv_request *request);
 
 /* A random member of the cluster. */
@@ -273,7 +273,7 @@ static inline unsigned watched_keys(const campaign *c) {
 bool dkv_watcher_follows_sum(const campaign *c, unsigned number);
 
 /* Gives the request the key of this watcher. */
-void dkv_watcher_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
+void dkv_watcher_name_key(const campaign *c, unsigned number, char text[DKV_SHORT_KEY_MAX + 1],
                           dkv_request *request);
 
 /* Checks GOES_BACK for the waits that have ended, and begins the next ones. */

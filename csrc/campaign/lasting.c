@@ -28,7 +28,7 @@ static step begin(campaign *c, unsigned number, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
     step s = {c, c->world, number, dkv_ring_replication(ring), {0}, DKV_SIM_ANY, NULL, out, {0}};
     s.err = err;
-    char text[DKV_KEY_MAX + 1];
+    char text[DKV_SHORT_KEY_MAX + 1];
     uint64_t token = dkv_hash_key(0, dkv_campaign_make_key(FIRST_KEY + number, text)).token;
     dkv_ring_route(ring, token, 0, s.list);
     DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
@@ -41,7 +41,7 @@ static step begin(campaign *c, unsigned number, int *err, dkv_violation *out) {
 
 /* Each write through a node comes from a new client, which chooses no version. */
 static bool submit(const step *s, dkv_op op, dkv_level level, int via, uint64_t *number) {
-    char text[DKV_KEY_MAX + 1];
+    char text[DKV_SHORT_KEY_MAX + 1];
     uint8_t value[8];
     uint64_t next = dkv_world_ops(s->world);
     dkv_put_le64(value, next);

@@ -18,10 +18,10 @@ bool dkv_watcher_follows_sum(const campaign *c, unsigned number) {
     return c->updates.world && number >= WATCHERS - SUM_WATCHERS;
 }
 
-void dkv_watcher_name_key(const campaign *c, unsigned number, char text[DKV_KEY_MAX + 1],
+void dkv_watcher_name_key(const campaign *c, unsigned number, char text[DKV_SHORT_KEY_MAX + 1],
                           dkv_request *request) {
     if (dkv_watcher_follows_sum(c, number)) {
-        snprintf(text, DKV_KEY_MAX + 1, DKV_UPDATES_PREFIX "%u", number % DKV_UPDATE_KEYS);
+        snprintf(text, DKV_SHORT_KEY_MAX + 1, DKV_UPDATES_PREFIX "%u", number % DKV_UPDATE_KEYS);
         request->database = c->updates.database;
         request->key = dkv_slice_of(text);
     } else {
@@ -113,7 +113,7 @@ static bool take_answer(campaign *c, watcher *w, bool busy, dkv_violation *out) 
 static int begin_wait(campaign *c, unsigned number, bool busy) {
     static const uint32_t timeouts_ms[] = {5000, 5000, 2000, 300};
     watcher *w = &c->watching.all[number];
-    char text[DKV_KEY_MAX + 1];
+    char text[DKV_SHORT_KEY_MAX + 1];
     dkv_request request = {
         .op = DKV_OP_WAIT, .seen = w->seen, .timeout_ms = timeouts_ms[busy ? draw(c, 4) : 0]};
     dkv_watcher_name_key(c, number, text, &request);

@@ -41,7 +41,7 @@ static bool wait_for_sync(campaign *c, int *err, dkv_violation *out) {
 /* Compares what the watcher knows with a get. */
 static bool check_current(campaign *c, unsigned number, int *err, dkv_violation *out) {
     const watcher *w = &c->watching.all[number];
-    char text[DKV_KEY_MAX + 1];
+    char text[DKV_SHORT_KEY_MAX + 1];
     dkv_request get = {.op = DKV_OP_GET, .level = DKV_LEVEL_QUORUM};
     uint64_t op;
     dkv_watcher_name_key(c, number, text, &get);

@@ -30,7 +30,7 @@ static uint32_t client_id(const campaign *c, unsigned number) {
 static int submit(campaign *c, unsigned number, dkv_request request, int via, unsigned key_number,
                   uint64_t *out) {
     client *self = &c->clients[number];
-    char key[DKV_KEY_MAX + 1];
+    char key[DKV_SHORT_KEY_MAX + 1];
     self->key = key_number;
     dkv_campaign_name_key(c, key_number, key, &request);
     if (request.op == DKV_OP_PUT) request.value = make_value(c);

@@ -35,6 +35,7 @@
  *                     FetchReply.is_final from an only replica that has lost data
  *                     heavy requests (model/weight.h): Forward.is_light, the reasons TOO_LARGE and
  *                     HELD, their steps, locks and decisions (coordinator/steps.h)
+ *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -81,6 +82,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_USES = 4,
     DKV_FEATURE_ONLY_COPY = 4,
     DKV_FEATURE_HEAVY = 4,
+    DKV_FEATURE_LONG_KEYS = 4,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

@@ -7,6 +7,8 @@
 
 #include "base/bytes.h"
 
+#define DKV_CHANNEL_MAX 1024u
+
 /* Only a publication of the first kind is delivered. The others need DKV_FEATURE_QUESTIONS. */
 typedef enum dkv_publication_kind {
     DKV_PUBLICATION_DELIVERS,
@@ -16,7 +18,7 @@ typedef enum dkv_publication_kind {
 
 /* The slices borrow. */
 typedef struct dkv_publication {
-    dkv_slice channel; /* at most DKV_KEY_MAX bytes; may be empty */
+    dkv_slice channel; /* at most DKV_CHANNEL_MAX bytes; may be empty */
     dkv_slice payload; /* at most DKV_VALUE_MAX bytes */
     uint8_t database;  /* of the publisher; it matters only for the rights of subscribers */
     bool is_sharded;   /* SPUBLISH: such channels are separate, and match no pattern */

@@ -8,9 +8,11 @@
 #include "base/bytes.h"
 #include "base/hash.h"
 
-#define DKV_KEY_MAX 1024u      /* bytes; a key has at least 1 */
-#define DKV_VALUE_MAX 1048576u /* bytes; a value may be empty */
-#define DKV_DRIFT_MAX_MS 500u  /* how much clocks may differ, see dkv_hlc below */
+#define DKV_KEY_MAX 16384u      /* bytes; a key has at least 1 */
+#define DKV_SHORT_KEY_MAX 1024u /* a longer one needs DKV_FEATURE_LONG_KEYS */
+#define DKV_PATTERN_MAX 1024u   /* of a pattern for keys, after its fixed beginning */
+#define DKV_VALUE_MAX 1048576u  /* bytes; a value may be empty */
+#define DKV_DRIFT_MAX_MS 500u   /* how much clocks may differ, see dkv_hlc below */
 
 /* A key is its bytes and the number of its database. Clients have the first DKV_DATABASES. The next
  * one is for the nodes themselves. All but database 0 need feature level 2. */

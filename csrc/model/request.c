@@ -68,7 +68,7 @@ static int check_transaction(const dkv_request *request, char *why) {
     }
     if (why) {
         snprintf(why, DKV_DETAIL_MAX,
-                 "a condition is malformed: it needs a key of 1 to 1,024 bytes, and a value, a "
+                 "a condition is malformed: it needs a key of 1 to 16,384 bytes, and a value, a "
                  "hash of 32 bytes, a watch or `absent`");
     }
     return DKV_ERR_INVALID;
@@ -116,7 +116,7 @@ int dkv_request_check(const dkv_request *request, char *why) {
         return DKV_ERR_INVALID;
     }
     if (request->key.len == 0 && request->op != DKV_OP_TRANSACTION) {
-        if (why) snprintf(why, DKV_DETAIL_MAX, "the key is empty; it must have 1 to 1,024 bytes");
+        if (why) snprintf(why, DKV_DETAIL_MAX, "the key is empty; it must have 1 to 16,384 bytes");
         return DKV_ERR_INVALID;
     }
     if (request->key.len > DKV_KEY_MAX) {

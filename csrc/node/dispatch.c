@@ -21,6 +21,7 @@
 #include "transaction/heavy.h"
 #include "transaction/transaction.h"
 #include "value/request.h"
+#include "value/transaction.h"
 #include "watch/waits.h"
 
 static void try_again(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -109,6 +110,18 @@ static bool is_receipt(const dkv_request *asked) {
     return asked->copies && asked->database == DKV_DATABASE_RESERVED;
 }
 
+static int is_long(void *user, const dkv_named_key *named) {
+    (void)user;
+    return named->key.len > DKV_SHORT_KEY_MAX;
+}
+
+/* A transaction is only looked into if the level matters. */
+static bool names_long_key(const dkv_request *asked, unsigned level) {
+    if (DKV_PLANTED(LONG_KEY_TOO_EARLY) || dkv_has(level, DKV_FEATURE_LONG_KEYS)) return false;
+    return asked->op == DKV_OP_TRANSACTION ? dkv_transaction_keys(asked, is_long, NULL) > 0
+                                           : asked->key.len > DKV_SHORT_KEY_MAX;
+}
+
 /* At level 1, only the first command of a write may run. So there dkv_former_knows has the last
  * word on the commands that came with DKV_FEATURE_COMMANDS. */
 static unsigned needed_level(const dkv_request *asked, unsigned level) {
@@ -121,6 +134,7 @@ static unsigned needed_level(const dkv_request *asked, unsigned level) {
     if (is_transaction) needed = higher(needed, DKV_FEATURE_TRANSACTIONS);
     if (asked->op == DKV_OP_WAIT) needed = higher(needed, DKV_FEATURE_WAITS);
     if (asked->database) needed = higher(needed, DKV_FEATURE_DATABASES);
+    if (names_long_key(asked, level)) needed = higher(needed, DKV_FEATURE_LONG_KEYS);
     if (is_receipt(asked)) needed = higher(needed, DKV_FEATURE_SNAPSHOTS);
     return higher(higher(needed, dkv_types[asked->type].level), asked->feature_level);
 }

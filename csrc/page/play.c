@@ -184,7 +184,7 @@ static bool read_argument(char kind, uint16_t n_machines, argument *a) {
     case 'c': return read_number(a->text, -CLOCK_MAX * 1000, CLOCK_MAX * 1000, &a->number);
     case 'l': return choose(a->text, level_names, DKV_LEVEL_ONE, &a->number);
     case 'd': return choose(a->text, disk_names, DISK_OK, &a->number);
-    case 'k': return a->text.len >= 1 && a->text.len <= DKV_KEY_MAX;
+    case 'k': return a->text.len >= 1 && a->text.len <= DKV_SHORT_KEY_MAX;
     case 'g': return a->text.len == n_machines;
     default: return a->text.len <= DKV_VALUE_MAX;
     }

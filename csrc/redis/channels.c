@@ -124,7 +124,7 @@ static bool refuse(session *s, dkv_channel_kind kind, dkv_args args) {
     char why[DKV_DETAIL_MAX];
     size_t bytes = 0, pattern_bytes = table_of(s, DKV_CHANNEL_PATTERN)->name_bytes;
     for (const dkv_slice *name = args.at + 1; name < args.at + args.n; name++) {
-        if (name->len > DKV_KEY_MAX) return dkv_redis_fail(s, LONG_NAME);
+        if (name->len > DKV_CHANNEL_MAX) return dkv_redis_fail(s, LONG_NAME);
         if (!is_for_events(kind, *name) &&
             !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, *name), why)) {
             return dkv_redis_fail(s, "NOPERM %s", why);
@@ -235,7 +235,7 @@ static bool is_like_event(const dkv_redis *redis, const dkv_publication *publica
 /* It waits for all earlier commands. So subscribers find what the client has written before, and
  * get its publications in order. */
 bool dkv_redis_refuse_channel(session *s, dkv_slice channel) {
-    return channel.len > DKV_KEY_MAX && dkv_redis_fail(s, LONG_NAME);
+    return channel.len > DKV_CHANNEL_MAX && dkv_redis_fail(s, LONG_NAME);
 }
 
 bool dkv_redis_publish(session *s, dkv_args args) {

@@ -89,7 +89,7 @@ static bool is_name(dkv_slice name) {
     for (size_t i = 0; i < name.len; i++) {
         if (name.data[i] <= ' ' || name.data[i] > '~') return false;
     }
-    return name.len <= DKV_KEY_MAX;
+    return name.len <= DKV_SHORT_KEY_MAX;
 }
 
 static void set_text(session *s, dkv_buf *text, dkv_slice to) {

@@ -245,6 +245,11 @@ static inline bool dkv_redis_has_batches(dkv_redis_session *s) {
     return dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_COMMANDS);
 }
 
+static inline const char *dkv_redis_key_error(dkv_redis_session *s, dkv_slice key) {
+    bool is_short = key.len && key.len <= DKV_SHORT_KEY_MAX;
+    return is_short ? NULL : dkv_key_error(key, dkv_redis_now_of(s).feature_level);
+}
+
 static inline bool dkv_redis_has_heavy(dkv_redis_session *s) {
     return s->redis->has_heavy && dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_HEAVY);
 }

@@ -531,7 +531,7 @@ static bool prepare_pages(session *s) {
     const char *error = m->kind == SCAN ? read_scan(m) : NULL;
     if (m->kind == DRAW) m->pages.request.from.token = m->cursor = dkv_rand_next(&s->redis->rand);
     dkv_redis_pages_choose(&m->pages, s->database, m->pattern);
-    if (m->pages.wild_len > DKV_KEY_MAX) error = "ERR the pattern is longer than any key";
+    if (m->pages.wild_len > DKV_PATTERN_MAX) error = "ERR the pattern is too long";
     if (!s->redis->port->next_page) error = "ERR this node cannot list keys";
     if (error) return dkv_redis_fail(s, "%s", error);
     m->pages.only_counts = m->kind == COUNT;
@@ -557,9 +557,11 @@ static bool prepare_items(session *s) {
     for (size_t i = 0; writes(m) && i < m->n; i++) {
         dkv_request request = request_of(s, i);
         request.op = DKV_OP_PUT;
-        if (dkv_request_check(&request, why)) {
+        bool is_invalid = dkv_request_check(&request, why);
+        const char *error = dkv_redis_key_error(s, request.key);
+        if (is_invalid || error) {
             dkv_redis_failures_note_latest(s);
-            return dkv_redis_fail(s, "ERR %s", why);
+            return is_invalid ? dkv_redis_fail(s, "ERR %s", why) : dkv_redis_fail(s, "%s", error);
         }
         if (dkv_redis_may(s, rights, request.key, why)) continue;
         return dkv_redis_fail(s, "NOPERM %s", why);

@@ -133,9 +133,10 @@ bool dkv_redis_watch_key(session *s, dkv_args args) {
         return false;
     for (size_t i = 0; i < watch->n; i++) watch->keys[i].is_unread = false;
     for (size_t i = 1; i < args.n && !watch->refusal; i++) {
-        if (!dkv_key_is_valid(args.at[i])) {
+        const char *error = dkv_redis_key_error(s, args.at[i]);
+        if (error) {
             watch->refusal = DKV_REDIS_WATCH_FAILED;
-            return object(s, DKV_INVALID_KEY);
+            return object(s, error);
         }
         dkv_redis_watched *entry = enter(s, args.at[i]);
         if (entry) entry->is_unread = !entry->seen.since;

@@ -446,7 +446,8 @@ bool dkv_redis_pop_continue(session *s) {
 
 /* Runs the command on absent keys. If it has a wrong argument, answers and returns true. */
 static bool refuse_arguments(session *s, const dkv_redis_command *command) {
-    dkv_lack lack = {0};
+    dkv_lack lack;
+    lack.kind = DKV_LACKS_NOTHING;
     dkv_context context = {.key = command->args.at[command->row->key_at],
                            .now_ms = dkv_redis_now_of(s).ms,
                            .lack = &lack};
@@ -493,7 +494,8 @@ static bool refuse_keys(session *s, const dkv_redis_command *command, const dkv_
         return dkv_redis_fail(s, "ERR a blocking %s has at most 1,024 keys",
                               has_streams(command->row) ? "read" : "pop");
     for (size_t i = 0; i < n_keys + (command->row->keys == DKV_KEYS_TWO); i++) {
-        if (!dkv_key_is_valid(keys[i])) return dkv_redis_fail(s, DKV_INVALID_KEY);
+        const char *error = dkv_redis_key_error(s, keys[i]);
+        if (error) return dkv_redis_fail(s, "%s", error);
         if (!dkv_redis_may(s, dkv_redis_rights_of(command->row), keys[i], why)) {
             return dkv_redis_fail(s, "NOPERM %s", why);
         }

@@ -118,7 +118,8 @@ static bool ask(session *s, topic about, dkv_channel_kind kind, dkv_args names) 
     dkv_redis_check(s, dkv_buf_append(&question, (dkv_slice){head, HEAD}));
     for (size_t i = 0; i < names.n; i++) {
         dkv_slice name = names.at[i];
-        if (name.len > DKV_KEY_MAX) name.len = DKV_KEY_MAX + 1; /* still longer than any channel */
+        if (name.len > DKV_CHANNEL_MAX)
+            name.len = DKV_CHANNEL_MAX + 1; /* still longer than any channel */
         dkv_redis_check(s, add_name(&question, name));
     }
     dkv_publication asked = {.payload = dkv_buf_slice(&question), .kind = DKV_PUBLICATION_ASKS};

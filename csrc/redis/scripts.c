@@ -225,7 +225,8 @@ static bool refuse(session *s) {
 bool dkv_redis_script_run(session *s, const dkv_redis_command *command) {
     dkv_buf list = {0}, room = {0};
     dkv_args args;
-    dkv_lack lack = {0};
+    dkv_lack lack;
+    lack.kind = DKV_LACKS_NOTHING;
     if (refuse(s)) return true;
     dkv_redis_encode(s, command, &list);
     dkv_slice left = dkv_buf_slice(&list);

@@ -46,7 +46,8 @@ static void note_command(survey *found, const dkv_redis_command *command) {
         dkv_command_keys(command->row, found->database, command->args, note_key, found);
         note_plain(found, command);
         found->n_sent++;
-        found->needs_transaction |= !command->has_one_key || !dkv_key_is_valid(command->key);
+        found->needs_transaction |=
+            !command->has_one_key || dkv_redis_key_error(found->s, command->key);
         found->must_wait |= command->habit == DKV_REDIS_UNTRIED;
     } else if (dkv_redis_is(command, DKV_REDIS_SELECTS)) {
         dkv_database_read(command->args.at[1], &found->database);

@@ -53,8 +53,8 @@ const char *dkv_script_list_keys(dkv_machine *machine, dkv_slice pattern) {
     uint8_t prefix[DKV_KEY_MAX];
     dkv_slice wild = pattern;
     dkv_glob_take_prefix(&wild, prefix, sizeof prefix);
-    if (wild.len > DKV_KEY_MAX)
-        dkv_machine_stop_at_limit(machine, DKV_KEY_MAX, "bytes for the pattern of KEYS");
+    if (wild.len > DKV_PATTERN_MAX)
+        dkv_machine_stop_at_limit(machine, DKV_PATTERN_MAX, "bytes for the pattern of KEYS");
     dkv_machine_charge(machine, listings.len / DKV_BYTES_PER_STEP);
     int n_listings = dkv_commands_check(listings);
     if (n_listings < 0) return "ERR the last argument of the script is no list of keys";

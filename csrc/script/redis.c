@@ -110,7 +110,7 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     dkv_publication publication = {args.at[1], args.at[2], context->database,
                                    dkv_slice_is_word(args.at[0], "spublish"),
                                    DKV_PUBLICATION_DELIVERS};
-    if (publication.channel.len > DKV_KEY_MAX || publication.payload.len > DKV_VALUE_MAX) {
+    if (publication.channel.len > DKV_CHANNEL_MAX || publication.payload.len > DKV_VALUE_MAX) {
         dkv_machine_stop_for(
             machine,
             dkv_slice_of("ERR the name of a channel has at most 1,024 bytes, and a message 1 MiB"));

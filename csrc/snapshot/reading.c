@@ -395,7 +395,7 @@ static void begin_reading(dkv_replica *replica, const dkv_moment *at, uint64_t c
     if (!dkv_search_is_running(r->search)) read_span(replica, at, r);
 }
 
-static const char *why_invalid(const dkv_snapshot_request *asked) {
+static const char *why_invalid(const dkv_snapshot_request *asked, unsigned level) {
     bool gets = asked->action == DKV_SNAPSHOT_GET;
     if (asked->action < DKV_SNAPSHOT_TAKE || asked->action > DKV_SNAPSHOT_GET) {
         return "this node does not know that action for a snapshot";
@@ -405,8 +405,10 @@ static const char *why_invalid(const dkv_snapshot_request *asked) {
         return "this is no handle of a snapshot";
     }
     if (asked->database > DKV_DATABASE_RESERVED - gets) return DKV_NO_SUCH_DATABASE;
-    if (asked->key.len > DKV_KEY_MAX || (gets && !asked->key.len)) {
-        return "a key must have 1 to 1,024 bytes, and a prefix at most as many";
+    size_t most = dkv_has(level, DKV_FEATURE_LONG_KEYS) ? DKV_KEY_MAX : DKV_SHORT_KEY_MAX;
+    if (asked->key.len > most || (gets && !asked->key.len)) {
+        return "a key must have 1 to 16,384 bytes (1,024 below feature level 4), and a prefix at "
+               "most as many";
     }
     return NULL;
 }
@@ -426,7 +428,7 @@ static void refuse_for_level(const dkv_features *features, const dkv_moment *at,
 
 void dkv_snapshot_begin(dkv_replica *replica, const dkv_moment *at, uint64_t handle,
                         const dkv_snapshot_request *asked) {
-    const char *why = why_invalid(asked);
+    const char *why = why_invalid(asked, replica->options.features->level);
     if (why) {
         dkv_snapshot_refuse(at, handle, DKV_ERR_INVALID, why);
     } else if (!dkv_has(replica->options.features->level, DKV_FEATURE_SNAPSHOTS)) {

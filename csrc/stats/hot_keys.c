@@ -32,7 +32,7 @@ void dkv_hot_keys_begin_sample(dkv_hot_keys *hot, int64_t now_ns) {
 }
 
 void dkv_hot_keys_add(dkv_hot_keys *hot, uint8_t database, dkv_slice key, bool writes) {
-    if (!key.len || key.len > DKV_KEY_MAX || database >= DKV_DATABASES) return;
+    if (!key.len || key.len > DKV_SHORT_KEY_MAX || database >= DKV_DATABASES) return;
     uint64_t sum = dkv_checksum(key, hot->secret + database);
     dkv_hot_key *set = &hot->all[sum % (DKV_HOT_KEYS / DKV_HOT_WAYS) * DKV_HOT_WAYS];
     dkv_hot_key *coldest = set;

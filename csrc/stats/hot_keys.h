@@ -46,7 +46,7 @@ typedef struct dkv_hot_keys {
     dkv_rand rand;
     uint64_t secret; /* for the checksums, because clients choose the keys */
     dkv_hot_key all[DKV_HOT_KEYS];
-    uint8_t bytes[DKV_HOT_KEYS][DKV_KEY_MAX]; /* the key of each entry */
+    uint8_t bytes[DKV_HOT_KEYS][DKV_SHORT_KEY_MAX]; /* the key of each entry */
 } dkv_hot_keys;
 
 /* Call it for each request. If it returns false, call dkv_hot_keys_begin_sample. */
@@ -56,7 +56,8 @@ static inline bool dkv_hot_keys_skip(dkv_hot_keys *hot, int64_t now_ns) {
 
 void dkv_hot_keys_begin_sample(dkv_hot_keys *hot, int64_t now_ns);
 
-/* Counts a key of the current sample. A key that it names twice counts once, an invalid one not. */
+/* Counts a key of the current sample. A key that it names twice counts once, and one above
+ * DKV_SHORT_KEY_MAX not at all. */
 void dkv_hot_keys_add(dkv_hot_keys *hot, uint8_t database, dkv_slice key, bool writes);
 
 /* Halves the ranks as often as that is due. Call it before you read `recent`. */

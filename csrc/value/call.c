@@ -278,7 +278,10 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n) {
 bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     const dkv_context *context = call->context;
     if (call->has_failed) return false;
-    if (!dkv_key_is_valid(key)) return dkv_fail_limit(call, "%s", DKV_INVALID_KEY);
+    /* The node has checked the level for the keys that a request names, but not for a script's. */
+    unsigned level = context->keyspace ? context->feature_level : DKV_FEATURE_LEVEL_MAX;
+    const char *error = key.len && key.len <= DKV_SHORT_KEY_MAX ? NULL : dkv_key_error(key, level);
+    if (error) return dkv_fail_limit(call, "%s", error);
     if (context->keyspace) {
         dkv_value *value = dkv_keyspace_find(context->keyspace, database, key);
         if (!value) return lack_key(call, database, key);

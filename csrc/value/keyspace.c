@@ -1,6 +1,7 @@
 #include "value/keyspace.h"
 
 #include "base/err.h"
+#include "model/features.h"
 #include "model/request.h"
 #include "value/call.h"
 #include "value/request.h"
@@ -109,6 +110,13 @@ int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args
     default: break;
     }
     return w.result;
+}
+
+const char *dkv_key_error(dkv_slice key, unsigned feature_level) {
+    if (!dkv_key_is_valid(key)) return "ERR a key must have 1 to 16,384 bytes";
+    if (key.len <= DKV_SHORT_KEY_MAX || dkv_has(feature_level, DKV_FEATURE_LONG_KEYS)) return NULL;
+    return "ERR a key with over 1,024 bytes needs feature level 4: upgrade all nodes, and run "
+           "`dkv upgrade finish`";
 }
 
 static bool is_select(dkv_args args) {

@@ -35,7 +35,8 @@ static inline bool dkv_key_is_valid(dkv_slice key) {
     return key.len && key.len <= DKV_KEY_MAX;
 }
 
-#define DKV_INVALID_KEY "ERR a key must have 1 to 1,024 bytes"
+/* The error for a key that cannot exist at this feature level, or NULL. */
+const char *dkv_key_error(dkv_slice key, unsigned feature_level);
 
 /* Reads the number of a database. Returns an error for the client, or NULL. */
 const char *dkv_database_read(dkv_slice text, uint8_t *database);

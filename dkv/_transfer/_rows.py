@@ -17,7 +17,7 @@ from dkv._transfer import _parts, _streams
 from dkv._transfer._exports import Record
 from dkv.version import Version
 
-KEY_MAX = 1024
+KEY_MAX = 16384
 EXPIRES_MAX_MS = (1 << 48) - 1
 
 LINE_MAX = 8 << 20

@@ -79,7 +79,7 @@ def put(
     """Store VALUE under KEY. `dkv set` does the same.
 
     If VALUE is "-" or missing, the value is read from standard input. Values have up to 1 MiB, keys
-    1 to 1,024 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
+    1 to 16,384 bytes. Write "--" before a value that begins with "-": dkv put key -- -5
     """
     data = _standard_input() if value == "-" else os.fsencode(value)
     with connected(connect, timeout, database) as client, writing(client, write):

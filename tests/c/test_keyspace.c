@@ -75,7 +75,7 @@ static void the_keys_of_commands_are_found(void) {
         {"COPY a b REPLACE DB 3;MOVE c 4", "a0b3c0c4"},
         {"SORT a BY store GET store STORE b STORE c", "a0c0"},
         {"EVAL s 2 a b c;EVAL s 0 d;EVAL s 2 e", "a0b0"},
-        {"GET;NOTHING a;RENAME b;MGET *0 c *1025", "c0"},
+        {"GET;NOTHING a;RENAME b;MGET *0 c *16385", "c0"},
     };
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         char text[64] = "";
@@ -90,8 +90,8 @@ static void a_command_that_fails_at_one_key_changes_no_other(void) {
         {"SADD a *600000;SADD b *600001;SET c v", "SUNIONSTORE c a b", "-maximum allowed size"},
         {"SADD a *1000000;SADD b *1000001;SADD c *100000", "ZUNION 3 a b c", "-the answer would"},
         {"SET a v", "MSET a w b *1048577", "-maximum allowed size"},
-        {"SET a v", "DEL a *0", "-1 to 1,024 bytes"},
-        {"SET a v", "RENAME a *1025", "-1 to 1,024 bytes"},
+        {"SET a v", "DEL a *0", "-1 to 16,384 bytes"},
+        {"SET a v", "RENAME a *16385", "-1 to 16,384 bytes"},
         {"SET a *1000000", "BITOP OR b 4000xa", "-busy for too long"},
         {"SADD a *1000000", "SINTER 4000xa", "-busy for too long"},
         {"SET a *3000", "LCS a a", "-too long for LCS"},
@@ -135,9 +135,9 @@ static dkv_lack_kind lacks_alone(const char *text) {
 
 static void a_command_without_a_keyspace_names_what_it_lacks(void) {
     CHECK(lacks_alone("MGET a a") == DKV_LACKS_NOTHING);
-    CHECK(lacks_alone("MGET a *1024 e") == DKV_LACKS_KEY && lack.database == 2);
+    CHECK(lacks_alone("MGET a *16384 e") == DKV_LACKS_KEY && lack.database == 2);
     CHECK(dkv_slice_eq(dkv_lack_key(&lack), (dkv_slice){zeros, DKV_KEY_MAX}));
-    CHECK(lacks_alone("MGET a *1025") == DKV_LACKS_NOTHING); /* no such key can exist */
+    CHECK(lacks_alone("MGET a *16385") == DKV_LACKS_NOTHING); /* no such key can exist */
     CHECK(lacks_alone("EVAL pcall(redis.call,'get','d') 0") == DKV_LACKS_KEY);
     CHECK(dkv_slice_eq(dkv_lack_key(&lack), dkv_slice_of("d")));
     CHECK(lacks_alone("EVAL redis.call('keys','d*') 0") == DKV_LACKS_KEYSPACE);

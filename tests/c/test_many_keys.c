@@ -115,6 +115,20 @@ static void a_lock_has_no_room_for_two_of_the_largest_values(void) {
     teardown();
 }
 
+/* A node of an earlier version would close its link, and could not open its store again. */
+static void below_level_4_no_key_is_long(void) {
+    char key[DKV_SHORT_KEY_MAX + 2] = "", text[sizeof key + 32];
+    memset(key, 'k', sizeof key - 1);
+    begin_with_three();
+    CHECK(put(H, key, "v", DKV_LEVEL_ALL)->reason == DKV_REASON_FEATURE_LEVEL);
+    snprintf(text, sizeof text, "INCR x; INCR %s", key);
+    CHECK(await(transact(H, text))->reason == DKV_REASON_FEATURE_LEVEL);
+    const answer *a = transact(H, "INCR x; EVAL redis.call('incr',('k'):rep(1025)) 0");
+    CHECK(await(a)->err && strstr(last_detail, "needs feature level 4"));
+    CHECK(!holds(H, "x") && !holds(H, key));
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(independent_keys_share_a_run),
     CHECK_TEST(keys_of_other_nodes_are_read),
@@ -123,6 +137,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_large_attempt_may_take_three_seconds),
     CHECK_TEST(staged_values_outlive_their_coordinator),
     CHECK_TEST(a_lock_has_no_room_for_two_of_the_largest_values),
+    CHECK_TEST(below_level_4_no_key_is_long),
 };
 
 CHECK_MAIN(tests)

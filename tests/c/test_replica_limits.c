@@ -128,7 +128,7 @@ static void bad_requests_change_nothing(void) {
     static char long_key[DKV_KEY_MAX + 1];
     static uint8_t long_value[DKV_VALUE_MAX + 1];
     memset(long_key, 'k', sizeof long_key);
-    dkv_slice key = {(uint8_t *)long_key, DKV_KEY_MAX};
+    dkv_slice key = {(uint8_t *)long_key, DKV_SHORT_KEY_MAX};
     dkv_slice value = {long_value, DKV_VALUE_MAX};
     dkv_request bad[] = {
         {.op = DKV_OP_PUT},

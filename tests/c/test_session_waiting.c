@@ -346,10 +346,11 @@ static void pops_have_limits(void) {
     begin();
     send_names(a, "BLPOP", DKV_POP_KEYS_MAX + 1, 8, "0");
     CHECK(begins(a, "-ERR a blocking pop has at most 1,024 keys", false));
-    send_names(a, "BLPOP", 1, DKV_KEY_MAX + 1, "0");
+    send_names(a, "BLPOP", 1, DKV_SHORT_KEY_MAX + 1, "0");
     CHECK(begins(a, "-ERR", false) && a->submits == 0);
-    send_names(a, "BLPOP", DKV_POP_KEYS_MAX, DKV_KEY_MAX, "0");
-    CHECK(said(a, "") && a->redis.sleepers.bytes > (size_t)2 * DKV_POP_KEYS_MAX * DKV_KEY_MAX);
+    send_names(a, "BLPOP", DKV_POP_KEYS_MAX, DKV_SHORT_KEY_MAX, "0");
+    CHECK(said(a, "") &&
+          a->redis.sleepers.bytes > (size_t)2 * DKV_POP_KEYS_MAX * DKV_SHORT_KEY_MAX);
     a->redis.sleepers.bytes += DKV_SLEEPERS_BYTES_MAX;
     send_text(b, "BLPOP k 0\n");
     CHECK(begins(b, "-TRYAGAIN this node has too many blocking pops", false));
@@ -425,7 +426,7 @@ static void subscriptions_have_limits(void) {
     begin();
     send_text(a, "MULTI\nSUBSCRIBE c\nEXEC\n");
     CHECK(begins(a, "+OK\r\n-ERR Command not allowed inside a transaction\r\n-EXECABORT", false));
-    send_names(a, "SUBSCRIBE", 1, DKV_KEY_MAX + 1, NULL);
+    send_names(a, "SUBSCRIBE", 1, DKV_CHANNEL_MAX + 1, NULL);
     CHECK(begins(a, "-ERR the name", false));
     send_names(a, "SUBSCRIBE", DKV_SUBSCRIBED_MAX / 1024, LEN, NULL);
     CHECK(begins(a, "*3", false) && dkv_redis_memory(&a->session) >= DKV_SUBSCRIBED_MAX);

@@ -280,7 +280,7 @@ static int apply_raw(world *w, size_t key_len, size_t len, dkv_kind kind, uint64
     return dkv_store_apply(w->store, &record, 1, NULL);
 }
 
-/* Keys of 1 to 1,024 bytes and values of up to 1 MiB are accepted, anything else is INVALID. */
+/* Keys of 1 to 16,384 bytes and values of up to 1 MiB are accepted, anything else is INVALID. */
 static void limits_are_exact(void) {
     world *w = world_new(check_seed);
     CHECK(world_open(w) == DKV_OK);

@@ -110,7 +110,7 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         return;
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY:
-        check_bytes(m->broadcast.publication.channel, 0, DKV_KEY_MAX);
+        check_bytes(m->broadcast.publication.channel, 0, DKV_CHANNEL_MAX);
         check_bytes(m->broadcast.publication.payload, 0, DKV_VALUE_MAX);
         return;
     case DKV_MSG_PAGES:

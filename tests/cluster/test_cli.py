@@ -127,7 +127,12 @@ def test_a_missing_key_gives_a_one_line_error_and_exit_status_1(run):
 
 
 def test_bad_arguments_give_exit_status_2(run):
-    for arguments in (("put", "", "x"), ("get", "k" * 1025), ("get",), ("get", "k", "--read", "x")):
+    for arguments in (
+        ("put", "", "x"),
+        ("get", "k" * 16385),
+        ("get",),
+        ("get", "k", "--read", "x"),
+    ):
         done = run(*arguments)
         assert done.returncode == 2 and done.stderr, arguments
     done = run("put", "large", stdin=bytes(2**20 + 1))

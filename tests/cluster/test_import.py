@@ -227,7 +227,7 @@ REFUSED = [
     ('{"id": 1, "name": 2}', 'line 1 has no field "key"; its fields: "id", "name"; --key'),
     ('{\n  "key": "a",\n  "value": 1\n}', "line 1 ends in the middle .*`jq -c"),
     ('[{"key": "a", "value": 1}]', "this file is a JSON array"),
-    (json.dumps({"key": "k" * 1025, "value": 1}), "line 1 has a key of 1,025 bytes"),
+    (json.dumps({"key": "k" * 16385, "value": 1}), "line 1 has a key of 16,385 bytes"),
     ("key,value\na," + "ö" * (1 << 19) + "x", "line 2 has a value of 1,048,577 bytes"),
     ('{"key": "a", "value": ' + "[" * 101 + "]" * 101 + "}", "line 1 .* more than 100 deep"),
     ('{"key": "a", "value": ' + "[" * 200_000, "line 1 .* more than 100 deep"),
@@ -391,9 +391,9 @@ def test_prefixes_keep_tables_apart(load, client3):
 
 
 def test_a_key_that_the_prefix_makes_too_long_changes_nothing(load, client3):
-    text = "key,value\n" + "a,1\n" * 6000 + "k" * 1023 + ",1\n"
+    text = "key,value\n" + "a,1\n" * 6000 + "k" * 16383 + ",1\n"
     status, output = load(text, "--prefix", "p:")
-    assert status == 2 and "has 1,025 bytes" in output and "p:a" not in client3
+    assert status == 2 and "has 16,385 bytes" in output and "p:a" not in client3
 
 
 def test_ttl_is_for_keys_without_their_own(load, client3):

@@ -61,7 +61,7 @@ def test_only_keys_with_the_prefix_are_listed(client):
     assert dict(client.scan("ü")) == {"üser".encode(): b"c"}
     assert list(client.keys("v")) == []
     with pytest.raises(dkv.InvalidArgumentError):
-        list(client.keys("x" * 1025))
+        list(client.keys("x" * 16385))
 
 
 def test_nodes_that_have_left_are_like_nodes_that_are_down(client):
@@ -226,10 +226,10 @@ def test_flushall_skips_no_keys_because_another_database_has_none_there(five, cl
 
 
 def test_a_pattern_may_begin_with_the_longest_key(five, client):
-    key = b"-" * 1024
+    key = b"-" * 16384
     client.put(key, b"")
     with redis.Redis(*five.plain_address("n1").split(":")) as port:
-        for pattern in (key + b"*", rb"\-" * 1024 + b"*"):
+        for pattern in (key + b"*", rb"\-" * 16384 + b"*"):
             assert port.keys(pattern) == list(port.scan_iter(pattern)) == [key]
             assert port.eval("return redis.call('KEYS', ARGV[1])", 0, pattern) == [key]
         assert port.keys(key + b"-*") == []

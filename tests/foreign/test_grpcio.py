@@ -25,7 +25,7 @@ from processes import wait_for_success
 import dkv
 import support
 
-KEY_MAX = 1024
+KEY_MAX = 16384
 VALUE_MAX = 1024 * 1024
 MESSAGE_MAX = 2621440
 CALLS_MAX = 1024  # on one connection

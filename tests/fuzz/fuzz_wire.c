@@ -75,7 +75,7 @@ static void check_message(const dkv_message *message) {
         return;
     case DKV_MSG_BROADCAST:
     case DKV_MSG_BROADCAST_REPLY:
-        FUZZ_CHECK(message->broadcast.publication.channel.len <= DKV_KEY_MAX);
+        FUZZ_CHECK(message->broadcast.publication.channel.len <= DKV_CHANNEL_MAX);
         FUZZ_CHECK(message->broadcast.publication.database < DKV_DATABASES);
         return;
     case DKV_MSG_PAGES:

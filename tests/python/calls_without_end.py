@@ -108,14 +108,14 @@ def fast_calls(client: dkv.Client, closed: dkv.Client) -> list[Call]:
 
 def slow_calls(client: dkv.Client) -> list[Call]:
     items = {f"many {i}": b"value" for i in range(50)}
-    mixed: list[Any] = [("good", b"1"), ("k" * 1025, b"2"), ("large", BIG)]
+    mixed: list[Any] = [("good", b"1"), ("k" * 16385, b"2"), ("large", BIG)]
     wrong: Any = None
     return [
         lambda: client.put("key", b"value", write="quorum"),
         lambda: client.put_many(items, write="quorum"),
         lambda: client.delete("gone", write="quorum"),
         lambda: client.put_many(mixed, write="quorum", errors="return"),
-        lambda: client.delete_many(["gone", "k" * 1025], write="quorum"),
+        lambda: client.delete_many(["gone", "k" * 16385], write="quorum"),
         lambda: dkv.Ring(["n1", "n2"], 2).replicas(wrong),
         lambda: client.status(timeout=0.001),
         lambda: client.status(),

@@ -42,8 +42,8 @@ def test_a_key_may_be_text_or_bytes(client3: dkv.Client) -> None:
     client3.put("ключ", b"1")
     assert client3.get("ключ".encode()) == b"1"
     assert client3.get(bytearray("ключ".encode())) == b"1"
-    client3.put("k" * 1024, b"2")
-    assert client3.get("k" * 1024) == b"2"
+    client3.put("k" * 16384, b"2")
+    assert client3.get("k" * 16384) == b"2"
 
 
 def test_a_put_returns_version_and_replicas(client3: dkv.Client) -> None:
@@ -95,7 +95,7 @@ def test_status_has_an_entry_for_every_node(cluster3: dkv.Cluster, client3: dkv.
 # ---- bad arguments ----
 
 
-@pytest.mark.parametrize("key", ["", b"", "k" * 1025, "ü" * 513, "\ud800"])
+@pytest.mark.parametrize("key", ["", b"", "k" * 16385, "ü" * 8193, "\ud800"])
 def test_a_bad_key_is_refused(client3: dkv.Client, key: str | bytes) -> None:
     for call in (client3.get, client3.delete, lambda key: client3.put(key, b"")):
         with pytest.raises(ValueError, match=r"key") as caught:
@@ -225,11 +225,11 @@ def test_a_batch_with_an_unusable_key_or_value_sends_nothing(
 
 
 def test_a_batch_reports_failures_by_key_and_does_the_rest(client3: dkv.Client) -> None:
-    items = [("good", b"1"), ("k" * 1025, b"2"), (bytearray(2000), b"3")]
-    named = r"2 of 3 puts failed; key 'k{59}…: the key has 1,025 bytes; at most 1,024"
+    items = [("good", b"1"), ("k" * 16385, b"2"), (bytearray(20000), b"3")]
+    named = r"2 of 3 puts failed; key 'k{59}…: the key has 16,385 bytes; at most 16,384"
     with pytest.raises(errors.InvalidArgumentError, match=named) as caught:
         client3.put_many(items)
-    assert set(caught.value.failures) == {"k" * 1025, bytes(2000)}
+    assert set(caught.value.failures) == {"k" * 16385, bytes(20000)}
     assert client3.get("good") == b"1"
     returned = client3.put_many(items, errors="return")
     assert isinstance(returned[0], dkv.PutResult)
@@ -351,10 +351,10 @@ def test_a_buffer_cannot_be_resized_during_a_put(paused: dkv.Client) -> None:
 
 def test_a_batch_prefers_to_raise_the_error_with_an_unknown_outcome(paused: dkv.Client) -> None:
     with pytest.raises(errors.TimeoutError) as caught:
-        paused.put_many([("k" * 1025, b""), ("paused", b"after")], timeout=0.2)
+        paused.put_many([("k" * 16385, b""), ("paused", b"after")], timeout=0.2)
     assert caught.value.outcome == "unknown"
     outcomes = {key: error.outcome for key, error in caught.value.failures.items()}
-    assert outcomes == {"k" * 1025: "not applied", "paused": "unknown"}
+    assert outcomes == {"k" * 16385: "not applied", "paused": "unknown"}
 
 
 def test_close_ends_calls_in_other_threads(cluster3: dkv.Cluster, paused: dkv.Client) -> None:

@@ -35,7 +35,7 @@ def test_a_waiter_gives_up_after_its_timeout(client3, lasting_claims):
         client3.lock("job", timeout=-1)
 
 
-@pytest.mark.parametrize("name", [b"jobs", b"x" * 1024], ids=["short", "longest"])
+@pytest.mark.parametrize("name", [b"jobs", b"x" * 16384], ids=["short", "longest"])
 def test_a_worker_cannot_take_the_lock_again_before_a_long_waiter(client3, lasting_claims, name):
     order = []
 

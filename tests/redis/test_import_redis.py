@@ -48,7 +48,7 @@ def load(cluster3):
 
 def test_strings_are_copied_with_their_times_to_live(source, address, load, client3):
     items = {b"key %d" % i: b"%d" % i for i in range(6000)}
-    items |= {b"\xff\0": bytes(range(256)), b"empty": b"", b"k" * 1024: bytes(1 << 20)}
+    items |= {b"\xff\0": bytes(range(256)), b"empty": b"", b"k" * 16384: bytes(1 << 20)}
     source.mset(items)
     source.expire("key 1", 3600)
     source.expire("key 2", 7200)
@@ -141,7 +141,7 @@ def test_the_highest_id_may_be_pending(source, address, load, client3):
 
 
 def test_a_pattern_chooses_among_the_missing_keys(source, address, load, client3):
-    source.mset({"job:1": "theirs", "job:2": "theirs", "other": 1, "k" * 1025: "is not refused"})
+    source.mset({"job:1": "theirs", "job:2": "theirs", "other": 1, "k" * 16385: "is not refused"})
     client3.put("new:job:1", "ours")
     status, output = load(f"redis://{address}", "--match", "job:?", "--missing", "--prefix", "new:")
     assert status == 0 and output.startswith("1 key imported; 1 key skipped\n")
@@ -149,7 +149,7 @@ def test_a_pattern_chooses_among_the_missing_keys(source, address, load, client3
 
 
 def test_other_keys_are_reported_by_reason(source, address, load, client3):
-    source.mset({"good": 1, "": 1, "k" * 1025: 1, "large": bytes((1 << 20) + 1)})
+    source.mset({"good": 1, "": 1, "k" * 16385: 1, "large": bytes((1 << 20) + 1)})
     source.set("far", 1, px=1 << 50)
     source.rpush("list\x1b", "a", bytes(1 << 20))
     source.hset("hash", "field", bytes((1 << 20) - 16))  # one byte too many
@@ -163,7 +163,7 @@ def test_other_keys_are_reported_by_reason(source, address, load, client3):
     )
     for kind, key in (("list", "list\\u001b"), ("hash", "hash")):
         assert f'1 with an item in a {kind} that is beyond dkv\'s limits: "{key}"\n' in output
-    assert "2 with a key that is empty or has more than 1,024 bytes" in output
+    assert "2 with a key that is empty or has more than 16,384 bytes" in output
     assert '1 with a value of more than 1,048,576 bytes: "large"\n' in output
     assert '1 with an expiry after the year 10889: "far"\n' in output
 

@@ -157,7 +157,7 @@ def test_long_patterns_find_the_same_keys(client):
     pattern = f"*[{'x' * 400}0-9]"
     assert set(client.scan_iter(match=pattern)) == set(client.keys(pattern)) == keys
     assert client.keys(pattern + "x") == []
-    with pytest.raises(redis.ResponseError, match="longer than any key"):
+    with pytest.raises(redis.ResponseError, match="pattern is too long"):
         client.scan(match="*" * 1025)
 
 
@@ -196,8 +196,8 @@ def test_a_large_value_and_one_that_is_too_large(client):
     with pytest.raises(redis.ResponseError, match="1,048,576"):
         client.set("large", value + "v")
     assert client.get("large") == value
-    with pytest.raises(redis.ResponseError, match=r"1,025 bytes; at most 1,024"):
-        client.set("k" * 1025, "")
+    with pytest.raises(redis.ResponseError, match=r"16,385 bytes; at most 16,384"):
+        client.set("k" * 16385, "")
     assert client.mget(["large"] * 20) == [value] * 20
     with pytest.raises(redis.RedisError, match="fewer keys"):
         client.mget(["large"] * 40)
@@ -314,7 +314,7 @@ def test_counters(client):
         client.set("text", wrong)
         with pytest.raises(redis.ResponseError, match=r"^value is not an integer"):
             client.incr("text")
-    for key, reason in (("", "the key is empty"), ("k" * 1025, "the key has 1,025 bytes")):
+    for key, reason in (("", "the key is empty"), ("k" * 16385, "the key has 16,385 bytes")):
         with pytest.raises(redis.ResponseError, match=f"^{reason}"):
             client.incr(key)
 

@@ -78,7 +78,7 @@ def test_arrays_of_text(ring: Ring, keys: list[str]) -> None:
     assert_agrees(ring, np.array(kept, dtype="U"), kept)
 
 
-@pytest.mark.parametrize("wrong", [b"", b"x" * 1025])
+@pytest.mark.parametrize("wrong", [b"", b"x" * 16385])
 @pytest.mark.parametrize("as_array", [False, True])
 def test_error_for_a_key_of_wrong_length_names_its_index(wrong: bytes, as_array: bool) -> None:
     keys: Any = [b"x" * 1024, b"b", wrong, b"c"]
@@ -86,7 +86,7 @@ def test_error_for_a_key_of_wrong_length_names_its_index(wrong: bytes, as_array:
         keys = np.array(keys, dtype="S")
     with pytest.raises(dkv.errors.InvalidArgumentError) as caught:
         Ring(["n1"], 1).owners(keys)
-    assert str(caught.value) == f"a key must have 1 to 1,024 bytes, not {len(wrong):,}"
+    assert str(caught.value) == f"a key must have 1 to 16,384 bytes, not {len(wrong):,}"
     assert caught.value.__notes__ == ["This is keys[2]."]
 
 

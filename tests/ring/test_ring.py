@@ -353,14 +353,14 @@ def test_keys_are_str_or_bytes_like(wrap: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("key", "length"), [("", 0), (b"", 0), (b"x" * 1025, 1025), ("ä" * 513, 1026)]
+    ("key", "length"), [("", 0), (b"", 0), (b"x" * 16385, 16385), ("ä" * 8193, 16386)]
 )
 def test_keys_of_a_wrong_length_are_refused(key: str | bytes, length: int) -> None:
     ring = Ring(IDS[:3])
     for ask in (ring.replicas, ring.owner, ring.position):
         with pytest.raises(dkv.errors.InvalidArgumentError) as caught:
             ask(key)
-        assert str(caught.value) == f"a key must have 1 to 1,024 bytes, not {length:,}"
+        assert str(caught.value) == f"a key must have 1 to 16,384 bytes, not {length:,}"
 
 
 def test_keys_without_valid_bytes_are_refused() -> None:

@@ -172,7 +172,7 @@ def test_a_deleted_key_is_absent() -> None:
 
 def test_keys_and_values_beyond_the_limits_are_refused() -> None:
     world = World(3)
-    for key, value in (("", b""), (b"k" * 1025, b""), (KEY, bytes(2**20 + 1))):
+    for key, value in (("", b""), (b"k" * 16385, b""), (KEY, bytes(2**20 + 1))):
         with pytest.raises(errors.InvalidArgumentError):
             world.put(key, value)
     assert world.history == []
