@@ -9,7 +9,7 @@
 dkv_limits dkv_limits_by_weight[] = {
     [DKV_WEIGHT_FIXED] = {.answer_bytes = DKV_ANSWERS_BYTES_MAX, /* any flat collection fits */
                           .answers_bytes = DKV_ANSWERS_BYTES_MAX,
-                          .pages_bytes = 16 * MIB,
+                          .pages_bytes = DKV_FIXED_PAGES_BYTES,
                           .edits = DKV_VALUE_MAX / 4, /* no flat value has more */
                           .changed_bytes = 32 * MIB,
                           .command_work = 300 * MS,

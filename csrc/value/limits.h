@@ -24,6 +24,8 @@ typedef struct dkv_limits {
     size_t script_bytes, block_bytes;
 } dkv_limits;
 
+#define DKV_FIXED_PAGES_BYTES ((size_t)16 << 20)
+
 /* By dkv_weight. */
 extern dkv_limits dkv_limits_by_weight[DKV_WEIGHT_TINY + 1];
 

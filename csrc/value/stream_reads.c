@@ -150,7 +150,7 @@ static bool has_used_share(const dkv_call *call, const reading *r) {
     const dkv_limits *limits = dkv_call_limits(call);
     size_t bytes = pages_bytes(call) - r->earlier_pages_bytes + call->edits.len;
     if (!r->wanted.group_at || call->context->weight) return false;
-    return bytes >= limits->pages_bytes / SHARE ||
+    return bytes >= DKV_FIXED_PAGES_BYTES / SHARE ||
            call->work - call->earlier_work >= limits->command_work / SHARE;
 }
 
