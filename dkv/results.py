@@ -214,6 +214,10 @@ class NodeStatus(_display.Tabular, Mapping[str, Any]):
         transaction_aborts: int
         transaction_takeovers: int
         transaction_waits: int
+        large_requests: int
+        large_requests_running: int
+        large_requests_bytes: int
+        requests_behind_large: int
         doubts_applied: int
         doubts_repeated: int
         request_duration_us: tuple[Durations, ...]
