@@ -624,7 +624,7 @@ static const answer *begin_change(int entry_is_home, unsigned hops) {
     return NULL;
 }
 
-/* The change is applied once or not at all, and as the client was told. */
+/* The change is applied once or not at all, as the answer says. */
 static void check_change(const answer *a, int reader) {
     int64_t applied = count_in(reader, "y");
     CHECK(applied <= 1 && count_in(reader, "z") == !applied);

@@ -79,6 +79,12 @@ static void check_sums(const dkv_message *m) {
     }
 }
 
+static void check_forward(const dkv_message *m) {
+    CHECK(dkv_request_check(&m->forward, NULL) == 0);
+    CHECK(m->forward.weight <= DKV_WEIGHT_LIGHT && !m->forward.waits_long);
+    touched = touch(m->forward.key) ^ touch(m->forward.value);
+}
+
 static void each_message_within_limits(void *user, const dkv_message *m) {
     (void)user;
     switch (m->kind) {
@@ -96,11 +102,7 @@ static void each_message_within_limits(void *user, const dkv_message *m) {
         check_err(m->fetch_reply.err);
         if (m->fetch_reply.err == 0) check_record(&m->fetch_reply.record, 0, DKV_KEY_MAX);
         return;
-    case DKV_MSG_FORWARD:
-        CHECK(dkv_request_check(&m->forward, NULL) == 0);
-        CHECK(m->forward.weight <= DKV_WEIGHT_LIGHT && !m->forward.waits_long);
-        touched = touch(m->forward.key) ^ touch(m->forward.value);
-        return;
+    case DKV_MSG_FORWARD: check_forward(m); return;
     case DKV_MSG_FORWARD_REPLY: check_reply(&m->forward_reply); return;
     case DKV_MSG_SUMS: check_sums(m); return;
     case DKV_MSG_SUMS_REPLY:
