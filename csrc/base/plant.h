@@ -370,6 +370,9 @@
     X(DROP_LOOSE_PAGES)     /* a scaffold does not reach all pages so far */                       \
     X(COMMIT_FOR_NOBODY)    /* a heavy attempt commits although its answer is lost */              \
     X(LONG_KEY_TOO_EARLY)   /* a node takes a long key before all nodes know such keys */          \
+    X(MARK_FIRST_PIECE)     /* a long leaf reaches only its first piece */                         \
+    X(LONG_AS_EMPTY)        /* a get takes a long string for an empty one */                       \
+    X(DELIVER_WITH_GAP)     /* a long publication is delivered although a part is missing */       \
     X(KEEP_OLD_CHECKS)      /* a client that takes a request over gets an outdated answer */       \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 

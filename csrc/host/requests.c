@@ -295,7 +295,9 @@ void dkv_host_snapshot(dkv_host *host, dkv_running running, const dkv_caller *ca
 void dkv_host_broadcast(dkv_host *host, dkv_running running, const dkv_caller *caller,
                         const dkv_publication *publication) {
     dkv_publication asked = publication ? *publication : (dkv_publication){0};
-    running.len_bytes = asked.channel.len + asked.payload.len;
+    /* A long one counts at its connection (plain/long.c). */
+    running.len_bytes =
+        asked.payload.len > DKV_VALUE_MAX ? 0 : asked.channel.len + asked.payload.len;
     dkv_action action = publication && !asked.kind ? DKV_ACTION_PUBLISH : DKV_ACTION_STATUS;
     uint64_t handle = admit(host, &running, caller, action, asked.database, asked.channel);
     if (!handle) return;

@@ -36,6 +36,7 @@
  *                     heavy requests (model/weight.h): Forward.is_light, the reasons TOO_LARGE and
  *                     HELD, their steps, locks and decisions (coordinator/steps.h)
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
+ *                     long leaves and strings (value/long.h); publications in parts
  *
  * The level of a released version is closed: only the highest level can grow, until its release.
  *
@@ -83,6 +84,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_ONLY_COPY = 4,
     DKV_FEATURE_HEAVY = 4,
     DKV_FEATURE_LONG_KEYS = 4,
+    DKV_FEATURE_LONG_VALUES = 4,
 } dkv_feature;
 
 /* Whether a cluster, a store or a build with this level has the feature. */

@@ -22,7 +22,7 @@ bool dkv_publications_next(dkv_slice *list, dkv_publication *out) {
     dkv_slice head, rest = {list->data + 4, list->len - 4};
     if (!take_part(&rest, 2, &head) || head.len != 2 || head.data[0] >= DKV_DATABASES ||
         !take_part(&rest, DKV_CHANNEL_MAX, &out->channel) ||
-        !take_part(&rest, DKV_VALUE_MAX, &out->payload)) {
+        !take_part(&rest, DKV_LONG_MAX, &out->payload)) {
         return false;
     }
     out->database = head.data[0];

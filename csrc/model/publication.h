@@ -19,7 +19,7 @@ typedef enum dkv_publication_kind {
 /* The slices borrow. */
 typedef struct dkv_publication {
     dkv_slice channel; /* at most DKV_CHANNEL_MAX bytes; may be empty */
-    dkv_slice payload; /* at most DKV_VALUE_MAX bytes */
+    dkv_slice payload; /* at most DKV_LONG_MAX bytes, and DKV_VALUE_MAX in a message */
     uint8_t database;  /* of the publisher; it matters only for the rights of subscribers */
     bool is_sharded;   /* SPUBLISH: such channels are separate, and match no pattern */
     dkv_publication_kind kind;
@@ -55,8 +55,11 @@ typedef struct dkv_broadcast_body {
     bool has_publication; /* otherwise the nodes only exchange their ledgers, or the answer to a
                              question is too long */
     dkv_publication publication;
-    uint32_t receivers; /* reply: subscribers that have got the publication */
-    bool is_unreached;  /* reply: the sender considers the receiver DOWN */
+    uint32_t total, offset; /* of the payload, if this is a part of it; otherwise 0 */
+    /* Reply: subscribers that have got the publication. After a part that is not the last one, 1
+     * asks for the next. */
+    uint32_t receivers;
+    bool is_unreached; /* reply: the sender considers the receiver DOWN */
 } dkv_broadcast_body;
 
 #endif

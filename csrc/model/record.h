@@ -8,11 +8,12 @@
 #include "base/bytes.h"
 #include "base/hash.h"
 
-#define DKV_KEY_MAX 16384u      /* bytes; a key has at least 1 */
-#define DKV_SHORT_KEY_MAX 1024u /* a longer one needs DKV_FEATURE_LONG_KEYS */
-#define DKV_PATTERN_MAX 1024u   /* of a pattern for keys, after its fixed beginning */
-#define DKV_VALUE_MAX 1048576u  /* bytes; a value may be empty */
-#define DKV_DRIFT_MAX_MS 500u   /* how much clocks may differ, see dkv_hlc below */
+#define DKV_KEY_MAX 16384u                /* bytes; a key has at least 1 */
+#define DKV_SHORT_KEY_MAX 1024u           /* a longer one needs DKV_FEATURE_LONG_KEYS */
+#define DKV_PATTERN_MAX 1024u             /* of a pattern for keys, after its fixed beginning */
+#define DKV_VALUE_MAX 1048576u            /* bytes; a value may be empty */
+#define DKV_LONG_MAX (64 * DKV_VALUE_MAX) /* of a Redis client's string, item or message */
+#define DKV_DRIFT_MAX_MS 500u             /* how much clocks may differ, see dkv_hlc below */
 
 /* A key is its bytes and the number of its database. Clients have the first DKV_DATABASES. The next
  * one is for the nodes themselves. All but database 0 need feature level 2. */
@@ -122,16 +123,22 @@ typedef enum dkv_type {
 #define DKV_TYPE_LAST DKV_TYPE_STREAM
 
 /* A record with the root of a large collection (model/tree.h) has this type plus that of the
- * collection. Clients never see it. */
+ * collection. Clients never see it, except for a long string (coordinator/flat.h). */
 #define DKV_TYPE_ROOT 64u
+#define DKV_TYPE_LONG_STRING (DKV_TYPE_ROOT + DKV_TYPE_STRING) /* see value/long.h */
 
 static inline bool dkv_type_is_root(uint32_t type) {
-    return type > DKV_TYPE_ROOT && type <= DKV_TYPE_ROOT + DKV_TYPE_LAST;
+    return type >= DKV_TYPE_ROOT && type <= DKV_TYPE_ROOT + DKV_TYPE_LAST;
 }
 
 /* The type that clients see. */
 static inline dkv_type dkv_type_plain(uint32_t type) {
     return (dkv_type)(dkv_type_is_root(type) ? type - DKV_TYPE_ROOT : type);
+}
+
+/* The same for clients that ask for the value, but do not get that of a root. */
+static inline uint8_t dkv_type_without_value(uint32_t type) {
+    return (uint8_t)(type == DKV_TYPE_LONG_STRING ? type : dkv_type_plain(type));
 }
 
 /* Records of transactions that have not ended (coordinator/steps.h). Clients never see them. Their

@@ -1,7 +1,7 @@
 /* A *flight* sends one BROADCAST to each of several members. Its steps with one member:
  *
  *   UNSENT -> SENT      go_on_with: the member is UP
- *   SENT -> UNSENT      on_reply: the member does not reach this node yet (rule 7)
+ *   SENT -> UNSENT      on_reply: the member does not reach this node yet, or asks for a part
  *   any -> SETTLED      settle: the member has answered or is DOWN, its link has broken, or the
  *                       time is over */
 #include "node/broadcast.h"
@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/map.h"
 #include "base/plant.h"
+#include "node/assembly.h"
 #include "replica/reply.h"
 
 #define POLL_MS 1000u           /* rule 4: from one question to the next ... */
@@ -38,12 +39,13 @@ typedef struct flight {
     uint64_t handle; /* of a request */
     series *series;  /* owns; it goes on after this flight, in place of a reply */
     int64_t deadline_ns;
-    dkv_publication publication; /* if it carries one; its bytes follow `progress` */
+    dkv_publication publication; /* if it carries one; its bytes follow `parts` */
     dkv_buf answers;             /* ASKS */
     bool lacks_room;             /* for one of them */
     int64_t receivers;
     unsigned n_unsettled;
     uint16_t n_numbers;
+    uint8_t *parts;     /* by member: so many it has confirmed; follows `progress` */
     uint8_t progress[]; /* by member */
 } flight;
 
@@ -71,6 +73,7 @@ struct dkv_broadcast {
     bool has_said_farewell;
     uint64_t n_published;
     size_t answer_bytes; /* of all flights */
+    dkv_assemblies assemblies;
 };
 
 /* ---- ledgers ---- */
@@ -157,6 +160,13 @@ static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16
                            .broadcast = {.ledger = ledger_for(b, peer),
                                          .has_publication = carries_publication(f),
                                          .publication = f->publication}};
+    dkv_slice *payload = &message.broadcast.publication.payload;
+    if (payload->len > DKV_VALUE_MAX) {
+        size_t offset = (size_t)f->parts[peer] * DKV_VALUE_MAX, left = payload->len - offset;
+        message.broadcast.total = (uint32_t)payload->len;
+        message.broadcast.offset = (uint32_t)offset;
+        *payload = (dkv_slice){payload->data + offset, left < DKV_VALUE_MAX ? left : DKV_VALUE_MAX};
+    }
     if (dkv_peers_send(b->options.peers, at, peer, &message)) {
         f->progress[peer] = SENT;
     } else if (reach == DKV_REACH_DOWN) {
@@ -164,20 +174,29 @@ static void go_on_with(dkv_broadcast *b, const dkv_moment *at, flight *f, uint16
     }
 }
 
+static void put_last(dkv_broadcast *b, const dkv_moment *at, flight *f) {
+    f->deadline_ns = at->now_ns + dkv_ns_of_ms(DKV_BROADCAST_MS);
+    f->prev = b->last;
+    f->next = NULL;
+    *(b->last ? &b->last->next : &b->first) = f;
+    b->last = f;
+}
+
+static void take_out(dkv_broadcast *b, const flight *f) {
+    *(f->prev ? &f->prev->next : &b->first) = f->next;
+    *(f->next ? &f->next->prev : &b->last) = f->prev;
+}
+
 /* The caller goes on with the flight. NULL: there is no memory. */
 static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, size_t more_bytes) {
-    flight *f = malloc(sizeof *f + b->n_numbers + more_bytes);
+    flight *f = malloc(sizeof *f + 2 * (size_t)b->n_numbers + more_bytes);
     if (!f || dkv_map_set(&b->flights, ++b->last_id, f)) {
         free(f);
         return NULL;
     }
-    *f = (flight){.prev = b->last,
-                  .id = b->last_id,
-                  .purpose = why,
-                  .deadline_ns = at->now_ns + dkv_ns_of_ms(DKV_BROADCAST_MS),
-                  .n_numbers = b->n_numbers};
-    *(b->last ? &b->last->next : &b->first) = f;
-    b->last = f;
+    *f = (flight){.id = b->last_id, .purpose = why, .n_numbers = b->n_numbers};
+    f->parts = memset(f->progress + f->n_numbers, 0, f->n_numbers);
+    put_last(b, at, f);
     b->n_publishing += why == PUBLISHES;
     b->n_awaited += why != POLLS;
     for (uint16_t m = 0; m < b->n_numbers; m++) {
@@ -198,7 +217,7 @@ static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
                                        [DKV_PUBLICATION_WARNS] = WARNS};
     flight *f = flight_new(b, at, purposes[asked->kind], asked->channel.len + asked->payload.len);
     if (!f) return NULL;
-    uint8_t *bytes = f->progress + f->n_numbers;
+    uint8_t *bytes = f->parts + f->n_numbers;
     f->publication = *asked;
     f->publication.channel = copy_to(bytes, asked->channel);
     f->publication.payload = copy_to(bytes + asked->channel.len, asked->payload);
@@ -221,8 +240,7 @@ static void send_unsent(dkv_broadcast *b, const dkv_moment *at, flight *f) {
 }
 
 static void unlist(dkv_broadcast *b, const flight *f) {
-    *(f->prev ? &f->prev->next : &b->first) = f->next;
-    *(f->next ? &f->next->prev : &b->last) = f->prev;
+    take_out(b, f);
     dkv_map_remove(&b->flights, f->id);
     b->n_publishing -= f->purpose == PUBLISHES;
     b->n_awaited -= f->purpose != POLLS;
@@ -320,7 +338,10 @@ static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
 
 int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out) {
     dkv_broadcast *b = malloc(sizeof *b);
-    if (b) *b = (dkv_broadcast){.options = *options, .again_ns = INT64_MAX};
+    if (b)
+        *b = (dkv_broadcast){.options = *options,
+                             .again_ns = INT64_MAX,
+                             .assemblies.max_bytes = options->parts_bytes};
     if (!b || note_members(b, options->map)) {
         free(b);
         return DKV_ERR_NO_MEMORY;
@@ -337,6 +358,7 @@ void dkv_broadcast_del(dkv_broadcast *b) {
         dkv_buf_free(&f->answers);
         free(f);
     }
+    dkv_assemblies_drop(&b->assemblies, INT64_MAX);
     dkv_map_free(&b->flights);
     free(b->members);
     free(b);
@@ -392,6 +414,11 @@ void dkv_broadcast_request(dkv_broadcast *b, const dkv_moment *at, uint64_t hand
               "upgrade finish`");
         return;
     }
+    if (publication && publication->payload.len > DKV_VALUE_MAX &&
+        !dkv_has(dkv_peers_feature_level(b->options.peers), DKV_FEATURE_LONG_VALUES)) {
+        reply(at, handle, DKV_ERR_PRECONDITION, "a message above 1 MiB needs feature level 4");
+        return;
+    }
     if (b->is_ending) {
         reply(at, handle, DKV_ERR_UNAVAILABLE, "the node is stopping");
         return;
@@ -436,6 +463,23 @@ void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list
     go_on_in_series(b, at, s);
 }
 
+/* Rule 8. Returns the receivers for the reply. */
+static uint32_t take_part(dkv_broadcast *b, const dkv_moment *at, const dkv_message *message) {
+    const dkv_effects *effects = at->effects;
+    dkv_publication whole = message->broadcast.publication;
+    dkv_buf payload = {0};
+    if (!effects->has_subscribers || !effects->has_subscribers(effects->user)) return 0;
+    int64_t until_ns = at->now_ns + dkv_ns_of_ms(2 * DKV_BROADCAST_MS);
+    dkv_part_result result =
+        dkv_assemblies_add(&b->assemblies, message->id, &message->broadcast, until_ns, &payload);
+    if (result == DKV_PART_LOST) close_subscribers(at);
+    if (result != DKV_PART_COMPLETES) return result == DKV_PART_KEPT;
+    whole.payload = dkv_buf_slice(&payload);
+    uint32_t receivers = deliver(at, &whole);
+    dkv_buf_free(&payload);
+    return receivers;
+}
+
 static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, uint16_t peer,
                        const dkv_message *message) {
     const dkv_broadcast_body *body = &message->broadcast;
@@ -449,7 +493,8 @@ static void on_request(dkv_broadcast *b, const dkv_moment *at, dkv_link link, ui
     } else if (body->publication.kind == DKV_PUBLICATION_WARNS) {
         b->members[peer].warned = dkv_peers_run(b->options.peers, peer);
     } else if (is_in_order && body->has_publication) {
-        answer.broadcast.receivers = deliver(at, &body->publication);
+        answer.broadcast.receivers =
+            body->total ? take_part(b, at, message) : deliver(at, &body->publication);
     }
     b->members[peer].has_asked |= !body->has_publication;
     answer.broadcast.ledger = ledger_for(b, peer);
@@ -468,6 +513,15 @@ static void on_reply(dkv_broadcast *b, const dkv_moment *at, uint16_t peer,
     if (f->purpose == LISTENS && message->broadcast.is_unreached) {
         f->progress[peer] = UNSENT;
         if (b->again_ns == INT64_MAX) b->again_ns = at->now_ns + dkv_ns_of_ms(UNREACHED_PAUSE_MS);
+        return;
+    }
+    bool has_more = (f->parts[peer] + (size_t)1) * DKV_VALUE_MAX < f->publication.payload.len;
+    if (has_more && message->broadcast.receivers) {
+        f->parts[peer]++;
+        f->progress[peer] = UNSENT;
+        take_out(b, f);
+        put_last(b, at, f);
+        go_on(b, at, f);
         return;
     }
     if (f->purpose == ASKS)
@@ -489,9 +543,9 @@ void dkv_broadcast_message(dkv_broadcast *b, const dkv_moment *at, dkv_link link
 
 void dkv_broadcast_peer_changed(dkv_broadcast *b, const dkv_moment *at, uint16_t peer) {
     uint64_t last_id = b->last_id; /* a series may begin further flights */
-    for (flight *f = b->first, *next; f && f->id <= last_id; f = next) {
+    for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
-        if (peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
+        if (f->id > last_id || peer >= f->n_numbers || f->progress[peer] == SETTLED) continue;
         if (f->progress[peer] == SENT && f->purpose == PUBLISHES && !DKV_PLANTED(PUBLISH_AGAIN)) {
             settle(b, f, peer, false);
         } else {
@@ -516,6 +570,7 @@ static void poll_members(dkv_broadcast *b, const dkv_moment *at) {
 
 void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
     if (at->now_ns < dkv_broadcast_next_timer(b)) return;
+    dkv_assemblies_drop(&b->assemblies, at->now_ns);
     bool goes_on = at->now_ns >= b->again_ns;
     if (goes_on) b->again_ns = INT64_MAX;
     for (flight *f = b->first, *next; f && (goes_on || f->deadline_ns <= at->now_ns); f = next) {
@@ -530,7 +585,8 @@ void dkv_broadcast_tick(dkv_broadcast *b, const dkv_moment *at) {
 }
 
 int64_t dkv_broadcast_next_timer(const dkv_broadcast *b) {
-    int64_t next_ns = b->again_ns;
+    int64_t next_ns = dkv_assemblies_next_timer(&b->assemblies);
+    if (b->again_ns < next_ns) next_ns = b->again_ns;
     if (b->first && b->first->deadline_ns < next_ns) next_ns = b->first->deadline_ns;
     return b->listens && b->poll_ns < next_ns ? b->poll_ns : next_ns;
 }

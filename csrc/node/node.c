@@ -119,7 +119,8 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
         &node->replica);
 }
 
-static int make_broadcast(dkv_node *node) {
+static int make_broadcast(dkv_node *node, const dkv_node_options *options) {
+    uint64_t pool_bytes = options->heavy_bytes ? options->heavy_bytes : DKV_POOL_BYTES_DEFAULT;
     return dkv_broadcast_new(
         &(dkv_broadcast_options){
             .map = node->placement->map,
@@ -127,6 +128,7 @@ static int make_broadcast(dkv_node *node) {
             .peers = node->peers,
             .run = dkv_store_position(node->store).run,
             .former_run = dkv_store_former_run(node->store),
+            .parts_bytes = pool_bytes / 2,
         },
         &node->broadcast);
 }
@@ -218,7 +220,7 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     if (stats.damaged_records && facts.trust.len == 0) dkv_trust_facts_lost(&node->trust);
     err = make_peers(node, options, timing);
     if (err) goto fail;
-    err = make_broadcast(node);
+    err = make_broadcast(node, options);
     if (!err) err = make_replica(node, options, timing);
     if (err) goto fail;
     dkv_store_set_is_wanted(node->store, is_wanted, node);
@@ -764,6 +766,10 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     dkv_heal_status_get(node->replica->heal, &out->heal);
     out->caught_up = out->heal.has_caught_up && !out->is_cut_off;
     dkv_horizon_status(node, out);
+}
+
+uint64_t dkv_node_pool_bytes(const dkv_node *node) {
+    return node->replica->pool->max_bytes;
 }
 
 uint32_t dkv_node_heavy_requests(const dkv_node *node) {

@@ -88,6 +88,7 @@ static bool has_field_of_level_4(const dkv_message *message) {
     case DKV_MSG_FORWARD:
         return message->forward.use || message->forward.paid || message->forward.weight;
     case DKV_MSG_FORWARD_REPLY: return message->forward_reply.hands_over;
+    case DKV_MSG_BROADCAST: return message->broadcast.total;
     default: return false;
     }
 }

@@ -261,6 +261,9 @@ static inline dkv_broadcast_body any_broadcast(void) {
         (dkv_publication){any_bytes(1, DKV_CHANNEL_MAX), any_key(), (uint8_t)below(16), below(2),
                           (dkv_publication_kind)below(3)};
     body.receivers = (uint32_t)below(1000);
+    if (body.publication.kind || !body.publication.payload.len || below(2)) return body;
+    body.offset = (uint32_t)below(DKV_VALUE_MAX);
+    body.total = body.offset + (uint32_t)(body.publication.payload.len + below(1000));
     return body;
 }
 
@@ -269,7 +272,8 @@ static inline bool same_broadcast(const dkv_broadcast_body *a, const dkv_broadca
     return a->ledger.run == b->ledger.run && a->ledger.former_run == b->ledger.former_run &&
            a->ledger.losses == b->ledger.losses && a->ledger.is_final == b->ledger.is_final &&
            a->has_publication == b->has_publication && a->receivers == b->receivers &&
-           a->is_unreached == b->is_unreached && dkv_slice_eq(one->channel, other->channel) &&
+           a->total == b->total && a->offset == b->offset && a->is_unreached == b->is_unreached &&
+           dkv_slice_eq(one->channel, other->channel) &&
            dkv_slice_eq(one->payload, other->payload) && one->database == other->database &&
            one->is_sharded == other->is_sharded && one->kind == other->kind;
 }

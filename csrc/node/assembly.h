@@ -1,0 +1,31 @@
+/* Joins the parts of long publications (broadcast.h, rule 8). */
+#ifndef DKV_NODE_ASSEMBLY_H
+#define DKV_NODE_ASSEMBLY_H
+
+#include "model/publication.h"
+
+/* The owner sets the first field, and zeroes the others. */
+typedef struct dkv_assemblies {
+    uint64_t max_bytes; /* one publication may be longer */
+    uint64_t bytes;
+    struct dkv_assembly *first;
+} dkv_assemblies;
+
+typedef enum dkv_part_result {
+    DKV_PART_KEPT,
+    DKV_PART_COMPLETES,
+    DKV_PART_LOST, /* an earlier one is missing, or there is no room */
+} dkv_part_result;
+
+/* Takes a part of the publication that has this id at its sender. With the last one, *whole gets
+ * the payload, which the caller frees. If no further part comes, it is dropped at `until_ns`. */
+dkv_part_result dkv_assemblies_add(dkv_assemblies *all, uint64_t id, const dkv_broadcast_body *part,
+                                   int64_t until_ns, dkv_buf *whole);
+
+/* Drops the publications whose time is over. */
+void dkv_assemblies_drop(dkv_assemblies *all, int64_t now_ns);
+
+/* When that is due; INT64_MAX: never. */
+int64_t dkv_assemblies_next_timer(const dkv_assemblies *all);
+
+#endif
