@@ -45,6 +45,7 @@ int dkv_edit_new_pages(const dkv_edit *edit, dkv_buf *list) {
 }
 
 const char *dkv_edit_why_wrong(dkv_type type) {
+    if (type == DKV_TYPE_LONG_STRING) return DKV_LONG_TEXT;
     type = dkv_type_plain(type);
     bool is_known = type != DKV_TYPE_STRING && (unsigned)type <= DKV_TYPE_LAST;
     return is_known ? dkv_types[type].no_string : dkv_err_sentence(DKV_ERR_WRONGTYPE);

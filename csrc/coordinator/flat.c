@@ -7,6 +7,7 @@
 #include "coordinator/internal.h"
 #include "coordinator/workspace.h"
 #include "value/dump.h"
+#include "value/request.h"
 
 /* A reply that waits for a get, or for pages. Both end by themselves. */
 typedef struct flattening {
@@ -96,6 +97,10 @@ void dkv_flat_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, uin
 
 void dkv_flat_omit(dkv_reply *reply, bool any_size) {
     if (reply->err || !dkv_type_is_root(reply->type)) return;
+    if (reply->type == DKV_TYPE_LONG_STRING && !DKV_PLANTED(LONG_AS_EMPTY)) {
+        *reply = dkv_long_reply(DKV_OP_GET);
+        return;
+    }
     reply->type = (uint8_t)dkv_type_plain(reply->type);
     reply->value = (dkv_slice){0};
     if (any_size) return;

@@ -1,7 +1,11 @@
 /* Clients never see a root. Gets with `any_type`, listings and watches give a collection of up to
  * DKV_VALUE_MAX in its flat form (value/items.h), however it is stored. For a larger one, a stream
  * or an unfinished import they give the type and no bytes. A client that has not asked for
- * `any_size` would take these for a value, so it gets an error instead. */
+ * `any_size` would take these for a value, so it gets an error instead.
+ *
+ * No client may take a long string (value/long.h) for an empty one. So a get or watch of its value
+ * is an error, and DKV.DUMP, snapshots and listings with values give it the type
+ * DKV_TYPE_LONG_STRING. */
 #ifndef DKV_COORDINATOR_FLAT_H
 #define DKV_COORDINATOR_FLAT_H
 

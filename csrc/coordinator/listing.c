@@ -155,11 +155,13 @@ static int reply_page(const dkv_trust *trust, const dkv_moment *at, listing *l, 
         dkv_record record = record_of(l, &l->all[i]);
         if (record.expires_ms && record.expires_ms <= now_ms) continue;
         if (dkv_type_is_root(record.type)) {
-            record.type = (uint8_t)dkv_type_plain(record.type);
+            bool is_long = record.type == DKV_TYPE_LONG_STRING && l->with_values;
+            if (!is_long) record.type = (uint8_t)dkv_type_plain(record.type);
             record.value.len = 0;
-            if (l->with_values && !l->any_size) refusal = DKV_NO_FLAT_FORM;
+            if (l->with_values && !l->any_size)
+                refusal = is_long ? DKV_LONG_TEXT : DKV_NO_FLAT_FORM;
         }
-        if (record.type && l->with_values && !l->any_type) refusal = KNOWS_NO_TYPES;
+        if (record.type && l->with_values && !l->any_type && !refusal) refusal = KNOWS_NO_TYPES;
         if (sizes) sizes[n] = l->all[i].size;
         if (sizes && record.expires_ms) sizes[n].ttl_ms = record.expires_ms - now_ms;
         records[n++] = record;

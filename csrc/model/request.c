@@ -85,7 +85,10 @@ static int check_value(const dkv_request *request, char *why) {
     if (dkv_op_has_commands(request->op)) return check_commands(request, why);
     if (request->op == DKV_OP_TRANSACTION) return check_transaction(request, why);
     if (request->value.len <= DKV_VALUE_MAX) return DKV_OK;
-    return refuse(why, "the value has", request->value.len, DKV_VALUE_MAX, " bytes");
+    refuse(why, "the value has", request->value.len, DKV_VALUE_MAX, " bytes");
+    size_t len = why ? strlen(why) : 0;
+    if (why) snprintf(why + len, DKV_DETAIL_MAX - len, "; a Redis client can SET up to 64 MiB");
+    return DKV_ERR_INVALID;
 }
 
 /* An import may bring receipts. They expire, so that none stays for ever. */

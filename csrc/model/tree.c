@@ -45,16 +45,28 @@ static uint8_t *put_number(uint8_t *to, uint64_t number) {
     return to;
 }
 
+static bool are_pieces_valid(uint64_t id, uint64_t n, uint64_t len) {
+    return n && n <= len / 4 && (len - 1) / n < DKV_PAGE_MAX && id + n > id;
+}
+
+dkv_child dkv_child_piece(const dkv_child *leaf, uint32_t i) {
+    uint64_t len = leaf->bytes + 4, own = len / leaf->pieces + (i < len % leaf->pieces);
+    return (dkv_child){.id = leaf->id + i, .bytes = own - 4, .n = 1};
+}
+
 bool dkv_child_next(dkv_slice *rest, dkv_child *out) {
     if (rest->len < 8) return false;
     const uint8_t *end = rest->data + rest->len;
-    uint64_t n, bytes, len;
+    uint64_t id = dkv_le64(rest->data), n, pieces = 0, bytes, len;
     const uint8_t *at = read_number(rest->data + 8, end, &n);
+    if (!n) at = read_number(at, end, &pieces);
     at = read_number(read_number(at, end, &bytes), end, &len);
-    if (!at || !n || n > UINT32_MAX || len > (size_t)(end - at) || !dkv_le64(rest->data))
-        return false;
-    if (bytes > n * DKV_PAGE_MAX) return false;
-    out->id = dkv_le64(rest->data);
+    if (!at || n > UINT32_MAX || len > (size_t)(end - at) || !id) return false;
+    if (!n && !are_pieces_valid(id, pieces, bytes + 4)) return false;
+    n += !n;
+    if (bytes > n * DKV_LEAF_MAX) return false;
+    out->id = id;
+    out->pieces = (uint32_t)pieces;
     out->n = (uint32_t)n;
     out->bytes = bytes;
     out->separator = (dkv_slice){at, (size_t)len};
@@ -63,13 +75,16 @@ bool dkv_child_next(dkv_slice *rest, dkv_child *out) {
 }
 
 size_t dkv_child_len(const dkv_child *child) {
-    return 8 + number_len(child->n) + number_len(child->bytes) + number_len(child->separator.len) +
+    size_t count_len = child->pieces ? 1 + number_len(child->pieces) : number_len(child->n);
+    return 8 + count_len + number_len(child->bytes) + number_len(child->separator.len) +
            child->separator.len;
 }
 
 uint8_t *dkv_child_write(uint8_t *to, const dkv_child *child) {
     dkv_put_le64(to, child->id);
-    to = put_number(put_number(to + 8, child->n), child->bytes);
+    to = child->pieces ? put_number(put_number(to + 8, 0), child->pieces)
+                       : put_number(to + 8, child->n);
+    to = put_number(to, child->bytes);
     return put(put_number(to, child->separator.len), child->separator);
 }
 
@@ -79,7 +94,12 @@ int dkv_children_visit(uint8_t height, dkv_slice page, dkv_child_visit *visit, v
     dkv_slice rest = {page.data + 1, page.len - 1};
     dkv_child child = {.height = (uint8_t)(height - 1)};
     while (dkv_child_next(&rest, &child)) {
-        int result = visit(user, &child);
+        int result = !child.pieces ? visit(user, &child) : child.height ? DKV_ERR_INVALID : DKV_OK;
+        for (uint32_t i = 0; i < child.pieces && !result; i++) {
+            dkv_child piece = dkv_child_piece(&child, i);
+            result = visit(user, &piece);
+            if (DKV_PLANTED(MARK_FIRST_PIECE)) break;
+        }
         if (result) return result;
     }
     return rest.len ? DKV_ERR_INVALID : DKV_OK;

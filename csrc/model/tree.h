@@ -18,7 +18,8 @@
  *     inner page   height                     1   1: its children are leaves
  *                  for each child, at least one:
  *                      id                     8
- *                      number of items        v   not 0
+ *                      number of items        v   not 0. A long leaf has one item, and instead
+ *                                                     has a 0, and the number of its pieces v
  *                      their bytes            v   with their ends, see value/items.h
  *                      length of a separator  v
  *                      separator                  see value/sequence.h
@@ -31,13 +32,16 @@
  * 1. An id names the same bytes for ever, and belongs to one key. No id is 0.
  * 2. A page does not say whether it is a leaf. Its parent does.
  * 3. A child is one lower than its parent, so a walk ends even if pages are malformed.
- * 4. One root names a page at most once. The two roots of a lock may share pages. */
+ * 4. One root names a page at most once. The two roots of a lock may share pages.
+ * 5. A *long leaf* is stored as *pieces*: pages with consecutive ids, and lengths that differ by at
+ *    most one. To those that know no types, each piece looks like a leaf with one item. */
 #ifndef DKV_MODEL_TREE_H
 #define DKV_MODEL_TREE_H
 
 #include "model/record.h"
 
 #define DKV_PAGE_MAX DKV_VALUE_MAX                /* bytes; a page has at least 1 */
+#define DKV_LEAF_MAX (2 * DKV_LONG_MAX + 64)      /* bytes of a long one */
 #define DKV_ROOT_MAX (DKV_VALUE_MAX / 4 * 3 - 64) /* so a lock has room for it and a flat value */
 #define DKV_HEIGHT_MAX 40u
 #define DKV_SEQUENCES_MAX 2u
@@ -57,7 +61,11 @@ typedef struct dkv_child {
     uint32_t n;          /* their number */
     uint8_t height;      /* 0: it is a leaf */
     dkv_slice separator; /* borrows */
+    uint32_t pieces;     /* of a long leaf, whose first one has the id; otherwise 0 */
 } dkv_child;
+
+/* `i` is below leaf->pieces. The piece has 4 bytes more than the result says, like any leaf. */
+dkv_child dkv_child_piece(const dkv_child *leaf, uint32_t i);
 
 /* ---- for those that know no types ---- */
 

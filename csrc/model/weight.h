@@ -24,6 +24,10 @@ typedef enum dkv_weight {
     DKV_WEIGHT_TINY, /* in no request: the limits of light ones at a node that is cramped */
 } dkv_weight;
 
+#define DKV_LONG_TEXT                                                                         \
+    "a string or item has more than 1,048,576 bytes: read and write it with a Redis client, " \
+    "at the Redis port of any node"
+
 /* The time limit of a heavy request, and of those that wait for it. */
 #define DKV_HEAVY_MS 120000u
 

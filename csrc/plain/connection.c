@@ -130,7 +130,7 @@ static bool receive_ahead(dkv_plain_connection *c) {
 static void unclog(dkv_plain *plain) {
     int64_t now_ns = plain->host->now_ns;
     if (!plain->unclogs_ns || now_ns < plain->unclogs_ns) return;
-    plain->unclogs_ns = 0;
+    plain->unclogs_ns = dkv_plain_look_at_long(plain) ? now_ns + dkv_ns_of_ms(CLOGGED_MS / 4) : 0;
     for (dkv_plain_connection *c = plain->connections; c; c = c->next) {
         if (c->session.n_pooled) {
             plain->unclogs_ns = now_ns + dkv_ns_of_ms(CLOGGED_MS / 4);
@@ -233,6 +233,13 @@ static bool run_session(dkv_plain_connection *c) {
         if (!dkv_plain_http(c) && !c->socket.needed) c->waits = DKV_PLAIN_AWAITS_ANSWER;
         break;
     case DKV_REDIS_AWAITS_BYTES:
+        if (s->is_long && !s->closes) {
+            if (dkv_plain_may_receive_long(c)) break;
+            c->waits = DKV_PLAIN_AWAITS_ROOM;
+            c->socket.needed = 0;
+            if (!c->plain->unclogs_ns) c->plain->unclogs_ns = c->plain->host->now_ns;
+            break;
+        }
         if (s->closes || dkv_plain_may_receive(c, s->needed) || c->socket.fd < 0) break;
         c->socket.in_at += dkv_redis_skip(s, dkv_socket_left(&c->socket));
         return true;

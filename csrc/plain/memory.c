@@ -11,7 +11,9 @@
  * 5. Publications cannot wait. So a subscriber ends if it has too many unsent, if it is behind
  * while more than three quarters are used, or if there is no room for the next one.
  * 6. The answer to a heavy request is in the node's pool instead (model/pool.h). If requests wait
- * for that memory, a connection ends that has neither sent nor read for HOARD_MS. */
+ * for that memory, a connection ends that has neither sent nor read for HOARD_MS.
+ *
+ * Long connections have rules of their own (long.c). */
 #include "plain/plain.h"
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
@@ -21,6 +23,7 @@
 void dkv_plain_count(dkv_plain_connection *c) {
     size_t in = c->socket.needed > c->socket.in.cap ? c->socket.needed : c->socket.in.cap;
     size_t memory = in + dkv_redis_memory(&c->session);
+    if (c->session.is_long && dkv_plain_count_long(c, memory)) memory = 0;
     c->plain->memory += memory - c->memory;
     c->memory = memory;
     size_t expected = c->socket.fd < 0 ? 0 : c->requests * c->expected_len;
@@ -58,14 +61,30 @@ static void evict(dkv_plain_connection *c) {
     dkv_host_log_slow_client(c->plain->host);
 }
 
+static bool is_hoarding(const dkv_plain_connection *c) {
+    return c->plain->host->now_ns >= c->moved_ns + dkv_ns_of_ms(HOARD_MS);
+}
+
+bool dkv_plain_look_at_long(dkv_plain *plain) {
+    bool any_waits = false;
+    for (dkv_plain_connection *c = plain->connections; plain->long_turns && c; c = c->next) {
+        any_waits |= c->lacks_room;
+        if (c->lacks_room) dkv_plain_activate(c);
+    }
+    for (dkv_plain_connection *c = plain->connections; any_waits && c; c = c->next) {
+        if (c->lacks_room || c->session.in_flight) c->moved_ns = plain->host->now_ns;
+        if (c->long_turn && is_hoarding(c)) evict(c);
+    }
+    return any_waits;
+}
+
 void dkv_plain_evict_hoarder(dkv_plain_connection *c) {
-    bool has_stalled = c->plain->host->now_ns >= c->moved_ns + dkv_ns_of_ms(HOARD_MS);
-    if (has_stalled && c->socket.is_blocked && dkv_redis_holds_others_up(&c->session)) evict(c);
+    if (is_hoarding(c) && c->socket.is_blocked && dkv_redis_holds_others_up(&c->session)) evict(c);
 }
 
 /* A connection that is merely idle may have kept an empty buffer for its answers. */
 static bool has_stalled(const dkv_plain_connection *c) {
-    if (c->is_active || c->is_postponed) return false;
+    if (c->is_active || c->is_postponed || c->session.is_long) return false;
     size_t used = c->memory - (c->session.out.len ? 0 : c->session.out.cap);
     return dkv_socket_has_stalled(used, c->plain->host->now_ns - c->turn_ns);
 }
@@ -89,12 +108,16 @@ bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len) {
 
 /* Rule 5. A buffer doubles when it grows. */
 bool dkv_plain_may_push(dkv_redis_session *s, size_t len) {
-    const dkv_plain_connection *c = dkv_plain_of(s);
+    dkv_plain_connection *c = dkv_plain_of(s);
     size_t unsent = s->out.len - c->out_at + s->subscriber.inbox.len;
     size_t most = c->socket.is_blocked ? CROWDED_BYTES : DKV_PLAIN_MEMORY_MAX;
     bool is_little = unsent + len <= DKV_REDIS_STRANGER_MAX;
     bool has_room = is_little || c->plain->memory + 2 * (unsent + len) <= most;
-    if (has_room && unsent + len <= DKV_PLAIN_PUSHED_MAX) return true;
+    bool is_long = s->is_long || len > DKV_VALUE_MAX + 4 * DKV_CHANNEL_MAX;
+    if (is_long ? dkv_plain_may_push_long(c, unsent, len)
+                : has_room && unsent + len <= DKV_PLAIN_PUSHED_MAX) {
+        return true;
+    }
     dkv_host_log_slow_client(c->plain->host);
     return false;
 }

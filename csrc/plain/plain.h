@@ -66,6 +66,7 @@ typedef enum dkv_plain_wait {
     DKV_PLAIN_READY,
     DKV_PLAIN_AWAITS_ANSWER, /* of the node */
     DKV_PLAIN_AWAITS_CLIENT, /* which must read its answers */
+    DKV_PLAIN_AWAITS_ROOM,   /* see long.c */
 } dkv_plain_wait;
 
 typedef enum dkv_plain_login_state {
@@ -137,14 +138,17 @@ typedef struct dkv_plain_connection {
     dkv_caller caller;
     dkv_redis_session session; /* `out` is also for the other protocols */
     size_t memory;             /* bytes, counted in plain->memory */
-    size_t expected;           /* bytes, counted in plain->expected */
-    size_t long_due;           /* bytes, counted in plain->long_due */
-    int64_t turn_ns;           /* when `memory` was last counted */
-    bool is_active;            /* in plain->active, or being handled */
-    unsigned requests;         /* unanswered by the node, and other uses of this connection */
-    bool is_dead;              /* in plain->dead */
-    bool is_postponed;         /* in plain->postponed or plain->long_readers */
-    bool has_waited;           /* the connection has just left plain->long_readers */
+    size_t long_memory;        /* likewise; see long.c, like the next two */
+    uint64_t long_turn;        /* 0: it is not long */
+    bool lacks_room;
+    size_t expected;   /* bytes, counted in plain->expected */
+    size_t long_due;   /* bytes, counted in plain->long_due */
+    int64_t turn_ns;   /* when `memory` was last counted */
+    bool is_active;    /* in plain->active, or being handled */
+    unsigned requests; /* unanswered by the node, and other uses of this connection */
+    bool is_dead;      /* in plain->dead */
+    bool is_postponed; /* in plain->postponed or plain->long_readers */
+    bool has_waited;   /* the connection has just left plain->long_readers */
     struct dkv_plain_connection *next_postponed;
 
     int64_t since_ns; /* a stranger: when it came */
@@ -238,7 +242,9 @@ struct dkv_plain {
     dkv_plain_decided decided[DKV_PLAIN_DECIDED]; /* [key_sum % DKV_PLAIN_DECIDED] */
     size_t memory;                                /* bytes of all connections */
     size_t expected;                              /* bytes that their unanswered requests may add */
-    int64_t searches_ns;          /* the earliest next search for stalled connections */
+    int64_t searches_ns; /* the earliest next search for stalled connections */
+    size_t long_memory;  /* of the long ones instead, see long.c */
+    uint64_t long_turns;
     int64_t unclogs_ns;           /* when to look for clogged connections; 0: there are none */
     dkv_plain_connection *active; /* with something to do at the end of the round */
     dkv_plain_queue postponed;    /* their commands did not fit into a round */
@@ -343,6 +349,15 @@ void dkv_plain_count(dkv_plain_connection *c);
 
 /* The same, and applies the rules; call it between commands. May end any connection. */
 void dkv_plain_account(dkv_plain_connection *c);
+
+/* long.c: counts the memory of a long connection. Returns false if it no longer is one. */
+bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory);
+
+bool dkv_plain_may_receive_long(dkv_plain_connection *c);
+bool dkv_plain_may_push_long(dkv_plain_connection *c, size_t unsent, size_t len);
+
+/* Lets the connections try again that lack room. Returns whether there are any. */
+bool dkv_plain_look_at_long(dkv_plain *plain);
 
 /* Ends the connection if its long answer holds up others. */
 void dkv_plain_evict_hoarder(dkv_plain_connection *c);

@@ -257,6 +257,10 @@ bool dkv_redis_publish(session *s, dkv_args args) {
     return true;
 }
 
+bool dkv_redis_is_publishing(const session *s) {
+    return dkv_redis_has_due(s) && dkv_redis_slot_at(s, s->first_slot)->kind == DKV_REDIS_RECEIVERS;
+}
+
 /* ---- delivering ---- */
 
 /* Whether `out` may end in the middle of an answer, or earlier answers are still to come. */

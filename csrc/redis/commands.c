@@ -207,12 +207,28 @@ static bool refuse_subscriber(session *s, const char *name, const dkv_redis_comm
         name, more);
 }
 
+static size_t longest_of(dkv_args args) {
+    size_t len = 0;
+    for (size_t i = 0; i < args.n; i++) len = args.at[i].len > len ? args.at[i].len : len;
+    return len;
+}
+
+/* Only values, items and publications may be long. A part of an import may have two of them. */
+static bool is_too_long(const dkv_redis_command *found) {
+    if (found->row && found->row->is_script && found->args.at[1].len > DKV_VALUE_MAX) return true;
+    if (dkv_slice_is_word(found->args.at[0], "dkv.load")) return false;
+    bool takes_long = found->row || found->own->begin == dkv_redis_publish;
+    return longest_of(found->args) > (takes_long ? DKV_LONG_MAX : DKV_VALUE_MAX);
+}
+
 bool dkv_redis_refuse(session *s, const dkv_redis_command *found) {
     if (s->is_stranger && !dkv_redis_is(found, STRANGERS)) return dkv_redis_refuse_stranger(s);
     if (!found->own && !found->row) return dkv_redis_refuse_unknown(s, found->args);
     const char *name = found->own ? found->own->name : found->row->name;
     if (!found->fits) return dkv_redis_refuse_count(s, name, found);
-    if (found->args.n > DKV_RESP_ARGS_USUAL && !dkv_redis_is(found, ANY_NUMBER)) {
+    if (s->is_long && is_too_long(found)) return dkv_redis_fail(s, DKV_REDIS_TOO_LONG);
+    if (found->args.n > DKV_RESP_ARGS_USUAL && !dkv_redis_is(found, ANY_NUMBER) &&
+        !(found->row && dkv_redis_has_heavy(s))) {
         return dkv_redis_fail(s,
                               "ERR the command is too long: '%s' takes at most 65,536 arguments; "
                               "nothing was changed: send fewer items at once",
@@ -293,7 +309,8 @@ bool dkv_redis_perform(session *s, const dkv_redis_command *found) {
         dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
         return true;
     }
-    if (found->own) return begin_own(s, found);
+    bool has_long = s->is_long && found->row && longest_of(found->args) > DKV_VALUE_MAX;
+    if (found->own && !has_long) return begin_own(s, found);
     if (!found->has_several_keys && dkv_redis_script_run(s, found)) return true;
     return dkv_redis_transact(s, found);
 }

@@ -155,7 +155,7 @@ static bool begin_head(session *s) {
         dkv_redis_fail(s,
                        "EXECABORT Transaction discarded because after WATCH it must be atomic: at "
                        "most 10,000 keys, 65,536 commands and %d MiB, and no command for all keys.",
-                       dkv_redis_has_heavy(s) ? 32 : 2);
+                       dkv_redis_has_heavy(s) ? 128 : 2);
     } else {
         if (exec->way == DKV_REDIS_IN_PARTS && s->redis->port->count_batch)
             s->redis->port->count_batch(s);

@@ -187,6 +187,7 @@ typedef struct dkv_redis_slot {
     bool holds;     /* counted in n_holding */
     bool done;
     uint8_t fills;          /* see dkv_redis_batch */
+    uint8_t database;       /* of a GET that waits; meanwhile, `bytes` has its key */
     uint64_t key_sum;       /* a checksum of the key */
     dkv_buf bytes;          /* the answer, if it is not the next one ... */
     size_t held;            /* ... and its memory, counted in held_bytes */
@@ -249,6 +250,10 @@ static inline const char *dkv_redis_key_error(dkv_redis_session *s, dkv_slice ke
     bool is_short = key.len && key.len <= DKV_SHORT_KEY_MAX;
     return is_short ? NULL : dkv_key_error(key, dkv_redis_now_of(s).feature_level);
 }
+
+#define DKV_REDIS_TOO_LONG                                                                    \
+    "ERR the command is too long: a value has at most 64 MiB, a script 1 MiB, and a command " \
+    "128 MiB; nothing was changed"
 
 static inline bool dkv_redis_has_heavy(dkv_redis_session *s) {
     return s->redis->has_heavy && dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_HEAVY);

@@ -60,6 +60,7 @@ typedef struct dkv_redis_many {
     size_t values_bytes;
     size_t written; /* keys, in all passes */
     bool has_failed;
+    bool is_heavy;   /* MGET: it has failed for the size of its values */
     dkv_reply error; /* the first one; `unknown` if the outcome of any write is unknown */
     char detail[DKV_DETAIL_MAX];
     dkv_redis_pages pages;
@@ -182,6 +183,7 @@ static void keep_value(session *s, size_t i, dkv_slice value) {
     s->many_bytes += value.len;
     s->many->values_bytes += value.len;
     if (copy && s->many->values_bytes <= ANSWER_MAX) return;
+    s->many->is_heavy |= copy && dkv_redis_has_heavy(s);
     note_error(s->many, DKV_ERR_NO_MEMORY,
                "the values have more than 32 MiB: ask for fewer keys at once");
 }
@@ -200,6 +202,7 @@ static void add_answer(many *m, dkv_slice answers) {
 void dkv_redis_many_reply(session *s, uint64_t id, const dkv_reply *reply) {
     many *m = s->many;
     bool is_nil = reply->err == DKV_ERR_NOT_FOUND || reply->err == DKV_ERR_WRONGTYPE;
+    m->is_heavy |= m->kind == MGET && dkv_reply_needs_heavy(reply);
     if (reply->err && !is_nil) {
         note_failure(m, reply);
     } else if (dkv_op_has_commands(m->op)) {
@@ -250,6 +253,20 @@ static void answer_success(session *s) {
     dkv_redis_many_end(s);
 }
 
+/* The transaction finds that it is too large, and becomes heavy (requests.c). */
+static void get_as_transaction(session *s) {
+    many *m = s->many;
+    memmove(m->args + 1, m->args, m->n_args * sizeof *m->args); /* there is room */
+    m->args[0] = dkv_slice_of("mget");
+    dkv_redis_command mget = {.args = {m->args, m->n_args + 1},
+                              .row = dkv_command_find(m->args[0])};
+    dkv_redis_batch *batch = dkv_redis_batch_new(s, (dkv_slice){0});
+    if (batch) dkv_redis_batch_add(s, batch, &mget);
+    dkv_redis_many_end(s);
+    if (batch) batch->is_transaction = true;
+    dkv_redis_send_batch(s, batch, DKV_REDIS_ANSWERS, 1);
+}
+
 /* Lets the listing begin again, in the next database of the client. False if there is none. */
 static bool turn_to_next_database(session *s) {
     many *m = s->many;
@@ -270,6 +287,8 @@ static bool go_on_with_items(session *s) {
         begin_item(s);
     } else if (s->in_flight) {
         return false;
+    } else if (m->is_heavy) {
+        get_as_transaction(s);
     } else if (m->has_failed) {
         answer_failure(s);
     } else if ((m->kind == DEL || m->kind == MSET) && m->n_taken < m->n_args) {

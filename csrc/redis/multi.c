@@ -45,9 +45,10 @@ bool dkv_redis_enqueue(session *s, const dkv_redis_command *command) {
     dkv_args args = command->args;
     size_t len = s->queue.commands.len;
     for (size_t i = 0; i < args.n; i++) len += 4 + args.at[i].len;
-    if (len > DKV_RESP_COMMAND_MAX) {
+    if (len > (s->is_long ? DKV_RESP_LONG_MAX : DKV_RESP_COMMAND_MAX)) {
         return dkv_redis_fail(s,
-                              "ERR more than 16 MiB of commands since MULTI: use several batches");
+                              "ERR more than %d MiB of commands since MULTI: use several batches",
+                              s->is_long ? 128 : 16);
     }
     /* In a batch, it would fail only after the commands before it have run. */
     size_t own_len = len - s->queue.commands.len + 4 + command->source.len;

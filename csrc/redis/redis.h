@@ -261,6 +261,7 @@ struct dkv_redis_session {
 
     dkv_resp_rest rest;     /* of a command that is skipped */
     const char *rest_error; /* its answer */
+    bool is_long;           /* it has had a command with the long limits; the owner clears it */
     bool refuses;           /* see dkv_redis_refuse_rest */
     uint64_t n_refused;     /* commands that await this error */
 
@@ -272,6 +273,7 @@ struct dkv_redis_session {
     uint64_t first_slot;          /* the next answer to send */
     uint64_t next_slot;           /* that of the next command */
     size_t held_bytes;            /* of answers whose turn has not come */
+    dkv_slice sent_key;           /* of the GET that is just being submitted */
     unsigned values_due;          /* requests that the node may answer with a value */
     dkv_buf *to;                  /* where the current command writes its answer */
 
@@ -326,6 +328,9 @@ bool dkv_redis_is_idle(const dkv_redis_session *s);
 static inline bool dkv_redis_is_skipping(const dkv_redis_session *s) {
     return s->rest.args || s->rest.bytes;
 }
+
+/* Whether it waits for the end of a PUBLISH. */
+bool dkv_redis_is_publishing(const dkv_redis_session *s);
 
 /* Whether requests wait for the memory of a long answer that the client has not taken. */
 bool dkv_redis_holds_others_up(const dkv_redis_session *s);

@@ -81,6 +81,7 @@ static bool read_end(dkv_slice option, dkv_slice text, dkv_request *put) {
 
 bool dkv_redis_is_plain(dkv_args args, dkv_request *request) {
     const dkv_slice *arg = args.at;
+    if (args.n > 2 && arg[args.n == 4 ? 3 : 2].len > DKV_VALUE_MAX) return false;
     if (args.n == 2 && dkv_slice_is_word(arg[0], "GET")) {
         *request = (dkv_request){.op = DKV_OP_GET, .key = arg[1]};
         return true;
@@ -109,13 +110,21 @@ bool dkv_redis_send_plain(session *s, dkv_request *request) {
     s->n_writes += writes;
     request->database = s->database;
     if (s->exec) slot->key_sum = dkv_checksum(request->key, 0); /* for failures.c */
-    if (!dkv_redis_submit(s, id, request)) {
+    s->sent_key = request->key;
+    bool is_sent = dkv_redis_submit(s, id, request);
+    s->sent_key = (dkv_slice){0};
+    if (!is_sent) {
         s->values_due--;
         s->next_slot--;
         return false;
     }
-    /* Most gets are answered already, and need no checksum. */
-    if (!slot->done) slot->key_sum = dkv_checksum(request->key, 0);
+    if (slot->done) return true; /* like most gets */
+    slot->key_sum = dkv_checksum(request->key, 0);
+    if (slot->kind == DKV_REDIS_VALUE) {
+        slot->database = s->database;
+        dkv_redis_check(s, dkv_buf_append(&slot->bytes, request->key));
+        dkv_redis_hold(s, slot);
+    }
     return true;
 }
 
@@ -302,6 +311,23 @@ static bool becomes_transaction(session *s, dkv_redis_slot *slot, const dkv_repl
     return true;
 }
 
+/* A GET that has met a long string gets a batch, which then changes its weight. */
+static void end_get(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
+    dkv_slice words[] = {dkv_slice_of("get"),
+                         slot->bytes.len ? dkv_buf_slice(&slot->bytes) : s->sent_key};
+    dkv_redis_batch *batch = dkv_reply_needs_heavy(reply) ? dkv_redis_batch_new(s, words[1]) : NULL;
+    if (batch) {
+        dkv_redis_command get = {.args = {words, 2}, .row = dkv_command_find(words[0])};
+        dkv_redis_batch_add(s, batch, &get);
+        if (slot->bytes.len) batch->database = slot->database;
+        batch->is_sent = true;
+        slot->kind = DKV_REDIS_ANSWERS;
+        slot->batch = batch;
+        slot->n = 1;
+    }
+    slot->bytes.len = 0;
+}
+
 /* The same with the next weight, if the batch is too large for this one. */
 static bool changes_weight(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
@@ -462,6 +488,7 @@ void dkv_redis_slot_reply(session *s, uint64_t id, const dkv_reply *reply) {
         stop(s, slot);
         return;
     }
+    if (slot->kind == DKV_REDIS_VALUE) end_get(s, slot, reply);
     if (becomes_transaction(s, slot, reply) || changes_weight(s, slot, reply) ||
         awaits_listing(s, slot, reply) || divides(s, slot, reply))
         return;

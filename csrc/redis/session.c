@@ -267,6 +267,10 @@ static bool skip(session *s, dkv_slice *in) {
 
 /* ---- reading ---- */
 
+#define TOO_LONG_FORMER                                                                        \
+    "ERR the command is too long: a value has at most 1,048,576 bytes, and a command 16 MiB, " \
+    "until `dkv upgrade finish`; nothing was changed"
+
 static bool end_with_error(session *s, const char *text, const char *more) {
     if (s->refuses) {
         s->n_refused++;
@@ -304,6 +308,12 @@ static bool read_next(session *s, dkv_slice *in) {
     s->needed = 0;
     if (dkv_redis_is_skipping(s)) return skip(s, in);
     dkv_resp_result result = dkv_resp_read(reader, *in);
+    if (result == DKV_RESP_TOO_LONG && !s->is_stranger && !s->refuses && dkv_redis_has_heavy(s)) {
+        reader->allows_long = true;
+        result = dkv_resp_read(reader, *in);
+        reader->allows_long = false;
+        s->is_long |= result != DKV_RESP_TOO_LONG;
+    }
     bool is_long = result == DKV_RESP_TOO_LONG ||
                    (result == DKV_RESP_INCOMPLETE && reader->len > DKV_REDIS_STRANGER_MAX);
     if (s->is_stranger && is_long) {
@@ -315,10 +325,7 @@ static bool read_next(session *s, dkv_slice *in) {
     case DKV_RESP_INCOMPLETE: s->needed = reader->len; return false;
     case DKV_RESP_INVALID: return end_with_error(s, "ERR Protocol error: ", reader->why);
     case DKV_RESP_TOO_LONG:
-        advance(in, begin_skip(s,
-                               "ERR the command is too long: a value has at most 1,048,576 bytes, "
-                               "and a command 16 MiB; nothing was changed: "
-                               "send fewer items at once"));
+        advance(in, begin_skip(s, dkv_redis_has_heavy(s) ? DKV_REDIS_TOO_LONG : TOO_LONG_FORMER));
         return true;
     }
     return false;

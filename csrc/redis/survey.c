@@ -86,7 +86,7 @@ static void look(survey *found, dkv_redis_exec *exec) {
 dkv_redis_way dkv_redis_survey(session *s, dkv_slice *key) {
     survey found = {.s = s, .database = s->database};
     found.keys_max = dkv_transaction_keys_max(dkv_redis_now_of(s).feature_level);
-    found.bytes_max = dkv_redis_has_heavy(s) ? 2 * DKV_RESP_COMMAND_MAX : DKV_COMMANDS_BYTES_MAX;
+    found.bytes_max = dkv_redis_has_heavy(s) ? DKV_RESP_LONG_MAX : DKV_COMMANDS_BYTES_MAX;
     look(&found, s->exec);
     bool has_several = found.others.len || found.needs_transaction, is_watched = s->exec->watch.n;
     dkv_map_free(&found.others);

@@ -6,6 +6,7 @@
 #include "base/plant.h"
 #include "model/publication.h"
 #include "replica/state.h"
+#include "value/request.h"
 
 dkv_node_names dkv_kept_names_get(const dkv_kept_names *kept) {
     dkv_node_names names = {.n = kept->n};
@@ -93,7 +94,12 @@ static void answer_client(dkv_replica *replica, const dkv_moment *at, uint64_t h
 
 void dkv_replica_reply(dkv_replica *replica, const dkv_moment *at, reply_to to, dkv_op op,
                        const dkv_reply *reply) {
+    dkv_reply for_long;
     if (to.link == NOBODY) return;
+    if (reply->err == DKV_ERR_WRONGTYPE && reply->type == DKV_TYPE_LONG_STRING) {
+        for_long = dkv_long_reply(op);
+        reply = &for_long;
+    }
     if (reply->has_answers) dkv_peers_note_missing(replica->options.peers, at, &reply->missing);
     if (to.begun_ns && !to.callee) note_wait(replica, at, to.begun_ns, op);
     if (to.callee) {

@@ -110,10 +110,13 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     dkv_publication publication = {args.at[1], args.at[2], context->database,
                                    dkv_slice_is_word(args.at[0], "spublish"),
                                    DKV_PUBLICATION_DELIVERS};
-    if (publication.channel.len > DKV_CHANNEL_MAX || publication.payload.len > DKV_VALUE_MAX) {
+    if (publication.payload.len > DKV_VALUE_MAX && !context->budget)
+        dkv_machine_stop_too_large(machine, DKV_VALUE_MAX, "bytes for a message");
+    if (publication.channel.len > DKV_CHANNEL_MAX || publication.payload.len > DKV_LONG_MAX) {
         dkv_machine_stop_for(
             machine,
-            dkv_slice_of("ERR the name of a channel has at most 1,024 bytes, and a message 1 MiB"));
+            dkv_slice_of(
+                "ERR the name of a channel has at most 1,024 bytes, and a message 64 MiB"));
     }
     if (!context->publications) {
         dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});

@@ -112,7 +112,8 @@ static void trim(reading *r) {
 static dkv_slice hide_root(item *one, dkv_record *record) {
     dkv_root root;
     dkv_slice bytes = record->value;
-    record->type = one->bytes[record->key.len] = (uint8_t)dkv_type_plain(record->type);
+    one->bytes[record->key.len] = (uint8_t)dkv_type_plain(record->type);
+    record->type = bytes.len ? dkv_type_without_value(record->type) : one->bytes[record->key.len];
     record->value.len = 0;
     if (!bytes.len || !dkv_root_read(bytes, &root) || root.flags) return (dkv_slice){0};
     record->value = root.head;

@@ -11,7 +11,7 @@ static uint64_t waiting_bytes(const dkv_heavy *h) {
     return sizeof *h + h->t.len_bytes;
 }
 
-uint64_t dkv_heavy_commands_bytes(const dkv_replica *replica) {
+static uint64_t commands_bytes(const dkv_replica *replica) {
     uint64_t bytes = 0;
     for (const dkv_heavy *h = replica->transactions->heavies; h; h = h->next) {
         bytes += waiting_bytes(h);
@@ -32,7 +32,7 @@ void dkv_heavy_count(dkv_heavy *h) {
 
 /* What the request can have while all others wait. */
 static uint64_t most_for(const dkv_heavy *h) {
-    uint64_t others = dkv_heavy_commands_bytes(h->replica) - waiting_bytes(h);
+    uint64_t others = commands_bytes(h->replica) - waiting_bytes(h);
     uint64_t all = h->replica->pool->max_bytes;
     return others < all ? all - others : 0;
 }

@@ -123,9 +123,6 @@ bool dkv_heavy_find_room(dkv_heavy *h);
 /* Whether the request may begin an attempt now. */
 bool dkv_heavy_has_turn(const dkv_heavy *h);
 
-/* The bytes of all heavy requests while they wait. */
-uint64_t dkv_heavy_commands_bytes(const dkv_replica *replica);
-
 /* ---- heavy_attempt.c ---- */
 
 /* The function of the fiber. It has answered the request when it returns, unless the node ends. */

@@ -129,12 +129,34 @@ bool dkv_fail_memory(dkv_call *call) {
 }
 
 bool dkv_fail_size(dkv_call *call) {
-    _Static_assert(DKV_VALUE_MAX == 1048576, "the error names the limit");
-    return dkv_fail_limit(call, VALUE_TOO_LARGE);
+    _Static_assert(DKV_LONG_MAX == 67108864, "the error names the limit");
+    return dkv_fail_limit(
+        call, "ERR the value would exceed the maximum allowed size of 67,108,864 bytes");
+}
+
+size_t dkv_short_bytes(const dkv_context *context) {
+    _Static_assert(DKV_VALUE_MAX == 1024 * DKV_LEAF_BYTES, "only tests have a lower limit");
+    size_t by_leaves = 1024 * dkv_pages_leaf_bytes(context->pages);
+    if (!context->weight || !dkv_has(context->feature_level, DKV_FEATURE_LONG_VALUES))
+        return DKV_VALUE_MAX;
+    return by_leaves < dkv_shrunk(DKV_VALUE_MAX) ? by_leaves : dkv_shrunk(DKV_VALUE_MAX);
+}
+
+bool dkv_long_is_allowed(dkv_call *call) {
+    if (call->context->budget) return true;
+    call->lacks_page = false;
+    if (!dkv_has(call->context->feature_level, DKV_FEATURE_LONG_VALUES)) {
+        return dkv_fail_limit(call, VALUE_TOO_LARGE
+                              "; a longer string or item needs feature level 4: upgrade all nodes, "
+                              "and run `dkv upgrade finish`");
+    }
+    note_too_large(call);
+    return dkv_fail_limit(call, "ERR " DKV_LONG_TEXT);
 }
 
 bool dkv_fail_flat_size(dkv_call *call) {
-    if (dkv_has(call->context->feature_level, DKV_FEATURE_PAGES)) return dkv_fail_size(call);
+    if (dkv_has(call->context->feature_level, DKV_FEATURE_PAGES))
+        return dkv_fail_limit(call, VALUE_TOO_LARGE);
     return dkv_fail_limit(call, VALUE_TOO_LARGE
                           "; a larger collection needs feature level 3: upgrade all nodes, and run "
                           "`dkv upgrade finish`");
@@ -166,7 +188,8 @@ bool dkv_fail_invalid(dkv_call *call) {
 
 bool dkv_fail_item_size(dkv_call *call) {
     return dkv_fail_limit(call,
-                          "ERR an item would exceed the maximum allowed size of 1,048,576 bytes");
+                          "ERR an item would exceed the maximum allowed size: 128 MiB for an entry "
+                          "of a stream, and 256 KiB for the equal beginning of two long names");
 }
 
 bool dkv_fail_too_much(dkv_call *call) {
@@ -275,6 +298,13 @@ void dkv_say_count(dkv_call *call, size_t place, size_t n) {
     if (!call->has_failed) dkv_put_le32(call->answers->encoded.data + place + 1, (uint32_t)n);
 }
 
+const char *dkv_key_error(dkv_slice key, unsigned feature_level) {
+    if (!dkv_key_is_valid(key)) return "ERR a key must have 1 to 16,384 bytes";
+    if (key.len <= DKV_SHORT_KEY_MAX || dkv_has(feature_level, DKV_FEATURE_LONG_KEYS)) return NULL;
+    return "ERR a key with over 1,024 bytes needs feature level 4: upgrade all nodes, and run "
+           "`dkv upgrade finish`";
+}
+
 bool dkv_call_turn_to(dkv_call *call, uint8_t database, dkv_slice key) {
     const dkv_context *context = call->context;
     if (call->has_failed) return false;
@@ -332,8 +362,10 @@ bool dkv_call_take(dkv_call *call, dkv_type type, dkv_buf *bytes) {
 /* Makes value->own a string of `len` bytes that begins with the first `kept` bytes of the value. */
 static uint8_t *own_string(dkv_call *call, uint64_t len, size_t kept) {
     dkv_value *value = call->value;
-    if (len > dkv_shrunk(DKV_VALUE_MAX)) dkv_fail_size(call);
+    if (len > DKV_LONG_MAX) dkv_fail_size(call);
     if (call->has_failed) return NULL;
+    bool is_long = len > dkv_shrunk(DKV_VALUE_MAX) || dkv_is_long(call->context, len);
+    if (is_long && !dkv_long_is_allowed(call)) return NULL;
     size_t offset = (uintptr_t)value->bytes.data - (uintptr_t)value->own.data;
     if (kept && offset && offset < value->own.len) { /* `own` may move */
         value->bytes.data = memmove(value->own.data, value->bytes.data, value->bytes.len);

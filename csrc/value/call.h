@@ -110,6 +110,16 @@ bool dkv_fail_answer_size(dkv_call *call);
 bool dkv_fail_invalid(dkv_call *call);
 bool dkv_fail_item_size(dkv_call *call);
 
+/* A string or leaf with more bytes is long (value/long.h). Tiny pages make this limit tiny too. */
+size_t dkv_short_bytes(const dkv_context *context);
+
+static inline bool dkv_is_long(const dkv_context *context, uint64_t len) {
+    return len > dkv_short_bytes(context);
+}
+
+/* Fails unless the request may make or join a long string or leaf. */
+bool dkv_long_is_allowed(dkv_call *call);
+
 /* A collection would be too large to stay flat, and cannot become a tree. */
 bool dkv_fail_flat_size(dkv_call *call);
 

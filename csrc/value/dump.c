@@ -1,6 +1,7 @@
 #include "value/dump.h"
 
 #include "base/err.h"
+#include "model/features.h"
 #include "value/ends.h"
 #include "value/paths.h"
 #include "value/stream.h"
@@ -49,6 +50,7 @@ static dkv_sequence *sequence_in(dkv_call *call, size_t at, tree *t) {
 size_t dkv_flat_bytes(uint32_t type, dkv_slice root) {
     dkv_root read;
     if (!dkv_type_is_root(type) || dkv_type_plain(type) == DKV_TYPE_STREAM) return 0;
+    if (type == DKV_TYPE_LONG_STRING) return 0;
     if (!dkv_root_read(root, &read) || read.flags || !read.parts_n) return 0;
     const dkv_root_part *part = &read.parts[0];
     uint64_t len = 4;
@@ -104,17 +106,48 @@ static void say_value(dkv_call *call) {
         bytes.len = 0;
     }
     dkv_say_many(call, DKV_ANSWER_ARRAY, 3);
-    dkv_say_integer(call, type);
+    dkv_say_integer(call, dkv_type_without_value(value->type));
     dkv_say_bytes(call, bytes);
     dkv_say_bytes(call, dkv_buf_slice(&handle));
     dkv_buf_free(&flat);
     dkv_buf_free(&handle);
 }
 
+/* How many of `most` items come before the first long one. Looks at no more than a part has. */
+static size_t count_short(dkv_call *call, dkv_sequence *s, size_t from, size_t most) {
+    if (s->bytes + 4 <= dkv_shrunk(DKV_PAGE_MAX)) return most;
+    size_t at = from < s->front.n ? s->front.n : from, start;
+    dkv_child leaf;
+    for (uint64_t bytes = 0; at < from + most && at < s->n - s->back.n; at = start + leaf.n) {
+        if (bytes > PART_BYTES) return at - from;
+        if (!dkv_path_to(call, s, at, &leaf, &start)) return most;
+        if (leaf.pieces) return at - from;
+        bytes += leaf.bytes;
+    }
+    return most;
+}
+
+/* Rule 4. */
+static void say_pieces(dkv_call *call, dkv_sequence *s, size_t at, uint64_t first) {
+    dkv_child leaf;
+    dkv_slice bytes;
+    size_t start, n = 0, len = 0;
+    if (count_short(call, s, at, 1) && !call->has_failed) dkv_fail(call, "ERR invalid place");
+    if (call->has_failed || !dkv_path_to(call, s, at, &leaf, &start)) return;
+    size_t place = dkv_say_many(call, DKV_ANSWER_ARRAY, 0);
+    for (; first + n < leaf.pieces && len < DKV_VALUE_MAX && dkv_path_is_open(call); n++) {
+        dkv_child piece = dkv_child_piece(&leaf, (uint32_t)(first + n));
+        len += piece.bytes + 4;
+        if (dkv_path_page(call, s->token, &piece, &bytes)) dkv_say_bytes(call, bytes);
+    }
+    dkv_say_count(call, place, n);
+}
+
 static void say_part(dkv_call *call, dkv_sequence *s, size_t from) {
-    size_t most = s->n - from < PART_ITEMS ? s->n - from : PART_ITEMS, n = 0;
-    size_t likely = 1 + (size_t)(PART_BYTES / (s->bytes / s->n + 1));
-    dkv_item *items = dkv_call_room(call, most, sizeof *items);
+    size_t most = count_short(call, s, from, s->n - from < PART_ITEMS ? s->n - from : PART_ITEMS);
+    size_t likely = 1 + (size_t)(PART_BYTES / (s->bytes / s->n + 1)), n = 0;
+    if (!most) dkv_fail_limit(call, "ERR " DKV_LONG_TEXT "; to export it, upgrade this client");
+    dkv_item *items = most ? dkv_call_room(call, most, sizeof *items) : NULL;
     if (!items || !dkv_sequence_want(call, s, from, likely < most ? likely : most)) return;
     for (size_t bytes = 0; n < most && !call->has_failed; n++) {
         items[n] = dkv_sequence_at(call, s, from + n);
@@ -146,18 +179,21 @@ static bool open_handle(dkv_call *call, dkv_slice handle, tree *t) {
 
 void dkv_run_dump(dkv_call *call) {
     tree t;
-    int64_t place;
+    int64_t place, piece = 0;
     if (call->n == 2) {
         (call->value->is_present ? say_value : dkv_say_nil)(call);
-    } else if (call->n != 5) {
+    } else if (call->n != 5 && call->n != 6) {
         dkv_fail_arity(call);
     } else if (open_handle(call, call->arg[2], &t)) {
         dkv_sequence *s = sequence_in(call, 3, &t);
         if (!s || !dkv_arg_at_least(call, 4, 0, "ERR invalid place", &place)) return;
-        if ((uint64_t)place < s->n) {
-            say_part(call, s, (size_t)place);
-        } else {
+        if (call->n == 6 && !dkv_arg_at_least(call, 5, 0, "ERR invalid piece", &piece)) return;
+        if ((uint64_t)place >= s->n) {
             dkv_say_nil(call);
+        } else if (call->n == 6) {
+            say_pieces(call, s, (size_t)place, (uint64_t)piece);
+        } else {
+            say_part(call, s, (size_t)place);
         }
     }
 }
@@ -176,10 +212,12 @@ static void begin(dkv_call *call) {
     int64_t type;
     tree t;
     if (!dkv_arg_integer(call, 5, &type)) return;
-    if (type <= DKV_TYPE_STRING || type > DKV_TYPE_LAST) {
+    if (type < DKV_TYPE_STRING || type > DKV_TYPE_LAST) {
         dkv_fail_syntax(call);
         return;
     }
+    if (!type && !dkv_has(call->context->feature_level, DKV_FEATURE_LONG_VALUES))
+        dkv_long_is_allowed(call); /* names the level */
     tree_empty(call, (dkv_type)type, &t);
     store_unfinished(call, &t, 0);
     dkv_call_persist(call);
@@ -233,7 +271,7 @@ static void add_items(dkv_call *call, tree *t, dkv_sequence *s, const dkv_items 
         s = &t->sequences[1];
     }
     for (size_t i = 0; i < items->n && dkv_path_is_open(call); i++) {
-        if (t->type == DKV_TYPE_LIST) {
+        if (s->shape.order == DKV_ORDER_NONE) {
             *next++ = (dkv_splice){.at = s->n, .item = dkv_items_at(items, i)};
         } else {
             next = note_put(call, s, dkv_items_at(items, i), next);
@@ -267,6 +305,7 @@ static void add(dkv_call *call, uint64_t before) {
  * way of XADD. */
 static bool is_complete(dkv_call *call, tree *t, dkv_slice head) {
     dkv_sequence *s = &t->sequences[0];
+    if (t->type == DKV_TYPE_STRING) return s->n == 1 && !head.len && s->bytes > DKV_VALUE_MAX + 4;
     if (t->type != DKV_TYPE_STREAM) return s->n && !head.len;
     if (head.len != DKV_STREAM_HEAD_BYTES) return false;
     dkv_slice last_id = {head.data, DKV_ID_BYTES};

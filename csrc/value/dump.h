@@ -6,23 +6,27 @@
  *
  *     DKV.DUMP key                         nil, or the type, some bytes and a handle
  *     DKV.DUMP key handle sequence place   the part that begins there; nil after the last one
+ *     DKV.DUMP key handle sequence place n the next pieces of a long leaf, from the n-th one on
  *
- * 1. If the value is a string or has a flat form, the bytes are that value, and the handle is
+ * 1. If the value is a short string or has a flat form, the bytes are that value, and the handle is
  *    empty. Both are empty for a collection whose import has not ended. Otherwise the bytes are the
  *    head.
  * 2. A handle names one root, so its parts show one moment, whatever happens to the key. It is good
  *    only in a query. Each use delays the sweep of the pages (heal/sweeps.h). If one is gone all
  *    the same, the request fails with UNAVAILABLE.
  * 3. A client can make up a handle, but pages belong to a key, so it reads no other key that way.
+ * 4. No part has a long item (value/long.h). One that would begin with it is an error, and the
+ *    pieces together are that part. A long string is the one item of a list.
  *
  *     DKV.LOAD key id 0 BEGIN type
  *     DKV.LOAD key id given ADD sequence part
  *     DKV.LOAD key id given END head end_ms
  *
- * 4. BEGIN replaces the key with an unfinished root, which other commands refuse until END.
- * 5. That root has the 8 bytes of `id`, and the number of items that were given so far. So two
+ * 5. BEGIN replaces the key with an unfinished root, which other commands refuse until END.
+ * 6. That root has the 8 bytes of `id`, and the number of items that were given so far. So two
  *    imports never mix, no part is left out, and an ADD that is repeated changes nothing.
- * 6. An item replaces an earlier one with its name, except in a list. */
+ * 7. An item replaces an earlier one with its name, except in a list.
+ * 8. An ADD with a long item is heavy, so it comes through the Redis port. */
 #ifndef DKV_VALUE_DUMP_H
 #define DKV_VALUE_DUMP_H
 

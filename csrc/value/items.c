@@ -156,8 +156,9 @@ static bool names_differ(const dkv_items *items) {
 }
 
 static bool read_ends(dkv_type type, dkv_slice bytes, dkv_items *items) {
-    if (bytes.len < 4 || bytes.len > DKV_VALUE_MAX) return false;
+    if (bytes.len < 4) return false;
     *items = (dkv_items){.type = type, .n = dkv_le32(bytes.data)};
+    if (bytes.len > DKV_VALUE_MAX && items->n != 1) return false;
     if (!items->n || items->n > (bytes.len - 4) / dkv_items_width(items)) return false;
     *items = dkv_items_of(type, bytes);
     return has_valid_ends(items, bytes);

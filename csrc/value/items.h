@@ -19,7 +19,7 @@
  *
  * The bytes are valid if:
  *
- * 1. They are at most DKV_VALUE_MAX, and there is at least one item.
+ * 1. There is at least one item. With more, they are at most DKV_VALUE_MAX, like any record.
  * 2. No end is below the one before it, and the last item ends with the last byte.
  * 3. No name occurs twice, except in a list.
  * 4. The items of a hash or set ascend by name. Names compare as unsigned bytes, and a name comes

@@ -220,6 +220,7 @@ static bool is_compact(dkv_call *call, size_t most) {
 static const char *encoding(dkv_call *call) {
     dkv_slice bytes = call->value->bytes;
     int64_t number;
+    if (call->value->type == DKV_TYPE_LONG_STRING) return "raw";
     if (call->value->type == DKV_TYPE_STRING)
         return dkv_slice_is_number(bytes, &number) ? "int" : bytes.len <= 44 ? "embstr" : "raw";
     const dkv_type_facts *type = &dkv_types[dkv_type_plain(call->value->type)];

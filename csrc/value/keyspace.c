@@ -4,6 +4,8 @@
 #include "model/features.h"
 #include "model/request.h"
 #include "value/call.h"
+#include "value/long.h"
+#include "value/pages.h"
 #include "value/request.h"
 #include "value/stream_reads.h"
 
@@ -112,13 +114,6 @@ int dkv_command_keys(const dkv_command *command, uint8_t database, dkv_args args
     return w.result;
 }
 
-const char *dkv_key_error(dkv_slice key, unsigned feature_level) {
-    if (!dkv_key_is_valid(key)) return "ERR a key must have 1 to 16,384 bytes";
-    if (key.len <= DKV_SHORT_KEY_MAX || dkv_has(feature_level, DKV_FEATURE_LONG_KEYS)) return NULL;
-    return "ERR a key with over 1,024 bytes needs feature level 4: upgrade all nodes, and run "
-           "`dkv upgrade finish`";
-}
-
 static bool is_select(dkv_args args) {
     return args.n == 2 && dkv_slice_is_word(args.at[0], "select");
 }
@@ -149,6 +144,15 @@ static void run_select(dkv_context *context, dkv_slice number, dkv_answers *answ
     const char *error = dkv_database_read(number, &context->database);
     dkv_answers_add(answers, (dkv_answer){.kind = error ? DKV_ANSWER_ERROR : DKV_ANSWER_STATUS,
                                           .bytes = dkv_slice_of(error ? error : "OK")});
+}
+
+static void close_strings(dkv_context *context, dkv_answers *answers) {
+    const dkv_keyspace *keyspace = context->keyspace;
+    for (size_t i = 0; i < keyspace->n && !answers->is_at_limit; i++) {
+        context->key = keyspace->copies[i].key;
+        context->database = keyspace->copies[i].database;
+        dkv_long_close_string(context, keyspace->copies[i].value, answers);
+    }
 }
 
 bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_t database,
@@ -182,5 +186,7 @@ bool dkv_keyspace_run(dkv_keyspace *keyspace, const dkv_context *context, uint8_
         if (answers->is_at_limit && passes_limits) dkv_pass_limit(answers, answer_at);
     }
     dkv_buf_free(&room);
+    if (context->budget && !context->lack->kind && !dkv_pages_lack(context->pages))
+        close_strings(&inner, answers);
     return !commands.len && !context->lack->kind && !answers->lacks_memory && !answers->is_at_limit;
 }

@@ -17,9 +17,11 @@ static uint16_t *cell(const comparison *c, size_t i, size_t j) {
 
 static bool read_string(dkv_call *call, size_t at, dkv_slice *out) {
     if (!dkv_call_turn(call, at)) return false;
+    if (call->value->is_present && dkv_type_plain(call->value->type) != DKV_TYPE_STRING)
+        return dkv_fail(call, "ERR The specified keys must contain string values");
+    bool is_open = dkv_call_open_as(call, DKV_TYPE_STRING);
     *out = call->value->bytes;
-    return !call->value->is_present || call->value->type == DKV_TYPE_STRING ||
-           dkv_fail(call, "ERR The specified keys must contain string values");
+    return is_open;
 }
 
 static bool read_options(dkv_call *call, comparison *c) {

@@ -1,5 +1,6 @@
 /* The part of value/call.h that opens a value and reads its items, be it flat or a tree. */
 #include "base/plant.h"
+#include "value/long.h"
 #include "value/paths.h"
 #include "value/tree.h"
 
@@ -15,7 +16,7 @@ bool dkv_call_open_as(dkv_call *call, dkv_type type) {
     call->tree = NULL;
     if (call->has_failed || !value->is_present) return !call->has_failed;
     if (dkv_type_plain(value->type) != type) return dkv_fail_type(call);
-    if (type == DKV_TYPE_STRING) return true;
+    if (type == DKV_TYPE_STRING) return value->type == type || dkv_long_open_string(call);
     if (dkv_type_is_root(value->type)) return dkv_tree_open(call, type);
     bool is_checked = value->checked.len && value->checked.data == value->bytes.data &&
                       value->checked.len == value->bytes.len;

@@ -192,11 +192,16 @@ int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_
     return DKV_OK;
 }
 
-uint8_t *dkv_pages_make(dkv_pages *pages, size_t len, uint64_t *id) {
-    do {
-        *id = (*pages->next_id)++;
-    } while (!*id || dkv_map_get(&pages->by_id, *id));
-    page *p = append_id(&pages->made, *id) ? NULL : insert(pages, *id, len);
+uint64_t dkv_pages_take_ids(dkv_pages *pages, uint32_t n) {
+    for (uint32_t n_free = 0; n_free < n;) {
+        uint64_t id = (*pages->next_id)++;
+        n_free = !id || id == UINT64_MAX || dkv_map_get(&pages->by_id, id) ? 0 : n_free + 1;
+    }
+    return *pages->next_id - n;
+}
+
+uint8_t *dkv_pages_make(dkv_pages *pages, size_t len, uint64_t id) {
+    page *p = append_id(&pages->made, id) ? NULL : insert(pages, id, len);
     if (!p) return NULL;
     *p = (page){.request = pages->request, .era = pages->era, .len = len, .is_new = true};
     pages->made_bytes += memory_of(len);

@@ -111,8 +111,11 @@ static inline size_t dkv_pages_leaf_bytes(const dkv_pages *pages) {
  * it is needed. NO_MEMORY. */
 int dkv_pages_get(dkv_pages *pages, dkv_wanted_page wanted, bool is_needed, dkv_slice *out);
 
+/* Returns the first of `n` consecutive ids for new pages. */
+uint64_t dkv_pages_take_ids(dkv_pages *pages, uint32_t n);
+
 /* Returns the bytes of a new page, or NULL without memory. */
-uint8_t *dkv_pages_make(dkv_pages *pages, size_t len, uint64_t *id);
+uint8_t *dkv_pages_make(dkv_pages *pages, size_t len, uint64_t id);
 
 /* The next root of the page's key will not reach it. */
 void dkv_pages_replace(dkv_pages *pages, uint64_t id);

@@ -37,7 +37,12 @@ static inline bool dkv_path_is_open(const dkv_call *call) {
  * so that it can change the second one, too. */
 bool dkv_path_is_in_limits(dkv_call *call);
 
-/* Gets a page of the key with this token. */
+/* Looks for one page, like dkv_pages_get. Only NO_MEMORY fails the command. */
+int dkv_path_get(dkv_call *call, uint64_t token, const dkv_child *child, bool is_needed,
+                 dkv_slice *page);
+
+/* Gets a page of the key with this token. It joins the pieces of a long leaf; these bytes last
+ * until the command ends. */
 bool dkv_path_page(dkv_call *call, uint64_t token, const dkv_child *child, dkv_slice *page);
 
 /* Gets an inner page, without its first byte. */
@@ -49,6 +54,23 @@ bool dkv_path_leaf(dkv_call *call, const dkv_sequence *s, const dkv_child *child
 bool dkv_path_to(dkv_call *call, const dkv_sequence *s, size_t at, dkv_child *leaf, size_t *start);
 
 /* Returns the bytes of a new page, which the caller fills, or NULL after a failure. */
-uint8_t *dkv_path_make(dkv_call *call, size_t len, uint64_t *id);
+uint8_t *dkv_path_make_as(dkv_call *call, size_t len, uint64_t id);
+
+static inline uint8_t *dkv_path_make(dkv_call *call, size_t len, uint64_t *id) {
+    *id = dkv_pages_take_ids(call->context->pages, 1);
+    return dkv_path_make_as(call, len, *id);
+}
+
+/* ---- long leaves (value/long.h) ---- */
+
+/* Asks for all pieces. Returns whether they are there. */
+bool dkv_path_want_pieces(dkv_call *call, uint64_t token, const dkv_child *leaf);
+
+/* Makes the pieces of a leaf with these bytes, and sets its id, and their number if that is 0. */
+bool dkv_path_cut(dkv_call *call, dkv_slice bytes, dkv_child *leaf);
+
+/* The name of the item in the long leaf of a hash, from its first piece. False also if it does not
+ * end there; the command has not failed then. */
+bool dkv_path_long_name(dkv_call *call, uint64_t token, const dkv_child *leaf, dkv_slice *name);
 
 #endif

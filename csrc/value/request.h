@@ -68,6 +68,13 @@ static inline dkv_reply dkv_too_large_reply(dkv_op op) {
                        .detail = dkv_slice_of(DKV_TOO_LARGE)};
 }
 
+/* For a request that has met a long string (value/long.h). */
+static inline dkv_reply dkv_long_reply(dkv_op op) {
+    dkv_reply reply = dkv_too_large_reply(op);
+    reply.detail = dkv_slice_of(DKV_LONG_TEXT);
+    return reply;
+}
+
 /* What a list of commands needs, above all rights; see dkv_command. */
 typedef struct dkv_needs {
     bool reads, writes, is_script;

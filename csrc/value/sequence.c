@@ -4,8 +4,7 @@
 #include "base/err.h"
 #include "value/paths.h"
 
-#define WORK_PAGE 250u /* finding one, or making one */
-#define AHEAD_MAX 14u  /* doublings: 16 MiB */
+#define AHEAD_MAX 14u /* doublings: 16 MiB */
 #define AHEAD_HEAVY 16u
 
 /* ---- keys ---- */
@@ -36,54 +35,24 @@ bool dkv_sort_key_is_below(dkv_order order, dkv_sort_key key, dkv_slice separato
     return dkv_name_cmp(key.name, (dkv_slice){separator.data + width, separator.len - width}) < 0;
 }
 
-/* Compares the item at this place with the key. */
-static int compare(dkv_call *call, dkv_order order, const dkv_items *leaf, size_t at,
-                   dkv_sort_key key) {
-    dkv_item item = dkv_items_at(leaf, at);
+static int compare_item(dkv_call *call, dkv_order order, dkv_item item, dkv_sort_key key) {
     uint64_t number = dkv_sort_key_of(order, &item).number;
     call->work += DKV_WORK_ITEM + item.name.len / DKV_BYTES_PER_WORK;
     if (number != key.number) return number < key.number ? -1 : 1;
     return dkv_name_cmp(item.name, key.name);
 }
 
-/* ---- pages ---- */
-
-bool dkv_path_is_in_limits(dkv_call *call) {
-    const dkv_pages *pages = call->context->pages;
-    unsigned more = call->has_changed;
-    if (pages->read_bytes <= dkv_call_limits(call)->pages_bytes << more &&
-        pages->made_bytes <= dkv_call_limits(call)->pages_bytes << more &&
-        call->work - call->earlier_work <= dkv_call_limits(call)->command_work << more) {
-        return dkv_call_pause(call, 0);
-    }
-    call->lacks_page = false;
-    return dkv_fail_too_much(call);
+/* Compares the item at this place with the key. */
+static int compare(dkv_call *call, dkv_order order, const dkv_items *leaf, size_t at,
+                   dkv_sort_key key) {
+    return compare_item(call, order, dkv_items_at(leaf, at), key);
 }
+
+/* ---- pages ---- */
 
 static bool fail_invalid(dkv_call *call) {
     call->lacks_page = false;
     return dkv_fail_invalid(call);
-}
-
-static int get(dkv_call *call, uint64_t token, const dkv_child *child, bool is_needed,
-               dkv_slice *page) {
-    dkv_pages *pages = call->context->pages;
-    uint64_t bytes = child->height ? dkv_pages_leaf_bytes(pages) / 2 : child->bytes + 4;
-    dkv_wanted_page wanted = {token, child->id, bytes < DKV_PAGE_MAX ? bytes : DKV_PAGE_MAX};
-    size_t before = pages->bytes;
-    int err = dkv_pages_get(pages, wanted, is_needed, page);
-    call->work += WORK_PAGE;
-    dkv_call_pause(call, pages->bytes - before);
-    if (err == DKV_ERR_NO_MEMORY) dkv_fail_memory(call);
-    return err;
-}
-
-bool dkv_path_page(dkv_call *call, uint64_t token, const dkv_child *child, dkv_slice *page) {
-    if (!dkv_path_is_open(call)) return false;
-    if (!call->context->pages) return dkv_fail(call, "ERR this node cannot read large collections");
-    int err = get(call, token, child, true, page);
-    if (err && err != DKV_ERR_NO_MEMORY) dkv_call_lack_page(call);
-    return dkv_path_is_in_limits(call) && !err;
 }
 
 bool dkv_path_children(dkv_call *call, uint64_t token, const dkv_child *child,
@@ -108,18 +77,6 @@ bool dkv_path_leaf(dkv_call *call, const dkv_sequence *s, const dkv_child *child
     if (!dkv_path_page(call, s->token, child, &page)) return false;
     if (page.len != child->bytes + 4 || dkv_le32(page.data) != child->n) return fail_invalid(call);
     return read_leaf(call, s->shape.leaf, page, leaf);
-}
-
-uint8_t *dkv_path_make(dkv_call *call, size_t len, uint64_t *id) {
-    dkv_pages *pages = call->context->pages;
-    if (len > DKV_PAGE_MAX) {
-        dkv_fail_item_size(call);
-        return NULL;
-    }
-    uint8_t *bytes = dkv_pages_make(pages, len, id);
-    call->work += WORK_PAGE + len / DKV_BYTES_PER_WORK;
-    if (!bytes) dkv_fail_memory(call);
-    return dkv_call_pause(call, len) && dkv_path_is_in_limits(call) ? bytes : NULL;
 }
 
 /* ---- roots ---- */
@@ -231,8 +188,12 @@ static void want_below(dkv_call *call, uint64_t token, dkv_slice page, uint64_t 
     for (; start < w.to && dkv_child_next(&rest, &child); start += child.n) {
         if (start + child.n <= w.from) continue;
         if (!dkv_path_is_open(call) || (!w.is_needed && !may_read_ahead(call))) return;
+        if (child.pieces) {
+            if (w.is_needed) dkv_path_want_pieces(call, token, &child);
+            continue;
+        }
         bool is_there = w.is_needed ? dkv_path_page(call, token, &child, &below)
-                                    : !get(call, token, &child, false, &below);
+                                    : !dkv_path_get(call, token, &child, false, &below);
         if (is_there && child.height && below.len && below.data[0] == child.height)
             want_below(call, token, below, start, w);
     }
@@ -304,11 +265,12 @@ static bool search_leaf(dkv_call *call, dkv_order order, const dkv_items *leaf, 
     return false;
 }
 
-/* Makes the leaf for the key the one that was read last. */
-static bool descend(dkv_call *call, dkv_sequence *s, dkv_sort_key key) {
+/* Finds the leaf for the key, and its first place. */
+static bool descend(dkv_call *call, const dkv_sequence *s, dkv_sort_key key, dkv_child *leaf,
+                    size_t *at) {
     dkv_slice rest = top_children(s);
     uint64_t start = s->front.n;
-    dkv_child child, next;
+    dkv_child child = {0}, next;
     for (uint8_t height = s->part.top.data[0]; height--;) {
         if (!dkv_child_next(&rest, &child)) return fail_invalid(call);
         while (dkv_child_next(&rest, &next) &&
@@ -321,8 +283,8 @@ static bool descend(dkv_call *call, dkv_sequence *s, dkv_sort_key key) {
         if (!dkv_path_children(call, s->token, &child, &rest)) return false;
     }
     if (start + child.n > s->n - s->back.n) return fail_invalid(call);
-    if (!dkv_path_leaf(call, s, &child, &s->leaf)) return false;
-    s->leaf_at = (size_t)start;
+    *leaf = child;
+    *at = (size_t)start;
     return true;
 }
 
@@ -337,8 +299,20 @@ bool dkv_sequence_search(dkv_call *call, dkv_sequence *s, dkv_sort_key key, size
     if (!s->part.top.len ||
         (s->front.n && compare(call, order, &s->front, s->front.n - 1, key) >= 0))
         return search_leaf(call, order, &s->front, key, at);
-    if (!descend(call, s, key)) return false;
-    *at = s->leaf_at;
+    dkv_child leaf;
+    dkv_item only = {0};
+    size_t start = 0;
+    if (!descend(call, s, key, &leaf, &start)) return false;
+    if (leaf.pieces && s->shape.leaf == DKV_TYPE_HASH) {
+        if (dkv_path_long_name(call, s->token, &leaf, &only.name)) {
+            int result = compare_item(call, order, only, key);
+            *at = start + (result < 0);
+            return !result;
+        }
+        if (call->has_failed) return false;
+    }
+    if (!dkv_path_leaf(call, s, &leaf, &s->leaf)) return false;
+    *at = s->leaf_at = start;
     return search_leaf(call, order, &s->leaf, key, at);
 }
 

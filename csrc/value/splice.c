@@ -133,10 +133,15 @@ static void make_leaf(builder *b, size_t from, size_t n, uint64_t bytes) {
     const dkv_item *items = items_of(&b->levels[0]) + from;
     dkv_child made = {.n = (uint32_t)n, .bytes = bytes};
     made.separator = from ? separator_of(b, items - 1, items) : b->separator;
-    uint8_t *to = dkv_path_make(b->call, (size_t)bytes + 4, &made.id);
+    size_t len = (size_t)bytes + 4;
+    bool is_long = n == 1 && dkv_is_long(b->call->context, len);
+    if (is_long && !dkv_long_is_allowed(b->call)) return;
+    if (len > DKV_LEAF_MAX) stop(b, dkv_fail_item_size);
+    if (is_long && b->call->has_failed) return;
+    uint8_t *to = is_long ? dkv_call_room(b->call, len, 1) : dkv_path_make(b->call, len, &made.id);
     if (!to) return;
     write_leaf(b, to, items, n);
-    append_child(b, &made);
+    if (!is_long || dkv_path_cut(b->call, (dkv_slice){to, len}, &made)) append_child(b, &made);
 }
 
 /* The separator of the first child moves to the parent. Returns the length of the page. */
@@ -277,7 +282,8 @@ static bool open_page(builder *b, const dkv_child *child, uint64_t start, splice
 }
 
 static void keep(builder *b, const dkv_child *child) {
-    bool may_join = child->height || child->bytes <= room_at(b, 0); /* not one large item */
+    /* Not with one large item. */
+    bool may_join = child->height || (child->bytes <= room_at(b, 0) && !child->pieces);
     for (unsigned height = 0; height <= child->height; height++) {
         if (!b->levels[height].n) continue;
         if (may_join && is_small(b, height)) {
@@ -304,6 +310,35 @@ static bool pass_beside(builder *b, const dkv_child *leaf, uint64_t start, splic
     return true;
 }
 
+/* The lowest key above that of the item. */
+static dkv_slice separator_after(builder *b, const dkv_item *item) {
+    dkv_slice own = separator_of(b, NULL, item);
+    uint8_t *bytes = own.data ? dkv_call_room(b->call, own.len + 1, 1) : NULL;
+    if (bytes) memcpy(bytes, own.data, own.len);
+    return (dkv_slice){bytes, bytes ? own.len + 1 : 0};
+}
+
+/* A long leaf is neither read nor written again, unless a new neighbour has a long name. */
+static bool pass_long(builder *b, dkv_child leaf, uint64_t start, splices list) {
+    bool stays = true;
+    for (const dkv_splice *splice = list.at; splice < list.end; splice++) {
+        stays &= !splice->removes;
+        if (b->s->shape.order != DKV_ORDER_NONE && splice->item.name.len > b->leaf_bytes)
+            return false;
+    }
+    begin_leaf(b, leaf.separator);
+    const dkv_splice *next = list.at;
+    for (; next < list.end && (!stays || next->at == start); next++) {
+        if (!next->removes) append_item(b, &b->levels[0], next->item);
+    }
+    if (!stays) return true;
+    if (next > list.at) leaf.separator = separator_after(b, &next[-1].item);
+    keep(b, &leaf);
+    if (next < list.end) begin_leaf(b, separator_of(b, NULL, &next->item));
+    for (; next < list.end; next++) append_item(b, &b->levels[0], next->item);
+    return true;
+}
+
 static void pass(builder *b, const dkv_child *child, uint64_t start, splices list) {
     bool changes = list.at != list.end;
     if (changes && list.at + 1 == list.end && list.at->at <= start &&
@@ -311,6 +346,7 @@ static void pass(builder *b, const dkv_child *child, uint64_t start, splices lis
         dkv_pages_replace(b->call->context->pages, child->id);
         return;
     }
+    if (changes && child->pieces && pass_long(b, *child, start, list)) return;
     if (changes && !child->height && pass_beside(b, child, start, list)) return;
     if (!changes || !open_page(b, child, start, list)) keep(b, child);
 }

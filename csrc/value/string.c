@@ -1,5 +1,6 @@
 /* Commands for strings and counters. */
 #include "value/ends.h"
+#include "value/long.h"
 #include "value/numbers.h"
 
 #define REDIS_STRING_MAX (512u << 20) /* beyond it, dkv gives the same error as Redis */
@@ -89,7 +90,8 @@ void dkv_run_getset(dkv_call *call) {
 static bool has_pairs(dkv_call *call) {
     if (call->n % 2 == 0) return dkv_fail_arity(call);
     for (size_t i = 2; i < call->n; i += 2) {
-        if (call->arg[i].len > DKV_VALUE_MAX) return dkv_fail_size(call);
+        if (call->arg[i].len > DKV_LONG_MAX) return dkv_fail_size(call);
+        if (call->arg[i].len > DKV_VALUE_MAX && !dkv_long_is_allowed(call)) return false;
     }
     return dkv_arg_keys(call, 3, 2);
 }
@@ -120,7 +122,7 @@ void dkv_run_get(dkv_call *call) {
 void dkv_run_mget(dkv_call *call) {
     dkv_say_many(call, DKV_ANSWER_ARRAY, call->n - 1);
     for (size_t i = 1; i < call->n && dkv_call_turn(call, i); i++) {
-        if (call->value->type == DKV_TYPE_STRING) {
+        if (dkv_type_plain(call->value->type) == DKV_TYPE_STRING) {
             say_string(call);
         } else {
             dkv_say_nil(call);
@@ -201,7 +203,11 @@ void dkv_run_setrange(dkv_call *call) {
 }
 
 void dkv_run_strlen(dkv_call *call) {
-    if (dkv_call_open(call)) dkv_say_size(call, call->value->bytes.len);
+    if (call->value->is_present && call->value->type == DKV_TYPE_LONG_STRING) {
+        dkv_say_integer(call, (int64_t)dkv_long_string_len(call));
+    } else if (dkv_call_open(call)) {
+        dkv_say_size(call, call->value->bytes.len);
+    }
 }
 
 void dkv_run_getrange(dkv_call *call) {

@@ -325,7 +325,7 @@ void dkv_value_run(const dkv_context *context, dkv_args args, dkv_value *value,
 }
 
 bool dkv_value_is_valid(dkv_type type, dkv_slice bytes) {
-    if (type == DKV_TYPE_STRING) return bytes.len <= DKV_VALUE_MAX;
+    if (type == DKV_TYPE_STRING || bytes.len > DKV_VALUE_MAX) return bytes.len <= DKV_VALUE_MAX;
     return (unsigned)type <= DKV_TYPE_LIST && dkv_items_are_valid(type, bytes);
 }
 

@@ -9,6 +9,10 @@ size_t dkv_tree_shapes(dkv_type type, dkv_shape shapes[DKV_SEQUENCES_MAX]) {
         shapes[0] = shapes[1] = (dkv_shape){DKV_TYPE_HASH, DKV_ORDER_NAME, true};
         return 2;
     }
+    if (type == DKV_TYPE_STRING) {
+        shapes[0] = (dkv_shape){DKV_TYPE_LIST, DKV_ORDER_NONE, false};
+        return 1;
+    }
     bool is_list = type == DKV_TYPE_LIST, is_sorted = type == DKV_TYPE_SORTED_SET;
     dkv_order order = is_list ? DKV_ORDER_NONE : is_sorted ? DKV_ORDER_SCORE : DKV_ORDER_HASH;
     shapes[0] = (dkv_shape){type, order, is_list};
@@ -88,7 +92,8 @@ void dkv_tree_apply(dkv_call *call, dkv_splice *splices, size_t n) {
     if (type == DKV_TYPE_SORTED_SET) splice_names(call, splices, n);
     if (!dkv_sequence_splice(call, s, splices, n)) return;
     size_t leaf_bytes = dkv_pages_leaf_bytes(call->context->pages);
-    if (s->n == 1 || (s->bytes + 4 <= leaf_bytes && s->n <= leaf_bytes)) {
+    bool is_small = s->n == 1 || (s->bytes + 4 <= leaf_bytes && s->n <= leaf_bytes);
+    if (is_small && !dkv_is_long(call->context, s->bytes + 4)) {
         flatten(call);
     } else {
         dkv_root_store(call, type, s, type == DKV_TYPE_SORTED_SET ? 2 : 1, (dkv_slice){0});
@@ -102,8 +107,9 @@ bool dkv_tree_is_allowed(const dkv_call *call) {
 }
 
 bool dkv_tree_is_due(const dkv_call *call, size_t n, uint64_t len) {
-    return n > 1 && dkv_tree_is_allowed(call) &&
-           len > 4 * (uint64_t)dkv_pages_leaf_bytes(call->context->pages);
+    if (!n || !dkv_tree_is_allowed(call)) return false;
+    if (n == 1) return dkv_is_long(call->context, len);
+    return len > 4 * (uint64_t)dkv_pages_leaf_bytes(call->context->pages);
 }
 
 void dkv_tree_cut(dkv_call *call, const dkv_items *items) {
@@ -142,11 +148,13 @@ static void copy_below(dkv_call *call, uint64_t token, dkv_slice page, uint8_t *
          at = page.len - rest.len) {
         if (!dkv_path_page(call, token, &child, &below)) continue;
         if (!below.len || (child.height && below.data[0] != child.height)) break;
-        uint8_t *made = call->has_failed ? NULL : dkv_path_make(call, below.len, &child.id);
-        if (made && copy) {
+        uint8_t *made = NULL;
+        if (child.pieces) {
+            dkv_path_cut(call, below, &child);
+        } else if (!call->has_failed && (made = dkv_path_make(call, below.len, &child.id))) {
             memcpy(made, below.data, below.len);
-            dkv_put_le64(copy + at, child.id);
         }
+        if (copy && !call->has_failed) dkv_put_le64(copy + at, child.id);
         if (child.height) copy_below(call, token, below, made);
         child.n = 0;
     }

@@ -6,7 +6,8 @@
  *
  * Their roots have no head. From feature level 3 on, a change cuts a collection into pages if it
  * has more than four leaves' worth of bytes, and more than one item. It makes a tree flat again if
- * one leaf could hold it. Flat values of up to DKV_VALUE_MAX stay valid. */
+ * one leaf could hold it. A long item is never flat (value/long.h). Flat values of up to
+ * DKV_VALUE_MAX stay valid. */
 #ifndef DKV_VALUE_TREE_H
 #define DKV_VALUE_TREE_H
 

@@ -303,7 +303,8 @@ static void deliver(dkv_replica *replica, const dkv_moment *at, waited *k, const
         reply.value = got->err || w->omits_value ? (dkv_slice){0} : got->value;
         bytes += reply.value.len;
         dkv_reply given = reply;
-        dkv_flat_omit(&given, w->any_size || w->omits_value);
+        if (w->omits_value) given.type = (uint8_t)dkv_type_plain(given.type);
+        dkv_flat_omit(&given, w->any_size);
         answer(replica, at, w, &given);
     }
 }

@@ -72,7 +72,8 @@ static dkv_resp_result read_array(dkv_resp_reader *reader, dkv_slice in) {
         }
         if (result != DKV_RESP_COMMAND) return result;
         dkv_resp_rest rest = {(uint32_t)(n - i - 1), len + 2};
-        if (len > DKV_RESP_STRING_MAX || at + len > DKV_RESP_COMMAND_MAX) {
+        if ((len > DKV_RESP_STRING_MAX || at + len > DKV_RESP_COMMAND_MAX) &&
+            (!reader->allows_long || at + len > DKV_RESP_LONG_MAX)) {
             return skip_rest(reader, at, rest);
         }
         if (in.len - at < len + 2) return await_rest(reader, in, at, rest);

@@ -26,6 +26,7 @@
 #define DKV_RESP_LINE_MAX 4096u
 #define DKV_RESP_STRING_MAX 1048576u   /* bytes in an argument: the longest value */
 #define DKV_RESP_COMMAND_MAX 16777216u /* bytes in a command */
+#define DKV_RESP_LONG_MAX (129u << 20) /* with `allows_long`: of both */
 #define DKV_RESP_SKIP_MAX 536870912u   /* a string that claims to be longer is INVALID */
 
 typedef enum dkv_resp_result {
@@ -47,7 +48,8 @@ typedef struct dkv_resp_reader {
     size_t n;
     size_t cap;
     bool is_inline;
-    size_t len; /* COMMAND: the bytes that were read; INCOMPLETE: those that are needed */
+    bool allows_long; /* the caller sets it */
+    size_t len;       /* COMMAND: the bytes that were read; INCOMPLETE: those that are needed */
     /* After TOO_LONG, and after INCOMPLETE if the head of an array was read: dkv_resp_skip can skip
      * the command from byte `rest_at` on. */
     dkv_resp_rest rest;
