@@ -6,6 +6,16 @@ from typing import Any, TypeAlias
 from dkv import _core
 
 VALUE_MAX = 1 << 20
+LONG_MAX = 64 << 20
+"""The limit of a string, an item or a message at the Redis port."""
+
+LONG_STRING = 64
+"""The type of a string above VALUE_MAX in an answer that lacks its value."""
+
+
+def is_about_long(error: Exception) -> bool:
+    """Whether a request has failed for a string or item above VALUE_MAX; see DKV_LONG_TEXT."""
+    return "a string or item has more than 1,048,576 bytes" in str(error)
 
 
 class Type(IntEnum):

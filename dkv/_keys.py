@@ -27,6 +27,7 @@ from dkv._calls import (
     ttls_milliseconds,
 )
 from dkv._drivers import BLOCKING, complete
+from dkv._encoding import is_about_long
 from dkv._listing import START, Form, Page, Pages, Place, matching, place_after, with_hint
 from dkv._memoize import Decorator, Memoizer
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
@@ -461,7 +462,9 @@ class Keys(Collections):
         """Whether `key` exists, with any type, like `key in client`. Costs as much as a read."""
         try:
             return self.get(key, None, read=read, timeout=timeout) is not None
-        except WrongTypeError:
+        except Error as error:
+            if not isinstance(error, WrongTypeError) and not is_about_long(error):
+                raise
             return True
 
     # ---- as a dict ----

@@ -15,7 +15,9 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dkv import _core
-from dkv.errors import BusyError, DataLossError, Error, UnavailableError
+from dkv._calls import key_text
+from dkv._encoding import LONG_STRING
+from dkv.errors import BusyError, DataLossError, Error, InvalidArgumentError, UnavailableError
 from dkv.errors import TimeoutError as DkvTimeoutError
 
 if TYPE_CHECKING:
@@ -85,6 +87,11 @@ class Form(Enum):
         if self is Form.STRING_KEYS:
             return [key for key, kind in items if not kind]
         if self is Form.PAIRS:
+            if long := next((item[0] for item in items if item[4] == LONG_STRING), None):
+                raise InvalidArgumentError(
+                    f"the value of the key {key_text(long)} has more than 1,048,576 bytes: list "
+                    "only the keys, or read it with a Redis client"
+                )
             return [item[:2] for item in items if not item[4]]
         return items
 

@@ -12,7 +12,7 @@ from statistics import median
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from dkv import _core, errors, running
-from dkv._encoding import NAMES
+from dkv._encoding import LONG_STRING, NAMES
 from dkv._listing import ONE_KEY
 from dkv._report import from_printable, printable
 from dkv._timeout import milliseconds
@@ -281,7 +281,8 @@ class Watch:
         for listed, value, _, expires_ms, kind, items in found:
             if listed == key:  # its version may be later by now, or lie under a lock
                 size = f" ({items:,})" if items else ""
-                text = NAMES[kind] + size if kind else _shown(value)
+                name = "long string" if kind == LONG_STRING else NAMES[kind] + size
+                text = name if kind else _shown(value)
                 self._values[held] = Preview(text, expires_ms)
 
     # ---- what has happened since the last look ----

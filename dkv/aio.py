@@ -55,6 +55,7 @@ from dkv._calls import (
     ttls_milliseconds,
 )
 from dkv._drivers import ASYNC
+from dkv._encoding import is_about_long
 from dkv._listing import Form
 from dkv._memoize import AsyncDecorator, Memoizer
 from dkv._timeout import Seconds, milliseconds, ttl_milliseconds
@@ -388,7 +389,9 @@ class Client(AsyncCollections):
         async def work() -> bool:
             try:
                 return await self.get(key, None, read=read, timeout=timeout) is not None
-            except WrongTypeError:
+            except Error as error:
+                if not isinstance(error, WrongTypeError) and not is_about_long(error):
+                    raise
                 return True
 
         return self._begin(work())

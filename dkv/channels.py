@@ -19,7 +19,7 @@ from dkv._calls import key_bytes, key_text
 from dkv._client_port import Connection, Ports
 from dkv._closing import Closing
 from dkv._drivers import BLOCKING, Driver, complete
-from dkv._encoding import VALUE_MAX
+from dkv._encoding import LONG_MAX
 from dkv._requests import argument
 from dkv._timeout import Seconds, wait_seconds
 from dkv.codecs import AnyCodec, codec_of, decoded
@@ -82,9 +82,9 @@ class _Channels:
         try:
             self.check_open()
             command = [b"PUBLISH", _name(channel), argument(codec_of(codec).dumps(value))]
-            if len(command[2]) > VALUE_MAX:
+            if len(command[2]) > LONG_MAX:
                 raise errors.InvalidArgumentError(
-                    f"a message has at most {VALUE_MAX:,} bytes, not {len(command[2]):,}"
+                    f"a message has at most {LONG_MAX:,} bytes, not {len(command[2]):,}"
                 )
             deadline = time.monotonic() + timeout_ms / 1000
             if not self._gate or self._gate[0] != os.getpid():

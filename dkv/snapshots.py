@@ -182,6 +182,8 @@ class Snapshot(Closing):
         """The value of `key`, or `default` if it did not exist. See `read` for collections."""
         if not (item := self._item(key, with_values=True)):
             return self._missing(key, default)
+        if item[4] == _encoding.LONG_STRING:
+            return self._record(self._client, item).value
         if item[4]:
             raise errors.WrongTypeError(
                 f"the key {key_text(key)} holds a {_encoding.NAMES[item[4]]}: use `read`"
@@ -244,7 +246,12 @@ class Snapshot(Closing):
 
     def scan(self, prefix: Key = b"", *, match: Key | None = None) -> Iterator[tuple[bytes, bytes]]:
         """Like `keys`, but returns pairs of key and value, and leaves out collections."""
-        return (item[:2] for item in self._chosen(prefix, match, with_values=True) if not item[4])
+        items = self._chosen(prefix, match, with_values=True)
+        return (
+            (item[0], self._record(self._client, item).value if item[4] else item[1])
+            for item in items
+            if item[4] in (0, _encoding.LONG_STRING)
+        )
 
     def _chosen(self, prefix: Key, match: Key | None, *, with_values: bool) -> Iterator[Any]:
         given = key_bytes(prefix)

@@ -43,7 +43,7 @@ from typing import Any, BinaryIO, NamedTuple, TypeAlias
 from dkv import _encoding, errors
 from dkv._addresses import DATABASES
 from dkv._calls import key_text
-from dkv._encoding import VALUE_MAX, Type
+from dkv._encoding import LONG_MAX, VALUE_MAX, Type
 from dkv._report import text_fields
 from dkv._transfer import _streams
 from dkv._transfer._parts import Parts, content_of
@@ -63,7 +63,7 @@ PARTS_MAGIC = b"dkv export 4\n"
 RECEIPTS_MAGIC = b"dkv export 5\n"
 ANY_MAGIC = re.compile(rb"dkv export (\d+)\b")
 BLOCK_BYTES = 1 << 20
-BLOCK_MAX = 64 << 20
+BLOCK_MAX = 8 * LONG_MAX - (1 << 20)
 
 _HEAD = struct.Struct("<II")
 _RECORD = struct.Struct("<HIQQQ")
@@ -278,7 +278,7 @@ def _read_blocks(file: BinaryIO) -> Iterator[Record]:
     magic = _known(file.readline(_MAGIC_BYTES_MAX))
     while True:
         head = file.read(_HEAD.size)
-        if magic >= MAGIC and head == MAGIC[: _HEAD.size]:  # as a length, far above BLOCK_MAX
+        if magic >= MAGIC and head == MAGIC[: _HEAD.size]:  # as a length, above BLOCK_MAX
             magic = _known(head + file.readline(_MAGIC_BYTES_MAX))
         elif block := _read_block(head, file):
             yield from _records_of(block, magic)

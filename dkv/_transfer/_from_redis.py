@@ -17,7 +17,16 @@ from dkv._transfer import _redis_parts
 from dkv._transfer._exports import Record
 from dkv._transfer._parts import Parts, items_in
 from dkv._transfer._redis_connection import Command, Connection, connected
-from dkv._transfer._rows import EXPIRES_MAX_MS, KEY_MAX, NEW, VALUE_MAX, Reading, now_ms, shown
+from dkv._transfer._rows import (
+    EXPIRES_MAX_MS,
+    KEY_MAX,
+    LONG_MAX,
+    NEW,
+    VALUE_MAX,
+    Reading,
+    now_ms,
+    shown,
+)
 
 SCAN_KEYS = 1000
 FETCH_BYTES = 8 << 20
@@ -56,7 +65,7 @@ _KINDS = {
 }
 _STRING = _KINDS[b"string"]
 
-_TOO_LARGE = f"with a value of more than {VALUE_MAX:,} bytes"
+_TOO_LARGE = f"with a value of more than {LONG_MAX:,} bytes"
 _FIELDS_EXPIRE = "with hash fields that expire, which dkv would keep for ever"
 
 _Found = tuple[bytes, _Kind]
@@ -153,7 +162,7 @@ class Source:
         for (key, kind), length in zip(found, lengths, strict=True):
             if isinstance(length, Exception):
                 self._refuse_for(key, length)
-            elif kind is _STRING and length > VALUE_MAX:
+            elif kind is _STRING and length > LONG_MAX:
                 self._refuse(key, _TOO_LARGE)
             elif kind is _STRING:
                 yield (key, kind), length
@@ -225,9 +234,9 @@ class Source:
         for (key, kind), answer, left_ms in self._read(group):
             if (value := _value(kind, answer)) is None or left_ms == _GONE:
                 self._note_gone(key)
-            elif len(value) > VALUE_MAX and kind is _STRING:
+            elif len(value) > LONG_MAX and kind is _STRING:
                 self._refuse(key, _TOO_LARGE)
-            elif len(value) > VALUE_MAX:
+            elif len(value) > VALUE_MAX and kind is not _STRING:
                 yield from self._in_parts(key, kind, items_in(kind.type, value), database)
             else:
                 record = Record(key, value, NEW, 0, kind.type, database)

@@ -1,4 +1,4 @@
-"""Reads and writes streams, and collections of more than 1 MiB; see csrc/value/dump.h."""
+"""Reads and writes streams, and values of more than 1 MiB; see csrc/value/dump.h."""
 
 import os
 import time
@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any
 from dkv import errors
 from dkv._blocking import is_unfinished
 from dkv._calls import Level, key_text
-from dkv._encoding import Type
+from dkv._client_port import Connection, Ports
+from dkv._drivers import BLOCKING, complete
+from dkv._encoding import LONG_STRING, VALUE_MAX, Type, is_about_long
 from dkv._requests import NO_WATCH, Watch, checked
 from dkv._transfer import _parts, _streams
 from dkv._transfer._exports import Record
@@ -25,6 +27,9 @@ PAUSE_S = 0.5
 
 AT_ONCE_BYTES = 64 << 10
 """An import writes so small a stream with one request."""
+
+LONG_S = 120
+"""The time for a part with a long item; DKV_HEAVY_MS."""
 
 _TEMPORARY = (errors.UnavailableError, errors.TimeoutError, errors.BusyError)
 
@@ -52,9 +57,22 @@ def _count(part: bytes) -> int:
     return int.from_bytes(part[:4], "little")
 
 
+def _part(client: "Client", key: bytes, command: list[bytes]) -> bytes | None:
+    try:
+        (part,), _ = _run(client, key, command)
+    except errors.InvalidArgumentError as error:
+        if "upgrade this client" not in error.message:
+            raise
+        pieces: list[bytes] = []
+        while more := _run(client, key, [*command, b"%d" % len(pieces)])[0][0]:
+            pieces += more
+        return b"".join(pieces)
+    return part  # type: ignore[no-any-return]
+
+
 def _sequence(client: "Client", key: bytes, handle: bytes, number: int) -> Iterator[bytes]:
     place = 0
-    while part := _run(client, key, [b"DKV.DUMP", handle, b"%d" % number, b"%d" % place])[0][0]:
+    while part := _part(client, key, [b"DKV.DUMP", handle, b"%d" % number, b"%d" % place]):
         yield part
         place += _count(part)
 
@@ -81,6 +99,9 @@ def completed(client: "Client", record: Record, handle: bytes) -> Record:
         )
     if not handle:
         return record
+    if kind == LONG_STRING:
+        (value,) = _parts.items_in(Type.LIST, next(_sequence(client, key, handle, 0)))
+        return record._replace(value=value, type=Type.STRING)
     if kind == Type.STREAM:
         entries, others = (_pairs(_sequence(client, key, handle, number)) for number in (0, 1))
         parts = Parts.of(kind, _streams.rows_of(value, entries, others))
@@ -117,12 +138,29 @@ def _portions(parts: Parts) -> Iterator[tuple[int, list[Any]]]:
             yield from ((number, some) for some in _parts.divided(Type.HASH, pairs))
 
 
+def with_parts(record: Record) -> Record:
+    """A long string travels like a list with one item."""
+    if record.type or len(record.value) <= VALUE_MAX:
+        return record
+    return record._replace(parts=Parts.of(Type.LIST, [record.value]))
+
+
+def _send_long(client: "Client", command: list[bytes]) -> None:
+    """Only the Redis port takes such a command. It must be one that may be repeated."""
+    deadline = time.monotonic() + LONG_S
+
+    async def send(connection: Connection) -> None:
+        await connection.ask(command, deadline)
+
+    complete(Ports(client, BLOCKING).open(send, time.monotonic() + client._ms(None) / 1000)).close()
+
+
 class _Load:
     """One try to replace a key."""
 
     def __init__(self, client: "Client", record: Record, write: Level) -> None:
         self._client, self._record, self._write = client, record, write
-        self._kind = Type.HASH if record.type == Type.STREAM else record.type
+        self._kind = Type.HASH if record.type == Type.STREAM else record.type or Type.LIST
         self._id = os.urandom(8)
         self._given = 0
         self.has_begun = False
@@ -130,7 +168,7 @@ class _Load:
 
     def run(self, parts: Parts, watch: Watch) -> None:
         """Raises `ConditionError` if the key has changed since `watch`."""
-        steps = [self._step(b"BEGIN", b"%d" % parts.type)]
+        steps = [self._step(b"BEGIN", b"%d" % self._record.type)]
         if parts.size > AT_ONCE_BYTES:
             self._send(*steps, watch=watch)
             steps, watch, self.has_begun = [], NO_WATCH, True
@@ -142,7 +180,10 @@ class _Load:
             steps.append(self._step(b"ADD", b"%d" % number, part))
             self._given += _count(part)
         end = self._step(b"END", parts.head, b"%d" % self._record.expires_ms)
-        self._send(*steps, end, watch=watch)
+        if steps:
+            self._send(*steps, end, watch=watch)
+        else:
+            self._send_any(end)
 
     def _step(self, *words: bytes) -> list[bytes]:
         return [b"DKV.LOAD", self._id, b"%d" % self._given, *words]
@@ -150,11 +191,22 @@ class _Load:
     def _send(self, *steps: list[bytes], watch: Watch = NO_WATCH) -> None:
         _run(self._client, self._record.key, *steps, watch=watch, write=self._write)
 
+    def _send_any(self, step: list[bytes]) -> None:
+        """The step may have a long item, or meet one."""
+        name, *rest = step
+        if len(rest[-1]) <= VALUE_MAX:
+            try:
+                return self._send(step)
+            except errors.InvalidArgumentError as error:
+                if not is_about_long(error):
+                    raise
+        return _send_long(self._client, [name, self._record.key, *rest])
+
     def _add(self, number: int, items: list[Any]) -> None:
         part = _parts.encode(self._kind, items)
         for left in reversed(range(ATTEMPTS)):
             try:
-                self._send(self._step(b"ADD", b"%d" % number, part))
+                self._send_any(self._step(b"ADD", b"%d" % number, part))
             except errors.InvalidArgumentError:  # perhaps they touch too many pages
                 if len(items) == 1:
                     raise

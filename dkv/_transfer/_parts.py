@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from dkv import _encoding
-from dkv._encoding import VALUE_MAX, Type
+from dkv._encoding import LONG_MAX, VALUE_MAX, Type
 from dkv._transfer import _streams
 
 PART_ITEMS = 2048
@@ -75,10 +75,11 @@ def divided(kind: int, items: Iterable[Any]) -> Iterator[list[Any]]:
 
 def check_sizes(kind: int, part: bytes) -> None:
     """Raises `ValueError` if an item of a collection is too large."""
-    if len(part) > VALUE_MAX and kind != Type.STREAM:
-        size = 4 + max(map(_SIZES[kind], items_in(kind, part)))
-        if size > VALUE_MAX:
-            raise ValueError(f"an item that needs {size:,} bytes; the limit is {VALUE_MAX:,}")
+    if len(part) > LONG_MAX and kind != Type.STREAM:
+        texts = (one if isinstance(one, tuple) else (one,) for one in items_in(kind, part))
+        size = max(len(text) for some in texts for text in some if isinstance(text, bytes))
+        if size > LONG_MAX:
+            raise ValueError(f"an item of {size:,} bytes; the limit is {LONG_MAX:,}")
 
 
 def _lack_of_room(error: OSError) -> OSError:

@@ -11,6 +11,7 @@ from typing import Any
 
 from dkv import _encoding
 from dkv._addresses import DATABASES
+from dkv._encoding import LONG_MAX as LONG_MAX
 from dkv._encoding import VALUE_MAX as VALUE_MAX
 from dkv._timeout import TTL_MAX_S
 from dkv._transfer import _parts, _streams
@@ -20,7 +21,7 @@ from dkv.version import Version
 KEY_MAX = 16384
 EXPIRES_MAX_MS = (1 << 48) - 1
 
-LINE_MAX = 8 << 20
+LINE_MAX = 7 * LONG_MAX
 """Characters in a line or a row. JSON needs up to 6 for each byte of a value."""
 
 NEW = Version(0, 0)
@@ -255,6 +256,6 @@ def record(
         raise LineError("has an empty key")
     if len(key) > KEY_MAX:
         raise LineError(f"has a key of {len(key):,} bytes; the limit is {KEY_MAX:,}")
-    if len(value) > VALUE_MAX and not kind:
-        raise LineError(f"has a value of {len(value):,} bytes; the limit is {VALUE_MAX:,}")
+    if len(value) > LONG_MAX and not kind:
+        raise LineError(f"has a value of {len(value):,} bytes; the limit is {LONG_MAX:,}")
     return Record(key, value, version, expires_ms, kind, database)

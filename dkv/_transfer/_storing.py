@@ -42,6 +42,7 @@ def store(
     """
     if as_new:
         records = [record._replace(version=NEW) for record in records]
+    records = list(map(_large.with_parts, records))
     # Only the copy of a write can bring a type. A new or large collection needs commands.
     by_commands = [bool(one.parts or (one.type and one.version == NEW)) for one in records]
     puts = [record for record, is_new in zip(records, by_commands, strict=True) if not is_new]
@@ -78,6 +79,7 @@ def store_missing(
     """
     create = functools.partial(_create_once, set() if in_doubt is None else in_doubt)
     action = _is_missing if is_dry else create
+    records = list(map(_large.with_parts, records))
     with ThreadPoolExecutor(THREADS) as threads:
         return list(threads.map(lambda record: _result(action, client, record, write), records))
 

@@ -19,12 +19,12 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeAlias
 
-from dkv._encoding import VALUE_MAX
+from dkv._encoding import LONG_MAX
 
 Row: TypeAlias = dict[str, Any]
 
 NAME_MAX = 1024
-ENTRY_MAX = VALUE_MAX - 32
+ENTRY_MAX = 2 * LONG_MAX
 """The fields and values of an entry, with 4 more bytes for each."""
 
 _ENTRY = frozenset(("id", "fields"))

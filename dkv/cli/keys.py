@@ -45,6 +45,7 @@ def _standard_input() -> bytes:
     if len(data) > VALUE_MAX:
         raise errors.InvalidArgumentError(
             f"the standard input has more than {VALUE_MAX:,} bytes, which is the limit of a value"
+            "; a Redis client can SET up to 64 MiB"
         )
     return data
 
