@@ -248,6 +248,7 @@ static int make_world(campaign *c, uint64_t seed, bool keep_trace) {
         options.is_cramped = (has_bank(c) || has_queues(c)) && c->seed % 3 == 1;
         options.has_heavy = has_heavy(c);
         options.is_cramped |= options.has_heavy;
+        dkv_longs_init(c, &options);
         options.run_script = c->options->run_script ? c->options->run_script : dkv_scripts_imitate;
         c->forget_ms = options.timing.forget_ms = choose_forget_ms(seed);
         if (c->forget_ms != DKV_FORGET_NEVER) choose_deletions(c);

@@ -3,6 +3,7 @@
  * - campaign.c: chooses the cluster, the faults and the workload from the seed
  * - misses.c: clients that read missing keys
  * - large.c: clients of collections that are deep trees
+ * - long.c: clients of long strings and items
  * - workload.c: the clients; keys.c: their keys
  * - restarts.c: planned restarts
  * - single.c: one fault at a time
@@ -91,6 +92,17 @@ typedef struct large {
     int64_t next_ns[LARGE_CLIENTS];
 } large;
 
+#define LONG_CLIENTS 2u
+
+/* See long.c. */
+typedef struct longs {
+    bool is_on;
+    dkv_rand rand;
+    size_t short_bytes;         /* see dkv_short_bytes */
+    uint64_t ops[LONG_CLIENTS]; /* like those of `large` */
+    int64_t next_ns[LONG_CLIENTS];
+} longs;
+
 #define WATCHERS 8u
 #define FIRST_WATCHER 5000000u /* other clients have lower numbers */
 
@@ -148,6 +160,7 @@ typedef struct campaign {
     dkv_outcomes outcomes;
     misses misses;
     large large;
+    longs longs;
     watching watching;
     holds holds;
     exporter exporter;
@@ -369,6 +382,17 @@ dkv_key_hash dkv_large_hash(const campaign *c);
 
 /* Performs one change among the first `fields` fields of that hash. The request may fail. */
 bool dkv_large_change(campaign *c, unsigned fields, int *err, dkv_violation *out);
+
+/* Repeats a read until it succeeds, and checks each answer. */
+typedef bool large_check(const campaign *c, uint64_t op, dkv_violation *out);
+bool dkv_large_must_read(campaign *c, int via, const dkv_request *request, large_check *check,
+                         int *err, dkv_violation *out);
+
+/* ---- long.c: like the functions of large.c ---- */
+
+void dkv_longs_init(campaign *c, const dkv_world_options *options);
+bool dkv_longs_step(campaign *c, bool begins, int *err, dkv_violation *out);
+bool dkv_longs_end(campaign *c, int *err, dkv_violation *out);
 
 /* ---- little_room.c ---- */
 

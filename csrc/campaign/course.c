@@ -148,6 +148,7 @@ static bool check_prefix(campaign *c, uint16_t node, dkv_keys_request request,
 static bool check_listing(campaign *c, uint8_t database, int *err, dkv_violation *out) {
     const dkv_ring *ring = dkv_world_ring(c->world);
     dkv_keys_request request = {.with_values = below(c, 2), .any_type = true, .database = database};
+    request.any_size = c->longs.is_on; /* long values have no flat form */
     unsigned n_pages = 0;
     for (bool ends = false; !ends;) {
         const uint16_t *list = dkv_ring_replicas(ring, request.from.token);
@@ -321,6 +322,7 @@ bool dkv_campaign_run(campaign *c, int *err, dkv_violation *out) {
     if (!dkv_queues_end(c, is_healed(c), err, out)) return false;
     if (!check_converged(c, err, out)) return false;
     if (!dkv_watchers_end(c, err, out) || !dkv_large_end(c, is_healed(c), err, out)) return false;
+    if (is_healed(c) && !dkv_longs_end(c, err, out)) return false;
     if (!dkv_check_whole(c->check, c->world, out) || !check_disks(c, out)) return false;
     if (!dkv_campaign_advance(c, QUIET_NS, false, err, out)) return false;
     keep_to_level(c);

@@ -120,18 +120,14 @@ static bool is_temporary(int failure) {
            failure == DKV_ERR_DATA_LOSS;
 }
 
-static bool must_read(campaign *c, const char *key, int *err, dkv_violation *out) {
-    dkv_buf list = {0};
-    bool good = !(*err = add(&list, "HVALS", key, NULL, NULL));
-    dkv_request request = {.op = DKV_OP_QUERY,
-                           .database = c->database,
-                           .key = dkv_slice_of(key),
-                           .commands = dkv_buf_slice(&list)};
+bool dkv_large_must_read(campaign *c, int via, const dkv_request *request, large_check *check,
+                         int *err, dkv_violation *out) {
+    bool good = true;
     for (unsigned left = ATTEMPTS_MAX; good; left--) {
         uint64_t number;
-        *err = dkv_world_submit(c->world, FIRST_CLIENT, DKV_SIM_ANY, &request, &number);
+        *err = dkv_world_submit(c->world, FIRST_CLIENT, via, request, &number);
         if (!*err) *err = dkv_world_run_until_done(c->world, number);
-        good = !*err && check_answer(c, number, out);
+        good = !*err && check(c, number, out);
         const dkv_sim_result *result = good ? &dkv_world_op(c->world, number)->result : NULL;
         if (!good || !result->err || result->reason == DKV_REASON_FEATURE_LEVEL) break;
         good = left && is_temporary(result->err)
@@ -139,6 +135,17 @@ static bool must_read(campaign *c, const char *key, int *err, dkv_violation *out
                    : dkv_check_fail(out, DKV_RULE_UNAVAILABLE, number, NO_OP, "%s: %s",
                                     dkv_err_name(result->err), result->detail);
     }
+    return good;
+}
+
+static bool must_read(campaign *c, const char *key, int *err, dkv_violation *out) {
+    dkv_buf list = {0};
+    *err = add(&list, "HVALS", key, NULL, NULL);
+    dkv_request request = {.op = DKV_OP_QUERY,
+                           .database = c->database,
+                           .key = dkv_slice_of(key),
+                           .commands = dkv_buf_slice(&list)};
+    bool good = !*err && dkv_large_must_read(c, DKV_SIM_ANY, &request, check_answer, err, out);
     dkv_buf_free(&list);
     return good;
 }

@@ -65,7 +65,8 @@ static dkv_typed_verb choose_verb(dkv_typed *t, const typed_key *key) {
     if (dice < 5) return first;
     if (dice < 10) return (dkv_typed_verb)(first + 1);
     if (dice < 14) return (dkv_typed_verb)(first + 2);
-    if (dice < 16 && first == DKV_DO_HSET) return below(t, 8) ? DKV_DO_HSET : DKV_DO_HSET_TOO_MUCH;
+    if (dice < 16 && first == DKV_DO_HSET) /* no item is too much for a heavy request */
+        return below(t, 8) || dkv_world_has_heavy(t->world) ? DKV_DO_HSET : DKV_DO_HSET_TOO_MUCH;
     if (dice < 16) return first == DKV_DO_RPUSH ? DKV_DO_SCRIPT : DKV_DO_SETNX;
     if (dice < 18 && t->uses_ttl) return DKV_DO_PEXPIRE;
     return dice % 2 ? DKV_DO_DEL : DKV_DO_TYPE;

@@ -151,6 +151,7 @@ bool dkv_campaign_advance(campaign *c, int64_t ns, bool busy, int *err, dkv_viol
         if (!*err) *err = dkv_ledgers_step(c->ledgers, busy);
         if (!*err) *err = dkv_queues_step(c->queues, busy);
         if (*err || !dkv_large_step(c, busy, err, out)) return false;
+        if (!dkv_longs_step(c, busy, err, out)) return false;
         if (!dkv_watchers_step(c, busy, err, out)) return false;
         dkv_exporter_step(c);
         uint64_t slice_us = busy ? 2000 : 50000;
