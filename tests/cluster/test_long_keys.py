@@ -30,8 +30,8 @@ def test_redis_clients_use_them(cluster):
             multi.watch(*KEYS[:200])
             multi.multi()
             assert multi.delete(*KEYS[:200]).execute() == [200]
-        script = "return redis.call('DEL', unpack(redis.call('KEYS', 'q:2*')))"
-        assert port.eval(script, 0) == 100 and port.dbsize() == 101
+        script = "return redis.call('DEL', unpack(redis.call('KEYS', 'q:20*')))"
+        assert port.eval(script, 0) == 10 and port.dbsize() == 191
 
 
 def test_they_are_repaired_moved_and_found_after_a_restart(cluster):
@@ -45,7 +45,7 @@ def test_they_are_repaired_moved_and_found_after_a_restart(cluster):
     )
     cluster.rolling_restart()
     with cluster.client(timeout=PATIENCE_S, read="all") as client:
-        assert client.get_many(KEYS) == ITEMS
+        assert client.get_many(KEYS) == list(ITEMS.values())
         assert sorted(client.keys("q:1")) == KEYS[100:200]
 
 
@@ -53,8 +53,7 @@ def test_they_are_repaired_moved_and_found_after_a_restart(cluster):
 def test_they_are_exported_and_imported(cluster, tmp_path, form):
     file = str(tmp_path / "keys")
     assert run_dkv(cluster, "export", file, form) == (0, "400 keys exported\n")
-    with cluster.client(timeout=PATIENCE_S) as client:
-        client.delete_many(KEYS)
-        status, output = run_dkv(cluster, "import", file)
+    with dkv.Cluster(1) as other, other.client(timeout=PATIENCE_S) as client:
+        status, output = run_dkv(other, "import", file)
         assert status == 0, output
-        assert client.get_many(KEYS) == ITEMS
+        assert client.get_many(KEYS) == list(ITEMS.values())

@@ -148,13 +148,32 @@ def test_a_pattern_chooses_among_the_missing_keys(source, address, load, client3
     assert dict(client3.scan()) == {b"new:job:1": b"ours", b"new:job:2": b"theirs"}
 
 
+def test_long_strings_and_items_are_copied(source, address, load, cluster3):
+    long = bytes(range(256)) * 12_000
+    source.set("string", long, ex=3600)
+    source.rpush("list", "a", long, "z")
+    source.hset("hash", mapping={"a": 1, "long": long})
+    source.sadd("set", long)
+    source.zadd("zset", {long: 1})
+    source.xadd("stream", {"field": long})
+    assert load(f"redis://{address}") == (0, "6 keys imported\n")
+    reads = "GET string", "LRANGE list 0 -1", "HGETALL hash", "SMEMBERS set", "ZRANGE zset 0 -1"
+    with redis.from_url(f"redis://{cluster3.plain_address('n2')}") as copy:
+        for read in *reads, "XRANGE stream - +":
+            is_same = copy.execute_command(*read.split()) == source.execute_command(*read.split())
+            assert is_same, read
+        assert 3000 < copy.ttl("string") <= 3600
+
+
 def test_other_keys_are_reported_by_reason(source, address, load, client3):
-    source.mset({"good": 1, "": 1, "k" * 16385: 1, "large": bytes((1 << 20) + 1)})
+    too_long = bytes((64 << 20) + 1)
+    source.mset({"good": 1, "": 1, "k" * 16385: 1, "large": too_long})
     source.set("far", 1, px=1 << 50)
-    source.rpush("list\x1b", "a", bytes(1 << 20))
-    source.hset("hash", "field", bytes((1 << 20) - 16))  # one byte too many
+    source.rpush("list\x1b", "a", too_long)
+    source.hset("hash", "field", too_long)
     for i in range(5):
-        source.xadd(f"stream {i}", {"field": bytes(1 << 20)})
+        source.xadd(f"stream {i}", {"field": 1})
+        source.xgroup_create(f"stream {i}", "g" * 1025)
     status, output = load(f"redis://{address}")
     assert status == 5 and dict(client3.scan()) == {b"good": b"1"}
     assert output.startswith(
@@ -164,7 +183,7 @@ def test_other_keys_are_reported_by_reason(source, address, load, client3):
     for kind, key in (("list", "list\\u001b"), ("hash", "hash")):
         assert f'1 with an item in a {kind} that is beyond dkv\'s limits: "{key}"\n' in output
     assert "2 with a key that is empty or has more than 16,384 bytes" in output
-    assert '1 with a value of more than 1,048,576 bytes: "large"\n' in output
+    assert '1 with a value of more than 67,108,864 bytes: "large"\n' in output
     assert '1 with an expiry after the year 10889: "far"\n' in output
 
 

@@ -18,16 +18,18 @@ BEYOND_POOL = ["SRANDMEMBER", "set", -3_000_000]
 
 # Redis runs each of these commands for the keys of the fixture.
 LIMITS = {
-    "string": (["SETRANGE", "text", 1 << 20, "x"], "maximum allowed size"),
-    "bits": (["SETBIT", "text", 1 << 23, 1], "maximum allowed size"),
-    "item": (["RPUSH", "list", MIB], "maximum allowed size"),
-    "key": (["SET", "k" * 1025, "v"], "1,024 bytes"),
+    "string": (["SETRANGE", "text", 1 << 26, "x"], "maximum allowed size"),
+    "bits": (["SETBIT", "text", 1 << 29, 1], "maximum allowed size"),
+    "key": (["SET", "k" * 16385, "v"], "16,384 bytes"),
     "time to live": (["EXPIRE", "text", 10**10], "100 years"),
     "group": (["XGROUP", "CREATE", "log", "g" * 1025, "$", "MKSTREAM"], "1,024 bytes"),
     "SORT": (["SORT", "set", "BY", "weight:*"], "does not sort by other keys"),
     "LCS": (["LCS", "text", "text"], "too long for LCS"),
 }
 LIMITS_AT_LEVEL_3 = {
+    "long string": (["SETRANGE", "text", 1 << 20, "x"], "needs feature level 4"),
+    "long item": (["RPUSH", "list", MIB], "needs feature level 4"),
+    "long key": (["SET", "k" * 1025, "v"], "needs feature level 4"),
     "answer": (["LRANGE", "list", 0, -1], "maximum allowed size"),
     "random items": (BEYOND_POOL, "maximum allowed size"),
 }
@@ -157,9 +159,10 @@ def test_a_multi_changes_nothing_if_a_command_is_too_long_for_a_request(client):
 
 
 @pytest.mark.parametrize("command", ["SET", "MSET", "RPUSH"])
-def test_a_multi_changes_nothing_if_a_value_is_too_long(client, command):
+@pytest.mark.parametrize(("client", "mib"), [("current", 65), ("former", 3)], indirect=["client"])
+def test_a_multi_changes_nothing_if_a_value_is_too_long(client, command, mib):
     with pytest.raises(redis.ResponseError, match=r"too long|1,048,576"):
-        run(client.pipeline(), ["DEL", "list"], [command, "list", 3 * MIB])
+        run(client.pipeline(), ["DEL", "list"], [command, "list", mib * MIB])
 
 
 def test_a_multi_changes_nothing_if_its_channel_is_too_long(client):
@@ -214,9 +217,9 @@ def test_in_a_batch_the_key_with_the_limit_stays_as_it_is(client, cause):
     ("client", "failing"),
     [
         ("former", ["LRANGE", "list", 0, -1]),
-        ("current", ["RPUSH", "list", MIB]),
+        ("former", ["RPUSH", "list", MIB]),
         ("current", ["SORT", "list", "BY", "weight:*", "STORE", "sorted"]),
-        ("current", ["MSET", "list", "new", "k" * 1025, "v"]),
+        ("current", ["MSET", "list", "new", "k" * 16385, "v"]),
         ("former", ["EVAL", "return redis.call('lrange', 'list', 0, -1)", 0]),
         ("current", ["EVAL", "return string.rep('x', 2^26)", 1, "list"]),
         ("current", ["EVAL", "return redis.call('keys', 'l*')", 0]),

@@ -31,6 +31,7 @@ def project(tmp_path_factory):
         "bullmq-delayed",
         "bullmq-drain",
         "bullmq-history",
+        "bullmq-result",
         "rate-limiter-flexible",
         "redlock-4",
         "redlock-5",

@@ -83,6 +83,10 @@ CELERY = """
     def total(numbers):
         return sum(numbers)
 
+    @app.task
+    def report(size):
+        return os.urandom(size // 2).hex()
+
     @app.task(ignore_result=True)
     def note(number, awaited=".", padding=""):
         while not os.path.exists(awaited):
@@ -111,9 +115,10 @@ def test_celery_as_broker_and_result_backend(cluster3, client, tmp_path):
             print(add.apply_async((2, 2), countdown=0.2, priority=6).get())
             print(type(add.delay(1, "text").get(propagate=False)).__name__)
             print(len(app.control.ping(timeout=60, limit=1)))
+            print(len(report.delay(20_000_000).get()))
             """,
         )
-    assert printed == ["3", "7", "90", "4", "TypeError", "1"]
+    assert printed == ["3", "7", "90", "4", "TypeError", "1", "20000000"]
 
 
 @pytest.mark.long
@@ -366,9 +371,11 @@ def test_rq_with_its_results_in_streams(cluster3, client, tmp_path):
             failed = queue.enqueue(add, 1, "text")
             print(failed.latest_result(timeout=120).type.name, len(failed.results()))
             print(queue.finished_job_registry.count, queue.failed_job_registry.count, queue.count)
+            job = queue.enqueue("os.urandom", 20_000_000)
+            print(len(job.latest_result(timeout=120).return_value))
             """,
         )
-    assert printed == ["104", "FAILED 1", "12 1 0"]
+    assert printed == ["104", "FAILED 1", "12 1 0", "20000000"]
 
 
 @pytest.mark.long

@@ -174,6 +174,23 @@ async function bullmqHistory() {
   await connection.quit();
 }
 
+// A job's result is an argument of a script, an item of a hash, and an entry of a stream.
+async function bullmqResult() {
+  const { Queue, QueueEvents, Worker } = require('bullmq');
+  const result = require('crypto').randomBytes(10_000_000).toString('hex');
+  const [a, b] = [1, 2].map((i) => clients[i].duplicate({ maxRetriesPerRequest: null }));
+  const queue = new Queue('jobs', { connection: clients[0] });
+  const events = new QueueEvents('jobs', { connection: a });
+  await events.waitUntilReady();
+  const worker = new Worker('jobs', async () => result, { connection: b });
+  worker.on('error', assert.ifError).on('failed', (_, error) => assert.ifError(error));
+  const job = await queue.add('report', {});
+  assert.ok((await job.waitUntilFinished(events)) === result);
+  assert.ok((await queue.getJob(job.id)).returnvalue === result);
+  await Promise.all([worker.close(), events.close(), queue.close()]);
+  await Promise.all([a.quit(), b.quit()]);
+}
+
 // Bull's scripts publish its events. A producer gets the results that way.
 async function bull() {
   const Bull = require('bull');
@@ -202,6 +219,7 @@ const checks = {
   'bullmq-delayed': bullmqDelayed,
   'bullmq-drain': bullmqDrain,
   'bullmq-history': bullmqHistory,
+  'bullmq-result': bullmqResult,
   bullmq,
   'rate-limiter-flexible': rateLimiter,
   'redlock-4': () => redlock(require('redlock'), 'unlock', 'LockError'),

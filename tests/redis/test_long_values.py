@@ -1,0 +1,227 @@
+"""Strings, items and messages above 1 MiB work through any node, and take each way of a key."""
+
+import contextlib
+import hashlib
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+from processes import PATIENCE_S, peak_mib, run_dkv, wait_until
+
+import dkv
+
+MIB = 1 << 20
+LONGEST = 64 * MIB
+PROMISED = pytest.param(LONGEST, marks=[pytest.mark.release, pytest.mark.timeout(900)])
+each_size = pytest.mark.parametrize("size", [MIB + 1, 3 * MIB, PROMISED])
+
+
+def noise(seed, size):
+    return hashlib.shake_128(seed.encode()).digest(size)
+
+
+def connect(cluster, node="n1"):
+    url = f"redis://{cluster.plain_address(node)}"
+    return redis.Redis.from_url(url, protocol=2, socket_timeout=3 * PATIENCE_S)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    limits = dkv.Limits(heavy_memory=1 << 30)
+    with dkv.Cluster(3, 3, directory=tmp_path_factory.mktemp("long"), limits=limits) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def clients(cluster):
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(connect(cluster, node)) for node in cluster.nodes]
+        clients[0].flushall()
+        yield clients
+
+
+# pytest would take minutes to describe the difference of such values.
+def same(found, expected):
+    return found == expected
+
+
+@each_size
+def test_a_string(clients, size):
+    a, b, c = clients
+    value = noise("string", size)
+    assert a.set("key", value, ex=1000) and 900 < b.ttl("key") <= 1000
+    assert same(b.get("key"), value) and same(c.mget("none", "key"), [None, value])
+    assert c.strlen("key") == size and c.type("key") == b"string"
+    assert a.getrange("key", -3, -1) == value[-3:]
+    assert b.setrange("key", 5, "other") == size and b.rename("key", "new")
+    assert same(c.eval("return redis.call('getdel', 'new')", 0), value[:5] + b"other" + value[10:])
+    assert a.dbsize() == 0
+
+
+def test_a_string_grows_beyond_one_mib_and_is_replaced_by_a_short_one(clients):
+    a, b, c = clients
+    value = noise("grows", MIB)
+    assert a.set("key", value) and b.append("key", "x") == MIB + 1
+    with c.pipeline(transaction=False) as pipeline:
+        answers = pipeline.get("key").set("key", "short").get("key").execute()
+    assert same(answers, [value + b"x", True, b"short"])
+    assert a.setbit("bits", 40_000_000, 1) == 0 and b.bitpos("bits", 1) == 40_000_000
+    assert a.mset({"one": value + b"1", "two": "2"}) and not b.set("one", value + b"2", nx=True)
+    assert same(c.mget("one", "two"), [value + b"1", b"2"])
+
+
+@each_size
+def test_the_items_of_each_type(clients, size):
+    a, b, c = clients
+    item = noise("item", size)
+    assert a.hset("hash", mapping={"a": 1, "long": item, "z": 2}) == 3
+    assert b.hset("hash", "b", 3) and b.hget("hash", "z") == b"2" and c.hexists("hash", "long")
+    assert same(c.hgetall("hash"), {b"a": b"1", b"b": b"3", b"long": item, b"z": b"2"})
+    assert a.hdel("hash", "long") and sorted(b.hvals("hash")) == [b"1", b"2", b"3"]
+    assert a.rpush("list", "first", item, "last") == 3 and b.lpop("list") == b"first"
+    assert same(c.blmove("list", "taken", 1), item) and same(a.blpop("taken")[1], item)
+    assert a.sadd("set", item, "short") == 2 and b.sismember("set", item)
+    assert same(c.smembers("set"), {item, b"short"})
+    assert a.zadd("zset", {item: 2, "short": 1}) == 2 and same(b.zpopmax("zset"), [(item, 2)])
+    assert a.xadd("stream", {"body": item}, id=1) and b.xadd("stream", {"body": ""}, id=2)
+    entries = [(b"1-0", {b"body": item}), (b"2-0", {b"body": b""})]
+    assert same(c.xread({"stream": 0}), [[b"stream", entries]])
+
+
+@each_size
+def test_a_message_reaches_the_subscribers_of_all_nodes_in_its_order(clients, size):
+    message = noise("message", size)
+    with contextlib.ExitStack() as stack:
+        subscribers = [stack.enter_context(client.pubsub()) for client in clients]
+        for one in subscribers:
+            one.subscribe("results")
+            assert one.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+        with clients[0].pipeline(transaction=False) as pipeline:
+            for data in "before", message, "after":
+                pipeline.publish("results", data)
+            assert pipeline.execute() == [3, 3, 3]
+        for one in subscribers:
+            found = [one.get_message(timeout=PATIENCE_S)["data"] for _ in range(3)]
+            assert same(found, [b"before", message, b"after"])
+
+
+@pytest.mark.parametrize("command", [["SET", "key"], ["RPUSH", "key"], ["PUBLISH", "key"]])
+def test_a_longer_one_is_refused(clients, command):
+    with pytest.raises(redis.ResponseError, match="at most 64 MiB"):
+        clients[0].execute_command(*command, bytes(LONGEST + 1))
+    assert clients[0].dbsize() == 0
+
+
+def test_other_clients_get_an_error_that_says_what_to_use(cluster, clients):
+    clients[0].set("key", bytes(MIB + 1))
+    clients[0].hset("hash", mapping={"long": bytes(MIB + 1), "short": "1"})
+    with cluster.client(timeout=PATIENCE_S) as client:
+        for use in (
+            lambda: client.put("other", bytes(MIB + 1)),
+            lambda: client.get("key"),
+            lambda: client.get_many(["key"]),
+            lambda: client.command("GET", "key"),
+            lambda: client.hash("hash")["long"],
+            lambda: list(client.scan()),
+        ):
+            with pytest.raises(dkv.InvalidArgumentError, match="Redis client"):
+                use()
+        assert sorted(client.keys()) == [b"hash", b"key"] and "key" in client
+        assert client.expire("key", 100) and 0 < client.command("TTL", "key") <= 100
+        assert client.command("STRLEN", "key") == MIB + 1
+        assert client.hash("hash")["short"] == b"1"
+        client.put("key", "short")
+        assert clients[1].get("key") == b"short"
+
+
+# ---- the ways of a key ----
+
+
+def fill(client, size):
+    item = noise("fill", size)
+    client.set("string", item, exat=4 * 10**9)
+    client.hset("hash", mapping={"a": 1, "long": item, "z": 2})
+    client.rpush("list", "first", item, "last")
+    client.sadd("set", item)
+    client.zadd("zset", {item: 1.5, "short": 2})
+    client.xadd("stream", {"body": item}, id=1)
+    return content(client)
+
+
+def content(client):
+    return [
+        client.get("string"),
+        client.expiretime("string"),
+        client.hgetall("hash"),
+        client.lrange("list", 0, -1),
+        client.smembers("set"),
+        client.zrange("zset", 0, -1, withscores=True),
+        client.xrange("stream"),
+    ]
+
+
+@pytest.mark.parametrize("size", [2 * MIB, PROMISED])
+@pytest.mark.parametrize("form", [[], ["--snapshot"], ["--json"]], ids=str)
+def test_export_and_import(cluster, clients, tmp_path, size, form):
+    expected, file = fill(clients[0], size), str(tmp_path / "keys")
+    assert run_dkv(cluster, "export", file, *form) == (0, "6 keys exported\n")
+    with dkv.Cluster(1) as other, connect(other) as client:
+        status, output = run_dkv(other, "import", file)
+        assert status == 0, output
+        assert same(content(client), expected)
+
+
+def test_a_snapshot_keeps_them(cluster, clients):
+    value = noise("snapshot", 2 * MIB)
+    clients[0].set("key", value)
+    with cluster.client(timeout=PATIENCE_S) as client, client.snapshot() as snapshot:
+        clients[1].set("key", bytes(3 * MIB))
+        assert same(snapshot.get("key"), value) and same(dict(snapshot.scan()), {b"key": value})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("size", [2 * MIB, PROMISED])
+def test_they_are_repaired_moved_and_found_after_a_restart(size):
+    with dkv.Cluster(3, 3) as cluster:
+        with connect(cluster) as client:
+            expected = fill(client, size)
+        cluster.kill("n3")
+        cluster.wipe("n3")
+        cluster.start("n3")
+        for old, new in ("n1", "n4"), ("n2", "n5"):
+            cluster.add(new)
+            cluster.remove(old)
+        cluster.rolling_restart()
+        with connect(cluster, "n3") as client:
+            assert same(content(client), expected)
+
+
+# ---- memory ----
+
+
+def test_many_clients_write_long_values_at_once_within_a_small_pool():
+    pool_mib = 64
+    limits = dkv.Limits(heavy_memory=pool_mib * MIB, cache_memory=MIB)
+    with dkv.Cluster(1, limits=limits) as cluster:
+        before = peak_mib(cluster.pid("n1"))
+
+        def write_and_read(i):
+            with connect(cluster) as client:
+                value = noise(str(i), 4 * MIB)
+                return client.set(i, value) and client.get(i) == value
+
+        with ThreadPoolExecutor(50) as pool:
+            assert all(pool.map(write_and_read, range(50)))
+        assert peak_mib(cluster.pid("n1")) - before < 3 * pool_mib
+
+
+@pytest.mark.long
+def test_a_client_that_stops_in_a_long_command_holds_nobody_up_for_long():
+    with dkv.Cluster(1, limits=dkv.Limits(heavy_memory=64 * MIB)) as cluster:
+        host, port = cluster.plain_address("n1").rsplit(":", 1)
+        with socket.create_connection((host, int(port))) as stalled, connect(cluster) as client:
+            stalled.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$%d\r\nbeginning" % (10 * MIB))
+            wait_until(lambda: client.info("clients")["connected_clients"] == 2, "it is there")
+            assert client.set("b", bytes(4 * MIB))
+            assert stalled.recv(1) == b"" and client.keys() == [b"b"]
