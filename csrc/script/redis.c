@@ -125,12 +125,17 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     if (!dkv_grant_allows(context->grant, context->database, publication.channel, true)) {
         return "NOPERM the user may not publish to this channel: name one that it may write";
     }
+    size_t before = context->publications->len;
     if (dkv_publications_add(context->publications, &publication)) {
         dkv_machine_stop_without_memory(machine);
     }
-    if (context->publications->len > PUBLISHED_MAX) {
-        dkv_machine_stop_at_limit(machine, PUBLISHED_MAX, "bytes for what it publishes");
+    if (context->budget) {
+        context->budget->values_bytes += context->publications->len - before;
+    } else if (context->publications->len > PUBLISHED_MAX) {
+        dkv_machine_stop_too_large(machine, PUBLISHED_MAX, "bytes for what it publishes");
     }
+    if (context->publications->len > 2 * DKV_LONG_MAX)
+        dkv_machine_stop_at_limit(machine, 2 * DKV_LONG_MAX, "bytes for what it publishes");
     dkv_answers_add(&machine->answers, (dkv_answer){.kind = DKV_ANSWER_INTEGER});
     return NULL;
 }

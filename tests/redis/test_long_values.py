@@ -104,6 +104,9 @@ def test_a_message_reaches_the_subscribers_of_all_nodes_in_its_order(clients, si
         for one in subscribers:
             found = [one.get_message(timeout=PATIENCE_S)["data"] for _ in range(3)]
             assert same(found, [b"before", message, b"after"])
+        assert clients[1].eval("redis.call('publish', 'results', ARGV[1]) return 1", 0, message)
+        for one in subscribers:
+            assert same(one.get_message(timeout=PATIENCE_S)["data"], message)
 
 
 @pytest.mark.parametrize("command", [["SET", "key"], ["RPUSH", "key"], ["PUBLISH", "key"]])
