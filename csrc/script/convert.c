@@ -120,7 +120,8 @@ static void check(reply *r) {
 
 static void add(reply *r, dkv_answer answer) {
     dkv_answers_add(r->answers, answer);
-    dkv_budget_spend(r->machine->budget, answer.bytes.len / DKV_BYTES_PER_NEW_WORK);
+    if (answer.bytes.len > 256) /* the others count as steps */
+        dkv_budget_spend(r->machine->budget, answer.bytes.len / DKV_BYTES_PER_NEW_WORK);
     check(r);
 }
 
