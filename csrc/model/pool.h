@@ -1,5 +1,5 @@
 /* The memory of a node's heavy requests (model/weight.h), and of their answers until these are
- * sent. An answer may outlive its node, so both count their users. */
+ * sent. Long publications count, too. An answer may outlive its node, so both count their users. */
 #ifndef DKV_MODEL_POOL_H
 #define DKV_MODEL_POOL_H
 
@@ -28,6 +28,11 @@ dkv_pooled *dkv_pooled_new(dkv_pool *pool, dkv_buf *bytes); /* takes the bytes o
 static inline dkv_pooled *dkv_pooled_hold(dkv_pooled *pooled) {
     pooled->refs++;
     return pooled;
+}
+
+/* Whether there is room for `more` beside the bytes that others use. One user alone always fits. */
+static inline bool dkv_pool_fits(const dkv_pool *pool, uint64_t others, uint64_t more) {
+    return !others || others + more <= pool->max_bytes;
 }
 
 /* These accept NULL. */

@@ -25,6 +25,7 @@ bool dkv_publications_next(dkv_slice *list, dkv_publication *out) {
         !take_part(&rest, DKV_LONG_MAX, &out->payload)) {
         return false;
     }
+    out->pooled = NULL;
     out->database = head.data[0];
     out->is_sharded = head.data[1];
     out->kind = DKV_PUBLICATION_DELIVERS;

@@ -6,6 +6,7 @@
 #include <stdbool.h>
 
 #include "base/bytes.h"
+#include "model/pool.h"
 
 #define DKV_CHANNEL_MAX 1024u
 
@@ -23,6 +24,7 @@ typedef struct dkv_publication {
     uint8_t database;  /* of the publisher; it matters only for the rights of subscribers */
     bool is_sharded;   /* SPUBLISH: such channels are separate, and match no pattern */
     dkv_publication_kind kind;
+    dkv_pooled *pooled; /* in dkv_effects.deliver: has a long payload, which others may hold */
 } dkv_publication;
 
 /* What the scripts of a transaction publish is one more answer, PUBLICATIONS, before the others. So

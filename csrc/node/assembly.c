@@ -15,26 +15,26 @@ typedef struct dkv_assembly {
 static void drop(dkv_assemblies *all, assembly **link) {
     assembly *one = *link;
     *link = one->next;
-    all->bytes -= one->total;
+    all->pool->used_bytes -= one->total;
     dkv_buf_free(&one->payload);
     free(one);
 }
 
 /* NULL if there is no room. */
 static assembly *begin(dkv_assemblies *all, uint64_t id, const dkv_broadcast_body *part) {
-    if (all->first && all->bytes + part->total > all->max_bytes) return NULL;
+    if (!dkv_pool_fits(all->pool, all->pool->used_bytes, part->total)) return NULL;
     assembly *one = malloc(sizeof *one);
     if (one) *one = (assembly){.run = part->ledger.run, .id = id, .total = part->total};
     if (!one || dkv_buf_enlarge(&one->payload, part->total)) {
         free(one);
         return NULL;
     }
-    all->bytes += one->total;
+    all->pool->used_bytes += one->total;
     return one;
 }
 
 dkv_part_result dkv_assemblies_add(dkv_assemblies *all, uint64_t id, const dkv_broadcast_body *part,
-                                   int64_t until_ns, dkv_buf *whole) {
+                                   int64_t until_ns, dkv_pooled **whole) {
     assembly **link = &all->first;
     while (*link && ((*link)->run != part->ledger.run || (*link)->id != id)) link = &(*link)->next;
     if (!*link && (!part->offset || DKV_PLANTED(DELIVER_WITH_GAP))) *link = begin(all, id, part);
@@ -49,10 +49,9 @@ dkv_part_result dkv_assemblies_add(dkv_assemblies *all, uint64_t id, const dkv_b
     }
     one->until_ns = until_ns;
     if (part->offset + part->publication.payload.len < one->total) return DKV_PART_KEPT;
-    *whole = one->payload;
-    one->payload = (dkv_buf){0};
+    *whole = dkv_pooled_new(all->pool, &one->payload);
     drop(all, link);
-    return DKV_PART_COMPLETES;
+    return *whole ? DKV_PART_COMPLETES : DKV_PART_LOST;
 }
 
 void dkv_assemblies_drop(dkv_assemblies *all, int64_t now_ns) {

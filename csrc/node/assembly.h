@@ -4,10 +4,9 @@
 
 #include "model/publication.h"
 
-/* The owner sets the first field, and zeroes the others. */
+/* The owner sets the first field, and zeroes the other one. */
 typedef struct dkv_assemblies {
-    uint64_t max_bytes; /* one publication may be longer */
-    uint64_t bytes;
+    dkv_pool *pool; /* borrows */
     struct dkv_assembly *first;
 } dkv_assemblies;
 
@@ -18,9 +17,9 @@ typedef enum dkv_part_result {
 } dkv_part_result;
 
 /* Takes a part of the publication that has this id at its sender. With the last one, *whole gets
- * the payload, which the caller frees. If no further part comes, it is dropped at `until_ns`. */
+ * the payload, which the caller releases. If no further part comes, it is dropped at `until_ns`. */
 dkv_part_result dkv_assemblies_add(dkv_assemblies *all, uint64_t id, const dkv_broadcast_body *part,
-                                   int64_t until_ns, dkv_buf *whole);
+                                   int64_t until_ns, dkv_pooled **whole);
 
 /* Drops the publications whose time is over. */
 void dkv_assemblies_drop(dkv_assemblies *all, int64_t now_ns);

@@ -39,7 +39,7 @@ typedef struct flight {
     uint64_t handle; /* of a request */
     series *series;  /* owns; it goes on after this flight, in place of a reply */
     int64_t deadline_ns;
-    dkv_publication publication; /* if it carries one; its bytes follow `parts` */
+    dkv_publication publication; /* if it carries one; its bytes follow `parts`, unless pooled */
     dkv_buf answers;             /* ASKS */
     bool lacks_room;             /* for one of them */
     int64_t receivers;
@@ -210,19 +210,41 @@ static flight *flight_new(dkv_broadcast *b, const dkv_moment *at, purpose why, s
     return f;
 }
 
+static void flight_del(flight *f) {
+    dkv_pooled_release(f->publication.pooled);
+    dkv_buf_free(&f->answers);
+    free(f);
+}
+
+/* NULL if there is no memory. */
+static dkv_pooled *copy_to_pool(dkv_pool *pool, dkv_slice bytes) {
+    dkv_buf copy = {0};
+    dkv_pooled *pooled = dkv_buf_append(&copy, bytes) ? NULL : dkv_pooled_new(pool, &copy);
+    dkv_buf_free(&copy);
+    return pooled;
+}
+
 static flight *begin_publication(dkv_broadcast *b, const dkv_moment *at,
                                  const dkv_publication *asked) {
     static const purpose purposes[] = {[DKV_PUBLICATION_DELIVERS] = PUBLISHES,
                                        [DKV_PUBLICATION_ASKS] = ASKS,
                                        [DKV_PUBLICATION_WARNS] = WARNS};
-    flight *f = flight_new(b, at, purposes[asked->kind], asked->channel.len + asked->payload.len);
-    if (!f) return NULL;
+    bool is_long = asked->payload.len > DKV_VALUE_MAX;
+    dkv_pooled *pooled = is_long ? copy_to_pool(b->options.pool, asked->payload) : NULL;
+    size_t len = asked->channel.len + (is_long ? 0 : asked->payload.len);
+    flight *f = is_long && !pooled ? NULL : flight_new(b, at, purposes[asked->kind], len);
+    if (!f) {
+        dkv_pooled_release(pooled);
+        return NULL;
+    }
     uint8_t *bytes = f->parts + f->n_numbers;
     f->publication = *asked;
     f->publication.channel = copy_to(bytes, asked->channel);
-    f->publication.payload = copy_to(bytes + asked->channel.len, asked->payload);
+    f->publication.payload = pooled ? dkv_buf_slice(&pooled->bytes)
+                                    : copy_to(bytes + asked->channel.len, asked->payload);
+    f->publication.pooled = pooled;
     if (f->purpose == PUBLISHES) {
-        f->receivers = deliver(at, asked);
+        f->receivers = deliver(at, &f->publication);
         b->n_published++;
     } else if (f->purpose == ASKS) {
         dkv_buf own = {0};
@@ -271,7 +293,7 @@ static void go_on_in_series(dkv_broadcast *b, const dkv_moment *at, series *s) {
         f->series = s;
         if (f->n_unsettled) return;
         unlist(b, f);
-        free(f);
+        flight_del(f);
     }
     s->reply.holding = dkv_kept_names_get(&s->holding);
     s->reply.missing = dkv_kept_names_get(&s->missing);
@@ -293,8 +315,7 @@ static void end_if_settled(dkv_broadcast *b, const dkv_moment *at, flight *f) {
         at->effects->reply(at->effects->user, f->handle, &done);
     }
     b->answer_bytes -= f->answers.len;
-    dkv_buf_free(&f->answers);
-    free(f);
+    flight_del(f);
 }
 
 static void go_on(dkv_broadcast *b, const dkv_moment *at, flight *f) {
@@ -339,9 +360,8 @@ static int note_members(dkv_broadcast *b, const dkv_cluster_map *map) {
 int dkv_broadcast_new(const dkv_broadcast_options *options, dkv_broadcast **out) {
     dkv_broadcast *b = malloc(sizeof *b);
     if (b)
-        *b = (dkv_broadcast){.options = *options,
-                             .again_ns = INT64_MAX,
-                             .assemblies.max_bytes = options->parts_bytes};
+        *b = (dkv_broadcast){
+            .options = *options, .again_ns = INT64_MAX, .assemblies.pool = options->pool};
     if (!b || note_members(b, options->map)) {
         free(b);
         return DKV_ERR_NO_MEMORY;
@@ -355,8 +375,7 @@ void dkv_broadcast_del(dkv_broadcast *b) {
     for (flight *f = b->first, *next; f; f = next) {
         next = f->next;
         series_del(f->series);
-        dkv_buf_free(&f->answers);
-        free(f);
+        flight_del(f);
     }
     dkv_assemblies_drop(&b->assemblies, INT64_MAX);
     dkv_map_free(&b->flights);
@@ -467,16 +486,15 @@ void dkv_broadcast_series(dkv_broadcast *b, const dkv_moment *at, dkv_slice list
 static uint32_t take_part(dkv_broadcast *b, const dkv_moment *at, const dkv_message *message) {
     const dkv_effects *effects = at->effects;
     dkv_publication whole = message->broadcast.publication;
-    dkv_buf payload = {0};
     if (!effects->has_subscribers || !effects->has_subscribers(effects->user)) return 0;
     int64_t until_ns = at->now_ns + dkv_ns_of_ms(2 * DKV_BROADCAST_MS);
-    dkv_part_result result =
-        dkv_assemblies_add(&b->assemblies, message->id, &message->broadcast, until_ns, &payload);
+    dkv_part_result result = dkv_assemblies_add(&b->assemblies, message->id, &message->broadcast,
+                                                until_ns, &whole.pooled);
     if (result == DKV_PART_LOST) close_subscribers(at);
     if (result != DKV_PART_COMPLETES) return result == DKV_PART_KEPT;
-    whole.payload = dkv_buf_slice(&payload);
+    whole.payload = dkv_buf_slice(&whole.pooled->bytes);
     uint32_t receivers = deliver(at, &whole);
-    dkv_buf_free(&payload);
+    dkv_pooled_release(whole.pooled);
     return receivers;
 }
 

@@ -26,8 +26,8 @@
  * and reaches this node, or is DOWN, or has had its time. Otherwise earlier losses would close the
  *    new subscribers.
  * 8. From feature level 4 on, a payload above DKV_VALUE_MAX travels in parts. A member asks for
- * each further one, unless it has no subscribers, and has its time anew for each. If one is
- * missing, or if the member has no room to join them, it closes its subscribers.
+ * each further one, unless it has no subscribers, and has its whole time for each. If one is
+ * missing, or if its pool has no room for the payload, it closes its subscribers.
  *
  * Two other things travel the same way, from feature level 3 on. Their loss is not counted. A
  * *question* collects the answers of all members that reply in time (redis/pubsub.c). A *warning*
@@ -52,7 +52,7 @@ typedef struct dkv_broadcast_options {
     uint16_t self;
     dkv_peers *peers;         /* borrows */
     uint64_t run, former_run; /* see dkv_ledger */
-    uint64_t parts_bytes;     /* for all publications that it joins */
+    dkv_pool *pool;           /* borrows; for long payloads */
 } dkv_broadcast_options;
 
 /* *out is owned by the caller. NO_MEMORY. */

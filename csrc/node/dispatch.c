@@ -50,10 +50,8 @@ int dkv_replica_new(const dkv_replica_options *options, dkv_replica **out) {
                                          .root_has_ended = root_has_ended,
                                          .publish = publish,
                                          .try_again = try_again};
-    replica->pool =
-        dkv_pool_new(options->heavy_bytes ? options->heavy_bytes : DKV_POOL_BYTES_DEFAULT);
-    int err = replica->pool ? DKV_OK : DKV_ERR_NO_MEMORY;
-    if (!err) err = dkv_promises_restore(options->store, &replica->promises);
+    replica->pool = options->pool;
+    int err = dkv_promises_restore(options->store, &replica->promises);
     if (!err) err = dkv_coordinator_new(replica);
     if (!err) err = dkv_transactions_new(replica);
     if (!err) err = dkv_sweeps_new(replica);
@@ -77,7 +75,6 @@ void dkv_replica_del(dkv_replica *replica) {
     dkv_transactions_del(replica);
     dkv_coordinator_del(replica);
     dkv_countdowns_free(&replica->countdowns);
-    dkv_pool_release(replica->pool);
     free(replica->promises);
     free(replica);
 }

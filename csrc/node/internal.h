@@ -156,6 +156,7 @@ struct dkv_node {
     dkv_trust trust;
     dkv_peers *peers;
     dkv_replica *replica;
+    dkv_pool *pool;
     dkv_broadcast *broadcast;
     uint64_t facts_submitted; /* changes of the trust that the store was given */
     int64_t facts_due_ns;     /* when to give it the rest: later, after it has refused */

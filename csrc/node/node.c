@@ -109,7 +109,7 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
             .run_script = options->run_script,
             .hints_max = options->hints_max,
             .repair_bytes_per_s = options->repair_bytes_per_s,
-            .heavy_bytes = options->heavy_bytes,
+            .pool = node->pool,
             .scatters_updates = options->scatters_updates,
             .is_crowded = options->is_crowded,
             .is_cramped = options->is_cramped,
@@ -119,8 +119,7 @@ static int make_replica(dkv_node *node, const dkv_node_options *options, dkv_tim
         &node->replica);
 }
 
-static int make_broadcast(dkv_node *node, const dkv_node_options *options) {
-    uint64_t pool_bytes = options->heavy_bytes ? options->heavy_bytes : DKV_POOL_BYTES_DEFAULT;
+static int make_broadcast(dkv_node *node) {
     return dkv_broadcast_new(
         &(dkv_broadcast_options){
             .map = node->placement->map,
@@ -128,7 +127,7 @@ static int make_broadcast(dkv_node *node, const dkv_node_options *options) {
             .peers = node->peers,
             .run = dkv_store_position(node->store).run,
             .former_run = dkv_store_former_run(node->store),
-            .parts_bytes = pool_bytes / 2,
+            .pool = node->pool,
         },
         &node->broadcast);
 }
@@ -220,7 +219,8 @@ int dkv_node_new(const dkv_node_options *options, dkv_node **out) {
     if (stats.damaged_records && facts.trust.len == 0) dkv_trust_facts_lost(&node->trust);
     err = make_peers(node, options, timing);
     if (err) goto fail;
-    err = make_broadcast(node, options);
+    node->pool = dkv_pool_new(options->heavy_bytes ? options->heavy_bytes : DKV_POOL_BYTES_DEFAULT);
+    err = node->pool ? make_broadcast(node) : DKV_ERR_NO_MEMORY;
     if (!err) err = make_replica(node, options, timing);
     if (err) goto fail;
     dkv_store_set_is_wanted(node->store, is_wanted, node);
@@ -243,6 +243,7 @@ void dkv_node_del(dkv_node *node) {
     if (!node) return;
     dkv_broadcast_del(node->broadcast);
     dkv_replica_del(node->replica);
+    dkv_pool_release(node->pool);
     dkv_peers_del(node->peers);
     dkv_trust_free(&node->trust);
     dkv_store_del(node->store);
@@ -749,7 +750,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
         .heavy = counts.heavy,
         .held = counts.held,
         .heavy_begun = counts.heavy_begun,
-        .heavy_bytes = node->replica->pool->used_bytes,
+        .heavy_bytes = node->pool->used_bytes,
         .traced = counts.traced,
         .repeated = counts.repeated,
         .shares = node->placement->shares.n,
@@ -769,7 +770,7 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
 }
 
 uint64_t dkv_node_pool_bytes(const dkv_node *node) {
-    return node->replica->pool->max_bytes;
+    return node->pool->max_bytes;
 }
 
 uint32_t dkv_node_heavy_requests(const dkv_node *node) {

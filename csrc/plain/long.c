@@ -1,12 +1,12 @@
-/* The memory of *long* connections: those with a command that needs the long limits of wire/resp.h,
- * or with a publication above DKV_VALUE_MAX. It is counted apart from that of the others
- * (memory.c), and may reach half of `limits.heavy_memory`.
+/* The memory of *long* connections: those with a command or a MULTI that needs the long limits of
+ * wire/resp.h. It is counted apart from that of the others (memory.c), and may reach half of
+ * `limits.heavy_memory`.
  *
  * 1. A command counts three times: it is received, perhaps queued, and sent on.
  * 2. If there is no room, the rest of the command stays unread. The connection that has been long
  *    for the longest time goes on in any case, so there is no deadlock.
  * 3. Meanwhile, a long connection ends that has neither sent nor read for ten seconds (memory.c).
- * 4. A publication cannot wait, so its subscriber ends if there is no room. */
+ */
 #include "plain/plain.h"
 
 static uint64_t room_of(const dkv_plain *plain) {
@@ -45,15 +45,4 @@ bool dkv_plain_may_receive_long(dkv_plain_connection *c) {
                     c->plain->long_memory - c->long_memory + memory > room_of(c->plain);
     if (!c->lacks_room && memory > c->long_memory) count(c, memory);
     return !c->lacks_room;
-}
-
-/* A buffer doubles when it grows. */
-bool dkv_plain_may_push_long(dkv_plain_connection *c, size_t unsent, size_t len) {
-    size_t memory = unsent ? 2 * (unsent + len) : len;
-    uint64_t others = c->plain->long_memory - c->long_memory;
-    if (unsent + len > DKV_PLAIN_PUSHED_MAX + 2 * (size_t)DKV_LONG_MAX) return false;
-    if (len > DKV_VALUE_MAX && others && others + memory > 2 * room_of(c->plain)) return false;
-    c->session.is_long = true;
-    if (memory > c->long_memory) count(c, memory);
-    return true;
 }

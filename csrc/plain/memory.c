@@ -10,11 +10,12 @@
  *    long answers slowly.
  * 5. Publications cannot wait. So a subscriber ends if it has too many unsent, if it is behind
  * while more than three quarters are used, or if there is no room for the next one.
- * 6. The answer to a heavy request is in the node's pool instead (model/pool.h). If requests wait
- * for that memory, a connection ends that has neither sent nor read for HOARD_MS.
+ * 6. Long publications and answers to heavy requests are in the node's pool instead (model/pool.h).
+ * If requests wait for that memory, a connection ends that has neither sent nor read for HOARD_MS.
  *
  * Long connections have rules of their own (long.c). */
 #include "plain/plain.h"
+#include "redis/inbox.h"
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
 #define HOARD_MS 10000
@@ -79,7 +80,9 @@ bool dkv_plain_look_at_long(dkv_plain *plain) {
 }
 
 void dkv_plain_evict_hoarder(dkv_plain_connection *c) {
-    if (is_hoarding(c) && c->socket.is_blocked && dkv_redis_holds_others_up(&c->session)) evict(c);
+    const dkv_redis_session *s = &c->session;
+    if (!is_hoarding(c) || !c->socket.is_blocked) return;
+    if (dkv_redis_holds_others_up(s) || dkv_inbox_holds_others_up(s)) evict(c);
 }
 
 /* A connection that is merely idle may have kept an empty buffer for its answers. */
@@ -108,16 +111,12 @@ bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len) {
 
 /* Rule 5. A buffer doubles when it grows. */
 bool dkv_plain_may_push(dkv_redis_session *s, size_t len) {
-    dkv_plain_connection *c = dkv_plain_of(s);
+    const dkv_plain_connection *c = dkv_plain_of(s);
     size_t unsent = s->out.len - c->out_at + s->subscriber.inbox.len;
     size_t most = c->socket.is_blocked ? CROWDED_BYTES : DKV_PLAIN_MEMORY_MAX;
     bool is_little = unsent + len <= DKV_REDIS_STRANGER_MAX;
     bool has_room = is_little || c->plain->memory + 2 * (unsent + len) <= most;
-    bool is_long = s->is_long || len > DKV_VALUE_MAX + 4 * DKV_CHANNEL_MAX;
-    if (is_long ? dkv_plain_may_push_long(c, unsent, len)
-                : has_room && unsent + len <= DKV_PLAIN_PUSHED_MAX) {
-        return true;
-    }
+    if (has_room && unsent + len <= DKV_PLAIN_PUSHED_MAX) return true;
     dkv_host_log_slow_client(c->plain->host);
     return false;
 }

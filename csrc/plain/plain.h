@@ -354,7 +354,6 @@ void dkv_plain_account(dkv_plain_connection *c);
 bool dkv_plain_count_long(dkv_plain_connection *c, size_t memory);
 
 bool dkv_plain_may_receive_long(dkv_plain_connection *c);
-bool dkv_plain_may_push_long(dkv_plain_connection *c, size_t unsent, size_t len);
 
 /* Lets the connections try again that lack room. Returns whether there are any. */
 bool dkv_plain_look_at_long(dkv_plain *plain);

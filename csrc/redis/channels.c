@@ -2,6 +2,7 @@
 #include <stdlib.h>
 
 #include "base/glob.h"
+#include "redis/inbox.h"
 #include "redis/internal.h"
 
 #define LONG_NAME "ERR the name of a channel or a pattern has at most 1,024 bytes"
@@ -114,7 +115,7 @@ static void drop_all(session *s, dkv_channel_kind kind, bool confirms) {
 
 void dkv_redis_channels_end(session *s) {
     for (dkv_channel_kind kind = 0; kind < DKV_CHANNEL_KINDS; kind++) drop_all(s, kind, false);
-    dkv_buf_free(&s->subscriber.inbox);
+    dkv_inbox_free(s);
     dkv_redis_forget_reply(s);
 }
 
@@ -239,8 +240,12 @@ bool dkv_redis_refuse_channel(session *s, dkv_slice channel) {
 }
 
 bool dkv_redis_publish(session *s, dkv_args args) {
-    dkv_publication publication = {args.at[1], args.at[2], s->database,
-                                   kind_of(s) == DKV_CHANNEL_SHARDED, DKV_PUBLICATION_DELIVERS};
+    dkv_publication publication = {args.at[1],
+                                   args.at[2],
+                                   s->database,
+                                   kind_of(s) == DKV_CHANNEL_SHARDED,
+                                   DKV_PUBLICATION_DELIVERS,
+                                   NULL};
     if (!s->redis->port->broadcast) return dkv_redis_fail(s, NO_CHANNELS);
     if (dkv_redis_refuse_channel(s, publication.channel)) return true;
     if (is_like_event(s->redis, &publication))
@@ -263,38 +268,29 @@ bool dkv_redis_is_publishing(const session *s) {
 
 /* ---- delivering ---- */
 
-/* Whether `out` may end in the middle of an answer, or earlier answers are still to come. */
-static bool is_answering(const session *s) {
-    return dkv_redis_has_due(s) || s->many || s->exec || s->subscriber.inbox.len;
-}
-
-void dkv_redis_empty_inbox(session *s) {
-    if (!s->subscriber.inbox.len || s->many || s->exec || dkv_redis_has_due(s)) return;
-    dkv_redis_check(s, dkv_buf_append(&s->out, dkv_buf_slice(&s->subscriber.inbox)));
-    dkv_buf_free(&s->subscriber.inbox);
-}
-
 /* Returns false if the session does not get the publication. */
 static bool push(session *s, dkv_channel_kind kind, dkv_slice name, const dkv_publication *p) {
     const dkv_redis_port *port = s->redis->port;
     char why[DKV_DETAIL_MAX];
-    size_t len = PUSH_BYTES + name.len + p->channel.len + p->payload.len;
+    size_t len = PUSH_BYTES + name.len + p->channel.len + (p->pooled ? 0 : p->payload.len);
     bool is_event = is_like_event(s->redis, p); /* only the node itself gets so far with one */
     if (s->closes || s->is_broken) return false;
     if (!is_event && !dkv_redis_has_database(s, p->database)) return false;
     if (!is_event && !dkv_redis_may(s, DKV_REDIS_SUBSCRIBES, start_of(kind, name), why)) {
         if (is_for_events(kind, name)) return false; /* it has needed no right to subscribe */
         s->closes = true;
-    } else if (port->may_push && !port->may_push(s, len)) {
+    } else if ((port->may_push && !port->may_push(s, len)) ||
+               (p->pooled && !dkv_inbox_has_room(s, p->pooled))) {
         s->redis->channels.n_slow++;
         s->is_broken = true;
     } else {
-        dkv_buf *to = is_answering(s) ? &s->subscriber.inbox : &s->out;
+        dkv_buf *to = dkv_inbox_target(s, p->pooled);
         bool is_pattern = kind == DKV_CHANNEL_PATTERN;
-        s->is_broken = (to->cap ? dkv_buf_reserve(to, len) : dkv_buf_enlarge(to, len)) ||
-                       put_head(s, to, 3 + is_pattern, words[kind].message) ||
-                       (is_pattern && dkv_resp_put_string(to, name)) ||
-                       dkv_resp_put_string(to, p->channel) || dkv_resp_put_string(to, p->payload);
+        s->is_broken =
+            (to->cap ? dkv_buf_reserve(to, len) : dkv_buf_enlarge(to, len)) ||
+            put_head(s, to, 3 + is_pattern, words[kind].message) ||
+            (is_pattern && dkv_resp_put_string(to, name)) || dkv_resp_put_string(to, p->channel) ||
+            (p->pooled ? dkv_inbox_add_long(s, p->pooled) : dkv_resp_put_string(to, p->payload));
         s->redis->work_bytes += len;
     }
     dkv_redis_wake(s);

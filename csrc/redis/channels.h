@@ -38,11 +38,12 @@ typedef struct dkv_redis_channels {
 typedef struct dkv_redis_subscriber {
     dkv_map entries[DKV_CHANNEL_KINDS]; /* by the number of their roster */
     size_t bytes;                       /* 0: it has none */
-    dkv_buf inbox;                      /* publications that must not interrupt an answer */
-    bool is_asking;                     /* whether the node listens, or what all nodes answer */
-    dkv_buf refusal;                    /* the node's error; empty: none */
-    bool has_answers;                   /* to a question of PUBSUB ... */
-    dkv_buf answers;                    /* ... which these are */
+    dkv_buf inbox;                      /* see inbox.h, like the next one */
+    struct dkv_inbox_long *longs;
+    bool is_asking;   /* whether the node listens, or what all nodes answer */
+    dkv_buf refusal;  /* the node's error; empty: none */
+    bool has_answers; /* to a question of PUBSUB ... */
+    dkv_buf answers;  /* ... which these are */
 } dkv_redis_subscriber;
 
 /* See dkv_effects.deliver and dkv_effects.miss. A step of the node may call them. */

@@ -611,9 +611,6 @@ void dkv_redis_forget_reply(dkv_redis_session *s);
 /* Passes an event of a Sentinel to the subscribers of this node, whatever their rights are. */
 void dkv_redis_push_event(dkv_redis *redis, const dkv_publication *event);
 
-/* Moves the publications that have waited to `out`, if the answers before them are complete. */
-void dkv_redis_empty_inbox(dkv_redis_session *s);
-
 /* Ends all subscriptions. */
 void dkv_redis_channels_end(dkv_redis_session *s);
 

@@ -279,7 +279,7 @@ struct dkv_redis_session {
 
     struct dkv_redis_batch *batches; /* all of them */
     size_t batch_bytes;              /* their memory, and that of `exec` */
-    unsigned n_pooled;               /* batches with a long answer that is not in `out` yet */
+    unsigned n_pooled;               /* long answers and publications that are not in `out` yet */
     unsigned n_stopped;              /* batches of which the node has run only a part */
     unsigned n_holding;              /* batches for whose reply all later commands wait */
     unsigned n_deferred;             /* batches that wait for earlier writes, see order.c */

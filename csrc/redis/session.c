@@ -18,6 +18,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "redis/inbox.h"
 #include "redis/internal.h"
 
 #define GATHERED_MAX 1024u     /* commands of a pipeline in one batch ... */
@@ -78,7 +79,7 @@ void dkv_redis_free(dkv_redis *redis) {
 
 bool dkv_redis_is_idle(const session *s) {
     return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused && !s->pop &&
-           !s->watch.n_asked && !s->subscriber.inbox.len;
+           !s->watch.n_asked && !dkv_inbox_has_any(s);
 }
 
 void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
@@ -334,21 +335,21 @@ static bool read_next(session *s, dkv_slice *in) {
 /* Returns false if the session must wait, see `waits`. */
 static bool step(session *s, dkv_slice *in) {
     s->waits = DKV_REDIS_AWAITS_ANSWER;
-    if (dkv_redis_has_long(s)) {
+    if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) {
         if (!dkv_redis_may_go_on(s)) return false;
-        dkv_redis_move_long(s);
+        (dkv_inbox_is_moving(s) ? dkv_inbox_move : dkv_redis_move_long)(s);
         return true;
     }
     if (!dkv_redis_resend(s)) return false;
-    if (dkv_redis_has_long(s)) return true;
-    if (s->subscriber.inbox.len) dkv_redis_empty_inbox(s);
+    if (dkv_inbox_has_any(s)) dkv_inbox_move(s);
+    if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) return true;
     if (s->pop) return dkv_redis_pop_continue(s);
     if (s->many) return dkv_redis_many_continue(s);
     if (s->watch.n_asked) return dkv_redis_watch_continue(s);
     if (s->n_holding) return false;
     if (!dkv_redis_has_room(s) || !dkv_redis_may_go_on(s)) return false;
     if (s->exec) return dkv_redis_exec_step(s);
-    if (s->subscriber.inbox.len) return false;
+    if (dkv_inbox_has_any(s)) return false;
     if (!s->n_refused) return read_next(s, in);
     if (s->subscriber.is_asking) return false; /* for a command that was refused meanwhile */
     dkv_redis_forget_reply(s);

@@ -37,7 +37,7 @@ typedef struct dkv_replica_options {
     uint64_t seed;
     uint32_t hints_max;          /* 0 = DKV_HINTS_MAX, see heal/heal.h */
     uint64_t repair_bytes_per_s; /* 0: see speed.h */
-    uint64_t heavy_bytes;        /* of the pool (model/pool.h); 0: the default */
+    struct dkv_pool *pool;       /* borrows */
     bool scatters_updates;       /* see dkv_node_options, like the rest */
     bool is_crowded;
     bool is_cramped;

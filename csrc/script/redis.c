@@ -107,9 +107,12 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
     if (machine->run.is_read_only) return READ_ONLY;
     if (!dkv_has(machine->run.feature_level, DKV_FEATURE_SCRIPTS_PUBLISH))
         return lack(machine, NEEDS_LEVEL);
-    dkv_publication publication = {args.at[1], args.at[2], context->database,
+    dkv_publication publication = {args.at[1],
+                                   args.at[2],
+                                   context->database,
                                    dkv_slice_is_word(args.at[0], "spublish"),
-                                   DKV_PUBLICATION_DELIVERS};
+                                   DKV_PUBLICATION_DELIVERS,
+                                   NULL};
     if (publication.payload.len > DKV_VALUE_MAX && !context->budget)
         dkv_machine_stop_too_large(machine, DKV_VALUE_MAX, "bytes for a message");
     if (publication.channel.len > DKV_CHANNEL_MAX || publication.payload.len > DKV_LONG_MAX) {

@@ -78,7 +78,7 @@ static void a_broken_link_closes_the_subscribers(void) {
 }
 
 static void a_node_without_room_closes_its_subscribers(void) {
-    begin(3 * LEN); /* half of it is for parts */
+    begin(LEN + 1000);
     park(LISTENER, PUBLISHER, DKV_MSG_BROADCAST_REPLY, true);
     const answer *first = publish(), *later = publish();
     park(LISTENER, PUBLISHER, DKV_MSG_BROADCAST_REPLY, false);
@@ -92,23 +92,25 @@ static void a_node_without_room_closes_its_subscribers(void) {
 static dkv_part_result add(dkv_assemblies *all, uint32_t offset, int64_t until_ns) {
     dkv_broadcast_body part = {
         .publication.payload = {payload + offset, 10}, .total = 30, .offset = offset};
-    dkv_buf whole = {0};
+    dkv_pooled *whole = NULL;
     dkv_part_result result = dkv_assemblies_add(all, 1, &part, until_ns, &whole);
-    CHECK(whole.len == (result == DKV_PART_COMPLETES ? 30 : 0));
-    dkv_buf_free(&whole);
+    CHECK(result == DKV_PART_COMPLETES ? whole->bytes.len == 30 : !whole);
+    dkv_pooled_release(whole);
     return result;
 }
 
 static void nothing_is_delivered_with_a_gap(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK);
-    dkv_assemblies all = {.max_bytes = 100};
-    CHECK(add(&all, 0, 5) == DKV_PART_KEPT && add(&all, 20, 5) == DKV_PART_LOST && !all.bytes);
+    dkv_pool pool = {.max_bytes = 100, .refs = 1};
+    dkv_assemblies all = {.pool = &pool};
+    CHECK(add(&all, 0, 5) == DKV_PART_KEPT && add(&all, 20, 5) == DKV_PART_LOST &&
+          !pool.used_bytes);
     CHECK(add(&all, 0, 5) == DKV_PART_KEPT && dkv_assemblies_next_timer(&all) == 5);
     dkv_assemblies_drop(&all, 5);
-    CHECK(add(&all, 10, 9) == DKV_PART_LOST && !all.bytes);
+    CHECK(add(&all, 10, 9) == DKV_PART_LOST && !pool.used_bytes);
     CHECK(add(&all, 0, 9) == DKV_PART_KEPT && add(&all, 10, 9) == DKV_PART_KEPT);
     CHECK(add(&all, 10, 9) == DKV_PART_KEPT && add(&all, 20, 9) == DKV_PART_COMPLETES &&
-          !all.bytes);
+          !pool.used_bytes);
 }
 
 static const check_test tests[] = {

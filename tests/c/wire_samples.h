@@ -258,8 +258,8 @@ static inline dkv_broadcast_body any_broadcast(void) {
     dkv_broadcast_body body = {.has_publication = below(2), .is_unreached = below(2)};
     body.ledger = (dkv_ledger){dkv_rand_next(&dice), dkv_rand_next(&dice), below(1000), below(2)};
     body.publication =
-        (dkv_publication){any_bytes(1, DKV_CHANNEL_MAX), any_key(), (uint8_t)below(16), below(2),
-                          (dkv_publication_kind)below(3)};
+        (dkv_publication){any_bytes(1, DKV_CHANNEL_MAX),  any_key(), (uint8_t)below(16), below(2),
+                          (dkv_publication_kind)below(3), NULL};
     body.receivers = (uint32_t)below(1000);
     if (body.publication.kind || !body.publication.payload.len || below(2)) return body;
     body.offset = (uint32_t)below(DKV_VALUE_MAX);

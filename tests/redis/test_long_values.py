@@ -219,6 +219,24 @@ def test_many_clients_write_long_values_at_once_within_a_small_pool():
         assert peak_mib(cluster.pid("n1")) - before < 3 * pool_mib
 
 
+def test_all_subscribers_share_one_copy_and_those_that_fall_behind_are_closed():
+    message = noise("shared", 6 * MIB)
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(dkv.Cluster(1, limits=dkv.Limits(heavy_memory=64 * MIB)))
+        client = stack.enter_context(connect(cluster))
+        subscribers = [stack.enter_context(client.pubsub()) for _ in range(60)]
+        for one in subscribers:
+            one.subscribe("all")
+            assert one.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+        before = peak_mib(cluster.pid("n1"))
+        assert client.publish("all", message) == 60
+        assert same(subscribers[-1].get_message(timeout=PATIENCE_S)["data"], message)
+        assert peak_mib(cluster.pid("n1")) - before < 128
+        counts = [client.publish("all", bytes(MIB // 2)) for _ in range(40)]
+        assert counts[0] == 60 and counts[-1] == 0
+        wait_until(lambda: not cluster.status()["n1"].large_requests_bytes, "the pool is empty")
+
+
 @pytest.mark.long
 def test_a_client_that_stops_in_a_long_command_holds_nobody_up_for_long():
     with dkv.Cluster(1, limits=dkv.Limits(heavy_memory=64 * MIB)) as cluster:
