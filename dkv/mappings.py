@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from dkv import _contention
 from dkv._calls import Default, Missing, as_list, as_pairs, key_bytes, like_a_put, no_such_key
 from dkv._drivers import ASYNC, BLOCKING, Driver, complete
+from dkv._encoding import is_about_long
 from dkv._listing import Form
 from dkv._timeout import Seconds, ttl_milliseconds
 from dkv._values import Bytes
 from dkv.codecs import AnyCodec, codec_of, decoded
-from dkv.errors import ConditionError, NotFoundError, WrongTypeError
+from dkv.errors import ConditionError, InvalidArgumentError, NotFoundError, WrongTypeError
 from dkv.ring import Key
 from dkv.updates import DELETE, IF_PRESENT, PUT, replacement
 from dkv.version import Version
@@ -107,6 +108,10 @@ class _Shared(_Coded[Item]):
             return await self._driver.result(self._client.get(self._key(name), None)) is not None
         except WrongTypeError:
             return False
+        except InvalidArgumentError as error:
+            if not is_about_long(error):
+                raise
+            return True
 
     async def _delete(self, name: str) -> bool:
         key = self._key(name)

@@ -23,6 +23,7 @@ from dkv import _net, _requests
 from dkv._calls import Default, Level, Missing, as_list, key_bytes, key_text, no_such_key
 from dkv._contention import Turn
 from dkv._drivers import BLOCKING, Driver, complete
+from dkv._encoding import is_about_long
 from dkv._requests import NO_WATCH, Conditions, Proposal, Watch, argument, checked
 from dkv._timeout import Seconds, ttl_milliseconds, wait_seconds
 from dkv._values import Value
@@ -378,7 +379,9 @@ class Transaction(_Writes):
     def __contains__(self, key: Key) -> bool:
         try:
             return self.get(key, None) is not None
-        except WrongTypeError:
+        except Error as error:
+            if not isinstance(error, WrongTypeError) and not is_about_long(error):
+                raise
             return bool(self.command("EXISTS", key))
 
 

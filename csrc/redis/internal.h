@@ -251,9 +251,10 @@ static inline const char *dkv_redis_key_error(dkv_redis_session *s, dkv_slice ke
     return is_short ? NULL : dkv_key_error(key, dkv_redis_now_of(s).feature_level);
 }
 
-#define DKV_REDIS_TOO_LONG                                                                    \
-    "ERR the command is too long: a value has at most 64 MiB, a script 1 MiB, and a command " \
-    "128 MiB; nothing was changed"
+#define DKV_REDIS_TOO_LONG                                                                        \
+    "ERR the command is too long: a value has at most 64 MiB, a script, pattern or other text 1 " \
+    "MiB, "                                                                                       \
+    "and a command 128 MiB; nothing was changed"
 
 static inline bool dkv_redis_has_heavy(dkv_redis_session *s) {
     return s->redis->has_heavy && dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_HEAVY);

@@ -145,13 +145,15 @@ static dkv_heavy *heavy_new(dkv_replica *replica, const dkv_moment *at,
     return NULL;
 }
 
-/* The next request may have any length, so that plain/long.c can tell when it will be taken. */
-static bool has_room(const dkv_replica *replica) {
-    uint64_t bytes = 0;
+/* Long commands get a quarter of the pool, and the next one may have any length. So plain/long.c
+ * can tell when it will be taken. All short ones together fit into another quarter. */
+static bool has_room(const dkv_replica *replica, const dkv_request *asked) {
+    uint64_t bytes = 0, quarter = replica->pool->max_bytes / 4;
     for (const dkv_heavy *h = replica->transactions->heavies; h; h = h->next) {
         if (!h->is_answered) bytes += sizeof *h + h->t.len_bytes;
     }
-    return replica->counts.heavy < HEAVIES_MAX && bytes <= replica->pool->max_bytes / 4;
+    bool is_short = dkv_request_bytes(asked) <= quarter / HEAVIES_MAX;
+    return replica->counts.heavy < HEAVIES_MAX && (is_short || bytes <= quarter);
 }
 
 void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
@@ -164,7 +166,7 @@ void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
         return;
     }
     if (take_over(replica, at, &kept)) return;
-    dkv_heavy *h = has_room(replica) ? heavy_new(replica, at, &kept) : NULL;
+    dkv_heavy *h = has_room(replica, asked) ? heavy_new(replica, at, &kept) : NULL;
     if (!h) {
         dkv_replica_refuse(replica, at, to, asked->op, DKV_ERR_BUSY,
                            "too many large requests in flight in this node: try again later, or "

@@ -1,7 +1,7 @@
 /* Commands for the bits of strings. Bit 0 is the highest one of the first byte. */
 #include "value/numbers.h"
 
-#define OFFSET_MAX INT64_C(0xFFFFFFFF) /* as in Redis; DKV_VALUE_MAX limits writes further */
+#define OFFSET_MAX INT64_C(0xFFFFFFFF) /* as in Redis; DKV_LONG_MAX limits writes further */
 
 static unsigned bit_at(dkv_slice bytes, uint64_t at) {
     return at / 8 < bytes.len ? bytes.data[at / 8] >> (7 - at % 8) & 1 : 0;
@@ -231,11 +231,16 @@ void dkv_run_bitfield(dkv_call *call) {
 typedef enum logic { AND, OR, XOR, NOT } logic;
 
 /* A shorter input counts as padded with zeros. */
-static void apply(logic how, uint8_t *result, size_t len, dkv_slice input) {
+static void apply(dkv_call *call, logic how, uint8_t *result, size_t len) {
+    dkv_slice input = call->value->bytes;
     const uint8_t *bytes = input.data;
-    for (size_t i = 0; how == AND && i < input.len; i++) result[i] &= bytes[i];
-    for (size_t i = 0; how == OR && i < input.len; i++) result[i] |= bytes[i];
-    for (size_t i = 0; how >= XOR && i < input.len; i++) result[i] ^= bytes[i];
+    for (size_t at = 0, end; at < input.len && !call->has_failed; at = end) {
+        end = input.len - at < DKV_VALUE_MAX ? input.len : at + DKV_VALUE_MAX;
+        for (size_t i = at; how == AND && i < end; i++) result[i] &= bytes[i];
+        for (size_t i = at; how == OR && i < end; i++) result[i] |= bytes[i];
+        for (size_t i = at; how >= XOR && i < end; i++) result[i] ^= bytes[i];
+        dkv_call_pause(call, end - at);
+    }
     if (how == AND) memset(result + input.len, 0, len - input.len);
 }
 
@@ -255,7 +260,7 @@ void dkv_run_bitop(dkv_call *call) {
     if (!result) return;
     if (how == AND || how == NOT) memset(result, 0xFF, len);
     for (size_t i = 3; i < call->n && dkv_call_turn(call, i); i++)
-        apply((logic)how, result, len, call->value->bytes);
+        apply(call, (logic)how, result, len);
     dkv_say_size(call, len);
     dkv_call_turn(call, 2);
     if (!len) {

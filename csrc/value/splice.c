@@ -265,6 +265,11 @@ static void pass_children(builder *b, const dkv_child *parent, dkv_slice rest, u
         stop(b, dkv_fail_invalid);
 }
 
+static void replace(const builder *b, const dkv_child *child) {
+    for (uint32_t i = 0; !i || i < child->pieces; i++)
+        dkv_pages_replace(b->call->context->pages, child->id + i);
+}
+
 /* Hands the builder the entries of a page instead of the page. False if it is lacking. */
 static bool open_page(builder *b, const dkv_child *child, uint64_t start, splices list) {
     dkv_slice children;
@@ -277,7 +282,7 @@ static bool open_page(builder *b, const dkv_child *child, uint64_t start, splice
         begin_leaf(b, child->separator);
         edit_leaf(b, &b->levels[0], &leaf, start, list);
     }
-    dkv_pages_replace(b->call->context->pages, child->id);
+    replace(b, child);
     return true;
 }
 
@@ -331,7 +336,10 @@ static bool pass_long(builder *b, dkv_child leaf, uint64_t start, splices list) 
     for (; next < list.end && (!stays || next->at == start); next++) {
         if (!next->removes) append_item(b, &b->levels[0], next->item);
     }
-    if (!stays) return true;
+    if (!stays) {
+        replace(b, &leaf);
+        return true;
+    }
     if (next > list.at) leaf.separator = separator_after(b, &next[-1].item);
     keep(b, &leaf);
     if (next < list.end) begin_leaf(b, separator_of(b, NULL, &next->item));
@@ -343,7 +351,7 @@ static void pass(builder *b, const dkv_child *child, uint64_t start, splices lis
     bool changes = list.at != list.end;
     if (changes && list.at + 1 == list.end && list.at->at <= start &&
         end_of(list.at) >= start + child->n) {
-        dkv_pages_replace(b->call->context->pages, child->id);
+        replace(b, child);
         return;
     }
     if (changes && child->pieces && pass_long(b, *child, start, list)) return;

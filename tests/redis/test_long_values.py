@@ -131,6 +131,7 @@ def test_other_clients_get_an_error_that_says_what_to_use(cluster, clients):
             with pytest.raises(dkv.InvalidArgumentError, match="Redis client"):
                 use()
         assert sorted(client.keys()) == [b"hash", b"key"] and "key" in client
+        assert "key" in client.mapping("") and client.transaction(lambda t: "key" in t)
         assert client.expire("key", 100) and 0 < client.command("TTL", "key") <= 100
         assert client.command("STRLEN", "key") == MIB + 1
         assert client.hash("hash")["short"] == b"1"
@@ -201,6 +202,17 @@ def test_they_are_repaired_moved_and_found_after_a_restart(size):
 
 
 # ---- memory ----
+
+
+def test_a_small_pool_takes_a_script_that_replaces_long_items_and_a_multi_of_17_mib():
+    with dkv.Cluster(1, limits=dkv.Limits(heavy_memory=96 * MIB)) as cluster, connect(cluster) as c:
+        turn = "redis.call('rpush', 'list', ARGV[1]) redis.call('lpop', 'list')"
+        assert c.rpush("list", "first")
+        assert c.eval(f"for i = 1, 60 do {turn} end return 1", 0, bytes(2 * MIB)) == 1
+        with c.pipeline() as multi:
+            for _ in range(34):
+                multi.set("same", bytes(MIB // 2))
+            assert multi.incr("n").execute() == [True] * 34 + [1]
 
 
 def test_many_clients_write_long_values_at_once_within_a_small_pool():
