@@ -17,6 +17,9 @@ HEAD_LINES = 100
 HEAD_CHARACTERS = 1 << 20
 """The header of a table, or the first line of JSON, must begin within both limits."""
 
+HEADER_MAX = 8 << 20
+"""Characters in the first line of a table. So a file that is no text is refused quickly."""
+
 _START_BYTES = 512
 _GZIP = b"\x1f\x8b"
 _UNPACK = "unpack it into `dkv import -`"
@@ -82,7 +85,13 @@ def _encoding_of(start: bytes, given: str | None) -> str:
 def _lines(file: BinaryIO, encoding: str) -> Iterator[str]:
     """The lines with their ends, which may be LF, CRLF or CR."""
     text = io.TextIOWrapper(file, encoding, "dkv.mark", newline="")
-    for number, line in enumerate(iter(lambda: text.readline(LINE_MAX + 1), ""), 1):
+    first = text.readline(HEADER_MAX + 1)
+    if len(first) > HEADER_MAX and not first.lstrip().startswith("{"):
+        raise DamagedError(f"line 1 is no JSON, and has more than {HEADER_MAX:,} characters")
+    if len(first) > HEADER_MAX and not first.endswith(("\n", "\r")):
+        first += text.readline(LINE_MAX + 1 - len(first))
+    others = iter(lambda: text.readline(LINE_MAX + 1), "")
+    for number, line in enumerate(itertools.chain([first] if first else [], others), 1):
         if len(line) > LINE_MAX:
             raise DamagedError(
                 f"line {number:,} has more than {LINE_MAX:,} characters, which is the limit; "

@@ -453,7 +453,9 @@ def test_an_unknown_field_in_the_last_line_is_refused():
         read(readable().replace(b'{"records"', b'{"deleted": [], "records"'))
 
 
-def test_no_part_of_a_block_is_dropped():
+def test_no_part_of_a_block_is_dropped(monkeypatch):
+    monkeypatch.setattr(_exports, "BLOCK_MAX", 64 << 20)
+
     def file_of(data):
         return _exports.MAGIC + struct.pack("<II", len(data), zlib.crc32(data)) + data + bytes(8)
 

@@ -228,7 +228,7 @@ REFUSED = [
     ('{\n  "key": "a",\n  "value": 1\n}', "line 1 ends in the middle .*`jq -c"),
     ('[{"key": "a", "value": 1}]', "this file is a JSON array"),
     (json.dumps({"key": "k" * 16385, "value": 1}), "line 1 has a key of 16,385 bytes"),
-    ("key,value\na," + "ö" * (1 << 19) + "x", "line 2 has a value of 1,048,577 bytes"),
+    ("key,value\na," + "😀" * (1 << 24) + "x", "line 2 has a value of 67,108,865 bytes"),
     ('{"key": "a", "value": ' + "[" * 101 + "]" * 101 + "}", "line 1 .* more than 100 deep"),
     ('{"key": "a", "value": ' + "[" * 200_000, "line 1 .* more than 100 deep"),
     ('{"key": "a", "value": ' + "1" * 5000 + "}", "line 1 has a number with too many digits"),
@@ -311,11 +311,14 @@ class Endless(io.RawIOBase):
         (b'key,value\na,"', b"x" * 100 + b'\n","', 2),
     ],
 )
-def test_an_endless_line_is_refused_at_the_limit(start, text, line):
+@pytest.mark.parametrize("limit", [9 << 20, pytest.param(LINE_MAX, marks=pytest.mark.release)])
+def test_an_endless_line_is_refused_at_the_limit(start, text, line, limit, monkeypatch):
+    for module in _imports, _tables:
+        monkeypatch.setattr(module, "LINE_MAX", limit)
     file = Endless(start, text)
-    with pytest.raises(DamagedError, match=f"line {line} .* more than 8,388,608 characters"):
+    with pytest.raises(DamagedError, match=f"line {line} .* more than {limit:,} characters"):
         list(_imports.read(file, Reading()))
-    assert file.given < 1.1 * LINE_MAX
+    assert file.given < 1.1 * limit
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ import dkv
 from dkv import _encoding, cli
 from dkv._encoding import VALUE_MAX, Type
 from dkv._listing import START, Form
-from dkv._transfer import _exports, _imports, _large
+from dkv._transfer import _exports, _imports, _large, _parts, _streams
 from dkv._transfer._exports import Record
 from dkv._transfer._parts import Parts
 from dkv._transfer._rows import NEW, Reading
@@ -374,7 +374,7 @@ SOME = {"type": "list", "items": ["a"], "more": True}
         (lines(SOME, {"key": "other", "type": "list", "items": ["a"]}), "lacks the last part"),
         (lines(SOME | {"more": 1}), "line 1 has a .more. that is neither"),
         (b"key,value,escaped,type\nk,[1],,list+\n", "lacks the last part"),
-        (lines({"type": "set", "items": ["a" * VALUE_MAX]}), "line 1 has a set with an item that"),
+        (lines({"type": "set", "items": ["a" * (VALUE_MAX + 1)]}), "line 1 has a set with an item"),
         (stream(ENTRY, ENTRY), "the stream 'k' has the id 1-1, which is not above"),
         (stream(ENTRY | {"id": 1}), "the id 1, which is not like"),
         (stream(ENTRY | {"fields": ["a"]}), "line 1 has a stream with an entry whose"),
@@ -387,7 +387,9 @@ SOME = {"type": "list", "items": ["a"], "more": True}
     ],
     ids=range(14),
 )
-def test_bad_parts_are_refused(data, said):
+def test_bad_parts_are_refused(data, said, monkeypatch):
+    monkeypatch.setattr(_parts, "LONG_MAX", VALUE_MAX)
+    monkeypatch.setattr(_streams, "ENTRY_MAX", VALUE_MAX)
     with pytest.raises(_exports.DamagedError, match=said):
         read(data)
 
