@@ -22,7 +22,6 @@ void dkv_outcomes_init(dkv_outcomes *o, const dkv_world_options *options, bool f
     *o = (dkv_outcomes){.is_on = true,
                         .forbids_errors = forbids_errors,
                         .step_ns = 2 * way_ns * (is_even ? 1 : 2) + US * options->disk_max_us,
-                        .has_heavy = options->has_heavy,
                         .silence_ns = dkv_ns_of_ms(options->timing.silence_ms)};
     o->failures.has_delays = 2 * longest_ns > o->silence_ns;
 }
@@ -88,10 +87,9 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t se
         needed_ns += failure_ns;
     if (dkv_failures_relapsed(&o->failures, nodes, sent_ns)) needed_ns += failure_ns;
     int64_t held_ns = dkv_ns_of_ms(DKV_RUNNING_MS);
-    if (o->has_heavy && strstr(op->result.detail, "had locked") &&
-        dkv_failures_count(&o->failures, UINT32_MAX, sent_ns - held_ns)) {
+    if (o->cut_heavy_ns && o->cut_heavy_ns >= sent_ns - held_ns &&
+        strstr(op->result.detail, "had locked"))
         needed_ns += held_ns;
-    }
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
 }
 
@@ -229,11 +227,28 @@ static bool reaches_another(const dkv_node *node, uint16_t self) {
     return dkv_node_map(node)->n_members == 1;
 }
 
+/* Notes if a node with heavy requests, or one of its links, has failed since the last check. */
+static void look_at_heavy(dkv_outcomes *o, const dkv_world *world) {
+    const dkv_failures *f = &o->failures;
+    int64_t now_ns = dkv_world_now(world);
+    DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
+        const dkv_node *node = dkv_world_node(world, m);
+        bool has_heavy = node && dkv_node_heavy_requests(node),
+             has_failed = f->node_ns[m] >= now_ns;
+        DKV_EACH_MEMBER(other, dkv_world_machines(world)) {
+            has_failed |= (m < other ? f->link_ns[m][other] : f->link_ns[other][m]) >= now_ns;
+        }
+        if (has_failed && (has_heavy || o->have_heavy >> m & 1)) o->cut_heavy_ns = now_ns;
+        o->have_heavy = (o->have_heavy & ~(1u << m)) | (uint32_t)has_heavy << m;
+    }
+}
+
 bool dkv_outcomes_check(dkv_outcomes *o, dkv_check *check, const dkv_world *world,
                         dkv_violation *out) {
     if (!o->is_on) return true;
     count_loads(o, world);
     dkv_failures_look(&o->failures, world);
+    look_at_heavy(o, world);
     DKV_EACH_MEMBER(m, dkv_world_machines(world)) {
         const dkv_node *node = dkv_world_node(world, m);
         if (!node) o->have_met &= ~(1u << m);

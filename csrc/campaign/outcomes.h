@@ -33,9 +33,10 @@ typedef struct dkv_followed {
 typedef struct dkv_outcomes {
     bool is_on;
     bool forbids_errors;
-    bool has_heavy;
-    int64_t step_ns;    /* a round trip with a sync takes at most so long, without faults */
-    int64_t silence_ns; /* then a silent peer counts as dead */
+    uint32_t have_heavy;  /* nodes with heavy requests at the last check */
+    int64_t cut_heavy_ns; /* when such a node had failed last; 0: never */
+    int64_t step_ns;      /* a round trip with a sync takes at most so long, without faults */
+    int64_t silence_ns;   /* then a silent peer counts as dead */
     dkv_failures failures;
     int64_t former_ns[DKV_FAILURES_NODES]; /* when the node was last below level 3, or alone */
     int64_t read_ns[DKV_FAILURES_NODES];   /* dkv_world_read_ns at the last check */

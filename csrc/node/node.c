@@ -11,6 +11,7 @@
 #include "replica/given_time.h"
 #include "ring/map_change.h"
 #include "snapshot/snapshot.h"
+#include "transaction/heavy.h"
 #include "wire/wire.h"
 
 #define FACTS_RETRY_MS 250u
@@ -775,6 +776,10 @@ uint64_t dkv_node_pool_bytes(const dkv_node *node) {
 
 uint32_t dkv_node_heavy_requests(const dkv_node *node) {
     return node->replica->counts.heavy;
+}
+
+uint32_t dkv_node_heavy_commits(const dkv_node *node) {
+    return dkv_heavy_committing(node->replica);
 }
 
 uint64_t dkv_node_misses_alone(const dkv_node *node) {

@@ -147,7 +147,7 @@ void dkv_sim_process_died(dkv_sim_node *sn) {
     if (!sn->node) return;
     sn->disturbed_at = sn->world->now;
     sn->world->n_misses_alone += dkv_node_misses_alone(sn->node);
-    sn->world->n_cut_heavy += dkv_node_heavy_requests(sn->node);
+    sn->world->n_cut_heavy += dkv_node_heavy_commits(sn->node);
     dkv_sim_forget_trees(sn);
     dkv_node_del(sn->node);
     sn->node = NULL;

@@ -597,7 +597,7 @@ typedef struct dkv_sim_counts {
     uint64_t broken;       /* links that break_ppm broke */
     uint64_t disturbed;    /* batches that were lost, duplicated or overtaken */
     uint64_t misses_alone; /* reads that one replica answered with a miss (coordinator/leases.h) */
-    uint64_t cut_heavy;    /* heavy requests that a node still had when its process ended */
+    uint64_t cut_heavy;    /* heavy requests whose process ended during their commit */
 } dkv_sim_counts;
 
 dkv_sim_counts dkv_world_counts(const dkv_world *world);

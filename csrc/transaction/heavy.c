@@ -182,3 +182,11 @@ void dkv_heavy_begin(dkv_replica *replica, const dkv_moment *at, reply_to to,
     replica->counts.heavy++;
     replica->counts.heavy_begun++;
 }
+
+uint32_t dkv_heavy_committing(const dkv_replica *replica) {
+    uint32_t n = 0;
+    for (const dkv_heavy *h = replica->transactions->heavies; h; h = h->next) {
+        n += h->phase == DKV_HEAVY_COMMITS || h->attempt.is_committed || h->is_in_doubt;
+    }
+    return n;
+}

@@ -86,6 +86,9 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
             if operation.error == "INVALID" and "to run in one piece" in operation.detail:
                 assert operation.outcome != "unknown"  # its session repeats it as a heavy one
                 continue
+            if operation.error == "INVALID" and operation.key.endswith(b"-long-string"):
+                assert operation.kind == "get" and "with a Redis client" in operation.detail
+                continue
             if operation.error == "INVALID" and len(operation.value) > 1 << 20:
                 assert operation.outcome == "not applied"  # an item that is too large
                 continue
