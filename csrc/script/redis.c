@@ -113,8 +113,6 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
                                    dkv_slice_is_word(args.at[0], "spublish"),
                                    DKV_PUBLICATION_DELIVERS,
                                    NULL};
-    if (publication.payload.len > DKV_VALUE_MAX && !context->budget)
-        dkv_machine_stop_too_large(machine, DKV_VALUE_MAX, "bytes for a message");
     if (publication.channel.len > DKV_CHANNEL_MAX || publication.payload.len > DKV_LONG_MAX) {
         dkv_machine_stop_for(
             machine,
@@ -125,6 +123,8 @@ static const char *publish(dkv_machine *machine, dkv_args args) {
         dkv_lack_note(context->lack, DKV_LACKS_KEYSPACE, context->database, (dkv_slice){0});
         dkv_machine_stop(machine, "ERR the script publishes, which needs a transaction");
     }
+    if (publication.payload.len > DKV_VALUE_MAX && !context->budget)
+        dkv_machine_stop_too_large(machine, DKV_VALUE_MAX, "bytes for a message");
     if (!dkv_grant_allows(context->grant, context->database, publication.channel, true)) {
         return "NOPERM the user may not publish to this channel: name one that it may write";
     }
