@@ -53,5 +53,5 @@ def decode(kind: int, data: bytes) -> Content:
 
 
 def is_valid(kind: int, data: bytes) -> bool:
-    """Whether a node accepts these bytes as a collection of this type."""
+    """Whether a node accepts these bytes as a collection of this type, or as a part of one."""
     return _core.items_are_valid(kind, data)

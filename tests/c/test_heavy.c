@@ -518,10 +518,11 @@ static void commands_get_a_quarter_of_the_pool(void) {
     memset(text + 9, 'a', sizeof text - 10);
     begin_with(MIB, false);
     const answer *a = heavy_until(gates, E, "DEL y;" GATE);
-    const answer *first = heavy(E, text), *next = heavy(E, text);
+    const answer *first = heavy(E, text), *next = heavy(E, text), *last = heavy(E, text);
     CHECK(has_failed(heavy(E, text), DKV_ERR_BUSY) && strstr(last_detail, "limits.heavy_memory"));
+    CHECK(number(heavy(E, "INCR z")) == 1); /* a short one is taken all the same */
     open_gates();
-    CHECK(number(a) == 0 && number(first) + number(next) == 3 * (sizeof text - 10));
+    CHECK(number(a) == 0 && number(first) + number(next) + number(last) == 6 * (sizeof text - 10));
     end();
 }
 

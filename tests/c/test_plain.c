@@ -173,30 +173,36 @@ static void garbage_ends_its_connection(void) {
     end_cluster(c);
 }
 
+/* Ends a command with a value that is one MiB too long. */
+static void send_too_long(int fd, uint8_t each) {
+    static uint8_t part[DKV_VALUE_MAX];
+    memset(part, each, sizeof part);
+    send_text(fd, "$68157440\r\n");
+    for (int i = 0; i < 65; i++) send_bytes(fd, (dkv_slice){part, sizeof part});
+}
+
 /* The bytes of a value that is too long are skipped, even if they look like dkv's own protocol. */
 static void a_value_cannot_contain_commands(void) {
-    static uint8_t value[2 * LARGE];
     cluster *c = start_ready();
     int fd = connect_to(c, 0);
-    memset(value, DKV_NATIVE_MAGIC, sizeof value);
-    send_text(fd, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2000000\r\n");
-    send_bytes(fd, (dkv_slice){value, sizeof value});
+    send_text(fd, "*5\r\n$4\r\nMSET\r\n$1\r\nk\r\n");
+    send_too_long(fd, DKV_NATIVE_MAGIC);
+    send_text(fd, "\r\n$1\r\nl\r\n");
+    send_too_long(fd, DKV_NATIVE_MAGIC);
     send_text(fd, "\r\nGET first\r\n");
-    CHECK(receives(fd,
-                   "-ERR the command is too long: a value has at most 1,048,576 bytes, and a "
-                   "command 16 MiB; nothing was changed: send fewer items at "
-                   "once\r\n$1\r\nx\r\n"));
+    CHECK(receives(fd, "-ERR the command is too long: a value has at most 64 MiB"));
+    skip_line(fd);
+    CHECK(receives(fd, "$1\r\nx\r\n"));
     close(fd);
     end_cluster(c);
 }
 
 /* A batch is not performed if one of its commands was too long. */
 static void a_long_command_aborts_its_batch(void) {
-    static uint8_t value[2 * LARGE];
     cluster *c = start_ready();
     int fd = connect_to(c, 0);
-    send_text(fd, "MULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$2000000\r\n");
-    send_bytes(fd, (dkv_slice){value, sizeof value});
+    send_text(fd, "MULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n");
+    send_too_long(fd, 0);
     send_text(fd, "\r\nSET first y\r\n");
     CHECK(receives(fd, "+OK\r\n-ERR the command is too long"));
     skip_line(fd);
@@ -263,9 +269,9 @@ static void quick_commands_end_a_round(void) {
     end_cluster(c);
 }
 
-/* MGET of values that are too many for one answer fails, also if all of them come from the disk at
- * the same moment. */
-static void an_answer_has_a_limit(void) {
+/* MGET of values that are too many for the connection's memory runs again as a heavy request, also
+ * if all of them come from the disk at the same moment. */
+static void a_long_answer_comes_from_the_pool(void) {
     cluster *c = start_ready();
     test_node *node = &c->nodes[0];
     put_large(c);
@@ -275,8 +281,9 @@ static void an_answer_has_a_limit(void) {
     for (int i = 0; i < 200; i++) send_text(fd, "$5\r\nlarge\r\n");
     AWAIT(c, atomic_load(&node->reads) > 0);
     atomic_store(&node->reads_wait, false);
-    CHECK(receives(fd, "-OOM the values have more than 32 MiB"));
-    skip_line(fd);
+    CHECK(receives(fd, "*200\r\n$1000000\r\n"));
+    close(fd);
+    fd = connect_to(c, 0);
     send_text(fd, "GET first\r\n");
     CHECK(receives(fd, "$1\r\nx\r\n"));
     close(fd);
@@ -554,7 +561,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_pipeline_waits_once_for_a_restart),
     CHECK_TEST(a_value_cannot_contain_commands),
     CHECK_TEST(a_long_command_aborts_its_batch),
-    CHECK_TEST(an_answer_has_a_limit),
+    CHECK_TEST(a_long_answer_comes_from_the_pool),
     CHECK_TEST(quick_commands_end_a_round),
 };
 

@@ -564,7 +564,7 @@ static void a_command_beyond_a_limit_changes_nothing(void) {
     check_refused("COPY z Z", "add them to the other key in parts", 0);
     check_refused("ZUNIONSTORE Z 1 z", "ZSCAN", 0);
     check_refused("ZREMRANGEBYRANK z 0 30000", "shorter ranges", 40000);
-    check_refused("RPUSH l *1048569", "an item would exceed", 20);
+    check_refused("RPUSH l *1048569", "1,048,576 bytes", 20);
     CHECK(RUN("RPUSH l *1048568").number == 50001 && RUN("RPOP l").bytes.len == 1048568);
     CHECK(RUN("HKEYS h").n == 10000 && RUN("RENAME h H").kind == DKV_ANSWER_STATUS);
     CHECK(RUN("SADD s %0380d", 7).number && RUN("ZINTERCARD 2 z s").number == 1 &&
@@ -583,7 +583,7 @@ static void nothing_is_cut_below_level_3(void) {
     CHECK(RUN("ZADD Z 1 *1000000").number == 1);
     check_refused("ZUNIONSTORE Z 2 z Z", "run `dkv upgrade finish`", 0);
     tree.level = 3;
-    CHECK(!says(RUN("RPUSH l *1048569"), "upgrade") && says(RUN("RPUSH l *1048569"), "1,048,576"));
+    CHECK(says(RUN("RPUSH l *1048569"), "needs feature level 4"));
     CHECK(RUN("ZSCORE z 00007").real == 7 && value_of(&tree, "z")->type == DKV_TYPE_SORTED_SET);
     CHECK(RUN("ZADD z 1 *500000").number == 1 && dkv_type_is_root(value_of(&tree, "z")->type));
     CHECK(inspect_key(4, 1)->items.len == 50001 * sizeof(dkv_item));

@@ -47,7 +47,7 @@ def test_bad_input_is_refused(client3):
     for wrong, words in [
         (client3.subscribe, "needs a channel"),
         (lambda: client3.subscribe("x" * 1025), "1,024 bytes"),
-        (lambda: client3.publish("x", bytes(2**20 + 1)), "1,048,576 bytes"),
+        (lambda: client3.publish("x", bytes(2**26 + 1)), "67,108,864 bytes"),
     ]:
         with pytest.raises(dkv.InvalidArgumentError, match=words):
             wrong()

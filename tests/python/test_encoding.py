@@ -40,9 +40,10 @@ def test_a_set_is_sorted_and_loses_repeated_members():
     assert decode(Type.SET, encode(Type.SET, [b"b", b"a", b"b", b"a"])) == [b"a", b"b"]
 
 
-def test_a_collection_that_is_too_large_has_a_size_but_is_not_valid():
-    assert is_valid(Type.LIST, encode(Type.LIST, [bytes(VALUE_MAX - 8)]))
-    assert not is_valid(Type.LIST, encode(Type.LIST, [bytes(VALUE_MAX - 7)]))
+def test_a_part_that_is_too_large_has_a_size_but_is_valid_only_with_one_item():
+    assert is_valid(Type.LIST, encode(Type.LIST, [bytes(VALUE_MAX - 12), b""]))
+    assert not is_valid(Type.LIST, encode(Type.LIST, [bytes(VALUE_MAX - 11), b""]))
+    assert is_valid(Type.LIST, encode(Type.LIST, [bytes(VALUE_MAX - 7)]))
     assert size([bytes(VALUE_MAX - 7)]) == VALUE_MAX + 1
 
 

@@ -234,12 +234,12 @@ def test_large_values_are_fetched_in_parts(source, address, monkeypatch):
 
 
 def test_prefix_ttl_and_dry_run(source, address, load, client3):
-    source.mset({"a": 1, "k" * 1023: 1})
+    source.mset({"a": 1, "k" * 16383: 1})
     options = ("--prefix", "p:", "--ttl", "1h")
     status, output = load(f"redis://{address}", *options, "--dry-run")
     assert status == 5 and output.startswith("1 key would be") and not list(client3.keys())
     status, output = load(f"redis://{address}", *options)
-    assert status == 5 and "has more than 1,022 bytes" in output
+    assert status == 5 and "has more than 16,382 bytes" in output
     assert list(client3.keys()) == [b"p:a"] and 3000 < client3.ttl("p:a") < 3601
 
 

@@ -67,10 +67,8 @@ def test_rename_brings_all_pages_to_the_replicas_of_the_other_key(clients):
     assert parts[0] + parts[1] == [item(i) for i in range(N)]
 
 
-def test_a_command_may_have_megabytes_but_not_too_many_items(clients):
-    with pytest.raises(redis.ResponseError, match="send fewer items at once"):
-        clients[0].rpush("at once", *["x"] * 70_000)
-    assert not clients[0].exists("at once")
+def test_a_command_may_have_megabytes_or_very_many_items(clients):
+    assert clients[0].rpush("many", *["x"] * 70_000) == 70_000
     assert clients[0].rpush("at once", *map(item, range(N))) == N
     assert clients[1].lrange("at once", 0, -1) == list(map(item, range(N)))
 

@@ -206,8 +206,7 @@ def test_they_are_repaired_moved_and_found_after_a_restart(size):
 
 def test_a_small_pool_takes_a_script_that_replaces_long_items_and_a_multi_of_17_mib():
     with dkv.Cluster(1, limits=dkv.Limits(heavy_memory=96 * MIB)) as cluster, connect(cluster) as c:
-        turn = "redis.call('rpush', 'list', ARGV[1]) redis.call('lpop', 'list')"
-        assert c.rpush("list", "first")
+        turn = "redis.call('hset', 'hash', 'field', ARGV[1])"
         assert c.eval(f"for i = 1, 60 do {turn} end return 1", 0, bytes(2 * MIB)) == 1
         with c.pipeline() as multi:
             for _ in range(34):

@@ -130,8 +130,9 @@ def test_commands_for_many_keys_take_more_arguments_than_others(client):
     assert client.mget("first", "99", "last") == ["0", "70000", "70001"]
     assert client.exists(*keys) == len(keys)
     assert client.pipeline().unlink(*keys).exists("last").execute() == [102, 0]
-    with pytest.raises(redis.ResponseError, match="'rpush' takes at most 65,536 arguments"):
-        client.rpush("list", *keys)
+    assert client.rpush("list", *keys) == len(keys)
+    with pytest.raises(redis.ResponseError, match="'watch' takes at most 65,536 arguments"):
+        client.execute_command("WATCH", *keys)
 
 
 def test_cursors_grow_and_are_exact_in_floating_point(client):
@@ -193,14 +194,13 @@ def test_multi_and_exec_are_a_batch(client):
 def test_a_large_value_and_one_that_is_too_large(client):
     value = "v" * (1 << 20)
     assert client.set("large", value) and client.get("large") == value
-    with pytest.raises(redis.ResponseError, match="1,048,576"):
-        client.set("large", value + "v")
+    with pytest.raises(redis.ResponseError, match="at most 64 MiB"):
+        client.set("large", 64 * value + "v")
     assert client.get("large") == value
     with pytest.raises(redis.ResponseError, match=r"16,385 bytes; at most 16,384"):
         client.set("k" * 16385, "")
     assert client.mget(["large"] * 20) == [value] * 20
-    with pytest.raises(redis.RedisError, match="fewer keys"):
-        client.mget(["large"] * 40)
+    assert client.mget(["large"] * 40) == [value] * 40
 
 
 @pytest.mark.parametrize(
@@ -265,8 +265,8 @@ def test_append_returns_the_length_and_keeps_the_end_of_the_key(client):
     assert [client.append("log", text) for text in ("", "ab", "c")] == [0, 2, 3]
     assert client.get("log") == "abc" and client.ttl("log") == -1
     assert client.expire("log", 3600) and client.append("log", "d") == 4 and client.ttl("log") > 0
-    with pytest.raises(redis.ResponseError, match="size of 1,048,576 bytes"):
-        client.append("log", "x" * ((1 << 20) - 3))
+    with pytest.raises(redis.ResponseError, match="size of 67,108,864 bytes"):
+        client.append("log", "x" * ((1 << 26) - 3))
     assert client.append("log", "x" * ((1 << 20) - 4)) == 1 << 20
     assert client.set("log", "expired", exat=1) and client.append("log", "new") == 3
     assert client.get("log") == "new" and client.ttl("log") == -1

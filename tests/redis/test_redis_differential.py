@@ -348,7 +348,7 @@ def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
 ):
     """Each request has its own keys. The node fills and reads them with its usual limits.
 
-    At feature level 4, only the limit of strings fails a request. The others make it heavy."""
+    At feature level 4, no limit fails a request. It becomes heavy, and its strings long."""
     print(f"repeat it: DKV_DIFFERENTIAL_SEED={SEED} DKV_DIFFERENTIAL_EPISODES={EPISODES} pytest")
     names = {f"{SEED}/limits {one}/{i}": one for one in FAMILIES for i in range(4 * EPISODES)}
     episodes = [(Episode(random.Random(key), key), family) for key, family in names.items()]
@@ -371,10 +371,8 @@ def test_with_tiny_limits_a_request_is_as_in_redis_or_changes_nothing(
         if level == 3:
             assert 0.2 < len(failures) / len(results) < 0.8
         else:
-            assert 0.02 < len(failures) / len(results) < 0.3
+            assert not failures
             assert cluster.status()["n1"]["large_requests"] > 0.2 * len(results)
-            for report in failures:
-                assert re.search(r"(value|string) (would )?exceeds? ", report), report
 
         monkeypatch.delenv("DKV_TEST_HALVE_LIMITS")
         cluster.restart("n1")

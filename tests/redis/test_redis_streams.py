@@ -89,8 +89,8 @@ def test_a_stream_is_a_key_like_others(clients):
 def test_limits_are_refused(clients):
     a, *_ = clients
     fill(a, 3, 1_000_000)
-    with pytest.raises(redis.ResponseError, match="1,048,576"):
-        a.xadd("s", {"a": "x" * 600_000, "b": "x" * 600_000})
+    with pytest.raises(redis.ResponseError, match="at most 64 MiB"):
+        a.xadd("s", {"a": "x" * (65 << 20)})
     assert ms(a.xrange("s")) == [1, 2, 3]
     a.xgroup_create("s", "g" * 1024, 0)
     for call in (
