@@ -41,7 +41,10 @@ def test_they_are_repaired_moved_and_found_after_a_restart(cluster):
     cluster.add("n4")
     cluster.remove("n1")
     wait_until(
-        lambda: all(node["keys"] == len(KEYS) for node in cluster.status().values()), "all copies"
+        lambda: all(
+            node.records - node.tombstones == len(KEYS) for node in cluster.status().values()
+        ),
+        "all copies",
     )
     cluster.rolling_restart()
     with cluster.client(timeout=PATIENCE_S, read="all") as client:

@@ -79,12 +79,12 @@ def test_operations_succeed_without_faults(seeds: range) -> None:
         run = sim.campaign(seed, faults=[])
         assert run.violation is None, failing(run, "--no-faults")
         for operation in run.world.history:
+            if operation.error == "INVALID" and "to run in one piece" in operation.detail:
+                assert operation.outcome != "unknown"  # its session repeats it as a heavy one
+                continue
             if operation.error == "INVALID" and b"LINDEX" in operation.value:
                 # Its session repeats the script as a transaction.
                 assert operation.kind == "command"
-                continue
-            if operation.error == "INVALID" and "to run in one piece" in operation.detail:
-                assert operation.outcome != "unknown"  # its session repeats it as a heavy one
                 continue
             if operation.error == "INVALID" and operation.key.endswith(b"-long-string"):
                 assert operation.kind == "get" and "with a Redis client" in operation.detail
