@@ -48,7 +48,7 @@ static void a_missing_reason_follows_from_the_sentence(void) {
 }
 
 static void each_reason_arrives_and_has_a_name(void) {
-    for (uint8_t reason = 1; reason <= DKV_REASON_LAST; reason++) {
+    for (uint8_t reason = 1; reason <= (uint8_t)DKV_REASON_LAST; reason++) {
         CHECK(reason_after(DKV_ERR_INVALID, reason, "other") == reason && dkv_reason_name(reason));
     }
     CHECK(!strcmp(dkv_reason_name(DKV_REASON_TOO_LARGE), "TOO_LARGE"));
