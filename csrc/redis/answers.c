@@ -139,6 +139,7 @@ void dkv_redis_move_done(session *s) {
         if (slot->done && slot->bytes.cap) {
             dkv_redis_check(s, dkv_buf_append(&s->out, dkv_buf_slice(&slot->bytes)));
             s->held_bytes -= slot->held;
+            slot->held = 0; /* the slot stays if a long answer follows */
             dkv_buf_free(&slot->bytes);
         }
         if (slot->n && slot->batch && slot->batch->long_answers) return;

@@ -71,6 +71,22 @@ def test_a_string_grows_beyond_one_mib_and_is_replaced_by_a_short_one(clients):
     assert same(c.mget("one", "two"), [value + b"1", b"2"])
 
 
+def test_readers_get_whole_values_while_others_replace_them(cluster, clients):
+    values = [noise(str(i), 2 * MIB) for i in range(3)]
+    clients[0].set("key", values[0])
+
+    def work(number):
+        with connect(cluster, cluster.nodes[number % 3]) as own:
+            name = own.client_id()
+            for _ in range(8):
+                assert own.set("key", values[number]) if number < 3 else own.get("key") in values
+            assert own.client_id() == name and int(own.client_info()["tot-mem"]) < 16 * MIB
+
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(work, range(6)))
+    assert not any("closing connections" in cluster.logs(node) for node in cluster.nodes)
+
+
 @each_size
 def test_the_items_of_each_type(clients, size):
     a, b, c = clients
