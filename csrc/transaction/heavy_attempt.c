@@ -204,7 +204,8 @@ bool dkv_heavy_has_client(dkv_heavy *h) {
 }
 
 static bool expects_heir(const dkv_heavy *h) {
-    return !h->takes_no_heir && h->at.now_ns < h->gone_ns + dkv_ns_of_ms(DKV_HEIR_MS);
+    uint64_t ms = DKV_HEIR_MS + (h->t.len_bytes >> 20) * DKV_HEIR_MS_PER_MIB;
+    return !h->takes_no_heir && h->at.now_ns < h->gone_ns + dkv_ns_of_ms(ms);
 }
 
 /* Whether a client loses nothing with these answers. */

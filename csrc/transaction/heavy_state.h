@@ -10,7 +10,8 @@
 #include "base/fiber.h"
 #include "transaction/internal.h"
 
-#define DKV_HEIR_MS 2000u /* rule 9 */
+#define DKV_HEIR_MS 2000u        /* rule 9 */
+#define DKV_HEIR_MS_PER_MIB 250u /* long commands must be sent again, and may wait for room */
 #define DKV_COMMIT_UNKNOWN                                                                         \
     "the outcome of the transaction is unknown: too few replicas have confirmed its commit; read " \
     "its keys"
