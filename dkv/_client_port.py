@@ -216,7 +216,8 @@ class Ports:
         members = [member for member in self._client.ring.members if member.plain]
         if not members:
             raise errors.PreconditionError(
-                "publish and subscribe need nodes with a client port (`plain` in the configuration)"
+                "publish, subscribe and the import of values above 1 MiB need nodes with "
+                "a client port (`plain` in the configuration)"
             )
         random.SystemRandom().shuffle(members)
         return sorted(members, key=lambda member: member.id == self._failed)
