@@ -52,16 +52,27 @@ _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 # ---- writing ----
 
 # A spreadsheet that expects another separator also begins a cell behind that one.
-_UNSAFE = re.compile(
-    r"[\x00-\x1f\x7f-\x9f\udc80-\udcff]|\A\s|\s\Z"
-    r"|(?:\A|(?<=[;|]))[\s\"]*[-=+@－＝＋＠]"
-)
-_ESCAPED = re.compile(f"%|{_UNSAFE.pattern}")
+_CONTROLS = r"\x00-\x1f\x7f-\x9f\udc80-\udcff"
+_BY_PLACE = r"\A\s|\s\Z|(?:\A|(?<=[;|]))[\s\"]*[-=+@－＝＋＠]"
+_UNSAFE = re.compile(f"[{_CONTROLS}]|{_BY_PLACE}")
+_ESCAPED_BY_PLACE = re.compile(f"(?![{_CONTROLS}])({_BY_PLACE})")
 _NUMBER = re.compile(r"[-+][0-9]+(\.[0-9]+)?")
 
 
-def _percent(found: re.Match[str]) -> str:
-    return "%" + found[0].encode(errors="surrogateescape").hex("%").upper()
+def _percent(text: str) -> str:
+    return "%" + text.encode(errors="surrogateescape").hex("%").upper()
+
+
+_ESCAPES = {code: chr(code) for code in range(0x800)} | {
+    code: _percent(chr(code))
+    for code in (*range(0x20), ord("%"), *range(0x7F, 0xA0), *range(0xDC80, 0xDD00))
+}
+
+
+def _escaped(cell: str) -> str:
+    """A call for each character would take minutes for a long, binary value."""
+    parts = enumerate(_ESCAPED_BY_PLACE.split(cell))
+    return "".join(_percent(part) if i % 2 else part.translate(_ESCAPES) for i, part in parts)
 
 
 def _text(data: bytes) -> str:
@@ -79,7 +90,7 @@ def write(records: Iterable[Record], out: Write) -> int:
         cells = [_text(one.key), value]
         is_unsafe = any(_UNSAFE.search(cell) and not _NUMBER.fullmatch(cell) for cell in cells)
         if is_unsafe:
-            cells = [_ESCAPED.sub(_percent, cell) for cell in cells]
+            cells = list(map(_escaped, cells))
         escaped = PERCENT if is_unsafe else ""
         kind = NAMES[one.type] + "+" * one.has_more
         writer.writerow([*cells, one.expires_ms or "", escaped, kind, one.database])
