@@ -226,7 +226,7 @@ static bool has_done_enough(const dkv_call *call) {
     const dkv_pages *pages = call->context->pages;
     if (call->context->weight) return false; /* a limit makes it heavy instead */
     return dkv_call_answered(call) >= DKV_STREAM_PORTION_BYTES ||
-           (pages && pages->read_bytes >= dkv_call_limits(call)->pages_bytes / 2);
+           (pages && pages->read_bytes >= DKV_FIXED_PAGES_BYTES / 2);
 }
 
 void dkv_run_xautoclaim(dkv_call *call) {
