@@ -174,7 +174,6 @@ typedef struct leftover {
 static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_store_entry *entry,
                     int err, const dkv_record *record) {
     leftover *l = user;
-    (void)hash;
     if (err || l->is_found || entry->kind != DKV_KIND_VALUE) return;
     bool stays = record->database == DKV_DATABASE_RESERVED && !record->expires_ms;
     if (!stays && !dkv_type_is_unfinished(record->type)) return;
@@ -182,6 +181,10 @@ static void look_at(void *user, uint16_t node, dkv_key_hash hash, const dkv_stor
     /* Each heavy request whose node has ended may leave one (transaction/heavy.h, rule 5). */
     bool is_heavy = stays && dkv_decision_letter(record) == 'c';
     if (is_heavy && ++l->n_commits[node] <= dkv_world_counts(l->world).cut_heavy) return;
+    /* With a lost file, the only copy may have lost the later version, which has an end. */
+    bool is_only = dkv_world_map(l->world)->replication == 1;
+    if (is_heavy && is_only && dkv_world_lost_at(l->world, node, hash.token, record->version) >= 0)
+        return;
     dkv_slice name = stays ? dkv_slice_of("a decision or a receipt") : record->key;
     l->is_found =
         !dkv_check_fail(l->out, DKV_RULE_STAYS_LOCKED, NONE, NONE, "%s keeps %s%.*s",
