@@ -21,7 +21,16 @@ bool dkv_long_open_string(dkv_call *call) {
     dkv_slice bytes = open_root(call, &s) ? dkv_sequence_at(call, &s, 0).name : (dkv_slice){0};
     dkv_buf own = {0};
     if (call->has_failed || !dkv_call_reserve(call, bytes.len)) return false;
-    if (dkv_buf_append(&own, bytes)) return dkv_fail_memory(call);
+    if (dkv_buf_enlarge(&own, bytes.len)) return dkv_fail_memory(call);
+    while (own.len < bytes.len && dkv_call_pause(call, DKV_VALUE_MAX)) {
+        size_t len = bytes.len - own.len < DKV_VALUE_MAX ? bytes.len - own.len : DKV_VALUE_MAX;
+        memcpy(own.data + own.len, bytes.data + own.len, len);
+        own.len += len;
+    }
+    if (call->has_failed) {
+        dkv_buf_free(&own);
+        return false;
+    }
     dkv_buf_free(&value->own);
     value->own = own;
     value->type = DKV_TYPE_STRING;
