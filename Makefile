@@ -169,7 +169,8 @@ test-grpc: test-packages with-test
 	@$(WITH_GRPC) $(PYTEST) --dist loadfile -m '$(QUICK)' $(GRPC_TESTS) $(PYTEST_ARGS)
 
 .PHONY: bench bench-check bench-cold bench-heal bench-micro bench-moves bench-open bench-stages \
-    bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear
+    bench-backlog bench-large bench-queues bench-report bench-restarts bench-thousand bench-wear \
+    bench-worst-day
 # Measures what people install: the wheel, and clients that are linked with the same libraries.
 bench: with-bench
 	@csrc/apt.sh install bench
@@ -186,6 +187,9 @@ bench-queues: with-bench
 	@csrc/apt.sh install bench
 	@$(MAKE) -s --no-print-directory -f csrc/build.mk build/release/loads/tcp_load
 	@$(PY) tests/bench/queues.py $(BENCH_ARGS)
+
+bench-worst-day: test-packages with-test
+	@$(PY) tests/bench/worst_day.py
 
 bench-backlog: long-packages with-bench
 	@$(PY) tests/bench/backlog.py $(BENCH_ARGS)
