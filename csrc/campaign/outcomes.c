@@ -87,7 +87,7 @@ static bool is_too_short(const dkv_outcomes *o, const dkv_sim_op *op, int64_t se
         needed_ns += failure_ns;
     if (dkv_failures_relapsed(&o->failures, nodes, sent_ns)) needed_ns += failure_ns;
     int64_t held_ns = dkv_ns_of_ms(DKV_RUNNING_MS);
-    const char *why = op->result.detail;
+    const char *why = op->result.detail ? op->result.detail : "";
     bool has_waited = strstr(why, "had locked") || strstr(why, "others with the same keys");
     if (has_waited && o->cut_heavy_ns && o->cut_heavy_ns >= sent_ns - held_ns) needed_ns += held_ns;
     return op->invoked_ns + timeout_ns_of(op) - sent_ns < needed_ns;
