@@ -311,7 +311,7 @@ bool dkv_redis_perform(session *s, const dkv_redis_command *found) {
     }
     bool has_long = s->is_long && found->row && longest_of(found->args) > DKV_VALUE_MAX;
     if (found->own && !has_long) return begin_own(s, found);
-    if (!found->has_several_keys && dkv_redis_script_run(s, found)) return true;
+    if (!found->has_several_keys && !has_long && dkv_redis_script_run(s, found)) return true;
     return dkv_redis_transact(s, found);
 }
 
