@@ -164,7 +164,9 @@ static bool may_read_long(const dkv_plain *plain) {
 
 static dkv_plain_wait must_wait(const dkv_plain_connection *c) {
     const dkv_host *host = c->plain->host;
-    size_t unsent_max = dkv_plain_is_scarce(c->plain) ? DKV_SOCKET_LARGE : DKV_PLAIN_UNSENT_MAX;
+    /* What is in the pool can wait there. */
+    bool keeps_little = c->session.n_pooled || dkv_plain_is_scarce(c->plain);
+    size_t unsent_max = keeps_little ? DKV_SOCKET_LARGE : DKV_PLAIN_UNSENT_MAX;
     if (c->session.is_stranger) unsent_max = DKV_REDIS_STRANGER_MAX;
     if (c->session.out.len - c->out_at > unsent_max) return DKV_PLAIN_AWAITS_CLIENT;
     unsigned due = c->session.in_flight;

@@ -9,7 +9,7 @@
  * 4. Beyond all of it, connections end that use more than their share. Then very many clients read
  *    long answers slowly.
  * 5. Publications cannot wait. So a subscriber ends if it has too many unsent, if it is behind
- * while more than three quarters are used, or if there is no room for the next one.
+ *    while more than two thirds are used, or if there is no room for the next one.
  * 6. Long publications and answers to heavy requests are in the node's pool instead (model/pool.h).
  * If requests wait for that memory, a connection ends that has neither sent nor read for HOARD_MS.
  *
@@ -18,6 +18,7 @@
 #include "redis/inbox.h"
 
 #define CROWDED_BYTES (DKV_PLAIN_MEMORY_MAX / 4 * 3)
+#define BEHIND_BYTES (DKV_PLAIN_MEMORY_MAX / 3 * 2) /* so that rule 3 spares the other clients */
 #define HOARD_MS 10000
 #define SEARCH_MS 100 /* from one search for stalled connections to the next, at least */
 
@@ -113,7 +114,7 @@ bool dkv_plain_may_receive(dkv_plain_connection *c, size_t len) {
 bool dkv_plain_may_push(dkv_redis_session *s, size_t len) {
     const dkv_plain_connection *c = dkv_plain_of(s);
     size_t unsent = s->out.len - c->out_at + s->subscriber.inbox.len;
-    size_t most = c->socket.is_blocked ? CROWDED_BYTES : DKV_PLAIN_MEMORY_MAX;
+    size_t most = c->socket.is_blocked ? BEHIND_BYTES : DKV_PLAIN_MEMORY_MAX;
     bool is_little = unsent + len <= DKV_REDIS_STRANGER_MAX;
     bool has_room = is_little || c->plain->memory + 2 * (unsent + len) <= most;
     if (has_room && unsent + len <= DKV_PLAIN_PUSHED_MAX) return true;
