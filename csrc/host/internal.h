@@ -339,6 +339,8 @@ struct dkv_host {
     dkv_stats stats;
 
     uint64_t most_entries; /* of the index, since memory was last returned to the kernel */
+    uint64_t pool_freed;   /* bytes, since then */
+    uint64_t pool_used;    /* at the end of the last round */
 
     bool was_stopped; /* for the next event, see dkv_event */
     bool is_behind;   /* more completions of gRPC are probably waiting */

@@ -770,8 +770,8 @@ void dkv_node_status_get(const dkv_node *node, dkv_node_status *out) {
     dkv_horizon_status(node, out);
 }
 
-uint64_t dkv_node_pool_bytes(const dkv_node *node) {
-    return node->pool->max_bytes;
+const dkv_pool *dkv_node_pool(const dkv_node *node) {
+    return node->pool;
 }
 
 uint32_t dkv_node_heavy_requests(const dkv_node *node) {

@@ -10,7 +10,7 @@
 #include "plain/plain.h"
 
 static uint64_t room_of(const dkv_plain *plain) {
-    return dkv_node_pool_bytes(plain->host->node) / 2;
+    return dkv_node_pool(plain->host->node)->max_bytes / 2;
 }
 
 static bool is_oldest(const dkv_plain_connection *c) {

@@ -26,14 +26,29 @@ static bool run_disk(dkv_host *host) {
     return true;
 }
 
-/* The heap keeps what is freed, for the next values. But most of an index goes only when large
- * collections or many keys have been deleted, so that memory returns to the kernel. */
-static void return_memory(dkv_host *host) {
+static bool has_index_shrunk(dkv_host *host) {
     uint64_t entries = dkv_store_index_entries(dkv_node_store(host->node));
     if (entries > host->most_entries) host->most_entries = entries;
-    if (entries > host->most_entries / 4 || host->most_entries < entries + FREED_ENTRIES) return;
+    if (entries > host->most_entries / 4 || host->most_entries < entries + FREED_ENTRIES)
+        return false;
     host->most_entries = entries;
-    malloc_trim(0);
+    return true;
+}
+
+static bool has_pool_turned_over(dkv_host *host) {
+    const dkv_pool *pool = dkv_node_pool(host->node);
+    if (pool->used_bytes < host->pool_used) host->pool_freed += host->pool_used - pool->used_bytes;
+    host->pool_used = pool->used_bytes;
+    if (host->pool_freed < pool->max_bytes / 32) return false;
+    host->pool_freed = 0;
+    return true;
+}
+
+/* The heap keeps what is freed, for the next values. But most of an index goes only when large
+ * collections or many keys have been deleted, so that memory returns to the kernel. So do the pages
+ * of heavy requests: long answers do not fit into their gaps, and would double the pool. */
+static void return_memory(dkv_host *host) {
+    if (has_index_shrunk(host) || has_pool_turned_over(host)) malloc_trim(0);
 }
 
 bool dkv_host_end_round(dkv_host *host) {
