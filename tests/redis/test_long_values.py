@@ -259,7 +259,7 @@ def test_all_subscribers_share_one_copy_and_those_that_fall_behind_are_closed():
         assert client.publish("all", message) == 60
         assert same(subscribers[-1].get_message(timeout=PATIENCE_S)["data"], message)
         assert peak_mib(cluster.pid("n1")) - before < 128
-        counts = [client.publish("all", bytes(MIB // 2)) for _ in range(40)]
+        counts = [client.publish("all", bytes(MIB // 2)) for _ in range(120)]  # sockets hold some
         assert counts[0] == 60 and counts[-1] == 0
         wait_until(lambda: not cluster.status()["n1"].large_requests_bytes, "the pool is empty")
 
