@@ -374,6 +374,10 @@
     X(LONG_AS_EMPTY)        /* a get takes a long string for an empty one */                       \
     X(DELIVER_WITH_GAP)     /* a long publication is delivered although a part is missing */       \
     X(KEEP_OLD_CHECKS)      /* a client that takes a request over gets an outdated answer */       \
+    X(REORDER_IN_GROUP)     /* the commands of a group run in another order */                     \
+    X(LIMIT_FAILS_GROUP)    /* the members of a group that is too large get an error */            \
+    X(SPLIT_AFTER_UNKNOWN)  /* the members of a group run singly although it may have run */       \
+    X(GROUP_IN_RESERVE)     /* a group may use the reserve of a full store */                      \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -99,6 +99,7 @@ bool dkv_queues_begin(dkv_queues *qs, queue_client *c, job_queue *q, queue_entry
     if (queue_adds(entry.verb)) entry.job = new_job(qs, q, entry.line);
     c->queue = q;
     c->entry = entry;
+    c->n_followers = 0;
     c->is_busy = true;
     c->closes_ns = INT64_MAX;
     dkv_queue_send(c, timeout);
@@ -114,9 +115,10 @@ static void keep(dkv_queues *qs, job_queue *q, const queue_entry *e) {
 }
 
 /* Producers work in bursts, which last about as long as the campaign. */
-static int64_t choose_pause_ns(dkv_queues *qs, const queue_entry *e) {
+static int64_t choose_pause_ns(dkv_queues *qs, const queue_client *c) {
+    const queue_entry *e = &c->entry;
     int64_t job_ns = qs->length_ns * QUEUE_PRODUCERS / (QUEUES_MAX * QUEUE_JOBS_MAX);
-    if (queue_adds(e->verb)) return below(qs, 3) ? 2 * MS : 5 * job_ns;
+    if (queue_adds(e->verb)) return below(qs, 3) ? 2 * MS : 5 * job_ns * (1 + c->n_followers);
     return e->fate == DKV_FATE_ANSWERED ? 2 * MS : 2 * job_ns;
 }
 
@@ -129,9 +131,15 @@ static void end(dkv_queues *qs, queue_client *c) {
     } else {
         keep(qs, c->queue, e);
     }
+    for (queue_entry *add = c->followers; add < c->followers + c->n_followers; add++) {
+        add->upto_ns = e->upto_ns;
+        add->op = e->op;
+        add->is_cut = e->is_cut; /* then its fate is still UNKNOWN */
+        keep(qs, c->queue, add);
+    }
     if (queue_pops(e->verb) && e->fate == DKV_FATE_ANSWERED) c->queue->is_popped[e->job] = true;
     c->is_busy = false;
-    c->next_ns = within(qs, choose_pause_ns(qs, e));
+    c->next_ns = within(qs, choose_pause_ns(qs, c));
 }
 
 /* A blocking pop takes nothing for a client that has gone, unless it has begun to. */
@@ -162,7 +170,14 @@ static queue_key choose_line(dkv_queues *qs) {
 static void produce(dkv_queues *qs, queue_client *c, job_queue *q) {
     if (q->n_jobs == QUEUE_JOBS_MAX && qs->n_queues < QUEUES_MAX) q = dkv_queues_open(qs);
     if (q->n_jobs == QUEUE_JOBS_MAX) return;
-    dkv_queues_begin(qs, c, q, dkv_queues_choose(qs, true, choose_line(qs)), NULL);
+    if (!dkv_queues_begin(qs, c, q, dkv_queues_choose(qs, true, choose_line(qs)), NULL)) return;
+    uint64_t n = below(qs, 3) ? 0 : 1 + below(qs, QUEUE_FOLLOWERS_MAX);
+    while (c->n_followers < n && q->n_jobs < QUEUE_JOBS_MAX) {
+        queue_entry *add = &c->followers[c->n_followers++];
+        *add = dkv_queues_choose(qs, true, choose_line(qs));
+        add->job = new_job(qs, q, add->line);
+        dkv_queue_send_add(c, add);
+    }
 }
 
 /* Often pops where a job should be, also in the queue before the latest one. */

@@ -4,7 +4,7 @@
  * A job goes through these steps, each of which is atomic:
  *
  *     add      A producer pushes its id, sets its body, and counts it: by MULTI, also after WATCH,
- *              or by a script.
+ *              or by a script. Some adds follow each other in a pipeline.
  *     pop      A consumer removes the id with BLPOP or BZPOPMIN. Or it moves the id to the list
  *              `taken`, with BLMOVE or a script.
  *     finish   That consumer reads and deletes the body, and moves the id to the list `done`.
@@ -18,6 +18,8 @@
  *                         or whose connection has failed while it wrote, excuses one job.
  *     HALF_DONE           A popped job has its body, and the audit finds each step whole or absent.
  *     FALSE_NOT_APPLIED   A step that has got an error other than UNKNOWN has had no effect.
+ *     NOT_SERIAL          The adds of a pipeline are counted in their order.
+ *     UNAVAILABLE         No add is refused as too large.
  *     NOT_WOKEN           After the faults, no consumer sleeps on while its line has a job.
  *
  * A queue is replaced by a new one after some jobs, so lost disks excuse only a part of a campaign.

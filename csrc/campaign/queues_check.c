@@ -45,6 +45,10 @@ static bool check_entry(history *h, const queue_entry *e) {
     job_steps *job = &h->jobs[e->job];
     if (!check_form(h, e)) return false;
     if (queue_adds(e->verb)) job->add = e;
+    if (e->is_misled && e->fate == DKV_FATE_ANSWERED)
+        return fail(h, DKV_RULE_NOT_SERIAL, e, e->job,
+                    "has overtaken an earlier one of its client");
+    if (e->is_misled) return fail(h, DKV_RULE_UNAVAILABLE, e, e->job, "was refused as too large");
     if (e->verb == QUEUE_FINISH) job->finish = e;
     if (queue_pops(e->verb) && e->fate == DKV_FATE_ANSWERED) {
         if (job->pop) return fail(h, DKV_RULE_DELIVERED_TWICE, e, e->job, "was popped again");

@@ -14,9 +14,11 @@ const char *dkv_queue_name_body(const job_queue *queue, unsigned job, char name[
 /* ---- commands ---- */
 
 /* The id comes first, so a consumer can find it without the body if the MULTI is not atomic. */
-static void send_add(const queue_client *client, const char *id, const char *body) {
+void dkv_queue_send_add(const queue_client *client, const queue_entry *e) {
     dkv_connection *c = client->connection;
-    const queue_entry *e = &client->entry;
+    char id[16], body[QUEUE_NAME_MAX];
+    snprintf(id, sizeof id, "%u", e->job);
+    dkv_queue_name_body(client->queue, e->job, body);
     const char *line = client->queue->names[e->line];
     const char *counter = client->queue->names[QUEUE_COUNTER];
     if (e->verb == QUEUE_ADD_BY_SCRIPT) {
@@ -79,7 +81,7 @@ void dkv_queue_send(const queue_client *client, const char *timeout) {
     char id[16], body[QUEUE_NAME_MAX];
     snprintf(id, sizeof id, "%u", e->job);
     dkv_queue_name_body(client->queue, e->job, body);
-    if (queue_adds(e->verb)) send_add(client, id, body);
+    if (queue_adds(e->verb)) dkv_queue_send_add(client, e);
     if (queue_pops(e->verb)) send_pop(client, timeout);
     if (e->verb == QUEUE_FINISH) send_finish(client->connection, client->queue, id, body);
     if (e->verb == QUEUE_AUDIT) send_audit(client->connection, client->queue);
@@ -125,13 +127,14 @@ static bool read_body(reader *r, unsigned job) {
     return true;
 }
 
-static void read_add(reader *r) {
+/* Returns the counter. */
+static int64_t read_add(reader *r) {
     if (r->entry->verb != QUEUE_ADD_BY_SCRIPT) {
         expect(r, DKV_ANSWER_ARRAY);
         expect(r, DKV_ANSWER_INTEGER);
         expect(r, DKV_ANSWER_STATUS);
     }
-    expect(r, DKV_ANSWER_INTEGER);
+    return expect(r, DKV_ANSWER_INTEGER).number;
 }
 
 static void read_pop(reader *r) {
@@ -167,14 +170,39 @@ static void read_audit(reader *r) {
     for (unsigned job = 0; job < n_jobs; job++) found->has_body[job] = read_body(r, job);
 }
 
+static bool blames_size(dkv_slice list) {
+    dkv_answer first = dkv_answers_next(&list);
+    return first.kind == DKV_ANSWER_ERROR &&
+           memmem(first.bytes.data, first.bytes.len, DKV_TOO_LARGE, sizeof DKV_TOO_LARGE - 1);
+}
+
+static void receive_adds(queue_client *client) {
+    int64_t before = 0;
+    for (unsigned i = 0; i <= client->n_followers; i++) {
+        queue_entry *e = i ? &client->followers[i - 1] : &client->entry;
+        reader r = {.queue = client->queue, .entry = e};
+        unsigned n = e->verb == QUEUE_ADD_BY_SCRIPT ? 1 : e->verb == QUEUE_ADD ? 5 : 6;
+        while (n--) e->fate = dkv_connection_take(client->connection, &r.list);
+        e->is_misled = blames_size(r.list);
+        if (e->fate != DKV_FATE_ANSWERED) continue;
+        int64_t counter = read_add(&r);
+        e->is_odd |= r.list.len > 0;
+        e->is_misled = counter <= before;
+        before = counter;
+    }
+}
+
 void dkv_queue_receive(queue_client *client) {
     queue_entry *e = &client->entry;
     reader r = {.queue = client->queue, .entry = e};
+    if (queue_adds(e->verb)) {
+        receive_adds(client);
+        return;
+    }
     while (dkv_connection_answers(client->connection)) {
         e->fate = dkv_connection_take(client->connection, &r.list);
     }
     if (e->fate != DKV_FATE_ANSWERED) return;
-    if (queue_adds(e->verb)) read_add(&r);
     if (queue_pops(e->verb)) read_pop(&r);
     if (e->verb == QUEUE_FINISH) read_finish(&r);
     if (e->verb == QUEUE_AUDIT) read_audit(&r);

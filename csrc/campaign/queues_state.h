@@ -13,6 +13,7 @@
 #define QUEUE_JOBS_MAX 10u /* a queue is replaced when it has had so many */
 #define QUEUE_ROOM (QUEUE_JOBS_MAX + QUEUE_CONSUMERS) /* with those for the last sleepers */
 #define QUEUE_NAME_MAX 40u
+#define QUEUE_FOLLOWERS_MAX 3u
 
 /* Jobs wait in the first three, the *lines*. All but the last one hold ids. */
 typedef enum queue_key {
@@ -46,6 +47,7 @@ typedef struct queue_entry {
     dkv_fate fate;
     bool is_cut;     /* its connection has failed */
     bool is_odd;     /* the answer has the wrong form, or names no job */
+    bool is_misled;  /* an add has overtaken one of its pipeline, or was refused for its size */
     bool lacks_body; /* MOVE_BY_SCRIPT and FINISH */
     bool was_taken;  /* FINISH: the id was in `taken` */
     int64_t upto_ns;
@@ -76,9 +78,11 @@ typedef struct job_queue {
 typedef struct queue_client {
     dkv_connection *connection; /* may be NULL */
     uint16_t via;
-    job_queue *queue;  /* of its latest step */
-    queue_entry entry; /* that step */
-    bool is_busy;      /* that step has not ended */
+    job_queue *queue;                           /* of its latest step */
+    queue_entry entry;                          /* that step */
+    bool is_busy;                               /* that step has not ended */
+    queue_entry followers[QUEUE_FOLLOWERS_MAX]; /* further adds in the same pipeline */
+    unsigned n_followers;
     int64_t next_ns;   /* it begins another step then */
     int64_t closes_ns; /* it gives this one up then */
 } queue_client;
@@ -123,7 +127,10 @@ const char *dkv_queue_name_body(const job_queue *queue, unsigned job, char name[
 /* Sends the commands of the client's step. `timeout`: of a blocking pop, in seconds. */
 void dkv_queue_send(const queue_client *client, const char *timeout);
 
-/* Takes their answers, and completes the entry. */
+/* Sends an add after those of the client's step. */
+void dkv_queue_send_add(const queue_client *client, const queue_entry *add);
+
+/* Takes their answers, and completes the entries. */
 void dkv_queue_receive(queue_client *client);
 
 /* ---- queues.c ---- */

@@ -172,7 +172,8 @@ static vigil *vigil_of(dkv_replica *replica, const dkv_moment *at, dkv_version a
 bool dkv_held_keep(dkv_replica *replica, const dkv_moment *at, const dkv_kept_request *kept,
                    const dkv_reply *reply) {
     if (reply->reason != DKV_REASON_HELD || reply->outcome == DKV_OUTCOME_UNKNOWN) return false;
-    if (kept->to.link || kept->to.callee || !kept->waits_until_ns) return false;
+    if (kept->to.link || kept->to.callee || !kept->waits_until_ns || kept->asked.is_group)
+        return false;
     vigil *v = vigil_of(replica, at, reply->version);
     waiter *w = v ? malloc(sizeof *w + dkv_request_bytes(&kept->asked)) : NULL;
     if (!w) return false;

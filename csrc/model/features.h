@@ -35,6 +35,7 @@
  *                     FetchReply.is_final from an only replica that has lost data
  *                     heavy requests (model/weight.h): Forward.is_light, the reasons TOO_LARGE and
  *                     HELD, their steps, locks and decisions (coordinator/steps.h)
+ *                     Forward.is_group
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
  *

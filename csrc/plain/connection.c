@@ -412,7 +412,7 @@ bool dkv_plain_flush(dkv_plain *plain) {
 }
 
 static bool has_rest(const dkv_redis_session *s) {
-    return s->many || s->exec || s->batches || s->pop;
+    return s->many || s->exec || s->batches || s->pop || s->group;
 }
 
 bool dkv_plain_is_closing(const dkv_plain *plain) {

@@ -275,7 +275,7 @@ static bool may_run_own(session *s, const dkv_redis_command *found, char *why) {
     return !own->right || dkv_redis_may(s, own->right, start_of(own->scope, found->args), why);
 }
 
-static bool may_run(session *s, const dkv_redis_command *found, char *why) {
+bool dkv_redis_may_run(session *s, const dkv_redis_command *found, char *why) {
     dkv_request plain;
     if (dkv_redis_is_plain(found->args, &plain)) {
         unsigned right = plain.op == DKV_OP_PUT ? DKV_REDIS_WRITES : DKV_REDIS_READS;
@@ -288,7 +288,7 @@ bool dkv_redis_refuse_forbidden(session *s, const dkv_redis_command *found) {
     char why[DKV_DETAIL_MAX];
     uint8_t selected = s->database;
     s->database = s->queue.database; /* the owner checks the rights for this one */
-    bool may = may_run(s, found, why);
+    bool may = dkv_redis_may_run(s, found, why);
     s->database = selected;
     return !may && dkv_redis_fail(s, "NOPERM %s", why);
 }

@@ -24,6 +24,7 @@
  *   commands.c   the table of the commands above; all others are in value/table.c
  *   survey.c     decides how the commands after EXEC run
  *   exec.c       runs the commands after EXEC
+ *   group.c      runs the transactions of a pipeline as one
  *   session.c    reads commands */
 #ifndef DKV_REDIS_INTERNAL_H
 #define DKV_REDIS_INTERNAL_H
@@ -47,6 +48,7 @@
 #define DKV_REDIS_LISTENS (UINT64_C(1) << 56)
 #define DKV_REDIS_ASKS (DKV_REDIS_LISTENS | 1)
 #define DKV_REDIS_POPS (UINT64_C(1) << 57)
+#define DKV_REDIS_GROUP (UINT64_C(1) << 58)
 
 /* The arguments of "%.*s" for the beginning of a slice. */
 #define DKV_REDIS_QUOTED(slice) \
@@ -323,6 +325,15 @@ static inline bool dkv_redis_has(dkv_args args, size_t at, const char *word) {
     return at < args.n && dkv_slice_is_word(args.at[at], word);
 }
 
+/* Web pages can make a browser send any text to this port, after the head of an HTTP request. */
+static inline bool dkv_redis_is_http(const dkv_resp_reader *reader) {
+    if (!reader->is_inline || !reader->n) return false;
+    dkv_slice first = reader->args[0], last = reader->args[reader->n - 1];
+    bool is_header = first.len && first.data[first.len - 1] == ':';
+    return is_header || dkv_slice_eq(first, dkv_slice_of("POST")) ||
+           (last.len > 5 && memcmp(last.data, "HTTP/", 5) == 0);
+}
+
 /* ---- answers.c ---- */
 
 /* Whether the answers that are due leave room for another command. */
@@ -512,6 +523,9 @@ bool dkv_redis_transact(dkv_redis_session *s, const dkv_redis_command *command);
  * Long answers are asked for only when they are next. Returns true if further commands may begin.
  */
 bool dkv_redis_resend(dkv_redis_session *s);
+
+/* For WAIT: a write has succeeded with this reply. */
+void dkv_redis_note_copies(dkv_redis_session *s, const dkv_reply *reply);
 
 /* The entry of a key in s->watch, or NULL. */
 dkv_redis_watched *dkv_redis_watched_of(const dkv_redis_session *s, dkv_slice key);
@@ -705,8 +719,11 @@ void dkv_redis_count(dkv_redis_session *s, const dkv_redis_command *command, boo
 /* Answers with an error if the command cannot even be queued. Returns true if it did. */
 bool dkv_redis_refuse(dkv_redis_session *s, const dkv_redis_command *command);
 
-/* The same if the client lacks a right for a command between MULTI and EXEC. Rights are checked
- * again when it runs. */
+/* Whether the client has the rights for the command. `why` has DKV_DETAIL_MAX bytes. */
+bool dkv_redis_may_run(dkv_redis_session *s, const dkv_redis_command *command, char *why);
+
+/* Answers with an error, and returns true, if the client lacks a right for a command between MULTI
+ * and EXEC. Rights are checked again when it runs. */
 bool dkv_redis_refuse_forbidden(dkv_redis_session *s, const dkv_redis_command *command);
 
 /* Whether dkv_redis_perform would send the command as a batch. */
@@ -732,5 +749,22 @@ dkv_redis_way dkv_redis_survey(dkv_redis_session *s, dkv_slice *key);
 bool dkv_redis_exec_step(dkv_redis_session *s);
 
 void dkv_redis_exec_end(dkv_redis_session *s);
+
+/* ---- group.c ---- */
+
+/* Whether a group may begin with this command, if the client may run any command now. */
+bool dkv_redis_group_may_begin(dkv_redis_session *s, const dkv_redis_command *first);
+
+/* `in` begins with that command. Sets s->group, or else s->singly_bytes. It overwrites the reader,
+ * and uses no bytes. */
+void dkv_redis_group_begin(dkv_redis_session *s, dkv_slice in);
+
+void dkv_redis_group_reply(dkv_redis_session *s, const dkv_reply *reply);
+
+/* Ends s->group after its reply, and uses the members that it answers. Returns false if it must
+ * wait. */
+bool dkv_redis_group_continue(dkv_redis_session *s, dkv_slice *in);
+
+void dkv_redis_group_end(dkv_redis_session *s);
 
 #endif

@@ -11,7 +11,8 @@
  * Order: clients send many commands at once and expect the answers in the same order, as if the
  * commands were performed one after the other. In fact they run concurrently, except that a command
  * waits if an earlier one for the same key is unanswered and one of them writes. A command for many
- * keys, or a transaction, waits for all earlier ones, and later ones wait for it. A command that
+ * keys, or a transaction, waits for all earlier ones, and later ones wait for it. Transactions
+ * that follow each other run as one, see group.c. A command that
  * adds to a list, set or sorted set waits for earlier writes of strings and hashes, see order.c. */
 #ifndef DKV_REDIS_REDIS_H
 #define DKV_REDIS_REDIS_H
@@ -297,6 +298,9 @@ struct dkv_redis_session {
     dkv_redis_watch watch;
     dkv_redis_queue queue;
     struct dkv_redis_exec *exec; /* the commands after EXEC that have not begun, or NULL */
+
+    struct dkv_redis_group *group; /* transactions that run as one, or NULL; see group.c */
+    size_t singly_bytes;           /* no group begins within so many of the next bytes */
 };
 
 /* `caller` borrows until the session is freed, and may be NULL. */

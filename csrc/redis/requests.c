@@ -381,6 +381,14 @@ static const char *why_rest_fails(const dkv_redis_slot *slot, dkv_slice answers)
            "use a pipeline without MULTI";
 }
 
+/* A coordinator that has the write in memory is neither holding nor missing. */
+void dkv_redis_note_copies(session *s, const dkv_reply *reply) {
+    bool has_all =
+        !reply->missing.n && dkv_has(s->redis->port->now(s).feature_level, DKV_FEATURE_OWN_WRITES);
+    unsigned copies = has_all ? 0 : reply->holding.n;
+    if (copies && (!s->fewest_copies || copies < s->fewest_copies)) s->fewest_copies = copies;
+}
+
 static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply) {
     dkv_redis_batch *batch = slot->batch;
     char text[DKV_REDIS_ERROR_MAX];
@@ -406,11 +414,7 @@ static int keep_answers(session *s, dkv_redis_slot *slot, const dkv_reply *reply
         stop(s, slot);
     }
     batch->n_unrun -= (uint32_t)n;
-    /* A coordinator that has the write in memory is neither holding nor missing. */
-    bool has_all =
-        !reply->missing.n && dkv_has(s->redis->port->now(s).feature_level, DKV_FEATURE_OWN_WRITES);
-    unsigned copies = slot->writes && !has_all ? reply->holding.n : 0;
-    if (copies && (!s->fewest_copies || copies < s->fewest_copies)) s->fewest_copies = copies;
+    if (slot->writes) dkv_redis_note_copies(s, reply);
     return dkv_redis_batch_keep(s, batch, reply);
 }
 

@@ -7,6 +7,7 @@
  *   n_deferred > 0      a batch waits for earlier writes      sends it then; holds up nothing
  *   n_stopped > 0       a batch has run only in part          sends the rest when its turn has come
  *   pop                 no slot is due; all replies are its   takes an item, or sleeps
+ *   group               the same                              answers its members after the reply
  *   many                the same                              asks for more keys or pages
  *   watch.n_asked > 0   the last slots are those of WATCH     asks for more keys
  *   n_holding > 0       a request may touch any key           waits for the reply
@@ -54,6 +55,7 @@ void dkv_redis_session_end(session *s) {
     dkv_redis_multi_end(s);
     if (s->many) dkv_redis_many_give_up(s);
     dkv_redis_pop_end(s);
+    dkv_redis_group_end(s);
     dkv_redis_channels_end(s);
     dkv_buf_free(&s->out);
     s->held_bytes = s->many_bytes = 0;
@@ -78,7 +80,7 @@ void dkv_redis_free(dkv_redis *redis) {
 }
 
 bool dkv_redis_is_idle(const session *s) {
-    return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused && !s->pop &&
+    return !dkv_redis_has_due(s) && !s->many && !s->exec && !s->n_refused && !s->pop && !s->group &&
            !s->watch.n_asked && !dkv_inbox_has_any(s);
 }
 
@@ -92,6 +94,8 @@ void dkv_redis_reply(session *s, uint64_t id, const dkv_reply *reply) {
         dkv_redis_listen_reply(s, id, reply);
     } else if (id & DKV_REDIS_POPS) {
         dkv_redis_pop_reply(s, id, reply);
+    } else if (id & DKV_REDIS_GROUP) {
+        dkv_redis_group_reply(s, reply);
     } else if (s->many) {
         if (s->client.run) s->client.run->has_failed |= dkv_stats_is_failure(reply);
         dkv_redis_many_reply(s, id, reply);
@@ -110,15 +114,6 @@ static void advance(dkv_slice *in, size_t len) {
     *in = (dkv_slice){in->data + len, in->len - len};
 }
 
-/* Web pages can make a browser send any text to this port, after the head of an HTTP request. */
-static bool is_http(const dkv_resp_reader *reader) {
-    if (!reader->is_inline || !reader->n) return false;
-    dkv_slice first = reader->args[0], last = reader->args[reader->n - 1];
-    bool is_header = first.len && first.data[first.len - 1] == ':';
-    return is_header || dkv_slice_eq(first, dkv_slice_of("POST")) ||
-           (last.len > 5 && memcmp(last.data, "HTTP/", 5) == 0);
-}
-
 /* Adds the commands for the same key that follow in `in`, and returns their length. A command of a
  * later feature level travels alone, because the node refuses its whole request. */
 static size_t gather(session *s, dkv_redis_batch *batch, const dkv_command *first, dkv_slice in) {
@@ -128,7 +123,7 @@ static size_t gather(session *s, dkv_redis_batch *batch, const dkv_command *firs
     uint8_t level = dkv_redis_now_of(s).feature_level;
     if (first->level > level) return 0;
     while (batch->n_unrun < GATHERED_MAX && dkv_resp_read(reader, left) == DKV_RESP_COMMAND &&
-           reader->n && !is_http(reader)) {
+           reader->n && !dkv_redis_is_http(reader)) {
         dkv_redis_command next = dkv_redis_find(s, args_of(reader));
         bool joins = next.has_one_key && dkv_slice_eq(next.key, dkv_buf_slice(&batch->key)) &&
                      batch->commands.len + reader->len + next.source.len <= GATHERED_BYTES &&
@@ -184,8 +179,9 @@ static bool begin_found(session *s, const dkv_redis_command *command, dkv_slice 
     return dkv_redis_perform(s, command);
 }
 
-/* Returns false if the command must wait. May use further commands in `rest`. */
-static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
+/* Returns false if the command must wait. `in` begins with it, and `rest` follows it. Afterwards,
+ * `rest` is what the session has not used. */
+static bool begin_command(session *s, dkv_args args, dkv_slice in, dkv_slice *rest) {
     dkv_request request;
     s->has_more = rest->len;
     bool is_free = !s->is_stranger && !s->queue.is_open && !dkv_redis_only_listens(s);
@@ -196,6 +192,11 @@ static bool begin_command(session *s, dkv_args args, dkv_slice *rest) {
         return true;
     }
     dkv_redis_command command = dkv_redis_find(s, args);
+    if (is_free && rest->len && dkv_redis_group_may_begin(s, &command)) {
+        dkv_redis_group_begin(s, in);
+        *rest = in;
+        return true;
+    }
     bool is_refused = dkv_redis_refuse(s, &command);
     if (!is_refused && !begin_found(s, &command, rest)) return false;
     dkv_redis_count(s, &command, is_refused);
@@ -285,7 +286,7 @@ static bool end_with_error(session *s, const char *text, const char *more) {
 static bool use_command(session *s, dkv_slice *in) {
     const dkv_resp_reader *reader = &s->redis->reader;
     dkv_slice rest = *in;
-    if (is_http(reader)) {
+    if (dkv_redis_is_http(reader)) {
         if (s->refuses) return end_with_error(s, "", "");
         s->waits = dkv_redis_is_idle(s) ? DKV_REDIS_FOUND_HTTP : DKV_REDIS_AWAITS_ANSWER;
         return false;
@@ -293,10 +294,12 @@ static bool use_command(session *s, dkv_slice *in) {
     advance(&rest, reader->len);
     if (reader->n && s->refuses) {
         count_refused(s, args_of(reader));
-    } else if (reader->n && !begin_command(s, args_of(reader), &rest)) {
+    } else if (reader->n && !begin_command(s, args_of(reader), *in, &rest)) {
         s->waits = DKV_REDIS_AWAITS_ANSWER;
         return false;
     }
+    size_t used = in->len - rest.len;
+    s->singly_bytes -= used < s->singly_bytes ? used : s->singly_bytes;
     *in = rest;
     return true;
 }
@@ -344,6 +347,7 @@ static bool step(session *s, dkv_slice *in) {
     if (dkv_inbox_has_any(s)) dkv_inbox_move(s);
     if (s->n_pooled && (dkv_inbox_is_moving(s) || dkv_redis_has_long(s))) return true;
     if (s->pop) return dkv_redis_pop_continue(s);
+    if (s->group) return dkv_redis_group_continue(s, in);
     if (s->many) return dkv_redis_many_continue(s);
     if (s->watch.n_asked) return dkv_redis_watch_continue(s);
     if (s->n_holding) return false;
@@ -360,8 +364,9 @@ static bool step(session *s, dkv_slice *in) {
 size_t dkv_redis_run(session *s, dkv_slice in) {
     dkv_slice left = in;
     assert(!s->has_ended);
-    /* The reply to a WATCH must not undo what the refused commands did to it. */
-    bool counts = s->refuses && !s->watch.n_asked;
+    /* The reply to a WATCH must not undo what the refused commands did to it. The bytes of a
+     * group are those of commands that run. */
+    bool counts = s->refuses && !s->watch.n_asked && !s->group;
     while (counts && !s->is_broken && read_next(s, &left)) continue;
     for (bool goes_on = true; goes_on && !s->is_broken;) {
         goes_on = step(s, &left);

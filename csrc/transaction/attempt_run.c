@@ -418,7 +418,7 @@ static fate apply(run *r) {
     if (t->has_changed && !DKV_PLANTED(PRODUCER_IN_RESERVE)) {
         dkv_writes_end(&r->writes, dkv_buf_slice(&r->answers.encoded));
         t->hands_over = r->writes.hands_over;
-        t->use = (uint8_t)dkv_writes_use(r->writes, t->kept.asked.paid);
+        t->use = dkv_transaction_use(t, r->writes);
     }
     if (t->err && t->why) dkv_replica_drop(r->replica, &t->answers);
     if (r->attempt->budget && result == HAS_RESULT && !t->err) {

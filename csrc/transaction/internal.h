@@ -208,6 +208,12 @@ static inline uint64_t dkv_attempt_key(dkv_version id) {
     return id.hlc ^ id.origin;
 }
 
+/* A producer in a group must not follow a worker into the reserve. */
+static inline uint8_t dkv_transaction_use(const dkv_transaction *t, dkv_writes writes) {
+    if (t->kept.asked.is_group && !DKV_PLANTED(GROUP_IN_RESERVE)) return DKV_USE_ADD;
+    return (uint8_t)dkv_writes_use(writes, t->kept.asked.paid);
+}
+
 /* ---- notices.c ---- */
 
 static inline bool dkv_transaction_needs_notice(const dkv_transaction *t) {

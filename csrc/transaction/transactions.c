@@ -419,7 +419,7 @@ void dkv_transaction_begin(dkv_replica *replica, const dkv_moment *at, reply_to 
     t->is_apart |= asked->conditions.len || !dkv_has_homes(replica);
     dkv_needs needs = dkv_commands_needs(asked->commands);
     t->is_cautious = watches || needs.is_script;
-    t->use = (uint8_t)dkv_writes_use(needs.room, asked->paid);
+    t->use = dkv_transaction_use(t, needs.room);
     if (err == DKV_ERR_INVALID && !named.why) {
         dkv_transaction_refuse_large(replica, at, t);
     } else if (err) {

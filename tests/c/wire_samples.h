@@ -109,6 +109,7 @@ static inline dkv_request any_request(void) {
 static inline dkv_request any_forwarded(void) {
     dkv_request request = any_request();
     request.weight = below(2) ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
+    request.is_group = below(2);
     return request;
 }
 
@@ -486,7 +487,7 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            a->expires_ms == b->expires_ms && a->any_type == b->any_type &&
            a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
            same_watch(&a->watch, &b->watch) && a->database == b->database &&
-           a->weight == b->weight && a->waits_long == b->waits_long;
+           a->weight == b->weight && a->waits_long == b->waits_long && a->is_group == b->is_group;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {
