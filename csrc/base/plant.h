@@ -378,6 +378,9 @@
     X(LIMIT_FAILS_GROUP)    /* the members of a group that is too large get an error */            \
     X(SPLIT_AFTER_UNKNOWN)  /* the members of a group run singly although it may have run */       \
     X(GROUP_IN_RESERVE)     /* a group may use the reserve of a full store */                      \
+    X(UNFIT_BY_REPAIR)      /* a home passes all updates on while repairs bring records */         \
+    X(HINT_FRESH)           /* a read that meets a write in flight begins a repair */              \
+    X(NEVER_COMPARE_FRESH)  /* nobody mends a fresh difference that a read has seen */             \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -65,8 +65,9 @@ uint64_t dkv_set_at(const dkv_replica *replica, uint64_t token) {
 /* ---- staying ---- */
 
 bool dkv_meeting_is_fit(const dkv_replica *replica, const dkv_moment *at, uint64_t token) {
+    if (DKV_PLANTED(UNFIT_BY_REPAIR) && dkv_heal_is_behind(replica->heal, at, token)) return false;
     return dkv_trust_proves_absence(replica->options.trust, token) &&
-           !dkv_heal_is_behind(replica->heal, at, token) && !dkv_replica_disk_hangs(replica, at) &&
+           !dkv_heal_was_away(replica->heal, at, token) && !dkv_replica_disk_hangs(replica, at) &&
            !dkv_store_is_almost_full(replica->options.store);
 }
 

@@ -10,7 +10,8 @@
  *    for a second. Otherwise a broken link would give each hot key two coordinators. If it only
  *    suspects the home (member/peers.h), it coordinates them itself.
  * 3. A replica is *unfit* while it is not in sync, is behind, or has a disk that is full or hangs.
- *    Then it passes requests on to the next one, unless that one is as full.
+ *    Then it passes requests on to the next one, unless that one is as full. Repairs that bring
+ *    records are no reason: hot keys cause some in a healthy cluster.
  * 4. After DKV_PASSES_MAX passes, the receiver coordinates.
  * 5. A replica coordinates the requests of its own clients, unless the key has another node's
  *    ballot of the last second. Rounds may collide then, so this needs tickets (doubt.h). A replica

@@ -27,7 +27,7 @@ void dkv_read_del(read_request *q) {
  * - for each replica that this read tried to bring up to date and that has not confirmed it
  * - if this read has brought this node itself up to date, for each replica that is not known to
  *   have the record: an earlier hint for it may have found only the older record here */
-static void leave_hints(dkv_replica *replica, const read_request *q) {
+static void leave_hints(dkv_replica *replica, const dkv_moment *at, const read_request *q) {
     if (!dkv_read_has_found(q) || q->r.own_place < 0) return;
     unsigned own = (unsigned)q->r.own_place;
     bool has = DKV_SET(q->r.progress[own]) & (DKV_SET(HAS) | DKV_SET(REPAIRING));
@@ -37,7 +37,8 @@ static void leave_hints(dkv_replica *replica, const read_request *q) {
         bool lacks =
             repaired ? !(set & DKV_SET(HAS)) : set & (DKV_SET(HAS_OLDER) | DKV_SET(HAS_NONE));
         bool differs = has ? lacks : set & DKV_SET(HAS);
-        if (i != own && differs) dkv_heal_add_hint(replica->heal, q->r.list[i], q->r.hash.token);
+        if (i != own && differs)
+            dkv_heal_note_read(replica->heal, at, q->r.list[i], q->r.hash.token, q->version.hlc);
     }
 }
 
@@ -53,7 +54,7 @@ static void cancel_fetches(dkv_replica *replica, const dkv_moment *at, const rea
 
 static void end(dkv_replica *replica, const dkv_moment *at, read_request *q) {
     cancel_fetches(replica, at, q);
-    leave_hints(replica, q);
+    leave_hints(replica, at, q);
     dkv_replica_drop(replica, &q->value);
     dkv_replica_forget(replica, &q->r);
     dkv_read_del(q);

@@ -89,7 +89,10 @@ void dkv_heal_note_repaired(dkv_heal *heal, const dkv_moment *at, uint64_t token
 
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     if (DKV_PLANTED(READ_WHILE_BEHIND)) return false;
-    if (at->now_ns < heal->repaired_until_ns) return true;
+    return at->now_ns < heal->repaired_until_ns || dkv_heal_was_away(heal, at, token);
+}
+
+bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t token) {
     const dkv_replica_options *options = &heal->replica->options;
     const dkv_anchor *anchor = dkv_anchors_find(dkv_store_anchors(options->store), token);
     if (anchor && anchor->walks && !DKV_PLANTED(READ_IN_WALK)) return true;

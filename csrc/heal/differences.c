@@ -116,6 +116,20 @@ void dkv_heal_compare_later(dkv_heal *heal, const dkv_moment *at, uint32_t share
     dkv_heal_wake_at(heal, due_ns);
 }
 
+/* Invariant 6. */
+void dkv_heal_note_read(dkv_heal *heal, const dkv_moment *at, uint16_t peer, uint64_t token,
+                        dkv_hlc newest) {
+    bool is_fresh = dkv_hlc_ms(newest) + DKV_HEAL_FRESH_MS > at->wall_ms &&
+                    newest > heal->replica->options.trust->closed;
+    int64_t share =
+        is_fresh && !DKV_PLANTED(HINT_FRESH) ? dkv_shares_find(heal->shares, token) : -1;
+    if (share < 0) {
+        dkv_heal_add_hint(heal, peer, token);
+    } else if (!DKV_PLANTED(NEVER_COMPARE_FRESH)) {
+        dkv_heal_compare_later(heal, at, (uint32_t)share, DKV_HEAL_REST_MS);
+    }
+}
+
 bool dkv_heal_mark_sender(dkv_heal *heal, uint16_t peer, uint32_t share) {
     if (dkv_heal_has_sent(heal, peer, share)) return true;
     if (dkv_share_place(heal->shares, share, peer) < 0) return false;

@@ -42,7 +42,8 @@
  *    But a *fresh* record, which is younger than DKV_HEAL_FRESH_MS, is probably a write in flight,
  *    and with a hot key each comparison would find another one. So that comparison waits for up to
  *    DKV_HEAL_REST_MS, unless the record is from the closed time (horizon.h). Nor is a fresh record
- *    left to the peer (invariant 3). */
+ *    left to the peer (invariant 3). A read that meets one leaves no hint, but the same comparison.
+ */
 #ifndef DKV_HEAL_HEAL_H
 #define DKV_HEAL_HEAL_H
 
@@ -130,6 +131,10 @@ void dkv_heal_all_lost(dkv_heal *heal);
  * either: soon it compares the share with all replicas again (horizon.h). */
 void dkv_heal_doubt(dkv_heal *heal, uint64_t token);
 
+/* A read has found that `peer` and this node differ. `newest`: the version that it has found. */
+void dkv_heal_note_read(dkv_heal *heal, const dkv_moment *at, uint16_t peer, uint64_t token,
+                        dkv_hlc newest);
+
 /* The operator has declared `peer` lost. Shares that were compared with all other replicas are in
  * sync now. */
 void dkv_heal_declared_lost(dkv_heal *heal, const dkv_moment *at, uint16_t peer);
@@ -141,6 +146,9 @@ void dkv_heal_note_repaired(dkv_heal *heal, const dkv_moment *at, uint64_t token
 
 /* Whether this node has reason to think that it has missed writes at `token`. */
 bool dkv_heal_is_behind(const dkv_heal *heal, const dkv_moment *at, uint64_t token);
+
+/* The same, but not merely because repairs bring some records. */
+bool dkv_heal_was_away(const dkv_heal *heal, const dkv_moment *at, uint64_t token);
 
 /* Whether it is in sync and not behind in the shares that it serves. */
 bool dkv_heal_has_caught_up(const dkv_heal *heal);
