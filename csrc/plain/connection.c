@@ -2,7 +2,7 @@
  * and sends the answers.
  *
  * Either thread can go on with a connection, because its socket remembers what epoll has reported
- * (rpc/socket.h). Each round reads at most RECEIVE_BYTES from a connection, so that the others have
+ * (rpc/socket.h). Each round usually reads RECEIVE_BYTES from a connection, so that the others have
  * their turn. When a round is full, the remaining connections wait in a queue, so that none of them
  * starves. Their answers do not wait: that would need memory for all of them. Connections that get
  * long values from other nodes also wait in a queue, while many such values are due.
@@ -31,6 +31,7 @@
 #include "plain/plain.h"
 
 #define RECEIVE_BYTES 16384u /* at once, unless a command needs more */
+#define SHARED_BYTES 262144u /* instead, while they share requests, and so pages and rounds */
 #define KEEP_BYTES 131072u   /* a larger buffer is freed as soon as it is empty */
 #define SHORT_BYTES 8192u    /* longer answers leave at once, while the processor has them cached */
 #define CLOGGED_MS 1500
@@ -315,7 +316,8 @@ static void run_commands(dkv_plain_connection *c) {
         run(c);
         if (c->socket.is_readable && !c->waits && !c->is_delayed && !c->session.closes &&
             c->socket.fd >= 0) {
-            receive(c, RECEIVE_BYTES);
+            bool reads_far = c->session.shares_much && !dkv_plain_is_scarce(c->plain);
+            receive(c, reads_far ? SHARED_BYTES : RECEIVE_BYTES);
             run(c);
         } else if (sends_ahead(c)) {
             c->is_clogged = !receive_ahead(c);

@@ -142,6 +142,7 @@ void dkv_redis_group_begin(session *s, dkv_slice in) {
     s->group = gather(s, &g) > 1 && !s->is_broken ? calloc(1, sizeof *s->group) : NULL;
     if (s->group) {
         *s->group = (group){RUNS, in.len - g.left.len, g.n_commands, .writes = g.writes};
+        s->shares_much = s->group->len >= DKV_REDIS_MUCH_BYTES;
         if (DKV_PLANTED(REORDER_IN_GROUP)) plant_reorder(&g.commands);
         dkv_request request = {.op = DKV_OP_TRANSACTION,
                                .database = s->database,

@@ -36,6 +36,8 @@
 #include "value/keyspace.h"
 #include "value/request.h"
 
+#define DKV_REDIS_MUCH_BYTES 8192u /* of commands in one request, see `shares_much` */
+
 #define DKV_REDIS_VERSION "7.0.0" /* whose protocol this is: some clients refuse old servers */
 #define DKV_REDIS_NO_INTEGER "ERR value is not an integer or out of range"
 #define DKV_REDIS_SYNTAX "ERR syntax error"

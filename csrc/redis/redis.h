@@ -246,6 +246,7 @@ struct dkv_redis_session {
     uint64_t number; /* from 1 on */
     dkv_redis_wait waits;
     size_t needed;
+    bool shares_much;            /* many bytes of commands have shared its latest request */
     unsigned in_flight;          /* requests */
     struct dkv_redis_many *many; /* a command for many keys that runs, or NULL */
 

@@ -159,6 +159,7 @@ static bool begin_batch(session *s, const dkv_redis_command *command, dkv_slice 
     if (!batch) return true;
     dkv_redis_batch_add(s, batch, command);
     advance(rest, gather(s, batch, command->row, *rest));
+    s->shares_much = batch->n_unrun > 1 && batch->commands.len >= DKV_REDIS_MUCH_BYTES;
     s->has_more = rest->len;
     batch->may_stop = batch->n_unrun > 1;
     batch->may_grow = batch->awaits && command->row->level <= dkv_redis_now_of(s).feature_level;
