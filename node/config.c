@@ -416,23 +416,27 @@ static int read_level(dkv_fields_file *file, const char *key, const yaml_node_t 
                             text);
 }
 
-static int read_multi(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+/* A flag with a word for each state. */
+static int read_either(dkv_fields_file *file, const char *key, const yaml_node_t *value, bool *to,
+                       const char *usual, const char *other) {
     const char *text = dkv_fields_text(file, key, value);
     if (!text) return DKV_ERR_INVALID;
-    bool *is_batch = to;
-    *is_batch = strcasecmp(text, "batch") == 0;
-    if (*is_batch || strcasecmp(text, "atomic") == 0) return DKV_OK;
-    return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: atomic, batch", key, text);
+    *to = strcasecmp(text, other) == 0;
+    if (*to || strcasecmp(text, usual) == 0) return DKV_OK;
+    return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: %s, %s", key, text, usual,
+                            other);
+}
+
+static int read_query(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    return read_either(file, key, value, to, "quorum", "one");
+}
+
+static int read_multi(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
+    return read_either(file, key, value, to, "atomic", "batch");
 }
 
 static int read_mode(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {
-    const char *text = dkv_fields_text(file, key, value);
-    if (!text) return DKV_ERR_INVALID;
-    bool *is_standalone = to;
-    *is_standalone = strcasecmp(text, "standalone") == 0;
-    if (*is_standalone || strcasecmp(text, "cluster") == 0) return DKV_OK;
-    return dkv_fields_error(file, value, "%s: \"%.80s\" is not one of: cluster, standalone", key,
-                            text);
+    return read_either(file, key, value, to, "cluster", "standalone");
 }
 
 static int add_master(dkv_fields_file *file, const char *key, const yaml_node_t *value,
@@ -463,6 +467,7 @@ static const dkv_field listen_fields[] = {
     {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
     {"plain_write", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_level)},
     {"plain_read", DKV_OPTIONAL, read_level, offsetof(dkv_config, plain_read_level)},
+    {"plain_query", DKV_OPTIONAL, read_query, offsetof(dkv_config, plain_queries_one)},
     {"plain_multi", DKV_OPTIONAL, read_multi, offsetof(dkv_config, plain_batches)},
     {"plain_mode", DKV_OPTIONAL, read_mode, offsetof(dkv_config, plain_standalone)},
     {"plain_masters", DKV_OPTIONAL, read_masters, offsetof(dkv_config, plain_masters)},

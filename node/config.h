@@ -50,6 +50,7 @@ typedef struct dkv_config {
     char *listen; /* NULL: the node's address */
     char *plain;  /* to bind for the Redis protocol; NULL: the node's `plain` */
     dkv_level plain_level, plain_read_level;
+    bool plain_queries_one;                       /* plain_query: one */
     bool plain_batches;                           /* plain_multi: batch */
     bool plain_standalone;                        /* plain_mode: standalone */
     char plain_masters[DKV_REDIS_LISTED_MAX + 1]; /* with a space between two names */

@@ -115,6 +115,7 @@ void dkv_report_values(const dkv_config *config) {
     print_text("listen.plain", config->plain);
     print_text("listen.plain_write", levels[config->plain_level]);
     print_text("listen.plain_read", levels[config->plain_read_level]);
+    if (config->plain_queries_one) print_text("listen.plain_query", "one");
     if (config->plain_batches) print_text("listen.plain_multi", "batch");
     if (config->plain_standalone) print_text("listen.plain_mode", "standalone");
     if (config->plain_masters[0]) print_text("listen.plain_masters", config->plain_masters);

@@ -146,6 +146,7 @@ static dkv_host_options host_options_of(const dkv_serve_options *options, tls_pa
         .plain = config->plain,
         .plain_level = config->plain_level,
         .plain_read_level = config->plain_read_level,
+        .plain_queries_one = config->plain_queries_one,
         .plain_batches = config->plain_batches,
         .plain_standalone = config->plain_standalone,
         .plain_masters = config->plain_masters,

@@ -381,6 +381,7 @@
     X(UNFIT_BY_REPAIR)      /* a home passes all updates on while repairs bring records */         \
     X(HINT_FRESH)           /* a read that meets a write in flight begins a repair */              \
     X(NEVER_COMPARE_FRESH)  /* nobody mends a fresh difference that a read has seen */             \
+    X(LOCAL_AFTER_WATCH)    /* a query after WATCH asks one replica */                             \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

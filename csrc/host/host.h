@@ -42,6 +42,7 @@ typedef struct dkv_host_options {
     dkv_level plain_level;      /* how many replicas confirm its writes; 0: all */
     dkv_level plain_read_level; /* how many replicas its gets ask; 0: one */
     bool plain_batches;         /* see dkv_redis.prefers_batches */
+    bool plain_queries_one;     /* see dkv_redis.trusts_one */
     bool plain_standalone;      /* see dkv_redis.is_standalone */
     const char *plain_masters;  /* see dkv_redis_sentinel.listed; borrows; may be NULL */
     const char *data_dir;       /* created if missing (mode 0700) */

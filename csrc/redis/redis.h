@@ -172,7 +172,7 @@ typedef struct dkv_redis_interpreter {
     void (*name)(dkv_slice source, char name[DKV_REDIS_SCRIPT_NAME_LEN + 1]);
 } dkv_redis_interpreter;
 
-/* What the sessions of one node share. The owner sets the first seven fields and zeroes the rest.
+/* What the sessions of one node share. The owner sets the first eight fields and zeroes the rest.
  */
 typedef struct dkv_redis {
     const dkv_redis_port *port;
@@ -181,6 +181,7 @@ typedef struct dkv_redis {
     dkv_rand rand;                            /* for scripts without a key */
     bool prefers_batches; /* a MULTI for several keys is atomic only after WATCH */
     bool is_standalone;   /* the cluster looks like one server without cluster support */
+    bool trusts_one;      /* for all commands that read one key, as for GET */
     bool has_heavy;       /* requests may be light or heavy (model/weight.h) */
     size_t work_bytes;    /* sessions add to it; the owner may reset it */
 

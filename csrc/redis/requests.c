@@ -18,8 +18,9 @@ typedef dkv_redis_session session;
 
 /* Whether the request has only commands that one replica may answer, as it does a get. Programs
  * written for release 0.1.0 rely on that while two of three replicas are down. */
-static bool is_like_get(const dkv_request *request) {
+static bool is_like_get(const session *s, const dkv_request *request) {
     bool is_like = request->op == DKV_OP_QUERY && request->commands.len && !request->watch.since;
+    if (s->redis->trusts_one && !s->pop) return is_like;
     for (dkv_slice left = request->commands; is_like && left.len;) {
         const dkv_command *row = dkv_command_find(dkv_commands_skip(&left));
         is_like = row && row->trusts_one;
@@ -31,7 +32,8 @@ static bool submit_as_it_is(session *s, uint64_t id, dkv_request *request) {
     /* What a client reads after WATCH must not be older than the state that EXEC compares. */
     bool is_watching = s->watch.n;
     if (is_watching && request->op == DKV_OP_GET) request->level = DKV_LEVEL_QUORUM;
-    if (!is_watching && is_like_get(request)) request->level = DKV_LEVEL_ONE;
+    if ((!is_watching || DKV_PLANTED(LOCAL_AFTER_WATCH)) && is_like_get(s, request))
+        request->level = DKV_LEVEL_ONE;
     request->last_seen = s->last_seen;
     if (!request->commands.len) s->shares_much = false;
     s->in_flight++;

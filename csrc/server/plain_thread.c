@@ -235,6 +235,7 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis.stats = &host->stats;
         plain->redis.has_heavy = true;
         plain->redis.prefers_batches = options->plain_batches;
+        plain->redis.trusts_one = options->plain_queries_one;
         plain->redis.is_standalone = options->plain_standalone;
         snprintf(plain->redis.sentinel.listed, sizeof plain->redis.sentinel.listed, "%s",
                  options->plain_masters ? options->plain_masters : "");
