@@ -6,6 +6,9 @@ Each library has a program in this folder, which gets the address of its server 
               Those of Celery and BullMQ print the numbers of jobs that a full store has refused
     work      runs one job at a time. A job writes its number to the pipe that FINISHED names
 
+Sidekiq and BullMQ have two more settings. A worker runs CONCURRENCY jobs at a time. With BULK, the
+producer adds so many jobs with one call, and the rest at an empty line.
+
 Sidekiq needs Debian's ruby-sidekiq, and asynq needs Go. BullMQ needs Node.js, and comes from the
 lock file in tests/redis/node.
 """
@@ -77,7 +80,7 @@ class Queue:
 
     Jobs have the numbers from 0 on. For a backlog, call `add` and `wait_added` before the first
     `start_worker`. `settings` are further variables for the programs: PADDING, the size of a job,
-    and REMOVES, which lets BullMQ remove finished jobs.
+    REMOVES, which lets BullMQ remove finished jobs, CONCURRENCY and BULK.
     """
 
     def __init__(self, library, directory, address, **settings):

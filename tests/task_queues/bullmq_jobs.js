@@ -8,10 +8,11 @@ const Redis = require('ioredis');
 
 const connection = new Redis(`redis://${process.env.ADDRESS}`, { maxRetriesPerRequest: null });
 
-async function produce() {
+const padding = 'x'.repeat(Number(process.env.PADDING ?? 100));
+const options = process.env.REMOVES ? { removeOnComplete: true } : {};
+
+async function produceSingly() {
   const queue = new Queue('jobs', { connection });
-  const padding = 'x'.repeat(Number(process.env.PADDING ?? 100));
-  const options = process.env.REMOVES ? { removeOnComplete: true } : {};
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const refused = (error) => {
       if (!error.message.startsWith('OOM')) throw error;
@@ -22,6 +23,17 @@ async function produce() {
   }
 }
 
+async function produceInBulk() {
+  const queue = new Queue('jobs', { connection });
+  const size = Number(process.env.BULK);
+  const jobs = [];
+  for await (const line of readline.createInterface({ input: process.stdin })) {
+    if (line) jobs.push({ name: 'finish', data: { number: Number(line), padding }, opts: options });
+    if (jobs.length >= (line ? size : 1)) await queue.addBulk(jobs.splice(0));
+    if (!line) console.log();
+  }
+}
+
 function work() {
   let pipe;
   const finish = async (job) => {
@@ -29,7 +41,9 @@ function work() {
     pipe ??= fs.openSync(process.env.FINISHED, 'w');
     fs.writeSync(pipe, `${job.data.number}\n`);
   };
-  new Worker('jobs', finish, { connection }).on('error', console.error);
+  const concurrency = Number(process.env.CONCURRENCY ?? 1);
+  new Worker('jobs', finish, { connection, concurrency }).on('error', console.error);
 }
 
+const produce = process.env.BULK ? produceInBulk : produceSingly;
 ({ produce, work })[process.argv[2]]();
