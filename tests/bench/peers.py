@@ -12,6 +12,7 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import time
 import urllib.request
 from collections import Counter
@@ -233,6 +234,10 @@ class Peer:
         """The CPU time of each server so far."""
         return [bench.cpu_seconds([pid]) for pid in self.pids()]
 
+    def relay_seconds(self) -> float:
+        """The CPU time so far of a relay in front of the servers."""
+        return 0.0
+
     def cpu_since(self, before):
         """The CPU time of all servers since `cpu_seconds`, and the largest share of one."""
         used = [now - then for now, then in zip(self.cpu_seconds(), before, strict=True)]
@@ -375,6 +380,26 @@ class Redis(Peer):
         with socket.create_connection((HOST, port), timeout=1) as connection:
             connection.sendall(b"INFO replication\r\n")
             return connection.recv(65536).count(b"state=online")
+
+
+class RelayedRedis(Redis):
+    """A synced primary behind wait_relay.py, which does not count as a server."""
+
+    def __init__(self, name: str, directory: Path) -> None:
+        super().__init__(name, directory, synced=True)
+
+    def start(self) -> None:
+        super().start()
+        port, primary_port = self.port(), self.addresses[0].rpartition(":")[2]
+        self.spawn(sys.executable, Path(__file__).with_name("wait_relay.py"), port, primary_port)
+        self.wait_until(lambda: "listening" in self.log(len(self.processes) - 1))
+        self.addresses = [f"{HOST}:{port}"]
+
+    def pids(self) -> list[int]:
+        return super().pids()[:-1]
+
+    def relay_seconds(self) -> float:
+        return bench.cpu_seconds([self.processes[-1].pid])
 
 
 class Memcached(Peer):
