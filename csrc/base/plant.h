@@ -382,6 +382,12 @@
     X(HINT_FRESH)           /* a read that meets a write in flight begins a repair */              \
     X(NEVER_COMPARE_FRESH)  /* nobody mends a fresh difference that a read has seen */             \
     X(LOCAL_AFTER_WATCH)    /* a query after WATCH asks one replica */                             \
+    X(SKIP_EMPTY_ROUND)     /* a round whose item has gone to a parked pop writes nothing */       \
+    X(END_IN_ROUND)         /* the time of a parked pop ends after it has got an item */           \
+    X(BELIEVE_NOTHING)      /* a pop takes the answer of a parked one for a read */                \
+    X(HAND_TO_GONE)         /* a parked pop gets an item although its client has gone */           \
+    X(STARVE_SLEEPER)       /* a sleeper does not notice that parked pops get all items */         \
+    X(PARK_BESIDE_WORK)     /* a worker parks at its first key while a later one has items */      \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -10,6 +10,23 @@
 #define PATIENCE_MS 1000u /* with one lock; then its attempt is resolved ... */
 #define OLD_MS 2000u      /* ... but at once if it began so long ago */
 
+static dkv_map *rings_of(const dkv_replica *replica, const dkv_update *u) {
+    return u->is_parked ? &replica->coordinator->parked : &replica->coordinator->blocked;
+}
+
+void dkv_blocked_enlist(dkv_replica *replica, write_request *w) {
+    dkv_update *u = w->update;
+    dkv_map *rings = rings_of(replica, u);
+    write_request *first = dkv_map_get(rings, w->r.hash.token);
+    if (first) {
+        u->next_blocked = first;
+        u->previous_blocked = first->update->previous_blocked;
+        u->previous_blocked->update->next_blocked = first->update->previous_blocked = w;
+    } else if (!dkv_map_set(rings, w->r.hash.token, w)) {
+        u->next_blocked = u->previous_blocked = w;
+    }
+}
+
 void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_update *u = w->update;
     int64_t waited_ns = at->now_ns - u->blocked_ns, pause_ns = dkv_ns_of_ms(DKV_YIELD_MS);
@@ -25,14 +42,7 @@ void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *
     }
     dkv_replica_set_timer(replica, &w->r, at->now_ns + pause_ns);
     replica->counts.lock_waits += waited_ns == 0;
-    write_request *first = dkv_map_get(&replica->coordinator->blocked, w->r.hash.token);
-    if (first) {
-        u->next_blocked = first;
-        u->previous_blocked = first->update->previous_blocked;
-        u->previous_blocked->update->next_blocked = first->update->previous_blocked = w;
-    } else if (!dkv_map_set(&replica->coordinator->blocked, w->r.hash.token, w)) {
-        u->next_blocked = u->previous_blocked = w;
-    }
+    dkv_blocked_enlist(replica, w);
     if (dkv_lock_is_spared(u->blocker, u->blocker_age, at->wall_ms)) return;
     bool is_old = dkv_hlc_ms(u->blocker.hlc) + OLD_MS < at->wall_ms;
     if (is_old || dkv_age_is_heavy(u->blocker_age) || waited_ns >= dkv_ns_of_ms(PATIENCE_MS)) {
@@ -42,13 +52,15 @@ void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *
 
 void dkv_blocked_remove(dkv_replica *replica, write_request *w) {
     dkv_update *u = w->update;
-    if (!u || !u->next_blocked) return;
+    if (!u) return;
+    dkv_map *rings = rings_of(replica, u);
+    u->is_parked = false;
+    if (!u->next_blocked) return;
     uint64_t token = w->r.hash.token;
-    if (dkv_map_get(&replica->coordinator->blocked, token) == w) {
-        dkv_map_remove(&replica->coordinator->blocked, token);
+    if (dkv_map_get(rings, token) == w) {
+        dkv_map_remove(rings, token);
         /* There is room for it, because an entry was just removed. */
-        if (u->next_blocked != w)
-            (void)dkv_map_set(&replica->coordinator->blocked, token, u->next_blocked);
+        if (u->next_blocked != w) (void)dkv_map_set(rings, token, u->next_blocked);
     }
     u->next_blocked->update->previous_blocked = u->previous_blocked;
     u->previous_blocked->update->next_blocked = u->next_blocked;

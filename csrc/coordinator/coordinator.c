@@ -6,6 +6,7 @@
 #include "coordinator/doubt.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
+#include "coordinator/parking.h"
 #include "coordinator/restart.h"
 
 /* ---- life ---- */
@@ -21,6 +22,7 @@ void dkv_coordinator_del(dkv_replica *replica) {
     dkv_leases_drop(replica);
     dkv_map_free(&self->current_rounds);
     dkv_map_free(&self->blocked);
+    dkv_map_free(&self->parked);
     dkv_map_free(&self->leaders);
     dkv_map_free(&self->vigils);
     dkv_origins_free(&self->relayed);
@@ -96,7 +98,13 @@ bool dkv_coordinator_message(dkv_replica *replica, const dkv_moment *at, dkv_lin
     case DKV_MSG_FETCH: dkv_serve_fetch(replica, at, link, message); break;
     case DKV_MSG_SUMS: dkv_serve_sums(replica, at, link, message); break;
     case DKV_MSG_LIST: dkv_serve_list(replica, at, link, message); break;
-    case DKV_MSG_CANCEL: dkv_serve_cancel(replica, link, message); break;
+    case DKV_MSG_CANCEL:
+        if (message->cancel.is_pop) {
+            dkv_parked_cancel(replica, at, (reply_to){.link = link, .id = message->id});
+        } else {
+            dkv_serve_cancel(replica, link, message);
+        }
+        break;
     case DKV_MSG_TRACE: dkv_doubt_serve(replica, at, link, message); break;
     case DKV_MSG_LEASE:
     case DKV_MSG_REVOKE_REPLY: dkv_grants_message(replica, at, link, peer, message); break;

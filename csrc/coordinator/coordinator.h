@@ -82,6 +82,9 @@ void dkv_coordinator_stop(dkv_replica *replica, const dkv_moment *at);
 void dkv_coordinator_delete_ended(dkv_replica *replica, const dkv_moment *at,
                                   const dkv_record *record, dkv_condition condition);
 
+/* Ends or cancels the parked pops of the clients that have gone (parking.h, rule 5). */
+void dkv_coordinator_clients_left(dkv_replica *replica, const dkv_moment *at);
+
 /* Deletes keys whose countdown is over (replica/countdown.h), if the time for that has come. */
 void dkv_coordinator_end_countdowns(dkv_replica *replica, const dkv_moment *at);
 int64_t dkv_coordinator_countdowns_due(const dkv_replica *replica);

@@ -60,6 +60,7 @@ typedef struct dkv_coordinator {
     bool has_idle_rounds;   /* some rounds wait for company, see update.c */
     dkv_map current_rounds; /* by token: the round that new updates of this key join */
     dkv_map blocked;        /* by token: the first update that waits for a lock */
+    dkv_map parked;         /* by token: the first pop that waits for an item, see parking.h */
     dkv_map vigils;         /* by attempt: the requests that wait for it, see held.h */
     dkv_map leaders;        /* by dkv_query.line: the latest query with a get of its own */
     dkv_restart restart;
@@ -180,6 +181,10 @@ typedef struct dkv_update {
     uint64_t blocker_age; /* and the age */
     int64_t blocked_ns;   /* since when */
     struct write_request *next_blocked, *previous_blocked; /* a ring; NULL: it is in none */
+    /* See parking.h. A parked pop is in such a ring too: */
+    bool is_parked;
+    int64_t parked_ns;  /* when it was first; 0: never */
+    uint32_t parked_us; /* see dkv_reply */
     /* The result, once its function has run: */
     int err;
     const char *why;  /* a sentence about err */
@@ -488,6 +493,9 @@ static inline bool dkv_blocked_is_held(const write_request *w) {
 
 /* The update, which is in no round, waits for the lock that has blocked it. */
 void dkv_blocked_add(dkv_replica *replica, const dkv_moment *at, write_request *w);
+
+/* Puts it at the end of the ring of its key: that of the parked pops, if it is one. */
+void dkv_blocked_enlist(dkv_replica *replica, write_request *w);
 
 /* It waits no longer. Accepts any write. */
 void dkv_blocked_remove(dkv_replica *replica, write_request *w);

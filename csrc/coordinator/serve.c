@@ -9,6 +9,7 @@
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
 #include "coordinator/offer.h"
+#include "coordinator/parking.h"
 #include "coordinator/relay.h"
 #include "coordinator/steps.h"
 #include "heal/arrivals.h"
@@ -210,6 +211,7 @@ void dkv_serve_apply(dkv_replica *replica, const dkv_moment *at, dkv_link link, 
         return;
     }
     if (!err) { /* serve_stored answers when the record is durable */
+        dkv_parked_wake(replica, at, s->applied.hash.token);
         if (link) dkv_heal_note_sender(replica->heal, at, peer, s->applied.hash.token);
         if (message->late && s->applied.held == DKV_HELD &&
             dkv_heal_peer_repairs(replica->heal, at, peer)) {

@@ -38,6 +38,7 @@
  *
  * What an update does to the value is the matter of edit.c and steps.c. Replicas get only the
  * result. An update that finds the lock of a transaction leaves its round, and waits (blocked.c).
+ * So may a pop that finds no item (parking.h).
  * If commands lack pages, the round loads them, and runs all updates again (workspace.h).
  *
  * With three replicas, both steps usually take one round trip (offer.h).
@@ -71,6 +72,7 @@
 #include "coordinator/doubt.h"
 #include "coordinator/leases.h"
 #include "coordinator/offer.h"
+#include "coordinator/parking.h"
 #include "coordinator/restart.h"
 #include "coordinator/round.h"
 #include "heal/heal.h"
@@ -534,6 +536,21 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
     return n;
 }
 
+/* Lets a parked pop follow `w` if there is an item for it. Returns the update that runs next. */
+static write_request *hand_over(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
+                                const dkv_edit *now, write_request *w) {
+    write_request *pop = now->changes ? dkv_parked_take(replica, at, round, now) : NULL;
+    if (!pop) return w->update->next;
+    if (!DKV_PLANTED(END_IN_ROUND)) dkv_replica_set_timer(replica, &pop->r, pop->r.deadline_ns);
+    pop->r.phase = WRITE_IN_ROUND;
+    pop->update->round = round;
+    pop->update->joined_ns = at->now_ns;
+    pop->update->next = w->update->next;
+    w->update->next = pop;
+    if (round->last == w) round->last = pop;
+    return pop;
+}
+
 /* Runs the updates, and takes out those that must wait or have come too late. Returns false if one
  * keeps finding a lock in the own record alone, which may be outdated. */
 static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
@@ -567,7 +584,15 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
             if (w->asked.ticket.hlc && u->has_changed)
                 receipts_len += dkv_receipt_len(u->value.len);
         }
-        if (!u->is_blocked) continue;
+        if (!u->is_blocked && is_run && dkv_parking_wants(at, w)) {
+            take_out(w);
+            dkv_parked_add(replica, at, w);
+            continue;
+        }
+        if (!u->is_blocked) {
+            next = hand_over(replica, at, round, now, w);
+            continue;
+        }
         if (now->is_offer && u->blocker.hlc &&
             (u->blocked_ns < at->now_ns || dkv_blocked_is_held(w))) {
             have_run = false;
@@ -630,6 +655,11 @@ static void run(dkv_replica *replica, const dkv_moment *at, dkv_round *round, bo
         if (!u->change || w->asked.condition == DKV_IF_WRITTEN) continue;
         u->version = round->proposer.ballot;
         u->version.origin -= now.changes - u->change;
+    }
+    if (DKV_PLANTED(SKIP_EMPTY_ROUND) && record.kind != DKV_KIND_VALUE && !now.value.is_present) {
+        for (write_request *w = round->first; w; w = w->update->next)
+            w->update->has_changed = false;
+        now.changes = 0;
     }
     bool must_write =
         now.changes || now.seals || (DKV_PLANTED(ALWAYS_RENEW) && now.value.is_present);
@@ -812,7 +842,8 @@ void dkv_update_begin(dkv_replica *replica, const dkv_moment *at, write_request 
     dkv_hlc seen = dkv_hlc_bounded(w->asked.last_seen.hlc, at->wall_ms); /* only a hint */
     if (is_new) dkv_proposer_note_obstacle(&round->proposer, (dkv_version){.hlc = seen});
     bool is_idle = dkv_step_only_tidies(w->update->step) && !w->asked.awaits_all &&
-                   !dkv_map_get(&replica->coordinator->blocked, w->r.hash.token);
+                   !dkv_map_get(&replica->coordinator->blocked, w->r.hash.token) &&
+                   !dkv_map_get(&replica->coordinator->parked, w->r.hash.token);
     if (!is_idle) wake_idle_rounds(replica, at);
     if (is_new && dkv_offer_is_possible(replica, at, round)) { /* others of this moment can join */
         round->r.phase = ROUND_PAUSES;

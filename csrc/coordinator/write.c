@@ -93,6 +93,7 @@
 #include "base/plant.h"
 #include "coordinator/internal.h"
 #include "coordinator/leases.h"
+#include "coordinator/parking.h"
 #include "coordinator/relay.h"
 #include "coordinator/restart.h"
 #include "heal/heal.h"
@@ -571,6 +572,7 @@ static void coordinate(dkv_replica *replica, const dkv_moment *at, write_request
 /* Starts the write, or tries again after waiting. If the process was paused, the deadline may have
  * passed. */
 static void attempt(dkv_replica *replica, const dkv_moment *at, write_request *w) {
+    if (dkv_parked_end(replica, at, w)) return;
     dkv_blocked_remove(replica, w);
     if (at->now_ns >= w->r.deadline_ns && w->update && w->update->is_blocked) {
         dkv_write_refuse(
@@ -753,7 +755,7 @@ const dkv_task_kind dkv_write_kind = {
     .answered = write_answered, .stored = write_stored, .due = write_due, .del = write_del};
 
 void dkv_write_stop(dkv_replica *replica, const dkv_moment *at, write_request *w) {
-    if (w->r.phase != WRITE_STARTING) return;
+    if (w->r.phase != WRITE_STARTING || dkv_parked_end(replica, at, w)) return;
     /* No replica prevents the write, so clients send it to another node. */
     for (unsigned i = 0; i < w->r.n; i++) w->r.progress[i] = NOT_ASKED;
     dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE,

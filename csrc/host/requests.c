@@ -90,6 +90,9 @@ void dkv_host_reply(void *user, uint64_t handle, const dkv_reply *reply) {
         reply_to_wait(host, &request, reply);
         return;
     }
+    request.began_ns += reply->parked_us * INT64_C(1000); /* nor does a wait for an item */
+    if (request.run) request.run->began_ns += reply->parked_us * INT64_C(1000);
+    if (request.began_ns > host->now_ns) request.began_ns = host->now_ns;
     dkv_activity_answered(host, &request, reply->err);
     dkv_advised advised;
     if (reply->err && may_be_refusal(&request, reply)) {

@@ -35,7 +35,8 @@
  *                     FetchReply.is_final from an only replica that has lost data
  *                     heavy requests (model/weight.h): Forward.is_light, the reasons TOO_LARGE and
  *                     HELD, their steps, locks and decisions (coordinator/steps.h)
- *                     Forward.is_group
+ *                     Forward.is_group; parked pops (coordinator/parking.h): `may_park`,
+ *                     `parked_us`, Cancel.is_pop
  *                     keys above DKV_SHORT_KEY_MAX, in messages, records and key lists
  *                     long leaves and strings (value/long.h); publications in parts
  *
@@ -84,6 +85,7 @@ typedef enum dkv_feature {
     DKV_FEATURE_USES = 4,
     DKV_FEATURE_ONLY_COPY = 4,
     DKV_FEATURE_HEAVY = 4,
+    DKV_FEATURE_PARKING = 4,
     DKV_FEATURE_LONG_KEYS = 4,
     DKV_FEATURE_LONG_VALUES = 4,
 } dkv_feature;

@@ -148,7 +148,12 @@ typedef struct dkv_request {
     /* Only between nodes, at feature level 4. A light TRANSACTION whose sender can also send its
      * commands one by one. It does not wait for a heavy one, and its use is ADD (model/use.h). */
     bool is_group;
+    /* Likewise. A COMMAND with one blocking pop may wait for an item (coordinator/parking.h). For a
+     * WAIT, an absent key with a version after `last_seen` is a change. */
+    bool may_park;
 } dkv_request;
+
+#define DKV_PARK_MS 50u
 
 static inline dkv_key_hash dkv_request_hash(const dkv_request *request) {
     return dkv_hash_key(request->database, request->key);
@@ -218,8 +223,9 @@ typedef struct dkv_reply {
     bool is_spelled_out; /* as in the request; set by the host */
     bool is_repeated;    /* TRANSACTION, see model/transaction.h, like the next one */
     bool is_too_large;
-    bool hands_over;  /* with `has_answers`, not for clients: see model/use.h */
-    bool has_changed; /* WAIT with err 0, see model/wait.h */
+    bool hands_over;    /* with `has_answers`, not for clients: see model/use.h */
+    uint32_t parked_us; /* with `has_answers`, not for clients: so long it has waited for an item */
+    bool has_changed;   /* WAIT with err 0, see model/wait.h */
     union {
         dkv_watch watch; /* QUERY with err 0. Within a node, a NOT_FOUND may have its version */
         dkv_seen seen;   /* WAIT with err 0 */

@@ -201,7 +201,7 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         !dkv_has(replica->options.features->level, DKV_FEATURE_HEAVY)) {
         if (asked != &sorted) sorted = *asked;
         sorted.weight = DKV_WEIGHT_FIXED;
-        sorted.is_group = false;
+        sorted.is_group = sorted.may_park = false;
         asked = &sorted;
     }
     /* The requests that a node still has may wait for an UNLOCK. */

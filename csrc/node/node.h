@@ -47,6 +47,7 @@ typedef enum dkv_event_kind {
                                 its handle when the change has begun, or is refused */
     DKV_EVENT_UPGRADE,       /* the operator finishes or cancels an upgrade; answered like CHANGE */
     DKV_EVENT_COMPARE,       /* somebody has seen that replicas differ: compares all shares now */
+    DKV_EVENT_CLIENTS_LEFT,  /* requests with `may_park` may no longer be awaited */
     DKV_EVENT_PROBE,    /* somebody asks whether the node is ready: it looks for another member */
     DKV_EVENT_OBSERVE,  /* somebody needs the dkv_node_presence of member `observed` */
     DKV_EVENT_REGISTRY, /* the answer to dkv_effects.ask_registry, or an error */

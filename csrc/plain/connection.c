@@ -344,6 +344,10 @@ static void end_turn(dkv_plain_connection *c) {
     dkv_plain_note_idle(c);
     if (c->socket.fd >= 0 && !(c->plain->is_finishing && dkv_plain_withholds(c))) send_answers(c);
     dkv_plain_account(c);
+    if (c->may_park && (c->socket.fd < 0 || c->socket.has_hung_up || c->socket.is_finished)) {
+        c->may_park = false;
+        c->plain->has_lost_pop = true;
+    }
     if (c->is_postponed) return;
     if (has_more(c)) dkv_plain_activate(c);
     if (c->socket.fd < 0 && !c->requests && !c->is_active) die(c);
@@ -408,6 +412,9 @@ bool dkv_plain_flush(dkv_plain *plain) {
     do {
         take_turns(plain);
     } while (dkv_plain_groups_poll(plain, looks++));
+    if (plain->has_lost_pop)
+        dkv_host_step(plain->host, (dkv_event){.kind = DKV_EVENT_CLIENTS_LEFT});
+    plain->has_lost_pop = false;
     plain->host->serves_plain = false;
     bool some_wait = plain->active || plain->postponed.first || may_read_long(plain);
     return some_wait || plain->requests != before || has_run || looks > 1;

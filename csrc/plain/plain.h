@@ -189,6 +189,7 @@ typedef struct dkv_plain_connection {
     dkv_spent spent;          /* of that */
 
     size_t out_at;   /* session.out is sent up to here */
+    bool may_park;   /* its request may, and the node takes the client for present */
     bool is_clogged; /* see connection.c */
     bool is_delayed; /* it goes on in the next round */
     bool is_shut; /* after session.closes, everything is sent: it waits until the client closes */
@@ -223,6 +224,8 @@ struct dkv_plain {
     int wakes; /* an eventfd that wakes the thread */
     dkv_plain_connection *connections;
     unsigned connections_max;
+    bool
+        has_lost_pop; /* the node must hear that the client of a request with `may_park` has gone */
     bool is_finishing; /* see dkv_plain_finish */
     int64_t finish_ns; /* since when */
     bool refuses;      /* all further requests: the time for pipelines is over */

@@ -45,6 +45,7 @@ static void pass_reply(dkv_plain_connection *c, uint64_t id, dkv_op op, const dk
 static void on_reply(dkv_host *host, const dkv_running *request, const dkv_reply *reply) {
     dkv_plain_connection *c = request->client;
     c->requests--;
+    c->may_park = false; /* a pop is the only request of its connection */
     bool has_popped = request->id & PAYS && !reply->err && reply->answers.len > 1; /* no nil */
     if (has_popped || reply->hands_over) {
         dkv_allowance_pay(c->allowance, host->now_ns, reply->answers.len, reply->hands_over);
@@ -168,7 +169,8 @@ bool dkv_plain_submit(dkv_redis_session *s, uint64_t id, const dkv_request *aske
     if (fetches) id |= FETCHES;
     c->fetches_due += fetches;
     dkv_plain_group *awaited = NULL;
-    if (writes && !s->many) {
+    c->may_park |= request.may_park;
+    if (writes && !s->many && !request.may_park) {
         id |= IS_GATHERED;
         awaited = &plain->writers;
     } else if (is_remote && !fetches) {

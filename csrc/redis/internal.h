@@ -660,6 +660,8 @@ typedef struct dkv_redis_sleeper {
     dkv_redis_mark *marks;  /* by key; NULL unless they are streams */
     bool sleeps;            /* since dkv_redis_sleep */
     bool is_time_up;
+    bool may_park;              /* at its first key, see pops.h. The command sets it */
+    uint64_t arrival;           /* later sleepers of the node have higher numbers */
     char *error;                /* not NULL: a lookout has failed, and this is the answer */
     dkv_roster_entry entries[]; /* by key */
 } dkv_redis_sleeper;

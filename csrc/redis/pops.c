@@ -16,6 +16,7 @@
 
 #define ARGS_MAX 7u    /* of a pop for one key */
 #define READS_MAX 256u /* lengths at a time */
+#define UNPARKED 7u    /* rule 9 */
 
 typedef dkv_redis_session session;
 
@@ -119,6 +120,8 @@ static void submit(session *s, size_t i, dkv_op op, dkv_args args) {
         request.op = DKV_OP_TRANSACTION;
         request.weight = DKV_WEIGHT_HEAVY;
     }
+    request.may_park =
+        request.op == DKV_OP_COMMAND && !i && s->sleeper->may_park && !s->sleeper->is_time_up;
     s->pop->n_unanswered++;
     if (!s->is_broken) dkv_redis_submit(s, DKV_REDIS_POPS | i, &request);
     dkv_buf_free(&list);
@@ -299,6 +302,20 @@ static bool awaits_room(session *s, const dkv_reply *reply) {
            dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_USES);
 }
 
+/* A sleeper that parks may have seen no item, so it must outlast a failure as in its sleep. */
+static bool outlasts(const session *s, const dkv_reply *reply) {
+    return s->pop->phase == SLEEPS && s->sleeper->may_park && is_passing(reply->err) &&
+           reply->outcome == DKV_OUTCOME_NOT_APPLIED;
+}
+
+/* Rules 6 and 9. */
+static void note_source(session *s, const place *at) {
+    const pop *p = s->pop;
+    if (at != p->places && !DKV_PLANTED(PARK_BESIDE_WORK)) s->n_unparked = UNPARKED;
+    if (at == p->places && (p->phase == READS || s->sleeper->may_park))
+        s->filled_sum = first_sum(s);
+}
+
 static void note_item(session *s, place *at, const dkv_reply *reply) {
     char text[DKV_REDIS_ERROR_MAX];
     dkv_slice answers = reply->answers;
@@ -312,6 +329,9 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     } else if (awaits_room(s, reply)) {
         s->n_writes -= writes;
         if (s->sleeper->is_time_up) answer_nil(s);
+    } else if (outlasts(s, reply)) {
+        s->n_writes--;
+        dkv_redis_sleeper_missed(s, (size_t)(at - s->pop->places));
     } else if (reply->err) {
         dkv_redis_describe(s, reply, writes, text);
         fail(s, text);
@@ -321,8 +341,7 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     } else if (answers.data[0] != DKV_ANSWER_NIL && answers.data[0] != DKV_ANSWER_NIL_ARRAY) {
         bool is_taken = writes && answers.data[0] != DKV_ANSWER_ERROR;
         s->redis->pops.n_taken += is_taken;
-        if (is_taken && s->pop->phase == READS && at == s->pop->places)
-            s->filled_sum = first_sum(s);
+        if (is_taken) note_source(s, at);
         dkv_redis_pass_answer(s, reply);
         s->pop->phase = ANSWERED;
     } else if (has_streams(s->pop->row)) {
@@ -434,6 +453,10 @@ bool dkv_redis_pop_continue(session *s) {
         read_lengths(s);
     } else if (p->phase == READS) {
         if ((has_streams(p->row) ? use_unread : use_lengths)(s)) return true;
+        if (DKV_PLANTED(BELIEVE_NOTHING) && p->guesses && s->sleeper->may_park) {
+            answer_nil(s);
+            return true;
+        }
         (p->guesses ? read_lengths : begin_sleep)(s);
     } else if (!use_lookouts(s)) {
         if (!s->sleeper->is_time_up) return false;
@@ -546,6 +569,10 @@ bool dkv_redis_pop_begin(session *s, const dkv_redis_command *command) {
     pop *p = s->pop;
     p->guesses = p->places[0].has_items = !has_streams(p->row) && s->filled_sum == first_sum(s);
     s->filled_sum = 0;
+    s->sleeper->may_park = dkv_command_may_park(p->row) && !s->n_unparked &&
+                           (!wanted.timeout_ms || wanted.timeout_ms >= UINT64_C(2) * DKV_PARK_MS) &&
+                           dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_PARKING);
+    if (s->n_unparked) s->n_unparked--;
     if (!p->guesses) read_lengths(s);
     return true;
 }

@@ -22,7 +22,11 @@
  *    item. So if that command answers with an error, which changes nothing, the pop reads the
  *    length again. Only the second such error in a row is its answer.
  * 8. If a full store has refused to give the item, after waiting for room (model/use.h), the pop
- *    tries again until its timeout. An error would end a worker, and only workers make room. */
+ *    tries again until its timeout. An error would end a worker, and only workers make room.
+ * 9. A request for an item of the first key may park (coordinator/parking.h), unless the pop moves
+ *    the item, reads streams, or has a timeout below twice DKV_PARK_MS. Then rule 6 also applies
+ *    after a sleep. Items of later keys, and the timeout, can be DKV_PARK_MS late. So after an item
+ *    from a later key, the connection's next seven pops do not park. */
 #ifndef DKV_REDIS_POPS_H
 #define DKV_REDIS_POPS_H
 

@@ -45,6 +45,14 @@ int dkv_rosters_add(dkv_rosters *table, dkv_slice name, dkv_roster_entry *entry,
     return DKV_OK;
 }
 
+void dkv_roster_move_before(dkv_roster_entry *entry, dkv_roster_entry *earlier) {
+    entry->prev->next = entry->next;
+    *(entry->next ? &entry->next->prev : &entry->roster->last) = entry->prev;
+    entry->prev = earlier->prev;
+    entry->next = earlier;
+    entry->prev->next = earlier->prev = entry;
+}
+
 static void roster_del(dkv_rosters *table, dkv_roster *one) {
     uint64_t sum = dkv_checksum(one->name, table->secret);
     dkv_roster *before = dkv_map_get(&table->by_sum, sum);

@@ -42,6 +42,9 @@ dkv_roster *dkv_rosters_next(const dkv_rosters *table, const dkv_roster *one, si
 /* Puts the entry at the end of the roster with this name. NO_MEMORY. */
 int dkv_rosters_add(dkv_rosters *table, dkv_slice name, dkv_roster_entry *entry, dkv_rand rand);
 
+/* Moves the entry before an earlier one of its roster, which is not the first. */
+void dkv_roster_move_before(dkv_roster_entry *entry, dkv_roster_entry *earlier);
+
 /* Harmless if the entry is in no roster. */
 void dkv_rosters_remove(dkv_rosters *table, dkv_roster_entry *entry);
 

@@ -19,7 +19,9 @@ struct dkv_redis_lookout {
     bool is_submitting; /* a reply now comes at once */
     bool has_key;       /* probably */
     bool is_stale;      /* rule 6 */
-    uint64_t n_states;  /* that it has reported */
+    bool is_busy;       /* rule 7 */
+    dkv_version newest; /* that it has reported ... */
+    uint64_t n_states;  /* ... and how many states */
 };
 
 /* ---- lookouts ---- */
@@ -62,7 +64,7 @@ static void pass_on(dkv_redis *redis, dkv_redis_lookout *lookout) {
     free(lookout);
 }
 
-static void look_out(session *s, dkv_redis_lookout *lookout) {
+static void look_out(session *s, dkv_redis_lookout *lookout, bool may_park) {
     dkv_slice name = lookout->entry.roster->name;
     if (lookout->is_stale) lookout->seen = (dkv_seen){0};
     lookout->is_stale = false;
@@ -70,6 +72,8 @@ static void look_out(session *s, dkv_redis_lookout *lookout) {
                            .timeout_ms = LOOKOUT_MS,
                            .seen = lookout->seen,
                            .omits_value = true,
+                           .may_park = may_park,
+                           .last_seen = lookout->newest,
                            .database = name.data[0],
                            .key = {name.data + NAME_HEAD, dkv_le16(name.data + 3)}};
     lookout->is_asking = lookout->is_submitting = true;
@@ -87,6 +91,9 @@ void dkv_redis_lookout_reply(dkv_redis *redis, dkv_redis_lookout *lookout, const
     lookout->is_asking = false;
     if (!err && reply->has_changed) {
         lookout->n_states += lookout->seen.is_known || !DKV_PLANTED(WAIT_FROM_NOW);
+        bool is_newer = dkv_version_cmp(reply->seen.version, lookout->newest) > 0;
+        lookout->is_busy = is_newer && lookout->newest.hlc && !dkv_seen_is_present(&reply->seen);
+        if (is_newer) lookout->newest = reply->seen.version;
         lookout->seen = reply->seen;
         lookout->has_key =
             dkv_seen_is_present(&reply->seen) && reply->type == lookout->entry.roster->name.data[1];
@@ -128,8 +135,13 @@ static int join(session *s, size_t i) {
             return DKV_ERR_NO_MEMORY;
         }
     }
-    s->sleeper->entries[i].session = s;
-    return dkv_rosters_add(rosters, name, &s->sleeper->entries[i], s->redis->rand);
+    dkv_roster_entry *entry = &s->sleeper->entries[i], *later = entry;
+    entry->session = s;
+    if (dkv_rosters_add(rosters, name, entry, s->redis->rand)) return DKV_ERR_NO_MEMORY;
+    while (later->prev->session && later->prev->session->sleeper->arrival > s->sleeper->arrival)
+        later = later->prev;
+    if (later != entry) dkv_roster_move_before(entry, later);
+    return DKV_OK;
 }
 
 int dkv_redis_sleep(session *s) {
@@ -157,6 +169,7 @@ static bool has_news(const dkv_redis_sleeper *self, dkv_redis_mark *mark,
 
 dkv_redis_sight dkv_redis_sleeper_look(session *s, size_t *i) {
     dkv_redis_sleeper *self = s->sleeper;
+    bool parks = false;
     for (size_t at = 0; at < self->n_keys; at++) {
         dkv_redis_lookout *lookout = lookout_of(self->entries[at].roster);
         if (!is_first(&self->entries[at])) continue;
@@ -165,17 +178,22 @@ dkv_redis_sight dkv_redis_sleeper_look(session *s, size_t *i) {
             return DKV_REDIS_SEES_KEY;
         }
         if (lookout->is_asking || self->is_time_up) continue;
-        look_out(s, lookout);
+        if (!at && self->may_park && lookout->is_busy) {
+            parks = true;
+            continue;
+        }
+        look_out(s, lookout, !at && self->may_park);
         if (!lookout->is_asking) return DKV_REDIS_LOOKS_AGAIN;
     }
-    return DKV_REDIS_SEES_NOTHING;
+    *i = 0;
+    return parks ? DKV_REDIS_SEES_KEY : DKV_REDIS_SEES_NOTHING;
 }
 
 /* A lookout that has failed while the command tried the key gets another try. */
 void dkv_redis_sleeper_missed(session *s, size_t i) {
     const dkv_roster *roster = s->sleeper->entries[i].roster;
     if (!roster) return;
-    lookout_of(roster)->has_key = false;
+    lookout_of(roster)->has_key = lookout_of(roster)->is_busy = false;
     lookout_of(roster)->seen = DKV_SEEN_ABSENT; /* the same value may come again */
     free(s->sleeper->error);
     s->sleeper->error = NULL;
@@ -184,7 +202,7 @@ void dkv_redis_sleeper_missed(session *s, size_t i) {
 /* If the lookout knows an older state, the key may return to that one, as in rule 6. */
 void dkv_redis_sleeper_was_refused(session *s, size_t i, dkv_version version) {
     dkv_redis_lookout *lookout = lookout_of(s->sleeper->entries[i].roster);
-    lookout->has_key = false;
+    lookout->has_key = lookout->is_busy = false;
     if (dkv_version_cmp(lookout->seen.version, version) < 0) lookout->seen = DKV_SEEN_ABSENT;
 }
 
@@ -214,6 +232,7 @@ int dkv_redis_sleeper_begin(session *s, dkv_type type, const dkv_slice *keys, si
     self->keys = keys;
     self->n_keys = n_keys;
     self->type = type;
+    self->arrival = s->redis->sleepers.arrivals++;
     s->sleeper = self;
     s->sleeper_bytes = bytes + n_keys * DKV_ROSTER_ENTRY_BYTES;
     s->redis->port->set_alarm(s, timeout_ms);

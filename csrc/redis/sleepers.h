@@ -13,7 +13,10 @@
  * 5. Each consumer group of a stream has its own roster. The readers without a group share another
  *    one, in which all sleepers count as the first.
  * 6. A wait does not notice a stream that returns to the state that the lookout knows. So if a
- *    sleeper has read a newer state, or has failed to read one, the lookout begins again. */
+ *    sleeper has read a newer state, or has failed to read one, the lookout begins again.
+ * 7. A key is *busy* if it stays absent but gets newer versions: parked pops take its items
+ *    (pops.h). Then a first sleeper that may park does so too, unless another key of it exists.
+ *    A command that comes back from parking gets the place of its arrival. */
 #ifndef DKV_REDIS_SLEEPERS_H
 #define DKV_REDIS_SLEEPERS_H
 
@@ -33,6 +36,7 @@ typedef struct dkv_redis_sleepers {
     dkv_rosters rosters; /* by database, type, key and group */
     size_t bytes;
     uint64_t n;
+    uint64_t arrivals;
 } dkv_redis_sleepers;
 
 /* The reply to dkv_redis_port.look_out, and whether anybody still needs it. A step of the node may

@@ -87,8 +87,10 @@ static bool has_field_of_level_4(const dkv_message *message) {
     case DKV_MSG_FETCH_REPLY: return message->fetch_reply.is_final && !message->fetch_reply.in_sync;
     case DKV_MSG_FORWARD:
         return message->forward.use || message->forward.paid || message->forward.weight ||
-               message->forward.is_group;
-    case DKV_MSG_FORWARD_REPLY: return message->forward_reply.hands_over;
+               message->forward.is_group || message->forward.may_park;
+    case DKV_MSG_CANCEL: return message->cancel.is_pop;
+    case DKV_MSG_FORWARD_REPLY:
+        return message->forward_reply.hands_over || message->forward_reply.parked_us;
     case DKV_MSG_BROADCAST: return message->broadcast.total;
     default: return false;
     }

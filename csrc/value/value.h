@@ -180,6 +180,11 @@ typedef struct dkv_command {
     bool fills;           /* it writes a string or a hash, for which such a name may stand */
 } dkv_command;
 
+/* Whether it is a blocking pop that only takes items from one key (coordinator/parking.h). */
+static inline bool dkv_command_may_park(const dkv_command *command) {
+    return command->blocks && command->keys != DKV_KEYS_STREAMS && command->keys != DKV_KEYS_TWO;
+}
+
 extern const dkv_command dkv_commands[];
 extern const size_t dkv_commands_n;
 

@@ -37,6 +37,8 @@ typedef struct waiter {
     uint64_t first_get; /* the number of the first get that began after it had arrived */
     dkv_seen seen;
     bool omits_value, any_size;
+    bool wants_versions; /* of an absent key, after ... */
+    dkv_version newest;
 } waiter;
 
 typedef struct dkv_waited {
@@ -113,6 +115,11 @@ static bool is_news(const waited *k, const dkv_seen *seen) {
                      !DKV_PLANTED(REVIVE_FOR_WATCHER) &&
                      !dkv_version_cmp(seen->version, k->state.version); /* rule 10 */
     return seen->digest != k->state.digest && !has_ended;
+}
+
+static bool has_news(const waited *k, const waiter *w) {
+    return is_news(k, &w->seen) || (w->wants_versions && !dkv_seen_is_present(&k->state) &&
+                                    dkv_version_cmp(k->state.version, w->newest) > 0);
 }
 
 static void time_out(dkv_replica *replica, const dkv_moment *at, waiter *w) {
@@ -292,7 +299,7 @@ static void deliver(dkv_replica *replica, const dkv_moment *at, waited *k, const
     size_t bytes = 0;
     for (waiter *w = k->waiters, *next; w; w = next) {
         next = w->next;
-        if (!is_news(k, &w->seen)) continue;
+        if (!has_news(k, w)) continue;
         bool is_late = w->first_get > k->gets && !DKV_PLANTED(JOIN_EARLIER_GET); /* rule 1 */
         if (is_late || bytes >= TURN_BYTES) {
             k->is_dirty = true;
@@ -398,7 +405,9 @@ static int add_waiter(dkv_replica *replica, const dkv_moment *at, uint64_t handl
                   .first_get = k->gets + 1,
                   .seen = asked->seen,
                   .omits_value = asked->omits_value,
-                  .any_size = asked->any_size};
+                  .any_size = asked->any_size,
+                  .wants_versions = asked->may_park && !DKV_PLANTED(STARVE_SLEEPER),
+                  .newest = asked->last_seen};
     uint32_t timeout_ms = asked->timeout_ms ? asked->timeout_ms : DKV_TIMEOUT_DEFAULT_MS;
     if (dkv_timers_set(&all->waiter_timers, &w->timer, at->now_ns + dkv_ns_of_ms(timeout_ms))) {
         free(w);
@@ -407,7 +416,7 @@ static int add_waiter(dkv_replica *replica, const dkv_moment *at, uint64_t handl
     *k->last = w;
     k->last = &w->next;
     replica->counts.waits++;
-    k->is_dirty |= k->phase != READS && is_news(k, &w->seen); /* otherwise `deliver` decides */
+    k->is_dirty |= k->phase != READS && has_news(k, w); /* otherwise `deliver` decides */
     consider(all, k);
     return DKV_OK;
 }

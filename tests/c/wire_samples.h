@@ -110,6 +110,7 @@ static inline dkv_request any_forwarded(void) {
     dkv_request request = any_request();
     request.weight = below(2) ? DKV_WEIGHT_LIGHT : DKV_WEIGHT_FIXED;
     request.is_group = below(2);
+    request.may_park = below(2);
     return request;
 }
 
@@ -436,8 +437,8 @@ static inline dkv_message any_message(dkv_message_kind kind) {
     case DKV_MSG_RETURNED:
     case DKV_MSG_RETURNED_REPLY:
     case DKV_MSG_REVOKE:
-    case DKV_MSG_REVOKE_REPLY:
-    case DKV_MSG_CANCEL: break;
+    case DKV_MSG_REVOKE_REPLY: break;
+    case DKV_MSG_CANCEL: m.cancel.is_pop = below(2); break;
     case DKV_MSG_MAP: m.map = any_key(); break;
     case DKV_MSG_VOTE:
     case DKV_MSG_VOTE_REPLY:
@@ -487,7 +488,8 @@ static inline bool same_request(const dkv_request *a, const dkv_request *b) {
            a->expires_ms == b->expires_ms && a->any_type == b->any_type &&
            a->awaits_all == b->awaits_all && a->may_stop == b->may_stop &&
            same_watch(&a->watch, &b->watch) && a->database == b->database &&
-           a->weight == b->weight && a->waits_long == b->waits_long && a->is_group == b->is_group;
+           a->weight == b->weight && a->waits_long == b->waits_long && a->is_group == b->is_group &&
+           a->may_park == b->may_park;
 }
 
 static inline bool same_names(const dkv_node_names *a, const dkv_node_names *b) {
@@ -648,8 +650,8 @@ static inline bool same_message(const dkv_message *a, const dkv_message *b) {
     case DKV_MSG_LEASE:
     case DKV_MSG_LEASE_REPLY: return same_lease(&a->lease, &b->lease);
     case DKV_MSG_REVOKE:
-    case DKV_MSG_REVOKE_REPLY:
-    case DKV_MSG_CANCEL: return true;
+    case DKV_MSG_REVOKE_REPLY: return true;
+    case DKV_MSG_CANCEL: return a->cancel.is_pop == b->cancel.is_pop;
     case DKV_MSG_MAP: return dkv_slice_eq(a->map, b->map);
     case DKV_MSG_VOTE:
     case DKV_MSG_VOTE_REPLY:
