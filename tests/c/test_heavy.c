@@ -794,6 +794,18 @@ static void requests_stay_atomic_among_rivals(void) {
     }
 }
 
+static void a_group_does_not_wait_for_a_heavy_request(void) {
+    dkv_request group = patient(DKV_OP_TRANSACTION, DKV_WEIGHT_LIGHT);
+    group.is_group = true;
+    begin_roomy();
+    const answer *a = heavy_until(gates, E, "INCR x;" GATE);
+    const answer *refused = await(send_with(B, "INCR y; INCR x", group));
+    CHECK(refused->reason == DKV_REASON_HELD && refused->outcome == DKV_OUTCOME_NOT_APPLIED);
+    open_gates();
+    CHECK(number(a) == 1 && number(light(B, "INCR y")) == 1);
+    end();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(many_keys_need_a_heavy_request),
     CHECK_TEST(a_light_request_that_is_too_large_changes_nothing),
@@ -838,6 +850,7 @@ static const check_test tests[] = {
     CHECK_TEST(its_client_repeats_it_at_any_moment),
     CHECK_TEST(a_snapshot_at_any_moment_shows_all_or_nothing),
     CHECK_TEST(requests_stay_atomic_among_rivals),
+    CHECK_TEST(a_group_does_not_wait_for_a_heavy_request),
 };
 
 CHECK_MAIN(tests)

@@ -109,12 +109,32 @@ static void only_hints_up_to_the_closed_time_delay_the_horizon(void) {
     }
 }
 
+/* The read cannot bring C up to date, and nobody else knows that C differs. */
+static void a_read_leaves_no_hint_for_a_fresh_record_but_it_is_compared_later(void) {
+    begin(0);
+    for (int i = A; i <= B; i++) plant(i, KEY, "value", dkv_hlc_of_ms(wall_ms(A)));
+    park(A, C, DKV_MSG_APPLY, true);
+    dkv_request read = {DKV_OP_GET, .level = DKV_LEVEL_ALL, .key = dkv_slice_of(KEY),
+                        .timeout_ms = 100};
+    const answer *a = ask(A, &read);
+    memset(delivered, 0, sizeof delivered);
+    advance(110);
+    drop_parked();
+    park(A, C, DKV_MSG_APPLY, false);
+    advance(DKV_HEAL_FRESH_MS);
+    CHECK(a->times && !holds(C, KEY) && !delivered[C][DKV_MSG_LIST] && !delivered[C][DKV_MSG_SUMS]);
+    advance(DKV_HEAL_REST_MS);
+    CHECK(holds(C, KEY));
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(repairs_rest_although_keys_are_hot),
     CHECK_TEST(deletions_are_forgotten_although_keys_are_hot),
     CHECK_TEST(a_fresh_record_travels_on_after_a_rest),
     CHECK_TEST(a_record_from_the_closed_time_travels_on_at_once),
     CHECK_TEST(only_hints_up_to_the_closed_time_delay_the_horizon),
+    CHECK_TEST(a_read_leaves_no_hint_for_a_fresh_record_but_it_is_compared_later),
 };
 
 CHECK_MAIN(tests)

@@ -1,4 +1,5 @@
 /* Where updates and transactions meet (coordinator/meeting.h), and which replicas a read asks. */
+#include "heal/heal.h"
 #include "round_world.h"
 
 static void a_transaction_finds_all_its_keys_at_one_home(void) {
@@ -164,6 +165,17 @@ static void a_home_that_returns_waits_for_the_next_one(void) {
     teardown();
 }
 
+static void a_healthy_home_passes_nothing_on(void) {
+    begin();
+    for (int i = 1; i <= 20; i++) {
+        dkv_moment at = {.now_ns = now_ns};
+        dkv_heal_note_repaired(nodes[H].node->replica->heal, &at, hash_of("x").token);
+        CHECK(number(command(H, "INCR x")) == 2 * i - 1 && number(command(C, "INCR x")) == 2 * i);
+    }
+    CHECK(delivered[H][DKV_MSG_FORWARD] == 20 && arrived(DKV_MSG_FORWARD) == 20);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_transaction_finds_all_its_keys_at_one_home),
     CHECK_TEST(a_broken_link_leaves_one_coordinator),
@@ -175,6 +187,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_replica_coordinates_a_key_that_others_have_left),
     CHECK_TEST(a_read_asks_the_third_replica_if_the_second_is_slow),
     CHECK_TEST(a_home_that_returns_waits_for_the_next_one),
+    CHECK_TEST(a_healthy_home_passes_nothing_on),
 };
 
 CHECK_MAIN(tests)

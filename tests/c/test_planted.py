@@ -43,6 +43,38 @@ pytestmark = pytest.mark.release
         ("DROP_LOOSE_PAGES", "test_heavy", "parts_outlast_sweeps"),
         ("COMMIT_FOR_NOBODY", "test_heavy", "no_job_is_popped_for_nobody"),
         ("KEEP_OLD_CHECKS", "test_heavy", "a_client_that_takes_over_sees_its_own_writes"),
+        # Most of these cost only time or messages, which campaigns do not count.
+        ("SKIP_EMPTY_ROUND", "test_parking", "a_push_and_a_parked_pop_share_one_round"),
+        (
+            "END_IN_ROUND",
+            "test_parking",
+            "a_pop_that_has_an_item_waits_for_the_votes_beyond_its_time",
+        ),
+        ("HAND_TO_GONE", "test_parking", "no_item_goes_to_a_client_that_has_gone"),
+        ("STARVE_SLEEPER", "test_parking", "a_wait_learns_that_parked_pops_take_the_items"),
+        ("BELIEVE_NOTHING", "test_session_waiting", "after_parking_a_pop_reads_all_lengths"),
+        (
+            "PARK_BESIDE_WORK",
+            "test_session_waiting",
+            "a_worker_with_work_at_a_later_key_does_not_park",
+        ),
+        ("GROUP_IN_RESERVE", "test_reserve", "a_group_does_not_use_the_reserve"),
+        (
+            "LOCAL_AFTER_WATCH",
+            "test_session",
+            "a_setting_lets_queries_ask_one_replica_except_for_pops_and_after_watch",
+        ),
+        ("UNFIT_BY_REPAIR", "test_meeting", "a_healthy_home_passes_nothing_on"),
+        (
+            "HINT_FRESH",
+            "test_hot_keys",
+            "a_read_leaves_no_hint_for_a_fresh_record_but_it_is_compared_later",
+        ),
+        (
+            "NEVER_COMPARE_FRESH",
+            "test_hot_keys",
+            "a_read_leaves_no_hint_for_a_fresh_record_but_it_is_compared_later",
+        ),
         # Snapshots. Campaigns find nearly all of these too, but some only with rare seeds.
         ("SHOW_NEW_KEY", "test_snapshots", "a_snapshot_shows_its_moment"),
         ("NO_HOLD", "test_snapshots", "no_write_is_confirmed_while_nodes_hold"),

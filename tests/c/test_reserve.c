@@ -280,6 +280,16 @@ static void a_handover_pays_for_pushes_of_twice_its_size(void) {
     CHECK(!spend(1, &scheduler, "lpush", 20));
 }
 
+static void a_group_does_not_use_the_reserve(void) {
+    begin_with_full_disks();
+    const char *text = "EVAL x 1 q LPOP; EVAL x 1 other RPUSH job";
+    dkv_request group = {DKV_OP_TRANSACTION, .weight = DKV_WEIGHT_LIGHT, .is_group = true};
+    for (int i = 0; i < n_nodes; i++)
+        CHECK(await(send_with(i, text, group))->err == DKV_ERR_NO_SPACE);
+    CHECK(!run_all(text));
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_backlog_that_has_filled_the_disks_is_worked_off),
     CHECK_TEST(any_node_may_have_the_smallest_disk),
@@ -293,6 +303,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_script_that_only_removes_and_returns_strings_hands_over),
     CHECK_TEST(a_pop_pays_for_each_connection_of_its_address),
     CHECK_TEST(a_handover_pays_for_pushes_of_twice_its_size),
+    CHECK_TEST(a_group_does_not_use_the_reserve),
 };
 
 CHECK_MAIN(tests)

@@ -1,4 +1,5 @@
 /* Tests of csrc/redis: which requests a session sends, and when. */
+#include "base/plant.h"
 #include "check.h"
 #include "redis_owner.h"
 
@@ -325,6 +326,22 @@ static void the_script_that_was_unused_for_longest_is_forgotten(void) {
     owner_del(o);
 }
 
+static void a_setting_lets_queries_ask_one_replica_except_for_pops_and_after_watch(void) {
+    CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
+    redis_owner *o = owner_new();
+    send_text(o, "HGET h f\n");
+    CHECK(o->latest.level == DKV_LEVEL_DEFAULT);
+    o->redis.trusts_one = true;
+    send_text(o, "HGET h f\n");
+    CHECK(o->latest.level == DKV_LEVEL_ONE);
+    const char *others[] = {"BLPOP l 1\n", "WATCH h\n", "HGET h f\n", "MULTI\nHGET h f\nEXEC\n"};
+    for (size_t i = 0; i < sizeof others / sizeof *others; i++) {
+        send_text(o, others[i]);
+        CHECK(o->latest.op == DKV_OP_QUERY && o->latest.level == DKV_LEVEL_DEFAULT);
+    }
+    owner_del(o);
+}
+
 static const check_test tests[] = {
     CHECK_TEST(commands_for_one_key_share_a_request),
     CHECK_TEST(few_requests_with_long_answers_are_in_flight),
@@ -345,6 +362,7 @@ static const check_test tests[] = {
     CHECK_TEST(at_feature_level_1_each_command_is_a_request),
     CHECK_TEST(only_an_error_without_company_invites_a_repeat),
     CHECK_TEST(the_script_that_was_unused_for_longest_is_forgotten),
+    CHECK_TEST(a_setting_lets_queries_ask_one_replica_except_for_pops_and_after_watch),
 };
 
 CHECK_MAIN(tests)

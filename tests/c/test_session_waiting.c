@@ -464,6 +464,91 @@ static void a_script_lists_keys_with_its_own_changes_and_runs_once(void) {
     end();
 }
 
+/* ---- parking ---- */
+
+/* `a` has just got an item of k. */
+static void begin_with_busy_worker(void) {
+    begin();
+    for (int i = 0; i < CLIENTS; i++) all[i]->feature_level = 4;
+    send_text(a, "RPUSH k x\nBLPOP k l 0\n");
+    CHECK(said(a, ":1\r\n" ITEM("k", "x")));
+    a->defers = true;
+}
+
+static void after_parking_a_pop_reads_all_lengths(void) {
+    begin_with_busy_worker();
+    send_text(c, "RPUSH l y\n");
+    send_text(a, "BLPOP k l 0\n");
+    CHECK(a->latest.may_park);
+    answer_all(a);
+    CHECK(said(a, ITEM("l", "y")) && !a->latest.may_park);
+    end();
+}
+
+static void a_worker_with_work_at_a_later_key_does_not_park(void) {
+    begin_with_busy_worker();
+    send_text(c, "RPUSH l y\n");
+    send_text(a, "BLPOP k l 0\n");
+    answer_all(a);
+    for (int i = 1; i <= 8; i++) {
+        send_text(c, "RPUSH k x\n");
+        send_text(a, "BLPOP k l 0\n");
+        answer_all(a);
+        CHECK(a->latest.op == DKV_OP_COMMAND && a->latest.may_park == (i == 8));
+    }
+    end();
+}
+
+static void moves_and_short_timeouts_never_park(void) {
+    const char *pops[] = {"BLPOP k 0.09\n", "BLMOVE k k LEFT LEFT 0\n"};
+    for (int i = 0; i < 2; i++) {
+        begin_with_busy_worker();
+        send_text(a, pops[i]);
+        CHECK(a->latest.op == DKV_OP_COMMAND && !a->latest.may_park);
+        end();
+    }
+}
+
+static void a_pop_that_has_parked_keeps_its_place(void) {
+    begin_with_busy_worker();
+    send_text(a, "BLPOP k 0\n");
+    send_text(b, "BLPOP k 0\n");
+    answer_all(a);
+    a->defers = false;
+    send_text(c, "RPUSH k y\n");
+    CHECK(said(a, ITEM("k", "y")) && said(b, ""));
+    end();
+}
+
+/* The key gets a new version without an item. */
+static void hand_over_elsewhere(void) {
+    CHECK(a->n_waits == 1);
+    owner_wait one = a->waits[--a->n_waits];
+    dkv_reply reply = {.has_changed = true, .seen = {{++one.key->changes, 1}, .is_known = true}};
+    dkv_redis_lookout_reply(&a->redis, one.lookout, &reply);
+    settle();
+}
+
+static void the_first_sleeper_of_a_busy_key_parks_and_outlasts_a_failure(void) {
+    begin_with_busy_worker();
+    send_text(b, "BLPOP k 0\n");
+    send_text(c, "BLPOP k 0\n");
+    b->defers = true;
+    hand_over_elsewhere();
+    CHECK(!b->n_waiting); /* the first version may be an old one */
+    hand_over_elsewhere();
+    CHECK(b->n_waiting == 1 && b->latest.may_park && c->submits == 1);
+    owner_request take = b->waiting[--b->n_waiting];
+    dkv_redis_reply(&b->session, take.id,
+                    &(dkv_reply){.err = DKV_ERR_UNAVAILABLE, .outcome = DKV_OUTCOME_NOT_APPLIED});
+    dkv_buf_free(&take.bytes);
+    b->defers = false;
+    send_text(b, "");
+    send_text(d, "RPUSH k y\n");
+    CHECK(said(b, ITEM("k", "y")));
+    end();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(an_entry_between_the_read_and_the_wait_is_found),
     CHECK_TEST(an_entry_wakes_all_readers_and_the_first_of_each_group),
@@ -490,5 +575,10 @@ static const check_test tests[] = {
     CHECK_TEST(after_a_loss_only_subscribers_are_closed),
     CHECK_TEST(subscriptions_have_limits),
     CHECK_TEST(a_script_lists_keys_with_its_own_changes_and_runs_once),
+    CHECK_TEST(after_parking_a_pop_reads_all_lengths),
+    CHECK_TEST(a_worker_with_work_at_a_later_key_does_not_park),
+    CHECK_TEST(moves_and_short_timeouts_never_park),
+    CHECK_TEST(a_pop_that_has_parked_keeps_its_place),
+    CHECK_TEST(the_first_sleeper_of_a_busy_key_parks_and_outlasts_a_failure),
 };
 CHECK_MAIN(tests)

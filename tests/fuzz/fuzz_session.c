@@ -67,6 +67,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (rand.state % 8 == 0) whole->feature_level = pieces->feature_level = 1;
     if (rand.state % 8 == 7) whole->redis.prefers_batches = pieces->redis.prefers_batches = true;
     if (rand.state % 8 == 6) whole->keys_max = pieces->keys_max = disturbed->keys_max = 1;
+    redis_owner *all[] = {whole, pieces, disturbed};
+    for (size_t i = 0; rand.state >= 128 && rand.state % 8 && i < 3; i++) { /* groups */
+        all[i]->feature_level = 4;
+        all[i]->redis.has_heavy = true;
+    }
     dkv_stats *stats = disturbed->redis.stats = stats_new();
     owner_send(whole, in);
     run_in_pieces(pieces, in, &rand, false);
@@ -103,6 +108,8 @@ static void seeds(void) {
         "\21RPUSH l a b c\nBLPOP e l 1\nBLMOVE l m LEFT LEFT 0\nBZMPOP 1 2 y z MIN\nBRPOP e 0\n",
         "\22SET a 1\nEVAL \"return redis.call('keys', ARGV[1])\" 1 b [ab]\nBLMPOP 0 1 a LEFT\n",
         "\23SET a 1\nRPUSH q a\nHSET b f 1\nEXPIRE b 9\nRPUSH q b\nSADD s b\nLTRIM q 0 0\nLPOP q\n",
+        "\201MULTI\nINCR a\nINCR b\nEXEC\nGET a\nRENAME a c\nEVAL 'return 1' 2 a b\nWATCH a\n",
+        "\206RENAME a b\nINCR a\nCOPY a b\nMULTI\nGET a\nGET b\nEXEC\nBLPOP l 0\nMULTI\nEXEC\n",
     };
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) fuzz_seed(dkv_slice_of(texts[i]));
 }

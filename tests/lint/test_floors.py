@@ -123,7 +123,7 @@ def test_no_files_of_a_folder_depend_on_each_other_in_a_circle():
 def test_the_parts_of_the_replica_keep_their_private_headers_to_themselves():
     """No other header includes one either, so the other parts compile without it."""
     private = {f"{part}/internal.h" for part in ("heal", "coordinator", "transaction")}
-    private |= {"coordinator/round.h", "transaction/heavy_state.h"}
+    private |= {"coordinator/round.h", "coordinator/parking.h", "transaction/heavy_state.h"}
     wrong = [
         f"{name} includes {header}"
         for name, folder, text in c_files()

@@ -167,6 +167,38 @@ def test_so_are_those_for_several_keys(family, protocol, cluster3, redis_port):
             assert not difference, difference
 
 
+PIPED = [
+    "EVAL return{redis.call('incr',KEYS[1]),redis.call('rpush',KEYS[2],ARGV[1])} 2 {0}n {0}l {1}",
+    "EVAL redis.call('incr',KEYS[1]);return(redis.call('incr',KEYS[2])) 2 {0}n {0}l {1}",
+    "EVAL return(redis.call('lpop',ARGV[1])) 1 {0}n {0}m",
+    "MULTI|INCR {0}n|LPUSH {0}n {1}|RPUSH {0}l {1}|EXEC",
+    "MULTI|INCR {0}n|NOSUCH|RPUSH {0}l {1}|EXEC",
+    "MULTI|INCR {0}n|GET {0}n|EXEC",
+    "WATCH {0}n|INCR {0}n|MULTI|RPUSH {0}l {1}|INCR {0}n|EXEC",
+    "LMOVE {0}l {0}m LEFT RIGHT",
+    "LRANGE {0}m 0 -1",
+    "GET {0}n",
+    "SET {0}n {1}",
+]
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_so_are_those_for_pipelines_of_transactions(protocol, cluster3, redis_port):
+    """Some scripts and MULTIs fail in their middle."""
+    port = int(cluster3.plain_address("n2").rpartition(":")[2])
+    with Connection(port, protocol) as dkv, Connection(redis_port, protocol) as redis:
+        for number in range(EPISODES):
+            key = f"{SEED}/piped/{protocol}/{number}/"
+            chosen = random.Random(key).choices(PIPED, [9, 4, 4, 4, 1, 2, 1, 4, 1, 2, 1], k=200)
+            commands = [
+                line.replace("{0}", key).replace("{1}", str(i)).split()
+                for i, member in enumerate(chosen)
+                for line in member.split("|")
+            ]
+            difference = first_difference(commands, dkv.run(commands), redis.run(commands))
+            assert not difference, difference
+
+
 def with_items(name, words):
     return lambda key: [name, key, *(word for i in range(40) for word in words.format(i).split())]
 
