@@ -12,7 +12,7 @@
  * 4. A parked pop answers *nothing* when its time is up, a link changes, another node writes the
  *    key, or the node stops. That is a guess, and the session must find out. The later pops of the
  *    same node follow it at once, so that none of them overtakes it.
- * 5. No item goes to a pop whose client or link has gone. The entry node says so with CANCEL. An
+ * 5. No item goes to a pop whose client or link has gone. The entry node sends CANCEL for it. An
  *    item can still be lost while that travels. */
 #ifndef DKV_COORDINATOR_PARKING_H
 #define DKV_COORDINATOR_PARKING_H

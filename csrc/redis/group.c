@@ -16,6 +16,7 @@
  * to answer them or to run them singly. */
 #include <stdlib.h>
 
+#include "base/hash.h"
 #include "redis/internal.h"
 
 #define MEMBERS_MAX 128u
@@ -69,14 +70,14 @@ static bool add_command(session *s, gathering *g, const dkv_redis_command *comma
 
 static member add_multi(session *s, gathering *g) {
     dkv_redis_command command;
-    dkv_slice key = {0};
+    uint64_t key_sum = 0; /* the reader may overwrite the key */
     member kind = FOR_ONE_KEY;
     while (take_command(s, &g->left, &command)) {
         if (command.own && command.own->begin == dkv_redis_execute) return kind;
         if (!add_command(s, g, &command)) break;
-        if (!command.has_one_key || (key.len && !dkv_slice_eq(key, command.key)))
-            kind = FOR_SEVERAL;
-        key = command.key;
+        uint64_t sum = dkv_checksum(command.key, 0);
+        if (!command.has_one_key || (key_sum && sum != key_sum)) kind = FOR_SEVERAL;
+        key_sum = sum;
     }
     return NO_MEMBER;
 }
