@@ -197,7 +197,7 @@ static void begin_new(dkv_replica *replica, const dkv_moment *at, reply_to to,
         sorted.op = dkv_commands_op(asked->commands);
         asked = &sorted;
     }
-    if (asked->weight && !to.link &&
+    if ((asked->weight || asked->is_group || asked->may_park) && !to.link &&
         !dkv_has(replica->options.features->level, DKV_FEATURE_HEAVY)) {
         if (asked != &sorted) sorted = *asked;
         sorted.weight = DKV_WEIGHT_FIXED;

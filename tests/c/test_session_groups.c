@@ -12,7 +12,6 @@ static redis_owner *begin(void) {
     CHECK(dkv_plant_choose(getenv("DKV_PLANT")) == DKV_OK); /* see test_planted.py */
     redis_owner *o = owner_new();
     o->feature_level = 4;
-    o->redis.has_heavy = true;
     return o;
 }
 

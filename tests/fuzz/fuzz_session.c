@@ -68,10 +68,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (rand.state % 8 == 7) whole->redis.prefers_batches = pieces->redis.prefers_batches = true;
     if (rand.state % 8 == 6) whole->keys_max = pieces->keys_max = disturbed->keys_max = 1;
     redis_owner *all[] = {whole, pieces, disturbed};
-    for (size_t i = 0; rand.state >= 128 && rand.state % 8 && i < 3; i++) { /* groups */
-        all[i]->feature_level = 4;
-        all[i]->redis.has_heavy = true;
-    }
+    for (size_t i = 0; rand.state >= 128 && rand.state % 8 && i < 3; i++)
+        all[i]->feature_level = 4; /* for groups */
     dkv_stats *stats = disturbed->redis.stats = stats_new();
     owner_send(whole, in);
     run_in_pieces(pieces, in, &rand, false);
