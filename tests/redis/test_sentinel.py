@@ -238,11 +238,11 @@ while True:
 
 # The worker has a thread that sends jobs. It counts only those that were sent a moment ago.
 MANUAL = (support.ROOT / "docs/queues.md").read_text()
-CELERY = re.search(r"^broker_transport_options = .*?^}", MANUAL, re.DOTALL | re.MULTILINE)[0]
-CELERY += """
+SETTINGS = re.search(r"^broker_url = .*?^}\n", MANUAL, re.DOTALL | re.MULTILINE)[0]
+WORKER = """
 import sys, threading, time, celery, redis.sentinel
 
-app = celery.Celery(broker=";".join(f"sentinel://{address}" for address in sys.argv[1:]))
+app = celery.Celery(broker=broker_url)
 app.conf.broker_transport_options = broker_transport_options
 counter = redis.Redis.from_url(f"redis://{sys.argv[-1]}")
 
@@ -263,12 +263,44 @@ threading.Thread(target=produce, daemon=True).start()
 app.worker_main(["--quiet", "worker", "--pool", "solo", "--without-heartbeat"])
 """
 
+MASTER_FIRST = """
+import sys
+
+broker_url = ";".join(f"sentinel://{address}" for address in sys.argv[1:])
+"""
+CELERY = SETTINGS + MASTER_FIRST + WORKER
+
+# The manual's 10.0.0.1 is n1, and so on. Each search for the master logs whom it asks first.
+ORDER_OF_THE_MANUAL = r"""
+import re, sys, redis.sentinel
+
+broker_url = re.sub(r"10\.0\.0\.(\d):8001", lambda found: sys.argv[int(found[1])], broker_url)
+discover = redis.sentinel.Sentinel.discover_master
+
+def discover_and_log(self, name):
+    address = "{host}:{port}".format_map(self.sentinels[0].connection_pool.connection_kwargs)
+    print(f"asks n{sys.argv.index(address)} first", file=sys.__stderr__, flush=True)
+    return discover(self, name)
+
+redis.sentinel.Sentinel.discover_master = discover_and_log
+"""
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", failover.FAULTS)
 @pytest.mark.parametrize("source", [REDIS_PY, CELERY], ids=["redis-py", "celery"])
 def test_a_python_library_goes_on(tmp_path, source, fault):
     failover.check(tmp_path, fault, [sys.executable, "-c", source])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", failover.FAULTS)
+def test_celery_goes_on_without_asking_the_lost_master_for_the_next_one(tmp_path, fault):
+    """Each such question would cost a timeout, and a worker asks for each of its connections."""
+    failover.check(tmp_path, fault, [sys.executable, "-c", SETTINGS + ORDER_OF_THE_MANUAL + WORKER])
+    asked = set(re.findall(r"asks (n\d) first", (tmp_path / "client.log").read_text()))
+    assert asked
+    assert "n1" not in asked
 
 
 @pytest.fixture(scope="module")
