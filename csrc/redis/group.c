@@ -68,20 +68,6 @@ static bool add_command(session *s, gathering *g, const dkv_redis_command *comma
     return true;
 }
 
-static member add_multi(session *s, gathering *g) {
-    dkv_redis_command command;
-    uint64_t key_sum = 0; /* the reader may overwrite the key */
-    member kind = FOR_ONE_KEY;
-    while (take_command(s, &g->left, &command)) {
-        if (command.own && command.own->begin == dkv_redis_execute) return kind;
-        if (!add_command(s, g, &command)) break;
-        uint64_t sum = dkv_checksum(command.key, 0);
-        if (!command.has_one_key || (key_sum && sum != key_sum)) kind = FOR_SEVERAL;
-        key_sum = sum;
-    }
-    return NO_MEMBER;
-}
-
 /* Rule 2. */
 static member kind_of(const dkv_redis_command *command) {
     dkv_request plain;
@@ -90,6 +76,23 @@ static member kind_of(const dkv_redis_command *command) {
     if (dkv_redis_is_for_batch(command)) return FOR_ONE_KEY;
     bool is_get = dkv_redis_is_plain(command->args, &plain) && plain.op == DKV_OP_GET;
     return is_get ? FOR_ONE_KEY : NO_MEMBER;
+}
+
+static member add_multi(session *s, gathering *g) {
+    dkv_redis_command command;
+    uint64_t key_sum = 0; /* the reader may overwrite the key */
+    member kind = FOR_ONE_KEY;
+    bool is_lone_set = false; /* such a MULTI runs like its only command */
+    while (take_command(s, &g->left, &command)) {
+        if (command.own && command.own->begin == dkv_redis_execute)
+            return is_lone_set ? NO_MEMBER : kind;
+        if (!add_command(s, g, &command)) break;
+        is_lone_set = !key_sum && command.has_one_key && kind_of(&command) == NO_MEMBER;
+        uint64_t sum = dkv_checksum(command.key, 0);
+        if (!command.has_one_key || (key_sum && sum != key_sum)) kind = FOR_SEVERAL;
+        key_sum = sum;
+    }
+    return NO_MEMBER;
 }
 
 static bool opens_multi(const session *s, const dkv_redis_command *command) {

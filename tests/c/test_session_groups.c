@@ -57,7 +57,8 @@ static void conditions_waits_and_changes_of_state_end_a_group(void) {
                           "GET \"\"\n",
                           "BLPOP l 1\n",
                           "MULTI\nPING\nEXEC\n",
-                          "MULTI\nINCR a\nDISCARD\n"};
+                          "MULTI\nINCR a\nDISCARD\n",
+                          "MULTI\nSET c 1\nEXEC\n"};
     char text[256];
     for (size_t i = 0; i < sizeof ends / sizeof *ends; i++) {
         redis_owner *o = begin();
