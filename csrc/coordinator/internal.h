@@ -183,6 +183,7 @@ typedef struct dkv_update {
     struct write_request *next_blocked, *previous_blocked; /* a ring; NULL: it is in none */
     /* See parking.h. A parked pop is in such a ring too: */
     bool is_parked;
+    bool is_withdrawn;  /* it does not run any more */
     int64_t parked_ns;  /* when it was first; 0: never */
     uint32_t parked_us; /* see dkv_reply */
     /* The result, once its function has run: */

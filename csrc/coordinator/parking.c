@@ -93,11 +93,12 @@ write_request *dkv_parked_take(dkv_replica *replica, const dkv_moment *at, const
 
 /* ---- rule 5 ---- */
 
-/* If it is in a round, it goes on like a pop that does not block. */
+/* If its record was sent, it is too late. */
 static void withdraw(dkv_replica *replica, const dkv_moment *at, write_request *w) {
     dkv_message cancel = {.kind = DKV_MSG_CANCEL, .id = w->r.task.id, .cancel.is_pop = true};
     if (DKV_PLANTED(HAND_TO_GONE)) return;
     w->asked.may_park = false;
+    if (w->update) w->update->is_withdrawn = true;
     if (dkv_parked_end(replica, at, w)) return;
     for (unsigned i = 0; w->r.phase == WRITE_FORWARDED && i < w->r.n; i++) {
         if (w->r.progress[i] == ASKED)

@@ -539,13 +539,15 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
 /* Lets a parked pop follow `w` if there is an item for it. Returns the update that runs next. */
 static write_request *hand_over(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                                 const dkv_edit *now, write_request *w) {
-    write_request *pop = now->changes ? dkv_parked_take(replica, at, round, now) : NULL;
-    if (!pop) return w->update->next;
+    write_request *next = w->update->next;
+    bool has_pop = next && next->update->parked_ns; /* from an earlier run */
+    write_request *pop = now->changes && !has_pop ? dkv_parked_take(replica, at, round, now) : NULL;
+    if (!pop) return next;
     if (!DKV_PLANTED(END_IN_ROUND)) dkv_replica_set_timer(replica, &pop->r, pop->r.deadline_ns);
     pop->r.phase = WRITE_IN_ROUND;
     pop->update->round = round;
     pop->update->joined_ns = at->now_ns;
-    pop->update->next = w->update->next;
+    pop->update->next = next;
     w->update->next = pop;
     if (round->last == w) round->last = pop;
     return pop;
@@ -561,6 +563,12 @@ static bool run_updates(dkv_replica *replica, const dkv_moment *at, dkv_round *r
         dkv_update *u = w->update;
         next = u->next;
         assert(w->r.phase == WRITE_IN_ROUND && "rule a");
+        if (u->is_withdrawn) {
+            take_out(w);
+            dkv_round_answer(replica, at, w, NULL, DKV_ERR_CANCELLED, DKV_OUTCOME_NOT_APPLIED,
+                             "the client has gone; nothing was changed");
+            continue;
+        }
         if (round->workspace.reruns > OPEN_RERUNS && u->joined_ns > round->closed_ns) {
             take_out(w);
             u->blocker = (dkv_version){0};

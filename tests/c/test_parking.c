@@ -157,6 +157,21 @@ static void a_wait_learns_that_parked_pops_take_the_items(void) {
     teardown();
 }
 
+static void nor_to_one_that_has_gone_while_its_pop_waited_for_a_lock(void) {
+    begin_busy();
+    park_everywhere(DKV_MSG_APPLY_REPLY, true);
+    const answer *push = transact(H, "RPUSH q b; INCR jobs");
+    flow();
+    const answer *a = pop(B);
+    answers[a - answers].is_unwanted = true;
+    step(B, (dkv_event){.kind = DKV_EVENT_CLIENTS_LEFT});
+    flow();
+    go_on();
+    CHECK(number(push) == 1 && await(a)->err == DKV_ERR_CANCELLED);
+    CHECK(a->outcome == DKV_OUTCOME_NOT_APPLIED && number(command(C, "LLEN q")) == 1);
+    teardown();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(a_push_and_a_parked_pop_share_one_round),
     CHECK_TEST(parked_pops_get_the_items_in_their_order),
@@ -170,6 +185,7 @@ static const check_test tests[] = {
     CHECK_TEST(a_home_that_stops_ends_the_wait),
     CHECK_TEST(a_pop_outlasts_the_death_of_the_home),
     CHECK_TEST(a_wait_learns_that_parked_pops_take_the_items),
+    CHECK_TEST(nor_to_one_that_has_gone_while_its_pop_waited_for_a_lock),
 };
 
 CHECK_MAIN(tests)
