@@ -224,8 +224,7 @@ struct dkv_plain {
     int wakes; /* an eventfd that wakes the thread */
     dkv_plain_connection *connections;
     unsigned connections_max;
-    bool
-        has_lost_pop; /* the node must hear that the client of a request with `may_park` has gone */
+    bool has_lost_pop; /* a connection with `may_park` has lost its client */
     bool is_finishing; /* see dkv_plain_finish */
     int64_t finish_ns; /* since when */
     bool refuses;      /* all further requests: the time for pipelines is over */

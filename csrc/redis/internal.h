@@ -683,6 +683,7 @@ int dkv_redis_sleep(dkv_redis_session *s);
 typedef enum dkv_redis_sight {
     DKV_REDIS_SEES_NOTHING, /* the session is woken when that changes */
     DKV_REDIS_SEES_KEY,     /* which probably exists; a stream has changed */
+    DKV_REDIS_SEES_BUSY,    /* its first key, at which it should park */
     DKV_REDIS_LOOKS_AGAIN,  /* a lookout has got its reply at once */
 } dkv_redis_sight;
 

@@ -16,7 +16,7 @@
 
 #define ARGS_MAX 7u    /* of a pop for one key */
 #define READS_MAX 256u /* lengths at a time */
-#define UNPARKED 7u    /* rule 9 */
+#define UNPARKED 7u    /* rule 10 */
 
 typedef dkv_redis_session session;
 
@@ -38,8 +38,11 @@ typedef struct dkv_redis_pop {
     dkv_args args;
     unsigned n_unanswered; /* requests */
     bool is_taking;
-    bool takes_much;    /* so its next request for items is heavy (model/weight.h) */
-    bool guesses;       /* READS: by rule 6 or 7, the lengths are yet to be read */
+    bool takes_much; /* so its next request for items is heavy (model/weight.h) */
+    bool guesses;    /* READS: by rule 6 or 7, the lengths are yet to be read */
+    bool parks;      /* rule 9: its request for an item may */
+    bool has_parked;
+    bool guesses_later; /* READS: by rule 10, after the lengths */
     bool has_had_error; /* rule 7: from taking, and the pop has not waited since */
     bool has_refusals;  /* rule 7: places with `asks_why` are yet to be read */
     size_t key_at, n_keys;
@@ -120,8 +123,7 @@ static void submit(session *s, size_t i, dkv_op op, dkv_args args) {
         request.op = DKV_OP_TRANSACTION;
         request.weight = DKV_WEIGHT_HEAVY;
     }
-    request.may_park =
-        request.op == DKV_OP_COMMAND && !i && s->sleeper->may_park && !s->sleeper->is_time_up;
+    request.may_park = request.op == DKV_OP_COMMAND && s->pop->parks;
     s->pop->n_unanswered++;
     if (!s->is_broken) dkv_redis_submit(s, DKV_REDIS_POPS | i, &request);
     dkv_buf_free(&list);
@@ -144,6 +146,7 @@ static void read_length(session *s, size_t i) {
 static void read_lengths(session *s) {
     pop *p = s->pop;
     if (p->guesses) p->n_asked = 0;
+    s->parked_us = 0;
     p->guesses = false;
     for (size_t n = 0; n < READS_MAX && p->n_asked < p->n_keys && !s->is_broken; n++) {
         read_length(s, p->n_asked++);
@@ -233,6 +236,8 @@ static void note_length(session *s, place *at, const dkv_reply *reply, obstacle 
     at->has_items = length.kind == DKV_ANSWER_INTEGER && length.number;
     at->needs_length = why == IMPORT;
     if (length.kind == DKV_ANSWER_INTEGER || at->needs_length) return;
+    /* It has waited, so it outlasts what a sleeper does. */
+    if (s->pop->has_parked && (reply->err ? is_passing(reply->err) : at == s->pop->places)) return;
     if (reply->err) dkv_redis_describe(s, reply, false, text);
     at->error =
         reply->err ? strdup(text) : strndup((const char *)length.bytes.data, length.bytes.len);
@@ -302,13 +307,20 @@ static bool awaits_room(session *s, const dkv_reply *reply) {
            dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_USES);
 }
 
-/* A sleeper that parks may have seen no item, so it must outlast a failure as in its sleep. */
-static bool outlasts(const session *s, const dkv_reply *reply) {
-    return s->pop->phase == SLEEPS && s->sleeper->may_park && is_passing(reply->err) &&
-           reply->outcome == DKV_OUTCOME_NOT_APPLIED;
+/* Whether a request that may park has ended without an item. A sleeper has seen none, so it
+ * outlasts a failure as in its sleep. */
+static bool is_in_vain(const pop *p, const dkv_reply *reply) {
+    if (!p->parks || reply->outcome != DKV_OUTCOME_NOT_APPLIED) return false;
+    return reply->err == DKV_ERR_CANCELLED || (p->phase == SLEEPS && is_passing(reply->err));
 }
 
-/* Rules 6 and 9. */
+static void note_miss(session *s, place *at) {
+    s->n_writes--;
+    at->has_items = s->pop->has_had_error = false;
+    dkv_redis_sleeper_missed(s, (size_t)(at - s->pop->places));
+}
+
+/* Rules 6, 9 and 10. */
 static void note_source(session *s, const place *at) {
     const pop *p = s->pop;
     if (at != p->places && !DKV_PLANTED(PARK_BESIDE_WORK)) s->n_unparked = UNPARKED;
@@ -324,14 +336,15 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     s->redis->pops.n_taking -= writes;
     if (DKV_PLANTED(POP_AGAIN) && reply->outcome == DKV_OUTCOME_UNKNOWN) return;
     s->pop->takes_much = dkv_reply_needs_heavy(reply);
+    s->pop->has_parked |= reply->parked_us > 0;
+    s->parked_us += reply->parked_us;
     if (s->pop->takes_much) {
         s->n_writes -= writes;
     } else if (awaits_room(s, reply)) {
         s->n_writes -= writes;
         if (s->sleeper->is_time_up) answer_nil(s);
-    } else if (outlasts(s, reply)) {
-        s->n_writes--;
-        dkv_redis_sleeper_missed(s, (size_t)(at - s->pop->places));
+    } else if (is_in_vain(s->pop, reply)) {
+        note_miss(s, at);
     } else if (reply->err) {
         dkv_redis_describe(s, reply, writes, text);
         fail(s, text);
@@ -348,10 +361,9 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
         s->n_writes -= writes;
         for (size_t i = 0; i < s->pop->n_keys; i++) s->pop->places[i].has_items = false;
     } else {
-        s->n_writes--;
-        at->has_items = s->pop->has_had_error = false;
-        dkv_redis_sleeper_missed(s, (size_t)(at - s->pop->places));
+        note_miss(s, at);
     }
+    s->pop->parks = false;
 }
 
 static void note_read(session *s, size_t i, dkv_reply reply) {
@@ -397,6 +409,7 @@ static bool use_lengths(session *s) {
         }
         if (!p->places[i].has_items) continue;
         if (s->redis->pops.is_paused || dkv_redis_has_sleepers(s, i)) return false;
+        p->parks = !i && p->guesses && s->sleeper->may_park;
         take(s, i);
         return true;
     }
@@ -428,6 +441,8 @@ static bool use_lookouts(session *s) {
     }
     dkv_redis_sight sight = dkv_redis_sleeper_look(s, &i);
     bool reads = has_streams(s->pop->row) || s->pop->places[i].needs_length;
+    s->pop->parks = sight == DKV_REDIS_SEES_BUSY;
+    if (s->pop->parks) take(s, 0);
     if (sight == DKV_REDIS_SEES_KEY) (reads ? read_length : take)(s, i);
     return sight != DKV_REDIS_SEES_NOTHING;
 }
@@ -457,7 +472,12 @@ bool dkv_redis_pop_continue(session *s) {
             answer_nil(s);
             return true;
         }
-        (p->guesses ? read_lengths : begin_sleep)(s);
+        if (p->guesses_later && !p->places[0].has_items && !dkv_redis_has_sleepers(s, 0)) {
+            p->guesses = p->places[0].has_items = true;
+        } else {
+            (p->guesses ? read_lengths : begin_sleep)(s);
+        }
+        p->guesses_later = false;
     } else if (!use_lookouts(s)) {
         if (!s->sleeper->is_time_up) return false;
         answer_nil(s);
@@ -573,6 +593,10 @@ bool dkv_redis_pop_begin(session *s, const dkv_redis_command *command) {
                            (!wanted.timeout_ms || wanted.timeout_ms >= UINT64_C(2) * DKV_PARK_MS) &&
                            dkv_has(dkv_redis_now_of(s).feature_level, DKV_FEATURE_PARKING);
     if (s->n_unparked) s->n_unparked--;
+    if (p->guesses && p->n_keys > 1 && s->parked_us >= DKV_PARK_MS * UINT64_C(1000)) { /* rule 10 */
+        p->guesses = p->places[0].has_items = false;
+        p->guesses_later = true;
+    }
     if (!p->guesses) read_lengths(s);
     return true;
 }

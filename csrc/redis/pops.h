@@ -2,8 +2,8 @@
  * BLOCK count as pops, too.
  *
  * Rules:
- * 1. A pop first reads the lengths of its keys, 256 at a time. So a client that only waits writes
- *    nothing.
+ * 1. A pop first reads the lengths of its keys, 256 at a time. So waiting for an idle queue
+ *    writes nothing.
  * 2. It takes its item with the same command for one key, which does not block in csrc/value. So no
  *    item is delivered twice. If that request fails, so does the pop: the item may be gone.
  * 3. A pop that finds nothing sleeps (sleepers.h). So does one that finds sleepers on its key, so
@@ -23,10 +23,12 @@
  *    length again. Only the second such error in a row is its answer.
  * 8. If a full store has refused to give the item, after waiting for room (model/use.h), the pop
  *    tries again until its timeout. An error would end a worker, and only workers make room.
- * 9. A request for an item of the first key may park (coordinator/parking.h), unless the pop moves
- *    the item, reads streams, or has a timeout below twice DKV_PARK_MS. Then rule 6 also applies
- *    after a sleep. Items of later keys, and the timeout, can be DKV_PARK_MS late. So after an item
- *    from a later key, the connection's next seven pops do not park. */
+ * 9. A pop that tries its first key without having seen an item may park (coordinator/parking.h):
+ *    by rule 6, which then also applies after a sleep, or as the first sleeper of a busy key. That
+ *    excludes moves, streams, and timeouts below twice DKV_PARK_MS.
+ * 10. Parking must not starve later keys. When a connection's pops have parked for DKV_PARK_MS in
+ *    all, the next one reads the lengths before it tries its first key. After an item from a later
+ *    key, the next seven pops do not park. */
 #ifndef DKV_REDIS_POPS_H
 #define DKV_REDIS_POPS_H
 

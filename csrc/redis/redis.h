@@ -295,7 +295,8 @@ struct dkv_redis_session {
     struct dkv_redis_sleeper *sleeper; /* how a blocking command waits, or NULL */
     size_t sleeper_bytes;              /* the memory of that command */
     uint64_t filled_sum;             /* checksum of the key of rule 6 in pops.h; 0: there is none */
-    uint8_t n_unparked;              /* pops, by rule 9 there */
+    uint8_t n_unparked;              /* pops, by rule 10 there */
+    uint64_t parked_us;              /* since its pops last read lengths, for rule 10 */
     const struct dkv_redis_own *own; /* the row of the command whose function is being called */
 
     dkv_redis_watch watch;

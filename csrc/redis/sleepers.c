@@ -185,8 +185,7 @@ dkv_redis_sight dkv_redis_sleeper_look(session *s, size_t *i) {
         look_out(s, lookout, !at && self->may_park);
         if (!lookout->is_asking) return DKV_REDIS_LOOKS_AGAIN;
     }
-    *i = 0;
-    return parks ? DKV_REDIS_SEES_KEY : DKV_REDIS_SEES_NOTHING;
+    return parks ? DKV_REDIS_SEES_BUSY : DKV_REDIS_SEES_NOTHING;
 }
 
 /* A lookout that has failed while the command tried the key gets another try. */

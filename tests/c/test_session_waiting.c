@@ -549,6 +549,63 @@ static void the_first_sleeper_of_a_busy_key_parks_and_outlasts_a_failure(void) {
     end();
 }
 
+/* Answers the request of `a` as it would end after parking. */
+static void end_parking(uint32_t ms, dkv_answer_kind kind) {
+    dkv_answers one = {0};
+    CHECK(a->n_waiting == 1 && a->latest.may_park);
+    owner_request take = a->waiting[--a->n_waiting];
+    dkv_answers_add(&one, (dkv_answer){.kind = kind});
+    dkv_reply reply = {.answers = dkv_buf_slice(&one.encoded), .parked_us = 1000 * ms};
+    dkv_redis_reply(&a->session, take.id, &reply);
+    dkv_buf_free(&take.bytes);
+    dkv_buf_free(&one.encoded);
+    send_text(a, "");
+    a->session.out.len = 0;
+}
+
+static void a_busy_first_key_starves_no_later_one(void) {
+    begin_with_busy_worker();
+    for (int turn = 0; turn < 2; turn++) {
+        if (turn) send_text(c, "RPUSH l y\n");
+        for (int i = turn; i < 2; i++) {
+            send_text(a, "BLPOP k l 0\n");
+            end_parking(DKV_PARK_MS / 2, DKV_ANSWER_ARRAY);
+        }
+        send_text(a, "BLPOP k l 0\n");
+        CHECK(a->n_waiting == 2); /* for the lengths */
+        owner_answer(a, 0);
+        owner_answer(a, 0);
+        if (!turn) end_parking(DKV_PARK_MS / 2, DKV_ANSWER_ARRAY);
+    }
+    answer_all(a);
+    CHECK(said(a, ITEM("l", "y")));
+    end();
+}
+
+static void a_pop_that_has_parked_outlasts_a_key_of_another_type(void) {
+    begin_with_busy_worker();
+    send_text(a, "BLPOP k 0\n");
+    send_text(c, "SADD k x\n");
+    end_parking(1, DKV_ANSWER_NIL_ARRAY);
+    answer_all(a);
+    a->defers = false;
+    send_text(c, "DEL k\nRPUSH k y\n");
+    CHECK(said(a, ITEM("k", "y")));
+    end();
+}
+
+static void a_pop_that_has_seen_an_item_neither_parks_nor_outlasts_a_failure(void) {
+    begin_with_busy_worker();
+    send_text(b, "BLPOP k 0\n");
+    b->defers = true;
+    send_text(c, "RPUSH k y\n");
+    CHECK(b->n_waiting == 1 && !b->latest.may_park);
+    b->err = DKV_ERR_UNAVAILABLE;
+    answer_all(b);
+    CHECK(begins(b, "-NOREPLICAS", false));
+    end();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(an_entry_between_the_read_and_the_wait_is_found),
     CHECK_TEST(an_entry_wakes_all_readers_and_the_first_of_each_group),
@@ -580,5 +637,8 @@ static const check_test tests[] = {
     CHECK_TEST(moves_and_short_timeouts_never_park),
     CHECK_TEST(a_pop_that_has_parked_keeps_its_place),
     CHECK_TEST(the_first_sleeper_of_a_busy_key_parks_and_outlasts_a_failure),
+    CHECK_TEST(a_busy_first_key_starves_no_later_one),
+    CHECK_TEST(a_pop_that_has_parked_outlasts_a_key_of_another_type),
+    CHECK_TEST(a_pop_that_has_seen_an_item_neither_parks_nor_outlasts_a_failure),
 };
 CHECK_MAIN(tests)

@@ -1,6 +1,7 @@
 """What busy queues save on real nodes: groups of transactions, parked pops, local queries."""
 
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -88,3 +89,25 @@ def test_with_plain_query_one_a_last_node_answers_reads_but_no_pop():
             wait_until(lambda: client.hgetall("hash") == {"field": "199"}, "n3 answers alone")
             with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
                 client.blpop("list", 1)
+
+
+def test_a_busy_first_key_starves_no_later_one(cluster):
+    def work():
+        with connect(cluster, "n3") as client:
+            while client.brpop(["high", "low"], 0)[1] != "end":
+                pass
+
+    with ThreadPoolExecutor(1) as pool, connect(cluster, "n2") as client:
+        worker = pool.submit(work)
+        try:
+            for i in range(2000):
+                client.lpush("high", i)
+                if i == 50:
+                    client.lpush("low", *range(20))
+                if i > 50 and not client.llen("low"):
+                    break
+                time.sleep(0.005)
+            assert not client.llen("low")
+        finally:
+            client.lpush("low", "end")
+        worker.result()
