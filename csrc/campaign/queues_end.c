@@ -67,12 +67,34 @@ static bool any_sleeps(dkv_queues *qs) {
     return false;
 }
 
+static bool are_in_sync(const campaign *c, const job_queue *q) {
+    for (unsigned line = 0; line < QUEUE_LINES; line++) {
+        uint64_t token = dkv_hash_key(c->queues->database, dkv_slice_of(q->names[line])).token;
+        DKV_EACH_MEMBER(m, dkv_world_map(c->world)) {
+            const dkv_node *node = dkv_world_node(c->world, m);
+            if (node && dkv_node_is_replica(node, token) && !dkv_node_has_share(node, token))
+                return false;
+        }
+    }
+    return true;
+}
+
+/* An audit succeeds as soon as all replicas answer. Sleepers read at QUORUM, which needs replicas
+ * that are in sync. After several lost disks, that can come a repair's pause later. */
+static bool await_reads(campaign *c, job_queue *q, bool is_healed, int *err, dkv_violation *out) {
+    if (!audit(c, q, is_healed, err, out)) return false;
+    for (unsigned left = is_healed ? AUDITS_MAX : 0; left && !are_in_sync(c, q); left--) {
+        if (!dkv_campaign_advance(c, 500 * MS, false, err, out)) return false;
+    }
+    return true;
+}
+
 /* Notes the consumers that sleep next to a job after this time. No job is added meanwhile, and each
  * consumer takes only one. The time begins when their queues can be read. */
 static bool await_sleepers(campaign *c, int64_t ns, bool is_healed, int *err, dkv_violation *out) {
     dkv_queues *qs = c->queues;
     EACH_CONSUMER(one, qs) {
-        if (one->is_busy && !audit(c, one->queue, is_healed, err, out)) return false;
+        if (one->is_busy && !await_reads(c, one->queue, is_healed, err, out)) return false;
     }
     int64_t end_ns = dkv_world_now(c->world) + ns;
     while (any_sleeps(qs) && dkv_world_now(c->world) < end_ns) {
