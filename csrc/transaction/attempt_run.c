@@ -27,6 +27,7 @@ typedef struct run {
     dkv_strays strays; /* first */
     stray *first_stray;
     fate strayed; /* HAS_RESULT: it has found no key, or the first one has failed it */
+    bool has_foreseen;
     dkv_replica *replica;
     const dkv_moment *at;
     dkv_attempt *attempt;
@@ -205,6 +206,42 @@ static void free_strays(run *r) {
     r->strays.n = 0;
 }
 
+static void note_use(run *r) {
+    dkv_transaction *t = r->t;
+    if (DKV_PLANTED(PRODUCER_IN_RESERVE)) return;
+    dkv_writes_end(&r->writes, dkv_buf_slice(&r->answers.encoded));
+    t->hands_over = r->writes.hands_over;
+    t->use = dkv_transaction_use(t, r->writes);
+}
+
+/* Whether the run has changed key `i` of its member. Those from `n_known` on are its strays. */
+static bool has_changed(const run *r, size_t i, size_t n_known) {
+    return (i < n_known ? &r->values[i] : &r->t->keys[i].slot->stray->value)->has_changed;
+}
+
+/* Rule 17. If the only member has run to its end on guesses of all keys that it has found, another
+ * run on these would do the same. So the attempt knows which keys to lock. */
+static bool foresee(run *r) {
+    const dkv_transaction *t = r->t;
+    const dkv_attempt *a = r->attempt;
+    if (r->strayed != NEEDS_KEY || t->err || a->members.first != t || t->next || a->budget ||
+        t->kept.asked.is_strict || dkv_workspace_lacks(&a->workspace))
+        return false;
+    size_t n_known = t->n_keys - r->strays.n;
+    bool changes = false;
+    for (size_t i = 0; i < t->n_keys; i++) {
+        const dkv_used_key *key = &t->keys[i];
+        if (i >= n_known && (!key->slot->is_guess || !key->slot->stray)) return false;
+        if (!has_changed(r, i, n_known)) continue;
+        if (!dkv_grant_allows(t->kept.asked.grant, key->database, key->key, true)) return false;
+        changes = true;
+    }
+    for (size_t i = 0; i < t->n_keys; i++)
+        t->keys[i].slot->wants_lock |= has_changed(r, i, n_known);
+    if (changes) note_use(r);
+    return true;
+}
+
 static void put_publications_first(run *r) {
     dkv_answers all = {.lacks_memory = r->answers.lacks_memory};
     dkv_slice list = dkv_buf_slice(&r->publications);
@@ -268,6 +305,7 @@ static fate run_commands(run *r) {
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->kept.asked.database,
                                       t->kept.asked.commands, limits->request_work, &r->answers);
     dkv_map_free(&index.by_checksum);
+    r->has_foreseen = has_ended && foresee(r);
     free_strays(r);
     r->work += keyspace.work;
     if (pages->lacks != lacks && !budget) t->lost_work += keyspace.work;
@@ -415,11 +453,7 @@ static fate apply(run *r) {
             dkv_value_free(&r->values[i]);
         }
     }
-    if (t->has_changed && !DKV_PLANTED(PRODUCER_IN_RESERVE)) {
-        dkv_writes_end(&r->writes, dkv_buf_slice(&r->answers.encoded));
-        t->hands_over = r->writes.hands_over;
-        t->use = dkv_transaction_use(t, r->writes);
-    }
+    if (t->has_changed) note_use(r);
     if (t->err && t->why) dkv_replica_drop(r->replica, &t->answers);
     if (r->attempt->budget && result == HAS_RESULT && !t->err) {
         t->long_answers = r->answers.encoded;
@@ -482,7 +516,7 @@ bool dkv_attempt_run(dkv_replica *replica, const dkv_moment *at, dkv_attempt *a)
     }
     if (a->budget) a->budget->answers = NULL;
     is_final &= !dkv_workspace_lacks(&a->workspace);
-    bool has_all_keys = is_final;
+    bool has_all_keys = is_final || r.has_foreseen;
     a->work = r.work + a->n_slots * SLOT_WORK;
     dkv_buf_free(&r.room);
     dkv_buf_free(&r.publications);

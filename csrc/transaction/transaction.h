@@ -53,7 +53,8 @@
  *    keeps its old state, and gets no root without pages. No offer replaces these checks.
  * 17. A run that touches an unknown key guesses it, if that needs no disk, or else takes it for
  *    absent, and goes on. Such a run only finds keys. Only the first of them can fail it, by a
- *    right or a limit. So only keys that depend on each other cost a run each.
+ *    right or a limit. So only keys that depend on each other cost a run each. If it could guess
+ *    all, and has no company, it also tells which keys to lock.
  * 18. Values for which the decision has no room are staged too, and UNLOCK takes them from the
  *    lock. The decision still names their keys. Otherwise a resolver would finish it while locks
  *    remain.
