@@ -540,7 +540,8 @@ static unsigned count_declared_lost(const dkv_replica *replica) {
 static write_request *hand_over(dkv_replica *replica, const dkv_moment *at, dkv_round *round,
                                 const dkv_edit *now, write_request *w) {
     write_request *next = w->update->next;
-    bool has_pop = next && next->update->parked_ns; /* from an earlier run */
+    bool has_pop =
+        next && next->update->parked_ns && !next->update->is_withdrawn; /* of a former run */
     write_request *pop = now->changes && !has_pop ? dkv_parked_take(replica, at, round, now) : NULL;
     if (!pop) return next;
     if (!DKV_PLANTED(END_IN_ROUND)) dkv_replica_set_timer(replica, &pop->r, pop->r.deadline_ns);

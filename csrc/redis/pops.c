@@ -292,6 +292,7 @@ static void read_again(session *s, place *at) {
     pop *p = s->pop;
     p->has_had_error = at->needs_length = true;
     p->guesses = p->phase == READS;
+    p->guesses_later = false;
     for (size_t i = 0; i < p->n_keys; i++) {
         if (p->phase == SLEEPS && has_streams(p->row) && p->places[i].has_items)
             dkv_redis_sleeper_has_read(s, i, NULL);
@@ -441,9 +442,9 @@ static bool use_lookouts(session *s) {
     }
     dkv_redis_sight sight = dkv_redis_sleeper_look(s, &i);
     bool reads = has_streams(s->pop->row) || s->pop->places[i].needs_length;
-    s->pop->parks = sight == DKV_REDIS_SEES_BUSY;
-    if (s->pop->parks) take(s, 0);
-    if (sight == DKV_REDIS_SEES_KEY) (reads ? read_length : take)(s, i);
+    s->pop->parks = sight == DKV_REDIS_SEES_BUSY && !reads;
+    if (sight == DKV_REDIS_SEES_KEY || sight == DKV_REDIS_SEES_BUSY)
+        (reads ? read_length : take)(s, i);
     return sight != DKV_REDIS_SEES_NOTHING;
 }
 

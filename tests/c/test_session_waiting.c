@@ -606,6 +606,20 @@ static void a_pop_that_has_seen_an_item_neither_parks_nor_outlasts_a_failure(voi
     end();
 }
 
+static void a_sleeper_of_a_busy_key_outlasts_a_key_of_another_type(void) {
+    begin_with_busy_worker();
+    send_text(b, "BLPOP k 0\n");
+    b->defers = true;
+    hand_over_elsewhere();
+    hand_over_elsewhere();
+    send_text(c, "SADD k x\n");
+    answer_all(b);
+    b->defers = false;
+    send_text(c, "DEL k\nRPUSH k y\n");
+    CHECK(said(b, ITEM("k", "y")));
+    end();
+}
+
 static const check_test tests[] = {
     CHECK_TEST(an_entry_between_the_read_and_the_wait_is_found),
     CHECK_TEST(an_entry_wakes_all_readers_and_the_first_of_each_group),
@@ -640,5 +654,6 @@ static const check_test tests[] = {
     CHECK_TEST(a_busy_first_key_starves_no_later_one),
     CHECK_TEST(a_pop_that_has_parked_outlasts_a_key_of_another_type),
     CHECK_TEST(a_pop_that_has_seen_an_item_neither_parks_nor_outlasts_a_failure),
+    CHECK_TEST(a_sleeper_of_a_busy_key_outlasts_a_key_of_another_type),
 };
 CHECK_MAIN(tests)
