@@ -44,6 +44,7 @@ static bool spend(const dkv_payments *payments, int64_t now_ns, uint64_t *spent_
 bool dkv_allowance_spend(const dkv_allowance *allowance, int64_t now_ns, dkv_spent *spent,
                          dkv_request *request) {
     dkv_writes writes = dkv_commands_needs(request->commands).room;
+    if (request->is_group) return writes.effects & 1u << DKV_EFFECT_TAKES; /* it needs no payment */
     dkv_use use = dkv_writes_use(writes, DKV_PAID_NOTHING);
     size_t len = request->commands.len;
     bool may_note = writes.has_script || dkv_writes_use(writes, DKV_PAID_NOTE) != use;

@@ -141,7 +141,6 @@ static bool use_allowance(dkv_plain_connection *c, dkv_request *request) {
     const dkv_host *host = c->plain->host;
     if (request->op != DKV_OP_COMMAND && request->op != DKV_OP_TRANSACTION) return false;
     if (!dkv_has(dkv_node_feature_level(host->node), DKV_FEATURE_USES)) return false;
-    if (request->is_group) return true; /* it needs no payment, and any member may pop */
     return dkv_allowance_spend(c->allowance, host->now_ns, &c->spent, request);
 }
 
