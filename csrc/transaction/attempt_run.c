@@ -223,9 +223,9 @@ static bool has_changed(const run *r, size_t i, size_t n_known) {
  * run on these would do the same. So the attempt knows which keys to lock. */
 static bool foresee(run *r) {
     const dkv_transaction *t = r->t;
-    const dkv_attempt *a = r->attempt;
-    if (r->strayed != NEEDS_KEY || t->err || a->members.first != t || t->next || a->budget ||
-        t->kept.asked.is_strict || dkv_workspace_lacks(&a->workspace))
+    dkv_attempt *a = r->attempt;
+    if (a->now.is_guess || r->strayed != NEEDS_KEY || t->err || a->members.first != t || t->next ||
+        a->budget || t->kept.asked.is_strict || dkv_workspace_lacks(&a->workspace))
         return false;
     size_t n_known = t->n_keys - r->strays.n;
     bool changes = false;
@@ -238,7 +238,9 @@ static bool foresee(run *r) {
     }
     for (size_t i = 0; i < t->n_keys; i++)
         t->keys[i].slot->wants_lock |= has_changed(r, i, n_known);
+    if (t->kept.asked.transaction_id.len) t->keys[0].slot->wants_lock = true; /* the receipt */
     if (changes) note_use(r);
+    a->has_guessed = true;
     return true;
 }
 
@@ -305,7 +307,7 @@ static fate run_commands(run *r) {
     bool has_ended = dkv_keyspace_run(&keyspace, &context, t->kept.asked.database,
                                       t->kept.asked.commands, limits->request_work, &r->answers);
     dkv_map_free(&index.by_checksum);
-    r->has_foreseen = has_ended && foresee(r);
+    r->has_foreseen = has_ended && r->answers.encoded.len <= limits->answers_bytes && foresee(r);
     free_strays(r);
     r->work += keyspace.work;
     if (pages->lacks != lacks && !budget) t->lost_work += keyspace.work;
