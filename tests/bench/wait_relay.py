@@ -116,7 +116,7 @@ def commands_of(port: int) -> Commands:
     """Asks Redis which of its commands write, and which block."""
     with redis.Redis(HOST, port, decode_responses=True) as server:
         writing, blocking = (
-            frozenset(name.encode() for name in server.acl_cat(category))
+            frozenset(name.partition("|")[0].encode() for name in server.acl_cat(category))
             for category in ("write", "blocking")
         )
     return Commands(writing | SCRIPTS, blocking)
