@@ -32,6 +32,7 @@ bool dkv_call_spend(dkv_call *call, size_t new_bytes, size_t room_bytes) {
     return dkv_fail_limit(call, "ERR %s", budget->why);
 }
 
+#ifndef __wasm__ /* which lacks qsort_r, and never pauses */
 typedef struct sorting {
     dkv_budget *budget;
     int (*compare)(const void *, const void *);
@@ -42,14 +43,19 @@ static int compare_and_pause(const void *a, const void *b, void *user) {
     dkv_budget_spend(how->budget, DKV_WORK_EDIT);
     return how->compare(a, b);
 }
+#endif
 
 void dkv_call_sort(dkv_call *call, void *all, size_t n, size_t bytes_each,
                    int (*compare)(const void *, const void *)) {
-    if (call->context->budget) {
-        qsort_r(all, n, bytes_each, compare_and_pause, &(sorting){call->context->budget, compare});
-    } else {
-        qsort(all, n, bytes_each, compare);
+#ifndef __wasm__
+    dkv_budget *budget = call->context->budget;
+    if (budget) {
+        qsort_r(all, n, bytes_each, compare_and_pause, &(sorting){budget, compare});
+        return;
     }
+#endif
+    (void)call;
+    qsort(all, n, bytes_each, compare);
 }
 
 /* ---- memory ---- */
