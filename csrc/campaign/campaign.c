@@ -62,6 +62,10 @@ static bool has_heavy(const campaign *c) {
     return (has_commands(c) || has_bank(c) || has_queues(c)) && c->seed % HEAVY_EACH < HEAVY_OF;
 }
 
+bool dkv_campaign_has_heavy(uint64_t seed, uint32_t faults) {
+    return has_heavy(&(campaign){.seed = seed, .faults = faults});
+}
+
 /* Whether clients send requests on which a majority decides. */
 static bool has_rounds(const campaign *c) {
     return has_updates(c) || has_commands(c) || has_bank(c) || has_queues(c);

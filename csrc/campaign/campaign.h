@@ -115,4 +115,7 @@ typedef struct dkv_campaign_report {
 int dkv_sim_campaign(uint64_t seed, const dkv_campaign_options *options,
                      dkv_campaign_report *report, dkv_world **world_out);
 
+/* Whether it has heavy requests. These need fibers, so WebAssembly cannot repeat it. */
+bool dkv_campaign_has_heavy(uint64_t seed, uint32_t faults);
+
 #endif

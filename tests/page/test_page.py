@@ -223,7 +223,7 @@ def was_changed(world: World) -> bool:
     return bool(world.trace.filter("log", text="all keys are where they belong"))
 
 
-@pytest.mark.parametrize("seed", [12, 14], ids=["commands", "queues"])
+@pytest.mark.parametrize("seed", [12, 22], ids=["commands", "queues"])
 def test_a_film_has_the_trace_of_a_campaign_with_scripts(open_page, seed) -> None:
     """The page imitates the scripts that Lua runs here."""
     run = campaign(seed)
@@ -232,10 +232,16 @@ def test_a_film_has_the_trace_of_a_campaign_with_scripts(open_page, seed) -> Non
     assert page.evaluate("dkv.cluster.trace") == f"{run.trace_hash:016x}"
 
 
+def test_a_campaign_with_large_requests_is_refused(open_page) -> None:
+    """It would have another trace."""
+    page = open_page(link_to(14, FAULTS))
+    assert "cannot run its large requests" in page.inner_text("#answer")
+
+
 def test_a_link_shows_a_campaign(open_page) -> None:
     """The link that `make soak` prints. The broken promise is pretended: dkv keeps them all."""
-    link = link_to(3, FAULTS)
-    assert replay(link).trace_hash == campaign(3).trace_hash
+    link = link_to(5, FAULTS)
+    assert replay(link).trace_hash == campaign(5).trace_hash
     page = open_page(link)
     assert page.evaluate("dkv.cluster.violation") == ""
     page.wait_for_function("dkv.cluster.now > 100000")
