@@ -388,6 +388,7 @@
     X(HAND_TO_GONE)         /* a parked pop gets an item although its client has gone */           \
     X(STARVE_SLEEPER)       /* a sleeper does not notice that parked pops get all items */         \
     X(PARK_BESIDE_WORK)     /* a worker parks at its first key while a later one has items */      \
+    X(WRITE_CLOSED_BALLOT)  /* a slow round stores a record from the closed time */                \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -421,6 +421,11 @@ static void write_record(dkv_replica *replica, const dkv_moment *at, dkv_round *
                          const dkv_edit *now) {
     dkv_message apply;
     const char *why = NULL;
+    if (dkv_horizon_is_closed(replica, round->r.hash, round->proposer.ballot) &&
+        !DKV_PLANTED(WRITE_CLOSED_BALLOT)) { /* the round has waited long, for pages perhaps */
+        pause(replica, at, round, false);
+        return;
+    }
     int err = dkv_base_list_pages(replica, round, now, &why);
     if (!err) err = dkv_replica_task_renew(replica, &round->r.task);
     if (!err) err = dkv_round_make_apply(replica, round, now, &apply);
