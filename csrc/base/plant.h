@@ -389,6 +389,7 @@
     X(STARVE_SLEEPER)       /* a sleeper does not notice that parked pops get all items */         \
     X(PARK_BESIDE_WORK)     /* a worker parks at its first key while a later one has items */      \
     X(WRITE_CLOSED_BALLOT)  /* a slow round stores a record from the closed time */                \
+    X(STOP_UNANNOUNCED)     /* a request that waits for a lock fails in a planned restart */       \
     X(RECLAIM_BLINDLY)      /* a full node deletes a key whose newer value it has missed */
 
 typedef enum dkv_plant {

@@ -162,6 +162,7 @@ PLANTS = {
     "LIMIT_FAILS_GROUP": Plant("UNAVAILABLE", None, 14, "too large"),
     "SPLIT_AFTER_UNKNOWN": Plant("DELIVERED_TWICE", "kill break", 150),
     "WRITE_CLOSED_BALLOT": Plant("EARLY_HORIZON", None, 2956),
+    "STOP_UNANNOUNCED": Plant("NOTICED_RESTART", None, 3043),
     "SPLIT_MULTI": Plant("HALF_DONE", "kill", 22, "body"),
     "WAKE_NO_NEXT": Plant("NOT_WOKEN", "", 46),
     "LOOK_ONCE": Plant("NOT_WOKEN", "", 6),
