@@ -339,13 +339,16 @@ static void note_item(session *s, place *at, const dkv_reply *reply) {
     s->pop->takes_much = dkv_reply_needs_heavy(reply);
     s->pop->has_parked |= reply->parked_us > 0;
     s->parked_us += reply->parked_us;
+    if (is_in_vain(s->pop, reply)) { /* like the answer "nothing" */
+        note_miss(s, at);
+        s->pop->parks = false;
+        return;
+    }
     if (s->pop->takes_much) {
         s->n_writes -= writes;
     } else if (awaits_room(s, reply)) {
         s->n_writes -= writes;
         if (s->sleeper->is_time_up) answer_nil(s);
-    } else if (is_in_vain(s->pop, reply)) {
-        note_miss(s, at);
     } else if (reply->err) {
         dkv_redis_describe(s, reply, writes, text);
         fail(s, text);
