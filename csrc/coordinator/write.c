@@ -759,7 +759,7 @@ void dkv_write_stop(dkv_replica *replica, const dkv_moment *at, write_request *w
     /* No replica prevents the write, so clients send it to another node. */
     for (unsigned i = 0; i < w->r.n; i++) w->r.progress[i] = NOT_ASKED;
     w->restarting =
-        dkv_replica_leave_phase(replica) != DKV_LEAVE_STAYS && !DKV_PLANTED(STOP_UNANNOUNCED);
+        replica->coordinator->restart.phase != DKV_LEAVE_STAYS && !DKV_PLANTED(STOP_UNANNOUNCED);
     dkv_write_refuse(replica, at, w, DKV_ERR_UNAVAILABLE,
                      "the node is stopping; nothing was written");
 }
