@@ -462,6 +462,25 @@ static int read_masters(dkv_fields_file *file, const char *key, const yaml_node_
     return err;
 }
 
+/* Clients expect three numbers, so 7.2 becomes 7.2.0. */
+static int read_version(dkv_fields_file *file, const char *key, const yaml_node_t *value,
+                        void *to) {
+    const char *text = dkv_fields_text(file, key, value);
+    if (!text) return DKV_ERR_INVALID;
+    const char *at = text;
+    for (unsigned n = 1; n <= 3; n++, at++) {
+        size_t digits = strspn(at, "0123456789");
+        if (!digits || strtoul(at, NULL, 10) > UINT8_MAX || (*at == '0' && digits > 1)) break;
+        at += digits;
+        if (!*at && n > 1) {
+            snprintf(to, DKV_HOST_VERSION_MAX + 1, "%s%s", text, n == 2 ? ".0" : "");
+            return DKV_OK;
+        }
+        if (*at != '.') break;
+    }
+    return report(file, key, value, "expected two or three numbers up to 255, as in 7.2 or 7.2.4");
+}
+
 static const dkv_field listen_fields[] = {
     {"grpc", DKV_OPTIONAL, read_address, offsetof(dkv_config, listen)},
     {"plain", DKV_OPTIONAL, read_address, offsetof(dkv_config, plain)},
@@ -471,6 +490,7 @@ static const dkv_field listen_fields[] = {
     {"plain_multi", DKV_OPTIONAL, read_multi, offsetof(dkv_config, plain_batches)},
     {"plain_mode", DKV_OPTIONAL, read_mode, offsetof(dkv_config, plain_standalone)},
     {"plain_masters", DKV_OPTIONAL, read_masters, offsetof(dkv_config, plain_masters)},
+    {"plain_version", DKV_OPTIONAL, read_version, offsetof(dkv_config, plain_version)},
 };
 
 static int read_listen(dkv_fields_file *file, const char *key, const yaml_node_t *value, void *to) {

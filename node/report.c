@@ -119,6 +119,7 @@ void dkv_report_values(const dkv_config *config) {
     if (config->plain_batches) print_text("listen.plain_multi", "batch");
     if (config->plain_standalone) print_text("listen.plain_mode", "standalone");
     if (config->plain_masters[0]) print_text("listen.plain_masters", config->plain_masters);
+    print_text("listen.plain_version", config->plain_version);
     if (config->durability == DKV_DURABILITY_INTERVAL) {
         print_number("durability.interval", config->interval_ms);
     } else {

@@ -10,6 +10,7 @@
 typedef struct dkv_host dkv_host;
 
 #define DKV_HOST_REQUESTS_MIN 16u
+#define DKV_HOST_VERSION_MAX 11u /* bytes of plain_version */
 
 /* Limits on what a node uses; 0 means the default. A client whose request does not fit gets BUSY,
  * or the node reads from it more slowly. */
@@ -45,6 +46,7 @@ typedef struct dkv_host_options {
     bool plain_queries_one;     /* see dkv_redis.trusts_one */
     bool plain_standalone;      /* see dkv_redis.is_standalone */
     const char *plain_masters;  /* see dkv_redis_sentinel.listed; borrows; may be NULL */
+    const char *plain_version;  /* see dkv_plain.version; borrows; may be NULL */
     const char *data_dir;       /* created if missing (mode 0700) */
     dkv_tls_files tls;          /* all NULL: connections are not encrypted */
     const dkv_users *users;     /* borrows; needs `tls`. NULL or empty: every client may do

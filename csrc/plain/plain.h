@@ -217,6 +217,7 @@ struct dkv_plain {
     dkv_host *host;
     dkv_redis redis; /* its work_bytes are those of this round */
     dkv_level write_level, read_level;
+    char version[DKV_HOST_VERSION_MAX + 1]; /* of Redis to claim, as in "7.2.0"; "": the usual */
     int sockets[DKV_ADDRESS_SOCKETS_MAX];
     size_t n_sockets;
     char address[DKV_ADDRESS_MAX + 1]; /* with the port that was bound */

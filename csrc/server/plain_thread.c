@@ -239,6 +239,8 @@ int dkv_plain_new(dkv_host *host, const char *address, const dkv_host_options *o
         plain->redis.is_standalone = options->plain_standalone;
         snprintf(plain->redis.sentinel.listed, sizeof plain->redis.sentinel.listed, "%s",
                  options->plain_masters ? options->plain_masters : "");
+        snprintf(plain->version, sizeof plain->version, "%s",
+                 options->plain_version ? options->plain_version : "");
         plain->write_level = options->plain_level;
         plain->read_level = options->plain_read_level;
         plain->connections_max = connections_max();
