@@ -107,7 +107,9 @@ class Cluster(Closing, _display.Tabular):
     - `limits`: how much a node may use, see `dkv.Limits`.
     - `timing`: how long nodes wait for each other, in milliseconds; `dkv-node --help` lists the
       names.
-    - `listen`: settings for Redis clients, as in a node's file: `{"plain_write": "quorum"}`.
+    - `listen`: settings for Redis clients, as in a node's file: `{"plain_write": "all"}`.
+    - `standalone`: whether the cluster looks like one server to Redis clients, and not like a Redis
+      Cluster. The same as `listen={"plain_mode": "standalone"}`.
 
     While a cluster exists, SIGTERM and SIGHUP stop its nodes and remove its temporary directory
     before they end the program as usual, unless the program handles or ignores them.
@@ -135,7 +137,14 @@ class Cluster(Closing, _display.Tabular):
         limits: Limits | None = None,
         timing: Mapping[str, int] | None = None,
         listen: Mapping[str, str | list[str]] | None = None,
+        standalone: bool = False,
     ) -> None:
+        if standalone:
+            listen = {"plain_mode": "standalone", **(listen or {})}
+            if str(listen["plain_mode"]).lower() != "standalone":
+                raise InvalidArgumentError(
+                    f"standalone=True contradicts the plain_mode {listen['plain_mode']!r} in listen"
+                )
         self._name = name
         self._registry = registry
         self._has_plain = plain

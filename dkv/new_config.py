@@ -21,10 +21,18 @@ TAIL = """
 PLAIN_DISTANCE = 1000
 
 
-def text(cluster: str, nodes: dict[str, str], replication: int | None, data: str) -> str:
+def text(
+    cluster: str,
+    nodes: dict[str, str],
+    replication: int | None,
+    data: str,
+    *,
+    standalone: bool = False,
+) -> str:
     """The content of the file, with a new cluster id. `nodes` maps ids to addresses.
 
-    Plain addresses, for Redis clients and metrics, have ports that are higher by 1,000.
+    Plain addresses, for Redis clients and metrics, have ports that are higher by 1,000. With
+    `standalone`, the cluster looks like one server to Redis clients.
 
     >>> file = text("prod", {"n1": "10.0.0.1:7001"}, None, "/var/lib/dkv/data")
     >>> '  n1: {address: "10.0.0.1:7001", plain: "10.0.0.1:8001"}' in file.splitlines()
@@ -49,6 +57,10 @@ def text(cluster: str, nodes: dict[str, str], replication: int | None, data: str
         (f"replication: {ring.replication}", "N: the number of replicas of each key, 1 to 5"),
         (f"data: {_word(data)}", "data directory; created if its parent exists"),
     ]
+    if standalone:
+        settings_and_comments.append(
+            ("listen: {plain_mode: standalone}", "Redis clients see one server")
+        )
     return "\n".join(
         [
             HEAD.format(first=next(iter(nodes))),

@@ -155,6 +155,14 @@ static int read_listen(dkv_config *config, dkv_fields_errors *errors) {
     return err || !dkv_address_is_ip(text) ? err : set(&config->plain, text);
 }
 
+static int read_standalone(dkv_config *config, dkv_fields_errors *errors) {
+    const char *text = variable("DKV_NODE_STANDALONE");
+    if (!text) return DKV_OK;
+    config->plain_standalone = dkv_fields_truth(text) == 1;
+    if (dkv_fields_truth(text) >= 0) return DKV_OK;
+    return refuse(errors, "DKV_NODE_STANDALONE: \"%.80s\" is not true or false", text);
+}
+
 static int read_node(const dkv_options *options, dkv_config *config, dkv_fields_errors *errors) {
     char reason[160];
     const char *id = option_or_variable(options->node, "DKV_NODE_ID");
@@ -180,6 +188,7 @@ static int read_node(const dkv_options *options, dkv_config *config, dkv_fields_
     if (!err) err = set(&config->join, join);
     if (!err) err = set(&config->tls.directory, option_or_variable(options->tls, "DKV_NODE_TLS"));
     if (!err) err = read_listen(config, errors);
+    if (!err) err = read_standalone(config, errors);
     return err || join ? err : read_cluster(config, nodes, errors);
 }
 

@@ -3,6 +3,7 @@
 import click
 
 from dkv.cli.changes import address_of
+from dkv.cli.up import standalone_option
 
 
 @click.command("new-config")
@@ -10,8 +11,13 @@ from dkv.cli.changes import address_of
 @click.option("--cluster", default="dkv", show_default=True, help="Name of the cluster.")
 @click.option("--replication", type=click.IntRange(1, 5), help="Default: 3, or fewer nodes.")
 @click.option("--data", default="/var/lib/dkv/data", show_default=True, help="Data directory.")
+@standalone_option
 def new_config(
-    nodes: tuple[tuple[str, str], ...], cluster: str, replication: int | None, data: str
+    nodes: tuple[tuple[str, str], ...],
+    cluster: str,
+    replication: int | None,
+    data: str,
+    standalone: bool = False,
 ) -> None:
     """Write the configuration of a new cluster of dkv-node to standard output.
 
@@ -28,4 +34,4 @@ def new_config(
 
     if len(dict(nodes)) < len(nodes):
         raise click.UsageError("each node needs an id of its own")
-    click.echo(file.text(cluster, dict(nodes), replication, data), nl=False)
+    click.echo(file.text(cluster, dict(nodes), replication, data, standalone=standalone), nl=False)

@@ -17,6 +17,13 @@ from dkv.cli.common import (
 )
 from dkv.cluster import Cluster
 
+standalone_option = click.option(
+    "--standalone",
+    is_flag=True,
+    help="Look like one Redis server, not like a Redis Cluster: for programs that were set up "
+    "for a single Redis.",
+)
+
 
 @click.command()
 @click.option(
@@ -42,8 +49,14 @@ from dkv.cluster import Cluster
 @click.option(
     "--tls", is_flag=True, help="Encrypt all connections, and authenticate nodes and clients."
 )
+@standalone_option
 def up(
-    nodes: int | None, replication: int | None, directory: str | None, port: int, tls: bool
+    nodes: int | None,
+    replication: int | None,
+    directory: str | None,
+    port: int,
+    tls: bool,
+    standalone: bool = False,
 ) -> None:
     """Run a cluster on this machine until Ctrl-C or SIGTERM.
 
@@ -57,7 +70,9 @@ def up(
         nodes = 3
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(
-            Cluster(nodes, replication, directory=directory, port=port, tls=tls)
+            Cluster(
+                nodes, replication, directory=directory, port=port, tls=tls, standalone=standalone
+            )
         )
         addresses = ",".join(cluster.addresses.values())
         orders = None

@@ -56,6 +56,7 @@ def test_one_option_starts_a_node_whose_address_can_change_later(launch, machine
             "data in b ",
         ),
         (["--insecure"], {"LISTEN": "0.0.0.0"}, "node n1 of cluster dkv"),
+        ([], {"STANDALONE": "true"}, "listen.plain_mode: standalone"),
     ],
 )
 def test_variables_describe_the_node(check, options, variables, summary):
@@ -88,6 +89,7 @@ def test_variables_describe_the_node(check, options, variables, summary):
         ({"CLUSTER_ID": "12"}, "DKV_NODE_CLUSTER_ID:"),
         ({"LISTEN": "7001"}, "DKV_NODE_LISTEN:"),
         ({"LISTEN": "0.0.0.0"}, "--insecure"),
+        ({"STANDALONE": "maybe"}, 'DKV_NODE_STANDALONE: "maybe" is not true or false'),
         ({"TLS": "certs"}, "certs/n1.pem"),
         ({"SETTINGS": "none.yaml"}, "none.yaml: cannot be read"),
     ],
@@ -95,6 +97,28 @@ def test_variables_describe_the_node(check, options, variables, summary):
 def test_a_wrong_variable_is_named(check, variables, error):
     status, output = check(**{"ID": "n1"} | variables)
     assert status == 2 and error in output, output
+
+
+def test_the_variable_for_the_mode_counts_before_the_file(check, tmp_path):
+    (tmp_path / "settings.yaml").write_text("listen: {plain_mode: standalone}")
+    assert "standalone" in check(SETTINGS="settings.yaml")[1]
+    assert "standalone" not in check(SETTINGS="settings.yaml", STANDALONE="false")[1]
+
+
+@pytest.mark.parametrize(
+    ("written", "claimed"),
+    [("7.2", "7.2.0"), ("7.10", "7.10.0"), ("7.2.4", "7.2.4"), ("255.255.255", "255.255.255")]
+    + [
+        (text, None) for text in ("7", "7.", "7.2.", "7.2.4.1", "v7.2", "7.256", "07.2", '"7.2\\n"')
+    ],
+)
+def test_a_claimed_version_has_two_or_three_numbers(check, tmp_path, written, claimed):
+    (tmp_path / "settings.yaml").write_text(f"listen: {{plain_version: {written}}}")
+    status, output = check(SETTINGS="settings.yaml")
+    if claimed:
+        assert status == 0 and f"listen.plain_version: {claimed}\n" in output
+    else:
+        assert status == 2 and "plain_version: " in output and "as in 7.2 or 7.2.4" in output
 
 
 def test_variables_do_not_count_with_a_file_and_give_no_members(check, tmp_path):

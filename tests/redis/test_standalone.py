@@ -1,6 +1,9 @@
 """With `plain_mode: standalone`, the cluster looks like one server."""
 
 import contextlib
+import re
+import subprocess
+import sys
 
 import pytest
 import redis
@@ -8,11 +11,12 @@ from failover import connect
 from processes import PATIENCE_S, wait_until
 
 import dkv
+from dkv import node_program
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with dkv.Cluster(3, listen={"plain_mode": "standalone"}) as cluster:
+    with dkv.Cluster(3, standalone=True) as cluster:
         yield cluster
 
 
@@ -31,6 +35,32 @@ def test_cluster_answers_as_a_single_redis_does(cluster):
             client.execute_command("CLUSTER", "SLOTS")
         assert (client.info()["redis_mode"], client.info()["cluster_enabled"]) == ("standalone", 0)
         assert client.execute_command("HELLO", "3")["mode"] == "standalone"
+
+
+@pytest.mark.parametrize("options", [[], ["--standalone"]])
+def test_new_config_sets_the_mode_only_on_request(options):
+    command = [sys.executable, "-m", "dkv", "new-config", "n1=127.0.0.1:7001", *options]
+    reader = [node_program.path(), "--config", "-", "--node", "n1", "--print-config"]
+    values = subprocess.check_output(reader, input=subprocess.check_output(command))
+    assert (b"listen.plain_mode: standalone" in values) == bool(options)
+
+
+def test_up_sets_the_mode(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    command = [sys.executable, "-u", "-m", "dkv", "up", "--nodes", "1", "--standalone"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as up:
+        try:
+            hint = next(line for line in up.stdout if "redis-cli" in line)
+            with redis.Redis("127.0.0.1", int(re.search(r"-p (\d+)", hint)[1])) as client:
+                assert client.info()["redis_mode"] == "standalone"
+        finally:
+            up.terminate()
+            up.communicate()
+
+
+def test_a_cluster_refuses_two_modes():
+    with pytest.raises(dkv.InvalidArgumentError, match="contradicts the plain_mode 'cluster'"):
+        dkv.Cluster(1, standalone=True, listen={"plain_mode": "cluster"})
 
 
 def test_pubsub_describes_all_nodes(cluster):
